@@ -73,7 +73,7 @@ function mayImport(file: string, target: string): boolean {
   const [fromLayer = '', fromModule = ''] = file.split('/');
   const [toLayer = '', toModule = ''] = target.split('/');
   if (fromLayer === 'client' && toLayer === 'core') return false;
-  if (isIn(file, ['client/plan', 'client/transport']) && isIn(target, ABOVE_TRANSPORT)) return false;
+  if (isIn(file, ['client/parsing', 'client/transport']) && isIn(target, ABOVE_TRANSPORT)) return false;
   if (fromLayer === 'core' && toLayer === 'core') return CORE.indexOf(toModule) <= CORE.indexOf(fromModule);
   return LAYERS.indexOf(toLayer) <= LAYERS.indexOf(fromLayer) && !isIn(target, ['base/simulation']);
 }

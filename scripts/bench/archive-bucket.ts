@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { DAY_MS } from '../../src/recovery/archive/archived-node.ts';
-import { parseChunk } from '../../src/recovery/archive/format/names.ts';
+import { parseChunkName } from '../../src/recovery/archive/format/names.ts';
 import { connect } from '../../src/client/index.ts';
 import { clusterStatus } from '../../src/client/cluster/index.ts';
 import { nodeHost, silentLogger } from '../../src/base/host/index.ts';
@@ -95,7 +95,7 @@ async function measureNodes(s3: FakeS3, nodes: readonly NodeProcess[], idleMs: n
   await sleep(WRITE_MS);
   let [archived, maxLagMs, isWriting] = [0, 0, true];
   s3.intercept = ({ method, url }) => {
-    const chunk = method === 'PUT' ? parseChunk(path.basename(url.pathname)) : undefined;
+    const chunk = method === 'PUT' ? parseChunkName(path.basename(url.pathname)) : undefined;
     if (chunk === undefined || chunk.last <= archived) return;
     if (chunk.first > archived) maxLagMs = Math.max(maxLagMs, Date.now() - chunk.fromMs);
     archived = chunk.last;

@@ -8,7 +8,7 @@ import { once } from 'node:events';
 import { closeSync, fstatSync, mkdirSync, openSync, readdirSync, readSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { parseChunk } from '../../src/recovery/archive/format/names.ts';
+import { parseChunkName } from '../../src/recovery/archive/format/names.ts';
 import { connect } from '../../src/client/index.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
 import { Node } from '../../src/node/index.ts';
@@ -130,7 +130,7 @@ async function measureArchive(workload: Workload): Promise<void> {
     await db.exec('PRAGMA user_version = ' + String(Date.now() % 1_000_000));
     await sleep(ARCHIVED_MS);
     const hourAgoMs = host.clock.wallMs() - 3_600_000;
-    const old = filesIn(place).filter(file => (parseChunk(path.basename(file))?.toMs ?? Infinity) < hourAgoMs);
+    const old = filesIn(place).filter(file => (parseChunkName(path.basename(file))?.toMs ?? Infinity) < hourAgoMs);
     return old.length <= 1;
   };
   await until(isMerged, 'the merge', MERGED_MS);

@@ -7,7 +7,7 @@ import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { nodeHost } from '../../src/base/host/index.ts';
-import { streamOf } from '../../src/base/simulation/index.ts';
+import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { DATABASE, writeSyntheticArchive } from '../../test/support/archive/synthetic-archive.ts';
 import type { Outcome, Task } from './history-load.ts';
 import type { Benchmark } from './plan.ts';
@@ -29,7 +29,7 @@ export const history: Benchmark = {
       databaseBytes,
       logBytes: (databaseBytes * percent) / 100,
       nowMs: Date.now(),
-      random: streamOf(1, 'history'),
+      random: randomStreamFor(1, 'history'),
     });
     let id = 1;
     let sum = 0;

@@ -20,7 +20,7 @@ const SWITCH = `const meter = (globalThis.meter ??= (process.on('SIGUSR2', () =>
 const SKIPPED: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   'core/engine/statistics/meter.js': {
     ...Object.fromEntries(
-      ['recordRun', 'wait', 'resume', 'waitUnlessSendable', 'advance', 'end'].map(name => [name, '']),
+      ['recordRun', 'beginWait', 'endWait', 'waitUnlessSendable', 'advance', 'end'].map(name => [name, '']),
     ),
     measure: 'work()',
     untilSendable: 'callback',

@@ -2,11 +2,19 @@
 
 import type { S3Options } from '../base/host/index.ts';
 import { optionalVariable } from '../base/lib/environment.ts';
-import { targetVariable } from './environment.ts';
+import { nonEmptyVariable } from './environment.ts';
 import { section, text, type OptionTable } from './options.ts';
 
-type S3Name = 'endpoint' | 'region' | 'addressing' | 'keys-file' | 'profile' | 'token-file' | 'role' | 'sts-endpoint';
-type S3Values = { readonly [Name in `s3-${S3Name}`]?: string | undefined };
+type S3OptionName =
+  | 'endpoint'
+  | 'region'
+  | 'addressing'
+  | 'keys-file'
+  | 'profile'
+  | 'token-file'
+  | 'role'
+  | 'sts-endpoint';
+type S3Values = { readonly [Name in `s3-${S3OptionName}`]?: string | undefined };
 
 const HEADING = 'S3 (also set by environment variables such as DQLITE_S3_ENDPOINT; see docs/operations/s3.md)';
 
@@ -41,7 +49,7 @@ export function archiveLocationOf<To extends string | undefined>(to: To, values:
       : optionalVariable(process.env, `DQLITE_${name.toUpperCase().replaceAll('-', '_')}`));
   return {
     to,
-    endpoint: values['s3-endpoint'] ?? targetVariable('DQLITE_S3_ENDPOINT'),
+    endpoint: values['s3-endpoint'] ?? nonEmptyVariable('DQLITE_S3_ENDPOINT'),
     region: setting('s3-region'),
     // The value is validated when the bucket is opened.
     addressing: setting('s3-addressing') as S3Options['addressing'],

@@ -3,26 +3,29 @@
 import type { Past, PastOptions } from '../recovery/point-in-time/index.ts';
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
 import { clientProtectionOf, serversOf, type CONNECTION_OPTIONS } from './connection-options.ts';
-import { targetVariable } from './environment.ts';
-import { section, text, type Values, type OptionTable } from './options.ts';
+import { nonEmptyVariable } from './environment.ts';
+import { section, text, type OptionValues, type OptionTable } from './options.ts';
 import { withProgress } from './progress.ts';
 
-export const READER_OPTIONS: typeof S3_OPTIONS & OptionTable<{ from: string; cluster: string }> = section('Archive', {
-  from: text('LOCATION')`location of the archive (or DQLITE_ARCHIVE; default: the location that the nodes use)`,
-  cluster: text('ID')`read this cluster's archive (default: the running cluster and those it was restored from)`,
-  ...S3_OPTIONS,
-});
+export const ARCHIVE_READER_OPTIONS: typeof S3_OPTIONS & OptionTable<{ from: string; cluster: string }> = section(
+  'Archive',
+  {
+    from: text('LOCATION')`location of the archive (or DQLITE_ARCHIVE; default: the location that the nodes use)`,
+    cluster: text('ID')`read this cluster's archive (default: the running cluster and those it was restored from)`,
+    ...S3_OPTIONS,
+  },
+);
 
-type ReaderValues = Values<typeof READER_OPTIONS & typeof CONNECTION_OPTIONS>;
+type ArchiveReaderValues = OptionValues<typeof ARCHIVE_READER_OPTIONS & typeof CONNECTION_OPTIONS>;
 
 /** Builds the options for opening the restore point `at` from the command line. Throws UsageError. */
-export function readerOptionsOf(values: ReaderValues, at: PastOptions['at']): PastOptions {
+export function restorePointOptionsOf(values: ArchiveReaderValues, at: PastOptions['at']): PastOptions {
   return {
     ...clientProtectionOf(values),
     servers: serversOf(values),
     at,
     cluster: values.cluster,
-    archive: archiveLocationOf(values.from ?? targetVariable('DQLITE_ARCHIVE'), values),
+    archive: archiveLocationOf(values.from ?? nonEmptyVariable('DQLITE_ARCHIVE'), values),
   };
 }
 
@@ -42,7 +45,7 @@ export async function openRestorePoint(options: PastOptions): Promise<Past> {
 }
 
 /** Shows a progress bar while `work` reads whole databases of a restore point. */
-export function withRestoreBar<T>(past: Past, work: () => Promise<T>): Promise<T> {
+export function withRestoreProgress<T>(past: Past, work: () => Promise<T>): Promise<T> {
   return withProgress('restoring', update => {
     past.onProgress = share => update(share, 1, `entry ${past.entry}`);
     return work();

@@ -1,6 +1,6 @@
 /** Lists the recent log entries that changed a database, so that users can find a restore point before a mistake. */
 
-import { counted } from '../base/lib/counted.ts';
+import { countWithNoun } from '../base/lib/counted.ts';
 import {
   listChanges,
   listHistory,
@@ -34,7 +34,7 @@ export async function showChanges(
     }
     count++;
     const rows = tables === undefined ? '' : `; ${countsText(change as HistoryEntry)}`;
-    console.log(`  entry ${change.entry}, ${isoTime(change.timeMs)}: ${counted(change.pages, 'page')}${rows}`);
+    console.log(`  entry ${change.entry}, ${isoTime(change.timeMs)}: ${countWithNoun(change.pages, 'page')}${rows}`);
   }
   if (newest === undefined) {
     console.log(`the archive has no changes to ${subject} up to that point`);

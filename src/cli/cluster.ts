@@ -18,8 +18,8 @@ import {
   type TextTable,
 } from './shell/cluster-admin.ts';
 import { ShellOutput } from './shell/io.ts';
-import { formatter, type Mode } from './shell/modes.ts';
-import { asUsage, didYouMean, UsageError } from './usage.ts';
+import { formatter, type OutputMode } from './shell/modes.ts';
+import { withUsageErrors, didYouMean, UsageError } from './usage.ts';
 import { runWitness } from './witness.ts';
 
 const OPTIONS = { json: flag`print JSON`, ...CONNECTION_OPTIONS };
@@ -53,7 +53,7 @@ use the shared key, or "everybody" for all clients.
 The cluster secret always gives full access (docs/operations/security.md).`;
 
 /** The arguments of each command, as shown in the usage. */
-const COMMANDS: Readonly<Record<string, string>> = {
+const SUBCOMMAND_ARGUMENTS: Readonly<Record<string, string>> = {
   list: '',
   add: 'ID ADDRESS [ROLE]',
   assign: 'SERVER ROLE',
@@ -85,9 +85,9 @@ function commandArguments([given, ...rest]: readonly string[]): string[] {
   // `rights` is the deprecated name.
   const command = given === 'rights' ? 'permissions' : given;
   if (command === undefined) throw new UsageError('a command is required');
-  const words = Object.hasOwn(COMMANDS, command) ? COMMANDS[command] : undefined;
+  const words = Object.hasOwn(SUBCOMMAND_ARGUMENTS, command) ? SUBCOMMAND_ARGUMENTS[command] : undefined;
   if (words === undefined) {
-    const meant = didYouMean(command, Object.keys(COMMANDS));
+    const meant = didYouMean(command, Object.keys(SUBCOMMAND_ARGUMENTS));
     throw new UsageError(`unknown command "cluster ${command}"${meant}`);
   }
   const names = words.split(' ').filter(word => word !== '');
@@ -101,7 +101,7 @@ function commandArguments([given, ...rest]: readonly string[]): string[] {
 async function runSubcommand(
   [command, first, second, third]: string[],
   cluster: LeaderAccess['cluster'],
-  mode: Mode,
+  mode: OutputMode,
 ): Promise<void> {
   switch (command) {
     case 'list': {
@@ -113,17 +113,17 @@ async function runSubcommand(
         role,
         address === leader.address ? 'leader' : '',
       ]);
-      await print(mode, { columns: ['id', 'address', 'role', 'state'], rows });
+      await printTable(mode, { columns: ['id', 'address', 'role', 'state'], rows });
       break;
     }
     case 'add': {
-      const id = asUsage(() => parseServerId(first!));
-      const role = third === undefined ? 'spare' : asUsage(() => parseServerRole(third));
-      await cluster.add({ id, address: asUsage(() => serverAddress(second!)), role });
+      const id = withUsageErrors(() => parseServerId(first!));
+      const role = third === undefined ? 'spare' : withUsageErrors(() => parseServerRole(third));
+      await cluster.add({ id, address: withUsageErrors(() => serverAddress(second!)), role });
       break;
     }
     case 'assign': {
-      const role = asUsage(() => parseServerRole(second!));
+      const role = withUsageErrors(() => parseServerRole(second!));
       const { id } = await resolveServer(cluster, first!);
       await cluster.assign(id, role);
       break;
@@ -135,12 +135,12 @@ async function runSubcommand(
       await transferLeadership(cluster, first);
       break;
     case 'describe':
-      await print(mode, await describeServers(cluster, first));
+      await printTable(mode, await describeServers(cluster, first));
       break;
     case 'databases': {
       const table = await listDatabases(cluster);
       const rows = table.rows.map(([name, bytes]) => [name!, bytesText(Number(bytes))]);
-      await print(mode, mode === 'box' ? { columns: ['name', 'size'], rows } : table);
+      await printTable(mode, mode === 'box' ? { columns: ['name', 'size'], rows } : table);
       break;
     }
     case 'freeze':
@@ -148,7 +148,7 @@ async function runSubcommand(
       await cluster[command](first!);
       break;
     case 'frozen':
-      await print(mode, { columns: ['name'], rows: (await cluster.frozen()).map(name => [name]) });
+      await printTable(mode, { columns: ['name'], rows: (await cluster.frozen()).map(name => [name]) });
       break;
     case 'permissions': {
       if (first !== undefined && first !== 'on' && first !== 'off') {
@@ -161,7 +161,7 @@ async function runSubcommand(
       break;
     }
     case 'grant': {
-      const right = asUsage(() => parsePermission(second!));
+      const right = withUsageErrors(() => parsePermission(second!));
       const client = await resolveClient(first!, cluster);
       const isMissing = third !== undefined && (await cluster.databases()).every(({ name }) => name !== third);
       await printPermissions(mode, await cluster.grant({ ...client, right, database: third }));
@@ -177,16 +177,16 @@ async function runSubcommand(
   }
 }
 
-async function printPermissions(mode: Mode, permissions: ClusterPermissions): Promise<void> {
+async function printPermissions(mode: OutputMode, permissions: ClusterPermissions): Promise<void> {
   if (mode === 'json') {
     console.log(toJson(permissions));
     return;
   }
-  if (permissions.grants.length > 0) await print(mode, permissionsTable(permissions));
+  if (permissions.grants.length > 0) await printTable(mode, permissionsTable(permissions));
   console.log(enforcementText(permissions));
 }
 
-async function print(mode: Mode, { columns, rows }: TextTable): Promise<void> {
+async function printTable(mode: OutputMode, { columns, rows }: TextTable): Promise<void> {
   const format = formatter(columns, { mode, headers: undefined, nullText: undefined });
   await new ShellOutput(process.stdout).write(format.rows(rows) + format.end());
 }

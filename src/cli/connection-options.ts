@@ -2,18 +2,18 @@
 
 import { statSync } from 'node:fs';
 import {
-  fileText,
-  hostOfClient,
+  readCredentialFile,
+  createClientHost,
   nodeHost,
   parseAddress,
-  serverAddresses,
+  validateServerAddresses,
   type Host,
   type Protection,
 } from '../base/host/index.ts';
 import { messageOf } from '../base/lib/errors.ts';
 import { withoutQuotes } from '../base/lib/user-text.ts';
 import { secretFileVariable, serversVariable } from './environment.ts';
-import { section, text, repeated, type Values, type OptionTable } from './options.ts';
+import { section, text, repeated, type OptionValues, type OptionTable } from './options.ts';
 import { UsageError } from './usage.ts';
 
 export const TLS_OPTIONS: OptionTable<Record<'tls-cert' | 'tls-key' | 'tls-ca', string>> = {
@@ -22,11 +22,11 @@ export const TLS_OPTIONS: OptionTable<Record<'tls-cert' | 'tls-key' | 'tls-ca', 
   'tls-ca': text('FILE')`certificate authority that the other side must be signed by`,
 };
 
-export interface ProtectionValues extends Values<typeof TLS_OPTIONS> {
+export interface CredentialValues extends OptionValues<typeof TLS_OPTIONS> {
   readonly 'secret-file'?: string | undefined;
 }
 
-interface ClientValues extends ProtectionValues {
+interface ClientValues extends CredentialValues {
   readonly servers?: string[] | undefined;
 }
 
@@ -50,11 +50,11 @@ export function connectionOf(
   mayBePlain?: () => boolean,
 ): { readonly servers: string[]; readonly host: Host } {
   const servers = serversOf(values);
-  return { servers, host: hostOfClient(nodeHost(), clientProtectionOf(values), mayBePlain) };
+  return { servers, host: createClientHost(nodeHost(), clientProtectionOf(values), mayBePlain) };
 }
 
 /** Reads the files specified in the options. Throws UsageError or DqliteError CONFIGURATION. */
-export function protectionOf(values: ProtectionValues & { readonly 'tls-member-ca'?: string }): Protection {
+export function protectionOf(values: CredentialValues & { readonly 'tls-member-ca'?: string }): Protection {
   const { 'secret-file': secretFile, 'tls-cert': cert, 'tls-key': key, 'tls-ca': ca } = values;
   const memberCa = values['tls-member-ca'];
   if ([cert, key, ca, memberCa].some(file => file !== undefined)) {
@@ -62,8 +62,8 @@ export function protectionOf(values: ProtectionValues & { readonly 'tls-member-c
     if (cert === undefined || key === undefined || ca === undefined) {
       throw new UsageError('--tls-cert, --tls-key and --tls-ca must be used together');
     }
-    const tls = { cert: fileText(cert), key: fileText(key), ca: fileText(ca) };
-    return { tls: { ...tls, memberCa: memberCa === undefined ? undefined : fileText(memberCa) } };
+    const tls = { cert: readCredentialFile(cert), key: readCredentialFile(key), ca: readCredentialFile(ca) };
+    return { tls: { ...tls, memberCa: memberCa === undefined ? undefined : readCredentialFile(memberCa) } };
   }
   if (secretFile !== undefined) return { secretFile };
   const secret = process.env['DQLITE_SECRET'];
@@ -86,7 +86,7 @@ export function serversOf(values: ClientValues): string[] {
 }
 
 /** Returns the secret and private key files that are world-readable. */
-export function worldReadableKeyFiles(values: ProtectionValues): string[] {
+export function worldReadableKeyFiles(values: CredentialValues): string[] {
   const files = [values['secret-file'], values['tls-key']].filter(file => file !== undefined);
   // On Windows, the file mode does not reflect the permissions.
   return process.platform === 'win32' ? [] : files.filter(isWorldReadable);
@@ -110,7 +110,7 @@ export function serversOption(texts: readonly string[], option = '-s'): string[]
 /** Returns the trimmed address. Rejects a bare number, such as a port without a host. Throws UsageError. */
 export function addressOption(text: string, option: string): string {
   try {
-    return serverAddresses([text])[0]!;
+    return validateServerAddresses([text])[0]!;
   } catch (error) {
     throw invalidAddress(option, error);
   }

@@ -2,7 +2,7 @@
 
 import { nodeHost, silentLogger } from '../base/host/index.ts';
 import { bytesText } from '../base/lib/bytes-text.ts';
-import { convert, survey } from '../recovery/index.ts';
+import { convertToFullSnapshot, surveyDirectory } from '../recovery/index.ts';
 import { compatibilitySections } from './inspect-text.ts';
 import { parseArguments } from './options.ts';
 import { withProgress } from './progress.ts';
@@ -20,7 +20,7 @@ export async function run(args: string[]): Promise<number> {
   const [directory] = positionalArguments(parseArguments(args, {}).positionals, ['dir']);
   const host = nodeHost();
   const isConverted = await withProgress('converting', update =>
-    convert(host, directory, (done, total) => update(done, total, bytesText(done))),
+    convertToFullSnapshot(host, directory, (done, total) => update(done, total, bytesText(done))),
   );
   console.log(
     isConverted
@@ -28,7 +28,7 @@ export async function run(args: string[]): Promise<number> {
       : `Nothing to convert: ${directory} does not use the page file.`,
   );
   const report = await withProgress('checking the log', update =>
-    survey({
+    surveyDirectory({
       ...host,
       directory,
       logger: silentLogger,

@@ -9,13 +9,16 @@ import { fileURLToPath } from 'node:url';
 import { connect, DqliteError, type Client } from '../client/index.ts';
 import { FailoverWriter } from './demo-failover.ts';
 import { flag, integer, optionsHelp, parseOptions } from './options.ts';
-import { stopSignal } from './serve.ts';
+import { waitForStopSignal } from './serve.ts';
 import { alignColumns } from './shell/width.ts';
 
-const NODES = 3;
+const NODE_COUNT = 3;
 
 const OPTIONS = {
-  port: integer(1, 65535 - NODES + 1)`port of the first node; the other two use the next two ports (default: 9001)`,
+  port: integer(
+    1,
+    65535 - NODE_COUNT + 1,
+  )`port of the first node; the other two use the next two ports (default: 9001)`,
   once: flag`exit after the failover instead of running until Ctrl-C, and do not open a browser`,
 };
 
@@ -53,11 +56,11 @@ class DemoNode {
   readonly #args: readonly string[];
   #child: ChildProcess | undefined = undefined;
   /** The HTTP address. With port 0, the OS picks a port at the first start, and restarts reuse it. */
-  #http: string | undefined;
+  #httpAddress: string | undefined;
   #isStopped = false;
 
   constructor(number: number, address: string, directory: string, join: string | undefined, hasConsole: boolean) {
-    this.#http = hasConsole ? '127.0.0.1:0' : undefined;
+    this.#httpAddress = hasConsole ? '127.0.0.1:0' : undefined;
     this.number = number;
     this.address = address;
     this.#args = [
@@ -68,13 +71,13 @@ class DemoNode {
   }
 
   get consoleUrl(): string {
-    return `http://${this.#http}/`;
+    return `http://${this.#httpAddress}/`;
   }
 
   /** Resolves when the node accepts connections. */
   async start(): Promise<void> {
     if (this.#isStopped) throw new DqliteError('CLOSED', 'the demo is stopping');
-    const args = [...this.#args, ...(this.#http === undefined ? [] : ['--http', this.#http])];
+    const args = [...this.#args, ...(this.#httpAddress === undefined ? [] : ['--http', this.#httpAddress])];
     const child = spawn(process.execPath, [CLI_ENTRY_POINT, ...args], { stdio: ['ignore', 'pipe', 'pipe'] });
     this.#child = child;
     let errors = '';
@@ -83,7 +86,7 @@ class DemoNode {
     const ready = new Promise<undefined>(resolve => {
       child.stdout.on('data', (text: Buffer) => {
         output += text.toString();
-        this.#http = /^http (\S+)\n/m.exec(output)?.[1] ?? this.#http;
+        this.#httpAddress = /^http (\S+)\n/m.exec(output)?.[1] ?? this.#httpAddress;
         if (/^ready .*\n/m.test(output)) resolve(undefined);
       });
     });
@@ -123,12 +126,12 @@ export async function run(args: string[]): Promise<number> {
   const values = parseOptions(args, OPTIONS);
   const port = values.port ?? DEFAULT_PORT;
   const directory = await mkdtemp(path.join(os.tmpdir(), 'dqlite-demo-'));
-  const addresses = Array.from({ length: NODES }, (_, i) => `127.0.0.1:${port + i}`);
+  const addresses = Array.from({ length: NODE_COUNT }, (_, i) => `127.0.0.1:${port + i}`);
   const isOnce = values.once === true;
   const nodes = addresses.map(
     (address, i) => new DemoNode(i + 1, address, directory, i > 0 ? addresses[0] : undefined, !isOnce),
   );
-  const stopped = stopSignal();
+  const stopped = waitForStopSignal();
   try {
     const ended = runDemo(nodes, directory, isOnce, stopped);
     await Promise.race([ended, stopped]);
@@ -162,13 +165,13 @@ async function runDemo(
     // Use the last node, whose console stays up while node 1, the leader, is down.
     const page = nodes.at(-1)!.consoleUrl;
     if (!isOnce) console.log(`\nWatch them in a browser: ${page}`);
-    const isWatched = !isOnce && (openPage(page) || process.stdout.isTTY);
+    const isWatched = !isOnce && (openInBrowser(page) || process.stdout.isTTY);
     await loadSampleData(client);
     await printQuery(client, QUERY);
     if (!isOnce) void simulateVisitors(client);
-    await failOver(client, nodes, isWatched ? VIEWING_PAUSE_MS : 0);
+    await demonstrateFailover(client, nodes, isWatched ? VIEWING_PAUSE_MS : 0);
     if (isOnce) return;
-    console.log(suggestions(servers));
+    console.log(nextStepsText(servers));
     await stopped;
   } finally {
     await client.close();
@@ -189,7 +192,7 @@ async function waitForVoters(client: Client, count: number): Promise<void> {
 }
 
 /** Kills the leader while a client writes, and prints what the client observed. For `pauseMs`, see `VIEWING_PAUSE_MS`. */
-async function failOver(client: Client, nodes: readonly DemoNode[], pauseMs: number): Promise<void> {
+async function demonstrateFailover(client: Client, nodes: readonly DemoNode[], pauseMs: number): Promise<void> {
   const byAddress = (address: string): DemoNode => nodes.find(node => node.address === address)!;
   const watch = await FailoverWriter.start(client);
   await watch.waitForWrites(200);
@@ -218,7 +221,7 @@ async function failOver(client: Client, nodes: readonly DemoNode[], pauseMs: num
   console.log('');
 }
 
-function suggestions(servers: readonly string[]): string {
+function nextStepsText(servers: readonly string[]): string {
   const [first] = servers;
   const list = servers.join(',');
   return `The cluster is still running. Try it from another terminal:
@@ -264,16 +267,16 @@ async function printQuery(client: Client, sql: string): Promise<void> {
   console.log(`> ${sql}\n${alignColumns([names, ...cells]).join('\n')}\n`);
 }
 
-const OPENERS: Readonly<Partial<Record<NodeJS.Platform, readonly string[]>>> = {
+const BROWSER_COMMANDS: Readonly<Partial<Record<NodeJS.Platform, readonly string[]>>> = {
   darwin: ['open'],
   win32: ['cmd', '/c', 'start', ''],
 };
 
 /** Launches a browser. Returns false, without launching one, if there is no display or this is an SSH session. */
-function openPage(url: string): boolean {
+function openInBrowser(url: string): boolean {
   const { DISPLAY, WAYLAND_DISPLAY, SSH_CONNECTION } = process.env;
   const hasScreen = Boolean(DISPLAY) || Boolean(WAYLAND_DISPLAY);
-  const opener = OPENERS[process.platform] ?? (hasScreen ? ['xdg-open'] : undefined);
+  const opener = BROWSER_COMMANDS[process.platform] ?? (hasScreen ? ['xdg-open'] : undefined);
   if (opener === undefined || Boolean(SSH_CONNECTION)) return false;
   const [program, ...args] = opener;
   const child = spawn(program!, [...args, url], { stdio: 'ignore', detached: true });

@@ -16,7 +16,7 @@ function readVariable<T>(read: () => T): T {
 }
 
 /** Reads a variable that selects the data to operate on. Throws DqliteError CONFIGURATION if it is empty. */
-export const targetVariable = (name: string): string | undefined =>
+export const nonEmptyVariable = (name: string): string | undefined =>
   readVariable(() => strictVariable(process.env, name));
 
 /** Returns the first variable that lists servers, with its addresses. Throws DqliteError CONFIGURATION. */

@@ -10,7 +10,7 @@ import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { pathWithShim, withHook } from '../drivers/register/index.ts';
 import { text, optionsHelp, parseArguments } from './options.ts';
 import { parseEndpoint, probe, spawnFailure } from './supervisor/index.ts';
-import { asUsage, UsageError } from './usage.ts';
+import { withUsageErrors, UsageError } from './usage.ts';
 
 const OPTIONS = { dir: text('PATH')`data directory of "dqlite-node run" (or DQLITE_DIRECTORY; default: dqlite-data)` };
 
@@ -25,7 +25,7 @@ ${optionsHelp(OPTIONS)}
 
 If the supervisor has its secret in DQLITE_SECRET, set that variable here too.`;
 
-interface Settings {
+interface ExecSettings {
   /** The supervisor's DQLITE_* variables for the application, without the secret. */
   readonly env: Readonly<Record<string, string>>;
   readonly needsSecret: boolean;
@@ -39,7 +39,7 @@ const OVERRIDABLE_VARIABLES = /^DQLITE_(?:ALLOW_DELETE|READS|SQLITE3_PACKAGES|WR
 const settingsFile = (directory: string): string => path.join(directory, 'exec.json');
 
 /** Writes the settings file that `dqlite-node exec` reads. If `env` is undefined, removes the file. */
-export function shareSettings(directory: string, env: NodeJS.ProcessEnv | undefined, logger: Logger): void {
+export function writeExecSettings(directory: string, env: NodeJS.ProcessEnv | undefined, logger: Logger): void {
   const file = settingsFile(directory);
   try {
     if (env === undefined) return fs.rmSync(file, { force: true });
@@ -60,9 +60,9 @@ async function loadEnvironment(directory: string): Promise<NodeJS.ProcessEnv> {
   const fail = (reason: string, hint: string): DqliteError =>
     new DqliteError('CONFIGURATION', `cannot use the data directory ${directory}: ${reason}`, { hint });
   const notReady = 'start "dqlite-node run" and wait for its first import, or name its data directory with --dir';
-  let settings: Settings;
+  let settings: ExecSettings;
   try {
-    settings = JSON.parse(fs.readFileSync(settingsFile(directory), 'utf8')) as Settings;
+    settings = JSON.parse(fs.readFileSync(settingsFile(directory), 'utf8')) as ExecSettings;
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException;
     if (code === 'EACCES') throw fail(message, 'run this command as the user of "dqlite-node run"');
@@ -85,7 +85,8 @@ export async function run(args: string[]): Promise<number> {
   if (positionals.length > 0)
     throw new UsageError(`unexpected argument "${positionals[0]}": put -- before the command`);
   if (!program) throw new UsageError('missing the command, such as: -- npm run reset-password');
-  const directory = values.dir ?? asUsage(() => strictVariable(process.env, 'DQLITE_DIRECTORY')) ?? 'dqlite-data';
+  const directory =
+    values.dir ?? withUsageErrors(() => strictVariable(process.env, 'DQLITE_DIRECTORY')) ?? 'dqlite-data';
   const env = await loadEnvironment(path.resolve(directory));
   const shims = fs.mkdtempSync(path.join(tmpdir(), 'dqlite-node-exec-'));
   try {

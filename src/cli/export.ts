@@ -1,11 +1,11 @@
 /** `dqlite-node export`: saves a database from a running server as a plain SQLite file. */
 
 import { bytesText } from '../base/lib/bytes-text.ts';
-import { counted } from '../base/lib/counted.ts';
+import { countWithNoun } from '../base/lib/counted.ts';
 import { exportDatabase, exportMatching, type ExportedDatabase } from '../recovery/index.ts';
 import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
-import { MATCH_OPTIONS, matchOption, runMatching } from './match.ts';
-import { flag, optionsHelp, parseArguments, checkRequires } from './options.ts';
+import { MATCH_OPTIONS, matchOption, runOnMatchingDatabases } from './match.ts';
+import { flag, optionsHelp, parseArguments, checkDependentOptions } from './options.ts';
 import { withProgress } from './progress.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
@@ -31,19 +31,19 @@ export async function run(args: string[]): Promise<number> {
   if (force && resume) throw new UsageError('--force cannot be combined with --resume');
   if (matchOption(values) !== undefined) {
     const [directory] = positionalArguments(positionals, ['directory']);
-    return runMatching<ExportedDatabase>(values, {
+    return runOnMatchingDatabases<ExportedDatabase>(values, {
       title: 'exporting',
       resumeHint: force ? 'run the command again' : 'to continue, run the command again with --resume',
       run: options => exportMatching(host, { ...options, servers, directory, force, resume }),
       formatResult: ({ file, isKept }) => (isKept ? [] : [file]),
       summary: results => {
         const kept = results.filter(({ isKept }) => isKept).length;
-        const others = kept === 0 ? '' : `, and kept ${counted(kept, 'existing file')}`;
-        return `Exported ${counted(results.length - kept, 'database')}${others}.`;
+        const others = kept === 0 ? '' : `, and kept ${countWithNoun(kept, 'existing file')}`;
+        return `Exported ${countWithNoun(results.length - kept, 'database')}${others}.`;
       },
     });
   }
-  checkRequires(values, 'match', ['resume']);
+  checkDependentOptions(values, 'match', ['resume']);
   const [database, path] = positionalArguments(positionals, ['database', 'file']);
   const pages = await withProgress('exporting', update => {
     const onProgress = (written: number, total: number): void => update(written, total, bytesText(written));

@@ -1,7 +1,12 @@
 /** `dqlite-node fork`: copies the current or an earlier state of a database to a new name in a running cluster. */
 
 import { checkForkTarget, forkInstantly } from '../recovery/index.ts';
-import { openRestorePoint, readerOptionsOf, READER_OPTIONS, withRestoreBar } from './archive-reader.ts';
+import {
+  openRestorePoint,
+  restorePointOptionsOf,
+  ARCHIVE_READER_OPTIONS,
+  withRestoreProgress,
+} from './archive-reader.ts';
 import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
 import { atOption } from './restore-point.ts';
 import { text, optionsHelp, parseArguments } from './options.ts';
@@ -12,7 +17,7 @@ const OPTIONS = {
   at: text('TIME')`the restore point: "10 minutes ago", 2026-12-24T09:30, or a log entry number (default: the current
     state; from the archive, that of about a second ago)`,
   ...CONNECTION_OPTIONS,
-  ...READER_OPTIONS,
+  ...ARCHIVE_READER_OPTIONS,
 };
 
 export const USAGE: string = `dqlite-node fork -s <host:port,...> <database> --as <name> [--at <time>]
@@ -37,9 +42,9 @@ export async function run(args: string[]): Promise<number> {
     console.log(`copied ${database} to ${as} as of entry ${entry}`);
     return 0;
   }
-  const past = await openRestorePoint(readerOptionsOf(values, at));
+  const past = await openRestorePoint(restorePointOptionsOf(values, at));
   try {
-    await withRestoreBar(past, () => past.fork(database, as));
+    await withRestoreProgress(past, () => past.fork(database, as));
     console.log(`copied ${database} to ${as} as of entry ${past.entry}`);
     return 0;
   } finally {

@@ -1,6 +1,6 @@
 /** `dqlite-node history`: lists the commits of a database with their row counts, or the rows of one commit. */
 
-import { counted } from '../base/lib/counted.ts';
+import { countWithNoun } from '../base/lib/counted.ts';
 import { HELPER_TABLES } from '../base/lib/helper-tables.ts';
 import type { Change, HistoryEntry } from '../recovery/point-in-time/index.ts';
 import {
@@ -13,7 +13,7 @@ import {
   type HistoryOptions,
   type PastOptions,
 } from '../recovery/point-in-time/internal.ts';
-import { readerOptionsOf, READER_OPTIONS } from './archive-reader.ts';
+import { restorePointOptionsOf, ARCHIVE_READER_OPTIONS } from './archive-reader.ts';
 import { countsText, isoTime } from './changes.ts';
 import { CONNECTION_OPTIONS } from './connection-options.ts';
 import { matchOption } from './match.ts';
@@ -35,7 +35,7 @@ const OPTIONS = {
   limit: integer(0)`the number of commits or rows to show, or 0 for all (default: 20, and all with --json)`,
   json: flag`print one JSON object per line`,
   ...CONNECTION_OPTIONS,
-  ...READER_OPTIONS,
+  ...ARCHIVE_READER_OPTIONS,
 };
 
 export const USAGE: string = `dqlite-node history -s <host:port,...> <database> [--table <name>] [--since <time>] [--min-rows <n>]
@@ -66,7 +66,7 @@ export async function run(args: string[]): Promise<number> {
   const [since, until] = (['since', 'until'] as const).map(name => restorePointOption(values[name], Date.now(), name));
   const output = { limit: (values.limit ?? (isJson ? 0 : DEFAULT_COUNT)) || Infinity, isJson };
   if (tables?.includes('') === true) throw new UsageError('--table requires a name');
-  const options = { ...readerOptionsOf(values, until), onLag: warnOfLag };
+  const options = { ...restorePointOptionsOf(values, until), onLag: warnOfLag };
   if (entry === undefined) await showCommits(options, database, { tables, minRows, since }, output);
   else if (typeof database !== 'string') throw new UsageError('--entry requires a database name instead of --match');
   else if ((since ?? until ?? minRows) === undefined) await showRows(options, database, { entry, tables }, output);
@@ -120,7 +120,7 @@ async function* windowsWithProgress(
   try {
     for (;;) {
       const { done, value } = await withProgress('comparing', update => {
-        report = (share, { entry, pages }) => update(share, 1, `entry ${entry}: ${counted(pages, 'page')}`);
+        report = (share, { entry, pages }) => update(share, 1, `entry ${entry}: ${countWithNoun(pages, 'page')}`);
         return windows.next();
       });
       if (done === true) return;
@@ -179,7 +179,7 @@ function rowText({ table, kind, key, before = {}, after = {} }: EntryRow): strin
 }
 
 function abbreviateValue(value: EntryRow['key'][string]): string {
-  if (value instanceof Uint8Array) return `<blob of ${counted(value.length, 'byte')}>`;
+  if (value instanceof Uint8Array) return `<blob of ${countWithNoun(value.length, 'byte')}>`;
   if (typeof value !== 'string') return value === null ? 'NULL' : String(value);
   // Replace control characters, so that stored text cannot break the line or control the terminal.
   const text = `'${value.slice(0, MAX_VALUE_LENGTH)}'`.replaceAll(/\p{Cc}/gu, ' ');

@@ -3,10 +3,10 @@
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { bytesText } from '../base/lib/bytes-text.ts';
-import { counted } from '../base/lib/counted.ts';
+import { countWithNoun } from '../base/lib/counted.ts';
 import {
   importDatabase,
-  ONE_TRANSACTION_BYTES,
+  MAX_SINGLE_TRANSACTION_BYTES,
   SourceDatabase,
   type ImportResult,
   type DatabaseImportOptions,
@@ -41,7 +41,7 @@ Normally the file is uploaded as is, and the database becomes visible once the l
 --replace is limited to 1GiB.
 
 Other page sizes, auto_vacuum, C dqlite servers and --add use SQL statements instead, which is much slower. A file of up
-to ${ONE_TRANSACTION_BYTES / 1024 / 1024}MiB is then loaded in one transaction. A larger file is loaded in transactions of about 4MiB, so other clients can
+to ${MAX_SINGLE_TRANSACTION_BYTES / 1024 / 1024}MiB is then loaded in one transaction. A larger file is loaded in transactions of about 4MiB, so other clients can
 write in between and can see partial data. After an error or Ctrl-C, the partial data is removed. After kill -9, the
 partial data and a marker table remain until you import again with --restart.
 
@@ -75,7 +75,7 @@ export async function run(args: string[]): Promise<number> {
     }
     const target = { host, servers, database };
     const { tables, rows, notes } = await importFile(files, { ...modes, target, sourceName: path.basename(file) });
-    console.log(`${database}: ${counted(tables, 'table')} with ${rows} rows imported from ${file}`);
+    console.log(`${database}: ${countWithNoun(tables, 'table')} with ${rows} rows imported from ${file}`);
     for (const note of notes) console.log(`note: ${note}`);
     return 0;
   } finally {
@@ -101,7 +101,7 @@ async function importFile(files: SourceFiles, options: Omit<DatabaseImportOption
         source,
         temporaryDirectory: tmpdir(),
         isStopped: () => isStopped,
-        checkSource: () => files.check(),
+        checkSource: () => files.checkUnchanged(),
         onProgress: ({ bytes, table, rows }) => {
           if (table === undefined) update(bytes, source.size, bytesText(bytes));
           else update(read, source.size, `${bytesText(read)}, ${rows} rows, ${table}`);

@@ -1,7 +1,7 @@
 /** Prints the result of `inspect`. */
 
 import path from 'node:path';
-import { counted } from '../base/lib/counted.ts';
+import { countWithNoun } from '../base/lib/counted.ts';
 import type {
   DamagedPages,
   EntryReport,
@@ -9,11 +9,11 @@ import type {
   SegmentReport,
   SnapshotReport,
   DirectoryState,
-  Survey,
+  DirectorySurvey,
 } from '../recovery/index.ts';
 import { alignColumns } from './shell/width.ts';
 
-type Configuration = Survey['configurations'][number]['configuration'];
+type Configuration = DirectorySurvey['configurations'][number]['configuration'];
 
 const MAX_PAGES_SHOWN = 8;
 
@@ -38,7 +38,11 @@ const fileLabel = (file: string, what: string): string =>
   FILE_LABELS.find(([name]) => name.test(file))?.[1] ?? what.replace('not a file of dqlite', 'not a dqlite file');
 
 /** Formats the whole report. `entries` holds the lines that `entryText` returned. */
-export function inspectText(report: Survey, state: DirectoryState, entries: readonly string[] | undefined): string {
+export function inspectText(
+  report: DirectorySurvey,
+  state: DirectoryState,
+  entries: readonly string[] | undefined,
+): string {
   return [
     [
       `${report.directory}: ${stateText(state, report)}`,
@@ -74,7 +78,7 @@ function section(title: string, lines: readonly string[], otherwise: string): st
   return [title, ...(lines.length === 0 ? [otherwise] : lines).map(line => `  ${line}`)];
 }
 
-function stateText(state: DirectoryState, report: Survey): string {
+function stateText(state: DirectoryState, report: DirectorySurvey): string {
   switch (state.kind) {
     case 'empty':
       return 'no log found: the directory is new, or is not a data directory';
@@ -94,11 +98,11 @@ const CONVERT_LINES = [
 ];
 
 /** Returns whether the newest snapshot has damaged pages that a node would not detect at startup. */
-function hasUncheckedDamage({ snapshots, otherFiles }: Survey): boolean {
+function hasUncheckedDamage({ snapshots, otherFiles }: DirectorySurvey): boolean {
   return snapshots.at(-1)?.damagedPages !== undefined && otherFiles.every(({ file }) => file !== 'pages-suspect');
 }
 
-function uncheckedDamageLines({ directory }: Survey): string[] {
+function uncheckedDamageLines({ directory }: DirectorySurvey): string[] {
   return [
     'A node verifies its pages at startup only if the file pages-suspect exists. To have it repair or replace the damaged',
     `data, first run: touch ${path.join(directory, 'pages-suspect')}`,
@@ -106,10 +110,12 @@ function uncheckedDamageLines({ directory }: Survey): string[] {
 }
 
 /** Describes the log entries that C dqlite cannot apply, and how to remove them. */
-export function compatibilitySections({ shrink, part, fork }: Survey): string[][] {
-  return [shrink && shrinkLines(shrink), part && partialTransactionLines(part), fork && forkLines(fork)].filter(
-    lines => lines !== undefined,
-  );
+export function compatibilitySections({ shrink, part, fork }: DirectorySurvey): string[][] {
+  return [
+    shrink && shrinkEntryLines(shrink),
+    part && partialTransactionLines(part),
+    fork && forkEntryLines(fork),
+  ].filter(lines => lines !== undefined);
 }
 
 function damagedPagesText(ranges: readonly DamagedPages[]): string {
@@ -119,14 +125,14 @@ function damagedPagesText(ranges: readonly DamagedPages[]): string {
   return `${shown.join(', ')}${ranges.length > shown.length ? ', and more' : ''}`;
 }
 
-export function zeroedText(zeroed: readonly DamagedPages[]): string {
+export function zeroedPagesText(zeroed: readonly DamagedPages[]): string {
   return (
     `WARNING: damaged pages were written as zeros: ${damagedPagesText(zeroed)}.\n` +
     'The file is corrupt. Extract the remaining rows with the ".recover" command of sqlite3.'
   );
 }
 
-function shrinkLines({ index, database }: NonNullable<Survey['shrink']>): string[] {
+function shrinkEntryLines({ index, database }: NonNullable<DirectorySurvey['shrink']>): string[] {
   return [
     `Do not start C dqlite 1.11.1 on this directory: entry ${index} makes ${JSON.stringify(database)} smaller, after`,
     'which C dqlite stops taking snapshots. Start dqlite-node on the directory and stop it with SIGTERM: that',
@@ -134,14 +140,14 @@ function shrinkLines({ index, database }: NonNullable<Survey['shrink']>): string
   ];
 }
 
-function forkLines({ index, database }: NonNullable<Survey['fork']>): string[] {
+function forkEntryLines({ index, database }: NonNullable<DirectorySurvey['fork']>): string[] {
   return [
     `Do not start C dqlite or a version before 0.5.0 on this directory: entry ${index} creates ${JSON.stringify(database)}`,
     'as a fork. To remove the entry, start this version on the directory and stop it cleanly.',
   ];
 }
 
-function partialTransactionLines({ index, database }: NonNullable<Survey['part']>): string[] {
+function partialTransactionLines({ index, database }: NonNullable<DirectorySurvey['part']>): string[] {
   return [
     `Do not start C dqlite on this directory: entry ${index} is part of a large transaction in`,
     `${JSON.stringify(database)}, which C dqlite cannot apply. Start dqlite-node on the directory and stop it`,
@@ -157,7 +163,7 @@ function olderSnapshotLines(damage: string): string[] {
   ];
 }
 
-function damageLines(state: Extract<DirectoryState, { kind: 'damaged' }>, { snapshots }: Survey): string[] {
+function damageLines(state: Extract<DirectoryState, { kind: 'damaged' }>, { snapshots }: DirectorySurvey): string[] {
   const { message, hint, snapshotIndex, salvageableIndex, highestIndex } = state;
   const from = snapshotIndex === 0 ? 'the log' : `the snapshot at entry ${snapshotIndex} and the log`;
   const recoverable =
@@ -189,7 +195,7 @@ function metadataText({ file, damage, version, term, vote }: MetadataReport): st
 }
 
 /** Describes the configuration that a node would start with, and where it is stored. */
-function configurationLines({ configurations, snapshots }: Survey): string[] {
+function configurationLines({ configurations, snapshots }: DirectorySurvey): string[] {
   const snapshot = snapshots.findLast(({ configuration }) => configuration !== undefined);
   const all: { index: number; configuration: Configuration }[] = [];
   if (snapshot?.configuration !== undefined) {
@@ -228,7 +234,7 @@ function segmentLines(segments: readonly SegmentReport[]): string[] {
       const { file, size, used, firstIndex, lastIndex, batches, terms, damage, end } = segment;
       const isEmpty = lastIndex < firstIndex;
       const entries = isEmpty ? 'no entries' : `entries ${firstIndex} to ${lastIndex}`;
-      const inBatches = isEmpty ? '' : `${counted(batches, 'batch', 'batches')}, term ${terms.join(' ')}`;
+      const inBatches = isEmpty ? '' : `${countWithNoun(batches, 'batch', 'batches')}, term ${terms.join(' ')}`;
       const bytes = used === size ? `${size} bytes` : `${used} of ${size} bytes`;
       const isIntact = damage === undefined && (end === 'complete' || end === 'zeroTail');
       const where = end === 'complete' ? '' : ` at offset ${segment.endOffset}`;
@@ -245,7 +251,7 @@ function segmentLines(segments: readonly SegmentReport[]): string[] {
   );
 }
 
-function databaseLines({ databases }: Survey): string[] {
+function databaseLines({ databases }: DirectorySurvey): string[] {
   return alignColumns(
     databases.map(({ name, transactions, pageImages, snapshotPages }) => [
       JSON.stringify(name),
@@ -274,5 +280,5 @@ function contentText({ command, database, pageNumbers, part, source, configurati
   const more = pageNumbers.length > MAX_PAGES_SHOWN ? ' ...' : '';
   if (source !== undefined) return `fork of ${JSON.stringify(source)} to ${JSON.stringify(database)}`;
   const what = part === undefined ? command : part.isLast ? 'last part of a transaction' : 'part of a transaction';
-  return `${what}${name}, ${counted(pageNumbers.length, 'page')} (${shown}${more}); `;
+  return `${what}${name}, ${countWithNoun(pageNumbers.length, 'page')} (${shown}${more}); `;
 }

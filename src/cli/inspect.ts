@@ -3,9 +3,15 @@
 import { nodeHost, silentLogger } from '../base/host/index.ts';
 import { bytesText } from '../base/lib/bytes-text.ts';
 import { toJson } from '../base/lib/json.ts';
-import { assess, dumpDatabase, survey, type DirectoryDumpOptions, type EntryReport } from '../recovery/index.ts';
-import { entryText, inspectText, zeroedText } from './inspect-text.ts';
-import { flag, optionsHelp, parseArguments, checkRequires } from './options.ts';
+import {
+  assessDirectory,
+  dumpDatabase,
+  surveyDirectory,
+  type DirectoryDumpOptions,
+  type EntryReport,
+} from '../recovery/index.ts';
+import { entryText, inspectText, zeroedPagesText } from './inspect-text.ts';
+import { flag, optionsHelp, parseArguments, checkDependentOptions } from './options.ts';
 import { withProgress } from './progress.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
@@ -33,25 +39,25 @@ export async function run(args: string[]): Promise<number> {
       if (values[name] === true) throw new UsageError(`--${name} cannot be combined with --dump`);
     }
     const [directory, database, path] = positionalArguments(positionals, ['dir', 'database', 'file']);
-    return dump({ directory, database, path, force: values.force === true, salvage: values.salvage === true });
+    return runDump({ directory, database, path, force: values.force === true, salvage: values.salvage === true });
   }
-  checkRequires(values, 'dump', ['force', 'salvage']);
+  checkDependentOptions(values, 'dump', ['force', 'salvage']);
   const [directory] = positionalArguments(positionals, ['dir']);
-  return show(directory, values.entries === true, values.json === true);
+  return printReport(directory, values.entries === true, values.json === true);
 }
 
-async function show(directory: string, withEntries: boolean, asJson: boolean): Promise<number> {
+async function printReport(directory: string, withEntries: boolean, asJson: boolean): Promise<number> {
   const host = nodeHost();
   const entries: EntryReport[] = [];
   const { report, state } = await withProgress('reading', async update => {
-    const report = await survey({
+    const report = await surveyDirectory({
       ...host,
       directory,
       logger: silentLogger,
       onEntry: withEntries ? entry => entries.push(entry) : undefined,
       onProgress: (done, total) => update(done, total, bytesText(done)),
     });
-    return { report, state: await assess(host, report) };
+    return { report, state: await assessDirectory(host, report) };
   });
   if (asJson) {
     const value = { ...report, ...(withEntries ? { entries } : {}), state };
@@ -62,7 +68,7 @@ async function show(directory: string, withEntries: boolean, asJson: boolean): P
   return state.kind === 'damaged' ? 1 : 0;
 }
 
-async function dump(options: Omit<DirectoryDumpOptions, 'host' | 'onProgress'>): Promise<number> {
+async function runDump(options: Omit<DirectoryDumpOptions, 'host' | 'onProgress'>): Promise<number> {
   const { pages, index, zeroed } = await withProgress('dumping', update =>
     dumpDatabase({
       ...options,
@@ -71,6 +77,6 @@ async function dump(options: Omit<DirectoryDumpOptions, 'host' | 'onProgress'>):
     }),
   );
   console.log(`${options.database} as of entry ${index}: ${pages} pages written to ${options.path}`);
-  if (zeroed.length > 0) console.log(zeroedText(zeroed));
+  if (zeroed.length > 0) console.log(zeroedPagesText(zeroed));
   return 0;
 }

@@ -1,9 +1,9 @@
 /** Runs a command on the databases that `--match` selects: progress, interruption and the list of failures. */
 
-import { counted } from '../base/lib/counted.ts';
+import { countWithNoun } from '../base/lib/counted.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { DatabasesError, type EachOptions } from '../client/index.ts';
-import { integer, text, type Values, type OptionTable } from './options.ts';
+import { integer, text, type OptionValues, type OptionTable } from './options.ts';
 import { withProgress } from './progress.ts';
 import { UsageError } from './usage.ts';
 
@@ -12,11 +12,11 @@ export const MATCH_OPTIONS: OptionTable<{ match: string; concurrency: number }> 
   concurrency: integer(1, 1000)`with --match, the number of databases in progress at once (default: 8)`,
 };
 
-const INTERRUPTED_EXIT = 130;
+const INTERRUPTED_EXIT_CODE = 130;
 /** How often to print a progress line if stderr is not a terminal. */
 const PROGRESS_LINE_INTERVAL_MS = 5000;
 
-interface Task<T> {
+interface PerDatabaseTask<T> {
   /** The label of the progress bar. */
   readonly title: string;
   /** Tells the user how to finish an incomplete run. */
@@ -28,7 +28,7 @@ interface Task<T> {
 }
 
 /** Returns the `--match` pattern, if given. Throws UsageError. */
-export function matchOption({ match, concurrency }: Values<typeof MATCH_OPTIONS>): string | undefined {
+export function matchOption({ match, concurrency }: OptionValues<typeof MATCH_OPTIONS>): string | undefined {
   if (match === '') throw new UsageError('--match requires a pattern');
   if (match === undefined && concurrency !== undefined) throw new UsageError('--concurrency requires --match');
   return match;
@@ -41,7 +41,10 @@ export function printLine(print: (line: string) => void, line: string): void {
 }
 
 /** Runs a task on all matching databases, and returns the exit code. */
-export async function runMatching<T>(values: Values<typeof MATCH_OPTIONS>, task: Task<T>): Promise<number> {
+export async function runOnMatchingDatabases<T>(
+  values: OptionValues<typeof MATCH_OPTIONS>,
+  task: PerDatabaseTask<T>,
+): Promise<number> {
   const { match = '', concurrency } = values;
   const controller = new AbortController();
   const interrupt = (): void => controller.abort();
@@ -73,7 +76,7 @@ export async function runMatching<T>(values: Values<typeof MATCH_OPTIONS>, task:
   } catch (error) {
     if (error instanceof DatabasesError) printFailures(error, task.resumeHint);
     else if (!controller.signal.aborted) throw error;
-    return controller.signal.aborted ? INTERRUPTED_EXIT : 1;
+    return controller.signal.aborted ? INTERRUPTED_EXIT_CODE : 1;
   } finally {
     process.off('SIGINT', interrupt).off('SIGTERM', interrupt);
   }
@@ -84,8 +87,8 @@ function printFailures({ failed, remaining }: DatabasesError, resume: string): v
   const hints = new Set(failed.flatMap(({ error }) => (error instanceof DqliteError && error.hint) || []));
   for (const hint of hints) console.error(`  hint: ${hint}`);
   const counts = [
-    ...(failed.length > 0 ? [`${counted(failed.length, 'database')} failed`] : []),
-    ...(remaining.length > 0 ? [`${counted(remaining.length, 'database')} did not finish`] : []),
+    ...(failed.length > 0 ? [`${countWithNoun(failed.length, 'database')} failed`] : []),
+    ...(remaining.length > 0 ? [`${countWithNoun(remaining.length, 'database')} did not finish`] : []),
   ];
   console.error(`dqlite-node: ${counts.join(', and ')}: ${resume}`);
 }

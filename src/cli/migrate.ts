@@ -1,6 +1,6 @@
 /** `dqlite-node migrate`: applies migrations, for deployments. */
 
-import { counted } from '../base/lib/counted.ts';
+import { countWithNoun } from '../base/lib/counted.ts';
 import {
   connect,
   connectMany,
@@ -12,8 +12,8 @@ import {
   type MigrationStatus,
 } from '../client/index.ts';
 import { clientProtectionOf, CONNECTION_OPTIONS, serversOf } from './connection-options.ts';
-import { MATCH_OPTIONS, matchOption, printLine, runMatching } from './match.ts';
-import { flag, repeated, text, optionsHelp, parseArguments, type Values } from './options.ts';
+import { MATCH_OPTIONS, matchOption, printLine, runOnMatchingDatabases } from './match.ts';
+import { flag, repeated, text, optionsHelp, parseArguments, type OptionValues } from './options.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
@@ -68,7 +68,7 @@ export async function run(args: string[]): Promise<number> {
   });
   if (dryRun && names.length > 0) {
     // Print the summary to stderr, because scripts read the migration names from stdout.
-    const count = counted(names.length, 'migration');
+    const count = countWithNoun(names.length, 'migration');
     console.error(`Dry run: would ${baseline ? `mark ${count} as applied` : `apply ${count}`}. Nothing was changed.`);
   }
   if (names.length === 0) console.log(baseline ? 'nothing to mark' : 'nothing to apply');
@@ -82,7 +82,7 @@ async function rejectPattern(name: string, options: Omit<ConnectOptions, 'databa
   const matching = await databases.list(name);
   if (matching.length === 0 || matching.some(database => database.name === name)) return;
   throw new UsageError(
-    `there is no database "${name}". To migrate the ${counted(matching.length, 'database')} with such a name, add --match before it`,
+    `there is no database "${name}". To migrate the ${countWithNoun(matching.length, 'database')} with such a name, add --match before it`,
   );
 }
 
@@ -99,29 +99,37 @@ const statusLines = ({ state, name, reason, hint }: MigrationStatus): string[] =
   ...(hint === undefined ? [] : [`${''.padEnd(8)} hint: ${hint}`]),
 ];
 
-function migrateMatching(databases: Databases, directory: string, values: Values<typeof OPTIONS>): Promise<number> {
+function migrateMatching(
+  databases: Databases,
+  directory: string,
+  values: OptionValues<typeof OPTIONS>,
+): Promise<number> {
   const { baseline = false, to, 'dry-run': dryRun = false, 'ignore-history': ignoreHistory } = values;
   const warning = (message: string, database: string): void =>
     printLine(console.error, `dqlite-node: warning: ${database}: ${message}`);
   const [present, past] = baseline ? ['mark migrations in', 'Marked migrations in'] : ['migrate', 'Migrated'];
-  return runMatching<string[]>(values, {
+  return runOnMatchingDatabases<string[]>(values, {
     title: 'migrating',
     resumeHint: 'to continue, fix any cause and run the command again',
     run: each => databases.migrate(directory, { ...each, baseline: to ?? baseline, dryRun, ignoreHistory, warning }),
     formatResult: names => names,
     summary: results => {
-      const share = `${results.filter(({ length }) => length > 0).length} of ${counted(results.length, 'database')}`;
+      const share = `${results.filter(({ length }) => length > 0).length} of ${countWithNoun(results.length, 'database')}`;
       return dryRun ? `Dry run: would ${present} ${share}. Nothing was changed.` : `${past} ${share}.`;
     },
   });
 }
 
 /** Prints only the migrations that are pending or have a problem. */
-async function printStatuses(databases: Databases, directory: string, values: Values<typeof OPTIONS>): Promise<number> {
+async function printStatuses(
+  databases: Databases,
+  directory: string,
+  values: OptionValues<typeof OPTIONS>,
+): Promise<number> {
   const needsAttention = (entry: MigrationStatus): boolean => entry.state === 'pending' || isProblem(entry);
   const options = { ignoreHistory: values['ignore-history'] };
   let hasProblem = false;
-  const code = await runMatching<MigrationStatus[]>(values, {
+  const code = await runOnMatchingDatabases<MigrationStatus[]>(values, {
     title: 'checking',
     resumeHint: 'their state is unknown',
     run: each =>
@@ -129,7 +137,7 @@ async function printStatuses(databases: Databases, directory: string, values: Va
     formatResult: entries => entries.flatMap(statusLines),
     summary: results => {
       hasProblem = results.some(entries => entries.some(isProblem));
-      return `Up to date: ${results.filter(({ length }) => length === 0).length} of ${counted(results.length, 'database')}.`;
+      return `Up to date: ${results.filter(({ length }) => length === 0).length} of ${countWithNoun(results.length, 'database')}.`;
     },
   });
   return code || Number(hasProblem);

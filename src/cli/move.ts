@@ -2,7 +2,7 @@
 
 import { sleep } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import { readReport } from '../client/cluster/index.ts';
+import { parseNodeReport } from '../client/cluster/index.ts';
 import { requestReport, LeaderAccess, requireFencing, type WireConnection } from '../client/internal.ts';
 import type { ApplicationStatus } from '../protocol/lease/index.ts';
 import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
@@ -54,15 +54,17 @@ export async function run(args: string[]): Promise<number> {
   ) {
     // Ignore a failed request: leadership moves along with the application, so the leader may be changing.
     const json = await withLeader(requestReport).catch(() => undefined);
-    const status = json === undefined ? undefined : readReport(json).applications?.find(one => one.name === name);
+    const status = json === undefined ? undefined : parseNodeReport(json).applications?.find(one => one.name === name);
     if (status === undefined || !isMoveComplete(status, address, epoch)) continue;
     console.log(`${name} is running on ${address}`);
     return 0;
   }
-  throw new DqliteError('TIMEOUT', `"${name}" is not running on ${address} after ${seconds} s`, { hint: HINT });
+  throw new DqliteError('TIMEOUT', `"${name}" is not running on ${address} after ${seconds} s`, {
+    hint: MOVE_FAILURE_HINT,
+  });
 }
 
-const HINT = 'check "dqlite-node status" and the log of that machine';
+const MOVE_FAILURE_HINT = 'check "dqlite-node status" and the log of that machine';
 
 /** Returns whether the application runs on `address`. `firstEpoch` precedes the move. Throws DqliteError if the move failed. */
 function isMoveComplete(
@@ -77,5 +79,5 @@ function isMoveComplete(
   if (movingTo !== undefined || !isSettled) return false;
   const failure = machines.find(machine => machine.address === address && machine.state === 'backoff')?.failure;
   const reason = failure === undefined ? 'the move was interrupted' : `on ${address} it ${failure}`;
-  throw new DqliteError('CONFIGURATION', `"${name}" is on ${active}: ${reason}`, { hint: HINT });
+  throw new DqliteError('CONFIGURATION', `"${name}" is on ${active}: ${reason}`, { hint: MOVE_FAILURE_HINT });
 }

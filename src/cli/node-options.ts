@@ -1,20 +1,27 @@
 /** The options of `serve` and `run` that configure the node. */
 
-import { fileText, isServiceName, LOG_LEVELS, parseAddress, type Logger, type LogLevel } from '../base/host/index.ts';
+import {
+  readCredentialFile,
+  isSrvName,
+  LOG_LEVELS,
+  parseAddress,
+  type Logger,
+  type LogLevel,
+} from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { valueLines, withoutQuotes } from '../base/lib/user-text.ts';
 import type { NodeOptions } from '../node/index.ts';
-import { isClusterPrefix, isHttpToken, RANGES } from '../node/options.ts';
+import { isClusterPrefix, isHttpToken, NODE_OPTION_RANGES } from '../node/options.ts';
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
 import {
   addressOption,
   checkMemberAddress,
   serversOption,
   TLS_OPTIONS,
-  type ProtectionValues,
+  type CredentialValues,
 } from './connection-options.ts';
 import {
-  checkRequires,
+  checkDependentOptions,
   choice,
   duration,
   flag,
@@ -25,15 +32,15 @@ import {
   size,
   text,
   type OptionTable,
-  type Values,
+  type OptionValues,
 } from './options.ts';
 import { idOption, requiredOption, timeOption, UsageError } from './usage.ts';
 
-const unsigned = (min: bigint) => custom('N', (name, value) => idOption(name, value, min));
-const timeLimit = duration(0, 3_600_000);
-const downtime = duration(1, 12_000 * 86_400);
+const uint64Option = (min: bigint) => custom('N', (name, value) => idOption(name, value, min));
+const timeLimitOption = duration(0, 3_600_000);
+const downtimeOption = duration(1, 12_000 * 86_400);
 
-const NODE = section('Node', {
+const NODE_SECTION = section('Node', {
   address: text('HOST:PORT')`address that clients and other nodes use to reach this node`,
   dir: text('PATH')`data directory, compatible with C dqlite`,
   join: repeated('HOST:PORT,...')`addresses of the cluster's nodes, which may include this one. Pass it at every start,
@@ -42,12 +49,12 @@ const NODE = section('Node', {
     single-node cluster`,
   bind: text('ADDRESS')`address to listen on: host:port or @abstract-name (default: --address). Port 0 or a bare @
     selects an unused address`,
-  id: unsigned(1n)`node id (default: the id stored in the directory; a new node generates one)`,
+  id: uint64Option(1n)`node id (default: the id stored in the directory; a new node generates one)`,
   new: flag`wait to be added with "cluster add". Use it only for the first start, with an --id that has never been used.
     Do not put it in a systemd unit file: restarting a wiped node with --new can lose committed data`,
 });
 
-const SECURITY = section('Security (see docs/operations/security.md)', {
+const SECURITY_SECTION = section('Security (see docs/operations/security.md)', {
   'secret-file': text('FILE')`cluster secret from "dqlite-node secret": encrypts all connections and authenticates nodes
     and clients (or put the contents in DQLITE_SECRET)`,
   ...TLS_OPTIONS,
@@ -58,7 +65,7 @@ const SECURITY = section('Security (see docs/operations/security.md)', {
     who can reach the node can read and write`,
 });
 
-const HTTP = section('HTTP (see docs/reference/http-api.md)', {
+const HTTP_SECTION = section('HTTP (see docs/reference/http-api.md)', {
   http: text('HOST:PORT')`serve the HTTP API (JSON and libSQL), the web console, health checks and metrics`,
   'http-token-file': text('FILE')`accepted bearer tokens, one per line, at least 16 characters each. Without
     authentication, --http must be a loopback address`,
@@ -68,34 +75,36 @@ const HTTP = section('HTTP (see docs/reference/http-api.md)', {
   'http-url': text('URL')`public URL of this node, which clients use to stay on it during a transaction`,
 });
 
-const BACKUP = section('Backup (use the same options on all nodes; see docs/operations/backup.md)', {
+const BACKUP_SECTION = section('Backup (use the same options on all nodes; see docs/operations/backup.md)', {
   archive: text('LOCATION')`archive every commit to a directory or s3://bucket/path, for point-in-time recovery`,
-  'archive-days': duration(...RANGES.archiveDays)`how long to keep restore points (default: 30d)`,
+  'archive-days': duration(...NODE_OPTION_RANGES.archiveDays)`how long to keep restore points (default: 30d)`,
   'auto-restore': flag`if all nodes are empty and the archive holds their data, restore it. Without this option, the
     nodes refuse to bootstrap in that case (docs/operations/disaster-recovery.md)`,
   'archive-ignore': text('ID,...')`archived clusters to ignore: they do not block a bootstrap and are not restored`,
 });
 
-const WITNESS = section('Two machines (see docs/guides/two-machines.md)', {
+const WITNESS_SECTION = section('Two machines (see docs/guides/two-machines.md)', {
   witness: text('LOCATION')`s3://bucket/path or a shared directory that decides which of two voters continues when the
     other is lost. Use it on both nodes. A setting made with "cluster witness" overrides it`,
 });
 
-const ROLES = section(
+const ROLES_SECTION = section(
   "Roles (the leader's options apply, so set the same ones on all nodes; see docs/operations/membership.md)",
   {
-    voters: integer(...RANGES.voters)`number of voting members (default: 3)`,
+    voters: integer(...NODE_OPTION_RANGES.voters)`number of voting members (default: 3)`,
     standbys: integer(0, 99)`number of non-voting members that replicate all data (default: 3)`,
-    'replace-after-seconds': downtime`how long a member can be down before its role is reassigned (default: 60s)`,
-    'remove-after-seconds': downtime`how long a replaced member can be down before it is removed (default: never)`,
+    'replace-after-seconds': downtimeOption`how long a member can be down before its role is reassigned (default: 60s)`,
+    'remove-after-seconds': downtimeOption`how long a replaced member can be down before it is removed (default: never)`,
     'manual-roles': flag`turn off automatic role management; use "cluster assign" instead`,
-    'failure-domain': unsigned(0n)`this node's rack or zone: voters are spread across as many domains as possible`,
-    weight: unsigned(0n)`this node's weight: nodes with a lower weight are promoted first (default: 0)`,
+    'failure-domain': uint64Option(0n)`this node's rack or zone: voters are spread across as many domains as possible`,
+    weight: uint64Option(0n)`this node's weight: nodes with a lower weight are promoted first (default: 0)`,
   },
 );
 
-const REPLICATION = section('Replication', {
-  'latency-ms': duration(...RANGES.latencyMs)`network latency between nodes, 1ms to 1h; determines the heartbeat and
+const REPLICATION_SECTION = section('Replication', {
+  'latency-ms': duration(
+    ...NODE_OPTION_RANGES.latencyMs,
+  )`network latency between nodes, 1ms to 1h; determines the heartbeat and
     election timeout`,
   leases: flag`serve reads without contacting the other voters, for up to 0.8 election timeouts. Faster, but reads can
     be stale after the machine is suspended and resumed, and failover takes 3s to 6s. Takes effect only if a majority
@@ -106,12 +115,12 @@ const REPLICATION = section('Replication', {
   'snapshot-trailing': integer(4)`number of log entries to keep on disk after a snapshot is taken (default: 20000)`,
 });
 
-const LIMITS = section('Limits', {
-  'busy-timeout-ms': timeLimit`how long a write waits for another client's transaction (default: 5s)`,
-  'max-statement-ms': timeLimit`time limit for a statement on a worker thread, where slow reads, writes and transactions
+const LIMITS_SECTION = section('Limits', {
+  'busy-timeout-ms': timeLimitOption`how long a write waits for another client's transaction (default: 5s)`,
+  'max-statement-ms': timeLimitOption`time limit for a statement on a worker thread, where slow reads, writes and transactions
     run without blocking other clients (default: 60s, or --max-step-ms if that is longer; 0: no limit). VACUUM and
     schema changes have no limit, unless you set one below 60s`,
-  'max-step-ms': timeLimit`time limit for one step of a statement that cannot move to such a thread, and blocks all
+  'max-step-ms': timeLimitOption`time limit for one step of a statement that cannot move to such a thread, and blocks all
     clients (default: 2s; 0: no limit)`,
   'max-database-bytes': size`total size of all databases. Above it, writes that need more space fail, but DELETE and
     VACUUM still work (default: limited by the disk only)`,
@@ -127,30 +136,32 @@ const LIMITS = section('Limits', {
   'sqlite-heap-bytes': size`SQLite heap, shared by all databases (default: 1GiB)`,
 });
 
-const SQL = section('SQL and logging', {
+const SQL_SECTION = section('SQL and logging', {
   'no-double-quoted-strings': flag`for third-party clients, reject a double-quoted name that is not a column instead of
     treating it as a string`,
-  'slow-query-ms': duration(...RANGES.slowStatementMs)`log statements that take at least this long, without their
+  'slow-query-ms': duration(
+    ...NODE_OPTION_RANGES.slowStatementMs,
+  )`log statements that take at least this long, without their
     parameters`,
   'log-level': choice('LEVEL', LOG_LEVELS)`${LOG_LEVELS.join(', ')} (default: info); the log goes to stderr`,
 });
 
 const ALL_OPTIONS = {
-  ...NODE,
-  ...SECURITY,
-  ...HTTP,
-  ...BACKUP,
-  ...WITNESS,
+  ...NODE_SECTION,
+  ...SECURITY_SECTION,
+  ...HTTP_SECTION,
+  ...BACKUP_SECTION,
+  ...WITNESS_SECTION,
   ...S3_OPTIONS,
-  ...ROLES,
-  ...REPLICATION,
-  ...LIMITS,
-  ...SQL,
+  ...ROLES_SECTION,
+  ...REPLICATION_SECTION,
+  ...LIMITS_SECTION,
+  ...SQL_SECTION,
 };
-type AllValues = Values<typeof ALL_OPTIONS>;
+type AllValues = OptionValues<typeof ALL_OPTIONS>;
 
 /** The node options that `serve` and `run` read directly. The remaining options are private to this module. */
-export interface NodeValues extends ProtectionValues {
+export interface NodeValues extends CredentialValues {
   readonly address?: string | undefined;
   readonly dir?: string | undefined;
   readonly join?: string[] | undefined;
@@ -171,10 +182,10 @@ export function nodeOptionsOf(given: NodeValues, logger: Logger): NodeOptions {
   if (bind === undefined) checkMemberAddress(address, '--address');
   const join = values.join && serversOption(values.join, '--join');
   if (values.new && join !== undefined) throw new UsageError('--new cannot be combined with --join');
-  checkRequires(values, 'id', ['new']);
+  checkDependentOptions(values, 'id', ['new']);
   if (values.leases && values['no-leases']) throw new UsageError('--leases cannot be combined with --no-leases');
   warnOfMissingPort('--address', address, logger);
-  for (const server of join ?? []) if (!isServiceName(server)) warnOfMissingPort('--join', server, logger);
+  for (const server of join ?? []) if (!isSrvName(server)) warnOfMissingPort('--join', server, logger);
   if (values.witness === '') throw new UsageError('--witness requires a shared directory or an s3:// URL');
   return {
     id: values.id,
@@ -217,9 +228,10 @@ function warnOfMissingPort(option: string, address: string, logger: Logger): voi
 /** Reads the files specified in the options. Throws UsageError or DqliteError CONFIGURATION. */
 export function httpOptionsOf(given: NodeValues): NodeOptions['http'] {
   const values: AllValues = given;
-  checkRequires(values, 'http', Object.keys(HTTP));
+  checkDependentOptions(values, 'http', Object.keys(HTTP_SECTION));
   if (values.http === undefined) return undefined;
-  const read = (file: string | undefined): string | undefined => (file === undefined ? undefined : fileText(file));
+  const read = (file: string | undefined): string | undefined =>
+    file === undefined ? undefined : readCredentialFile(file);
   const tokenFile = values['http-token-file'];
   return {
     address: addressOption(values.http, '--http'),
@@ -233,7 +245,7 @@ export function httpOptionsOf(given: NodeValues): NodeOptions['http'] {
 
 /** Reads one token per line. Throws DqliteError CONFIGURATION with the line number, but never the token. */
 function readTokens(file: string): string[] {
-  const lines = valueLines(fileText(file));
+  const lines = valueLines(readCredentialFile(file));
   if (lines.length === 0) throw new DqliteError('CONFIGURATION', `${file} contains no tokens`);
   return lines.flatMap(({ text, line }) => {
     const token = withoutQuotes(text);
@@ -246,7 +258,11 @@ function readTokens(file: string): string[] {
 
 function archiveOptionsOf(values: AllValues): NodeOptions['archive'] {
   if (values.archive === '') throw new UsageError('--archive requires a directory or an s3:// URL');
-  checkRequires(values, 'archive', Object.keys({ ...BACKUP, ...(values.witness === undefined && S3_OPTIONS) }));
+  checkDependentOptions(
+    values,
+    'archive',
+    Object.keys({ ...BACKUP_SECTION, ...(values.witness === undefined && S3_OPTIONS) }),
+  );
   if (values.archive === undefined) return undefined;
   const ignore = values['archive-ignore']?.split(',').map(id => id.trim().toLowerCase());
   if (ignore?.every(isClusterPrefix) === false) {

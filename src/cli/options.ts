@@ -22,72 +22,76 @@ export interface Option<Value> {
   readonly parse?: (name: string, text: string) => Value;
 }
 
-type Table = Readonly<Record<string, Option<unknown>>>;
+type AnyOptionTable = Readonly<Record<string, Option<unknown>>>;
 
 /** The parsed option values. An option that is not on the command line is undefined. */
-export type Values<T extends Table> = {
+export type OptionValues<T extends AnyOptionTable> = {
   readonly [Name in keyof T]?: (T[Name] extends Option<infer Value> ? Value : never) | undefined;
 };
 
 /** The type of an option table that parses to `V`. Exported tables need this explicit annotation. */
 export type OptionTable<V> = { readonly [Name in keyof V]-?: Option<Exclude<V[Name], undefined>> };
 
-type Builder<Value> = (help: TemplateStringsArray, ...inserted: readonly (string | number)[]) => Option<Value>;
+type OptionBuilder<Value> = (help: TemplateStringsArray, ...inserted: readonly (string | number)[]) => Option<Value>;
 
-function builder<Value>(option: Omit<Option<Value>, 'help'>): Builder<Value> {
+function optionBuilder<Value>(option: Omit<Option<Value>, 'help'>): OptionBuilder<Value> {
   return (help, ...inserted) => ({ ...option, help: String.raw(help, ...inserted) });
 }
 
-export function custom<Value>(placeholder: string, parse: (name: string, text: string) => Value): Builder<Value> {
-  return builder({ type: 'string', placeholder, parse });
+export function custom<Value>(placeholder: string, parse: (name: string, text: string) => Value): OptionBuilder<Value> {
+  return optionBuilder({ type: 'string', placeholder, parse });
 }
 
-export const flag: Builder<boolean> = builder({ type: 'boolean' });
+export const flag: OptionBuilder<boolean> = optionBuilder({ type: 'boolean' });
 
-export const text = (placeholder: string): Builder<string> => builder({ type: 'string', placeholder });
+export const text = (placeholder: string): OptionBuilder<string> => optionBuilder({ type: 'string', placeholder });
 
-export const repeated = (placeholder: string): Builder<string[]> =>
-  builder({ type: 'string', placeholder, multiple: true });
+export const repeated = (placeholder: string): OptionBuilder<string[]> =>
+  optionBuilder({ type: 'string', placeholder, multiple: true });
 
-export const integer = (min: number, max: number = Number.MAX_SAFE_INTEGER): Builder<number> =>
+export const integer = (min: number, max: number = Number.MAX_SAFE_INTEGER): OptionBuilder<number> =>
   custom('N', (name, value) => numberOption(name, value, [min, max])!);
 
 /** A duration option. Its value, `min` and `max` use the unit in the option's name, such as seconds for `--hold-seconds`. */
-export const duration = (min: number, max: number): Builder<number> =>
+export const duration = (min: number, max: number): OptionBuilder<number> =>
   custom('DURATION', (name, value) => durationOption(name as DurationName, value, [min, max])!);
 
-export const size: Builder<number> = custom('SIZE', sizeOption);
+export const size: OptionBuilder<number> = custom('SIZE', sizeOption);
 
-export const choice = <Word extends string>(placeholder: string, words: readonly Word[]): Builder<Word> =>
+export const choice = <Word extends string>(placeholder: string, words: readonly Word[]): OptionBuilder<Word> =>
   custom(placeholder, (name, value) => choiceOption(name, value, words));
 
 /** Lists the options under a heading in the help. */
-export function section<T extends Table>(heading: string, table: T): T {
+export function section<T extends AnyOptionTable>(heading: string, table: T): T {
   return Object.fromEntries(
     Object.entries(table).map(([name, option]) => [name, { section: heading, ...option }]),
   ) as T;
 }
 
 /** Parses options and positional arguments. Throws UsageError or HelpRequest. */
-export function parseArguments<T extends Table>(
+export function parseArguments<T extends AnyOptionTable>(
   args: string[],
   table: T,
   allowPositionals = true,
-): { readonly values: Values<T>; readonly positionals: readonly string[] } {
-  const { values, positionals } = readArguments<Table>(args, table, allowPositionals);
+): { readonly values: OptionValues<T>; readonly positionals: readonly string[] } {
+  const { values, positionals } = readArguments<AnyOptionTable>(args, table, allowPositionals);
   const entries = Object.entries(values).map(([name, value]) => {
     const { parse } = table[name]!;
     return [name, parse === undefined ? value : parse(name, value as string)];
   });
-  return { values: Object.fromEntries(entries) as Values<T>, positionals };
+  return { values: Object.fromEntries(entries) as OptionValues<T>, positionals };
 }
 
 /** Parses a command line that takes only options. Throws UsageError or HelpRequest. */
-export const parseOptions = <T extends Table>(args: string[], table: T): Values<T> =>
+export const parseOptions = <T extends AnyOptionTable>(args: string[], table: T): OptionValues<T> =>
   parseArguments(args, table, false).values;
 
 /** Throws UsageError if one of the `dependent` options is given without `required`. */
-export function checkRequires<V extends object>(values: V, required: keyof V & string, dependent: string[]): void {
+export function checkDependentOptions<V extends object>(
+  values: V,
+  required: keyof V & string,
+  dependent: string[],
+): void {
   const given = dependent.find(name => values[name as keyof V] !== undefined);
   if (given !== undefined && values[required] === undefined) throw new UsageError(`--${given} requires --${required}`);
 }
@@ -97,7 +101,7 @@ const HELP_COLUMN = 27;
 const HELP_LINE = /\S.{0,92}(?= |$)/g;
 
 /** Returns the list of options for `--help`. */
-export function optionsHelp(table: Table): string {
+export function optionsHelp(table: AnyOptionTable): string {
   const lines: string[] = [];
   let heading: string | undefined;
   for (const [name, { short, placeholder = '', help, section }] of Object.entries(table)) {

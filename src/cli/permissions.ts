@@ -3,15 +3,15 @@
 import { createHash, X509Certificate } from 'node:crypto';
 import { statSync } from 'node:fs';
 import type { Cluster, ClusterPermissions, Permission } from '../client/index.ts';
-import { clientOfCertificate, fileText } from '../base/host/index.ts';
+import { clientIdOfCertificate, readCredentialFile } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { valueLines, withoutQuotes } from '../base/lib/user-text.ts';
 import type { TextTable } from './shell/cluster-admin.ts';
 
 const PERMISSIONS: readonly string[] = ['read', 'write', 'owner', 'admin'] satisfies Permission[];
-const CLIENT = /^(?:(?:key|token):[0-9a-f]{64}|shared|everybody)$/;
-const CERTIFICATE = /-----BEGIN CERTIFICATE-----[\s\S]+?-----END CERTIFICATE-----/;
-const TOKEN = /^\S{16,}$/;
+const CLIENT_ID_PATTERN = /^(?:(?:key|token):[0-9a-f]{64}|shared|everybody)$/;
+const CERTIFICATE_PATTERN = /-----BEGIN CERTIFICATE-----[\s\S]+?-----END CERTIFICATE-----/;
+const TOKEN_PATTERN = /^\S{16,}$/;
 
 /** Validates a permission name. Throws DqliteError USAGE. */
 export function parsePermission(name: string): Permission {
@@ -30,7 +30,7 @@ export interface NamedClient {
  * HTTP token. Rejects with DqliteError USAGE or CONFIGURATION.
  */
 export async function resolveClient(word: string, cluster: Pick<Cluster, 'permissions'>): Promise<NamedClient> {
-  if (CLIENT.test(word)) return { client: word };
+  if (CLIENT_ID_PATTERN.test(word)) return { client: word };
   const inFile = statSync(word, { throwIfNoEntry: false })?.isDirectory() === false ? readClientFile(word) : undefined;
   const { grants } = await cluster.permissions();
   const named = grants.filter(({ name }) => name === word).map(({ client }) => client);
@@ -50,15 +50,15 @@ export async function resolveClient(word: string, cluster: Pick<Cluster, 'permis
 
 /** Returns the client whose key, certificate or token is in the file. Throws DqliteError CONFIGURATION. */
 function readClientFile(word: string): NamedClient {
-  const text = fileText(word);
+  const text = readCredentialFile(word);
   // The client's certificate comes first, both in our files and in certificate chains.
-  const [block] = CERTIFICATE.exec(text) ?? [];
+  const [block] = CERTIFICATE_PATTERN.exec(text) ?? [];
   if (block === undefined)
     return { client: `token:${createHash('sha256').update(parseSingleToken(text, word)).digest('hex')}` };
   const certificate = new X509Certificate(block);
   const { subject, issuer } = certificate;
   if (subject === 'CN=client' && issuer === subject) return { client: 'shared' };
-  return { client: clientOfCertificate(block), name: /^CN=(.*)$/m.exec(subject)?.[1] };
+  return { client: clientIdOfCertificate(block), name: /^CN=(.*)$/m.exec(subject)?.[1] };
 }
 
 /** Returns the only token in a file. Throws DqliteError CONFIGURATION. */
@@ -67,7 +67,7 @@ function parseSingleToken(text: string, file: string): string {
   if (token.startsWith('dqlite-secret-')) {
     throw new DqliteError('CONFIGURATION', `${file} is the cluster secret, which always gives full access`);
   }
-  if (TOKEN.test(token) && others.length === 0) return token;
+  if (TOKEN_PATTERN.test(token) && others.length === 0) return token;
   const what =
     others.length > 0
       ? "several tokens: put the client's token in a separate file"

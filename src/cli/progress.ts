@@ -4,13 +4,13 @@ const INTERVAL_MS = 100;
 const BAR_WIDTH = 24;
 
 /** Updates the progress bar. `done` and `total` have the same unit, and `detail` is shown after the bar. */
-type Update = (done: number, total: number, detail: string) => void;
+type ProgressCallback = (done: number, total: number, detail: string) => void;
 
 /** Shows a progress bar while `work` runs, and erases it afterwards. */
-export async function withProgress<T>(title: string, work: (update: Update) => Promise<T>): Promise<T> {
+export async function withProgress<T>(title: string, work: (update: ProgressCallback) => Promise<T>): Promise<T> {
   let lastMs = performance.now();
   let isDrawn = false;
-  const update: Update = (done, total, detail) => {
+  const update: ProgressCallback = (done, total, detail) => {
     if (!process.stderr.isTTY) return;
     const nowMs = performance.now();
     if (nowMs - lastMs < INTERVAL_MS) return;

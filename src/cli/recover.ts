@@ -8,7 +8,7 @@ import { DqliteError } from '../base/lib/errors.ts';
 import type { Configuration, RaftServer } from '../core/raft/index.ts';
 import { IdFile } from '../core/replica/id-file.ts';
 import { planWitnessRecovery } from '../node/witness.ts';
-import { inspectRecoverable, recover, type Recoverable } from '../recovery/index.ts';
+import { inspectRecoverable, forceConfiguration, type RecoverableState } from '../recovery/index.ts';
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
 import { askConfirmation } from './confirm.ts';
 import { checkMemberAddress } from './connection-options.ts';
@@ -41,7 +41,7 @@ ${optionsHelp(OPTIONS)}`;
 
 const ROLES = ['voter', 'standby', 'spare'] as const;
 /** go-dqlite files that also list members. */
-const GO_FILES = ['cluster.yaml', 'info.yaml'];
+const GO_DQLITE_FILES = ['cluster.yaml', 'info.yaml'];
 
 export async function run(args: string[]): Promise<number> {
   const values = parseOptions(args, OPTIONS);
@@ -62,16 +62,16 @@ export async function run(args: string[]): Promise<number> {
     isCopy: values.copy === true,
     s3,
   });
-  console.log(plan(dir, present, configuration));
+  console.log(recoveryPlanText(dir, present, configuration));
   if (witness.plan.length > 0) console.log(`${witness.plan.join('\n')}\n`);
   if (values.yes !== true && !(await askConfirmation())) {
     console.log('Nothing was changed.');
     return 1;
   }
-  const index = await recover(host, dir, configuration);
+  const index = await forceConfiguration(host, dir, configuration);
   console.log(`Wrote the new membership to ${dir} as entry ${index}.`);
   for (const warning of await witness.finish(index)) console.error(`warning: ${warning}`);
-  const goFiles = GO_FILES.filter(file => existsSync(path.join(dir, file)));
+  const goFiles = GO_DQLITE_FILES.filter(file => existsSync(path.join(dir, file)));
   if (goFiles.length > 0) {
     console.log(`Check the addresses in ${goFiles.join(' and ')}, which recover does not update.`);
   }
@@ -121,7 +121,7 @@ function parseMember(text: string): RaftServer {
   return { id, address, role };
 }
 
-function plan(dir: string, present: Recoverable, next: Configuration): string {
+function recoveryPlanText(dir: string, present: RecoverableState, next: Configuration): string {
   const { lastIndex, lastTerm, configuration } = present;
   const removed = configuration.servers.filter(({ id }) => !next.servers.some(server => server.id === id));
   const lines = [

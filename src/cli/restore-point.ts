@@ -2,14 +2,14 @@
 
 import { parseRestorePoint, timeText } from '../base/host/index.ts';
 import type { RestoreTarget } from '../recovery/index.ts';
-import { asUsage } from './usage.ts';
+import { withUsageErrors } from './usage.ts';
 
 /** An entry number of this size may be a Unix time (2001 or later) given by mistake. Few clusters have that many entries. */
 const UNIX_TIME_THRESHOLD = 1e9;
 
 /** Parses an option that specifies a restore point. Throws UsageError. */
 export function restorePointOption(text: string | undefined, nowMs: number, option = 'at'): RestoreTarget {
-  return text === undefined ? undefined : asUsage(() => parseRestorePoint(text, `--${option}`, nowMs));
+  return text === undefined ? undefined : withUsageErrors(() => parseRestorePoint(text, `--${option}`, nowMs));
 }
 
 /** Returns a line that shows how a restore point was interpreted; undefined if it is unambiguous. */

@@ -2,7 +2,7 @@
 
 import { statSync } from 'node:fs';
 import { nodeHost } from '../base/host/index.ts';
-import { counted } from '../base/lib/counted.ts';
+import { countWithNoun } from '../base/lib/counted.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { checkDirectory, checkOutput, clusterListText, shortId } from '../recovery/index.ts';
 import {
@@ -13,11 +13,11 @@ import {
   type Span,
 } from '../recovery/point-in-time/index.ts';
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
-import { openRestorePoint, withRestoreBar } from './archive-reader.ts';
+import { openRestorePoint, withRestoreProgress } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText } from './command-text.ts';
 import { addressOption, clientProtectionOf } from './connection-options.ts';
-import { targetVariable } from './environment.ts';
+import { nonEmptyVariable } from './environment.ts';
 import { atOption } from './restore-point.ts';
 import { flag, text, optionsHelp, parseArguments } from './options.ts';
 import { onOneLine } from './shell/width.ts';
@@ -50,12 +50,12 @@ ${optionsHelp(OPTIONS)}`;
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
-  const { from = targetVariable('DQLITE_ARCHIVE'), dir, address, database, force = false } = values;
+  const { from = nonEmptyVariable('DQLITE_ARCHIVE'), dir, address, database, force = false } = values;
   if (from === undefined || from === '') throw new UsageError('no archive location: use --from, or set DQLITE_ARCHIVE');
   const options = { ...clientProtectionOf(values), archive: archiveLocationOf(from, values), cluster: values.cluster };
   const at = atOption(values.at);
   if (values.list === true) {
-    return database === undefined ? list(options) : showChanges({ ...options, at }, database, '--at');
+    return database === undefined ? listArchive(options) : showChanges({ ...options, at }, database, '--at');
   }
   const target = outputPath(dir, address, positionals);
   if (dir !== undefined) await checkDirectory(nodeHost(), dir);
@@ -65,15 +65,15 @@ export async function run(args: string[]): Promise<number> {
   try {
     const { databases, entry } = past;
     if (dir !== undefined) {
-      await withRestoreBar(past, () => past.saveDirectory(dir, address!));
+      await withRestoreProgress(past, () => past.saveDirectory(dir, address!));
       console.log(`entry ${entry}: ${databasesText(databases)} written to ${dir}`);
-      console.log(startText(dir, address!, options.secretFile));
+      console.log(startInstructions(dir, address!, options.secretFile));
       return 0;
     }
-    if (database !== undefined) await withRestoreBar(past, () => past.save(database, target, { force }));
+    if (database !== undefined) await withRestoreProgress(past, () => past.save(database, target, { force }));
     const saved =
       database === undefined
-        ? await withRestoreBar(past, () => past.saveAll(target, { force }))
+        ? await withRestoreProgress(past, () => past.saveAll(target, { force }))
         : [{ database, file: target }];
     for (const one of saved) console.log(onOneLine(`${one.database} as of entry ${entry}: written to ${one.file}`));
     return 0;
@@ -87,12 +87,12 @@ const INTERNAL_DATABASE = /^dqlite-node-(files|register|rights|run|sync)$/;
 
 function databasesText(names: readonly string[]): string {
   const internal = names.filter(name => INTERNAL_DATABASE.test(name)).length;
-  const others = counted(names.length - internal, 'database');
-  return internal === 0 ? others : `${others} and ${counted(internal, 'internal database')}`;
+  const others = countWithNoun(names.length - internal, 'database');
+  return internal === 0 ? others : `${others} and ${countWithNoun(internal, 'internal database')}`;
 }
 
 /** Returns instructions for starting the restored node. --join keeps it from bootstrapping a second cluster after a disk loss. */
-function startText(dir: string, address: string, secretFile: string | undefined): string {
+function startInstructions(dir: string, address: string, secretFile: string | undefined): string {
   const secret = secretFile === undefined ? [] : ['--secret-file', secretFile];
   return `Start the node: ${commandText(['serve', ...secret, '--join', address, '--dir', dir, '--address', address])}
 To replace a lost cluster, add the options that its nodes had, such as --archive, and list all nodes in --join.
@@ -119,7 +119,7 @@ function checkTarget(directory: string): void {
   }
 }
 
-async function list(options: PastOptions & { readonly archive: PlaceOptions }): Promise<number> {
+async function listArchive(options: PastOptions & { readonly archive: PlaceOptions }): Promise<number> {
   const clusters = options.cluster === undefined ? await listClusters(options.archive) : [];
   if (clusters.length > 1) {
     console.log(clusterListText(clusters));

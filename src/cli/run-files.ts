@@ -1,29 +1,29 @@
 /** Implements `dqlite-node run --replicate`: loads the hook into the application, imports its files, and keeps local copies. */
 
-import { nodeHost, within, type Logger } from '../base/host/index.ts';
+import { nodeHost, waitAtMost, type Logger } from '../base/host/index.ts';
 import { optionalVariable } from '../base/lib/environment.ts';
 import { messageOf } from '../base/lib/errors.ts';
 import type { Cluster } from '../client/index.ts';
 import {
   beginWithoutFiles,
-  CoverageRecord,
+  CoverageHistory,
   maxFileAgeOf,
   FileGlobs,
   FileService,
   findGlobChange,
   hookOption,
-  InstanceCheck,
+  ReplicationCheck,
   mayDelete,
   parseGlobs,
   pathWithShim,
   ReplicatedFiles,
-  Setup,
+  SetupVerifier,
   SupervisedFiles,
   type FilesOptions,
   type WithoutFilesOptions,
 } from '../drivers/register/index.ts';
 import type { Node } from '../node/index.ts';
-import type { Values } from './options.ts';
+import type { OptionValues } from './options.ts';
 import type { RUN_OPTIONS } from './run-options.ts';
 import {
   addressText,
@@ -67,27 +67,30 @@ interface LaunchOptions {
 const splitLists = (lists: readonly string[]): string[] =>
   lists.flatMap(list => list.split(',').map(entry => entry.trim())).filter(Boolean);
 
-type BaseContext = Pick<RunContext, 'node' | 'cluster' | 'nodeOptions' | 'application'>;
+type FileStoreContext = Pick<RunContext, 'node' | 'cluster' | 'nodeOptions' | 'application'>;
 
 const storeOptionsOf = (
-  { node, cluster, nodeOptions, application }: BaseContext,
+  { node, cluster, nodeOptions, application }: FileStoreContext,
   files: ReplicatedFiles,
 ): WithoutFilesOptions => ({
   application,
   cluster,
-  record: new CoverageRecord(nodeOptions.directory, files),
+  record: new CoverageHistory(nodeOptions.directory, files),
   connect: (database, epoch) => node.connect(database, { epoch }),
 });
 
 /** Runs before each start of an application that has neither `--replicate` nor `--replicate-files`. */
-export async function prepareWithoutFiles(context: BaseContext, { epoch, signal }: InstanceStart): Promise<undefined> {
+export async function prepareWithoutFiles(
+  context: FileStoreContext,
+  { epoch, signal }: InstanceStart,
+): Promise<undefined> {
   await beginWithoutFiles(storeOptionsOf(context, new ReplicatedFiles([])), epoch, signal);
 }
 
-export class RunFiles {
+export class FileReplication {
   /** The variables that load the hook into the application. */
   readonly env: NodeJS.ProcessEnv;
-  readonly setup: Setup;
+  readonly setup: SetupVerifier;
   readonly #files: ReplicatedFiles;
   /** Replicates files that are not databases. Undefined without `--replicate-files`. */
   readonly #service: FileService | undefined;
@@ -100,9 +103,9 @@ export class RunFiles {
 
   /** Resolves with undefined if no files are to be replicated. Rejects with UsageError. */
   static async open(
-    values: Values<typeof RUN_OPTIONS>,
+    values: OptionValues<typeof RUN_OPTIONS>,
     { reserved, ...launch }: LaunchOptions,
-  ): Promise<RunFiles | undefined> {
+  ): Promise<FileReplication | undefined> {
     const { env } = process;
     const lists = values.replicate ?? [optionalVariable(env, 'DQLITE_REPLICATE') ?? []].flat();
     const globLists = values['replicate-files'] ?? [optionalVariable(env, 'DQLITE_REPLICATE_FILES') ?? []].flat();
@@ -122,8 +125,8 @@ export class RunFiles {
       const fileGlobs =
         globs.length === 0 ? undefined : new FileGlobs(parseGlobs(globs, databases.local, reserved), databases);
       const service = fileGlobs && new FileService(fileGlobs);
-      const setup = new Setup({ ...launch, files: databases, globs: fileGlobs, env });
-      const files = new RunFiles(databases, service, setup, age ?? env['DQLITE_FILE_AGE']);
+      const setup = new SetupVerifier({ ...launch, files: databases, globs: fileGlobs, env });
+      const files = new FileReplication(databases, service, setup, age ?? env['DQLITE_FILE_AGE']);
       files.#findGlobChange = fileGlobs && (() => findGlobChange(globs, fileGlobs.settings));
       files.env['DQLITE_REPLICATE_SERVICE'] = await service?.listen();
       if (values['allow-delete'] === true || mayDelete(env)) files.env['DQLITE_ALLOW_DELETE'] = '1';
@@ -133,7 +136,12 @@ export class RunFiles {
     }
   }
 
-  private constructor(files: ReplicatedFiles, service: FileService | undefined, setup: Setup, age: string | undefined) {
+  private constructor(
+    files: ReplicatedFiles,
+    service: FileService | undefined,
+    setup: SetupVerifier,
+    age: string | undefined,
+  ) {
     this.setup = setup;
     this.#service = service;
     this.#files = files;
@@ -146,9 +154,8 @@ export class RunFiles {
     this.#maxAgeMs = maxFileAgeOf(this.env);
   }
 
-  /** Whether the first import is still pending. */
-  get isWaiting(): boolean {
-    return (this.#running?.supervised.isWaiting ?? true) || this.#service?.isWaiting === true;
+  get awaitsFirstImport(): boolean {
+    return (this.#running?.supervised.awaitsFirstImport ?? true) || this.#service?.awaitsFirstImport === true;
   }
 
   /** See `MachineStatus.files`. */
@@ -161,9 +168,9 @@ export class RunFiles {
     const { node, nodeOptions, machine, application, to, logger, onReady } = context;
     const store = storeOptionsOf(context, this.#files);
     const changed = (): void => {
-      machine.report('files', supervised.concerns);
+      machine.reportConcerns('files', supervised.concerns);
       const message = this.#findGlobChange?.();
-      machine.report('globs', message === undefined ? [] : [{ severity: 'problem', message }]);
+      machine.reportConcerns('globs', message === undefined ? [] : [{ severity: 'problem', message }]);
     };
     const isMember = (address: string): boolean =>
       node.configuration.servers.some(server => server.address === address);
@@ -181,7 +188,7 @@ export class RunFiles {
     void this.#service?.run({
       ...{ ...store, node: nodeOptions, isMember },
       report: text => logger.warn({}, text),
-      changed: concerns => machine.report('replicated files', concerns),
+      changed: concerns => machine.reportConcerns('replicated files', concerns),
     });
     return supervised.run();
   }
@@ -191,31 +198,33 @@ export class RunFiles {
     const { supervised, machine, store } = this.#running!;
     await supervised.beforeStart();
     if (this.#service === undefined) await beginWithoutFiles(store, start.epoch, start.signal);
-    const session = await this.#service?.begin(start.epoch!, start.signal);
+    const session = await this.#service?.beginSession(start.epoch!, start.signal);
     // Ignore errors, because the publisher reports them at its next check.
-    await within(this.#clock, REFRESH_TIMEOUT_MS, Promise.resolve(supervised.publisher?.refresh())).catch(() => {});
+    await waitAtMost(this.#clock, REFRESH_TIMEOUT_MS, Promise.resolve(supervised.publisher?.refresh())).catch(() => {});
     await supervised.createStubs();
-    const check = new InstanceCheck(this.#files, start.directory, () => start.processes());
+    const check = new ReplicationCheck(this.#files, start.directory, () => start.processes());
     const reportMs = this.#clock.monotonicMs() + HOOK_LOAD_TIMEOUT_MS;
     return {
       env: { PATH: pathWithShim(start.directory, process.env) ?? process.env['PATH'] },
       onStart: () => {
-        machine.report('instance', []);
+        machine.reportConcerns('instance', []);
         supervised.onStarted();
       },
       mayServe: peer => {
-        session?.check();
+        session?.throwIfDiverged();
         const mayServe = peer === undefined || check.mayServe(peer);
-        if (check.hasHook || this.#clock.monotonicMs() > reportMs) machine.report('instance', check.concerns);
+        if (check.hasHook || this.#clock.monotonicMs() > reportMs) machine.reportConcerns('instance', check.concerns);
         const { usesListedPaths } = check;
         if (mayServe && usesListedPaths !== undefined) this.setup.setVerified(usesListedPaths);
         return mayServe;
       },
       ended: async () => {
-        machine.report('instance', check.lastingConcerns);
-        await within(this.#clock, SUSPEND_TIMEOUT_MS, Promise.all([supervised.onEnded(), session?.scan(true)])).catch(
-          () => {},
-        );
+        machine.reportConcerns('instance', check.lastingConcerns);
+        await waitAtMost(
+          this.#clock,
+          SUSPEND_TIMEOUT_MS,
+          Promise.all([supervised.onEnded(), session?.scan(true)]),
+        ).catch(() => {});
       },
     };
   }
@@ -223,7 +232,7 @@ export class RunFiles {
   /** Refreshes the database copies after the application has stopped, so that they are current for a backup. Never rejects. */
   async refreshAtExit(limitMs: number, logger: Logger): Promise<void> {
     const done = this.#running?.supervised.publisher?.refreshAtExit().then(() => '', messageOf) ?? Promise.resolve('');
-    const reason = (await within(this.#clock, limitMs, done)) ?? 'copying takes longer than --stop-timeout-seconds';
+    const reason = (await waitAtMost(this.#clock, limitMs, done)) ?? 'copying takes longer than --stop-timeout-seconds';
     if (reason !== '') logger.warn({ reason }, 'the database files on this machine may be missing the latest commits');
   }
 

@@ -2,7 +2,7 @@
 
 import { isLoopback, isWildcard, parseAddress } from '../base/host/index.ts';
 import { isApplicationName } from '../protocol/lease/index.ts';
-import { text, flag, duration, integer, repeated, section, type Values, type OptionTable } from './options.ts';
+import { text, flag, duration, integer, repeated, section, type OptionValues, type OptionTable } from './options.ts';
 import { addressText, parseEndpoint, type Endpoint, type MachineOptions } from './supervisor/index.ts';
 import { UsageError } from './usage.ts';
 
@@ -41,7 +41,7 @@ export const RUN_OPTIONS: OptionTable<
   }),
 });
 
-type RunValues = Values<typeof RUN_OPTIONS>;
+type RunValues = OptionValues<typeof RUN_OPTIONS>;
 type ApplicationOptions = Omit<
   MachineOptions,
   'host' | 'logger' | 'command' | 'env' | 'times' | 'instancesDirectory' | 'isWaiting' | 'review'
@@ -66,7 +66,7 @@ export function parseApplicationOptions(values: RunValues, address: string, isCl
   }
   return {
     ...{ application: name, address, isEverywhere: all, to, health, version },
-    listen: listen && { endpoint: listen, advertised: advertised(listen, address, isClustered && !all) },
+    listen: listen && { endpoint: listen, advertised: advertisedAddress(listen, address, isClustered && !all) },
     maxRestarts: values['max-restarts'] ?? Infinity,
     holdMs: 1000 * (values['hold-seconds'] ?? 60),
     stopTimeoutMs: 1000 * (values['stop-timeout-seconds'] ?? 10),
@@ -93,7 +93,7 @@ function endpointOption(name: string, text: string | undefined): Endpoint | unde
 const isAnyHost = (endpoint: Endpoint): boolean => endpoint.host === undefined || isWildcard(addressText(endpoint));
 
 /** Returns the address at which other machines reach `--listen`. Throws UsageError. */
-function advertised(listen: Endpoint, address: string, hasStandbys: boolean): string {
+function advertisedAddress(listen: Endpoint, address: string, hasStandbys: boolean): string {
   const node = parseAddress(address);
   if (isAnyHost(listen)) return addressText({ host: node.kind === 'tcp' ? node.host : 'localhost', port: listen.port });
   // With a loopback address, each standby machine would forward connections to itself in an endless loop.

@@ -2,7 +2,7 @@
 
 import path from 'node:path';
 import {
-  hostOfClient,
+  createClientHost,
   nodeHost,
   sleep,
   stderrLogger,
@@ -12,17 +12,17 @@ import {
 } from '../base/host/index.ts';
 import { addressList, strictVariable, optionalVariable } from '../base/lib/environment.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
-import { survey } from '../client/cluster/index.ts';
+import { surveyCluster } from '../client/cluster/index.ts';
 import { LeaderAccess } from '../client/internal.ts';
 import { NO_SETUP, recordVotingOnly } from '../drivers/register/index.ts';
 import type { Node, NodeOptions } from '../node/index.ts';
 import { archiveOf, timingOf, witnessOf } from '../node/options.ts';
-import { leaseTimes } from '../protocol/lease/index.ts';
+import { leaseTimeouts } from '../protocol/lease/index.ts';
 import { protectionOf } from './connection-options.ts';
-import { shareSettings } from './exec.ts';
+import { writeExecSettings } from './exec.ts';
 import { NODE_OPTIONS, nodeOptionsOf } from './node-options.ts';
-import { optionsHelp, parseArguments, type Values } from './options.ts';
-import { prepareWithoutFiles, RunFiles } from './run-files.ts';
+import { optionsHelp, parseArguments, type OptionValues } from './options.ts';
+import { prepareWithoutFiles, FileReplication } from './run-files.ts';
 import { parseApplicationOptions, RUN_OPTIONS, transactionIdleMsOf } from './run-options.ts';
 import { startNode, type StartedNode } from './serve.ts';
 import { Machine } from './supervisor/index.ts';
@@ -52,8 +52,8 @@ SIGTERM and SIGINT stop the application and hand it over to another machine. The
 or 0 if the signal ended it. SIGHUP, SIGQUIT and SIGUSR2 are passed on to the application.`;
 
 const OPTIONS = { ...NODE_OPTIONS, ...RUN_OPTIONS };
-type RunValues = Values<typeof OPTIONS>;
-type Prepare = Parameters<Machine['run']>[1];
+type RunValues = OptionValues<typeof OPTIONS>;
+type PrepareInstance = Parameters<Machine['run']>[1];
 
 /** How long one attempt to bootstrap the cluster waits for the other nodes. */
 const BOOTSTRAP_TIMEOUT_MS = 3000;
@@ -62,7 +62,7 @@ const POLL_MS = 50;
 const SPARE_POLL_MS = 1000;
 
 export async function run(args: string[]): Promise<number> {
-  const { values, command } = parse(args);
+  const { values, command } = parseCommandLine(args);
   const logger = stderrLogger(values['log-level'] ?? 'info');
   const baseOptions = nodeOptionsOf(values, logger);
   const application = parseApplicationOptions(values, baseOptions.address, baseOptions.join !== undefined);
@@ -76,9 +76,9 @@ export async function run(args: string[]): Promise<number> {
   };
   const protection = protectionOf(values);
   const reserved = reservedPathsOf(options, protection);
-  const files = await RunFiles.open(values, { command, directory: options.directory, reserved });
-  const host = hostOfClient(nodeHost(), protection);
-  const times = leaseTimes(timingOf(options).electionTimeoutMs);
+  const files = await FileReplication.open(values, { command, directory: options.directory, reserved });
+  const host = createClientHost(nodeHost(), protection);
+  const times = leaseTimeouts(timingOf(options).electionTimeoutMs);
   const env = { ...environmentOf(options, protection), ...files?.env };
   if (files === undefined)
     logger.warn({}, "without --replicate, only databases of dqlite-node's own drivers are replicated");
@@ -88,7 +88,7 @@ export async function run(args: string[]): Promise<number> {
     setup: () => files?.setup.report ?? NO_SETUP,
     review: (machines, isRunning) => files?.setup.concerns(machines, isRunning) ?? [],
     instancesDirectory: path.join(options.directory, 'instances'),
-    isWaiting: () => files?.isWaiting === true,
+    isWaiting: () => files?.awaitsFirstImport === true,
   });
   let started: StartedNode | undefined;
   let failure: { readonly error: unknown } | undefined;
@@ -102,15 +102,15 @@ export async function run(args: string[]): Promise<number> {
     void started.failed.then(fail);
     const { node } = started;
     // Enable `exec` only after the first import. A tool that opened a database earlier would create it empty.
-    const onReady = (): void => shareSettings(options.directory, env, logger);
-    shareSettings(options.directory, undefined, logger);
+    const onReady = (): void => writeExecSettings(options.directory, env, logger);
+    writeExecSettings(options.directory, undefined, logger);
     await joinCluster(node, options, host, logger, machine.stopping);
     if (machine.stopping.aborted && failure === undefined) return 0;
     if (files === undefined) onReady();
     const { cluster } = new LeaderAccess(host, [options.address, ...(options.join ?? [])]);
     const context = { ...application, node, cluster, nodeOptions: { ...options, ...protection } };
     files?.run({ ...context, machine, logger, onReady }).catch(fail);
-    const prepare: Prepare = start => files?.prepare(start) ?? prepareWithoutFiles(context, start);
+    const prepare: PrepareInstance = start => files?.prepare(start) ?? prepareWithoutFiles(context, start);
     const code = await machine.run(leaderLookup(node, host), prepare);
     if (failure !== undefined) throw failure.error;
     await files?.refreshAtExit(application.stopTimeoutMs, logger);
@@ -129,7 +129,7 @@ function reservedPathsOf(options: NodeOptions, { secretFile }: Protection): stri
 }
 
 /** Splits the options from the command, and fills in options from the environment. Throws UsageError. */
-function parse(args: string[]): { readonly values: RunValues; readonly command: readonly string[] } {
+function parseCommandLine(args: string[]): { readonly values: RunValues; readonly command: readonly string[] } {
   const end = args.includes('--') ? args.indexOf('--') : args.length;
   const { values, positionals } = parseArguments(args.slice(0, end), OPTIONS);
   const command = args.slice(end + 1);
@@ -205,7 +205,7 @@ async function joinCluster(
 /** Records which nodes of a new cluster run no application, so that the first import does not wait for them. Never rejects. */
 async function recordVotingOnlyNodes(node: Node, join: readonly string[], host: Host, logger: Logger): Promise<void> {
   try {
-    const voters = (await survey(host, join, undefined)).flatMap(({ address: listed, report }) =>
+    const voters = (await surveyCluster(host, join, undefined)).flatMap(({ address: listed, report }) =>
       report?.isStandalone === true ? { listed, address: report.address } : [],
     );
     // If half or more of the nodes run `serve`, the operator may be switching them to `run` one at a time.

@@ -2,11 +2,11 @@
 
 import { fchmodSync, fstatSync } from 'node:fs';
 import {
-  fileText,
+  readCredentialFile,
   clientFile,
   createSecret,
   individualClientFile,
-  readSecret,
+  parseSecretFile,
   type SecretKeys,
 } from '../base/host/index.ts';
 import { flag, text, optionsHelp, parseArguments } from './options.ts';
@@ -33,7 +33,7 @@ ${optionsHelp(OPTIONS)}
 If the output is redirected to a file, the file is made readable by its owner only. To rotate the secret without
 downtime, see docs/operations/security.md.`;
 
-const NAME = /^[\w.-]{1,60}$/;
+const CLIENT_NAME_PATTERN = /^[\w.-]{1,60}$/;
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
@@ -51,14 +51,14 @@ export async function run(args: string[]): Promise<number> {
     print(clientFile(keys));
     return 0;
   }
-  if (!NAME.test(name)) throw new UsageError('--name must be 1 to 60 letters, digits, ".", "_" or "-"');
+  if (!CLIENT_NAME_PATTERN.test(name)) throw new UsageError('--name must be 1 to 60 letters, digits, ".", "_" or "-"');
   const { text, client } = individualClientFile(keys, name, former === undefined ? undefined : readFile(former));
   print(text);
   console.error(`${name} is ${client}`);
   return 0;
 }
 
-const readFile = (file: string): SecretKeys => readSecret(fileText(file), file);
+const readFile = (file: string): SecretKeys => parseSecretFile(readCredentialFile(file), file);
 
 /** Prints the secret. If stdout is a file, first makes the file readable only by its owner. */
 function print(secret: string): void {

@@ -44,7 +44,7 @@ export async function run(args: string[]): Promise<number> {
   if (process.env['DQLITE_SECRET_FILE'] && Object.values(protectionOf(values)).every(value => value === undefined)) {
     logger.warn({}, 'serve ignores DQLITE_SECRET_FILE: pass --secret-file to encrypt connections');
   }
-  const stopped = stopSignal();
+  const stopped = waitForStopSignal();
   void stopped.then(startShutdownTimer);
   const { node, failed, close } = await startNode(values, { ...options, isStandalone: true }, logger);
   if (node.httpAddress !== undefined) console.log(`http ${node.httpAddress}`);
@@ -149,7 +149,7 @@ const STOP_SIGNALS = ['SIGTERM', 'SIGINT', ...(process.platform === 'win32' ? ['
  * Resolves on the first stop signal, or on the IPC message `shutdown`, because a parent process on Windows cannot send
  * a signal. A second signal terminates the process as usual.
  */
-export function stopSignal(): Promise<'stopped'> {
+export function waitForStopSignal(): Promise<'stopped'> {
   return new Promise(resolve => {
     const stop = (): void => {
       for (const signal of STOP_SIGNALS) process.removeListener(signal, stop);

@@ -1,14 +1,23 @@
 /** `dqlite-node sql`: an interactive SQL shell, which can also run a script. */
 
-import { openRestorePoint, readerOptionsOf, READER_OPTIONS } from './archive-reader.ts';
+import { openRestorePoint, restorePointOptionsOf, ARCHIVE_READER_OPTIONS } from './archive-reader.ts';
 import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { atOption } from './restore-point.ts';
-import { choice, flag, custom, text, optionsHelp, parseArguments, checkRequires, type Values } from './options.ts';
+import {
+  choice,
+  flag,
+  custom,
+  text,
+  optionsHelp,
+  parseArguments,
+  checkDependentOptions,
+  type OptionValues,
+} from './options.ts';
 import { runCommand } from './shell/commands.ts';
 import { Completion } from './shell/completion.ts';
 import { Editor } from './shell/editor.ts';
 import { ShellOutput, OutputClosed, decodeText } from './shell/io.ts';
-import { MODES, type Mode } from './shell/modes.ts';
+import { OUTPUT_MODES, type OutputMode } from './shell/modes.ts';
 import { ShellScript } from './shell/script.ts';
 import { asyncItems } from './shell/session.ts';
 import { Shell } from './shell/shell.ts';
@@ -20,7 +29,10 @@ const onOrOff = custom('on|off', (name, value) => {
 });
 
 const OPTIONS = {
-  mode: choice('MODE', MODES)`output format: ${MODES.join(', ')} (default: box on a terminal, otherwise list)`,
+  mode: choice(
+    'MODE',
+    OUTPUT_MODES,
+  )`output format: ${OUTPUT_MODES.join(', ')} (default: box on a terminal, otherwise list)`,
   json: flag`short for --mode json`,
   csv: flag`short for --mode csv`,
   headers: onOrOff`print column names (default: on in csv mode, off in list mode)`,
@@ -32,7 +44,7 @@ const OPTIONS = {
   at: text('TIME')`query the database as it was at a restore point: "10 minutes ago", 2026-12-24T09:30, or a log entry
     number. Requires an archive`,
   ...CONNECTION_OPTIONS,
-  ...READER_OPTIONS,
+  ...ARCHIVE_READER_OPTIONS,
 };
 
 export const USAGE: string = `dqlite-node sql -s <host:port,...> <database> [sql] [options]
@@ -45,7 +57,7 @@ ${optionsHelp(OPTIONS)}
 Exit codes: 0 on success, 1 if a statement or the connection failed, 2 for a usage error, 130 if interrupted.
 The shell history is stored in ~/.dqlite_node_history, or in the file specified by DQLITE_NODE_HISTORY.`;
 
-const INTERRUPTED_EXIT = 130;
+const INTERRUPTED_EXIT_CODE = 130;
 
 /** Matches SQL or a dot-command passed by mistake as the database name. The check is skipped if an SQL argument follows. */
 const LOOKS_LIKE_SQL =
@@ -54,7 +66,7 @@ const LOOKS_LIKE_SQL =
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
   const at = atOption(values.at);
-  checkRequires(values, 'at', Object.keys(READER_OPTIONS));
+  checkDependentOptions(values, 'at', Object.keys(ARCHIVE_READER_OPTIONS));
   const access = connectionOf(values);
   const [database, text, ...more] = positionals;
   if (database === undefined || database === '') throw new UsageError('missing <database>');
@@ -67,7 +79,7 @@ export async function run(args: string[]): Promise<number> {
   if (more.length > 0) throw new UsageError(`unexpected argument "${more[0]}": put the SQL in quotes`);
   const output = new ShellOutput(process.stdout);
   const isInteractive = text === undefined && process.stdin.isTTY && output.isTerminal;
-  const past = at === undefined ? undefined : await openRestorePoint(readerOptionsOf(values, at));
+  const past = at === undefined ? undefined : await openRestorePoint(restorePointOptionsOf(values, at));
   const shell = new Shell({
     ...(past?.access(database) ?? access),
     database,
@@ -86,7 +98,7 @@ export async function run(args: string[]): Promise<number> {
   try {
     const { address } = await shell.session();
     const where = past === undefined ? `at ${address}` : `as of entry ${past.entry} (read-only)`;
-    if (isInteractive) return await interact(shell, `${database} ${where}; enter .help for a list of commands\n`);
+    if (isInteractive) return await runInteractive(shell, `${database} ${where}; enter .help for a list of commands\n`);
     return await runScript(shell, text);
   } catch (error) {
     if (error instanceof OutputClosed) return 1;
@@ -98,8 +110,8 @@ export async function run(args: string[]): Promise<number> {
   }
 }
 
-function chosenMode(values: Values<typeof OPTIONS>): Mode | undefined {
-  const chosen = [values.mode, values.json && 'json', values.csv && 'csv'].filter(Boolean) as Mode[];
+function chosenMode(values: OptionValues<typeof OPTIONS>): OutputMode | undefined {
+  const chosen = [values.mode, values.json && 'json', values.csv && 'csv'].filter(Boolean) as OutputMode[];
   if (chosen.length > 1) throw new UsageError('use only one of --mode, --json and --csv');
   return chosen[0];
 }
@@ -108,7 +120,7 @@ async function runScript(shell: Shell, text: string | undefined): Promise<number
   let isInterrupted = false;
   const interrupt = (): void => {
     // If no statement is running, the shell is waiting for input, so exit immediately.
-    if (!shell.interrupt()) process.exit(INTERRUPTED_EXIT);
+    if (!shell.interrupt()) process.exit(INTERRUPTED_EXIT_CODE);
     isInterrupted = true;
   };
   process.on('SIGINT', interrupt);
@@ -119,7 +131,7 @@ async function runScript(shell: Shell, text: string | undefined): Promise<number
             decodeText(process.stdin, 'the input', shell.options.encoding),
           )
         : await new ShellScript(shell, undefined).runFile(asyncItems(text));
-    if (isInterrupted && !succeeded) return INTERRUPTED_EXIT;
+    if (isInterrupted && !succeeded) return INTERRUPTED_EXIT_CODE;
     if (shell.hasQuit && shell.exitCode !== 0) return shell.exitCode;
     if (!succeeded || shell.hasQuit || !shell.hasUncommittedChanges) return succeeded && !shell.hasFailed ? 0 : 1;
     shell.notify('Error: the SQL left a transaction open, so its changes were rolled back\n');
@@ -131,7 +143,7 @@ async function runScript(shell: Shell, text: string | undefined): Promise<number
   }
 }
 
-async function interact(shell: Shell, greeting: string): Promise<number> {
+async function runInteractive(shell: Shell, greeting: string): Promise<number> {
   const script = new ShellScript(shell, undefined);
   const completion = new Completion(shell);
   const interrupted = (): void => {
@@ -139,7 +151,7 @@ async function interact(shell: Shell, greeting: string): Promise<number> {
     process.stdout.write('^C\n');
     editor.clear();
     script.reset();
-    editor.skip();
+    editor.cancelReadLine();
   };
   const editor = new Editor(interrupted, (before, after) => completion.complete(script.pending, before, after));
   try {

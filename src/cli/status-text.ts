@@ -9,11 +9,11 @@ import {
 } from '../client/cluster/index.ts';
 import type { ApplicationStatus } from '../protocol/lease/index.ts';
 import { bytesText } from '../base/lib/bytes-text.ts';
-import { counted } from '../base/lib/counted.ts';
+import { countWithNoun } from '../base/lib/counted.ts';
 import { alignColumns, onOneLine } from './shell/width.ts';
 import { durationText } from './units.ts';
 
-const STATES: Readonly<Record<MemberStatus['state'], string>> = {
+const STATE_LABELS: Readonly<Record<MemberStatus['state'], string>> = {
   leader: 'leader',
   upToDate: 'up to date',
   behind: 'behind',
@@ -21,7 +21,7 @@ const STATES: Readonly<Record<MemberStatus['state'], string>> = {
   gone: 'down',
 };
 
-const WITNESS_STATES: Readonly<Record<WitnessStatus['state'], string>> = {
+const WITNESS_STATE_LABELS: Readonly<Record<WitnessStatus['state'], string>> = {
   protected: 'protected: either node continues if the other is lost',
   noFailover: 'NO FAILOVER: the loss of a node can stop writes',
   oneCopy: 'ONE COPY: new commits are stored on one disk only',
@@ -29,7 +29,8 @@ const WITNESS_STATES: Readonly<Record<WitnessStatus['state'], string>> = {
   majority: 'not in use with three or more voters',
 };
 
-export const witnessText = ({ location, state }: WitnessStatus): string => `${location}, ${WITNESS_STATES[state]}`;
+export const witnessText = ({ location, state }: WitnessStatus): string =>
+  `${location}, ${WITNESS_STATE_LABELS[state]}`;
 
 /** Rewords `writes` and `problems` for the text report. Their values cannot change, because `--json` prints them. */
 const REWORDINGS: readonly (readonly [value: RegExp, text: string])[] = [
@@ -129,10 +130,12 @@ function memberRow(member: MemberStatus): string[] {
 }
 
 function stateText({ state, lag, silentMs, hasAnswered }: MemberStatus): string {
-  const parts = [state === 'gone' && silentMs !== undefined ? `down for ${durationText(silentMs)}` : STATES[state]];
+  const parts = [
+    state === 'gone' && silentMs !== undefined ? `down for ${durationText(silentMs)}` : STATE_LABELS[state],
+  ];
   if (!hasAnswered && state !== 'gone') parts.push('not reachable from this machine');
   if (lag !== undefined && lag.entries > 0) {
-    const entries = counted(lag.entries, 'entry', 'entries');
+    const entries = countWithNoun(lag.entries, 'entry', 'entries');
     // Under load, even an up-to-date member always has some entries in flight.
     parts.push(
       `${entries} ${state === 'upToDate' ? 'in flight' : 'behind'} (${bytesText(lag.bytes)}, ${durationText(lag.ms)})`,

@@ -1,6 +1,6 @@
 /** `dqlite-node top`: lists the statements that take the most time. */
 
-import { counted } from '../base/lib/counted.ts';
+import { countWithNoun } from '../base/lib/counted.ts';
 import {
   MAX_EXPLAINED,
   MAX_STATEMENTS,
@@ -16,7 +16,7 @@ import { planLines } from './shell/plan.ts';
 import { displayWidth, onOneLine, padEnd, padStart } from './shell/width.ts';
 import { positionalArguments, numberOption, UsageError } from './usage.ts';
 
-const ORDERS = {
+const SORT_ORDERS = {
   time: 'executionMs',
   total: 'totalMs',
   mean: 'meanMs',
@@ -32,7 +32,10 @@ const ORDERS = {
 } as const;
 
 const OPTIONS = {
-  sort: choice('KEY', Object.keys(ORDERS) as (keyof typeof ORDERS)[])`time (default), total (time and both waits), mean,
+  sort: choice(
+    'KEY',
+    Object.keys(SORT_ORDERS) as (keyof typeof SORT_ORDERS)[],
+  )`time (default), total (time and both waits), mean,
     p99, max, lock, commit, calls, errors, rows, changed or scanned`,
   limit: text('N')`the number of statements (default 10). Above ${MAX_EXPLAINED}, there are no plans and no advice`,
   plans: flag`print the full text and the query plan of each statement`,
@@ -60,7 +63,7 @@ const MIN_SQL_WIDTH = 60;
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
   const [database] = positionals.length === 0 ? [] : positionalArguments(positionals, ['database']);
-  const sort = ORDERS[values.sort ?? 'time'];
+  const sort = SORT_ORDERS[values.sort ?? 'time'];
   const limit =
     numberOption('limit', values.limit, [1, values.plans ? MAX_EXPLAINED : MAX_STATEMENTS]) ?? DEFAULT_LIMIT;
   const address = values.node === undefined ? undefined : addressOption(values.node, '--node');
@@ -105,8 +108,8 @@ export async function run(args: string[]): Promise<number> {
 
 function summary({ node, since, databases, evicted }: StatisticsReport): string[] {
   const sum = (name: keyof StatementTotals): number => databases.reduce((total, each) => total + each[name], 0);
-  const calls = `${counted(sum('calls'), 'call')} in ${counted(databases.length, 'database')}`;
-  const dropped = evicted === 0 ? '' : ` ${counted(evicted, 'cheap statement')} had to be evicted from the list.`;
+  const calls = `${countWithNoun(sum('calls'), 'call')} in ${countWithNoun(databases.length, 'database')}`;
+  const dropped = evicted === 0 ? '' : ` ${countWithNoun(evicted, 'cheap statement')} had to be evicted from the list.`;
   return [
     `${node} has run ${calls} since ${since.replace(/\.\d+Z/, 'Z')}, in ${timeText(sum('executionMs'))}.${dropped}`,
     '',
@@ -156,8 +159,8 @@ function detailLines(statement: StatementStatistics, rank: number, showsPlan: bo
   const { database, sql, sorts, autoIndexRows, explanation: { plan = [], advice = [], error } = {} } = statement;
   if (!showsPlan && advice.length === 0) return [];
   const lines = [onOneLine(sql), ...planLines(plan)];
-  if (sorts > 0) lines.push(counted(sorts, 'sort'));
-  if (autoIndexRows > 0) lines.push(`${counted(autoIndexRows, 'row')} inserted into automatic indexes`);
+  if (sorts > 0) lines.push(countWithNoun(sorts, 'sort'));
+  if (autoIndexRows > 0) lines.push(`${countWithNoun(autoIndexRows, 'row')} inserted into automatic indexes`);
   if (error !== undefined) lines.push(`No ${plan.length === 0 ? 'plan' : 'advice'}: ${onOneLine(error)}`);
   if (advice.length > 0) {
     lines.push('Proposed:', ...advice.map(index => `  ${onOneLine(index.sql)};`));

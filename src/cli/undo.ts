@@ -1,6 +1,6 @@
 /** `dqlite-node undo`: reverts one commit, or rolls back tables or a whole database in a running cluster. */
 
-import { counted } from '../base/lib/counted.ts';
+import { countWithNoun } from '../base/lib/counted.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import {
   openEntry,
@@ -11,13 +11,18 @@ import {
   type UndoOptions,
 } from '../recovery/point-in-time/index.ts';
 import { restorePointText } from '../recovery/point-in-time/restore-point-tasks.ts';
-import { openRestorePoint, readerOptionsOf, READER_OPTIONS, withRestoreBar } from './archive-reader.ts';
+import {
+  openRestorePoint,
+  restorePointOptionsOf,
+  ARCHIVE_READER_OPTIONS,
+  withRestoreProgress,
+} from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText, withOptionValue } from './command-text.ts';
 import { askConfirmation } from './confirm.ts';
 import { CONNECTION_OPTIONS } from './connection-options.ts';
 import { restorePointOption, interpretationText } from './restore-point.ts';
-import { flag, integer, repeated, text, optionsHelp, parseArguments, checkRequires } from './options.ts';
+import { flag, integer, repeated, text, optionsHelp, parseArguments, checkDependentOptions } from './options.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
@@ -33,7 +38,7 @@ const OPTIONS = {
   find: flag`list the most recent changes to the database, or to --table, and change nothing`,
   yes: flag`do not ask for confirmation`,
   ...CONNECTION_OPTIONS,
-  ...READER_OPTIONS,
+  ...ARCHIVE_READER_OPTIONS,
 };
 
 export const USAGE: string = `dqlite-node undo -s <host:port,...> <database> --entry <n> [--table <name>] [--merge]
@@ -59,7 +64,7 @@ export async function run(args: string[]): Promise<number> {
   if (entry !== undefined && (to ?? missing ?? values.find) !== undefined) {
     throw new UsageError('--entry cannot be combined with --to, --missing or --find');
   }
-  checkRequires(values, 'entry', ['merge']);
+  checkDependentOptions(values, 'entry', ['merge']);
   if (values.find !== true) {
     if ((to ?? entry) === undefined)
       throw new UsageError('--to or --entry is required: "dqlite-node history" lists the commits');
@@ -69,28 +74,28 @@ export async function run(args: string[]): Promise<number> {
   const interpretation = interpretationText(to);
   if (interpretation !== undefined) console.log(interpretation);
   try {
-    if (values.find === true) return await showChanges(readerOptionsOf(values, to), database, '--to', tables);
+    if (values.find === true) return await showChanges(restorePointOptionsOf(values, to), database, '--to', tables);
     if (entry !== undefined) {
-      const opened = await openEntry(readerOptionsOf(values, undefined), database, entry);
+      const opened = await openEntry(restorePointOptionsOf(values, undefined), database, entry);
       const command = values.yes === true ? undefined : commandText(['undo', ...args, '--yes']);
       return await revert(opened, database, { tables, merge, trustKeys, force }, command).finally(() => opened.close());
     }
-    const past = await openRestorePoint(readerOptionsOf(values, to));
+    const past = await openRestorePoint(restorePointOptionsOf(values, to));
     // Print an absolute restore point, because "10 minutes ago" would mean a different time when the command is rerun.
     const command = commandText(['undo', ...withOptionValue(args, '--to', String(restorePointText(past.at))), '--yes']);
     const options = { tables, missing, trustKeys, force };
     return await undo(past, database, options, values.yes === true ? undefined : command).finally(() => past.close());
   } catch (error) {
     if (!(error instanceof DqliteError)) throw error;
-    throw new DqliteError(error.code, withFlags(error.message), {
+    throw new DqliteError(error.code, withFlagNames(error.message), {
       cause: error,
-      hint: error.hint && withFlags(error.hint),
+      hint: error.hint && withFlagNames(error.hint),
     });
   }
 }
 
 /** Rewrites API option names, and `--at`, to the flags of `undo` in an error message or note. */
-const withFlags = (text: string): string =>
+const withFlagNames = (text: string): string =>
   text
     .replaceAll(
       /the "(missing|merge|force|trustKeys)" option/gi,
@@ -122,7 +127,7 @@ async function undo(past: Past, database: string, options: UndoOptions, command:
     return 0;
   }
   if (tables === undefined) {
-    const changes = counted(await past.changesSince(database), 'later change');
+    const changes = countWithNoun(await past.changesSince(database), 'later change');
     console.log(`${changes} to ${database} will be reverted.`);
   } else if (!missing && differences.some(({ added, changed }) => added + changed > 0)) {
     const hasDeleted = differences.some(({ removed }) => removed > 0);
@@ -131,7 +136,7 @@ async function undo(past: Past, database: string, options: UndoOptions, command:
       console.log('To revert one commit and keep later writes, use --entry.');
   }
   if (!(await isConfirmed(command))) return 1;
-  show(await withRestoreBar(past, () => past.undo(database, options)));
+  show(await withRestoreProgress(past, () => past.undo(database, options)));
   const except = shown.size > 0 ? ', except as noted' : '';
   if (missing) console.log(`Restored missing data in ${name} from entry ${past.entry}${except}.`);
   else console.log(`Restored ${name} to entry ${past.entry}${except}.`);
@@ -169,7 +174,7 @@ function showNotes(notes: readonly string[], shown: Set<string>): void {
     // Deduplicate this warning without its row list, which can differ between the preview and the undo on a busy
     // database.
     const identity = / would refer to (.*? may have been reused)/.exec(note)?.[1] ?? note;
-    if (!shown.has(identity)) console.log(`note: ${withFlags(note)}`);
+    if (!shown.has(identity)) console.log(`note: ${withFlagNames(note)}`);
     shown.add(identity);
   }
 }
@@ -190,18 +195,21 @@ function differenceText(difference: TableDifference, missing: boolean): string {
     if (state === 'gone') return `${what} will be recreated`;
     return type === 'fts5' ? `${what} will be rebuilt` : `${what} will be reset to its earlier definition`;
   }
-  const leftOut = missing && changed > 0 ? [`${counted(changed, 'row')} will be skipped`] : [];
-  if (state === 'new') return `${table} is newer and will be dropped with its ${counted(added, 'row')}`;
-  if (state === 'gone') return [`${table} will be recreated with ${counted(removed, 'row')}`, ...leftOut].join(', ');
+  const leftOut = missing && changed > 0 ? [`${countWithNoun(changed, 'row')} will be skipped`] : [];
+  if (state === 'new') return `${table} is newer and will be dropped with its ${countWithNoun(added, 'row')}`;
+  if (state === 'gone')
+    return [`${table} will be recreated with ${countWithNoun(removed, 'row')}`, ...leftOut].join(', ');
   if (state === 'other') {
-    return `${table} was altered and will be recreated with ${counted(removed, 'row')}, replacing its current ${counted(added, 'row')}`;
+    return `${table} was altered and will be recreated with ${countWithNoun(removed, 'row')}, replacing its current ${countWithNoun(added, 'row')}`;
   }
   const parts = [
-    ...(removed > 0 ? [`${counted(removed, 'deleted row')} will be restored`] : []),
+    ...(removed > 0 ? [`${countWithNoun(removed, 'deleted row')} will be restored`] : []),
     ...leftOut,
-    ...(!missing && changed > 0 ? [`${counted(changed, 'changed row')} will be reverted`] : []),
-    ...(added > 0 ? [`${counted(added, conflicts === undefined ? 'newer row' : 'inserted row')} will be deleted`] : []),
-    ...(conflicts ? [`${counted(conflicts, 'conflict')} will be skipped`] : []),
+    ...(!missing && changed > 0 ? [`${countWithNoun(changed, 'changed row')} will be reverted`] : []),
+    ...(added > 0
+      ? [`${countWithNoun(added, conflicts === undefined ? 'newer row' : 'inserted row')} will be deleted`]
+      : []),
+    ...(conflicts ? [`${countWithNoun(conflicts, 'conflict')} will be skipped`] : []),
   ];
   return `${table}: ${parts.join(', ')}`;
 }

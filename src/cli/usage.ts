@@ -49,14 +49,14 @@ function shortenParserError(message: string, names: readonly string[]): string {
 /** Returns `: did you mean X?` if a name is similar, or else an empty string. */
 export function didYouMean(word: string, names: readonly string[]): string {
   const [closest] = names
-    .map(name => ({ name, distance: distance(word, name) }))
+    .map(name => ({ name, distance: editDistance(word, name) }))
     .filter(({ name, distance }) => distance <= Math.max(1, Math.floor(name.length / 3)))
     .toSorted((a, b) => a.distance - b.distance);
   return closest === undefined ? '' : `: did you mean ${closest.name}?`;
 }
 
 /** The edit distance between two words, counting insertions, deletions, substitutions and transpositions. */
-function distance(a: string, b: string): number {
+function editDistance(a: string, b: string): number {
   const rows = [Array.from({ length: b.length + 1 }, (_, j) => j)];
   for (let i = 1; i <= a.length; i++) {
     const row = [i];
@@ -87,7 +87,7 @@ export function numberOption(
 }
 
 /** Converts the DqliteError that a parser throws to a UsageError. */
-export function asUsage<T>(parse: () => T): T {
+export function withUsageErrors<T>(parse: () => T): T {
   try {
     return parse();
   } catch (error) {
@@ -109,7 +109,7 @@ export function choiceOption<T extends string>(name: string, text: string, choic
 
 /** Parses a time. Throws UsageError. */
 export function timeOption(name: string, text: string): Date {
-  return asUsage(() => parseTime(text, `--${name}`));
+  return withUsageErrors(() => parseTime(text, `--${name}`));
 }
 
 /** Returns a 64-bit id. Throws UsageError. */

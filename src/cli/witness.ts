@@ -14,14 +14,14 @@ import { UsageError } from './usage.ts';
 const PROMOTION_TIMEOUT_MS = 15_000;
 const POLL_MS = 200;
 
-interface Target {
+interface ClusterTarget {
   readonly cluster: Cluster;
   readonly host: ClientHost;
   readonly servers: readonly string[];
 }
 
 /** Runs the command. `argument` is a location, `off`, or undefined to only show the witness. */
-export async function runWitness(argument: string | undefined, target: Target, isJson: boolean): Promise<void> {
+export async function runWitness(argument: string | undefined, target: ClusterTarget, isJson: boolean): Promise<void> {
   if (argument !== undefined) {
     const error = argument === 'off' ? undefined : witnessLocationError(argument);
     if (error !== undefined) throw new UsageError(error);
@@ -29,7 +29,7 @@ export async function runWitness(argument: string | undefined, target: Target, i
   }
   const { witness, members, problems } = await (argument === undefined
     ? clusterStatus(target.host, target.servers)
-    : settledStatus(target));
+    : statusAfterPromotion(target));
   if (members.length === 0) throw new DqliteError('CONNECTION', problems.join('; '));
   if (isJson) return console.log(toJson(witness ?? null));
   console.log(witness === undefined ? 'the cluster has no witness' : witnessText(witness));
@@ -38,7 +38,7 @@ export async function runWitness(argument: string | undefined, target: Target, i
 }
 
 /** Returns the status after the promotion that a new witness triggers, so that the command shows the final state. */
-async function settledStatus({ host, servers }: Target): Promise<ClusterStatus> {
+async function statusAfterPromotion({ host, servers }: ClusterTarget): Promise<ClusterStatus> {
   const { clock } = host;
   for (const endMs = clock.monotonicMs() + PROMOTION_TIMEOUT_MS; ; await sleep(clock, POLL_MS, true)) {
     const current = await clusterStatus(host, servers);

@@ -1,11 +1,11 @@
-/** The public API of a client for one database. `StatementRunner` runs its statements, and `runTransaction` its transactions. */
+/** The public API of a client for one database. `StatementDispatcher` runs its statements, and `runTransaction` its transactions. */
 
 import { DqliteError } from '../base/lib/errors.ts';
 import { Cluster } from './admin/cluster.ts';
 import { openChangeFeed } from './changes/feed.ts';
 import type { StreamContext } from './changes/node-stream.ts';
 import {
-  Locks,
+  LockManager,
   migrate,
   migrationStatus,
   once,
@@ -25,22 +25,22 @@ import { ClientLiveQueries } from './live/live-queries.ts';
 import { MessageFeed } from './live/message-feed.ts';
 import { Subscription, type ListenOptions } from './live/subscription.ts';
 import { LocalReplica, type EmbeddedNode } from './local/local-replica.ts';
-import { checkCallOptions, resolveSettings, type Settings } from './options.ts';
+import { checkCallOptions, resolveSettings, type ClientSettings } from './options.ts';
 import type { ConnectionLimit } from './pool/connection-limit.ts';
 import { Pool, type PoolState } from './pool/pool.ts';
 import type { PooledSession } from './pool/pooled-session.ts';
-import { Retries } from './pool/retries.ts';
-import { SingleCaller } from './pool/single-caller.ts';
+import { RetryRunner } from './pool/retries.ts';
+import { SingleCallerGuard } from './pool/single-caller.ts';
 import { TemporaryObjects } from './pool/temporary-objects.ts';
-import { transactionLeftOpenError, poolHazardError } from './plan/connection-state.ts';
+import { transactionLeftOpenError, poolHazardError } from './parsing/connection-state.ts';
 import { Executor } from './query/executor.ts';
-import { Plan, PlanCache, impliedStatus, type BoundSql } from './plan/plan.ts';
+import { ParsedSql, ParsedSqlCache, impliedTransactionStatus, type BoundSql } from './parsing/parsed-sql.ts';
 import type { OpenedStream } from './query/row-iterator.ts';
-import { requestToken, StatementRunner } from './query/statement-runner.ts';
-import { clientChannels, type Channels } from './tracing/events.ts';
+import { requestToken, StatementDispatcher } from './query/statement-runner.ts';
+import { clientDiagnosticsChannels, type DiagnosticsChannels } from './tracing/events.ts';
 import { runTransaction, type TransactionContext } from './transactions/transaction-runner.ts';
 import { Reserved, type Transaction } from './transactions/transaction.ts';
-import type { Collected } from './transport/call.ts';
+import type { CollectingCall } from './transport/call.ts';
 import { Cancellation } from './transport/cancellation.ts';
 import { LeaderFinder } from './transport/leader.ts';
 import type {
@@ -65,7 +65,7 @@ const LOCK_POOL_SETTINGS = { minConnections: 0, maxConnections: 8, lockTimeoutMs
 /** The resources that the clients of a `Databases` object share. @internal */
 export interface SharedResources {
   readonly finder: LeaderFinder;
-  readonly plans: PlanCache;
+  readonly sqlCache: ParsedSqlCache;
   /** Undefined without multiplexing. */
   readonly sockets: NodeSockets | undefined;
   readonly limit: ConnectionLimit;
@@ -84,24 +84,24 @@ interface ClientContext {
 export class Client extends Executor implements AsyncDisposable {
   /** Cluster administration: membership, leadership and permissions. */
   readonly cluster: Cluster;
-  readonly #settings: Settings;
+  readonly #settings: ClientSettings;
   readonly #host: ClientHost;
-  readonly #channels: Channels;
+  readonly #diagnostics: DiagnosticsChannels;
   readonly #pool: Pool;
   /** Guards connection state on pooled connections. Undefined if `maxConnections` is 1. */
-  readonly #singleCaller: SingleCaller | undefined;
+  readonly #singleCallerGuard: SingleCallerGuard | undefined;
   /** The local replica, if reads may use it. */
   readonly #replica: LocalReplica | undefined;
-  readonly #statements: StatementRunner;
-  readonly #context: TransactionContext;
-  readonly #streams: StreamContext;
+  readonly #dispatcher: StatementDispatcher;
+  readonly #transactionContext: TransactionContext;
+  readonly #streamContext: StreamContext;
   readonly #onClosed: (() => void) | undefined;
   readonly #shared: SharedResources | undefined;
   /** Whether `Databases.get` has returned this client, so that other callers may be using it. */
   #isShared = false;
   #liveQueries: ClientLiveQueries | undefined = undefined;
   #messageFeed: MessageFeed | undefined = undefined;
-  #locks: Locks | undefined = undefined;
+  #locks: LockManager | undefined = undefined;
   /** Internal clients for distributed locks. They have separate pools, so that application queries cannot delay a lease renewal. */
   readonly #lockClients: Client[] = [];
   #isClosing = false;
@@ -117,54 +117,58 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   /** Returns a client that uses shared resources. Its `close` only drops idle connections; `end` closes it. @internal */
-  static createShared(settings: Settings, host: ClientHost, shared: SharedResources): Client {
+  static createShared(settings: ClientSettings, host: ClientHost, shared: SharedResources): Client {
     const client = new Client(settings, host, { shared });
     client.#isShared = true;
     return client;
   }
 
-  private constructor(settings: Settings, host: ClientHost, { closed, embedded, shared, owner }: ClientContext = {}) {
-    const plans = shared?.plans ?? new PlanCache();
-    super(plans, settings);
-    const channels = clientChannels();
+  private constructor(
+    settings: ClientSettings,
+    host: ClientHost,
+    { closed, embedded, shared, owner }: ClientContext = {},
+  ) {
+    const sqlCache = shared?.sqlCache ?? new ParsedSqlCache();
+    super(sqlCache, settings);
+    const diagnostics = clientDiagnosticsChannels();
     const { servers, connectTimeoutMs } = settings;
-    const finder = shared?.finder ?? new LeaderFinder(host, servers, connectTimeoutMs, channels);
+    const finder = shared?.finder ?? new LeaderFinder(host, servers, connectTimeoutMs, diagnostics);
     this.#settings = settings;
     this.#host = host;
-    this.#channels = channels;
+    this.#diagnostics = diagnostics;
     this.#onClosed = closed;
     this.#shared = shared;
     const temporaryObjects = new TemporaryObjects(settings.maxConnections);
-    this.#singleCaller = settings.maxConnections > 1 ? new SingleCaller(temporaryObjects) : undefined;
+    this.#singleCallerGuard = settings.maxConnections > 1 ? new SingleCallerGuard(temporaryObjects) : undefined;
     const { sockets, limit } = shared ?? {};
     const parts = {
       host,
-      singleCaller: this.#singleCaller,
+      singleCaller: this.#singleCallerGuard,
       temporaryObjects,
       connector: sockets,
       limit,
       owner: owner ?? this,
     };
-    this.#pool = new Pool({ ...settings, ...parts }, finder, channels);
-    this.#replica = embedded && new LocalReplica(settings, embedded, host, finder, channels);
-    const retries = new Retries(settings, host, channels, this.#pool, this.#replica);
-    this.#statements = new StatementRunner({
+    this.#pool = new Pool({ ...settings, ...parts }, finder, diagnostics);
+    this.#replica = embedded && new LocalReplica(settings, embedded, host, finder, diagnostics);
+    const retries = new RetryRunner(settings, host, diagnostics, this.#pool, this.#replica);
+    this.#dispatcher = new StatementDispatcher({
       settings,
       clock: host.clock,
-      channels,
+      diagnostics,
       retries,
       pool: this.#pool,
-      singleCaller: this.#singleCaller,
+      singleCaller: this.#singleCallerGuard,
       replica: this.#replica,
       format: options => this.format(options),
     });
-    this.#context = {
+    this.#transactionContext = {
       host,
       retries,
-      plans,
+      sqlCache,
       defaults: settings,
-      observe: this.#statements.observe,
-      traces: this.#pool.traces,
+      onStatementEnd: this.#dispatcher.onStatementEnd,
+      tracer: this.#pool.tracer,
       finalize: plan => this.finalize(plan),
       onAttemptEnd: (session, startMs, failure) => {
         if (session !== undefined) {
@@ -174,7 +178,7 @@ export class Client extends Executor implements AsyncDisposable {
         this.#publishTransaction(startMs, failure);
       },
     };
-    this.#streams = { host, finder, settings, sockets, streams: new Set() };
+    this.#streamContext = { host, finder, settings, sockets, streams: new Set() };
     this.cluster = new Cluster(host, finder, settings);
     host.watch?.(this);
   }
@@ -203,10 +207,10 @@ export class Client extends Executor implements AsyncDisposable {
 
   /** Whether a call, a reserved connection or a subscription may be waiting for a server. @internal */
   get isBusy(): boolean {
-    return !this.#isClosing && (this.#pool.state.busy > 0 || this.#streams.streams.size > 0);
+    return !this.#isClosing && (this.#pool.state.busy > 0 || this.#streamContext.streams.size > 0);
   }
 
-  /** Closes the idle connections. See `replacePrevious` in `index.ts`. @internal */
+  /** Closes the idle connections. See `releaseHotReloadedClient` in `index.ts`. @internal */
   releaseIdle(): void {
     this.#pool.releaseIdle();
   }
@@ -216,7 +220,7 @@ export class Client extends Executor implements AsyncDisposable {
    * Infinity means that the replica's age is unknown, so reads go to the leader.
    */
   get stalenessMs(): number {
-    return this.#replica?.ageMs ?? 0;
+    return this.#replica?.stalenessMs ?? 0;
   }
 
   /**
@@ -227,7 +231,7 @@ export class Client extends Executor implements AsyncDisposable {
    *     const notes = await replica.sql`SELECT * FROM note`.with({ after: token });
    */
   token(options: CallOptions = {}): Promise<string> {
-    return this.#pool.run(() => this.#statements.askLeader(requestToken, options));
+    return this.#pool.run(() => this.#dispatcher.askLeader(requestToken, options));
   }
 
   /**
@@ -239,7 +243,7 @@ export class Client extends Executor implements AsyncDisposable {
    */
   changes<T = Row>(options: ChangesOptions = {}): AsyncGenerator<ChangeEvent<T>, void> {
     const source = {
-      context: this.#streams,
+      context: this.#streamContext,
       database: this.#settings.database,
       format: (overrides: ChangesOptions) => this.format(overrides),
       token: (signal: AbortSignal) => this.token({ signal }),
@@ -260,7 +264,7 @@ export class Client extends Executor implements AsyncDisposable {
     if (this.#isClosing) throw new DqliteError('CLOSED', 'the client was closed');
     checkCallOptions(options);
     return new Subscription<T>(channel, options, () => {
-      if (this.#messageFeed === undefined || this.#messageFeed.end !== undefined)
+      if (this.#messageFeed === undefined || this.#messageFeed.endReason !== undefined)
         this.#messageFeed = this.#openMessageFeed();
       return this.#messageFeed;
     });
@@ -271,7 +275,7 @@ export class Client extends Executor implements AsyncDisposable {
     return new MessageFeed({
       changes: (table, signal) => this.changes({ tables: [table], integers: 'number', signal }),
       read: (sql, parameters, signal) => {
-        const plan = Object.assign(new Plan(sql), { needsLeader: true });
+        const plan = Object.assign(new ParsedSql(sql), { needsLeader: true });
         return this.iterate({ plan, parameters }, { integers: 'number', timeoutMs: 0, signal });
       },
       markSeen: token => replica?.markSeen(token),
@@ -283,7 +287,7 @@ export class Client extends Executor implements AsyncDisposable {
     checkCallOptions(options);
     const { database, dateParameters, doubleQuotedStrings } = this.#settings;
     this.#liveQueries ??= new ClientLiveQueries({
-      ...{ context: this.#streams, database, dateParameters, doubleQuotedStrings },
+      ...{ context: this.#streamContext, database, dateParameters, doubleQuotedStrings },
       token: signal => this.token({ signal }),
       isClosed: () => this.#isClosing,
     });
@@ -293,14 +297,14 @@ export class Client extends Executor implements AsyncDisposable {
   // --- Statements -----------------------------------------------------------------------------------------------
 
   /** @internal */
-  override collect(bound: BoundSql, options: QueryOptions): Promise<Collected> {
-    return this.#pool.traces.query(bound, traced => this.#pool.run(() => this.#statements.collect(traced, options)));
+  override collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall> {
+    return this.#pool.tracer.query(bound, traced => this.#pool.run(() => this.#dispatcher.collect(traced, options)));
   }
 
   /** @internal */
   protected override openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream> {
-    return this.#pool.traces.stream(bound, traced =>
-      this.#pool.run(() => this.#statements.openStream(traced, options)),
+    return this.#pool.tracer.stream(bound, traced =>
+      this.#pool.run(() => this.#dispatcher.openStream(traced, options)),
     );
   }
 
@@ -319,20 +323,20 @@ export class Client extends Executor implements AsyncDisposable {
     if (all.length === 0) return combineResults([], integers);
     const sql = ['BEGIN IMMEDIATE', ...all.map(({ plan }) => plan.sql), 'COMMIT'].join('\n;\n');
     const parameters: Parameter[] = all.flatMap(bound => bound.parameters);
-    const bound: BoundSql = { plan: new Plan(sql, { isAtomic: true }), parameters };
+    const bound: BoundSql = { plan: new ParsedSql(sql, { isAtomic: true }), parameters };
     if (bound.plan.statements.length !== all.reduce((sum, { plan }) => sum + plan.statements.length, 2)) {
       throw new DqliteError('USAGE', 'a statement of the batch ends inside a comment, a string or a trigger', { sql });
     }
     this.#checkPoolSafety(bound.plan);
-    if (parameters.length === 0 || (await this.#statements.askLeader(session => session.isModern(), options))) {
-      const run = (traced: BoundSql): Promise<Collected> => this.#statements.collect(traced, options);
-      const { rowsAffected, lastInsertId } = (await this.#pool.traces.query(bound, run)).result;
+    if (parameters.length === 0 || (await this.#dispatcher.askLeader(session => session.isModernServer(), options))) {
+      const run = (traced: BoundSql): Promise<CollectingCall> => this.#dispatcher.collect(traced, options);
+      const { rowsAffected, lastInsertId } = (await this.#pool.tracer.query(bound, run)).result;
       const isChange = all.at(-1)!.plan.changesRows;
       return withToJson({ rowsAffected: isChange ? rowsAffected : 0, lastInsertId }, integers);
     }
     // Run the statements one by one, because old servers bind all parameters to the first statement.
     const runEach = (transaction: Transaction): Promise<ExecResult> => transaction.collectAll(all, {});
-    return this.#pool.traces.transaction(trace => runTransaction(this.#context, runEach, options, trace));
+    return this.#pool.tracer.transaction(trace => runTransaction(this.#transactionContext, runEach, options, trace));
   }
 
   /**
@@ -341,13 +345,13 @@ export class Client extends Executor implements AsyncDisposable {
    * DqliteError whose `committed` reports the outcome.
    */
   transaction<T>(work: (transaction: Transaction) => Promise<T>, options: TransactionOptions = {}): Promise<T> {
-    return this.#pool.traces.transaction(trace =>
-      this.#pool.run(() => runTransaction(this.#context, work, options, trace)),
+    return this.#pool.tracer.transaction(trace =>
+      this.#pool.run(() => runTransaction(this.#transactionContext, work, options, trace)),
     );
   }
 
   #publishTransaction(startMs: number, error: unknown): void {
-    const { transaction } = this.#channels;
+    const { transaction } = this.#diagnostics;
     if (!transaction.hasSubscribers) return;
     const isUnknown = error instanceof DqliteError && error.committed === 'unknown';
     const outcome = error === undefined ? 'committed' : isUnknown ? 'unknown' : 'rolled back';
@@ -372,9 +376,9 @@ export class Client extends Executor implements AsyncDisposable {
     const cancellation = Cancellation.of(clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     try {
       const session = this.#pool.takeIdle() ?? (await this.#pool.acquire(cancellation));
-      session.isAltered = false;
+      session.hasAlteredState = false;
       session.isReserved = true;
-      return new Reserved(this.#context, session, () => this.#releaseReserved(session));
+      return new Reserved(this.#transactionContext, session, () => this.#releaseReserved(session));
     } finally {
       cancellation?.end();
     }
@@ -382,7 +386,7 @@ export class Client extends Executor implements AsyncDisposable {
 
   async #releaseReserved(session: PooledSession): Promise<void> {
     this.#replica?.recordWrite(session, false);
-    if (session.isAltered) return this.#pool.discard(session);
+    if (session.hasAlteredState) return this.#pool.discard(session);
     // If the server has lost leadership, `rollback` fails and closes the connection.
     if (!session.isIdle) await session.rollback();
     session.isReserved = false;
@@ -419,7 +423,7 @@ export class Client extends Executor implements AsyncDisposable {
    */
   async lock<T>(name: string, work: (signal: AbortSignal) => Promise<T>, options?: LockOptions): Promise<T> {
     if (this.#isClosing) throw new DqliteError('CLOSED', 'the client was closed');
-    this.#locks ??= new Locks(this.#host, { reads: this.#addLockClient(), writes: this.#addLockClient() });
+    this.#locks ??= new LockManager(this.#host, { reads: this.#addLockClient(), writes: this.#addLockClient() });
     return this.#locks.run(name, work, options);
   }
 
@@ -454,18 +458,18 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   /** @internal */
-  protected override finalize(plan: Plan): void {
+  protected override finalize(plan: ParsedSql): void {
     this.#pool.finalize(plan);
     this.#replica?.pool.finalize(plan);
   }
 
   /** Throws DqliteError USAGE for a statement that cannot work on pooled connections, even if calls never overlap. */
-  #checkPoolSafety(plan: Plan): void {
-    const { hazard } = plan.connectionUse;
+  #checkPoolSafety(plan: ParsedSql): void {
+    const { hazard } = plan.stateUse;
     // With a shared connection limit, a setting can be lost even on a pool of one: another database can evict the
     // connection.
     if (hazard?.state === 'setting' && this.#shared !== undefined) throw poolHazardError(hazard, plan.sql);
-    if (hazard === undefined || this.#singleCaller === undefined) return;
+    if (hazard === undefined || this.#singleCallerGuard === undefined) return;
     // Reads on the local replica would not see a temporary table.
     const isInvisible = hazard.state === 'temporary' && this.#replica !== undefined;
     if (hazard.state === 'setting' || isInvisible) throw poolHazardError(hazard, plan.sql);
@@ -473,12 +477,12 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   /** @internal */
-  protected override checkPlan(plan: Plan, isInBatch = false): void {
+  protected override checkPlan(plan: ParsedSql, isInBatch = false): void {
     if (!isInBatch) this.#checkPoolSafety(plan);
-    if (plan.lastControl === undefined) return;
+    if (plan.lastTransactionControl === undefined) return;
     // Reject SQL that is certain to leave a transaction open before any of it runs. Other scripts are checked
     // afterwards.
-    if (plan.first.verb !== 'BEGIN' || impliedStatus(plan, 'idle', true) === 'open')
+    if (plan.firstStatement.verb !== 'BEGIN' || impliedTransactionStatus(plan, 'idle', true) === 'open')
       throw transactionLeftOpenError(plan, false);
   }
 
@@ -496,7 +500,7 @@ export class Client extends Executor implements AsyncDisposable {
   async end({ timeoutMs = DEFAULT_CLOSE_MS }: { readonly timeoutMs?: number }): Promise<void> {
     this.#isClosing = true;
     this.#messageFeed?.stop();
-    for (const stream of this.#streams.streams) stream.close();
+    for (const stream of this.#streamContext.streams) stream.close();
     // Release the locks while their connections are still open.
     await this.#locks?.close(timeoutMs);
     await Promise.all(this.#lockClients.map(lockClient => lockClient.close({ timeoutMs })));

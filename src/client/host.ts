@@ -2,7 +2,7 @@
 
 import type { Host } from '../base/host/types.ts';
 
-export { sleep, within } from '../base/host/index.ts';
+export { sleep, waitAtMost } from '../base/host/index.ts';
 
 export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'> & {
   /** The address of the embedded node. Streams try it first. */

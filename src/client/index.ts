@@ -6,12 +6,12 @@
  *     const users = await db.sql<{ id: number; name: string }>`SELECT id, name FROM user WHERE id > ${10}`;
  */
 
-import { hostOfClient, nodeHost, type Dial, type Protection } from '../base/host/index.ts';
+import { createClientHost, nodeHost, type Dial, type Protection } from '../base/host/index.ts';
 import { Cluster } from './admin/cluster.ts';
 import { Client } from './client.ts';
 import { Databases, type ConnectManyOptions } from './databases/databases.ts';
 import { checkServers, throwUsage } from './options.ts';
-import { clientChannels } from './tracing/events.ts';
+import { clientDiagnosticsChannels } from './tracing/events.ts';
 import { LeaderFinder } from './transport/leader.ts';
 import type { ConnectOptions } from './types.ts';
 
@@ -98,8 +98,8 @@ export type {
  * no leader is found within `acquireTimeoutMs`. A NO_LEADER message lists each server's response.
  */
 export async function connect(options: ConnectOptions): Promise<Client> {
-  const client = await Client.connect(options, hostOfClient(nodeHost(), options));
-  replacePrevious(options, client);
+  const client = await Client.connect(options, createClientHost(nodeHost(), options));
+  releaseHotReloadedClient(options, client);
   return client;
 }
 
@@ -113,9 +113,9 @@ export async function connect(options: ConnectOptions): Promise<Client> {
 export async function connectMany(options: ConnectManyOptions): Promise<Databases> {
   if (typeof options !== 'object' || options === null)
     throwUsage('connectMany() requires an options object', 'pass { servers }');
-  const databases = new Databases(options, hostOfClient(nodeHost(), options), true);
+  const databases = new Databases(options, createClientHost(nodeHost(), options), true);
   await databases.cluster.leader();
-  replacePrevious({ ...options, database: '' }, databases);
+  releaseHotReloadedClient({ ...options, database: '' }, databases);
   return databases;
 }
 
@@ -135,8 +135,8 @@ export function administer({
   readonly acquireTimeoutMs?: number;
 }): Cluster {
   const addresses = checkServers(servers, protection.dial === undefined);
-  const host = hostOfClient(nodeHost(), protection);
-  const finder = new LeaderFinder(host, addresses, connectTimeoutMs, clientChannels());
+  const host = createClientHost(nodeHost(), protection);
+  const finder = new LeaderFinder(host, addresses, connectTimeoutMs, clientDiagnosticsChannels());
   return new Cluster(host, finder, { connectTimeoutMs, acquireTimeoutMs });
 }
 export type { ArchiveVerification, Server, ServerRole } from '../protocol/report.ts';
@@ -153,7 +153,7 @@ const LATEST_CLIENTS = Symbol.for('dqlite-node.latestClients');
  * opened. So in development, a new client for a database makes the previous one release its idle connections. That
  * client still works, because two modules may also have connected on purpose.
  */
-function replacePrevious({ servers, database }: ConnectOptions, client: ReplaceableClient): void {
+function releaseHotReloadedClient({ servers, database }: ConnectOptions, client: ReplaceableClient): void {
   if (process.env['NODE_ENV'] !== 'development') return;
   // Use weak references, so that closed clients can be garbage-collected.
   const latest = ((globalThis as { [LATEST_CLIENTS]?: Map<string, WeakRef<ReplaceableClient>> })[LATEST_CLIENTS] ??=

@@ -1,16 +1,16 @@
 /** Internal exports for the layers above the client. Users import `index.ts`. */
 
-export { Dump } from './admin/dump.ts';
-export { acceptsFiles, requestReport, requestFork, uploadChunk } from './admin/requests.ts';
+export { DumpReader } from './admin/dump.ts';
+export { supportsUpload, requestReport, requestFork, uploadChunk } from './admin/requests.ts';
 export { checkDatabaseExists } from './admin/cluster.ts';
 export { abortableGenerator } from './changes/feed.ts';
 export { eachDatabase, listMatching } from './databases/each.ts';
 export type { ClientHost } from './host.ts';
-export { Plan, PlanCache } from './plan/plan.ts';
+export { ParsedSql, ParsedSqlCache } from './parsing/parsed-sql.ts';
 export { openBatches } from './query/row-batches.ts';
 export type { RowIterator } from './query/row-iterator.ts';
 export { holdLock, type HeldLock } from './transactions/held-lock.ts';
-export { Collected } from './transport/call.ts';
+export { CollectingCall } from './transport/call.ts';
 export { Cancellation } from './transport/cancellation.ts';
 export { expectKind, WireConnection } from './transport/connection.ts';
 export { isBusy, withOutcome } from './transport/failure.ts';

@@ -1,20 +1,20 @@
 /** Validates the client's options. The error for an invalid name or value lists what is allowed. */
 
-import { parseAddress, serverAddresses, type Protection } from '../base/host/index.ts';
+import { parseAddress, validateServerAddresses, type Protection } from '../base/host/index.ts';
 import { parseEpoch } from '../base/lib/epoch.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { ConnectOptions, QueryOptions } from './types.ts';
 
-type WithoutDefault = 'lockTimeoutMs' | 'epoch' | 'onFenced';
+type OptionWithoutDefault = 'lockTimeoutMs' | 'epoch' | 'onFenced';
 
-export type Settings = {
-  readonly [Name in Exclude<keyof ConnectOptions, keyof Protection | 'dial' | WithoutDefault>]-?: Exclude<
+export type ClientSettings = {
+  readonly [Name in Exclude<keyof ConnectOptions, keyof Protection | 'dial' | OptionWithoutDefault>]-?: Exclude<
     ConnectOptions[Name],
     undefined
   >;
-} & Pick<ConnectOptions, WithoutDefault>;
+} & Pick<ConnectOptions, OptionWithoutDefault>;
 
-const DEFAULTS: Omit<Settings, 'servers' | 'database'> = {
+const DEFAULTS: Omit<ClientSettings, 'servers' | 'database'> = {
   create: true,
   minConnections: 0,
   maxConnections: 16,
@@ -65,7 +65,7 @@ export function throwUsage(message: string, hint?: string): never {
 }
 
 /** Validates the options and fills in defaults. See `checkServers` for `isDirect`. Throws DqliteError USAGE. */
-export function resolveSettings(options: ConnectOptions, isDirect = false): Settings {
+export function resolveSettings(options: ConnectOptions, isDirect = false): ClientSettings {
   if (typeof options !== 'object' || options === null)
     throwUsage('connect() requires an options object', 'pass { servers, database }');
   const names = [
@@ -100,7 +100,7 @@ export function resolveSettings(options: ConnectOptions, isDirect = false): Sett
   const addresses = checkServers(servers, isDirect && dial === undefined);
   if (!isDatabaseName(database)) throwUsage('the "database" option must be a database name, such as "app.db"');
   const explicit = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
-  const settings = { ...DEFAULTS, ...explicit, servers: addresses } as Settings;
+  const settings = { ...DEFAULTS, ...explicit, servers: addresses } as ClientSettings;
   if (settings.minConnections > settings.maxConnections)
     throwUsage('minConnections must not be greater than maxConnections');
   return settings;
@@ -120,12 +120,12 @@ const CALL_OPTIONS: readonly string[] = [
 ] satisfies (keyof QueryOptions)[];
 
 /** Also accepted in call options, so that an application can reuse one options object for all calls. */
-const OTHER_OPTIONS: readonly string[] = ['mode', 'retries', 'lockTimeoutMs', ...Object.keys(DEFAULTS)];
+const TOLERATED_OPTIONS: readonly string[] = ['mode', 'retries', 'lockTimeoutMs', ...Object.keys(DEFAULTS)];
 
 /** Throws DqliteError USAGE for an unknown option, or a token that is not a string. */
 export function checkCallOptions(options: QueryOptions): void {
   for (const name in options) {
-    const isKnown = CALL_OPTIONS.includes(name) || OTHER_OPTIONS.includes(name);
+    const isKnown = CALL_OPTIONS.includes(name) || TOLERATED_OPTIONS.includes(name);
     if (!isKnown) throwUsage(`unknown option "${name}"`, `valid options are ${CALL_OPTIONS.join(', ')}`);
   }
   const { after } = options;
@@ -142,7 +142,7 @@ export function checkServers(servers: readonly string[], isDirect = false): read
     throwUsage('the "servers" option must be a non-empty array of addresses', "pass servers: ['host:port']");
   }
   try {
-    if (isDirect) return serverAddresses(servers);
+    if (isDirect) return validateServerAddresses(servers);
     for (const server of servers) parseAddress(server);
     return servers;
   } catch (error) {

@@ -15,18 +15,18 @@ interface Scope {
 }
 
 /** One transaction at a time, with its savepoints. */
-export class Scopes {
+export class TransactionScopes {
   /** Outermost first. */
-  #open: Scope[] = [];
+  #openScopes: Scope[] = [];
 
   /** The innermost transaction or savepoint, or undefined if none is open. */
   get current(): Transaction | undefined {
-    return this.#open.at(-1)?.transaction;
+    return this.#openScopes.at(-1)?.transaction;
   }
 
   /** Registers a transaction that was started with an explicit BEGIN. */
-  begun(transaction: Transaction, commit: () => Promise<void>, rollBack: () => Promise<void>): void {
-    this.#open.push({ name: '', transaction, commit, rollBack });
+  adoptTransaction(transaction: Transaction, commit: () => Promise<void>, rollBack: () => Promise<void>): void {
+    this.#openScopes.push({ name: '', transaction, commit, rollBack });
   }
 
   savepoint(name: string): Promise<void> {
@@ -53,31 +53,32 @@ export class Scopes {
       );
       finished.catch(reject);
     });
-    this.#open.push(scope);
+    this.#openScopes.push(scope);
   }
 
   commit(): Promise<void> {
-    return this.#leave('', scope => scope.commit());
+    return this.#endScopesThrough('', scope => scope.commit());
   }
 
   rollBack(): Promise<void> {
-    return this.#leave('', scope => scope.rollBack());
+    return this.#endScopesThrough('', scope => scope.rollBack());
   }
 
   releaseSavepoint(name: string): Promise<void> {
-    return this.#leave(name, scope => scope.commit());
+    return this.#endScopesThrough(name, scope => scope.commit());
   }
 
   /** As in SQL, the savepoint itself stays. */
   async rollBackTo(name: string): Promise<void> {
-    await this.#leave(name, scope => scope.rollBack());
+    await this.#endScopesThrough(name, scope => scope.rollBack());
     await this.savepoint(name);
   }
 
   /** Ends the innermost scopes, up to the one with this name. */
-  async #leave(name: string, end: (scope: Scope) => Promise<void>): Promise<void> {
-    if (name !== '' && !this.#open.some(scope => scope.name === name)) throw new Error(`no such savepoint: ${name}`);
-    for (let scope = this.#open.pop(); scope !== undefined; scope = this.#open.pop()) {
+  async #endScopesThrough(name: string, end: (scope: Scope) => Promise<void>): Promise<void> {
+    if (name !== '' && !this.#openScopes.some(scope => scope.name === name))
+      throw new Error(`no such savepoint: ${name}`);
+    for (let scope = this.#openScopes.pop(); scope !== undefined; scope = this.#openScopes.pop()) {
       await end(scope);
       if (scope.name === name) return;
     }

@@ -2,7 +2,7 @@
 
 import {
   Archiver,
-  openLocation,
+  openArchiveLocation,
   type ArchivedNode,
   type ArchiveOptions,
   type MemberResponse,
@@ -25,14 +25,14 @@ export async function startArchiver(
   const archiver = new Archiver({
     ...{ clock: host.clock, random: host.random, threads: host.threads, logger },
     freeBytes: host.files.freeBytes?.bind(host.files, parts.options.directory),
-    objects: await openLocation(host, options),
+    objects: await openArchiveLocation(host, options),
     days: options.days ?? DEFAULT_DAYS,
     secrets: () => encryption.archiveSecrets,
     node: archivedNode(parts, replica, report),
   });
   replica.whenApplied(index => archiver.onApplied(index));
-  replica.archiveNeeds = () => archiver.neededFrom;
-  replica.identity.mayCreate = () => archiver.hasAskedMembers;
+  replica.firstIndexForArchive = () => archiver.firstNeededIndex;
+  replica.identity.mayCreate = () => archiver.hasQueriedMembers;
   encryption.onRenewed = () => archiver.secretsChanged();
   archiver.start();
   return archiver;
@@ -61,7 +61,7 @@ function archivedNode(parts: NodeParts, replica: Replica, report: () => NodeRepo
     get isLeading() {
       return engine.isLeading;
     },
-    get isBusy() {
+    get canDelegateVerification() {
       return engine.isLeading && !raft.isOnlyVoter;
     },
     get addresses() {
@@ -70,11 +70,11 @@ function archivedNode(parts: NodeParts, replica: Replica, report: () => NodeRepo
     get appliedIndex() {
       return replica.appliedIndex;
     },
-    keepProvisionalId: id => identity.saveProvisionalId(id),
+    saveProvisionalId: id => identity.saveProvisionalId(id),
     confirmLeadership: () => new Promise(resolve => replica.confirmLeadership(resolve)),
-    askMembers: () => askMembers(parts, report()),
+    queryMembers: () => askMembers(parts, report()),
     termAt: index => raft.log.termAt(index),
-    wantSnapshot: index => replica.wantSnapshot(index),
+    requestSnapshot: index => replica.requestSnapshot(index),
     pin: () => pinSnapshot(parts, replica),
   };
 }
@@ -94,8 +94,8 @@ function pinSnapshot({ engine }: NodeParts, { appliedIndex }: Replica): ReturnTy
 }
 
 async function askMembers({ encryption }: NodeParts, localReport: NodeReport): Promise<MemberResponse[]> {
-  const { reportOf, survey } = await import('../client/cluster/index.ts');
-  const answers = await survey(encryption.host, [], localReport);
+  const { reportOf, surveyCluster } = await import('../client/cluster/index.ts');
+  const answers = await surveyCluster(encryption.host, [], localReport);
   return localReport.members.map(({ id, address, role }) => {
     const report = reportOf(answers, { id });
     const surveyed = answers.find(answer => answer.address === address);

@@ -2,7 +2,7 @@
 
 import type { Client, ConnectManyOptions, ConnectOptions, Databases } from '../client/index.ts';
 import {
-  hostOfClient,
+  createClientHost,
   nodeHost,
   NodeThreads,
   withNet,
@@ -44,14 +44,14 @@ const RESERVED_OPTIONS: readonly string[] = [
   'tls',
 ] satisfies Exclude<keyof ConnectOptions, keyof OwnClientOptions>[];
 
-const invalid = (message: string): never => {
+const throwUsageError = (message: string): never => {
   throw new DqliteError('USAGE', message);
 };
 
 function checkOptions(method: string, options: object): void {
   const known = RESERVED_OPTIONS.find(name => name in options);
   if (known !== undefined)
-    invalid(`node.${method} does not accept the option "${known}", because the node sets it automatically`);
+    throwUsageError(`node.${method} does not accept the option "${known}", because the node sets it automatically`);
 }
 
 /** When the node stops, running calls get this long to finish. */
@@ -90,11 +90,11 @@ export class NodeClients {
   async connect(database: string, { reads = 'leader', maxStalenessMs, ...options }: OwnClientOptions): Promise<Client> {
     checkOptions('connect', options);
     if (reads !== 'leader' && reads !== 'local')
-      invalid(`the "reads" option must be "leader" or "local", not ${String(reads)}`);
+      throwUsageError(`the "reads" option must be "leader" or "local", not ${String(reads)}`);
     if (maxStalenessMs !== undefined) {
-      if (reads !== 'local') invalid("maxStalenessMs requires reads: 'local'");
+      if (reads !== 'local') throwUsageError("maxStalenessMs requires reads: 'local'");
       if (!(maxStalenessMs > 0))
-        invalid(`maxStalenessMs must be a number greater than 0, not ${String(maxStalenessMs)}`);
+        throwUsageError(`maxStalenessMs must be a number greater than 0, not ${String(maxStalenessMs)}`);
     }
     const { Client } = await import('../client/index.ts');
     const { servers, host } = this.#clientTarget();
@@ -173,6 +173,6 @@ export class NodeClients {
     const { secret, secretFile, tls } = this.#protection;
     const { dial, plainTextUntil } = this.#options;
     const mayBePlain = (): boolean => host.clock.wallMs() < (plainTextUntil?.getTime() ?? 0);
-    return hostOfClient(host, { secret, secretFile, tls, dial }, mayBePlain).net;
+    return createClientHost(host, { secret, secretFile, tls, dial }, mayBePlain).net;
   }
 }

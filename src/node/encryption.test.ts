@@ -8,9 +8,9 @@ import { until } from '../../test/support/wait.ts';
 import {
   clientFile,
   createSecret,
-  hostOfClient,
+  createClientHost,
   nodeHost,
-  readSecret,
+  parseSecretFile,
   type ConnectionHandlers,
   type Host,
   type Logger,
@@ -114,7 +114,7 @@ test('a running node and client pick up a new secret when their secret files cha
   ];
   const replaceSecret = (): void => {
     writeFileSync(nodeFile, createSecret());
-    writeFileSync(forClients, clientFile(readSecret(readFileSync(nodeFile, 'utf8'), nodeFile)));
+    writeFileSync(forClients, clientFile(parseSecretFile(readFileSync(nodeFile, 'utf8'), nodeFile)));
   };
   replaceSecret();
   const plain = nodeHost();
@@ -133,7 +133,7 @@ test('a running node and client pick up a new secret when their secret files cha
     return ignored;
   });
   t.after(() => listener.close());
-  const client = hostOfClient(plain, { secretFile: forClients });
+  const client = createClientHost(plain, { secretFile: forClients });
   const meet = async (): Promise<void> => {
     const count = kinds.length;
     const connection = (await client.net.connect(listener.address, 10_000))(ignored);
@@ -154,7 +154,7 @@ test('an empty secret file is rejected instead of disabling encryption', t => {
   t.after(() => rmSync(directory, { recursive: true }));
   const secretFile = path.join(directory, 'cluster.secret');
   writeFileSync(secretFile, '');
-  assert.throws(() => hostOfClient(nodeHost(), { secretFile }), { code: 'CONFIGURATION' });
+  assert.throws(() => createClientHost(nodeHost(), { secretFile }), { code: 'CONFIGURATION' });
   const silent: Logger = { debug() {}, info() {}, warn() {}, error() {}, fatal() {} };
   const options = { address: '127.0.0.1:0', directory, secretFile };
   assert.throws(() => new Encryption(options, nodeHost(), silent), { code: 'CONFIGURATION' });

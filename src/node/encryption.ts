@@ -1,10 +1,10 @@
 /** Encrypts the connections of a node, and checks who may connect as a client or as a member. */
 
 import {
-  archiveSecrets,
+  archiveWrappingKeys,
   ChannelNet,
   credentialsOf,
-  fileText,
+  readCredentialFile,
   hostOf,
   isLoopback,
   parseAddress,
@@ -21,12 +21,12 @@ import {
   type Timer,
 } from '../base/host/index.ts';
 import type { EncryptionReport } from '../client/cluster/index.ts';
-import { EVERYBODY, MEMBER } from '../core/engine/index.ts';
+import { EVERYBODY, MEMBER_IDENTITY } from '../core/engine/index.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { PeerWarnings } from '../core/peers/index.ts';
 import type { IdFile, Identity } from '../core/replica/id-file.ts';
 import type { NodeOptions } from './options.ts';
-import { PlainTextLimit } from './plain-text.ts';
+import { PlaintextDeadlineNet } from './plain-text.ts';
 
 const DAY_MS = 86_400_000;
 /** How long before its certificate expires a node begins to warn. It warns once a day. */
@@ -48,7 +48,7 @@ export class Encryption {
   readonly #hasDial: boolean;
   readonly #net: EncryptedNet | undefined;
   readonly #plainTextUntilMs: number;
-  readonly #plainText: PlainTextLimit | undefined;
+  readonly #plaintextNet: PlaintextDeadlineNet | undefined;
   readonly #logger: Logger;
   /** Logs rejected connections, at most once a minute per remote machine. */
   readonly #warnings: PeerWarnings;
@@ -73,8 +73,8 @@ export class Encryption {
       this.#credentials.server();
       this.#net = host.encrypted({
         credentials: this.#credentials,
-        mayBePlain: () => this.#mayBePlain,
-        onRefused: (peer, reason) => this.complain(peer, reason),
+        allowsPlainText: () => this.#allowsPlaintext,
+        onHandshakeFailed: (peer, reason) => this.logRejection(peer, reason),
       });
     }
     if (this.#net !== undefined && options.plainTextUntil !== undefined) {
@@ -84,9 +84,9 @@ export class Encryption {
       else logger.warn({ until }, 'the --plain-text-until deadline has passed: unencrypted connections are rejected');
     }
     if (this.#net !== undefined && host.clock.wallMs() < this.#plainTextUntilMs) {
-      this.#plainText = new PlainTextLimit(this.#net, this.#plainTextUntilMs, host.clock, logger);
+      this.#plaintextNet = new PlaintextDeadlineNet(this.#net, this.#plainTextUntilMs, host.clock, logger);
     }
-    const net = this.#hasDial ? this.channels : (this.#plainText ?? this.#net);
+    const net = this.#hasDial ? this.channels : (this.#plaintextNet ?? this.#net);
     this.host = net === undefined ? host : withNet(host, net);
     this.#checkCertificateName();
     this.#watchExpiry();
@@ -104,7 +104,7 @@ export class Encryption {
       isOn: this.isOn,
       expires: expiresMs === undefined ? undefined : new Date(expiresMs).toISOString(),
       isOpenToMembers: tls !== undefined && tls.memberCa === undefined,
-      plainTextUntil: this.isOn && this.#mayBePlain ? new Date(this.#plainTextUntilMs).toISOString() : undefined,
+      plainTextUntil: this.isOn && this.#allowsPlaintext ? new Date(this.#plainTextUntilMs).toISOString() : undefined,
     };
   }
 
@@ -117,35 +117,35 @@ export class Encryption {
   /** The keys that encrypt the archive's key, one per cluster secret. Empty if the node has no secret. */
   get archiveSecrets(): readonly Uint8Array[] {
     const { secret, secretFile } = this.#protection;
-    if (secretFile !== undefined) return archiveSecrets(fileText(secretFile), secretFile);
-    return secret === undefined ? [] : archiveSecrets(secret, 'the secret');
+    if (secretFile !== undefined) return archiveWrappingKeys(readCredentialFile(secretFile), secretFile);
+    return secret === undefined ? [] : archiveWrappingKeys(secret, 'the secret');
   }
 
   /** Returns the reason to reject a new connection, or undefined to accept it. */
   refusal(connection: Connection): string | undefined {
     const reason = this.#connectionError(connection);
-    if (reason !== undefined) this.complain(connection.peer, reason);
+    if (reason !== undefined) this.logRejection(connection.peer, reason);
     return reason === undefined ? undefined : `this node rejected the connection: ${reason}`;
   }
 
   /** Returns whether the peer may act as a member. If not, logs `claim`, which describes the member-only action it attempted. */
   acceptsMember(connection: Connection, claim: string): boolean {
     const isMember = this.#connectionError(connection) === undefined && connection.kind !== 'client';
-    if (!isMember) this.complain(connection.peer, `a client ${claim}`);
+    if (!isMember) this.logRejection(connection.peer, `a client ${claim}`);
     return isMember;
   }
 
   /** Returns the identity of a connection's client. A client with member credentials has all permissions. */
   userOf({ kind, client }: Connection): string {
-    return kind === 'client' ? (client ?? EVERYBODY) : MEMBER;
+    return kind === 'client' ? (client ?? EVERYBODY) : MEMBER_IDENTITY;
   }
 
-  complain(peer: string, reason: string): void {
+  logRejection(peer: string, reason: string): void {
     this.#warnings.warn(hostOf(peer), reason, 'a connection was refused');
   }
 
   close(): void {
-    this.#plainText?.close();
+    this.#plaintextNet?.close();
     this.#expiryTimer?.cancel();
     this.#reloadTimer?.cancel();
   }
@@ -181,7 +181,7 @@ export class Encryption {
   /** Reloads the secret file. If the secret has changed, new connections use it. */
   #readSecret(file: SecretFile): void {
     try {
-      const credentials = file.readChanged();
+      const credentials = file.readIfChanged();
       if (credentials === undefined) return;
       this.#net!.renew(credentials);
       this.#credentials = credentials;
@@ -230,12 +230,12 @@ export class Encryption {
     if (idFile.note(ENCRYPTION_KEY) !== note) await idFile.write(self, { [ENCRYPTION_KEY]: note });
   }
 
-  get #mayBePlain(): boolean {
+  get #allowsPlaintext(): boolean {
     return !this.isOn || this.host.clock.wallMs() < this.#plainTextUntilMs;
   }
 
   #connectionError({ kind, defect }: Connection): string | undefined {
-    if (defect !== undefined || kind !== undefined || this.#mayBePlain) return defect;
+    if (defect !== undefined || kind !== undefined || this.#allowsPlaintext) return defect;
     return "the connection is unencrypted, but this node requires TLS: connect with the cluster's secret or a certificate";
   }
 
@@ -243,7 +243,7 @@ export class Encryption {
   #checkCertificateName(): void {
     const address = this.#address;
     const parsed = parseAddress(address);
-    if (parsed.kind !== 'tcp' || this.#credentials?.mayServe(parsed.host) !== false) return;
+    if (parsed.kind !== 'tcp' || this.#credentials?.isValidForHost(parsed.host) !== false) return;
     this.#logger.error({ address }, 'the certificate of this node does not name its address: others refuse it');
   }
 

@@ -1,6 +1,6 @@
 /** Implements what the change feed needs from the node (`FeedNode`). */
 
-import type { RetainNotices } from '../client/cluster/index.ts';
+import type { RetainNotifier } from '../client/cluster/index.ts';
 import type { FeedNode } from '../core/feed/index.ts';
 import { messageOf } from '../base/lib/errors.ts';
 import type { Replica } from '../core/replica/index.ts';
@@ -18,7 +18,7 @@ export function feedNode(parts: NodeParts, replica: Replica): FeedNode {
   // Use a separate thread: the one for historical queries stops whenever a client asks for another restore point.
   const replayThread = archive && new HistoryThread(parts, replica.identity, archive);
   /** Asks other members to retain changes. Loaded on first use, because it imports the client. */
-  let notices: Promise<RetainNotices> | undefined;
+  let notices: Promise<RetainNotifier> | undefined;
   return {
     engine,
     clock: host.clock,
@@ -63,7 +63,7 @@ export function feedNode(parts: NodeParts, replica: Replica): FeedNode {
         .filter(({ id }) => isOther(id))
         .map(({ address }) => address);
       if (addresses.length > 0)
-        notices ??= import('../client/cluster/index.ts').then(cluster => new cluster.RetainNotices(host));
+        notices ??= import('../client/cluster/index.ts').then(cluster => new cluster.RetainNotifier(host));
       await (await notices)?.send(addresses, keys);
     },
   };

@@ -11,7 +11,7 @@ import { findServer, type Raft } from '../core/raft/index.ts';
 import type { GatewayNode } from '../core/server/index.ts';
 import { PeerWarnings } from '../core/peers/index.ts';
 import type { NodeParts } from './directory/open-directory.ts';
-import type { HttpAccess } from './http-access.ts';
+import type { HttpEndpoint } from './http-access.ts';
 import type { Replica } from '../core/replica/index.ts';
 import type { Reporter } from './report/reporter.ts';
 
@@ -21,14 +21,14 @@ export const receivesLog = ({ committedConfiguration }: Raft, id: bigint): boole
 
 function freezeObstacle(raft: Raft): string | undefined {
   for (const { id, address, role } of raft.configuration.servers) {
-    const freezes = id === raft.id || role === 'spare' || raft.progress?.get(id)?.freezes;
+    const freezes = id === raft.id || role === 'spare' || raft.progress?.get(id)?.supportsFreezing;
     if (freezes === undefined) return `${address} has not responded to this leader: start it or remove it`;
     if (!freezes) return `${address} runs a version that would accept writes to it: upgrade all members`;
   }
   return undefined;
 }
 
-const NOT_ADMINISTRATOR = 'a client without the right to administer the cluster tried to change it';
+const ADMIN_DENIED_MESSAGE = 'a client without the right to administer the cluster tried to change it';
 
 // oxlint-disable-next-line max-lines-per-function -- a list: one entry for each thing that clients need of the node
 export function gatewayNode(
@@ -36,7 +36,7 @@ export function gatewayNode(
   replica: Replica,
   joiner: Joiner | undefined,
   reporter: Reporter,
-  http: HttpAccess,
+  http: HttpEndpoint,
   archiver: Archiver | undefined,
 ): GatewayNode & { readonly witness: Replica['witness'] } {
   const refuse = (connection: Connection): { received(): void; close(): void } => {
@@ -67,8 +67,8 @@ export function gatewayNode(
     knowsThisLeader: id => id === raft.id || (raft.progress?.get(id)?.match ?? 0) > 0,
     clusterId: () => replica.identity.id,
     report: () => toJson(reporter.report()),
-    changeMembership: (change, finished) => replica.change(change, finished),
-    transfer: (target, finished) => replica.transfer(target, finished),
+    changeMembership: (change, finished) => replica.changeMembership(change, finished),
+    transfer: (target, finished) => replica.transferLeadership(target, finished),
     peerConnected: (connection, peer, cluster) => {
       const claim = `says that it is the member ${peer.address}`;
       if (!encryption.acceptsMember(connection, claim)) return refuse(connection);
@@ -80,7 +80,7 @@ export function gatewayNode(
       return http.acceptForwarded(connection);
     },
     logAdminRequest: ({ user, peer }, request, isRefused) => {
-      if (isRefused) return warnings.warn(user, `${peer} sent ${request.kind.toUpperCase()}`, NOT_ADMINISTRATOR);
+      if (isRefused) return warnings.warn(user, `${peer} sent ${request.kind.toUpperCase()}`, ADMIN_DENIED_MESSAGE);
       const name = engine.permissions.state.grants.find(({ client }) => client === user)?.name;
       const by = { by: user, ...(name === undefined || name === '' ? {} : { name }), peer };
       // Convert the fields through JSON, because many loggers cannot print a bigint.
@@ -109,7 +109,7 @@ export function gatewayNode(
     },
     verifyArchive: finished => {
       if (archiver === undefined) return finished(undefined, 'this node has no archive: start it with --archive');
-      archiver.prove().then(
+      archiver.verify().then(
         proof => finished(toJson(proof), ''),
         (error: unknown) => finished(undefined, messageOf(error)),
       );

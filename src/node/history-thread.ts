@@ -3,7 +3,7 @@
 import {
   withoutKeySource,
   Rpc,
-  loadKeys,
+  loadCredentials,
   type Protection,
   type S3KeySource,
   type Thread,
@@ -57,8 +57,8 @@ export class HistoryThread implements HistoryReader {
   /** The restore point that the thread has loaded. */
   #restorePoint: RestorePointText | undefined = undefined;
   /** Another name for that restore point, usually its last log index. Queries that use it need no new restore. */
-  #alias: RestorePointText | undefined = undefined;
-  readonly #listeners = new Set<OnProgress>();
+  #restorePointAlias: RestorePointText | undefined = undefined;
+  readonly #progressListeners = new Set<OnProgress>();
   #idleTimer: Timer | undefined = undefined;
 
   constructor(parts: NodeParts, identity: ClusterIdentity, archive: PlaceOptions) {
@@ -71,17 +71,19 @@ export class HistoryThread implements HistoryReader {
    * Resolves with the result as JSON. The thread holds one restore point at a time, so a query for a different one
    * aborts running queries. Rejects with DqliteError.
    */
-  async ask(at: RestorePointText | undefined, task: RestorePointTask, onProgress: OnProgress): Promise<string> {
-    if (at !== undefined && at !== this.#restorePoint && at !== this.#alias) {
+  async runTask(at: RestorePointText | undefined, task: RestorePointTask, onProgress: OnProgress): Promise<string> {
+    if (at !== undefined && at !== this.#restorePoint && at !== this.#restorePointAlias) {
       if (this.#restorePoint !== undefined)
         this.#stop('another request is reading a different restore point: try again');
       this.#checkMemory();
       this.#restorePoint = at;
     }
     return this.#run(at === undefined && task.kind !== 'changes', async (rpc, ...source) => {
-      this.#listeners.add(onProgress);
-      const result = await rpc.call('ask', task, at, ...source).finally(() => this.#listeners.delete(onProgress));
-      if (this.#worker?.rpc === rpc) this.#alias = result.at;
+      this.#progressListeners.add(onProgress);
+      const result = await rpc
+        .call('ask', task, at, ...source)
+        .finally(() => this.#progressListeners.delete(onProgress));
+      if (this.#worker?.rpc === rpc) this.#restorePointAlias = result.at;
       return result.json;
     });
   }
@@ -138,9 +140,9 @@ export class HistoryThread implements HistoryReader {
     const rpc: WorkerRpc = new Rpc({ post: message => thread.post(message) });
     const thread: Thread = this.#parts.host.threads.start(WORKER_PROGRAM, {
       received: rpc.serve<RestorePointCallbacks>({
-        keys: () => loadKeys(keys!),
+        keys: () => loadCredentials(keys!),
         progress: progress => {
-          if (this.#worker?.rpc === rpc) for (const listener of this.#listeners) listener(progress);
+          if (this.#worker?.rpc === rpc) for (const listener of this.#progressListeners) listener(progress);
         },
       }),
       ended: error => {
@@ -161,6 +163,6 @@ export class HistoryThread implements HistoryReader {
     this.#idleTimer?.cancel();
     this.#worker?.rpc.rejectAll(new DqliteError('CLOSED', reason));
     this.#worker?.thread.stop();
-    this.#worker = this.#restorePoint = this.#alias = undefined;
+    this.#worker = this.#restorePoint = this.#restorePointAlias = undefined;
   }
 }

@@ -6,7 +6,7 @@ import type { HttpListener, HttpNode, HttpService } from './http/index.ts';
 import type { HttpOptions } from './http/options.ts';
 import type { ProtocolHandler } from '../core/server/index.ts';
 
-export class HttpAccess {
+export class HttpEndpoint {
   readonly #node: HttpNode;
   readonly #options: HttpOptions | undefined;
   #service: Promise<HttpService> | undefined = undefined;
@@ -91,7 +91,7 @@ export class HttpAccess {
   }
 }
 
-/** Checks the options before startup. Rejects with the DqliteError that `HttpAccess.listen` would reject with. */
+/** Checks the options before startup. Rejects with the DqliteError that `HttpEndpoint.listen` would reject with. */
 export async function checkHttpStart(options: HttpOptions | undefined, isInsecure: boolean): Promise<void> {
   if (options === undefined) return;
   const { HttpListener: Listener } = await import('./http/index.ts');

@@ -2,7 +2,7 @@
 
 import type { LeaderNode, FollowerState, RoleManager } from '../client/cluster/index.ts';
 import type { MembershipChange, ServerRole, ServerId } from '../core/raft/index.ts';
-import type { Followers, Replica } from '../core/replica/index.ts';
+import type { FollowerMonitor, Replica } from '../core/replica/index.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import { rolesOf } from './options.ts';
 
@@ -10,7 +10,7 @@ import { rolesOf } from './options.ts';
 export async function makeRoleManager(
   { options, host, logger }: NodeParts,
   replica: Replica,
-  followers: Followers,
+  followers: FollowerMonitor,
 ): Promise<RoleManager | undefined> {
   const roles = rolesOf(options);
   if (roles === undefined) return undefined;
@@ -18,7 +18,7 @@ export async function makeRoleManager(
   return new cluster.RoleManager({ host, logger, node: leadingNode(replica, followers), roles });
 }
 
-function leadingNode(replica: Replica, followers: Followers): LeaderNode {
+function leadingNode(replica: Replica, followers: FollowerMonitor): LeaderNode {
   const { raft, engine, clock } = replica;
   return {
     id: raft.id,
@@ -31,9 +31,9 @@ function leadingNode(replica: Replica, followers: Followers): LeaderNode {
         return { ...server, isSilent };
       });
     },
-    change(id: ServerId, role: ServerRole | undefined): Promise<string | undefined> {
+    changeRole(id: ServerId, role: ServerRole | undefined): Promise<string | undefined> {
       const change: MembershipChange = role === undefined ? { kind: 'remove', id } : { kind: 'assign', id, role };
-      return new Promise(resolve => replica.change(change, resolve));
+      return new Promise(resolve => replica.changeMembership(change, resolve));
     },
   };
 }

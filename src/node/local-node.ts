@@ -3,7 +3,7 @@
 import {
   nodeHost,
   silentLogger,
-  within,
+  waitAtMost,
   type ByteStream,
   type Logger,
   type PeerKind,
@@ -12,7 +12,7 @@ import {
 } from '../base/host/index.ts';
 import { bytesKey, nameError, SqlError, type Engine } from '../core/engine/index.ts';
 import { mailboxSender, type MessagePort } from '../base/host/mailbox.ts';
-import type { AppliedIndex } from '../base/lib/applied-index.ts';
+import type { AppliedIndexWaiters } from '../base/lib/applied-index.ts';
 import type { ReplicaPosition } from '../protocol/read-token.ts';
 import { encodeUtf8 } from '../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
@@ -24,9 +24,9 @@ import { timingOf, type NodeOptions } from './options.ts';
 import type { HttpOptions } from './http/options.ts';
 import { finishDiscarding, discardData } from './directory/damaged-directory.ts';
 import { makeRoleManager } from './leading-node.ts';
-import { closeAfterError, LEASES, NO_LEASES, openDirectory, type NodeParts } from './directory/open-directory.ts';
-import { Journal } from './report/journal.ts';
-import type { NodeSelf, NodeState, RunningNode } from './running-node.ts';
+import { closeLogOnError, LEASES_KEY, NO_LEASES, openDirectory, type NodeParts } from './directory/open-directory.ts';
+import { EventJournal } from './report/journal.ts';
+import type { NodeIdAndAddresses, NodeState, RunningNode } from './running-node.ts';
 import { appliedIndexOf, closeUnstarted, makeServices, type Services } from './services.ts';
 
 /** A stopping leader hands over only if it has heard from another voter within this time. */
@@ -34,10 +34,10 @@ const SUCCESSOR_SILENCE_MS = 1000;
 /** How long a stopping leader waits for the handover. It then stops anyway, because the other voters may be stopping too. */
 const HANDOVER_TIMEOUT_MS = 2000;
 export class LocalNode implements RunningNode {
-  readonly self: NodeSelf;
+  readonly self: NodeIdAndAddresses;
   readonly #parts: NodeParts;
   readonly #services: Services;
-  readonly #applied: AppliedIndex;
+  readonly #applied: AppliedIndexWaiters;
   /** Aborts the attempts to join a cluster. */
   readonly #joinController = new AbortController();
   #joined: Promise<void> = Promise.resolve();
@@ -51,7 +51,7 @@ export class LocalNode implements RunningNode {
   static async start(options: NodeOptions): Promise<LocalNode> {
     const system = options.host ?? nodeHost();
     const given = options.logger ?? silentLogger;
-    const logger = options.http === undefined ? given : new Journal(given, system.clock);
+    const logger = options.http === undefined ? given : new EventJournal(given, system.clock);
     const encryption = new Encryption(options, system, logger);
     const { host } = encryption;
     const { join, directory } = options;
@@ -67,7 +67,7 @@ export class LocalNode implements RunningNode {
 
   static async #start(options: NodeOptions, encryption: Encryption, logger: Logger): Promise<LocalNode> {
     const parts = await openDirectory(options, encryption, logger);
-    return closeAfterError(parts.log, options.directory, () => LocalNode.#assemble(parts));
+    return closeLogOnError(parts.log, options.directory, () => LocalNode.#assemble(parts));
   }
 
   static async #assemble(parts: NodeParts): Promise<LocalNode> {
@@ -110,7 +110,7 @@ export class LocalNode implements RunningNode {
     }
   }
 
-  private constructor(parts: NodeParts, services: Services, self: NodeSelf) {
+  private constructor(parts: NodeParts, services: Services, self: NodeIdAndAddresses) {
     this.#parts = parts;
     this.#services = services;
     this.#applied = appliedIndexOf(services.replica);
@@ -143,7 +143,7 @@ export class LocalNode implements RunningNode {
 
   handover(): Promise<boolean> {
     if (this.#parts.raft.role !== 'leader' || this.#parts.raft.isOnlyVoter) return Promise.resolve(false);
-    return new Promise(resolve => this.#services.replica.transfer(0n, error => resolve(error === undefined)));
+    return new Promise(resolve => this.#services.replica.transferLeadership(0n, error => resolve(error === undefined)));
   }
 
   renew(protection: Protection): void {
@@ -211,24 +211,25 @@ export class LocalNode implements RunningNode {
   }
 
   /** Transfers leadership if another node can take it, and redirects clients there. */
-  async #leave(): Promise<void> {
+  async #handOverBeforeStop(): Promise<void> {
     const { clock } = this.#services.replica;
     const { progress, configuration } = this.#parts.raft;
     const heardMs = clock.monotonicMs() - SUCCESSOR_SILENCE_MS;
     const isUp = ({ id }: RaftPeer): boolean => (progress?.get(id)?.lastReplyMs ?? -Infinity) > heardMs;
     const voters = configuration.servers.filter(({ role }) => role === 'voter');
     // A handover needs a majority of the voters, counting this node.
-    if (1 + voters.filter(isUp).length > voters.length / 2) await within(clock, HANDOVER_TIMEOUT_MS, this.handover());
+    if (1 + voters.filter(isUp).length > voters.length / 2)
+      await waitAtMost(clock, HANDOVER_TIMEOUT_MS, this.handover());
     await this.#services.replica.witness.leave();
-    await this.#services.acceptor.leave();
+    await this.#services.acceptor.drainClients();
     const { servers } = this.#parts.raft.configuration;
     const hasStandby = servers.some(({ role }) => role === 'standby');
-    if (this.#parts.raft.role !== 'leader' && hasStandby) await this.#roleManager?.handOver(servers);
+    if (this.#parts.raft.role !== 'leader' && hasStandby) await this.#roleManager?.handOverVote(servers);
   }
 
   /** Writes "leases none" to `dqlite-node-id` after one election timeout, when any lease from the previous run has expired. */
   #renounceLeases(electionTimeoutMs: number): void {
-    if (this.#parts.idFile.note(LEASES) === NO_LEASES) return;
+    if (this.#parts.idFile.note(LEASES_KEY) === NO_LEASES) return;
     const { clock } = this.#services.replica;
     this.#renounceTimer = clock.setTimer(electionTimeoutMs, () => void this.#recordLeases(NO_LEASES));
   }
@@ -240,7 +241,7 @@ export class LocalNode implements RunningNode {
   async #recordLeases(value: string | undefined): Promise<void> {
     try {
       await this.#parts.log.checkDirectory();
-      await this.#parts.idFile.write(this.self, { [LEASES]: value });
+      await this.#parts.idFile.write(this.self, { [LEASES_KEY]: value });
     } catch (error) {
       // The disk is full, or the directory was replaced. A missing line only delays the node's first vote after a
       // restart.
@@ -256,7 +257,7 @@ export class LocalNode implements RunningNode {
     this.#services.feeds.close();
     // Finish HTTP requests before the handover: a write that waits for the lock gets it only while this node leads.
     await this.#services.http.stopListening();
-    if (!this.#hasFailed) await this.#leave();
+    if (!this.#hasFailed) await this.#handOverBeforeStop();
     this.#services.events.end();
     await this.#services.http.close();
     await this.#services.archiver?.stop();

@@ -13,7 +13,7 @@ import {
 } from '../base/host/index.ts';
 import type { HttpOptions } from './http/options.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import { withTextIds } from '../base/lib/json.ts';
+import { withBigintToJson } from '../base/lib/json.ts';
 import type { Configuration, RaftPeer, ServerRole, ServerId } from '../core/raft/index.ts';
 import { checkedOptions, checkHttp, type NodeOptions } from './options.ts';
 import { NodeClients, type OwnClientOptions, type OwnDatabasesOptions } from './clients.ts';
@@ -183,7 +183,7 @@ export class Node {
    */
   async status(): Promise<ClusterStatus> {
     const status = await this.#node.status();
-    for (const member of status.members) withTextIds(member);
+    for (const member of status.members) withBigintToJson(member);
     return status;
   }
 

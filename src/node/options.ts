@@ -7,7 +7,7 @@ import {
   absolutePath,
   LOG_LEVELS,
   parseAddress,
-  serverAddresses,
+  validateServerAddresses,
   type Dial,
   type Host,
   type HttpsServer,
@@ -176,7 +176,7 @@ const HEARTBEAT_PER_LATENCY = 1.5;
 const ELECTION_TIMEOUT_PER_LATENCY = 15;
 
 /** Valid option ranges, shared with the command line. */
-export const RANGES = {
+export const NODE_OPTION_RANGES = {
   latencyMs: [1, 3_600_000],
   slowStatementMs: [0, 3_600_000],
   voters: [1, 99],
@@ -184,124 +184,125 @@ export const RANGES = {
 } as const;
 const MAX_INTEGER = Number.MAX_SAFE_INTEGER;
 
-type Check = (name: string, value: unknown) => void;
+type OptionCheck = (name: string, value: unknown) => void;
 
-function invalid(message: string, hint?: string): never {
+function throwUsageError(message: string, hint?: string): never {
   throw new DqliteError('USAGE', message, { hint });
 }
 
-function range(from: number, to: number): Check {
+function rangeCheck(from: number, to: number): OptionCheck {
   return (name, value) => {
     if (Number.isSafeInteger(value) && (value as number) >= from && (value as number) <= to) return;
-    invalid(`${name} must be an integer from ${from} to ${to}, not ${String(value)}`);
+    throwUsageError(`${name} must be an integer from ${from} to ${to}, not ${String(value)}`);
   };
 }
 
-function ofType(type: 'object' | 'function' | 'boolean' | 'string'): Check {
+function typeCheck(type: 'object' | 'function' | 'boolean' | 'string'): OptionCheck {
   return (name, value) => {
     if (typeof value !== type || value === null)
-      invalid(`${name} must be ${type === 'object' ? 'an' : 'a'} ${type}, not ${String(value)}`);
+      throwUsageError(`${name} must be ${type === 'object' ? 'an' : 'a'} ${type}, not ${String(value)}`);
   };
 }
 
 function address(name: string, value: unknown): void {
-  if (typeof value !== 'string' || value === '') invalid(`${name} must be an address, such as "127.0.0.1:9001"`);
+  if (typeof value !== 'string' || value === '')
+    throwUsageError(`${name} must be an address, such as "127.0.0.1:9001"`);
   parseAddress(value);
 }
 
-function unsigned(from: bigint): Check {
+function uint64Check(from: bigint): OptionCheck {
   return (name, value) => {
     if (typeof value === 'bigint' && value >= from && value < 1n << 64n) return;
     const hint = typeof value === 'number' ? `use a bigint literal: ${value}n` : undefined;
-    invalid(`${name} must be a bigint from ${from} to 2^64 - 1, not ${String(value)}`, hint);
+    throwUsageError(`${name} must be a bigint from ${from} to 2^64 - 1, not ${String(value)}`, hint);
   };
 }
 
-const CHECKS: Readonly<Record<keyof NodeOptions, Check>> = {
+const OPTION_CHECKS: Readonly<Record<keyof NodeOptions, OptionCheck>> = {
   address,
   directory: (name, value) => {
-    if (typeof value !== 'string' || value === '') invalid(`${name} must be the path of the data directory`);
+    if (typeof value !== 'string' || value === '') throwUsageError(`${name} must be the path of the data directory`);
   },
   join: (name, value) => {
     if (!Array.isArray(value) || value.length === 0)
-      invalid(`${name} must be an array of addresses, such as ["10.0.0.1:9001"]`);
+      throwUsageError(`${name} must be an array of addresses, such as ["10.0.0.1:9001"]`);
     for (const server of value) address(name, typeof server === 'string' ? server.trim() : server);
   },
-  secret: ofType('string'),
-  secretFile: ofType('string'),
-  tls: ofType('object'),
+  secret: typeCheck('string'),
+  secretFile: typeCheck('string'),
+  tls: typeCheck('object'),
   archive: (_name, value) => checkArchive(value),
   witness: (_name, value) => checkWitness(value),
   http: (_name, value) => checkHttp(value),
-  logger: ofType('object'),
+  logger: typeCheck('object'),
   stderrLevel: (name, value) => {
-    if (!LOG_LEVELS.includes(value as LogLevel)) invalid(`${name} must be one of ${LOG_LEVELS.join(', ')}`);
+    if (!LOG_LEVELS.includes(value as LogLevel)) throwUsageError(`${name} must be one of ${LOG_LEVELS.join(', ')}`);
   },
-  onFailure: ofType('function'),
-  id: unsigned(1n),
-  new: ofType('boolean'),
+  onFailure: typeCheck('function'),
+  id: uint64Check(1n),
+  new: typeCheck('boolean'),
   roles: (_name, value) => checkRoles(value),
-  failureDomain: unsigned(0n),
-  weight: unsigned(0n),
+  failureDomain: uint64Check(0n),
+  weight: uint64Check(0n),
   bind: address,
   plainTextUntil: (name, value) => {
-    if (!(value instanceof Date) || Number.isNaN(value.getTime())) invalid(`${name} must be a Date`);
+    if (!(value instanceof Date) || Number.isNaN(value.getTime())) throwUsageError(`${name} must be a Date`);
   },
-  insecure: ofType('boolean'),
-  server: ofType('object'),
-  dial: ofType('function'),
-  latencyMs: range(...RANGES.latencyMs),
-  leases: ofType('boolean'),
-  thread: ofType('boolean'),
-  dedicatedThread: ofType('boolean'),
-  slowStatementMs: range(...RANGES.slowStatementMs),
-  doubleQuotedStrings: ofType('boolean'),
-  maxConnections: range(1, MAX_INTEGER),
-  maxRequestBytes: range(1, MAX_INTEGER),
-  maxBufferedBytes: range(1, MAX_INTEGER),
+  insecure: typeCheck('boolean'),
+  server: typeCheck('object'),
+  dial: typeCheck('function'),
+  latencyMs: rangeCheck(...NODE_OPTION_RANGES.latencyMs),
+  leases: typeCheck('boolean'),
+  thread: typeCheck('boolean'),
+  dedicatedThread: typeCheck('boolean'),
+  slowStatementMs: rangeCheck(...NODE_OPTION_RANGES.slowStatementMs),
+  doubleQuotedStrings: typeCheck('boolean'),
+  maxConnections: rangeCheck(1, MAX_INTEGER),
+  maxRequestBytes: rangeCheck(1, MAX_INTEGER),
+  maxBufferedBytes: rangeCheck(1, MAX_INTEGER),
   engine: (_name, value) => checkEngine(value),
-  logCacheBytes: range(0, MAX_INTEGER),
-  snapshotThreshold: range(0, MAX_INTEGER),
-  snapshotTrailing: range(0, MAX_INTEGER),
-  supervisedApplication: ofType('string'),
-  isStandalone: ofType('boolean'),
-  host: ofType('object'),
+  logCacheBytes: rangeCheck(0, MAX_INTEGER),
+  snapshotThreshold: rangeCheck(0, MAX_INTEGER),
+  snapshotTrailing: rangeCheck(0, MAX_INTEGER),
+  supervisedApplication: typeCheck('string'),
+  isStandalone: typeCheck('boolean'),
+  host: typeCheck('object'),
 };
 
-export const OPTION_NAMES: readonly string[] = Object.keys(CHECKS);
+export const OPTION_NAMES: readonly string[] = Object.keys(OPTION_CHECKS);
 
 const REQUIRED_OPTIONS = ['address', 'directory'] as const;
 
 /** Validates the options. Throws DqliteError USAGE, or CONFIGURATION for an invalid address. */
 export function checkOptions(options: NodeOptions): void {
   if (typeof options !== 'object' || options === null)
-    invalid('Node.start requires an options object', `the required options are ${REQUIRED_OPTIONS.join(', ')}`);
+    throwUsageError('Node.start requires an options object', `the required options are ${REQUIRED_OPTIONS.join(', ')}`);
   checkNames(options, OPTION_NAMES);
-  for (const [name, check] of Object.entries(CHECKS)) {
+  for (const [name, check] of Object.entries(OPTION_CHECKS)) {
     const value = options[name as keyof NodeOptions];
     if (value !== undefined || (REQUIRED_OPTIONS as readonly string[]).includes(name)) check(name, value);
   }
   if (options.server !== undefined) {
     if (options.tls === undefined)
-      invalid('the "server" option requires "tls": nodes authenticate each other with certificates');
+      throwUsageError('the "server" option requires "tls": nodes authenticate each other with certificates');
     const other = (['dial', 'bind', 'secret', 'secretFile', 'plainTextUntil'] as const).find(
       name => options[name] !== undefined,
     );
-    if (other !== undefined) invalid(`the options "server" and "${other}" are mutually exclusive`);
+    if (other !== undefined) throwUsageError(`the options "server" and "${other}" are mutually exclusive`);
   }
   const listening = (['secret', 'secretFile', 'tls', 'bind'] as const).find(name => options[name] !== undefined);
   if (options.dial !== undefined && listening !== undefined) {
-    invalid(
+    throwUsageError(
       `the options "dial" and "${listening}" are mutually exclusive`,
       'with dial, the application handles listening and encryption',
     );
   }
   if (options.thread === true && options.host !== undefined)
-    invalid('the options "thread" and "host" are mutually exclusive');
+    throwUsageError('the options "thread" and "host" are mutually exclusive');
   if (options.new === true && options.join !== undefined)
-    invalid('the options "new" and "join" are mutually exclusive');
+    throwUsageError('the options "new" and "join" are mutually exclusive');
   if (options.new === true && options.id === undefined)
-    invalid('the "new" option requires "id": specify the id that you will add to the cluster');
+    throwUsageError('the "new" option requires "id": specify the id that you will add to the cluster');
 }
 
 /**
@@ -312,23 +313,23 @@ export function checkedOptions(options: NodeOptions): NodeOptions {
   checkOptions(options);
   const { join, dial } = options;
   const address = options.address.trim();
-  return { ...options, address, join: join === undefined || dial !== undefined ? join : serverAddresses(join) };
+  return { ...options, address, join: join === undefined || dial !== undefined ? join : validateServerAddresses(join) };
 }
 
-const ROLE_CHECKS: Readonly<Record<keyof RoleOptions, Check>> = {
+const ROLE_CHECKS: Readonly<Record<keyof RoleOptions, OptionCheck>> = {
   voters: (name, value) => {
-    range(...RANGES.voters)(name, value);
+    rangeCheck(...NODE_OPTION_RANGES.voters)(name, value);
     if ((value as number) % 2 === 0)
-      invalid(`${name} must be odd, not ${value as number}: an even number adds no fault tolerance`);
+      throwUsageError(`${name} must be odd, not ${value as number}: an even number adds no fault tolerance`);
   },
-  standbys: range(0, MAX_INTEGER),
-  replaceAfterMs: range(1, MAX_INTEGER),
-  removeAfterMs: range(1, MAX_INTEGER),
+  standbys: rangeCheck(0, MAX_INTEGER),
+  replaceAfterMs: rangeCheck(1, MAX_INTEGER),
+  removeAfterMs: rangeCheck(1, MAX_INTEGER),
 };
 
 function checkRoles(value: unknown): void {
   if (value === false) return;
-  ofType('object')('roles', value);
+  typeCheck('object')('roles', value);
   checkNames(value as object, Object.keys(ROLE_CHECKS), 'roles.');
   for (const [name, number] of Object.entries(value as RoleOptions)) {
     if (number !== undefined) ROLE_CHECKS[name as keyof RoleOptions](`roles.${name}`, number);
@@ -350,7 +351,7 @@ export function witnessOf({ witness }: Pick<NodeOptions, 'witness'>): PlaceOptio
 
 export const isClusterPrefix = (id: unknown): boolean => typeof id === 'string' && /^[\da-f]{8,32}$/.test(id);
 
-const S3_NAMES = [
+const S3_OPTION_NAMES = [
   'endpoint',
   'region',
   'addressing',
@@ -366,19 +367,20 @@ const S3_NAMES = [
 function checkLocation(option: string, value: unknown, others: readonly string[] = []): void {
   if (typeof value === 'string' && value !== '') return;
   if (typeof value !== 'object' || value === null)
-    invalid(`${option} must be a directory path, s3://bucket/path, or an options object`);
-  checkNames(value, ['to', ...others, ...S3_NAMES], `${option}.`);
+    throwUsageError(`${option} must be a directory path, s3://bucket/path, or an options object`);
+  checkNames(value, ['to', ...others, ...S3_OPTION_NAMES], `${option}.`);
   const { keys, ...texts } = value as PlaceOptions;
   for (const [name, text] of Object.entries(texts)) {
-    if (text !== undefined && !others.includes(name)) ofType('string')(`${option}.${name}`, text);
+    if (text !== undefined && !others.includes(name)) typeCheck('string')(`${option}.${name}`, text);
   }
-  if (texts.to === undefined || texts.to === '') invalid(`${option}.to must be a directory path or s3://bucket/path`);
+  if (texts.to === undefined || texts.to === '')
+    throwUsageError(`${option}.to must be a directory path or s3://bucket/path`);
   if (
     keys !== undefined &&
     typeof keys !== 'function' &&
     !(typeof keys?.id === 'string' && typeof keys.secret === 'string')
   ) {
-    invalid(`${option}.keys must have an id and a secret, or be a function that returns them`);
+    throwUsageError(`${option}.keys must have an id and a secret, or be a function that returns them`);
   }
 }
 
@@ -386,11 +388,11 @@ function checkArchive(value: unknown): void {
   checkLocation('archive', value, ['days', 'autoRestore', 'ignore']);
   if (typeof value === 'string') return;
   const { days, autoRestore, ignore } = value as ArchiveOptions;
-  if (autoRestore !== undefined) ofType('boolean')('archive.autoRestore', autoRestore);
+  if (autoRestore !== undefined) typeCheck('boolean')('archive.autoRestore', autoRestore);
   if (ignore !== undefined && !(Array.isArray(ignore) && ignore.every(isClusterPrefix))) {
-    invalid('archive.ignore must be a list of cluster IDs, each with 8 to 32 hexadecimal digits');
+    throwUsageError('archive.ignore must be a list of cluster IDs, each with 8 to 32 hexadecimal digits');
   }
-  if (days !== undefined) range(...RANGES.archiveDays)('archive.days', days);
+  if (days !== undefined) rangeCheck(...NODE_OPTION_RANGES.archiveDays)('archive.days', days);
 }
 
 function checkWitness(value: unknown): void {
@@ -398,25 +400,26 @@ function checkWitness(value: unknown): void {
   const { to } = witnessOf({ witness: value as NodeOptions['witness'] })!;
   // A relative path is resolved at the start, but a mistyped URL must not become a local directory.
   const error = witnessLocationError(/^\w{2,}:/.test(to) ? to : absolutePath(to));
-  if (error !== undefined) invalid(error);
+  if (error !== undefined) throwUsageError(error);
 }
 
 /** Validates the `http` option. Throws DqliteError USAGE. */
 export function checkHttp(value: unknown): void {
-  ofType('object')('http', value);
+  typeCheck('object')('http', value);
   const { address: listen, tokens, ...texts } = value as HttpOptions;
   address('http.address', listen);
   checkNames(texts, ['cert', 'key', 'clientCa', 'url'], 'http.');
-  for (const [name, text] of Object.entries(texts)) if (text !== undefined) ofType('string')(`http.${name}`, text);
+  for (const [name, text] of Object.entries(texts)) if (text !== undefined) typeCheck('string')(`http.${name}`, text);
   if (tokens !== undefined && !(Array.isArray(tokens) && tokens.length > 0 && tokens.every(isHttpToken))) {
-    invalid('http.tokens must be an array of strings of at least 16 characters without whitespace');
+    throwUsageError('http.tokens must be an array of strings of at least 16 characters without whitespace');
   }
-  if ((texts.cert === undefined) !== (texts.key === undefined)) invalid('http.cert and http.key must be set together');
+  if ((texts.cert === undefined) !== (texts.key === undefined))
+    throwUsageError('http.cert and http.key must be set together');
   if (texts.url !== undefined && !/^https?:\/\/[^/]+\/$/.test(texts.url)) {
-    invalid(`http.url must be a URL such as "https://db1.example.com:8081/", not ${texts.url}`);
+    throwUsageError(`http.url must be a URL such as "https://db1.example.com:8081/", not ${texts.url}`);
   }
   if (texts.clientCa !== undefined && texts.cert === undefined)
-    invalid('http.clientCa requires http.cert and http.key');
+    throwUsageError('http.clientCa requires http.cert and http.key');
 }
 
 /** A token needs at least 16 characters, because a shorter one could be guessed. */
@@ -425,19 +428,20 @@ export const isHttpToken = (token: unknown): boolean => typeof token === 'string
 const UNLIMITED_BY_DEFAULT = new Set(['maxVacuumBytes', 'maxTransactionBytes']);
 
 function checkEngine(value: unknown): void {
-  ofType('object')('engine', value);
+  typeCheck('object')('engine', value);
   const { sqlite = {}, ...limits } = value as PartialEngineOptions;
   checkNames(limits, Object.keys(defaultEngineOptions), 'engine.');
   checkNames(sqlite, Object.keys(defaultEngineOptions.sqlite), 'engine.sqlite.');
   for (const [name, limit] of Object.entries({ ...limits, ...sqlite })) {
     const isUnlimited = limit === Infinity && UNLIMITED_BY_DEFAULT.has(name);
-    if (limit !== undefined && !isUnlimited) range(0, MAX_INTEGER)(`engine: ${name}`, limit);
+    if (limit !== undefined && !isUnlimited) rangeCheck(0, MAX_INTEGER)(`engine: ${name}`, limit);
   }
 }
 
 function checkNames(given: object, names: readonly string[], where = ''): void {
   const unknown = Object.keys(given).find(name => !names.includes(name));
-  if (unknown !== undefined) invalid(`unknown option "${where}${unknown}"`, `valid options are ${names.join(', ')}`);
+  if (unknown !== undefined)
+    throwUsageError(`unknown option "${where}${unknown}"`, `valid options are ${names.join(', ')}`);
 }
 
 /** The default memory budget, as a fraction of the machine's or container's memory. */

@@ -5,12 +5,12 @@ import type { Clock, Connection, ConnectionHandlers, Listener, Logger, Net, Time
 /** How often to recheck the deadline. The system clock can change, and Node.js timers are limited to 24 days. */
 const CHECK_INTERVAL_MS = 3_600_000;
 
-export class PlainTextLimit implements Net {
+export class PlaintextDeadlineNet implements Net {
   readonly #net: Net;
   readonly #clock: Clock;
   readonly #logger: Logger;
   readonly #untilMs: number;
-  readonly #open = new Set<Connection>();
+  readonly #plaintextConnections = new Set<Connection>();
   #timer: Timer | undefined = undefined;
 
   constructor(net: Net, untilMs: number, clock: Clock, logger: Logger) {
@@ -46,7 +46,7 @@ export class PlainTextLimit implements Net {
   }
 
   #track(connection: Connection): void {
-    if (connection.kind === undefined && connection.defect === undefined) this.#open.add(connection);
+    if (connection.kind === undefined && connection.defect === undefined) this.#plaintextConnections.add(connection);
   }
 
   #untrackOnClose(handlers: ConnectionHandlers, connection: () => Connection): ConnectionHandlers {
@@ -55,7 +55,7 @@ export class PlainTextLimit implements Net {
       drained: () => handlers.drained(),
       ended: () => handlers.ended(),
       closed: error => {
-        this.#open.delete(connection());
+        this.#plaintextConnections.delete(connection());
         handlers.closed(error);
       },
     };
@@ -67,9 +67,9 @@ export class PlainTextLimit implements Net {
       this.#timer = this.#clock.setTimer(Math.min(leftMs, CHECK_INTERVAL_MS), () => this.#checkDeadline());
       return;
     }
-    if (this.#open.size === 0) return;
-    const peers = [...new Set(Array.from(this.#open, ({ peer }) => peer))];
+    if (this.#plaintextConnections.size === 0) return;
+    const peers = [...new Set(Array.from(this.#plaintextConnections, ({ peer }) => peer))];
     this.#logger.warn({ peers }, 'unencrypted connections are no longer accepted: open ones were closed');
-    for (const connection of this.#open) connection.destroy();
+    for (const connection of this.#plaintextConnections) connection.destroy();
   }
 }

@@ -10,7 +10,7 @@ import type { Configuration, RaftPeer, ServerRole, ServerId } from '../core/raft
 import type { ReplicaEvent } from '../core/replica/index.ts';
 
 /** The node's id and addresses, which do not change while it runs. */
-export interface NodeSelf {
+export interface NodeIdAndAddresses {
   readonly id: ServerId;
   readonly address: string;
   readonly boundAddress: string;
@@ -27,7 +27,7 @@ export interface NodeState {
 }
 
 export interface RunningNode {
-  readonly self: NodeSelf;
+  readonly self: NodeIdAndAddresses;
   readonly state: NodeState;
   events(): AsyncIterableIterator<ReplicaEvent>;
   metrics(): NodeMetrics;

@@ -6,10 +6,16 @@ import { findServer, type Raft } from '../core/raft/index.ts';
 import type { Joiner } from '../client/cluster/index.ts';
 import type { Archiver } from '../recovery/archive/index.ts';
 import { Feeds } from '../core/feed/index.ts';
-import { AppliedIndex } from '../base/lib/applied-index.ts';
+import { AppliedIndexWaiters } from '../base/lib/applied-index.ts';
 import { toJson } from '../base/lib/json.ts';
 import { Peers } from '../core/peers/index.ts';
-import { ClusterIdentity, Followers, Replica, type ReplicaEvent, type ReplicaOptions } from '../core/replica/index.ts';
+import {
+  ClusterIdentity,
+  FollowerMonitor,
+  Replica,
+  type ReplicaEvent,
+  type ReplicaOptions,
+} from '../core/replica/index.ts';
 import { Acceptor, Gateway, RejectingHandler, type GatewayNode } from '../core/server/index.ts';
 import { bootstrapArchive, joiningNode } from './admission.ts';
 import { startArchiver } from './archive.ts';
@@ -17,14 +23,14 @@ import type { NodeParts } from './directory/open-directory.ts';
 import { restoredFrom } from '../recovery/directory/restored-identity.ts';
 import { feedNode } from './feed-node.ts';
 import { gatewayNode, receivesLog } from './gateway-node.ts';
-import { HttpAccess } from './http-access.ts';
+import { HttpEndpoint } from './http-access.ts';
 import { makeLeases } from './leases.ts';
 import { archiveOf, timingOf } from './options.ts';
 import { HistoryThread } from './history-thread.ts';
 import { EventStream } from './report/event-stream.ts';
 import { formatMetrics } from './report/exposition.ts';
 import { MetricHistory } from './report/history.ts';
-import { Journal } from './report/journal.ts';
+import { EventJournal } from './report/journal.ts';
 import { DurationRecorder } from './report/observations.ts';
 import { Reporter } from './report/reporter.ts';
 import { StorageMeter } from './report/storage.ts';
@@ -41,7 +47,7 @@ const PEER_SILENCE_MS = 3000;
  * The default number of entries kept on disk from before a snapshot. That is more than 64 MiB of log holds, so the log usually
  * reaches back to the previous snapshot (design rules, "Damage").
  */
-const DEFAULT_TRAILING = 20_000;
+const DEFAULT_TRAILING_ENTRIES = 20_000;
 const DEFAULT_MAX_CONNECTIONS = 10_000;
 const DEFAULT_MAX_REQUEST_BYTES = 256 * MIB;
 const DEFAULT_MAX_BUFFERED_BYTES = 512 * MIB;
@@ -49,16 +55,16 @@ const DEFAULT_MAX_BUFFERED_BYTES = 512 * MIB;
 export interface Services {
   readonly replica: Replica;
   /** Lets local HTTP reads wait for a log index. Waits end early if the leader is lost or the node stops. */
-  readonly httpReads: AppliedIndex;
+  readonly httpReads: AppliedIndexWaiters;
   readonly feeds: Feeds;
   readonly acceptor: Acceptor;
   readonly events: EventStream<ReplicaEvent>;
-  readonly followers: Followers;
+  readonly followers: FollowerMonitor;
   /** Undefined if the node has no cluster to join. */
   readonly joiner: Joiner | undefined;
   readonly reporter: Reporter;
   readonly storage: StorageMeter;
-  readonly http: HttpAccess;
+  readonly http: HttpEndpoint;
   readonly archiver: Archiver | undefined;
   /** Recent metrics for the console. Undefined without HTTP. */
   readonly history: MetricHistory | undefined;
@@ -66,7 +72,6 @@ export interface Services {
   readonly past: HistoryThread | undefined;
 }
 
-/** The replica's dependencies on the other services. */
 type ReplicaDeps = Pick<ReplicaOptions, 'identity' | 'followers' | 'onEvent' | 'failed'> & {
   readonly silenceMs: number;
 };
@@ -78,11 +83,11 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
   await storage.start();
   const events = new EventStream<ReplicaEvent>();
   const identity = new ClusterIdentity({ id: raft.id, address: raft.address }, idFile, host.clock, logger);
-  const journal = logger instanceof Journal ? logger : undefined;
+  const journal = logger instanceof EventJournal ? logger : undefined;
   const observations = new DurationRecorder(logger, options.slowStatementMs ?? Infinity, journal);
   if (options.http !== undefined || options.slowStatementMs !== undefined) engine.observer = observations;
   const silenceMs = Math.max(PEER_SILENCE_MS, timingOf(options).electionTimeoutMs);
-  const followers = new Followers(logger, silenceMs);
+  const followers = new FollowerMonitor(logger, silenceMs);
   const onEvent = (event: ReplicaEvent): void => {
     reporter.onEvent(event);
     events.emit(event);
@@ -97,7 +102,7 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
   const history = options.http && new MetricHistory(parts, observations, storage);
   const past = archive && new HistoryThread(parts, identity, archive);
   const feeds = new Feeds(feedNode(parts, replica));
-  const http = new HttpAccess(
+  const http = new HttpEndpoint(
     {
       ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger, feeds },
       leader: () => raft.leader,
@@ -111,7 +116,7 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
       history: after => history?.rowsAfter(after) ?? '{"columns":[],"rows":[]}',
       events: after => journal?.eventsAfter(after) ?? '[]',
       administration: () => gateway,
-      past,
+      historyReader: past,
       replica: replicaState(replica, httpReads),
     },
     options.http,
@@ -133,8 +138,8 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
   return { ...services, archiver, history, past };
 }
 
-export function appliedIndexOf(replica: Replica): AppliedIndex {
-  const applied = new AppliedIndex(replica.clock, () => replica.appliedIndex);
+export function appliedIndexOf(replica: Replica): AppliedIndexWaiters {
+  const applied = new AppliedIndexWaiters(replica.clock, () => replica.appliedIndex);
   replica.whenApplied(() => applied.notifyAdvanced());
   return applied;
 }
@@ -144,7 +149,7 @@ function isFollowing(raft: Raft): boolean {
   return raft.leader !== undefined && raft.leader.id !== raft.id && receivesLog(raft, raft.id);
 }
 
-function replicaState(replica: Replica, applied: AppliedIndex): ReplicaState {
+function replicaState(replica: Replica, applied: AppliedIndexWaiters): ReplicaState {
   const { raft, identity } = replica;
   return {
     get clusterId() {
@@ -188,9 +193,10 @@ function makeReplica(parts: NodeParts, { identity, followers, silenceMs, onEvent
     witness: {
       file: parts.idFile,
       open: location => openWitness(parts, location),
-      ask: async (address, json) => (await import('../client/cluster/index.ts')).sendWitnessSync(host, address, json),
-      option: initialWitness(options),
-      promotes: options.roles !== false && options.roles?.voters !== 1,
+      sendSyncRequest: async (address, json) =>
+        (await import('../client/cluster/index.ts')).sendWitnessSync(host, address, json),
+      configuredLocation: initialWitness(options),
+      promotesSecondVoter: options.roles !== false && options.roles?.voters !== 1,
       restoredFrom: () => restoredFrom(parts.idFile)?.cluster,
     },
     followers,
@@ -202,7 +208,7 @@ function makeReplica(parts: NodeParts, { identity, followers, silenceMs, onEvent
     flush: () => host.net.flush(),
     onEvent,
     snapshotThreshold: options.snapshotThreshold ?? 0,
-    snapshotTrailing: options.snapshotTrailing ?? DEFAULT_TRAILING,
+    snapshotTrailing: options.snapshotTrailing ?? DEFAULT_TRAILING_ENTRIES,
     failed,
   });
 }
@@ -219,7 +225,7 @@ function makeAcceptor({ options, host, encryption }: NodeParts, node: GatewayNod
       return new Gateway(inbound, node, legacy, { user: encryption.userOf(connection), peer: connection.peer });
     },
     refusal: connection => encryption.refusal(connection),
-    logProtocolError: (peer, reason) => encryption.complain(peer, reason),
+    logProtocolError: (peer, reason) => encryption.logRejection(peer, reason),
     rejectingHandler: (inbound, reason) => new RejectingHandler(inbound, node, reason),
   });
 }

@@ -1,7 +1,7 @@
 /** Opens the witness of a cluster with this node's credentials. Members share the location, but never credentials. */
 
-import { openLocation } from '../recovery/archive/index.ts';
-import { absolutePath, parseS3Url, type Host, type Objects, type S3Options } from '../base/host/index.ts';
+import { openArchiveLocation } from '../recovery/archive/index.ts';
+import { absolutePath, parseS3Url, type Host, type ObjectStore, type S3Options } from '../base/host/index.ts';
 import { describeWitness, detachWitness, retireWitness, witnessLocationOf } from '../core/replica/index.ts';
 import type { IdFile } from '../core/replica/id-file.ts';
 import { archiveOf, witnessOf, type NodeOptions } from './options.ts';
@@ -20,8 +20,8 @@ export function initialWitness(options: StoreOptions): string | undefined {
 export async function openWitness(
   { host, options }: { readonly host: Host; readonly options: StoreOptions },
   location: string,
-): Promise<Objects> {
-  if (!isBucket(location)) return openLocation(host, { to: location });
+): Promise<ObjectStore> {
+  if (!isBucket(location)) return openArchiveLocation(host, { to: location });
   const settings = s3SettingsOf(options);
   // Parameters in the location override the node's S3 settings, which may describe a different server.
   const {
@@ -29,7 +29,7 @@ export async function openWitness(
     region = settings.region,
     addressing = settings.addressing,
   } = parseS3Url(location);
-  return openLocation(host, { ...settings, endpoint, region, addressing, to: location });
+  return openArchiveLocation(host, { ...settings, endpoint, region, addressing, to: location });
 }
 
 /** What `recover` does about the witness. */
@@ -55,7 +55,7 @@ export async function planWitnessRecovery(
       finish: () => detachWitness(file, self, host.clock).then(() => []),
     };
   }
-  const open = (to: string): Promise<Objects> => openWitness({ host, options: { witness: { ...s3, to } } }, to);
+  const open = (to: string): Promise<ObjectStore> => openWitness({ host, options: { witness: { ...s3, to } } }, to);
   const found = await describeWitness(file, self, lastIndex, open, host.clock);
   const effect =
     'The witness will stop the former members from taking over. If this is a copy of a running cluster, add --copy.';

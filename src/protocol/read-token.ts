@@ -21,7 +21,7 @@ export function parseToken(text: string): ReadToken | undefined {
 export const formatToken = (clusterId: string | undefined, index: number): string => `${clusterId ?? ''}-${index}`;
 
 /** Whether a token comes from a different cluster, in which case it refers to no write in this one. */
-export const isForeign = (token: ReadToken, clusterId: string | undefined): boolean =>
+export const isFromOtherCluster = (token: ReadToken, clusterId: string | undefined): boolean =>
   token.clusterId !== '' && clusterId !== undefined && token.clusterId !== clusterId;
 
 /** How far a node has applied the log. */

@@ -199,7 +199,7 @@ export interface NodeMetrics extends StorageMetrics {
 }
 
 /** Parses a report and preserves fields added by later versions. Throws DqliteError PROTOCOL. */
-export function readReport(json: string): NodeReport {
+export function parseNodeReport(json: string): NodeReport {
   try {
     const report = JSON.parse(json, (key, value: unknown) =>
       key === 'id' ? BigInt(value as string) : value,

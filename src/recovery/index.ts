@@ -2,9 +2,9 @@
 
 export type { RestoreTarget } from './archive/index.ts';
 export type { DamagedPages } from '../core/log/index.ts';
-export { assess, type DirectoryState } from './directory/assess.ts';
+export { assessDirectory, type DirectoryState } from './directory/assess.ts';
 export { clusterListText, shortId } from './restore/cluster-list.ts';
-export { convert } from './directory/convert.ts';
+export { convertToFullSnapshot } from './directory/convert.ts';
 export { dumpDatabase, type DirectoryDumpOptions } from './directory/dump.ts';
 export {
   exportDatabase,
@@ -12,27 +12,27 @@ export {
   type ExportedDatabase,
   type ExportManyOptions,
 } from './transfer/export-database.ts';
-export { fts5CopyProblem, indexedRows } from './transfer/fts5-rows.ts';
+export { fts5CopyProblem, indexedRowsSql } from './transfer/fts5-rows.ts';
 export {
   importDatabase,
-  MARKER as UNFINISHED_IMPORT,
-  ONE_TRANSACTION_BYTES,
+  MARKER_TABLE as UNFINISHED_IMPORT,
+  MAX_SINGLE_TRANSACTION_BYTES,
   type ImportResult,
   type DatabaseImportOptions,
 } from './transfer/import-database.ts';
-export { entryRows, openStep, type EntryRow, type OpenedStep } from './history/entry-rows.ts';
+export { entryRows, openCommit, type EntryRow, type OpenedCommit } from './history/entry-rows.ts';
 export { readHistory, type HistoryEntry, type HistoryFilter, type TableCounts } from './history/history.ts';
-export { firstRows, plainValue } from './restore/first-rows.ts';
-export { StepDiffer } from './history/step-differ.ts';
+export { firstRows, toJsonValue } from './restore/first-rows.ts';
+export { CommitDiffer } from './history/step-differ.ts';
 export { checkForkTarget, fork, forkInstantly } from './restore/fork.ts';
 export { checkOutput } from './output-file.ts';
-export { inspectRecoverable, recover, type Recoverable } from './directory/recover.ts';
+export { inspectRecoverable, forceConfiguration, type RecoverableState } from './directory/recover.ts';
 export {
   databaseNames,
   requireDatabaseKey,
   openArchive,
   originOf,
-  restore,
+  openRestoredState,
   createSpoolOptions,
   type RestoredState,
 } from './restore/restore.ts';
@@ -46,12 +46,12 @@ export type { UndoTarget } from './undo/live-pages.ts';
 export type { RevertOptions } from './undo/revert-plan.ts';
 export { previewRevert, previewUndo, revert, undo, type UndoPreview } from './undo/undo.ts';
 export {
-  survey,
+  surveyDirectory,
   type EntryReport,
   type MetadataReport,
   type SegmentReport,
   type SnapshotReport,
-  type Survey,
+  type DirectorySurvey,
 } from './directory/survey.ts';
 export type { SyncFile } from './transfer/wal-overlay.ts';
 export {

@@ -6,12 +6,12 @@ import { DqliteError } from '../base/lib/errors.ts';
 /** Suffixes of leftover journal files, which SQLite would apply to a new database of the same name and corrupt it. */
 const JOURNAL_SUFFIXES = ['-wal', '-journal'];
 /** SQLite overwrites and deletes any file named after a database plus one of these suffixes. */
-export const SIDE_FILE: RegExp = /-(?:wal|journal|shm)$/i;
+export const SIDECAR_SUFFIX: RegExp = /-(?:wal|journal|shm)$/i;
 const BASE_NAME = /[^/\\]*$/;
 /** The file name is truncated to this length in the temporary name, which must fit in 255 bytes. */
-const TEMPORARY_CHARACTERS = 60;
+const MAX_TEMPORARY_STEM_LENGTH = 60;
 /** Smaller chunks are batched into one write. */
-export const WRITE_BYTES: number = 1024 * 1024;
+export const WRITE_BATCH_BYTES: number = 1024 * 1024;
 
 export interface OutputOptions {
   readonly files: Files;
@@ -40,7 +40,7 @@ export async function checkOutput({ files, path, force }: Omit<OutputOptions, 'r
     const hint = 'that file was left by another database with the same name: remove the file, or choose another name';
     throw refusal(`${path}${suffix} exists: SQLite would treat it as part of ${path}`, hint);
   }
-  const owner = path.replace(SIDE_FILE, '');
+  const owner = path.replace(SIDECAR_SUFFIX, '');
   if (owner !== path && (await kindOf(files, owner)) === 'file') {
     throw refusal(`SQLite would treat ${path} as part of ${owner} and overwrite it`, 'choose another name');
   }
@@ -51,7 +51,7 @@ const directoryOf = (files: Files, path: string): string => files.join(path, '..
 /** Lets `write` fill a temporary file, then renames it. A failure (`FileError`, CONFIGURATION, or from `write`) changes no file. */
 export async function createOutput(options: OutputOptions, write: (file: File) => Promise<void>): Promise<void> {
   const { files, random, path, force } = options;
-  const temporary = `${path.replace(BASE_NAME, name => name.slice(0, TEMPORARY_CHARACTERS))}.part-${random.uint32().toString(16)}`;
+  const temporary = `${path.replace(BASE_NAME, name => name.slice(0, MAX_TEMPORARY_STEM_LENGTH))}.part-${random.uint32().toString(16)}`;
   const file = await files.open(temporary, { mode: 'create' });
   try {
     try {
@@ -62,9 +62,9 @@ export async function createOutput(options: OutputOptions, write: (file: File) =
     }
     // Another process may have created the file in the meantime.
     await checkOutput(options);
-    await (force || files.renameToNew === undefined
+    await (force || files.renameNoReplace === undefined
       ? files.rename(temporary, path)
-      : files.renameToNew(temporary, path));
+      : files.renameNoReplace(temporary, path));
   } catch (error) {
     await files.remove(temporary);
     throw error;
@@ -93,7 +93,7 @@ export async function writeOutput(
     for (const piece of pieces) {
       gathered.push(piece);
       size += piece.length;
-      if (size >= WRITE_BYTES) await flush();
+      if (size >= WRITE_BATCH_BYTES) await flush();
     }
     await flush();
   });

@@ -12,7 +12,7 @@
 import { appendFileSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { clusterStatus, type ClusterStatus } from '../../src/client/cluster/index.ts';
-import { survey } from '../../src/client/cluster/survey.ts';
+import { surveyCluster } from '../../src/client/cluster/survey.ts';
 import type { Client } from '../../src/client/index.ts';
 import { nodeHost } from '../../src/base/host/node.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
@@ -192,7 +192,7 @@ export class Chaos extends AnyCluster {
 
   /** Counts the members that have received page deltas since they started. */
   async #countDeltas(): Promise<void> {
-    for (const { report } of await survey(nodeHost(), this.servers, undefined)) {
+    for (const { report } of await surveyCluster(nodeHost(), this.servers, undefined)) {
       if ((report?.metrics.deltaSavedBytes ?? 0) > 0) this.#count(WITH_DELTAS);
     }
   }

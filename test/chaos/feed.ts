@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { setTimeout } from 'node:timers/promises';
 import { administer, connect, type Client } from '../../src/client/index.ts';
-import { streamOf } from '../../src/base/simulation/index.ts';
+import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { Child } from '../support/child.ts';
 import { Connection } from '../support/client/connection.ts';
 import { FEED_SCHEMA, FeedCopy, keepWriting } from '../support/client/feed-copy.ts';
@@ -64,7 +64,7 @@ export async function feedThroughKills(scope: Scope, seed: number, kills: number
     await caughtUp();
     const writing = keepWriting(
       db!,
-      streamOf(seed, 'feed'),
+      randomStreamFor(seed, 'feed'),
       () => setTimeout(15),
       () => isOver,
     );

@@ -7,7 +7,7 @@ import { renameSync } from 'node:fs';
 import path from 'node:path';
 import type { Client } from '../../src/client/index.ts';
 import type { Engine } from '../../src/core/engine/index.ts';
-import { PageSums } from '../../src/recovery/archive/page-sums.ts';
+import { PageChecksums } from '../../src/recovery/archive/page-sums.ts';
 import { nodeHost } from '../../src/base/host/node.ts';
 import { silentLogger } from '../../src/base/host/types.ts';
 import { ReadOnlyLog, type LogContent } from '../../src/core/log/index.ts';
@@ -98,7 +98,7 @@ async function differenceAt(entry: number, restored: string, lost: readonly stri
         readEntries: (first, last, maxBytes) => log.readEntries(first, last, maxBytes),
         bytesAfter: () => 0,
       };
-      return sums.difference(await sumsOf(then));
+      return sums.firstDifference(await sumsOf(then));
     } finally {
       await log.close();
     }
@@ -106,11 +106,11 @@ async function differenceAt(entry: number, restored: string, lost: readonly stri
   return isCompacted ? undefined : 'no node had that entry';
 }
 
-async function sumsOf(log: LogContent): Promise<PageSums> {
+async function sumsOf(log: LogContent): Promise<PageChecksums> {
   const engine: Engine = await replay(nodeHost(), log);
   const content = engine.snapshot();
   try {
-    const sums = new PageSums();
+    const sums = new PageChecksums();
     const reader = new SnapshotContentReader(sums);
     for (const piece of content.pieces()) reader.push(piece);
     reader.finish();

@@ -7,7 +7,7 @@ import http from 'node:http';
 import type { AddressInfo } from 'node:net';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { nodeHost, type Objects } from '../../src/base/host/index.ts';
+import { nodeHost, type ObjectStore } from '../../src/base/host/index.ts';
 import { BUCKET, startSeaweedFs } from '../support/archive/s3-servers.ts';
 import type { Scope } from '../support/temporary.ts';
 import { CLIENTS, type Lan } from './lan.ts';
@@ -27,9 +27,9 @@ export class Bucket {
   mode: 'up' | 'down' | 'slow' | 'late' = 'up';
   /** The number of requests so far, by IP address. */
   readonly requests: Map<string, number> = new Map();
-  readonly #objects: Objects;
+  readonly #objects: ObjectStore;
 
-  private constructor(objects: Objects) {
+  private constructor(objects: ObjectStore) {
     this.#objects = objects;
   }
 

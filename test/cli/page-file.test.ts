@@ -4,7 +4,14 @@ import assert from 'node:assert/strict';
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { after, before, test, type TestContext } from 'node:test';
-import { assess, convert, dumpDatabase, forkInstantly, replay, survey } from '../../src/recovery/index.ts';
+import {
+  assessDirectory,
+  convertToFullSnapshot,
+  dumpDatabase,
+  forkInstantly,
+  replay,
+  surveyDirectory,
+} from '../../src/recovery/index.ts';
 import { FileError, nodeHost, silentLogger, type Files, type Host } from '../../src/base/host/index.ts';
 import { ReadOnlyLog } from '../../src/core/log/index.ts';
 import { Node } from '../../src/node/index.ts';
@@ -96,9 +103,9 @@ test('convert loses no data if it is interrupted at any change to the directory'
       rename: (from, to) => step(() => files.rename(from, to)),
       remove: file => step(() => files.remove(file)),
     }));
-    isDone = (await convert(host, directory).catch(() => false)) && left >= 0;
+    isDone = (await convertToFullSnapshot(host, directory).catch(() => false)) && left >= 0;
     assert.ok((await dumped(t, directory)).equals(expected), `after ${steps} steps`);
-    await convert(nodeHost(), directory);
+    await convertToFullSnapshot(nodeHost(), directory);
     await assertConverted(t, directory);
     assert.ok(isDone ? steps > 5 : steps < 30, `${steps} steps`);
   }
@@ -108,7 +115,7 @@ test('convert rejects a full disk, a directory in use and a directory without a 
   const directory = copy(t);
   const roots = rootFiles(directory);
   const full = hostWith(() => ({ freeBytes: () => Promise.resolve(MIB) }));
-  await assert.rejects(convert(full, directory), {
+  await assert.rejects(convertToFullSnapshot(full, directory), {
     code: 'IO',
     message: /needs 19MB of free disk space, but 1MB are free/,
   });
@@ -129,7 +136,7 @@ test('convert keeps the page file if a page is damaged', async t => {
   const directory = copy(t);
   const roots = rootFiles(directory);
   damagePage(directory, 'app', COLD_PAGE);
-  await assert.rejects(convert(nodeHost(), directory), { code: 'DAMAGED' });
+  await assert.rejects(convertToFullSnapshot(nodeHost(), directory), { code: 'DAMAGED' });
   assert.deepEqual([rootFiles(directory), existsSync(path.join(directory, 'pages'))], [roots, true]);
 });
 
@@ -142,7 +149,7 @@ test('convert falls back to the older root file if the log can replace the newer
     other.close();
   });
   truncateSync(path.join(directory, rootFiles(directory).at(-1)!), 24);
-  assert.equal(await convert(nodeHost(), directory), true);
+  assert.equal(await convertToFullSnapshot(nodeHost(), directory), true);
   assert.deepEqual(rootFiles(directory), []);
   assert.ok((await dumped(t, directory)).equals(expected));
 });
@@ -224,7 +231,7 @@ function replacingAt(directory: string, isDue: () => boolean): Host {
           // The open file now has other content, and only a new snapshot has the data.
           const stale = await files.open(name, { mode: 'write' });
           await files.rename(kept, name);
-          await convert(nodeHost(), directory);
+          await convertToFullSnapshot(nodeHost(), directory);
           await stale.write([new Uint8Array(size).fill(7)], 0).finally(() => stale.close());
         }
         return read(target, offset);
@@ -237,12 +244,12 @@ function replacingAt(directory: string, isDue: () => boolean): Host {
 test('inspect does not report page file slots as damaged if a running node reuses them during the read', async t => {
   const directory = copy(t);
   const host = replacingAt(directory, () => true);
-  const report = await survey({ ...host, directory, logger: silentLogger });
+  const report = await surveyDirectory({ ...host, directory, logger: silentLogger });
   assert.deepEqual(
     report.snapshots.filter(({ isRootFile }) => isRootFile).map(({ isReplaced, damage }) => [isReplaced, damage]),
     rootFiles(killed.directory).map(() => [true, undefined]),
   );
-  assert.equal((await assess(host, report)).kind, 'opens');
+  assert.equal((await assessDirectory(host, report)).kind, 'opens');
 
   // A dump reads the pages twice: to verify them, and to copy them.
   let total = 0;
@@ -280,7 +287,7 @@ test('replaying the log into a scratch file keeps a large database out of memory
   const scratch = host.temporaryFile!(temporaryDirectory(t));
   const engine = await replay(host, large, undefined, scratch);
   assert.equal(engine.databaseBytes, 80 * MIB);
-  assert.ok(engine.pool.slabs.heldBytes < 32 * MIB, `${engine.pool.slabs.heldBytes} bytes`);
+  assert.ok(engine.pool.slabs.allocatedBytes < 32 * MIB, `${engine.pool.slabs.allocatedBytes} bytes`);
   engine.close();
   scratch.close();
 });

@@ -8,7 +8,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { fork, previewUndo, SourceDatabase, undo } from '../../src/recovery/index.ts';
-import { inMemory } from '../../src/recovery/transfer/wal-overlay.ts';
+import { inMemoryFile } from '../../src/recovery/transfer/wal-overlay.ts';
 import { nodeHost } from '../../src/base/host/index.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
 import { importFiles, ReplicatedFiles } from '../../src/drivers/register/index.ts';
@@ -96,7 +96,7 @@ async function roundTrip(scene: Scene, name: string, layout: string, parts: read
   await ok('import', [name, save('original', file), '--replace']);
   await check(name);
 
-  const source = await SourceDatabase.open({ main: inMemory(backup) });
+  const source = await SourceDatabase.open({ main: inMemoryFile(backup) });
   for (const change of [() => ok('sql', [name, 'CREATE TABLE later (a)']), accident]) {
     await change();
     await previewUndo(source, targetOf(name), {});

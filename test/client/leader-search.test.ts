@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { clientChannels } from '../../src/client/tracing/events.ts';
+import { clientDiagnosticsChannels } from '../../src/client/tracing/events.ts';
 import { LeaderFinder, searchLeader } from '../../src/client/transport/leader.ts';
 import { nodeHost } from '../../src/base/host/node.ts';
 import { rejects } from '../support/client/suite.ts';
@@ -41,7 +41,7 @@ test('leader discovery queries at most 100 of the members that a server lists', 
     { clock, random, serversAt, net: counting },
     [server.address],
     1000,
-    clientChannels(),
+    clientDiagnosticsChannels(),
   );
   const connection = await finder.connect();
   await until(() => server.requests.some(({ kind }) => kind === 'cluster'), 'members named');

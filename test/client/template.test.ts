@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { sql, type Fragment } from '../../src/client/index.ts';
 import { buildFragment, type TemplateValue } from '../../src/client/values/fragment.ts';
-import { PlanCache } from '../../src/client/plan/plan.ts';
+import { ParsedSqlCache } from '../../src/client/parsing/parsed-sql.ts';
 import { scanSql } from '../../src/base/sql/statements.ts';
 import type { Parameter } from '../../src/client/types.ts';
 
@@ -45,7 +45,7 @@ test('each template value becomes one placeholder and one parameter, in order', 
       template.filter(({ parameters }) => parameters.length > 0),
       fragment => {
         assert.equal(marks(fragment.sql), fragment.parameters.length);
-        const { plan, parameters } = new PlanCache().ofFragment(fragment);
+        const { plan, parameters } = new ParsedSqlCache().ofFragment(fragment);
         assert.equal(plan.statements.length, 1);
         assert.deepEqual(parameters, fragment.parameters);
         // The SQL does not depend on the values.
@@ -88,7 +88,7 @@ test('sql.identifier quotes any name as a single identifier', () => {
 });
 
 test('a tagged template reuses its cached statement plan unless it contains a fragment', () => {
-  const plans = new PlanCache();
+  const plans = new ParsedSqlCache();
   const bind = (strings: TemplateStringsArray, ...values: TemplateValue[]) => plans.ofTemplate(strings, values);
   const of = (one: TemplateValue) => bind`SELECT ${one}`;
   assert.equal(of(1).plan, of('x').plan);

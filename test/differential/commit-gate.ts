@@ -36,7 +36,7 @@ export class CommitGate {
     const engine = this.#engine;
     const isHeldBack = (): boolean =>
       [...engine.databases.values()].some(database => {
-        engine.guard(() => database.closeGroup());
+        engine.guard(() => database.commitGroup());
         return database.hasUncommitted;
       });
     this.#isClosed = true;

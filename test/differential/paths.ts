@@ -26,18 +26,18 @@ const spill = (route: string, threadOf?: string): ExecutionPath =>
 
 export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'read on a shared connection': path('inline', 'core/engine/session/shared-read', 'streamRead'),
-  'read on a dedicated connection': path('inline', 'core/engine/session/statement-step', 'stream'),
+  'read on a dedicated connection': path('inline', 'core/engine/session/statement-step', 'streamToClient'),
   'read in an optimistic transaction': path('optimistic', 'core/engine/session/optimistic-transaction', '#execute'),
-  'read on a runner': path('runners', 'core/engine/runners/read-program', '#start'),
+  'read on a runner': path('runners', 'core/engine/runners/read-program', '#startJob'),
   'read in a transaction, on a runner': path('runners', 'core/engine/session/statement-step', 'run'),
   'read in the thread of a client': path('local-reads', 'core/engine/runners/in-process-reader', '#run'),
   'read in the thread of the synchronous driver': path('sync', 'drivers/sync/replicated/local-connection', 'rows'),
   'read on a mirror': path('sync-mirror', 'drivers/sync/thread/mirror', '#applyUpdate'),
   'read on a partial mirror': path('sync-partial-mirror', 'drivers/sync/thread/mirror-pages', '#fetch'),
-  'read that is stopped and moves to a runner': path('handover', 'core/engine/runners/read-program', '#start'),
-  'live query': path('live', 'core/engine/live/run', 'runLocally'),
-  'live query on a runner': path('live', 'core/engine/live/run', 'runRemotely'),
-  'read over HTTP, on a runner': path('http-runners', 'core/engine/runners/read-program', '#start'),
+  'read that is stopped and moves to a runner': path('handover', 'core/engine/runners/read-program', '#startJob'),
+  'live query': path('live', 'core/engine/live/run', 'runOnMainThread'),
+  'live query on a runner': path('live', 'core/engine/live/run', 'runOnRunner'),
+  'read over HTTP, on a runner': path('http-runners', 'core/engine/runners/read-program', '#startJob'),
 
   'write in a group': path('inline', 'core/engine/database/group-statements', 'run'),
   'write on a dedicated connection': path('inline', 'core/engine/session/dedicated-statements', '#runGranted'),
@@ -62,7 +62,11 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'write on a shadow connection': path('early-responses', 'core/engine/database/shadow', 'write'),
   'read at the lock barrier': path('early-responses', 'core/engine/session/shared-read', 'readBeforeBarrier'),
   'transaction in one text': path('one-text', 'core/engine/session/moved-write', 'ScriptTransaction'),
-  'transaction in one text, on a runner': path('one-text-runners', 'core/engine/runners/write-program', 'needsClient'),
+  'transaction in one text, on a runner': path(
+    'one-text-runners',
+    'core/engine/runners/write-program',
+    'needsMainThread',
+  ),
   'transaction in one text that is stopped and moves': path(
     'one-text-handover',
     'core/engine/session/moved-write',
@@ -116,7 +120,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'statement of the libsql API': path('libsql', 'drivers/sync/libsql/index', '#execute'),
   "read after a sibling's commit": path('libsql', 'drivers/sync/thread/databases', '#refresh'),
   'request on a channel': path('cluster', 'protocol/multiplex/channel', 'receive'),
-  'page delta': path('cluster', 'core/peers/protocol/deltas', 'readPage'),
+  'page delta': path('cluster', 'core/peers/protocol/deltas', 'applyPageDelta'),
 
   'cold read': coldRead('paged-inline', 'write in a group'),
   'cold read on a runner': coldRead('paged-runners', 'read on a runner'),

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
 import { administer, connect } from '../../src/client/index.ts';
-import { acceptsFiles, LeaderAccess, uploadChunk } from '../../src/client/internal.ts';
+import { supportsUpload, LeaderAccess, uploadChunk } from '../../src/client/internal.ts';
 import { TRANSACTION_TIME_FACTOR } from '../../src/core/engine/options.ts';
 import { nodeHost } from '../../src/base/host/index.ts';
 import { Node, type NodeOptions } from '../../src/node/index.ts';
@@ -64,7 +64,7 @@ const MOVES: readonly Patch[] = [
     file: 'core/engine/runners/hosted-transaction',
     find: 'if (reply.isRefused)',
     replace:
-      'if (reply.isRefused ||= action.mayReturn && (HostedTransaction.calls = (HostedTransaction.calls ?? 0) + 1) % 8 === 0)',
+      'if (reply.isRefused ||= action.mayMoveBack && (HostedTransaction.calls = (HostedTransaction.calls ?? 0) + 1) % 8 === 0)',
   },
 ];
 
@@ -92,7 +92,7 @@ async function stageOf(address: string, database: string, subject: Subject, opti
 
 async function upload(address: string, database: string, content: Uint8Array): Promise<void> {
   const connection = await new LeaderAccess(nodeHost(), [address]).connect();
-  await acceptsFiles(connection);
+  await supportsUpload(connection);
   await uploadChunk(connection, { database, content, isLast: true, replaces: true });
   connection.close();
 }

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { DqliteError, type Client, type Reserved, type Transaction } from '../../src/client/index.ts';
-import { Plan } from '../../src/client/plan/plan.ts';
+import { ParsedSql } from '../../src/client/parsing/parsed-sql.ts';
 import { scanSql } from '../../src/base/sql/statements.ts';
 import { SqliteError, type Database } from '../../src/drivers/sync/index.ts';
 import type * as sqlite3 from '../../src/drivers/sync/sqlite3/index.ts';
@@ -35,7 +35,7 @@ function failure(error: unknown): Answer {
 }
 
 /** The client's `collect` runs any statement, whether or not it returns rows. */
-async function collect(on: Client | Transaction, plan: Plan, parameters: readonly Value[]): Promise<Answer> {
+async function collect(on: Client | Transaction, plan: ParsedSql, parameters: readonly Value[]): Promise<Answer> {
   try {
     const { rows, columns, result } = await on.collect({ plan, parameters }, { rows: 'array', integers: 'bigint' });
     if (columns.length === 0) return counted(plan.sql, result.rowsAffected, () => result.lastInsertId);
@@ -53,14 +53,15 @@ const ROLLED_BACK = new Error('rolled back');
 
 /** `db` must have one connection, which is reserved during transactions. Every other SQL string runs as a prepared statement. */
 export function clientSubject(db: Client): Subject {
-  const plans = new Map<string, Plan>();
-  const planOf = (sql: string): Plan => {
-    if (!plans.has(sql)) plans.set(sql, new Plan(sql, { prepared: plans.size % 2 === 0 && !sql.startsWith('PRAGMA') }));
+  const plans = new Map<string, ParsedSql>();
+  const planOf = (sql: string): ParsedSql => {
+    if (!plans.has(sql))
+      plans.set(sql, new ParsedSql(sql, { prepared: plans.size % 2 === 0 && !sql.startsWith('PRAGMA') }));
     return plans.get(sql)!;
   };
   let reserved: Reserved | undefined;
-  const send = async (plan: Plan, parameters: readonly Value[]): Promise<Answer> => {
-    if (plan.lastControl !== undefined) reserved ??= await db.reserve();
+  const send = async (plan: ParsedSql, parameters: readonly Value[]): Promise<Answer> => {
+    if (plan.lastTransactionControl !== undefined) reserved ??= await db.reserve();
     if (reserved === undefined) return collect(db, plan, parameters);
     const { session } = reserved;
     const answer = await collect(reserved, plan, parameters);
@@ -68,7 +69,7 @@ export function clientSubject(db: Client): Subject {
     if (plan.statements.length > 1 && 'error' in answer) await session.rollback();
     if (session.connection.transactionStatus === 'idle') {
       // Keep the connection, with its settings and temporary tables.
-      session.isAltered = false;
+      session.hasAlteredState = false;
       await reserved.release();
       reserved = undefined;
     }
@@ -77,7 +78,7 @@ export function clientSubject(db: Client): Subject {
   return {
     hasBooleans: true,
     run: ({ sql, parameters }) => send(planOf(sql), parameters),
-    script: (sql, parameters) => send(new Plan(sql), parameters),
+    script: (sql, parameters) => send(new ParsedSql(sql), parameters),
     // This is the status that the server has reported.
     get inTransaction() {
       return reserved !== undefined;

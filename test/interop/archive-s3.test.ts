@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test, type TestContext } from 'node:test';
-import { nodeHost, type Objects } from '../../src/base/host/index.ts';
-import { addressOf } from '../../src/base/host/s3-address.ts';
+import { nodeHost, type ObjectStore } from '../../src/base/host/index.ts';
+import { resolveS3Address } from '../../src/base/host/s3-address.ts';
 import { signedRequest, type S3Request } from '../../src/base/host/s3-client.ts';
-import { send } from '../../src/base/host/s3-http.ts';
+import { sendHttpRequest } from '../../src/base/host/s3-http.ts';
 import { tryArchive } from '../support/archive/accident.ts';
 import { checkObjectStore } from '../support/archive/object-store.ts';
 import { freePort } from '../support/ports.ts';
@@ -19,14 +19,14 @@ import {
   type S3Server,
 } from '../support/archive/s3-servers.ts';
 
-const open = (server: S3Server, path: string): Promise<Objects> =>
+const open = (server: S3Server, path: string): Promise<ObjectStore> =>
   nodeHost().objectsAt({ ...server, url: `s3://${path}` });
 const environmentOf = ({ keys }: S3Server): NodeJS.ProcessEnv => ({
   AWS_ACCESS_KEY_ID: keys.id,
   AWS_SECRET_ACCESS_KEY: keys.secret,
 });
 
-async function assertWorks(objects: Objects): Promise<void> {
+async function assertWorks(objects: ObjectStore): Promise<void> {
   const names = ['a.x', 'b.x', 'c.x'];
   for (const name of names) await objects.write(name, Buffer.from(name));
   assert.deepEqual(
@@ -50,7 +50,7 @@ async function checkServer(t: TestContext, server: S3Server, folder: string): Pr
 
 /** Sends a request that the product never makes. `host`: the name in the Host header. The connection goes to the server. */
 async function request(server: S3Server, url: string, what: S3Request, host?: string): Promise<[number, string]> {
-  const address = addressOf(
+  const address = resolveS3Address(
     host === undefined ? { ...server, url } : { url, endpoint: `http://${host}`, addressing: 'virtual' },
   );
   const hash = (name: string): Buffer =>
@@ -61,7 +61,7 @@ async function request(server: S3Server, url: string, what: S3Request, host?: st
     'Content-MD5': hash('md5').toString('base64'),
     'X-Amz-Content-Sha256': hash('sha256').toString('hex'),
   };
-  const { status, body } = await send({
+  const { status, body } = await sendHttpRequest({
     ...signedRequest(address, what, digests, server.keys),
     origin: new URL(server.endpoint),
   });

@@ -2,14 +2,14 @@
 
 import { test } from 'node:test';
 import { nodeHost, stderrLogger } from '../../src/base/host/index.ts';
-import { leaseTimes } from '../../src/protocol/lease/index.ts';
-import { Supervisor, type Exit, type Instance } from '../../src/cli/supervisor/supervisor.ts';
+import { leaseTimeouts } from '../../src/protocol/lease/index.ts';
+import { Supervisor, type ProcessExit, type ApplicationInstance } from '../../src/cli/supervisor/supervisor.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { Page, withoutBrowser } from '../support/http/browser.ts';
 
-function idleInstance(): Instance {
+function idleInstance(): ApplicationInstance {
   let stop = (): void => {};
-  const ended = new Promise<Exit>(resolve => (stop = () => resolve({ code: 0, text: 'exited with code 0' })));
+  const ended = new Promise<ProcessExit>(resolve => (stop = () => resolve({ code: 0, text: 'exited with code 0' })));
   return { serving: Promise.resolve(), ended, stop, kill: stop, killAfter() {} };
 }
 
@@ -17,8 +17,8 @@ test('the console shows where the application runs and can move it', { skip: wit
   const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' } });
   for (const { node, address } of cluster.members) {
     const supervisor = new Supervisor({
-      ...{ host: nodeHost(), logger: stderrLogger('error'), times: leaseTimes(3000), application: 'blog', address },
-      ...{ listen: undefined, isEverywhere: false, maxRestarts: Infinity, start: idleInstance, changed() {} },
+      ...{ host: nodeHost(), logger: stderrLogger('error'), times: leaseTimeouts(3000), application: 'blog', address },
+      ...{ listen: undefined, isEverywhere: false, maxRestarts: Infinity, start: idleInstance, onChange() {} },
       leader: () => node.leader?.address,
     });
     t.after(() => supervisor.close());

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { streamOf } from '../../src/base/simulation/index.ts';
+import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { bulkWrite, FEED_SCHEMA, FeedCopy, randomWrite } from '../support/client/feed-copy.ts';
 import { MixedCluster } from '../support/cluster/mixed-cluster.ts';
 import { needPrograms } from '../support/cluster/peers.ts';
@@ -18,7 +18,7 @@ test("a C dqlite cluster reports that it has no change feed, but a dqlite-node m
   const [ours] = [await cluster.join('ours'), await cluster.join('c')];
   await cluster.isVoter(ours.address);
   const db = await cluster.client('app');
-  const [feed, copy, random] = [db.changes({ initial: true }), new FeedCopy(), streamOf(1, 'feed')];
+  const [feed, copy, random] = [db.changes({ initial: true }), new FeedCopy(), randomStreamFor(1, 'feed')];
   copy.apply((await feed.next()).value!);
   for (const round of [1, 2]) {
     const writer = await cluster.client('app');

@@ -183,7 +183,7 @@ test('an unread dump is aborted when old versions use too much memory', async t 
 
 test('a dump completes even if its database is deleted and closed meanwhile', async () => {
   const connection = await large('deleted');
-  const { used } = server.engine.pool.slabs;
+  const { usedImages } = server.engine.pool.slabs;
   const reader = await startDump('deleted');
   await connection.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
   connection.close();
@@ -198,5 +198,5 @@ test('a dump completes even if its database is deleted and closed meanwhile', as
   assert.deepEqual(await queryFile(main!.content, 'SELECT count(*), sum(length(a)) FROM t'), [[8, 8_000_000]]);
   await until(() => !server.engine.databases.has('deleted'), 'the deleted database gone');
   assert.equal(await other.value('PRAGMA integrity_check'), 'ok');
-  assert.ok(server.engine.pool.slabs.used < used + 2100, 'its pages are free again');
+  assert.ok(server.engine.pool.slabs.usedImages < usedImages + 2100, 'its pages are free again');
 });

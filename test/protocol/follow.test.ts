@@ -127,11 +127,11 @@ test("a stalled mirror does not increase the node's memory use", async () => {
   const connection = await node.raw();
   const { slabs } = node.engine.pool;
   await client.exec('INSERT INTO t SELECT zeroblob(2e7)');
-  const before = slabs.used;
+  const before = slabs.usedImages;
   void connection.call({ kind: 'follow', name: Buffer.from('app'), maxBytes: 2 ** 30 }).catch(() => {});
   connection.pause();
   for (let i = 0; i < 30; i++) await client.exec('UPDATE t SET a = randomblob(1e6)');
-  await until(() => slabs.used < before + 1000, 'the 30 versions of 250 pages each are not kept');
+  await until(() => slabs.usedImages < before + 1000, 'the 30 versions of 250 pages each are not kept');
   assert.equal(node.engine.streams.size, 1);
   connection.close();
   await until(() => node.engine.streams.size === 0, 'nothing is kept for it any more');

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Dump } from '../../src/client/admin/dump.ts';
+import { DumpReader } from '../../src/client/admin/dump.ts';
 import { Writer } from '../../src/base/lib/bytes.ts';
 import { DumpStream } from '../../src/core/server/dump.ts';
 
@@ -11,7 +11,7 @@ test('a client accepts the size of a dump below, at and above 32 GiB', async () 
       for (;;) yield new Uint8Array(4096);
     };
     DumpStream.of({ name: Buffer.from('a'), size, pages, release() {} }).fill(writer, 8192);
-    const dump = await Dump.begin(
+    const dump = await DumpReader.begin(
       {
         address: 'test',
         call: () => Promise.resolve({ kind: 'empty' }),

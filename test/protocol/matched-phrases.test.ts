@@ -12,7 +12,7 @@ import {
 } from '../../src/core/engine/failure.ts';
 import { accessDenied } from '../../src/core/engine/index.ts';
 import { certificateErrorText } from '../../src/base/host/tls/defects.ts';
-import { TOO_SLOW } from '../../src/base/lib/errors.ts';
+import { STEP_TIMEOUT_MESSAGE } from '../../src/base/lib/errors.ts';
 import { decodeRequest } from '../../src/protocol/wire/requests.ts';
 import { membershipFailure } from '../../src/core/server/node-requests.ts';
 
@@ -27,7 +27,7 @@ test('error messages keep the phrases that released versions match on', () => {
   assert.match(noStatement().message, /^no statement with/);
   assert.equal(statementTail().message, 'nonempty statement tail');
   assert.equal(nestedBegin().message, 'cannot start a transaction within a transaction');
-  assert.equal(TOO_SLOW, 'the statement ran longer than one step may take (maxStepMs)');
+  assert.equal(STEP_TIMEOUT_MESSAGE, 'the statement ran longer than one step may take (maxStepMs)');
   assert.match(membershipFailure('cannotChange').message, /^a configuration change/);
   assert.match(membershipFailure('noConnection').message, /^no connection to remote server/);
   for (const code of CERTIFICATE_ERRORS) assert.match(certificateErrorText(code)!, /its certificate/);

@@ -469,5 +469,5 @@ test('a prepared statement retains its SQL but not the request buffer', async ()
   connection.write(Buffer.concat([filler, message(requestType.prepare, Buffer.concat([words(0), text('SELECT 2')]))]));
   await connection.rows();
   await connection.response();
-  assert.ok(session!.prepared(0)!.sql.buffer.byteLength < 1000);
+  assert.ok(session!.preparedSqlOf(0)!.sql.buffer.byteLength < 1000);
 });

@@ -4,14 +4,14 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { openArchive, restore, RestoredSource } from '../../src/recovery/index.ts';
+import { openArchive, openRestoredState, RestoredSource } from '../../src/recovery/index.ts';
 import { Client, connect } from '../../src/client/index.ts';
 import { nodeHost } from '../../src/base/host/index.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../src/core/pages/index.ts';
 import { openPast } from '../../src/recovery/point-in-time/index.ts';
 import { RestorePointServer } from '../../src/recovery/point-in-time/restore-point-server.ts';
-import { streamOf } from '../../src/base/simulation/index.ts';
+import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import {
   DATA_BYTES,
   DATABASE,
@@ -41,7 +41,7 @@ test('historical queries, dumps and restored files match the past state of the l
   const seed = freshSeed();
   t.diagnostic(`seed ${seed}`);
   const [random, folder, servers] = [
-    streamOf(seed, 'history'),
+    randomStreamFor(seed, 'history'),
     temporaryDirectory(t),
     [`127.0.0.1:${await freePort()}`],
   ];
@@ -87,7 +87,12 @@ test('historical queries, dumps and restored files match the past state of the l
 test('historical queries work on a database larger than the caches', async t => {
   const [folder, host] = [temporaryDirectory(t), nodeHost()];
   const archive = path.join(folder, 'archive');
-  const options = { databaseBytes: 40 * MIB, logBytes: 4 * MIB, nowMs: Date.now(), random: streamOf(1, 'history') };
+  const options = {
+    databaseBytes: 40 * MIB,
+    logBytes: 4 * MIB,
+    nowMs: Date.now(),
+    random: randomStreamFor(1, 'history'),
+  };
   const { rowCount, yesterday, versionOf } = await writeSyntheticArchive(await host.objectsAt(archive), options);
   const versions = Array.from({ length: rowCount }, (_, i) => versionOf(i + 1));
   const total = [rowCount, versions.reduce((sum, version) => sum + version, 0)];
@@ -142,7 +147,7 @@ test('historical queries work on a database larger than the caches', async t => 
   await db.close();
 
   await t.test('an undo statement that has to fetch archived pages is retried at most 20 times', async () => {
-    const { pages } = await restore(host, opened, yesterday, { directory: folder });
+    const { pages } = await openRestoredState(host, opened, yesterday, { directory: folder });
     const restored = new RestoredSource(pages, DATABASE);
     const source = await restored.open();
     let runs = 0;
@@ -166,7 +171,7 @@ test('historical queries work on a database larger than the caches', async t => 
   });
 
   await t.test('a historical query works in a process that cannot start threads', async () => {
-    const { pages } = await restore(host, opened, yesterday, { directory: folder });
+    const { pages } = await openRestoredState(host, opened, yesterday, { directory: folder });
     const start = (): never => {
       throw new DqliteError('CONFIGURATION', 'this process is not allowed to start worker threads');
     };

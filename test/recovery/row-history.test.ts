@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict';
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { test, type TestContext } from 'node:test';
-import { entryRows, openArchive, restore, createSpoolOptions } from '../../src/recovery/index.ts';
+import { entryRows, openArchive, openRestoredState, createSpoolOptions } from '../../src/recovery/index.ts';
 import { decodeIndex, encodeIndex } from '../../src/recovery/archive/format/merged-index.ts';
-import { formatMerged, parseChunk } from '../../src/recovery/archive/format/names.ts';
+import { formatMergedName, parseChunkName } from '../../src/recovery/archive/format/names.ts';
 import type { Archive } from '../../src/recovery/archive/index.ts';
 import { mergeSlices } from '../../src/recovery/archive/read/merge-slices.ts';
 import { ArchiveReader } from '../../src/recovery/archive/read/reader.ts';
-import { SETTLE_MS, SHORTEST_PERIOD_MS } from '../../src/recovery/archive/maintenance/merge-plan.ts';
+import { MERGE_DELAY_MS, SHORTEST_PERIOD_MS } from '../../src/recovery/archive/maintenance/merge-plan.ts';
 import type { Client } from '../../src/client/index.ts';
 import { nodeHost, pack, unpack } from '../../src/base/host/index.ts';
 import { Node } from '../../src/node/index.ts';
@@ -21,7 +21,7 @@ import {
   type HistoryEntry,
 } from '../../src/recovery/point-in-time/index.ts';
 import { historyWindows } from '../../src/recovery/point-in-time/internal.ts';
-import { streamOf } from '../../src/base/simulation/index.ts';
+import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { shiftedHost } from '../support/faults/shifted-clock.ts';
@@ -36,15 +36,15 @@ const lastEntry = async (db: Client): Promise<number> => Number((await db.token(
 /** Replaces all chunks by merged objects, as a node does after some minutes. */
 async function mergeAll(archive: Archive): Promise<void> {
   const { reader, timeline, lastIndex } = await archive.logAt(undefined);
-  const chain = await reader.chain(timeline, 1, lastIndex);
+  const chain = await reader.listChain(timeline, 1, lastIndex);
   for await (const { name, bytes } of mergeSlices(reader, chain, undefined)) {
-    await reader.objects.write(timeline.merged.path + formatMerged({ ...name, node: 1n, writtenMs: 1 }), bytes);
+    await reader.objects.write(timeline.merged.path + formatMergedName({ ...name, node: 1n, writtenMs: 1 }), bytes);
   }
   await reader.objects.remove(chain.map(({ object }) => object.path));
 }
 
 test('the history for a database name pattern matches the history of each database, despite multi-part commits, forks and deletions', async t => {
-  const [random, to] = [streamOf(1, 'many histories'), temporaryDirectory(t)];
+  const [random, to] = [randomStreamFor(1, 'many histories'), temporaryDirectory(t)];
   const cluster = await TestCluster.start(t, 1, { archive: to, engine: { divideBytes: 32 * 1024 } });
   const [{ servers }, commandLine] = [cluster, new CommandLine(t)];
   const names = ['tenant-0', 'tenant-1', 'tenant-2', 'tenant-copy-0', 'tenant-copy-1'];
@@ -91,7 +91,7 @@ test('the history for a database name pattern matches the history of each databa
 test('replaying row changes from any entry reproduces the rows of each later commit', async t => {
   const seed = freshSeed();
   t.diagnostic(`seed ${seed}`);
-  const [random, to] = [streamOf(seed, 'row history'), temporaryDirectory(t)];
+  const [random, to] = [randomStreamFor(seed, 'row history'), temporaryDirectory(t)];
   const cluster = await TestCluster.start(t, 1, { archive: to, engine: { divideBytes: 32 * 1024 } });
   const [db, other] = [await cluster.client('app'), await cluster.client('other')];
   await other.exec('CREATE TABLE noise (n)');
@@ -119,7 +119,7 @@ test('replaying row changes from any entry reproduces the rows of each later com
   const follow = async (after: number, beforeStep: () => Promise<void> = async () => {}): Promise<void> => {
     const rows = new Map(states.get(entries.findLast(entry => entry <= after)!));
     const seen: number[] = [];
-    for await (const step of archive.stepsAfter(after, 'app', spool)) {
+    for await (const step of archive.commitsAfter(after, 'app', spool)) {
       await beforeStep();
       const counts = { table: 't', inserted: 0, updated: 0, deleted: 0 };
       for await (const { key, before, after: row } of entryRows(step, undefined)) {
@@ -146,7 +146,7 @@ test('replaying row changes from any entry reproduces the rows of each later com
   await follow(starts[2]!, () => (merged ??= mergeAll(archive)));
   await (merged ?? mergeAll(archive));
   for (const after of starts) await follow(after);
-  await assert.rejects(archive.stepsAfter(10 ** 6, 'app', spool).next(), { code: 'CONFIGURATION' });
+  await assert.rejects(archive.commitsAfter(10 ** 6, 'app', spool).next(), { code: 'CONFIGURATION' });
 });
 
 test('history lists commits and their rows, on the command line and over HTTP', async t => {
@@ -239,11 +239,11 @@ test('opening a restore point does not read large log chunks, unless their index
   await check();
   const archive = await openArchive({ host: nodeHost(), place: { to }, cluster: undefined, secrets: [] });
   const fetches = t.mock.method(archive.reader, 'fetch');
-  (await restore(nodeHost(), archive, at, { directory: to })).pages.close();
+  (await openRestoredState(nodeHost(), archive, at, { directory: to })).pages.close();
   const sizes = await Promise.all(fetches.mock.calls.map(async ({ result }) => (await result!).bytes.length));
   const total = sizes.reduce((all, size) => all + size, 0);
   assert.ok(total < 5 * 1024 * 1024, `${total} of 24 million bytes were read`);
-  const indexes = await (await archive.logAt(at)).timeline.chunkIndexes.from(0);
+  const indexes = await (await archive.logAt(at)).timeline.chunkIndexes.listFrom(0);
   for (const { path, size } of indexes) writeFileSync(`${to}/${path}`, new Uint8Array(size));
   await check();
 });
@@ -271,7 +271,7 @@ async function startUnmerged(t: TestContext): Promise<UnmergedNode> {
   const to = temporaryDirectory(t);
   // Begin just after a round of merging, so that the node does not replace chunks during the test.
   const host = shiftedHost();
-  host.advance(SHORTEST_PERIOD_MS + SETTLE_MS - (Date.now() % SHORTEST_PERIOD_MS));
+  host.advance(SHORTEST_PERIOD_MS + MERGE_DELAY_MS - (Date.now() % SHORTEST_PERIOD_MS));
   const address = `127.0.0.1:${await freePort()}`;
   const node = await Node.start({
     address,
@@ -287,7 +287,7 @@ async function startUnmerged(t: TestContext): Promise<UnmergedNode> {
     const at = await lastEntry(db);
     const isArchived = (): boolean =>
       readdirSync(to, { recursive: true, encoding: 'utf8' }).some(
-        path => (parseChunk(path.split('/log/')[1] ?? '')?.last ?? 0) >= at,
+        path => (parseChunkName(path.split('/log/')[1] ?? '')?.last ?? 0) >= at,
       );
     await until(isArchived, `entry ${at} in the archive`, 180_000);
     return at;
@@ -368,7 +368,7 @@ test('history and undo of the commits around a VACUUM do not read its pages', as
   assert.ok(shares.length > 100 && shares.at(-1)! > 0.9, 'the comparison reports its progress');
 
   const archive = await openArchive({ host: nodeHost(), place: { to }, cluster: undefined, secrets: [] });
-  const indexes = await (await archive.logAt(undefined)).timeline.chunkIndexes.from(0);
+  const indexes = await (await archive.logAt(undefined)).timeline.chunkIndexes.listFrom(0);
   const chunk = `${to}/${indexes.at(-2)!.path.replace('log-index', 'log')}`;
   const intact = readFileSync(chunk);
   writeFileSync(chunk, new Uint8Array(intact.length));
@@ -408,14 +408,14 @@ test('damage to the archived VACUUM does not prevent history or undo', async t =
       return all;
     };
     const listed = await changes();
-    for (const { path } of await timeline.chunkIndexes.from(0)) {
+    for (const { path } of await timeline.chunkIndexes.listFrom(0)) {
       await withDamage(path, async () => assert.deepEqual(await changes(), listed));
     }
   });
 
   // An undo compares the rows of a virtual table only after it has taken the write lock.
   await t.test('undo falls back to a dump if it first reads a damaged log chunk after planning', async () => {
-    const [, second] = (await timeline.chunks.from(0)).filter(({ first }) => first > before);
+    const [, second] = (await timeline.chunks.listFrom(0)).filter(({ first }) => first > before);
     await withDamage(second!.path, async () => {
       for (const method of ['preview', 'undo'] as const) {
         const past = await openPast({ ...options, at: before });

@@ -5,7 +5,7 @@ import { after, test } from 'node:test';
 import { nodeHost } from '../../src/base/host/index.ts';
 import { connectServer } from '../../src/recovery/index.ts';
 import { serverReader } from '../../src/recovery/undo/reader.ts';
-import { toRowId, rowsWith } from '../../src/recovery/undo/rows.ts';
+import { toRowId, rowsByIdSql } from '../../src/recovery/undo/rows.ts';
 import { readSchema } from '../../src/recovery/undo/schema.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { UndoScene } from '../support/archive/undo.ts';
@@ -706,7 +706,7 @@ test('undo finds rows by their keys without scanning the table', async () => {
     server.close();
     const ids = Array.from({ length: 250 }, (_, i) => toRowId(table.key.map(() => BigInt(i))));
     assert.match(
-      (await scene.rows(`EXPLAIN QUERY PLAN SELECT * FROM ${rowsWith(table, ids)}`)).join(),
+      (await scene.rows(`EXPLAIN QUERY PLAN SELECT * FROM ${rowsByIdSql(table, ids)}`)).join(),
       /SEARCH t USING PRIMARY KEY/,
       key,
     );

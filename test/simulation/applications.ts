@@ -1,7 +1,7 @@
 /** The clients of a simulated cluster that run the product's own client code: synchronous applications, and `transaction()`. */
 
 import { Client } from '../../src/client/client.ts';
-import { streamOf } from '../../src/base/simulation/index.ts';
+import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import type { ClusterWorld, Member } from './cluster-world.ts';
 import type { History } from './history.ts';
 import type { LeaderFaults } from './leader-faults.ts';
@@ -45,10 +45,10 @@ export class Applications {
       };
       const surroundings = { pause, explains, count, trace: world.trace };
       this.#applications.push(simulated);
-      this.#workers.push(new SyncWorker(name, application, history, surroundings, streamOf(seed, name)));
+      this.#workers.push(new SyncWorker(name, application, history, surroundings, randomStreamFor(seed, name)));
     };
     for (const member of world.members) add(member, 'primary');
-    const random = streamOf(seed, 'applications');
+    const random = randomStreamFor(seed, 'applications');
     add(random.pick(world.members), 'secondary');
     const options = { servers: world.servers, database: history.name, acquireTimeoutMs: ACQUIRE_MS };
     for (const mode of ['optimistic', 'lazy'] as const) {

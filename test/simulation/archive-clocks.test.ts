@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
-import { readRecord, updateRecord } from '../../src/recovery/archive/cluster-record.ts';
+import { readClusterRecord, updateClusterRecord } from '../../src/recovery/archive/cluster-record.ts';
 import { Archive } from '../../src/recovery/archive/index.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
-import { streamOf } from '../../src/base/simulation/index.ts';
+import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { Workload } from '../support/archive/model.ts';
 import { ArchiveWorld, CLUSTER, type Checkpoint, type ModelNode } from './archive-world.ts';
 
@@ -41,7 +41,7 @@ function takeImage(world: ArchiveWorld): (wallOffsetMs: number) => Promise<Check
   const [databases, entries] = [new Map(world.workload.model.databases), new Map(world.entries)];
   return async wallOffsetMs => {
     node.kill();
-    Object.assign(world, { lastIndex, term, workload: new Workload(streamOf(2, 'image'), 0) });
+    Object.assign(world, { lastIndex, term, workload: new Workload(randomStreamFor(2, 'image'), 0) });
     for (const [database, pages] of databases) world.workload.model.databases.set(database, pages);
     for (const [index, entry] of entries) world.entries.set(index, entry);
     Object.assign(node, { appliedIndex: lastIndex, firstIndex: 1, snapshot: undefined, wallOffsetMs }).start();
@@ -84,11 +84,11 @@ for (const years of [1, -1]) {
 
 test('a cluster restored under a clock that is behind rejects restore times that belong to the original cluster', async () => {
   const world = newWorld(1, 30);
-  const objects = world.objects.at('copy', world.clock);
+  const objects = world.objects.openAs('copy', world.clock);
   await world.run(async () => {
     const [first, last] = await writeFor(world, 0.5);
     const origin = { kind: 'restored', cluster: CLUSTER, entry: last!.index, timeline: 0 } as const;
-    await updateRecord(objects, 'c'.repeat(32), async () => ({ addresses: ['n1'], beganMs: 0, origin }));
+    await updateClusterRecord(objects, 'c'.repeat(32), async () => ({ addresses: ['n1'], beganMs: 0, origin }));
     const restored = await Archive.open(objects, 'c'.repeat(32), [], world.clock);
     await assert.rejects(restored.logsAt(new Date(first!.timeMs)), /is ambiguous, because a clock was wrong/);
   });
@@ -187,9 +187,9 @@ test('retention waits for a member whose retention period is unknown', async () 
 for (const folder of ['state', 'merged']) {
   test(`without permission to delete, archive maintenance does not repeatedly read the objects in ${folder}/`, async () => {
     const world = newWorld(1, 1);
-    const at = world.objects.at.bind(world.objects);
+    const at = world.objects.openAs.bind(world.objects);
     let isDenied = false;
-    world.objects.at = (...caller) => {
+    world.objects.openAs = (...caller) => {
       const objects = at(...caller);
       const remove = async (names: readonly string[]): Promise<void> => {
         if (isDenied) throw new DqliteError('IO', 'access denied');
@@ -219,7 +219,7 @@ for (const folder of ['state', 'merged']) {
 for (const event of ['within five minutes', 'when it stops']) {
   test(`an idle cluster notes in its archive record that another cluster was restored from it, ${event}`, async () => {
     const world = newWorld(1, 30);
-    const objects = world.objects.at('copy', world.clock);
+    const objects = world.objects.openAs('copy', world.clock);
     const [copy, stranger] = ['c'.repeat(32), 'd'.repeat(32)];
     await world.run(async () => {
       await world.sleep(2 * HOUR_MS + MINUTE_MS);
@@ -228,10 +228,10 @@ for (const event of ['within five minutes', 'when it stops']) {
         [stranger, copy],
       ] as const) {
         const origin = { kind: 'restored', cluster, entry: 1, timeline: 0 } as const;
-        await updateRecord(objects, id, async () => ({ addresses: ['n1'], beganMs: 0, origin }));
+        await updateClusterRecord(objects, id, async () => ({ addresses: ['n1'], beganMs: 0, origin }));
       }
       await (event === 'when it stops' ? world.leader!.archiver!.stop() : world.sleep(5 * MINUTE_MS));
-      assert.deepEqual((await readRecord(objects, CLUSTER))!.copies, [copy]);
+      assert.deepEqual((await readClusterRecord(objects, CLUSTER))!.copies, [copy]);
       if (event === 'when it stops') return;
       assert.match(warnings(world), /^cluster cccccccc is a copy of this cluster.*$/);
       for (const path of world.objects.stored.keys()) if (path.startsWith(copy)) world.objects.stored.delete(path);

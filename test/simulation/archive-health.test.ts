@@ -115,8 +115,8 @@ test('another follower takes over within a minute when the designated follower s
   const [leader, deputy, next] = [world.nodes[0]!, world.nodes[1]!, world.nodes[2]!];
   // A killed model node stands for a member that runs without an archive.
   for (const node of world.nodes) {
-    const ask = node.askMembers.bind(node);
-    node.askMembers = async () => (await ask()).map(answer => ({ ...answer, format: ARCHIVE_FORMAT }));
+    const ask = node.queryMembers.bind(node);
+    node.queryMembers = async () => (await ask()).map(answer => ({ ...answer, format: ARCHIVE_FORMAT }));
   }
   leader.kill();
   await world.run(async () => {

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
-import { updateRecord } from '../../src/recovery/archive/cluster-record.ts';
+import { updateClusterRecord } from '../../src/recovery/archive/cluster-record.ts';
 import { decryptionKeys, ensureKeys } from '../../src/recovery/archive/keys.ts';
-import { secretName } from '../../src/base/host/index.ts';
+import { wrappingKeyId } from '../../src/base/host/index.ts';
 import { encodeHex } from '../../src/base/lib/bytes.ts';
 import { ArchiveWorld, CLUSTER } from './archive-world.ts';
 
@@ -43,7 +43,7 @@ async function restart(world: ArchiveWorld): Promise<void> {
 }
 
 const keyPaths = ({ objects }: ArchiveWorld, secret: Uint8Array): string[] =>
-  [...objects.stored.keys()].filter(path => path.endsWith(`-${secretName(secret)}.key`));
+  [...objects.stored.keys()].filter(path => path.endsWith(`-${wrappingKeyId(secret)}.key`));
 
 scenario(
   'an idle cluster stores its archive key under a new secret, and reports when the old secret can be removed',
@@ -88,7 +88,10 @@ scenario(
     await restart(world);
     assert.deepEqual(findings(world), ['problem archive-key-unreadable']);
     assert.ok([...world.logged.keys()].some(line => line.includes('new commits use another key')));
-    assert.match((await world.nodes[0]!.archiver!.prove()).defect ?? '', /none of the supplied secrets can decrypt it/);
+    assert.match(
+      (await world.nodes[0]!.archiver!.verify()).defect ?? '',
+      /none of the supplied secrets can decrypt it/,
+    );
     await world.sleep(MINUTE_MS);
     world.commit();
     await world.sleep(MINUTE_MS);
@@ -111,14 +114,14 @@ scenario('a damaged copy of the archive key is replaced before the old secret is
 });
 
 scenario('a secret rotation also covers the archives from which this cluster was restored', async world => {
-  const objects = world.objects.at('test', world.clock);
+  const objects = world.objects.openAs('test', world.clock);
   const lineage = [CLUSTER, 'a'.repeat(32), 'b'.repeat(32)];
   const keys: (readonly Uint8Array[])[] = [];
   for (const [i, cluster] of lineage.entries()) {
     keys.push((await ensureKeys(objects, cluster, [OLD], world.random, undefined)).all);
     // The last record closes a cycle.
     const origin = { kind: 'restored', cluster: lineage[(i + 1) % lineage.length]!, entry: 1 } as const;
-    await updateRecord(objects, cluster, async () => ({ addresses: [], beganMs: 0, origin }));
+    await updateClusterRecord(objects, cluster, async () => ({ addresses: [], beganMs: 0, origin }));
   }
   await useSecrets(world, NEW, OLD);
   for (const [i, cluster] of lineage.entries())

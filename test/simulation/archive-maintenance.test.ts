@@ -7,10 +7,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
-import { parseChunk, parseMerged, parseSnapshot } from '../../src/recovery/archive/format/names.ts';
-import { advance, retentionRecords } from '../../src/recovery/archive/maintenance/retention-record.ts';
+import { parseChunkName, parseMergedName, parseBaseSnapshotName } from '../../src/recovery/archive/format/names.ts';
+import { nextRetentionRecord, retentionRecords } from '../../src/recovery/archive/maintenance/retention-record.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
-import { SimulatedObjects, streamOf } from '../../src/base/simulation/index.ts';
+import { SimulatedObjectStore, randomStreamFor } from '../../src/base/simulation/index.ts';
 import type { ObjectRequest } from '../../src/base/simulation/objects.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import { ArchiveWorld, CLUSTER, type Checkpoint } from './archive-world.ts';
@@ -47,7 +47,7 @@ class Checker {
 
   served({ kind, names: [path] }: ObjectRequest): void {
     assert.ok(kind !== 'write' || !path!.includes('/timelines/'), 'a cluster with one history has begun a timeline');
-    const chunk = kind === 'write' ? parseChunk(path!.split('/')[2]!) : undefined;
+    const chunk = kind === 'write' ? parseChunkName(path!.split('/')[2]!) : undefined;
     if (chunk !== undefined && chunk.first <= this.archived + 1) this.archived = Math.max(this.archived, chunk.last);
     if (kind === 'remove') this.check();
   }
@@ -64,12 +64,12 @@ class Checker {
     const bases = [...folders].flatMap(([folder, paths]) => {
       const final = paths.map(path => /(\d+)\.(index|last)$/.exec(path)).find(match => match !== null);
       const isWhole = final !== undefined && paths.length >= Number(final[1]) + (final[2] === 'index' ? 1 : 0);
-      return isWhole && paths.every(isIntact) ? [parseSnapshot(folder)!.index] : [];
+      return isWhole && paths.every(isIntact) ? [parseBaseSnapshotName(folder)!.index] : [];
     });
     let reached = Math.max(0, ...bases.filter(index => index <= oldest));
     const ranges = [...world.paths('log'), ...world.paths('merged')]
       .filter(isIntact)
-      .flatMap(path => parseChunk(path.split('/')[2]!) ?? parseMerged(path.split('/')[2]!) ?? [])
+      .flatMap(path => parseChunkName(path.split('/')[2]!) ?? parseMergedName(path.split('/')[2]!) ?? [])
       .toSorted((a, b) => a.first - b.first);
     for (const { first, last } of ranges) if (first <= reached + 1) reached = Math.max(reached, last);
     assert.ok(reached >= this.archived, `entry ${reached + 1} is lost; promised are ${oldest} to ${this.archived}`);
@@ -177,12 +177,15 @@ function disturb(world: ArchiveWorld, checker: Checker): void {
 /** Retention does not count downtime, so this keeps its record as a running leader would. */
 async function sleepAsIfRunning(world: ArchiveWorld, ms: number): Promise<void> {
   const { clock } = world;
-  const newest = Math.max(0, ...world.paths('state').map(path => parseSnapshot(`${path.split('/')[2]}/`)!.index));
+  const newest = Math.max(
+    0,
+    ...world.paths('state').map(path => parseBaseSnapshotName(`${path.split('/')[2]}/`)!.index),
+  );
   for (const pauseMs of [0, ms]) {
     await world.sleep(pauseMs);
     const now = { process: 'test', monotonicMs: clock.monotonicMs(), wallMs: clock.wallMs() };
-    await retentionRecords(world.objects.at('test', clock), CLUSTER).update(record =>
-      advance(record, now, record!.days, [0, newest]),
+    await retentionRecords(world.objects.openAs('test', clock), CLUSTER).update(record =>
+      nextRetentionRecord(record, now, record!.days, [0, newest]),
     );
   }
 }
@@ -280,12 +283,12 @@ test("a follower whose archive location differs from the leader's warns, and mer
     await writeFor(3 * HOUR_MS);
     assert.equal(isWarned(), false);
     follower.kill();
-    const { stored } = (follower.objects = new SimulatedObjects(streamOf(1, 'separate')));
+    const { stored } = (follower.objects = new SimulatedObjectStore(randomStreamFor(1, 'separate')));
     follower.start();
     await writeFor(3 * DAY_MS);
     assert.equal(isWarned(), true);
     const names = [...stored.keys()].map(path => path.split('/')[2]!);
-    const log = names.flatMap(name => parseChunk(name) ?? parseMerged(name) ?? []);
+    const log = names.flatMap(name => parseChunkName(name) ?? parseMergedName(name) ?? []);
     assert.ok(log.length < 40, `${log.length} log objects`);
     assert.ok(log.every(({ first }) => first > 1));
   });
@@ -293,7 +296,7 @@ test("a follower whose archive location differs from the leader's warns, and mer
 
 test('an archive location that the leader does not use is still merged if two followers take turns writing to it', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 3, oddities: 0, hasInlineThreads: true });
-  const objects = new SimulatedObjects(streamOf(1, 'separate'));
+  const objects = new SimulatedObjectStore(randomStreamFor(1, 'separate'));
   await world.run(async () => {
     for (const follower of world.nodes.slice(1)) {
       follower.kill();
@@ -302,7 +305,7 @@ test('an archive location that the leader does not use is still merged if two fo
       await world.sleep(14_000);
     }
     for (let ms = 0; ms < HOUR_MS; ms += 7000) await world.sleep(7000).then(() => world.commit());
-    assert.ok([...objects.stored.keys()].some(path => parseMerged(path.split('/')[2]!) !== undefined));
+    assert.ok([...objects.stored.keys()].some(path => parseMergedName(path.split('/')[2]!) !== undefined));
   });
 });
 
@@ -389,7 +392,7 @@ test('a base snapshot dated by a clock that was set back does not cause earlier 
     clock.stepWallClock(365 * DAY_MS);
     await commitEach(world, 3, HOUR_MS);
     assert.ok(
-      world.paths('state').some(path => parseSnapshot(`${path.split('/')[2]}/`)!.timeMs < world.promisedFromMs),
+      world.paths('state').some(path => parseBaseSnapshotName(`${path.split('/')[2]}/`)!.timeMs < world.promisedFromMs),
     );
     await world.assertRestores(oldest!);
   });

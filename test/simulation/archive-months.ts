@@ -8,7 +8,7 @@ import { setImmediate } from 'node:timers/promises';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
-import { parseChunk, parseMerged } from '../../src/recovery/archive/format/names.ts';
+import { parseChunkName, parseMergedName } from '../../src/recovery/archive/format/names.ts';
 import { ArchiveWorld, type Checkpoint } from './archive-world.ts';
 
 export interface Months {
@@ -62,7 +62,7 @@ export class MonthsRun {
     world.objects.onServed = ({ kind, names, caller }) => {
       if (caller === 'restore') return;
       this.#tally.requests++;
-      const chunk = kind === 'write' ? parseChunk(names[0]!.split('/')[2]!) : undefined;
+      const chunk = kind === 'write' ? parseChunkName(names[0]!.split('/')[2]!) : undefined;
       for (const [index, ms] of chunk === undefined ? [] : this.#waiting) {
         if (index > chunk!.last) break;
         this.#waiting.delete(index);
@@ -161,7 +161,7 @@ export class MonthsRun {
     const { world } = this;
     const goneMs = world.promisedFromMs - DAY_MS - 4 * HOUR_MS - this.#months.commitEveryMs;
     for (const path of [...world.paths('log'), ...world.paths('merged')]) {
-      const { fromMs = Infinity } = parseChunk(path.split('/')[2]!) ?? parseMerged(path.split('/')[2]!) ?? {};
+      const { fromMs = Infinity } = parseChunkName(path.split('/')[2]!) ?? parseMergedName(path.split('/')[2]!) ?? {};
       assert.ok(fromMs > goneMs, `${path} has expired`);
     }
     const expired = this.#checkpoints.findLast(({ timeMs }) => timeMs < goneMs);

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { openArchive, restore } from '../../src/recovery/index.ts';
-import { simulatedHost, SimulatedObjects, streamOf } from '../../src/base/simulation/index.ts';
+import { openArchive, openRestoredState } from '../../src/recovery/index.ts';
+import { simulatedHost, SimulatedObjectStore, randomStreamFor } from '../../src/base/simulation/index.ts';
 import { ClusterWorld, type ClusterWorldOptions } from './cluster-world.ts';
 
 const MIB = 1024 ** 2;
@@ -11,7 +11,7 @@ const RECOVERY_MS = 120_000;
 const KEPT = 'the log keeps entries for the archive';
 
 class Outage {
-  readonly objects = new SimulatedObjects(streamOf(1, 'archive'));
+  readonly objects = new SimulatedObjectStore(randomStreamFor(1, 'archive'));
   readonly lines: string[] = [];
   readonly world: ClusterWorld;
 
@@ -60,7 +60,7 @@ class Outage {
     const { scheduler, network } = this.world;
     const host = simulatedHost({ seed: 1, scheduler, network, machine: 'restorer', objects: this.objects });
     const reader = await openArchive({ host, place: { to: 'archive' }, cluster: undefined, secrets: [] });
-    (await restore(host, reader, entry, { directory: 'tmp' })).pages.close();
+    (await openRestoredState(host, reader, entry, { directory: 'tmp' })).pages.close();
   }
 }
 

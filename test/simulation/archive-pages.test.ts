@@ -102,11 +102,11 @@ test('a damaged block fails only the reads that need it', async () => {
     world.damage(world.paths('state').find(path => path.endsWith('.pages'))!);
     const cache = new ArchivePageCache(await PageReader.open(await (await world.open()).logsAt(undefined), SPOOL));
     await cache.open(['large']);
-    await assert.rejects(cache.fetchAround('large', 200), {
+    await assert.rejects(cache.fetchWithReadAhead('large', 200), {
       code: 'DAMAGED',
       message: /00001.pages is damaged: checksum/,
     });
-    await cache.fetchAround('large', 100);
+    await cache.fetchWithReadAhead('large', 100);
     const image = new Uint8Array(PAGE_SIZE);
     assert.ok(cache.read('large', 100, image) && !cache.has('large', 200));
     assert.deepEqual(image, world.workload.model.databases.get('large')![99]);
@@ -126,7 +126,7 @@ test('the neighbors of a page in an archive block are cached only if they have n
     await world.sleep(2000);
     const cache = new ArchivePageCache(await PageReader.open(await (await world.open()).logsAt(undefined), SPOOL));
     await cache.open(['large']);
-    for (const page of [10, 30]) await cache.fetchAround('large', page);
+    for (const page of [10, 30]) await cache.fetchWithReadAhead('large', page);
     assert.deepEqual(
       upTo(60).filter(page => !cache.has('large', page)),
       [12, 40, 41],
@@ -153,8 +153,8 @@ test("a fork keeps its source's pages in the archive, and its objects use a form
       await world.sleep(pauseMs);
       await world.assertRestores(world.checkpoint());
       const steps: unknown[] = [];
-      for await (const step of (await world.open()).stepsAfter(start, 'copy', SPOOL)) {
-        if (step.after.page(29) === undefined) await step.fetch();
+      for await (const step of (await world.open()).commitsAfter(start, 'copy', SPOOL)) {
+        if (step.after.page(29) === undefined) await step.fetchMissingPage();
         assert.deepEqual(step.after.page(29), world.workload.model.databases.get('copy')![28]);
         steps.push([step.before.size, step.changed.size]);
       }
@@ -167,7 +167,7 @@ test("a fork keeps its source's pages in the archive, and its objects use a form
       const image = new Uint8Array(PAGE_SIZE);
       for (const name of ['copy', 'large']) {
         for (const page of [30, ...upTo(60)]) {
-          if (!cache.has(name, page)) await cache.fetchAround(name, page);
+          if (!cache.has(name, page)) await cache.fetchWithReadAhead(name, page);
           assert.ok(cache.read(name, page, image));
           assert.deepEqual(image, world.workload.model.databases.get(name)![page - 1], `page ${page} of ${name}`);
         }
@@ -197,7 +197,7 @@ test('restoring many small databases shares archive requests among them', async 
 test('a large database with scattered changes is read correctly from the archive', async t => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, hasInlineThreads: true });
   world.nodes[0]!.kill();
-  const objects = world.objects.at('restore', world.clock);
+  const objects = world.objects.openAs('restore', world.clock);
   const sizes = { databaseBytes: 40 * MIB, logBytes: 8 * MIB };
   await world.run(() =>
     writeSyntheticArchive(objects, { ...sizes, nowMs: world.clock.wallMs(), random: world.random }),
@@ -246,7 +246,7 @@ test('a large database with scattered changes is read correctly from the archive
         const cache = new ArchivePageCache(pages);
         const [size] = (await cache.open([DATABASE])) as [number];
         for (let page = step > 0 ? 1 : size; page >= 1 && page <= size; page += step) {
-          if (!cache.has(DATABASE, page)) await cache.fetchAround(DATABASE, page).then(() => fetches++);
+          if (!cache.has(DATABASE, page)) await cache.fetchWithReadAhead(DATABASE, page).then(() => fetches++);
         }
         cache.trim(Infinity);
         assert.ok(!cache.has(DATABASE, 1), 'a cache that has outgrown memory and the disk starts over');

@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
-import { formatChunk } from '../../src/recovery/archive/format/names.ts';
+import { formatChunkName } from '../../src/recovery/archive/format/names.ts';
 import { commitsBetween, listClusters, PageReader, type Commit } from '../../src/recovery/archive/index.ts';
 import { SortedListing } from '../../src/recovery/archive/read/sorted-listing.ts';
 import { readTimelines } from '../../src/recovery/archive/read/timeline.ts';
 import { decodeUtf8 } from '../../src/base/lib/bytes.ts';
 import { decodeCommand } from '../../src/core/disk-format/index.ts';
-import { streamOf } from '../../src/base/simulation/index.ts';
+import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { DATABASES, framesEntry, headerPage, type Model, Workload, ZEROS } from '../support/archive/model.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import { ArchiveWorld, CLUSTER, SPOOL, type Checkpoint } from './archive-world.ts';
@@ -269,7 +269,7 @@ for (const [name, newEntries] of [
       world.elect(world.nodes[1]!);
       const abandoned = await commit(20, HOUR_MS);
       for (const node of world.nodes) node.kill();
-      [world.lastIndex, world.term, world.workload] = [shared.index, 1, new Workload(streamOf(2, 'again'), 0)];
+      [world.lastIndex, world.term, world.workload] = [shared.index, 1, new Workload(randomStreamFor(2, 'again'), 0)];
       for (const [database, pages] of databases) world.workload.model.databases.set(database, pages);
       for (const node of world.nodes) node.appliedIndex = shared.index;
       for (const node of world.nodes) node.start();
@@ -299,12 +299,15 @@ for (const [name, newEntries] of [
 
 test('if a copy of the cluster writes to the archive, the leader reclaims it once and reports a problem the second time', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
-  const objects = world.objects.at('copy', world.clock);
+  const objects = world.objects.openAs('copy', world.clock);
   const copyBranches = async (): Promise<void> => {
     const nowMs = Math.floor(world.clock.wallMs());
     const timeline = await (await readTimelines(objects, CLUSTER)).at(-1)!.branch({ firstEntry: 0, beganMs: nowMs });
     const range = { first: 1, last: 2, previousTerm: 0, term: 77, fromMs: nowMs, toMs: nowMs, isLate: false };
-    await objects.write(timeline.chunks.path + formatChunk({ kind: 'chunk', ...range, node: 1n }), new Uint8Array(1));
+    await objects.write(
+      timeline.chunks.path + formatChunkName({ kind: 'chunk', ...range, node: 1n }),
+      new Uint8Array(1),
+    );
     world.commit();
     await world.sleep(10 * MINUTE_MS);
   };
@@ -457,7 +460,7 @@ test('seeking in a directory of 200,000 objects takes a few dozen requests', asy
   );
   for (const limit of [0, 1, 2998, 3001, 5000, 123_456, 599_997, 10 ** 9]) {
     [requests, listed] = [0, 0];
-    const keys = (await folder.around(({ key }) => key <= limit)).map(({ key }) => key);
+    const keys = (await folder.listAround(({ key }) => key <= limit)).map(({ key }) => key);
     const before = Math.min(599_998, limit - ((limit + 2) % 3));
     for (const key of [before, before + 3])
       assert.ok(key < 1 || key > 599_998 || keys.includes(key), `${key} at ${limit}`);
@@ -470,7 +473,7 @@ test("listing an archive location shows each cluster's times, size, addresses an
   const [old, startMs] = ['f'.repeat(32), world.clock.wallMs()];
   for (let i = 1; i <= 20_000; i++) {
     const range = { first: i, last: i, previousTerm: 1, term: 1, fromMs: i, toMs: i, isLate: false };
-    world.objects.stored.set(`${old}/log/${formatChunk({ kind: 'chunk', ...range, node: 1n })}`, {
+    world.objects.stored.set(`${old}/log/${formatChunkName({ kind: 'chunk', ...range, node: 1n })}`, {
       bytes: new Uint8Array(10),
       listedAtMs: 0,
     });
@@ -481,7 +484,7 @@ test("listing an archive location shows each cluster's times, size, addresses an
     await world.sleep(5000);
     const counts = meter(world);
     const bytes = world.paths('log').reduce((sum, path) => sum + world.objects.stored.get(path)!.bytes.length, 0);
-    assert.deepEqual(await listClusters(world.objects.at('restore', world.clock)), [
+    assert.deepEqual(await listClusters(world.objects.openAs('restore', world.clock)), [
       {
         ...{ cluster: CLUSTER, addresses: ['n1', 'n2', 'n3'], beganMs: startMs, origin: { kind: 'bootstrapped' } },
         ...{ extent: { first: 1, last: 2, fromMs: startMs, toMs: startMs + 5000 }, approximateBytes: bytes },

@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DAY_MS, HOUR_MS, type ArchiverOptions } from '../../src/recovery/archive/archived-node.ts';
-import { formatSnapshot } from '../../src/recovery/archive/format/names.ts';
-import { PART_SLOTS } from '../../src/recovery/archive/format/snapshot.ts';
+import { formatBaseSnapshotName } from '../../src/recovery/archive/format/names.ts';
+import { SLOTS_PER_PART } from '../../src/recovery/archive/format/snapshot.ts';
 import { localRunner } from '../../src/recovery/archive/jobs.ts';
 import { readSnapshot } from '../../src/recovery/archive/read/base-snapshot.ts';
 import { ArchiveReader } from '../../src/recovery/archive/read/reader.ts';
 import { Timeline } from '../../src/recovery/archive/read/timeline.ts';
 import { SnapshotWriter } from '../../src/recovery/archive/maintenance/snapshot-writer.ts';
-import { silentLogger, type Objects } from '../../src/base/host/index.ts';
+import { silentLogger, type ObjectStore } from '../../src/base/host/index.ts';
 import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
 import { encodeDatabaseHeader, encodeSnapshotHeader } from '../../src/core/disk-format/index.ts';
 import { Model, ZEROS } from '../support/archive/model.ts';
@@ -31,10 +31,10 @@ class Uploader {
   constructor(parts: number) {
     const { world } = this;
     const node = world.nodes[0]!;
-    const pages = Array.from({ length: (parts - 1) * PART_SLOTS + 1 }, () => ZEROS);
+    const pages = Array.from({ length: (parts - 1) * SLOTS_PER_PART + 1 }, () => ZEROS);
     world.workload.model.databases.set('large', pages);
-    const store = world.objects.at('uploader', world.clock);
-    const objects: Objects = {
+    const store = world.objects.openAs('uploader', world.clock);
+    const objects: ObjectStore = {
       ...store,
       write: async (name, bytes) => {
         if (this.fails(name)) throw new Error('slow down');
@@ -186,7 +186,7 @@ test('cleanup keeps base snapshots that are complete or that another node may st
   let index = 0;
   /** Parts that begin with "~" exist, but are not listed yet. */
   const plant = (node: bigint, ageMs: number, ...parts: string[]): string => {
-    const folder = formatSnapshot({ index: ++index, term: 1, timeMs: nowMs - ageMs, node });
+    const folder = formatBaseSnapshotName({ index: ++index, term: 1, timeMs: nowMs - ageMs, node });
     for (const part of parts) {
       const stored = { bytes: new Uint8Array(1), listedAtMs: part.startsWith('~') ? Infinity : 0 };
       world.objects.stored.set(`${CLUSTER}/state/${folder}${part.replace('~', '')}`, stored);

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
-import { PART_SLOTS } from '../../src/recovery/archive/format/snapshot.ts';
+import { SLOTS_PER_PART } from '../../src/recovery/archive/format/snapshot.ts';
 import { framesEntry, headerPage } from '../support/archive/model.ts';
 import { ArchiveWorld, type ModelNode } from './archive-world.ts';
 
@@ -16,7 +16,7 @@ function findings({ archiver }: ModelNode): string[] {
 test('daily verification reads a sample of a large snapshot, and successive samples cover the whole snapshot', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 2, oddities: 0, hasInlineThreads: true });
   const [leader, follower] = [world.nodes[0]!, world.nodes[1]!];
-  const pageCount = 2 * PART_SLOTS + 100;
+  const pageCount = 2 * SLOTS_PER_PART + 100;
   const pages = Array.from({ length: pageCount }, (_, i) => {
     const image = new Uint8Array(4096);
     world.random.fill(image);
@@ -53,7 +53,7 @@ test('daily verification reads a sample of a large snapshot, and successive samp
     world.damage(second[0]!);
     assert.deepEqual(await partsReadIn(DAY_MS), first);
     assert.deepEqual(findings(follower), []);
-    assert.match((await leader.archiver!.prove()).defect ?? '', /checksum mismatch/, 'a manual run reads everything');
+    assert.match((await leader.archiver!.verify()).defect ?? '', /checksum mismatch/, 'a manual run reads everything');
   });
 });
 

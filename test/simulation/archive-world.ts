@@ -16,14 +16,14 @@ import {
   type RestoreTarget,
   type SpoolOptions,
 } from '../../src/recovery/archive/index.ts';
-import { silentLogger, type Clock, type Logger, type Objects, type Threads } from '../../src/base/host/index.ts';
+import { silentLogger, type Clock, type Logger, type ObjectStore, type Threads } from '../../src/base/host/index.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../src/base/lib/random.ts';
 import type { Snapshot } from '../../src/core/log/index.ts';
 import { PAGE_SIZE } from '../../src/core/pages/index.ts';
 import type { RaftEntry, Index, Term } from '../../src/core/raft/index.ts';
 import { SimulatedClock } from '../../src/base/simulation/clock.ts';
-import { Scheduler, SimulatedObjects, streamOf } from '../../src/base/simulation/index.ts';
+import { Scheduler, SimulatedObjectStore, randomStreamFor } from '../../src/base/simulation/index.ts';
 import { simulatedTemporaryFile } from '../../src/base/simulation/temporary-file.ts';
 import { SimulatedThreads } from '../../src/base/simulation/threads.ts';
 import { Model, Workload } from '../support/archive/model.ts';
@@ -80,7 +80,7 @@ export class ModelNode implements ArchivedNode {
   days: number | undefined = undefined;
   wallOffsetMs = 0;
   /** Set if the node has an archive location that the others do not use. */
-  objects: SimulatedObjects | undefined = undefined;
+  objects: SimulatedObjectStore | undefined = undefined;
   snapshot: (Snapshot & { readonly content: Uint8Array }) | undefined = undefined;
   #wanted = 0;
   readonly #world: ArchiveWorld;
@@ -97,7 +97,7 @@ export class ModelNode implements ArchivedNode {
     return this.leaderId === this.id && !this.isJustElected;
   }
 
-  get isBusy(): boolean {
+  get canDelegateVerification(): boolean {
     return this.isLeading && this.#world.nodes.length > 1;
   }
 
@@ -116,7 +116,7 @@ export class ModelNode implements ArchivedNode {
     const threads = hasInlineThreads ? inlineThreads() : new SimulatedThreads(clock, world.random, () => false);
     this.archiver = new Archiver({
       ...{ node: this, clock, random: world.random, threads, logger, days },
-      objects: (this.objects ?? world.objects).at(this.name, clock),
+      objects: (this.objects ?? world.objects).openAs(this.name, clock),
       secrets: () => world.secrets,
     });
     this.archiver.start();
@@ -144,11 +144,11 @@ export class ModelNode implements ArchivedNode {
     if (index !== this.#world.lastIndex || model.parts.size > 0) return;
     const configuration = { configuration: { servers: [] }, configurationIndex: 0 };
     this.snapshot = { index, term: this.termAt(index)!, timestampMs: 0, content: model.content(), ...configuration };
-    const first = keptFrom ?? Math.min(index - TRAILING_ENTRIES, this.archiver?.neededFrom ?? Infinity);
+    const first = keptFrom ?? Math.min(index - TRAILING_ENTRIES, this.archiver?.firstNeededIndex ?? Infinity);
     this.firstIndex = Math.max(this.firstIndex, first);
   }
 
-  wantSnapshot(index: Index): void {
+  requestSnapshot(index: Index): void {
     this.#wanted = index;
     if (index > (this.snapshot?.index ?? 0)) this.takeSnapshot();
   }
@@ -161,9 +161,9 @@ export class ModelNode implements ArchivedNode {
     return this.#world.leader === this && !this.isCutOff;
   }
 
-  async keepProvisionalId(): Promise<void> {}
+  async saveProvisionalId(): Promise<void> {}
 
-  async askMembers(): Promise<MemberResponse[]> {
+  async queryMembers(): Promise<MemberResponse[]> {
     return this.#world.nodes.map(node => {
       const isReached = node === this || (node.archiver !== undefined && !node.isCutOff && !this.isCutOff);
       return {
@@ -228,7 +228,7 @@ export class ArchiveWorld {
   /** The clock of the test and of its restores. */
   readonly clock: Clock;
   readonly random: SeededRandom;
-  readonly objects: SimulatedObjects;
+  readonly objects: SimulatedObjectStore;
   readonly nodes: readonly ModelNode[];
   /** The committed entries that some node still has. */
   readonly entries: Map<Index, RaftEntry> = new Map();
@@ -248,9 +248,9 @@ export class ArchiveWorld {
     this.options = options;
     this.secrets = options.secret === undefined ? [] : [options.secret];
     this.clock = this.newClock();
-    this.random = streamOf(seed, 'archive world');
-    this.objects = new SimulatedObjects(streamOf(seed, 'objects'));
-    this.workload = new Workload(streamOf(seed, 'workload'), oddities);
+    this.random = randomStreamFor(seed, 'archive world');
+    this.objects = new SimulatedObjectStore(randomStreamFor(seed, 'objects'));
+    this.workload = new Workload(randomStreamFor(seed, 'workload'), oddities);
     this.nodes = Array.from({ length: nodes }, (_, i) => new ModelNode(this, i + 1));
     for (const node of this.nodes) node.start();
     this.elect(this.nodes[0]!);
@@ -301,10 +301,10 @@ export class ArchiveWorld {
 
   /** Opens the archive as a user does. Like the S3 client, this caller retries failed requests. */
   open(caller = 'restore'): Promise<Archive> {
-    const objects = this.objects.at(caller, this.clock);
+    const objects = this.objects.openAs(caller, this.clock);
     const retried = <Result>(request: () => Promise<Result>): Promise<Result> =>
       request().catch((error: unknown) => (error instanceof DqliteError ? retried(request) : Promise.reject(error)));
-    const patient: Objects = {
+    const patient: ObjectStore = {
       ...objects,
       list: (...parameters) => retried(() => objects.list(...parameters)),
       read: (...parameters) => retried(() => objects.read(...parameters)),

@@ -6,13 +6,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { decodeChunk, encodeChunk } from '../../src/recovery/archive/format/chunk.ts';
-import { parseChunk } from '../../src/recovery/archive/format/names.ts';
+import { parseChunkName } from '../../src/recovery/archive/format/names.ts';
 import { Client } from '../../src/client/client.ts';
 import type { ArchiveProof } from '../../src/client/index.ts';
 import { pack, unpack } from '../../src/base/host/index.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
-import { simulatedHost, SimulatedObjects, streamOf } from '../../src/base/simulation/index.ts';
-import { openArchive, restore, RestoredSource } from '../../src/recovery/index.ts';
+import { simulatedHost, SimulatedObjectStore, randomStreamFor } from '../../src/base/simulation/index.ts';
+import { openArchive, openRestoredState, RestoredSource } from '../../src/recovery/index.ts';
 import type { PageReader } from '../../src/recovery/archive/index.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import { ClusterWorld } from './cluster-world.ts';
@@ -28,14 +28,14 @@ const SETTLED_MS = 30_000;
 
 interface Written {
   readonly world: ClusterWorld;
-  readonly objects: SimulatedObjects;
+  readonly objects: SimulatedObjectStore;
   /** The number of rows. */
   readonly rows: number;
 }
 
 async function write(seed: number): Promise<Written> {
-  const random = streamOf(seed, 'archive');
-  const objects = new SimulatedObjects(random);
+  const random = randomStreamFor(seed, 'archive');
+  const objects = new SimulatedObjectStore(random);
   objects.faults = { failures: 0.15, listLagMs: LIST_LAG_MS };
   const world = new ClusterWorld(
     {
@@ -120,7 +120,7 @@ async function restored({ world, objects }: Written, entry?: number): Promise<nu
   return host.scheduler.run(
     (async () => {
       const reader = await openArchive({ host, place: { to: 'archive' }, cluster: undefined, secrets: [] });
-      const { pages } = await restore(host, reader, entry, { directory: 'tmp' });
+      const { pages } = await openRestoredState(host, reader, entry, { directory: 'tmp' });
       try {
         return await rowsOf(pages);
       } finally {
@@ -136,7 +136,7 @@ for (const seed of SEEDS) {
     const { world, objects, rows } = written;
     assert.equal(await restored(written), rows);
     const last = world.leader()!.node!.metrics().appliedIndex;
-    const random = streamOf(seed, 'moments');
+    const random = randomStreamFor(seed, 'moments');
     const entries = Array.from({ length: 6 }, () => 1 + random.below(last)).toSorted((a, b) => a - b);
     let before = 0;
     for (const entry of entries) {
@@ -149,7 +149,7 @@ for (const seed of SEEDS) {
 }
 
 test('a cluster that has just been bootstrapped is archived within two seconds', async () => {
-  const objects = new SimulatedObjects(streamOf(1, 'archive'));
+  const objects = new SimulatedObjectStore(randomStreamFor(1, 'archive'));
   const world = new ClusterWorld(
     {
       ...{ seed: 1, nodes: 3, snapshotThreshold: 0, snapshotTrailing: 0, roles: {} },
@@ -181,7 +181,7 @@ test('the archiver detects a wrong page and a flipped bit, rewrites a missing ob
   const last = world.leader()!.node!.metrics().appliedIndex;
   const newest = (): [string, { bytes: Uint8Array; listedAtMs: number }][] =>
     [...objects.stored].filter(([name]) => {
-      const chunk = parseChunk(name.slice(name.lastIndexOf('/') + 1));
+      const chunk = parseChunkName(name.slice(name.lastIndexOf('/') + 1));
       return chunk !== undefined && chunk.last === last;
     });
   const change = (changed: (bytes: Uint8Array) => Uint8Array): void => {

@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ReplicatedDatabase, type ObstacleKind } from '../../src/core/engine/index.ts';
+import { ReplicatedDatabase, type IncompatibilityKind } from '../../src/core/engine/index.ts';
 import type { OpenOptions } from '../../src/base/host/types.ts';
 import type { FramesCommand } from '../../src/core/disk-format/index.ts';
 import { simulateCluster } from './cluster-simulation.ts';
@@ -99,7 +99,10 @@ test('the simulation detects parts of a transaction that take effect without the
   const { apply } = ReplicatedDatabase.prototype;
   /** The pages of unfinished transactions. */
   const gathered = new WeakMap<ReplicatedDatabase, Map<number, Uint8Array>>();
-  const write = (database: ReplicatedDatabase, pages: ReadonlyMap<number, Uint8Array>): ObstacleKind | undefined => {
+  const write = (
+    database: ReplicatedDatabase,
+    pages: ReadonlyMap<number, Uint8Array>,
+  ): IncompatibilityKind | undefined => {
     const numbers = [...pages.keys()];
     const pageNumber = (index: number): number => numbers[index]!;
     const pageData = (index: number): Uint8Array => pages.get(numbers[index]!)!;

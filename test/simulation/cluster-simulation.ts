@@ -9,7 +9,7 @@ import { createHash } from 'node:crypto';
 import { Client } from '../../src/client/client.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../src/base/lib/random.ts';
-import { streamOf } from '../../src/base/simulation/index.ts';
+import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { Applications } from './applications.ts';
 import { intactSlots } from './bit-rot.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
@@ -108,13 +108,13 @@ class ClusterSimulation {
   constructor(options: SimulationOptions) {
     this.#options = options;
     const { seed, sabotage } = options;
-    const random = streamOf(seed, 'simulation');
-    const latencies = streamOf(seed, 'latencies');
+    const random = randomStreamFor(seed, 'simulation');
+    const latencies = randomStreamFor(seed, 'latencies');
     this.#random = random;
     this.#paging = Paging.of(options);
-    this.#managesRoles = streamOf(seed, 'roles').chance(0.5);
+    this.#managesRoles = randomStreamFor(seed, 'roles').chance(0.5);
     this.#hasRunners = options.onRunners ?? seed % 5 === 0;
-    const runners = streamOf(seed, 'runners');
+    const runners = randomStreamFor(seed, 'runners');
     const runnerHangs = (): boolean => {
       const hangs = this.#runnersHang && runners.chance(0.05);
       if (hangs) this.#count('hanging runner');
@@ -131,9 +131,9 @@ class ClusterSimulation {
         ...this.#paging?.options,
         roles: this.#managesRoles ? { replaceAfterMs: REPLACE_AFTER_MS, removeAfterMs: REMOVE_AFTER_MS } : undefined,
         // Usually small, so that entry buffers are reused and lagging followers are served from disk.
-        logCacheBytes: streamOf(seed, 'cache').pick([0, 100_000, 32 * 2 ** 20]),
+        logCacheBytes: randomStreamFor(seed, 'cache').pick([0, 100_000, 32 * 2 ** 20]),
         // The largest transactions change about twenty pages.
-        divideBytes: streamOf(seed, 'parts').pick([8192, 20_480, undefined]),
+        divideBytes: randomStreamFor(seed, 'parts').pick([8192, 20_480, undefined]),
         fileLatencyMs: source => (0.02 + source.float() * 0.4) * this.#slowDisks,
         latencyMs: () => (0.2 + latencies.float() * 0.8) * this.#slowNetwork,
       },
@@ -170,7 +170,7 @@ class ClusterSimulation {
       movesWrites: this.#hasRunners,
       hasLockBarrier: true,
     };
-    return new Worker(name, history, surroundings, streamOf(this.#options.seed, name));
+    return new Worker(name, history, surroundings, randomStreamFor(this.#options.seed, name));
   }
 
   /** Sends new clients to one node, until the returned function is called. */
@@ -195,11 +195,14 @@ class ClusterSimulation {
     const stopCounting = countPageEvents(what => this.#count(what));
     const stopCountingHolders = countLockEvents(what => this.#count(what));
     const { seed, damagesBases = seed % 7 === 2 } = this.#options;
-    const stopWatching = watchPageDeltas(what => this.#count(what), damagesBases ? streamOf(seed, 'bases') : undefined);
+    const stopWatching = watchPageDeltas(
+      what => this.#count(what),
+      damagesBases ? randomStreamFor(seed, 'bases') : undefined,
+    );
     const movesLate = this.#hasRunners && seed % 3 === 0;
     const stopMoving = watchMovedTransactions(
       what => this.#count(what),
-      movesLate ? streamOf(seed, 'moves') : undefined,
+      movesLate ? randomStreamFor(seed, 'moves') : undefined,
     );
     try {
       await scheduler.run(Promise.race([this.#live(), violation]));

@@ -1,7 +1,7 @@
 /** Several nodes on simulated machines, which form a cluster. */
 
 import { Cluster } from '../../src/client/admin/cluster.ts';
-import { clientChannels } from '../../src/client/tracing/events.ts';
+import { clientDiagnosticsChannels } from '../../src/client/tracing/events.ts';
 import { LeaderFinder } from '../../src/client/transport/leader.ts';
 import { AssertionError } from '../../src/base/lib/assert.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
@@ -12,7 +12,7 @@ import {
   simulatedHost,
   type SimulatedFiles,
   type SimulatedHost,
-  type SimulatedObjects,
+  type SimulatedObjectStore,
 } from '../../src/base/simulation/index.ts';
 import { checkReplica, Violation } from './history.ts';
 import { DIRECTORY } from './node-world.ts';
@@ -48,7 +48,7 @@ export interface ClusterWorldOptions {
   readonly runnerHangs?: (() => boolean) | undefined;
   readonly sabotage?: ((files: SimulatedFiles) => void) | undefined;
   /** The archive of the cluster. By default it has none. */
-  readonly objects?: SimulatedObjects | undefined;
+  readonly objects?: SimulatedObjectStore | undefined;
   /** Called at each node start. */
   readonly autoRestore?: (() => boolean) | undefined;
   /** With `roles`, the join list is truncated to this many nodes (default: all). */
@@ -248,7 +248,7 @@ export class ClusterWorld extends World {
     this.#hasRoles = options.roles !== undefined;
     this.#free = this.#hasRoles ? [...SPARE_ADDRESSES] : [];
     this.servers = [...this.addresses, ...this.#free];
-    const finder = new LeaderFinder(this.clientHost, this.servers, CONNECT_MS, clientChannels());
+    const finder = new LeaderFinder(this.clientHost, this.servers, CONNECT_MS, clientDiagnosticsChannels());
     const settings = { connectTimeoutMs: CONNECT_MS, acquireTimeoutMs: ELECTION_MS };
     this.cluster = new Cluster(this.clientHost, finder, settings);
     this.#impatient = new Cluster(this.clientHost, finder, { connectTimeoutMs: CONNECT_MS, acquireTimeoutMs: 0 });

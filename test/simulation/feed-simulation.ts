@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { Client } from '../../src/client/client.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
-import { streamOf } from '../../src/base/simulation/index.ts';
+import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { FEED_SCHEMA, FeedCopy, keepWriting } from '../support/client/feed-copy.ts';
 import { ClusterWorld, type ClusterWorldOptions } from './cluster-world.ts';
 import { Paging } from './paging.ts';
@@ -64,7 +64,7 @@ class Consumer {
 
 /** Resolves with the counts of what happened. Rejects if a change was lost or repeated. */
 export async function simulateFeed(seed: number, kills: number): Promise<Record<string, number>> {
-  const random = streamOf(seed, 'feed');
+  const random = randomStreamFor(seed, 'feed');
   const counts: Record<string, number> = { snapshots: 0 };
   const paging = Paging.of({ seed, paged: seed % 2 === 1 });
   const world = feedWorld({ seed, divideBytes: 100_000, ...paging?.options, snapshotThreshold: 20 }, line => {

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DqliteError, type Client } from '../../src/client/index.ts';
-import { streamOf } from '../../src/base/simulation/index.ts';
+import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import type { ClusterWorld } from './cluster-world.ts';
 import { clientOf, cutOff, feedWorld, killLeader } from './feed-simulation.ts';
@@ -41,7 +41,7 @@ async function retried<T>(world: ClusterWorld, work: () => PromiseLike<T>): Prom
 }
 
 async function simulate(seed: number): Promise<void> {
-  const random = streamOf(seed, 'freeze');
+  const random = randomStreamFor(seed, 'freeze');
   const world = feedWorld({ seed, latencyMs: () => 1 + random.below(10) });
   const admin = clientOf(world);
   const [acknowledged, rejected]: [number[], number[]] = [[], []];

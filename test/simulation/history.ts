@@ -152,7 +152,7 @@ export class History {
     transaction.state = 'absent';
   }
 
-  /** A row of `SUMMARY`, sent when `floor` was the newest. */
+  /** A row of `SUMMARY_ATTRIBUTE`, sent when `floor` was the newest. */
   sawSummary(rows: readonly Value[][], floor: number): number {
     this.reads++;
     const [place, txns, parts, entries, balance] = rows[0]!.map(value => Number(value ?? 0)) as [number, ...number[]];

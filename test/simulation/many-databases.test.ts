@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Databases, DqliteError, type DatabaseChanges } from '../../src/client/index.ts';
-import { streamOf } from '../../src/base/simulation/index.ts';
+import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import type { ClusterWorld } from './cluster-world.ts';
 import { cutOff, feedWorld, fillSegment, killLeader } from './feed-simulation.ts';
@@ -70,7 +70,7 @@ class Subscriber {
 }
 
 async function simulate(seed: number): Promise<void> {
-  const random = streamOf(seed, 'databases');
+  const random = randomStreamFor(seed, 'databases');
   const world = feedWorld({ seed, ...Paging.of({ seed, paged: seed % 2 === 1 })?.options, snapshotThreshold: 20 });
   const writer = clientOf(world);
   let version = 0;

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { recover } from '../../src/recovery/index.ts';
+import { forceConfiguration } from '../../src/recovery/index.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { DIRECTORY } from './node-world.ts';
 
@@ -94,7 +94,7 @@ test('after all nodes change addresses, one is recovered and the others join it 
     const [first, ...others] = world.members as [Member, ...Member[]];
     const { id, address } = first;
     first.end('kill');
-    await recover(first.host, DIRECTORY, { servers: [{ id, address, role: 'voter' }] });
+    await forceConfiguration(first.host, DIRECTORY, { servers: [{ id, address, role: 'voter' }] });
     for (const member of others) member.wipe();
     await startAll(world.members);
     await whole(world);

@@ -37,7 +37,7 @@ export function countPageEvents(count: Count): () => void {
     work.then(seen, () => {});
   const restores = [
     watch(PageStore, 'read', (isCold, { pool }) => {
-      if (isCold) count(pool.file!.isScanner ? 'cold reads of write runners' : 'cold reads');
+      if (isCold) count(pool.file!.avoidsCacheEviction ? 'cold reads of write runners' : 'cold reads');
     }),
     watch(PinnedPages, 'read', isCold => isCold && count('cold reads of read runners')),
     watch(SharedPages, 'read', isCold => isCold && count('cold reads of local readers')),

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SQLITE_IOERR_READ } from '../../src/base/lib/sqlite-codes.ts';
-import { Slots } from '../../src/core/pages/slots.ts';
+import { SlotAllocator } from '../../src/core/pages/slots.ts';
 import { simulateCluster } from './cluster-simulation.ts';
 import { simulateRecovery } from './recovery-simulation.ts';
 import { simulate, type SimulationOptions } from './simulation.ts';
@@ -65,9 +65,9 @@ test('a cluster can be restored from base snapshots that were archived from root
   runUntilSeen('recovery', { seed: 1, steps: 2 }, [...UPKEEP, ...TRANSFERS, 'root files archived', 'restores']));
 
 test('the simulation detects a page file sweep that frees slots still used by older versions', async t => {
-  const retained = Object.getOwnPropertyDescriptor(Slots.prototype, 'retained')!;
-  t.mock.getter(Slots.prototype, 'retained', function (this: Slots) {
-    return (retained.get!.call(this) as Slots['retained']).slice(-1);
+  const retained = Object.getOwnPropertyDescriptor(SlotAllocator.prototype, 'retained')!;
+  t.mock.getter(SlotAllocator.prototype, 'retained', function (this: SlotAllocator) {
+    return (retained.get!.call(this) as SlotAllocator['retained']).slice(-1);
   });
   await assert.rejects(runUntilSeen('node', { seed: 1, steps: 4 }, ['nothing']), /wrong checksum/);
 });

@@ -7,7 +7,7 @@ import type { SeededRandom } from '../../src/base/lib/random.ts';
 import { PAGE_FILE } from '../../src/core/log/index.ts';
 import type { NodeOptions } from '../../src/node/index.ts';
 import { PAGE_SIZE } from '../../src/core/pages/index.ts';
-import { streamOf, type SimulatedFiles } from '../../src/base/simulation/index.ts';
+import { randomStreamFor, type SimulatedFiles } from '../../src/base/simulation/index.ts';
 import { rot } from './bit-rot.ts';
 import { Violation } from './history.ts';
 
@@ -40,7 +40,7 @@ export class Paging {
 
   /** Returns undefined unless the run is paged. By default every third seed is. */
   static of({ seed, paged = seed % 3 === 2 }: { seed: number; paged?: boolean }): Paging | undefined {
-    return paged ? new Paging(streamOf(seed, 'paging')) : undefined;
+    return paged ? new Paging(randomStreamFor(seed, 'paging')) : undefined;
   }
 
   private constructor(random: SeededRandom) {

@@ -8,12 +8,12 @@
  */
 
 import { createHash } from 'node:crypto';
-import { readRecord } from '../../src/recovery/archive/cluster-record.ts';
+import { readClusterRecord } from '../../src/recovery/archive/cluster-record.ts';
 import { Client } from '../../src/client/client.ts';
 import { LeaderAccess } from '../../src/client/internal.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../src/base/lib/random.ts';
-import { SimulatedObjects, streamOf } from '../../src/base/simulation/index.ts';
+import { SimulatedObjectStore, randomStreamFor } from '../../src/base/simulation/index.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { Violation } from './history.ts';
 import { countPageEvents } from './page-events.ts';
@@ -49,7 +49,7 @@ class RecoverySimulation {
   readonly #options: SimulationOptions;
   readonly #hash = createHash('sha256');
   readonly #random: SeededRandom;
-  readonly #objects: SimulatedObjects;
+  readonly #objects: SimulatedObjectStore;
   readonly #world: ClusterWorld;
   readonly #paging: Paging | undefined;
   /** All acknowledged rows, and how many of them are known to be archived. */
@@ -66,10 +66,10 @@ class RecoverySimulation {
 
   constructor(options: SimulationOptions) {
     const { seed } = options;
-    const random = (this.#random = streamOf(seed, 'recovery'));
+    const random = (this.#random = randomStreamFor(seed, 'recovery'));
     this.#options = options;
     this.#paging = Paging.of(options);
-    const objects = (this.#objects = new SimulatedObjects(streamOf(seed, 'objects')));
+    const objects = (this.#objects = new SimulatedObjectStore(randomStreamFor(seed, 'objects')));
     objects.delayMs = ({ kind, names }) =>
       kind === 'write' && names[0]!.includes('/state/')
         ? this.#blocksSnapshots
@@ -249,10 +249,10 @@ class RecoverySimulation {
       this.#blocksSnapshots = false;
       for (const member of members) this.#start(member);
     }
-    const store = this.#objects.at('checker', clientHost.clock);
+    const store = this.#objects.openAs('checker', clientHost.clock);
     await this.#until(async () => {
       const cluster = members[0]!.node?.clusterId;
-      return cluster !== undefined && (await readRecord(store, cluster))?.addresses.length === members.length;
+      return cluster !== undefined && (await readClusterRecord(store, cluster))?.addresses.length === members.length;
     }, 'the record');
   }
 

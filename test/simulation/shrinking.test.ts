@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { SimulatedObjects, streamOf } from '../../src/base/simulation/index.ts';
+import { SimulatedObjectStore, randomStreamFor } from '../../src/base/simulation/index.ts';
 import { ClusterWorld } from './cluster-world.ts';
 
 /** Each statement is a separate log entry. */
@@ -14,7 +14,7 @@ const MAX_SNAPSHOTS = 3;
 
 test('shrinking a database triggers few snapshots, and its entry is soon compacted out of the log', async () => {
   const snapshots: string[] = [];
-  const objects = new SimulatedObjects(streamOf(1, 'archive'));
+  const objects = new SimulatedObjectStore(randomStreamFor(1, 'archive'));
   const options = { seed: 1, nodes: 3, snapshotThreshold: 0, snapshotTrailing: 20_000, logCacheBytes: 2 ** 20 };
   const world = new ClusterWorld({ ...options, objects, fileLatencyMs: () => 0.1, latencyMs: () => 1 }, line => {
     if (line.includes('snapshot taken')) snapshots.push(`${world.scheduler.nowMs} ${line}`);

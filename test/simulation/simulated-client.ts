@@ -1,7 +1,7 @@
 /** A simulated client: one connection to one node, with a database open. It does not recover from errors. */
 
 import { WireConnection } from '../../src/client/transport/connection.ts';
-import { failureError } from '../../src/client/transport/failure.ts';
+import { errorFromFailure } from '../../src/client/transport/failure.ts';
 import type { Net } from '../../src/base/host/types.ts';
 import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
 import {
@@ -76,7 +76,7 @@ export class SimulatedClient {
         message: ({ type, schema, body }) => {
           const response = decodeResponse(type, schema, body);
           if (response.kind === 'failure') {
-            reject(failureError(response, undefined));
+            reject(errorFromFailure(response, undefined));
             return true;
           }
           if (response.kind !== 'rows') throw new Error(`${response.kind} in answer to QUERY_SQL`);

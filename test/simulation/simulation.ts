@@ -8,7 +8,7 @@ import { createHash } from 'node:crypto';
 import { DqliteError, messageOf } from '../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../src/base/lib/random.ts';
 import { SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT, SQLITE_FULL, SQLITE_IOERR } from '../../src/base/lib/sqlite-codes.ts';
-import { streamOf, type OperationKind, type SimulatedFiles } from '../../src/base/simulation/index.ts';
+import { randomStreamFor, type OperationKind, type SimulatedFiles } from '../../src/base/simulation/index.ts';
 import { History, SUMMARY, Violation } from './history.ts';
 import { ADDRESS, NodeWorld } from './node-world.ts';
 import { countPageEvents } from './page-events.ts';
@@ -88,7 +88,7 @@ class Simulation {
   constructor(options: SimulationOptions) {
     this.#options = options;
     const { seed, sabotage } = options;
-    const random = streamOf(seed, 'simulation');
+    const random = randomStreamFor(seed, 'simulation');
     this.#random = random;
     this.#paging = Paging.of(options);
     this.#world = new NodeWorld(
@@ -99,7 +99,7 @@ class Simulation {
         snapshotTrailing: random.pick([0, 5, 100]),
         ...this.#paging?.options,
         // The largest transactions change about twenty pages.
-        ...streamOf(seed, 'parts').pick([{ divideBytes: 8192 }, { divideBytes: 20_480 }, {}]),
+        ...randomStreamFor(seed, 'parts').pick([{ divideBytes: 8192 }, { divideBytes: 20_480 }, {}]),
         fileLatencyMs: source => (0.02 + source.float() * 0.4) * this.#slowness,
       },
       line => this.#note(line),
@@ -117,7 +117,7 @@ class Simulation {
     };
     this.#workers = Array.from({ length: 2 + random.below(7) }, (_, number) => {
       const history = random.chance(0.7) ? this.#histories[0]! : this.#histories[1]!;
-      return new Worker(`client ${number}`, history, surroundings, streamOf(seed, `client ${number}`));
+      return new Worker(`client ${number}`, history, surroundings, randomStreamFor(seed, `client ${number}`));
     });
   }
 

@@ -7,7 +7,7 @@ import {
   Scheduler,
   simulatedHost,
   SimulatedNetwork,
-  streamOf,
+  randomStreamFor,
   type SimulatedHost,
 } from '../../src/base/simulation/index.ts';
 import { SCHEMA, Violation, type History } from './history.ts';
@@ -29,7 +29,7 @@ export abstract class World {
   constructor(seed: number, trace: (line: string) => void, latencyMs?: (from: string, to: string) => number) {
     const { scheduler } = this;
     this.trace = trace;
-    const random = streamOf(seed, 'network');
+    const random = randomStreamFor(seed, 'network');
     this.network = new SimulatedNetwork({ scheduler, random, ...(latencyMs === undefined ? {} : { latencyMs }) });
     this.clientHost = simulatedHost({ seed, scheduler, network: this.network, machine: 'clients' });
   }

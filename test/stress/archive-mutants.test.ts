@@ -24,7 +24,7 @@ const MUTANTS: readonly Mutant[] = [
     'merged source objects are removed after verifying only the index of their replacement',
     'maintenance/merger',
     "reader.run('verify', await reader.fetch(object.path), object)",
-    '(await reader.index(object)).terms',
+    '(await reader.readMergedIndex(object)).terms',
     CHAOS,
   ],
   ['a merged object replaces itself', 'maintenance/merge-plan', 'a.path > b.path', 'a.path >= b.path', 'crashes after'],
@@ -74,7 +74,7 @@ const MUTANTS: readonly Mutant[] = [
   [
     'retention counts a jump across a restart',
     'maintenance/retention-record',
-    'Math.abs(ms) <= HANDOVER_MS',
+    'Math.abs(ms) <= MAX_HANDOVER_GAP_MS',
     'true',
     'moves the clock a year ahead',
   ],
@@ -104,7 +104,7 @@ const MUTANTS: readonly Mutant[] = [
   [
     'histories are compared by term alone',
     'write/history-check',
-    'archived !== entrySum(entry)',
+    'archived !== entryChecksum(entry)',
     'false',
     'in the same terms',
   ],
@@ -126,12 +126,18 @@ const MUTANTS: readonly Mutant[] = [
   [
     'a range reader applies an unfinished transaction',
     'read/indexed-database',
-    'this.#unfinished?.has(entry) !== true',
+    'this.#uncommittedEntries?.has(entry) !== true',
     'true',
     REPLAY,
   ],
   ['a range reader applies entries after the restore point', 'read/page-lookup', 'entry <= slice.last', 'true', REPLAY],
-  ['a range reader lists a deleted database', 'read/page-reader', 'reader.#sizes.get(key) !== 0', 'true', REPLAY],
+  [
+    'a range reader lists a deleted database',
+    'read/page-reader',
+    'reader.#sizes.get(databaseKey) !== 0',
+    'true',
+    REPLAY,
+  ],
   [
     'a range reader caches outdated neighboring pages from the snapshot',
     'read/page-lookup',
@@ -142,7 +148,7 @@ const MUTANTS: readonly Mutant[] = [
   [
     'a range reader caches outdated neighboring pages from the log',
     'read/page-lookup',
-    'index.blockOf(index.find(database, page)) === block',
+    'index.blockOf(index.findRecord(database, page)) === block',
     'true',
     'neighbors of a page',
   ],

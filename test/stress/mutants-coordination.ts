@@ -65,7 +65,7 @@ export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
   {
     what: 'an owner that cannot renew ignores the claim of a waiter',
     file: 'client/coordination/lock-lease',
-    find: 'state.silentMs < claimMs(this.#leaseMs)',
+    find: 'state.silentMs < claimAfterMs(this.#leaseMs)',
     replace: 'true',
     violation: OVERLAP,
   },

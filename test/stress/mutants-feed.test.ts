@@ -14,7 +14,7 @@ const MUTANTS = [
   },
   {
     what: 'a position that a snapshot has skipped counts as retained',
-    patch: { file: 'core/feed/history', find: ' && index < version.until', replace: '' },
+    patch: { file: 'core/feed/history', find: ' && index < version.endIndex', replace: '' },
     foundBy: ['simulation/feed', 'installs a snapshot'],
   },
   {

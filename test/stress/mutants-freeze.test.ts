@@ -17,8 +17,8 @@ const MUTANTS = [
     what: 'a freeze does not wait for executed writes',
     patch: {
       file: 'core/engine/freeze',
-      find: 'function drain(engine, key, finished) {',
-      replace: 'function drain(engine, key, finished) { return finished();',
+      find: 'function drainWrites(engine, key, finished) {',
+      replace: 'function drainWrites(engine, key, finished) { return finished();',
     },
     file: 'core/engine/freeze',
     failure: /one answer/,

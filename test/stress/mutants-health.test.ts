@@ -34,7 +34,7 @@ const LOST_HISTORY = /healthy, but a restore to /;
 const MUTANTS: Readonly<Record<string, Mutant>> = {
   'the pool reuses a connection that is in a transaction': {
     patches: [
-      { file: 'client/client', find: " || impliedStatus(plan, 'idle', true) === 'open'", replace: '' },
+      { file: 'client/client', find: " || impliedTransactionStatus(plan, 'idle', true) === 'open'", replace: '' },
       { file: 'client/pool/pool', find: 'if (!session.isIdle)', replace: 'if (false)' },
       { file: 'client/query/statement-runner', find: 'if (!session.isIdle &&', replace: 'if (false &&' },
     ],
@@ -58,7 +58,9 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     seed: 113,
   },
   'a removed segment or snapshot goes unnoticed': {
-    patches: [{ file: 'core/log/watched-files', find: '!matches(expected, stamps.get(name));', replace: 'false;' }],
+    patches: [
+      { file: 'core/log/watched-files', find: '!matchesExpected(expected, stamps.get(name));', replace: 'false;' },
+    ],
     accident: 'files are removed',
     violation: LOST_DATA,
     seed: 1,
@@ -83,13 +85,13 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     patches: [
       {
         file: 'core/replica/snapshots',
-        find: 'isStopped ? this.#loop.archiveNeeds()',
+        find: 'isStopped ? this.#loop.firstIndexForArchive()',
         replace: 'isStopped ? undefined',
       },
       {
         file: 'core/replica/snapshots',
-        find: 'if ((this.#loop.archiveNeeds() ?? Infinity) <=',
-        replace: 'if (!this.#loop.isStopped && (this.#loop.archiveNeeds() ?? Infinity) <=',
+        find: 'if ((this.#loop.firstIndexForArchive() ?? Infinity) <=',
+        replace: 'if (!this.#loop.isStopped && (this.#loop.firstIndexForArchive() ?? Infinity) <=',
       },
     ],
     accident: 'all nodes restart during an archive outage',

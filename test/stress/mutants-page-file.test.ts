@@ -32,7 +32,9 @@ function fileWith(name: string): string {
 
 test('removing any page file safeguard makes a test fail', async t => {
   // One copy serves all mutants, because copying takes longer than most of the tests.
-  const root = patchedBuild(t, [{ file: 'core/pages/slots', find: 'class Slots', replace: 'class Slots' }]);
+  const root = patchedBuild(t, [
+    { file: 'core/pages/slots', find: 'class SlotAllocator', replace: 'class SlotAllocator' },
+  ]);
   const { NODE_TEST_CONTEXT: _, ...env } = process.env;
   for (const [what, file, find, replace, name] of MUTANTS) {
     await t.test(`detects the injected bug: ${what}`, async t => {

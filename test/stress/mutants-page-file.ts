@@ -35,7 +35,13 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'return',
     'stays intact',
   ],
-  ['a truncated page reappears', 'core/pages/write-set', 'Math.min(this.#writerLimit, this.size)', 'this.size', MODEL],
+  [
+    'a truncated page reappears',
+    'core/pages/write-set',
+    'Math.min(this.#minSizeSinceSpill, this.size)',
+    'this.size',
+    MODEL,
+  ],
   [
     'a runner never releases its claim on slots',
     'core/engine/session/runner-pages',

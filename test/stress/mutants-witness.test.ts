@@ -51,7 +51,7 @@ const MUTANTS: Readonly<Record<string, readonly [string, ...Patch[]]>> = {
   ],
   'a sole voter leads without checking whether it is an old copy': [
     'old copy',
-    { file: 'core/replica/replica', find: 'this.witness.mustHold', replace: 'false' },
+    { file: 'core/replica/replica', find: 'this.witness.needsStalenessCheck', replace: 'false' },
   ],
   'an old copy uses the decision that names it': [
     'old copy',

@@ -26,7 +26,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     what: 'a vote is sent before it is durable',
     file: 'core',
-    find: '!this.#isTermDirty && this.#termWrites === 0',
+    find: '!this.#isTermDirty && this.#pendingTermWrites === 0',
     replace: 'true',
   },
   {
@@ -159,7 +159,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     what: 'a node votes immediately after a restart',
     file: 'election',
-    find: "role === 'leader' || nowMs < this.#refuseUntilMs",
+    find: "role === 'leader' || nowMs < this.#rejectVotesUntilMs",
     replace: "role === 'leader'",
   },
   {

@@ -4,7 +4,7 @@ import net from 'node:net';
 import { hasNumericHost, parseAddress } from './address.ts';
 import { realClock } from './real-clock.ts';
 import { socketTarget } from './socket-address.ts';
-import { codeOf } from './system-text.ts';
+import { errorCodeOf } from './system-text.ts';
 
 /** Error codes that mean nothing listens at the address or its machine is down. Other errors originate on this machine. */
 const PEER_DOWN_CODES = ['ECONNREFUSED', 'EHOSTUNREACH', 'EHOSTDOWN', 'ETIMEDOUT'];
@@ -26,6 +26,6 @@ export function accepts(address: string, timeoutMs: number): Promise<boolean> {
     const onTimeout = (): void => realClock.defer(() => realClock.defer(() => end(!isDialling)));
     const timer = realClock.setTimer(timeoutMs, onTimeout, true);
     socket.once('connect', () => end(true));
-    socket.on('error', error => end(!PEER_DOWN_CODES.includes(codeOf(error))));
+    socket.on('error', error => end(!PEER_DOWN_CODES.includes(errorCodeOf(error))));
   });
 }

@@ -1,17 +1,21 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { isSameAddress, knownSpelling } from '../lib/address-text.ts';
-import { isLoopback, parseAddress, parseServerAddress, serverAddresses } from './address.ts';
+import { isLoopback, parseAddress, parseServerAddress, validateServerAddresses } from './address.ts';
 
 test('trims whitespace around server addresses', () => {
   const written = [' a:9001', 'b:9001 ', '\tc', '@name', '[::1]:9001\r\n', '127.0.0.1', '0:9001'];
   const addresses = ['a:9001', 'b:9001', 'c', '@name', '[::1]:9001', '127.0.0.1', '0:9001'];
-  assert.deepEqual(serverAddresses(written), addresses);
+  assert.deepEqual(validateServerAddresses(written), addresses);
 });
 
 test('a bare number is a well-formed address but is rejected as a server to connect to', () => {
   for (const text of ['9001', '1', '0', '0x2329', '9001:9002', 'a b:9001']) {
-    assert.throws(() => serverAddresses([text]), { code: 'CONFIGURATION', hint: /^use host:port, such as/ }, text);
+    assert.throws(
+      () => validateServerAddresses([text]),
+      { code: 'CONFIGURATION', hint: /^use host:port, such as/ },
+      text,
+    );
     assert.throws(() => parseServerAddress(text), text);
   }
   assert.deepEqual(parseAddress('1'), { kind: 'tcp', host: '1', port: 8080 }, 'the name of an LXD without a cluster');

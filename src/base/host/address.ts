@@ -41,14 +41,14 @@ export function parseServerAddress(address: string): ParsedAddress {
 }
 
 /** Validates and trims user-supplied server addresses, one per string. Throws DqliteError CONFIGURATION. */
-export function serverAddresses(texts: readonly string[]): string[] {
+export function validateServerAddresses(texts: readonly string[]): string[] {
   const addresses = texts.map(text => text.trim());
   for (const address of addresses) parseServerAddress(address);
   return addresses;
 }
 
 /** Returns whether this is the name of an SRV record, such as `_dqlite._tcp.db.example.com`. */
-export function isServiceName(address: string): boolean {
+export function isSrvName(address: string): boolean {
   return address.startsWith('_');
 }
 

@@ -21,7 +21,7 @@ class RefCountedFile {
 
 export class AnonymousFiles implements Files {
   readonly #names = new Map<string, RefCountedFile>();
-  readonly #handles = new Set<() => void>();
+  readonly #handleClosers = new Set<() => void>();
 
   async open(target: string, { mode }: OpenOptions): Promise<File> {
     if (mode === 'create') {
@@ -33,10 +33,10 @@ export class AnonymousFiles implements Files {
     const file = new NodeBlockingFile({ descriptor, path: path.join(directory, path.basename(target)) });
     const close = (): void => {
       file.invalidate();
-      if (this.#handles.delete(close)) content.release();
+      if (this.#handleClosers.delete(close)) content.release();
     };
     content.references++;
-    this.#handles.add(close);
+    this.#handleClosers.add(close);
     const size = (): number => fs.fstatSync(descriptor).size;
     return {
       path: target,
@@ -87,7 +87,7 @@ export class AnonymousFiles implements Files {
 
   /** Closes all open files, as the end of a process does. */
   closeAll(): void {
-    for (const close of this.#handles) close();
+    for (const close of this.#handleClosers) close();
   }
 
   removeAll(): void {

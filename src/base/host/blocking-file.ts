@@ -17,7 +17,9 @@ export class NodeBlockingFile implements BlockingFile {
 
   read(target: Uint8Array, offset: number): void {
     for (let done = 0; done < target.length;) {
-      const size = this.call(() => fs.readSync(this.#descriptor, target, done, target.length - done, offset + done));
+      const size = this.withFileErrors(() =>
+        fs.readSync(this.#descriptor, target, done, target.length - done, offset + done),
+      );
       if (size === 0) return void target.fill(0, done);
       done += size;
     }
@@ -25,17 +27,19 @@ export class NodeBlockingFile implements BlockingFile {
 
   write(source: Uint8Array, offset: number): void {
     for (let done = 0; done < source.length;) {
-      done += this.call(() => fs.writeSync(this.#descriptor, source, done, source.length - done, offset + done));
+      done += this.withFileErrors(() =>
+        fs.writeSync(this.#descriptor, source, done, source.length - done, offset + done),
+      );
     }
   }
 
   truncate(size: number): void {
-    this.call(() => fs.ftruncateSync(this.#descriptor, size));
+    this.withFileErrors(() => fs.ftruncateSync(this.#descriptor, size));
   }
 
   freeBytes(): number {
     // Query the directory, because the file itself may have been unlinked.
-    return this.call(() => diskSpaceSync(path.dirname(this.handle.path))).freeBytes;
+    return this.withFileErrors(() => diskSpaceSync(path.dirname(this.handle.path))).freeBytes;
   }
 
   /** Makes all further calls fail. Must be called before the descriptor is closed, because its number is reused. */
@@ -43,7 +47,7 @@ export class NodeBlockingFile implements BlockingFile {
     this.#descriptor = -1;
   }
 
-  protected call<T>(work: () => T): T {
+  protected withFileErrors<T>(work: () => T): T {
     try {
       return work();
     } catch (error) {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { retryWhileBusy } from './busy-files.ts';
 import { realClock } from './real-clock.ts';
-import { codeOf } from './system-text.ts';
+import { errorCodeOf } from './system-text.ts';
 import type { Clock } from './types.ts';
 
 const clock: Clock = { ...realClock, setTimer: (_delayMs, callback) => realClock.setTimer(0, callback, true) };
@@ -14,7 +14,7 @@ async function outcome(platform: NodeJS.Platform, codes: readonly string[]): Pro
     const code = codes[attempts++];
     if (code !== undefined) throw Object.assign(new Error(code), { code });
   };
-  const code = await retryWhileBusy(change, { platform, clock }).catch(codeOf);
+  const code = await retryWhileBusy(change, { platform, clock }).catch(errorCodeOf);
   return [attempts, code];
 }
 

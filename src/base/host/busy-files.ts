@@ -4,18 +4,18 @@
  */
 
 import { realClock } from './real-clock.ts';
-import { codeOf } from './system-text.ts';
+import { errorCodeOf } from './system-text.ts';
 import { sleep } from './timers.ts';
 import type { Clock } from './types.ts';
 
 const BUSY_CODES: ReadonlySet<string> = new Set(['EPERM', 'EACCES', 'EBUSY']);
 /** Retry delays, about 5 s in total. Retries are limited because the same error codes also report a missing permission. */
-const DELAYS_MS = [10, 20, 50, 100, 200, 400, 800, 1600, 1600];
+const RETRY_DELAYS_MS = [10, 20, 50, 100, 200, 400, 800, 1600, 1600];
 
 /** Returns how long to wait before the next attempt, or throws the error. */
 function retryDelayOrThrow(error: unknown, attempt: number, platform: NodeJS.Platform): number {
-  const delayMs = DELAYS_MS[attempt];
-  if (platform !== 'win32' || !BUSY_CODES.has(codeOf(error)) || delayMs === undefined) throw error;
+  const delayMs = RETRY_DELAYS_MS[attempt];
+  if (platform !== 'win32' || !BUSY_CODES.has(errorCodeOf(error)) || delayMs === undefined) throw error;
   return delayMs;
 }
 

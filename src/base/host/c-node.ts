@@ -45,13 +45,13 @@ async function isSegmentOpenForWriting(link: string, directory: string): Promise
   const name = path.basename(await fs.readlink(link).catch(() => ''));
   if (!OPEN_SEGMENT.test(name)) return false;
   // Compare inodes, not paths: a process in another container can see different files at the same paths.
-  const [opened, own] = await Promise.all([link, path.join(directory, name)].map(identityOf));
+  const [opened, own] = await Promise.all([link, path.join(directory, name)].map(fileIdentity));
   if (opened === undefined || opened !== own) return false;
   // The permission bits of the /proc link reflect the mode in which the file was opened.
   return ((await fs.lstat(link)).mode & WRITABLE) !== 0;
 }
 
-async function identityOf(file: string): Promise<string | undefined> {
+async function fileIdentity(file: string): Promise<string | undefined> {
   const stats = await fs.stat(file, { bigint: true }).catch(() => undefined);
   return stats && `${stats.dev}:${stats.ino}`;
 }

@@ -12,8 +12,8 @@ import { KEEP_ALIVE_MS } from './node-net.ts';
 import { Outbox } from './outbox.ts';
 import { nextTick } from './real-clock.ts';
 import { BorrowedStream } from './shared-stream.ts';
-import { peerOf } from './socket-address.ts';
-import { systemText } from './system-text.ts';
+import { peerAddress } from './socket-address.ts';
+import { systemErrorText } from './system-text.ts';
 import type { ByteStream, Clock, Connection, ConnectionHandlers, Dial, Listener, Net, PeerKind } from './types.ts';
 
 /** The property in which an in-process stream stores its peer's address. */
@@ -24,7 +24,7 @@ export function prepareStream(stream: ByteStream): string {
   if (stream instanceof BorrowedStream) return stream.peer;
   if (!(stream instanceof net.Socket)) return (stream as { readonly [PEER]?: string })[PEER] ?? 'a byte stream';
   stream.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS).setTimeout(0);
-  return peerOf(stream);
+  return peerAddress(stream);
 }
 
 /**
@@ -66,7 +66,7 @@ export class ChannelNet implements Net {
       stream.destroy();
       return;
     }
-    const connection = this.#connection(stream, prepareStream(stream), kind);
+    const connection = this.#createConnection(stream, prepareStream(stream), kind);
     // The stream starts flowing one tick after `start`, so `head` is delivered first.
     if (head.length > 0) nextTick(() => connection.received(head));
     connection.start(this.#accept(connection));
@@ -83,7 +83,7 @@ export class ChannelNet implements Net {
   async connect(address: string, timeoutMs: number): Promise<(handlers: ConnectionHandlers) => Connection> {
     const stream = await this.#dialWithTimeout(address, timeoutMs);
     prepareStream(stream);
-    const connection = this.#connection(stream, address, 'member');
+    const connection = this.#createConnection(stream, address, 'member');
     return handlers => connection.start(handlers);
   }
 
@@ -91,7 +91,7 @@ export class ChannelNet implements Net {
     this.#outbox.flush();
   }
 
-  #connection(stream: ByteStream, peer: string, kind: PeerKind): NodeConnection {
+  #createConnection(stream: ByteStream, peer: string, kind: PeerKind): NodeConnection {
     const isSocket = stream instanceof net.Socket;
     const isTls = isSocket && 'encrypted' in stream;
     return new NodeConnection(stream, { peer, kind, outbox: this.#outbox, copiesData: isTls, retainsData: !isSocket });
@@ -102,7 +102,7 @@ export class ChannelNet implements Net {
     const { signal } = controller;
     return new Promise((resolve, reject) => {
       const fail = (cause: unknown): void =>
-        reject(new DqliteError('CONNECTION', `cannot connect to ${address}: ${systemText(cause)}`, { cause }));
+        reject(new DqliteError('CONNECTION', `cannot connect to ${address}: ${systemErrorText(cause)}`, { cause }));
       const onTimeout = (): void => {
         controller.abort();
         fail(new Error(`no response within ${timeoutMs} ms`));

@@ -5,7 +5,7 @@ import nodeModule from 'node:module';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-const cache = nodeModule as {
+const compileCacheApi = nodeModule as {
   readonly enableCompileCache?: (directory: string) => unknown;
   readonly flushCompileCache?: () => void;
 };
@@ -20,14 +20,14 @@ const cache = nodeModule as {
  */
 export function enableCompileCache(): void {
   // Cached code makes coverage imprecise.
-  if (cache.enableCompileCache === undefined || process.env['NODE_V8_COVERAGE']) return;
+  if (compileCacheApi.enableCompileCache === undefined || process.env['NODE_V8_COVERAGE']) return;
   // Avoid `new URL` here, because bundlers resolve it at build time.
   const dist = path.resolve(fileURLToPath(import.meta.url), '../../../..');
   try {
     // Skip the cache if another user owns the package. Otherwise a run with sudo would leave files the owner cannot
     // remove.
     if (process.geteuid !== undefined && statSync(dist).uid !== process.geteuid()) return;
-    cache.enableCompileCache(path.join(dist, '.compile-cache'));
+    compileCacheApi.enableCompileCache(path.join(dist, '.compile-cache'));
   } catch {
     // A permission model may deny these calls. The cache is optional.
   }
@@ -35,5 +35,5 @@ export function enableCompileCache(): void {
 
 /** Writes this thread's new entries now. Node would write them at exit, which a killed process never reaches. */
 export function flushCompileCache(): void {
-  cache.flushCompileCache?.();
+  compileCacheApi.flushCompileCache?.();
 }

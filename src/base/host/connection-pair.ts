@@ -8,27 +8,27 @@ import { nextTick, realClock } from './real-clock.ts';
 import type { Connection, ConnectionHandlers, PeerKind } from './types.ts';
 
 /** After this long, deliveries yield to the event loop. Otherwise a loop of requests would starve timers and sockets. */
-const SLICE_MS = 2;
+const TIME_SLICE_MS = 2;
 
 /** Runs the deliveries of all pairs. They share one time slice, so that more connections do not block for longer. */
 class DeliveryScheduler {
-  #due: PairedConnection[] = [];
+  #readyConnections: PairedConnection[] = [];
   #sliceEndMs = 0;
 
   add(connection: PairedConnection): void {
-    if (this.#due.push(connection) > 1) return;
+    if (this.#readyConnections.push(connection) > 1) return;
     if (realClock.monotonicMs() < this.#sliceEndMs) nextTick(this.#run);
     else realClock.defer(this.#startSlice);
   }
 
   readonly #startSlice = (): void => {
-    this.#sliceEndMs = realClock.monotonicMs() + SLICE_MS;
+    this.#sliceEndMs = realClock.monotonicMs() + TIME_SLICE_MS;
     this.#run();
   };
 
   readonly #run = (): void => {
-    const due = this.#due;
-    this.#due = [];
+    const due = this.#readyConnections;
+    this.#readyConnections = [];
     for (const connection of due) connection.deliver();
   };
 }
@@ -38,7 +38,7 @@ const deliveries = new DeliveryScheduler();
 export class PairedConnection implements Connection {
   readonly peer: string;
   readonly kind: PeerKind;
-  #other!: PairedConnection;
+  #otherEnd!: PairedConnection;
   #handlers: ConnectionHandlers | undefined = undefined;
   /** Undelivered data from the other end. The marker `end` follows its last bytes. */
   readonly #inbox = new Queue<Uint8Array | 'end'>();
@@ -51,8 +51,8 @@ export class PairedConnection implements Connection {
   /** Returns the two ends. Both report the same `peer` and `kind`. */
   static pair(peer: string, kind: PeerKind): [PairedConnection, PairedConnection] {
     const [one, other] = [new PairedConnection(peer, kind), new PairedConnection(peer, kind)];
-    one.#other = other;
-    other.#other = one;
+    one.#otherEnd = other;
+    other.#otherEnd = one;
     return [one, other];
   }
 
@@ -69,11 +69,11 @@ export class PairedConnection implements Connection {
   }
 
   get pendingBytes(): number {
-    return this.#other.#inboxBytes;
+    return this.#otherEnd.#inboxBytes;
   }
 
   send(bytes: Uint8Array): boolean {
-    const other = this.#other;
+    const other = this.#otherEnd;
     if (this.#hasEnded || this.#isDestroyed || other.#isDestroyed) return true;
     other.#inbox.push(Buffer.from(bytes));
     other.#inboxBytes += bytes.length;
@@ -93,8 +93,8 @@ export class PairedConnection implements Connection {
   end(): void {
     if (this.#hasEnded || this.#isDestroyed) return;
     this.#hasEnded = true;
-    this.#other.#inbox.push('end');
-    this.#other.#schedule();
+    this.#otherEnd.#inbox.push('end');
+    this.#otherEnd.#schedule();
     this.#schedule();
   }
 
@@ -102,7 +102,7 @@ export class PairedConnection implements Connection {
     this.#isDestroyed = true;
     this.#inbox.drain();
     this.#inboxBytes = 0;
-    this.#other.#schedule();
+    this.#otherEnd.#schedule();
     this.#schedule();
   }
 
@@ -117,7 +117,7 @@ export class PairedConnection implements Connection {
     this.#isScheduled = false;
     const handlers = this.#handlers;
     if (handlers === undefined) return;
-    const other = this.#other;
+    const other = this.#otherEnd;
     const hadBytes = this.#inboxBytes > 0;
     while (!this.#isPaused && this.#inbox.length > 0) {
       const next = this.#inbox.shift()!;

@@ -2,10 +2,15 @@
 
 import { randomInt } from 'node:crypto';
 import { diskSpace } from './disk-space.ts';
-import { DirectoryObjects } from './directory-objects.ts';
+import { DirectoryObjectStore } from './directory-objects.ts';
 import { frameReader, writeFrame } from './frames.ts';
 import { NodeFiles } from './node-files.ts';
-import { failureOf, perform, type ObjectFailure, type ObjectStoreRequest } from './object-requests.ts';
+import {
+  toObjectFailure,
+  performObjectRequest,
+  type ObjectFailure,
+  type ObjectStoreRequest,
+} from './object-requests.ts';
 import { realClock } from './real-clock.ts';
 import type { ListedObject } from './types.ts';
 
@@ -25,8 +30,14 @@ export interface HelperResponse {
   readonly failure?: ObjectFailure;
 }
 
-export function openDirectory(directory: string, progressed: () => void): DirectoryObjects {
-  return new DirectoryObjects(new NodeFiles(), { uint32: () => randomInt(2 ** 32) }, diskSpace, directory, progressed);
+export function openDirectory(directory: string, progressed: () => void): DirectoryObjectStore {
+  return new DirectoryObjectStore(
+    new NodeFiles(),
+    { uint32: () => randomInt(2 ** 32) },
+    diskSpace,
+    directory,
+    progressed,
+  );
 }
 
 export function serveDirectory(directory: string): void {
@@ -53,11 +64,11 @@ export function serveDirectory(directory: string): void {
   };
   const respond = async (id: number, request: ObjectStoreRequest, body: Uint8Array): Promise<void> => {
     try {
-      const { listed, bytes, isCreated } = await perform(objects, request, body);
+      const { listed, bytes, isCreated } = await performObjectRequest(objects, request, body);
       writeFrame(stdout, { id, listed, isCreated, hasBytes: bytes !== undefined } satisfies HelperResponse, bytes);
       discard(body.length + (bytes?.length ?? 0));
     } catch (error) {
-      writeFrame(stdout, { id, failure: failureOf(error) } satisfies HelperResponse);
+      writeFrame(stdout, { id, failure: toObjectFailure(error) } satisfies HelperResponse);
     }
   };
   const read = frameReader<ObjectStoreRequest & { id: number }>(

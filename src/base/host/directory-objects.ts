@@ -2,17 +2,17 @@
 
 import { link, opendir, rmdir, stat } from 'node:fs/promises';
 import { DqliteError } from '../lib/errors.ts';
-import { RESERVED_SHARE, reservedBytes, type Space } from './disk-space.ts';
+import { RESERVED_SHARE, reservedBytes, type DiskCapacity } from './disk-space.ts';
 import { fileError } from './file-error.ts';
 import { realClock } from './real-clock.ts';
-import { codeOf } from './system-text.ts';
+import { errorCodeOf } from './system-text.ts';
 import {
   FileError,
   type ByteRange,
   type Files,
   type ListedObject,
   type ListOptions,
-  type Objects,
+  type ObjectStore,
   type Random,
   type WriteOptions,
 } from './types.ts';
@@ -26,29 +26,29 @@ const DIRECTORY_BUFFER_ENTRIES = 1024;
 const NO_HARD_LINK_CODES = ['EPERM', 'ENOTSUP', 'ENOSYS'];
 
 /** Returns the capacity of a directory's file system. `totalInodes` is 0 if it has no limit. Rejects if the directory is missing. */
-export type DiskSpace = (directory: string) => Promise<Space>;
+export type DiskSpaceReader = (directory: string) => Promise<DiskCapacity>;
 
-export class DirectoryObjects implements Objects {
+export class DirectoryObjectStore implements ObjectStore {
   readonly name: string;
   readonly #files: Files;
   readonly #random: Pick<Random, 'uint32'>;
-  readonly #space: DiskSpace;
+  readonly #diskSpace: DiskSpaceReader;
   readonly #onProgress: () => void;
   /** Temporary files found by listings. Only `remove` deletes abandoned files, so that readers never modify the archive. */
-  readonly #temporaries = new Set<string>();
+  readonly #temporaryFiles = new Set<string>();
 
   /** `progressed` is called at each step of a listing or removal, which can take arbitrarily long. */
   constructor(
     files: Files,
     random: Pick<Random, 'uint32'>,
-    space: DiskSpace,
+    diskSpace: DiskSpaceReader,
     directory: string,
     progressed = (): void => {},
   ) {
     this.name = directory;
     this.#files = files;
     this.#random = random;
-    this.#space = space;
+    this.#diskSpace = diskSpace;
     this.#onProgress = progressed;
   }
 
@@ -71,7 +71,7 @@ export class DirectoryObjects implements Objects {
       for await (const entry of await opendir(path, { bufferSize: DIRECTORY_BUFFER_ENTRIES })) {
         this.#onProgress();
         if (entry.name.includes(TEMPORARY_MARKER)) {
-          if (this.#temporaries.size < MAX_REMEMBERED_TEMPORARIES) this.#temporaries.add(directory + entry.name);
+          if (this.#temporaryFiles.size < MAX_REMEMBERED_TEMPORARIES) this.#temporaryFiles.add(directory + entry.name);
           continue;
         }
         const isPrefix = entry.isDirectory() || (entry.isSymbolicLink() && !entry.name.includes('.'));
@@ -82,7 +82,7 @@ export class DirectoryObjects implements Objects {
         bound = names.at(-1);
       }
     } catch (error) {
-      if (codeOf(error) !== 'ENOENT') throw fileError(error as NodeJS.ErrnoException, path);
+      if (errorCodeOf(error) !== 'ENOENT') throw fileError(error as NodeJS.ErrnoException, path);
     }
     return names.toSorted().slice(0, limit);
   }
@@ -114,14 +114,14 @@ export class DirectoryObjects implements Objects {
 
   async write(name: string, bytes: Uint8Array, { mayUseReserve = false }: WriteOptions = {}): Promise<void> {
     await this.#checkSpace(this.#path(directoryOf(name)), bytes.length, mayUseReserve ? 0.5 : 1);
-    await this.#publish(name, bytes, (temporary, path) => this.#files.rename(temporary, path));
+    await this.#writeAtomically(name, bytes, (temporary, path) => this.#files.rename(temporary, path));
   }
 
   /** Skips the free-space check: the objects are small, and a full archive on the same disk must not prevent a failover. */
   async create(name: string, bytes: Uint8Array): Promise<boolean> {
     await this.#files.makeDirectory(this.#path(directoryOf(name)));
     let isCreated = true;
-    await this.#publish(name, bytes, async (temporary, path) => {
+    await this.#writeAtomically(name, bytes, async (temporary, path) => {
       isCreated = await linkIfAbsent(temporary, path);
       await this.#files.remove(temporary);
     });
@@ -129,7 +129,7 @@ export class DirectoryObjects implements Objects {
   }
 
   /** Writes a temporary file and calls `move` to rename it into place, so that readers never see partial content. */
-  async #publish(
+  async #writeAtomically(
     name: string,
     bytes: Uint8Array,
     move: (temporary: string, path: string) => Promise<void>,
@@ -154,9 +154,9 @@ export class DirectoryObjects implements Objects {
 
   /** Throws LIMIT unless `share` of the reserve stays free after writing `size` bytes. Creates the directory if it is missing. */
   async #checkSpace(directory: string, size: number, share: number): Promise<void> {
-    const { freeBytes, totalBytes, freeInodes, totalInodes } = await this.#space(directory).catch(async () => {
+    const { freeBytes, totalBytes, freeInodes, totalInodes } = await this.#diskSpace(directory).catch(async () => {
       await this.#files.makeDirectory(directory);
-      return this.#space(directory);
+      return this.#diskSpace(directory);
     });
     const bytes = reservedBytes(totalBytes);
     if (freeBytes - size < share * bytes) {
@@ -192,8 +192,8 @@ export class DirectoryObjects implements Objects {
   }
 
   async #abandonedTemporaries(): Promise<string[]> {
-    const seen = [...this.#temporaries];
-    this.#temporaries.clear();
+    const seen = [...this.#temporaryFiles];
+    this.#temporaryFiles.clear();
     const abandoned: string[] = [];
     for (const name of seen) {
       const stats = await stat(this.#path(name)).catch(() => undefined);
@@ -213,8 +213,8 @@ async function linkIfAbsent(from: string, to: string): Promise<boolean> {
     await link(from, to);
     return true;
   } catch (error) {
-    if (codeOf(error) === 'EEXIST') return false;
-    if (!NO_HARD_LINK_CODES.includes(codeOf(error))) throw fileError(error as NodeJS.ErrnoException, to);
+    if (errorCodeOf(error) === 'EEXIST') return false;
+    if (!NO_HARD_LINK_CODES.includes(errorCodeOf(error))) throw fileError(error as NodeJS.ErrnoException, to);
     throw new DqliteError('CONFIGURATION', `${to}: the file system does not support hard links`, {
       cause: error,
       hint: 'use a share that does, such as NFS, or an S3 bucket',

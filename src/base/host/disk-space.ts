@@ -3,7 +3,7 @@
 import { execFileSync } from 'node:child_process';
 import fs from 'node:fs';
 
-export interface Space {
+export interface DiskCapacity {
   readonly freeBytes: number;
   readonly totalBytes: number;
   readonly freeInodes: number;
@@ -15,7 +15,7 @@ type Statfs = fs.StatsFs & { readonly frsize?: number };
 
 const USUAL_BLOCK_BYTES = 4096;
 /** The statfs type of FUSE. virtiofs on a macOS host reports this type, with the transfer size below. */
-const FUSE = 0x65735546;
+const FUSE_STATFS_TYPE = 0x65735546;
 const VIRTIOFS_TRANSFER_BYTES = 1024 * 1024;
 const STAT_TIMEOUT_MS = 1000;
 
@@ -28,11 +28,12 @@ const MIN_RESERVED_BYTES = 1024 ** 3;
 
 export const reservedBytes = (totalBytes: number): number => Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * totalBytes);
 
-export const diskSpaceSync = (path: string): Space => spaceOf(path, fs.statfsSync(path));
+export const diskSpaceSync = (path: string): DiskCapacity => capacityFromStatfs(path, fs.statfsSync(path));
 
-export const diskSpace = async (path: string): Promise<Space> => spaceOf(path, await fs.promises.statfs(path));
+export const diskSpace = async (path: string): Promise<DiskCapacity> =>
+  capacityFromStatfs(path, await fs.promises.statfs(path));
 
-function spaceOf(path: string, statfs: Statfs): Space {
+function capacityFromStatfs(path: string, statfs: Statfs): DiskCapacity {
   const { bavail, blocks, ffree, files } = statfs;
   const unit = blockSize(path, statfs);
   return { freeBytes: bavail * unit, totalBytes: blocks * unit, freeInodes: ffree, totalInodes: files };
@@ -46,7 +47,7 @@ function blockSize(path: string, { type, bsize, frsize = 0 }: Statfs): number {
   if (frsize > 0) return frsize;
   if (process.platform !== 'linux' || bsize <= USUAL_BLOCK_BYTES) return bsize;
   const key = `${fs.statSync(path).dev} ${type} ${bsize}`;
-  const guess = type === FUSE && bsize >= VIRTIOFS_TRANSFER_BYTES ? USUAL_BLOCK_BYTES : bsize;
+  const guess = type === FUSE_STATFS_TYPE && bsize >= VIRTIOFS_TRANSFER_BYTES ? USUAL_BLOCK_BYTES : bsize;
   if (!blockSizes.has(key)) blockSizes.set(key, blockSizeFromStatCommand(path, bsize) ?? guess);
   return blockSizes.get(key)!;
 }

@@ -9,7 +9,7 @@ import { close, constants, open } from 'node:fs';
 import { promisify } from 'node:util';
 import { DqliteError } from '../lib/errors.ts';
 import { realClock } from './real-clock.ts';
-import { codeOf, systemText } from './system-text.ts';
+import { errorCodeOf, systemErrorText } from './system-text.ts';
 import { sleep } from './timers.ts';
 
 /** `unavailable`: the program is missing, this process may not start it, or the file system has no such locks. */
@@ -22,7 +22,7 @@ export interface OpenedFile {
 }
 
 /** How a platform opens and locks a file in one call. */
-interface LockingOpen {
+interface LockOnOpenSettings {
   /** Flags of open(2) and of libuv, which `fs.constants` does not list. */
   readonly flags: number;
   /** The error code that open returns if another process holds the lock. */
@@ -31,7 +31,7 @@ interface LockingOpen {
   readonly attempts: number;
 }
 
-const LOCKING_OPEN: Readonly<Partial<Record<NodeJS.Platform, LockingOpen>>> = {
+const LOCK_ON_OPEN: Readonly<Partial<Record<NodeJS.Platform, LockOnOpenSettings>>> = {
   // O_EXLOCK, which is the same lock as that of flock(2).
   darwin: { flags: 0x20 | constants.O_NONBLOCK, lockedCode: 'EAGAIN', attempts: 1 },
   // UV_FS_O_EXLOCK: no other process can open the file.
@@ -40,7 +40,7 @@ const LOCKING_OPEN: Readonly<Partial<Record<NodeJS.Platform, LockingOpen>>> = {
 /** Errors of file systems without locks. */
 const NO_LOCK_SUPPORT_CODES: ReadonlySet<string> = new Set(['ENOTSUP', 'EOPNOTSUPP', 'EINVAL']);
 const RETRY_DELAY_MS = 100;
-const MODE = 0o600;
+const FILE_MODE = 0o600;
 
 // Use plain descriptors: Node closes a `FileHandle` that nothing refers to, which would release the lock.
 export const openFile: typeof open.__promisify__ = promisify(open);
@@ -55,9 +55,9 @@ export async function openLocked(
     opening: openFile,
   },
 ): Promise<OpenedFile> {
-  const locking = LOCKING_OPEN[platform];
+  const locking = LOCK_ON_OPEN[platform];
   if (locking === undefined) {
-    const descriptor = await opening(file, flags, MODE);
+    const descriptor = await opening(file, flags, FILE_MODE);
     try {
       return { descriptor, result: flock(descriptor) };
     } catch (error) {
@@ -67,11 +67,11 @@ export async function openLocked(
   }
   for (let attempt = 1; ; attempt++) {
     try {
-      return { descriptor: await opening(file, flags | locking.flags, MODE), result: 'taken' };
+      return { descriptor: await opening(file, flags | locking.flags, FILE_MODE), result: 'taken' };
     } catch (error) {
-      const code = codeOf(error);
+      const code = errorCodeOf(error);
       if (NO_LOCK_SUPPORT_CODES.has(code))
-        return { descriptor: await opening(file, flags, MODE), result: 'unavailable' };
+        return { descriptor: await opening(file, flags, FILE_MODE), result: 'unavailable' };
       if (code !== locking.lockedCode) throw error;
       if (attempt === locking.attempts) return { descriptor: undefined, result: 'refused' };
       await sleep(realClock, RETRY_DELAY_MS, true);
@@ -94,8 +94,8 @@ function flock(descriptor: number): FlockResult {
   if (process.platform !== 'linux') return 'unavailable';
   const { status, stderr, error } = spawnFlock(descriptor);
   if (error !== undefined) {
-    if (PROGRAM_UNAVAILABLE_CODES.has(codeOf(error))) return 'unavailable';
-    throw new DqliteError('IO', `cannot run flock: ${systemText(error)}`, { cause: error });
+    if (PROGRAM_UNAVAILABLE_CODES.has(errorCodeOf(error))) return 'unavailable';
+    throw new DqliteError('IO', `cannot run flock: ${systemErrorText(error)}`, { cause: error });
   }
   if (status === 0) return 'taken';
   // The program returns 1 and prints nothing if another process has the lock. The busybox version also returns 1 after

@@ -15,7 +15,7 @@ export function writeFrame(pipe: Writable, header: unknown, body: Uint8Array = E
 
 /** Returns a listener for a pipe's `data` event. Each body has its own ArrayBuffer, so it can be transferred. */
 export function frameReader<Header>(received: (header: Header, body: Uint8Array) => void): (chunk: Buffer) => void {
-  const frames = parse(received);
+  const frames = parseFrames(received);
   let target = frames.next().value;
   let filled = 0;
   return chunk => {
@@ -28,7 +28,7 @@ export function frameReader<Header>(received: (header: Header, body: Uint8Array)
 }
 
 /** Yields the buffers to fill, in order. */
-function* parse<Header>(received: (header: Header, body: Uint8Array) => void): Generator<Uint8Array, never> {
+function* parseFrames<Header>(received: (header: Header, body: Uint8Array) => void): Generator<Uint8Array, never> {
   const sizes = Buffer.alloc(SIZE_PREFIX_BYTES);
   for (;;) {
     yield sizes;

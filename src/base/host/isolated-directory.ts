@@ -9,11 +9,17 @@ import type { Socket } from 'node:net';
 import { fileURLToPath } from 'node:url';
 import { DqliteError } from '../lib/errors.ts';
 import { HELPER_ARGUMENT, openDirectory, type HelperResponse } from './directory-helper.ts';
-import type { DirectoryObjects } from './directory-objects.ts';
+import type { DirectoryObjectStore } from './directory-objects.ts';
 import { frameReader, writeFrame } from './frames.ts';
-import { errorOf, perform, RemoteObjects, type ObjectStoreRequest, type Result } from './object-requests.ts';
+import {
+  fromObjectFailure,
+  performObjectRequest,
+  RemoteObjectStore,
+  type ObjectStoreRequest,
+  type ObjectStoreResult,
+} from './object-requests.ts';
 import { entryModuleUrl } from './threads.ts';
-import { within } from './timers.ts';
+import { waitAtMost } from './timers.ts';
 import type { Clock, Timer } from './types.ts';
 
 /** Requests fail if none makes progress for this long. */
@@ -24,7 +30,7 @@ const IDLE_TIMEOUT_MS = 90_000;
 const EXIT_TIMEOUT_MS = 500;
 const NODE_OPTIONS = ['--expose-gc', '--max-semi-space-size=1', '--v8-pool-size=1'];
 /** Makes glibc return the memory of large objects to the system when they are freed. */
-const ENVIRONMENT = { MALLOC_MMAP_THRESHOLD_: String(1024 ** 2) };
+const MALLOC_ENVIRONMENT = { MALLOC_MMAP_THRESHOLD_: String(1024 ** 2) };
 /** Environment variables that Node.js may need to start. The helper inherits no secrets and no preloaded modules. */
 const INHERITED_VARIABLES = /^(?:PATH|SYSTEMROOT|TMPDIR|(?:LD|DYLD)_LIBRARY_PATH|NODE_\w*COMPILE_CACHE)$/i;
 
@@ -32,14 +38,14 @@ interface Call {
   readonly owner: IsolatedDirectory;
   readonly request: ObjectStoreRequest;
   readonly body: Uint8Array | undefined;
-  readonly resolve: (result: Result) => void;
+  readonly resolve: (result: ObjectStoreResult) => void;
   readonly reject: (error: unknown) => void;
 }
 
 /** The stores of a thread share one helper for each directory. */
-const helpers = new Map<string, Helper>();
+const helpers = new Map<string, HelperProcess>();
 
-export class IsolatedDirectory extends RemoteObjects {
+export class IsolatedDirectory extends RemoteObjectStore {
   readonly #clock: Clock;
   #isClosed = false;
 
@@ -53,10 +59,10 @@ export class IsolatedDirectory extends RemoteObjects {
     await helpers.get(this.name)?.release(this, closedError(this.name));
   }
 
-  #call(request: ObjectStoreRequest, body?: Uint8Array): Promise<Result> {
+  #call(request: ObjectStoreRequest, body?: Uint8Array): Promise<ObjectStoreResult> {
     return new Promise((resolve, reject) => {
       if (this.#isClosed) return reject(closedError(this.name));
-      if (!helpers.has(this.name)) helpers.set(this.name, new Helper(this.name, this.#clock));
+      if (!helpers.has(this.name)) helpers.set(this.name, new HelperProcess(this.name, this.#clock));
       helpers.get(this.name)!.add({ owner: this, request, body, resolve, reject });
     });
   }
@@ -69,7 +75,7 @@ const closedError = (directory: string): DqliteError =>
  * One run of a helper process. If the process cannot start, the calls run here instead, one at a time, so that they
  * occupy only one thread of the pool.
  */
-class Helper {
+class HelperProcess {
   readonly #directory: string;
   readonly #clock: Clock;
   readonly #calls = new Map<number, Call>();
@@ -80,7 +86,7 @@ class Helper {
   /** Resolves when the process has exited, and all calls that run in this process have returned. */
   #ended: Promise<void> = Promise.resolve();
   #timer: Timer | undefined = undefined;
-  #local: DirectoryObjects | undefined = undefined;
+  #inProcessStore: DirectoryObjectStore | undefined = undefined;
   #lastId = 0;
 
   constructor(directory: string, clock: Clock) {
@@ -112,15 +118,15 @@ class Helper {
     this.#stop(error);
     this.#unregister();
     // Wait for the child, because it would become a zombie process if this thread ended first.
-    await within(this.#clock, EXIT_TIMEOUT_MS, this.#ended);
+    await waitAtMost(this.#clock, EXIT_TIMEOUT_MS, this.#ended);
   }
 
   #send(id: number, { request, body }: Call): void {
     if (this.#child !== undefined) return writeFrame(this.#child.stdin, { id, ...request }, body);
-    const objects = (this.#local ??= openDirectory(this.#directory, () => this.#restartTimer()));
+    const objects = (this.#inProcessStore ??= openDirectory(this.#directory, () => this.#restartTimer()));
     this.#ended = this.#ended.then(async () => {
       if (!this.#calls.has(id)) return;
-      await perform(objects, request, body).then(
+      await performObjectRequest(objects, request, body).then(
         result => this.#takeCall(id)?.resolve(result),
         (error: unknown) => this.#takeCall(id)?.reject(error),
       );
@@ -128,20 +134,20 @@ class Helper {
   }
 
   #onResponse({ id, listed, hasBytes, isCreated, failure }: HelperResponse, body: Uint8Array): void {
-    if (this.#state === 'starting') this.#begin('running');
+    if (this.#state === 'starting') this.#startServing('running');
     if (id === undefined) this.#restartTimer();
-    else if (failure !== undefined) this.#takeCall(id)?.reject(errorOf(failure));
+    else if (failure !== undefined) this.#takeCall(id)?.reject(fromObjectFailure(failure));
     else this.#takeCall(id)?.resolve({ listed, isCreated, bytes: hasBytes === true ? body : undefined });
   }
 
-  #begin(state: 'running' | 'in-process'): void {
+  #startServing(state: 'running' | 'in-process'): void {
     this.#state = state;
     for (const [id, call] of this.#calls) this.#send(id, call);
   }
 
   #onExit(): void {
     this.#child = undefined;
-    if (this.#state === 'starting' && this.#calls.size > 0) return this.#begin('in-process');
+    if (this.#state === 'starting' && this.#calls.size > 0) return this.#startServing('in-process');
     this.#stop(new DqliteError('IO', `the helper process for ${this.#directory} was terminated`));
     this.#unregister();
   }
@@ -199,7 +205,7 @@ function startChild(directory: string): Child | undefined {
     const script = fileURLToPath(entryModuleUrl());
     const inherited = Object.entries(process.env).filter(([name]) => INHERITED_VARIABLES.test(name));
     const child = spawn(process.execPath, [...NODE_OPTIONS, script, HELPER_ARGUMENT, directory], {
-      env: { ...Object.fromEntries(inherited), ...ENVIRONMENT },
+      env: { ...Object.fromEntries(inherited), ...MALLOC_ENVIRONMENT },
       stdio: ['pipe', 'pipe', 'ignore'],
       windowsHide: true,
     }) as Child;

@@ -19,12 +19,12 @@ export function memoryLimit(root = '/'): number {
   return Math.min(...cgroupLimits(read), ...resourceLimits(read));
 }
 
-type Read = (...parts: string[]) => string;
+type ReadFile = (...parts: string[]) => string;
 
 /** Returns the number that a pattern captures, or Infinity for "max", "unlimited" and missing files. */
-const numberIn = (text: string, pattern = /^(\d+)$/m): number => Number(pattern.exec(text)?.[1] ?? Infinity);
+const parseLimit = (text: string, pattern = /^(\d+)$/m): number => Number(pattern.exec(text)?.[1] ?? Infinity);
 
-function cgroupLimits(read: Read): number[] {
+function cgroupLimits(read: ReadFile): number[] {
   const groups = read('proc/self/cgroup');
   const limits: number[] = [];
   for (const mount of read('proc/self/mountinfo').split('\n')) {
@@ -33,18 +33,18 @@ function cgroupLimits(read: Read): number[] {
     if (!isV2 && !options.split(',').includes('memory')) continue;
     const group = (isV2 ? /^0::(.*)$/m : /^\d+:(?:[^:\n]*,)?memory(?:,[^:\n]*)?:(.*)$/m).exec(groups)?.[1];
     if (group === undefined) continue;
-    for (const directory of ancestors(unescapeMountPath(point!), unescapeMountPath(top!), group)) {
+    for (const directory of cgroupDirectories(unescapeMountPath(point!), unescapeMountPath(top!), group)) {
       const files = isV2 ? ['memory.max', 'memory.high'] : ['memory.limit_in_bytes'];
-      limits.push(...files.map(file => numberIn(read(directory, file))));
+      limits.push(...files.map(file => parseLimit(read(directory, file))));
       // hierarchical_memory_limit also covers ancestors that a container cannot see. cgroup v2 has no such value.
-      if (!isV2) limits.push(numberIn(read(directory, 'memory.stat'), /^hierarchical_memory_limit (\d+)$/m));
+      if (!isV2) limits.push(parseLimit(read(directory, 'memory.stat'), /^hierarchical_memory_limit (\d+)$/m));
     }
   }
   return limits;
 }
 
 /** Returns the directories of a group and its visible ancestors. The group `top` is mounted at `point`. */
-function ancestors(point: string, top: string, group: string): string[] {
+function cgroupDirectories(point: string, top: string, group: string): string[] {
   const [above, names] = [top, group].map(text => text.split('/').filter(Boolean)) as [string[], string[]];
   const below = names.slice(above.length);
   if (above.some((name, i) => name !== names[i]) || below.includes('..')) return [];
@@ -56,10 +56,10 @@ const unescapeMountPath = (text: string): string =>
   text.replace(/\\([0-7]{3})/g, (_, code: string) => String.fromCharCode(parseInt(code, 8)));
 
 /** Returns the soft limits of `ulimit -d` and `ulimit -v`. */
-function resourceLimits(read: Read): number[] {
+function resourceLimits(read: ReadFile): number[] {
   const [limits, status] = [read('proc/self/limits'), read('proc/self/status')];
   // V8 reserves gigabytes of address space that it never uses.
-  const reserved = 1024 * (numberIn(status, /^VmSize:\s+(\d+)/m) - numberIn(status, /^VmRSS:\s+(\d+)/m));
-  const addressSpace = numberIn(limits, /^Max address space +(\d+)/m) - (Number.isFinite(reserved) ? reserved : 0);
-  return [numberIn(limits, /^Max data size +(\d+)/m), addressSpace];
+  const reserved = 1024 * (parseLimit(status, /^VmSize:\s+(\d+)/m) - parseLimit(status, /^VmRSS:\s+(\d+)/m));
+  const addressSpace = parseLimit(limits, /^Max address space +(\d+)/m) - (Number.isFinite(reserved) ? reserved : 0);
+  return [parseLimit(limits, /^Max data size +(\d+)/m), addressSpace];
 }

@@ -2,13 +2,13 @@
 
 import { promises as dns } from 'node:dns';
 import net from 'node:net';
-import { isServiceName, parseAddress } from './address.ts';
+import { isSrvName, parseAddress } from './address.ts';
 
 /** Resolves an address to the servers behind it. See `Host.serversAt`. */
 export function serversAt(address: string): Promise<readonly string[]> | undefined {
   const parsed = parseAddress(address);
   if (parsed.kind !== 'tcp' || net.isIP(parsed.host) !== 0 || parsed.host === 'localhost') return undefined;
-  const found = isServiceName(address) ? resolveSrvTargets(address) : resolveHostName(address, parsed);
+  const found = isSrvName(address) ? resolveSrvTargets(address) : resolveHostName(address, parsed);
   // If DNS fails, return the address as is. Connecting to it then reports what is wrong with the name.
   return found.catch(() => [address]);
 }

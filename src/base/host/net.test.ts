@@ -9,7 +9,7 @@ import { Scheduler, SimulatedNetwork } from '../simulation/index.ts';
 import { NodeNet } from './node-net.ts';
 import { streamReader } from './socket-reader.ts';
 import { SecretCredentials } from './tls/credentials.ts';
-import { clientFile, createSecret, readSecret } from './tls/secret.ts';
+import { clientFile, createSecret, parseSecretFile } from './tls/secret.ts';
 import { TlsNet } from './tls/tls-net.ts';
 import { nodeHost, type Connection, type ConnectionHandlers, type Listener, type Net } from './index.ts';
 
@@ -426,13 +426,13 @@ function real(address: string, net: Net = nodeHost().net): Subject {
 function encrypted(address: string): Subject {
   const tlsOf = (text: string): Net =>
     new TlsNet({
-      credentials: new SecretCredentials(readSecret(text, 'the test')),
-      onRefused: () => {},
-      mayBePlain: () => false,
+      credentials: new SecretCredentials(parseSecretFile(text, 'the test')),
+      onHandshakeFailed: () => {},
+      allowsPlainText: () => false,
     });
   const secret = createSecret();
   const server = tlsOf(secret);
-  const client = tlsOf(clientFile(readSecret(secret, 'the test')));
+  const client = tlsOf(clientFile(parseSecretFile(secret, 'the test')));
   return { server, client, address, run: work => work, turn: () => new Promise(setImmediate) };
 }
 

@@ -1,6 +1,6 @@
 /** A `Connection` over a socket or another stream. Messages of one turn of the event loop are sent together (`outbox.ts`). */
 
-import type { Outbox, OutboxMember } from './outbox.ts';
+import type { Outbox, OutboxConnection } from './outbox.ts';
 import type { DirectWrite } from './socket-writer.ts';
 import type { ByteStream, Connection, ConnectionHandlers, PeerKind } from './types.ts';
 
@@ -17,15 +17,14 @@ export interface ConnectionOptions extends Pick<Connection, 'peer' | 'kind' | 'c
   readonly retainsData?: boolean;
 }
 
-export class NodeConnection implements Connection, OutboxMember {
+export class NodeConnection implements Connection, OutboxConnection {
   readonly peer: string;
   readonly kind: PeerKind | undefined;
   readonly client: string | undefined;
   readonly defect: string | undefined;
   readonly #socket: ByteStream;
   readonly #outbox: Outbox;
-  /** Bytes that wait in the outbox. */
-  #waitingBytes = 0;
+  #outboxBytes = 0;
   /** Whether the socket still references the sender's buffer. */
   #isBufferInUse = false;
   readonly #streamCopiesData: boolean;
@@ -42,7 +41,7 @@ export class NodeConnection implements Connection, OutboxMember {
     if (error || !this.#isBufferInUse || this.#socket.writableLength > 0 || this.#socket.destroyed) return;
     this.#isBufferInUse = false;
     // If bytes are still in the outbox, `onTurnEnd` calls `drained` instead.
-    if (this.#waitingBytes === 0) this.#handlers?.drained();
+    if (this.#outboxBytes === 0) this.#handlers?.drained();
   };
 
   constructor(socket: ByteStream, options: ConnectionOptions) {
@@ -82,24 +81,24 @@ export class NodeConnection implements Connection, OutboxMember {
   }
 
   get pendingBytes(): number {
-    return this.#socket.writableLength + this.#waitingBytes;
+    return this.#socket.writableLength + this.#outboxBytes;
   }
 
   send(bytes: Uint8Array, isAlone = false): boolean {
     if (this.#socket.destroyed) return true;
     // In-process streams always use the outbox, because a direct write could deliver the response during this call.
     const mayWait = !isAlone || this.#streamRetainsData;
-    if (mayWait && !this.#isBufferInUse && this.#outbox.accepts(bytes.length, this.#waitingBytes > 0)) {
+    if (mayWait && !this.#isBufferInUse && this.#outbox.canQueue(bytes.length, this.#outboxBytes > 0)) {
       this.#outbox.add(this, bytes); // must precede the increment, because `add` may flush waiting bytes
-      this.#waitingBytes += bytes.length;
+      this.#outboxBytes += bytes.length;
       return true;
     }
-    if (this.#waitingBytes > 0) this.#outbox.flush();
+    if (this.#outboxBytes > 0) this.#outbox.flush();
     return this.#write(bytes);
   }
 
   writeNow(bytes: Uint8Array): boolean {
-    this.#waitingBytes -= bytes.length;
+    this.#outboxBytes -= bytes.length;
     return this.#write(bytes);
   }
 
@@ -124,7 +123,7 @@ export class NodeConnection implements Connection, OutboxMember {
   }
 
   onTurnEnd(): void {
-    if (!this.#isBufferInUse && this.#waitingBytes === 0 && !this.#socket.destroyed) this.#handlers?.drained();
+    if (!this.#isBufferInUse && this.#outboxBytes === 0 && !this.#socket.destroyed) this.#handlers?.drained();
   }
 
   pause(): void {
@@ -136,12 +135,12 @@ export class NodeConnection implements Connection, OutboxMember {
   }
 
   end(): void {
-    if (this.#waitingBytes > 0) this.#outbox.flush();
+    if (this.#outboxBytes > 0) this.#outbox.flush();
     this.#socket.end();
   }
 
   destroy(): void {
-    if (this.#waitingBytes > 0) this.#outbox.flush();
+    if (this.#outboxBytes > 0) this.#outbox.flush();
     this.#socket.destroy();
   }
 }

@@ -20,7 +20,7 @@ const isLinux = process.platform === 'linux';
 const isWindows = process.platform === 'win32';
 
 /** Calls a function of node:fs that takes a callback. */
-function call<T = void>(
+function callFs<T = void>(
   target: string,
   start: (done: (error: NodeJS.ErrnoException | null, value: T) => void) => void,
 ): Promise<T> {
@@ -30,7 +30,7 @@ function call<T = void>(
 }
 
 /** Runs a node:fs call that renames or removes a file, and retries it while the file is busy. */
-function callWithBusyRetry(target: string, start: (done: (error: Error | null) => void) => void): Promise<void> {
+function callFsWithBusyRetry(target: string, start: (done: (error: Error | null) => void) => void): Promise<void> {
   const attempt = (): Promise<void> =>
     new Promise((resolve, reject) => start(error => (error ? reject(error) : resolve())));
   return retryWhileBusy(attempt).catch((error: Error) => Promise.reject(fileError(error, target)));
@@ -72,7 +72,7 @@ class NodeFile implements File {
   /** Whether each write needs a sync, because the file could not be opened with O_DSYNC. */
   readonly #syncWrites: boolean;
   readonly #blockingWrites: BlockingWrites;
-  #blocking: NodeBlockingFile | undefined = undefined;
+  #blockingFile: NodeBlockingFile | undefined = undefined;
 
   constructor(target: string, descriptor: number, syncWrites: boolean, blockingWrites: BlockingWrites) {
     this.path = target;
@@ -82,11 +82,11 @@ class NodeFile implements File {
   }
 
   read(target: Uint8Array, offset: number): Promise<number> {
-    return call(this.path, done => fs.read(this.#descriptor, target, 0, target.length, offset, done));
+    return callFs(this.path, done => fs.read(this.#descriptor, target, 0, target.length, offset, done));
   }
 
   write(pieces: readonly Uint8Array[], offset: number, blocking = false): Promise<void> {
-    if (!blocking || this.#syncWrites) return this.#writeInPool(pieces, offset);
+    if (!blocking || this.#syncWrites) return this.#writeInThreadPool(pieces, offset);
     let size = 0;
     for (const { length } of pieces) size += length;
     let written: number;
@@ -97,16 +97,16 @@ class NodeFile implements File {
     }
     return written === size
       ? Promise.resolve()
-      : this.#writeInPool(dropLeadingBytes(pieces, written), offset + written);
+      : this.#writeInThreadPool(dropLeadingBytes(pieces, written), offset + written);
   }
 
-  async #writeInPool(pieces: readonly Uint8Array[], offset: number): Promise<void> {
+  async #writeInThreadPool(pieces: readonly Uint8Array[], offset: number): Promise<void> {
     let position = offset;
     for (let start = 0; start < pieces.length; start += MAX_WRITEV_BUFFERS) {
       let rest = pieces.slice(start, start + MAX_WRITEV_BUFFERS);
       while (rest.length > 0) {
         const vector = rest;
-        const written = await call<number>(this.path, done => fs.writev(this.#descriptor, vector, position, done));
+        const written = await callFs<number>(this.path, done => fs.writev(this.#descriptor, vector, position, done));
         position += written;
         rest = dropLeadingBytes(rest, written);
       }
@@ -115,23 +115,23 @@ class NodeFile implements File {
   }
 
   sync(): Promise<void> {
-    return call(this.path, done => fs.fsync(this.#descriptor, done));
+    return callFs(this.path, done => fs.fsync(this.#descriptor, done));
   }
 
   truncate(size: number): Promise<void> {
-    return call(this.path, done => fs.ftruncate(this.#descriptor, size, done));
+    return callFs(this.path, done => fs.ftruncate(this.#descriptor, size, done));
   }
 
   async size(): Promise<number> {
-    const stats = await call<fs.Stats>(this.path, done => fs.fstat(this.#descriptor, done));
+    const stats = await callFs<fs.Stats>(this.path, done => fs.fstat(this.#descriptor, done));
     return stats.size;
   }
 
   async isInPlace(): Promise<boolean> {
     const options = { bigint: true } as const;
-    const open = await call<fs.BigIntStats>(this.path, done => fs.fstat(this.#descriptor, options, done));
+    const open = await callFs<fs.BigIntStats>(this.path, done => fs.fstat(this.#descriptor, options, done));
     try {
-      const named = await call<fs.BigIntStats>(this.path, done => fs.stat(this.path, options, done));
+      const named = await callFs<fs.BigIntStats>(this.path, done => fs.stat(this.path, options, done));
       return named.ino === open.ino && named.dev === open.dev;
     } catch (error) {
       if (error instanceof FileError && error.code === 'ENOENT') return false;
@@ -140,12 +140,12 @@ class NodeFile implements File {
   }
 
   blocking(): NodeBlockingFile {
-    return (this.#blocking ??= new NodeBlockingFile({ descriptor: this.#descriptor, path: this.path }));
+    return (this.#blockingFile ??= new NodeBlockingFile({ descriptor: this.#descriptor, path: this.path }));
   }
 
   close(): Promise<void> {
-    this.#blocking?.invalidate();
-    return call(this.path, done => fs.close(this.#descriptor, done));
+    this.#blockingFile?.invalidate();
+    return callFs(this.path, done => fs.close(this.#descriptor, done));
   }
 }
 
@@ -172,18 +172,18 @@ export class NodeFiles implements Files {
     let flags = mode === 'read' ? O_RDONLY : mode === 'write' ? O_RDWR : O_RDWR | O_CREAT | O_EXCL;
     // A durable write with O_DSYNC is one system call instead of two. It is unreliable on macOS and missing on Windows.
     if (durable && isLinux) flags |= O_DSYNC;
-    const descriptor = await call<number>(target, done => fs.open(target, flags, FILE_MODE, done));
+    const descriptor = await callFs<number>(target, done => fs.open(target, flags, FILE_MODE, done));
     return new NodeFile(target, descriptor, durable && !isLinux, this.#blockingWrites);
   }
 
   list(directory: string): Promise<string[]> {
-    return call<string[]>(directory, done => fs.readdir(directory, done));
+    return callFs<string[]>(directory, done => fs.readdir(directory, done));
   }
 
   /** Creates one level at a time. Node's `recursive` option loops forever under /proc, which always returns ENOENT. */
   async makeDirectory(directory: string): Promise<void> {
     const make = async (): Promise<void> => {
-      await call(directory, done => fs.mkdir(directory, { mode: DIRECTORY_MODE }, done));
+      await callFs(directory, done => fs.mkdir(directory, { mode: DIRECTORY_MODE }, done));
       try {
         await this.syncDirectory(path.dirname(directory));
       } catch (error) {
@@ -194,7 +194,7 @@ export class NodeFiles implements Files {
     try {
       await make();
     } catch (error) {
-      const stats = await call<fs.Stats>(directory, done => fs.stat(directory, done)).catch(() => undefined);
+      const stats = await callFs<fs.Stats>(directory, done => fs.stat(directory, done)).catch(() => undefined);
       if (stats?.isDirectory() === true) return;
       if (stats !== undefined) throw new FileError('EEXIST', directory, `${directory}: not a directory`, error);
       const parent = path.dirname(directory);
@@ -208,12 +208,12 @@ export class NodeFiles implements Files {
   }
 
   rename(from: string, to: string): Promise<void> {
-    return callWithBusyRetry(from, done => fs.rename(from, to, done));
+    return callFsWithBusyRetry(from, done => fs.rename(from, to, done));
   }
 
-  async renameToNew(from: string, to: string): Promise<void> {
+  async renameNoReplace(from: string, to: string): Promise<void> {
     try {
-      await call(to, done => fs.link(from, to, done));
+      await callFs(to, done => fs.link(from, to, done));
     } catch (error) {
       if (error instanceof FileError && error.code === 'EEXIST') throw error;
       // FAT and some network file systems have no hard links.
@@ -224,7 +224,7 @@ export class NodeFiles implements Files {
 
   async kindOf(target: string): Promise<'file' | 'directory' | 'other' | undefined> {
     try {
-      const stats = await call<fs.Stats>(target, done => fs.lstat(target, done));
+      const stats = await callFs<fs.Stats>(target, done => fs.lstat(target, done));
       return stats.isFile() ? 'file' : stats.isDirectory() ? 'directory' : 'other';
     } catch (error) {
       if (error instanceof FileError && error.code === 'ENOENT') return undefined;
@@ -241,7 +241,7 @@ export class NodeFiles implements Files {
     for (const name of typeof wanted === 'function' ? (await this.list(directory)).filter(wanted) : wanted) {
       const target = path.join(directory, name);
       try {
-        const stats = await call<fs.BigIntStats>(target, done => fs.stat(target, { bigint: true }, done));
+        const stats = await callFs<fs.BigIntStats>(target, done => fs.stat(target, { bigint: true }, done));
         stamps.set(name, { identity: `${stats.dev}:${stats.ino}`, version: `${stats.size}:${stats.mtimeNs}` });
       } catch (error) {
         if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
@@ -251,17 +251,17 @@ export class NodeFiles implements Files {
   }
 
   remove(target: string): Promise<void> {
-    return callWithBusyRetry(target, done => fs.unlink(target, done));
+    return callFsWithBusyRetry(target, done => fs.unlink(target, done));
   }
 
   async syncDirectory(directory: string): Promise<void> {
     // Windows cannot sync a directory. Its file systems keep the order of renames.
     if (isWindows) return;
-    const descriptor = await call<number>(directory, done => fs.open(directory, fs.constants.O_RDONLY, done));
+    const descriptor = await callFs<number>(directory, done => fs.open(directory, fs.constants.O_RDONLY, done));
     try {
-      await call(directory, done => fs.fsync(descriptor, done));
+      await callFs(directory, done => fs.fsync(descriptor, done));
     } finally {
-      await call(directory, done => fs.close(descriptor, done));
+      await callFs(directory, done => fs.close(descriptor, done));
     }
   }
 

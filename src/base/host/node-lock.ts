@@ -23,7 +23,7 @@ import { retryWhileBusy } from './busy-files.ts';
 import { findFlockHolder, findLogWriter } from './c-node.ts';
 import { closeFile, openFile, openLocked, type FlockResult } from './flock.ts';
 import { realClock } from './real-clock.ts';
-import { codeOf } from './system-text.ts';
+import { errorCodeOf } from './system-text.ts';
 import { sleep } from './timers.ts';
 import type { DirectoryLock } from './types.ts';
 
@@ -49,7 +49,7 @@ const CLOCK_TOLERANCE_MS = 60_000;
 
 const fstatAsync = promisify(fstat);
 
-interface Owner {
+interface LockOwner {
   readonly pid: number;
   /** The start time of the process, in clock ticks since boot; 0 if the system does not report it. */
   readonly startTicks: number;
@@ -67,10 +67,10 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
   const { O_RDWR, O_CREAT } = constants;
   const { descriptor, result } = await openLocked(path.join(root, C_LOCK_NAME), O_RDWR | O_CREAT);
   if (descriptor === undefined) {
-    throw inUseError(directory, await describeFlockHolder(root, undefined, await thisProcess(result)));
+    throw inUseError(directory, await describeFlockHolder(root, undefined, await thisProcessAsOwner(result)));
   }
   try {
-    const self = await thisProcess(result);
+    const self = await thisProcessAsOwner(result);
     const isFlocked =
       result === 'refused' || (result === 'unavailable' && (await findFlockHolder(descriptor)) !== undefined);
     if (isFlocked) throw inUseError(directory, await describeFlockHolder(root, descriptor, self));
@@ -136,7 +136,7 @@ class NodeLock implements DirectoryLock {
       return ino === this.#file.inode;
     } catch (error) {
       // Only these error codes prove that the directory was removed.
-      return !['ENOENT', 'ENOTDIR', 'ESTALE'].includes(codeOf(error));
+      return !['ENOENT', 'ENOTDIR', 'ESTALE'].includes(errorCodeOf(error));
     }
   }
 
@@ -155,7 +155,7 @@ class NodeLock implements DirectoryLock {
  * Removes the lock file of a thread of this process that exited without releasing it. Closing the thread's files has
  * released the `flock`. Without `flock`, however, only the file counts, and it names this process, which is alive.
  */
-export async function freeLock(directory: string, thread: number): Promise<void> {
+export async function removeExitedThreadLock(directory: string, thread: number): Promise<void> {
   const lockPath = path.join(directory, LOCK_NAME);
   const text = (await readText(lockPath)) ?? '';
   const owner = parseOwner(text);
@@ -163,7 +163,7 @@ export async function freeLock(directory: string, thread: number): Promise<void>
   if (isOwner && owner.boot === (await bootId())) await removeStaleLockFile(lockPath, text);
 }
 
-async function thisProcess(result: FlockResult): Promise<Owner> {
+async function thisProcessAsOwner(result: FlockResult): Promise<LockOwner> {
   return {
     pid: process.pid,
     startTicks: (await startTicksOf(process.pid)) ?? 0,
@@ -175,25 +175,25 @@ async function thisProcess(result: FlockResult): Promise<Owner> {
 }
 
 /** Creates the lock file, replacing a stale one. */
-async function takeLockFile(directory: string, lockPath: string, text: string, self: Owner): Promise<void> {
+async function takeLockFile(directory: string, lockPath: string, text: string, self: LockOwner): Promise<void> {
   for (;;) {
     let isDiskFull = false;
     try {
-      await create(lockPath, text);
+      await createLockFile(lockPath, text);
       return;
     } catch (error) {
-      isDiskFull = codeOf(error) === 'ENOSPC' && self.flock && (await readLockFile(lockPath)) !== undefined;
-      if (codeOf(error) !== 'EEXIST' && !isDiskFull) throw error;
+      isDiskFull = errorCodeOf(error) === 'ENOSPC' && self.flock && (await readLockFile(lockPath)) !== undefined;
+      if (errorCodeOf(error) !== 'EEXIST' && !isDiskFull) throw error;
     }
     const present = await readLockFile(lockPath);
     if (present === undefined) continue;
     const owner = parseOwner(present);
-    if (owner !== undefined && (await isAlive(owner, self, lockPath))) {
+    if (owner !== undefined && (await isOwnerAlive(owner, self, lockPath))) {
       throw new DqliteError('LOCKED', `${directory} is in use by process ${owner.pid} on host ${owner.host}`, {
         hint: `stop that process; if it no longer exists, remove ${lockPath}`,
       });
     }
-    if (isDiskFull) return overwrite(lockPath, text);
+    if (isDiskFull) return overwriteLockFile(lockPath, text);
     await removeStaleLockFile(lockPath, present);
   }
 }
@@ -202,7 +202,7 @@ async function takeLockFile(directory: string, lockPath: string, text: string, s
  * Overwrites a stale lock file in place, which needs no free space. The caller must hold the directory's `flock`,
  * because other processes would treat the incomplete file as abandoned.
  */
-async function overwrite(lockPath: string, text: string): Promise<void> {
+async function overwriteLockFile(lockPath: string, text: string): Promise<void> {
   const file = await fs.open(lockPath, 'r+');
   try {
     await file.write(text, 0);
@@ -217,19 +217,19 @@ async function readLockFile(lockPath: string): Promise<string | undefined> {
   try {
     return await fs.readFile(lockPath, 'utf8');
   } catch (error) {
-    if (codeOf(error) === 'ENOENT') return undefined;
+    if (errorCodeOf(error) === 'ENOENT') return undefined;
     throw error;
   }
 }
 
 /** Creates the file with its content in one step, because an incomplete file would look abandoned. Rejects with EEXIST. */
-async function create(lockPath: string, text: string): Promise<void> {
+async function createLockFile(lockPath: string, text: string): Promise<void> {
   const temporaryPath = `${lockPath}.${randomUUID()}`;
   try {
     await fs.writeFile(temporaryPath, text, { flag: 'wx', mode: 0o600 });
     await fs.link(temporaryPath, lockPath);
   } catch (error) {
-    if (!NO_HARD_LINK_CODES.has(codeOf(error))) throw error;
+    if (!NO_HARD_LINK_CODES.has(errorCodeOf(error))) throw error;
     await fs.writeFile(lockPath, text, { flag: 'wx', mode: 0o600 });
   } finally {
     await retryWhileBusy(() => fs.rm(temporaryPath, { force: true }));
@@ -243,7 +243,7 @@ async function removeStaleLockFile(lockPath: string, stale: string): Promise<voi
   try {
     await retryWhileBusy(() => fs.rename(lockPath, aside));
   } catch (error) {
-    if (codeOf(error) === 'ENOENT') return;
+    if (errorCodeOf(error) === 'ENOENT') return;
     throw error;
   }
   if ((await readText(aside)) === stale) await retryWhileBusy(() => fs.unlink(aside));
@@ -257,12 +257,12 @@ async function isFlocked(file: string): Promise<boolean> {
     if (descriptor !== undefined) await closeFile(descriptor);
     return result === 'refused';
   } catch (error) {
-    if (codeOf(error) === 'ENOENT') return false;
+    if (errorCodeOf(error) === 'ENOENT') return false;
     throw error;
   }
 }
 
-async function isAlive(owner: Owner, self: Owner, lockPath: string): Promise<boolean> {
+async function isOwnerAlive(owner: LockOwner, self: LockOwner, lockPath: string): Promise<boolean> {
   // This process has locked `dqlite-lock`. If somebody has replaced that file, the owner still has its lock on
   // `dqlite-node-lock`.
   if (owner.flock && self.flock && owner.boot === self.boot) return isFlocked(lockPath);
@@ -274,7 +274,7 @@ async function isAlive(owner: Owner, self: Owner, lockPath: string): Promise<boo
   try {
     process.kill(owner.pid, 0);
   } catch (error) {
-    return codeOf(error) === 'EPERM';
+    return errorCodeOf(error) === 'EPERM';
   }
   const startTicks = await startTicksOf(owner.pid);
   if (startTicks === EXITED_START_TICKS) return false;
@@ -297,9 +297,9 @@ async function isOlderThanBoot(file: string): Promise<boolean> {
   return mtimeMs < bootMs - CLOCK_TOLERANCE_MS;
 }
 
-function parseOwner(text: string): Owner | undefined {
+function parseOwner(text: string): LockOwner | undefined {
   try {
-    const value = JSON.parse(text) as Partial<Owner> | null;
+    const value = JSON.parse(text) as Partial<LockOwner> | null;
     if (typeof value?.pid !== 'number' || typeof value.host !== 'string') return undefined;
     return {
       pid: value.pid,
@@ -324,9 +324,9 @@ function describeCNode(pid: number): string {
 }
 
 /** Describes the process that holds the `flock`, in as much detail as is available. */
-async function describeFlockHolder(root: string, descriptor: number | undefined, self: Owner): Promise<string> {
+async function describeFlockHolder(root: string, descriptor: number | undefined, self: LockOwner): Promise<string> {
   const owner = parseOwner((await readText(path.join(root, LOCK_NAME))) ?? '');
-  if (owner?.flock === true && (await isAlive(owner, self, path.join(root, LOCK_NAME))))
+  if (owner?.flock === true && (await isOwnerAlive(owner, self, path.join(root, LOCK_NAME))))
     return `process ${owner.pid} on host ${owner.host}`;
   const pid = descriptor && (await findFlockHolder(descriptor));
   // dqlite-node locks through the `flock` program, which exits at once, so a live lock holder must be a C node.

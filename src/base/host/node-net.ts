@@ -6,10 +6,10 @@ import { parseAddress, parseServerAddress } from './address.ts';
 import { NodeConnection } from './node-connection.ts';
 import { Outbox } from './outbox.ts';
 import { nextTurn } from './real-clock.ts';
-import { boundAddress, connectHint, listenError, peerOf, socketTarget } from './socket-address.ts';
+import { boundAddress, connectHint, listenError, peerAddress, socketTarget } from './socket-address.ts';
 import { sharedBufferReader, type SocketReader } from './socket-reader.ts';
 import { directWriteTo } from './socket-writer.ts';
-import { systemText } from './system-text.ts';
+import { systemErrorText } from './system-text.ts';
 import type { Connection, ConnectionHandlers, Listener, Net } from './types.ts';
 
 /**
@@ -51,7 +51,7 @@ export class NodeNet implements Net {
   async listen(address: string, accept: (connection: Connection) => ConnectionHandlers): Promise<Listener> {
     const target = socketTarget(parseAddress(address), address);
     const server = net.createServer({ ...ACCEPT_OPTIONS, pauseOnConnect: true }, accepted => {
-      const peer = peerOf(accepted);
+      const peer = peerAddress(accepted);
       const socket = this.#reader.accept(accepted, ACCEPT_OPTIONS, bytes => connection.received(bytes));
       const connection: NodeConnection = new NodeConnection(socket, { peer, outbox: this.#outbox });
       connection.directWrite = directWriteTo(socket);
@@ -63,7 +63,7 @@ export class NodeNet implements Net {
   async connect(address: string, timeoutMs: number): Promise<(handlers: ConnectionHandlers) => Connection> {
     const target = socketTarget(parseServerAddress(address), address);
     return new Promise((resolve, reject) => {
-      const reading = this.#reader.forConnecting(bytes => connection.received(bytes));
+      const reading = this.#reader.connectOptions(bytes => connection.received(bytes));
       const socket = net.connect({ ...target, ...SOCKET_OPTIONS, ...reading } as net.NetConnectOpts);
       const connection: NodeConnection = new NodeConnection(socket, { peer: address, outbox: this.#outbox });
       // Read nothing until `attach` has set the handlers.
@@ -71,7 +71,7 @@ export class NodeNet implements Net {
       const fail = (error: Error): void => {
         socket.destroy();
         const hint = connectHint(address, error);
-        const message = `cannot connect to ${address}: ${systemText(error)}`;
+        const message = `cannot connect to ${address}: ${systemErrorText(error)}`;
         reject(new DqliteError('CONNECTION', message, { cause: error, hint }));
       };
       socket.setTimeout(timeoutMs, () => fail(new Error(`no response within ${timeoutMs} ms`)));

@@ -1,4 +1,4 @@
-/** The methods of `Objects` and their errors as plain data, for another process or thread. */
+/** The methods of `ObjectStore` and their errors as plain data, for another process or thread. */
 
 import { DqliteError, messageOf, type ErrorCode } from '../lib/errors.ts';
 import {
@@ -7,7 +7,7 @@ import {
   type FileErrorCode,
   type ListedObject,
   type ListOptions,
-  type Objects,
+  type ObjectStore,
   type WriteOptions,
 } from './types.ts';
 
@@ -18,7 +18,7 @@ export type ObjectStoreRequest =
   | { readonly kind: 'create'; readonly name: string }
   | { readonly kind: 'remove'; readonly names: readonly string[] };
 
-export interface Result {
+export interface ObjectStoreResult {
   readonly listed?: ListedObject[] | undefined;
   /** The content of an object that was read. */
   readonly bytes?: Uint8Array | undefined;
@@ -30,16 +30,16 @@ export type ObjectFailure =
   | { readonly code: ErrorCode; readonly message: string; readonly hint: string | undefined };
 
 /** `body` is the content of an object to write. */
-type Send = (request: ObjectStoreRequest, body?: Uint8Array) => Promise<Result>;
+type SendObjectRequest = (request: ObjectStoreRequest, body?: Uint8Array) => Promise<ObjectStoreResult>;
 
 /** Caps Infinity, which JSON cannot represent. */
 const capInfinity = (number: number): number => Math.min(number, Number.MAX_SAFE_INTEGER);
 
-export class RemoteObjects implements Objects {
+export class RemoteObjectStore implements ObjectStore {
   readonly name: string;
-  readonly #send: Send;
+  readonly #send: SendObjectRequest;
 
-  constructor(name: string, send: Send) {
+  constructor(name: string, send: SendObjectRequest) {
     this.name = name;
     this.#send = send;
   }
@@ -66,11 +66,11 @@ export class RemoteObjects implements Objects {
   }
 }
 
-export async function perform(
-  objects: Objects,
+export async function performObjectRequest(
+  objects: ObjectStore,
   request: ObjectStoreRequest,
   body: Uint8Array | undefined,
-): Promise<Result> {
+): Promise<ObjectStoreResult> {
   if (request.kind === 'list') return { listed: await objects.list(request.directory, request.options) };
   if (request.kind === 'read') return { bytes: await objects.read(request.name, request.range) };
   if (request.kind === 'create') return { isCreated: await objects.create(request.name, body!) };
@@ -79,14 +79,14 @@ export async function perform(
   return {};
 }
 
-export function failureOf(error: unknown): ObjectFailure {
+export function toObjectFailure(error: unknown): ObjectFailure {
   const message = messageOf(error);
   if (error instanceof FileError) return { message, code: error.code, path: error.path };
   const { code = 'IO', hint } = error instanceof DqliteError ? error : {};
   return { message, code, hint };
 }
 
-export const errorOf = (failure: ObjectFailure): Error =>
+export const fromObjectFailure = (failure: ObjectFailure): Error =>
   'path' in failure
     ? new FileError(failure.code, failure.path, failure.message)
     : new DqliteError(failure.code, failure.message, { hint: failure.hint });

@@ -5,19 +5,19 @@ import { test } from 'node:test';
 import { checkCreate, checkObjectStore } from '../../../test/support/archive/object-store.ts';
 import { temporaryDirectory } from '../../../test/support/temporary.ts';
 import { simulatedHost } from '../simulation/index.ts';
-import { DirectoryObjects } from './directory-objects.ts';
+import { DirectoryObjectStore } from './directory-objects.ts';
 import { nodeHost } from './node.ts';
 
 const GIB = 1024 ** 3;
 const ROOMY = { freeBytes: 50 * GIB, totalBytes: 100 * GIB, freeInodes: 500_000, totalInodes: 1_000_000 };
 
-function storeIn(folder: string, space: Partial<typeof ROOMY> = {}): DirectoryObjects {
+function storeIn(folder: string, space: Partial<typeof ROOMY> = {}): DirectoryObjectStore {
   const { files, random } = nodeHost();
   const spaceAt = async (directory: string): Promise<typeof ROOMY> => {
     await files.list(directory);
     return { ...ROOMY, ...space };
   };
-  return new DirectoryObjects(files, random, spaceAt, folder);
+  return new DirectoryObjectStore(files, random, spaceAt, folder);
 }
 
 test('the directory backend implements the object store interface', t =>

@@ -1,16 +1,16 @@
 /** Opens an archive location: a directory or an S3 bucket. */
 
 import { absolutePath } from './node-files.ts';
-import type { Clock, Objects, ObjectsLocation } from './types.ts';
+import type { Clock, ObjectStore, ObjectStoreLocation } from './types.ts';
 
-let openThroughParent: ((directory: string) => Objects) | undefined;
+let openThroughParent: ((directory: string) => ObjectStore) | undefined;
 
 /** Replaces how this thread opens directories: see `shared-directories.ts`. */
-export function openDirectoriesWith(open: (directory: string) => Objects): void {
+export function setDirectoryOpener(open: (directory: string) => ObjectStore): void {
   openThroughParent = open;
 }
 
-export async function objectsAt(clock: Clock, location: ObjectsLocation): Promise<Objects> {
+export async function objectsAt(clock: Clock, location: ObjectStoreLocation): Promise<ObjectStore> {
   if (typeof location === 'string') {
     const directory = absolutePath(location);
     return (
@@ -18,6 +18,6 @@ export async function objectsAt(clock: Clock, location: ObjectsLocation): Promis
       new (await import('./isolated-directory.ts')).IsolatedDirectory(directory, clock)
     );
   }
-  const { S3Objects } = await import('./s3-objects.ts');
-  return new S3Objects(location, clock);
+  const { S3ObjectStore } = await import('./s3-objects.ts');
+  return new S3ObjectStore(location, clock);
 }

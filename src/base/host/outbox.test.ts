@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Outbox, type OutboxMember } from './outbox.ts';
+import { Outbox, type OutboxConnection } from './outbox.ts';
 
-class Member implements OutboxMember {
+class Member implements OutboxConnection {
   readonly name: string;
   readonly log: string[];
   takes = true;
@@ -74,8 +74,8 @@ test('a full outbox is flushed before the end of the turn', () => {
   const outbox = new Outbox();
   const a = new Member('a', log);
   const size = 64 * 1024;
-  assert.ok(outbox.accepts(size, false) && !outbox.accepts(size + 1, false));
-  assert.ok(outbox.accepts(4 * size, true) && !outbox.accepts(4 * size + 1, true));
+  assert.ok(outbox.canQueue(size, false) && !outbox.canQueue(size + 1, false));
+  assert.ok(outbox.canQueue(4 * size, true) && !outbox.canQueue(4 * size + 1, true));
   for (let i = 0; i < 9; i++) outbox.add(a, new Uint8Array(size));
   assert.equal(log.length, 1);
   outbox.flush();
@@ -87,7 +87,7 @@ test('messages queued during a write are also sent', async () => {
   const outbox = new Outbox();
   const b = new Member('b', log);
   let answers = 0;
-  const a: OutboxMember = {
+  const a: OutboxConnection = {
     writeNow(text: Uint8Array): boolean {
       if (answers++ < 2) outbox.add(b, bytes(`answer ${answers}`));
       log.push(`a ${Buffer.from(text).toString()}`);
@@ -110,7 +110,7 @@ test('a flush during a write does not let later bytes overtake earlier ones', ()
   const log: string[] = [];
   const outbox = new Outbox();
   const b = new Member('b', log);
-  const a: OutboxMember = {
+  const a: OutboxConnection = {
     writeNow(): boolean {
       outbox.add(b, bytes('2'));
       outbox.flush();

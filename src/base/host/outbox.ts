@@ -8,16 +8,15 @@
 import { Queue } from '../lib/queue.ts';
 import { realClock } from './real-clock.ts';
 
-/** A connection that uses the outbox. */
-export interface OutboxMember {
+export interface OutboxConnection {
   /** Writes bytes that have waited in the outbox to the socket. Returns false if the socket still needs their memory. */
   writeNow(bytes: Uint8Array): boolean;
   /** Called at the end of each turn in which bytes of this connection were written. */
   onTurnEnd(): void;
 }
 
-interface Range {
-  readonly member: OutboxMember;
+interface QueuedRange {
+  readonly member: OutboxConnection;
   readonly start: number;
   end: number;
 }
@@ -26,47 +25,47 @@ interface Range {
 const MAX_MESSAGE_BYTES = 64 * 1024;
 /** The limit for a message whose header is already queued. Sent alone, the header would wake the receiver in vain. */
 const MAX_CONTINUATION_BYTES = 256 * 1024;
-const CAPACITY = 512 * 1024;
+const CAPACITY_BYTES = 512 * 1024;
 
 export class Outbox {
-  #memory: Uint8Array | undefined = undefined;
-  #used = 0;
-  #ranges: Range[] = [];
+  #buffer: Uint8Array | undefined = undefined;
+  #usedBytes = 0;
+  #ranges: QueuedRange[] = [];
   /** The writes that the current flush has yet to perform. */
-  readonly #writes = new Queue<{ readonly member: OutboxMember; readonly bytes: Uint8Array }>();
+  readonly #writes = new Queue<{ readonly member: OutboxConnection; readonly bytes: Uint8Array }>();
   /** The number of writes after which a socket still needed the memory. */
   #heldWrites = 0;
-  #flushedMembers: OutboxMember[] = [];
+  #flushedConnections: OutboxConnection[] = [];
   /** Whether `#endTurn` will be called. */
   #isScheduled = false;
   readonly #endTurn = (): void => {
     this.#isScheduled = false;
     this.flush();
-    const served = this.#flushedMembers;
-    this.#flushedMembers = [];
+    const served = this.#flushedConnections;
+    this.#flushedConnections = [];
     for (const member of served) member.onTurnEnd();
   };
 
   /** Returns whether a message may be queued. `continues` means that the connection already has queued bytes. */
-  accepts(size: number, continues: boolean): boolean {
+  canQueue(size: number, continues: boolean): boolean {
     return size <= (continues ? MAX_CONTINUATION_BYTES : MAX_MESSAGE_BYTES);
   }
 
-  /** Copies a message. Call this only if `accepts` has returned true. */
-  add(member: OutboxMember, bytes: Uint8Array): void {
+  /** Copies a message. Call this only if `canQueue` has returned true. */
+  add(member: OutboxConnection, bytes: Uint8Array): void {
     // A flush can trigger requests, whose responses fill the outbox again.
-    while (this.#used + bytes.length > CAPACITY) this.flush();
+    while (this.#usedBytes + bytes.length > CAPACITY_BYTES) this.flush();
     if (!this.#isScheduled) {
       this.#isScheduled = true;
       realClock.defer(this.#endTurn);
     }
-    this.#memory ??= new Uint8Array(Buffer.allocUnsafeSlow(CAPACITY).buffer);
-    const start = this.#used;
-    this.#memory.set(bytes, start);
-    this.#used += bytes.length;
+    this.#buffer ??= new Uint8Array(Buffer.allocUnsafeSlow(CAPACITY_BYTES).buffer);
+    const start = this.#usedBytes;
+    this.#buffer.set(bytes, start);
+    this.#usedBytes += bytes.length;
     const last = this.#ranges.at(-1);
-    if (last?.member === member) last.end = this.#used;
-    else this.#ranges.push({ member, start, end: this.#used });
+    if (last?.member === member) last.end = this.#usedBytes;
+    else this.#ranges.push({ member, start, end: this.#usedBytes });
   }
 
   /**
@@ -75,20 +74,20 @@ export class Outbox {
    */
   flush(): void {
     const writes = this.#writes;
-    const memory = this.#ranges.length > 0 ? this.#memory : undefined;
+    const memory = this.#ranges.length > 0 ? this.#buffer : undefined;
     if (memory !== undefined) {
       for (const { member, start, end } of this.#ranges) writes.push({ member, bytes: memory.subarray(start, end) });
       // Detach the buffer, so that messages added during the flush do not overwrite the bytes being written.
-      this.#memory = undefined;
+      this.#buffer = undefined;
       this.#ranges = [];
-      this.#used = 0;
+      this.#usedBytes = 0;
     }
     const heldBefore = this.#heldWrites;
     for (let write = writes.shift(); write !== undefined; write = writes.shift()) {
       if (!write.member.writeNow(write.bytes)) this.#heldWrites++;
-      this.#flushedMembers.push(write.member);
+      this.#flushedConnections.push(write.member);
     }
     // If a socket still refers to this memory, the next messages need new memory.
-    if (this.#heldWrites === heldBefore) this.#memory ??= memory;
+    if (this.#heldWrites === heldBefore) this.#buffer ??= memory;
   }
 }

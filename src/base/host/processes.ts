@@ -15,16 +15,16 @@ function tryRead<T>(read: () => T): T | undefined {
 }
 
 const readTextOrEmpty = (file: string): string => tryRead(() => readFileSync(file, 'utf8')) ?? '';
-const namesIn = (directory: string): string[] => tryRead(() => readdirSync(directory)) ?? [];
+const listDirectoryOrEmpty = (directory: string): string[] => tryRead(() => readdirSync(directory)) ?? [];
 
 export const otherProcesses = (): number[] =>
-  namesIn('/proc')
+  listDirectoryOrEmpty('/proc')
     .map(Number)
     .filter(pid => pid > 0 && pid !== process.pid);
 
 /** Returns the paths that a process has open. A socket appears as `socket:[inode]`. */
 export const openFilesOf = (pid: number): string[] =>
-  namesIn(`/proc/${pid}/fd`).flatMap(name => tryRead(() => readlinkSync(`/proc/${pid}/fd/${name}`)) ?? []);
+  listDirectoryOrEmpty(`/proc/${pid}/fd`).flatMap(name => tryRead(() => readlinkSync(`/proc/${pid}/fd/${name}`)) ?? []);
 
 export function isNodeProcess(pid: number): boolean {
   const program = tryRead(() => readlinkSync(`/proc/${pid}/exe`))?.replace(/ \(deleted\)$/, '') ?? '';
@@ -35,7 +35,7 @@ export function isNodeProcess(pid: number): boolean {
 export const environmentOf = (pid: number): string[] => readTextOrEmpty(`/proc/${pid}/environ`).split('\0');
 
 /** Returns the processes that were started with this `NAME=value` in their environment, and their descendants. */
-export function processesWith(variable: string): number[] {
+export function processesWithVariable(variable: string): number[] {
   const all = otherProcesses();
   const found = new Set(all.filter(pid => environmentOf(pid).includes(variable)));
   if (found.size === 0) return [];
@@ -48,7 +48,9 @@ export function processesWith(variable: string): number[] {
 }
 
 /** Returns another process that has one of the files open. The paths must not contain symbolic links. */
-export function findOpenFile(files: readonly string[]): { readonly file: string; readonly pid: number } | undefined {
+export function findProcessWithOpenFile(
+  files: readonly string[],
+): { readonly file: string; readonly pid: number } | undefined {
   if (files.length === 0) return undefined;
   const wanted = new Set(files);
   for (const pid of otherProcesses()) {
@@ -79,10 +81,10 @@ export interface ListeningSocket {
 }
 
 /** Returns the listening TCP sockets of this network namespace. */
-export const listeners = (): ListeningSocket[] =>
-  ['tcp', 'tcp6'].flatMap(name => tryRead(() => listenersIn(name)) ?? []);
+export const listeningSockets = (): ListeningSocket[] =>
+  ['tcp', 'tcp6'].flatMap(name => tryRead(() => parseListeningSockets(name)) ?? []);
 
-function listenersIn(table: string): ListeningSocket[] {
+function parseListeningSockets(table: string): ListeningSocket[] {
   const descriptor = openSync(`/proc/self/net/${table}`, 'r');
   const buffer = Buffer.alloc(4096);
   let text = '';
@@ -96,13 +98,13 @@ function listenersIn(table: string): ListeningSocket[] {
     closeSync(descriptor);
   }
   return Array.from(text.matchAll(/: (\w+):(\w{4}) \S+ 0A(?: +\S+){5} +(\d+) /g), ([, host, port, inode]) => ({
-    host: hostOf(host!),
+    host: parseHexAddress(host!),
     port: parseInt(port!, 16),
     socket: `socket:[${inode}]`,
   }));
 }
 
-function hostOf(hex: string): string {
+function parseHexAddress(hex: string): string {
   const bytes = Buffer.from(hex, 'hex');
   if (endianness() === 'LE') bytes.swap32();
   if (bytes.length === 4) return bytes.join('.');

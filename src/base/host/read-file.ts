@@ -3,7 +3,7 @@
 import { FileError, type File, type Files } from './types.ts';
 
 /** The part of `File` that reading needs. */
-export type Readable = Pick<File, 'path' | 'read' | 'size'>;
+export type ReadableFile = Pick<File, 'path' | 'read' | 'size'>;
 
 /** Returns a small file's bytes; undefined if it does not exist. */
 export async function readSmallFile(files: Files, path: string): Promise<Uint8Array | undefined> {
@@ -22,7 +22,7 @@ export async function readSmallFile(files: Files, path: string): Promise<Uint8Ar
 }
 
 /** Reads `size` bytes from `offset` on. Rejects if the file ends before that. */
-export async function readExactly(file: Readable, offset: number, size: number): Promise<Uint8Array> {
+export async function readExactly(file: ReadableFile, offset: number, size: number): Promise<Uint8Array> {
   const bytes = new Uint8Array(size);
   for (let done = 0; done < size;) {
     const count = await file.read(bytes.subarray(done), offset + done);

@@ -17,8 +17,8 @@ interface SyncChannel {
 }
 
 /** Indexes into `flags`: the number of messages sent, and whether the sender has exited. */
-const SENT = 0;
-const EXITED = 1;
+const SENT_COUNT_INDEX = 0;
+const EXITED_FLAG_INDEX = 1;
 const CHECK_INTERVAL_MS = 1000;
 
 interface Call {
@@ -43,7 +43,7 @@ export type RpcMessage = Call | Reply;
 /** `Remote` has the methods that the other thread serves. */
 export class Rpc<Remote = object> {
   readonly #port: ThreadPort;
-  readonly #buffersIn: ((value: unknown) => readonly ArrayBuffer[]) | undefined;
+  readonly #findTransferables: ((value: unknown) => readonly ArrayBuffer[]) | undefined;
   readonly #pending = new Map<number, { resolve(value: unknown): void; reject(error: unknown): void }>();
   #methods: object = {};
   #lastId = 0;
@@ -51,9 +51,9 @@ export class Rpc<Remote = object> {
   #outbox: SyncChannel | undefined = undefined;
 
   /** `buffersIn` selects the buffers in arguments and results to transfer. `MessagePort` arguments are always transferred. */
-  constructor(port: ThreadPort, buffersIn?: (value: unknown) => readonly ArrayBuffer[]) {
+  constructor(port: ThreadPort, findTransferables?: (value: unknown) => readonly ArrayBuffer[]) {
     this.#port = port;
-    this.#buffersIn = buffersIn;
+    this.#findTransferables = findTransferables;
   }
 
   get pendingCount(): number {
@@ -106,14 +106,14 @@ export class Rpc<Remote = object> {
     const id = -++this.#lastId;
     const { flags } = this.#postBlocking({ kind: 'call', method, args, id });
     for (let waitedMs = 0; ;) {
-      const sent = Atomics.load(flags, SENT);
-      const hasExited = Atomics.load(flags, EXITED) === 1;
+      const sent = Atomics.load(flags, SENT_COUNT_INDEX);
+      const hasExited = Atomics.load(flags, EXITED_FLAG_INDEX) === 1;
       const reply = this.poll(id);
       if (reply?.error !== undefined) throw unpackError(reply.error);
       if (reply !== undefined) return reply.value as Result<Remote[Name]>;
       check(waitedMs, hasExited);
       // Counts steps instead of reading a clock, so that the time during which the process is suspended does not count.
-      if (Atomics.wait(flags, SENT, sent, CHECK_INTERVAL_MS) === 'timed-out') waitedMs += CHECK_INTERVAL_MS;
+      if (Atomics.wait(flags, SENT_COUNT_INDEX, sent, CHECK_INTERVAL_MS) === 'timed-out') waitedMs += CHECK_INTERVAL_MS;
     }
   }
 
@@ -134,7 +134,7 @@ export class Rpc<Remote = object> {
 
   #post(call: Call, ...others: MessagePort[]): void {
     const ports = call.args.filter(value => value instanceof MessagePort);
-    this.#port.post(call, [...ports, ...others, ...(this.#buffersIn?.(call.args) ?? [])] as ArrayBuffer[]);
+    this.#port.post(call, [...ports, ...others, ...(this.#findTransferables?.(call.args) ?? [])] as ArrayBuffer[]);
   }
 
   #postBlocking(call: Call): SyncChannel {
@@ -151,7 +151,7 @@ export class Rpc<Remote = object> {
   #run({ method, args, id, channel }: Call): void {
     if (channel !== undefined) {
       this.#outbox = channel;
-      process.once('exit', () => signal(channel, EXITED));
+      process.once('exit', () => wakeBlockedThread(channel, EXITED_FLAG_INDEX));
     }
     const invoke = (): unknown => Reflect.apply(Reflect.get(this.#methods, method), this.#methods, args);
     if (id === undefined) return void invoke();
@@ -168,16 +168,16 @@ export class Rpc<Remote = object> {
 
   #reply(reply: Reply): void {
     if (reply.id < 0) this.#postToBlocked(reply);
-    else this.#port.post(reply, this.#buffersIn?.(reply.value));
+    else this.#port.post(reply, this.#findTransferables?.(reply.value));
   }
 
   #postToBlocked(message: RpcMessage): void {
     this.#outbox!.port.postMessage(message);
-    signal(this.#outbox!, SENT);
+    wakeBlockedThread(this.#outbox!, SENT_COUNT_INDEX);
   }
 }
 
-function signal({ flags }: SyncChannel, flag: number): void {
+function wakeBlockedThread({ flags }: SyncChannel, flag: number): void {
   Atomics.add(flags, flag, 1);
-  Atomics.notify(flags, SENT);
+  Atomics.notify(flags, SENT_COUNT_INDEX);
 }

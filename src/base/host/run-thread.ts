@@ -6,9 +6,9 @@ import { DqliteError } from '../lib/errors.ts';
 import { flushCompileCache } from './compile-cache.ts';
 import { useSharedDirectories } from './shared-directories.ts';
 import { nodeHost } from './node.ts';
-import { openDirectoriesWith } from './objects.ts';
+import { setDirectoryOpener } from './objects.ts';
 import { NO_THREAD, currentOsThreadId } from './cpu-time.ts';
-import type { ThreadStart } from './threads.ts';
+import type { ThreadStartData } from './threads.ts';
 import type { ThreadMain } from './types.ts';
 
 /** Runs this thread's program. In a bundle, programs are not separate files, so `bundled` maps their original file names to them. */
@@ -26,11 +26,11 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
       },
     );
   }
-  const { module, isBackground, number, directories } = workerData as ThreadStart;
-  if (directories !== undefined) openDirectoriesWith(useSharedDirectories(directories));
+  const { module, isBackground, osThreadId, directories } = workerData as ThreadStartData;
+  if (directories !== undefined) setDirectoryOpener(useSharedDirectories(directories));
   const thread = currentOsThreadId();
   if (isBackground && thread !== NO_THREAD) lowerPriority(thread);
-  Atomics.store(number, 0, thread);
+  Atomics.store(osThreadId, 0, thread);
   const name = module.slice(module.lastIndexOf('/') + 1);
   const main = bundled[name] ?? ((await import(module)) as { readonly main: ThreadMain }).main;
   flushCompileCache();

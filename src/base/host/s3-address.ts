@@ -4,9 +4,9 @@ import { isIP } from 'node:net';
 import { DqliteError } from '../lib/errors.ts';
 import type { S3Location } from './types.ts';
 
-type Settings = Pick<S3Location, 'endpoint' | 'region' | 'addressing'>;
+type EndpointSettings = Pick<S3Location, 'endpoint' | 'region' | 'addressing'>;
 
-export interface S3Url extends Settings {
+export interface S3Url extends EndpointSettings {
   readonly bucket: string;
   /** Ends in a slash, unless it is empty. */
   readonly prefix: string;
@@ -77,7 +77,7 @@ export const amazonEndpoint = (service: string, region: string): string =>
   `https://${service}.${region}.amazonaws.com${region.startsWith('cn-') ? '.cn' : ''}`;
 
 /** Resolves the bucket URL, prefix and region. Options override URL parameters. Throws DqliteError CONFIGURATION. */
-export function addressOf(location: Settings & Pick<S3Location, 'url'>): S3Address {
+export function resolveS3Address(location: EndpointSettings & Pick<S3Location, 'url'>): S3Address {
   const parsed = parseS3Url(location.url);
   const { bucket, prefix } = parsed;
   const { endpoint = parsed.endpoint, region = parsed.region ?? 'us-east-1' } = location;

@@ -4,10 +4,10 @@ import { createHash } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
 import aws4 from 'aws4';
 import { DqliteError } from '../lib/errors.ts';
-import { addressOf, encodeSegment, type S3Address } from './s3-address.ts';
-import { KeyCache } from './s3-credentials.ts';
-import { errorField, errorText, send, type HttpRequest, type HttpResponse } from './s3-http.ts';
-import { codeOf, systemText } from './system-text.ts';
+import { resolveS3Address, encodeSegment, type S3Address } from './s3-address.ts';
+import { CredentialsCache } from './s3-credentials.ts';
+import { errorField, errorText, sendHttpRequest, type HttpRequest, type HttpResponse } from './s3-http.ts';
+import { errorCodeOf, systemErrorText } from './system-text.ts';
 import { sleep } from './timers.ts';
 import type { Clock, S3Keys, S3Location } from './types.ts';
 
@@ -86,7 +86,7 @@ export function signedRequest(
 }
 
 /** Returns the body's hash headers. Object Lock and bulk deletes need Content-MD5, and some servers reject unsigned bodies. */
-async function digestsOf(body: Uint8Array | undefined, clock: Clock): Promise<Record<string, string>> {
+async function digestHeaders(body: Uint8Array | undefined, clock: Clock): Promise<Record<string, string>> {
   if (body === undefined) return {};
   const [md5, sha256] = [createHash('md5'), createHash('sha256')];
   for (let offset = 0; offset < body.length; offset += HASH_SLICE_BYTES) {
@@ -99,50 +99,51 @@ async function digestsOf(body: Uint8Array | undefined, clock: Clock): Promise<Re
 export class S3Client {
   readonly address: S3Address;
   readonly #name: string;
-  readonly #keys: KeyCache;
+  readonly #credentials: CredentialsCache;
   readonly #clock: Clock;
-  readonly #closing = new AbortController();
+  readonly #closeController = new AbortController();
 
   /** Throws DqliteError CONFIGURATION. */
   constructor(location: S3Location, clock: Clock) {
-    this.address = addressOf(location);
+    this.address = resolveS3Address(location);
     this.#name = location.url;
-    this.#keys = new KeyCache(location.keys, clock);
+    this.#credentials = new CredentialsCache(location.keys, clock);
     this.#clock = clock;
-    setMaxListeners(0, this.#closing.signal);
+    setMaxListeners(0, this.#closeController.signal);
   }
 
   /** Aborts all requests. A request that is waiting to retry fails when its delay ends. */
   close(): void {
-    this.#closing.abort(new DqliteError('CLOSED', `the archive ${this.#name} was closed`));
+    this.#closeController.abort(new DqliteError('CLOSED', `the archive ${this.#name} was closed`));
   }
 
   /** Sends a request with retries, which are safe because a name always has the same content. Rejects with DqliteError. */
   async run<T>(operation: S3Operation<T>): Promise<T> {
     const { pastTense, parse, body } = operation;
-    const digests = await digestsOf(body, this.#clock);
-    const { signal } = this.#closing;
+    const digests = await digestHeaders(body, this.#clock);
+    const { signal } = this.#closeController;
     let hasRenewed = false;
     for (let attempt = 0; ; attempt++) {
       signal.throwIfAborted();
-      const keys = await this.#keys.get();
+      const keys = await this.#credentials.get();
       let response: HttpResponse | undefined;
       let failure: DqliteError;
       try {
-        response = await send(signedRequest(this.address, operation, digests, keys), signal);
+        response = await sendHttpRequest(signedRequest(this.address, operation, digests, keys), signal);
         const result = parse(response);
         if (result !== undefined) return result;
-        failure = this.failure(pastTense, errorText(response), hintFor(response, this.address.region));
+        failure = this.operationError(pastTense, errorText(response), hintFor(response, this.address.region));
       } catch (error) {
         signal.throwIfAborted();
         response = undefined;
-        const hint = /CERT|SIGNATURE/.test(codeOf(error))
+        const hint = /CERT|SIGNATURE/.test(errorCodeOf(error))
           ? 'to trust a private CA, set NODE_EXTRA_CA_CERTS'
           : undefined;
-        failure = this.failure(pastTense, systemText(error), hint, error);
+        failure = this.operationError(pastTense, systemErrorText(error), hint, error);
       }
       if (response !== undefined && !isTransient(response)) {
-        if (hasRenewed || !rejectsKeys(response) || !(await this.#keys.replace(keys))) throw failure;
+        if (hasRenewed || !rejectsCredentials(response) || !(await this.#credentials.replaceRejected(keys)))
+          throw failure;
         hasRenewed = true;
         continue;
       }
@@ -152,7 +153,7 @@ export class S3Client {
     }
   }
 
-  failure(pastTense: string, reason: string, hint?: string, cause?: unknown): DqliteError {
+  operationError(pastTense: string, reason: string, hint?: string, cause?: unknown): DqliteError {
     const message = `${this.#name} could not be ${pastTense} at ${this.address.bucket.host}: ${reason}`;
     return new DqliteError('IO', message, { cause, hint });
   }
@@ -168,7 +169,7 @@ function isTransient(response: HttpResponse): boolean {
   );
 }
 
-const rejectsKeys = (response: HttpResponse): boolean =>
+const rejectsCredentials = (response: HttpResponse): boolean =>
   response.status === 401 || response.status === 403 || EXPIRED_TOKEN_CODES.test(errorField(response, 'Code') ?? '');
 
 function hintFor(response: HttpResponse, region: string): string | undefined {

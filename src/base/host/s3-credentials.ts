@@ -1,7 +1,7 @@
 /** Keeps the credentials for S3 fresh, wherever they come from. */
 
 import { DqliteError, messageOf } from '../lib/errors.ts';
-import { within } from './timers.ts';
+import { waitAtMost } from './timers.ts';
 import type { Clock, S3Keys, S3KeySource } from './types.ts';
 
 /** Credentials are renewed this long before they expire, or after half of their lifetime if that is later. */
@@ -13,7 +13,7 @@ const MIN_RENEWAL_GAP_MS = 1000;
 const CALLBACK_TIMEOUT_MS = 30_000;
 
 /** Validates credentials, also under the AWS SDK's field names. Throws DqliteError CONFIGURATION, which never quotes a key. */
-export function validateKeys(value: unknown, origin: string): S3Keys {
+export function validateCredentials(value: unknown, origin: string): S3Keys {
   const fields = (value ?? {}) as Record<string, unknown>;
   const { id = fields['accessKeyId'], secret = fields['secretAccessKey'] } = fields;
   const session = (fields['session'] ?? fields['sessionToken']) || undefined;
@@ -30,23 +30,23 @@ export function validateKeys(value: unknown, origin: string): S3Keys {
   throw new DqliteError('CONFIGURATION', `${origin}: the expiry of the S3 credentials is not a valid Date`);
 }
 
-export class KeyCache {
+export class CredentialsCache {
   readonly #source: S3KeySource | undefined;
   readonly #clock: Clock;
-  #keys: S3Keys | undefined;
+  #credentials: S3Keys | undefined;
   #renewAtMs = -Infinity;
   #replacedAtMs = -Infinity;
   #renewal: Promise<S3Keys> | undefined = undefined;
 
   constructor(keys: S3Keys | S3KeySource, clock: Clock) {
     this.#source = typeof keys === 'function' ? keys : undefined;
-    this.#keys = typeof keys === 'function' ? undefined : keys;
+    this.#credentials = typeof keys === 'function' ? undefined : keys;
     this.#clock = clock;
   }
 
   /** Returns valid credentials, and waits for a renewal only if none are cached. Rejects with DqliteError. */
   async get(): Promise<S3Keys> {
-    const keys = this.#keys;
+    const keys = this.#credentials;
     if (this.#source === undefined) return keys!;
     if (keys === undefined || (keys.expires?.getTime() ?? Infinity) <= this.#clock.wallMs()) return this.#renew();
     // Renew in the background. If renewal keeps failing, the first request after expiry reports the error.
@@ -55,14 +55,17 @@ export class KeyCache {
   }
 
   /** Renews credentials that the server rejected. Returns whether different credentials are available. Rejects with DqliteError. */
-  async replace(rejected: S3Keys): Promise<boolean> {
+  async replaceRejected(rejected: S3Keys): Promise<boolean> {
     if (this.#source === undefined) return false;
     const nowMs = this.#clock.monotonicMs();
-    if (this.#keys === rejected && (this.#renewal !== undefined || nowMs - this.#replacedAtMs >= MIN_RENEWAL_GAP_MS)) {
+    if (
+      this.#credentials === rejected &&
+      (this.#renewal !== undefined || nowMs - this.#replacedAtMs >= MIN_RENEWAL_GAP_MS)
+    ) {
       this.#replacedAtMs = nowMs;
       await this.#renew();
     }
-    const { id, secret, session } = this.#keys!;
+    const { id, secret, session } = this.#credentials!;
     return id !== rejected.id || secret !== rejected.secret || session !== rejected.session;
   }
 
@@ -74,7 +77,7 @@ export class KeyCache {
     const clock = this.#clock;
     let useMs = RECHECK_MS;
     try {
-      const keys = await within(clock, CALLBACK_TIMEOUT_MS, loadKeys(this.#source!));
+      const keys = await waitAtMost(clock, CALLBACK_TIMEOUT_MS, loadCredentials(this.#source!));
       if (keys === undefined) {
         throw new DqliteError(
           'TIMEOUT',
@@ -83,7 +86,7 @@ export class KeyCache {
       }
       const lifetimeMs = keys.expires === undefined ? 0 : keys.expires.getTime() - clock.wallMs();
       useMs = Math.max(useMs, lifetimeMs / 2, lifetimeMs - RENEWAL_MARGIN_MS);
-      return (this.#keys = keys);
+      return (this.#credentials = keys);
     } finally {
       this.#renewAtMs = clock.monotonicMs() + useMs;
     }
@@ -91,9 +94,9 @@ export class KeyCache {
 }
 
 /** Runs a credentials callback and checks its result. Rejects with DqliteError. */
-export async function loadKeys(source: S3KeySource): Promise<S3Keys> {
+export async function loadCredentials(source: S3KeySource): Promise<S3Keys> {
   try {
-    return validateKeys(await source(), 'the credentials callback');
+    return validateCredentials(await source(), 'the credentials callback');
   } catch (error) {
     if (error instanceof DqliteError) throw error;
     throw new DqliteError('IO', `the S3 credentials callback failed: ${messageOf(error)}`, { cause: error });

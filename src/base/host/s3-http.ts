@@ -27,7 +27,7 @@ export interface HttpResponse {
 
 type LookupCallback = (error: NodeJS.ErrnoException | null, address: string | LookupAddress[], family?: number) => void;
 
-const lookups = new Map<string, LookupCallback[]>();
+const pendingLookups = new Map<string, LookupCallback[]>();
 
 /**
  * Joins a lookup of the same name that is already running. A lookup cannot be canceled, and Node.js runs only two at a
@@ -35,17 +35,17 @@ const lookups = new Map<string, LookupCallback[]>();
  */
 const sharedLookup: LookupFunction = (hostname, options, resolved) => {
   const key = JSON.stringify([hostname, options]);
-  const waiting = lookups.get(key);
+  const waiting = pendingLookups.get(key);
   if (waiting !== undefined) return void waiting.push(resolved);
   const all = [resolved];
   dns.lookup(hostname, options, (...result) => {
-    lookups.delete(key);
+    pendingLookups.delete(key);
     for (const callback of all) callback(...result);
   });
-  lookups.set(key, all);
+  pendingLookups.set(key, all);
 };
 
-export function send(
+export function sendHttpRequest(
   { origin, method, path, headers, body }: HttpRequest,
   signal?: AbortSignal,
 ): Promise<HttpResponse> {

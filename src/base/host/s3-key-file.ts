@@ -2,31 +2,31 @@
 
 import { DqliteError } from '../lib/errors.ts';
 import { valueLines, withoutQuotes } from '../lib/user-text.ts';
-import { validateKeys } from './s3-credentials.ts';
-import { fileText } from './tls/secret-file.ts';
+import { validateCredentials } from './s3-credentials.ts';
+import { readCredentialFile } from './tls/secret-file.ts';
 import type { S3Keys } from './types.ts';
 
-type Field = 'id' | 'secret' | 'session';
+type CredentialField = 'id' | 'secret' | 'session';
 type Setting = readonly [name: string, value: string];
 
 /** Matches a name without separators, such as `aws_access_key_id`, `Access key ID` or `LITESTREAM_ACCESS_KEY_ID`. */
-const FIELDS: readonly (readonly [Field, RegExp])[] = [
+const FIELD_PATTERNS: readonly (readonly [CredentialField, RegExp])[] = [
   ['id', /^(?:aws|litestream|s3)?accesskey(?:id)?$/],
   ['secret', /^(?:aws|litestream|s3)?secret(?:access)?key$/],
   ['session', /^(?:aws|s3)?sessiontoken$/],
 ];
 
-const fieldOf = (name: string): Field | undefined =>
-  FIELDS.find(([, pattern]) => pattern.test(name.toLowerCase().replaceAll(/[^a-z0-9]/g, '')))?.[0];
+const fieldOf = (name: string): CredentialField | undefined =>
+  FIELD_PATTERNS.find(([, pattern]) => pattern.test(name.toLowerCase().replaceAll(/[^a-z0-9]/g, '')))?.[0];
 
 /** Reads credentials from a file. `profile` applies only to files with profiles. Throws DqliteError CONFIGURATION. */
 export function readKeyFile(file: string, profile: string | undefined): S3Keys {
-  const text = fileText(file);
+  const text = readCredentialFile(file);
   const lines = valueLines(text).map(line => line.text);
   const settings = text.trimStart().startsWith('{')
     ? jsonSettings(file, text)
     : (csvSettings(lines) ?? profileLines(file, lines, profile).map(parseSetting));
-  const found: Partial<Record<Field, string>> = {};
+  const found: Partial<Record<CredentialField, string>> = {};
   for (const [name, value] of settings) {
     const field = fieldOf(name);
     if (field === undefined || value === '') continue;
@@ -35,13 +35,13 @@ export function readKeyFile(file: string, profile: string | undefined): S3Keys {
       hint: 'keep one set of credentials in the file, or put each set in its own [profile]',
     });
   }
-  if (found.id !== undefined && found.secret !== undefined) return validateKeys(found, file);
+  if (found.id !== undefined && found.secret !== undefined) return validateCredentials(found, file);
   const [id = '', secret = ''] = lines.map(withoutQuotes);
   // A setting that is not understood must not be taken for an access key.
   const isBare =
     /^[^\s=,;[{`]+=*$/.test(id) && !id.endsWith(':') && !settings.some(([name]) => fieldOf(name) !== undefined);
   if (isBare && /^\S+$/.test(secret)) {
-    return validateKeys({ id, secret }, file);
+    return validateCredentials({ id, secret }, file);
   }
   const isIndirect = lines.some(line => /^(?:role_arn|credential_process|sso_\w+)\s*=/.test(line));
   throw new DqliteError('CONFIGURATION', `${file} contains no S3 credentials`, {
@@ -53,7 +53,7 @@ export function readKeyFile(file: string, profile: string | undefined): S3Keys {
 
 /** Reads a web identity token. Throws DqliteError CONFIGURATION. */
 export function readToken(file: string): string {
-  const token = fileText(file).trim();
+  const token = readCredentialFile(file).trim();
   if (/^[!-~]+$/.test(token)) return token;
   throw new DqliteError('CONFIGURATION', `${file} does not contain a web identity token`, {
     hint: 'the file must contain the token and nothing else',

@@ -5,8 +5,8 @@ import { beforeEach, test, type TestContext } from 'node:test';
 import { FakeS3, hastyClock, s3Error, type Reply } from '../../../test/support/archive/fake-s3.ts';
 import { temporaryDirectory } from '../../../test/support/temporary.ts';
 import { until } from '../../../test/support/wait.ts';
-import { keysFrom, s3LocationOf, webIdentityOf, type S3Options } from './s3-keys.ts';
-import { S3Objects } from './s3-objects.ts';
+import { selectKeySource, s3LocationOf, webIdentityOf, type S3Options } from './s3-keys.ts';
+import { S3ObjectStore } from './s3-objects.ts';
 
 const MINUTE_MS = 60_000;
 
@@ -39,16 +39,19 @@ test('reads credentials files as Amazon and other tools write them', t => {
     '{\n "AccessKey": { "UserName": "ada", "AccessKeyId": "ID", "SecretAccessKey": "ID\\/s=" }\n}',
   ]) {
     assert.deepEqual(
-      keysFrom(fileWith(t, content)).keys(),
+      selectKeySource(fileWith(t, content)).keys(),
       { id: 'ID', secret: 'ID/s=', session: undefined },
       String(content),
     );
   }
   const file = fileWith(t, profile('default', 'ID') + profile('short', 'OTHER', 'aws_session_token = token'));
   process.env['AWS_PROFILE'] = 'short';
-  assert.deepEqual(keysFrom(file).keys(), { id: 'OTHER', secret: 'OTHER/s=', session: 'token' });
-  assert.equal(keysFrom(file, 'default').keys().id, 'ID');
-  assert.throws(() => keysFrom(file, 'long').keys(), { message: /has no profile "long"/, hint: /default, short/ });
+  assert.deepEqual(selectKeySource(file).keys(), { id: 'OTHER', secret: 'OTHER/s=', session: 'token' });
+  assert.equal(selectKeySource(file, 'default').keys().id, 'ID');
+  assert.throws(() => selectKeySource(file, 'long').keys(), {
+    message: /has no profile "long"/,
+    hint: /default, short/,
+  });
 });
 
 test('rejects a file without exactly one pair of keys, and never quotes it', t => {
@@ -64,13 +67,13 @@ test('rejects a file without exactly one pair of keys, and never quotes it', t =
   ]) {
     const isQuiet = (error: Error & { code?: string }): boolean =>
       error.code === 'CONFIGURATION' && !/h.sh/.test(error.message);
-    assert.throws(() => keysFrom(fileWith(t, content)).keys(), isQuiet, content);
+    assert.throws(() => selectKeySource(fileWith(t, content)).keys(), isQuiet, content);
   }
 });
 
 /** Returns a function that makes a request, and resolves with the access key that has signed it. */
 function opened(s3: FakeS3, options: S3Options, clock = hastyClock()): () => Promise<string | undefined> {
-  const objects = new S3Objects(s3LocationOf('s3://bucket', { endpoint: s3.endpoint, ...options }, clock), clock);
+  const objects = new S3ObjectStore(s3LocationOf('s3://bucket', { endpoint: s3.endpoint, ...options }, clock), clock);
   return async () => (await objects.list(''), s3.seen.findLast(({ method }) => method === 'GET')!.keyId);
 }
 

@@ -7,8 +7,8 @@ import { statSync } from 'node:fs';
 import path from 'node:path';
 import { DqliteError } from '../lib/errors.ts';
 import { withoutQuotes } from '../lib/user-text.ts';
-import { addressOf, amazonEndpoint, endpointUrl, parseS3Url } from './s3-address.ts';
-import { validateKeys } from './s3-credentials.ts';
+import { resolveS3Address, amazonEndpoint, endpointUrl, parseS3Url } from './s3-address.ts';
+import { validateCredentials } from './s3-credentials.ts';
 import { readKeyFile, readToken } from './s3-key-file.ts';
 import type { WebIdentity } from './s3-web-identity.ts';
 import type { Clock, S3Keys, S3KeySource, S3Location } from './types.ts';
@@ -39,15 +39,19 @@ export interface S3Options {
 }
 
 /** Reads an environment variable, without the trailing newline of Kubernetes secrets or the quotes of `docker --env-file`. */
-const variable = (name: string): string | undefined => withoutQuotes(process.env[name] ?? '') || undefined;
+const readEnvVariable = (name: string): string | undefined => withoutQuotes(process.env[name] ?? '') || undefined;
 
 /** Combines options and environment, without network access. Throws DqliteError CONFIGURATION if credentials are missing. */
 export function s3LocationOf(url: string, options: S3Options, clock: Clock): S3Location {
   const parsed = parseS3Url(url);
   const place = {
     url,
-    endpoint: options.endpoint ?? parsed.endpoint ?? variable('AWS_ENDPOINT_URL_S3') ?? variable('AWS_ENDPOINT_URL'),
-    region: options.region ?? parsed.region ?? variable('AWS_REGION') ?? variable('AWS_DEFAULT_REGION'),
+    endpoint:
+      options.endpoint ??
+      parsed.endpoint ??
+      readEnvVariable('AWS_ENDPOINT_URL_S3') ??
+      readEnvVariable('AWS_ENDPOINT_URL'),
+    region: options.region ?? parsed.region ?? readEnvVariable('AWS_REGION') ?? readEnvVariable('AWS_DEFAULT_REGION'),
     addressing: options.addressing,
   };
   if (options.keys !== undefined) return { ...place, keys: options.keys };
@@ -57,7 +61,7 @@ export function s3LocationOf(url: string, options: S3Options, clock: Clock): S3L
     // Import lazily, because most applications never need `node:http`.
     return { ...place, keys: async () => (await import('./s3-web-identity.ts')).assumeRole(identity, clock) };
   }
-  const { file, keys } = keysFrom(options.keysFile, options.profile);
+  const { file, keys } = selectKeySource(options.keysFile, options.profile);
   const first = [keys()];
   // Reload only regular files, because a pipe can be read only once.
   const isReloaded = file !== undefined && statSync(file, { throwIfNoEntry: false })?.isFile() === true;
@@ -66,20 +70,23 @@ export function s3LocationOf(url: string, options: S3Options, clock: Clock): S3L
 
 /** Returns the web identity settings, or undefined if other credentials take precedence. Throws DqliteError CONFIGURATION. */
 export function webIdentityOf(place: Omit<S3Location, 'keys'>, options: S3Options): WebIdentity | undefined {
-  const { keysFile, profile, role = variable('AWS_ROLE_ARN') } = options;
+  const { keysFile, profile, role = readEnvVariable('AWS_ROLE_ARN') } = options;
   const isChosen = (options.tokenFile ?? options.role ?? options.stsEndpoint) !== undefined;
   if (isChosen && keysFile !== undefined) {
     throw new DqliteError('CONFIGURATION', 'an S3 credentials file and web identity cannot be used together');
   }
-  const tokenFile = options.tokenFile ?? variable('AWS_WEB_IDENTITY_TOKEN_FILE');
-  if (!isChosen && (tokenFile === undefined || (keysFile ?? profile ?? variable('AWS_ACCESS_KEY_ID')) !== undefined)) {
+  const tokenFile = options.tokenFile ?? readEnvVariable('AWS_WEB_IDENTITY_TOKEN_FILE');
+  if (
+    !isChosen &&
+    (tokenFile === undefined || (keysFile ?? profile ?? readEnvVariable('AWS_ACCESS_KEY_ID')) !== undefined)
+  ) {
     return undefined;
   }
   const missing = (what: string, hint: string): DqliteError =>
     new DqliteError('CONFIGURATION', `web identity for S3 needs ${what}`, { hint });
   if (tokenFile === undefined) throw missing('a token file', 'set --s3-token-file or AWS_WEB_IDENTITY_TOKEN_FILE');
-  const { bucket, region } = addressOf(place);
-  let endpoint = options.stsEndpoint ?? variable('AWS_ENDPOINT_URL_STS') ?? variable('AWS_ENDPOINT_URL');
+  const { bucket, region } = resolveS3Address(place);
+  let endpoint = options.stsEndpoint ?? readEnvVariable('AWS_ENDPOINT_URL_STS') ?? readEnvVariable('AWS_ENDPOINT_URL');
   if (endpoint === undefined) {
     // Never guess the STS endpoint of another provider, because the token could be sent to the wrong party.
     if (!/\.amazonaws\.com(?:\.cn)?$/.test(bucket.hostname)) {
@@ -88,27 +95,27 @@ export function webIdentityOf(place: Omit<S3Location, 'keys'>, options: S3Option
     if (role === undefined) throw missing('a role', 'set --s3-role or AWS_ROLE_ARN');
     endpoint = amazonEndpoint('sts', region);
   }
-  const sessionName = variable('AWS_ROLE_SESSION_NAME') ?? 'dqlite-node';
+  const sessionName = readEnvVariable('AWS_ROLE_SESSION_NAME') ?? 'dqlite-node';
   return { tokenFile: path.resolve(tokenFile), role, sessionName, endpoint: endpointUrl(endpoint, 'STS') };
 }
 
 /** Selects the credentials file, or else the environment. `keys` rereads it on each call and throws DqliteError CONFIGURATION. */
-export function keysFrom(
+export function selectKeySource(
   file: string | undefined,
   profile?: string,
 ): { readonly file: string | undefined; readonly keys: () => S3Keys } {
   const [id, secret, session] = ['ACCESS_KEY_ID', 'SECRET_ACCESS_KEY', 'SESSION_TOKEN'].map(name =>
-    variable(`AWS_${name}`),
+    readEnvVariable(`AWS_${name}`),
   );
-  const shared = profile !== undefined || id === undefined ? variable('AWS_SHARED_CREDENTIALS_FILE') : undefined;
+  const shared = profile !== undefined || id === undefined ? readEnvVariable('AWS_SHARED_CREDENTIALS_FILE') : undefined;
   // Resolve the path now, because the working directory may change before the file is reloaded.
   const chosen = (file ?? shared) === undefined ? undefined : path.resolve((file ?? shared)!);
   return {
     file: chosen,
     keys() {
-      if (chosen !== undefined) return readKeyFile(chosen, profile ?? variable('AWS_PROFILE'));
+      if (chosen !== undefined) return readKeyFile(chosen, profile ?? readEnvVariable('AWS_PROFILE'));
       if (profile === undefined && id !== undefined && secret !== undefined) {
-        return validateKeys({ id, secret, session }, 'AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY');
+        return validateCredentials({ id, secret, session }, 'AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY');
       }
       throw new DqliteError('CONFIGURATION', 'S3 credentials are missing', {
         hint: 'specify a credentials file or a web identity token, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Instance metadata is not used',

@@ -5,19 +5,19 @@ import { once } from 'node:events';
 import { createServer, type AddressInfo, type Socket } from 'node:net';
 import { test, type TestContext } from 'node:test';
 import { FakeS3, hastyClock, listing, s3Error, type Reply } from '../../../test/support/archive/fake-s3.ts';
-import { addressOf } from './s3-address.ts';
+import { resolveS3Address } from './s3-address.ts';
 import { signedRequest } from './s3-client.ts';
-import { S3Objects } from './s3-objects.ts';
+import { S3ObjectStore } from './s3-objects.ts';
 
 const keys = { id: 'id', secret: 'secret' };
 const TRUNCATED = '<IsTruncated>true</IsTruncated>';
 const token = (text: string): string => `<NextContinuationToken>${text}</NextContinuationToken>`;
 
 /** The server sends these replies in turn, and repeats the last one. */
-async function bucket(t: TestContext, ...replies: Reply[]): Promise<[S3Objects, FakeS3]> {
+async function bucket(t: TestContext, ...replies: Reply[]): Promise<[S3ObjectStore, FakeS3]> {
   const s3 = await FakeS3.start(t);
   s3.intercept = () => replies[Math.min(s3.seen.length, replies.length) - 1];
-  return [new S3Objects({ url: 's3://bucket', endpoint: s3.endpoint, keys }, hastyClock()), s3];
+  return [new S3ObjectStore({ url: 's3://bucket', endpoint: s3.endpoint, keys }, hastyClock()), s3];
 }
 
 test('reads every page of a paginated listing', async t => {
@@ -135,8 +135,8 @@ test('sends checksums with each body, and signs no Content-Length', async t => {
 });
 
 /** Nothing is sent. */
-function urlOf(location: Parameters<typeof addressOf>[0]): string {
-  const address = addressOf(location);
+function urlOf(location: Parameters<typeof resolveS3Address>[0]): string {
+  const address = resolveS3Address(location);
   const { origin, path, headers } = signedRequest(address, { method: 'GET', key: `${address.prefix}x` }, {}, keys);
   assert.equal(headers['Host'], origin.host);
   return origin.origin + path;
@@ -177,7 +177,7 @@ test('rejects misleading S3 URLs without including credentials in the error', ()
     [{ url: 's3://bucket?addressing=dns' }, /invalid S3 addressing/],
     [{ url: 's3://bucket?addressing=virtual', endpoint: 'http://127.0.0.1' }, /not a valid host name/],
   ] as const) {
-    assert.throws(() => addressOf(location), { code: 'CONFIGURATION', message });
+    assert.throws(() => resolveS3Address(location), { code: 'CONFIGURATION', message });
   }
 });
 
@@ -186,7 +186,7 @@ test('close aborts a request that the server never answers', async t => {
   t.after(() => server.close());
   await once(server, 'listening');
   const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  const objects = new S3Objects({ url: 's3://bucket', endpoint, keys }, hastyClock());
+  const objects = new S3ObjectStore({ url: 's3://bucket', endpoint, keys }, hastyClock());
   const read = assert.rejects(objects.read('a'), { code: 'CLOSED' });
   const [socket] = (await once(server, 'connection')) as [Socket];
   await objects.close();
@@ -197,7 +197,7 @@ test('concurrent requests share one DNS lookup', async t => {
   const s3 = await FakeS3.start(t);
   const lookup = t.mock.method(dns, 'lookup');
   const endpoint = s3.endpoint.replace('127.0.0.1', 'localhost');
-  const objects = new S3Objects({ url: 's3://bucket', endpoint, keys }, hastyClock());
+  const objects = new S3ObjectStore({ url: 's3://bucket', endpoint, keys }, hastyClock());
   await Promise.all(Array.from({ length: 8 }, () => objects.list('')));
   assert.equal(lookup.mock.callCount(), 1);
 });

@@ -2,22 +2,22 @@
 
 import { S3Client } from './s3-client.ts';
 import { xmlText, errorField, escapeXml, type HttpResponse } from './s3-http.ts';
-import type { ByteRange, Clock, ListedObject, ListOptions, Objects, S3Location } from './types.ts';
+import type { ByteRange, Clock, ListedObject, ListOptions, ObjectStore, S3Location } from './types.ts';
 
 /** S3's limit for one listing and for one bulk delete. */
-const PAGE_KEYS = 1000;
+const MAX_KEYS_PER_REQUEST = 1000;
 const PARALLEL_DELETES = 16;
 /** The limit for consecutive pages without new objects, which long runs of delete markers produce in a versioned bucket. */
-const MAX_IDLE_PAGES = 1000;
+const MAX_EMPTY_PAGES = 1000;
 
-interface Page {
+interface ListingPage {
   /** The objects on this page. Their names are full keys, including the prefix. */
   readonly objects: readonly ListedObject[];
   readonly isTruncated: boolean;
   readonly token: string | undefined;
 }
 
-export class S3Objects implements Objects {
+export class S3ObjectStore implements ObjectStore {
   readonly name: string;
   readonly #client: S3Client;
   readonly #prefix: string;
@@ -42,7 +42,7 @@ export class S3Objects implements Objects {
     let token: string | undefined;
     while (found.size < limit) {
       const query: Record<string, string> = { 'list-type': '2', prefix, delimiter: '/' };
-      query['max-keys'] = String(Math.min(PAGE_KEYS, limit - found.size));
+      query['max-keys'] = String(Math.min(MAX_KEYS_PER_REQUEST, limit - found.size));
       if (token !== undefined) query['continuation-token'] = token;
       // "0" sorts right after "/", so this skips the content of a subdirectory.
       else if (last !== '') query['start-after'] = prefix + last.replace(/\/$/, '0');
@@ -51,7 +51,7 @@ export class S3Objects implements Objects {
       let isNested = false;
       for (const { name: key, size } of page.objects) {
         if (!key.startsWith(prefix))
-          throw this.#client.failure('listed', `the listing of ${prefix} contains the unexpected key ${key}`);
+          throw this.#client.operationError('listed', `the listing of ${prefix} contains the unexpected key ${key}`);
         // A server that ignores the delimiter returns the content of subdirectories.
         const name = key.slice(prefix.length).replace(/\/.*/s, '/');
         isNested = prefix + name !== key;
@@ -65,10 +65,10 @@ export class S3Objects implements Objects {
         continue;
       }
       ({ token } = page);
-      if (token === undefined || idleTokens.has(token) || idleTokens.add(token).size > MAX_IDLE_PAGES) {
+      if (token === undefined || idleTokens.has(token) || idleTokens.add(token).size > MAX_EMPTY_PAGES) {
         const hint =
           'the server must support ListObjectsV2. In a versioned bucket, add a lifecycle rule that removes expired delete markers';
-        throw this.#client.failure(
+        throw this.#client.operationError(
           'listed',
           'the listing is truncated, and the server did not return the next page',
           hint,
@@ -134,8 +134,8 @@ export class S3Objects implements Objects {
 
   async remove(names: readonly string[]): Promise<void> {
     const parse = (response: HttpResponse): true | undefined => isMissing(response) || parseSuccess(response);
-    for (let start = 0; start < names.length; start += PAGE_KEYS) {
-      const keys = names.slice(start, start + PAGE_KEYS).map(name => this.#prefix + name);
+    for (let start = 0; start < names.length; start += MAX_KEYS_PER_REQUEST) {
+      const keys = names.slice(start, start + MAX_KEYS_PER_REQUEST).map(name => this.#prefix + name);
       if (keys.length > 1 && (await this.#removeInBulk(keys))) continue;
       for (let i = 0; i < keys.length; i += PARALLEL_DELETES) {
         const some = keys.slice(i, i + PARALLEL_DELETES);
@@ -178,7 +178,7 @@ function validateRange({ headers, body }: HttpResponse, { offset, size }: ByteRa
   );
 }
 
-function parseListPage({ status, body }: HttpResponse): Page | undefined {
+function parseListPage({ status, body }: HttpResponse): ListingPage | undefined {
   const xml = body.toString();
   if (status !== 200 || !xml.includes('<ListBucketResult')) return undefined;
   // The API reference warns that a response with status 200 can contain invalid XML.

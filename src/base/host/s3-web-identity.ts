@@ -1,10 +1,10 @@
 /** Exchanges a web identity token, such as that of a Kubernetes service account, for temporary credentials. */
 
 import { DqliteError } from '../lib/errors.ts';
-import { validateKeys } from './s3-credentials.ts';
-import { xmlText, errorField, errorText, send, type HttpResponse } from './s3-http.ts';
+import { validateCredentials } from './s3-credentials.ts';
+import { xmlText, errorField, errorText, sendHttpRequest, type HttpResponse } from './s3-http.ts';
 import { readToken } from './s3-key-file.ts';
-import { systemText } from './system-text.ts';
+import { systemErrorText } from './system-text.ts';
 import { sleep } from './timers.ts';
 import type { Clock, S3Keys } from './types.ts';
 
@@ -34,9 +34,13 @@ export async function assumeRole(
     });
     const body = Buffer.from(form.toString());
     const headers = { 'Content-Type': 'application/x-www-form-urlencoded', 'Content-Length': body.length };
-    const outcome = await send({ origin: endpoint, method: 'POST', path: endpoint.pathname, headers, body }).catch(
-      systemText,
-    );
+    const outcome = await sendHttpRequest({
+      origin: endpoint,
+      method: 'POST',
+      path: endpoint.pathname,
+      headers,
+      body,
+    }).catch(systemErrorText);
     if (typeof outcome !== 'string' && outcome.status === 200) return parseStsCredentials(outcome, endpoint);
     const isTransient =
       typeof outcome === 'string' ||
@@ -64,7 +68,7 @@ function parseStsCredentials({ body }: HttpResponse, endpoint: URL): S3Keys {
   const [id, secret, session, expires] = ['AccessKeyId', 'SecretAccessKey', 'SessionToken', 'Expiration'].map(name =>
     xmlText(body.toString(), name)?.trim(),
   );
-  return validateKeys(
+  return validateCredentials(
     { id, secret, session, expires: new Date(expires ?? Number.NaN) },
     `the STS response from ${endpoint.host}`,
   );

@@ -5,16 +5,16 @@
 
 import type { MessagePort } from 'node:worker_threads';
 import {
-  errorOf,
-  failureOf,
-  perform,
-  RemoteObjects,
+  fromObjectFailure,
+  toObjectFailure,
+  performObjectRequest,
+  RemoteObjectStore,
   type ObjectFailure,
   type ObjectStoreRequest,
-  type Result,
+  type ObjectStoreResult,
 } from './object-requests.ts';
 import { Rpc } from './rpc.ts';
-import type { Objects } from './types.ts';
+import type { ObjectStore } from './types.ts';
 
 interface DirectoryService {
   /** Returns the error as data, because an RPC would lose the class of a FileError. */
@@ -22,24 +22,24 @@ interface DirectoryService {
     directory: string,
     request: ObjectStoreRequest,
     body: Uint8Array | undefined,
-  ): Promise<Result | { failure: ObjectFailure }>;
+  ): Promise<ObjectStoreResult | { failure: ObjectFailure }>;
 }
 
-function bytesOfResult(value: unknown): ArrayBuffer[] {
-  const { bytes } = value as Result;
+function resultTransferables(value: unknown): ArrayBuffer[] {
+  const { bytes } = value as ObjectStoreResult;
   return bytes === undefined ? [] : [bytes.buffer as ArrayBuffer];
 }
 
 /** Serves a child thread's directory requests in the parent thread. Returns a function that cancels those requests. */
-export function shareDirectories(port: MessagePort, open: (directory: string) => Promise<Objects>): () => void {
-  const stores = new Map<string, Promise<Objects>>();
-  const receive = new Rpc({ post: port.postMessage.bind(port) }, bytesOfResult).serve<DirectoryService>({
+export function shareDirectories(port: MessagePort, open: (directory: string) => Promise<ObjectStore>): () => void {
+  const stores = new Map<string, Promise<ObjectStore>>();
+  const receive = new Rpc({ post: port.postMessage.bind(port) }, resultTransferables).serve<DirectoryService>({
     async perform(directory, request, body) {
       try {
         if (!stores.has(directory)) stores.set(directory, open(directory));
-        return await perform(await stores.get(directory)!, request, body);
+        return await performObjectRequest(await stores.get(directory)!, request, body);
       } catch (error) {
-        return { failure: failureOf(error) };
+        return { failure: toObjectFailure(error) };
       }
     },
   });
@@ -52,13 +52,13 @@ export function shareDirectories(port: MessagePort, open: (directory: string) =>
 }
 
 /** Returns a function with which a child thread opens a directory through its parent thread. */
-export function useSharedDirectories(port: MessagePort): (directory: string) => Objects {
+export function useSharedDirectories(port: MessagePort): (directory: string) => ObjectStore {
   const parent = new Rpc<DirectoryService>({ post: port.postMessage.bind(port) });
   port.on('message', parent.receive);
   return directory =>
-    new RemoteObjects(directory, async (request, body) => {
+    new RemoteObjectStore(directory, async (request, body) => {
       const result = await parent.call('perform', directory, request, body);
-      if ('failure' in result) throw errorOf(result.failure);
+      if ('failure' in result) throw fromObjectFailure(result.failure);
       return result;
     });
 }

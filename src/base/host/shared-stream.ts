@@ -36,7 +36,7 @@ function sendBytes(port: ThreadPort, stream: number, bytes: Uint8Array): void {
 class Acknowledger {
   readonly #stream: number;
   readonly #port: ThreadPort;
-  #size = 0;
+  #unackedBytes = 0;
 
   constructor(stream: number, port: ThreadPort) {
     this.#stream = stream;
@@ -44,10 +44,10 @@ class Acknowledger {
   }
 
   add(size: number): void {
-    this.#size += size;
-    if (this.#size < MIN_ACK_BYTES) return;
-    this.#port.post({ kind: 'taken', stream: this.#stream, size: this.#size } satisfies StreamMessage);
-    this.#size = 0;
+    this.#unackedBytes += size;
+    if (this.#unackedBytes < MIN_ACK_BYTES) return;
+    this.#port.post({ kind: 'taken', stream: this.#stream, size: this.#unackedBytes } satisfies StreamMessage);
+    this.#unackedBytes = 0;
   }
 }
 
@@ -130,25 +130,24 @@ export class BorrowedStream implements ByteStream {
   readonly #id: number;
   readonly #port: ThreadPort;
   readonly #acknowledger: Acknowledger;
-  readonly #closed: () => void;
+  readonly #onClosed: () => void;
   readonly #emitter = new EventEmitter();
   /** Messages that have arrived but were not emitted yet. */
-  readonly #waiting = new Queue<Exclude<StreamMessage, { kind: 'taken' }>>();
-  /** Unacknowledged bytes. */
+  readonly #pendingMessages = new Queue<Exclude<StreamMessage, { kind: 'taken' }>>();
   #unackedBytes = 0;
   /** The callbacks of writes that have exceeded the limit. */
-  #writes: (() => void)[] = [];
+  #pendingWriteCallbacks: (() => void)[] = [];
   #isFlowing = false;
   #isScheduled = false;
   #hasEnded = false;
   destroyed = false;
 
-  constructor(id: number, peer: string, port: ThreadPort, closed: () => void) {
+  constructor(id: number, peer: string, port: ThreadPort, onClosed: () => void) {
     this.#id = id;
     this.peer = peer;
     this.#port = port;
     this.#acknowledger = new Acknowledger(id, port);
-    this.#closed = closed;
+    this.#onClosed = onClosed;
   }
 
   /**
@@ -168,13 +167,13 @@ export class BorrowedStream implements ByteStream {
     if (message.kind === 'taken') {
       this.#unackedBytes -= message.size;
       if (this.writableLength > 0) return;
-      for (const taken of this.#writes.splice(0)) taken();
+      for (const taken of this.#pendingWriteCallbacks.splice(0)) taken();
       return;
     }
     if (message.kind === 'end') this.#hasEnded = true;
     // Like a socket, still deliver buffered bytes after a clean end, but drop them after an error.
     if (message.kind === 'closed' && (message.reason !== undefined || !this.#hasEnded)) this.#close(message.reason);
-    else this.#waiting.push(message);
+    else this.#pendingMessages.push(message);
     this.#deliver();
   }
 
@@ -182,7 +181,7 @@ export class BorrowedStream implements ByteStream {
   write(bytes: Uint8Array, taken: () => void): void {
     if (this.destroyed) return;
     this.#unackedBytes += bytes.length;
-    if (this.writableLength > 0) this.#writes.push(taken);
+    if (this.writableLength > 0) this.#pendingWriteCallbacks.push(taken);
     else nextTick(taken);
     sendBytes(this.#port, this.#id, bytes);
   }
@@ -216,7 +215,7 @@ export class BorrowedStream implements ByteStream {
 
   #deliver(): void {
     while (this.#isFlowing && !this.#isScheduled && !this.destroyed) {
-      const message = this.#waiting.shift();
+      const message = this.#pendingMessages.shift();
       if (message === undefined) return;
       if (message.kind === 'bytes') {
         this.#acknowledger.add(message.bytes.length);
@@ -228,7 +227,7 @@ export class BorrowedStream implements ByteStream {
 
   #close(reason: string | undefined): void {
     this.destroyed = true;
-    this.#closed();
+    this.#onClosed();
     if (reason !== undefined && this.#emitter.listenerCount('error') > 0)
       this.#emitter.emit('error', new Error(reason));
     this.#emitter.emit('close');

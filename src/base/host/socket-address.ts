@@ -3,8 +3,8 @@
 import { randomBytes } from 'node:crypto';
 import type net from 'node:net';
 import { DqliteError } from '../lib/errors.ts';
-import { isServiceName, parseAddress, type ParsedAddress } from './address.ts';
-import { codeOf, systemText } from './system-text.ts';
+import { isSrvName, parseAddress, type ParsedAddress } from './address.ts';
+import { errorCodeOf, systemErrorText } from './system-text.ts';
 
 /** The maximum length of an abstract name in bytes, without the leading NUL. */
 const ABSTRACT_NAME_SIZE = 107;
@@ -20,18 +20,18 @@ const LISTEN_HINTS: Readonly<Record<string, string>> = {
 };
 
 export function listenError(address: string, error: Error): DqliteError {
-  const hint = LISTEN_HINTS[codeOf(error)] ?? 'choose another address';
-  return new DqliteError('IO', `cannot listen on ${address}: ${systemText(error)}`, { cause: error, hint });
+  const hint = LISTEN_HINTS[errorCodeOf(error)] ?? 'choose another address';
+  return new DqliteError('IO', `cannot listen on ${address}: ${systemErrorText(error)}`, { cause: error, hint });
 }
 
 /** Returns a hint for a failed connection to `address`, or undefined if its server may simply be down. */
 export function connectHint(address: string, error: unknown): string | undefined {
-  if (isServiceName(address)) return 'the SRV record was not found in DNS: correct its name, or use host:port';
+  if (isSrvName(address)) return 'the SRV record was not found in DNS: correct its name, or use host:port';
   const parsed = parseAddress(address);
   if (parsed.kind === 'tcp' && !address.endsWith(`:${parsed.port}`)) {
     return `${address} has no port and defaults to port ${parsed.port}: use host:port`;
   }
-  return codeOf(error) === 'ENOTFOUND' ? 'correct the host name, or use the IP address' : undefined;
+  return errorCodeOf(error) === 'ENOTFOUND' ? 'correct the host name, or use the IP address' : undefined;
 }
 
 /** Returns the options for Node's sockets. Throws DqliteError UNSUPPORTED where abstract sockets do not work. */
@@ -64,6 +64,6 @@ export function boundAddress(server: net.Server): string {
   return address.family === 'IPv6' ? `[${address.address}]:${address.port}` : `${address.address}:${address.port}`;
 }
 
-export function peerOf(socket: net.Socket): string {
+export function peerAddress(socket: net.Socket): string {
   return socket.remoteAddress === undefined ? 'a local socket' : `${socket.remoteAddress}:${socket.remotePort ?? 0}`;
 }

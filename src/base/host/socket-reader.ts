@@ -5,20 +5,20 @@
  */
 
 import net from 'node:net';
-import { copyOf } from '../lib/small-bytes.ts';
+import { pooledCopy } from '../lib/small-bytes.ts';
 
 type DataHandler = (bytes: Uint8Array) => void;
 
 export interface SocketReader {
   /** Returns the options for a socket that will connect. */
-  forConnecting(received: DataHandler): { readonly onread?: net.OnReadOpts };
+  connectOptions(received: DataHandler): { readonly onread?: net.OnReadOpts };
   /** Returns the socket to use for a connection that a server has accepted and paused. Starts reading. */
   accept(accepted: net.Socket, options: net.SocketConstructorOpts, received: DataHandler): net.Socket;
 }
 
 /** Reads through Node's stream layer, which emits the bytes as `data` events. */
 export const streamReader: SocketReader = {
-  forConnecting: () => ({}),
+  connectOptions: () => ({}),
   accept: accepted => accepted.resume(),
 };
 
@@ -27,7 +27,7 @@ const readBuffer = new Uint8Array(64 * 1024);
 
 function onreadOptions(received: DataHandler): net.OnReadOpts {
   const callback = (size: number): boolean => {
-    received(copyOf(readBuffer.subarray(0, size)));
+    received(pooledCopy(readBuffer.subarray(0, size)));
     return true;
   };
   return { buffer: readBuffer, callback };
@@ -39,7 +39,7 @@ function onreadOptions(received: DataHandler): net.OnReadOpts {
  * field is missing, it falls back to `streamReader`.
  */
 export const sharedBufferReader: SocketReader = {
-  forConnecting: received => ({ onread: onreadOptions(received) }),
+  connectOptions: received => ({ onread: onreadOptions(received) }),
   accept(accepted, options, received) {
     const owner = accepted as unknown as { _handle?: object | null };
     const handle = owner._handle;

@@ -16,7 +16,7 @@ export function stderrLogger(level: LogLevel, name?: string): Logger {
     return (fields, message) => {
       let line = `time=${new Date().toISOString()} level=${own}${name === undefined ? '' : ` name=${name}`} msg=${quoteIfNeeded(message)}`;
       for (const [key, value] of Object.entries(fields)) {
-        if (value !== undefined) line += ` ${key}=${quoteIfNeeded(textOf(value))}`;
+        if (value !== undefined) line += ` ${key}=${quoteIfNeeded(formatValue(value))}`;
       }
       writeLine(line);
     };
@@ -42,7 +42,7 @@ function writeLine(line: string): void {
   if (rest.length > 0) console.error('%s', rest.toString().slice(0, -1));
 }
 
-function textOf(value: unknown): string {
+function formatValue(value: unknown): string {
   if (value instanceof Error) return value.stack ?? value.message;
   if (typeof value === 'string') return value;
   return toJson(value) ?? '';

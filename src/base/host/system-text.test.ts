@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import net, { type LookupFunction } from 'node:net';
 import { test } from 'node:test';
-import { systemText } from './system-text.ts';
+import { systemErrorText } from './system-text.ts';
 
 test('reports the underlying error when connecting fails for every address of a host name', async () => {
   const server = net.createServer().listen(0, '127.0.0.1');
@@ -15,5 +15,5 @@ test('reports the underlying error when connecting fails for every address of a 
   const socket = net.connect({ host: 'several.example', port, lookup, autoSelectFamily: true });
   const [error] = (await once(socket, 'error')) as [Error];
   assert.ok(error instanceof AggregateError, String(error));
-  assert.equal(systemText(error), 'connection refused (ECONNREFUSED)');
+  assert.equal(systemErrorText(error), 'connection refused (ECONNREFUSED)');
 });

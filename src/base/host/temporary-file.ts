@@ -13,7 +13,7 @@ import { FileError, type TemporaryFile } from './types.ts';
 /** Caps the disk reserve. Temporary files are short-lived, so they may use more of a large disk than an archive may. */
 const MAX_RESERVED_BYTES = 4096 * MIB;
 /** Free space is checked whenever a file has grown by this much. */
-const CHECK_BYTES = 4 * MIB;
+const SPACE_CHECK_INTERVAL_BYTES = 4 * MIB;
 
 /** Returns the directory for temporary files of a process without a data directory: `TMPDIR`, or the system's default. */
 export const temporaryDirectory = (): string => os.tmpdir();
@@ -21,18 +21,18 @@ export const temporaryDirectory = (): string => os.tmpdir();
 /** An unlinked temporary file. Node closes a worker's descriptors when it exits, so a terminated thread leaks no file. */
 export class NodeTemporaryFile extends NodeBlockingFile implements TemporaryFile {
   /** How much the file may grow without another check of the free space. */
-  #allowedBytes = 0;
+  #bytesUntilSpaceCheck = 0;
 
   constructor(directory: string) {
     super({ descriptor: openUnlinked(directory), path: directory });
   }
 
   reserve(size: number): void {
-    if (size > this.#allowedBytes) {
+    if (size > this.#bytesUntilSpaceCheck) {
       this.#checkSpace();
-      this.#allowedBytes = CHECK_BYTES;
+      this.#bytesUntilSpaceCheck = SPACE_CHECK_INTERVAL_BYTES;
     }
-    this.#allowedBytes -= size;
+    this.#bytesUntilSpaceCheck -= size;
   }
 
   close(): void {
@@ -45,7 +45,7 @@ export class NodeTemporaryFile extends NodeBlockingFile implements TemporaryFile
 
   #checkSpace(): void {
     const directory = this.handle.path;
-    const { freeBytes, totalBytes } = this.call(() => diskSpaceSync(directory));
+    const { freeBytes, totalBytes } = this.withFileErrors(() => diskSpaceSync(directory));
     const reserved = Math.min(reservedBytes(totalBytes), MAX_RESERVED_BYTES);
     if (freeBytes >= reserved) return;
     const reason = `the last ${Math.ceil(reserved / MIB)} MiB of the disk are reserved for the log and snapshots`;

@@ -4,7 +4,7 @@
  */
 
 import { messageOf } from '../lib/errors.ts';
-import { codeOf } from './system-text.ts';
+import { errorCodeOf } from './system-text.ts';
 
 /** How Node.js was started: `process.execArgv` and `process.env`. */
 export interface NodeProcessOptions {
@@ -36,7 +36,7 @@ export function threadOptions({ execArgv, env }: NodeProcessOptions): string[] |
 
 /** Removes the process-wide option that made a worker fail to start. Returns undefined if the error has another cause. */
 export function withoutRejectedOption(options: readonly string[], refusal: unknown): string[] | undefined {
-  if (codeOf(refusal) !== 'ERR_WORKER_INVALID_EXEC_ARGV') return undefined;
+  if (errorCodeOf(refusal) !== 'ERR_WORKER_INVALID_EXEC_ARGV') return undefined;
   const named = new Set(messageOf(refusal).match(/--?[\w-]+/g));
   const others = options.filter(option => !named.has(/^[\w-]+/.exec(option)![0]));
   return others.length < options.length ? others : undefined;

@@ -12,16 +12,15 @@ import {
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import { shareDirectories } from './shared-directories.ts';
 import { cpuTimeMs } from './cpu-time.ts';
-import { codeOf } from './system-text.ts';
+import { errorCodeOf } from './system-text.ts';
 import { threadOptions, withoutRejectedOption } from './thread-options.ts';
-import type { Objects, Thread, ThreadHandlers, ThreadProgram, Threads } from './types.ts';
+import type { ObjectStore, Thread, ThreadHandlers, ThreadProgram, Threads } from './types.ts';
 
-/** What a new worker needs to start. */
-export interface ThreadStart {
+export interface ThreadStartData {
   readonly module: string;
   readonly isBackground: boolean;
   /** Shared memory that receives the thread's operating system id. */
-  readonly number: Int32Array;
+  readonly osThreadId: Int32Array;
   /** See `ThreadProgram.borrowsDirectories`. */
   readonly directories: MessagePort | undefined;
 }
@@ -39,18 +38,18 @@ const SMALL_HEAP = { maxYoungGenerationSizeMb: 6 };
 const ENTRY_MODULE = './dqlite-node-thread.js';
 
 export class NodeThreads implements Threads {
-  readonly #openDirectory: ((directory: string) => Promise<Objects>) | undefined;
+  readonly #openDirectory: ((directory: string) => Promise<ObjectStore>) | undefined;
 
-  constructor(openDirectory?: (directory: string) => Promise<Objects>) {
+  constructor(openDirectory?: (directory: string) => Promise<ObjectStore>) {
     this.#openDirectory = openDirectory;
   }
 
   start(program: ThreadProgram, handlers: ThreadHandlers): Thread {
     const { module, isBackground = false, hasSmallHeap = false, keepsProcess = false } = program;
-    const number = new Int32Array(new SharedArrayBuffer(4));
+    const osThreadId = new Int32Array(new SharedArrayBuffer(4));
     const open = program.borrowsDirectories === true ? this.#openDirectory : undefined;
     const channel = open && new MessageChannel();
-    const workerData: ThreadStart = { module, isBackground, number, directories: channel?.port2 };
+    const workerData: ThreadStartData = { module, isBackground, osThreadId, directories: channel?.port2 };
     const worker = newWorker({
       name: 'dqlite-node',
       workerData,
@@ -76,7 +75,7 @@ export class NodeThreads implements Threads {
         stopSharing?.();
         void worker.terminate();
       },
-      computedMs: () => cpuTimeMs(Atomics.load(number, 0)),
+      computedMs: () => cpuTimeMs(Atomics.load(osThreadId, 0)),
     };
   }
 }
@@ -111,7 +110,7 @@ function newWorker(options: WorkerOptions): Worker {
 }
 
 function workerStartError(error: unknown): unknown {
-  if (codeOf(error) !== 'ERR_ACCESS_DENIED') return error;
+  if (errorCodeOf(error) !== 'ERR_ACCESS_DENIED') return error;
   return new DqliteError('CONFIGURATION', `this process is not allowed to start worker threads: ${messageOf(error)}`, {
     cause: error,
     hint: 'start Node.js with --allow-worker',

@@ -9,7 +9,7 @@ const DURATION =
   /(\d+(?:\.\d+)?|an?(?= )) ?(s(?:ec(?:ond)?s?)?|m(?:in(?:ute)?s?)?|h(?:(?:ou)?rs?)?|d(?:ays?)?|w(?:eeks?)?)(?![a-z]) ?/giy;
 
 /** UTC offsets of time zone abbreviations, in minutes. Ambiguous abbreviations, such as CST, IST and BST, are omitted. */
-const ZONES: Readonly<Record<string, number>> = {
+const ZONE_OFFSET_MINUTES: Readonly<Record<string, number>> = {
   ...{ z: 0, ut: 0, utc: 0, gmt: 0, wet: 0, west: 60, cet: 60, cest: 120, eet: 120, eest: 180 },
   ...{ edt: -240, est: -300, cdt: -300, mdt: -360, mst: -420, pdt: -420, pst: -480 },
 };
@@ -31,7 +31,7 @@ const TIME_PATTERNS = [
 /** Matches a UTC offset, optionally followed by the zone name that Go and JavaScript print. */
 const OFFSET = /^(?:utc|gmt)?([+-])(\d\d?)(?::?([0-5]\d))?(?: [a-z]+| ?\(.*\)| ?\[.*\])?$/i;
 
-const TIME_FORMS = '2026-12-24T09:30, "2026-12-24 09:30:00 +0100" or @1798104600';
+const TIME_EXAMPLES = '2026-12-24T09:30, "2026-12-24 09:30:00 +0100" or @1798104600';
 
 /** Returns the offset from UTC that a zone has at a time, in milliseconds. */
 type Zone = (ms: number) => number;
@@ -45,9 +45,9 @@ const localZone: Zone = ms => -new Date(ms).getTimezoneOffset() * MINUTE_MS;
 export function parseRestorePoint(text: string, option: string, nowMs: number, skewMs = 0): Date | number {
   const word = normalizeText(text);
   if (/^\d{1,15}$/.test(word)) return Number(word);
-  const ms = relativeMs(word, nowMs) ?? absoluteMs(word, option, nowMs);
+  const ms = parseRelativeTime(word, nowMs) ?? parseAbsoluteTime(word, option, nowMs);
   if (ms === undefined || Number.isNaN(new Date(ms).getTime())) {
-    const forms = `"10 minutes ago", 09:30, ${TIME_FORMS}`;
+    const forms = `"10 minutes ago", 09:30, ${TIME_EXAMPLES}`;
     throw new DqliteError('USAGE', `${option} must be a log index or a time, such as ${forms}, not "${text}"`);
   }
   if (ms > nowMs + skewMs) {
@@ -59,9 +59,9 @@ export function parseRestorePoint(text: string, option: string, nowMs: number, s
 
 /** Parses a time with a date, which may be in the future. Throws DqliteError USAGE. */
 export function parseTime(text: string, option: string): Date {
-  const time = new Date(absoluteMs(normalizeText(text), option, undefined) ?? Number.NaN);
+  const time = new Date(parseAbsoluteTime(normalizeText(text), option, undefined) ?? Number.NaN);
   if (!Number.isNaN(time.getTime())) return time;
-  throw new DqliteError('USAGE', `${option} must be a time, such as ${TIME_FORMS}, not "${text}"`);
+  throw new DqliteError('USAGE', `${option} must be a time, such as ${TIME_EXAMPLES}, not "${text}"`);
 }
 
 /** Returns local time with its offset, in a form that the functions above accept. */
@@ -75,7 +75,7 @@ const offsetText = (ms: number): string => `${ms < 0 ? '-' : '+'}${new Date(Math
 
 const normalizeText = (text: string): string => text.trim().replaceAll(/\s+/g, ' ').replaceAll('\u2212', '-');
 
-function relativeMs(word: string, nowMs: number): number | undefined {
+function parseRelativeTime(word: string, nowMs: number): number | undefined {
   if (word.toLowerCase() === 'now') return nowMs;
   const duration = word.replace(/ ago$/i, '');
   const parts = [...duration.matchAll(DURATION)];
@@ -96,7 +96,7 @@ function matchFirst(
 }
 
 /** Parses an absolute time to Unix milliseconds. If `nowMs` is set, a time of day without a date means today. */
-function absoluteMs(word: string, option: string, nowMs: number | undefined): number | undefined {
+function parseAbsoluteTime(word: string, option: string, nowMs: number | undefined): number | undefined {
   if (/^@\d+(?:\.\d+)?$/.test(word)) return Math.round(Number(word.slice(1)) * 1000);
   if (/^\d\d?[-/.]\d\d?[-/.]\d{2,4}\b/.test(word)) {
     throw new DqliteError('USAGE', `${option}: the order of day and month in "${word}" is ambiguous: use YYYY-MM-DD`);
@@ -106,7 +106,7 @@ function absoluteMs(word: string, option: string, nowMs: number | undefined): nu
   if (date === undefined && (clock === undefined || nowMs === undefined || WEEKDAY.test(word))) return undefined;
   // 2026-12-24-09 is more likely a mistyped time than a date with an offset.
   if (clock === undefined && /^-\d\d?$/.test(afterClock)) return undefined;
-  const zone = zoneOf(afterClock.trim(), option);
+  const zone = parseZone(afterClock.trim(), option);
   if (zone === undefined) return undefined;
   const dayMs = date === undefined ? Math.floor((nowMs! + zone(nowMs!)) / DAY_MS) * DAY_MS : midnightMs(date);
   const wallMs = dayMs + (clock === undefined ? 0 : sinceMidnightMs(clock));
@@ -147,7 +147,7 @@ function sinceMidnightMs({
   );
 }
 
-function zoneOf(text: string, option: string): Zone | undefined {
+function parseZone(text: string, option: string): Zone | undefined {
   if (text === '') return localZone;
   const [, sign, hours, minutes = '0'] = OFFSET.exec(text) ?? [];
   if (sign !== undefined) {
@@ -155,7 +155,8 @@ function zoneOf(text: string, option: string): Zone | undefined {
       ? undefined
       : () => Number(`${sign}1`) * (Number(hours) * 60 + Number(minutes)) * MINUTE_MS;
   }
-  if (Object.hasOwn(ZONES, text.toLowerCase())) return () => ZONES[text.toLowerCase()]! * MINUTE_MS;
+  if (Object.hasOwn(ZONE_OFFSET_MINUTES, text.toLowerCase()))
+    return () => ZONE_OFFSET_MINUTES[text.toLowerCase()]! * MINUTE_MS;
   const zone = /^\w+\/[\w/+-]+$/.test(text) ? namedZone(text) : undefined;
   if (zone !== undefined || !/^[a-z][\w/]+$/i.test(text)) return zone;
   const advice = 'use an offset such as +01:00, or a name such as Europe/Berlin';

@@ -8,7 +8,7 @@ export function sleep(clock: Clock, delayMs: number, keepsProcess = false): Prom
 }
 
 /** Settles like `work`, or resolves with undefined after `limitMs`. The work itself continues. */
-export function within<T>(
+export function waitAtMost<T>(
   clock: Clock,
   limitMs: number,
   work: Promise<T>,
@@ -22,7 +22,7 @@ export function within<T>(
 }
 
 /** Calls back repeatedly until the timer is canceled. Keeps the process alive meanwhile. */
-export function every(clock: Clock, intervalMs: number, callback: () => void): Timer {
+export function repeatEvery(clock: Clock, intervalMs: number, callback: () => void): Timer {
   const tick = (): void => {
     timer = clock.setTimer(intervalMs, tick, true);
     callback();

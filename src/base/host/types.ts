@@ -3,7 +3,7 @@
  * the simulator can run whole nodes with its own time, disks and networks. `base/host/node.ts` has the real ones.
  */
 
-import type { BlockingFile, OpenBlocking } from '../lib/blocking-file.ts';
+import type { BlockingFile, OpenBlockingFile } from '../lib/blocking-file.ts';
 
 /** The authenticated role of a connection's peer. */
 export type PeerKind = 'member' | 'client';
@@ -100,7 +100,7 @@ export interface Files {
   /** Renames a file, replacing any existing file at `to`. Durable after `syncDirectory`. */
   rename(from: string, to: string): Promise<void>;
   /** Like `rename`, but rejects with EEXIST if the new name is taken. */
-  renameToNew?(from: string, to: string): Promise<void>;
+  renameNoReplace?(from: string, to: string): Promise<void>;
   /** Returns the file type without following symbolic links, or undefined if the path does not exist. */
   kindOf?(path: string): Promise<'file' | 'directory' | 'other' | undefined>;
   /** Returns the stamps of the files in a directory that have one of these names, or whose name passes the test. */
@@ -127,7 +127,7 @@ export interface DirectoryLock {
 }
 
 /** A directory path or an S3 bucket. */
-export type ObjectsLocation = string | S3Location;
+export type ObjectStoreLocation = string | S3Location;
 
 export interface S3Location {
   /** `s3://bucket/path` */
@@ -193,7 +193,7 @@ export interface WriteOptions {
  * concurrently. They retry transient failures, and reject with DqliteError or `FileError`.
  * `test/support/archive/object-store.ts` checks this contract.
  */
-export interface Objects {
+export interface ObjectStore {
   /** The location, for messages. It contains no credentials. */
   readonly name: string;
   /**
@@ -342,7 +342,7 @@ export interface Credentials {
   /** Returns options for `tls.connect` to a host. */
   client(host: string): object;
   /** Returns whether peers that connect to `host` can accept this certificate. */
-  mayServe(host: string): boolean;
+  isValidForHost(host: string): boolean;
   /** Identifies the peer of a `tls.TLSSocket`. Throws an Error with the reason if the peer must be rejected. */
   identify(socket: object): Pick<Connection, 'kind' | 'client'>;
   /**
@@ -350,7 +350,7 @@ export interface Credentials {
    * of the secret whose certificate the server presented, because the server accepts those. Returns undefined if they
    * are the current ones. Call this after `identify`.
    */
-  matchingServer(server: object): Credentials | undefined;
+  credentialsForServer(server: object): Credentials | undefined;
   /**
    * Returns whether the owner of other credentials is a member or a client; undefined if it would be rejected. Only the
    * simulator uses this.
@@ -361,9 +361,9 @@ export interface Credentials {
 export interface EncryptionOptions {
   readonly credentials: Credentials;
   /** Called for each connection that ends during its TLS handshake. */
-  readonly onRefused: (peer: string, reason: string) => void;
+  readonly onHandshakeFailed: (peer: string, reason: string) => void;
   /** Returns whether to fall back to plain text if the server does not speak TLS, as during a migration to TLS. */
-  readonly mayBePlain: () => boolean;
+  readonly allowsPlainText: () => boolean;
 }
 
 export interface EncryptedNet extends Net {
@@ -405,13 +405,13 @@ export interface ThreadHandlers {
 }
 
 /** One end of a channel, which can itself be sent to another thread: a `MessagePort` of Node.js. */
-interface MovablePort {
+interface TransferablePort {
   postMessage(message: unknown): void;
   close(): void;
 }
 
 export interface Thread extends ThreadPort {
-  post(message: unknown, transferred?: readonly (ArrayBuffer | MovablePort)[]): void;
+  post(message: unknown, transferred?: readonly (ArrayBuffer | TransferablePort)[]): void;
   /** Distinguishes the threads of this process. */
   readonly id: number;
   /** Returns the thread's CPU time, like `ThreadHost.computedMs`. Only differences are meaningful. */
@@ -455,9 +455,9 @@ export interface Host {
   /** Creates a temporary file on the file system that contains `directory`. Throws `FileError`. */
   readonly temporaryFile?: ((directory: string) => TemporaryFile) | undefined;
   /** Returns access to a file that another thread of this process keeps open. */
-  readonly blockingFile: OpenBlocking;
+  readonly blockingFile: OpenBlockingFile;
   /** Opens an object store. Rejects with DqliteError CONFIGURATION. */
-  objectsAt(location: ObjectsLocation): Promise<Objects>;
+  objectsAt(location: ObjectStoreLocation): Promise<ObjectStore>;
   readonly net: Net;
   readonly threads: Threads;
   /** Undefined if memory use cannot be measured, as in the simulator. */

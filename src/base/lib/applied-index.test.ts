@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { AppliedIndex } from './applied-index.ts';
+import { AppliedIndexWaiters } from './applied-index.ts';
 
 test('a wait for a log index ends exactly once: when the entry is applied, on timeout, or on close', () => {
   const timers = new Map<number, () => void>();
@@ -9,7 +9,7 @@ test('a wait for a log index ends exactly once: when the entry is applied, on ti
     return { cancel: () => void timers.delete(delayMs) };
   };
   let current = 3;
-  const applied = new AppliedIndex({ setTimer }, () => current);
+  const applied = new AppliedIndexWaiters({ setTimer }, () => current);
   const ended: string[] = [];
   const wait = (index: number, timeoutMs: number): void =>
     applied.wait(index, timeoutMs, isApplied => ended.push(`${index} ${isApplied}`));

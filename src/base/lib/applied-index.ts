@@ -9,15 +9,15 @@ interface Waiter {
   readonly wake: () => void;
 }
 
-export class AppliedIndex {
+export class AppliedIndexWaiters {
   readonly #clock: Timers;
-  readonly #current: () => number;
+  readonly #currentIndex: () => number;
   readonly #waiters = new Set<Waiter>();
 
   /** `current` returns the last applied index. */
-  constructor(clock: Timers, current: () => number) {
+  constructor(clock: Timers, currentIndex: () => number) {
     this.#clock = clock;
-    this.#current = current;
+    this.#currentIndex = currentIndex;
   }
 
   /** The highest index that a caller is waiting for, or 0 if no caller is waiting. */
@@ -29,13 +29,13 @@ export class AppliedIndex {
 
   /** Calls `done` exactly once, possibly synchronously. Its argument is true if the entry was applied before the timeout. */
   wait(index: number, timeoutMs: number, done: (isApplied: boolean) => void): void {
-    if (this.#current() >= index || timeoutMs <= 0) return done(this.#current() >= index);
+    if (this.#currentIndex() >= index || timeoutMs <= 0) return done(this.#currentIndex() >= index);
     const waiter: Waiter = {
       index,
       wake: () => {
         timer.cancel();
         this.#waiters.delete(waiter);
-        done(this.#current() >= index);
+        done(this.#currentIndex() >= index);
       },
     };
     const timer = this.#clock.setTimer(timeoutMs, waiter.wake);
@@ -44,7 +44,7 @@ export class AppliedIndex {
 
   /** Must be called whenever the applied index advances. */
   notifyAdvanced(): void {
-    for (const { index, wake } of this.#waiters) if (index <= this.#current()) wake();
+    for (const { index, wake } of this.#waiters) if (index <= this.#currentIndex()) wake();
   }
 
   /** Ends all waits, because no more entries will be applied. */

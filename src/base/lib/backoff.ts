@@ -8,6 +8,6 @@ export interface Backoff {
 }
 
 /** Returns the delay before a retry. `attempt` counts from 0. */
-export function delayOf({ firstMs, maxMs, growth = 2 }: Backoff, attempt: number): number {
+export function backoffDelayMs({ firstMs, maxMs, growth = 2 }: Backoff, attempt: number): number {
   return Math.min(firstMs * growth ** attempt, maxMs);
 }

@@ -17,4 +17,4 @@ export interface BlockingFile {
   freeBytes(): number;
 }
 
-export type OpenBlocking = (handle: FileHandle) => BlockingFile;
+export type OpenBlockingFile = (handle: FileHandle) => BlockingFile;

@@ -99,7 +99,7 @@ export class ByteQueue {
   }
 
   /** Consumes up to `size` bytes from the first chunk, and returns them as a view. Returns undefined if the queue is empty. */
-  takeSome(size: number): Uint8Array | undefined {
+  takeUpTo(size: number): Uint8Array | undefined {
     const first = this.#blocks.peek();
     if (first === undefined || this.#size === 0) return undefined;
     return this.take(Math.min(size, first.end - this.#consumed));

@@ -26,7 +26,7 @@ export class DecodeError extends Error {
 }
 
 // `ignoreBOM` keeps a byte order mark at the start of a string as a character.
-const utf8 = new TextDecoder('utf-8', { ignoreBOM: true });
+const utf8Decoder = new TextDecoder('utf-8', { ignoreBOM: true });
 const utf8Encoder = new TextEncoder();
 
 export function encodeUtf8(text: string): Uint8Array {
@@ -34,7 +34,7 @@ export function encodeUtf8(text: string): Uint8Array {
 }
 
 export function decodeUtf8(bytes: Uint8Array): string {
-  return utf8.decode(bytes);
+  return utf8Decoder.decode(bytes);
 }
 
 export function encodeHex(bytes: Uint8Array): string {
@@ -60,7 +60,7 @@ export function textLength(bytes: Uint8Array, offset: number, end: number): numb
 }
 
 /** Scratch space for decoding 64-bit values. Creating a DataView per message would cost more than reading a short message. */
-const word = new DataView(new ArrayBuffer(WORD_SIZE));
+const scratchWord = new DataView(new ArrayBuffer(WORD_SIZE));
 
 export class Reader {
   readonly bytes: Uint8Array;
@@ -101,15 +101,15 @@ export class Reader {
   }
 
   uint64(what: string): bigint {
-    return this.#word(what).getBigUint64(0, true);
+    return this.#readWord(what).getBigUint64(0, true);
   }
 
   int64(what: string): bigint {
-    return this.#word(what).getBigInt64(0, true);
+    return this.#readWord(what).getBigInt64(0, true);
   }
 
   double(what: string): number {
-    return this.#word(what).getFloat64(0, true);
+    return this.#readWord(what).getFloat64(0, true);
   }
 
   /** Reads a 64-bit count, index or size, which must be a safe integer. */
@@ -139,11 +139,11 @@ export class Reader {
     return decodeUtf8(this.textBytes(what));
   }
 
-  #word(what: string): DataView {
+  #readWord(what: string): DataView {
     const start = this.skip(8, what);
-    word.setUint32(0, uint32At(this.bytes, start), true);
-    word.setUint32(4, uint32At(this.bytes, start + 4), true);
-    return word;
+    scratchWord.setUint32(0, uint32At(this.bytes, start), true);
+    scratchWord.setUint32(4, uint32At(this.bytes, start + 4), true);
+    return scratchWord;
   }
 }
 
@@ -198,7 +198,7 @@ export class Writer {
   }
 
   /** Writes 64 bits as two halves. */
-  words(low: number, high: number): void {
+  uint32Pair(low: number, high: number): void {
     this.reserve(8);
     this.view.setInt32(this.offset, low, true);
     this.view.setInt32(this.offset + 4, high, true);
@@ -207,7 +207,7 @@ export class Writer {
 
   /** Writes a non-negative safe integer as 64 bits. */
   safeUint64(value: number): void {
-    this.words(value >>> 0, Math.floor(value / 4294967296));
+    this.uint32Pair(value >>> 0, Math.floor(value / 4294967296));
   }
 
   double(value: number): void {
@@ -265,7 +265,7 @@ export class Writer {
   }
 
   /** Switches to a new buffer, because views of the old one are still in use. */
-  renew(size: number = 64 * 1024): void {
+  replaceBuffer(size: number = 64 * 1024): void {
     this.bytes = new Uint8Array(size);
     this.view = new DataView(this.bytes.buffer);
     this.offset = 0;

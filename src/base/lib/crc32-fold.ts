@@ -17,25 +17,25 @@ const DEGREE = 137;
 /** Bytes per degree of Q in the first pass. A larger value leaves more of a page unfolded; a smaller one stalls loads. */
 const SCALE = 4;
 /** The exponents of the other terms of Q. */
-const TERMS = [84, 80, 70, 29, 8, 0];
+const TERM_EXPONENTS = [84, 80, 70, 29, 8, 0];
 /** Blocks per loop iteration. At most 13, so that an iteration does not read what it writes. */
 const BLOCKS_PER_STEP = 8;
 const STEP_SIZE = BLOCKS_PER_STEP * BLOCK_SIZE;
 /** The size of the remaining data after the first pass, and after the second. */
-const REST_SIZE = Math.ceil((DEGREE * SCALE) / STEP_SIZE) * STEP_SIZE;
+const REMAINDER_SIZE = Math.ceil((DEGREE * SCALE) / STEP_SIZE) * STEP_SIZE;
 const FOLDED_SIZE = Math.ceil(DEGREE / BLOCK_SIZE) * BLOCK_SIZE;
 /** The maximum input per call. A typical log batch fits. */
 const MAX_SIZE = 120 * 1024;
 
 // Offsets in the module's memory. Zeros precede the input of each pass, because nothing is added to its first blocks.
-const DATA_AT = REST_SIZE;
-const REST_AT = DATA_AT + MAX_SIZE + FOLDED_SIZE;
-const FOLDED_AT = REST_AT + REST_SIZE;
-const PAGES = Math.ceil((FOLDED_AT + FOLDED_SIZE) / 65536);
+const DATA_OFFSET = REMAINDER_SIZE;
+const REMAINDER_OFFSET = DATA_OFFSET + MAX_SIZE + FOLDED_SIZE;
+const FOLDED_OFFSET = REMAINDER_OFFSET + REMAINDER_SIZE;
+const WASM_MEMORY_PAGES = Math.ceil((FOLDED_OFFSET + FOLDED_SIZE) / 65536);
 
 interface FoldModule {
   readonly memory: { readonly buffer: ArrayBuffer };
-  /** Folds `size + REST_SIZE` bytes from `DATA_AT` to `FOLDED_AT`. */
+  /** Folds `size + REST_SIZE` bytes from `DATA_OFFSET` to `FOLDED_OFFSET`. */
   fold(size: number): void;
 }
 
@@ -45,11 +45,11 @@ interface WebAssemblyObject {
   readonly Instance: new (module: object) => { readonly exports: FoldModule };
 }
 
-export class Fold {
+export class CrcFolder {
   /** The minimum input size. Table lookups are faster for shorter data. */
-  static readonly MIN_SIZE: number = REST_SIZE + STEP_SIZE;
+  static readonly MIN_SIZE: number = REMAINDER_SIZE + STEP_SIZE;
 
-  /** The folded result, which has the same CRC as the input that `next` last consumed. */
+  /** The folded result, which has the same CRC as the input that `foldPrefix` last consumed. */
   readonly folded: DataView;
   readonly #module: FoldModule;
   readonly #memory: Uint8Array;
@@ -59,15 +59,15 @@ export class Fold {
     this.#module = module;
     this.#memory = new Uint8Array(module.memory.buffer);
     this.#view = new DataView(module.memory.buffer);
-    this.folded = new DataView(module.memory.buffer, FOLDED_AT, FOLDED_SIZE);
+    this.folded = new DataView(module.memory.buffer, FOLDED_OFFSET, FOLDED_SIZE);
   }
 
   /** Returns undefined without WebAssembly, without SIMD, or without address space for the memory. */
-  static create(): Fold | undefined {
+  static create(): CrcFolder | undefined {
     const { WebAssembly } = globalThis as unknown as { readonly WebAssembly?: WebAssemblyObject };
     if (WebAssembly === undefined) return undefined;
     try {
-      return new Fold(new WebAssembly.Instance(new WebAssembly.Module(assemble())).exports);
+      return new CrcFolder(new WebAssembly.Instance(new WebAssembly.Module(assembleModule())).exports);
     } catch {
       return undefined;
     }
@@ -77,12 +77,12 @@ export class Fold {
    * Folds a prefix of `bytes`, which must have at least `MIN_SIZE` bytes, and returns the size of that prefix. `crc` is the CRC
    * of all preceding data.
    */
-  next(bytes: Uint8Array, crc: number): number {
+  foldPrefix(bytes: Uint8Array, crc: number): number {
     const size = Math.min(bytes.length - (bytes.length % STEP_SIZE), MAX_SIZE);
-    this.#memory.set(size === bytes.length ? bytes : bytes.subarray(0, size), DATA_AT);
+    this.#memory.set(size === bytes.length ? bytes : bytes.subarray(0, size), DATA_OFFSET);
     // XOR the preceding data's CRC into the first four bytes, which is equivalent to prepending that data.
-    this.#view.setInt32(DATA_AT, this.#view.getInt32(DATA_AT) ^ crc);
-    this.#module.fold(size - REST_SIZE);
+    this.#view.setInt32(DATA_OFFSET, this.#view.getInt32(DATA_OFFSET) ^ crc);
+    this.#module.fold(size - REMAINDER_SIZE);
     return size;
   }
 }
@@ -91,7 +91,7 @@ export class Fold {
 
 const I32 = 0x7f;
 const V128 = 0x7b;
-const EMPTY = 0x40;
+const EMPTY_BLOCK_TYPE = 0x40;
 const LOOP = 0x03;
 const END = 0x0b;
 const BRANCH_IF = 0x0d;
@@ -110,16 +110,16 @@ const ALIGNMENT = 0;
 const [SIZE, OFFSET, ZERO, ZEROS] = [0, 1, 2, 3];
 
 const memoryOperand = (offset: number): number[] => [ALIGNMENT, ...leb128(offset)];
-const blocksIn = (size: number): number[] => Array.from({ length: size / BLOCK_SIZE }, (_, i) => i * BLOCK_SIZE);
+const blockOffsets = (size: number): number[] => Array.from({ length: size / BLOCK_SIZE }, (_, i) => i * BLOCK_SIZE);
 
 /** Emits code that XORs a block with the earlier blocks that fold into it. The block is at `from` plus the local `base`. */
 function emitXorSum(base: number, from: number, scale: number): number[] {
   const load = (offset: number): number[] => [LOCAL_GET, base, ...LOAD, ...memoryOperand(offset)];
-  return [...load(from), ...TERMS.flatMap(term => [...load(from - scale * (DEGREE - term)), ...XOR])];
+  return [...load(from), ...TERM_EXPONENTS.flatMap(term => [...load(from - scale * (DEGREE - term)), ...XOR])];
 }
 
 function emitFold(base: number, from: number, size: number, scale: number): number[] {
-  return blocksIn(size).flatMap(block => [
+  return blockOffsets(size).flatMap(block => [
     LOCAL_GET,
     base,
     ...emitXorSum(base, from + block, scale),
@@ -130,39 +130,39 @@ function emitFold(base: number, from: number, size: number, scale: number): numb
 
 /** Emits code that moves the remaining blocks to `to`, and zeroes the originals so that they do not fold into later blocks. */
 function emitMove(base: number, from: number, size: number, scale: number, to: number): number[] {
-  return blocksIn(size).flatMap(block => [
+  return blockOffsets(size).flatMap(block => [
     ...[LOCAL_GET, ZERO, ...emitXorSum(base, from + block, scale), ...STORE, ...memoryOperand(to + block)],
     ...[LOCAL_GET, base, LOCAL_GET, ZEROS, ...STORE, ...memoryOperand(from + block)],
   ]);
 }
 
-function assemble(): Uint8Array {
+function assembleModule(): Uint8Array {
   const body = [
     ...[2, 2, I32, 1, V128],
-    ...[LOOP, EMPTY, ...emitFold(OFFSET, DATA_AT, STEP_SIZE, SCALE)],
+    ...[LOOP, EMPTY_BLOCK_TYPE, ...emitFold(OFFSET, DATA_OFFSET, STEP_SIZE, SCALE)],
     // 128 has the same encoding as a signed and as an unsigned number.
     ...[LOCAL_GET, OFFSET, CONST, ...leb128(STEP_SIZE), ADD, LOCAL_SET, OFFSET],
     ...[LOCAL_GET, OFFSET, LOCAL_GET, SIZE, LESS, BRANCH_IF, 0, END],
-    ...emitMove(OFFSET, DATA_AT, REST_SIZE, SCALE, REST_AT),
-    ...emitFold(ZERO, REST_AT, REST_SIZE - FOLDED_SIZE, 1),
-    ...emitMove(ZERO, FOLDED_AT - FOLDED_SIZE, FOLDED_SIZE, 1, FOLDED_AT),
+    ...emitMove(OFFSET, DATA_OFFSET, REMAINDER_SIZE, SCALE, REMAINDER_OFFSET),
+    ...emitFold(ZERO, REMAINDER_OFFSET, REMAINDER_SIZE - FOLDED_SIZE, 1),
+    ...emitMove(ZERO, FOLDED_OFFSET - FOLDED_SIZE, FOLDED_SIZE, 1, FOLDED_OFFSET),
     END,
   ];
   return Uint8Array.from([
     ...[0x00, 0x61, 0x73, 0x6d, 0x01, 0x00, 0x00, 0x00],
-    ...section(1, [1, 0x60, 1, I32, 0]),
-    ...section(3, [1, 0]),
-    ...section(5, [1, 0, PAGES]),
-    ...section(7, [2, ...name('memory'), 2, 0, ...name('fold'), 0, 0]),
-    ...section(10, [1, ...leb128(body.length), ...body]),
+    ...encodeSection(1, [1, 0x60, 1, I32, 0]),
+    ...encodeSection(3, [1, 0]),
+    ...encodeSection(5, [1, 0, WASM_MEMORY_PAGES]),
+    ...encodeSection(7, [2, ...encodeName('memory'), 2, 0, ...encodeName('fold'), 0, 0]),
+    ...encodeSection(10, [1, ...leb128(body.length), ...body]),
   ]);
 }
 
-function section(id: number, content: readonly number[]): number[] {
+function encodeSection(id: number, content: readonly number[]): number[] {
   return [id, ...leb128(content.length), ...content];
 }
 
-function name(text: string): number[] {
+function encodeName(text: string): number[] {
   return [text.length, ...Array.from(text, character => character.charCodeAt(0))];
 }
 

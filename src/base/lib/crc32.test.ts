@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { encodeUtf8 } from './bytes.ts';
-import { Fold } from './crc32-fold.ts';
+import { CrcFolder } from './crc32-fold.ts';
 import { crc32, crc32BySlices } from './crc32.ts';
 
 /** The definition, bit by bit. */
@@ -48,10 +48,18 @@ test('chaining the CRC over chunks equals the CRC of the whole input', () => {
 });
 
 test('the SIMD CRC matches the table-based CRC around every size threshold', () => {
-  assert.ok(Fold.create() !== undefined, 'this Node has WebAssembly with SIMD');
+  assert.ok(CrcFolder.create() !== undefined, 'this Node has WebAssembly with SIMD');
   const step = 128;
   const piece = 120 * 1024;
-  const around = [Fold.MIN_SIZE, Fold.MIN_SIZE + step, 4096, piece, piece + step, piece + Fold.MIN_SIZE, 3 * piece];
+  const around = [
+    CrcFolder.MIN_SIZE,
+    CrcFolder.MIN_SIZE + step,
+    4096,
+    piece,
+    piece + step,
+    piece + CrcFolder.MIN_SIZE,
+    3 * piece,
+  ];
   const data = new Uint8Array(4 * piece);
   for (let i = 0; i < data.length; i++) data[i] = Math.imul(i + 1, 0x9e3779b1) >>> 24;
   for (const size of around.flatMap(size => [size - 17, size - 1, size, size + 1, size + 15])) {
@@ -63,7 +71,7 @@ test('the SIMD CRC matches the table-based CRC around every size threshold', () 
 });
 
 test('flipping any bit of a long input changes its CRC', () => {
-  const bytes = new Uint8Array(Fold.MIN_SIZE + 300);
+  const bytes = new Uint8Array(CrcFolder.MIN_SIZE + 300);
   for (let i = 0; i < bytes.length; i++) {
     bytes[i] = 0x80 >> (i % 8);
     assert.equal(crc32(bytes), crc32BySlices(bytes, 0), `byte ${i}`);

@@ -6,7 +6,7 @@
  * data shorter. The rest is processed 16 bytes at a time with tables ("slicing by 16").
  */
 
-import { Fold } from './crc32-fold.ts';
+import { CrcFolder } from './crc32-fold.ts';
 
 const POLYNOMIAL = 0x04c11db7;
 const SLICES = 16;
@@ -29,16 +29,16 @@ function makeTable(): Int32Array {
 }
 
 /** Created at first use; 'unavailable' without WebAssembly or its SIMD instructions. */
-let fold: Fold | 'unavailable' | undefined;
+let fold: CrcFolder | 'unavailable' | undefined;
 
 /** Returns the CRC of `bytes` as an unsigned 32-bit number. `previous`: the CRC of the bytes before them. */
 export function crc32(bytes: Uint8Array, previous = 0): number {
   let rest = bytes;
   let crc = previous;
-  while (rest.length >= Fold.MIN_SIZE) {
-    fold ??= Fold.create() ?? 'unavailable';
+  while (rest.length >= CrcFolder.MIN_SIZE) {
+    fold ??= CrcFolder.create() ?? 'unavailable';
     if (fold === 'unavailable') break;
-    const size = fold.next(rest, crc);
+    const size = fold.foldPrefix(rest, crc);
     crc = crcOfView(fold.folded, 0);
     if (size === rest.length) return crc;
     rest = rest.subarray(size);

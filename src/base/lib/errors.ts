@@ -56,9 +56,9 @@ export interface DqliteErrorOptions {
 }
 
 /** The message for a statement that was interrupted because of the time limit on the node's main thread. */
-export const TOO_SLOW = 'the statement ran longer than one step may take (maxStepMs)';
+export const STEP_TIMEOUT_MESSAGE = 'the statement ran longer than one step may take (maxStepMs)';
 
-export const TOO_SLOW_HINT: string =
+export const STEP_TIMEOUT_HINT: string =
   'run the statement outside a transaction or at the start of one, on a connection without temporary objects, ' +
   'or start the nodes with a larger --max-step-ms';
 
@@ -100,13 +100,13 @@ export class DqliteError extends Error {
 export const abortError = ({ reason }: AbortSignal): DqliteError =>
   new DqliteError('ABORTED', 'the call was aborted', { cause: reason });
 
-const NAMES: ReadonlyMap<number, string> = new Map(
+const SQLITE_CODE_NAMES: ReadonlyMap<number, string> = new Map(
   Object.entries(codes).flatMap(([name, code]) => (name.startsWith('SQLITE_') ? [[code, name]] : [])),
 );
 
 /** Returns the name of a result code. If an extended code is unknown, returns the name of its primary code. */
 export function sqliteCodeName(code: number): string | undefined {
-  return NAMES.get(code) ?? (code <= 0xffff ? NAMES.get(code & 0xff) : undefined);
+  return SQLITE_CODE_NAMES.get(code) ?? (code <= 0xffff ? SQLITE_CODE_NAMES.get(code & 0xff) : undefined);
 }
 
 /** Like `instanceof Error`, but also true for the errors of another realm. Jest runs each test file in its own realm. */

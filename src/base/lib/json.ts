@@ -16,6 +16,6 @@ const BIGINTS_AS_STRINGS: PropertyDescriptor = {
 };
 
 /** Makes the object's bigints serialize as JSON strings, because server ids have up to 64 bits. Returns the object. */
-export function withTextIds<T extends object>(value: T): T {
+export function withBigintToJson<T extends object>(value: T): T {
   return Object.defineProperty(value, 'toJSON', BIGINTS_AS_STRINGS);
 }

@@ -14,11 +14,11 @@ export function patternError(pattern: unknown): string | undefined {
 export function nameMatcher(pattern: string): (name: string) => boolean {
   const wanted = Array.from(pattern);
   const allowsInternal = pattern.startsWith(INTERNAL_PREFIX);
-  return name => (allowsInternal || !name.startsWith(INTERNAL_PREFIX)) && matches(wanted, Array.from(name));
+  return name => (allowsInternal || !name.startsWith(INTERNAL_PREFIX)) && matchesGlob(wanted, Array.from(name));
 }
 
 /** Matches a glob pattern, backtracking only to the last `*`. A regular expression could take exponential time. */
-function matches(pattern: readonly string[], name: readonly string[]): boolean {
+function matchesGlob(pattern: readonly string[], name: readonly string[]): boolean {
   let [p, n, star, resume] = [0, 0, -1, 0];
   while (n < name.length) {
     if (pattern[p] === '*') [star, resume] = [p++, n];

@@ -21,7 +21,7 @@ export function packError(error: unknown): PackedError {
   }
   const { message, stack, cause, name } = error;
   const fields: Record<string, unknown> = { name };
-  for (const [field, value] of Object.entries(error)) if (isPlain(value)) fields[field] = value;
+  for (const [field, value] of Object.entries(error)) if (isPrimitive(value)) fields[field] = value;
   const isDqliteError = error instanceof DqliteError;
   if (isDqliteError) fields['sql'] = error.sql;
   return { isDqliteError, message, stack, fields, ...(cause === undefined ? {} : { cause: packError(cause) }) };
@@ -37,4 +37,4 @@ export function unpackError({ isDqliteError, message, stack, fields, cause: pack
   return error;
 }
 
-const isPlain = (value: unknown): boolean => ['string', 'number', 'boolean'].includes(typeof value);
+const isPrimitive = (value: unknown): boolean => ['string', 'number', 'boolean'].includes(typeof value);

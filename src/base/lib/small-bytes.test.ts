@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { copyOf, smallBytes } from './small-bytes.ts';
+import { pooledCopy, allocPooled } from './small-bytes.ts';
 
 test('allocated buffers are zero-filled, have the requested size and do not overlap', () => {
   const sizes = [1, 40, 4096, 3000, 4097, 0, 7, 65536, 4096, 4096];
-  const pieces = sizes.map(size => smallBytes(size));
+  const pieces = sizes.map(size => allocPooled(size));
   for (const [i, piece] of pieces.entries()) {
     assert.equal(piece.length, sizes[i]);
     assert.ok(piece.every(byte => byte === 0));
@@ -16,7 +16,7 @@ test('allocated buffers are zero-filled, have the requested size and do not over
 test('a copied buffer is unaffected by changes to the original', () => {
   for (const size of [10, 10_000]) {
     const original = new Uint8Array(size).fill(1);
-    const copy = copyOf(original);
+    const copy = pooledCopy(original);
     original.fill(2);
     assert.deepEqual(copy, new Uint8Array(size).fill(1));
   }

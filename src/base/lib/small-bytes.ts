@@ -7,23 +7,23 @@ const BUFFER_SIZE = 8 * 1024;
 const MAX_POOLED_BYTES = BUFFER_SIZE / 2;
 
 let buffer = new Uint8Array(BUFFER_SIZE);
-let used = 0;
+let usedBytes = 0;
 
 /** Returns `size` zero bytes. */
-export function smallBytes(size: number): Uint8Array {
+export function allocPooled(size: number): Uint8Array {
   if (size > MAX_POOLED_BYTES) return new Uint8Array(size);
-  if (used + size > BUFFER_SIZE) {
+  if (usedBytes + size > BUFFER_SIZE) {
     buffer = new Uint8Array(BUFFER_SIZE);
-    used = 0;
+    usedBytes = 0;
   }
-  const start = used;
-  used = start + pad8(size);
+  const start = usedBytes;
+  usedBytes = start + pad8(size);
   return buffer.subarray(start, start + size);
 }
 
-export function copyOf(bytes: Uint8Array): Uint8Array {
+export function pooledCopy(bytes: Uint8Array): Uint8Array {
   if (bytes.length > MAX_POOLED_BYTES) return bytes.slice();
-  const copy = smallBytes(bytes.length);
+  const copy = allocPooled(bytes.length);
   copy.set(bytes);
   return copy;
 }

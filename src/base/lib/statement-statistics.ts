@@ -89,11 +89,11 @@ export interface StatisticsReport {
   readonly evicted: number;
 }
 
-export const DEFAULT_STATEMENTS = 50;
+export const DEFAULT_STATEMENT_LIMIT = 50;
 export const MAX_STATEMENTS = 1000;
 export const MAX_EXPLAINED = 50;
 
-const ORDERS: readonly StatisticsOrder[] = [
+const SORT_ORDERS: readonly StatisticsOrder[] = [
   ...(['executionMs', 'totalMs', 'meanMs', 'p99Ms', 'maxMs', 'lockWaitMs', 'commitWaitMs'] as const),
   ...(['calls', 'errors', 'rowsReturned', 'rowsChanged', 'fullScanSteps', 'sorts', 'autoIndexRows'] as const),
 ];
@@ -103,12 +103,12 @@ export function filterError({
   database,
   id,
   sort = 'executionMs',
-  limit = DEFAULT_STATEMENTS,
+  limit = DEFAULT_STATEMENT_LIMIT,
   explain = false,
 }: { readonly [Name in keyof StatisticsFilter]: unknown }): string | undefined {
   if (database !== undefined && (typeof database !== 'string' || database === '')) return 'database must be a name';
   if (id !== undefined && typeof id !== 'string') return 'id must be a string';
-  if (!ORDERS.some(order => order === sort)) return `sort must be one of ${ORDERS.join(', ')}`;
+  if (!SORT_ORDERS.some(order => order === sort)) return `sort must be one of ${SORT_ORDERS.join(', ')}`;
   if (typeof explain !== 'boolean') return 'explain must be true or false';
   const max = explain ? MAX_EXPLAINED : MAX_STATEMENTS;
   if (typeof limit === 'number' && Number.isInteger(limit) && limit >= 0 && limit <= max) return undefined;

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { decodeAscii, decodeText, TextStream, valueLines, withoutQuotes } from './user-text.ts';
+import { decodeAscii, decodeText, StreamingTextDecoder, valueLines, withoutQuotes } from './user-text.ts';
 
 const SAMPLE = 'id;name\r\n1;Zoë 🙂\r\n';
 
@@ -21,7 +21,7 @@ const SAVED: Readonly<Record<string, Buffer>> = {
 };
 
 function inPieces(bytes: Uint8Array, size: number, encoding?: string): string {
-  const stream = new TextStream({ name: 'x.csv', encoding });
+  const stream = new StreamingTextDecoder({ name: 'x.csv', encoding });
   let text = '';
   for (let i = 0; i < bytes.length; i += size) text += stream.push(bytes.subarray(i, i + size));
   return text + stream.end();
@@ -93,7 +93,7 @@ test('rejects compressed files, spreadsheets and SQLite databases, and names the
   for (const [start, message] of Object.entries(files)) {
     const bytes = Buffer.from(start, 'latin1');
     assert.throws(() => decodeText(bytes, { name: 'a' }), { code: 'USAGE', message });
-    assert.throws(() => new TextStream({ name: 'a' }).push(bytes), { code: 'USAGE', message });
+    assert.throws(() => new StreamingTextDecoder({ name: 'a' }).push(bytes), { code: 'USAGE', message });
   }
   assert.equal(decodeText(Buffer.from('PK,name'), { name: 'a' }), 'PK,name');
 });

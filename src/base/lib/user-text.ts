@@ -45,10 +45,10 @@ export function decodeText(bytes: Uint8Array, options: TextOptions): string {
     try {
       return strictUtf8.decode(bytes);
     } catch {
-      throw encodingError('utf-8', invalidLine(bytes), options);
+      throw encodingError('utf-8', firstInvalidLine(bytes), options);
     }
   }
-  const stream = new TextStream(options);
+  const stream = new StreamingTextDecoder(options);
   return stream.push(bytes) + stream.end();
 }
 
@@ -58,12 +58,11 @@ export function decodeAscii(bytes: Uint8Array): string {
   return (utf16 === undefined ? lenientUtf8 : new TextDecoder(utf16)).decode(bytes);
 }
 
-/** Decodes text that arrives in chunks. */
-export class TextStream {
+export class StreamingTextDecoder {
   readonly #options: TextOptions;
   /** Undefined until two bytes have arrived, which show whether the text is UTF-16. */
   #decoder: Decoder | undefined = undefined;
-  #start: Uint8Array = new Uint8Array();
+  #firstBytes: Uint8Array = new Uint8Array();
   #line = 1;
 
   /** Throws DqliteError USAGE if the encoding is unknown. */
@@ -75,21 +74,21 @@ export class TextStream {
   /** Returns the characters decoded so far. Throws DqliteError USAGE with the line number of invalid input. */
   push(piece: Uint8Array): string {
     if (this.#decoder !== undefined) return this.#decode(piece);
-    const start = new Uint8Array(this.#start.length + piece.length);
-    start.set(this.#start);
-    start.set(piece, this.#start.length);
-    this.#start = start;
-    return start.length < 2 ? '' : this.#begin();
+    const start = new Uint8Array(this.#firstBytes.length + piece.length);
+    start.set(this.#firstBytes);
+    start.set(piece, this.#firstBytes.length);
+    this.#firstBytes = start;
+    return start.length < 2 ? '' : this.#startDecoding();
   }
 
   /** Returns the rest of the text. Throws DqliteError USAGE if it ends within a character. */
   end(): string {
-    return (this.#decoder === undefined ? this.#begin() : '') + this.#decode();
+    return (this.#decoder === undefined ? this.#startDecoding() : '') + this.#decode();
   }
 
-  #begin(): string {
-    const start = this.#start;
-    this.#start = new Uint8Array();
+  #startDecoding(): string {
+    const start = this.#firstBytes;
+    this.#firstBytes = new Uint8Array();
     rejectBinaryFile(start, this.#options.name);
     const marked = start[0] === 0xef && start[1] === 0xbb ? 'utf-8' : detectUtf16(start);
     this.#decoder = decoderOf(marked ?? this.#options.encoding ?? 'utf-8');
@@ -102,7 +101,7 @@ export class TextStream {
     try {
       text = decoder.decode(piece, { stream: piece !== undefined });
     } catch {
-      const line = piece === undefined || decoder.encoding !== 'utf-8' ? 1 : invalidLine(piece);
+      const line = piece === undefined || decoder.encoding !== 'utf-8' ? 1 : firstInvalidLine(piece);
       throw encodingError(decoder.encoding, this.#line + line - 1, this.#options);
     }
     for (let end = text.indexOf('\n'); end !== -1; end = text.indexOf('\n', end + 1)) this.#line++;
@@ -132,7 +131,7 @@ function detectUtf16([first, second]: Uint8Array): 'utf-16le' | 'utf-16be' | und
 }
 
 /** Returns the 1-based number of the first line that is not valid UTF-8. */
-function invalidLine(bytes: Uint8Array): number {
+function firstInvalidLine(bytes: Uint8Array): number {
   // The chunk may start in the middle of a character.
   let start = bytes.findIndex(byte => (byte & 0xc0) !== 0x80);
   for (let line = 1; start >= 0; line++) {

@@ -24,7 +24,7 @@ export interface ConnectionOwner {
   readonly random: SeededRandom;
   readonly windowBytes: number;
   /** Runs a callback as the next event, unless the process has ended. */
-  soon(run: () => void): void;
+  runSoon(run: () => void): void;
   /** Returns whether the machine has power. Works even after the process has ended. */
   isUp(): boolean;
   closed(end: SimulatedConnection): void;
@@ -32,14 +32,14 @@ export interface ConnectionOwner {
 
 const STALL_CHANCE = 0.1;
 const SPLIT_CHANCE = 0.1;
-const JOIN_CHANCE = 0.5;
+const COALESCE_CHANCE = 0.5;
 
 interface PendingWrite {
   readonly bytes: Uint8Array;
   /** A copy of the bytes as they were when they were sent. */
   readonly copy: Uint8Array;
   /** The number of bytes that the system has accepted. */
-  taken: number;
+  acceptedBytes: number;
 }
 
 export class SimulatedConnection implements Connection {
@@ -49,7 +49,7 @@ export class SimulatedConnection implements Connection {
   readonly #isInitiator: boolean;
   /** The link to the other end. */
   readonly #wire: Wire;
-  #other: SimulatedConnection | undefined = undefined;
+  #otherEnd: SimulatedConnection | undefined = undefined;
   #handlers: ConnectionHandlers | undefined = undefined;
 
   /** Sent data that the system has not accepted yet. Copy it with a constructor, because `Buffer.slice` returns a view. */
@@ -62,7 +62,7 @@ export class SimulatedConnection implements Connection {
   #endSent = false;
 
   /** The pieces that have arrived. `undefined` stands for the end of the stream. */
-  readonly #arrived: (Uint8Array | undefined)[] = [];
+  readonly #receivedChunks: (Uint8Array | undefined)[] = [];
   #deliveryScheduled = false;
   #paused = false;
   #peerEnded = false;
@@ -78,8 +78,8 @@ export class SimulatedConnection implements Connection {
   }
 
   static pair(first: SimulatedConnection, second: SimulatedConnection): void {
-    first.#other = second;
-    second.#other = first;
+    first.#otherEnd = second;
+    second.#otherEnd = first;
   }
 
   /** Sets the handlers. Earlier events are reported now. */
@@ -102,7 +102,7 @@ export class SimulatedConnection implements Connection {
       this.#transmit(bytes);
       return true;
     }
-    this.#pendingWrites.push({ bytes, copy: new Uint8Array(bytes), taken: 0 });
+    this.#pendingWrites.push({ bytes, copy: new Uint8Array(bytes), acceptedBytes: 0 });
     this.#pendingWriteBytes += bytes.length;
     this.#drainSoon();
     return false;
@@ -133,7 +133,7 @@ export class SimulatedConnection implements Connection {
   abandon(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    const unread = this.#arrived.some(piece => piece !== undefined);
+    const unread = this.#receivedChunks.some(piece => piece !== undefined);
     if (unread) this.#sendToPeer(other => other.#reset());
     else if (!this.#endSent) this.#sendToPeer(other => other.#arrive(undefined));
     this.#clearBuffers();
@@ -154,11 +154,11 @@ export class SimulatedConnection implements Connection {
 
   /** Closes the other end with an error, as its TCP keepalive does some time after `dropSilently`. */
   expirePeer(): void {
-    this.#other!.#reset();
+    this.#otherEnd!.#reset();
   }
 
   #sendToPeer(arrive: (other: SimulatedConnection) => void): void {
-    const other = this.#other;
+    const other = this.#otherEnd;
     assert(other !== undefined, 'a connection has two ends');
     this.#wire.send(() => arrive(other));
   }
@@ -172,7 +172,7 @@ export class SimulatedConnection implements Connection {
   #drainSoon(): void {
     if (this.#drainScheduled) return;
     this.#drainScheduled = true;
-    this.#owner.soon(() => {
+    this.#owner.runSoon(() => {
       this.#drainScheduled = false;
       this.#drain();
     });
@@ -183,14 +183,14 @@ export class SimulatedConnection implements Connection {
     for (;;) {
       const next = this.#pendingWrites[0];
       if (next === undefined) break;
-      const { bytes, copy, taken } = next;
-      const piece = bytes.subarray(taken, taken + this.#owner.windowBytes - this.#unreadBytes);
+      const { bytes, copy, acceptedBytes } = next;
+      const piece = bytes.subarray(acceptedBytes, acceptedBytes + this.#owner.windowBytes - this.#unreadBytes);
       if (piece.length === 0) return;
-      const same = piece.every((byte, position) => byte === copy[taken + position]);
+      const same = piece.every((byte, position) => byte === copy[acceptedBytes + position]);
       assert(same, 'bytes were changed while the connection held them');
       this.#transmit(piece);
-      next.taken += piece.length;
-      if (next.taken < bytes.length) return;
+      next.acceptedBytes += piece.length;
+      if (next.acceptedBytes < bytes.length) return;
       this.#pendingWrites.shift();
       this.#pendingWriteBytes -= bytes.length;
     }
@@ -211,25 +211,25 @@ export class SimulatedConnection implements Connection {
       if (piece !== undefined && this.#owner.isUp()) this.#sendToPeer(other => other.#reset());
       return;
     }
-    this.#arrived.push(piece);
+    this.#receivedChunks.push(piece);
     this.#deliverSoon();
   }
 
   #deliverSoon(): void {
-    if (this.#deliveryScheduled || this.#arrived.length === 0) return;
+    if (this.#deliveryScheduled || this.#receivedChunks.length === 0) return;
     this.#deliveryScheduled = true;
     // Sometimes deliver even if `pause` is called first, as a real socket does with bytes that it has already read.
     const read = !this.#paused && this.#owner.random.chance(0.5);
-    this.#owner.soon(() => {
+    this.#owner.runSoon(() => {
       this.#deliveryScheduled = false;
       this.#deliver(read);
     });
   }
 
   #deliver(evenIfPaused: boolean): void {
-    if (this.#isClosed || this.#handlers === undefined || this.#arrived.length === 0) return;
-    if (this.#paused && !(evenIfPaused && this.#arrived[0] !== undefined)) return;
-    const piece = this.#nextPiece();
+    if (this.#isClosed || this.#handlers === undefined || this.#receivedChunks.length === 0) return;
+    if (this.#paused && !(evenIfPaused && this.#receivedChunks[0] !== undefined)) return;
+    const piece = this.#nextChunk();
     if (piece === undefined) {
       this.#peerEnded = true;
       this.#handlers.ended();
@@ -242,15 +242,15 @@ export class SimulatedConnection implements Connection {
     this.#deliverSoon();
   }
 
-  #nextPiece(): Uint8Array | undefined {
+  #nextChunk(): Uint8Array | undefined {
     const { random } = this.#owner;
-    let piece = this.#arrived.shift();
+    let piece = this.#receivedChunks.shift();
     if (piece === undefined) return undefined;
-    while (this.#arrived[0] !== undefined && random.chance(JOIN_CHANCE))
-      piece = concatBytes(piece, this.#arrived.shift()!);
+    while (this.#receivedChunks[0] !== undefined && random.chance(COALESCE_CHANCE))
+      piece = concatBytes(piece, this.#receivedChunks.shift()!);
     if (piece.length < 2 || !random.chance(SPLIT_CHANCE)) return piece;
     const size = 1 + random.below(piece.length - 1);
-    this.#arrived.unshift(piece.subarray(size));
+    this.#receivedChunks.unshift(piece.subarray(size));
     return piece.slice(0, size);
   }
 
@@ -282,13 +282,13 @@ export class SimulatedConnection implements Connection {
 
   #notifyClosed(): void {
     const { error } = this.#closedWith!;
-    this.#owner.soon(() => this.#handlers!.closed(error));
+    this.#owner.runSoon(() => this.#handlers!.closed(error));
   }
 
   #clearBuffers(): void {
     this.#pendingWrites.length = 0;
     this.#pendingWriteBytes = 0;
-    this.#arrived.length = 0;
+    this.#receivedChunks.length = 0;
   }
 }
 

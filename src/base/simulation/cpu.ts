@@ -19,7 +19,7 @@ export class SimulatedCpu {
   #remainingInPhase = 0;
   #busyUntilMs = 0;
   #isPaused = false;
-  #isWaking = false;
+  #isWakeScheduled = false;
   /** The total time for which the machine was suspended. */
   #suspendedMs = 0;
 
@@ -38,7 +38,7 @@ export class SimulatedCpu {
 
   /** Runs a callback as soon as the processor is free. */
   run(phase: Phase, callback: () => void): void {
-    const isIdle = !this.#isPaused && !this.#isWaking && this.#scheduler.nowMs >= this.#busyUntilMs;
+    const isIdle = !this.#isPaused && !this.#isWakeScheduled && this.#scheduler.nowMs >= this.#busyUntilMs;
     if (isIdle) return this.#execute(callback);
     this.#queues[phase].push(callback);
     this.#wake();
@@ -70,16 +70,16 @@ export class SimulatedCpu {
   }
 
   #wake(): void {
-    if (this.#isWaking || this.#isPaused || PHASES.every(phase => this.#queues[phase].length === 0)) return;
-    this.#isWaking = true;
+    if (this.#isWakeScheduled || this.#isPaused || PHASES.every(phase => this.#queues[phase].length === 0)) return;
+    this.#isWakeScheduled = true;
     this.#scheduler.scheduleAt(this.#busyUntilMs, () => {
-      this.#isWaking = false;
-      if (!this.#isPaused) this.#execute(this.#next());
+      this.#isWakeScheduled = false;
+      if (!this.#isPaused) this.#execute(this.#nextCallback());
       this.#wake();
     });
   }
 
-  #next(): () => void {
+  #nextCallback(): () => void {
     while (this.#remainingInPhase === 0) {
       this.#phase = (this.#phase + 1) % PHASES.length;
       this.#remainingInPhase = this.#queues[PHASES[this.#phase]!].length;

@@ -15,7 +15,7 @@ import type { FileContent } from './file-content.ts';
 /** An atomic update of one or more names, each with its new content. `undefined` removes the name. */
 type Change = readonly (readonly [name: string, content: FileContent | undefined])[];
 
-export type ContentMap = (content: FileContent) => FileContent;
+export type ContentMapper = (content: FileContent) => FileContent;
 
 export class Directory {
   readonly #visible = new Map<string, FileContent>();
@@ -38,7 +38,7 @@ export class Directory {
   }
 
   change(change: Change): void {
-    set(this.#visible, change);
+    applyChange(this.#visible, change);
     this.#changes.push(change);
     this.#changeCount++;
   }
@@ -46,14 +46,14 @@ export class Directory {
   /** Records a successful sync that was called after the change with this number. */
   markSynced(lastChange: number): void {
     const count = this.#changes.length - (this.#changeCount - lastChange);
-    for (const change of this.#changes.splice(0, Math.max(0, count))) set(this.#durable, change);
+    for (const change of this.#changes.splice(0, Math.max(0, count))) applyChange(this.#durable, change);
   }
 
   *contents(): Generator<FileContent> {
     yield* this.#visible.values();
   }
 
-  clone(map: ContentMap): Directory {
+  clone(map: ContentMapper): Directory {
     const copy = new Directory();
     for (const [name, content] of this.#visible) copy.#visible.set(name, map(content));
     for (const [name, content] of this.#durable) copy.#durable.set(name, map(content));
@@ -63,12 +63,12 @@ export class Directory {
   }
 
   /** Returns a directory as a power failure could leave it. `map` returns what is left of a file's content. */
-  afterPowerFailure(random: SeededRandom, map: ContentMap): Directory {
+  afterPowerFailure(random: SeededRandom, map: ContentMapper): Directory {
     const survivors = new Map(this.#durable);
     const lostNames = new Set<string>();
     const chance = random.pick([0, 1, 0.5, 0.5]);
     for (const change of this.#changes) {
-      if (random.float() < chance && !change.some(([name]) => lostNames.has(name))) set(survivors, change);
+      if (random.float() < chance && !change.some(([name]) => lostNames.has(name))) applyChange(survivors, change);
       else for (const [name] of change) lostNames.add(name);
     }
     const after = new Directory();
@@ -81,7 +81,7 @@ export class Directory {
   }
 }
 
-function set(names: Map<string, FileContent>, change: Change): void {
+function applyChange(names: Map<string, FileContent>, change: Change): void {
   for (const [name, content] of change) {
     if (content === undefined) names.delete(name);
     else names.set(name, content);

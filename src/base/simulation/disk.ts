@@ -5,7 +5,7 @@
 
 import type { SeededRandom } from '../lib/random.ts';
 import type { FileContent } from './file-content.ts';
-import { Directory, type ContentMap } from './directory.ts';
+import { Directory, type ContentMapper } from './directory.ts';
 
 export class Disk {
   readonly #directories = new Map<string, Directory>([['/', new Directory()]]);
@@ -42,7 +42,7 @@ export class Disk {
   }
 
   /** Returns an independent copy without locks, and a function that maps each file to its copy. */
-  clone(): { disk: Disk; map: ContentMap } {
+  clone(): { disk: Disk; map: ContentMapper } {
     const map = memoized(content => content.clone());
     return { disk: this.#transform(directory => directory.clone(map)), map };
   }
@@ -62,7 +62,7 @@ export class Disk {
 }
 
 /** Caches the result for each file, because a file can have two names after an interrupted rename. */
-function memoized(make: ContentMap): ContentMap {
+function memoized(make: ContentMapper): ContentMapper {
   const made = new Map<FileContent, FileContent>();
   return content => {
     let result = made.get(content);

@@ -39,10 +39,10 @@ export interface DiskFault {
 
 /** Returns whether an operation can fail with ENOSPC. */
 export function needsSpace(kind: OperationKind): boolean {
-  return NEED_SPACE.includes(kind);
+  return KINDS_NEEDING_SPACE.includes(kind);
 }
 
-const NEED_SPACE: readonly OperationKind[] = [
+const KINDS_NEEDING_SPACE: readonly OperationKind[] = [
   'create',
   'write',
   'sync',
@@ -66,7 +66,7 @@ export class FaultPlan {
   }
 
   /** Counts an operation. Returns the error code if it must fail. */
-  next(kind: OperationKind, path = ''): DiskFault['code'] | undefined {
+  nextFault(kind: OperationKind, path = ''): DiskFault['code'] | undefined {
     let code: DiskFault['code'] | undefined;
     for (const entry of this.#faults) {
       const { kinds, file, repeat = false } = entry.fault;

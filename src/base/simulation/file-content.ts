@@ -22,7 +22,7 @@ import type { SeededRandom } from '../lib/random.ts';
 export const SECTOR_SIZE = 512;
 
 /** The bytes of a sector after a change that is not durable yet. */
-interface Version {
+interface SectorVersion {
   readonly sequence: number;
   readonly bytes: Uint8Array;
   /** The change was a truncation. It becomes durable together with the file size. */
@@ -35,7 +35,7 @@ interface Version {
 interface Sector {
   durableBytes: Uint8Array;
   /** The unsynced versions, oldest first. There is at least one, and reads return the last. */
-  versions: Version[];
+  versions: SectorVersion[];
 }
 
 interface SizeChange {
@@ -44,8 +44,8 @@ interface SizeChange {
 }
 
 /** Which changes of a file survive a power failure. */
-type Survival = 'none' | 'all' | 'prefix' | 'any';
-const SURVIVALS: readonly Survival[] = ['none', 'all', 'prefix', 'any', 'any'];
+type SurvivalMode = 'none' | 'all' | 'prefix' | 'any';
+const SURVIVAL_MODES: readonly SurvivalMode[] = ['none', 'all', 'prefix', 'any', 'any'];
 
 let createdCount = 0;
 
@@ -81,7 +81,7 @@ export class FileContent {
     if (size === 0) return this.#sequence;
     const end = offset + size;
     this.#reserve(end);
-    this.#change(offset, end, false, () => {
+    this.#recordChange(offset, end, false, () => {
       let position = offset;
       for (const piece of pieces) {
         this.#bytes.set(piece, position);
@@ -95,7 +95,7 @@ export class FileContent {
   truncate(size: number): void {
     if (size === this.#size) return;
     this.#reserve(size);
-    this.#change(size, Math.max(size, this.#size), true, () => this.#bytes.fill(0, size));
+    this.#recordChange(size, Math.max(size, this.#size), true, () => this.#bytes.fill(0, size));
     this.#setSize(size);
   }
 
@@ -140,7 +140,7 @@ export class FileContent {
 
   /** Returns a file as a power failure could leave it. */
   afterPowerFailure(random: SeededRandom): FileContent {
-    const survival = random.pick(SURVIVALS);
+    const survival = random.pick(SURVIVAL_MODES);
     const kept = survivingCount(this.#sizeChanges.length, survival, random);
     const sizeChange = this.#sizeChanges[kept - 1];
     const after = new FileContent();
@@ -162,7 +162,7 @@ export class FileContent {
   }
 
   /** Records the content of the sectors in a range before and after a change. */
-  #change(offset: number, end: number, truncation: boolean, apply: () => void): void {
+  #recordChange(offset: number, end: number, truncation: boolean, apply: () => void): void {
     this.#sequence++;
     const first = firstSector(offset);
     const last = endSector(end);
@@ -230,13 +230,18 @@ function endSector(end: number): number {
 }
 
 /** Returns how many of `count` changes survive. The surviving changes are always the earliest. */
-function survivingCount(count: number, survival: Survival, random: SeededRandom): number {
+function survivingCount(count: number, survival: SurvivalMode, random: SeededRandom): number {
   if (survival === 'none') return 0;
   return survival === 'all' ? count : random.below(count + 1);
 }
 
 /** Returns the bytes of a sector after a power failure. `sizeSequence` is the last size change that survived. */
-function survivingBytes(sector: Sector, sizeSequence: number, survival: Survival, random: SeededRandom): Uint8Array {
+function survivingBytes(
+  sector: Sector,
+  sizeSequence: number,
+  survival: SurvivalMode,
+  random: SeededRandom,
+): Uint8Array {
   const { durableBytes, versions } = sector;
   const cut = versions.findLastIndex(version => version.truncation && version.sequence <= sizeSequence);
   const later = versions.slice(cut + 1).filter(version => !version.truncation);

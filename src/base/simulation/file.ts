@@ -14,9 +14,9 @@ export class SimulatedFile implements File {
   readonly #content: FileContent;
   readonly #writable: boolean;
   readonly #durable: boolean;
-  #reads = 0;
+  #pendingReads = 0;
   /** The operation in progress, except reads. */
-  #busy: string | undefined = undefined;
+  #currentOperation: string | undefined = undefined;
   #closed = false;
 
   constructor(process: DiskOperationRunner, path: string, content: FileContent, writable: boolean, durable: boolean) {
@@ -29,7 +29,7 @@ export class SimulatedFile implements File {
 
   async read(target: Uint8Array, offset: number): Promise<number> {
     assert(!this.#closed, `${this.path}: read after close`);
-    this.#reads++;
+    this.#pendingReads++;
     try {
       return await this.#process.perform<number>({
         kind: 'read',
@@ -37,7 +37,7 @@ export class SimulatedFile implements File {
         apply: place => place.content(this.#content).read(target, offset),
       });
     } finally {
-      this.#reads--;
+      this.#pendingReads--;
     }
   }
 
@@ -53,7 +53,7 @@ export class SimulatedFile implements File {
         const content = map(this.#content);
         const space = disk.capacity === Infinity ? Infinity : disk.capacity - disk.usedBytes + content.size - offset;
         const fits = Math.min(allowed, Math.max(space, Math.min(size, content.size - offset), 0));
-        sequence = content.write(firstBytes(pieces, fits === size ? size : wholeSectors(offset, fits)), offset);
+        sequence = content.write(firstBytes(pieces, fits === size ? size : sectorAlignedSize(offset, fits)), offset);
         if (fits < allowed) throw simulatedError('ENOSPC', this.path);
       },
       onSuccess: () => {
@@ -134,7 +134,7 @@ export class SimulatedFile implements File {
   }
 
   async close(): Promise<void> {
-    assert(this.#reads === 0, `${this.path}: close during a read`);
+    assert(this.#pendingReads === 0, `${this.path}: close during a read`);
     const closing = this.#exclusively<void>({ kind: 'close', path: this.path, apply: () => {} });
     this.#closed = true;
     await closing;
@@ -142,12 +142,12 @@ export class SimulatedFile implements File {
 
   async #exclusively<Result>(operation: DiskOperation<Result>): Promise<Result> {
     assert(!this.#closed, `${this.path}: ${operation.kind} after close`);
-    assert(this.#busy === undefined, `${this.path}: ${operation.kind} during ${this.#busy}`);
-    this.#busy = operation.kind;
+    assert(this.#currentOperation === undefined, `${this.path}: ${operation.kind} during ${this.#currentOperation}`);
+    this.#currentOperation = operation.kind;
     try {
       return await this.#process.perform(operation);
     } finally {
-      this.#busy = undefined;
+      this.#currentOperation = undefined;
     }
   }
 
@@ -157,7 +157,7 @@ export class SimulatedFile implements File {
 }
 
 /** Returns the size of a partial write, cut at the end of a sector. */
-function wholeSectors(offset: number, size: number): number {
+function sectorAlignedSize(offset: number, size: number): number {
   return Math.max(0, size - ((offset + size) % SECTOR_SIZE));
 }
 

@@ -60,9 +60,9 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
   readonly #bitFlips = new FaultPlan();
   readonly #target: DiskTarget;
   /** Operations that were called and have not taken effect yet. */
-  readonly #waiting = new Set<DiskOperation<unknown>>();
+  readonly #pendingOperations = new Set<DiskOperation<unknown>>();
   /** The files with blocking access, by descriptor. */
-  readonly #shared: BlockingFile[] = [];
+  readonly #sharedFiles: BlockingFile[] = [];
   #halted = false;
   #operationCount = 0;
   #lastOperation = 'nothing';
@@ -92,23 +92,23 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
   }
 
   nextFault(kind: OperationKind, path?: string): DiskFault['code'] | undefined {
-    return this.#faults.next(kind, path);
+    return this.#faults.nextFault(kind, path);
   }
 
   afterRead(target: Uint8Array): void {
-    if (this.#bitFlips.next('read') !== undefined)
+    if (this.#bitFlips.nextFault('read') !== undefined)
       target[this.#random.below(target.length)]! ^= 1 << this.#random.below(8);
   }
 
   share(path: string, file: Omit<BlockingFile, 'handle'>): BlockingFile {
     // Descriptors are negative, so that the real host rejects them.
-    const shared = { ...file, handle: { descriptor: ~this.#shared.length, path } };
-    this.#shared.push(shared);
+    const shared = { ...file, handle: { descriptor: ~this.#sharedFiles.length, path } };
+    this.#sharedFiles.push(shared);
     return shared;
   }
 
   sharedFile({ descriptor }: FileHandle): BlockingFile {
-    return this.#shared[~descriptor]!;
+    return this.#sharedFiles[~descriptor]!;
   }
 
   inject(fault: DiskFault): void {
@@ -298,17 +298,17 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
       this.#operationCount++;
       this.#lastOperation = `${kind} ${path}${size === 0 ? '' : `, ${size} bytes`}`;
       const waiting = operation as DiskOperation<unknown>;
-      this.#waiting.add(waiting);
+      this.#pendingOperations.add(waiting);
       if (this.#operationCount >= this.#stopAt) {
         this.#halted = true;
         this.#resolveStopped();
         return;
       }
-      const fault = this.#faults.next(kind, path);
+      const fault = this.#faults.nextFault(kind, path);
       const latencyMs = this.#options.latencyMs?.(kind, size) ?? 0;
       this.#runAfter(latencyMs / 2, true, () => {
-        this.#waiting.delete(waiting);
-        const outcome = this.#outcome(operation, fault);
+        this.#pendingOperations.delete(waiting);
+        const outcome = this.#applyOperation(operation, fault);
         this.#runAfter(latencyMs / 2, false, () => {
           if (!outcome.done) {
             reject(outcome.error);
@@ -321,7 +321,7 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
     });
   }
 
-  #outcome<Result>(operation: DiskOperation<Result>, fault: DiskFault['code'] | undefined): Outcome<Result> {
+  #applyOperation<Result>(operation: DiskOperation<Result>, fault: DiskFault['code'] | undefined): Outcome<Result> {
     const { kind, path, size = 0 } = operation;
     try {
       if (fault === undefined) return { done: true, result: operation.apply(this.#target, size) };
@@ -352,7 +352,7 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
   #diskAfterKill(random: SeededRandom): Disk {
     this.#halted = true;
     const { disk, map } = this.disk.clone();
-    for (const operation of this.#waiting) {
+    for (const operation of this.#pendingOperations) {
       if (random.chance(0.4)) continue;
       const { size = 0 } = operation;
       try {

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { Client } from '../../client/index.ts';
 import { messageOf } from '../lib/errors.ts';
 import { Node } from '../../node/index.ts';
-import { Scheduler, SimulatedNetwork, simulatedHost, streamOf, type SimulatedHost } from './index.ts';
+import { Scheduler, SimulatedNetwork, simulatedHost, randomStreamFor, type SimulatedHost } from './index.ts';
 
 // `Node.start` loads this when it is needed. A simulation cannot wait for that.
 await import('../../node/local-node.ts');
@@ -21,7 +21,7 @@ interface World {
 
 function worldOf(seed: number): World {
   const scheduler = new Scheduler();
-  const network = new SimulatedNetwork({ scheduler, random: streamOf(seed, 'network') });
+  const network = new SimulatedNetwork({ scheduler, random: randomStreamFor(seed, 'network') });
   const host = simulatedHost({ seed, scheduler, network, machine: 'n1' });
   const clientHost = simulatedHost({ seed, scheduler, network, machine: 'client' });
   return { scheduler, network, host, clientHost };
@@ -56,7 +56,7 @@ async function insertAll(client: Client): Promise<number> {
 async function run(seed: number): Promise<string> {
   const world = worldOf(seed);
   const { scheduler } = world;
-  const random = streamOf(seed, 'test');
+  const random = randomStreamFor(seed, 'test');
   await start(world, world.host);
   const client = await connect(world);
   await scheduler.run(client.exec('CREATE TABLE t (n INTEGER PRIMARY KEY, x TEXT)'), 60_000);

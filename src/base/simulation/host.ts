@@ -14,18 +14,18 @@ import {
   type EncryptedNet,
   type EncryptionOptions,
   type Host,
-  type Objects,
-  type ObjectsLocation,
+  type ObjectStore,
+  type ObjectStoreLocation,
 } from '../host/index.ts';
 import type { SeededRandom } from '../lib/random.ts';
 import { SimulatedClock } from './clock.ts';
 import { Disk } from './disk.ts';
 import { SimulatedFiles } from './files.ts';
 import { SimulatedNetwork } from './network.ts';
-import { SimulatedObjects } from './objects.ts';
+import { SimulatedObjectStore } from './objects.ts';
 import type { SimulatedNet } from './net.ts';
 import { SimulatedCpu } from './cpu.ts';
-import { streamOf } from './random.ts';
+import { randomStreamFor } from './random.ts';
 import { Scheduler } from './scheduler.ts';
 import { simulatedTemporaryFile } from './temporary-file.ts';
 import { SimulatedThreads } from './threads.ts';
@@ -37,7 +37,7 @@ export interface SimulatedHostOptions {
   /** The machine's name in the network. */
   readonly machine?: string;
   /** The object store that `objectsAt` opens for every location. Machines can share one; by default, each has its own. */
-  readonly objects?: SimulatedObjects;
+  readonly objects?: SimulatedObjectStore;
   /** The disk of the machine, such as a copy of another one. By default it is empty. */
   readonly disk?: Disk | undefined;
   /** Returns the time that a file operation takes. */
@@ -48,16 +48,16 @@ const DEFAULT_MACHINE = 'machine';
 
 export function simulatedHost(options: SimulatedHostOptions): SimulatedHost {
   const { seed, machine = DEFAULT_MACHINE, scheduler = new Scheduler() } = options;
-  const network = options.network ?? new SimulatedNetwork({ scheduler, random: streamOf(seed, 'network') });
-  const random = streamOf(seed, `machine ${machine}`);
-  const diskRandom = streamOf(seed, `disk of ${machine}`);
+  const network = options.network ?? new SimulatedNetwork({ scheduler, random: randomStreamFor(seed, 'network') });
+  const random = randomStreamFor(seed, `machine ${machine}`);
+  const diskRandom = randomStreamFor(seed, `disk of ${machine}`);
   const latencyMs = options.fileLatencyMs ?? ((source): number => 0.05 + source.float() * 0.3);
   const processor = new SimulatedCpu(scheduler);
   const files = new SimulatedFiles({
     ...{ scheduler, processor, random: diskRandom, disk: options.disk ?? new Disk() },
     latencyMs: () => latencyMs(diskRandom),
   });
-  const objects = options.objects ?? new SimulatedObjects(streamOf(seed, `objects of ${machine}`));
+  const objects = options.objects ?? new SimulatedObjectStore(randomStreamFor(seed, `objects of ${machine}`));
   return new SimulatedHost({ scheduler, network, machine, processor, random, diskRandom, objects }, files);
 }
 
@@ -68,7 +68,7 @@ interface Machine {
   readonly processor: SimulatedCpu;
   readonly random: SeededRandom;
   readonly diskRandom: SeededRandom;
-  readonly objects: SimulatedObjects;
+  readonly objects: SimulatedObjectStore;
 }
 
 /** The host of one process on a simulated machine. */
@@ -113,8 +113,8 @@ export class SimulatedHost implements Host {
     }
   }
 
-  async objectsAt(location: ObjectsLocation): Promise<Objects> {
-    return this.#machine.objects.at(typeof location === 'string' ? location : location.url, this.clock);
+  async objectsAt(location: ObjectStoreLocation): Promise<ObjectStore> {
+    return this.#machine.objects.openAs(typeof location === 'string' ? location : location.url, this.clock);
   }
 
   /** The simulator has no DNS, so each address stands only for itself. */

@@ -1,6 +1,6 @@
 /** The exports of the simulated host. */
 
-export { SimulatedObjects, type ObjectFaults } from './objects.ts';
+export { SimulatedObjectStore, type ObjectFaults } from './objects.ts';
 export { SimulatedClock } from './clock.ts';
 export type { SimulatedConnection } from './connection.ts';
 export type { Disk } from './disk.ts';
@@ -9,6 +9,6 @@ export { SimulatedFiles, type SimulatedFilesOptions } from './files.ts';
 export { simulatedHost, type SimulatedHost, type SimulatedHostOptions } from './host.ts';
 export { SimulatedNetwork, type NetworkOptions } from './network.ts';
 export type { SimulatedNet } from './net.ts';
-export { streamOf } from './random.ts';
+export { randomStreamFor } from './random.ts';
 export { Scheduler } from './scheduler.ts';
 export { SimulatedThreads } from './threads.ts';

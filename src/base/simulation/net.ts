@@ -27,7 +27,7 @@ export interface ListeningProcess {
 }
 
 /** A process's view of the network: the machines and the listening processes. */
-export interface Machines extends SimulatedRoutes {
+export interface NetworkView extends SimulatedRoutes {
   /** Whether connections that other machines have opened to this one are blocked. */
   isIncomingBlocked(machine: string): boolean;
   readonly random: SeededRandom;
@@ -48,14 +48,14 @@ export class SimulatedNet implements Net, ConnectionOwner {
   readonly machine: string;
   readonly random: SeededRandom;
   readonly windowBytes: number;
-  readonly #network: Machines;
+  readonly #network: NetworkView;
   readonly #cpu: SimulatedCpu;
-  readonly #ends = new Set<SimulatedConnection>();
+  readonly #connections = new Set<SimulatedConnection>();
   readonly #listening = new Map<string, ListeningProcess>();
   #encryption: EncryptionOptions | undefined = undefined;
   #stopped = false;
 
-  constructor(network: Machines, machine: string, processor: SimulatedCpu) {
+  constructor(network: NetworkView, machine: string, processor: SimulatedCpu) {
     this.#network = network;
     this.#cpu = processor;
     this.machine = machine;
@@ -65,7 +65,7 @@ export class SimulatedNet implements Net, ConnectionOwner {
 
   async listen(address: string, accept: (connection: Connection) => ConnectionHandlers): Promise<Listener> {
     const bound = this.#bind(parseAddress(address));
-    const key = this.#key(bound);
+    const key = this.#listenerKey(bound);
     const process: ListeningProcess = { net: this, accept };
     await this.#nextTurn();
     if (!this.#network.listen(key, process)) {
@@ -75,7 +75,7 @@ export class SimulatedNet implements Net, ConnectionOwner {
     }
     this.#listening.set(key, process);
     return {
-      address: textOf(bound),
+      address: formatAddress(bound),
       close: async () => {
         this.#network.unlisten(key, process);
         await this.#nextTurn();
@@ -100,7 +100,7 @@ export class SimulatedNet implements Net, ConnectionOwner {
   }
 
   async connect(address: string, timeoutMs: number): Promise<(handlers: ConnectionHandlers) => Connection> {
-    const key = this.#key(parseAddress(address));
+    const key = this.#listenerKey(parseAddress(address));
     const network = this.#network;
     const target = network.machineOf(key) ?? this.machine;
     const routes: SimulatedRoutes = {
@@ -145,7 +145,7 @@ export class SimulatedNet implements Net, ConnectionOwner {
             }),
           );
         });
-        process.net.soon(() => theirs.attach(process.accept(theirs)));
+        process.net.runSoon(() => theirs.attach(process.accept(theirs)));
       });
     });
   }
@@ -153,24 +153,24 @@ export class SimulatedNet implements Net, ConnectionOwner {
   /** Kills the process. The system closes its connections. */
   kill(): void {
     this.#stop();
-    for (const end of this.#ends) end.abandon();
+    for (const end of this.#connections) end.abandon();
   }
 
   powerOff(): void {
     this.#stop();
     this.#network.powerOff(this.machine);
-    for (const end of this.#ends) end.dropSilently();
+    for (const end of this.#connections) end.dropSilently();
     this.#network.scheduler.schedule(KEEP_ALIVE_TIMEOUT_MS, () => {
-      for (const end of this.#ends) end.expirePeer();
+      for (const end of this.#connections) end.expirePeer();
     });
   }
 
   /** Breaks all connections of this process, like a firewall that has lost its state. */
   resetConnections(): void {
-    for (const end of this.#ends) end.fail();
+    for (const end of this.#connections) end.fail();
   }
 
-  soon(run: () => void): void {
+  runSoon(run: () => void): void {
     this.#network.scheduler.schedule(0, () => this.#run('io', run));
   }
 
@@ -185,14 +185,14 @@ export class SimulatedNet implements Net, ConnectionOwner {
   }
 
   closed(end: SimulatedConnection): void {
-    this.#ends.delete(end);
+    this.#connections.delete(end);
   }
 
   /** Returns why the two processes cannot connect; undefined if they can. */
   #handshakeError(other: SimulatedNet): string | undefined {
     const [mine, theirs] = [this.#encryption, other.#encryption];
     if (mine === undefined) return undefined;
-    if (theirs === undefined) return mine.mayBePlain() ? undefined : 'it does not use TLS';
+    if (theirs === undefined) return mine.allowsPlainText() ? undefined : 'it does not use TLS';
     const isKnown = mine.credentials.kindOf(theirs.credentials) === 'member';
     return isKnown && theirs.credentials.kindOf(mine.credentials) !== undefined ? undefined : 'it has another secret';
   }
@@ -211,8 +211,8 @@ export class SimulatedNet implements Net, ConnectionOwner {
       mine.kind = own.kindOf(other);
       theirs.kind = other.kindOf(own);
     }
-    this.#ends.add(mine);
-    process.net.#ends.add(theirs);
+    this.#connections.add(mine);
+    process.net.#connections.add(theirs);
     return [mine, theirs];
   }
 
@@ -222,7 +222,7 @@ export class SimulatedNet implements Net, ConnectionOwner {
   }
 
   #nextTurn(): Promise<void> {
-    return new Promise(resolve => this.soon(resolve));
+    return new Promise(resolve => this.runSoon(resolve));
   }
 
   #bind(address: ParsedAddress): ParsedAddress {
@@ -230,12 +230,12 @@ export class SimulatedNet implements Net, ConnectionOwner {
     return address.name === '' ? { ...address, name: `simulated-${this.#network.freePort()}` } : address;
   }
 
-  #key(address: ParsedAddress): string {
-    return address.kind === 'tcp' ? textOf(address) : `${this.machine}${textOf(address)}`;
+  #listenerKey(address: ParsedAddress): string {
+    return address.kind === 'tcp' ? formatAddress(address) : `${this.machine}${formatAddress(address)}`;
   }
 }
 
-function textOf(address: ParsedAddress): string {
+function formatAddress(address: ParsedAddress): string {
   if (address.kind === 'abstract') return `@${address.name}`;
   return address.host.includes(':') ? `[${address.host}]:${address.port}` : `${address.host}:${address.port}`;
 }

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Connection, ConnectionHandlers } from '../host/types.ts';
 import { DqliteError } from '../lib/errors.ts';
-import { Scheduler, SimulatedNetwork, streamOf, type SimulatedNet } from './index.ts';
+import { Scheduler, SimulatedNetwork, randomStreamFor, type SimulatedNet } from './index.ts';
 
 /** One end of a connection. Records its events with their times. */
 class End implements ConnectionHandlers {
@@ -60,7 +60,7 @@ const ADDRESS = 'server.example:9001';
 
 async function pair(seed = 1): Promise<Pair> {
   const scheduler = new Scheduler();
-  const random = streamOf(seed, 'network');
+  const random = randomStreamFor(seed, 'network');
   const network = new SimulatedNetwork({ scheduler, random, latencyMs: () => LATENCY_MS });
   const serverNet = network.net('server');
   const clientNet = network.net('client');

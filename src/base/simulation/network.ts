@@ -6,7 +6,7 @@
 
 import { assert } from '../lib/assert.ts';
 import type { SeededRandom } from '../lib/random.ts';
-import { SimulatedNet, type ListeningProcess, type Machines } from './net.ts';
+import { SimulatedNet, type ListeningProcess, type NetworkView } from './net.ts';
 import { SimulatedCpu } from './cpu.ts';
 import type { Scheduler } from './scheduler.ts';
 
@@ -22,7 +22,7 @@ export interface NetworkOptions {
 const DEFAULT_WINDOW_BYTES = 256 * 1024;
 const FIRST_FREE_PORT = 49_152;
 
-export class SimulatedNetwork implements Machines {
+export class SimulatedNetwork implements NetworkView {
   readonly scheduler: Scheduler;
   readonly random: SeededRandom;
   readonly windowBytes: number;
@@ -30,9 +30,9 @@ export class SimulatedNetwork implements Machines {
   /** Listening processes by address. Keys of abstract addresses include the machine. */
   readonly #listeners = new Map<string, ListeningProcess>();
   /** The machine that last listened at each address. */
-  readonly #machines = new Map<string, string>();
-  readonly #down = new Set<string>();
-  readonly #blocked = new Set<string>();
+  readonly #machineByAddress = new Map<string, string>();
+  readonly #downMachines = new Set<string>();
+  readonly #blockedRoutes = new Set<string>();
   readonly #blockedIncoming = new Set<string>();
   #nextPort = FIRST_FREE_PORT;
 
@@ -45,13 +45,13 @@ export class SimulatedNetwork implements Machines {
 
   /** Returns the network for a new process on a machine, and switches the machine on. */
   net(machine: string, processor: SimulatedCpu = new SimulatedCpu(this.scheduler)): SimulatedNet {
-    this.#down.delete(machine);
+    this.#downMachines.delete(machine);
     return new SimulatedNet(this, machine, processor);
   }
 
   /** Blocks messages from one machine to another until `heal`. The other direction stays open. */
   block(from: string, to: string): void {
-    this.#blocked.add(routeKey(from, to));
+    this.#blockedRoutes.add(routeKey(from, to));
   }
 
   /** Separates every machine of one group from every machine of the other. */
@@ -74,7 +74,7 @@ export class SimulatedNetwork implements Machines {
   }
 
   heal(): void {
-    this.#blocked.clear();
+    this.#blockedRoutes.clear();
     this.#blockedIncoming.clear();
   }
 
@@ -84,15 +84,15 @@ export class SimulatedNetwork implements Machines {
   }
 
   isBlocked(from: string, to: string): boolean {
-    return this.#blocked.has(routeKey(from, to));
+    return this.#blockedRoutes.has(routeKey(from, to));
   }
 
   isUp(machine: string): boolean {
-    return !this.#down.has(machine);
+    return !this.#downMachines.has(machine);
   }
 
   powerOff(machine: string): void {
-    this.#down.add(machine);
+    this.#downMachines.add(machine);
   }
 
   freePort(): number {
@@ -102,7 +102,7 @@ export class SimulatedNetwork implements Machines {
   listen(key: string, process: ListeningProcess): boolean {
     if (this.#listeners.has(key)) return false;
     this.#listeners.set(key, process);
-    this.#machines.set(key, process.net.machine);
+    this.#machineByAddress.set(key, process.net.machine);
     return true;
   }
 
@@ -115,7 +115,7 @@ export class SimulatedNetwork implements Machines {
   }
 
   machineOf(key: string): string | undefined {
-    return this.#machines.get(key);
+    return this.#machineByAddress.get(key);
   }
 }
 

@@ -3,7 +3,7 @@
  * their response, and a listing can miss the newest objects.
  */
 
-import type { Clock, ListedObject, ListOptions, Objects } from '../host/types.ts';
+import type { Clock, ListedObject, ListOptions, ObjectStore } from '../host/types.ts';
 import { DqliteError } from '../lib/errors.ts';
 import type { SeededRandom } from '../lib/random.ts';
 
@@ -30,15 +30,15 @@ export interface ObjectRequest {
   readonly caller: string;
 }
 
-const REQUEST_MS = 30;
+const MAX_REQUEST_DELAY_MS = 30;
 /** S3's limit for one listing and for one bulk delete. */
-const PAGE_KEYS = 1000;
+const MAX_KEYS_PER_REQUEST = 1000;
 
-export class SimulatedObjects {
+export class SimulatedObjectStore {
   readonly stored: Map<string, StoredObject> = new Map();
   faults: ObjectFaults = { failures: 0, listLagMs: 0 };
   /** Returns the time until a request takes effect. Called once for each request. */
-  delayMs: (request: ObjectRequest) => number = () => this.#random.float() * REQUEST_MS;
+  delayMs: (request: ObjectRequest) => number = () => this.#random.float() * MAX_REQUEST_DELAY_MS;
   /** Called when a request has taken effect. `size` is the number of bytes read or names listed. */
   onServed: (request: ObjectRequest, size: number) => void = () => {};
   readonly #random: SeededRandom;
@@ -48,7 +48,7 @@ export class SimulatedObjects {
   }
 
   /** Returns the store as one process sees it. After the process has ended, no request resolves. */
-  at(caller: string, clock: Clock): Objects {
+  openAs(caller: string, clock: Clock): ObjectStore {
     const send = <Result extends { length: number } | undefined>(
       kind: ObjectRequest['kind'],
       names: readonly string[],
@@ -59,7 +59,10 @@ export class SimulatedObjects {
       list: async (directory, { after = '', limit = Infinity } = {}) => {
         const found: ListedObject[] = [];
         for (;;) {
-          const page = { after: found.at(-1)?.name ?? after, limit: Math.min(PAGE_KEYS, limit - found.length) };
+          const page = {
+            after: found.at(-1)?.name ?? after,
+            limit: Math.min(MAX_KEYS_PER_REQUEST, limit - found.length),
+          };
           const listed = await send('list', [directory], () => this.#list(directory, page, clock.wallMs()));
           found.push(...listed);
           if (listed.length < page.limit || found.length === limit) return found;
@@ -82,8 +85,8 @@ export class SimulatedObjects {
         return stored !== undefined;
       },
       remove: async names => {
-        for (let start = 0; start < names.length; start += PAGE_KEYS) {
-          const batch = names.slice(start, start + PAGE_KEYS);
+        for (let start = 0; start < names.length; start += MAX_KEYS_PER_REQUEST) {
+          const batch = names.slice(start, start + MAX_KEYS_PER_REQUEST);
           // A bulk delete that fails may have removed any of its objects.
           await send('remove', batch, fails =>
             batch.filter(name => (!fails || this.#random.chance(0.5)) && this.stored.delete(name)),
@@ -109,7 +112,7 @@ export class SimulatedObjects {
         const fails = this.#random.float() < this.faults.failures;
         const result = fails && this.#random.chance(0.5) ? undefined : { value: work(fails) };
         if (result !== undefined) this.onServed(request, result.value?.length ?? 0);
-        clock.setTimer(this.#random.float() * REQUEST_MS, () => {
+        clock.setTimer(this.#random.float() * MAX_REQUEST_DELAY_MS, () => {
           if (fails || result === undefined) reject(new DqliteError('IO', `${request.caller}: no answer`));
           else resolve(result.value);
         });

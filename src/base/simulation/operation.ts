@@ -4,12 +4,12 @@ import { FileError, type FileErrorCode } from '../host/types.ts';
 import type { BlockingFile } from '../lib/blocking-file.ts';
 import type { Disk } from './disk.ts';
 import type { DiskFault, OperationKind } from './faults.ts';
-import type { ContentMap } from './directory.ts';
+import type { ContentMapper } from './directory.ts';
 
 /** Where an operation takes effect: the disk itself, or a copy of it after the process has ended. */
 export interface DiskTarget {
   readonly disk: Disk;
-  readonly content: ContentMap;
+  readonly content: ContentMapper;
 }
 
 export interface DiskOperation<Result> {

@@ -11,7 +11,7 @@ import type { Timer } from '../host/types.ts';
 import { EventQueue } from './event-queue.ts';
 
 /** A run that takes more simulated time than this is considered stuck. */
-const LIMIT_MS = 24 * 3600 * 1000;
+const DEFAULT_RUN_LIMIT_MS = 24 * 3600 * 1000;
 
 export class SimulationStuckError extends Error {
   override readonly name = 'SimulationStuckError';
@@ -47,7 +47,7 @@ export class Scheduler {
   }
 
   /** Runs until there are no events. Rejects if that takes more than `limitMs`. */
-  async runUntilIdle(limitMs: number = LIMIT_MS): Promise<void> {
+  async runUntilIdle(limitMs: number = DEFAULT_RUN_LIMIT_MS): Promise<void> {
     await this.#run(() => false, this.#nowMs + limitMs, 'nothing is left to do');
   }
 
@@ -59,13 +59,17 @@ export class Scheduler {
   }
 
   /** Runs until the condition is true, checked after each event. Rejects if that takes more than `limitMs`. */
-  async runUntil(condition: () => boolean, limitMs: number = LIMIT_MS, what = 'a condition'): Promise<void> {
+  async runUntil(
+    condition: () => boolean,
+    limitMs: number = DEFAULT_RUN_LIMIT_MS,
+    what = 'a condition',
+  ): Promise<void> {
     await this.#run(condition, this.#nowMs + limitMs, what);
     if (!condition()) throw new SimulationStuckError(`nothing is left to do at ${this.#nowMs} ms, but not ${what}`);
   }
 
   /** Runs until the promise has settled. Returns its value, or rejects with its error. */
-  async run<T>(work: Promise<T>, limitMs: number = LIMIT_MS): Promise<T> {
+  async run<T>(work: Promise<T>, limitMs: number = DEFAULT_RUN_LIMIT_MS): Promise<T> {
     let settled = false;
     const settle = (): void => {
       settled = true;

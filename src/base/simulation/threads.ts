@@ -4,12 +4,11 @@
  */
 
 import { assert } from '../lib/assert.ts';
-import type { OpenBlocking } from '../lib/blocking-file.ts';
+import type { OpenBlockingFile } from '../lib/blocking-file.ts';
 import type { Clock, SameBytes, Thread, ThreadHandlers, ThreadProgram, Threads, Random } from '../host/types.ts';
 import { simulatedTemporaryFile, type NextFault } from './temporary-file.ts';
 
-/** How long a thread needs to start. */
-const START_MS = 150;
+const STARTUP_DELAY_MS = 150;
 
 export class SimulatedThreads implements Threads {
   /** Returns the time that passes between two clock reads of a thread. */
@@ -18,12 +17,11 @@ export class SimulatedThreads implements Threads {
   hangs: () => boolean = () => false;
   /** Decides which operations on temporary files fail. */
   nextFault: NextFault = () => undefined;
-  blockingFile: OpenBlocking = ({ path }) => {
+  blockingFile: OpenBlockingFile = ({ path }) => {
     throw new Error(`${path} is not open in this process`);
   };
-  /** The number of threads started and stopped so far. */
-  started = 0;
-  stopped = 0;
+  startedCount = 0;
+  stoppedCount = 0;
   readonly #clock: Clock;
   readonly #random: Random;
   readonly #sameBytes: SameBytes;
@@ -35,12 +33,12 @@ export class SimulatedThreads implements Threads {
   }
 
   start(program: ThreadProgram, handlers: ThreadHandlers): Thread {
-    const clock = new ThreadClock(this.#clock, START_MS, () => this.clockReadMs());
+    const clock = new ThreadClock(this.#clock, STARTUP_DELAY_MS, () => this.clockReadMs());
     let isStopped = false;
     let isHanging = false;
     let isPrepared = false;
     const deliver = (callback: () => void): void => {
-      clock.after(() => {
+      clock.whenIdle(() => {
         if (!isStopped) callback();
       });
     };
@@ -60,7 +58,7 @@ export class SimulatedThreads implements Threads {
     const inbox: unknown[] = [];
     const receive = program.main({ post }, host);
     return {
-      id: ++this.started,
+      id: ++this.startedCount,
       post: (message, transfer = []) => {
         inbox.push(structuredClone(message, { transfer: [...transfer] as ArrayBuffer[] }));
         deliver(() => {
@@ -75,7 +73,7 @@ export class SimulatedThreads implements Threads {
       stop: () => {
         if (isStopped) return;
         isStopped = true;
-        this.stopped++;
+        this.stoppedCount++;
         this.#clock.defer(() => handlers.ended(undefined));
       },
     };
@@ -109,11 +107,11 @@ class ThreadClock implements Clock {
   }
 
   defer(callback: () => void): void {
-    this.after(callback);
+    this.whenIdle(callback);
   }
 
   /** Calls back when the thread has finished its current work. */
-  after(callback: () => void): void {
+  whenIdle(callback: () => void): void {
     const restMs = this.#busyUntilMs - this.#clock.monotonicMs();
     if (restMs > 0) this.#clock.setTimer(restMs, callback);
     else this.#clock.defer(callback);

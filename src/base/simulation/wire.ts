@@ -25,7 +25,7 @@ export class Wire {
   readonly #to: string;
   #lastArrivalMs = 0;
   #firstRetryMs = CONNECT_RETRY_MS;
-  readonly #waiting: (() => void)[] = [];
+  readonly #blockedMessages: (() => void)[] = [];
 
   constructor(routes: SimulatedRoutes, from: string, to: string) {
     this.#routes = routes;
@@ -34,12 +34,12 @@ export class Wire {
   }
 
   send(arrive: () => void): void {
-    if (this.#waiting.length === 0 && !this.#isBlocked) {
+    if (this.#blockedMessages.length === 0 && !this.#isBlocked) {
       this.#transmit(arrive);
       return;
     }
-    this.#waiting.push(arrive);
-    if (this.#waiting.length === 1) this.#retryAfter(this.#firstRetryMs);
+    this.#blockedMessages.push(arrive);
+    if (this.#blockedMessages.length === 1) this.#retryAfter(this.#firstRetryMs);
   }
 
   get #isBlocked(): boolean {
@@ -57,7 +57,7 @@ export class Wire {
   #retryAfter(intervalMs: number): void {
     this.#routes.scheduler.schedule(intervalMs, () => {
       if (this.#isBlocked) this.#retryAfter(Math.min(intervalMs * 2, LONGEST_RETRY_MS));
-      else for (const arrive of this.#waiting.splice(0)) this.#transmit(arrive);
+      else for (const arrive of this.#blockedMessages.splice(0)) this.#transmit(arrive);
     });
   }
 }

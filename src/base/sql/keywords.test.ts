@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import sqlite3InitModule from '@sqlite.org/sqlite-wasm';
-import { isPlainName } from './keywords.ts';
+import { isBareIdentifier } from './keywords.ts';
 
 test("the keyword list matches SQLite's", async () => {
   const { capi } = await sqlite3InitModule();
@@ -9,10 +9,10 @@ test("the keyword list matches SQLite's", async () => {
     sqlite3_keyword_check(name: string, length: number): number;
   };
   for (const word of 'order group index values Temp window materialized transaction item rowid _x main'.split(' ')) {
-    assert.equal(isPlainName(word), check(word, word.length) === 0, word);
+    assert.equal(isBareIdentifier(word), check(word, word.length) === 0, word);
   }
 });
 
 test('names with special characters or a leading digit need quotes', () => {
-  for (const name of ['', 'a b', '1a', 'é', 'a$', 'a"b']) assert.ok(!isPlainName(name), name);
+  for (const name of ['', 'a b', '1a', 'é', 'a$', 'a"b']) assert.ok(!isBareIdentifier(name), name);
 });

@@ -12,6 +12,6 @@ export const KEYWORDS: ReadonlySet<string> = new Set(
 );
 
 /** Returns whether this name is valid in SQL without quotes. */
-export function isPlainName(name: string): boolean {
+export function isBareIdentifier(name: string): boolean {
   return /^[a-z_]\w*$/i.test(name) && !KEYWORDS.has(name.toUpperCase());
 }

@@ -59,7 +59,7 @@ export function appliedPragma(statement: string): Pragma | undefined {
  * Returns the value of a boolean PRAGMA. SQLite reads the leading digits as a 32-bit integer,
  * so larger numbers and -1 mean off, as does any unknown word.
  */
-export function isOn(value: string): boolean {
+export function parsePragmaBoolean(value: string): boolean {
   const digits = /^(?:0x[\da-f]+|\d+)/.exec(value)?.[0];
   if (digits === undefined) return value === 'on' || value === 'yes' || value === 'true';
   const number = Number(digits);
@@ -69,5 +69,5 @@ export function isOn(value: string): boolean {
 /** Returns whether the first statement turns foreign keys on or off, or undefined if it does neither. */
 export function foreignKeysSetting(statement: string): boolean | undefined {
   const pragma = appliedPragma(statement);
-  return pragma?.name === 'foreign_keys' && pragma.value !== undefined ? isOn(pragma.value) : undefined;
+  return pragma?.name === 'foreign_keys' && pragma.value !== undefined ? parsePragmaBoolean(pragma.value) : undefined;
 }

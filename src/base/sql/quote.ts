@@ -21,9 +21,9 @@ const NON_ASCII = /[\u0080-\uffff]/;
  * Returns a name in the form in which SQLite compares it. SQLite ignores the case of ASCII letters only, so `Ü` and `ü`
  * are different tables. Never use `toLowerCase` for this.
  */
-export const fold = (name: string): string =>
+export const foldCase = (name: string): string =>
   NON_ASCII.test(name) ? name.replaceAll(/[A-Z]+/g, letters => letters.toLowerCase()) : name.toLowerCase();
 
-/** Like `fold`, but converts to upper case. `toUpperCase` would turn the name `ſelect` into a keyword. */
+/** Like `foldCase`, but converts to upper case. `toUpperCase` would turn the name `ſelect` into a keyword. */
 export const foldUpper = (word: string): string =>
   NON_ASCII.test(word) ? word.replaceAll(/[a-z]+/g, letters => letters.toUpperCase()) : word.toUpperCase();

@@ -58,10 +58,10 @@ export type StatementKind =
 
 /** Returns the kind of a statement from its upper-case first word. For `rollback`, the caller must check whether TO follows. */
 export function kindOfVerb(verb: string): StatementKind {
-  return KINDS.get(verb) ?? 'other';
+  return KIND_BY_VERB.get(verb) ?? 'other';
 }
 
-const KINDS: ReadonlyMap<string, StatementKind> = new Map([
+const KIND_BY_VERB: ReadonlyMap<string, StatementKind> = new Map([
   ['INSERT', 'change'],
   ['REPLACE', 'change'],
   ['UPDATE', 'change'],
@@ -123,14 +123,14 @@ class StatementScanner {
   #depth = 0;
   /** Whether the last token was a closing parenthesis. */
   #followsCloseParen = false;
-  #parameters = 0;
-  #names: Set<string> | undefined = undefined;
+  #parameterCount = 0;
+  #parameterNames: Set<string> | undefined = undefined;
 
   constructor(sql: string) {
     this.#sql = sql;
   }
 
-  take({ kind, start, end }: Token): void {
+  addToken({ kind, start, end }: Token): void {
     const followsCloseParen = this.#followsCloseParen;
     this.#followsCloseParen = false;
     if (this.#verb === '') this.#setVerb(foldUpper(this.#sql.slice(start, end)));
@@ -168,13 +168,13 @@ class StatementScanner {
 
   #addParameter(token: string): void {
     if (token === '?') {
-      this.#parameters++;
+      this.#parameterCount++;
     } else if (token.startsWith('?')) {
-      this.#parameters = Math.max(this.#parameters, Number(token.slice(1)));
-    } else if (this.#names?.has(token) !== true) {
-      this.#names ??= new Set();
-      this.#names.add(token);
-      this.#parameters++;
+      this.#parameterCount = Math.max(this.#parameterCount, Number(token.slice(1)));
+    } else if (this.#parameterNames?.has(token) !== true) {
+      this.#parameterNames ??= new Set();
+      this.#parameterNames.add(token);
+      this.#parameterCount++;
     }
   }
 
@@ -185,8 +185,8 @@ class StatementScanner {
       kind: this.#kind,
       returnsRows: this.#returning || isRead || this.#kind === 'pragma',
       isRead,
-      parameterCount: this.#parameters,
-      parameterNames: this.#names ?? NO_NAMES,
+      parameterCount: this.#parameterCount,
+      parameterNames: this.#parameterNames ?? NO_NAMES,
       returning: this.#returning,
     };
   }
@@ -215,7 +215,7 @@ export function scanSql(sql: string): ScannedSql {
       scan = undefined;
     } else {
       scan ??= new StatementScanner(sql);
-      scan.take(token);
+      scan.addToken(token);
     }
   }
   if (scan !== undefined) statements.push(scan.result());

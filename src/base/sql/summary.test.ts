@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { summaryOf, withoutLiterals } from './summary.ts';
+import { summarizeSql, withoutLiterals } from './summary.ts';
 
 const SUMMARIES: Readonly<Record<string, string>> = {
   'SELECT * FROM user WHERE id = 1': 'SELECT user',
@@ -19,8 +19,8 @@ const SUMMARIES: Readonly<Record<string, string>> = {
 };
 
 test('statement summaries contain verbs and tables but no values', () => {
-  for (const [sql, summary] of Object.entries(SUMMARIES)) assert.equal(summaryOf(sql), summary, sql);
-  const long = summaryOf(`SELECT 1 FROM a${' JOIN a_table'.repeat(100)}`);
+  for (const [sql, summary] of Object.entries(SUMMARIES)) assert.equal(summarizeSql(sql), summary, sql);
+  const long = summarizeSql(`SELECT 1 FROM a${' JOIN a_table'.repeat(100)}`);
   assert.ok(long.length <= 255 && long.endsWith(' a_table'), long);
 });
 

@@ -21,7 +21,7 @@ function isVerb(word: string, previous: string): boolean {
 }
 
 /** Returns the operations and tables of an SQL string, such as `INSERT visit SELECT guest`. */
-export function summaryOf(sql: string): string {
+export function summarizeSql(sql: string): string {
   let summary = '';
   let previous = '';
   let awaitsName = false;

@@ -16,7 +16,7 @@ export interface Token {
   readonly start: number;
   readonly end: number;
   /** The missing closing delimiter, if the token is unterminated. */
-  readonly open: string | undefined;
+  readonly missingDelimiter: string | undefined;
 }
 
 const SPACE = /[ \t\n\v\f\r]+/y;
@@ -55,30 +55,30 @@ export function endOfQuoted(text: string, from: number, delimiter: string): numb
 
 function quotedToken(kind: TokenKind, text: string, start: number, from: number, delimiter: string): Token {
   const end = endOfQuoted(text, from, delimiter);
-  return { kind, start, end: end === -1 ? text.length : end, open: end === -1 ? delimiter : undefined };
+  return { kind, start, end: end === -1 ? text.length : end, missingDelimiter: end === -1 ? delimiter : undefined };
 }
 
 /** Returns the token that `pattern` matches, or one unknown character. */
 function matchToken(kind: TokenKind, text: string, start: number, pattern: RegExp): Token {
   pattern.lastIndex = start;
-  if (pattern.test(text)) return { kind, start, end: pattern.lastIndex, open: undefined };
-  return { kind: 'other', start, end: start + 1, open: undefined };
+  if (pattern.test(text)) return { kind, start, end: pattern.lastIndex, missingDelimiter: undefined };
+  return { kind: 'other', start, end: start + 1, missingDelimiter: undefined };
 }
 
 function lineComment(text: string, start: number): Token {
   const end = text.indexOf('\n', start);
-  return { kind: 'comment', start, end: end === -1 ? text.length : end, open: undefined };
+  return { kind: 'comment', start, end: end === -1 ? text.length : end, missingDelimiter: undefined };
 }
 
 /** Returns the token at `start`, which must be inside the text. */
 export function tokenAt(text: string, start: number): Token {
   const code = text.charCodeAt(start);
   if (code >= 128 || WORD_CHARACTER_CLASS[code] === 2) {
-    if (code === BYTE_ORDER_MARK) return { kind: 'space', start, end: start + 1, open: undefined };
+    if (code === BYTE_ORDER_MARK) return { kind: 'space', start, end: start + 1, missingDelimiter: undefined };
     if ((code === 0x78 || code === 0x58) && text.charCodeAt(start + 1) === QUOTE) {
       return quotedToken('string', text, start, start + 2, "'");
     }
-    return { kind: 'word', start, end: endOfWord(text, start + 1), open: undefined };
+    return { kind: 'word', start, end: endOfWord(text, start + 1), missingDelimiter: undefined };
   }
   switch (text[start]) {
     case ' ':
@@ -89,7 +89,7 @@ export function tokenAt(text: string, start: number): Token {
     case '\r':
       return matchToken('space', text, start, SPACE);
     case ';':
-      return { kind: 'semicolon', start, end: start + 1, open: undefined };
+      return { kind: 'semicolon', start, end: start + 1, missingDelimiter: undefined };
     case "'":
       return quotedToken('string', text, start, start + 1, "'");
     case '"':
@@ -122,7 +122,7 @@ export function tokenAt(text: string, start: number): Token {
     default:
       if (isDigit(code)) return matchToken('number', text, start, NUMBER);
   }
-  return { kind: 'other', start, end: start + 1, open: undefined };
+  return { kind: 'other', start, end: start + 1, missingDelimiter: undefined };
 }
 
 function isDigit(code: number): boolean {

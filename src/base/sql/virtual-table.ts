@@ -1,6 +1,6 @@
 /** Reads CREATE VIRTUAL TABLE statements, whose module and arguments no pragma reports. */
 
-import { fold } from './quote.ts';
+import { foldCase } from './quote.ts';
 import { firstWords, statementWords, type Word } from './words.ts';
 
 /** The modules whose tables can be copied row by row, each with the suffixes of its shadow tables. */
@@ -66,7 +66,7 @@ export function fts5Arguments(sql: string): Fts5Argument[] {
 }
 
 /** Returns the folded value of an FTS5 option, or undefined if it is not set. */
-export const optionOf = (sql: string, name: Fts5Option): string | undefined =>
+export const fts5OptionOf = (sql: string, name: Fts5Option): string | undefined =>
   fts5Arguments(sql).findLast(({ option }) => option === name)?.value;
 
 /**
@@ -77,9 +77,9 @@ export function shadowTables(name: string, sql: string): string[] {
   const module = moduleOf(sql) ?? '';
   if (!Object.hasOwn(COPYABLE_MODULES, module)) return [];
   const isCreated = (suffix: string): boolean => {
-    if (suffix === 'docsize') return optionOf(sql, 'columnsize') !== '0';
+    if (suffix === 'docsize') return fts5OptionOf(sql, 'columnsize') !== '0';
     if (suffix !== 'content') return true;
-    return optionOf(sql, 'content') === undefined || optionOf(sql, 'contentless_unindexed') === '1';
+    return fts5OptionOf(sql, 'content') === undefined || fts5OptionOf(sql, 'contentless_unindexed') === '1';
   };
-  return COPYABLE_MODULES[module]!.filter(isCreated).map(suffix => `${fold(name)}_${suffix}`);
+  return COPYABLE_MODULES[module]!.filter(isCreated).map(suffix => `${foldCase(name)}_${suffix}`);
 }

@@ -7,7 +7,7 @@ import { statementKind } from '../../core/engine/text/sql-text.ts';
 import { MemoryConnection } from '../../drivers/sync/memory/connection.ts';
 import { encodeUtf8 } from '../lib/bytes.ts';
 import { foreignKeysSetting, pragmaOf } from './pragma.ts';
-import { fold, quoteName, quoteText } from './quote.ts';
+import { foldCase, quoteName, quoteText } from './quote.ts';
 import { SavepointStack } from './savepoints.ts';
 import { scanSql } from './statements.ts';
 import { beginMode, findCounterFunction, splitStatements, statementWords } from './words.ts';
@@ -109,7 +109,7 @@ test('two names compare as equal exactly when SQLite resolves them to the same t
 test("fold() lowercases text like SQLite's lower()", t => {
   const { value } = open(t);
   const text = fc.string({ unit: fc.constantFrom(...Array.from('aZÜüİıſ\u212aΣ😀_')) });
-  fc.assert(fc.property(text, one => assert.equal(fold(one), value(`SELECT lower(${quoteText(one)})`))));
+  fc.assert(fc.property(text, one => assert.equal(foldCase(one), value(`SELECT lower(${quoteText(one)})`))));
 });
 
 test('statements, their kinds and the savepoint stack agree with SQLite', t => {

@@ -1,7 +1,7 @@
 /** Cluster administration for `dqlite-node cluster` and the shell's dot-commands. Servers are named by id or address. */
 
 import type { Cluster, Server, ServerRole } from '../../client/index.ts';
-import { serverAddresses } from '../../base/host/index.ts';
+import { validateServerAddresses } from '../../base/host/index.ts';
 import { knownSpelling } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { ShellValue } from './session.ts';
@@ -31,7 +31,7 @@ export function parseServerId(text: string): bigint {
 
 /** Returns the trimmed address of a server to add. Throws DqliteError CONFIGURATION for a bare number. */
 export function serverAddress(text: string): string {
-  return serverAddresses([text])[0]!;
+  return validateServerAddresses([text])[0]!;
 }
 
 /** Returns the member with this id, or with this address in the cluster's configuration. Rejects with DqliteError. */
@@ -67,7 +67,6 @@ export async function transferLeadership(
   await cluster.transfer(undefined, { signal });
 }
 
-/** Returns the databases of the cluster, as a table. */
 export async function listDatabases(cluster: Cluster, signal?: AbortSignal): Promise<TextTable> {
   const databases = await cluster.databases({ signal });
   return { columns: ['name', 'bytes'], rows: databases.map(({ name, bytes }) => [name, BigInt(bytes)]) };

@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import path from 'node:path';
-import { systemText } from '../../base/host/index.ts';
+import { systemErrorText } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { isIgnoredCommand } from './unsupported-commands.ts';
 import {
@@ -20,7 +20,7 @@ import {
 import { likeAny, SqlDump, type DumpOptions, statementText, queryStrings } from './dump.ts';
 import { IMPORT_HELP, IMPORT_USAGE, importFile } from './import-command.ts';
 import { fileText } from './io.ts';
-import { MODES, type Mode } from './modes.ts';
+import { OUTPUT_MODES, type OutputMode } from './modes.ts';
 import { asyncItems } from './session.ts';
 import { ShellScript } from './script.ts';
 import { AlreadyReported, type Shell } from './shell.ts';
@@ -32,7 +32,6 @@ interface Command {
   readonly help: string;
   /** Additional lines of help text. */
   readonly details?: readonly string[];
-  /** The minimum and maximum number of arguments. */
   readonly argumentCount: readonly [min: number, max: number];
   /** The names of the command's flags. If undefined, words that start with a dash are ordinary arguments. */
   readonly options?: readonly string[];
@@ -65,7 +64,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     help: 'stop a script at the first error (default: on)',
     argumentCount: [1, 1],
     run: async (shell, [value]) => {
-      if (!parseOnOff(value!)) await shell.scriptForeignKeys.endPostponedCheck();
+      if (!parseOnOff(value!)) await shell.scriptForeignKeys.endDeferredCheck();
       shell.stopsAtErrors = parseOnOff(value!);
     },
   },
@@ -143,15 +142,15 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   mode: {
     usage: 'MODE [TABLE]',
-    help: `print results as ${MODES.slice(0, 6).join(', ')},`,
-    details: [`${MODES.slice(6).join(', ')} (into TABLE)`],
+    help: `print results as ${OUTPUT_MODES.slice(0, 6).join(', ')},`,
+    details: [`${OUTPUT_MODES.slice(6).join(', ')} (into TABLE)`],
     options: [],
     argumentCount: [1, 2],
     run: (shell, [mode, table]) => {
-      if (!(MODES as readonly string[]).includes(mode!)) {
-        throw new DqliteError('USAGE', `invalid mode "${mode}": expected one of ${MODES.join(', ')}`);
+      if (!(OUTPUT_MODES as readonly string[]).includes(mode!)) {
+        throw new DqliteError('USAGE', `invalid mode "${mode}": expected one of ${OUTPUT_MODES.join(', ')}`);
       }
-      shell.format = { ...shell.format, mode: mode as Mode, table, separator: undefined };
+      shell.format = { ...shell.format, mode: mode as OutputMode, table, separator: undefined };
     },
   },
   nullvalue: {
@@ -405,7 +404,7 @@ async function dumpFiles(shell: Shell, address: string, database = shell.databas
     try {
       await writeFile(file, content, { flag: 'wx' });
     } catch (error) {
-      throw new DqliteError('IO', `cannot write ${file}: ${systemText(error)}`, { cause: error });
+      throw new DqliteError('IO', `cannot write ${file}: ${systemErrorText(error)}`, { cause: error });
     }
     await shell.print(`${file}: ${content.length} bytes\n`);
   }

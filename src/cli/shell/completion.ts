@@ -1,10 +1,10 @@
 /** Tab completion for commands, tables, columns and SQL keywords. */
 
-import { isPlainName, KEYWORDS } from '../../base/sql/keywords.ts';
+import { isBareIdentifier, KEYWORDS } from '../../base/sql/keywords.ts';
 import { tokensOf } from '../../base/sql/tokens.ts';
 import { quoteName } from '../../base/sql/quote.ts';
 import { COMMAND_NAMES } from './commands.ts';
-import { MODES } from './modes.ts';
+import { OUTPUT_MODES } from './modes.ts';
 import type { SqlSession } from './session.ts';
 import type { Shell } from './shell.ts';
 
@@ -30,14 +30,14 @@ function namesWithPrefix(word: string, names: Iterable<string>): string[] {
   const isQuoted = word.startsWith('"');
   const start = isQuoted ? word.slice(1).replaceAll('""', '"') : word;
   const found = [...new Set(names)].filter(name => equalsIgnoreCase(name.slice(0, start.length), start));
-  return found.map(name => (isPlainName(name) && !isQuoted ? name : quoteName(name)));
+  return found.map(name => (isBareIdentifier(name) && !isQuoted ? name : quoteName(name)));
 }
 
 /** Completes the word at the end of `before`. `after` is the rest of the statement, which may name the tables. */
 export function completeSql(before: string, after: string, names: TableColumns): Completions {
   const last = [...tokensOf(before)].at(-1);
-  if (last?.open === "'") return [[], ''];
-  const isTyped = last?.end === before.length && (last.kind === 'word' || last.open === '"');
+  if (last?.missingDelimiter === "'") return [[], ''];
+  const isTyped = last?.end === before.length && (last.kind === 'word' || last.missingDelimiter === '"');
   const word = isTyped ? before.slice(last.start) : '';
   const wordsOf = (text: string): string[] =>
     Array.from(tokensOf(text), ({ kind, start, end }) => {
@@ -97,7 +97,7 @@ export class Completion {
   }
 
   async #argumentCandidates(command: string): Promise<readonly string[]> {
-    if (command === 'mode') return MODES;
+    if (command === 'mode') return OUTPUT_MODES;
     if (TABLE_COMMANDS.test(command)) return [...(await this.#loadTableColumns()).keys()];
     if (command !== 'open') return [];
     const databases = await this.#shell.cluster.databases({ timeoutMs: QUERY_TIMEOUT_MS });

@@ -6,8 +6,8 @@
 import { isUtf8 } from 'node:buffer';
 import type { ShellQuery, ShellValue } from './session.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { isPlainName } from '../../base/sql/keywords.ts';
-import { fold, quoteName, quoteText } from '../../base/sql/quote.ts';
+import { isBareIdentifier } from '../../base/sql/keywords.ts';
+import { foldCase, quoteName, quoteText } from '../../base/sql/quote.ts';
 import { COMPUTED_MODULES, COPYABLE_MODULES, moduleOf, shadowTables } from '../../base/sql/virtual-table.ts';
 import { wordsOf } from '../../base/sql/words.ts';
 import { StatementSplitter } from './splitter.ts';
@@ -143,7 +143,7 @@ export class SqlDump {
       this.#target.warn(`${reason}, so only sqlite3 can load this dump. To copy the database, use export and import`);
     }
     return all
-      .filter(([name = '', , isChosen]) => shadows.get(fold(name)) ?? isChosen === '1')
+      .filter(([name = '', , isChosen]) => shadows.get(foldCase(name)) ?? isChosen === '1')
       .map(([name = '', sql = '']) => ({ name, sql, module: moduleOf(sql), isRaw: raw.has(name) }));
   }
 
@@ -177,9 +177,9 @@ export class SqlDump {
   }
 
   async #dumpFts5(name: string, sql: string): Promise<void> {
-    const { indexedRows } = await loadRecovery();
+    const { indexedRowsSql } = await loadRecovery();
     const columns = ['rowid', ...(await this.#insertableColumns(name))];
-    await this.#dumpRows({ target: name, from: indexedRows(name, sql), columns, into: `(${columns.join(',')})` });
+    await this.#dumpRows({ target: name, from: indexedRowsSql(name, sql), columns, into: `(${columns.join(',')})` });
     // FTS5 options are set through special INSERT statements.
     const from = `${quoteName(`${name}_config`)} WHERE k <> 'version'`;
     await this.#dumpRows({ target: name, from, columns: ['k', 'v'], into: `(${quoteName(name)},rank)` });
@@ -206,7 +206,7 @@ export class SqlDump {
       `SELECT c.name FROM pragma_table_list(${quoteText(table)}) AS t, pragma_table_xinfo(t.name, 'main') AS c
        WHERE t.schema = 'main' AND NOT t.wr`,
     );
-    const taken = new Set(columns.map(([name = '']) => fold(name)));
+    const taken = new Set(columns.map(([name = '']) => foldCase(name)));
     return columns.length === 0 ? undefined : ['rowid', '_rowid_', 'oid'].find(name => !taken.has(name));
   }
 
@@ -219,7 +219,7 @@ export class SqlDump {
       ELSE quote(${column}) END AS BLOB)`,
     );
     const rows = await this.#target.query(`SELECT ${values.join(', ')} FROM ${from}`);
-    const insert = `INSERT INTO ${isPlainName(target) ? target : quoteName(target)}${into} VALUES(`;
+    const insert = `INSERT INTO ${isBareIdentifier(target) ? target : quoteName(target)}${into} VALUES(`;
     const literal = this.#options.newlines ? literalOf : (value: ShellValue) => withoutLineEnds(literalOf(value));
     for await (const batch of rows.batches) {
       await this.#target.write(batch.map(row => `${insert}${row.map(literal).join(',')});\n`).join(''));

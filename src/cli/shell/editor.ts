@@ -77,7 +77,7 @@ export class Editor {
   }
 
   /** Resolves the pending `readLine` call with an empty string. */
-  skip(): void {
+  cancelReadLine(): void {
     this.#deliver('');
   }
 

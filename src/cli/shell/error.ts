@@ -1,7 +1,7 @@
 /** Locates an error in a statement and underlines it. */
 
 import { tokensOf } from '../../base/sql/tokens.ts';
-import { fold, unquoted } from '../../base/sql/quote.ts';
+import { foldCase, unquoted } from '../../base/sql/quote.ts';
 import { displayWidth, onOneLine } from './width.ts';
 
 export interface SqlSpan {
@@ -24,7 +24,7 @@ const NAME_ERROR_PATTERNS = [
 
 const SYNTAX_ERROR = /^near "(.*)": syntax error$/s;
 
-const normalizeName = (text: string): string => fold(unquoted(text));
+const normalizeName = (text: string): string => foldCase(unquoted(text));
 
 /** Returns all occurrences of `name`, which may be qualified with dots. */
 function findOccurrences(sql: string, name: string): SqlSpan[] {
@@ -121,7 +121,7 @@ export function underlineSpan(sql: string, { start, end }: SqlSpan): string {
 }
 
 /** An error from an earlier statement of a script, which is reported late because its check was postponed. */
-export class EarlierFailure extends Error {
+export class EarlierStatementError extends Error {
   override readonly name = 'EarlierFailure';
   readonly where: string;
 

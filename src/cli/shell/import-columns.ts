@@ -1,8 +1,8 @@
 /** Maps the fields of CSV records to the columns of a table. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import { counted } from '../../base/lib/counted.ts';
-import { fold } from '../../base/sql/quote.ts';
+import { countWithNoun } from '../../base/lib/counted.ts';
+import { foldCase } from '../../base/sql/quote.ts';
 import type { CsvOptions, CsvRecord } from './csv.ts';
 import { isLocalizedNumber, isSqliteNumber, numberText, type DecimalSign } from './import-numbers.ts';
 
@@ -32,7 +32,7 @@ export class ImportColumns {
   readonly names: readonly string[];
   readonly #table: string;
   readonly #options: HeaderOptions;
-  readonly #hint: string | undefined;
+  readonly #fieldCountHint: string | undefined;
   /** For each column, whether SQLite converts numeric-looking text to a number. */
   readonly #haveNumericAffinity: readonly boolean[];
   /** For each column, whether it is declared with a number type. DATE has numeric affinity, but holds text. */
@@ -44,13 +44,19 @@ export class ImportColumns {
   #firstNonNumeric = '';
 
   /** `hint` is added to the error for a record with the wrong number of fields. */
-  constructor(table: string, columns: readonly CsvColumn[], options: HeaderOptions, isNew: boolean, hint?: string) {
+  constructor(
+    table: string,
+    columns: readonly CsvColumn[],
+    options: HeaderOptions,
+    isNew: boolean,
+    fieldCountHint?: string,
+  ) {
     this.names = columns.map(({ name }) => name);
     this.#table = table;
     this.#options = options;
     this.#warnsOfLocalizedNumber = isNew;
-    this.#hint = hint;
-    this.#haveNumericAffinity = columns.map(({ type }) => isNumeric(type));
+    this.#fieldCountHint = fieldCountHint;
+    this.#haveNumericAffinity = columns.map(({ type }) => hasNumericAffinity(type));
     this.#areDeclaredNumeric = columns.map(({ type }) => /INT|REAL|FLOA|DOUB|NUM|DEC/i.test(type));
   }
 
@@ -62,8 +68,8 @@ export class ImportColumns {
     if (fields.length !== length && !hasEmptyExtraFields) {
       throw new DqliteError(
         'USAGE',
-        `line ${line} has ${counted(fields.length, 'field')}, but ${this.#table} expects ${length}`,
-        { hint: separatorHint(fields, this.#options) ?? this.#hint },
+        `line ${line} has ${countWithNoun(fields.length, 'field')}, but ${this.#table} expects ${length}`,
+        { hint: separatorHint(fields, this.#options) ?? this.#fieldCountHint },
       );
     }
     const localized = this.#warnsOfLocalizedNumber ? fields.find(isLocalizedNumber) : undefined;
@@ -81,7 +87,7 @@ export class ImportColumns {
   /** Warns about values that a sum would ignore, such as `€ 3.50`, `(12)` or `n/a`. Call it after the last record. */
   end(): void {
     if (this.#nonNumericCount === 0) return;
-    const values = counted(this.#nonNumericCount, 'value was', 'values were');
+    const values = countWithNoun(this.#nonNumericCount, 'value was', 'values were');
     this.#options.notify(`(${values} stored as text in a numeric column; ${this.#firstNonNumeric})\n`);
   }
 
@@ -170,7 +176,7 @@ function matchHeaderColumns(
 ): CsvColumn[] {
   const named = fields.map(field => {
     const column =
-      columns.find(({ name }) => fold(name) === fold(field)) ??
+      columns.find(({ name }) => foldCase(name) === foldCase(field)) ??
       columns.find(({ name }) => normalizeName(name) === normalizeName(field));
     if (column !== undefined) return column;
     throw new DqliteError('USAGE', `line ${line}: ${table} has no column "${field}"`, {
@@ -188,9 +194,9 @@ const normalizeName = (name: string): string => name.trim().toLowerCase();
 
 /** Makes duplicate names unique by appending their positions, as sqlite3's `.import` does. */
 function uniqueNames(names: readonly string[], notify: (text: string) => void): readonly string[] {
-  const isUnique = (all: readonly string[]): boolean => new Set(all.map(fold)).size === all.length;
+  const isUnique = (all: readonly string[]): boolean => new Set(all.map(foldCase)).size === all.length;
   if (isUnique(names)) return names;
-  const isDuplicate = names.map(name => names.filter(other => fold(other) === fold(name)).length > 1);
+  const isDuplicate = names.map(name => names.filter(other => foldCase(other) === foldCase(name)).length > 1);
   let renamed = names;
   for (let digits = 1; !isUnique(renamed); digits++) {
     renamed = names.map((name, i) =>
@@ -208,6 +214,6 @@ function separatorHint([first = '', ...others]: readonly string[], { separator }
 }
 
 /** Returns whether a column has the affinity INTEGER, REAL or NUMERIC. */
-function isNumeric(type: string): boolean {
+function hasNumericAffinity(type: string): boolean {
   return /INT/i.test(type) || (type !== '' && !/CHAR|CLOB|TEXT|BLOB/i.test(type));
 }

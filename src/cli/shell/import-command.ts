@@ -2,7 +2,7 @@
 
 import { stat } from 'node:fs/promises';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { counted } from '../../base/lib/counted.ts';
+import { countWithNoun } from '../../base/lib/counted.ts';
 import { importRecords, type CsvImportOptions } from './import.ts';
 import type { DecimalSign } from './import-numbers.ts';
 import { fileText } from './io.ts';
@@ -44,8 +44,8 @@ export async function importFile(shell: Shell, args: readonly string[]): Promise
     stats => stats.isFile(),
     () => false,
   );
-  await shell.scriptForeignKeys.insert(insert, isFile && options.batch === 0);
-  if (shell.options.isInteractive) shell.notify(`(${counted(rows, 'row')} imported)\n`);
+  await shell.scriptForeignKeys.runInsertCommand(insert, isFile && options.batch === 0);
+  if (shell.options.isInteractive) shell.notify(`(${countWithNoun(rows, 'row')} imported)\n`);
 }
 
 /** Like sqlite3, imports also use the separator from `.separator` or `.mode tabs`. Throws DqliteError USAGE. */
@@ -54,14 +54,14 @@ function separatorOfMode({ mode, separator }: FormatSettings): string | undefine
   return mode === 'tabs' ? '\t' : undefined;
 }
 
-interface Arguments extends Omit<CsvImportOptions, 'checkInterrupt' | 'notify'> {
+interface ImportArguments extends Omit<CsvImportOptions, 'checkInterrupt' | 'notify'> {
   readonly file: string;
   readonly table: string;
   readonly encoding: string | undefined;
 }
 
 /** Parses the arguments of `.import`. Throws DqliteError USAGE. */
-function readOptions(args: readonly string[]): Arguments {
+function readOptions(args: readonly string[]): ImportArguments {
   let separator: string | undefined;
   let encoding: string | undefined;
   let decimal: DecimalSign | undefined;

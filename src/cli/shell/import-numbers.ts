@@ -6,13 +6,13 @@ export type DecimalSign = ',' | '.';
 
 const GROUP_SEPARATORS = String.raw`\u00a0\u202f '’`;
 
-function pattern(group: string, decimal: string): RegExp {
+function numberPattern(group: string, decimal: string): RegExp {
   return new RegExp(String.raw`^[-+]?(?:\d+|\d{1,3}(?:[${group}${GROUP_SEPARATORS}]\d{3})+)(?:${decimal}\d+)?$`);
 }
 
 const NUMBER_PATTERNS: Readonly<Record<DecimalSign, RegExp>> = {
-  ',': pattern('.', ','),
-  '.': pattern(',', String.raw`\.`),
+  ',': numberPattern('.', ','),
+  '.': numberPattern(',', String.raw`\.`),
 };
 
 /** These characters never occur in a number that SQLite accepts. */

@@ -2,7 +2,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_CONSTRAINT, SQLITE_FULL, SQLITE_MISMATCH } from '../../base/lib/sqlite-codes.ts';
-import { counted } from '../../base/lib/counted.ts';
+import { countWithNoun } from '../../base/lib/counted.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import type { SqlSession } from './session.ts';
 import { csvRecords, type CsvOptions, type CsvRecord } from './csv.ts';
@@ -134,7 +134,7 @@ class Importer {
     await this.flush();
     this.#columns?.end();
     if (this.#emptyRowCount > 0) {
-      const rows = counted(this.#emptyRowCount, 'row has', 'rows have');
+      const rows = countWithNoun(this.#emptyRowCount, 'row has', 'rows have');
       this.#options.notify(`(${rows} only empty fields, starting on line ${this.#firstEmptyLine})\n`);
     }
   }

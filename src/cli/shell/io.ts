@@ -3,9 +3,9 @@
 import { createReadStream } from 'node:fs';
 import { open } from 'node:fs/promises';
 import type { Writable } from 'node:stream';
-import { systemText } from '../../base/host/index.ts';
+import { systemErrorText } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { TextStream } from '../../base/lib/user-text.ts';
+import { StreamingTextDecoder } from '../../base/lib/user-text.ts';
 import { withoutControls } from './width.ts';
 
 /** Thrown when the process that reads the output has exited. */
@@ -37,7 +37,7 @@ export class ShellOutput {
     try {
       return new ShellOutput((await open(path, 'w')).createWriteStream());
     } catch (error) {
-      throw new DqliteError('IO', `cannot write ${path}: ${systemText(error)}`, { cause: error });
+      throw new DqliteError('IO', `cannot write ${path}: ${systemErrorText(error)}`, { cause: error });
     }
   }
 
@@ -69,7 +69,7 @@ export async function* decodeText(
   encoding?: string,
 ): AsyncGenerator<string> {
   const hint = 'save it as UTF-8, or specify its encoding (older Windows programs need --encoding windows-1252)';
-  const stream = new TextStream({ name, encoding, hint });
+  const stream = new StreamingTextDecoder({ name, encoding, hint });
   for await (const chunk of bytes) yield stream.push(chunk);
   yield stream.end();
 }
@@ -97,6 +97,6 @@ export async function* fileText(path: string, encoding?: string): AsyncGenerator
     yield* decodeText(createReadStream(path), path, encoding);
   } catch (error) {
     if (error instanceof DqliteError) throw error;
-    throw new DqliteError('IO', `cannot read ${path}: ${systemText(error)}`, { cause: error });
+    throw new DqliteError('IO', `cannot read ${path}: ${systemErrorText(error)}`, { cause: error });
   }
 }

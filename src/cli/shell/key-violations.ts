@@ -39,7 +39,7 @@ export async function newViolations(query: ShellQuery, before: Violations): Prom
 }
 
 /** Returns a child table whose rows an ON DELETE action would delete or change if `parent` were dropped. */
-export async function childAtRisk(query: ShellQuery, parent: string): Promise<string | undefined> {
+export async function childAffectedByDrop(query: ShellQuery, parent: string): Promise<string | undefined> {
   const name = `${quoteText(parent)} COLLATE NOCASE`;
   const actions = `k."table" = ${name} AND t.name <> ${name} AND k.on_delete NOT IN ('NO ACTION', 'RESTRICT')`;
   const keys = await queryStrings(query, `SELECT t.name, k."from" FROM ${FOREIGN_KEYS_SQL} AND ${actions}`);

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ShellValue } from './session.ts';
-import { formatter, type Mode } from './modes.ts';
+import { formatter, type OutputMode } from './modes.ts';
 import { valueJson, valueText } from './values.ts';
 import { displayWidth, onOneLine, padEnd, withoutControls } from './width.ts';
 
-const settings = (mode: Mode) => ({ mode, headers: undefined, nullText: undefined });
+const settings = (mode: OutputMode) => ({ mode, headers: undefined, nullText: undefined });
 
 test('computes the terminal width of wide characters, combining marks and emoji', () => {
   const widths: [string, number][] = [

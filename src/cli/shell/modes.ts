@@ -7,10 +7,10 @@
 import type { ShellValue } from './session.ts';
 import { displayWidth, onOneLine, padEnd, padStart, wrapText } from './width.ts';
 import { valueJson, valueSql, valueText } from './values.ts';
-import { isPlainName } from '../../base/sql/keywords.ts';
+import { isBareIdentifier } from '../../base/sql/keywords.ts';
 import { quoteName } from '../../base/sql/quote.ts';
 
-export const MODES = [
+export const OUTPUT_MODES = [
   'box',
   'table',
   'column',
@@ -23,10 +23,10 @@ export const MODES = [
   'quote',
   'insert',
 ] as const;
-export type Mode = (typeof MODES)[number];
+export type OutputMode = (typeof OUTPUT_MODES)[number];
 
 export interface FormatSettings {
-  readonly mode: Mode;
+  readonly mode: OutputMode;
   /** Whether to print column names. If undefined, the mode's default applies. */
   readonly headers: boolean | undefined;
   /** The text to print for NULL. If undefined, the mode's default applies. */
@@ -55,39 +55,39 @@ const MIN_WIDTH = 8;
 export function formatter(columns: readonly string[], settings: FormatSettings): Formatter {
   switch (settings.mode) {
     case 'box':
-      return new Grid(columns, settings, BOX);
+      return new GridFormatter(columns, settings, BOX);
     case 'table':
-      return new Grid(columns, settings, ASCII);
+      return new GridFormatter(columns, settings, ASCII);
     case 'column':
-      return new Grid(columns, { ...settings, nullText: settings.nullText ?? '' }, COLUMN);
+      return new GridFormatter(columns, { ...settings, nullText: settings.nullText ?? '' }, COLUMN);
     case 'markdown':
-      return new Grid(columns, { ...settings, screenWidth: undefined }, MARKDOWN);
+      return new GridFormatter(columns, { ...settings, screenWidth: undefined }, MARKDOWN);
     case 'csv':
-      return csv(columns, settings);
+      return csvFormatter(columns, settings);
     case 'json':
-      return new Json(columns);
+      return new JsonFormatter(columns);
     case 'line':
-      return line(columns, settings);
+      return lineFormatter(columns, settings);
     case 'list':
-      return list(columns, settings);
+      return listFormatter(columns, settings);
     case 'tabs':
-      return list(columns, { ...settings, separator: settings.separator ?? '\t' });
+      return listFormatter(columns, { ...settings, separator: settings.separator ?? '\t' });
     case 'quote':
-      return unbuffered('', row => `${row.map(valueSql).join(',')}\n`);
+      return unbufferedFormatter('', row => `${row.map(valueSql).join(',')}\n`);
     case 'insert': {
       const { table = 'table' } = settings;
-      const name = isPlainName(table) ? table : quoteName(table);
-      return unbuffered('', row => `INSERT INTO ${name} VALUES(${row.map(valueSql).join(',')});\n`);
+      const name = isBareIdentifier(table) ? table : quoteName(table);
+      return unbufferedFormatter('', row => `INSERT INTO ${name} VALUES(${row.map(valueSql).join(',')});\n`);
     }
   }
 }
 
-type Rule = readonly [left: string, line: string, cross: string, right: string];
+type HorizontalRule = readonly [left: string, line: string, cross: string, right: string];
 
-interface Style {
-  readonly top: Rule | undefined;
-  readonly middle: Rule;
-  readonly bottom: Rule | undefined;
+interface GridStyle {
+  readonly top: HorizontalRule | undefined;
+  readonly middle: HorizontalRule;
+  readonly bottom: HorizontalRule | undefined;
   readonly left: string;
   readonly between: string;
   readonly right: string;
@@ -97,7 +97,7 @@ interface Style {
 
 const splitLines = (text: string): string[] => text.split(/\r?\n/).map(onOneLine);
 
-const BOX: Style = {
+const BOX: GridStyle = {
   top: ['┌', '─', '┬', '┐'],
   middle: ['├', '─', '┼', '┤'],
   bottom: ['└', '─', '┴', '┘'],
@@ -106,7 +106,7 @@ const BOX: Style = {
   right: ' │',
   cell: splitLines,
 };
-const ASCII: Style = {
+const ASCII: GridStyle = {
   top: ['+', '-', '+', '+'],
   middle: ['+', '-', '+', '+'],
   bottom: ['+', '-', '+', '+'],
@@ -115,7 +115,7 @@ const ASCII: Style = {
   right: ' |',
   cell: splitLines,
 };
-const COLUMN: Style = {
+const COLUMN: GridStyle = {
   top: undefined,
   middle: ['', '-', '  ', ''],
   bottom: undefined,
@@ -124,7 +124,7 @@ const COLUMN: Style = {
   right: '',
   cell: splitLines,
 };
-const MARKDOWN: Style = {
+const MARKDOWN: GridStyle = {
   top: undefined,
   middle: ['|', '-', '|', '|'],
   bottom: undefined,
@@ -152,10 +152,10 @@ function fitWidths(widths: readonly number[], room: number): readonly number[] |
 
 const widthOf = ({ lines }: Cell): number => lines.reduce((widest, line) => Math.max(widest, displayWidth(line)), 1);
 
-class Grid implements Formatter {
+class GridFormatter implements Formatter {
   readonly #columns: readonly string[];
   readonly #settings: FormatSettings;
-  readonly #style: Style;
+  readonly #style: GridStyle;
   /** The screen width minus the borders. */
   readonly #availableWidth: number;
   #bufferedRows: (readonly ShellValue[])[] = [];
@@ -163,7 +163,7 @@ class Grid implements Formatter {
   /** The fallback formatter, used if the screen is too narrow for a table. */
   #fallback: Formatter | undefined = undefined;
 
-  constructor(columns: readonly string[], settings: FormatSettings, style: Style) {
+  constructor(columns: readonly string[], settings: FormatSettings, style: GridStyle) {
     const { left, between, right } = style;
     this.#columns = columns;
     this.#settings = settings;
@@ -191,7 +191,7 @@ class Grid implements Formatter {
     );
     this.#widths = fitWidths(widths, this.#availableWidth);
     if (this.#widths === undefined) {
-      this.#fallback = line(this.#columns, this.#settings);
+      this.#fallback = lineFormatter(this.#columns, this.#settings);
       return this.#fallback.rows(waiting);
     }
     const { top, middle } = this.#style;
@@ -211,7 +211,7 @@ class Grid implements Formatter {
     });
   }
 
-  #rule(rule: Rule | undefined): string {
+  #rule(rule: HorizontalRule | undefined): string {
     if (rule === undefined) return '';
     const [left, line, cross, right] = rule;
     const more = this.#style.between.length - cross.length;
@@ -248,8 +248,7 @@ class Grid implements Formatter {
   }
 }
 
-/** Returns an unbuffered formatter. */
-function unbuffered(header: string, row: (values: readonly ShellValue[]) => string): Formatter {
+function unbufferedFormatter(header: string, row: (values: readonly ShellValue[]) => string): Formatter {
   let isFirst = true;
   return {
     rows(rows) {
@@ -267,29 +266,31 @@ function csvField(text: string, separator: string): string {
 }
 
 /** CSV (RFC 4180), but with "\n" line endings. NULL is an empty field, and an empty string is "". */
-function csv(
+function csvFormatter(
   columns: readonly string[],
   { headers = true, nullText = '', separator = ',' }: FormatSettings,
 ): Formatter {
   const record = (fields: readonly string[]): string => `${fields.join(separator)}\n`;
-  return unbuffered(headers ? record(columns.map(name => csvField(name, separator))) : '', row =>
+  return unbufferedFormatter(headers ? record(columns.map(name => csvField(name, separator))) : '', row =>
     record(row.map(value => (value === null ? nullText : csvField(valueText(value, ''), separator)))),
   );
 }
 
-function list(
+function listFormatter(
   columns: readonly string[],
   { headers = false, nullText = '', separator = '|' }: FormatSettings,
 ): Formatter {
   const record = (fields: readonly string[]): string => `${fields.join(separator)}\n`;
-  return unbuffered(headers ? record(columns) : '', row => record(row.map(value => valueText(value, nullText))));
+  return unbufferedFormatter(headers ? record(columns) : '', row =>
+    record(row.map(value => valueText(value, nullText))),
+  );
 }
 
-function line(columns: readonly string[], { nullText = 'NULL' }: FormatSettings): Formatter {
+function lineFormatter(columns: readonly string[], { nullText = 'NULL' }: FormatSettings): Formatter {
   const names = columns.map(onOneLine);
   const width = names.reduce((widest, name) => Math.max(widest, displayWidth(name)), 0);
   let isFirst = true;
-  return unbuffered('', row => {
+  return unbufferedFormatter('', row => {
     const gap = isFirst ? '' : '\n';
     isFirst = false;
     const lines = row.map((value, column) => {
@@ -301,7 +302,7 @@ function line(columns: readonly string[], { nullText = 'NULL' }: FormatSettings)
   });
 }
 
-class Json implements Formatter {
+class JsonFormatter implements Formatter {
   readonly #names: readonly string[];
   #count = 0;
 

@@ -3,10 +3,10 @@
  * no new violations. Until then, the script's own transactions become savepoints.
  */
 
-import { Plan } from '../../client/internal.ts';
+import { ParsedSql } from '../../client/internal.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { queryStrings } from './dump.ts';
-import { EarlierFailure } from './error.ts';
+import { EarlierStatementError } from './error.ts';
 import { newViolations, findViolations, type Violations } from './key-violations.ts';
 import type { ShellQuery } from './session.ts';
 import { SavepointStack } from '../../base/sql/savepoints.ts';
@@ -32,7 +32,7 @@ export interface BlockedStatement {
 const SAVEPOINT = 'dqlite_script';
 /** The limit on intermediate foreign key checks, because each reads all child tables. The final check always runs. */
 const MAX_CHECKS = 100;
-const HINT =
+const ROLLED_BACK_HINT =
   'this statement, its transaction and all later statements were rolled back. Use --foreign-keys off to skip the check';
 
 export const lastRowid = async (query: ShellQuery): Promise<string> =>
@@ -42,22 +42,22 @@ export const lastRowid = async (query: ShellQuery): Promise<string> =>
 export const setLastRowidSql = (rowid: string): string =>
   `CREATE TEMP TABLE dqlite_rowid (id INTEGER PRIMARY KEY); INSERT INTO dqlite_rowid VALUES (${rowid}); DROP TABLE dqlite_rowid`;
 
-export class PostponedCheck {
+export class DeferredForeignKeyCheck {
   readonly #shell: SqlRunner;
-  readonly #blocked: BlockedStatement;
+  readonly #blockedStatement: BlockedStatement;
   readonly #initialViolations: Violations;
   /** The transaction state as the script sees it. */
-  readonly #script = new SavepointStack();
-  #checks = 0;
+  readonly #scriptSavepoints = new SavepointStack();
+  #checkCount = 0;
 
-  private constructor(shell: SqlRunner, blocked: BlockedStatement, before: Violations) {
+  private constructor(shell: SqlRunner, blockedStatement: BlockedStatement, before: Violations) {
     this.#shell = shell;
-    this.#blocked = blocked;
+    this.#blockedStatement = blockedStatement;
     this.#initialViolations = before;
   }
 
   /** Starts a postponed check. First rolls back any open transaction, which the caller must replay, to turn foreign keys off. */
-  static async begin(shell: SqlRunner, blocked: BlockedStatement): Promise<PostponedCheck> {
+  static async begin(shell: SqlRunner, blocked: BlockedStatement): Promise<DeferredForeignKeyCheck> {
     await shell.rollback();
     const before = await findViolations(shell.query);
     try {
@@ -67,18 +67,18 @@ export class PostponedCheck {
       await shell.setForeignKeys(true);
       throw error;
     }
-    return new PostponedCheck(shell, blocked, before);
+    return new DeferredForeignKeyCheck(shell, blocked, before);
   }
 
   get inScriptTransaction(): boolean {
-    return this.#script.isOpen;
+    return this.#scriptSavepoints.isOpen;
   }
 
   /** Runs a statement of the script. */
   async run(sql: string, isSilent: boolean): Promise<void> {
-    const { kind } = new Plan(sql).first;
+    const { kind } = new ParsedSql(sql).firstStatement;
     const shell = this.#shell;
-    const script = this.#script;
+    const script = this.#scriptSavepoints;
     const isBegin = !script.isOpen && (kind === 'begin' || kind === 'savepoint');
     if (isBegin) await shell.exec(`SAVEPOINT ${SAVEPOINT}`);
     if (kind === 'commit' || kind === 'rollback') {
@@ -91,8 +91,8 @@ export class PostponedCheck {
   }
 
   /** Commits if the violations are resolved. Returns true if it committed. */
-  async tryToEnd(): Promise<boolean> {
-    if (this.#script.isOpen || this.#checks++ >= MAX_CHECKS) return false;
+  async commitIfResolved(): Promise<boolean> {
+    if (this.#scriptSavepoints.isOpen || this.#checkCount++ >= MAX_CHECKS) return false;
     if ((await newViolations(this.#shell.query, this.#initialViolations)) !== undefined) return false;
     await this.#shell.run('COMMIT');
     await this.#shell.setForeignKeys(true);
@@ -102,14 +102,14 @@ export class PostponedCheck {
   /** Commits if the violations are resolved. Otherwise rolls back, and throws the error of the original statement. */
   async end(): Promise<void> {
     const shell = this.#shell;
-    const { error, where } = this.#blocked;
+    const { error, where } = this.#blockedStatement;
     try {
       // The shell's transaction may already have ended, for example because the leader was lost.
-      const mayCommit = shell.inTransaction && !this.#script.isOpen;
+      const mayCommit = shell.inTransaction && !this.#scriptSavepoints.isOpen;
       if (mayCommit && (await newViolations(shell.query, this.#initialViolations)) === undefined)
         return await shell.run('COMMIT');
       const { code, message, sqliteCode } = error;
-      throw new EarlierFailure(new DqliteError(code, message, { hint: HINT, sqliteCode }), where);
+      throw new EarlierStatementError(new DqliteError(code, message, { hint: ROLLED_BACK_HINT, sqliteCode }), where);
     } finally {
       await shell.rollback();
       await shell.setForeignKeys(true);

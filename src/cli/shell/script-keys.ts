@@ -4,7 +4,7 @@
  * Foreign keys are enforced, so ON DELETE actions run and orphan rows are rejected. However, sqlite3 disables them by
  * default, and many scripts rely on that: they load a child table before its parent, or rebuild a table (create, copy,
  * drop, rename), where DROP TABLE would delete the rows of child tables. So in a script that defines tables, a
- * statement blocked by foreign keys starts a `PostponedCheck`.
+ * statement blocked by foreign keys starts a `DeferredForeignKeyCheck`.
  *
  * A script that sets `PRAGMA foreign_keys` gets that setting, with warnings about orphans and lost rows.
  */
@@ -15,17 +15,17 @@ import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_ERROR } from '../../base/lib/sqlit
 import { quoteName } from '../../base/sql/quote.ts';
 import { foreignKeysSetting } from '../../base/sql/pragma.ts';
 import {
-  childAtRisk,
+  childAffectedByDrop,
   isForeignKeyError,
   isPragmaOn,
   newViolations,
   findViolations,
   type Violations,
 } from './key-violations.ts';
-import { lastRowid, PostponedCheck, setLastRowidSql, type SqlRunner } from './postponed-check.ts';
-import { tableDefinition, type TableDdl } from './statement.ts';
+import { lastRowid, DeferredForeignKeyCheck, setLastRowidSql, type SqlRunner } from './postponed-check.ts';
+import { parseTableDdl, type TableDdl } from './statement.ts';
 
-interface Runner extends SqlRunner {
+interface ScriptRunner extends SqlRunner {
   readonly options: { readonly foreignKeys: boolean | undefined };
   readonly stopsAtErrors: boolean;
   /** Runs several DML statements in one request. Returns false, with nothing changed, if one fails. */
@@ -34,7 +34,7 @@ interface Runner extends SqlRunner {
 }
 
 /** A running script. Scripts can be nested. */
-interface Scope {
+interface ScriptScope {
   /** Whether the script's first change defines a table, as in a dump. Undefined until the script changes something. */
   isDump?: boolean;
   /** The setting before the script's first `PRAGMA foreign_keys`. It is restored at the end of a dump. */
@@ -42,7 +42,7 @@ interface Scope {
 }
 
 /** A statement or command in the script's open transaction. It prints nothing when replayed. */
-type Step = (isReplay: boolean) => Promise<unknown>;
+type ReplayStep = (isReplay: boolean) => Promise<unknown>;
 
 /** A transaction whose SQL exceeds this many characters is not kept for replay. */
 const MAX_REPLAY_LENGTH = 64 * 1024 * 1024;
@@ -50,29 +50,29 @@ const DROP_HINT =
   'use --foreign-keys off to keep those rows, as sqlite3 does, or --foreign-keys on to run the foreign key actions';
 
 export class ScriptForeignKeys {
-  readonly #shell: Runner;
-  readonly #scopes: Scope[] = [];
+  readonly #shell: ScriptRunner;
+  readonly #scopes: ScriptScope[] = [];
   /** The value that the script has set with `PRAGMA foreign_keys`. */
   #requestedSetting: boolean | undefined = undefined;
   #definesTables = false;
-  #postponedCheck: PostponedCheck | undefined = undefined;
+  #deferredCheck: DeferredForeignKeyCheck | undefined = undefined;
   /** The violations that existed before the script disabled foreign keys. `isDump` is set at its first change. */
   #uncheckedState: { readonly before: Violations; isDump?: boolean } | undefined = undefined;
   /** The steps of the open transaction, for replay. Undefined if the transaction cannot be replayed. */
-  #steps: Step[] | undefined = undefined;
-  #stepsLength = 0;
-  /** `last_insert_rowid()` before `#steps`, and whether any step uses it. A rollback does not restore this value. */
-  #rowid: { readonly value: string; isUsed: boolean } | undefined = undefined;
+  #replaySteps: ReplayStep[] | undefined = undefined;
+  #replayLength = 0;
+  /** `last_insert_rowid()` before `#replaySteps`, and whether any step uses it. A rollback does not restore this value. */
+  #rowidBeforeSteps: { readonly value: string; isUsed: boolean } | undefined = undefined;
   /** The `foreign_keys` setting to restore as soon as no transaction is open. */
   #settingToRestore: boolean | undefined = undefined;
 
-  constructor(shell: Runner) {
+  constructor(shell: ScriptRunner) {
     this.#shell = shell;
   }
 
   /** Whether the script has opened a transaction. */
   get inTransaction(): boolean {
-    return this.#postponedCheck?.inScriptTransaction ?? this.#shell.inTransaction;
+    return this.#deferredCheck?.inScriptTransaction ?? this.#shell.inTransaction;
   }
 
   get #isActive(): boolean {
@@ -80,21 +80,21 @@ export class ScriptForeignKeys {
   }
 
   /** Must be called when a script begins. */
-  enter(): void {
+  enterScript(): void {
     if (this.#scopes.push({}) > 1) return;
-    this.#requestedSetting = this.#steps = this.#uncheckedState = undefined;
+    this.#requestedSetting = this.#replaySteps = this.#uncheckedState = undefined;
     this.#definesTables = false;
   }
 
   /** Must be called when a script ends. Rejects if the script left foreign key violations. */
-  async leave(succeeded: boolean): Promise<void> {
+  async leaveScript(succeeded: boolean): Promise<void> {
     const { isDump, before } = this.#scopes.pop()!;
-    if (isDump === true && before !== undefined && this.#postponedCheck === undefined) {
+    if (isDump === true && before !== undefined && this.#deferredCheck === undefined) {
       this.#requestedSetting = before.requested;
       this.#settingToRestore = before.areOn;
       await this.restoreSetting();
     }
-    if (this.#scopes.length === 0) await (succeeded ? this.finish() : this.endPostponedCheck());
+    if (this.#scopes.length === 0) await (succeeded ? this.finish() : this.endDeferredCheck());
   }
 
   /** Restores the `foreign_keys` setting after a dump, unless a transaction is open. */
@@ -106,15 +106,15 @@ export class ScriptForeignKeys {
   }
 
   /** Ends a postponed check now. Rejects if the violations are not resolved. */
-  async endPostponedCheck(): Promise<void> {
-    const postponed = this.#postponedCheck;
-    this.#postponedCheck = undefined;
+  async endDeferredCheck(): Promise<void> {
+    const postponed = this.#deferredCheck;
+    this.#deferredCheck = undefined;
     await postponed?.end();
   }
 
   /** Must be called when the script is done with a database. Reports any violations that the script left. */
   async finish(): Promise<void> {
-    await this.endPostponedCheck();
+    await this.endDeferredCheck();
     const unchecked = this.#uncheckedState;
     if (this.#shell.inTransaction) return;
     this.#uncheckedState = undefined;
@@ -140,18 +140,18 @@ export class ScriptForeignKeys {
     if (!this.#isActive || first === undefined || first.isRead) return shell.run(sql);
     const setting = this.inTransaction ? undefined : foreignKeysSetting(sql);
     if (setting !== undefined) return this.#applyPragma(setting);
-    if (first.verb === 'VACUUM') await this.endPostponedCheck();
-    else if (first.verb !== 'INSERT' && (await this.#postponedCheck?.tryToEnd()) === true)
-      this.#postponedCheck = undefined;
-    const definition = tableDefinition(sql);
+    if (first.verb === 'VACUUM') await this.endDeferredCheck();
+    else if (first.verb !== 'INSERT' && (await this.#deferredCheck?.commitIfResolved()) === true)
+      this.#deferredCheck = undefined;
+    const definition = parseTableDdl(sql);
     if (definition !== undefined || first.kind === 'change') this.#recordChange(definition !== undefined);
     const isUsed = /\blast_insert_rowid\b/i.test(sql);
     if (!shell.inTransaction) {
       const mayBeNeeded = this.#isAutomatic && (isUsed || isTransactionControl(first));
-      this.#rowid = mayBeNeeded ? { value: await lastRowid(shell.query), isUsed } : undefined;
-    } else if (this.#rowid !== undefined) this.#rowid.isUsed ||= isUsed;
+      this.#rowidBeforeSteps = mayBeNeeded ? { value: await lastRowid(shell.query), isUsed } : undefined;
+    } else if (this.#rowidBeforeSteps !== undefined) this.#rowidBeforeSteps.isUsed ||= isUsed;
     await this.#runStep(sql.length, where, async isReplay => {
-      if (this.#postponedCheck !== undefined) return this.#postponedCheck.run(sql, isReplay);
+      if (this.#deferredCheck !== undefined) return this.#deferredCheck.run(sql, isReplay);
       if (definition !== undefined) await this.#protectChildTables(definition);
       return shell.run(sql);
     });
@@ -169,16 +169,16 @@ export class ScriptForeignKeys {
   }
 
   /** Runs a command that inserts rows. `isRepeatable` means that it can be rerun after a failure or rollback. */
-  async insert(command: () => Promise<void>, isRepeatable: boolean): Promise<void> {
+  async runInsertCommand(command: () => Promise<void>, isRepeatable: boolean): Promise<void> {
     if (!this.#isActive) return command();
     this.#recordChange(false);
     if (isRepeatable) return this.#runStep(0, '', command);
-    this.#steps = undefined;
+    this.#replaySteps = undefined;
     return command();
   }
 
   async #applyPragma(areOn: boolean): Promise<void> {
-    await this.endPostponedCheck();
+    await this.endDeferredCheck();
     this.#scopes.at(-1)!.before ??= {
       areOn: await isPragmaOn(this.#shell.query, 'foreign_keys'),
       requested: this.#requestedSetting,
@@ -196,38 +196,38 @@ export class ScriptForeignKeys {
       this.#uncheckedState.isDump ??= this.#scopes.at(-1)!.isDump!;
   }
 
-  async #runStep(length: number, where: string, step: Step): Promise<void> {
+  async #runStep(length: number, where: string, step: ReplayStep): Promise<void> {
     const shell = this.#shell;
-    if (!shell.inTransaction) [this.#steps, this.#stepsLength] = [[], 0];
+    if (!shell.inTransaction) [this.#replaySteps, this.#replayLength] = [[], 0];
     try {
       await step(false);
       this.#recordStep(length, step);
     } catch (error) {
-      if (!this.#mayPostpone || !isForeignKeyError(error) || !(await isPragmaOn(shell.query, 'foreign_keys')))
+      if (!this.#mayDeferCheck || !isForeignKeyError(error) || !(await isPragmaOn(shell.query, 'foreign_keys')))
         throw error;
-      const steps = this.#steps!;
-      this.#postponedCheck = await PostponedCheck.begin(shell, { error, where });
+      const steps = this.#replaySteps!;
+      this.#deferredCheck = await DeferredForeignKeyCheck.begin(shell, { error, where });
       // Restore only the rowid from before the transaction, because the replayed statements may get different rowids.
-      if (this.#rowid?.isUsed === true) await shell.exec(setLastRowidSql(this.#rowid.value));
+      if (this.#rowidBeforeSteps?.isUsed === true) await shell.exec(setLastRowidSql(this.#rowidBeforeSteps.value));
       for (const earlier of steps) await earlier(true);
       await step(false);
     }
   }
 
   get #isAutomatic(): boolean {
-    return this.#requestedSetting === undefined && this.#postponedCheck === undefined;
+    return this.#requestedSetting === undefined && this.#deferredCheck === undefined;
   }
 
   /** Whether a foreign key check may be postponed. Never with `.bail off`, where a failure must not roll back later statements. */
-  get #mayPostpone(): boolean {
-    return this.#definesTables && this.#isAutomatic && this.#shell.stopsAtErrors && this.#steps !== undefined;
+  get #mayDeferCheck(): boolean {
+    return this.#definesTables && this.#isAutomatic && this.#shell.stopsAtErrors && this.#replaySteps !== undefined;
   }
 
-  #recordStep(length: number, step: Step): void {
-    this.#stepsLength += length;
-    if (!this.#isAutomatic || !this.#shell.inTransaction || this.#stepsLength > MAX_REPLAY_LENGTH)
-      this.#steps = undefined;
-    this.#steps?.push(step);
+  #recordStep(length: number, step: ReplayStep): void {
+    this.#replayLength += length;
+    if (!this.#isAutomatic || !this.#shell.inTransaction || this.#replayLength > MAX_REPLAY_LENGTH)
+      this.#replaySteps = undefined;
+    this.#replaySteps?.push(step);
   }
 
   /**
@@ -252,10 +252,10 @@ export class ScriptForeignKeys {
     const details = { sqliteCode: SQLITE_CONSTRAINT_FOREIGNKEY, hint: DROP_HINT };
     if (verb === 'RENAME') {
       // With legacy_alter_table, child tables keep the old name only while foreign keys are off.
-      if (!this.#mayPostpone || !(await isPragmaOn(query, 'legacy_alter_table'))) return;
+      if (!this.#mayDeferCheck || !(await isPragmaOn(query, 'legacy_alter_table'))) return;
       throw new DqliteError('SQLITE', `other tables would refer to the missing table ${table}`, details);
     }
-    const child = await childAtRisk(query, table);
+    const child = await childAffectedByDrop(query, table);
     if (child === undefined) return;
     if (this.#requestedSetting === true)
       return this.#shell.notify(`(DROP TABLE ${table} deletes or changes rows of ${child})\n`);

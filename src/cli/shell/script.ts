@@ -86,13 +86,14 @@ export class ShellScript {
         this.reset();
         const where = this.#location(this.#lineNumber);
         return (
-          (await this.#flush()) && this.#attempt(() => this.#shell.options.command(this.#shell, command), { where })
+          (await this.#flush()) &&
+          this.#runReportingErrors(() => this.#shell.options.command(this.#shell, command), { where })
         );
       }
     }
     this.#splitter.push(line);
     for (let next = this.#splitter.next(); next !== undefined; next = this.#splitter.next()) {
-      if (!(await this.#runOrBatch(next))) return this.#skipLine();
+      if (!(await this.#runOrBatch(next))) return this.#discardRestOfLine();
       if (this.#shell.hasQuit) break;
     }
     return true;
@@ -108,13 +109,14 @@ export class ShellScript {
   /** Runs a script until a statement fails or the shell exits. Returns false on failure. */
   async runFile(chunks: AsyncIterable<string>): Promise<boolean> {
     const { scriptForeignKeys } = this.#shell;
-    scriptForeignKeys.enter();
+    scriptForeignKeys.enterScript();
     let succeeded = false;
     try {
       succeeded = await this.#runLines(chunks);
     } finally {
       const where = this.#name === undefined ? '' : ` in ${this.#name}`;
-      if (!(await this.#attempt(() => scriptForeignKeys.leave(succeeded), { where }))) succeeded = false;
+      if (!(await this.#runReportingErrors(() => scriptForeignKeys.leaveScript(succeeded), { where })))
+        succeeded = false;
     }
     return succeeded;
   }
@@ -145,7 +147,7 @@ export class ShellScript {
   }
 
   /** Discards the remaining statements on a line after an error. */
-  #skipLine(): false {
+  #discardRestOfLine(): false {
     while (this.#splitter.next() !== undefined);
     return false;
   }
@@ -178,7 +180,7 @@ export class ShellScript {
       const where = this.#location(statements[0]!.line, statements.at(-1)!.line);
       const work = async (): Promise<void> =>
         void (batchSucceeded = await this.#shell.scriptForeignKeys.runBatch(texts));
-      if (!(await this.#attempt(work, { where }))) return false;
+      if (!(await this.#runReportingErrors(work, { where }))) return false;
     }
     // If the batch failed, nothing took effect. Run its statements one by one, so the error reports the right line.
     for (const statement of batchSucceeded ? [] : statements) {
@@ -192,15 +194,15 @@ export class ShellScript {
     const work = async (): Promise<void> => {
       if (this.#name === undefined || !isFileSetting(sql)) await this.#shell.scriptForeignKeys.run(sql, where);
     };
-    return this.#attempt(work, { sql, where });
+    return this.#runReportingErrors(work, { sql, where });
   }
 
-  async #attempt(
+  async #runReportingErrors(
     work: () => Promise<void>,
     context: { readonly sql?: string; readonly where: string },
   ): Promise<boolean> {
     const { isOutputOnce } = this.#shell;
-    const succeeded = await this.#shell.attempt(work, context);
+    const succeeded = await this.#shell.runReportingErrors(work, context);
     if (isOutputOnce) await this.#shell.redirectOutput(undefined);
     if (succeeded) return true;
     this.#shell.hasFailed = true;

@@ -4,7 +4,7 @@ import type { Value } from '../../client/index.ts';
 import {
   Cancellation,
   openBatches,
-  Plan,
+  ParsedSql,
   STORED_FORMAT,
   type LeaderAccess,
   type LeaderSession,
@@ -93,17 +93,17 @@ export class SqlSession {
 
   /** Runs a user's statement. The caller must read all rows, or call `return`. */
   async run(sql: string): Promise<ShellResult> {
-    const plan = new Plan(sql);
-    const { first } = plan;
-    if (plan.returnsRows && !first.returning) {
+    const plan = new ParsedSql(sql);
+    const { firstStatement } = plan;
+    if (plan.returnsRows && !firstStatement.returning) {
       this.#hasRead ||= plan.isRead;
       return { rows: await this.#openRows(plan) };
     }
     const { columns, rows, rowsAffected } = await this.#executeTracked(plan);
-    if (first.returning) {
+    if (firstStatement.returning) {
       return { rows: { columns: columns.map(({ name }) => name), batches: asyncItems(rows as ShellValue[][]) } };
     }
-    return first.kind === 'change' ? { changed: rowsAffected } : {};
+    return firstStatement.kind === 'change' ? { changed: rowsAffected } : {};
   }
 
   /** Runs several DML statements in one request. Returns false, with nothing changed, if one fails. */
@@ -112,7 +112,7 @@ export class SqlSession {
       ? ['SAVEPOINT dqlite_shell', 'RELEASE dqlite_shell']
       : [BEGIN_WRITE, 'COMMIT'];
     try {
-      await this.#execute(new Plan([`${begin};`, ...statements, end].join('\n'), { isAtomic: true }));
+      await this.#execute(new ParsedSql([`${begin};`, ...statements, end].join('\n'), { isAtomic: true }));
       return true;
     } catch (error) {
       if (!(error instanceof DqliteError) || isInterrupted(error) || error.committed === 'unknown') throw error;
@@ -136,9 +136,10 @@ export class SqlSession {
   }
 
   /** Runs a statement, and keeps track of the transaction. */
-  async #executeTracked(plan: Plan): ReturnType<LeaderSession['execute']> {
+  async #executeTracked(plan: ParsedSql): ReturnType<LeaderSession['execute']> {
     const collected = await this.#execute(plan);
-    if (isTransactionControl(plan.first)) this.#setTransaction((await this.#session.transactionStatus()) !== 'idle');
+    if (isTransactionControl(plan.firstStatement))
+      this.#setTransaction((await this.#session.transactionStatus()) !== 'idle');
     else this.#hasChanged = true;
     return collected;
   }
@@ -156,20 +157,20 @@ export class SqlSession {
 
   /** Runs a statement that returns no rows. */
   async exec(sql: string, parameters: readonly string[] = []): Promise<void> {
-    await this.#execute(new Plan(sql), parameters);
+    await this.#execute(new ParsedSql(sql), parameters);
   }
 
   /** Runs a query. The caller must read all rows, or call `return`. */
   query(sql: string): Promise<ShellRows> {
-    return this.#openRows(new Plan(sql));
+    return this.#openRows(new ParsedSql(sql));
   }
 
-  async #openRows(plan: Plan): Promise<ShellRows> {
+  async #openRows(plan: ParsedSql): Promise<ShellRows> {
     const bound = { plan, parameters: [] };
     return (await openBatches(this.#session, bound, STORED_FORMAT, this.#cancellation())) as ShellRows;
   }
 
-  async #execute(plan: Plan, parameters: readonly string[] = []): ReturnType<LeaderSession['execute']> {
+  async #execute(plan: ParsedSql, parameters: readonly string[] = []): ReturnType<LeaderSession['execute']> {
     const cancellation = this.#cancellation();
     try {
       return await this.#session.execute({ plan, parameters }, STORED_FORMAT, cancellation);

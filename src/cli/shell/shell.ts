@@ -14,10 +14,10 @@ import {
   SQLITE_INTERRUPT,
 } from '../../base/lib/sqlite-codes.ts';
 import { firstWords } from '../../base/sql/words.ts';
-import { counted } from '../../base/lib/counted.ts';
-import { EarlierFailure, hintFor, underlineSpan, errorSpan } from './error.ts';
+import { countWithNoun } from '../../base/lib/counted.ts';
+import { EarlierStatementError, hintFor, underlineSpan, errorSpan } from './error.ts';
 import { ShellOutput, OutputClosed } from './io.ts';
-import { formatter, type FormatSettings, type Mode } from './modes.ts';
+import { formatter, type FormatSettings, type OutputMode } from './modes.ts';
 import { planLines } from './plan.ts';
 import { isInterrupted, SqlSession, type ShellResult, type ShellRows } from './session.ts';
 import { ScriptForeignKeys } from './script-keys.ts';
@@ -35,7 +35,7 @@ export interface ShellOptions {
   readonly output: ShellOutput;
   /** Prints errors and notices. */
   readonly notify: (text: string) => void;
-  readonly mode: Mode;
+  readonly mode: OutputMode;
   readonly headers: boolean | undefined;
   /** Whether to treat a double-quoted name as a string if it does not match a column. */
   readonly doubleQuotedStrings: boolean;
@@ -66,7 +66,7 @@ const HINTS: ReadonlyMap<number, string> = new Map([
   [SQLITE_ABORT_ROLLBACK, 'run ROLLBACK to end the aborted transaction'],
 ]);
 
-const DATA_MODES: ReadonlySet<Mode> = new Set(['csv', 'tabs', 'json', 'quote', 'insert']);
+const DATA_MODES: ReadonlySet<OutputMode> = new Set(['csv', 'tabs', 'json', 'quote', 'insert']);
 
 const NO_TABLE = /^no such table: /;
 
@@ -273,7 +273,7 @@ export class Shell {
   }
 
   /** Runs a statement or command, and prints its error. Returns whether it succeeded. Rejects only with OutputClosed. */
-  async attempt(
+  async runReportingErrors(
     work: () => Promise<void>,
     context: { readonly sql?: string; readonly where: string },
   ): Promise<boolean> {
@@ -291,8 +291,9 @@ export class Shell {
       return true;
     } catch (error) {
       if (error instanceof OutputClosed) throw error;
-      if (error instanceof EarlierFailure) await this.#report(error.cause, { where: error.where || context.where });
-      else if (!(error instanceof AlreadyReported)) await this.#report(error, context);
+      if (error instanceof EarlierStatementError)
+        await this.#reportError(error.cause, { where: error.where || context.where });
+      else if (!(error instanceof AlreadyReported)) await this.#reportError(error, context);
       return false;
     } finally {
       this.#isRunning = isNested;
@@ -307,7 +308,7 @@ export class Shell {
     await this.scriptForeignKeys.restoreSetting();
     if (rows !== undefined) await (this.#drawsPlan(sql) ? this.#showPlan(rows) : this.show(rows));
     if (changed !== undefined && this.options.reportsChanges && this.readDepth === 0)
-      this.notify(`(${counted(changed, 'row')} changed)\n`);
+      this.notify(`(${countWithNoun(changed, 'row')} changed)\n`);
   }
 
   /** Returns whether to draw the result as a query plan tree. Machine-readable output keeps the raw rows. */
@@ -354,7 +355,7 @@ export class Shell {
     }
   }
 
-  async #report(error: unknown, { sql, where }: { readonly sql?: string; readonly where: string }): Promise<void> {
+  async #reportError(error: unknown, { sql, where }: { readonly sql?: string; readonly where: string }): Promise<void> {
     if (!(error instanceof DqliteError)) {
       this.notify(`Error${where}: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}\n`);
       return;

@@ -20,9 +20,9 @@ export class StatementSplitter {
   #lineEnd = Infinity;
   /** The offset where the statement begins in the current chunk. */
   #start = 0;
-  #stage: ScanState = 'none';
+  #scanState: ScanState = 'none';
   /** The closing delimiter of the string, name or comment that the previous chunk left open. */
-  #openDelimiter: string | undefined = undefined;
+  #awaitedDelimiter: string | undefined = undefined;
   #line: number;
   #startLine = 0;
 
@@ -32,17 +32,17 @@ export class StatementSplitter {
 
   /** Whether the splitter is between statements, with only whitespace and complete comments since the last one. */
   get isIdle(): boolean {
-    return this.#stage === 'none' && this.#openDelimiter === undefined;
+    return this.#scanState === 'none' && this.#awaitedDelimiter === undefined;
   }
 
   /** The text of the incomplete statement. */
   get pending(): string {
-    return this.#stage === 'none' ? '' : [...this.#earlierChunks, this.#chunk.slice(this.#start)].join('');
+    return this.#scanState === 'none' ? '' : [...this.#earlierChunks, this.#chunk.slice(this.#start)].join('');
   }
 
   /** Adds a chunk of complete lines, or the final line. Call it only after `next` has returned undefined. */
   push(chunk: string): void {
-    if (this.#stage !== 'none') this.#earlierChunks.push(this.#chunk.slice(this.#start));
+    if (this.#scanState !== 'none') this.#earlierChunks.push(this.#chunk.slice(this.#start));
     this.#chunk = chunk;
     this.#position = 0;
     this.#findLineEnd(0);
@@ -52,25 +52,25 @@ export class StatementSplitter {
   /** Returns the next complete statement. */
   next(): SplitStatement | undefined {
     while (this.#position < this.#chunk.length) {
-      if (this.#openDelimiter !== undefined) {
-        const end = endOfQuoted(this.#chunk, this.#position, this.#openDelimiter);
-        if (end !== -1) this.#openDelimiter = undefined;
+      if (this.#awaitedDelimiter !== undefined) {
+        const end = endOfQuoted(this.#chunk, this.#position, this.#awaitedDelimiter);
+        if (end !== -1) this.#awaitedDelimiter = undefined;
         this.#moveTo(end === -1 ? this.#chunk.length : end);
         continue;
       }
       const token = tokenAt(this.#chunk, this.#position);
-      this.#openDelimiter = token.open;
+      this.#awaitedDelimiter = token.missingDelimiter;
       if (token.kind !== 'space' && token.kind !== 'comment') {
-        const stage = nextScanState(this.#stage, this.#chunk, token);
+        const stage = nextScanState(this.#scanState, this.#chunk, token);
         if (stage === 'end') {
           this.#moveTo(token.end);
           return this.#takeStatement();
         }
-        if (this.#stage === 'none') {
+        if (this.#scanState === 'none') {
           this.#start = token.start;
           this.#startLine = this.#line;
         }
-        this.#stage = stage;
+        this.#scanState = stage;
       }
       this.#moveTo(token.end);
     }
@@ -79,8 +79,8 @@ export class StatementSplitter {
 
   /** Returns the last statement, if it has no semicolon. */
   rest(): SplitStatement | undefined {
-    if (this.#stage === 'none') {
-      this.#openDelimiter = undefined;
+    if (this.#scanState === 'none') {
+      this.#awaitedDelimiter = undefined;
       return undefined;
     }
     this.#position = this.#chunk.length;
@@ -104,8 +104,8 @@ export class StatementSplitter {
     const sql = [...this.#earlierChunks, this.#chunk.slice(this.#start, this.#position)].join('').trimEnd();
     this.#earlierChunks = [];
     this.#start = this.#position;
-    this.#stage = 'none';
-    this.#openDelimiter = undefined;
+    this.#scanState = 'none';
+    this.#awaitedDelimiter = undefined;
     return { sql, line: this.#startLine };
   }
 }

@@ -8,17 +8,17 @@ export interface TableDdl {
   readonly table: string;
 }
 
-const DEFINITIONS = [
+const DDL_PATTERNS = [
   ['CREATE', /^CREATE (?:VIRTUAL )?TABLE (?:IF NOT EXISTS )?/],
   ['DROP', /^DROP TABLE (?:IF EXISTS )?/],
   ['RENAME', /^ALTER TABLE (?=.* RENAME TO\b)/],
 ] as const;
 
 /** Returns undefined unless the statement creates, drops or renames a table that is not temporary. */
-export function tableDefinition(sql: string): TableDdl | undefined {
+export function parseTableDdl(sql: string): TableDdl | undefined {
   const words = firstWords(sql, 9);
   const text = foldUpper(words.map(({ keyword }) => keyword || '?').join(' '));
-  for (const [verb, pattern] of DEFINITIONS) {
+  for (const [verb, pattern] of DDL_PATTERNS) {
     const prefix = pattern.exec(text)?.[0];
     if (prefix === undefined) continue;
     const [first, dot, second] = words.slice(prefix.split(' ').length - 1);

@@ -9,15 +9,15 @@ const IGNORED: ReadonlySet<string> = new Set(
   ),
 );
 
-const EXPORT = 'use "dqlite-node export -s SERVER DATABASE FILE" to save a database to a file';
-const IMPORT = 'use "dqlite-node import -s SERVER DATABASE FILE" to load a database file';
+const EXPORT_HINT = 'use "dqlite-node export -s SERVER DATABASE FILE" to save a database to a file';
+const IMPORT_HINT = 'use "dqlite-node import -s SERVER DATABASE FILE" to load a database file';
 const USE_SYSTEM_SHELL = 'use your system shell instead';
 
 const ALTERNATIVES: Readonly<Record<string, string>> = {
-  backup: EXPORT,
-  clone: EXPORT,
-  save: EXPORT,
-  restore: IMPORT,
+  backup: EXPORT_HINT,
+  clone: EXPORT_HINT,
+  save: EXPORT_HINT,
+  restore: IMPORT_HINT,
   connection: 'use .open to switch to another database',
   cd: USE_SYSTEM_SHELL,
   shell: USE_SYSTEM_SHELL,

@@ -32,7 +32,6 @@ export function valueJson(value: ShellValue): string {
   return typeof value === 'bigint' ? String(value) : `"${hex(value)}"`;
 }
 
-/** Returns a value as SQL. */
 export function valueSql(value: ShellValue): string {
   if (typeof value === 'string') return quoteText(value);
   if (typeof value === 'number' && !Number.isFinite(value)) return value > 0 ? '9e999' : '-9e999';

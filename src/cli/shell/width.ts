@@ -6,7 +6,7 @@ const WIDE =
 /** Combining marks, and characters that only change how others are displayed. */
 const ZERO_WIDTH = /^[\p{Mark}\p{Default_Ignorable_Code_Point}]+$/u;
 const CONTROL = /[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]/g;
-const CONTROL_AND_LINES = /[\x00-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]/g;
+const CONTROL_WITH_NEWLINES = /[\x00-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]/g;
 
 const graphemes = new Intl.Segmenter('en', { granularity: 'grapheme' });
 
@@ -50,7 +50,6 @@ export function padEnd(text: string, width: number): string {
   return text + ' '.repeat(Math.max(0, width - displayWidth(text)));
 }
 
-/** Returns lines with aligned columns. */
 export function alignColumns(rows: readonly (readonly string[])[]): string[] {
   const widths: number[] = [];
   for (const row of rows) for (const [i, cell] of row.entries()) widths[i] = Math.max(widths[i] ?? 0, cell.length);
@@ -76,5 +75,5 @@ export function withoutControls(text: string): string {
 
 /** Like `withoutControls`, but also escapes newlines and tabs. */
 export function onOneLine(text: string): string {
-  return PRINTABLE_ASCII.test(text) ? text : text.replaceAll(CONTROL_AND_LINES, escapeControl);
+  return PRINTABLE_ASCII.test(text) ? text : text.replaceAll(CONTROL_WITH_NEWLINES, escapeControl);
 }

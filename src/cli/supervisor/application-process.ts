@@ -7,9 +7,9 @@ import { constants } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Logger } from '../../base/host/index.ts';
-import { addressText, probe, type Endpoint, type Peer } from './endpoint.ts';
-import type { Guard } from './guard.ts';
-import type { Exit, Instance } from './supervisor.ts';
+import { addressText, probe, type Endpoint, type ResolvedEndpoint } from './endpoint.ts';
+import type { ProcessGuard } from './guard.ts';
+import type { ProcessExit, ApplicationInstance } from './supervisor.ts';
 import { killInstance, processesOf, sendSignal } from './survivors.ts';
 
 /** Describes an instance of the application that is about to start. */
@@ -30,7 +30,7 @@ export interface InstanceMonitor {
   /** Called just before the command runs. */
   onStart(): void;
   /** Returns whether the instance may get connections, or throws if it must be killed. Polled, with a `peer` if `--to` is set. */
-  mayServe(peer: Peer | undefined): boolean;
+  mayServe(peer: ResolvedEndpoint | undefined): boolean;
   /** Called when all processes have exited. The supervisor holds the lease until the promise resolves. Must not reject. */
   ended(): Promise<void>;
 }
@@ -43,7 +43,7 @@ export interface ProcessOptions {
   /** The address where the application listens, if any. */
   readonly to: Endpoint | undefined;
   readonly stopTimeoutMs: number;
-  readonly guard: Guard;
+  readonly guard: ProcessGuard;
   readonly logger: Logger;
   /** Runs before the command is spawned. A rejection counts as a failed start. */
   readonly prepare: (start: InstanceStart) => Promise<InstanceMonitor | undefined>;
@@ -51,15 +51,15 @@ export interface ProcessOptions {
 
 const POLL_MS = 20;
 /** How often a running instance is rechecked, because it may replace its listening process. */
-const CHECK_MS = 500;
+const RECHECK_INTERVAL_MS = 500;
 /** How long to wait for the application's port before logging a warning. */
 const SLOW_START_MS = 60_000;
 /** How long to wait for killed processes to disappear. Without an init process, they remain as zombies. */
 const KILL_TIMEOUT_MS = 500;
 
-export class ApplicationProcess implements Instance {
+export class ApplicationProcess implements ApplicationInstance {
   readonly serving: Promise<void>;
-  readonly ended: Promise<Exit>;
+  readonly ended: Promise<ProcessExit>;
   /** The signal with which `stop` asks the application to exit. */
   stopSignal: NodeJS.Signals = 'SIGTERM';
   readonly #options: ProcessOptions;
@@ -74,7 +74,7 @@ export class ApplicationProcess implements Instance {
   #stopDeadlineMs: number | undefined = undefined;
   #stopTimer: NodeJS.Timeout | undefined = undefined;
   #resolveServing: () => void = () => {};
-  #cancel: () => void = () => {};
+  #cancelStart: () => void = () => {};
 
   constructor(options: ProcessOptions) {
     this.#options = options;
@@ -89,7 +89,7 @@ export class ApplicationProcess implements Instance {
     const { stopTimeoutMs } = this.#options;
     if (this.#stopDeadlineMs !== undefined) return;
     this.#stopDeadlineMs = performance.now() + stopTimeoutMs;
-    this.#cancel();
+    this.#cancelStart();
     if (!this.#signalGroup(this.stopSignal)) return;
     this.#stopTimer = setTimeout(() => this.#onStopTimeout(), stopTimeoutMs);
   }
@@ -102,7 +102,7 @@ export class ApplicationProcess implements Instance {
 
   kill(): void {
     this.#stopDeadlineMs = 0;
-    this.#cancel();
+    this.#cancelStart();
     if (this.#pid !== undefined) killInstance(this.#directory, this.#pid);
   }
 
@@ -116,7 +116,7 @@ export class ApplicationProcess implements Instance {
     if (this.#pid !== undefined) sendSignal(this.#pid, signal);
   }
 
-  async #run(): Promise<Exit> {
+  async #run(): Promise<ProcessExit> {
     const { to, env, prepare, guard, instancesDirectory } = this.#options;
     const directory = this.#directory;
     mkdirSync(instancesDirectory, { recursive: true });
@@ -130,7 +130,7 @@ export class ApplicationProcess implements Instance {
     // out.
     chmodSync(instancesDirectory, 0o711);
     chmodSync(directory, 0o1777);
-    const canceled = new Promise<undefined>(resolve => (this.#cancel = () => resolve(undefined)));
+    const canceled = new Promise<undefined>(resolve => (this.#cancelStart = () => resolve(undefined)));
     const start: InstanceStart = {
       directory,
       epoch: env['DQLITE_EPOCH'],
@@ -159,7 +159,7 @@ export class ApplicationProcess implements Instance {
     return this.#killReason === undefined ? exit : { code: 1, text: `was stopped: ${this.#killReason}` };
   }
 
-  #spawn(monitor: InstanceMonitor | undefined): Promise<Exit> {
+  #spawn(monitor: InstanceMonitor | undefined): Promise<ProcessExit> {
     const { command } = this.#options;
     const env = { ...this.#options.env, ...monitor?.env, DQLITE_INSTANCE: this.#directory };
     const child = spawn(command[0]!, command.slice(1), {
@@ -179,7 +179,7 @@ export class ApplicationProcess implements Instance {
     });
   }
 
-  #exitOf(exitCode: number | null, signal: NodeJS.Signals | null): Exit {
+  #exitOf(exitCode: number | null, signal: NodeJS.Signals | null): ProcessExit {
     const code = exitCode ?? 128 + constants.signals[signal!];
     const exitedOnRequest = this.#stopDeadlineMs !== undefined && code === 128 + constants.signals[this.stopSignal];
     return {
@@ -192,8 +192,12 @@ export class ApplicationProcess implements Instance {
     const { to, logger } = this.#options;
     let warnMs = performance.now() + SLOW_START_MS;
     const isActive = (): boolean => this.#pid !== undefined && this.#stopDeadlineMs === undefined;
-    let peer: Peer | undefined;
-    for (let isServing = false; isActive(); await sleep(isServing ? CHECK_MS : POLL_MS, undefined, { ref: false })) {
+    let peer: ResolvedEndpoint | undefined;
+    for (
+      let isServing = false;
+      isActive();
+      await sleep(isServing ? RECHECK_INTERVAL_MS : POLL_MS, undefined, { ref: false })
+    ) {
       peer ??= to && (await probe(to));
       if (to !== undefined && peer === undefined) {
         if (performance.now() < warnMs) continue;
@@ -219,8 +223,8 @@ async function cleanUpInstance(directory: string, group: number | undefined): Pr
   rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
 }
 
-/** Converts a spawn error to an `Exit` with the exit code that a shell would use. */
-export function spawnFailure(program: string, { code, message }: NodeJS.ErrnoException): Exit {
+/** Converts a spawn error to an `ProcessExit` with the exit code that a shell would use. */
+export function spawnFailure(program: string, { code, message }: NodeJS.ErrnoException): ProcessExit {
   if (code === 'ENOENT') return { code: 127, text: `could not be started: ${program} was not found`, isFinal: true };
   if (code === 'EACCES')
     return { code: 126, text: `could not be started: ${program} is not executable`, isFinal: true };

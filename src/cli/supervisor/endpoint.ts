@@ -26,15 +26,15 @@ export const connectTo = ({ host = 'localhost', port }: Endpoint): net.Socket =>
   net.connect({ host, port, allowHalfOpen: true, noDelay: true });
 
 /** An IP address and a port. */
-export interface Peer {
+export interface ResolvedEndpoint {
   readonly host: string;
   readonly port: number;
 }
 
 /** Tries to connect. Resolves with the address that accepted the connection, or with undefined on failure. */
-export function probe(endpoint: Endpoint): Promise<Peer | undefined> {
+export function probe(endpoint: Endpoint): Promise<ResolvedEndpoint | undefined> {
   const socket = connectTo(endpoint).setTimeout(CONNECT_TIMEOUT_MS);
-  return new Promise<Peer | undefined>(resolve => {
+  return new Promise<ResolvedEndpoint | undefined>(resolve => {
     socket.on('error', () => resolve(undefined)).on('timeout', () => resolve(undefined));
     socket.on('connect', () => {
       const { remoteAddress: host, localPort } = socket;

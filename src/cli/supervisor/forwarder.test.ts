@@ -31,9 +31,9 @@ test('holds a connection until the application accepts it, then forwards both di
   const { forwarder, client } = await forwarding(t);
   const request = randomBytes(4_000_000);
   client.end(request);
-  forwarder.route({ machine: 'dead', endpoint: await local() });
+  forwarder.setTarget({ machine: 'dead', endpoint: await local() });
   const endpoint = await local();
-  forwarder.route({ machine: 'next', endpoint });
+  forwarder.setTarget({ machine: 'next', endpoint });
   application(t, endpoint, socket => {
     const pieces: Buffer[] = [];
     socket.on('data', (piece: Buffer) => pieces.push(piece)).on('end', () => socket.end(Buffer.concat(pieces)));
@@ -56,7 +56,7 @@ test('the forwarder resets its connections to a machine that is down', async t =
       .resume()
       .write('half a response'),
   );
-  forwarder.route({ machine: 'lost', endpoint });
+  forwarder.setTarget({ machine: 'lost', endpoint });
   await within(once(client, 'data'), 'the response');
   forwarder.dropMachine('lost');
   await assert.rejects(within(once(client, 'end'), 'the reset'), { code: 'ECONNRESET' });

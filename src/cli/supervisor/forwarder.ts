@@ -3,7 +3,7 @@
 import net from 'node:net';
 import { connectTo, listenOn, type Endpoint } from './endpoint.ts';
 
-export interface Target {
+export interface ForwardTarget {
   /** The node address of the machine. */
   readonly machine: string;
   readonly endpoint: Endpoint;
@@ -28,8 +28,8 @@ interface Tunnel {
 export class Forwarder {
   readonly #server: net.Server;
   readonly #holdMs: number;
-  readonly #links = new Set<Tunnel>();
-  #target: Target | undefined = undefined;
+  readonly #tunnels = new Set<Tunnel>();
+  #target: ForwardTarget | undefined = undefined;
 
   constructor(holdMs: number) {
     this.#holdMs = holdMs;
@@ -45,15 +45,15 @@ export class Forwarder {
   }
 
   /** Sets the target for held and new connections. If `target` is undefined, connections are held. */
-  route(target: Target | undefined): void {
+  setTarget(target: ForwardTarget | undefined): void {
     if (JSON.stringify(target) === JSON.stringify(this.#target)) return;
     this.#target = target;
-    for (const link of this.#links) if (link.machine === undefined) this.#connect(link);
+    for (const link of this.#tunnels) if (link.machine === undefined) this.#connect(link);
   }
 
   /** Resets the connections to a lost machine, because TCP would take minutes to detect the loss. */
   dropMachine(machine: string): void {
-    for (const link of this.#links) if (link.machine === machine) reset(link.client);
+    for (const link of this.#tunnels) if (link.machine === machine) reset(link.client);
   }
 
   /** Stops accepting connections. Resolves when the existing ones have ended. */
@@ -63,16 +63,16 @@ export class Forwarder {
 
   close(): void {
     this.#server.close();
-    for (const { client } of this.#links) client.destroy();
+    for (const { client } of this.#tunnels) client.destroy();
   }
 
   #onConnection(client: net.Socket): void {
     const holdTimer = setTimeout(() => client.destroy(), this.#holdMs);
     const link: Tunnel = { client, holdTimer, retryTimer: undefined, upstream: undefined, machine: undefined };
-    this.#links.add(link);
+    this.#tunnels.add(link);
     client.on('error', () => {});
     client.once('close', hadError => {
-      this.#links.delete(link);
+      this.#tunnels.delete(link);
       clearTimeout(holdTimer);
       clearTimeout(link.retryTimer);
       // If the client closed cleanly, let the upstream connection send its buffered bytes first.

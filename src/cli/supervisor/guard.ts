@@ -38,7 +38,7 @@ interface WatchedInstance {
   readonly group: number;
 }
 
-export class Guard {
+export class ProcessGuard {
   #input: Writable | undefined = undefined;
   #instance: WatchedInstance | null = null;
   #deadlineMs = Infinity;

@@ -1,21 +1,21 @@
 /** A supervisor's connection to the leader. */
 
 import { requireFencing, WireConnection, type ClientHost } from '../../client/internal.ts';
-import type { LeaseAnswer, LeaseRequest } from '../../protocol/lease/index.ts';
+import type { LeaseResponse, LeaseRequest } from '../../protocol/lease/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { within } from '../../base/host/index.ts';
+import { waitAtMost } from '../../base/host/index.ts';
 
 /** How often a pending request checks whether there is a new leader. */
 const LEADER_CHECK_MS = 25;
 
 /** Sends LEASE on a connection that has passed `requireFencing`. Rejects with DqliteError. */
-export async function requestLease(connection: WireConnection, request: LeaseRequest): Promise<LeaseAnswer> {
+export async function requestLease(connection: WireConnection, request: LeaseRequest): Promise<LeaseResponse> {
   const answer = await connection.call({ kind: 'lease', json: JSON.stringify(request) });
   if (answer.kind !== 'report') throw new DqliteError('PROTOCOL', `${connection.address} sent an invalid lease`);
-  return JSON.parse(answer.json) as LeaseAnswer;
+  return JSON.parse(answer.json) as LeaseResponse;
 }
 
-export class LeaseLink {
+export class LeaseClient {
   readonly #host: ClientHost;
   readonly #leader: () => string | undefined;
   readonly #timeoutMs: number;
@@ -30,7 +30,7 @@ export class LeaseLink {
   }
 
   /** Sends a lease request to the leader. Rejects with DqliteError on failure, on timeout, or if the leader changes. */
-  async request(request: LeaseRequest): Promise<LeaseAnswer> {
+  async request(request: LeaseRequest): Promise<LeaseResponse> {
     const { clock } = this.#host;
     const address = this.#leader();
     if (address === undefined) throw new DqliteError('NO_LEADER', 'the cluster has no leader');
@@ -40,7 +40,7 @@ export class LeaseLink {
     const response = this.#send(address, request);
     try {
       for (;;) {
-        const answer = await within(clock, LEADER_CHECK_MS, response);
+        const answer = await waitAtMost(clock, LEADER_CHECK_MS, response);
         if (answer !== undefined) return answer;
         if ((this.#leader() ?? address) === address && clock.monotonicMs() < endMs) continue;
         throw new DqliteError('TIMEOUT', `the leader ${address} is not responding`);
@@ -51,7 +51,7 @@ export class LeaseLink {
     }
   }
 
-  async #send(address: string, request: LeaseRequest): Promise<LeaseAnswer> {
+  async #send(address: string, request: LeaseRequest): Promise<LeaseResponse> {
     const isNew = this.#connection === undefined;
     this.#connection ??= WireConnection.open(this.#host.net, address, this.#timeoutMs);
     const connection = await this.#connection;

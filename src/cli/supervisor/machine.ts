@@ -1,11 +1,11 @@
 /** Connects a supervisor with this machine: the application's processes, its ports, and signals. */
 
-import { within, type Host, type Logger } from '../../base/host/index.ts';
+import { waitAtMost, type Host, type Logger } from '../../base/host/index.ts';
 import type { Concern, MachineStatus } from '../../protocol/lease/index.ts';
 import { ApplicationProcess, type ProcessOptions } from './application-process.ts';
 import { addressText, type Endpoint } from './endpoint.ts';
 import { Forwarder } from './forwarder.ts';
-import { Guard } from './guard.ts';
+import { ProcessGuard } from './guard.ts';
 import { serveHealth, type Health } from './health.ts';
 import { Routes } from './routes.ts';
 import { Supervisor, type SupervisorOptions } from './supervisor.ts';
@@ -94,7 +94,7 @@ export class Machine {
   }
 
   /** Replaces the concerns from one source, and logs the new ones. A concern of severity `obstacle` kills the application. */
-  report(source: string, concerns: readonly Concern[]): void {
+  reportConcerns(source: string, concerns: readonly Concern[]): void {
     const { logger, isWaiting } = this.#options;
     const before = this.#concerns.get(source) ?? [];
     if (JSON.stringify(before) === JSON.stringify(concerns)) return;
@@ -123,7 +123,7 @@ export class Machine {
     if (this.stopping.aborted) return 0;
     const options = this.#options;
     const { host, address, listen, to, env } = options;
-    const guard = new Guard();
+    const guard = new ProcessGuard();
     this.#cleanUps.push(() => guard.close());
     const routes = listen && new Routes(this.#forwarder, address, to!);
     const supervisor: Supervisor = (this.#supervisor = new Supervisor({
@@ -139,16 +139,17 @@ export class Machine {
         this.#process = new ApplicationProcess({ ...options, env: { ...env, DQLITE_EPOCH: epoch }, guard, prepare });
         return this.#process;
       },
-      changed: () => {
+      onChange: () => {
         routes?.update(supervisor.state, supervisor.lease, host.clock.monotonicMs());
-        this.report('setup', options.review(supervisor.lease?.machines ?? [], supervisor.state === 'running'));
+        this.reportConcerns('setup', options.review(supervisor.lease?.machines ?? [], supervisor.state === 'running'));
       },
     }));
     const exit = await supervisor.finished;
     // Keep forwarding the accepted connections to the new active machine until they close.
     const { active, isEverywhere } = supervisor.lease ?? {};
     const hasSuccessor = active !== undefined && active !== address && isEverywhere === false;
-    if (listen !== undefined && hasSuccessor) await within(host.clock, options.stopTimeoutMs, this.#forwarder.drain());
+    if (listen !== undefined && hasSuccessor)
+      await waitAtMost(host.clock, options.stopTimeoutMs, this.#forwarder.drain());
     return exit?.code ?? 0;
   }
 

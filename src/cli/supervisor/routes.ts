@@ -2,14 +2,14 @@
 
 import type { ApplicationStatus, MachineState } from '../../protocol/lease/index.ts';
 import { parseEndpoint, type Endpoint } from './endpoint.ts';
-import type { Forwarder, Target } from './forwarder.ts';
+import type { Forwarder, ForwardTarget } from './forwarder.ts';
 
 /** How long a machine may be missing from the lease before it counts as lost. A new leader needs time to hear from all. */
 const MISSING_GRACE_MS = 1000;
 
 export class Routes {
   readonly #forwarder: Forwarder;
-  readonly #local: Target;
+  readonly #local: ForwardTarget;
   /** For each remote machine that was a target: the time at which it went missing from the lease, or undefined if present. */
   readonly #missingSinceMs = new Map<string, number | undefined>();
   #lease: ApplicationStatus | undefined = undefined;
@@ -22,7 +22,7 @@ export class Routes {
 
   update(state: MachineState, lease: ApplicationStatus | undefined, nowMs: number): void {
     const remote = lease && this.#remoteTarget(lease);
-    this.#forwarder.route(state === 'running' ? this.#local : remote);
+    this.#forwarder.setTarget(state === 'running' ? this.#local : remote);
     if (remote !== undefined) this.#missingSinceMs.set(remote.machine, undefined);
     if (lease === undefined || lease === this.#lease) return;
     this.#lease = lease;
@@ -39,7 +39,7 @@ export class Routes {
    * Returns the lease holder as a target. The holder knows the same epoch or a later one, so each further hop leads to a later
    * epoch and connections cannot loop. With `--all`, epochs give no such order, so nothing is forwarded to other machines.
    */
-  #remoteTarget({ isEverywhere, active, machines }: ApplicationStatus): Target | undefined {
+  #remoteTarget({ isEverywhere, active, machines }: ApplicationStatus): ForwardTarget | undefined {
     const holder = machines.find(({ address }) => address === active);
     if (isEverywhere || holder?.state !== 'running' || holder.address === this.#local.machine) return undefined;
     const endpoint = parseEndpoint(holder.listen ?? '');

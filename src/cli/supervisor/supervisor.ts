@@ -9,19 +9,18 @@ import {
   epochText,
   truncateTexts,
   type Concern,
-  type LeaseAnswer,
-  type LeaseTimes,
+  type LeaseResponse,
+  type LeaseTimeouts,
   type MachineSetup,
   type MachineState,
-  type Renewal,
+  type LeaseRenewal,
 } from '../../protocol/lease/index.ts';
-import { delayOf } from '../../base/lib/backoff.ts';
+import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_AUTH, SQLITE_MISUSE, SQLITE_PERM } from '../../base/lib/sqlite-codes.ts';
-import { LeaseLink } from './lease-link.ts';
+import { LeaseClient } from './lease-link.ts';
 
-/** How a process has ended. */
-export interface Exit {
+export interface ProcessExit {
   /** The exit code, as a shell reports it. */
   readonly code: number;
   /** A description, such as "exited with code 1". */
@@ -31,11 +30,11 @@ export interface Exit {
 }
 
 /** One run of the application, from its start to its exit. */
-export interface Instance {
+export interface ApplicationInstance {
   /** Resolves when the instance accepts connections. */
   readonly serving: Promise<void>;
   /** Resolves when all processes of the instance have exited. Never rejects. */
-  readonly ended: Promise<Exit>;
+  readonly ended: Promise<ProcessExit>;
   /** Asks the instance to exit, and kills it if it takes too long. */
   stop(): void;
   kill(): void;
@@ -46,7 +45,7 @@ export interface Instance {
 export interface SupervisorOptions {
   readonly host: ClientHost;
   readonly logger: Logger;
-  readonly times: LeaseTimes;
+  readonly times: LeaseTimeouts;
   readonly application: string;
   /** The address of this machine's node. */
   readonly address: string;
@@ -60,7 +59,7 @@ export interface SupervisorOptions {
   /** Returns the address of the leader that this machine's node follows. */
   readonly leader: () => string | undefined;
   /** Starts the application. `epoch` is undefined if the application runs on every machine. */
-  readonly start: (epoch: string | undefined) => Instance;
+  readonly start: (epoch: string | undefined) => ApplicationInstance;
   /** The address where the application must listen. Used only in messages. */
   readonly target?: string | undefined;
   /** Returns the version that is running, or that would start. */
@@ -68,7 +67,7 @@ export interface SupervisorOptions {
   /** The initial concerns. See `setConcerns`. */
   readonly concerns?: readonly Concern[];
   /** Called whenever `state` or `lease` may have changed. */
-  readonly changed: () => void;
+  readonly onChange: () => void;
 }
 
 /** An application that has run for this long is not in a crash loop. */
@@ -83,7 +82,7 @@ const FATAL_CODES: readonly unknown[] = [SQLITE_MISUSE, SQLITE_PERM, SQLITE_AUTH
 
 interface RunningInstance {
   readonly epoch: number;
-  readonly instance: Instance;
+  readonly instance: ApplicationInstance;
   readonly startMs: number;
   state: 'starting' | 'running' | 'stopping';
   /** The time at which the instance is killed unless the lease is renewed. */
@@ -93,43 +92,43 @@ interface RunningInstance {
 
 export class Supervisor {
   /** The latest lease state received from a leader. */
-  lease: LeaseAnswer | undefined = undefined;
+  lease: LeaseResponse | undefined = undefined;
   /** Resolves with the application's last exit once it will not restart. Rejects if the cluster rejects the application. */
-  readonly finished: Promise<Exit | undefined>;
+  readonly finished: Promise<ProcessExit | undefined>;
   readonly #options: SupervisorOptions;
   readonly #clock: ClientHost['clock'];
-  readonly #link: LeaseLink;
+  readonly #leaseClient: LeaseClient;
   readonly #id: string;
   #running: RunningInstance | undefined = undefined;
   #releasedEpoch = 0;
   #prefersThisMachine = false;
   /** Failures since the last stable run on this machine. */
-  #failures = 0;
-  #failure: string | undefined = undefined;
+  #failureCount = 0;
+  #lastFailure: string | undefined = undefined;
   #concerns: readonly Concern[];
   #backoffEndMs = -Infinity;
   #isLeaving = false;
   /** The exit that ends the supervisor. */
-  #lastExit: Exit | undefined = undefined;
+  #lastExit: ProcessExit | undefined = undefined;
   #isClosed = false;
   /** The last time that a leader reported a live lease holder. */
-  #settledMs: number;
+  #holderSeenMs: number;
   #lastWarning = '';
   #wake: () => void = () => {};
-  #finish: (exit: Exit | undefined) => void = () => {};
+  #resolveFinished: (exit: ProcessExit | undefined) => void = () => {};
 
   constructor(options: SupervisorOptions) {
     const { host, leader, times } = options;
     this.#options = options;
     this.#concerns = options.concerns ?? [];
     this.#clock = host.clock;
-    this.#link = new LeaseLink(host, leader, times.expireMs);
+    this.#leaseClient = new LeaseClient(host, leader, times.expireMs);
     this.#id = [host.random.uint32(), host.random.uint32()].map(half => half.toString(16).padStart(8, '0')).join('');
-    this.#settledMs = host.clock.monotonicMs();
+    this.#holderSeenMs = host.clock.monotonicMs();
     this.finished = new Promise((resolve, reject) => {
-      this.#finish = resolve;
+      this.#resolveFinished = resolve;
       this.#run()
-        .finally(() => this.#link.close())
+        .finally(() => this.#leaseClient.close())
         .catch(reject);
     });
   }
@@ -137,10 +136,10 @@ export class Supervisor {
   get state(): MachineState {
     if (this.#running !== undefined) return this.#running.state;
     if (this.#isLeaving) return 'leaving';
-    return this.#obstacle !== undefined || this.#clock.monotonicMs() < this.#backoffEndMs ? 'backoff' : 'standby';
+    return this.#blockingReason !== undefined || this.#clock.monotonicMs() < this.#backoffEndMs ? 'backoff' : 'standby';
   }
 
-  get #obstacle(): string | undefined {
+  get #blockingReason(): string | undefined {
     return this.#concerns.find(({ severity }) => severity === 'obstacle')?.message;
   }
 
@@ -156,7 +155,7 @@ export class Supervisor {
   /** Replaces this machine's concerns. One of severity `obstacle` kills the application, which may be losing writes. */
   setConcerns(concerns: readonly Concern[]): void {
     this.#concerns = concerns;
-    if (this.#obstacle !== undefined) this.#kill();
+    if (this.#blockingReason !== undefined) this.#kill();
     this.#notifyChange();
   }
 
@@ -184,12 +183,12 @@ export class Supervisor {
       if (state === 'leaving') {
         leftMs ??= nowMs;
         // If the release does not commit, a leader notices later that this process is gone.
-        if (this.lease?.isHolder !== true || nowMs - leftMs > expireMs) this.#finish(this.#lastExit);
+        if (this.lease?.isHolder !== true || nowMs - leftMs > expireMs) this.#resolveFinished(this.#lastExit);
       }
       if (this.state !== state) continue;
       const isSettled = isAnswered && (this.lease!.isEverywhere || this.#hasLiveHolder);
-      if (isSettled) this.#settledMs = nowMs;
-      const pauseMs = isSettled || nowMs - this.#settledMs > FAST_RENEW_PERIOD_MS ? renewMs : FAST_RENEW_MS;
+      if (isSettled) this.#holderSeenMs = nowMs;
+      const pauseMs = isSettled || nowMs - this.#holderSeenMs > FAST_RENEW_PERIOD_MS ? renewMs : FAST_RENEW_MS;
       await new Promise<void>(resolve => {
         this.#wake = resolve;
         this.#clock.setTimer(pauseMs, resolve, true);
@@ -206,9 +205,9 @@ export class Supervisor {
   async #renew(): Promise<boolean> {
     const { application, address, listen, files, isEverywhere, times } = this.#options;
     // Also report an obstacle as the failure, because a leader of version 0.6.0 does not show concerns.
-    const failure = this.#obstacle === undefined ? this.#failure : `is ${this.#obstacle}`;
+    const failure = this.#blockingReason === undefined ? this.#lastFailure : `is ${this.#blockingReason}`;
     const version = this.#options.version?.(this.#running !== undefined);
-    const renewal: Renewal = {
+    const renewal: LeaseRenewal = {
       ...{ kind: 'renew', application, address, listen, files, isEverywhere, supervisor: this.#id },
       ...{
         state: this.state,
@@ -219,13 +218,13 @@ export class Supervisor {
       ...truncateTexts({ failure, version, concerns: [...this.#concerns, ...this.#startupConcerns] }),
     };
     const sentMs = this.#clock.monotonicMs();
-    let lease: LeaseAnswer;
+    let lease: LeaseResponse;
     try {
-      lease = await this.#link.request(renewal);
+      lease = await this.#leaseClient.request(renewal);
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
       if (error.code === 'UNSUPPORTED' || FATAL_CODES.includes(error.sqliteCode)) this.#onRejected(error);
-      else if (sentMs - this.#settledMs > times.giveUpMs) this.#warn(error.message);
+      else if (sentMs - this.#holderSeenMs > times.giveUpMs) this.#warn(error.message);
       return false;
     }
     // Ignore an older epoch, which comes from a deposed leader.
@@ -234,7 +233,7 @@ export class Supervisor {
     else this.#onRejected(new DqliteError('UNSUPPORTED', lease.obstacle, { hint: 'upgrade all voters' }));
     this.lease = lease;
     this.#applyLease(lease, sentMs + times.giveUpMs);
-    this.#options.changed();
+    this.#options.onChange();
     return true;
   }
 
@@ -249,7 +248,7 @@ export class Supervisor {
     this.#lastWarning = reason;
   }
 
-  #applyLease({ epoch, isHolder, movingTo }: LeaseAnswer, deadlineMs: number): void {
+  #applyLease({ epoch, isHolder, movingTo }: LeaseResponse, deadlineMs: number): void {
     const running = this.#running;
     if (running !== undefined && running.epoch > this.#releasedEpoch) {
       if (running.epoch !== epoch) return this.#onLeaseLost('another epoch has begun');
@@ -300,7 +299,7 @@ export class Supervisor {
     if (running === undefined || running.state === 'stopping') return;
     this.#options.logger.info({ epoch: running.epoch }, 'stopping the application');
     running.state = 'stopping';
-    this.#options.changed();
+    this.#options.onChange();
     running.instance.stop();
   }
 
@@ -320,12 +319,12 @@ export class Supervisor {
     running.instance.kill();
   }
 
-  #onExit({ epoch, startMs, state, deadlineMs, timer }: RunningInstance, exit: Exit): void {
+  #onExit({ epoch, startMs, state, deadlineMs, timer }: RunningInstance, exit: ProcessExit): void {
     const nowMs = this.#clock.monotonicMs();
     timer?.cancel();
     this.#running = undefined;
     this.#releasedEpoch = Math.max(this.#releasedEpoch, epoch);
-    if (nowMs - startMs >= STABLE_RUN_MS) this.#failures = 0;
+    if (nowMs - startMs >= STABLE_RUN_MS) this.#failureCount = 0;
     const hasExpired = nowMs >= deadlineMs;
     const hasFailed = state !== 'stopping' && !hasExpired;
     // Prefer to restart on this machine, because files next to the database are not replicated.
@@ -336,19 +335,19 @@ export class Supervisor {
     this.#notifyChange();
   }
 
-  #recordFailure(exit: Exit, nowMs: number): void {
+  #recordFailure(exit: ProcessExit, nowMs: number): void {
     const { logger, maxRestarts } = this.#options;
-    const backoffMs = this.#prefersThisMachine ? 0 : delayOf(BACKOFF, this.#failures);
-    this.#failures++;
-    this.#failure = exit.text;
+    const backoffMs = this.#prefersThisMachine ? 0 : backoffDelayMs(BACKOFF, this.#failureCount);
+    this.#failureCount++;
+    this.#lastFailure = exit.text;
     this.#backoffEndMs = nowMs + backoffMs;
-    if (exit.isFinal === true || this.#failures > maxRestarts) this.#isLeaving = true;
+    if (exit.isFinal === true || this.#failureCount > maxRestarts) this.#isLeaving = true;
     const next = this.#isLeaving ? {} : { backoffMs };
-    logger.error({ exit: exit.text, failures: this.#failures, ...next }, 'the application has ended unexpectedly');
+    logger.error({ exit: exit.text, failures: this.#failureCount, ...next }, 'the application has ended unexpectedly');
   }
 
   #notifyChange(): void {
-    this.#options.changed();
+    this.#options.onChange();
     this.#wake();
   }
 }

@@ -1,9 +1,9 @@
 /** Finds and kills the processes of an instance, including daemons that left its process group. Also used by the guard. */
 
-import { processesWith } from '../../base/host/processes.ts';
+import { processesWithVariable } from '../../base/host/processes.ts';
 
 /** Returns the process ids of an instance. All its processes inherit its `directory` in DQLITE_INSTANCE. */
-export const processesOf = (directory: string): number[] => processesWith(`DQLITE_INSTANCE=${directory}`);
+export const processesOf = (directory: string): number[] => processesWithVariable(`DQLITE_INSTANCE=${directory}`);
 
 /** Sends a signal. Returns whether the process, or the group if `pid` is negative, exists. */
 export function sendSignal(pid: number, signal: NodeJS.Signals | 0): boolean {

@@ -2,7 +2,7 @@
 
 import { sleep } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { withTextIds } from '../../base/lib/json.ts';
+import { withBigintToJson } from '../../base/lib/json.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import { filterError, type StatisticsFilter, type StatisticsReport } from '../../base/lib/statement-statistics.ts';
 import { witnessLocationError } from '../../base/lib/witness-location.ts';
@@ -11,9 +11,9 @@ import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
 import { resolveServers, type ClientHost } from '../host.ts';
 import { Cancellation, raceCancellation } from '../transport/cancellation.ts';
 import { expectKind, WireConnection, type WireReply, type ReplyOf } from '../transport/connection.ts';
-import { ROLES, type LeaderFinder, type LeaderWait } from '../transport/leader.ts';
+import { ROLES, type LeaderFinder, type LeaderWaitOptions } from '../transport/leader.ts';
 import type { CallOptions } from '../types.ts';
-import { Dump } from './dump.ts';
+import { DumpReader } from './dump.ts';
 import { supportsReports, requestReport } from './requests.ts';
 import {
   parseFrozenDatabases,
@@ -23,7 +23,7 @@ import {
   type Grant,
 } from './permissions.ts';
 
-export interface ClusterSettings extends LeaderWait {
+export interface ClusterSettings extends LeaderWaitOptions {
   readonly connectTimeoutMs: number;
 }
 
@@ -61,8 +61,8 @@ export interface DatabaseFile {
 /** The minimum delay between bootstrap attempts. Jitter is added so that two callers do not collide again. */
 const BOOTSTRAP_RETRY_MS = 200;
 /** A verification waits up to 5 s for a follower to catch up. */
-const POLL_MS = 100;
-const MAX_POLLS = 50;
+const CATCH_UP_POLL_MS = 100;
+const MAX_CATCH_UP_POLLS = 50;
 
 export class Cluster {
   readonly #host: ClientHost;
@@ -79,7 +79,7 @@ export class Cluster {
   /** Returns the leader's id and address. Rejects with DqliteError NO_LEADER. */
   async leader(options?: CallOptions): Promise<{ readonly id: bigint; readonly address: string }> {
     const { id, address } = await this.#request(undefined, { kind: 'leader' }, 'server', options);
-    return withTextIds({ id, address });
+    return withBigintToJson({ id, address });
   }
 
   /**
@@ -143,7 +143,9 @@ export class Cluster {
   /** Returns all members and their roles, as reported by the leader. `JSON.stringify` writes the ids as strings. */
   async servers(options?: CallOptions): Promise<Server[]> {
     const reply = await this.#request(undefined, { kind: 'cluster', format: 1 }, 'servers', options);
-    return reply.servers.map(({ id, address, role }) => withTextIds({ id, address, role: ROLES[role] ?? 'spare' }));
+    return reply.servers.map(({ id, address, role }) =>
+      withBigintToJson({ id, address, role: ROLES[role] ?? 'spare' }),
+    );
   }
 
   /** Adds a member, as a spare by default. If the requested role cannot be assigned, it remains a spare. */
@@ -202,7 +204,7 @@ export class Cluster {
       'metadata',
       options,
     );
-    return withTextIds({ failureDomain, weight });
+    return withBigintToJson({ failureDomain, weight });
   }
 
   /** Sets a server's weight until its next restart. */
@@ -248,9 +250,9 @@ export class Cluster {
     const verifier = address ?? (await this.#followerOrLeader(options));
     // A follower learns of the latest commit only with the leader's next message.
     const latest = address === undefined ? await this.#appliedIndex(undefined, options) : 0;
-    for (let polls = 0; polls < MAX_POLLS && latest > 0; polls++) {
+    for (let polls = 0; polls < MAX_CATCH_UP_POLLS && latest > 0; polls++) {
       if ((await this.#appliedIndex(verifier, options)) >= latest) break;
-      await sleep(this.#host.clock, POLL_MS, true);
+      await sleep(this.#host.clock, CATCH_UP_POLL_MS, true);
     }
     const result = await this.#verify(verifier, options);
     // The request may have joined a verification that was already running.
@@ -444,7 +446,7 @@ function isAnyTrue(results: readonly Promise<boolean>[]): Promise<boolean> {
 
 /** Reads the files into memory without extra copies. */
 async function readDumpFiles(connection: WireConnection, database: string): Promise<DatabaseFile[]> {
-  const dump = await Dump.begin(connection, database);
+  const dump = await DumpReader.begin(connection, database);
   const files: DatabaseFile[] = [];
   for (let file = await dump.nextFile(); file !== undefined; file = await dump.nextFile()) {
     const content = new Uint8Array(file.size);

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { Writer } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { encodeResponse, writeFailure, type DumpedFile } from '../../protocol/wire/index.ts';
-import { Dump, type DumpConnection } from './dump.ts';
+import { DumpReader, type DumpConnection } from './dump.ts';
 
 /** A server that answers DUMP with some bytes, `step` at a time, and then closes the connection. */
 function server(reply: Uint8Array, step: number): DumpConnection {
@@ -22,7 +22,7 @@ function server(reply: Uint8Array, step: number): DumpConnection {
 }
 
 async function filesOf(reply: Uint8Array, step: number): Promise<[name: string, content: string][]> {
-  const dump = await Dump.begin(server(reply, step), 'x');
+  const dump = await DumpReader.begin(server(reply, step), 'x');
   const files: [string, string][] = [];
   for (let file = await dump.nextFile(); file !== undefined; file = await dump.nextFile()) {
     const pieces: Uint8Array[] = [];

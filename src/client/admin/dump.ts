@@ -5,7 +5,7 @@ import { ByteQueue } from '../../base/lib/byte-queue.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { decodeFailure, MAX_BODY_WORDS, responseType } from '../../protocol/wire/index.ts';
 import type { RawReceiver, WireConnection } from '../transport/connection.ts';
-import { failureError } from '../transport/failure.ts';
+import { errorFromFailure } from '../transport/failure.ts';
 
 /** The connection is paused while this many bytes are buffered. */
 const READ_AHEAD_BYTES = 4 * 1024 * 1024;
@@ -13,7 +13,7 @@ const MAX_FAILURE_BYTES = 1024 * 1024;
 
 export type DumpConnection = Pick<WireConnection, 'address' | 'call' | 'streamResponse' | 'pause' | 'resume'>;
 
-export class Dump implements RawReceiver {
+export class DumpReader implements RawReceiver {
   readonly #connection: DumpConnection;
   readonly #bytes = new ByteQueue();
   #error: DqliteError | undefined = undefined;
@@ -27,10 +27,10 @@ export class Dump implements RawReceiver {
   }
 
   /** Requests a dump. The connection cannot be reused afterwards. Rejects with DqliteError. */
-  static async begin(connection: DumpConnection, database: string): Promise<Dump> {
+  static async begin(connection: DumpConnection, database: string): Promise<DumpReader> {
     // Wait for the responses to all earlier requests.
     await connection.call({ kind: 'leader' });
-    const dump = new Dump(connection);
+    const dump = new DumpReader(connection);
     connection.streamResponse({ kind: 'dump', name: encodeUtf8(database) }, dump);
     const header = await dump.#take(WORD_SIZE);
     const type = header[4]!;
@@ -58,7 +58,7 @@ export class Dump implements RawReceiver {
   /** Returns the next bytes of a file: at least one, and at most `size`. */
   async read(size: number): Promise<Uint8Array> {
     while (this.#bytes.size === 0) await this.#waitForBytes();
-    const bytes = this.#bytes.takeSome(size)!;
+    const bytes = this.#bytes.takeUpTo(size)!;
     this.#unreadBytes -= bytes.length;
     if (this.#bytes.size < READ_AHEAD_BYTES) this.#connection.resume();
     return bytes;
@@ -89,7 +89,7 @@ export class Dump implements RawReceiver {
 
   #decodeFailure(body: Uint8Array): DqliteError {
     try {
-      return failureError(decodeFailure(body), undefined);
+      return errorFromFailure(decodeFailure(body), undefined);
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error;
       return this.#invalidResponseError(error);

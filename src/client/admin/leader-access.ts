@@ -4,7 +4,7 @@ import type { ClientHost } from '../host.ts';
 import { Cluster, type ClusterSettings } from './cluster.ts';
 import { NodeSockets } from '../databases/node-sockets.ts';
 import type { WireConnection } from '../transport/connection.ts';
-import { clientChannels } from '../tracing/events.ts';
+import { clientDiagnosticsChannels } from '../tracing/events.ts';
 import { LeaderFinder } from '../transport/leader.ts';
 import { checkServers } from '../options.ts';
 import { LeaderSession } from '../transport/session.ts';
@@ -36,7 +36,7 @@ export class LeaderAccess {
     checkServers(servers);
     this.#host = host;
     this.#doubleQuotedStrings = doubleQuotedStrings;
-    this.#finder = new LeaderFinder(host, servers, TIMEOUT_MS, clientChannels(), clusterId);
+    this.#finder = new LeaderFinder(host, servers, TIMEOUT_MS, clientDiagnosticsChannels(), clusterId);
     this.cluster = new Cluster(host, this.#finder, { connectTimeoutMs: TIMEOUT_MS, ...LEADER_WAIT, ...settings });
   }
 

@@ -29,7 +29,7 @@ export async function requestFork(
 }
 
 /** Returns whether the server accepts files. C dqlite and versions up to 0.2.0 do not. */
-export const acceptsFiles = (connection: WireConnection): Promise<boolean> => hasFeature(connection, feature.uploads);
+export const supportsUpload = (connection: WireConnection): Promise<boolean> => hasFeature(connection, feature.uploads);
 
 export interface UploadChunk {
   readonly database: string;

@@ -96,7 +96,7 @@ async function* streamEvents(
       const event = decodeEvent(expectKind('event', reply), format);
       // Try another node before accepting a reset: a node that has restarted retains fewer database versions.
       if (event.reset && after !== undefined && stream.tryAnotherNode()) continue;
-      stream.accept();
+      stream.acceptResponse();
       // Only a complete event at a new position counts as progress. A damaged node can still send the other kinds.
       if (!event.partial && event.position !== after) stream.reportProgress();
       // A position with a dot is in the middle of a multi-event change. Deliver its last event even if it is empty.
@@ -145,16 +145,16 @@ function decodeChanges(tables: NonNullable<EventHeader['tables']>, bytes: Uint8A
     offset = start + uint32At(bytes, offset);
     if (offset === start) return undefined;
     const decoder = new RowDecoder({ ...format, asArrays }, undefined);
-    decoder.begin({ type: responseType.rows, schema: STORED_ROWS_SCHEMA, body: bytes.subarray(start, offset) });
+    decoder.beginMessage({ type: responseType.rows, schema: STORED_ROWS_SCHEMA, body: bytes.subarray(start, offset) });
     return decoder;
   };
   for (const { name: table, kinds } of tables) {
     const [deletedKeys, keys, oldRows, newRows] = [readRows(true), readRows(true), readRows(false), readRows(false)];
     for (const letter of kinds) {
       const kind = CHANGE_KINDS[letter]!;
-      const key = (kind === 'delete' ? deletedKeys : keys)!.row();
-      const before = kind === 'insert' ? undefined : oldRows!.row();
-      const after = kind === 'delete' ? undefined : newRows!.row();
+      const key = (kind === 'delete' ? deletedKeys : keys)!.nextRow();
+      const before = kind === 'insert' ? undefined : oldRows!.nextRow();
+      const after = kind === 'delete' ? undefined : newRows!.nextRow();
       changes.push({ table, kind, key, before, after } as RowChange);
     }
   }

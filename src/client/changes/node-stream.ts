@@ -1,14 +1,14 @@
 /** Streams a request's responses from any node with a replica. Moves to the next node if one fails, falls silent or loses its leader. */
 
 import type { Timer } from '../../base/host/types.ts';
-import { delayOf } from '../../base/lib/backoff.ts';
+import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { SQLITE_BUSY, SQLITE_CORRUPT, SQLITE_IOERR } from '../../base/lib/sqlite-codes.ts';
 import { decodeResponse, encodeRequest, type Frame, type WireRequest } from '../../protocol/wire/index.ts';
 import { resolveServers, sleep, type ClientHost } from '../host.ts';
 import { negotiateFeature, WireConnection, type WireReply } from '../transport/connection.ts';
-import { failureError } from '../transport/failure.ts';
+import { errorFromFailure } from '../transport/failure.ts';
 import type { LeaderFinder } from '../transport/leader.ts';
 
 /** Nodes send a heartbeat every second. */
@@ -94,13 +94,13 @@ export class NodeStream {
       if (connection === undefined) await this.#connect();
       else if (connection.error !== undefined) this.#handleFailure(connection.address, connection.error);
       else {
-        if (this.#silenceTimer === undefined) this.#watchSilence(connection);
+        if (this.#silenceTimer === undefined) this.#startSilenceTimer(connection);
         await this.#waitUntilWoken();
       }
     }
   }
 
-  /** Drops the last response to ask another node. Does nothing and returns false if all nodes were tried since the last `accept`. */
+  /** Drops the last response to ask another node. Does nothing and returns false if all nodes were tried since the last `acceptResponse`. */
   tryAnotherNode(): boolean {
     if (this.#alternativeSearch === 'exhausted') return false;
     if (this.#alternativeSearch === 'unused')
@@ -118,7 +118,7 @@ export class NodeStream {
     this.#requestConnection.sendOneWay();
   }
 
-  accept(): void {
+  acceptResponse(): void {
     this.#alternativeSearch = 'unused';
   }
 
@@ -144,7 +144,7 @@ export class NodeStream {
   }
 
   /** Closes the connection if it stays silent while the application is waiting. */
-  #watchSilence(connection: WireConnection, wasSilent = false): void {
+  #startSilenceTimer(connection: WireConnection, wasSilent = false): void {
     const { receivedBytes } = connection;
     // Two checks in a row, because a timer that fires after a blocked event loop has not seen the waiting bytes yet.
     this.#silenceTimer = this.#context.host.clock.setTimer(SILENCE_TIMEOUT_MS / 2, () => {
@@ -153,7 +153,7 @@ export class NodeStream {
       const isSilent = connection.receivedBytes === receivedBytes;
       if (isSilent && wasSilent)
         connection.close(new DqliteError('CONNECTION', `no message for ${SILENCE_TIMEOUT_MS} ms`));
-      else this.#watchSilence(connection, isSilent);
+      else this.#startSilenceTimer(connection, isSilent);
     });
   }
 
@@ -205,7 +205,7 @@ export class NodeStream {
       const isLate = host.clock.monotonicMs() - this.#searchStartMs! >= settings.acquireTimeoutMs;
       const isUnsupported = errors.some(({ code }) => code === 'UNSUPPORTED') && !errors.some(isTransient);
       if (isLate || isUnsupported) throw this.#noNodeError(isUnsupported);
-      await sleep(host.clock, delayOf(BACKOFF, this.#rounds - 2), true);
+      await sleep(host.clock, backoffDelayMs(BACKOFF, this.#rounds - 2), true);
     }
     const all = await resolveServers(host, this.#knownAddresses());
     this.#untriedAddresses = all.filter(address => !this.#damagedNodes.has(address));
@@ -252,7 +252,7 @@ export class NodeStream {
     const message = ({ type, schema, body }: Frame): boolean => {
       if (connection !== this.#connection) return false;
       const reply = decodeResponse(type, schema, body);
-      if (reply.kind === 'failure') connection.close(failureError(reply, undefined));
+      if (reply.kind === 'failure') connection.close(errorFromFailure(reply, undefined));
       else if (reply.kind === 'empty') this.#searchStartMs = undefined;
       else {
         this.#queue.push({ reply, bytes: body.length });

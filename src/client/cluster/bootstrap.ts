@@ -7,12 +7,12 @@
  */
 
 import type { Logger } from '../../base/host/types.ts';
-import { delayOf } from '../../base/lib/backoff.ts';
+import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { resolveServers, type ClientHost } from '../host.ts';
 import type { WireConnection } from '../transport/connection.ts';
-import { dial } from './dial.ts';
+import { withConnection } from './dial.ts';
 
 /** The parts of the node's archive that a bootstrap needs. */
 export interface BootstrapArchive {
@@ -44,10 +44,10 @@ export interface BootstrapConfig {
 }
 
 /** The nonzero values of FOUND's `isQuestion` field (wire spec section 3.17). */
-const QUESTION = 1;
-const QUESTION_WITH_ARCHIVE = 2;
+const CONSENT_REQUEST = 1;
+const CONSENT_REQUEST_WITH_ARCHIVE = 2;
 /** The timeout for reaching the archive. It is shorter than the requesting node's timeout. */
-const QUESTION_ARCHIVE_TIMEOUT_MS = 3000;
+const CONSENT_ARCHIVE_TIMEOUT_MS = 3000;
 /** The delay between automatic attempts. It doubles after each attempt that reads the archive. */
 const BACKOFF = { firstMs: 1000, maxMs: 60_000 };
 
@@ -83,7 +83,7 @@ export class Bootstrap {
     try {
       this.#checkIdle();
       if (question === 0) return await this.#attempt(true);
-      if (question !== QUESTION || archive === undefined) return;
+      if (question !== CONSENT_REQUEST || archive === undefined) return;
       // Check the archive for the requesting node: it has none, runs version 0.3.0, or wants this node to report the
       // error too.
       if ((await this.#checkArchiveForPeer(archive, await resolveServers(host, servers))) === undefined) return;
@@ -111,7 +111,7 @@ export class Bootstrap {
 
   async #checkArchiveForPeer(archive: BootstrapArchive, servers: readonly string[]): Promise<RestorePlan | undefined> {
     try {
-      return await archive.check(servers, QUESTION_ARCHIVE_TIMEOUT_MS);
+      return await archive.check(servers, CONSENT_ARCHIVE_TIMEOUT_MS);
     } catch (error) {
       if (isBootstrapForbidden(error) && !this.isActive) this.#endAttempt(error);
       throw error;
@@ -138,7 +138,7 @@ export class Bootstrap {
         // Make the other nodes check the archive, so that they stop advising a bootstrap. With `autoRestore` they
         // already do.
         if (isBootstrapForbidden(error) && !archive.autoRestore)
-          await Promise.all(servers.map(candidate => this.#requestConsent(candidate, QUESTION)));
+          await Promise.all(servers.map(candidate => this.#requestConsent(candidate, CONSENT_REQUEST)));
         throw error;
       });
       if (restorePlan !== undefined) {
@@ -166,7 +166,7 @@ export class Bootstrap {
     const isRejection = error instanceof DqliteError && error.code === 'SQLITE';
     const previous = this.lastFailure;
     this.#state = 'idle';
-    const delayMs = delayOf(BACKOFF, this.#archiveReads);
+    const delayMs = backoffDelayMs(BACKOFF, this.#archiveReads);
     // Add jitter, so that two nodes do not collide again.
     this.#nextAttemptMs = host.clock.monotonicMs() + delayMs / 2 + (host.random.uint32() % delayMs);
     this.lastFailure = undefined;
@@ -180,7 +180,7 @@ export class Bootstrap {
 
   /** Rejects unless each server confirms that it is empty and idle. Resolves with whether this node is one of them. */
   async #requireConsent(servers: readonly string[]): Promise<boolean> {
-    const question = this.#options.archive === undefined ? QUESTION : QUESTION_WITH_ARCHIVE;
+    const question = this.#options.archive === undefined ? CONSENT_REQUEST : CONSENT_REQUEST_WITH_ARCHIVE;
     const replies = await Promise.all(servers.map(server => this.#requestConsent(server, question)));
     const rejections = replies.filter(reply => reply instanceof DqliteError);
     const rejection = rejections.find(({ sqliteCode }) => sqliteCode !== SQLITE_ERROR) ?? rejections[0];
@@ -191,7 +191,7 @@ export class Bootstrap {
   async #requestConsent(server: string, isQuestion: number): Promise<DqliteError | 'self' | 'empty'> {
     const { host, isSelf } = this.#options;
     try {
-      return await dial(host, server, async connection => {
+      return await withConnection(host, server, async connection => {
         if (await isSelf(connection)) return 'self';
         await connection.call({ kind: 'found', isQuestion });
         return 'empty';

@@ -12,7 +12,7 @@ const CONNECT_TIMEOUT_MS = 5000;
 const DESCRIBE_TIMEOUT_MS = 2000;
 
 /** Calls `work` with a new connection to `address`, then closes it. Rejects with DqliteError if that takes longer than `timeoutMs`. */
-export async function dial<Result>(
+export async function withConnection<Result>(
   { net, clock }: ClientHost,
   address: string,
   work: (connection: WireConnection) => Promise<Result>,
@@ -33,13 +33,13 @@ export async function dial<Result>(
 
 /** Resolves with a server's member list, or undefined if it does not respond. */
 export function fetchMembers(host: ClientHost, address: string): Promise<readonly Server[] | undefined> {
-  return tryDial(host, address, requestMembers);
+  return tryWithConnection(host, address, requestMembers);
 }
 
 /** Resolves with whether one of these servers knows a leader. */
 export async function anyKnowsLeader(host: ClientHost, servers: readonly string[]): Promise<boolean> {
   const all = await resolveServers(host, servers);
-  const leaders = await Promise.all(all.map(server => tryDial(host, server, requestLeaderAddress)));
+  const leaders = await Promise.all(all.map(server => tryWithConnection(host, server, requestLeaderAddress)));
   return leaders.some(leader => leader !== undefined && leader !== '');
 }
 
@@ -48,7 +48,7 @@ export function fetchCommitIndex(
   host: ClientHost,
   { id, address }: Pick<Server, 'id' | 'address'>,
 ): Promise<number | 'unsupported' | undefined> {
-  return tryDial(host, address, async connection => {
+  return tryWithConnection(host, address, async connection => {
     // C dqlite never responds to READINDEX. Only versions that support change feeds are known to respond.
     if (!(await supportsChangeFeeds(connection))) return 'unsupported';
     const reply = await connection.call({ kind: 'readIndex', id });
@@ -58,7 +58,7 @@ export function fetchCommitIndex(
 
 /** Sends WITNESSSYNC to a member. Resolves with its JSON, with `unsupported`, or with undefined if it does not respond. */
 export function sendWitnessSync(host: ClientHost, address: string, json: string): Promise<string | undefined> {
-  return tryDial(host, address, async connection => {
+  return tryWithConnection(host, address, async connection => {
     if (!(await supportsReports(connection))) return 'unsupported';
     try {
       const reply = await connection.call({ kind: 'witnessSync', json });
@@ -77,7 +77,7 @@ export function unresponsiveMember({ id, role }: Server): RoleMember {
 
 /** Asks a member for its failure domain and weight. The member is considered down if it does not respond within 2 s. */
 export async function describeMember(host: ClientHost, member: Server): Promise<RoleMember> {
-  const reply = await tryDial(
+  const reply = await tryWithConnection(
     host,
     member.address,
     connection => connection.call({ kind: 'describe', format: 0 }),
@@ -88,14 +88,14 @@ export async function describeMember(host: ClientHost, member: Server): Promise<
 }
 
 /** Resolves with undefined if the server is unreachable, rejects the request, or times out. */
-export async function tryDial<Result>(
+export async function tryWithConnection<Result>(
   host: ClientHost,
   address: string,
   work: (connection: WireConnection) => Promise<Result>,
   timeoutMs?: number,
 ): Promise<Result | undefined> {
   try {
-    return await dial(host, address, work, timeoutMs);
+    return await withConnection(host, address, work, timeoutMs);
   } catch (error) {
     if (error instanceof DqliteError) return undefined;
     throw error;

@@ -1,6 +1,6 @@
 export type { BootstrapArchive } from './bootstrap.ts';
 export { sendWitnessSync, fetchCommitIndex, anyKnowsLeader, fetchMembers } from './dial.ts';
-export { isNodeRunningAt, reportOf, survey } from './survey.ts';
+export { isNodeRunningAt, reportOf, surveyCluster } from './survey.ts';
 export { clusterStatus } from './status.ts';
 export type { ClusterStatus, MemberStatus, PermissionsStatus, ServerStatus, WitnessStatus } from './status-report.ts';
 export type {
@@ -14,8 +14,8 @@ export type {
   StorageMetrics,
   RoleOptions,
 } from '../../protocol/report.ts';
-export { readReport } from '../../protocol/report.ts';
+export { parseNodeReport } from '../../protocol/report.ts';
 export { Joiner, type JoiningNode } from './joiner.ts';
 export { REPLACE_AFTER_MS, RoleManager, type LeaderNode, type FollowerState } from './role-manager.ts';
 export { removeMember, type DamagedNode } from './removal.ts';
-export { RetainNotices } from './retain-notices.ts';
+export { RetainNotifier } from './retain-notices.ts';

@@ -11,7 +11,7 @@
 import type { Logger } from '../../base/host/types.ts';
 import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { readReport } from '../../protocol/report.ts';
+import { parseNodeReport } from '../../protocol/report.ts';
 import { requestReport } from '../admin/requests.ts';
 import { resolveServers, sleep, type ClientHost } from '../host.ts';
 import type { Cluster, Server } from '../index.ts';
@@ -19,7 +19,7 @@ import type { WireConnection } from '../transport/connection.ts';
 import { LeaderAccess } from '../admin/leader-access.ts';
 import { fetchClusterId } from '../transport/leader.ts';
 import { Bootstrap, type BootstrapArchive } from './bootstrap.ts';
-import { describeMember, dial } from './dial.ts';
+import { describeMember, withConnection } from './dial.ts';
 import { roleChangeFor, type RoleChange } from './roles.ts';
 
 /** The parts of the node that the joiner needs. */
@@ -137,7 +137,7 @@ export class Joiner {
   }
 
   /** Why the last attempt failed; undefined if it succeeded. */
-  get obstacle(): string | undefined {
+  get failureReason(): string | undefined {
     // Prefer the bootstrap error, which can be newer: a join attempt searches for the leader for 10 s.
     return this.#bootstrapFailure?.message ?? this.#lastFailure;
   }
@@ -198,12 +198,12 @@ export class Joiner {
   /** Removes this node's membership at its former address, unless the leader still hears from that address. */
   async #removeFormerMembership({ id, address }: Server, signal: AbortSignal): Promise<void> {
     const { host, logger, node } = this.#options;
-    if (!(await dial(host, node.address, connection => this.#isSelf(connection)))) {
+    if (!(await withConnection(host, node.address, connection => this.#isSelf(connection)))) {
       throw new DqliteError('CONFIGURATION', `another server is responding at this node's address, ${node.address}`);
     }
     const leader = await this.#cluster.leader({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
-    const report = await dial(host, leader.address, requestReport);
-    const members = report === undefined ? [] : readReport(report).members;
+    const report = await withConnection(host, leader.address, requestReport);
+    const members = report === undefined ? [] : parseNodeReport(report).members;
     const following = members.find(member => member.id === id)?.following;
     if (following !== undefined && following.state !== 'gone') {
       throw new DqliteError(
@@ -224,7 +224,7 @@ export class Joiner {
   async #removeStaleMember(conflicting: Server, signal: AbortSignal): Promise<void> {
     const { host, logger, node } = this.#options;
     const { id, address } = conflicting;
-    const isSelf = await dial(host, address, connection => this.#isSelf(connection));
+    const isSelf = await withConnection(host, address, connection => this.#isSelf(connection));
     if (!isSelf && !isSameAddress(address, node.address)) {
       this.#fatalError = new DqliteError(
         'CONFIGURATION',
@@ -289,7 +289,7 @@ export class Joiner {
     const foreign: string[] = [];
     const ask = async (server: string): Promise<void> => {
       // A server that is down or rejects this node is logged elsewhere.
-      const cluster = await dial(host, server, fetchClusterId).catch(() => undefined);
+      const cluster = await withConnection(host, server, fetchClusterId).catch(() => undefined);
       if (cluster !== undefined && node.clusterId !== undefined && cluster !== node.clusterId) foreign.push(server);
     };
     await Promise.all((await resolveServers(host, servers)).map(ask));

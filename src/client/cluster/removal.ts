@@ -5,7 +5,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import type { ClientHost } from '../host.ts';
 import { LeaderAccess } from '../admin/leader-access.ts';
 import { requestLeaderAddress } from '../transport/leader.ts';
-import { tryDial } from './dial.ts';
+import { tryWithConnection } from './dial.ts';
 
 /** The timeout for each request. */
 const TIMEOUT_MS = 20_000;
@@ -41,7 +41,7 @@ export async function removeMember(host: ClientHost, servers: readonly string[],
     const self = id === undefined ? address : `${id} at ${address}`;
     throw new DqliteError('CONFIGURATION', `the cluster lists node ${member.id} at ${member.address}, not ${self}`);
   }
-  if ((await tryDial(host, address, requestLeaderAddress)) !== undefined)
+  if ((await tryWithConnection(host, address, requestLeaderAddress)) !== undefined)
     throw new DqliteError('CONFIGURATION', `a different server is responding at ${address}`);
   await node.recordRemovalRequest(member.id);
   await cluster.remove(member.id, options);

@@ -1,12 +1,12 @@
 /** Asks the other members to retain the versions of databases that have listeners here (wire spec section 3.31). */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import { within, type ClientHost } from '../host.ts';
+import { waitAtMost, type ClientHost } from '../host.ts';
 import { supportsChangeFeeds, WireConnection } from '../transport/connection.ts';
 
 const RESPONSE_TIMEOUT_MS = 3000;
 /** A new listener waits no longer than this for the other members. */
-const WAIT_MS = 300;
+const MAX_LISTENER_WAIT_MS = 300;
 
 interface MemberConnection {
   /** Resolves with the connection, or with undefined if the member has no change feeds. It stays open, to detect an upgrade. */
@@ -14,7 +14,7 @@ interface MemberConnection {
   readonly opened: Promise<WireConnection>;
 }
 
-export class RetainNotices {
+export class RetainNotifier {
   readonly #host: ClientHost;
   readonly #connections = new Map<string, MemberConnection>();
 
@@ -26,7 +26,12 @@ export class RetainNotices {
   async send(addresses: readonly string[], keys: readonly string[]): Promise<void> {
     for (const [address, link] of this.#connections) if (!addresses.includes(address)) this.#drop(address, link);
     const json = JSON.stringify(keys);
-    await within(this.#host.clock, WAIT_MS, Promise.all(addresses.map(address => this.#sendTo(address, json))), false);
+    await waitAtMost(
+      this.#host.clock,
+      MAX_LISTENER_WAIT_MS,
+      Promise.all(addresses.map(address => this.#sendTo(address, json))),
+      false,
+    );
   }
 
   async #sendTo(address: string, json: string): Promise<void> {

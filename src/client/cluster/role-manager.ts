@@ -18,7 +18,7 @@ export interface LeaderNode {
   /** The members; undefined unless this node is the leader. */
   readonly members: readonly FollowerState[] | undefined;
   /** Makes a membership change. Resolves with undefined, or with the reason if it was rejected. */
-  change(id: bigint, role: ServerRole | undefined): Promise<string | undefined>;
+  changeRole(id: bigint, role: ServerRole | undefined): Promise<string | undefined>;
 }
 
 export interface FollowerState extends Server {
@@ -37,9 +37,8 @@ export interface RoleManagerOptions {
 }
 
 export const REPLACE_AFTER_MS = 60_000;
-/** The longest interval between checks. */
 const MAX_CHECK_INTERVAL_MS = 10_000;
-/** The timeout for each request in `handOver`. */
+/** The timeout for each request in `handOverVote`. */
 const HANDOVER_TIMEOUT_MS = 5000;
 /** The minimum number of checks within `replaceAfterMs`. */
 const MIN_CHECKS = 4;
@@ -67,7 +66,7 @@ export class RoleManager {
   }
 
   /** Hands this node's vote to a standby before a planned stop. The node must not be the leader. On any failure it remains a voter. */
-  async handOver(members: readonly { readonly address: string }[]): Promise<void> {
+  async handOverVote(members: readonly { readonly address: string }[]): Promise<void> {
     const { host, node, logger } = this.#options;
     const options = { timeoutMs: HANDOVER_TIMEOUT_MS };
     const addresses = members.map(({ address }) => address);
@@ -105,7 +104,7 @@ export class RoleManager {
       const change = nextRoleChange(members, node.id, roles);
       if (change === undefined) return;
       const { id, role, reason } = change;
-      const error = await node.change(id, role);
+      const error = await node.changeRole(id, role);
       const member = members.find(candidate => candidate.id === id)!.address;
       if (error !== undefined) {
         logger.debug(

@@ -4,7 +4,7 @@ import type { ArchiveReport, NodeReport, StorageMetrics } from '../../protocol/r
 import type { ClientHost } from '../host.ts';
 import { assessHealth } from './health.ts';
 import type { ClusterStatus, MemberStatus, PermissionsStatus, ServerStatus, WitnessStatus } from './status-report.ts';
-import { survey, reportOf, type SurveyReply } from './survey.ts';
+import { surveyCluster, reportOf, type SurveyReply } from './survey.ts';
 
 const PROTECTED_WRITES = { canWrite: true, mayFail: 1, summary: 'one more node may fail' };
 
@@ -14,7 +14,7 @@ export async function clusterStatus(
   servers: readonly string[],
   own?: NodeReport,
 ): Promise<ClusterStatus> {
-  return deriveStatus(await survey(host, servers, own));
+  return deriveStatus(await surveyCluster(host, servers, own));
 }
 
 /** Derives the cluster's status from the replies of a survey. Exported for tests. */

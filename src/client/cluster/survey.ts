@@ -1,13 +1,13 @@
 /** Queries all servers of a cluster in parallel. A dqlite-node server sends a report. C dqlite names only the leader and the members. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import { readReport, type NodeReport } from '../../protocol/report.ts';
+import { parseNodeReport, type NodeReport } from '../../protocol/report.ts';
 import { requestReport } from '../admin/requests.ts';
 import type { ClientHost } from '../host.ts';
 import type { Server } from '../index.ts';
 import type { WireConnection } from '../transport/connection.ts';
 import { requestLeaderAddress, probeLeadership, requestMembers } from '../transport/leader.ts';
-import { dial } from './dial.ts';
+import { withConnection } from './dial.ts';
 
 export interface SurveyReply {
   /** The address that this process has connected to. */
@@ -31,7 +31,7 @@ const RESPONSE_TIMEOUT_MS = 2000;
 const MAX_SERVERS = 100;
 
 /** Queries `servers` and every server that they mention. With `own`, the calling node's report, `servers` count as discovered too. */
-export async function survey(
+export async function surveyCluster(
   host: ClientHost,
   servers: readonly string[],
   own: NodeReport | undefined,
@@ -70,13 +70,13 @@ export async function isNodeRunningAt(host: ClientHost, address: string, id: big
 async function queryServer(host: ClientHost, address: string): Promise<SurveyReply> {
   let reply: SurveyReply = { address };
   try {
-    await dial(
+    await withConnection(
       host,
       address,
       async connection => {
         const json = await requestReport(connection);
         if (json !== undefined) {
-          reply = replyFromReport(address, readReport(json));
+          reply = replyFromReport(address, parseNodeReport(json));
           return;
         }
         reply = { address, ...(await queryLeader(connection)) };

@@ -4,7 +4,7 @@ import type { CallOptions } from '../types.ts';
 
 type Value = string | number | bigint | null;
 
-export interface Statements {
+export interface StatementExecutor {
   exec(sql: string, parameters?: readonly Value[], options?: CallOptions): Promise<{ readonly rowsAffected: number }>;
   query(
     sql: string,
@@ -13,7 +13,7 @@ export interface Statements {
   ): PromiseLike<readonly (readonly unknown[])[]>;
 }
 
-export interface OnceDatabase<Transaction extends Statements> extends Statements {
+export interface OnceDatabase<Transaction extends StatementExecutor> extends StatementExecutor {
   transaction<T>(
     work: (transaction: Transaction) => Promise<T>,
     options?: CallOptions & { readonly retries?: number | undefined },

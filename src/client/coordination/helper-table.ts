@@ -2,7 +2,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_PERM } from '../../base/lib/sqlite-codes.ts';
-import type { Statements } from './database.ts';
+import type { StatementExecutor } from './database.ts';
 
 const MAX_ATTEMPTS = 10;
 
@@ -11,8 +11,8 @@ export const isTransient = ({ code, sqliteCode = 0 }: DqliteError): boolean =>
   ['CONNECTION', 'LEADERSHIP_LOST', 'NOT_LEADER'].includes(code) || (sqliteCode & 0xff) === SQLITE_BUSY;
 
 /** Runs `work`, which uses `table`. If the table does not exist, creates it and retries. `definition` must be idempotent. */
-export async function withTable<T>(
-  db: Pick<Statements, 'exec'>,
+export async function withHelperTable<T>(
+  db: Pick<StatementExecutor, 'exec'>,
   table: string,
   definition: string,
   work: () => Promise<T>,
@@ -27,7 +27,7 @@ export async function withTable<T>(
 }
 
 /** Creates the table. Its errors have `committed: false`, because that flag refers to the caller's work, which has not run. */
-async function createTable(db: Pick<Statements, 'exec'>, table: string, definition: string): Promise<void> {
+async function createTable(db: Pick<StatementExecutor, 'exec'>, table: string, definition: string): Promise<void> {
   for (let attempt = 1; ; attempt++) {
     try {
       await db.exec(definition);

@@ -2,15 +2,15 @@
 
 import type { Clock, Timer } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { claimMs, TIMING, type LockRow } from './lock-table.ts';
+import { claimAfterMs, LEASE_FRACTIONS, type LockRow } from './lock-table.ts';
 
 const RETRY_MS = 20;
 
-const LEASES = new WeakMap<AbortSignal, LockLease>();
+const LEASE_BY_SIGNAL = new WeakMap<AbortSignal, LockLease>();
 
 /** Calls `listener` with the time for which the lock is still guaranteed, immediately and after each change. */
 export function watchLease(signal: AbortSignal, listener: (leftMs: number) => void): void {
-  LEASES.get(signal)!.watch(listener);
+  LEASE_BY_SIGNAL.get(signal)!.watch(listener);
 }
 
 export class LockLease {
@@ -22,7 +22,7 @@ export class LockLease {
   readonly #timers = new Map<'expiry' | 'renewal' | 'read', Timer>();
   /** No other instance can acquire the lock before this time on the monotonic clock. */
   #expiryMs = -Infinity;
-  #renewedMs: number;
+  #renewedAtMs: number;
   #isDone = false;
   #listener: ((leftMs: number) => void) | undefined = undefined;
 
@@ -32,9 +32,9 @@ export class LockLease {
     this.#clock = clock;
     this.#owner = owner;
     this.#leaseMs = leaseMs;
-    this.#renewedMs = sentMs;
+    this.#renewedAtMs = sentMs;
     this.#onRenewed(sentMs);
-    LEASES.set(this.signal, this);
+    LEASE_BY_SIGNAL.set(this.signal, this);
   }
 
   /** Aborted before another instance can acquire the lock. */
@@ -70,10 +70,10 @@ export class LockLease {
   }
 
   #onRenewed(sentMs: number): void {
-    this.#renewedMs = sentMs;
-    this.#extend(sentMs + TIMING.afterRenewal * this.#leaseMs);
-    this.#schedule('renewal', sentMs + TIMING.renewal * this.#leaseMs, () => void this.#renew());
-    this.#schedule('read', sentMs + TIMING.claim * this.#leaseMs, () => void this.#extendByRead());
+    this.#renewedAtMs = sentMs;
+    this.#extend(sentMs + LEASE_FRACTIONS.afterRenewal * this.#leaseMs);
+    this.#schedule('renewal', sentMs + LEASE_FRACTIONS.renewal * this.#leaseMs, () => void this.#renew());
+    this.#schedule('read', sentMs + LEASE_FRACTIONS.claim * this.#leaseMs, () => void this.#extendByRead());
   }
 
   #extend(untilMs: number): void {
@@ -81,7 +81,7 @@ export class LockLease {
     this.#expiryMs = untilMs;
     this.#notifyListener();
     this.#schedule('expiry', untilMs, () => {
-      const silentMs = Math.round(this.#clock.monotonicMs() - this.#renewedMs);
+      const silentMs = Math.round(this.#clock.monotonicMs() - this.#renewedAtMs);
       this.#abortAsLost(`it could not be renewed for ${silentMs} ms`);
     });
   }
@@ -97,11 +97,12 @@ export class LockLease {
   /** Extends the lease with a read. This is safe during a long write, which blocks a waiter's claim as well as renewals. */
   async #extendByRead(): Promise<void> {
     const sentMs = this.#clock.monotonicMs();
-    this.#schedule('read', sentMs + TIMING.step * this.#leaseMs, () => void this.#extendByRead());
+    this.#schedule('read', sentMs + LEASE_FRACTIONS.step * this.#leaseMs, () => void this.#extendByRead());
     const state = await this.#row.read({ timeoutMs: this.#leaseMs / 3 }).catch(() => 'failed' as const);
     if (state === 'failed') return;
     if (state?.owner !== this.#owner) this.#abortAsLost('another instance now holds it');
-    else if (state.silentMs < claimMs(this.#leaseMs)) this.#extend(sentMs + TIMING.afterRead * this.#leaseMs);
+    else if (state.silentMs < claimAfterMs(this.#leaseMs))
+      this.#extend(sentMs + LEASE_FRACTIONS.afterRead * this.#leaseMs);
   }
 
   #abortAsLost(reason: string): void {

@@ -8,10 +8,10 @@
 
 import { LOCK_TABLE as TABLE } from '../../base/lib/helper-tables.ts';
 import type { CallOptions } from '../types.ts';
-import type { Statements } from './database.ts';
-import { withTable } from './helper-table.ts';
+import type { StatementExecutor } from './database.ts';
+import { withHelperTable } from './helper-table.ts';
 
-const DEFINITION = `CREATE TABLE IF NOT EXISTS ${TABLE} (name TEXT PRIMARY KEY, owner TEXT NOT NULL, renewals INTEGER NOT NULL) WITHOUT ROWID`;
+const CREATE_TABLE_SQL = `CREATE TABLE IF NOT EXISTS ${TABLE} (name TEXT PRIMARY KEY, owner TEXT NOT NULL, renewals INTEGER NOT NULL) WITHOUT ROWID`;
 const READ = `SELECT held.owner, held.renewals, coalesce(silence.renewals, 0) FROM ${TABLE} AS held LEFT JOIN ${TABLE} AS silence
   ON silence.name = CAST(held.name AS BLOB) AND silence.owner = held.owner || ' ' || held.renewals WHERE held.name = ?`;
 const INSERT = `INSERT INTO ${TABLE} VALUES (?, ?, 0) ON CONFLICT DO NOTHING`;
@@ -26,7 +26,7 @@ const RELEASE = `DELETE FROM ${TABLE} WHERE name IN (?1, CAST(?1 AS BLOB)) AND (
  * Lock timings, as fractions of the lease (design rules, "Locks"). Waiters act at `claim` and at 1. The owner gives up
  * a tenth of the lease earlier, to allow for late timers and clock drift.
  */
-export const TIMING: Readonly<Record<'renewal' | 'claim' | 'afterRenewal' | 'afterRead' | 'step', number>> = {
+export const LEASE_FRACTIONS: Readonly<Record<'renewal' | 'claim' | 'afterRenewal' | 'afterRead' | 'step', number>> = {
   /** The interval between renewals. */
   renewal: 0.2,
   /** How long the owner must be silent before a waiter stores a claim. The rest of the lease is measured from the claim. */
@@ -48,8 +48,8 @@ export interface LockState {
 
 /** Reads use a separate connection, so that they do not queue behind writes that are waiting for the write lock. */
 export interface LockConnections {
-  readonly reads: Statements;
-  readonly writes: Statements;
+  readonly reads: StatementExecutor;
+  readonly writes: StatementExecutor;
 }
 
 /** Returns an owner id. It includes the lease duration, which waiters need. */
@@ -61,7 +61,7 @@ export function parseLeaseMs(owner: string): number | undefined {
   return digits === undefined ? undefined : Number(digits);
 }
 
-export const claimMs = (leaseMs: number): number => Math.ceil(TIMING.claim * leaseMs);
+export const claimAfterMs = (leaseMs: number): number => Math.ceil(LEASE_FRACTIONS.claim * leaseMs);
 
 /** The statements for one lock. They all autocommit, so a partitioned client never holds the write lock. */
 export class LockRow {
@@ -78,7 +78,7 @@ export class LockRow {
     const { reads, writes } = this.#connections;
     const read = async (): Promise<readonly (readonly unknown[])[]> =>
       reads.query(READ, [this.name], { ...options, rows: 'array' });
-    const [row] = await withTable(writes, TABLE, DEFINITION, read);
+    const [row] = await withHelperTable(writes, TABLE, CREATE_TABLE_SQL, read);
     return row && { owner: row[0] as string, renewals: Number(row[1]), silentMs: Number(row[2]) };
   }
 

@@ -8,7 +8,7 @@ import type { Clock, Timer } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { CallOptions } from '../types.ts';
 import { isTransient } from './helper-table.ts';
-import { claimMs, parseLeaseMs, TIMING, type LockRow, type LockState } from './lock-table.ts';
+import { claimAfterMs, parseLeaseMs, LEASE_FRACTIONS, type LockRow, type LockState } from './lock-table.ts';
 
 /** Node's timers can fire a millisecond early. */
 const TIMER_SLACK_MS = 2;
@@ -17,7 +17,7 @@ const TIMER_SLACK_MS = 2;
 interface ObservedLock extends LockState {
   readonly leaseMs: number;
   /** The monotonic time since which the owner is known not to have renewed. */
-  readonly sinceMs: number;
+  readonly silentSinceMs: number;
 }
 
 export class LockWatch {
@@ -37,12 +37,13 @@ export class LockWatch {
     const seen = await this.#read(leaseMs, options);
     if (seen === undefined || this.hasExpired(seen)) return seen;
     const silentMs = this.#silentMs(seen);
-    const isDue = silentMs === claimMs(seen.leaseMs) || silentMs - seen.silentMs >= TIMING.step * seen.leaseMs;
+    const isDue =
+      silentMs === claimAfterMs(seen.leaseMs) || silentMs - seen.silentMs >= LEASE_FRACTIONS.step * seen.leaseMs;
     try {
       return isDue && (await this.#recordSilence(seen, options)) ? await this.#read(leaseMs, options) : seen;
     } catch (error) {
       // The owner may still release the lock, so ignore write failures until the lease has expired.
-      const isOverdue = this.#clock.monotonicMs() - seen.sinceMs >= seen.leaseMs;
+      const isOverdue = this.#clock.monotonicMs() - seen.silentSinceMs >= seen.leaseMs;
       if (!(error instanceof DqliteError) || (isOverdue && !isTransient(error))) throw error;
       return seen;
     }
@@ -58,11 +59,11 @@ export class LockWatch {
   async stopWaiting(): Promise<void> {
     const seen = this.#observed;
     if (seen === undefined) return;
-    const { leaseMs, sinceMs, silentMs } = seen;
+    const { leaseMs, silentSinceMs, silentMs } = seen;
     const options = { timeoutMs: leaseMs };
     this.stop();
-    if (silentMs < claimMs(leaseMs)) {
-      const delayMs = Math.max(0, sinceMs + claimMs(leaseMs) - this.#clock.monotonicMs()) + TIMER_SLACK_MS;
+    if (silentMs < claimAfterMs(leaseMs)) {
+      const delayMs = Math.max(0, silentSinceMs + claimAfterMs(leaseMs) - this.#clock.monotonicMs()) + TIMER_SLACK_MS;
       this.#timer = this.#clock.setTimer(delayMs, () => void this.poll(leaseMs, options).catch(() => {}));
     }
     await this.#recordSilence(seen, options).catch(() => {});
@@ -80,14 +81,19 @@ export class LockWatch {
     const leaseMs = parseLeaseMs(state.owner) ?? defaultLeaseMs;
     const last = this.#observed;
     // The owner keeps the lock until it reads a claim, so restart the measurement when a claim first appears.
-    const isNewClaim = last !== undefined && last.silentMs < claimMs(leaseMs) && state.silentMs >= claimMs(leaseMs);
+    const isNewClaim =
+      last !== undefined && last.silentMs < claimAfterMs(leaseMs) && state.silentMs >= claimAfterMs(leaseMs);
     const continues = last !== undefined && isSameRenewal(last, state) && !isNewClaim;
-    return (this.#observed = { ...state, leaseMs, sinceMs: continues ? Math.min(last.sinceMs, sinceMs) : sinceMs });
+    return (this.#observed = {
+      ...state,
+      leaseMs,
+      silentSinceMs: continues ? Math.min(last.silentSinceMs, sinceMs) : sinceMs,
+    });
   }
 
-  #silentMs({ sinceMs, silentMs, leaseMs }: ObservedLock): number {
-    const limitMs = silentMs < claimMs(leaseMs) ? claimMs(leaseMs) : Infinity;
-    return Math.min(Math.floor(this.#clock.monotonicMs() - sinceMs), limitMs);
+  #silentMs({ silentSinceMs, silentMs, leaseMs }: ObservedLock): number {
+    const limitMs = silentMs < claimAfterMs(leaseMs) ? claimAfterMs(leaseMs) : Infinity;
+    return Math.min(Math.floor(this.#clock.monotonicMs() - silentSinceMs), limitMs);
   }
 
   /** Stores how long the owner has been silent. Returns false if there was nothing new to store. */

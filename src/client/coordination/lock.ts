@@ -1,13 +1,13 @@
 /** Distributed locks, each held by one application instance at a time (design rules, "Locks"). */
 
-import { within } from '../../base/host/index.ts';
-import { delayOf } from '../../base/lib/backoff.ts';
+import { waitAtMost } from '../../base/host/index.ts';
+import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { encodeHex } from '../../base/lib/bytes.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import type { ClientHost } from '../host.ts';
 import { isTransient } from './helper-table.ts';
 import { LockLease } from './lock-lease.ts';
-import { LockRow, ownerId, TIMING, type LockConnections, type LockState } from './lock-table.ts';
+import { LockRow, ownerId, LEASE_FRACTIONS, type LockConnections, type LockState } from './lock-table.ts';
 import { LockWatch } from './lock-watch.ts';
 
 export interface LockOptions {
@@ -28,7 +28,7 @@ const CLEANUP_TIMEOUT_MS = 200;
 const MAX_WATCHES = 1000;
 
 /** Tracks a client's calls that hold or are waiting for a lock. */
-export class Locks {
+export class LockManager {
   readonly #host: ClientHost;
   readonly #connections: LockConnections;
   /** Ordered from least to most recently used. */
@@ -75,7 +75,7 @@ export class Locks {
     signal: AbortSignal,
   ): Promise<T> {
     signal.throwIfAborted();
-    const lease = await new Acquisition(this.#host, this.#watch(name), leaseMs, signal).run();
+    const lease = await new LockAcquisition(this.#host, this.#watchFor(name), leaseMs, signal).run();
     signal.addEventListener('abort', () => lease.abort(signal.reason), { once: true });
     try {
       signal.throwIfAborted();
@@ -85,7 +85,7 @@ export class Locks {
     }
   }
 
-  #watch(name: string): LockWatch {
+  #watchFor(name: string): LockWatch {
     const watches = this.#watches;
     const watch = watches.get(name) ?? new LockWatch(new LockRow(this.#connections, name), this.#host.clock);
     watches.delete(name);
@@ -97,13 +97,13 @@ export class Locks {
   /** Aborts all calls, and waits up to `timeoutMs` for them to release their locks. */
   async close(timeoutMs: number): Promise<void> {
     for (const call of this.#calls.keys()) call.abort(new DqliteError('CLOSED', 'the client was closed'));
-    await within(this.#host.clock, timeoutMs, Promise.all(this.#calls.values()));
+    await waitAtMost(this.#host.clock, timeoutMs, Promise.all(this.#calls.values()));
     for (const watch of this.#watches.values()) watch.stop();
   }
 }
 
 /** One call's attempt to acquire a lock. */
-class Acquisition {
+class LockAcquisition {
   readonly #host: ClientHost;
   readonly #watch: LockWatch;
   readonly #leaseMs: number;
@@ -125,11 +125,11 @@ class Acquisition {
       for (let attempt = 0; ; attempt++) {
         const lease = await this.#tryOnce();
         if (lease !== undefined) return lease;
-        await abortableSleep(this.#host, delayOf(BACKOFF, attempt), signal);
+        await abortableSleep(this.#host, backoffDelayMs(BACKOFF, attempt), signal);
       }
     } catch (error) {
       const released = this.#owner === undefined ? undefined : watch.row.release(this.#owner);
-      await within(this.#host.clock, CLEANUP_TIMEOUT_MS, Promise.all([released, watch.stopWaiting()]));
+      await waitAtMost(this.#host.clock, CLEANUP_TIMEOUT_MS, Promise.all([released, watch.stopWaiting()]));
       throw signal.aborted ? signal.reason : error;
     }
   }
@@ -144,7 +144,8 @@ class Acquisition {
     const sentMs = clock.monotonicMs();
     if (!(await this.#acquireOrRenew(state, isOwner))) return undefined;
     // Give up on this attempt if a slow write has used up most of the lease. The next attempt renews the lease.
-    if (clock.monotonicMs() - sentMs > (TIMING.afterRenewal - TIMING.renewal) * this.#leaseMs) return undefined;
+    if (clock.monotonicMs() - sentMs > (LEASE_FRACTIONS.afterRenewal - LEASE_FRACTIONS.renewal) * this.#leaseMs)
+      return undefined;
     return new LockLease(watch.row, clock, this.#owner!, this.#leaseMs, sentMs);
   }
 
@@ -178,7 +179,7 @@ async function abortableSleep(host: ClientHost, delayMs: number, signal: AbortSi
   let wake!: () => void;
   const aborted = new Promise<void>(resolve => (wake = resolve));
   signal.addEventListener('abort', wake);
-  await within(host.clock, delayMs, aborted);
+  await waitAtMost(host.clock, delayMs, aborted);
   signal.removeEventListener('abort', wake);
   signal.throwIfAborted();
 }

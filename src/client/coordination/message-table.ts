@@ -9,14 +9,14 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import { MESSAGE_TABLE } from '../../base/lib/helper-tables.ts';
 import type { CallOptions } from '../types.ts';
-import type { Statements } from './database.ts';
-import { withTable } from './helper-table.ts';
+import type { StatementExecutor } from './database.ts';
+import { withHelperTable } from './helper-table.ts';
 
-const KEEP_MS = 300_000;
-const KEEP_MESSAGES = 100_000;
+const RETENTION_MS = 300_000;
+const MAX_RETAINED_MESSAGES = 100_000;
 /** When the large messages together exceed this size, the oldest quarter is deleted. Small messages are limited by count. */
-const KEEP_BYTES = 64 * 1024 * 1024;
-const LARGE_BYTES = 1024;
+const MAX_RETAINED_BYTES = 64 * 1024 * 1024;
+const LARGE_MESSAGE_BYTES = 1024;
 /** One notification deletes at most this many expired messages. */
 const MAX_PRUNED_MESSAGES = 1000;
 /** A message dated further in the future than this was written under a wrong clock, and must not hold up pruning. */
@@ -25,26 +25,26 @@ const MAX_CHANNEL_LENGTH = 255;
 const MAX_MESSAGE_BYTES = 4 * 1024 * 1024;
 
 /** SQL for the current time in milliseconds, which distinguishes messages with the same id. C dqlite may not have `subsec`. */
-const NOW_MS = "CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)";
+const NOW_MS_SQL = "CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)";
 
 const byteLengthSql = (text: string): string => `length(CAST(${text} AS BLOB))`;
-const IS_LARGE = `${byteLengthSql('message')} > ${LARGE_BYTES}`;
-const LARGE_MESSAGES = `${MESSAGE_TABLE} INDEXED BY ${MESSAGE_TABLE}_large WHERE ${IS_LARGE}`;
+const IS_LARGE_SQL = `${byteLengthSql('message')} > ${LARGE_MESSAGE_BYTES}`;
+const LARGE_MESSAGES_SQL = `${MESSAGE_TABLE} INDEXED BY ${MESSAGE_TABLE}_large WHERE ${IS_LARGE_SQL}`;
 
-const DEFINITION = [
-  `CREATE TABLE IF NOT EXISTS ${MESSAGE_TABLE} (id INTEGER PRIMARY KEY, at INTEGER NOT NULL DEFAULT (${NOW_MS}),
+const SCHEMA_STATEMENTS = [
+  `CREATE TABLE IF NOT EXISTS ${MESSAGE_TABLE} (id INTEGER PRIMARY KEY, at INTEGER NOT NULL DEFAULT (${NOW_MS_SQL}),
   channel TEXT NOT NULL, message TEXT NOT NULL CHECK (json_valid(message))) STRICT, WITHOUT ROWID`,
   `CREATE TRIGGER IF NOT EXISTS ${MESSAGE_TABLE}_prune AFTER INSERT ON ${MESSAGE_TABLE} BEGIN
   DELETE FROM ${MESSAGE_TABLE} WHERE id < (SELECT id FROM ${MESSAGE_TABLE}
-  WHERE +id > NEW.id - ${KEEP_MESSAGES} AND at BETWEEN NEW.at - ${KEEP_MS} AND NEW.at + ${MAX_CLOCK_SKEW_MS}
+  WHERE +id > NEW.id - ${MAX_RETAINED_MESSAGES} AND at BETWEEN NEW.at - ${RETENTION_MS} AND NEW.at + ${MAX_CLOCK_SKEW_MS}
   OR id - ${MAX_PRUNED_MESSAGES} >= (SELECT min(id) FROM ${MESSAGE_TABLE}) ORDER BY id LIMIT 1); END`,
-  `CREATE INDEX IF NOT EXISTS ${MESSAGE_TABLE}_large ON ${MESSAGE_TABLE} (id, ${byteLengthSql('message')}) WHERE ${IS_LARGE}`,
+  `CREATE INDEX IF NOT EXISTS ${MESSAGE_TABLE}_large ON ${MESSAGE_TABLE} (id, ${byteLengthSql('message')}) WHERE ${IS_LARGE_SQL}`,
   // The sum scans the whole index, so the trigger computes it only for every 64th message and for very large messages.
   `CREATE TRIGGER IF NOT EXISTS ${MESSAGE_TABLE}_limit AFTER INSERT ON ${MESSAGE_TABLE}
   WHEN (NEW.id % 64 = 0 OR ${byteLengthSql('NEW.message')} > 65536)
-  AND (SELECT sum(${byteLengthSql('message')}) FROM ${LARGE_MESSAGES}) > ${KEEP_BYTES} BEGIN
-  DELETE FROM ${MESSAGE_TABLE} WHERE id < (SELECT id FROM ${LARGE_MESSAGES}
-  ORDER BY id LIMIT 1 OFFSET (SELECT count(*) / 4 FROM ${LARGE_MESSAGES})); END`,
+  AND (SELECT sum(${byteLengthSql('message')}) FROM ${LARGE_MESSAGES_SQL}) > ${MAX_RETAINED_BYTES} BEGIN
+  DELETE FROM ${MESSAGE_TABLE} WHERE id < (SELECT id FROM ${LARGE_MESSAGES_SQL}
+  ORDER BY id LIMIT 1 OFFSET (SELECT count(*) / 4 FROM ${LARGE_MESSAGES_SQL})); END`,
 ];
 const INSERT = `INSERT INTO ${MESSAGE_TABLE} (id, channel, message)
   VALUES ((SELECT coalesce(max(id), 0) + 1 FROM ${MESSAGE_TABLE}), ?, ?)`;
@@ -61,16 +61,18 @@ export function checkChannel(channel: unknown): void {
 
 /** Stores a message on a channel. `atomically` must create the table and its pruning triggers in one transaction. */
 export async function notify(
-  db: Pick<Statements, 'exec'>,
-  atomically: (statements: readonly string[]) => ReturnType<Statements['exec']>,
+  db: Pick<StatementExecutor, 'exec'>,
+  atomically: (statements: readonly string[]) => ReturnType<StatementExecutor['exec']>,
   channel: string,
   message: unknown,
   options: CallOptions,
 ): Promise<void> {
   checkChannel(channel);
   const parameters = [channel, serializeMessage(message)];
-  const creator = { exec: () => atomically(DEFINITION) };
-  await withTable(creator, MESSAGE_TABLE, DEFINITION.join(';\n'), () => db.exec(INSERT, parameters, options));
+  const creator = { exec: () => atomically(SCHEMA_STATEMENTS) };
+  await withHelperTable(creator, MESSAGE_TABLE, SCHEMA_STATEMENTS.join(';\n'), () =>
+    db.exec(INSERT, parameters, options),
+  );
 }
 
 function serializeMessage(message: unknown): string {

@@ -8,11 +8,10 @@
 
 import { ONCE_TABLE as TABLE } from '../../base/lib/helper-tables.ts';
 
-const REQUEST_KEY = "CAST('request ' || ?1 AS BLOB)";
-const FENCE_KEY = "CAST('fence ' || ?1 AS BLOB)";
+const REQUEST_KEY_SQL = "CAST('request ' || ?1 AS BLOB)";
+const FENCE_KEY_SQL = "CAST('fence ' || ?1 AS BLOB)";
 
-/** How long keys are kept by default. */
-export const KEEP_SECONDS: number = 24 * 60 * 60;
+export const DEFAULT_KEY_RETENTION_SECONDS: number = 24 * 60 * 60;
 
 type SqlName = 'table' | 'definition' | 'take' | 'read' | 'forget' | 'keep' | 'keepRequest' | 'readRequest' | 'fence';
 
@@ -27,17 +26,17 @@ export const ONCE_SQL: Readonly<Record<SqlName, string>> = {
    */
   take: `INSERT INTO ${TABLE} (key, until) VALUES (?1, unixepoch() + ?2)
   ON CONFLICT (key) DO UPDATE SET until = excluded.until, answer = NULL WHERE until < unixepoch() - ?3
-  RETURNING (SELECT answer FROM ${TABLE} WHERE key = ${FENCE_KEY})`,
+  RETURNING (SELECT answer FROM ${TABLE} WHERE key = ${FENCE_KEY_SQL})`,
   /** Returns the stored result and the number of seconds since the key expired. */
   read: `SELECT answer, unixepoch() - until FROM ${TABLE} WHERE key = ?1`,
   /** Deletes up to twice as many expired rows as a call can add, so the table shrinks without slowing down any call. */
   forget: `DELETE FROM ${TABLE} WHERE key IN (SELECT key FROM ${TABLE} WHERE until < unixepoch() ORDER BY until LIMIT 4)`,
   keep: `UPDATE ${TABLE} SET answer = ?2 WHERE key = ?1`,
   /** Stores the fingerprint of the HTTP request that claimed the key. */
-  keepRequest: `INSERT OR REPLACE INTO ${TABLE} (key, until, answer) SELECT ${REQUEST_KEY}, until, ?2 FROM ${TABLE} WHERE key = ?1`,
+  keepRequest: `INSERT OR REPLACE INTO ${TABLE} (key, until, answer) SELECT ${REQUEST_KEY_SQL}, until, ?2 FROM ${TABLE} WHERE key = ?1`,
   /** Returns the result and the fingerprint. A fingerprint with a different expiry is from an earlier request. */
   readRequest: `SELECT taken.answer, request.answer FROM ${TABLE} AS taken
-  LEFT JOIN ${TABLE} AS request ON request.key = ${REQUEST_KEY} AND request.until = taken.until WHERE taken.key = ?1`,
+  LEFT JOIN ${TABLE} AS request ON request.key = ${REQUEST_KEY_SQL} AND request.until = taken.until WHERE taken.key = ?1`,
   /** Aborts every transaction that has claimed the key but has not committed yet. */
-  fence: `INSERT OR REPLACE INTO ${TABLE} (key, until, answer) VALUES (${FENCE_KEY}, unixepoch() + ${KEEP_SECONDS}, hex(randomblob(8)))`,
+  fence: `INSERT OR REPLACE INTO ${TABLE} (key, until, answer) VALUES (${FENCE_KEY_SQL}, unixepoch() + ${DEFAULT_KEY_RETENTION_SECONDS}, hex(randomblob(8)))`,
 };

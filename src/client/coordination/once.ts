@@ -8,9 +8,9 @@ import { sleep, type Clock } from '../../base/host/index.ts';
 import { DqliteError, type ErrorCode } from '../../base/lib/errors.ts';
 import type { ClientHost } from '../host.ts';
 import type { CallOptions } from '../types.ts';
-import type { OnceDatabase, Statements } from './database.ts';
-import { withTable } from './helper-table.ts';
-import { KEEP_SECONDS, ONCE_SQL } from './once-table.ts';
+import type { OnceDatabase, StatementExecutor } from './database.ts';
+import { withHelperTable } from './helper-table.ts';
+import { DEFAULT_KEY_RETENTION_SECONDS, ONCE_SQL } from './once-table.ts';
 
 export interface OnceOptions extends CallOptions {
   /** How long the key and the result are kept. Default 24 hours. */
@@ -22,14 +22,14 @@ const MAX_RETRIES = 20;
 /** The pause after an unknown outcome. */
 const RETRY_DELAY_MS = 50;
 /** After these errors, either the caller has stopped waiting or no leader is available to report the outcome. */
-const FINAL_CODES: readonly ErrorCode[] = ['ABORTED', 'TIMEOUT', 'CLOSED', 'NO_LEADER'];
+const NON_RETRYABLE_CODES: readonly ErrorCode[] = ['ABORTED', 'TIMEOUT', 'CLOSED', 'NO_LEADER'];
 const AS_ARRAYS = { rows: 'array' } as const;
 
 /** A result as the table stores it: JSON, or null for `undefined`. */
 type StoredResult = string | null;
 
 /** Runs `work` in a transaction that takes effect once per key. Returns the first call's result, parsed from JSON. */
-export async function once<Transaction extends Statements>(
+export async function once<Transaction extends StatementExecutor>(
   db: OnceDatabase<Transaction>,
   host: ClientHost,
   key: string,
@@ -43,7 +43,7 @@ export async function once<Transaction extends Statements>(
   return stored === null ? undefined : JSON.parse(stored);
 }
 
-class OnceCall<Transaction extends Statements> {
+class OnceCall<Transaction extends StatementExecutor> {
   readonly #db: OnceDatabase<Transaction>;
   readonly #clock: Clock;
   readonly #key: string;
@@ -59,7 +59,7 @@ class OnceCall<Transaction extends Statements> {
   #uncertainCommit: DqliteError | undefined = undefined;
 
   constructor(db: OnceDatabase<Transaction>, { clock }: ClientHost, key: string, options: OnceOptions) {
-    const { keepMs = 1000 * KEEP_SECONDS, signal, timeoutMs } = options;
+    const { keepMs = 1000 * DEFAULT_KEY_RETENTION_SECONDS, signal, timeoutMs } = options;
     this.#db = db;
     this.#clock = clock;
     this.#key = key;
@@ -74,12 +74,12 @@ class OnceCall<Transaction extends Statements> {
     for (;;) {
       this.#isCommitting = false;
       try {
-        return await withTable(this.#db, ONCE_SQL.table, ONCE_SQL.definition, attempt);
+        return await withHelperTable(this.#db, ONCE_SQL.table, ONCE_SQL.definition, attempt);
       } catch (error) {
         const isUnknown = this.#isCommitting && error instanceof DqliteError && error.committed === 'unknown';
         if (isUnknown) this.#uncertainCommit = error;
         if (this.#uncertainCommit === undefined) throw error;
-        if (error instanceof DqliteError && FINAL_CODES.includes(error.code))
+        if (error instanceof DqliteError && NON_RETRYABLE_CODES.includes(error.code))
           throw unknownOutcomeError(error, error.cause);
         if (!isUnknown) return this.#resolveOutcome(this.#uncertainCommit, error);
         await sleep(this.#clock, RETRY_DELAY_MS, true);

@@ -9,10 +9,10 @@ import { NodeStream, type StreamContext } from '../changes/node-stream.ts';
 import { Client, type SharedResources } from '../client.ts';
 import { readMigrations, type MigrateOptions } from '../coordination/index.ts';
 import type { ClientHost } from '../host.ts';
-import { isDatabaseName, throwUsage, resolveSettings, type Settings } from '../options.ts';
+import { isDatabaseName, throwUsage, resolveSettings, type ClientSettings } from '../options.ts';
 import { ConnectionLimit } from '../pool/connection-limit.ts';
-import { PlanCache } from '../plan/plan.ts';
-import { clientChannels } from '../tracing/events.ts';
+import { ParsedSqlCache } from '../parsing/parsed-sql.ts';
+import { clientDiagnosticsChannels } from '../tracing/events.ts';
 import { expectKind } from '../transport/connection.ts';
 import { LeaderFinder } from '../transport/leader.ts';
 import type { CallOptions, ConnectOptions } from '../types.ts';
@@ -41,10 +41,10 @@ const MAX_TOTAL_CONNECTIONS = 10_000;
 export class Databases implements AsyncDisposable {
   /** Cluster administration: membership, leadership and permissions. */
   readonly cluster: Cluster;
-  readonly #settings: Settings;
+  readonly #settings: ClientSettings;
   readonly #host: ClientHost;
   readonly #shared: SharedResources;
-  readonly #streams: StreamContext;
+  readonly #streamContext: StreamContext;
   readonly #onClosed: (() => void) | undefined;
   /** The clients, held weakly. Connections, streams and timers keep a client alive, so only unused clients are collected. */
   readonly #clients = new Map<string, WeakRef<Client>>();
@@ -61,14 +61,14 @@ export class Databases implements AsyncDisposable {
     for (const name of ['database', 'minConnections', 'reads', 'maxStalenessMs'])
       if (name in options) throwUsage(`connectMany() does not accept the option "${name}"`, 'use connect() for that');
     const settings = resolveSettings({ ...others, database: '*' }, isDirect);
-    const finder = new LeaderFinder(host, settings.servers, settings.connectTimeoutMs, clientChannels());
+    const finder = new LeaderFinder(host, settings.servers, settings.connectTimeoutMs, clientDiagnosticsChannels());
     const sockets = settings.multiplex ? new NodeSockets(finder, host, settings.connectTimeoutMs) : undefined;
     const [limit, lockLimit] = [new ConnectionLimit(max), new ConnectionLimit(max)];
     this.#settings = settings;
     this.#host = host;
     this.#onClosed = closed;
-    this.#shared = { finder, sockets, limit, lockLimit, plans: new PlanCache() };
-    this.#streams = { host, finder, settings, sockets, streams: new Set() };
+    this.#shared = { finder, sockets, limit, lockLimit, sqlCache: new ParsedSqlCache() };
+    this.#streamContext = { host, finder, settings, sockets, streams: new Set() };
     this.cluster = new Cluster(host, finder, settings);
   }
 
@@ -105,7 +105,7 @@ export class Databases implements AsyncDisposable {
    *     for await (const { changed } of tenants.changes({ match: 'tenant-*' })) console.log(changed);
    */
   changes(options: DatabaseChangesOptions): AsyncGenerator<DatabaseChanges, void> {
-    return databaseChanges(this.#streams, { ...options }, () => this.#checkOpen());
+    return databaseChanges(this.#streamContext, { ...options }, () => this.#checkOpen());
   }
 
   /**
@@ -153,7 +153,7 @@ export class Databases implements AsyncDisposable {
     );
   }
 
-  /** Closes the idle connections of all databases. See `replacePrevious` in `index.ts`. @internal */
+  /** Closes the idle connections of all databases. See `releaseHotReloadedClient` in `index.ts`. @internal */
   releaseIdle(): void {
     for (const client of this.#clients.values()) client.deref()?.releaseIdle();
   }
@@ -165,7 +165,7 @@ export class Databases implements AsyncDisposable {
   /** Closes the clients of all databases, as `Client.close` does for one. */
   async close(options: { readonly timeoutMs?: number } = {}): Promise<void> {
     this.#isClosing = true;
-    for (const stream of this.#streams.streams) stream.close();
+    for (const stream of this.#streamContext.streams) stream.close();
     await Promise.all(Array.from(this.#clients.values(), async client => client.deref()?.end(options)));
     this.#onClosed?.();
   }
@@ -184,7 +184,7 @@ export interface DatabaseChangesOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-const CHANGES_STREAM = {
+const CHANGES_STREAM_OPTIONS = {
   feature: feature.manyDatabases,
   featureName: 'subscriptions to many databases',
   sinceVersion: '0.8.0',
@@ -207,7 +207,7 @@ function databaseChanges(
   });
   return abortableGenerator(async function* (ending) {
     checkOpen();
-    const stream = new NodeStream(context, { ...CHANGES_STREAM, request, signal });
+    const stream = new NodeStream(context, { ...CHANGES_STREAM_OPTIONS, request, signal });
     ending.signal.addEventListener('abort', stream.close);
     try {
       for (let reply = await stream.next(); reply !== undefined; reply = await stream.next()) {

@@ -1,6 +1,6 @@
 /** Runs one operation on many databases, a few at a time, and collects the failures. */
 
-import { counted } from '../../base/lib/counted.ts';
+import { countWithNoun } from '../../base/lib/counted.ts';
 import { DqliteError, messageOf, type ErrorCode } from '../../base/lib/errors.ts';
 import { missingDatabaseText, nameMatcher, patternError } from '../../base/lib/name-pattern.ts';
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
@@ -54,7 +54,9 @@ export class DatabasesError extends DqliteError {
       .slice(0, MAX_FAILURES_IN_MESSAGE)
       .map(({ database, error }) => `; ${database}: ${messageOf(error)}`);
     const unfinished = remaining.length === 0 ? '' : `, and ${remaining.length} did not finish`;
-    super(code, `${failed.length} of ${counted(total, 'database')} failed${unfinished}${named.join('')}`, { cause });
+    super(code, `${failed.length} of ${countWithNoun(total, 'database')} failed${unfinished}${named.join('')}`, {
+      cause,
+    });
     this.failed = failed;
     this.remaining = remaining;
   }

@@ -3,13 +3,18 @@
  * class keeps the socket of a node that was merely slow, because hundreds of channels would otherwise each open a new socket.
  */
 
-import { within } from '../../base/host/index.ts';
+import { waitAtMost } from '../../base/host/index.ts';
 import type { ClientHost } from '../host.ts';
 import type { Connector } from '../pool/shared-socket.ts';
 import { WireConnection } from '../transport/connection.ts';
-import { fetchClusterId, HEAD_START_MS, requestLeaderAddress, type LeaderFinder } from '../transport/leader.ts';
+import {
+  fetchClusterId,
+  LAST_LEADER_HEAD_START_MS,
+  requestLeaderAddress,
+  type LeaderFinder,
+} from '../transport/leader.ts';
 
-/** The key in `#dialing` for a connection to the leader, whose address is not known yet. */
+/** The key in `#pendingDials` for a connection to the leader, whose address is not known yet. */
 const LEADER_KEY = '';
 
 /** A channel whose server has just responded, and the leader address that it reported. */
@@ -25,7 +30,7 @@ export class NodeSockets implements Connector {
   /** The socket for new channels, by address. A socket closes with its last channel. */
   readonly #sockets = new Map<string, WireConnection>();
   /** The connection attempts in progress. Each resolves with whether its socket can be shared. */
-  readonly #dialing = new Map<string, Promise<boolean>>();
+  readonly #pendingDials = new Map<string, Promise<boolean>>();
 
   constructor(finder: LeaderFinder, host: ClientHost, connectTimeoutMs: number) {
     this.#finder = finder;
@@ -49,7 +54,7 @@ export class NodeSockets implements Connector {
   /** Returns a connection to any node, for a change feed or live queries. Rejects with DqliteError. */
   openStream(address: string): Promise<WireConnection> {
     const dial = (): Promise<WireConnection> => WireConnection.open(this.#host.net, address, this.#timeoutMs);
-    if (this.#sockets.get(address)?.streamsOnChannels === false && this.#isOpen(address)) return dial();
+    if (this.#sockets.get(address)?.canStreamOnChannels === false && this.#isOpen(address)) return dial();
     const reuse = async (): Promise<WireConnection | undefined> => (await this.#openChannel(address))?.channel;
     return this.#reuseOrDial(address, reuse, async () => this.#handshake(await dial()));
   }
@@ -69,7 +74,7 @@ export class NodeSockets implements Connector {
       connection.clusterId = await fetchClusterId(connection);
       // Verify the cluster id, because pools may use this socket too.
       this.#finder.checkCluster(connection);
-      connection.canMultiplex &&= connection.streamsOnChannels;
+      connection.canMultiplex &&= connection.canStreamOnChannels;
       return connection;
     } catch (error) {
       connection.close();
@@ -88,13 +93,13 @@ export class NodeSockets implements Connector {
     for (;;) {
       const channel = await reuse();
       if (channel !== undefined) return channel;
-      const dialing = this.#dialing.get(key);
+      const dialing = this.#pendingDials.get(key);
       if (dialing === undefined) break;
       if (!(await dialing)) return dial();
     }
     const opened = dial().then(connection => this.#shareSocket(connection));
-    const isShared = opened.finally(() => this.#dialing.delete(key)).then(channel => channel.socket !== channel);
-    this.#dialing.set(key, isShared);
+    const isShared = opened.finally(() => this.#pendingDials.delete(key)).then(channel => channel.socket !== channel);
+    this.#pendingDials.set(key, isShared);
     await isShared;
     return opened;
   }
@@ -130,10 +135,10 @@ export class NodeSockets implements Connector {
       () => 'failed' as const,
     );
     // The request may be queued behind those of other channels, whose responses show that the socket works.
-    for (let [waitedMs, receivedBytes] = [0, -1]; waitedMs < this.#timeoutMs; waitedMs += HEAD_START_MS) {
+    for (let [waitedMs, receivedBytes] = [0, -1]; waitedMs < this.#timeoutMs; waitedMs += LAST_LEADER_HEAD_START_MS) {
       if (socket.receivedBytes === receivedBytes) break;
       receivedBytes = socket.receivedBytes;
-      const outcome = await within(this.#host.clock, HEAD_START_MS, checked, false);
+      const outcome = await waitAtMost(this.#host.clock, LAST_LEADER_HEAD_START_MS, checked, false);
       if (outcome === 'failed') break;
       if (outcome !== undefined) return outcome;
     }

@@ -5,14 +5,14 @@
 
 import { encodeUtf8, Reader, Writer } from '../../base/lib/bytes.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
-import { isForeign, parseToken } from '../../protocol/read-token.ts';
+import { isFromOtherCluster, parseToken } from '../../protocol/read-token.ts';
 import { feature, liveAction, MAX_LIVE_BYTES, ParameterTuple, responseType } from '../../protocol/wire/index.ts';
 import { STORED_ROWS_SCHEMA, type WireRequest } from '../../protocol/wire/index.ts';
 import { abortableGenerator, type FeedSource } from '../changes/feed.ts';
 import { NodeStream } from '../changes/node-stream.ts';
-import type { BoundSql } from '../plan/plan.ts';
+import type { BoundSql } from '../parsing/parsed-sql.ts';
 import { expectKind, type ReplyOf } from '../transport/connection.ts';
-import { failureError, withOutcome } from '../transport/failure.ts';
+import { errorFromFailure, withOutcome } from '../transport/failure.ts';
 import type { DateParameters } from '../types.ts';
 import { writeParameters } from '../values/parameters.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
@@ -25,7 +25,7 @@ const EMPTY_REQUEST = {
   parameters: ParameterTuple.of([]),
 };
 
-export interface LiveSource extends Pick<FeedSource, 'context' | 'database' | 'token' | 'isClosed'> {
+export interface LiveQuerySource extends Pick<FeedSource, 'context' | 'database' | 'token' | 'isClosed'> {
   readonly dateParameters: DateParameters;
   readonly doubleQuotedStrings: boolean;
 }
@@ -44,16 +44,16 @@ interface LiveQuery {
 }
 
 export class ClientLiveQueries {
-  readonly #source: LiveSource;
+  readonly #source: LiveQuerySource;
   readonly #queries = new Map<number, LiveQuery>();
   #lastId = 0;
   #stream: NodeStream | undefined = undefined;
   /** Whether the current connection accepts queries. */
-  #isOpen = false;
+  #acceptsQueries = false;
   /** A read token for the newest result so far. */
   #position = '';
 
-  constructor(source: LiveSource) {
+  constructor(source: LiveQuerySource) {
     this.#source = source;
   }
 
@@ -130,7 +130,7 @@ export class ClientLiveQueries {
   #advancePosition(position: string): void {
     const [known, token] = [parseToken(this.#position), parseToken(position)];
     if (token === undefined) return;
-    if (known === undefined || token.index > known.index || isForeign(known, token.clusterId || undefined)) {
+    if (known === undefined || token.index > known.index || isFromOtherCluster(known, token.clusterId || undefined)) {
       this.#position = position;
     }
   }
@@ -145,7 +145,7 @@ export class ClientLiveQueries {
   }
 
   #requestResult(query: LiveQuery): void {
-    if (!this.#isOpen) return;
+    if (!this.#acceptsQueries) return;
     const { id, digest, sql, parameters, isSubscribed } = query;
     query.isSubscribed = true;
     if (isSubscribed) this.#stream!.send({ ...EMPTY_REQUEST, action: liveAction.next, id });
@@ -167,8 +167,8 @@ export class ClientLiveQueries {
     if (this.#queries.size === 0) {
       this.#stream?.close();
       this.#stream = undefined;
-      this.#isOpen = false;
-    } else if (this.#isOpen && query.isSubscribed) {
+      this.#acceptsQueries = false;
+    } else if (this.#acceptsQueries && query.isSubscribed) {
       this.#stream!.send({ ...EMPTY_REQUEST, action: liveAction.end, id: query.id });
     }
   }
@@ -177,7 +177,7 @@ export class ClientLiveQueries {
     if (this.#stream !== undefined) return;
     const { context, database, doubleQuotedStrings } = this.#source;
     const request = (): WireRequest => {
-      this.#isOpen = false;
+      this.#acceptsQueries = false;
       return { ...EMPTY_REQUEST, action: liveAction.open, name: encodeUtf8(database) };
     };
     const optionalFeatures = doubleQuotedStrings ? 0 : feature.strictNames;
@@ -190,7 +190,7 @@ export class ClientLiveQueries {
     this.#stream = stream;
     const endAll = (reason: unknown): void => {
       if (this.#stream !== stream) return;
-      this.#isOpen = false;
+      this.#acceptsQueries = false;
       for (const { controller } of this.#queries.values()) controller.abort(reason);
     };
     this.#receive(stream).then(() => endAll(null), endAll);
@@ -206,7 +206,7 @@ export class ClientLiveQueries {
     if (id === 0) return this.#onStreamOpened();
     const query = this.#queries.get(id);
     if (query === undefined) return;
-    if (code !== 0) return query.controller.abort(failureError({ code, message: text }, undefined));
+    if (code !== 0) return query.controller.abort(errorFromFailure({ code, message: text }, undefined));
     this.#advancePosition(position);
     query.digest = text;
     query.deliver?.(rows);
@@ -214,7 +214,7 @@ export class ClientLiveQueries {
   }
 
   #onStreamOpened(): void {
-    this.#isOpen = true;
+    this.#acceptsQueries = true;
     for (const query of this.#queries.values()) {
       query.isSubscribed = false;
       if (query.deliver !== undefined) this.#requestResult(query);
@@ -225,8 +225,8 @@ export class ClientLiveQueries {
 /** Decodes the rows of a result. Throws RangeError for a value that the format cannot represent. */
 export function decodeRows(body: Uint8Array, format: RowFormat): unknown[] {
   const decoder = new RowDecoder(format, undefined);
-  decoder.begin({ type: responseType.rows, schema: STORED_ROWS_SCHEMA, body });
+  decoder.beginMessage({ type: responseType.rows, schema: STORED_ROWS_SCHEMA, body });
   const rows: unknown[] = [];
-  for (let row = decoder.row(); row !== undefined; row = decoder.row()) rows.push(row);
+  for (let row = decoder.nextRow(); row !== undefined; row = decoder.nextRow()) rows.push(row);
   return rows;
 }

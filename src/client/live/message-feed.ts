@@ -45,13 +45,13 @@ export class MessageFeed {
   readonly #controller = new AbortController();
   /** Consecutive messages by id, up to `newest`. */
   readonly #buffer = new Map<number, StoredMessage>();
-  #bytes = 0;
+  #bufferedBytes = 0;
   readonly #waiters = new Map<string, Set<Waiter>>();
   newest: MessagePosition = START_POSITION;
   /** Increases whenever the buffer restarts. */
   generation = 0;
   /** Why the feed has ended. The error is undefined if the client was closed. */
-  end: { readonly error: unknown } | undefined = undefined;
+  endReason: { readonly error: unknown } | undefined = undefined;
   /** Resolves when the feed has started or ended. */
   readonly started: Promise<void>;
   /** The number of open subscriptions. */
@@ -70,13 +70,13 @@ export class MessageFeed {
   }
 
   stop(error?: unknown): void {
-    this.end ??= { error };
+    this.endReason ??= { error };
     this.#controller.abort();
     this.#wakeAll();
   }
 
   /** Whether the buffer has every message after this position. */
-  covers({ id }: MessagePosition): boolean {
+  hasAllAfter({ id }: MessagePosition): boolean {
     return id >= this.newest.id - this.#buffer.size;
   }
 
@@ -154,13 +154,13 @@ export class MessageFeed {
       if (stored.id !== this.newest.id + 1) return false;
       this.#wake(stored.channel);
       this.#buffer.set(stored.id, stored);
-      this.#bytes += bufferedSize(stored);
+      this.#bufferedBytes += bufferedSize(stored);
       this.newest = { id: stored.id, at: stored.at };
     }
-    while (this.#bytes > MAX_BUFFER_BYTES) {
+    while (this.#bufferedBytes > MAX_BUFFER_BYTES) {
       const oldest = this.#buffer.get(this.newest.id - this.#buffer.size + 1)!;
       this.#buffer.delete(oldest.id);
-      this.#bytes -= bufferedSize(oldest);
+      this.#bufferedBytes -= bufferedSize(oldest);
     }
     return true;
   }
@@ -170,7 +170,7 @@ export class MessageFeed {
     const newest = await this.readNewest(this.generation > 0);
     this.#wakeAll();
     this.#buffer.clear();
-    this.#bytes = 0;
+    this.#bufferedBytes = 0;
     this.newest = newest;
     this.generation++;
   }

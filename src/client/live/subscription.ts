@@ -48,7 +48,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   /** The generation of the feed's buffer in which `#readPosition` is known to be valid. */
   #generation = -1;
   /** Serializes calls of `next`. */
-  #lastNext: Promise<unknown>;
+  #lastNextCall: Promise<unknown>;
   #stopWaiting: (() => void) | undefined = undefined;
   /** Whether the feed will report the next message on the channel. */
   #isWaiting = false;
@@ -67,11 +67,13 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     const closed = new Promise<void>(resolve => (this.#stopWaiting = resolve));
     signal?.addEventListener('abort', this.#onAbort);
     if (signal?.aborted === true) this.#onAbort();
-    this.ready = Promise.race([this.#begin().catch((error: unknown) => this.#fail(error)), closed]).then(() => {
-      if (this.#isClosed) throw this.#error ?? new DqliteError('CLOSED', 'the subscription was closed');
-    });
+    this.ready = Promise.race([this.#startListening().catch((error: unknown) => this.#fail(error)), closed]).then(
+      () => {
+        if (this.#isClosed) throw this.#error ?? new DqliteError('CLOSED', 'the subscription was closed');
+      },
+    );
     // The loop reports the error too, so the application need not await `ready`.
-    this.#lastNext = this.ready.catch(() => {});
+    this.#lastNextCall = this.ready.catch(() => {});
   }
 
   /** Where a new subscription can resume (`after`), even if no message has arrived. Undefined until `ready`. */
@@ -94,10 +96,10 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     this.#deliveredPosition = this.#readPosition;
   }
 
-  async #begin(): Promise<void> {
+  async #startListening(): Promise<void> {
     const feed = this.#feed;
     await feed.started;
-    if (feed.end !== undefined) return this.#close(feed.end.error);
+    if (feed.endReason !== undefined) return this.#close(feed.endReason.error);
     if (this.#readPosition !== undefined) return;
     const { generation } = feed;
     this.#deliveredPosition = this.#readPosition = await feed.readNewest();
@@ -105,8 +107,8 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   }
 
   next(): Promise<IteratorResult<Notification<T>, undefined>> {
-    const result = this.#lastNext.then(() => this.#next());
-    this.#lastNext = result.catch(() => {});
+    const result = this.#lastNextCall.then(() => this.#next());
+    this.#lastNextCall = result.catch(() => {});
     return result;
   }
 
@@ -116,9 +118,9 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
       const pending = this.#pending.shift();
       if (pending !== undefined) return { done: false, value: this.#deliver(pending) };
       this.#deliveredPosition = this.#readPosition;
-      if (feed.end !== undefined) this.#close(feed.end.error);
-      else if (this.#generation !== feed.generation || !feed.covers(this.#readPosition!)) await this.#catchUp();
-      else if (!this.#readBuffer()) await this.#wait();
+      if (feed.endReason !== undefined) this.#close(feed.endReason.error);
+      else if (this.#generation !== feed.generation || !feed.hasAllAfter(this.#readPosition!)) await this.#catchUp();
+      else if (!this.#readBuffer()) await this.#waitForMessage();
     }
     const error = this.#error;
     this.#error = undefined;
@@ -150,7 +152,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     if (channel === this.#channel) this.#pending.push({ messagePosition: this.#readPosition, json: message });
   }
 
-  #wait(): Promise<void> {
+  #waitForMessage(): Promise<void> {
     return new Promise(resolve => {
       const onWake = (upTo: MessagePosition): void => {
         if (upTo.id > this.#readPosition!.id) this.#deliveredPosition = this.#readPosition = upTo;
@@ -197,8 +199,8 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
 
   /** Closes the subscription after a failed read. If the feed has ended, reports the feed's error instead. */
   #fail(error: unknown): void {
-    const { end } = this.#feed;
-    this.#close(end === undefined ? error : end.error);
+    const { endReason } = this.#feed;
+    this.#close(endReason === undefined ? error : endReason.error);
   }
 
   readonly #onAbort = (): void => this.#close(abortError(this.#signal!));

@@ -6,11 +6,11 @@
 import type { Clock } from '../../base/host/types.ts';
 import { Reader, Writer } from '../../base/lib/bytes.ts';
 import { FrameParser, ParameterTuple } from '../../protocol/wire/index.ts';
-import { Collected } from '../transport/call.ts';
+import { CollectingCall } from '../transport/call.ts';
 import { MAX_SCHEMA_0_PARAMETERS, writeParameters } from '../values/parameters.ts';
-import type { BoundSql } from '../plan/plan.ts';
+import type { BoundSql } from '../parsing/parsed-sql.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
-import type { Settings } from '../options.ts';
+import type { ClientSettings } from '../options.ts';
 
 /** Runs SQLite on the node's pages (`core/engine/runners/in-process-reader.ts`). */
 export interface LocalReader {
@@ -25,13 +25,13 @@ const MAX_TURN_MS = 10;
 export class DirectReads {
   readonly #reader: LocalReader;
   readonly #clock: Clock;
-  readonly #settings: Settings;
+  readonly #settings: ClientSettings;
   readonly #writer = new Writer();
   /** When the first read of this turn of the event loop began; undefined if there was none. */
   #turnStartMs: number | undefined = undefined;
   #nextTurn: Promise<void> = Promise.resolve();
 
-  constructor(reads: LocalReader, clock: Clock, settings: Settings) {
+  constructor(reads: LocalReader, clock: Clock, settings: ClientSettings) {
     this.#reader = reads;
     this.#clock = clock;
     this.#settings = settings;
@@ -53,7 +53,7 @@ export class DirectReads {
   }
 
   /** Runs a read. Returns undefined if a server must run it. */
-  collect({ plan, parameters }: BoundSql, format: RowFormat): Collected | undefined {
+  collect({ plan, parameters }: BoundSql, format: RowFormat): CollectingCall | undefined {
     const writer = this.#writer;
     writer.clear();
     const schema = parameters.length > MAX_SCHEMA_0_PARAMETERS ? 1 : 0;
@@ -61,7 +61,7 @@ export class DirectReads {
     const tuple = ParameterTuple.decode(new Reader(writer.bytes, 0, writer.offset), schema);
     const rows = this.#reader.query(plan.bytes, !this.#settings.doubleQuotedStrings, tuple);
     if (rows === undefined) return undefined;
-    const call = new Collected(plan, format);
+    const call = new CollectingCall(plan, format);
     const parser = new FrameParser(Infinity);
     parser.push(rows);
     for (let frame = parser.next(); frame !== undefined; frame = parser.next()) call.message(frame);

@@ -7,20 +7,20 @@
  * the request was sent (design rules, "Local reads").
  */
 
-import { within } from '../../base/host/index.ts';
+import { waitAtMost } from '../../base/host/index.ts';
 import type { Timer } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_CANTOPEN, SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
-import { isForeign, parseToken, type ReadToken, type ReplicaPosition } from '../../protocol/read-token.ts';
+import { isFromOtherCluster, parseToken, type ReadToken, type ReplicaPosition } from '../../protocol/read-token.ts';
 import { EXTENSION_ID, feature } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
-import type { Settings } from '../options.ts';
+import type { ClientSettings } from '../options.ts';
 import { Pool } from '../pool/pool.ts';
-import type { Plan } from '../plan/plan.ts';
-import type { Channels } from '../tracing/events.ts';
+import type { ParsedSql } from '../parsing/parsed-sql.ts';
+import type { DiagnosticsChannels } from '../tracing/events.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { WireConnection } from '../transport/connection.ts';
-import type { Finder, LeaderFinder } from '../transport/leader.ts';
+import type { ServerFinder, LeaderFinder } from '../transport/leader.ts';
 import type { LeaderSession } from '../transport/session.ts';
 import { DirectReads, type LocalReader } from './direct-reads.ts';
 
@@ -44,7 +44,7 @@ export interface EmbeddedNode {
 const MAX_POLL_INTERVAL_MS = 250;
 const MIN_POLL_INTERVAL_MS = 25;
 /** The maximum number of commit indexes that the client remembers while the embedded node is behind. */
-const MAX_UNAPPLIED = 100;
+const MAX_UNAPPLIED_COMMITS = 100;
 /** A read waits this long for a connection to the embedded node, then goes to the leader. */
 const ACQUIRE_TIMEOUT_MS = 1000;
 /** A read waits this long for the replica to reach its token, then goes to the leader. */
@@ -55,7 +55,7 @@ const CHECK_INTERVAL_MS = 25;
 const RESPONSE_TIMEOUT_MS = 2000;
 
 /** Always connects to the embedded node, whether or not it is the leader. */
-function nodeFinder({ net }: ClientHost, address: string): Finder {
+function embeddedNodeFinder({ net }: ClientHost, address: string): ServerFinder {
   const connect = (): Promise<WireConnection> => WireConnection.open(net, address, RESPONSE_TIMEOUT_MS);
   return {
     leader: address,
@@ -80,7 +80,7 @@ export class LocalReplica {
   /** The node's last known position in the log. */
   #position: ReplicaPosition = { clusterId: undefined, index: 0 };
   /** The replica has everything that was committed before this time. */
-  #upToDateMs = -Infinity;
+  #upToDateAtMs = -Infinity;
   /** When this client's last write finished. */
   #lastWriteMs = -Infinity;
   /** Commit indexes that the embedded node has not applied yet, each with the time when it was requested. */
@@ -88,13 +88,19 @@ export class LocalReplica {
   /** The latest commit index from the leader, and when it was requested. */
   #latestCommit = { ms: -Infinity, index: 0 };
   /** The connection that polls the leader. */
-  #leader: WireConnection | undefined = undefined;
-  /** The same connection as `#leader`, once its server is known to support READINDEX. */
-  #verifiedLeader: WireConnection | undefined = undefined;
+  #leaderConnection: WireConnection | undefined = undefined;
+  /** The same connection as `#leaderConnection`, once its server is known to support READINDEX. */
+  #readIndexConnection: WireConnection | undefined = undefined;
   #timer: Timer | undefined = undefined;
   #isClosed = false;
 
-  constructor(settings: Settings, node: EmbeddedNode, host: ClientHost, finder: LeaderFinder, channels: Channels) {
+  constructor(
+    settings: ClientSettings,
+    node: EmbeddedNode,
+    host: ClientHost,
+    finder: LeaderFinder,
+    channels: DiagnosticsChannels,
+  ) {
     this.#host = host;
     this.#node = node;
     this.#finder = finder;
@@ -106,19 +112,21 @@ export class LocalReplica {
       readsLocally: true,
       directReads: this.#directReads,
     };
-    this.pool = new Pool({ ...settings, ...local, host }, nodeFinder(host, node.address), channels);
+    this.pool = new Pool({ ...settings, ...local, host }, embeddedNodeFinder(host, node.address), channels);
     void this.#poll();
   }
 
   /** An upper bound on the replica's staleness in milliseconds, or Infinity if unknown. */
-  get ageMs(): number {
-    return this.#host.clock.monotonicMs() - this.#upToDateMs;
+  get stalenessMs(): number {
+    return this.#host.clock.monotonicMs() - this.#upToDateAtMs;
   }
 
   /** Whether the replica is fresh enough for a read that starts now. It must include this client's writes. */
   get isFresh(): boolean {
-    const { ageMs } = this;
-    return ageMs < Infinity && ageMs <= this.#node.maxStalenessMs && this.#upToDateMs >= this.#lastWriteMs;
+    const { stalenessMs } = this;
+    return (
+      stalenessMs < Infinity && stalenessMs <= this.#node.maxStalenessMs && this.#upToDateAtMs >= this.#lastWriteMs
+    );
   }
 
   /** Waits up to `TOKEN_WAIT_MS` for the replica to reach the read token `after`. Resolves with whether it can serve the read. */
@@ -139,14 +147,14 @@ export class LocalReplica {
   /** Whether the replica has reached a read token. */
   #hasReached(token: ReadToken): boolean {
     const { index, clusterId } = this.#position;
-    return isForeign(token, clusterId) || token.index <= index;
+    return isFromOtherCluster(token, clusterId) || token.index <= index;
   }
 
   /** Waits for a log entry and updates the position. Resolves with false if the node has stopped or does not respond. */
   async #waitForIndex(index: number, timeoutMs: number): Promise<boolean> {
     const reached = this.#node.replica.reach(index, timeoutMs).catch(() => undefined);
     // The node enforces `timeoutMs` in its own thread, which may be blocked.
-    const position = await within(this.#host.clock, timeoutMs + RESPONSE_TIMEOUT_MS, reached, false);
+    const position = await waitAtMost(this.#host.clock, timeoutMs + RESPONSE_TIMEOUT_MS, reached, false);
     if (position === undefined) return false;
     this.#position = position;
     return true;
@@ -173,7 +181,7 @@ export class LocalReplica {
    * Must be called when no leader was found for a read. Returns whether the replica can serve the read anyway. The
    * replica may be missing this client's latest writes, but must have reached the read token `after`.
    */
-  canServeWithoutLeader(plan: Plan, after: string | undefined): boolean {
+  canServeWithoutLeader(plan: ParsedSql, after: string | undefined): boolean {
     if (!plan.isRead || plan.needsLeader) return false;
     const token = after === undefined ? undefined : parseToken(after);
     if (token !== undefined && !this.#hasReached(token)) return false;
@@ -182,7 +190,7 @@ export class LocalReplica {
   }
 
   /** Must be called when a local read has failed. Returns whether the leader must run it instead. */
-  shouldFallBack(plan: Plan, error: DqliteError): boolean {
+  shouldFallBack(plan: ParsedSql, error: DqliteError): boolean {
     if (error.sqliteCode === SQLITE_READONLY) {
       plan.needsLeader = true;
       return true;
@@ -196,9 +204,9 @@ export class LocalReplica {
   }
 
   /** Adds the replica's staleness to a NO_LEADER error, if that was why the read needed the leader. */
-  withStaleness(plan: Plan, error: DqliteError): DqliteError {
+  withStaleness(plan: ParsedSql, error: DqliteError): DqliteError {
     if (!plan.isRead || plan.needsLeader || this.isFresh || error.code !== 'NO_LEADER') return error;
-    const age = this.ageMs === Infinity ? 'is unknown' : `is ${Math.round(this.ageMs)} ms`;
+    const age = this.stalenessMs === Infinity ? 'is unknown' : `is ${Math.round(this.stalenessMs)} ms`;
     const { hint, cause } = error;
     return new DqliteError('NO_LEADER', `${error.message}; the age of this node's local replica ${age}`, {
       hint,
@@ -216,12 +224,12 @@ export class LocalReplica {
   }
 
   #disconnect(): void {
-    this.#leader?.close();
-    this.#leader = undefined;
+    this.#leaderConnection?.close();
+    this.#leaderConnection = undefined;
   }
 
   #markStale(): void {
-    this.#upToDateMs = -Infinity;
+    this.#upToDateAtMs = -Infinity;
     this.#unappliedCommits = [];
   }
 
@@ -238,13 +246,16 @@ export class LocalReplica {
   async #pollLeader(): Promise<void> {
     const { clock } = this.#host;
     try {
-      this.#leader ??= await this.#finder.connect();
-      if (!(await this.#supportsReadIndex(this.#leader))) return;
+      this.#leaderConnection ??= await this.#finder.connect();
+      if (!(await this.#supportsReadIndex(this.#leaderConnection))) return;
       const ms = clock.monotonicMs();
-      const reply = await this.#leader.callWithin(clock, RESPONSE_TIMEOUT_MS, { kind: 'readIndex', id: this.#node.id });
+      const reply = await this.#leaderConnection.callWithin(clock, RESPONSE_TIMEOUT_MS, {
+        kind: 'readIndex',
+        id: this.#node.id,
+      });
       if (reply.kind !== 'readIndex') return;
       this.#latestCommit = { ms, index: reply.index };
-      if (this.#unappliedCommits.length < MAX_UNAPPLIED) this.#unappliedCommits.push(this.#latestCommit);
+      if (this.#unappliedCommits.length < MAX_UNAPPLIED_COMMITS) this.#unappliedCommits.push(this.#latestCommit);
     } catch (error) {
       // The leader rejects the request if the node no longer replicates data.
       if (error instanceof DqliteError && error.code === 'SQLITE') this.#markStale();
@@ -254,23 +265,23 @@ export class LocalReplica {
 
   /** Whether the leader supports READINDEX, on which C dqlite hangs and leaks the connection. Rejects if a C server has stopped leading. */
   async #supportsReadIndex(leader: WireConnection): Promise<boolean> {
-    if (this.#verifiedLeader === leader) return true;
+    if (this.#readIndexConnection === leader) return true;
     const { clock } = this.#host;
     const hello = { kind: 'client', id: EXTENSION_ID, features: feature.report } as const;
     const welcome = await leader.callWithin(clock, RESPONSE_TIMEOUT_MS, hello);
-    if (welcome.kind === 'welcome' && (welcome.features ?? 0) !== 0) this.#verifiedLeader = leader;
+    if (welcome.kind === 'welcome' && (welcome.features ?? 0) !== 0) this.#readIndexConnection = leader;
     else {
       const named = await leader.callWithin(clock, RESPONSE_TIMEOUT_MS, { kind: 'leader' });
       if (named.kind !== 'server' || named.address !== leader.memberAddress)
         throw new DqliteError('NOT_LEADER', 'not leader');
     }
-    return this.#verifiedLeader === leader;
+    return this.#readIndexConnection === leader;
   }
 
   async #pollNode(): Promise<void> {
     await this.#waitForIndex(0, 0);
     const appliedIndex = this.#position.index;
-    for (const { ms, index } of this.#unappliedCommits) if (index <= appliedIndex) this.#upToDateMs = ms;
+    for (const { ms, index } of this.#unappliedCommits) if (index <= appliedIndex) this.#upToDateAtMs = ms;
     this.#unappliedCommits = this.#unappliedCommits.filter(({ index }) => index > appliedIndex);
   }
 }

@@ -6,32 +6,32 @@ import { SQLITE_BUSY, SQLITE_CONSTRAINT_FOREIGNKEY } from '../../base/lib/sqlite
 import { quoteText } from '../../base/sql/quote.ts';
 import { scanSql } from '../../base/sql/statements.ts';
 import { wordsOf } from '../../base/sql/words.ts';
-import type { Statements } from '../coordination/database.ts';
+import type { StatementExecutor } from '../coordination/database.ts';
 import type { ClientHost } from '../host.ts';
 import type { CallOptions } from '../types.ts';
 import { RECORDS_TABLE } from './history.ts';
 import type { ToolFormat, Migration } from './migration.ts';
-import { ORPHANS_MESSAGE, type Recorder } from './records.ts';
+import { ORPHANS_MESSAGE, type MigrationRecorder } from './records.ts';
 import { ReusedKeyCheck } from './reused-keys.ts';
-import { parseScript, type FileScript } from './script.ts';
+import { parseScript, type MigrationScript } from './script.ts';
 
 /** A dedicated connection. */
-export interface MigrationConnection extends Statements, AsyncDisposable {}
+export interface MigrationConnection extends StatementExecutor, AsyncDisposable {}
 
-export interface MigratedDatabase extends Statements {
+export interface MigrationTarget extends StatementExecutor {
   reserve(options?: CallOptions): Promise<MigrationConnection>;
 }
 
 export interface ApplyContext {
-  readonly db: MigratedDatabase;
+  readonly db: MigrationTarget;
   readonly host: ClientHost;
   readonly call: CallOptions;
   /** Returns a new client for the same database that treats an unknown double-quoted name as a string. */
-  readonly openLenientClient: () => MigratedDatabase & AsyncDisposable;
+  readonly openLenientClient: () => MigrationTarget & AsyncDisposable;
   readonly warn: (message: string) => void;
 }
 
-type ForeignKeys = 'on' | 'off';
+type ForeignKeysSetting = 'on' | 'off';
 
 const COUNT_VIOLATIONS = '(SELECT count(*) FROM pragma_foreign_key_check)';
 const FIND_UPDATE_ACTION = `SELECT 1 FROM sqlite_master AS t, pragma_foreign_key_list(t.name) AS k
@@ -47,7 +47,7 @@ const STRICT_QUOTING_FORMATS: ReadonlySet<ToolFormat> = new Set(['plain', 'Drizz
 /** Applies and records a migration. Returns false if another instance applied it first. */
 export async function applyMigration(
   context: ApplyContext,
-  recorder: Recorder,
+  recorder: MigrationRecorder,
   migration: Migration,
 ): Promise<boolean> {
   const { db, call, warn } = context;
@@ -73,14 +73,14 @@ export async function applyMigration(
 /** Runs the migration with one setting of `foreign_keys`. If that setting proves wrong, rolls back and tries the other. */
 async function runWithForeignKeys(
   context: ApplyContext,
-  recorder: Recorder,
+  recorder: MigrationRecorder,
   migration: Migration,
-  script: FileScript,
+  script: MigrationScript,
 ): Promise<boolean> {
   const [first, second] = await chooseForeignKeySettings(context, migration, script);
   const mayReuseKeys = first === 'off' && script.foreignKeys === undefined && (script.mayInsert || script.mayUpdate);
   const check = mayReuseKeys ? await ReusedKeyCheck.of(context.db, script.statements, context.call) : undefined;
-  const run = async (keys: ForeignKeys, warning?: string): Promise<boolean> => {
+  const run = async (keys: ForeignKeysSetting, warning?: string): Promise<boolean> => {
     const checked = keys === 'off' && warning === undefined ? check : undefined;
     const sql = buildTransaction(recorder, migration, script, keys, checked);
     const isApplied = await runWithQuoteFallback(context, migration, keys, sql);
@@ -119,8 +119,8 @@ async function runWithForeignKeys(
 async function chooseForeignKeySettings(
   { db, call }: ApplyContext,
   { format, sql }: Migration,
-  { foreignKeys, mayDelete, mayUpdate, mayInsert }: FileScript,
-): Promise<readonly [ForeignKeys, ForeignKeys?]> {
+  { foreignKeys, mayDelete, mayUpdate, mayInsert }: MigrationScript,
+): Promise<readonly [ForeignKeysSetting, ForeignKeysSetting?]> {
   if (foreignKeys !== undefined) return [foreignKeys];
   if (format === 'plain' || format === 'Prisma') return ['on'];
   // The other tools leave foreign keys off by default. But running with foreign keys off requires checking the whole
@@ -146,10 +146,10 @@ function isForeignKeyError(error: unknown): boolean {
 
 /** Builds the migration's transaction as a single SQL string, so that the server can move a slow statement to another thread. */
 function buildTransaction(
-  recorder: Recorder,
+  recorder: MigrationRecorder,
   migration: Migration,
-  { statements }: FileScript,
-  keys: ForeignKeys,
+  { statements }: MigrationScript,
+  keys: ForeignKeysSetting,
   check: ReusedKeyCheck | undefined,
 ): string {
   const recordCondition = `name = ${quoteText(migration.name)}`;
@@ -166,7 +166,7 @@ function buildTransaction(
   );
   return [
     'BEGIN IMMEDIATE;',
-    recorder.claim(migration),
+    recorder.claimSql(migration),
     count('-'),
     check?.setupSql ?? '',
     ...body,
@@ -174,7 +174,7 @@ function buildTransaction(
     statements.some(({ head }) => head.includes('IGNORE_CHECK')) ? 'PRAGMA ignore_check_constraints=OFF;' : '',
     count('+'),
     check?.verifySql ?? '',
-    recorder.finish(migration),
+    recorder.finishSql(migration),
     'COMMIT',
   ].join('\n');
 }
@@ -197,7 +197,7 @@ function withoutRows(text: string, recordCondition: string): string {
 async function runWithQuoteFallback(
   context: ApplyContext,
   { name, format }: Migration,
-  keys: ForeignKeys,
+  keys: ForeignKeysSetting,
   sql: string,
 ): Promise<boolean> {
   try {
@@ -218,7 +218,7 @@ async function runWithQuoteFallback(
 /** Runs a transaction that first claims the migration, which makes retries safe. Returns false if the claim fails. */
 export async function commitWithRetries(
   { db, host, call }: ApplyContext,
-  keys: ForeignKeys,
+  keys: ForeignKeysSetting,
   sql: string,
 ): Promise<boolean> {
   for (;;) {

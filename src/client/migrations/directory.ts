@@ -35,24 +35,27 @@ export interface MigrationDirectory {
 
 type ClassifiedEntry = Migration | IgnoredEntry;
 
-const JOURNAL = 'meta/_journal.json';
+const DRIZZLE_JOURNAL_PATH = 'meta/_journal.json';
 const SQL_FILE = /\.sql$/i;
 const CODE_FILE = /(?<!_test|\.test|\.spec|\.d)\.(?:[cm]?[jt]s|go|py|rb|php|rs|java|kt|cs|exs|sh|fizz|xml|ya?ml)$/i;
 const FLYWAY_FILE = /^(?:[VBU]\d+(?:[._]\d+)*|R)__.*\.sql$|^V\d+(?:[._]\d+)*\.sql$/;
 const DOWN_WORD = /([._-])(?:down|undo|rollback|revert)(?=[._-]|$)/gi;
 /** Name endings that may mean a down migration, but are too common in ordinary names to justify skipping the file. */
-const AMBIGUOUS_DOWN = /(?:[a-z\d](?:Down|Undo|Rollback|Revert)|[Dd]owngrade|DOWNGRADE)(?:\.sql)?$/;
+const AMBIGUOUS_DOWN_SUFFIX = /(?:[a-z\d](?:Down|Undo|Rollback|Revert)|[Dd]owngrade|DOWNGRADE)(?:\.sql)?$/;
 const MAX_DEPTH = 8;
 
 /** Reads a migration directory. Rejects with DqliteError if it has no migrations or cannot be read. */
-export async function readDirectory(root: string): Promise<MigrationDirectory> {
+export async function readMigrationDirectory(root: string): Promise<MigrationDirectory> {
   const entries = await listEntries(root);
   const hasJournal = entries.some(
     ({ name, children }) => name === 'meta' && children?.some(child => child.endsWith('.json')),
   );
   const isNumbered = entries.some(({ name }) => /^\d.*\.sql$/i.test(name));
   const isFlyway = !isNumbered && entries.some(({ name }) => FLYWAY_FILE.test(name));
-  const found = await (hasJournal ? readJournal : isFlyway ? readFlyway : readNumbered)(root, entries);
+  const found = await (hasJournal ? readDrizzleMigrations : isFlyway ? readFlywayMigrations : readNumberedMigrations)(
+    root,
+    entries,
+  );
   const migrations = found.filter(item => 'sql' in item);
   const ignored = found.filter(item => 'reason' in item);
   if (migrations.every(({ isExternal }) => isExternal)) throw noMigrationsError(root, migrations[0], ignored);
@@ -90,7 +93,7 @@ function chooseComparator(migrations: readonly Migration[]): MigrationDirectory[
   return isAll('Prisma') || isAll('dbmate') ? compare : compareNumbered;
 }
 
-const ignore = ({ file }: DirEntry, reason: string, mayBeIntended = false): IgnoredEntry => ({
+const ignoredEntry = ({ file }: DirEntry, reason: string, mayBeIntended = false): IgnoredEntry => ({
   name: file,
   reason,
   mayBeIntended,
@@ -98,8 +101,9 @@ const ignore = ({ file }: DirEntry, reason: string, mayBeIntended = false): Igno
 
 /** Classifies an entry that is not part of the layout. */
 function classifyLeftover(entry: DirEntry, reason: string): IgnoredEntry {
-  if (entry.children?.some(name => SQL_FILE.test(name))) return ignore(entry, 'is a subdirectory with SQL files', true);
-  return SQL_FILE.test(entry.name) ? ignore(entry, reason, true) : ignore(entry, 'is not an SQL file');
+  if (entry.children?.some(name => SQL_FILE.test(name)))
+    return ignoredEntry(entry, 'is a subdirectory with SQL files', true);
+  return SQL_FILE.test(entry.name) ? ignoredEntry(entry, reason, true) : ignoredEntry(entry, 'is not an SQL file');
 }
 
 function codeMigration(entry: DirEntry, format: ToolFormat): Migration {
@@ -111,8 +115,8 @@ function codeMigration(entry: DirEntry, format: ToolFormat): Migration {
 
 // --- Drizzle 0.x --------------------------------------------------------------------------------------------------
 
-async function readJournal(root: string, entries: readonly DirEntry[]): Promise<ClassifiedEntry[]> {
-  const file = path.join(root, JOURNAL);
+async function readDrizzleMigrations(root: string, entries: readonly DirEntry[]): Promise<ClassifiedEntry[]> {
+  const file = path.join(root, DRIZZLE_JOURNAL_PATH);
   const migrations: Migration[] = [];
   for (const [tag, when] of await parseJournal(root)) {
     try {
@@ -124,12 +128,14 @@ async function readJournal(root: string, entries: readonly DirEntry[]): Promise<
   }
   const used = new Set(['meta', ...migrations.map(({ file }) => file)]);
   const rest = entries.filter(({ name }) => !used.has(name));
-  return [...migrations, ...rest.map(entry => classifyLeftover(entry, `is not listed in ${JOURNAL}`))];
+  return [...migrations, ...rest.map(entry => classifyLeftover(entry, `is not listed in ${DRIZZLE_JOURNAL_PATH}`))];
 }
 
 async function parseJournal(root: string): Promise<ReadonlyMap<string, number | undefined>> {
   try {
-    const { entries } = JSON.parse((await readText(root, JOURNAL)).text) as { entries?: Record<string, unknown>[] };
+    const { entries } = JSON.parse((await readText(root, DRIZZLE_JOURNAL_PATH)).text) as {
+      entries?: Record<string, unknown>[];
+    };
     if (!Array.isArray(entries)) throw new Error('the "entries" array is missing');
     const times = new Map<string, number | undefined>();
     for (const [i, { tag, when }] of entries.entries()) {
@@ -141,7 +147,7 @@ async function parseJournal(root: string): Promise<ReadonlyMap<string, number | 
     }
     return times;
   } catch (cause) {
-    const message = `cannot read Drizzle's journal ${path.join(root, JOURNAL)}: ${messageOf(cause)}`;
+    const message = `cannot read Drizzle's journal ${path.join(root, DRIZZLE_JOURNAL_PATH)}: ${messageOf(cause)}`;
     throw new DqliteError('CONFIGURATION', message, { cause });
   }
 }
@@ -157,12 +163,12 @@ function compareFlyway(a: string, b: string): number {
 }
 
 /** Reads a Flyway directory, including its subdirectories, as Flyway does. */
-async function readFlyway(root: string, entries: readonly DirEntry[], depth = 0): Promise<ClassifiedEntry[]> {
+async function readFlywayMigrations(root: string, entries: readonly DirEntry[], depth = 0): Promise<ClassifiedEntry[]> {
   const found: ClassifiedEntry[] = [];
   for (const entry of entries) {
     const { name, file, children } = entry;
     if (children !== undefined && depth < MAX_DEPTH) {
-      found.push(...(await readFlyway(root, await listEntries(root, file), depth + 1)));
+      found.push(...(await readFlywayMigrations(root, await listEntries(root, file), depth + 1)));
     } else if (/^(?:before|after)(?:Each)?Migrate(?:Applied|Statement)?(?:__.*)?\.sql$/.test(name)) {
       throw new DqliteError('CONFIGURATION', `${path.join(root, file)} is a Flyway callback, which is not supported`, {
         hint: 'move its SQL into a migration, or move the file out of the directory',
@@ -175,7 +181,7 @@ async function readFlyway(root: string, entries: readonly DirEntry[], depth = 0)
           : classifyLeftover(entry, 'does not have a Flyway file name, such as V1__users.sql'),
       );
     } else if (name.startsWith('U')) {
-      found.push(ignore(entry, 'is a down migration'));
+      found.push(ignoredEntry(entry, 'is a down migration'));
     } else {
       const hasSettings = entries.some(other => other.name === `${name}.conf`);
       const settings = hasSettings ? (await readText(root, `${file}.conf`)).text : '';
@@ -201,7 +207,7 @@ function checkFlywayFeatures(migration: Migration, settings: string): Migration 
 
 // --- Numbered files and directories -------------------------------------------------------------------------------
 
-async function readNumbered(root: string, entries: readonly DirEntry[]): Promise<ClassifiedEntry[]> {
+async function readNumberedMigrations(root: string, entries: readonly DirEntry[]): Promise<ClassifiedEntry[]> {
   const names = new Set(entries.map(({ name }) => name.toLowerCase()));
   const isDrizzle = entries.some(
     ({ children }) => children?.includes('migration.sql') && children.includes('snapshot.json'),
@@ -212,7 +218,7 @@ async function readNumbered(root: string, entries: readonly DirEntry[]): Promise
   const rest: DirEntry[] = [];
   for (const entry of entries) {
     if (entry.children === undefined && isDownMigration(entry.name.toLowerCase(), names)) {
-      found.push(ignore(entry, 'is a down migration'));
+      found.push(ignoredEntry(entry, 'is a down migration'));
       continue;
     }
     const migration = await (entry.children === undefined
@@ -228,7 +234,7 @@ async function readNumbered(root: string, entries: readonly DirEntry[]): Promise
     const hasSqlCounterpart = stems.has(entry.name.split('.', 1).join());
     found.push(
       hasSqlCounterpart && CODE_FILE.test(entry.name)
-        ? ignore(entry, 'is not an SQL file', true)
+        ? ignoredEntry(entry, 'is not an SQL file', true)
         : classifyUnrecognized(entry, isWrangler, migrations),
     );
   }
@@ -253,7 +259,7 @@ const downWords = (name: string): RegExpExecArray[] => [...name.matchAll(DOWN_WO
 
 /** Rejects a migration that may be a down file. For example, `1_rollback.sql` runs only if its SQL does not undo `1_create.sql`. */
 function checkAmbiguousDown(migration: Migration, all: readonly Migration[]): Migration {
-  const countOf = ({ name }: Migration): number => downWords(name).length + Number(AMBIGUOUS_DOWN.test(name));
+  const countOf = ({ name }: Migration): number => downWords(name).length + Number(AMBIGUOUS_DOWN_SUFFIX.test(name));
   const length = countOf(migration);
   if (migration.format !== 'plain' || length === 0) return migration;
   // In `1_2fa.sql`, the 2 belongs to the description.
@@ -306,11 +312,11 @@ function classifyUnrecognized(entry: DirEntry, isWrangler: boolean, migrations: 
   if (children === undefined)
     return CODE_FILE.test(name)
       ? codeMigration(entry, 'plain')
-      : ignore(entry, 'is not an SQL file', !/_test\.go$|\.map$/.test(name));
+      : ignoredEntry(entry, 'is not an SQL file', !/_test\.go$|\.map$/.test(name));
   if (!children.some(child => SQL_FILE.test(child) || CODE_FILE.test(child)))
-    return ignore(entry, 'has no SQL file', true);
+    return ignoredEntry(entry, 'has no SQL file', true);
   if (!mayBeMigration(entry, migrations))
-    return ignore(entry, 'is a subdirectory without migration.sql or up.sql', true);
+    return ignoredEntry(entry, 'is a subdirectory without migration.sql or up.sql', true);
   const reason = 'is a directory without migration.sql or up.sql';
   return externalMigration(entry, 'plain', { reason, hint: 'rename its SQL file, or move it out of the directory' });
 }

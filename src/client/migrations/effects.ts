@@ -20,7 +20,7 @@ const MODIFIERS: ReadonlySet<string> = new Set(
 );
 
 /** For each verb, the verbs whose effect it can reverse. */
-const REVERSES: Readonly<Record<string, readonly string[]>> = {
+const VERBS_REVERSED_BY: Readonly<Record<string, readonly string[]>> = {
   drop: ['create', 'alter', 'insert', 'update', 'delete', 'drop'],
   create: ['drop', 'alter'],
   alter: ['alter', 'drop'],
@@ -47,7 +47,7 @@ export function mayReverse(later: string, earlier: string): boolean {
   return effectsOf(later).some(({ verb, target }) =>
     done.some(
       effect =>
-        REVERSES[verb]?.includes(effect.verb) &&
+        VERBS_REVERSED_BY[verb]?.includes(effect.verb) &&
         (effect.target === target || (effect.verb === 'alter' && effect.rest.at(-1)?.name === target)),
     ),
   );

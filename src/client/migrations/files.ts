@@ -4,7 +4,7 @@ import { readdir, readFile, stat } from 'node:fs/promises';
 import path from 'node:path';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { decodeText } from '../../base/lib/user-text.ts';
-import { hexDigest, type ToolFormat, type Migration, type Rejection } from './migration.ts';
+import { hexDigest, type ToolFormat, type Migration, type MigrationRejection } from './migration.ts';
 import { splitSections } from './sections.ts';
 
 export interface DirEntry {
@@ -67,6 +67,10 @@ export async function readMigration(root: string, file: string, name: string, fo
 }
 
 /** Returns a migration that only another tool can run. */
-export function externalMigration({ name, file }: DirEntry, format: ToolFormat, rejection: Rejection): Migration {
+export function externalMigration(
+  { name, file }: DirEntry,
+  format: ToolFormat,
+  rejection: MigrationRejection,
+): Migration {
   return { name, file, format, text: '', bytes: new Uint8Array(), sql: '', checksum: '', rejection, isExternal: true };
 }

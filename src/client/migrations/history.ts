@@ -1,14 +1,20 @@
 /** Reads the applied migrations from dqlite-node's records and from the history tables of other tools. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import { fold, quoteText } from '../../base/sql/quote.ts';
-import type { Statements } from '../coordination/database.ts';
+import { foldCase, quoteText } from '../../base/sql/quote.ts';
+import type { StatementExecutor } from '../coordination/database.ts';
 import type { CallOptions } from '../types.ts';
-import { HISTORY_TABLE_NAME, UNSUPPORTED_HISTORY_TABLE_NAME, TOOLS, type ToolTable, type Tool } from './tools.ts';
+import {
+  HISTORY_TABLE_NAME,
+  UNSUPPORTED_HISTORY_TABLE_NAME,
+  TOOLS,
+  type ToolTable,
+  type MigrationTool,
+} from './tools.ts';
 
 export const RECORDS_TABLE = 'dqlite_migration';
 
-export interface ToolRow {
+export interface ToolHistoryRow {
   readonly key: string;
   /** `baseline`: every migration up to this version counts as applied. */
   readonly state: 'applied' | 'failed' | 'baseline';
@@ -17,9 +23,9 @@ export interface ToolRow {
 }
 
 export interface ToolHistory {
-  readonly tool: Tool;
+  readonly tool: MigrationTool;
   readonly table: ToolTable;
-  readonly rows: readonly ToolRow[];
+  readonly rows: readonly ToolHistoryRow[];
 }
 
 export interface AppliedHistory {
@@ -36,16 +42,16 @@ type QueryFunction = (sql: string) => PromiseLike<readonly (readonly unknown[])[
 
 /** Reads the history without changing the database. `ignored` lists the tables to skip, and may include `user_version`. */
 export async function readHistory(
-  db: Statements,
+  db: StatementExecutor,
   ignored: readonly string[],
   call: CallOptions,
 ): Promise<AppliedHistory> {
   const read: QueryFunction = sql => db.query(sql, [], { ...call, rows: 'array' });
-  const isIgnored = (name: string): boolean => ignored.some(other => fold(other) === fold(name));
+  const isIgnored = (name: string): boolean => ignored.some(other => foldCase(other) === foldCase(name));
   let records = await readRecords(read);
   for (;;) {
     const tables = (await read("SELECT name FROM sqlite_master WHERE type = 'table'")).map(([name]) => String(name));
-    const { tools, unknownSources: unknown } = await readTools(
+    const { tools, unknownSources: unknown } = await readToolHistories(
       read,
       tables.filter(name => name !== RECORDS_TABLE && !isIgnored(name)),
     );
@@ -68,7 +74,7 @@ async function readRecords(read: QueryFunction): Promise<Map<string, string>> {
   }
 }
 
-async function readTools(
+async function readToolHistories(
   read: QueryFunction,
   names: readonly string[],
 ): Promise<{ tools: ToolHistory[]; unknownSources: string[] }> {
@@ -85,8 +91,8 @@ async function readTools(
     if (tool !== undefined) {
       // Cast to text, so that the client's integer and date options have no effect.
       const texts = 'CAST(key AS TEXT), state, CAST(checksum AS TEXT), CAST(name AS TEXT)';
-      const values = await read(`SELECT ${texts} FROM (${tool.select(table)}) WHERE key IS NOT NULL`);
-      const rows = values.map(([key, state, checksum, name]) => ({ key, state, checksum, name }) as ToolRow);
+      const values = await read(`SELECT ${texts} FROM (${tool.selectSql(table)}) WHERE key IS NOT NULL`);
+      const rows = values.map(([key, state, checksum, name]) => ({ key, state, checksum, name }) as ToolHistoryRow);
       tools.push({ tool, table, rows });
     } else if (UNSUPPORTED_HISTORY_TABLE_NAME.test(name) || TOOLS.some(({ table }) => table === name)) {
       if ((await read(`SELECT 1 FROM ${table.id} LIMIT 1`)).length > 0) unknown.push(name);

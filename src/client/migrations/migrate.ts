@@ -1,16 +1,16 @@
 /** Applies each migration in a directory exactly once, even if many instances start at the same time. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { Statements } from '../coordination/database.ts';
-import { withTable } from '../coordination/helper-table.ts';
+import type { StatementExecutor } from '../coordination/database.ts';
+import { withHelperTable } from '../coordination/helper-table.ts';
 import type { ClientHost } from '../host.ts';
 import type { CallOptions } from '../types.ts';
 import { applyMigration, commitWithRetries, type ApplyContext } from './apply.ts';
-import { readDirectory, type MigrationDirectory } from './directory.ts';
+import { readMigrationDirectory, type MigrationDirectory } from './directory.ts';
 import { readHistory, RECORDS_TABLE } from './history.ts';
 import { compareVersions, flywayVersion, type Migration } from './migration.ts';
-import { isProblem, buildPlan, type MigrationStatus, type FileStep } from './plan.ts';
-import { RECORDS_DEFINITION, Recorder } from './records.ts';
+import { isProblem, buildPlan, type MigrationStatus, type MigrationStep } from './plan.ts';
+import { RECORDS_DEFINITION, MigrationRecorder } from './records.ts';
 
 export interface MigrationStatusOptions extends CallOptions {
   /** Other tools' history tables, or `user_version`, to ignore because they are unrelated to this directory. */
@@ -30,11 +30,14 @@ export interface MigrateOptions extends MigrationStatusOptions {
 
 /** Returns the state of each migration, and of every other entry of the directory. Writes nothing. */
 export async function migrationStatus(
-  db: Statements,
+  db: StatementExecutor,
   folder: string,
   { ignoreHistory = [], signal, timeoutMs }: MigrationStatusOptions = {},
 ): Promise<MigrationStatus[]> {
-  const { steps } = buildPlan(await readDirectory(folder), await readHistory(db, ignoreHistory, { signal, timeoutMs }));
+  const { steps } = buildPlan(
+    await readMigrationDirectory(folder),
+    await readHistory(db, ignoreHistory, { signal, timeoutMs }),
+  );
   return steps.map(({ name, state, migration, reason = migration?.warning, hint }) => ({
     name,
     state,
@@ -69,12 +72,13 @@ export async function migrate(
       if (migration!.warning !== undefined) warn(`the migration ${name} ${migration!.warning}`);
     const names = steps.map(({ name }) => name);
     if (dryRun || steps.length === 0) return [...applied, ...names];
-    await withTable({ exec: sql => db.exec(sql, [], call) }, RECORDS_TABLE, RECORDS_DEFINITION, async () =>
+    await withHelperTable({ exec: sql => db.exec(sql, [], call) }, RECORDS_TABLE, RECORDS_DEFINITION, async () =>
       db.query(`SELECT 1 FROM ${RECORDS_TABLE} LIMIT 1`, [], { ...call, rows: 'array' }),
     );
-    const recorder = new Recorder(plan, history.tables);
+    const recorder = new MigrationRecorder(plan, history.tables);
     if (baseline !== false) {
-      if (await commitWithRetries(context, 'on', `BEGIN IMMEDIATE; ${recorder.baseline(steps)} COMMIT`)) return names;
+      if (await commitWithRetries(context, 'on', `BEGIN IMMEDIATE; ${recorder.baselineSql(steps)} COMMIT`))
+        return names;
       continue;
     }
     let isCurrent = true;
@@ -90,22 +94,22 @@ export async function migrate(
   }
 }
 
-function throwStepError({ name, reason, hint }: FileStep): never {
+function throwStepError({ name, reason, hint }: MigrationStep): never {
   throw new DqliteError('CONFIGURATION', `the migration ${name} ${reason}`, { hint, committed: false });
 }
 
-function pendingSteps(steps: readonly FileStep[], done: ReadonlySet<Migration>): FileStep[] {
+function pendingSteps(steps: readonly MigrationStep[], done: ReadonlySet<Migration>): MigrationStep[] {
   const problem = steps.find(isProblem);
   if (problem !== undefined) throwStepError(problem);
   return steps.filter(({ state, migration }) => state === 'pending' && !done.has(migration!));
 }
 
 /** Returns the migrations that a baseline marks as applied. A baseline overrides every problem except those in `dqlite_migration`. */
-function baselineSteps(steps: readonly FileStep[], last: true | string): FileStep[] {
+function baselineSteps(steps: readonly MigrationStep[], last: true | string): MigrationStep[] {
   const problem = steps.find(step => isProblem(step) && (step.isRecorded || step.state === 'missing'));
   if (problem !== undefined) throwStepError(problem);
   const files = steps.filter(({ migration }) => migration !== undefined);
-  const end = last === true ? files.length - 1 : indexOf(files, last);
+  const end = last === true ? files.length - 1 : findStepIndex(files, last);
   const marked = files.slice(0, end + 1).filter(({ isRecorded, state }) => !isRecorded && state !== 'ignored');
   // Reject duplicate names, whose records would conflict on every retry. Sorting has made them adjacent.
   const second = marked.findIndex(({ name }, i) => name === marked[i - 1]?.name);
@@ -118,7 +122,7 @@ function baselineSteps(steps: readonly FileStep[], last: true | string): FileSte
   });
 }
 
-function indexOf(steps: readonly FileStep[], wanted: string): number {
+function findStepIndex(steps: readonly MigrationStep[], wanted: string): number {
   const isVersion = /^\d+(?:\.\d+)*$/.test(wanted);
   const matches = steps.filter(({ name, migration }) => {
     const version = flywayVersion(name) ?? /^\d+/.exec(name)?.[0];

@@ -16,7 +16,7 @@ export type ToolFormat =
   | 'sql-migrate'
   | 'sqlite'; // the npm package
 
-export interface Rejection {
+export interface MigrationRejection {
   /** Why the migration is rejected, worded to follow "the migration NAME" in an error message. */
   readonly reason: string;
   readonly hint?: string | undefined;
@@ -38,7 +38,7 @@ export interface Migration {
   /** Drizzle's timestamp, in milliseconds. */
   readonly timestampMs?: number | undefined;
   /** Why the migration cannot run. Relevant only while it is pending. */
-  readonly rejection?: Rejection | undefined;
+  readonly rejection?: MigrationRejection | undefined;
   /** Why the migration may not run as its author intended, worded to follow "the migration NAME" in a warning. */
   readonly warning?: string | undefined;
   /** Whether this is a non-SQL migration. Releases up to 0.3.0 skipped these. */

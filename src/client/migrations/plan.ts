@@ -44,7 +44,7 @@ export interface MigrationStatus {
   readonly hint?: string | undefined;
 }
 
-export interface FileStep extends MigrationStatus {
+export interface MigrationStep extends MigrationStatus {
   /** Undefined for records without a file, and for entries that are not migrations. */
   readonly migration?: Migration;
   /** Whether the migration is recorded in `dqlite_migration`. */
@@ -54,7 +54,7 @@ export interface FileStep extends MigrationStatus {
 }
 
 export interface MigrationPlan {
-  readonly steps: readonly FileStep[];
+  readonly steps: readonly MigrationStep[];
   /** The other tools' history tables, which must also record newly applied migrations. */
   readonly tools: readonly ToolHistory[];
 }
@@ -86,14 +86,14 @@ export function buildPlan(directory: MigrationDirectory, history: AppliedHistory
       ...steps.slice(1),
       ...withoutFile,
       ...related.flatMap(({ failed, table }) =>
-        failed.map((name): FileStep => ({
+        failed.map((name): MigrationStep => ({
           name,
           state: 'failed',
           reason: `is marked as failed in ${table.name}`,
           hint: FAILED_HINT,
         })),
       ),
-      ...ignored.map(({ name, reason, mayBeIntended }): FileStep => {
+      ...ignored.map(({ name, reason, mayBeIntended }): MigrationStep => {
         if (!history.records.has(name)) return { name, reason, state: mayBeIntended ? 'skipped' : 'ignored' };
         return {
           name,
@@ -113,8 +113,8 @@ export function buildPlan(directory: MigrationDirectory, history: AppliedHistory
 function recordedSteps(
   { migrations, ignored, compare, path }: MigrationDirectory,
   records: AppliedHistory['records'],
-): { own: Map<Migration, FileStep>; withoutFile: FileStep[] } {
-  const own = new Map<Migration, FileStep>();
+): { own: Map<Migration, MigrationStep>; withoutFile: MigrationStep[] } {
+  const own = new Map<Migration, MigrationStep>();
   const unmatched = new Map(records);
   for (const { name } of [...migrations, ...ignored]) unmatched.delete(name);
   for (const migration of migrations) {
@@ -140,7 +140,7 @@ function recordedSteps(
   const last = migrations.findLast(migration => !isRepeatable(migration) && !migration.isExternal)?.name;
   const withoutFile = [...unmatched]
     .sort(([a], [b]) => compare(a, b))
-    .flatMap(([name, checksum]): FileStep | [] => {
+    .flatMap(([name, checksum]): MigrationStep | [] => {
       if (checksum === '') return []; // a non-SQL migration that another tool has run
       // A newer migration is not an error, because the previous version of the application may restart during a rolling
       // upgrade.
@@ -150,7 +150,7 @@ function recordedSteps(
   return { own, withoutFile };
 }
 
-function stepFromToolHistory(migration: Migration, histories: readonly (ToolHistory & ToolMatches)[]): FileStep {
+function stepFromToolHistory(migration: Migration, histories: readonly (ToolHistory & ToolMatches)[]): MigrationStep {
   const { name } = migration;
   const findings = histories.flatMap(({ byMigration, table }) => {
     const finding = byMigration.get(migration);
@@ -161,7 +161,7 @@ function stepFromToolHistory(migration: Migration, histories: readonly (ToolHist
 }
 
 /** On a new database, Flyway's latest baseline (B) replaces all versions up to it. Otherwise baselines are ignored. */
-function withFlywayBaseline(steps: readonly FileStep[]): FileStep[] {
+function withFlywayBaseline(steps: readonly MigrationStep[]): MigrationStep[] {
   const isNew = steps.every(({ state }) => state === 'pending');
   const baseline = steps.findLastIndex(
     ({ migration, state }) => isFlywayBaseline(migration!) && (isNew || state === 'applied'),
@@ -184,7 +184,7 @@ function uniqueVersion(migration: Migration): string | undefined {
 }
 
 /** Validates all pending migrations before any of them runs. */
-function checkPending(steps: readonly FileStep[]): FileStep[] {
+function checkPending(steps: readonly MigrationStep[]): MigrationStep[] {
   const newest = steps.findLastIndex(({ state, migration }) => state === 'applied' && !isRepeatable(migration!));
   const newestRecorded = steps.findLastIndex(({ isRecorded }) => isRecorded);
   return steps.map((step, i) => {
@@ -211,7 +211,7 @@ function checkPending(steps: readonly FileStep[]): FileStep[] {
   });
 }
 
-function unexplainedHistoryStep(source: string, step: FileStep): FileStep {
+function unexplainedHistoryStep(source: string, step: MigrationStep): MigrationStep {
   const what =
     source === 'user_version'
       ? 'PRAGMA user_version is set'

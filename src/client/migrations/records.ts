@@ -3,7 +3,7 @@
 import { quoteText } from '../../base/sql/quote.ts';
 import { RECORDS_TABLE, type ToolHistory } from './history.ts';
 import { isRepeatable, type Migration } from './migration.ts';
-import type { MigrationPlan, FileStep } from './plan.ts';
+import type { MigrationPlan, MigrationStep } from './plan.ts';
 import { TOOLS } from './tools.ts';
 
 export const ORPHANS_MESSAGE = 'rows have lost the rows that they refer to';
@@ -13,7 +13,7 @@ export const RECORDS_DEFINITION: string = `CREATE TABLE IF NOT EXISTS ${RECORDS_
 type HistoryTarget = Pick<ToolHistory, 'tool' | 'table'>;
 
 /** Builds the statements that record the migrations of one plan. A new plan needs a new recorder. */
-export class Recorder {
+export class MigrationRecorder {
   readonly #targets: HistoryTarget[];
   /** Setup statements, which run only in the first transaction. */
   readonly #setupStatements: string[] = [];
@@ -35,14 +35,14 @@ export class Recorder {
       for (const { migration } of settled) this.#setupStatements.push(toolRecordSql(target, migration!));
     }
     // Copy other tools' records, so that their tables can be dropped. Skip the table that dqlite-node maintains.
-    const isCopied = ({ isRecorded, table }: FileStep): boolean =>
+    const isCopied = ({ isRecorded, table }: MigrationStep): boolean =>
       !isRecorded && table !== undefined && table !== tool?.table;
     for (const { migration } of settled.filter(isCopied))
       this.#setupStatements.push(recordSql(migration!, 'OR IGNORE'));
   }
 
   /** Returns the transaction's first statements. They violate a constraint if another instance or tool has applied the migration. */
-  claim(migration: Migration): string {
+  claimSql(migration: Migration): string {
     const { name, checksum } = migration;
     const outdated = `DELETE FROM ${RECORDS_TABLE} WHERE name = ${quoteText(name)} AND checksum <> '${checksum}';`;
     const conditions = this.#targets.map(target => isRecordedSql(target, migration));
@@ -55,7 +55,7 @@ export class Recorder {
   }
 
   /** Returns the closing statements of a migration's transaction. */
-  finish(migration: Migration): string {
+  finishSql(migration: Migration): string {
     const targets = this.#targets.filter(target => !touchesHistoryTable(migration, target));
     return targets.map(target => toolRecordSql(target, migration)).join('\n');
   }
@@ -67,7 +67,7 @@ export class Recorder {
   }
 
   /** Returns SQL that marks migrations as applied without running them. It fails if another instance has recorded one of them. */
-  baseline(steps: readonly FileStep[]): string {
+  baselineSql(steps: readonly MigrationStep[]): string {
     const own = steps.map(({ migration }) => recordSql(migration!, isRepeatable(migration!) ? 'OR REPLACE' : ''));
     const foreign = this.#targets.flatMap(target =>
       steps
@@ -86,7 +86,7 @@ const recordSql = ({ name, checksum }: Migration, onConflict: string): string =>
 
 function toolRecordSql({ tool, table }: HistoryTarget, migration: Migration): string {
   const key = tool.keyOf(migration);
-  return key === undefined ? '' : `${tool.record(table, migration, key)};`;
+  return key === undefined ? '' : `${tool.recordSql(table, migration, key)};`;
 }
 
 function isRecordedSql({ tool, table }: HistoryTarget, migration: Migration): string {
@@ -94,7 +94,7 @@ function isRecordedSql({ tool, table }: HistoryTarget, migration: Migration): st
   if (key === undefined) return '0';
   return (
     tool.isRecordedSql?.(table, migration, key) ??
-    `EXISTS (SELECT 1 FROM ${table.id} WHERE ${tool.key} = ${quoteText(key)})`
+    `EXISTS (SELECT 1 FROM ${table.id} WHERE ${tool.keyColumn} = ${quoteText(key)})`
   );
 }
 

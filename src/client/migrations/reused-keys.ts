@@ -5,12 +5,12 @@
  */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import { fold, quoteName, quoteText } from '../../base/sql/quote.ts';
+import { foldCase, quoteName, quoteText } from '../../base/sql/quote.ts';
 import { wordsOf } from '../../base/sql/words.ts';
-import type { Statements } from '../coordination/database.ts';
+import type { StatementExecutor } from '../coordination/database.ts';
 import type { CallOptions } from '../types.ts';
 import { effectsOf, type SqlEffect } from './effects.ts';
-import type { FileStatement } from './script.ts';
+import type { MigrationStatement } from './script.ts';
 
 /**
  * How the row that took a key relates to the row that had it, if the two differ:
@@ -29,7 +29,7 @@ interface ParentKey {
   readonly table: string;
   readonly columns: readonly string[];
   /** The other columns, by which rows are compared. */
-  readonly content: readonly string[];
+  readonly nonKeyColumns: readonly string[];
   readonly children: { readonly table: string; readonly columns: readonly string[] }[];
   /** Set if the migration rebuilds the parent table, in which case the rows of the replacement table are compared. */
   readonly replacement?: ReplacementTable;
@@ -37,7 +37,7 @@ interface ParentKey {
 
 interface ReplacementTable {
   /** The statement that creates the table, and its name at that time. Undefined if the table is not new or has no rowid. */
-  readonly created: { readonly statement: FileStatement; readonly name: string } | undefined;
+  readonly created: { readonly statement: MigrationStatement; readonly name: string } | undefined;
 }
 
 interface ForeignKey {
@@ -48,7 +48,7 @@ interface ForeignKey {
   readonly columns: readonly [name: string, primaryKeyPosition: number, defaultValue: string | null][];
 }
 
-const FOREIGN_KEYS = `SELECT json_object('child', c.name, 'parent', p.name,
+const SELECT_FOREIGN_KEYS = `SELECT json_object('child', c.name, 'parent', p.name,
     'pairs', json_group_array(json_array(k.seq, k."from", k."to")),
     'columns', json((SELECT json_group_array(json_array(name, pk, dflt_value)) FROM pragma_table_info(p.name))))
   FROM sqlite_master AS c, pragma_foreign_key_list(c.name) AS k, sqlite_master AS p
@@ -69,8 +69,8 @@ export class ReusedKeyCheck {
 
   /** Prepares the check for a migration's statements. Returns undefined if the schema has no foreign keys. */
   static async of(
-    db: Statements,
-    statements: readonly FileStatement[],
+    db: StatementExecutor,
+    statements: readonly MigrationStatement[],
     call: CallOptions,
   ): Promise<ReusedKeyCheck | undefined> {
     const effects = statements.flatMap(({ text }) => effectsOf(text));
@@ -79,7 +79,7 @@ export class ReusedKeyCheck {
       verb === 'alter' && rest[0]?.keyword === 'drop' ? rest.at(-1)!.name : [],
     );
     const keys = new Map<string, ParentKey>();
-    for (const [json] of await db.query(FOREIGN_KEYS, [], { ...call, rows: 'array' })) {
+    for (const [json] of await db.query(SELECT_FOREIGN_KEYS, [], { ...call, rows: 'array' })) {
       const foreignKey = JSON.parse(String(json)) as ForeignKey;
       const key = toParentKey(foreignKey, dropped);
       if (key === undefined) continue;
@@ -88,7 +88,7 @@ export class ReusedKeyCheck {
     }
     const replacements = findReplacementTables(statements);
     const rebuilt = [...keys.values()].flatMap(key => {
-      const replacement = replacements.get(fold(key.table));
+      const replacement = replacements.get(foldCase(key.table));
       return replacement === undefined ? [] : { ...key, replacement };
     });
     return keys.size === 0 ? undefined : new ReusedKeyCheck([...keys.values(), ...rebuilt], effects);
@@ -105,7 +105,7 @@ export class ReusedKeyCheck {
   }
 
   /** Returns the statements that must run right after this statement of the migration. */
-  statementsAfter(statement: FileStatement): string[] {
+  statementsAfter(statement: MigrationStatement): string[] {
     return this.#keys.flatMap(({ replacement }, n) =>
       replacement?.created?.statement === statement ? assignmentTriggersSql(replacement.created.name, n) : [],
     );
@@ -138,7 +138,7 @@ export class ReusedKeyCheck {
     const failIf = (condition: string): string =>
       `UPDATE ${STATE_TABLE} SET found = '${reuse} ${n}' WHERE ${exists(condition)};`;
     return children.flatMap(child => {
-      if (this.#changedTables.has(fold(child.table))) return reuse === 'chosen' ? failIf('reuse IS NOT NULL') : [];
+      if (this.#changedTables.has(foldCase(child.table))) return reuse === 'chosen' ? failIf('reuse IS NOT NULL') : [];
       const referenced = `SELECT ${child.columns.map(quoteName).join()} FROM ${quoteName(child.table)}`;
       return failIf(`reuse = '${reuse}' AND (${columns.map((_, i) => `k${i}`).join()}) IN (${referenced})`);
     });
@@ -150,13 +150,19 @@ function toParentKey({ child, parent, pairs, columns }: ForeignKey, dropped: rea
   const sorted = pairs.toSorted(([a], [b]) => a - b);
   const key = sorted.flatMap(
     ([seq, , to]) =>
-      columns.find(([name, position]) => (to === null ? position === seq + 1 : fold(name) === fold(to)))?.[0] ?? [],
+      columns.find(([name, position]) => (to === null ? position === seq + 1 : foldCase(name) === foldCase(to)))?.[0] ??
+      [],
   );
-  const content = columns.flatMap(([name, , value]) =>
-    key.includes(name) || dropped.includes(fold(name)) || isComputed(value) ? [] : name,
+  const nonKeyColumns = columns.flatMap(([name, , value]) =>
+    key.includes(name) || dropped.includes(foldCase(name)) || isComputed(value) ? [] : name,
   );
-  if (key.length < sorted.length || content.length === 0) return undefined;
-  return { table: parent, columns: key, content, children: [{ table: child, columns: sorted.map(pair => pair[1]) }] };
+  if (key.length < sorted.length || nonKeyColumns.length === 0) return undefined;
+  return {
+    table: parent,
+    columns: key,
+    nonKeyColumns,
+    children: [{ table: child, columns: sorted.map(pair => pair[1]) }],
+  };
 }
 
 /** Whether a column's default is computed, like the current time, so that it differs when the same row is inserted again. */
@@ -167,22 +173,22 @@ const joinColumns = (names: readonly string[], separator: string, text: (name: s
   names.map((name, i) => text(quoteName(name), i)).join(separator);
 
 /** Returns the statements that create a table with the parent's rows for which `condition` holds. */
-const formerRowsTableSql = ({ table, columns, content }: ParentKey, n: number, condition: string): string =>
+const formerRowsTableSql = ({ table, columns, nonKeyColumns }: ParentKey, n: number, condition: string): string =>
   `CREATE TABLE ${STATE_TABLE}_${n} AS SELECT NULL AS reuse, ${joinColumns(columns, ', ', (name, i) => `${name} AS k${i}`)},
-    ${joinColumns(content, ', ', (name, i) => `${name} AS c${i}`)} FROM ${quoteName(table)} WHERE ${condition};
+    ${joinColumns(nonKeyColumns, ', ', (name, i) => `${name} AS c${i}`)} FROM ${quoteName(table)} WHERE ${condition};
   CREATE INDEX ${STATE_TABLE}_${n}_key ON ${STATE_TABLE}_${n} (${joinColumns(columns, ', ', (_, i) => `k${i}`)});`;
 
 /** Returns triggers that compare new rows with the first row that lost each key. They use no child table, since it may be dropped. */
 function trackingTriggersSql(key: ParentKey, n: number): string {
-  const { table, columns, content } = key;
+  const { table, columns, nonKeyColumns } = key;
   const [parent, former] = [quoteName(table), `${STATE_TABLE}_${n}`];
   const hasKeyOf = (row: string): string => joinColumns(columns, ' AND ', (name, i) => `k${i} = ${row}.${name}`);
-  const keep = `INSERT INTO ${former} SELECT NULL, ${joinColumns([...columns, ...content], ', ', name => `OLD.${name}`)}
+  const keep = `INSERT INTO ${former} SELECT NULL, ${joinColumns([...columns, ...nonKeyColumns], ', ', name => `OLD.${name}`)}
     WHERE NOT EXISTS (SELECT 1 FROM ${former} WHERE ${hasKeyOf('OLD')});`;
   const compare = (isAssigned: string): string => `UPDATE ${former} SET reuse = CASE
-    WHEN ${joinColumns(content, ' AND ', (name, i) => `c${i} IS NEW.${name}`)} THEN NULL
+    WHEN ${joinColumns(nonKeyColumns, ' AND ', (name, i) => `c${i} IS NEW.${name}`)} THEN NULL
     WHEN NOT ${isAssigned} THEN 'chosen'
-    WHEN ${joinColumns(content, ' OR ', (name, i) => `c${i} = NEW.${name}`)} THEN 'ambiguous'
+    WHEN ${joinColumns(nonKeyColumns, ' OR ', (name, i) => `c${i} = NEW.${name}`)} THEN 'ambiguous'
     ELSE 'unrelated' END WHERE ${hasKeyOf('NEW')};`;
   // In a BEFORE trigger, a rowid that SQLite has yet to assign is -1.
   return `${formerRowsTableSql(key, n, '0')}
@@ -195,7 +201,7 @@ function trackingTriggersSql(key: ParentKey, n: number): string {
 }
 
 /** Returns the tables that take over the name of a dropped or renamed table, keyed by the case-folded name. */
-function findReplacementTables(statements: readonly FileStatement[]): Map<string, ReplacementTable> {
+function findReplacementTables(statements: readonly MigrationStatement[]): Map<string, ReplacementTable> {
   const tables = new Map<string, ReplacementTable>();
   const freed = new Set<string>();
   for (const statement of statements.filter(({ head }) => /^(?:CREATE|DROP|ALTER) TABLE\b/.test(head))) {
@@ -224,21 +230,21 @@ const assignmentTriggersSql = (table: string, n: number): string =>
  * Returns an expression that tests `condition` on the keys that are in both the old and the rebuilt table. A rebuild often
  * converts values, so a copied key counts as reused only if the two rows have no value in common.
  */
-function existsInReplacementSql({ table, columns, content }: ParentKey, n: number, condition: string): string {
+function existsInReplacementSql({ table, columns, nonKeyColumns }: ParentKey, n: number, condition: string): string {
   const info = `pragma_table_xinfo(${quoteText(table)})`;
   const has = (name: string, test = '1'): string =>
     `EXISTS (SELECT 1 FROM ${info} WHERE name = ${quoteText(name)} COLLATE NOCASE AND ${test})`;
   const hasKeyIndex = `EXISTS (SELECT 1 FROM pragma_index_list(${quoteText(table)}) WHERE origin = 'pk')`;
   const isAssigned = `f.reuse AND ${has(columns[0]!, 'pk')} AND NOT ${hasKeyIndex}`;
   // The unary plus converts a former value to the type of the new column.
-  const differs = `(${joinColumns(content, ' OR ', (name, i) => `n.${name} IS NOT +f.c${i} AND ${has(content[i]!)}`)})`;
+  const differs = `(${joinColumns(nonKeyColumns, ' OR ', (name, i) => `n.${name} IS NOT +f.c${i} AND ${has(nonKeyColumns[i]!)}`)})`;
   const pairs = `SELECT ${joinColumns(columns, ', ', (_, i) => `f.k${i}`)}, CASE
       WHEN ${isAssigned} AND ${differs} THEN 'rebuilt'
-      WHEN ${joinColumns(content, ' OR ', (name, i) => `n.${name} = +f.c${i}`)} THEN NULL
+      WHEN ${joinColumns(nonKeyColumns, ' OR ', (name, i) => `n.${name} = +f.c${i}`)} THEN NULL
       WHEN ${isAssigned} OR ${differs} THEN 'chosen' END AS reuse
     FROM ${quoteName(table)} AS n CROSS JOIN ${STATE_TABLE}_${n} AS f
     WHERE ${joinColumns(columns, ' AND ', (name, i) => `f.k${i} = +n.${name}`)}`;
   // The outer query supplies NULL for columns that the new table does not have.
-  const nulls = joinColumns([...columns, ...content], ', ', name => `NULL AS ${name}`);
+  const nulls = joinColumns([...columns, ...nonKeyColumns], ', ', name => `NULL AS ${name}`);
   return `(SELECT EXISTS (SELECT 1 FROM (${pairs}) WHERE ${condition}) FROM (SELECT ${nulls}) AS n)`;
 }

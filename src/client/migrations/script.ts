@@ -4,17 +4,17 @@ import { foreignKeysSetting, pragmaOf, type Pragma } from '../../base/sql/pragma
 import { foldUpper } from '../../base/sql/quote.ts';
 import { nextScanState, type ScanState } from '../../base/sql/statements.ts';
 import { tokenAt } from '../../base/sql/tokens.ts';
-import type { Rejection } from './migration.ts';
+import type { MigrationRejection } from './migration.ts';
 
-export interface FileStatement {
+export interface MigrationStatement {
   /** The statement's SQL, including the semicolon. */
   readonly text: string;
   /** The first few tokens in upper case, separated by spaces. */
   readonly head: string;
 }
 
-export interface FileScript {
-  readonly statements: readonly FileStatement[];
+export interface MigrationScript {
+  readonly statements: readonly MigrationStatement[];
   /** The setting that the script requests: `off` if any of its PRAGMAs turns foreign keys off. */
   readonly foreignKeys: 'on' | 'off' | undefined;
   /** Whether it may delete rows, which can trigger foreign key actions. */
@@ -25,7 +25,7 @@ export interface FileScript {
   readonly hasVacuum: boolean;
   /** The PRAGMAs that are left out. */
   readonly omittedPragmas: readonly string[];
-  readonly rejection: Rejection | undefined;
+  readonly rejection: MigrationRejection | undefined;
 }
 
 const HEAD_TOKENS = 8;
@@ -37,13 +37,13 @@ const VACUUM = /^VACUUM(?: MAIN)?$/;
 /** PRAGMAs that only return rows, even with an argument. */
 const READ_ONLY_PRAGMA = /_(?:check|x?info|list)$/;
 /** File-level settings, which the server rejects in a script. They affect neither the schema nor the data. */
-const FILE_SETTING =
+const FILE_LEVEL_PRAGMA =
   /^(?:journal_\w+|secure_delete|incremental_vacuum|analysis_limit|synchronous|busy_timeout|locking_mode|page_size|cache_size|mmap_size|temp_store|wal_\w+)$/;
 
 const isMainSchemaPragma = ({ schema = 'main' }: Pragma): boolean => schema === 'main';
 
 /** Whether a statement is left out of the transaction, because it has no effect there or `applyMigration` does its work. */
-function isLeftOut({ text, head }: FileStatement): boolean {
+function isOmittedFromTransaction({ text, head }: MigrationStatement): boolean {
   if (BEGIN.test(head) || COMMIT.test(head) || VACUUM.test(head)) return true;
   const pragma = pragmaOf(text);
   if (pragma === undefined) return false;
@@ -51,29 +51,29 @@ function isLeftOut({ text, head }: FileStatement): boolean {
   if (name === 'foreign_keys') return true;
   return (
     isMainSchemaPragma(pragma) &&
-    (READ_ONLY_PRAGMA.test(name) || FILE_SETTING.test(name) || (value === undefined && name !== 'optimize'))
+    (READ_ONLY_PRAGMA.test(name) || FILE_LEVEL_PRAGMA.test(name) || (value === undefined && name !== 'optimize'))
   );
 }
 
-export function parseScript(sql: string): FileScript {
+export function parseScript(sql: string): MigrationScript {
   const { all, isComplete, mayDelete } = splitScript(sql);
   const settings = all.flatMap(({ text }) => foreignKeysSetting(text) ?? []);
   const pragmas = all.flatMap(({ text }) => pragmaOf(text) ?? []).filter(isMainSchemaPragma);
   const runs = (verb: RegExp): boolean => all.some(({ text, head }) => !head.startsWith('CREATE') && verb.test(text));
   return {
-    statements: all.filter(statement => !isLeftOut(statement)),
+    statements: all.filter(statement => !isOmittedFromTransaction(statement)),
     foreignKeys: settings.includes(false) ? 'off' : settings.length > 0 ? 'on' : undefined,
     mayDelete,
     mayUpdate: runs(/\bUPDATE\b/i),
     mayInsert: runs(/\b(?:INSERT|REPLACE)\b/i),
     hasVacuum: all.some(({ head }) => VACUUM.test(head)),
-    omittedPragmas: pragmas.map(({ name }) => name).filter(name => FILE_SETTING.test(name)),
+    omittedPragmas: pragmas.map(({ name }) => name).filter(name => FILE_LEVEL_PRAGMA.test(name)),
     rejection: textRejection(sql, isComplete) ?? transactionControlRejection(all),
   };
 }
 
-function splitScript(sql: string): { all: FileStatement[]; isComplete: boolean; mayDelete: boolean } {
-  const all: FileStatement[] = [];
+function splitScript(sql: string): { all: MigrationStatement[]; isComplete: boolean; mayDelete: boolean } {
+  const all: MigrationStatement[] = [];
   let stage: ScanState = 'none';
   let head: string[] = [];
   let start = 0;
@@ -86,7 +86,7 @@ function splitScript(sql: string): { all: FileStatement[]; isComplete: boolean; 
   for (let position = 0; position < sql.length;) {
     const token = tokenAt(sql, position);
     position = token.end;
-    if (token.open !== undefined) return { all, isComplete: false, mayDelete };
+    if (token.missingDelimiter !== undefined) return { all, isComplete: false, mayDelete };
     if (token.kind === 'comment') {
       SEPARATOR.lastIndex = token.start;
       if (!SEPARATOR.test(sql)) continue;
@@ -111,7 +111,7 @@ function splitScript(sql: string): { all: FileStatement[]; isComplete: boolean; 
   return { all, isComplete: !isInTrigger(stage), mayDelete };
 }
 
-function textRejection(sql: string, isComplete: boolean): Rejection | undefined {
+function textRejection(sql: string, isComplete: boolean): MigrationRejection | undefined {
   if (sql.includes('\0'))
     return { reason: 'contains a NUL character', hint: 'the file may be corrupt, or it may mix UTF-8 and UTF-16' };
   return isComplete
@@ -125,7 +125,7 @@ const isInTrigger = (stage: ScanState): boolean => stage === 'trigger' || stage 
  * BEGIN and COMMIT must come in pairs. A file may also start with COMMIT and end with BEGIN, which sqlx migrations do
  * to escape the tool's transaction and turn foreign keys off.
  */
-function transactionControlRejection(statements: readonly FileStatement[]): Rejection | undefined {
+function transactionControlRejection(statements: readonly MigrationStatement[]): MigrationRejection | undefined {
   const hint = 'use BEGIN and COMMIT in pairs, or remove them: the migration and its record run in one transaction';
   if (statements.some(({ head }) => /^ROLLBACK\b(?!.* TO )/.test(head))) return { reason: 'contains a ROLLBACK', hint };
   const control = statements.flatMap(({ head }) => (BEGIN.test(head) ? 'BEGIN' : COMMIT.test(head) ? 'COMMIT' : []));

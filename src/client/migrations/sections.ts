@@ -3,13 +3,13 @@
 import { scanSql } from '../../base/sql/statements.ts';
 import { tokenAt, tokensOf } from '../../base/sql/tokens.ts';
 import { mayReverse } from './effects.ts';
-import type { ToolFormat, Rejection } from './migration.ts';
+import type { ToolFormat, MigrationRejection } from './migration.ts';
 
 export interface Sections {
   /** Undefined if the file has no markers. */
   readonly format: ToolFormat | undefined;
   readonly sql: string;
-  readonly rejection?: Rejection | undefined;
+  readonly rejection?: MigrationRejection | undefined;
   readonly warning?: string | undefined;
 }
 
@@ -33,12 +33,12 @@ const MARKERS: readonly Markers[] = [
 ];
 
 /** The npm package `sqlite` splits at the first comment that begins with "down". Only these forms are unambiguous. */
-const UP = /^--\s+up(?: migration)?$/i;
-const DOWN = /^--\s+down(?: migration)?$/i;
+const UP_MARKER = /^--\s+up(?: migration)?$/i;
+const DOWN_MARKER = /^--\s+down(?: migration)?$/i;
 const STARTS_WITH_DOWN = /^--\s+down\b/i;
 
 /** Markers of other tools (tern, MyBatis, Play) and homemade ones, with their punctuation removed. */
-const OTHER_DOWN =
+const OTHER_DOWN_MARKER =
   /^(?:(?:migrat(?:e|ion) )?(?:downs?|downgrade|undo|rollback|revert)(?: (?:migration|script|section))?|create above drop below)$/i;
 const DOWN_LABEL = /^--\W*(?:down\s*[:(]|(?:undo|rollback|revert)\s*:)/i;
 const UNDO_VERB = /^(?:DROP|DELETE|ALTER|UPDATE)$/i;
@@ -88,16 +88,17 @@ function splitAtToolMarkers(text: string, comments: readonly Comment[], { format
 }
 
 function splitWithoutToolMarkers(text: string, comments: readonly Comment[]): Sections {
-  const hasUp = comments.some(comment => UP.test(comment.text));
+  const hasUp = comments.some(comment => UP_MARKER.test(comment.text));
   const first = comments.find(comment => STARTS_WITH_DOWN.test(comment.text));
-  const downMarker = comments.find(comment => DOWN.test(comment.text));
+  const downMarker = comments.find(comment => DOWN_MARKER.test(comment.text));
   const cut = hasUp || downMarker !== undefined ? first : undefined;
   const sql = text.slice(0, cut?.start);
   const format = hasUp || cut !== undefined ? 'sqlite' : undefined;
-  const isUpBehindCut = cut !== undefined && comments.some(({ text, start }) => start > cut.start && UP.test(text));
+  const isUpBehindCut =
+    cut !== undefined && comments.some(({ text, start }) => start > cut.start && UP_MARKER.test(text));
   const others = findLikelyDownMarkers(sql, comments);
   const isDownSection = ({ text, start }: Comment): boolean =>
-    OTHER_DOWN.test(withoutPunctuation(text)) || mayReverse(sql.slice(start), sql.slice(0, start));
+    OTHER_DOWN_MARKER.test(withoutPunctuation(text)) || mayReverse(sql.slice(start), sql.slice(0, start));
   const ambiguousComment =
     isUpBehindCut || (downMarker !== undefined && cut !== downMarker) ? cut : others.find(isDownSection);
   if (ambiguousComment !== undefined) {
@@ -117,7 +118,7 @@ function splitWithoutToolMarkers(text: string, comments: readonly Comment[]): Se
 
 /** Whether the comment at which the file is cut may be ordinary prose instead of a down marker, with SQL after it. */
 function isCutAmbiguous(text: string, cut: Comment, hasUp: boolean): boolean {
-  const isMarker = DOWN.test(cut.text);
+  const isMarker = DOWN_MARKER.test(cut.text);
   if (isMarker && hasUp) return false;
   const { statements } = scanSql(text.slice(cut.end));
   return statements.some(({ verb }) => verb !== 'DROP' || !(isMarker || DOWN_LABEL.test(cut.text)));
@@ -130,7 +131,8 @@ function findLikelyDownMarkers(sql: string, comments: readonly Comment[]): Comme
   const hasLooseUp = comments.some(({ text }) => /^--\W*(?:\w+\W+)?up\b/i.test(text));
   return comments.filter(({ text, start }) => {
     const words = withoutPunctuation(text);
-    const isMarker = OTHER_DOWN.test(words) || DOWN_LABEL.test(text) || (hasLooseUp && /^(?:\w+ )?down\b/i.test(words));
+    const isMarker =
+      OTHER_DOWN_MARKER.test(words) || DOWN_LABEL.test(text) || (hasLooseUp && /^(?:\w+ )?down\b/i.test(words));
     if (!isMarker || !hasSql(sql.slice(0, start))) return false;
     const rest = sql.slice(start);
     const verbs = scanSql(rest).statements.map(({ verb }) => verb);
@@ -138,7 +140,7 @@ function findLikelyDownMarkers(sql: string, comments: readonly Comment[]): Comme
     const [next] = tokensOf(rest);
     const isDocumentation = /;\s*$/m.test(rest.slice(0, next?.start));
     // Accept any statement: if the up section drops or deletes, the down section may only create or insert.
-    if (!isDocumentation && hasLooseUp && OTHER_DOWN.test(words)) return verbs.length > 0;
+    if (!isDocumentation && hasLooseUp && OTHER_DOWN_MARKER.test(words)) return verbs.length > 0;
     return (isDocumentation ? verbs.slice(0, 1) : verbs).some(verb => UNDO_VERB.test(verb));
   });
 }

@@ -1,18 +1,18 @@
 /** Matches the rows of another tool's history table to the migrations in a directory. */
 
-import type { ToolRow, ToolHistory } from './history.ts';
+import type { ToolHistoryRow, ToolHistory } from './history.ts';
 import {
   compareVersions,
   hexDigest,
   isRepeatable,
   leadingNumber,
   type Migration,
-  type Rejection,
+  type MigrationRejection,
 } from './migration.ts';
 import { drizzle } from './tools.ts';
 
 /** A migration's state according to a history table. `skipped` means that the tool has not run it and never will. */
-export interface ToolMatch extends Rejection {
+export interface ToolMatch extends MigrationRejection {
   readonly state: 'applied' | 'skipped' | 'changed' | 'failed' | 'blocked';
 }
 
@@ -63,7 +63,7 @@ export function matchHistory(
 }
 
 type KeyExtractors = readonly [
-  ofRow: (row: ToolRow) => string | null,
+  ofRow: (row: ToolHistoryRow) => string | null,
   ofMigration: (migration: Migration) => string | undefined,
 ];
 
@@ -71,7 +71,7 @@ const toSeconds = (ms: string | number | undefined): string => String(Math.floor
 const fileHash = ({ bytes }: Migration): string => hexDigest('sha256', bytes);
 
 /** Ways to match Drizzle's rows. Only 1.0 records names, and `drizzle-kit up` renames migrations and truncates timestamps to seconds. */
-const DRIZZLE_KEYS: readonly KeyExtractors[] = [
+const DRIZZLE_KEY_EXTRACTORS: readonly KeyExtractors[] = [
   [({ name }) => name, ({ name }) => name],
   [
     ({ key, checksum }) => `${toSeconds(key)} ${checksum}`,
@@ -90,13 +90,13 @@ const normalizeKey = (key: string | undefined): string | undefined =>
   key !== undefined && /^[\d.]+$/.test(key) ? key.replaceAll(/\b0+(?=\d)|(?:\.0+)+$/g, '') : key;
 
 /** Pairs each migration with at most one row, and each row with at most one migration. */
-function pairRows({ tool, rows }: ToolHistory, migrations: readonly Migration[]): Map<Migration, ToolRow> {
+function pairRows({ tool, rows }: ToolHistory, migrations: readonly Migration[]): Map<Migration, ToolHistoryRow> {
   const byKey: KeyExtractors = [({ key }) => normalizeKey(key)!, migration => normalizeKey(tool.keyOf(migration))];
-  const matches = new Map<Migration, ToolRow>();
+  const matches = new Map<Migration, ToolHistoryRow>();
   // Prefer `applied` rows, because a migration that failed and then succeeded has a row in each state.
   const free = new Set((['applied', 'failed'] as const).flatMap(state => rows.filter(row => row.state === state)));
-  for (const [ofRow, ofMigration] of tool === drizzle ? DRIZZLE_KEYS : [byKey]) {
-    const candidates = new Map<string | null | undefined, ToolRow[]>();
+  for (const [ofRow, ofMigration] of tool === drizzle ? DRIZZLE_KEY_EXTRACTORS : [byKey]) {
+    const candidates = new Map<string | null | undefined, ToolHistoryRow[]>();
     for (const row of free) candidates.set(ofRow(row), [...(candidates.get(ofRow(row)) ?? []), row]);
     for (const migration of migrations) {
       const row =
@@ -116,7 +116,7 @@ export const isFlywayBaseline = ({ format, name }: Migration): boolean => format
 export const FAILED_HINT =
   'the migration may be partly applied. Either finish it manually and run --baseline --to with its name, or revert it manually and delete its row from the history table';
 
-function stateFromRow({ tool }: ToolHistory, migration: Migration, row: ToolRow): ToolMatch | undefined {
+function stateFromRow({ tool }: ToolHistory, migration: Migration, row: ToolHistoryRow): ToolMatch | undefined {
   if (row.state === 'failed') return { state: 'failed', reason: 'is marked as failed in TABLE', hint: FAILED_HINT };
   const { text, bytes, isExternal } = migration;
   const unix = text.replaceAll('\r\n', '\n');
@@ -140,12 +140,12 @@ function stateWithoutRow(
   { tool }: ToolHistory,
   migration: Migration,
   all: readonly Migration[],
-  foreign: readonly ToolRow[],
-  withoutFile: readonly ToolRow[],
+  foreign: readonly ToolHistoryRow[],
+  withoutFile: readonly ToolHistoryRow[],
 ): ToolMatch | undefined {
   const key = tool.keyOf(migration)!;
   if (isRepeatable(migration)) return undefined;
-  const isNotOlder = (row: ToolRow): boolean =>
+  const isNotOlder = (row: ToolHistoryRow): boolean =>
     leadingNumber(row.key) !== undefined && leadingNumber(key) !== undefined && compareVersions(row.key, key) >= 0;
   if (foreign.some(row => row.state === 'baseline' && isNotOlder(row)))
     return { state: 'applied', reason: 'is at or below the version recorded in TABLE' };

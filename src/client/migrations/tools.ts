@@ -19,24 +19,23 @@ export interface ToolTable {
   readonly columns: readonly string[];
 }
 
-export interface Tool {
+export interface MigrationTool {
   readonly name: string;
   /** The default table name. Most tools make it configurable, so the tool is identified by its columns instead. */
   readonly table: string;
   /** Matches the table's column names, sorted and separated by spaces. */
   readonly columns: RegExp;
   /** Selects `key`, `state` (applied, failed or baseline), `checksum` and `name`. */
-  select(table: ToolTable): string;
+  selectSql(table: ToolTable): string;
   /** Returns the key under which the tool records a migration; undefined if the tool would not run it. */
   keyOf(migration: Migration): string | undefined;
-  /** The name of the key column. */
-  readonly key: string;
+  readonly keyColumn: string;
   /** Computes a file's checksum. Set only for tools that verify checksums. */
   readonly checksum?: (text: string) => string;
   /** Whether the tool never runs this migration once a newer one is recorded. */
   readonly skipsOlder?: (migration: Migration) => boolean;
   /** Returns the statements that record a migration and clear any earlier failure. */
-  record(table: ToolTable, migration: Migration, key: string): string;
+  recordSql(table: ToolTable, migration: Migration, key: string): string;
   /** Returns a condition that tests whether a migration is recorded, if the presence of its key is not enough. */
   readonly isRecordedSql?: (table: ToolTable, migration: Migration, key: string) => string;
   /** If set, dqlite-node creates the table when it applies migrations in this format. */
@@ -59,17 +58,17 @@ const numberKeyFor =
   ({ name, file, format, isExternal }: Migration): string | undefined =>
     name === file && (formats.includes(format) || isExternal) ? leadingNumber(name)?.toString() : undefined;
 
-const prisma: Tool = {
+const prisma: MigrationTool = {
   name: 'Prisma',
   table: '_prisma_migrations',
   columns: /\bfinished_at .*migration_name rolled_back_at\b/,
-  key: 'migration_name',
-  select: table =>
+  keyColumn: 'migration_name',
+  selectSql: table =>
     selectSql(table, 'migration_name', { state: failedIfSql('finished_at IS NULL'), where: 'rolled_back_at IS NULL' }),
   keyOf: ({ name, file }) => (file.endsWith('/migration.sql') ? name : undefined),
   isRecordedSql: ({ id }, _, key) =>
     `EXISTS (SELECT 1 FROM ${id} WHERE migration_name = ${quoteText(key)} AND finished_at IS NOT NULL AND rolled_back_at IS NULL)`,
-  record: ({ id }, { bytes }, key) => `
+  recordSql: ({ id }, { bytes }, key) => `
     UPDATE ${id} SET rolled_back_at = unixepoch() * 1000 WHERE migration_name = ${quoteText(key)} AND finished_at IS NULL;
     INSERT INTO ${id} (id, checksum, finished_at, migration_name, started_at, applied_steps_count)
     VALUES (lower(hex(randomblob(16))), '${hexDigest('sha256', bytes)}', unixepoch() * 1000, ${quoteText(key)}, unixepoch() * 1000, 1)`,
@@ -84,18 +83,18 @@ const prisma: Tool = {
 /** Whether a migration is in the layout of Drizzle 0.x, which has a journal. Drizzle 1.0 has one directory per migration. */
 const hasJournal = ({ file }: Migration): boolean => !file.endsWith('/migration.sql');
 
-export const drizzle: Tool = {
+export const drizzle: MigrationTool = {
   name: 'Drizzle',
   table: '__drizzle_migrations',
   columns: /^(?:applied_at )?created_at hash id(?: name)?$/,
-  key: 'created_at',
-  select: table =>
+  keyColumn: 'created_at',
+  selectSql: table =>
     selectSql(table, 'created_at', { checksum: 'hash', name: table.columns.includes('name') ? 'name' : 'NULL' }),
   keyOf: ({ timestampMs }) => timestampMs?.toString(),
   skipsOlder: hasJournal,
   isRecordedSql: ({ id }, { bytes }, key) =>
     `EXISTS (SELECT 1 FROM ${id} WHERE created_at = ${key} AND hash = '${hexDigest('sha256', bytes)}')`,
-  record({ id, columns }, migration, key) {
+  recordSql({ id, columns }, migration, key) {
     const values = `'${hexDigest('sha256', migration.bytes)}', ${key}`;
     if (hasJournal(migration) || !columns.includes('name'))
       return `INSERT INTO ${id} (hash, created_at) VALUES (${values})`;
@@ -111,26 +110,26 @@ export const drizzle: Tool = {
   },
 };
 
-const dbmate: Tool = {
+const dbmate: MigrationTool = {
   name: 'dbmate',
   table: 'schema_migrations',
   columns: /^version$/,
-  key: 'version',
-  select: table => selectSql(table, 'version'),
+  keyColumn: 'version',
+  selectSql: table => selectSql(table, 'version'),
   keyOf: ({ name, format }) => (format === 'dbmate' ? /^\d+/.exec(name)?.[0] : undefined),
-  record: ({ id }, _, key) => `INSERT INTO ${id} (version) VALUES ('${key}')`,
+  recordSql: ({ id }, _, key) => `INSERT INTO ${id} (version) VALUES ('${key}')`,
 };
 
 /** The history table of golang-migrate has a single row, which holds the current version. */
-const golangMigrate: Tool = {
+const golangMigrate: MigrationTool = {
   name: 'golang-migrate',
   table: 'schema_migrations',
   columns: /^dirty version$/,
-  key: 'version',
-  select: ({ id }) => `SELECT version AS key, 'baseline' AS state, NULL AS checksum, NULL AS name FROM ${id}
+  keyColumn: 'version',
+  selectSql: ({ id }) => `SELECT version AS key, 'baseline' AS state, NULL AS checksum, NULL AS name FROM ${id}
     UNION ALL SELECT version, ${failedIfSql(isTrueSql('dirty'))}, NULL, NULL FROM ${id}`,
   keyOf: ({ name, format }) => (format === 'up/down' ? leadingNumber(name)?.toString() : undefined),
-  record: ({ id }, _, key) => `DELETE FROM ${id} WHERE version <= ${key};
+  recordSql: ({ id }, _, key) => `DELETE FROM ${id} WHERE version <= ${key};
     INSERT INTO ${id} (version, dirty) SELECT ${key}, 0 WHERE NOT EXISTS (SELECT 1 FROM ${id})`,
 };
 
@@ -138,41 +137,41 @@ const golangMigrate: Tool = {
 const gooseAppliedSql = (id: string): string =>
   `version_id > 0 AND ${isTrueSql('is_applied')} AND id IN (SELECT max(id) FROM ${id} GROUP BY version_id)`;
 
-const goose: Tool = {
+const goose: MigrationTool = {
   name: 'goose',
   table: 'goose_db_version',
   columns: /^id is_applied (?:tstamp )?version_id$/,
-  key: 'version_id',
-  select: table => selectSql(table, 'version_id', { where: gooseAppliedSql(table.id) }),
+  keyColumn: 'version_id',
+  selectSql: table => selectSql(table, 'version_id', { where: gooseAppliedSql(table.id) }),
   keyOf: numberKeyFor('goose'),
   isRecordedSql: ({ id }, _, key) =>
     `EXISTS (SELECT 1 FROM ${id} WHERE version_id = ${key} AND ${gooseAppliedSql(id)})`,
-  record: ({ id }, _, key) => `INSERT INTO ${id} (version_id, is_applied) VALUES (${key}, 1)`,
+  recordSql: ({ id }, _, key) => `INSERT INTO ${id} (version_id, is_applied) VALUES (${key}, 1)`,
 };
 
-const sqlMigrate: Tool = {
+const sqlMigrate: MigrationTool = {
   name: 'sql-migrate',
   table: 'gorp_migrations',
   columns: /^applied_at id$/,
-  key: 'id',
-  select: table => selectSql(table, 'id'),
+  keyColumn: 'id',
+  selectSql: table => selectSql(table, 'id'),
   keyOf: ({ name, format }) => (format === 'sql-migrate' ? name : undefined),
-  record: ({ id }, _, key) => `INSERT INTO ${id} (id, applied_at) VALUES (${quoteText(key)}, datetime())`,
+  recordSql: ({ id }, _, key) => `INSERT INTO ${id} (id, applied_at) VALUES (${quoteText(key)}, datetime())`,
 };
 
-const sqlx: Tool = {
+const sqlx: MigrationTool = {
   name: 'sqlx',
   table: '_sqlx_migrations',
   columns: /^checksum description execution_time installed_on success version$/,
-  key: 'version',
-  select: table =>
+  keyColumn: 'version',
+  selectSql: table =>
     selectSql(table, 'version', {
       state: failedIfSql(`NOT ${isTrueSql('success')}`),
       checksum: 'lower(hex(checksum))',
     }),
   keyOf: numberKeyFor('plain', 'up/down', 'sqlite'),
   checksum: text => hexDigest('sha384', text),
-  record({ id }, { name, bytes }, key) {
+  recordSql({ id }, { name, bytes }, key) {
     const description = name.replace(/^\d+_?|(?:\.up)?\.sql$/g, '').replaceAll('_', ' ');
     return `REPLACE INTO ${id} (version, description, success, checksum, execution_time)
       VALUES (${key}, ${quoteText(description)}, 1, x'${hexDigest('sha384', bytes)}', 0)`;
@@ -180,24 +179,24 @@ const sqlx: Tool = {
 };
 
 /** wrangler also applies the files that Drizzle generates. */
-const wrangler: Tool = {
+const wrangler: MigrationTool = {
   name: 'wrangler',
   table: 'd1_migrations',
   columns: /^applied_at id name$/,
-  key: 'name',
-  select: table => selectSql(table, 'name'),
+  keyColumn: 'name',
+  selectSql: table => selectSql(table, 'name'),
   keyOf: ({ file }) => file,
-  record: ({ id }, _, key) => `INSERT INTO ${id} (name, applied_at) VALUES (${quoteText(key)}, datetime())`,
+  recordSql: ({ id }, _, key) => `INSERT INTO ${id} (name, applied_at) VALUES (${quoteText(key)}, datetime())`,
 };
 
-const diesel: Tool = {
+const diesel: MigrationTool = {
   name: 'Diesel',
   table: '__diesel_schema_migrations',
   columns: /^run_on version$/,
-  key: 'version',
-  select: table => selectSql(table, 'version'),
+  keyColumn: 'version',
+  selectSql: table => selectSql(table, 'version'),
   keyOf: ({ name, format }) => (format === 'Diesel' ? dieselVersion(name) : undefined),
-  record: ({ id }, _, key) => `INSERT INTO ${id} (version) VALUES (${quoteText(key)})`,
+  recordSql: ({ id }, _, key) => `INSERT INTO ${id} (version) VALUES (${quoteText(key)})`,
 };
 
 const flywayDescription = (name: string): string => (/__(.*)\.\w+$/.exec(name)?.[1] ?? '').replaceAll('_', ' ');
@@ -210,12 +209,12 @@ const flywayCurrentRowSql = (
 ): string => `type NOT IN ('SCHEMA', 'DELETE') AND NOT (type LIKE 'UNDO%' AND ${isTrueSql('success')})
   AND installed_rank IN (SELECT max(installed_rank) FROM ${id} GROUP BY ${FLYWAY_KEY})`;
 
-const flyway: Tool = {
+const flyway: MigrationTool = {
   name: 'Flyway',
   table: 'flyway_schema_history',
   columns: /^checksum description execution_time installed_by installed_on installed_rank script success type version$/,
-  key: 'version',
-  select: table =>
+  keyColumn: 'version',
+  selectSql: table =>
     selectSql(table, FLYWAY_KEY, {
       state: `CASE WHEN NOT ${isTrueSql('success')} THEN 'failed' WHEN type LIKE '%BASELINE' THEN 'baseline' ELSE 'applied' END`,
       checksum: 'checksum',
@@ -227,7 +226,7 @@ const flyway: Tool = {
   checksum: flywayChecksum,
   isRecordedSql: ({ id }, { text }, key) => `EXISTS (SELECT 1 FROM ${id}
     WHERE ${FLYWAY_KEY} = ${quoteText(key)} AND checksum = ${flywayChecksum(text)} AND ${flywayCurrentRowSql(id)})`,
-  record({ id }, migration, key) {
+  recordSql({ id }, migration, key) {
     const { name, file, text } = migration;
     const version = isRepeatable(migration) ? 'NULL' : quoteText(key);
     return `DELETE FROM ${id} WHERE ${FLYWAY_KEY} = ${quoteText(key)} AND NOT ${isTrueSql('success')};
@@ -237,35 +236,35 @@ const flyway: Tool = {
   },
 };
 
-const postgrator: Tool = {
+const postgrator: MigrationTool = {
   name: 'Postgrator',
   table: 'schemaversion',
   columns: /^md5 name run_at version$/,
-  key: 'version',
-  select: table => selectSql(table, 'version', { checksum: "nullif(md5, 'undefined')", where: 'version > 0' }),
+  keyColumn: 'version',
+  selectSql: table => selectSql(table, 'version', { checksum: "nullif(md5, 'undefined')", where: 'version > 0' }),
   keyOf: numberKeyFor('Postgrator'),
   checksum: text => hexDigest('md5', text),
   skipsOlder: () => true,
-  record: ({ id }, { name, bytes }, key) => `INSERT INTO ${id} (version, name, md5, run_at)
+  recordSql: ({ id }, { name, bytes }, key) => `INSERT INTO ${id} (version, name, md5, run_at)
     VALUES (${key}, ${quoteText(name.split('.').slice(2, -1)[0] ?? '')}, '${hexDigest('md5', bytes)}', datetime())`,
 };
 
-const sqlite: Tool = {
+const sqlite: MigrationTool = {
   name: 'the npm package sqlite',
   table: 'migrations',
   columns: /^down id name up$/,
-  key: 'id',
-  select: table => selectSql(table, 'id'),
+  keyColumn: 'id',
+  selectSql: table => selectSql(table, 'id'),
   keyOf: numberKeyFor('sqlite', 'plain'),
   skipsOlder: () => true,
-  record({ id }, { name, text, sql }, key) {
+  recordSql({ id }, { name, text, sql }, key) {
     const down = text.slice(sql.length).replace(/^.*/, '');
     const values = [name.replace(/^\d+.|\.sql$/g, ''), sql.trim(), down.trim()].map(quoteText);
     return `INSERT INTO ${id} (id, name, up, down) VALUES (${key}, ${values.join(', ')})`;
   },
 };
 
-export const TOOLS: readonly Tool[] = [
+export const TOOLS: readonly MigrationTool[] = [
   prisma,
   drizzle,
   dbmate,

@@ -3,8 +3,7 @@
 export interface LimitedPool {
   /** The number of the pool's connections, including those being opened. */
   readonly size: number;
-  /** Whether the pool needs another connection. */
-  readonly wantsMore: boolean;
+  readonly needsConnection: boolean;
   grow(): void;
   /** Closes the pool's oldest idle connection. Returns false if there is none. */
   closeIdle(): boolean;
@@ -59,7 +58,7 @@ export class ConnectionLimit {
   /** Returns whether a pool must close a connection that a call has returned, because another pool needs it more. */
   isNeededElsewhere(pool: LimitedPool, hasWaiters: boolean): boolean {
     for (const other of this.#waitingPools) {
-      if (!other.wantsMore) this.#waitingPools.delete(other);
+      if (!other.needsConnection) this.#waitingPools.delete(other);
       else if (other !== pool) return !hasWaiters || other.size < pool.size;
     }
     return false;

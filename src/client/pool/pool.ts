@@ -1,27 +1,27 @@
 /** A client's connection pool. It opens connections on demand, lends them out, checks idle ones, and drops those to a former leader. */
 
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
-import { sleep, within } from '../../base/host/index.ts';
+import { sleep, waitAtMost } from '../../base/host/index.ts';
 import type { Timer } from '../../base/host/types.ts';
 import { assert } from '../../base/lib/assert.ts';
-import { delayOf } from '../../base/lib/backoff.ts';
+import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
-import type { Settings } from '../options.ts';
-import type { Plan } from '../plan/plan.ts';
-import type { Channels } from '../tracing/events.ts';
+import type { ClientSettings } from '../options.ts';
+import type { ParsedSql } from '../parsing/parsed-sql.ts';
+import type { DiagnosticsChannels } from '../tracing/events.ts';
 import type { CallTrace } from '../tracing/trace.ts';
-import { Traces } from '../tracing/traces.ts';
+import { CallTracer } from '../tracing/traces.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { WireConnection } from '../transport/connection.ts';
 import { withOutcome } from '../transport/failure.ts';
-import type { Finder } from '../transport/leader.ts';
+import type { ServerFinder } from '../transport/leader.ts';
 import type { ConnectionLimit, LimitedPool } from './connection-limit.ts';
 import { PooledSession, type PooledSessionOptions } from './pooled-session.ts';
 import { SharedSocket, type Connector } from './shared-socket.ts';
 import { ReadSharing } from './sharing.ts';
 
-type PoolSettings = Settings &
+type PoolSettings = ClientSettings &
   PooledSessionOptions & {
     /** `connector` and `limit` are set if the pools of many databases share their sockets and a connection limit. */
     readonly connector?: Connector | undefined;
@@ -59,16 +59,16 @@ const MEMBER_LIST_MAX_AGE_MS = 100;
 
 export class Pool implements LimitedPool {
   #settings: PoolSettings;
-  readonly #finder: Finder;
+  readonly #finder: ServerFinder;
   readonly #connector: Connector;
-  readonly #channels: Channels;
+  readonly #diagnostics: DiagnosticsChannels;
   /** Traces all calls on these connections. */
-  readonly traces: Traces;
+  readonly tracer: CallTracer;
   readonly #sessions = new Set<PooledSession>();
   /** A stack: the most recently used connection is reused first. */
   #idle: PooledSession[] = [];
-  #parked: PooledSession | undefined = undefined;
-  readonly #sharing: ReadSharing;
+  #parkedSession: PooledSession | undefined = undefined;
+  readonly #readSharing: ReadSharing;
   readonly #waiters = new Queue<Waiter>();
   #lastSequence = 0;
   #openingCount = 0;
@@ -78,20 +78,20 @@ export class Pool implements LimitedPool {
   #phase: 'open' | 'draining' | 'closed' = 'open';
   #closing: Promise<void> | undefined = undefined;
   #onDrained: (() => void) | undefined = undefined;
-  #checkTimer: Timer | undefined = undefined;
+  #healthCheckTimer: Timer | undefined = undefined;
   /** Unresponsive servers for which the pool is looking for a replacement leader. */
   readonly #unresponsiveServers = new Set<string>();
   /** Why the last attempt to open a connection failed; undefined if it succeeded. */
   #lastOpenError: unknown = undefined;
 
-  constructor(settings: PoolSettings, finder: Finder, channels: Channels) {
+  constructor(settings: PoolSettings, finder: ServerFinder, diagnostics: DiagnosticsChannels) {
     this.#settings = settings;
-    this.#sharing = new ReadSharing(settings.host.clock);
+    this.#readSharing = new ReadSharing(settings.host.clock);
     this.#finder = finder;
     const multiplexes = settings.multiplex && settings.maxConnections > 1;
     this.#connector = settings.connector ?? (multiplexes ? new SharedSocket(finder, settings.host) : finder);
-    this.#channels = channels;
-    this.traces = new Traces(settings.database, () => finder.leader);
+    this.#diagnostics = diagnostics;
+    this.tracer = new CallTracer(settings.database, () => finder.leader);
   }
 
   get state(): PoolState {
@@ -106,7 +106,7 @@ export class Pool implements LimitedPool {
   /** Runs a call. `close` waits for it. Rejects with DqliteError CLOSED once `close` was called. */
   async run<T>(call: () => Promise<T>): Promise<T> {
     if (this.#phase !== 'open') throw closedError();
-    this.#settings.singleCaller?.begin(this.#activeCalls);
+    this.#settings.singleCaller?.recordCallStart(this.#activeCalls);
     this.#activeCalls++;
     try {
       return await call();
@@ -123,10 +123,10 @@ export class Pool implements LimitedPool {
   /** Takes a connection that fast reads may share. Returns undefined if there is none, or if other calls are already waiting. */
   takeShared(): PooledSession | undefined {
     if (this.#waiters.length > 0) return undefined;
-    const shared = this.#sharing.join(({ isBroken, connection }) => !isBroken && this.#finder.isLeader(connection));
+    const shared = this.#readSharing.join(({ isBroken, connection }) => !isBroken && this.#finder.isLeader(connection));
     if (shared !== undefined || this.#idle.at(-1)?.canShareReads !== true) return shared;
     const session = this.#idle.pop()!;
-    this.#sharing.begin(session);
+    this.#readSharing.startSharing(session);
     return session;
   }
 
@@ -195,7 +195,7 @@ export class Pool implements LimitedPool {
   get hasConnectionState(): boolean {
     if (this.#settings.maxConnections > 1) return false;
     const [session] = this.#sessions;
-    return session?.hasState === true || this.#settings.temporaryObjects?.hasAny === true;
+    return session?.hasConnectionState === true || this.#settings.temporaryObjects?.hasAny === true;
   }
 
   /**
@@ -206,10 +206,14 @@ export class Pool implements LimitedPool {
   release(session: PooledSession, error?: unknown): void {
     assert(this.#sessions.has(session), 'a session belongs to its pool');
     if (isLeaderLoss(error)) this.#onLeaderLost(session.connection);
-    if (this.#sharing.leave(session)) return;
+    if (this.#readSharing.leave(session)) return;
     if (session.isBroken || !this.#finder.isLeader(session.connection)) return this.discard(session);
     if (!session.isIdle) return void session.rollback().then(() => this.release(session));
-    if (session.temporary.length > 0 && this.#settings.maxConnections > 1 && !this.#holdsTemporaryObjects(session)) {
+    if (
+      session.createdTempObjects.length > 0 &&
+      this.#settings.maxConnections > 1 &&
+      !this.#holdsTemporaryObjects(session)
+    ) {
       return this.#park(session);
     }
     const { host, checkIntervalMs, limit } = this.#settings;
@@ -217,14 +221,14 @@ export class Pool implements LimitedPool {
     if (isRetired || limit?.isNeededElsewhere(this, this.#waiters.length > 0) === true) return this.discard(session);
     session.lastUsedMs = host.clock.monotonicMs();
     this.#finder.refreshMembers(session.connection, checkIntervalMs);
-    this.#offer(session);
+    this.#makeAvailable(session);
   }
 
   /** Sets aside a connection with temporary tables, in case a later call needs them. Only the latest such connection stays open. */
   #park(session: PooledSession): void {
     if (this.#phase !== 'open') return this.discard(session);
-    this.#parked?.close();
-    this.#parked = session;
+    this.#parkedSession?.close();
+    this.#parkedSession = session;
     session.lastUsedMs = this.#settings.host.clock.monotonicMs();
     this.#sessions.delete(session);
     this.#settings.limit?.release(this);
@@ -233,12 +237,12 @@ export class Pool implements LimitedPool {
 
   /** If the failed statement needs the connection that was set aside, puts it back in the pool and returns true. */
   tryUnpark(error: unknown): boolean {
-    const parked = this.#parked;
+    const parked = this.#parkedSession;
     if (parked?.isBroken !== false || this.#settings.singleCaller?.tryAdopt(parked, error) !== true) return false;
-    this.#parked = undefined;
+    this.#parkedSession = undefined;
     this.#sessions.add(parked);
     this.#settings.limit?.add();
-    this.#offer(parked);
+    this.#makeAvailable(parked);
     return true;
   }
 
@@ -248,14 +252,14 @@ export class Pool implements LimitedPool {
     this.grow();
   }
 
-  #offer(session: PooledSession): void {
+  #makeAvailable(session: PooledSession): void {
     const { limit } = this.#settings;
     const waiter = this.#waiters.shift();
     if (waiter !== undefined) {
       const isShared = waiter.canShare && session.canShareReads;
-      if (isShared) this.#sharing.begin(session);
+      if (isShared) this.#readSharing.startSharing(session);
       waiter.resolve(session);
-      while (isShared && this.#waiters.peek()?.canShare === true && this.#sharing.join(() => true) !== undefined) {
+      while (isShared && this.#waiters.peek()?.canShare === true && this.#readSharing.join(() => true) !== undefined) {
         this.#waiters.shift()!.resolve(session);
       }
     } else if (this.#phase !== 'open' || limit?.isNeededElsewhere(this, false) === true) {
@@ -275,7 +279,7 @@ export class Pool implements LimitedPool {
 
   /** Whether the connection has temporary tables that later calls use. The pool lends it out first, and never closes it as idle. */
   #holdsTemporaryObjects(session: PooledSession | undefined): boolean {
-    return session !== undefined && this.#settings.singleCaller?.isHome(session) === true;
+    return session !== undefined && this.#settings.singleCaller?.holdsTempObjects(session) === true;
   }
 
   /** Closes the idle connections that have no state, and sets `minConnections` to 0. */
@@ -299,7 +303,7 @@ export class Pool implements LimitedPool {
   }
 
   /** Frees the plan's prepared statement on every connection. */
-  finalize(plan: Plan): void {
+  finalize(plan: ParsedSql): void {
     for (const session of this.#sessions) session.finalize(plan);
   }
 
@@ -316,7 +320,7 @@ export class Pool implements LimitedPool {
     return this.#sessions.size + this.#openingCount;
   }
 
-  get wantsMore(): boolean {
+  get needsConnection(): boolean {
     const { minConnections, maxConnections } = this.#settings;
     const isWanted =
       this.#openingCount < this.#waiters.length || (this.#phase === 'open' && this.size < minConnections);
@@ -324,7 +328,7 @@ export class Pool implements LimitedPool {
   }
 
   grow(): void {
-    while (this.wantsMore && this.#settings.limit?.tryReserve(this) !== false) void this.#open();
+    while (this.needsConnection && this.#settings.limit?.tryReserve(this) !== false) void this.#open();
   }
 
   /** Opens one connection. Retries as long as calls are waiting. Never rejects. */
@@ -334,15 +338,15 @@ export class Pool implements LimitedPool {
     for (let attempt = 0; ; attempt++) {
       const sequence = this.#lastSequence;
       try {
-        const session = await this.traces.connect(trace => this.#openOnce(trace));
+        const session = await this.tracer.connect(trace => this.#openOnce(trace));
         this.#openingCount--;
         this.#lastOpenError = undefined;
         this.#sessions.add(session);
         session.connection.onBroken = () => this.#onBroken(session);
         session.lastUsedMs = host.clock.monotonicMs();
         if (session.isBroken) this.discard(session);
-        else this.#offer(session);
-        this.#startChecking();
+        else this.#makeAvailable(session);
+        this.#startHealthChecks();
         return;
       } catch (error) {
         this.#lastOpenError = error;
@@ -354,12 +358,12 @@ export class Pool implements LimitedPool {
       }
       if (this.#waiters.length < this.#openingCount) break;
       // Add jitter, so that clients do not all retry at once.
-      await sleep(host.clock, delayOf(BACKOFF, attempt) * (0.75 + host.random.uint32() / 2 ** 33), true);
+      await sleep(host.clock, backoffDelayMs(BACKOFF, attempt) * (0.75 + host.random.uint32() / 2 ** 33), true);
       if (this.#waiters.length < this.#openingCount) break;
     }
     this.#openingCount--;
     this.#settings.limit?.release(this);
-    this.#startChecking();
+    this.#startHealthChecks();
   }
 
   async #openOnce(trace: CallTrace | undefined): Promise<PooledSession> {
@@ -381,7 +385,7 @@ export class Pool implements LimitedPool {
   }
 
   #publishConnectEvent(server: string | undefined, startMs: number, error: unknown): void {
-    const { connect } = this.#channels;
+    const { connect } = this.#diagnostics;
     if (!connect.hasSubscribers) return;
     const { host, database } = this.#settings;
     const durationMs = host.clock.monotonicMs() - startMs;
@@ -399,15 +403,15 @@ export class Pool implements LimitedPool {
   }
 
   /** Starts the health checks. They run twice per interval, because a call counts as silent after two checks without a response. */
-  #startChecking(isSecondHalf = false): void {
-    if (this.#checkTimer !== undefined || this.#phase !== 'open') return;
+  #startHealthChecks(isSecondHalf = false): void {
+    if (this.#healthCheckTimer !== undefined || this.#phase !== 'open') return;
     const { host, checkIntervalMs } = this.#settings;
-    this.#checkTimer = host.clock.setTimer(checkIntervalMs / 2, () => {
-      this.#checkTimer = undefined;
+    this.#healthCheckTimer = host.clock.setTimer(checkIntervalMs / 2, () => {
+      this.#healthCheckTimer = undefined;
       this.#checkSilentConnections();
       if (isSecondHalf) this.#checkIdleConnections();
-      const hasConnections = this.#sessions.size > 0 || this.#parked?.isBroken === false;
-      if (hasConnections || this.#settings.minConnections > 0) this.#startChecking(!isSecondHalf);
+      const hasConnections = this.#sessions.size > 0 || this.#parkedSession?.isBroken === false;
+      if (hasConnections || this.#settings.minConnections > 0) this.#startHealthChecks(!isSecondHalf);
     });
   }
 
@@ -415,7 +419,8 @@ export class Pool implements LimitedPool {
   #checkIdleConnections(): void {
     const { host, idleTimeoutMs, minConnections, checkIntervalMs } = this.#settings;
     const nowMs = host.clock.monotonicMs();
-    if (this.#parked !== undefined && nowMs - this.#parked.lastUsedMs >= idleTimeoutMs) this.#parked.close();
+    if (this.#parkedSession !== undefined && nowMs - this.#parkedSession.lastUsedMs >= idleTimeoutMs)
+      this.#parkedSession.close();
     for (const session of [...this.#idle]) {
       const idleMs = nowMs - session.lastUsedMs;
       if (idleMs >= idleTimeoutMs && this.#sessions.size > minConnections && !this.#holdsTemporaryObjects(session)) {
@@ -510,12 +515,12 @@ export class Pool implements LimitedPool {
 
   async #close(timeoutMs: number): Promise<void> {
     this.#phase = 'draining';
-    this.#checkTimer?.cancel();
-    this.#parked?.close();
+    this.#healthCheckTimer?.cancel();
+    this.#parkedSession?.close();
     for (const session of this.#idle.splice(0)) this.#remove(session);
     const drained = new Promise<void>(resolve => (this.#onDrained = resolve));
     this.#notifyIfDrained();
-    await within(this.#settings.host.clock, timeoutMs, drained);
+    await waitAtMost(this.#settings.host.clock, timeoutMs, drained);
     this.#phase = 'closed';
     for (const waiter of this.#waiters.drain()) waiter.reject(closedError());
     for (const session of this.#sessions) session.close();

@@ -2,20 +2,20 @@
 
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { DirectReads } from '../local/direct-reads.ts';
-import type { ConnectionUse } from '../plan/connection-state.ts';
-import type { BoundSql, Plan } from '../plan/plan.ts';
-import type { Collected } from '../transport/call.ts';
+import type { ConnectionStateUse } from '../parsing/connection-state.ts';
+import type { BoundSql, ParsedSql } from '../parsing/parsed-sql.ts';
+import type { CollectingCall } from '../transport/call.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { WireConnection } from '../transport/connection.ts';
 import type { RowStream } from '../transport/row-stream.ts';
 import { LeaderSession, type SessionConfig } from '../transport/session.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
-import type { SingleCaller } from './single-caller.ts';
+import type { SingleCallerGuard } from './single-caller.ts';
 import type { TemporaryObjects } from './temporary-objects.ts';
 
 export interface PooledSessionOptions extends SessionConfig {
   /** Set if the pool can have several connections. */
-  readonly singleCaller?: SingleCaller | undefined;
+  readonly singleCaller?: SingleCallerGuard | undefined;
   readonly temporaryObjects?: TemporaryObjects;
   /** Runs short reads in this thread. */
   readonly directReads?: DirectReads | undefined;
@@ -26,14 +26,14 @@ const MAX_TEMPORARY_OBJECTS = 100;
 export class PooledSession extends LeaderSession {
   readonly #options: PooledSessionOptions;
   /** Whether a statement with `altersConnection` in its plan has run since a caller reserved this connection. */
-  isAltered = false;
+  hasAlteredState = false;
   isReserved = false;
   /** The temporary objects that this session's statements may have created, up to the latest `MAX_TEMPORARY_OBJECTS`. */
-  temporary: ConnectionUse['created'] = [];
+  createdTempObjects: ConnectionStateUse['created'] = [];
   /** Whether this session replaces a connection lost in a failover, so that lost temporary objects must be reported. */
-  isResumed = false;
+  replacesLostConnection = false;
   /** Whether the session may have temporary tables or settings that change what a read returns. */
-  hasState = false;
+  hasConnectionState = false;
   /** The number of fast reads sharing this session, or 0 if it is not shared. */
   sharedCallCount = 0;
   /** When this session was last returned to the pool. */
@@ -54,7 +54,7 @@ export class PooledSession extends LeaderSession {
     return this.sharedCallCount > 0;
   }
 
-  override execute(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
+  override execute(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<CollectingCall> {
     if (this.#options.temporaryObjects?.needsTracking(this, bound.plan) !== true)
       return this.#execute(bound, format, cancellation);
     return this.#sendTracked(
@@ -85,7 +85,7 @@ export class PooledSession extends LeaderSession {
     send: (bound: BoundSql) => Promise<T>,
     watch: (result: T, end: (isSuccess: boolean) => void) => void,
   ): Promise<T> {
-    const { plan, end } = this.#options.temporaryObjects!.begin(this, bound.plan);
+    const { plan, end } = this.#options.temporaryObjects!.trackStatement(this, bound.plan);
     try {
       const result = await send({ ...bound, plan });
       watch(result, end);
@@ -96,13 +96,17 @@ export class PooledSession extends LeaderSession {
     }
   }
 
-  #execute(bound: BoundSql, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
+  #execute(bound: BoundSql, format: RowFormat, cancellation: Cancellation | undefined): Promise<CollectingCall> {
     this.#recordEffects(bound.plan);
     if (this.#options.directReads === undefined) return super.execute(bound, format, cancellation);
     return this.#readInThread(bound, format, cancellation);
   }
 
-  async #readInThread(bound: BoundSql, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
+  async #readInThread(
+    bound: BoundSql,
+    format: RowFormat,
+    cancellation: Cancellation | undefined,
+  ): Promise<CollectingCall> {
     const directReads = this.#options.directReads!;
     const pause = directReads.yieldIfDue();
     if (pause !== undefined) await pause;
@@ -113,12 +117,12 @@ export class PooledSession extends LeaderSession {
     throw this.errorOf(bound.plan, end, cancellation);
   }
 
-  #recordEffects(plan: Plan): void {
+  #recordEffects(plan: ParsedSql): void {
     this.#options.singleCaller?.recordStatement(this, plan);
     if (!plan.altersConnection) return;
-    this.isAltered = true;
-    const { created, hazard } = plan.connectionUse;
-    this.temporary = [...this.temporary, ...created].slice(-MAX_TEMPORARY_OBJECTS);
-    this.hasState ||= created.length > 0 || hazard?.state === 'setting';
+    this.hasAlteredState = true;
+    const { created, hazard } = plan.stateUse;
+    this.createdTempObjects = [...this.createdTempObjects, ...created].slice(-MAX_TEMPORARY_OBJECTS);
+    this.hasConnectionState ||= created.length > 0 || hazard?.state === 'setting';
   }
 }

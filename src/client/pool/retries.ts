@@ -2,19 +2,19 @@
 
 import { sleep } from '../../base/host/index.ts';
 import type { Clock } from '../../base/host/types.ts';
-import { delayOf } from '../../base/lib/backoff.ts';
+import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { ClientHost } from '../host.ts';
 import type { LocalReplica } from '../local/local-replica.ts';
-import type { Settings } from '../options.ts';
-import type { Plan } from '../plan/plan.ts';
-import type { Channels } from '../tracing/events.ts';
+import type { ClientSettings } from '../options.ts';
+import type { ParsedSql } from '../parsing/parsed-sql.ts';
+import type { DiagnosticsChannels } from '../tracing/events.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { isBusy, canRetryOnAnotherServer, notSentError, RetryElsewhere } from '../transport/failure.ts';
 import type { Pool } from './pool.ts';
 import type { PooledSession } from './pooled-session.ts';
 
-/** The backoff between retries. `pause` adds jitter. */
+/** The backoff between retries. `backOff` adds jitter. */
 const BACKOFF = { firstMs: 2, maxMs: 200 };
 /** A follower responds immediately, so a "not leader" response slower than this suggests that the statement caused a failover. */
 const SLOW_REJECTION_MS = 250;
@@ -48,26 +48,32 @@ export class WaitBudget {
   }
 }
 
-type Work<T> = (session: PooledSession, pool: Pool) => Promise<T>;
+type SessionWork<T> = (session: PooledSession, pool: Pool) => Promise<T>;
 
-export class Retries {
-  readonly #settings: Settings;
+export class RetryRunner {
+  readonly #settings: ClientSettings;
   readonly #host: ClientHost;
-  readonly #channels: Channels;
+  readonly #diagnostics: DiagnosticsChannels;
   readonly #pool: Pool;
   readonly #replica: LocalReplica | undefined;
 
   /** `replica` is the local replica, if reads may use it. */
-  constructor(settings: Settings, host: ClientHost, channels: Channels, pool: Pool, replica: LocalReplica | undefined) {
+  constructor(
+    settings: ClientSettings,
+    host: ClientHost,
+    diagnostics: DiagnosticsChannels,
+    pool: Pool,
+    replica: LocalReplica | undefined,
+  ) {
     this.#settings = settings;
     this.#host = host;
-    this.#channels = channels;
+    this.#diagnostics = diagnostics;
     this.#pool = pool;
     this.#replica = replica;
   }
 
   /** Returns the time budget for one call, which may use `run` several times. */
-  budget(): WaitBudget {
+  createWaitBudget(): WaitBudget {
     return new WaitBudget(this.#host.clock, this.#settings.acquireTimeoutMs);
   }
 
@@ -77,10 +83,10 @@ export class Retries {
    * first attempt that the caller has already acquired.
    */
   async run<T>(
-    plan: Plan,
+    plan: ParsedSql,
     cancellation: Cancellation | undefined,
-    work: Work<T>,
-    budget: WaitBudget = this.budget(),
+    work: SessionWork<T>,
+    budget: WaitBudget = this.createWaitBudget(),
     after?: string,
     acquired?: PooledSession,
   ): Promise<T> {
@@ -130,7 +136,7 @@ export class Retries {
           : isBusy(error) && nowMs - firstTryMs < this.#settings.busyTimeoutMs;
         const mayRetry = hasTimeLeft && error.committed !== 'unknown' && lostServers < MAX_LOST_SERVERS;
         if (!mayRetry || cancellation?.error !== undefined) throw error;
-        await this.pause(attempt, error);
+        await this.backOff(attempt, error);
         if (cancellation?.error !== undefined) throw notSentError(cancellation.error, plan);
       }
     }
@@ -143,7 +149,7 @@ export class Retries {
 
   /** Waits for a connection. Returns undefined if the read should use the local replica instead. */
   async #acquire(
-    plan: Plan,
+    plan: ParsedSql,
     cancellation: Cancellation | undefined,
     budget: WaitBudget,
     canShare: boolean,
@@ -161,9 +167,9 @@ export class Retries {
   }
 
   /** Waits before a retry, and publishes the retry event. */
-  async pause(attempt: number, error: unknown): Promise<void> {
-    const delayMs = delayOf(BACKOFF, attempt) * (0.5 + this.#host.random.uint32() / 2 ** 33);
-    const { retry } = this.#channels;
+  async backOff(attempt: number, error: unknown): Promise<void> {
+    const delayMs = backoffDelayMs(BACKOFF, attempt) * (0.5 + this.#host.random.uint32() / 2 ** 33);
+    const { retry } = this.#diagnostics;
     if (retry.hasSubscribers) retry.publish({ database: this.#settings.database, attempt, delayMs, error });
     await sleep(this.#host.clock, delayMs, true);
   }

@@ -1,47 +1,47 @@
 /** Opens a pool's connections as channels of one socket, if the leader supports that (design rules, "Multiplexing"). */
 
-import { within } from '../../base/host/index.ts';
+import { waitAtMost } from '../../base/host/index.ts';
 import type { ClientHost } from '../host.ts';
 import type { WireConnection } from '../transport/connection.ts';
-import { HEAD_START_MS, requestLeaderAddress, type Finder } from '../transport/leader.ts';
+import { LAST_LEADER_HEAD_START_MS, requestLeaderAddress, type ServerFinder } from '../transport/leader.ts';
 
 /** Opens the connections of pools. */
 export interface Connector {
-  /** Returns a connection to the leader. Rejects like `Finder.connect`. */
+  /** Returns a connection to the leader. Rejects like `ServerFinder.connect`. */
   connect(): Promise<WireConnection>;
   /** Whether a connection should be closed after its call, so that its socket can close. */
   isRetired?(connection: WireConnection): boolean;
 }
 
 export class SharedSocket {
-  readonly #finder: Finder;
+  readonly #finder: ServerFinder;
   readonly #host: ClientHost;
   /** The socket for new channels. An earlier one stays open until its last channel closes. */
   #socket: WireConnection | undefined = undefined;
-  #dialing: Promise<WireConnection> | undefined = undefined;
+  #pendingDial: Promise<WireConnection> | undefined = undefined;
   /** Whether the last connection could not be multiplexed. If so, connections are dialed in parallel. */
-  #isUnsupported = false;
+  #cannotMultiplex = false;
 
-  constructor(finder: Finder, host: ClientHost) {
+  constructor(finder: ServerFinder, host: ClientHost) {
     this.#finder = finder;
     this.#host = host;
   }
 
-  /** Returns a connection to the leader. Rejects like `Finder.connect`. */
+  /** Returns a connection to the leader. Rejects like `ServerFinder.connect`. */
   async connect(): Promise<WireConnection> {
     const channel = this.#openChannel();
     if (channel !== undefined && (await this.#reachesLeader(channel))) return channel;
-    if (this.#isUnsupported) return this.#dial();
-    if (this.#dialing !== undefined) {
-      await this.#dialing;
+    if (this.#cannotMultiplex) return this.#dial();
+    if (this.#pendingDial !== undefined) {
+      await this.#pendingDial;
       const next = this.#openChannel();
       return next !== undefined && (await this.#reachesLeader(next)) ? next : this.#dial();
     }
-    this.#dialing = this.#dial();
+    this.#pendingDial = this.#dial();
     try {
-      return await this.#dialing;
+      return await this.#pendingDial;
     } finally {
-      this.#dialing = undefined;
+      this.#pendingDial = undefined;
     }
   }
 
@@ -54,7 +54,9 @@ export class SharedSocket {
   async #reachesLeader(channel: WireConnection): Promise<boolean> {
     const leads = requestLeaderAddress(channel).then(leader => this.#finder.isStillLeader(channel, leader));
     // Ignore errors: the caller then opens a new socket, which either works or reports the cause.
-    const outcome = await within(this.#host.clock, HEAD_START_MS, leads, false).catch(() => 'failed' as const);
+    const outcome = await waitAtMost(this.#host.clock, LAST_LEADER_HEAD_START_MS, leads, false).catch(
+      () => 'failed' as const,
+    );
     if (outcome === true) return true;
     channel.close();
     if (outcome !== 'failed' && this.#socket === channel.socket) {
@@ -66,8 +68,8 @@ export class SharedSocket {
 
   async #dial(): Promise<WireConnection> {
     const connection = await this.#finder.connect();
-    this.#isUnsupported = !connection.canMultiplex || connection.address === this.#host.sameThreadAddress;
-    if (this.#isUnsupported || connection.error !== undefined) return connection;
+    this.#cannotMultiplex = !connection.canMultiplex || connection.address === this.#host.sameThreadAddress;
+    if (this.#cannotMultiplex || connection.error !== undefined) return connection;
     this.#socket = connection;
     return connection.multiplex(this.#host.clock);
   }

@@ -11,7 +11,7 @@ const SLOW_CALL_MS = 50;
 export class ReadSharing {
   readonly #clock: Clock;
   /** The connection that new calls may join. */
-  #current: PooledSession | undefined = undefined;
+  #sharedSession: PooledSession | undefined = undefined;
   #isWatching = false;
 
   constructor(clock: Clock) {
@@ -20,7 +20,7 @@ export class ReadSharing {
 
   /** Joins the shared connection. Returns undefined if there is none or it is full. */
   join(isUsable: (session: PooledSession) => boolean): PooledSession | undefined {
-    const session = this.#current;
+    const session = this.#sharedSession;
     if (session === undefined || session.sharedCallCount === MAX_SHARED_CALLS || !isUsable(session)) return undefined;
     session.sharedCallCount++;
     this.#watchForSlowCall(session);
@@ -28,16 +28,16 @@ export class ReadSharing {
   }
 
   /** Makes this session the shared connection. */
-  begin(session: PooledSession): void {
+  startSharing(session: PooledSession): void {
     session.sharedCallCount = 1;
-    this.#current = session;
+    this.#sharedSession = session;
   }
 
   /** Must be called when a call ends. Returns whether other calls are still using its connection. */
   leave(session: PooledSession): boolean {
     if (session.sharedCallCount > 0) session.sharedCallCount--;
     if (session.sharedCallCount > 0) return true;
-    if (this.#current === session) this.#current = undefined;
+    if (this.#sharedSession === session) this.#sharedSession = undefined;
     return false;
   }
 
@@ -48,11 +48,12 @@ export class ReadSharing {
     this.#clock.setTimer(SLOW_CALL_MS, () => {
       this.#isWatching = false;
       if (session.sharedCallCount > 1 && oldestCall !== undefined && oldestCall === session.oldestCall) {
-        if (this.#current === session) this.#current = undefined;
+        if (this.#sharedSession === session) this.#sharedSession = undefined;
         oldestCall.plan.isFastRead = false;
         session.retryCallsBehind(oldestCall);
       }
-      if (this.#current !== undefined && this.#current.sharedCallCount > 1) this.#watchForSlowCall(this.#current);
+      if (this.#sharedSession !== undefined && this.#sharedSession.sharedCallCount > 1)
+        this.#watchForSlowCall(this.#sharedSession);
     });
   }
 }

@@ -5,15 +5,15 @@
  */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import { fold } from '../../base/sql/quote.ts';
-import { poolHazardError } from '../plan/connection-state.ts';
-import type { TempOwner, TemporaryObjects } from './temporary-objects.ts';
-import type { Plan } from '../plan/plan.ts';
+import { foldCase } from '../../base/sql/quote.ts';
+import { poolHazardError } from '../parsing/connection-state.ts';
+import type { TempObjectOwner, TemporaryObjects } from './temporary-objects.ts';
+import type { ParsedSql } from '../parsing/parsed-sql.ts';
 
-export class SingleCaller {
-  #isOverlapping = false;
+export class SingleCallerGuard {
+  #hasOverlappingCalls = false;
   /** The connection of the last write. `unknown` if calls have overlapped since that write began. */
-  #lastWriter: TempOwner | 'none' | 'unknown' = 'none';
+  #lastWriter: TempObjectOwner | 'none' | 'unknown' = 'none';
   readonly #temporaryObjects: TemporaryObjects;
 
   constructor(temporary: TemporaryObjects) {
@@ -21,14 +21,14 @@ export class SingleCaller {
   }
 
   /** Records the start of every call. `others` is the number of calls that are already running. */
-  begin(others: number): void {
-    this.#isOverlapping = others > 0;
-    if (this.#isOverlapping) this.#lastWriter = 'unknown';
+  recordCallStart(others: number): void {
+    this.#hasOverlappingCalls = others > 0;
+    if (this.#hasOverlappingCalls) this.#lastWriter = 'unknown';
   }
 
   /** Returns whether this is the home connection, which holds the client's temporary objects. */
-  isHome(connection: TempOwner): boolean {
-    return connection === this.#temporaryObjects.home;
+  holdsTempObjects(connection: TempObjectOwner): boolean {
+    return connection === this.#temporaryObjects.ownerConnection;
   }
 
   /**
@@ -36,28 +36,33 @@ export class SingleCaller {
    * temporary objects. If the statement needs one of those objects, this method makes `parked` the connection for
    * temporary objects and returns true.
    */
-  tryAdopt(parked: TempOwner, error: unknown): boolean {
-    if (!(error instanceof DqliteError) || this.#isOverlapping || this.#temporaryObjects.home !== undefined)
+  tryAdopt(parked: TempObjectOwner, error: unknown): boolean {
+    if (
+      !(error instanceof DqliteError) ||
+      this.#hasOverlappingCalls ||
+      this.#temporaryObjects.ownerConnection !== undefined
+    )
       return false;
-    const missing = /^no such table: (?:temp\.)?(.*)$/s.exec(fold(error.message))?.[1];
-    if (!parked.temporary.some(({ name }) => name === missing)) return false;
-    this.#temporaryObjects.adopt(parked, parked.temporary);
+    const missing = /^no such table: (?:temp\.)?(.*)$/s.exec(foldCase(error.message))?.[1];
+    if (!parked.createdTempObjects.some(({ name }) => name === missing)) return false;
+    this.#temporaryObjects.adopt(parked, parked.createdTempObjects);
     return true;
   }
 
   /** Must be called before a statement outside of a transaction runs on a pooled connection. Throws DqliteError USAGE. */
-  checkStatement(connection: TempOwner, { connectionUse: { hazard }, sql }: Plan): void {
-    const { home } = this.#temporaryObjects;
+  checkStatement(connection: TempObjectOwner, { stateUse: { hazard }, sql }: ParsedSql): void {
+    const { ownerConnection } = this.#temporaryObjects;
     const isTemporary = hazard?.state === 'temporary';
     if (hazard?.state === 'counters' && this.#lastWriter !== connection && this.#lastWriter !== 'none') {
       throw poolHazardError(hazard, sql);
     }
-    if (isTemporary && (this.#isOverlapping || (home ?? connection) !== connection)) throw poolHazardError(hazard, sql);
+    if (isTemporary && (this.#hasOverlappingCalls || (ownerConnection ?? connection) !== connection))
+      throw poolHazardError(hazard, sql);
     if (isTemporary) this.#temporaryObjects.adopt(connection);
   }
 
   /** Must be called before every statement. */
-  recordStatement(connection: TempOwner, plan: Plan): void {
-    if (plan.changesRows) this.#lastWriter = this.#isOverlapping ? 'unknown' : connection;
+  recordStatement(connection: TempObjectOwner, plan: ParsedSql): void {
+    if (plan.changesRows) this.#lastWriter = this.#hasOverlappingCalls ? 'unknown' : connection;
   }
 }

@@ -7,29 +7,29 @@
 
 import { quoteName } from '../../base/sql/quote.ts';
 import type { StatementText } from '../../base/sql/statements.ts';
-import { Plan } from '../plan/plan.ts';
-import { poolHazardError, TEMPORARY_HINT } from '../plan/connection-state.ts';
-import { objectUses, type ObjectUse, type ObjectName } from '../plan/object-use.ts';
+import { ParsedSql } from '../parsing/parsed-sql.ts';
+import { poolHazardError, TEMPORARY_HINT } from '../parsing/connection-state.ts';
+import { objectUses, type ObjectUse, type ObjectName } from '../parsing/object-use.ts';
 
 /** The parts of a session that this class uses. */
-export interface TempOwner {
+export interface TempObjectOwner {
   readonly isBroken: boolean;
   /** The temporary objects that were created on this connection. */
-  readonly temporary: readonly ObjectName[];
-  readonly isResumed: boolean;
+  readonly createdTempObjects: readonly ObjectName[];
+  readonly replacesLostConnection: boolean;
   readonly isReserved: boolean;
   readonly inTransaction: boolean;
 }
 
 interface TempObject extends ObjectName {
-  readonly connection: TempOwner;
+  readonly connection: TempObjectOwner;
   isReported?: boolean;
 }
 
 /** A statement or script that is about to be sent. */
 interface TrackedRun {
   /** The SQL to send. A DROP of a lost temporary object is rewritten, so that it cannot drop a permanent object. */
-  readonly plan: Plan;
+  readonly plan: ParsedSql;
   /** Must be called when the statement has finished. `isSuccess` is true if it succeeded. */
   readonly end: (isSuccess: boolean) => void;
 }
@@ -53,10 +53,10 @@ const keyOf = ({ type, name }: ObjectName): string => `${type === 'trigger' ? ty
 const changesOf = (levels: readonly UndoScope[]): UndoRecord[] => levels.flatMap(({ changes }) => changes);
 
 export class TemporaryObjects {
-  #home: TempOwner | undefined = undefined;
+  #ownerConnection: TempObjectOwner | undefined = undefined;
   #objects = new Map<string, TempObject>();
-  readonly #transactions = new Map<TempOwner, UndoScope[]>();
-  readonly #uses = new WeakMap<Plan, readonly ObjectUse[]>();
+  readonly #transactions = new Map<TempObjectOwner, UndoScope[]>();
+  readonly #objectUseCache = new WeakMap<ParsedSql, readonly ObjectUse[]>();
   readonly #hasOneConnection: boolean;
 
   constructor(maxConnections: number) {
@@ -64,9 +64,9 @@ export class TemporaryObjects {
   }
 
   /** The home connection, which holds the temporary objects. Objects that were created on any other connection count as lost. */
-  get home(): TempOwner | undefined {
-    if (this.#home?.isBroken === true) this.#home = undefined;
-    return this.#home;
+  get ownerConnection(): TempObjectOwner | undefined {
+    if (this.#ownerConnection?.isBroken === true) this.#ownerConnection = undefined;
+    return this.#ownerConnection;
   }
 
   /** Whether any temporary objects are tracked, including lost ones. */
@@ -75,35 +75,38 @@ export class TemporaryObjects {
   }
 
   /** Makes this the home connection. `objects` are the temporary objects that already exist on it. */
-  adopt(connection: TempOwner, objects: readonly ObjectName[] = []): void {
-    this.#home = connection;
+  adopt(connection: TempObjectOwner, objects: readonly ObjectName[] = []): void {
+    this.#ownerConnection = connection;
     for (const object of objects) {
       if (!this.#objects.has(keyOf(object))) this.#objects.set(keyOf(object), { ...object, connection });
     }
   }
 
-  /** Whether the caller must call `begin` before it sends this statement. */
-  needsTracking(connection: TempOwner, { connectionUse }: Plan): boolean {
+  /** Whether the caller must call `trackStatement` before it sends this statement. */
+  needsTracking(connection: TempObjectOwner, { stateUse }: ParsedSql): boolean {
     return (
-      this.hasAny || this.#transactions.size > 0 || (connectionUse.created.length > 0 && this.#keepsObjects(connection))
+      this.hasAny || this.#transactions.size > 0 || (stateUse.created.length > 0 && this.#keepsObjects(connection))
     );
   }
 
   /** Whether later calls will use the objects that are created on this connection. */
-  #keepsObjects(connection: TempOwner): boolean {
-    return connection.isResumed || (!connection.isReserved && (this.#hasOneConnection || connection === this.home));
+  #keepsObjects(connection: TempObjectOwner): boolean {
+    return (
+      connection.replacesLostConnection ||
+      (!connection.isReserved && (this.#hasOneConnection || connection === this.ownerConnection))
+    );
   }
 
   /** Starts tracking a statement. Throws DqliteError USAGE if it needs an object that the connection does not have. */
-  begin(connection: TempOwner, plan: Plan): TrackedRun {
-    if (plan.connectionUse.created.length > 0 && this.#keepsObjects(connection)) this.adopt(connection);
+  trackStatement(connection: TempObjectOwner, plan: ParsedSql): TrackedRun {
+    if (plan.stateUse.created.length > 0 && this.#keepsObjects(connection)) this.adopt(connection);
     for (const [other, levels] of this.#transactions) {
       if (!other.isBroken) continue;
       this.#undo(changesOf(levels), false);
       this.#transactions.delete(other);
     }
-    const uses = this.#uses.get(plan) ?? objectUses(plan.sql);
-    this.#uses.set(plan, uses);
+    const uses = this.#objectUseCache.get(plan) ?? objectUses(plan.sql);
+    this.#objectUseCache.set(plan, uses);
     // Record the changes before the statement runs, because the next statement may be sent before this one has
     // finished.
     const objects = plan.altersConnection ? new Map(this.#objects) : this.#objects;
@@ -112,16 +115,17 @@ export class TemporaryObjects {
     const changes = uses.map((use, i) => {
       const { dropped } = use;
       const target = dropped && objects.get(keyOf(dropped));
-      const isLostTarget = target !== undefined && target.type === dropped!.type && target.connection !== this.home;
+      const isLostTarget =
+        target !== undefined && target.type === dropped!.type && target.connection !== this.ownerConnection;
       if (isLostTarget) {
         sql += `${plan.sql.slice(copied, dropped!.start)} IF EXISTS temp.${quoteName(target.name)}`;
         copied = dropped!.end;
-      } else this.#check(objects, connection, plan, use, plan.statements[i]!);
+      } else this.#checkObjectUse(objects, connection, plan, use, plan.statements[i]!);
       return this.#apply(objects, connection, use);
     });
     this.#objects = objects;
     return {
-      plan: copied === 0 ? plan : new Plan(sql + plan.sql.slice(copied), { isAtomic: plan.isAtomic }),
+      plan: copied === 0 ? plan : new ParsedSql(sql + plan.sql.slice(copied), { isAtomic: plan.isAtomic }),
       end: isSuccess => {
         if (!isSuccess) return this.#undo(changes.flat(), plan.isAtomic && !connection.isBroken);
         for (const [i, use] of uses.entries()) this.#onStatementDone(connection, plan.statements[i]!, use, changes[i]!);
@@ -129,22 +133,22 @@ export class TemporaryObjects {
     };
   }
 
-  #check(
+  #checkObjectUse(
     objects: Map<string, TempObject>,
-    connection: TempOwner,
-    plan: Plan,
+    connection: TempObjectOwner,
+    plan: ParsedSql,
     use: ObjectUse,
     text: StatementText,
   ): void {
-    const { created } = plan.connectionUse;
+    const { created } = plan.stateUse;
     const isChange = text.kind === 'change';
     for (const object of objects.values()) {
       const { type, name, table, isReported } = object;
       const isTrigger = type === 'trigger';
       if (isTrigger ? !isChange : !use.tables.includes(name)) continue;
       if (object.connection === connection) continue;
-      if (object.connection === this.home) {
-        if (connection.temporary.length > 0 || created.length > 0) continue;
+      if (object.connection === this.ownerConnection) {
+        if (connection.createdTempObjects.length > 0 || created.length > 0) continue;
         const message = `the temporary object ${name} belongs to a single connection, but calls share a connection pool`;
         throw poolHazardError({ message, hint: TEMPORARY_HINT }, plan.sql);
       }
@@ -156,7 +160,7 @@ export class TemporaryObjects {
       const isDeferred =
         use.created?.type === 'view' || (use.created?.type === 'trigger' && use.created.table !== name);
       if ((isTrigger || isDeferred) && created.some(other => keyOf(other) === keyOf(object))) continue;
-      for (const other of objects.values()) other.isReported ||= isChange && other.connection !== this.home;
+      for (const other of objects.values()) other.isReported ||= isChange && other.connection !== this.ownerConnection;
       const message = `the temporary object ${name} was lost with its connection`;
       const hint = `create it again, or run DROP ${type.toUpperCase()} IF EXISTS temp.${quoteName(name)}`;
       throw poolHazardError({ message, hint }, plan.sql);
@@ -164,15 +168,15 @@ export class TemporaryObjects {
   }
 
   /** Updates `objects` with the effects of a statement, and returns the undo records. */
-  #apply(objects: Map<string, TempObject>, connection: TempOwner, use: ObjectUse): UndoRecord[] {
+  #apply(objects: Map<string, TempObject>, connection: TempObjectOwner, use: ObjectUse): UndoRecord[] {
     const { created, dropped, renamedTo, tables } = use;
-    const { home } = this;
+    const { ownerConnection } = this;
     const removed: TempObject[] = [];
     const added: TempObject[] = [];
     const known = created && objects.get(keyOf(created));
-    const isRecreated = known !== undefined && known.connection !== home && known.connection !== connection;
+    const isRecreated = known !== undefined && known.connection !== ownerConnection && known.connection !== connection;
     for (const object of objects.values()) {
-      if (object.connection === home && connection !== home) continue;
+      if (object.connection === ownerConnection && connection !== ownerConnection) continue;
       if (dropped !== undefined) {
         const isAttached = object.table === dropped.name && (dropped.type === 'table' || dropped.type === 'view');
         if (isAttached || (object.type === dropped.type && object.name === dropped.name)) removed.push(object);
@@ -190,7 +194,7 @@ export class TemporaryObjects {
       created !== undefined &&
       (this.#keepsObjects(connection) || this.#objects.has(keyOf(created)));
     if (isNew || isRecreated) {
-      if (home === undefined) this.adopt(connection);
+      if (ownerConnection === undefined) this.adopt(connection);
       added.push({ ...created!, connection });
     }
     const changes = [...removed, ...added].map(keyOf).map(key => ({ key, previous: objects.get(key) }));
@@ -201,15 +205,15 @@ export class TemporaryObjects {
 
   /** Tracks the connection's transaction and savepoints, because a rollback also undoes changes to temporary objects. */
   #onStatementDone(
-    connection: TempOwner,
+    connection: TempObjectOwner,
     { kind }: StatementText,
-    { lastName }: ObjectUse,
+    { lastToken }: ObjectUse,
     changes: readonly UndoRecord[],
   ): void {
     // A transaction may have begun before the first object was created.
     const levels =
       this.#transactions.get(connection) ?? (connection.inTransaction ? [{ name: undefined, changes: [] }] : []);
-    const named = levels.findLastIndex(({ name }) => name === lastName);
+    const named = levels.findLastIndex(({ name }) => name === lastToken);
     // If BEGIN succeeds while a transaction is still tracked, an error must have ended that transaction. Changes made
     // after the error were not rolled back, so the undo is uncertain.
     if (kind === 'begin' || kind === 'rollback') this.#undo(changesOf(levels.splice(0)), kind === 'rollback');
@@ -218,13 +222,13 @@ export class TemporaryObjects {
     else if (kind === 'release' && named !== -1) changes = changesOf(levels.splice(named));
     levels.at(-1)?.changes.push(...changes);
     if (kind === 'begin') levels.push({ name: undefined, changes: [] });
-    else if (kind === 'savepoint' || kind === 'rollbackTo') levels.push({ name: lastName, changes: [] });
+    else if (kind === 'savepoint' || kind === 'rollbackTo') levels.push({ name: lastToken, changes: [] });
     if (levels.length === 0) this.#transactions.delete(connection);
     else this.#transactions.set(connection, levels);
   }
 
   /** Must be called when the connection turns out to be outside a transaction, which an error may have ended. */
-  transactionEnded(connection: TempOwner): void {
+  transactionEnded(connection: TempObjectOwner): void {
     this.#undo(changesOf(this.#transactions.get(connection) ?? []), false);
     this.#transactions.delete(connection);
   }

@@ -2,11 +2,11 @@
 
 import { notify } from '../coordination/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { Collected } from '../transport/call.ts';
+import type { CollectingCall } from '../transport/call.ts';
 import { withHelpers, type Fragment, type SqlHelpers, type TemplateValue } from '../values/fragment.ts';
-import { checkCallOptions, type Settings } from '../options.ts';
+import { checkCallOptions, type ClientSettings } from '../options.ts';
 import { checkParameters } from '../values/parameters.ts';
-import type { BoundSql, Plan, PlanCache } from '../plan/plan.ts';
+import type { BoundSql, ParsedSql, ParsedSqlCache } from '../parsing/parsed-sql.ts';
 import { Query, rejectedQuery } from './query.ts';
 import { AS_STORED, type RowFormat } from '../values/row-decoder.ts';
 import { RowIterator, type OpenedStream } from './row-iterator.ts';
@@ -28,12 +28,12 @@ export interface QueryTag extends SqlHelpers {
   <R = Row>(strings: TemplateStringsArray, ...values: readonly TemplateValue[]): Query<R>;
 }
 
-export type Defaults = Pick<Settings, 'integers' | 'dates' | 'dateParameters' | 'blobs' | 'timeoutMs'>;
+export type QueryDefaults = Pick<ClientSettings, 'integers' | 'dates' | 'dateParameters' | 'blobs' | 'timeoutMs'>;
 
 export abstract class Executor {
-  readonly #plans: PlanCache;
+  readonly #sqlCache: ParsedSqlCache;
   /** @internal */
-  protected readonly defaults: Defaults;
+  protected readonly defaults: QueryDefaults;
 
   /**
    * Creates a query from a template. Each `${value}` is sent as a bound parameter. The query runs when it is awaited or
@@ -50,7 +50,7 @@ export abstract class Executor {
             hint: 'use sql`...`, or query(text, parameters)',
           });
         }
-        const bound = this.#plans.ofTemplate(strings, values);
+        const bound = this.#sqlCache.ofTemplate(strings, values);
         return this.#query<R>(bound.plan, bound.parameters, {});
       } catch (error) {
         return rejectedQuery<R>(error);
@@ -59,8 +59,8 @@ export abstract class Executor {
   );
 
   /** @internal */
-  constructor(plans: PlanCache, defaults: Defaults) {
-    this.#plans = plans;
+  constructor(sqlCache: ParsedSqlCache, defaults: QueryDefaults) {
+    this.#sqlCache = sqlCache;
     this.defaults = defaults;
   }
 
@@ -81,14 +81,14 @@ export abstract class Executor {
     options: QueryOptions = {},
   ): Query<unknown> {
     try {
-      const plan = this.#plans.of(sql);
+      const plan = this.#sqlCache.of(sql);
       return this.#query(plan, plan.orderParameters(parameters), options);
     } catch (error) {
       return rejectedQuery(error);
     }
   }
 
-  #query<R>(plan: Plan, parameters: readonly Parameter[], options: QueryOptions): Query<R> {
+  #query<R>(plan: ParsedSql, parameters: readonly Parameter[], options: QueryOptions): Query<R> {
     if (plan.statements.length > 1) {
       throw new DqliteError(
         'USAGE',
@@ -111,7 +111,7 @@ export abstract class Executor {
     parameters: readonly Parameter[] | NamedParameters = [],
     options: CallOptions = {},
   ): Promise<ExecResult> {
-    const plan = this.#plans.of(sql);
+    const plan = this.#sqlCache.of(sql);
     const values = plan.orderParameters(parameters);
     checkParameters(values, this.defaults.dateParameters);
     checkCallOptions(options);
@@ -164,11 +164,11 @@ export abstract class Executor {
   }
 
   /** @internal */
-  abstract collect(bound: BoundSql, options: QueryOptions): Promise<Collected>;
+  abstract collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall>;
 
   /** A write with RETURNING completes before the loop gets its first row. Other queries stream their rows. @internal */
   iterate(bound: BoundSql, options: QueryOptions): AsyncIterableIterator<unknown> {
-    if (bound.plan.first.returning || !bound.plan.returnsRows) return this.#iterateCollected(bound, options);
+    if (bound.plan.firstStatement.returning || !bound.plan.returnsRows) return this.#iterateCollected(bound, options);
     return new RowIterator(() => this.openStream(bound, options));
   }
 
@@ -189,10 +189,10 @@ export abstract class Executor {
   protected abstract openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream>;
 
   /** Frees the plan's prepared statements on the server. @internal */
-  protected abstract finalize(plan: Plan): void;
+  protected abstract finalize(plan: ParsedSql): void;
 
   /** Throws DqliteError USAGE for a statement that is not allowed here. `isInBatch` is true within a batch. @internal */
-  protected abstract checkPlan(plan: Plan, isInBatch?: boolean): void;
+  protected abstract checkPlan(plan: ParsedSql, isInBatch?: boolean): void;
 
   /** @internal */
   protected format(options: RowOptions): RowFormat {
@@ -211,7 +211,7 @@ export abstract class Executor {
   protected bindAll(statements: readonly (string | BatchStatement | Fragment)[]): BoundSql[] {
     return statements.map((statement, i) => {
       const { sql, parameters = [] } = typeof statement === 'string' ? { sql: statement } : statement;
-      const plan = this.#plans.of(sql);
+      const plan = this.#sqlCache.of(sql);
       const values = plan.orderParameters(parameters);
       checkParameters(values, this.defaults.dateParameters);
       this.checkPlan(plan, true);

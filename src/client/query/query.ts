@@ -1,30 +1,30 @@
 /** A query is sent when it is awaited or iterated. `await` returns all rows, `for await` returns rows as they arrive. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { Collected } from '../transport/call.ts';
+import type { CollectingCall } from '../transport/call.ts';
 import { Fragment } from '../values/fragment.ts';
-import { Plan, type BoundSql } from '../plan/plan.ts';
+import { ParsedSql, type BoundSql } from '../parsing/parsed-sql.ts';
 import { RowIterator } from './row-iterator.ts';
 import type { CallOptions, ExecResult, QueryOptions, QueryResult, Row, Value } from '../types.ts';
 
 /** Runs queries. Implemented by the client and by transactions. */
-export interface Runner {
-  collect(bound: BoundSql, options: QueryOptions): Promise<Collected>;
+export interface QueryBackend {
+  collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall>;
   iterate(bound: BoundSql, options: QueryOptions): AsyncIterableIterator<unknown>;
   live(bound: BoundSql, options: QueryOptions): AsyncGenerator<unknown[], void>;
 }
 
 export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R> {
   readonly [Symbol.toStringTag] = 'Query';
-  readonly #runner: Runner;
+  readonly #backend: QueryBackend;
   readonly #bound: BoundSql;
   readonly #options: QueryOptions;
   #rows: Promise<R[]> | undefined = undefined;
 
   /** @internal */
-  constructor(runner: Runner, bound: BoundSql, options: QueryOptions) {
+  constructor(backend: QueryBackend, bound: BoundSql, options: QueryOptions) {
     super(bound.plan.sql, bound.parameters);
-    this.#runner = runner;
+    this.#backend = backend;
     this.#bound = bound;
     this.#options = options;
   }
@@ -34,7 +34,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
   with(options: QueryOptions & { readonly rows: 'object' }): Query<R extends readonly Value[] ? Row : R>;
   with(options: QueryOptions & { readonly rows?: undefined }): Query<R>;
   with(options: QueryOptions): Query<unknown> {
-    return new Query(this.#runner, this.#bound, { ...this.#options, ...options });
+    return new Query(this.#backend, this.#bound, { ...this.#options, ...options });
   }
 
   /** Resolves with all rows. Awaiting again does not resend the query. Rejects with DqliteError, or RangeError (see `Value`). */
@@ -57,7 +57,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
   }
 
   async #collectRows(): Promise<R[]> {
-    const { rows } = await this.#runner.collect(this.#bound, this.#options);
+    const { rows } = await this.#backend.collect(this.#bound, this.#options);
     return rows as R[];
   }
 
@@ -68,7 +68,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
 
   /** Runs the query and returns its rows, columns and change counts. */
   async result(): Promise<QueryResult<R>> {
-    const { rows, columns, result } = await this.#runner.collect(this.#bound, this.#options);
+    const { rows, columns, result } = await this.#backend.collect(this.#bound, this.#options);
     return Object.assign(result, { columns, rows: rows as R[] });
   }
 
@@ -80,7 +80,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
         sql: this.sql,
       });
     }
-    return (await this.#runner.collect(this.#bound, this.#options)).result;
+    return (await this.#backend.collect(this.#bound, this.#options)).result;
   }
 
   /**
@@ -90,16 +90,16 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
    *     for await (const rows of db.sql`SELECT * FROM orders WHERE user = ${me}`.live()) render(rows);
    */
   live({ signal = this.#options.signal }: Pick<CallOptions, 'signal'> = {}): AsyncGenerator<R[], void> {
-    return this.#runner.live(this.#bound, { ...this.#options, signal }) as AsyncGenerator<R[], void>;
+    return this.#backend.live(this.#bound, { ...this.#options, signal }) as AsyncGenerator<R[], void>;
   }
 
   /** Streams the rows, with backpressure. Breaking out of the loop cancels the query on the server. */
   [Symbol.asyncIterator](): AsyncIterableIterator<R> {
-    return this.#runner.iterate(this.#bound, this.#options) as AsyncIterableIterator<R>;
+    return this.#backend.iterate(this.#bound, this.#options) as AsyncIterableIterator<R>;
   }
 }
 
-const PLACEHOLDER: BoundSql = { plan: new Plan('BEGIN'), parameters: [] };
+const PLACEHOLDER_SQL: BoundSql = { plan: new ParsedSql('BEGIN'), parameters: [] };
 
 /** Returns a query that rejects with `error` without being sent, so that usage errors surface like all others. */
 export function rejectedQuery<R>(error: unknown): Query<R> {
@@ -109,9 +109,9 @@ export function rejectedQuery<R>(error: unknown): Query<R> {
   const live = async function* (): AsyncGenerator<never, void> {
     yield await fail();
   };
-  const runner: Runner = { collect: fail, iterate: () => new RowIterator(fail), live };
+  const runner: QueryBackend = { collect: fail, iterate: () => new RowIterator(fail), live };
   // Embedding the query in a template throws the same error.
-  return Object.defineProperty(new Query<R>(runner, PLACEHOLDER, {}), 'sql', {
+  return Object.defineProperty(new Query<R>(runner, PLACEHOLDER_SQL, {}), 'sql', {
     get(): never {
       throw error;
     },

@@ -3,7 +3,7 @@
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
-import type { BoundSql } from '../plan/plan.ts';
+import type { BoundSql } from '../parsing/parsed-sql.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import type { RowStream } from '../transport/row-stream.ts';
 import type { LeaderSession } from '../transport/session.ts';
@@ -31,7 +31,7 @@ export async function openBatches(
     cancellation.end();
     throw error;
   }
-  const unwatch = session.watch(stream, cancellation);
+  const unwatch = session.interruptOnCancel(stream, cancellation);
   const finish = async (): Promise<void> => {
     const end = await stream.ended;
     unwatch();
@@ -70,7 +70,7 @@ async function* batches(
 function takeBufferedRows(stream: RowStream): unknown[] {
   const rows: unknown[] = [];
   try {
-    for (let row = stream.take(); row !== undefined; row = stream.take()) rows.push(row);
+    for (let row = stream.takeRow(); row !== undefined; row = stream.takeRow()) rows.push(row);
   } catch (error) {
     if (!(error instanceof DecodeError)) throw error;
     throw new DqliteError('PROTOCOL', 'the server sent invalid rows', { cause: error });

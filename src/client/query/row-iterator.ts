@@ -40,7 +40,7 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
     const opened = this.#opened;
     if (opened !== undefined && !this.#isDone) {
       try {
-        const value = opened.stream.take();
+        const value = opened.stream.takeRow();
         if (value !== undefined) return Promise.resolve({ done: false, value });
       } catch (error) {
         return this.#failDecoding(error);
@@ -77,7 +77,7 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
     for (;;) {
       let value: unknown;
       try {
-        value = stream.take();
+        value = stream.takeRow();
       } catch (error) {
         return this.#failDecoding(error);
       }

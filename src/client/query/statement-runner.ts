@@ -4,43 +4,43 @@ import type { Clock } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { formatToken } from '../../protocol/read-token.ts';
 import type { LocalReplica } from '../local/local-replica.ts';
-import type { Settings } from '../options.ts';
+import type { ClientSettings } from '../options.ts';
 import type { Pool } from '../pool/pool.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
-import type { Retries } from '../pool/retries.ts';
-import type { SingleCaller } from '../pool/single-caller.ts';
-import type { Channels } from '../tracing/events.ts';
-import type { Observer } from '../transactions/transaction.ts';
-import type { Collected } from '../transport/call.ts';
+import type { RetryRunner } from '../pool/retries.ts';
+import type { SingleCallerGuard } from '../pool/single-caller.ts';
+import type { DiagnosticsChannels } from '../tracing/events.ts';
+import type { StatementObserver } from '../transactions/transaction.ts';
+import type { CollectingCall } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
 import { expectKind } from '../transport/connection.ts';
 import { RetryElsewhere, withOutcome } from '../transport/failure.ts';
 import { BEGIN, type LeaderSession } from '../transport/session.ts';
 import type { CallOptions, QueryOptions } from '../types.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
-import { transactionLeftOpenError } from '../plan/connection-state.ts';
-import type { BoundSql } from '../plan/plan.ts';
+import { transactionLeftOpenError } from '../parsing/connection-state.ts';
+import type { BoundSql } from '../parsing/parsed-sql.ts';
 import type { OpenedStream } from './row-iterator.ts';
 
 /** A read below both limits is quick enough to share a connection with other reads. */
 const FAST_READ_MS = 50;
 const FAST_READ_ROWS = 100;
 
-interface RunnerDependencies {
-  readonly settings: Settings;
+interface DispatcherDependencies {
+  readonly settings: ClientSettings;
   readonly clock: Clock;
-  readonly channels: Channels;
+  readonly diagnostics: DiagnosticsChannels;
   readonly pool: Pool;
-  readonly retries: Retries;
-  readonly singleCaller: SingleCaller | undefined;
+  readonly retries: RetryRunner;
+  readonly singleCaller: SingleCallerGuard | undefined;
   readonly replica: LocalReplica | undefined;
   readonly format: (options: QueryOptions) => RowFormat;
 }
 
-export class StatementRunner {
-  readonly #deps: RunnerDependencies;
+export class StatementDispatcher {
+  readonly #deps: DispatcherDependencies;
 
-  constructor(deps: RunnerDependencies) {
+  constructor(deps: DispatcherDependencies) {
     this.#deps = deps;
   }
 
@@ -48,9 +48,9 @@ export class StatementRunner {
     return Cancellation.of(this.#deps.clock, signal, timeoutMs ?? this.#deps.settings.timeoutMs);
   }
 
-  async collect(bound: BoundSql, options: QueryOptions): Promise<Collected> {
+  async collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall> {
     const cancellation = this.#createCancellation(options);
-    const run = (session: PooledSession, pool: Pool): Promise<Collected> =>
+    const run = (session: PooledSession, pool: Pool): Promise<CollectingCall> =>
       this.#execute(session, pool, bound, options, cancellation);
     try {
       return await this.#deps.retries.run(bound.plan, cancellation, run, undefined, options.after ?? undefined);
@@ -65,13 +65,13 @@ export class StatementRunner {
     bound: BoundSql,
     options: QueryOptions,
     cancellation: Cancellation | undefined,
-  ): Promise<Collected> {
+  ): Promise<CollectingCall> {
     const { plan } = bound;
-    const { clock, channels, singleCaller, replica, format } = this.#deps;
+    const { clock, diagnostics, singleCaller, replica, format } = this.#deps;
     const isTimed = plan.isRead && session.sharedCallCount === 0;
-    const startMs = isTimed || channels.query.hasSubscribers ? clock.monotonicMs() : 0;
+    const startMs = isTimed || diagnostics.query.hasSubscribers ? clock.monotonicMs() : 0;
     singleCaller?.checkStatement(session, plan);
-    let collected: Collected;
+    let collected: CollectingCall;
     try {
       collected = await session.execute(bound, format(options), cancellation);
       if (!session.isIdle && (await session.transactionStatus(cancellation)) !== 'idle')
@@ -79,12 +79,12 @@ export class StatementRunner {
     } catch (error) {
       if (!plan.isRead) replica?.recordWrite(session, false);
       if (plan.statements.length === 1) this.#retryOnParkedConnection(error);
-      if (!(error instanceof RetryElsewhere)) this.observe(session, plan, startMs, 0, error);
+      if (!(error instanceof RetryElsewhere)) this.onStatementEnd(session, plan, startMs, 0, error);
       // Release the write lock before the caller sees the error.
       if (!session.isIdle) await session.rollback();
       throw error;
     }
-    this.observe(session, plan, startMs, collected.rowCount, undefined);
+    this.onStatementEnd(session, plan, startMs, collected.rowCount, undefined);
     if (!plan.isRead) replica?.recordWrite(session, true);
     if (isTimed) plan.isFastRead = collected.rowCount <= FAST_READ_ROWS && clock.monotonicMs() - startMs < FAST_READ_MS;
     pool.release(session);
@@ -96,8 +96,8 @@ export class StatementRunner {
     if (this.#deps.replica === undefined && this.#deps.pool.tryUnpark(error)) throw new RetryElsewhere();
   }
 
-  readonly observe: Observer = (session, { sql }, startMs, rowCount, error) => {
-    const { query } = this.#deps.channels;
+  readonly onStatementEnd: StatementObserver = (session, { sql }, startMs, rowCount, error) => {
+    const { query } = this.#deps.diagnostics;
     if (!query.hasSubscribers) return;
     const durationMs = this.#deps.clock.monotonicMs() - startMs;
     const { database } = this.#deps.settings;
@@ -129,8 +129,8 @@ export class StatementRunner {
     const startMs = clock.monotonicMs();
     this.#deps.singleCaller?.checkStatement(session, plan);
     const stream = await session.stream(bound, this.#deps.format(options), cancellation);
-    const unwatch = cancellation === undefined ? undefined : session.watch(stream, cancellation);
-    // Throw errors that precede the first row here, so that `Retries` can retry the query.
+    const unwatch = cancellation === undefined ? undefined : session.interruptOnCancel(stream, cancellation);
+    // Throw errors that precede the first row here, so that `RetryRunner` can retry the query.
     await stream.waitForFirstRows();
     if (stream.end?.kind === 'failed' || stream.end?.kind === 'broken') {
       unwatch?.();
@@ -147,7 +147,7 @@ export class StatementRunner {
       cancellation?.end();
       const isDone = end.kind === 'done' || (stream.isStopped && cancellation?.error === undefined);
       const error = isDone ? undefined : session.errorOf(plan, end, cancellation);
-      this.observe(session, plan, startMs, stream.rowCount, error);
+      this.onStatementEnd(session, plan, startMs, stream.rowCount, error);
       pool.release(session, error);
       if (error !== undefined) throw error;
     };

@@ -1,8 +1,8 @@
 /** A prepared statement. It is compiled once per connection and then executed by id. */
 
 import { checkParameters } from '../values/parameters.ts';
-import { Plan, type BoundSql } from '../plan/plan.ts';
-import { Query, rejectedQuery, type Runner } from './query.ts';
+import { ParsedSql, type BoundSql } from '../parsing/parsed-sql.ts';
+import { Query, rejectedQuery, type QueryBackend } from './query.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type {
   CallOptions,
@@ -18,22 +18,28 @@ import type {
 
 export class Statement<R> {
   /** @internal */
-  readonly plan: Plan;
-  readonly #runner: Runner;
+  readonly plan: ParsedSql;
+  readonly #backend: QueryBackend;
   readonly #options: RowOptions;
-  readonly #dates: DateParameters;
-  readonly #finalize: (plan: Plan) => void;
+  readonly #dateParameters: DateParameters;
+  readonly #finalize: (plan: ParsedSql) => void;
   #isClosed = false;
 
   /** @internal */
-  constructor(runner: Runner, sql: string, options: RowOptions, dates: DateParameters, finalize: (plan: Plan) => void) {
-    this.plan = new Plan(sql, { prepared: true });
+  constructor(
+    backend: QueryBackend,
+    sql: string,
+    options: RowOptions,
+    dateParameters: DateParameters,
+    finalize: (plan: ParsedSql) => void,
+  ) {
+    this.plan = new ParsedSql(sql, { prepared: true });
     if (this.plan.statements.length > 1) {
       throw new DqliteError('USAGE', 'a prepared statement must be a single statement', { sql });
     }
-    this.#runner = runner;
+    this.#backend = backend;
     this.#options = options;
-    this.#dates = dates;
+    this.#dateParameters = dateParameters;
     this.#finalize = finalize;
   }
 
@@ -52,7 +58,7 @@ export class Statement<R> {
   ): Query<R>;
   query(parameters: readonly Parameter[] | NamedParameters = [], options: QueryOptions = {}): Query<unknown> {
     try {
-      return new Query(this.#runner, this.#bind(parameters), { ...this.#options, ...options });
+      return new Query(this.#backend, this.#bind(parameters), { ...this.#options, ...options });
     } catch (error) {
       return rejectedQuery(error);
     }
@@ -60,14 +66,14 @@ export class Statement<R> {
 
   /** Runs a statement that returns no rows. */
   async run(parameters: readonly Parameter[] | NamedParameters = [], options: CallOptions = {}): Promise<ExecResult> {
-    return new Query<R>(this.#runner, this.#bind(parameters), options).run();
+    return new Query<R>(this.#backend, this.#bind(parameters), options).run();
   }
 
   #bind(parameters: readonly Parameter[] | NamedParameters): BoundSql {
     const { plan } = this;
     if (this.#isClosed) throw new DqliteError('CLOSED', 'the statement was closed', { sql: plan.sql });
     const values = plan.orderParameters(parameters);
-    checkParameters(values, this.#dates);
+    checkParameters(values, this.#dateParameters);
     return { plan, parameters: values };
   }
 

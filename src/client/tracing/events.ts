@@ -50,9 +50,11 @@ export interface FailoverEvent {
   readonly to: string;
 }
 
-export type Channels = Readonly<Record<'connect' | 'query' | 'transaction' | 'retry' | 'failover', DiagnosticsChannel>>;
+export type DiagnosticsChannels = Readonly<
+  Record<'connect' | 'query' | 'transaction' | 'retry' | 'failover', DiagnosticsChannel>
+>;
 
-export function clientChannels(): Channels {
+export function clientDiagnosticsChannels(): DiagnosticsChannels {
   const channel = (name: string): DiagnosticsChannel => diagnosticsChannel(`dqlite-node:client:${name}`);
   return {
     connect: channel('connect'),

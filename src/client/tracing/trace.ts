@@ -3,7 +3,7 @@
 import { parseAddress } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { isTransactionControl, type StatementText } from '../../base/sql/statements.ts';
-import { summaryOf, withoutLiterals } from '../../base/sql/summary.ts';
+import { summarizeSql, withoutLiterals } from '../../base/sql/summary.ts';
 
 /** The message on the tracing channels `dqlite-node:query`, `dqlite-node:transaction` and `dqlite-node:connect`. One object per call. */
 export interface Trace {
@@ -49,7 +49,7 @@ export class CallTrace implements Trace {
       this.#baseAttributes = { 'db.operation.name': subject };
     } else {
       this.#baseAttributes = attributesOf(subject);
-      const { [SUMMARY]: summary = `${subject.statements[0]!.verb} ${database}` } = this.#baseAttributes;
+      const { [SUMMARY_ATTRIBUTE]: summary = `${subject.statements[0]!.verb} ${database}` } = this.#baseAttributes;
       this.name = String(summary);
       this.query = subject.sql;
     }
@@ -75,14 +75,14 @@ export class CallTrace implements Trace {
   }
 }
 
-const SUMMARY = 'db.query.summary';
+const SUMMARY_ATTRIBUTE = 'db.query.summary';
 
 function attributesOf({ sql, statements }: Exclude<TraceSubject, string>): Record<string, string | number> {
-  const summary = summaryOf(sql);
+  const summary = summarizeSql(sql);
   const count = statements.filter(statement => !isTransactionControl(statement)).length;
   return {
     'db.query.text': statements.some(({ parameterCount }) => parameterCount > 0) ? sql : withoutLiterals(sql),
-    ...(summary === '' ? {} : { [SUMMARY]: summary }),
+    ...(summary === '' ? {} : { [SUMMARY_ATTRIBUTE]: summary }),
     ...(count > 1 ? { 'db.operation.batch.size': count } : {}),
   };
 }

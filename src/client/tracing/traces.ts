@@ -1,11 +1,11 @@
 /** Traces calls on Node's tracing channels `dqlite-node:query`, `dqlite-node:transaction` and `dqlite-node:connect`. */
 
 import { tracingChannel, type TracingChannel } from '../../base/host/index.ts';
-import type { BoundSql } from '../plan/plan.ts';
+import type { BoundSql } from '../parsing/parsed-sql.ts';
 import type { OpenedStream } from '../query/row-iterator.ts';
 import { CallTrace, type TraceSubject } from './trace.ts';
 
-export class Traces {
+export class CallTracer {
   readonly #database: string;
   readonly #leader: () => string | undefined;
   readonly #query: TracingChannel = tracingChannel('dqlite-node:query');

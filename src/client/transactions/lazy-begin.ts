@@ -5,7 +5,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
-import type { WaitBudget, Retries } from '../pool/retries.ts';
+import type { WaitBudget, RetryRunner } from '../pool/retries.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { canRetryOnAnotherServer } from '../transport/failure.ts';
 import { BEGIN } from '../transport/session.ts';
@@ -14,10 +14,10 @@ export class LazyBegin {
   /** The session of the latest attempt. If `state` is `failed`, it is back in the pool and must not be used. */
   session: PooledSession;
   state: 'pending' | 'begun' | 'failed' = 'pending';
-  readonly #retries: Retries;
+  readonly #retries: RetryRunner;
   readonly #budget: WaitBudget;
 
-  constructor(session: PooledSession, retries: Retries, budget: WaitBudget) {
+  constructor(session: PooledSession, retries: RetryRunner, budget: WaitBudget) {
     this.session = session;
     this.#retries = retries;
     this.#budget = budget;

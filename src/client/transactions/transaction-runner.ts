@@ -3,7 +3,7 @@
 import { DqliteError, isError } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../base/lib/sqlite-codes.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
-import type { Retries } from '../pool/retries.ts';
+import type { RetryRunner } from '../pool/retries.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import { Cancellation, raceCancellation } from '../transport/cancellation.ts';
 import { isBusy, canRetryOnAnotherServer } from '../transport/failure.ts';
@@ -16,7 +16,7 @@ const MODES: readonly TransactionOptions['mode'][] = ['immediate', 'lazy', 'conc
 
 /** The parts of the client that the transaction runner needs. */
 export interface TransactionContext extends ClientContext {
-  readonly retries: Retries;
+  readonly retries: RetryRunner;
   /** Called after each attempt, with its error if it failed. Must release the session, if there is one. */
   onAttemptEnd(session: PooledSession | undefined, startMs: number, failure: unknown): void;
 }
@@ -36,7 +36,7 @@ export async function runTransaction<T>(
   if (!MODES.includes(mode)) throw new DqliteError('USAGE', `mode must be one of ${MODES.join(', ')}, not ${mode}`);
   const { clock } = owner.host;
   const cancellation = Cancellation.of(clock, signal, timeoutMs);
-  const budget = owner.retries.budget();
+  const budget = owner.retries.createWaitBudget();
   const begin = async (session: PooledSession): Promise<PooledSession> => {
     if (mode !== 'lazy') await session.begin(mode, cancellation);
     return session;
@@ -60,7 +60,7 @@ export async function runTransaction<T>(
       if (count > retries || cancellation?.error !== undefined || !attempt.mayRetry) throw attempt.failure;
       // The last attempt takes the lock, so that it cannot conflict.
       if (mode === 'concurrent' && (attempt.needsLock || count >= retries)) mode = 'immediate';
-      await owner.retries.pause(count, attempt.failure);
+      await owner.retries.backOff(count, attempt.failure);
     }
   } finally {
     cancellation?.end();
@@ -86,7 +86,7 @@ async function runAttempt<T>(
     if (lazy?.state !== 'pending') await transaction.session.commit(cancellation);
     return { isCommitted: true, result };
   } catch (error) {
-    const failure = lazy === undefined ? await transaction.session.causeOf(error) : error;
+    const failure = lazy === undefined ? await transaction.session.rootCauseOf(error) : error;
     await transaction.leave(error);
     const { session } = transaction;
     const isOpen = lazy?.state !== 'failed' && session.inTransaction;

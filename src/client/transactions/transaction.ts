@@ -9,11 +9,11 @@ import { isTransactionControl } from '../../base/sql/statements.ts';
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
-import { Executor, type Defaults } from '../query/executor.ts';
-import type { BoundSql, Plan, PlanCache } from '../plan/plan.ts';
+import { Executor, type QueryDefaults } from '../query/executor.ts';
+import type { BoundSql, ParsedSql, ParsedSqlCache } from '../parsing/parsed-sql.ts';
 import type { OpenedStream } from '../query/row-iterator.ts';
-import type { Traces } from '../tracing/traces.ts';
-import type { Collected } from '../transport/call.ts';
+import type { CallTracer } from '../tracing/traces.ts';
+import type { CollectingCall } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
 import { withOutcome } from '../transport/failure.ts';
 import type { RowStream } from '../transport/row-stream.ts';
@@ -26,32 +26,38 @@ import { LazyBegin } from './lazy-begin.ts';
 const DRAIN_TIMEOUT_MS = 30_000;
 
 /** Called after each statement. */
-export type Observer = (session: PooledSession, plan: Plan, startMs: number, rowCount: number, error: unknown) => void;
+export type StatementObserver = (
+  session: PooledSession,
+  plan: ParsedSql,
+  startMs: number,
+  rowCount: number,
+  error: unknown,
+) => void;
 
 /** The parts of a client that all its transactions share. */
 export interface ClientContext {
-  readonly plans: PlanCache;
-  readonly defaults: Defaults;
+  readonly sqlCache: ParsedSqlCache;
+  readonly defaults: QueryDefaults;
   readonly host: ClientHost;
-  readonly observe: Observer;
-  readonly traces: Traces;
-  readonly finalize: (plan: Plan) => void;
+  readonly onStatementEnd: StatementObserver;
+  readonly tracer: CallTracer;
+  readonly finalize: (plan: ParsedSql) => void;
 }
 
 /** Serializes statements. If a statement is queued behind a stream, the stream's remaining rows are buffered. */
 class StatementQueue {
   #tail: Promise<unknown> = Promise.resolve();
-  #waiting = 0;
+  #waitingCount = 0;
   #stream: RowStream | undefined = undefined;
 
   async run<T>(work: () => Promise<T>): Promise<T> {
-    this.#waiting++;
+    this.#waitingCount++;
     this.#stream?.bufferRemainingRows();
     const previous = this.#tail;
     let leave!: () => void;
     this.#tail = new Promise<void>(resolve => (leave = resolve));
     await previous;
-    this.#waiting--;
+    this.#waitingCount--;
     try {
       return await work();
     } finally {
@@ -62,7 +68,7 @@ class StatementQueue {
   /** Registers the stream that currently occupies the connection. */
   beginStream(stream: RowStream): void {
     this.#stream = stream;
-    if (this.#waiting > 0) stream.bufferRemainingRows();
+    if (this.#waitingCount > 0) stream.bufferRemainingRows();
   }
 
   endStream(): void {
@@ -106,15 +112,14 @@ export class Transaction extends Executor {
   readonly #client: ClientContext;
   readonly #sessionSource: PooledSession | LazyBegin;
   /** Set if the first statement begins the transaction. */
-  readonly #lazy: LazyBegin | undefined;
+  readonly #lazyBegin: LazyBegin | undefined;
   readonly #queue: StatementQueue;
   readonly #depth: number;
   readonly #outer: Transaction | undefined;
   readonly #cancellation: Cancellation | undefined;
   /** Why the transaction rejects statements, or undefined while it is open. */
   #closeReason: DqliteError | CallbackEnded | undefined = undefined;
-  /** The statements in progress. */
-  #running = new Set<Promise<unknown>>();
+  #runningStatements = new Set<Promise<unknown>>();
   /** The open savepoint. Until it ends, statements must run on its transaction object. */
   #openSavepoint: Promise<unknown> | undefined = undefined;
 
@@ -125,10 +130,10 @@ export class Transaction extends Executor {
     cancellation: Cancellation | undefined,
     outer?: Transaction,
   ) {
-    super(client.plans, client.defaults);
+    super(client.sqlCache, client.defaults);
     this.#client = client;
     this.#sessionSource = start;
-    this.#lazy = start instanceof LazyBegin ? start : undefined;
+    this.#lazyBegin = start instanceof LazyBegin ? start : undefined;
     this.#cancellation = cancellation;
     this.#outer = outer;
     this.#queue = outer === undefined ? new StatementQueue() : outer.#queue;
@@ -147,15 +152,15 @@ export class Transaction extends Executor {
 
   /** Whether a statement is still running. @internal */
   get isBusy(): boolean {
-    return this.#running.size > 0;
+    return this.#runningStatements.size > 0;
   }
 
   /** @internal */
-  override collect(bound: BoundSql, options: QueryOptions): Promise<Collected> {
-    return this.#track(() => this.#client.traces.query(bound, traced => this.#collect(traced, options)));
+  override collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall> {
+    return this.#track(() => this.#client.tracer.query(bound, traced => this.#collect(traced, options)));
   }
 
-  async #collect(bound: BoundSql, options: QueryOptions): Promise<Collected> {
+  async #collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall> {
     this.#checkUsable();
     const { host } = this.#client;
     const perCall = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
@@ -167,20 +172,20 @@ export class Transaction extends Executor {
   }
 
   /** Runs a statement that has reached the front of the queue. */
-  async #runNow(bound: BoundSql, options: QueryOptions, perCall: Cancellation | undefined): Promise<Collected> {
+  async #runNow(bound: BoundSql, options: QueryOptions, perCall: Cancellation | undefined): Promise<CollectingCall> {
     this.#checkOpen(bound.plan);
-    const { host, observe } = this.#client;
+    const { host, onStatementEnd } = this.#client;
     const cancellation = perCall ?? this.#cancellation;
     const startMs = host.clock.monotonicMs();
     try {
       const format = this.format(options);
-      const collected = await (this.#lazy?.state === 'pending'
-        ? this.#lazy.run(session => session.beginWith(bound, format, cancellation), cancellation)
+      const collected = await (this.#lazyBegin?.state === 'pending'
+        ? this.#lazyBegin.run(session => session.beginAndExecute(bound, format, cancellation), cancellation)
         : this.session.execute(bound, format, cancellation));
-      observe(this.session, bound.plan, startMs, collected.rowCount, undefined);
+      onStatementEnd(this.session, bound.plan, startMs, collected.rowCount, undefined);
       return collected;
     } catch (error) {
-      observe(this.session, bound.plan, startMs, 0, error);
+      onStatementEnd(this.session, bound.plan, startMs, 0, error);
       await this.detectRollback(error);
       throw error;
     }
@@ -193,7 +198,7 @@ export class Transaction extends Executor {
 
   /** After a failure, checks whether SQLite has rolled back, in which case the next statement would autocommit. */
   protected async detectRollback(error: unknown): Promise<void> {
-    const state = this.#lazy?.state;
+    const state = this.#lazyBegin?.state;
     if (state === 'failed')
       this.#closeReason ??= error instanceof DqliteError ? rolledBackError(error) : { cause: error };
     if (state === 'failed' || state === 'pending') return;
@@ -224,7 +229,7 @@ export class Transaction extends Executor {
     );
   }
 
-  #checkOpen(plan: Plan): void {
+  #checkOpen(plan: ParsedSql): void {
     const error = this.#closedError;
     if (error !== undefined) throw withOutcome(error, { sql: plan.sql, committed: false });
   }
@@ -242,7 +247,7 @@ export class Transaction extends Executor {
       fail = reject;
     });
     running.catch(() => {});
-    this.#running.add(running);
+    this.#runningStatements.add(running);
     try {
       const result = await work();
       succeed();
@@ -251,18 +256,18 @@ export class Transaction extends Executor {
       fail(error);
       throw error;
     } finally {
-      this.#running.delete(running);
+      this.#runningStatements.delete(running);
     }
   }
 
   /** @internal */
   protected override openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream> {
-    return this.#client.traces.stream(bound, traced => this.#openStream(traced, options));
+    return this.#client.tracer.stream(bound, traced => this.#openStream(traced, options));
   }
 
   async #openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream> {
     this.#checkUsable();
-    const { host, observe } = this.#client;
+    const { host, onStatementEnd } = this.#client;
     const perCall = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     const cancellation = perCall ?? this.#cancellation;
     return new Promise((resolve, reject) => {
@@ -272,11 +277,11 @@ export class Transaction extends Executor {
         try {
           this.#checkOpen(bound.plan);
           const startMs = host.clock.monotonicMs();
-          if (this.#lazy?.state === 'pending') await this.#beginSeparately(this.#lazy, cancellation);
+          if (this.#lazyBegin?.state === 'pending') await this.#beginSeparately(this.#lazyBegin, cancellation);
           const session = this.session;
           const stream = await session.stream(bound, this.format(options), cancellation);
           this.#queue.beginStream(stream);
-          const unwatch = cancellation === undefined ? undefined : session.watch(stream, cancellation);
+          const unwatch = cancellation === undefined ? undefined : session.interruptOnCancel(stream, cancellation);
           const end = (): Promise<void> => (stream.isStopped ? this.#waitForDrain(finished) : finished);
           resolve({ stream, end });
           const ended = await stream.ended;
@@ -285,13 +290,13 @@ export class Transaction extends Executor {
           if (ended.kind !== 'done') {
             const wasDropped = ended.kind === 'stopped' && cancellation?.error === undefined;
             error = wasDropped
-              ? stream.overflow
-              : (stream.overflow ?? session.errorOf(bound.plan, ended, cancellation));
+              ? stream.overflowError
+              : (stream.overflowError ?? session.errorOf(bound.plan, ended, cancellation));
             await this.detectRollback(wasDropped ? ABANDONED_STREAM_ERROR : error);
           } else {
-            error = stream.overflow;
+            error = stream.overflowError;
           }
-          observe(session, bound.plan, startMs, stream.rowCount, error);
+          onStatementEnd(session, bound.plan, startMs, stream.rowCount, error);
         } finally {
           perCall?.end();
         }
@@ -356,7 +361,7 @@ export class Transaction extends Executor {
     work: (transaction: Transaction) => Promise<T>,
   ): Promise<T> {
     const run = (sql: string): Promise<unknown> =>
-      this.#queue.run(() => this.#runNow({ plan: this.#client.plans.of(sql), parameters: [] }, {}, undefined));
+      this.#queue.run(() => this.#runNow({ plan: this.#client.sqlCache.of(sql), parameters: [] }, {}, undefined));
     await run(`SAVEPOINT ${name}`);
     let result: T;
     try {
@@ -386,7 +391,7 @@ export class Transaction extends Executor {
   /** Stops an open stream and waits for unawaited statements. Rejects if one fails, or the transaction ended or was canceled. @internal */
   async waitForStatements(): Promise<void> {
     const settle = async (): Promise<void> => {
-      while (this.#running.size > 0) await Promise.all(this.#running);
+      while (this.#runningStatements.size > 0) await Promise.all(this.#runningStatements);
     };
     await (this.#queue.stopStream() ? this.#waitForDrain(settle()) : settle());
     const error = this.#closedError;
@@ -422,12 +427,12 @@ export class Transaction extends Executor {
   }
 
   /** @internal */
-  protected override finalize(plan: Plan): void {
+  protected override finalize(plan: ParsedSql): void {
     this.#client.finalize(plan);
   }
 
   /** @internal */
-  protected override checkPlan(plan: Plan): void {
+  protected override checkPlan(plan: ParsedSql): void {
     const control = plan.statements.find(isTransactionControl);
     if (control === undefined) return;
     throw new DqliteError('USAGE', `${control.verb} is not allowed inside transaction()`, {

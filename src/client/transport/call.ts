@@ -7,8 +7,8 @@
 import { DecodeError, viewOf } from '../../base/lib/bytes.ts';
 import type { DqliteError } from '../../base/lib/errors.ts';
 import { decodeFailure, encodeRequest, responseType, type WireFailure, type Frame } from '../../protocol/wire/index.ts';
-import type { Receiver, WireConnection } from './connection.ts';
-import type { Plan } from '../plan/plan.ts';
+import type { ResponseReceiver, WireConnection } from './connection.ts';
+import type { ParsedSql } from '../parsing/parsed-sql.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
 import { lazyResult, withToJson } from '../values/result.ts';
 import type { Column, ExecResult, Integers } from '../types.ts';
@@ -33,8 +33,8 @@ const ROWS_DROPPED: CallEnd = { kind: 'stopped', tookEffect: true };
 
 const NO_ROWIDS: readonly bigint[] = [];
 
-export abstract class Call implements Receiver {
-  readonly plan: Plan;
+export abstract class StatementCall implements ResponseReceiver {
+  readonly plan: ParsedSql;
   rowsAffected = 0;
   #lastInsertId = 0n;
   /** Replaces `#lastInsertId` in an optimistic transaction. */
@@ -53,17 +53,17 @@ export abstract class Call implements Receiver {
   /** Whether rows were discarded after the INTERRUPT, which leaves the result incomplete. */
   #hasDroppedRows = false;
   /** Called when the session can send the next statement. */
-  onEnd: ((call: Call, end: CallEnd) => void) | undefined = undefined;
+  onEnd: ((call: StatementCall, end: CallEnd) => void) | undefined = undefined;
   #resolve!: (end: CallEnd) => void;
   /** Resolves when the connection is ready for the next statement. */
   readonly ended: Promise<CallEnd> = new Promise<CallEnd>(resolve => {
     this.#resolve = resolve;
   });
 
-  constructor(plan: Plan, format: RowFormat) {
+  constructor(plan: ParsedSql, format: RowFormat) {
     this.plan = plan;
     this.#integers = format.integers;
-    this.decoder = new RowDecoder(format, plan.shape);
+    this.decoder = new RowDecoder(format, plan.lastRowShape);
   }
 
   /** Handles a message with rows, which `decoder` has begun to read. May throw RangeError. */
@@ -128,14 +128,14 @@ export abstract class Call implements Receiver {
     const { type, body } = frame;
     switch (type) {
       case responseType.rows: {
-        this.decoder.begin(frame);
-        const { isLast } = this.decoder;
+        this.decoder.beginMessage(frame);
+        const { isLastMessage } = this.decoder;
         if (this.#end === undefined) {
           if (this.#interruptedConnection && this.dropsWhenInterrupted) this.#hasDroppedRows = true;
           else this.#handleRows(frame);
         }
-        if (!isLast) return false;
-        this.plan.shape = this.decoder.shape;
+        if (!isLastMessage) return false;
+        this.plan.lastRowShape = this.decoder.shape;
         this.#handleResponse(this.#end ?? (this.#hasDroppedRows ? ROWS_DROPPED : DONE));
         return true;
       }
@@ -197,14 +197,14 @@ export abstract class Call implements Receiver {
 }
 
 /** Collects all rows. */
-export class Collected extends Call {
+export class CollectingCall extends StatementCall {
   readonly rows: unknown[] = [];
 
   protected override onRows(): void {
     const { decoder, rows } = this;
-    for (let row = decoder.row(); row !== undefined; row = decoder.row()) rows.push(row);
+    for (let row = decoder.nextRow(); row !== undefined; row = decoder.nextRow()) rows.push(row);
     this.rowCount = rows.length;
     // A ROWS response has no change count, but RETURNING returns one row per changed row.
-    if (this.plan.first.returning) this.rowsAffected = rows.length;
+    if (this.plan.firstStatement.returning) this.rowsAffected = rows.length;
   }
 }

@@ -19,7 +19,7 @@ import {
   type WireResponse,
   type TransactionStatus,
 } from '../../protocol/wire/index.ts';
-import { failureError } from './failure.ts';
+import { errorFromFailure } from './failure.ts';
 
 export type WireReply = Exclude<WireResponse, { kind: 'failure' }>;
 export type ReplyOf<Kind> = Extract<WireReply, { kind: Kind }>;
@@ -31,7 +31,7 @@ export function expectKind<Kind extends WireReply['kind']>(kind: Kind, reply: Wi
 }
 
 /** Receives the messages of one response. */
-export interface Receiver {
+export interface ResponseReceiver {
   /** Handles a message and returns whether it completes the response. If it throws, the connection is closed. */
   message(frame: Frame): boolean;
   /** The connection broke; there will be no more messages. */
@@ -58,7 +58,7 @@ export class WireConnection implements ConnectionHandlers {
   /** Whether the server has granted the feature `multiplex`. */
   canMultiplex = false;
   /** Whether the server accepts change feeds and live queries on channels. */
-  streamsOnChannels = false;
+  canStreamOnChannels = false;
   /** The connection that owns the socket: this one, unless it is a channel. */
   readonly socket: WireConnection;
   #multiplexer: Multiplexer | undefined = undefined;
@@ -66,11 +66,10 @@ export class WireConnection implements ConnectionHandlers {
   readonly writer: Writer = new Writer();
   #connection: Connection | undefined = undefined;
   readonly #parser = new FrameParser(MAX_RESPONSE_BYTES);
-  readonly #receivers = new Queue<Receiver>();
+  readonly #receivers = new Queue<ResponseReceiver>();
   #rawReceiver: RawReceiver | undefined = undefined;
   #error: DqliteError | undefined = undefined;
   #isPaused = false;
-  /** Bytes received so far. */
   receivedBytes = 0;
   /** Called once, when the connection breaks or is closed. */
   onBroken: (() => void) | undefined = undefined;
@@ -155,7 +154,7 @@ export class WireConnection implements ConnectionHandlers {
       this.submit({
         message: frame => {
           const response = decodeResponse(frame.type, frame.schema, frame.body);
-          if (response.kind === 'failure') reject(failureError(response, undefined));
+          if (response.kind === 'failure') reject(errorFromFailure(response, undefined));
           else resolve(response);
           return true;
         },
@@ -180,7 +179,7 @@ export class WireConnection implements ConnectionHandlers {
   }
 
   /** Sends the request in `writer`. The connection must not be broken. */
-  submit(receiver: Receiver): void {
+  submit(receiver: ResponseReceiver): void {
     this.#receivers.push(receiver);
     this.#flush();
   }
@@ -227,7 +226,7 @@ export class WireConnection implements ConnectionHandlers {
 
   #flush(): void {
     if (this.#connection!.send(this.writer.written())) this.writer.clear();
-    else this.writer.renew();
+    else this.writer.replaceBuffer();
   }
 
   received(bytes: Uint8Array): void {
@@ -238,7 +237,7 @@ export class WireConnection implements ConnectionHandlers {
     this.#dispatchMessages(bytes);
     // Pass on the remaining bytes, because channel frames may directly follow the response to MULTIPLEX.
     if (this.#multiplexer !== undefined && this.#receivers.length === 0)
-      this.#multiplexer.received(this.#parser.rest());
+      this.#multiplexer.received(this.#parser.takeRemaining());
   }
 
   /** Passes each complete message to its receiver. `bytes` is the data that has just arrived. */
@@ -262,7 +261,7 @@ export class WireConnection implements ConnectionHandlers {
   #handleUnsolicited({ type, schema, body }: Frame): void {
     const response = decodeResponse(type, schema, body);
     if (response.kind !== 'failure') throw new DecodeError('unsolicited message', 0);
-    this.close(failureError(response, undefined));
+    this.close(errorFromFailure(response, undefined));
   }
 
   drained(): void {

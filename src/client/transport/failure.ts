@@ -2,8 +2,8 @@
 
 import {
   DqliteError,
-  TOO_SLOW,
-  TOO_SLOW_HINT,
+  STEP_TIMEOUT_MESSAGE,
+  STEP_TIMEOUT_HINT,
   type DqliteErrorOptions,
   type ErrorCode,
 } from '../../base/lib/errors.ts';
@@ -73,7 +73,7 @@ function missingPermissionHint(message: string): string {
   return `an administrator can grant the permission: dqlite-node cluster grant CLIENT ${words}`;
 }
 
-const QUEUE_HINT =
+const WRITE_QUEUE_HINT =
   'writes arrive faster than they finish: make transactions shorter, run fewer at once, or use batch() or ' +
   "mode: 'concurrent'";
 
@@ -118,10 +118,13 @@ const AMBIGUOUS_CODES = new Set<number>([SQLITE_ABORT, SQLITE_IOERR]);
  * With OR FAIL, SQLite keeps the changes that a statement made before it violated a constraint. Servers without
  * `reportsKeptRows` do not report this, so the client inspects the SQL. This misses FAIL clauses in the schema.
  */
-const KEEPS_ROWS = /\bOR\s+FAIL\b/i;
+const OR_FAIL_CLAUSE = /\bOR\s+FAIL\b/i;
 
 /** Returns `unknown` if a statement that failed after it was sent may have taken effect, false if it has not, undefined for reads. */
-export function committedAfter(sent: SentStatement, failure: WireFailure | undefined): false | 'unknown' | undefined {
+export function committedAfterFailure(
+  sent: SentStatement,
+  failure: WireFailure | undefined,
+): false | 'unknown' | undefined {
   if (sent.isRead) return undefined;
   if (sent.inTransaction) return false;
   if (failure === undefined || !sent.isAtomic) return 'unknown';
@@ -129,7 +132,7 @@ export function committedAfter(sent: SentStatement, failure: WireFailure | undef
   if (code === 'NOT_LEADER') return false;
   if (failure.keptRows === true) return 'unknown';
   const mayKeepRows = !sent.reportsKeptRows && (failure.code & 0xff) === SQLITE_CONSTRAINT;
-  if (mayKeepRows && KEEPS_ROWS.test(sent.sql)) return 'unknown';
+  if (mayKeepRows && OR_FAIL_CLAUSE.test(sent.sql)) return 'unknown';
   return code === 'LEADERSHIP_LOST' || AMBIGUOUS_CODES.has(failure.code & 0xff) ? 'unknown' : false;
 }
 
@@ -152,19 +155,19 @@ function hintFor(failure: WireFailure, code: ErrorCode, sent: SentStatement | un
   if (failure.keptRows === true) return KEPT_ROWS_HINT;
   if (failure.code === SQLITE_PERM) return missingPermissionHint(failure.message);
   if (failure.code === SQLITE_READONLY_FROZEN) return FROZEN_HINT;
-  if (failure.message === TOO_SLOW) return TOO_SLOW_HINT;
-  if (failure.code === SQLITE_BUSY && failure.message.includes(' in a queue')) return QUEUE_HINT;
+  if (failure.message === STEP_TIMEOUT_MESSAGE) return STEP_TIMEOUT_HINT;
+  if (failure.code === SQLITE_BUSY && failure.message.includes(' in a queue')) return WRITE_QUEUE_HINT;
   if (failure.code === SQLITE_AUTH && sent !== undefined) return notAuthorizedHint(sent.sql);
   return HINTS[code] ?? (sent === undefined ? requestHint(failure) : SQLITE_HINTS[failure.code]);
 }
 
 /** Returns a FAILURE as an error. `sent` is undefined for requests without SQL. */
-export function failureError(failure: WireFailure, sent: SentStatement | undefined): DqliteError {
+export function errorFromFailure(failure: WireFailure, sent: SentStatement | undefined): DqliteError {
   const code = errorCode(failure);
   return errorWithDeepStack(code, failure.message, {
     sqliteCode: failure.code,
     hint: hintFor(failure, code, sent),
-    committed: sent === undefined ? undefined : committedAfter(sent, failure),
+    committed: sent === undefined ? undefined : committedAfterFailure(sent, failure),
     sql: sent?.sql,
   });
 }

@@ -8,10 +8,10 @@ import { feature } from '../../protocol/wire/index.ts';
 import type { ConnectOptions } from '../types.ts';
 import { hasFeature, type WireConnection } from './connection.ts';
 
-export type Fencing = Pick<ConnectOptions, 'epoch' | 'onFenced'>;
+export type FencingOptions = Pick<ConnectOptions, 'epoch' | 'onFenced'>;
 
 /** Returns the client options for a driver in an application that `dqlite-node run` may have started. */
-export function fencingOptions(env: Environment): Fencing {
+export function fencingOptions(env: Environment): FencingOptions {
   const epoch = optionalVariable(env, 'DQLITE_EPOCH');
   // Terminate the process when it is fenced, because applications often catch database errors and continue.
   return epoch === undefined ? {} : { epoch, onFenced: ({ message }) => terminate(`dqlite-node: ${message}`) };
@@ -33,6 +33,6 @@ export async function sendEpoch(connection: WireConnection, epoch: string): Prom
   await connection.call({ kind: 'epoch', epoch });
 }
 
-export function notifyIfFenced({ onFenced }: Fencing, error: unknown): void {
+export function notifyIfFenced({ onFenced }: FencingOptions, error: unknown): void {
   if (error instanceof DqliteError && error.sqliteCode === SQLITE_PERM_FENCED) onFenced?.(error);
 }

@@ -4,21 +4,21 @@
  * port or a tunnel, clients dial a different address from the one in the cluster configuration.
  */
 
-import { sleep, within } from '../../base/host/index.ts';
+import { sleep, waitAtMost } from '../../base/host/index.ts';
 import type { Clock } from '../../base/host/types.ts';
 import { isSameAddress } from '../../base/lib/address-text.ts';
-import { delayOf } from '../../base/lib/backoff.ts';
+import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
 import type { Server, ServerRole } from '../../protocol/report.ts';
 import { EXTENSION_ID, feature, ParameterTuple } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
-import type { Channels } from '../tracing/events.ts';
+import type { DiagnosticsChannels } from '../tracing/events.ts';
 import { WireConnection } from './connection.ts';
 
 /** How long to wait for the last known leader before also asking the other servers. */
-export const HEAD_START_MS = 250;
+export const LAST_LEADER_HEAD_START_MS = 250;
 
 /** The maximum number of member addresses that the client remembers. */
 const MAX_KNOWN_MEMBERS = 100;
@@ -45,7 +45,7 @@ export interface LeaderReply {
 /** The latest response from each address, or undefined while the first is pending. */
 type Replies = ReadonlyMap<string, LeaderReply | Error | undefined>;
 
-export interface LeaderWait {
+export interface LeaderWaitOptions {
   /** How long to look for a leader. */
   readonly acquireTimeoutMs: number;
   /** Whether to give up immediately if no server responds. */
@@ -53,7 +53,7 @@ export interface LeaderWait {
 }
 
 /** Finds the server that a pool connects to. */
-export interface Finder {
+export interface ServerFinder {
   /** The server's address, if known. */
   readonly leader: string | undefined;
   /** Returns a connection to the server. Rejects with DqliteError. */
@@ -77,12 +77,12 @@ interface Leader {
   readonly memberAddress: string;
 }
 
-export class LeaderFinder implements Finder {
+export class LeaderFinder implements ServerFinder {
   /** The configured addresses. */
   readonly servers: readonly string[];
   readonly #host: ClientHost;
   readonly #timeoutMs: number;
-  readonly #channels: Channels;
+  readonly #diagnostics: DiagnosticsChannels;
   /** The addresses of the members, as the leader returned them. */
   #knownMembers: readonly string[] = [];
   /** When `#knownMembers` was last requested. */
@@ -96,15 +96,21 @@ export class LeaderFinder implements Finder {
   /** Whether any server responded to the last search, in which case an election may be in progress. */
   #hasResponse = false;
   /** The time of the last failed connection attempt for each address. */
-  readonly #unreachableMs = new Map<string, number>();
+  readonly #lastUnreachableMs = new Map<string, number>();
 
   /** With `clusterId`, only that cluster's leader is accepted. */
-  constructor(host: ClientHost, servers: readonly string[], timeoutMs: number, channels: Channels, clusterId?: string) {
+  constructor(
+    host: ClientHost,
+    servers: readonly string[],
+    timeoutMs: number,
+    diagnostics: DiagnosticsChannels,
+    clusterId?: string,
+  ) {
     this.#clusterId = clusterId;
     this.#host = host;
     this.servers = servers;
     this.#timeoutMs = timeoutMs;
-    this.#channels = channels;
+    this.#diagnostics = diagnostics;
   }
 
   /** The address at which the leader was reached, if one is known. */
@@ -160,7 +166,7 @@ export class LeaderFinder implements Finder {
     if (leader !== undefined) {
       const request = this.#askForLeader(leader.address);
       // After an error, the search that follows asks this server again and reports its response.
-      const reply = await within(this.#host.clock, HEAD_START_MS, request, false).catch(() => null);
+      const reply = await waitAtMost(this.#host.clock, LAST_LEADER_HEAD_START_MS, request, false).catch(() => null);
       if (reply === undefined) pending = request;
       else if (reply?.connection !== undefined) {
         // A C dqlite cluster has no id until all its servers are upgraded.
@@ -194,7 +200,7 @@ export class LeaderFinder implements Finder {
 
   /** Retries `attempt` for up to `acquireTimeoutMs` while there is no leader. Rejects with the last error. */
   async retry<T>(
-    { acquireTimeoutMs, failsIfAllUnreachable = false }: LeaderWait,
+    { acquireTimeoutMs, failsIfAllUnreachable = false }: LeaderWaitOptions,
     attempt: () => Promise<T>,
     isCancelled?: () => boolean,
   ): Promise<T> {
@@ -208,7 +214,7 @@ export class LeaderFinder implements Finder {
         const isRetryable =
           error.code === 'NOT_LEADER' || (error.code === 'NO_LEADER' && (this.#hasResponse || !failsIfAllUnreachable));
         if (!isRetryable || clock.monotonicMs() > endMs || isCancelled?.() === true) throw error;
-        await sleep(clock, delayOf(BACKOFF, retries), true);
+        await sleep(clock, backoffDelayMs(BACKOFF, retries), true);
       }
     }
   }
@@ -231,14 +237,14 @@ export class LeaderFinder implements Finder {
   }
 
   lastUnreachableMs(address: string): number {
-    return this.#unreachableMs.get(address) ?? -Infinity;
+    return this.#lastUnreachableMs.get(address) ?? -Infinity;
   }
 
   async #dial(address: string): Promise<WireConnection> {
     try {
       return await WireConnection.open(this.#host.net, address, this.#timeoutMs);
     } catch (error) {
-      this.#unreachableMs.set(address, this.#host.clock.monotonicMs());
+      this.#lastUnreachableMs.set(address, this.#host.clock.monotonicMs());
       throw error;
     }
   }
@@ -300,8 +306,12 @@ export class LeaderFinder implements Finder {
     this.#clusterId ??= connection.clusterId;
     const previous = this.#previousLeader;
     this.#leader = this.#previousLeader = { address, memberAddress };
-    if (previous !== undefined && previous.memberAddress !== memberAddress && this.#channels.failover.hasSubscribers) {
-      this.#channels.failover.publish({ from: previous.address, to: address });
+    if (
+      previous !== undefined &&
+      previous.memberAddress !== memberAddress &&
+      this.#diagnostics.failover.hasSubscribers
+    ) {
+      this.#diagnostics.failover.publish({ from: previous.address, to: address });
     }
     this.refreshMembers(connection);
   }
@@ -350,7 +360,7 @@ export function searchLeader(
           isDone = true;
           reject(noLeaderError(replies));
         }
-        if (!isDone) await sleep(clock, delayOf(POLL_BACKOFF, attempt), true);
+        if (!isDone) await sleep(clock, backoffDelayMs(POLL_BACKOFF, attempt), true);
       }
     };
 
@@ -420,7 +430,7 @@ export async function fetchClusterId(connection: WireConnection): Promise<string
   });
   if (reply.kind !== 'welcome') return undefined;
   connection.canMultiplex = ((reply.features ?? 0) & feature.multiplex) !== 0;
-  connection.streamsOnChannels = ((reply.features ?? 0) & feature.manyDatabases) !== 0;
+  connection.canStreamOnChannels = ((reply.features ?? 0) & feature.manyDatabases) !== 0;
   return reply.cluster;
 }
 

@@ -7,9 +7,9 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import type { Frame } from '../../protocol/wire/index.ts';
-import { Call, type CallEnd } from './call.ts';
+import { StatementCall, type CallEnd } from './call.ts';
 import type { WireConnection } from './connection.ts';
-import type { Plan } from '../plan/plan.ts';
+import type { ParsedSql } from '../parsing/parsed-sql.ts';
 import { RowDecoder, type RowFormat, type RowShape } from '../values/row-decoder.ts';
 
 /** The client stops reading when this many bytes are buffered. */
@@ -17,7 +17,7 @@ const HIGH_WATER_BYTES = 256 * 1024;
 /** The buffer limit for the remaining rows when another statement needs the connection. */
 export const MAX_BUFFERED_BYTES: number = 64 * 1024 * 1024;
 
-export class RowStream extends Call {
+export class RowStream extends StatementCall {
   readonly #connection: WireConnection;
   readonly #reader: RowDecoder;
   readonly #messages = new Queue<Frame>();
@@ -27,12 +27,12 @@ export class RowStream extends Call {
   #wake: (() => void) | undefined = undefined;
   #isBuffering = false;
   #isStopped = false;
-  #overflow: DqliteError | undefined = undefined;
+  #overflowError: DqliteError | undefined = undefined;
 
-  constructor(plan: Plan, format: RowFormat, connection: WireConnection) {
+  constructor(plan: ParsedSql, format: RowFormat, connection: WireConnection) {
     super(plan, format);
     this.#connection = connection;
-    this.#reader = new RowDecoder(format, plan.shape);
+    this.#reader = new RowDecoder(format, plan.lastRowShape);
   }
 
   get shape(): RowShape | undefined {
@@ -63,7 +63,7 @@ export class RowStream extends Call {
   }
 
   #failOverflow(): void {
-    this.#overflow = new DqliteError(
+    this.#overflowError = new DqliteError(
       'LIMIT',
       `cannot run another statement in this transaction: an open query has more than ${MAX_BUFFERED_BYTES} bytes of unread rows`,
       { hint: 'read all rows first, or fetch them in smaller batches' },
@@ -85,10 +85,10 @@ export class RowStream extends Call {
   }
 
   /** Returns the next row; undefined if none has arrived yet or the stream has ended. May throw RangeError. */
-  take(): unknown {
+  takeRow(): unknown {
     for (;;) {
       if (this.#hasMessage) {
-        const row = this.#reader.row();
+        const row = this.#reader.nextRow();
         if (row !== undefined) {
           this.rowCount++;
           return row;
@@ -99,7 +99,7 @@ export class RowStream extends Call {
       if (message === undefined) return undefined;
       this.#bufferedBytes -= message.body.length;
       if (this.#bufferedBytes <= HIGH_WATER_BYTES / 2) this.#connection.resume();
-      this.#reader.begin(message);
+      this.#reader.beginMessage(message);
       this.#hasMessage = true;
     }
   }
@@ -110,11 +110,11 @@ export class RowStream extends Call {
   }
 
   /** Set if the remaining rows exceeded the buffer limit and were dropped. */
-  get overflow(): DqliteError | undefined {
-    return this.#overflow;
+  get overflowError(): DqliteError | undefined {
+    return this.#overflowError;
   }
 
-  /** Resolves when `take` has more rows, or the stream has ended. */
+  /** Resolves when `takeRow` has more rows, or the stream has ended. */
   waitForRows(): Promise<void> {
     return new Promise(resolve => {
       this.#wake = resolve;
@@ -126,7 +126,7 @@ export class RowStream extends Call {
     if (!this.hasRows && this.#end === undefined) await this.waitForRows();
   }
 
-  /** Whether a received message may have unread rows. After the last row, it stays true until the next `take`. */
+  /** Whether a received message may have unread rows. After the last row, it stays true until the next `takeRow`. */
   get hasRows(): boolean {
     return this.#hasMessage || this.#messages.length > 0;
   }

@@ -20,23 +20,23 @@ import {
   type TransactionStatus,
 } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
-import { Plan, impliedStatus, type BoundSql } from '../plan/plan.ts';
+import { ParsedSql, impliedTransactionStatus, type BoundSql } from '../parsing/parsed-sql.ts';
 import type { DateParameters, TransactionOptions } from '../types.ts';
 import { MAX_SCHEMA_0_PARAMETERS, rejectNul, writeParameters } from '../values/parameters.ts';
 import { ProvisionalIds } from '../values/provisional-ids.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
-import { Collected, type Call, type CallEnd } from './call.ts';
+import { CollectingCall, type StatementCall, type CallEnd } from './call.ts';
 import type { Cancellation } from './cancellation.ts';
 import { expectKind, type WireConnection } from './connection.ts';
 import {
-  committedAfter,
-  failureError,
+  committedAfterFailure,
+  errorFromFailure,
   notSentError,
   RetryElsewhere,
   withOutcome,
   type SentStatement,
 } from './failure.ts';
-import { notifyIfFenced, sendEpoch, type Fencing } from './fencing.ts';
+import { notifyIfFenced, sendEpoch, type FencingOptions } from './fencing.ts';
 import { RowStream } from './row-stream.ts';
 
 /** The maximum number of prepared statements per connection. The oldest is evicted first. */
@@ -52,9 +52,9 @@ export const STORED_FORMAT: RowFormat = {
 };
 
 /** A script that is sent with the values 7 and 8. It succeeds only on dqlite 1.18.2 or later, which binds each statement separately. */
-const MODERN_PROBE = 'SELECT 1 WHERE ? IS NOT 7; SELECT 1 WHERE ? IS NOT 8';
+const MODERN_SERVER_PROBE_SQL = 'SELECT 1 WHERE ? IS NOT 7; SELECT 1 WHERE ? IS NOT 8';
 
-export interface SessionConfig extends Fencing {
+export interface SessionConfig extends FencingOptions {
   readonly host: ClientHost;
   readonly connectTimeoutMs: number;
   /** How long a canceled call waits for the server before the connection is closed. May be Infinity. */
@@ -71,7 +71,7 @@ export interface SessionConfig extends Fencing {
   readonly readsLocally?: boolean | undefined;
 }
 
-type Mode = Exclude<TransactionOptions['mode'], 'lazy' | undefined>;
+type BeginMode = Exclude<TransactionOptions['mode'], 'lazy' | undefined>;
 
 export class LeaderSession {
   readonly connection: WireConnection;
@@ -79,12 +79,12 @@ export class LeaderSession {
   /** The features that the server has granted. */
   readonly #features: number;
   /** The statements that await a response, in the order they were sent. */
-  readonly #running = new Queue<Call>();
-  readonly #prepared = new Map<Plan, number>();
+  readonly #pendingCalls = new Queue<StatementCall>();
+  readonly #prepared = new Map<ParsedSql, number>();
   /** Statements that are being prepared. */
-  readonly #preparing = new Map<Plan, Promise<void>>();
-  readonly #toFinalize = new Queue<Plan>();
-  #isModern: Promise<boolean> | undefined = undefined;
+  readonly #preparing = new Map<ParsedSql, Promise<void>>();
+  readonly #toFinalize = new Queue<ParsedSql>();
+  #isModernServer: Promise<boolean> | undefined = undefined;
   /** The transaction status after the last statement that has ended, or undefined if it takes a probe to find out. */
   #status: TransactionStatus | undefined = 'idle';
   /** Whether statements run in a transaction, so that a later COMMIT decides whether they take effect. */
@@ -93,8 +93,8 @@ export class LeaderSession {
   #beginResponse: Promise<unknown> = Promise.resolve();
   /** The rowids of the open transaction, if it is optimistic. */
   #provisionalIds: ProvisionalIds | undefined = undefined;
-  #counters: Call['counters'] = undefined;
-  #onSent: ((plan: Plan) => void) | undefined = undefined;
+  #counters: StatementCall['counters'] = undefined;
+  #onSent: ((plan: ParsedSql) => void) | undefined = undefined;
 
   /** Use `open` instead. */
   constructor(connection: WireConnection, options: SessionConfig, features: number) {
@@ -165,7 +165,7 @@ export class LeaderSession {
   }
 
   /** The last reported values of `last_insert_rowid()` and `changes()`. */
-  get counters(): Call['counters'] {
+  get counters(): StatementCall['counters'] {
     return this.#counters;
   }
 
@@ -185,13 +185,13 @@ export class LeaderSession {
   }
 
   /** The statement whose response comes next. */
-  get oldestCall(): Call | undefined {
-    return this.#running.peek();
+  get oldestCall(): StatementCall | undefined {
+    return this.#pendingCalls.peek();
   }
 
   /** Makes all calls that are queued behind `slow` retry on another connection. */
-  retryCallsBehind(slow: Call): void {
-    for (const call of this.#running) if (call !== slow) call.abandon();
+  retryCallsBehind(slow: StatementCall): void {
+    for (const call of this.#pendingCalls) if (call !== slow) call.abandon();
   }
 
   get isBroken(): boolean {
@@ -203,16 +203,16 @@ export class LeaderSession {
   }
 
   /** Runs a statement to completion. Rejects with DqliteError, or with RangeError for a value that `format` cannot represent. */
-  async execute(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
+  async execute(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<CollectingCall> {
     const { plan } = bound;
     if (this.#needsPreparation(bound)) {
       const collected = await this.#prepareToSend(bound, format, cancellation);
       if (collected !== undefined) return collected;
     }
-    let call = new Collected(plan, format);
+    let call = new CollectingCall(plan, format);
     let end = await this.#run(call, bound, plan.returnsRows, cancellation);
-    if (plan.first.verb === 'PRAGMA' && isRejectedAsQuery(end)) {
-      call = new Collected(plan, format);
+    if (plan.firstStatement.verb === 'PRAGMA' && isRejectedAsQuery(end)) {
+      call = new CollectingCall(plan, format);
       end = await this.#run(call, bound, false, cancellation);
     }
     if (end.kind === 'done') return call;
@@ -223,9 +223,9 @@ export class LeaderSession {
   async stream(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
     if (this.#needsPreparation(bound)) await this.#prepareToSend(bound, format, cancellation);
     const stream = this.#startStream(bound, format, true);
-    if (bound.plan.first.verb !== 'PRAGMA') return stream;
+    if (bound.plan.firstStatement.verb !== 'PRAGMA') return stream;
     // Some PRAGMAs return no rows, and the SQL alone does not reveal which.
-    const unwatch = cancellation === undefined ? undefined : this.watch(stream, cancellation);
+    const unwatch = cancellation === undefined ? undefined : this.interruptOnCancel(stream, cancellation);
     await stream.waitForFirstRows();
     unwatch?.();
     return stream.end !== undefined && isRejectedAsQuery(stream.end) ? this.#startStream(bound, format, false) : stream;
@@ -260,7 +260,7 @@ export class LeaderSession {
   }
 
   /** Returns the error for a statement or a stream that did not succeed. */
-  errorOf(plan: Plan, end: Exclude<CallEnd, { kind: 'done' }>, cancellation: Cancellation | undefined): Error {
+  errorOf(plan: ParsedSql, end: Exclude<CallEnd, { kind: 'done' }>, cancellation: Cancellation | undefined): Error {
     if (end.kind === 'unreadable') return end.error;
     if (end.kind === 'overtaken') return new RetryElsewhere();
     const sent: SentStatement = {
@@ -268,42 +268,47 @@ export class LeaderSession {
       isRead: plan.isRead,
       isAtomic: plan.isAtomic,
       // A COMMIT whose response was lost may have taken effect.
-      inTransaction: this.#inTransaction && plan.first.kind !== 'commit',
+      inTransaction: this.#inTransaction && plan.firstStatement.kind !== 'commit',
       reportsKeptRows: this.supports(feature.keptRows),
     };
     const cause = cancellation?.error;
     const { sql } = plan;
     if (end.kind === 'failed') {
-      if (cause === undefined) return failureError(end.failure, sent);
-      return withOutcome(cause, { sql, committed: committedAfter(sent, end.failure) });
+      if (cause === undefined) return errorFromFailure(end.failure, sent);
+      return withOutcome(cause, { sql, committed: committedAfterFailure(sent, end.failure) });
     }
     if (end.kind === 'stopped') {
       const committed = committedWhenStopped(sent, end.tookEffect);
       return withOutcome(cause ?? new DqliteError('ABORTED', 'the statement was stopped'), { sql, committed });
     }
-    return withOutcome(cause ?? end.error, { sql, committed: committedAfter(sent, undefined) });
+    return withOutcome(cause ?? end.error, { sql, committed: committedAfterFailure(sent, undefined) });
   }
 
   /** Whether the server has the features of dqlite 1.18.2: script parameters, RETURNING, and over 255 parameters. */
-  isModern(): Promise<boolean> {
+  isModernServer(): Promise<boolean> {
     // Skip the probe if the answer is known. A read-only session would reject the probe, and an optimistic transaction
     // would count it as one of its results.
     const isKnown = this.#options.readsLocally === true || this.supports(feature.provisionalIds);
-    this.#isModern ??= isKnown ? Promise.resolve(true) : this.#probeModern();
-    return this.#isModern;
+    this.#isModernServer ??= isKnown ? Promise.resolve(true) : this.#probeModernServer();
+    return this.#isModernServer;
   }
 
-  async #probeModern(): Promise<boolean> {
+  async #probeModernServer(): Promise<boolean> {
     const parameters = ParameterTuple.of([
       { type: valueType.integer, value: 7n },
       { type: valueType.integer, value: 8n },
     ]);
     try {
-      await this.connection.call({ kind: 'execSql', database: 0, sql: encodeUtf8(MODERN_PROBE), parameters });
+      await this.connection.call({
+        kind: 'execSql',
+        database: 0,
+        sql: encodeUtf8(MODERN_SERVER_PROBE_SQL),
+        parameters,
+      });
       return true;
     } catch (error) {
       if (!(error instanceof DqliteError) || error.code !== 'SQLITE') {
-        this.#isModern = undefined;
+        this.#isModernServer = undefined;
         throw error;
       }
       return false;
@@ -312,14 +317,14 @@ export class LeaderSession {
 
   // --- Single requests ------------------------------------------------------------------------------------------
 
-  #run(call: Collected, bound: BoundSql, wantsRows: boolean, cancellation?: Cancellation): Promise<CallEnd> {
+  #run(call: CollectingCall, bound: BoundSql, wantsRows: boolean, cancellation?: Cancellation): Promise<CallEnd> {
     if (cancellation?.error !== undefined) throw notSentError(cancellation.error, bound.plan);
     this.#start(call, bound, wantsRows);
-    return cancellation === undefined ? call.ended : call.ended.finally(this.watch(call, cancellation));
+    return cancellation === undefined ? call.ended : call.ended.finally(this.interruptOnCancel(call, cancellation));
   }
 
   /** Interrupts the call on cancellation, and closes the connection if it is slow to stop. Returns a cleanup function. */
-  watch(call: Call, cancellation: Cancellation): () => void {
+  interruptOnCancel(call: StatementCall, cancellation: Cancellation): () => void {
     let timer: Timer | undefined;
     const interrupt = (): void => {
       call.interrupt(this.connection);
@@ -339,7 +344,7 @@ export class LeaderSession {
     return this.connection.closeAfter(this.#options.host.clock, limitMs, message, true);
   }
 
-  #start(call: Call, { plan, parameters, trace, beginsTransaction }: BoundSql, wantsRows: boolean): void {
+  #start(call: StatementCall, { plan, parameters, trace, beginsTransaction }: BoundSql, wantsRows: boolean): void {
     const { connection } = this;
     trace?.sentTo(connection.address);
     if (connection.error !== undefined) throw notSentError(connection.error, plan);
@@ -360,24 +365,24 @@ export class LeaderSession {
     writeParameters(writer, parameters, schema, this.#options.dateParameters ?? 'sqlite');
     endMessage(writer, start);
     if (beginsTransaction === true) setTransactionStatus(writer, 'open', start);
-    this.#running.push(call);
+    this.#pendingCalls.push(call);
     call.onEnd = this.#onCallEnd;
     connection.submit(call);
     this.#onSent?.(plan);
   }
 
-  readonly #onCallEnd = (call: Call, end: CallEnd): void => {
+  readonly #onCallEnd = (call: StatementCall, end: CallEnd): void => {
     const { counters, plan } = call;
     const isReported = this.supports(feature.transactionStatus);
     const reported = isReported ? this.connection.transactionStatus : undefined;
-    this.#status = reported ?? impliedStatus(plan, this.#status, end.kind === 'done');
+    this.#status = reported ?? impliedTransactionStatus(plan, this.#status, end.kind === 'done');
     if (counters !== undefined) this.#counters = counters;
     const ids = this.#provisionalIds;
     if (ids !== undefined && plan !== BEGIN_CONCURRENT.plan) {
       if (counters !== undefined) call.provisionalId = ids.add(counters.lastInsertId);
-      else ids.wasRead ||= plan.insertsRows && plan.first.returning;
+      else ids.wasRead ||= plan.insertsRows && plan.firstStatement.returning;
     }
-    this.#running.shift();
+    this.#pendingCalls.shift();
     this.#finalizeAll();
   };
 
@@ -387,7 +392,7 @@ export class LeaderSession {
     return (
       (plan.prepared && !this.#prepared.has(plan)) ||
       parameters.length > MAX_SCHEMA_0_PARAMETERS ||
-      (plan.first.returning && !this.#inTransaction)
+      (plan.firstStatement.returning && !this.#inTransaction)
     );
   }
 
@@ -399,7 +404,7 @@ export class LeaderSession {
     bound: BoundSql,
     format: RowFormat,
     cancellation?: Cancellation,
-  ): Promise<Collected | undefined> {
+  ): Promise<CollectingCall | undefined> {
     const { plan, parameters } = bound;
     if (cancellation?.error !== undefined) throw notSentError(cancellation.error, plan);
     let timer: Timer | undefined;
@@ -411,8 +416,8 @@ export class LeaderSession {
         await (bound.beginsTransaction === true ? this.#prepare(plan).catch(() => {}) : this.#prepare(plan));
       }
       const hasManyParameters = parameters.length > MAX_SCHEMA_0_PARAMETERS;
-      const isReturning = plan.first.returning && !this.#inTransaction;
-      if ((!hasManyParameters && !isReturning) || (await this.isModern())) return undefined;
+      const isReturning = plan.firstStatement.returning && !this.#inTransaction;
+      if ((!hasManyParameters && !isReturning) || (await this.isModernServer())) return undefined;
       if (hasManyParameters) {
         throw new DqliteError(
           'UNSUPPORTED',
@@ -441,10 +446,10 @@ export class LeaderSession {
     bound: BoundSql,
     format: RowFormat,
     cancellation?: Cancellation,
-  ): Promise<Collected> {
+  ): Promise<CollectingCall> {
     await this.execute(BEGIN_IMMEDIATE, STORED_FORMAT, cancellation);
     this.#inTransaction = true;
-    let collected: Collected;
+    let collected: CollectingCall;
     try {
       collected = await this.execute(bound, format, cancellation);
     } catch (error) {
@@ -456,13 +461,13 @@ export class LeaderSession {
   }
 
   /** Prepares a statement once, even if several calls need it. */
-  #prepare(plan: Plan): Promise<void> {
+  #prepare(plan: ParsedSql): Promise<void> {
     const preparing = this.#preparing.get(plan) ?? this.#prepareNow(plan).finally(() => this.#preparing.delete(plan));
     this.#preparing.set(plan, preparing);
     return preparing;
   }
 
-  async #prepareNow(plan: Plan): Promise<void> {
+  async #prepareNow(plan: ParsedSql): Promise<void> {
     this.#prepared.set(plan, await this.#compile(plan.bytes));
     if (this.#prepared.size > MAX_PREPARED) {
       const [oldest] = this.#prepared.keys();
@@ -475,7 +480,7 @@ export class LeaderSession {
     return expectKind('stmt', await this.connection.call({ kind: 'prepare', schema: 0, database: 0, sql })).statement;
   }
 
-  finalize(plan: Plan): void {
+  finalize(plan: ParsedSql): void {
     if (!this.#prepared.has(plan)) return;
     this.#toFinalize.push(plan);
     this.#finalizeAll();
@@ -483,7 +488,7 @@ export class LeaderSession {
 
   /** Sends FINALIZE unless an interruptible statement is running, because both responses would be an EMPTY. */
   #finalizeAll(): void {
-    if (this.#running.length > 0 && !this.isShared) return;
+    if (this.#pendingCalls.length > 0 && !this.isShared) return;
     for (let plan = this.#toFinalize.shift(); plan !== undefined; plan = this.#toFinalize.shift()) {
       const statement = this.#prepared.get(plan);
       if (statement === undefined || this.isBroken) continue;
@@ -499,7 +504,7 @@ export class LeaderSession {
    * produce different results. On other servers, BEGIN CONCURRENT is pipelined with the first statement. If it fails,
    * the server rejects all statements until ROLLBACK.
    */
-  async begin(mode: Mode, cancellation: Cancellation | undefined): Promise<void> {
+  async begin(mode: BeginMode, cancellation: Cancellation | undefined): Promise<void> {
     if (mode === 'concurrent' && this.supports(feature.provisionalIds)) {
       this.#beginResponse = this.execute(BEGIN_CONCURRENT, STORED_FORMAT, cancellation);
       this.#beginResponse.catch(() => {});
@@ -511,7 +516,11 @@ export class LeaderSession {
   }
 
   /** Takes the write lock and runs a statement, in one request if the server supports that. */
-  async beginWith(bound: BoundSql, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
+  async beginAndExecute(
+    bound: BoundSql,
+    format: RowFormat,
+    cancellation: Cancellation | undefined,
+  ): Promise<CollectingCall> {
     const beginsTransaction = this.supports(feature.lazyBegin);
     if (beginsTransaction) this.#inTransaction = true;
     else await this.begin('immediate', cancellation);
@@ -519,7 +528,7 @@ export class LeaderSession {
   }
 
   /** Returns BEGIN's error if it caused the server to reject the statement, and otherwise `error`. */
-  async causeOf(error: unknown): Promise<unknown> {
+  async rootCauseOf(error: unknown): Promise<unknown> {
     if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_ABORT_ROLLBACK) return error;
     return this.#beginResponse.then(
       () => error,
@@ -532,7 +541,7 @@ export class LeaderSession {
     this.#inTransaction = false;
     const ids = this.#provisionalIds;
     this.#provisionalIds = undefined;
-    const commit = ids === undefined ? COMMIT : { plan: COMMIT.plan, parameters: ids.commit() };
+    const commit = ids === undefined ? COMMIT : { plan: COMMIT.plan, parameters: ids.startCommit() };
     try {
       const { newRowids } = await this.execute(commit, STORED_FORMAT, cancellation);
       ids?.settle(newRowids);
@@ -598,7 +607,7 @@ export class LeaderSession {
 }
 
 export function plainSql(sql: string): BoundSql {
-  return { plan: new Plan(sql), parameters: [] };
+  return { plan: new ParsedSql(sql), parameters: [] };
 }
 
 export const BEGIN: BoundSql = plainSql('BEGIN');

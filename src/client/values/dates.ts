@@ -51,7 +51,7 @@ const DAY_MS = 86_400_000;
 
 /** Timestamps in seconds stay below this until 2286. Timestamps in milliseconds exceed it from May 1970. */
 const MAX_TIMESTAMP_SECONDS = 1e10;
-const END_OF_9999 = 253_402_300_800;
+const END_OF_9999_SECONDS = 253_402_300_800;
 const HALF_HOUR_MS = 1_800_000;
 
 /**
@@ -71,7 +71,7 @@ export function numberToEpochMs(value: number): number {
   }
   if (Math.abs(value) < MAX_TIMESTAMP_SECONDS || isFarFutureSentinel(value)) return value * 1000;
   let time = value;
-  while (Math.abs(time) >= END_OF_9999 * 1000) time /= 1000;
+  while (Math.abs(time) >= END_OF_9999_SECONDS * 1000) time /= 1000;
   return time;
 }
 
@@ -81,7 +81,7 @@ export function numberToEpochMs(value: number): number {
  * are excluded.
  */
 function isFarFutureSentinel(value: number): boolean {
-  const isDistant = value >= MAX_TIMESTAMP_SECONDS && value < END_OF_9999;
+  const isDistant = value >= MAX_TIMESTAMP_SECONDS && value < END_OF_9999_SECONDS;
   return isDistant && value % HALF_HOUR_MS !== 0 && /-(?:12-31|01-01)T/.test(new Date(value * 1000).toISOString());
 }
 

@@ -5,7 +5,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Parameter } from '../types.ts';
-import { shareAcrossCopies as brandClass } from './real.ts';
+import { enableCrossBundleInstanceof as brandClass } from './real.ts';
 
 /** A value or a SQL fragment that can appear in `${}`. */
 export type TemplateValue = Parameter | Fragment;

@@ -157,7 +157,7 @@ function writeValue(writer: Writer, value: Parameter, type: number, dates: DateP
   switch (typeof value) {
     case 'number':
       // Write the integer as two 32-bit words in two's complement, to avoid allocating a bigint.
-      if (isInteger(value)) writer.words(value >>> 0, Math.floor(value / 2 ** 32));
+      if (isInteger(value)) writer.uint32Pair(value >>> 0, Math.floor(value / 2 ** 32));
       else writer.double(value);
       break;
     case 'string':

@@ -29,7 +29,7 @@ export class ProvisionalIds {
   }
 
   /** Returns the parameters of COMMIT (wire spec section 3.2.1). */
-  commit(): [count: number, seen: number] {
+  startCommit(): [count: number, seen: number] {
     this.#state = 'committing';
     return [this.#ids.length, Math.min(this.#pinnedCount, this.#ids.length)];
   }

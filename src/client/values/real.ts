@@ -8,7 +8,7 @@ export class Real {
     this.value = value;
   }
 }
-shareAcrossCopies(Real, 'Real');
+enableCrossBundleInstanceof(Real, 'Real');
 
 /** Marks a number to be bound as REAL even if it is an integer: `real(1)` is 1.0. */
 export function real(value: number): Real {
@@ -19,7 +19,7 @@ export function real(value: number): Real {
  * Makes `instanceof` recognize the instances of another copy of this package. Next.js bundles one copy for pages and
  * one for route handlers, and both use a client that the application keeps in a global variable.
  */
-export function shareAcrossCopies(type: { readonly prototype: object }, name: string): void {
+export function enableCrossBundleInstanceof(type: { readonly prototype: object }, name: string): void {
   const brand = Symbol.for(`dqlite-node.${name}`);
   Object.defineProperty(type.prototype, brand, { value: true });
   Object.defineProperty(type, Symbol.hasInstance, {

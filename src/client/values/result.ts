@@ -10,9 +10,9 @@ const toJsonDescriptor = (isText: boolean): PropertyDescriptor => ({
   },
 });
 
-const AS_NUMBER = toJsonDescriptor(false);
-const AS_TEXT = toJsonDescriptor(true);
-const AS_PLAIN: PropertyDescriptor = {
+const TO_JSON_NUMBER_ID = toJsonDescriptor(false);
+const TO_JSON_STRING_ID = toJsonDescriptor(true);
+const INSPECT_AS_PLAIN: PropertyDescriptor = {
   value(this: ExecResult): object {
     return { ...this };
   },
@@ -20,7 +20,7 @@ const AS_PLAIN: PropertyDescriptor = {
 
 /** Adds a `toJSON` method that formats `lastInsertId` according to `integers`, like integers in rows. */
 export function withToJson<T extends ExecResult>(result: T, integers: Integers): T {
-  return Object.defineProperty(result, 'toJSON', integers === 'string' ? AS_TEXT : AS_NUMBER);
+  return Object.defineProperty(result, 'toJSON', integers === 'string' ? TO_JSON_STRING_ID : TO_JSON_NUMBER_ID);
 }
 
 /** Returns a result that calls `read` when the application reads `lastInsertId`. `console.log` prints the value. */
@@ -34,7 +34,7 @@ export function lazyResult(rowsAffected: number, read: () => bigint): ExecResult
       Object.defineProperty(this, 'lastInsertId', { value, writable: true });
     },
   };
-  return Object.defineProperty(result, Symbol.for('nodejs.util.inspect.custom'), AS_PLAIN);
+  return Object.defineProperty(result, Symbol.for('nodejs.util.inspect.custom'), INSPECT_AS_PLAIN);
 }
 
 /** Combines the results of several statements: the last one's row count, and the last inserted rowid. */

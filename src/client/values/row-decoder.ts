@@ -37,21 +37,21 @@ export interface RowShape {
   readonly preamble: Uint8Array;
   readonly schema: number;
   /** How the declared types of the columns change stored values; undefined if they change none. */
-  readonly kinds: readonly DeclaredKind[] | undefined;
+  readonly declaredKinds: readonly DeclaredKind[] | undefined;
   /** Whether a column is named `__proto__`. A plain assignment would set the prototype of the row. */
-  readonly hasProto: boolean;
+  readonly hasProtoColumn: boolean;
 }
 
 /** The upper 32 bits of `Number.MAX_SAFE_INTEGER`. */
-const MAX_SAFE_HIGH = 0x1fffff;
-const TWO_32 = 4294967296;
+const MAX_SAFE_HIGH_BITS = 0x1fffff;
+const TWO_POW_32 = 4294967296;
 /** Up to this string length, a loop finds the terminator faster than `indexOf`. */
 const SHORT_TEXT_LENGTH = 64;
 
 /** A pseudo-type for a FLOAT in a date column. It never appears on the wire. */
 const FLOAT_DATE = 16;
 
-/** Decodes messages in sequence: `begin` starts a message, and `row` returns its rows. */
+/** Decodes messages in sequence: `beginMessage` starts a message, and `nextRow` returns its rows. */
 export class RowDecoder {
   readonly #format: RowFormat;
   #shape: RowShape | undefined;
@@ -59,7 +59,7 @@ export class RowDecoder {
   #position = 0;
   #end = 0;
   /** Whether the current message is the last one of the result. */
-  isLast = false;
+  isLastMessage = false;
 
   /** `shape` describes the statement's previous result, which probably had the same columns. */
   constructor(format: RowFormat, shape: RowShape | undefined) {
@@ -72,7 +72,7 @@ export class RowDecoder {
   }
 
   /** Starts decoding a message. Throws DecodeError. */
-  begin({ schema, body }: Frame): void {
+  beginMessage({ schema, body }: Frame): void {
     const bytes = Buffer.isBuffer(body) ? body : Buffer.from(body.buffer, body.byteOffset, body.length);
     const end = bytes.length - WORD_SIZE;
     if (end < WORD_SIZE) throw new DecodeError('truncated rows', 0);
@@ -88,13 +88,13 @@ export class RowDecoder {
     this.#bytes = bytes;
     this.#position = shape.preamble.length;
     this.#end = end;
-    this.isLast = marker === rowsMarker.done;
+    this.isLastMessage = marker === rowsMarker.done;
   }
 
   /** Returns the message's next row, or undefined at its end. Throws DecodeError, or RangeError if the format cannot hold a value. */
-  row(): unknown {
+  nextRow(): unknown {
     if (this.#position === this.#end) return undefined;
-    const { names, kinds, hasProto } = this.#shape!;
+    const { names, declaredKinds, hasProtoColumn } = this.#shape!;
     const count = names.length;
     const header = this.#position;
     this.#position += rowHeaderSize(count);
@@ -104,15 +104,18 @@ export class RowDecoder {
       const row: Value[] = [];
       for (let i = 0; i < count; i++) {
         const type = (bytes[header + (i >> 1)]! >> ((i & 1) << 2)) & 15;
-        row.push(this.#readValue(kinds === undefined ? type : this.#declaredType(type, kinds[i]!), i));
+        row.push(this.#readValue(declaredKinds === undefined ? type : this.#declaredType(type, declaredKinds[i]!), i));
       }
       return row;
     }
     const row: Record<string, Value> = {};
     for (let i = 0; i < count; i++) {
       const type = (bytes[header + (i >> 1)]! >> ((i & 1) << 2)) & 15;
-      const value = this.#readValue(kinds === undefined ? type : this.#declaredType(type, kinds[i]!), i);
-      if (hasProto) defineColumn(row, names[i]!, value);
+      const value = this.#readValue(
+        declaredKinds === undefined ? type : this.#declaredType(type, declaredKinds[i]!),
+        i,
+      );
+      if (hasProtoColumn) defineColumn(row, names[i]!, value);
       else row[names[i]!] = value;
     }
     return row;
@@ -142,7 +145,7 @@ export class RowDecoder {
       case valueType.countedText: {
         const { from, length } = this.#readLengthPrefixed(start);
         const text = bytes.toString('utf8', from, from + length);
-        const isDate = this.#format.dates && this.#shape!.kinds?.[column] === declaredKind.date;
+        const isDate = this.#format.dates && this.#shape!.declaredKinds?.[column] === declaredKind.date;
         return isDate ? this.#toDate(NaN, column, JSON.stringify(text)) : text;
       }
       case valueType.blob: {
@@ -183,7 +186,7 @@ export class RowDecoder {
   #readLengthPrefixed(start: number): { from: number; length: number } {
     const bytes = this.#bytes;
     this.#consume(start, WORD_SIZE);
-    const length = bytes.readUInt32LE(start) + bytes.readUInt32LE(start + 4) * TWO_32;
+    const length = bytes.readUInt32LE(start) + bytes.readUInt32LE(start + 4) * TWO_POW_32;
     const from = start + WORD_SIZE;
     this.#consume(from, pad8(length));
     return { from, length };
@@ -205,14 +208,18 @@ export class RowDecoder {
     const bytes = this.#bytes;
     const high = bytes.readInt32LE(start + 4);
     const low = bytes.readUInt32LE(start);
-    if (high > MAX_SAFE_HIGH || high < -MAX_SAFE_HIGH - 1 || (high === -MAX_SAFE_HIGH - 1 && low === 0)) {
+    if (
+      high > MAX_SAFE_HIGH_BITS ||
+      high < -MAX_SAFE_HIGH_BITS - 1 ||
+      (high === -MAX_SAFE_HIGH_BITS - 1 && low === 0)
+    ) {
       const name = this.#shape!.names[column];
       throw new RangeError(
         `column "${name}" holds ${bytes.readBigInt64LE(start)}, which a JavaScript number cannot represent ` +
           "exactly: use { integers: 'bigint' } or 'string'",
       );
     }
-    return high * TWO_32 + low;
+    return high * TWO_POW_32 + low;
   }
 
   #toDate(ms: number, column: number, stored: string): Date {
@@ -247,7 +254,7 @@ function startsWith(bytes: Buffer, preamble: Uint8Array): boolean {
 
 function readShape(bytes: Buffer, end: number, schema: number): RowShape {
   if (schema > STORED_ROWS_SCHEMA) throw new DecodeError(`unknown row schema ${schema}`, 0);
-  const count = bytes.readUInt32LE(0) + bytes.readUInt32LE(4) * TWO_32;
+  const count = bytes.readUInt32LE(0) + bytes.readUInt32LE(4) * TWO_POW_32;
   let position = WORD_SIZE;
   const readTexts = (): string[] => {
     const texts: string[] = [];
@@ -268,8 +275,8 @@ function readShape(bytes: Buffer, end: number, schema: number): RowShape {
     names,
     preamble: Buffer.from(bytes.subarray(0, position)),
     schema,
-    kinds: kinds.some(kind => kind !== declaredKind.other) ? kinds : undefined,
-    hasProto: names.includes('__proto__'),
+    declaredKinds: kinds.some(kind => kind !== declaredKind.other) ? kinds : undefined,
+    hasProtoColumn: names.includes('__proto__'),
   };
 }
 

@@ -48,38 +48,38 @@ export function formatFileName(name: FileName): string {
 
 /** Parses the name of a segment, snapshot or temporary file. Returns undefined for any other name. */
 export function parseFileName(text: string): FileName | undefined {
-  const name = readFileName(text);
+  const name = matchFileName(text);
   // If the formatted name differs, the text has leading zeros or too large numbers.
   return name !== undefined && formatFileName(name) === text ? name : undefined;
 }
 
-function readFileName(text: string): FileName | undefined {
+function matchFileName(text: string): FileName | undefined {
   if (text.startsWith(TEMPORARY_PREFIX)) return { kind: 'temporary', of: text.slice(TEMPORARY_PREFIX.length) };
   const open = OPEN_PATTERN.exec(text);
   if (open !== null) {
-    const counter = safeNumber(open[1]);
+    const counter = parseSafeInteger(open[1]);
     return counter >= 1 ? { kind: 'open', counter } : undefined;
   }
   const closed = CLOSED_PATTERN.exec(text);
   if (closed !== null) {
-    const first = safeNumber(closed[1]);
-    const last = safeNumber(closed[2]);
+    const first = parseSafeInteger(closed[1]);
+    const last = parseSafeInteger(closed[2]);
     return first >= 1 && first <= last ? { kind: 'closed', first, last } : undefined;
   }
   const snapshot = SNAPSHOT_PATTERN.exec(text);
   if (snapshot !== null) {
     return {
       kind: snapshot[4] === undefined ? 'snapshot' : 'snapshotMeta',
-      term: safeNumber(snapshot[1]),
-      index: safeNumber(snapshot[2]),
-      timestampMs: safeNumber(snapshot[3]),
+      term: parseSafeInteger(snapshot[1]),
+      index: parseSafeInteger(snapshot[2]),
+      timestampMs: parseSafeInteger(snapshot[3]),
     };
   }
   return undefined;
 }
 
 /** Returns NaN for numbers that a double cannot represent exactly. */
-function safeNumber(digits: string | undefined): number {
+function parseSafeInteger(digits: string | undefined): number {
   const value = Number(digits);
   return Number.isSafeInteger(value) ? value : NaN;
 }

@@ -31,17 +31,17 @@ export class FileWindow {
 
   /** Returns the `size` bytes at `offset`, which must be in the file. */
   *readExactly(offset: number, size: number): FileScan<Uint8Array> {
-    if (!this.#holds(offset, size)) yield* this.#load(offset, Math.max(size, WINDOW_SIZE));
+    if (!this.#hasRange(offset, size)) yield* this.#load(offset, Math.max(size, WINDOW_SIZE));
     return this.#bytes.subarray(offset - this.#start, offset - this.#start + size);
   }
 
   /** Returns between 1 and `sizeMax` bytes starting at `offset`. Reads from the file only if the window has none of them. */
   *readSome(offset: number, sizeMax: number): FileScan<Uint8Array> {
-    if (!this.#holds(offset, 1)) yield* this.#load(offset, WINDOW_SIZE);
+    if (!this.#hasRange(offset, 1)) yield* this.#load(offset, WINDOW_SIZE);
     return this.#bytes.subarray(offset - this.#start, offset - this.#start + sizeMax);
   }
 
-  #holds(offset: number, size: number): boolean {
+  #hasRange(offset: number, size: number): boolean {
     return offset >= this.#start && offset + size <= this.#start + this.#bytes.length;
   }
 

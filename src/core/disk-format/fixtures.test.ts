@@ -12,7 +12,7 @@ import { decodeConfiguration, encodeConfiguration } from '../raft/configuration.
 import { parseFileName } from './file-name.ts';
 import { type DatabaseImage, fixtureUrl, readSnapshotContent, scanFile } from './format.test.helpers.ts';
 import { chooseMetadata, type Metadata } from './metadata.ts';
-import type { SegmentVerdict } from './segment-scan.ts';
+import type { SegmentScanResult } from './segment-scan.ts';
 import { decodeSnapshotMeta, encodeSnapshotMeta } from './snapshot-meta.ts';
 
 interface Snapshot {
@@ -23,7 +23,7 @@ interface Snapshot {
 interface OpenSegment {
   readonly entryCount: number;
   readonly batchOffsets: readonly number[];
-  readonly verdict: SegmentVerdict;
+  readonly verdict: SegmentScanResult;
 }
 
 interface Directory {

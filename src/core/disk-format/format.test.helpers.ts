@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs';
 import fc from 'fast-check';
 import { DecodeError } from '../../base/lib/bytes.ts';
 import type { FileScan } from './file-window.ts';
-import { type SegmentBatch, scanSegment, type SegmentVerdict } from './segment-scan.ts';
+import { type SegmentBatch, scanSegment, type SegmentScanResult } from './segment-scan.ts';
 import { encodeBatchHeader, encodeSegmentHeader, type SegmentEntry } from './segment.ts';
 import { SnapshotContentReader } from './snapshot-content.ts';
 
@@ -34,7 +34,7 @@ export function runScan<Result>(scan: FileScan<Result>, file: Uint8Array): Resul
   return step.value;
 }
 
-export function scanFile(file: Uint8Array): { batches: SegmentBatch[]; verdict: SegmentVerdict } {
+export function scanFile(file: Uint8Array): { batches: SegmentBatch[]; verdict: SegmentScanResult } {
   const batches: SegmentBatch[] = [];
   const verdict = runScan(
     scanSegment(file.length, batch => batches.push(batch)),

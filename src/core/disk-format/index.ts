@@ -8,7 +8,7 @@ export { isLz4Frame, lz4ContentSize, Lz4FrameDecoder, StoredFrameWriter } from '
 export * from './metadata.ts';
 export { receiptsSize, writeReceipts, type LoggedReceipt } from './receipts.ts';
 export * from './segment.ts';
-export { findLaterBatch, scanSegment, type SegmentBatch, type SegmentVerdict } from './segment-scan.ts';
+export { findLaterBatch, scanSegment, type SegmentBatch, type SegmentScanResult } from './segment-scan.ts';
 export * from './snapshot-content.ts';
 export { decodeSnapshotMeta, encodeSnapshotMeta, type SnapshotMeta } from './snapshot-meta.ts';
 export { WAL_FRAME_HEADER_SIZE, WAL_HEADER_SIZE, WalReader, type WalFrame } from './wal.ts';

@@ -28,7 +28,7 @@ const FLAG_DICTIONARY_ID = 0x01;
 /** This bit in the size of a block means that the block is not compressed. */
 const UNCOMPRESSED_BIT = 0x80000000;
 /** The largest size of a block is 4 ** (code + 4), from 64 KiB to 4 MiB. The code is in the upper half of its byte. */
-const BLOCK_CODES: readonly number[] = [4, 5, 6, 7];
+const BLOCK_SIZE_CODES: readonly number[] = [4, 5, 6, 7];
 /** The maximum distance of an LZ4 match. */
 const HISTORY_SIZE = 65536;
 const MIN_MATCH_SIZE = 4;
@@ -101,7 +101,7 @@ export class Lz4FrameDecoder {
     } else if (this.#state === 'end') {
       this.#fail('unexpected trailing bytes');
     } else {
-      this.#check(this.#checksum.digest(), piece, 0, 'content');
+      this.#verifyChecksum(this.#checksum.digest(), piece, 0, 'content');
       this.#expect('end', 0);
     }
   }
@@ -123,7 +123,7 @@ export class Lz4FrameDecoder {
     if (this.#hasFlag(FLAG_DICTIONARY_ID)) this.#fail('dictionaries are not supported', 4);
     if (!this.#hasFlag(FLAG_CONTENT_SIZE)) this.#fail('missing content size', 4);
     const blockCode = reader.uint8('block descriptor') / 16;
-    if (!BLOCK_CODES.includes(blockCode)) this.#fail('unknown block size', 5);
+    if (!BLOCK_SIZE_CODES.includes(blockCode)) this.#fail('unknown block size', 5);
     this.#contentSize = reader.safeUint64('LZ4 frame: content size');
     if (reader.uint8('checksum') !== headerChecksum(header)) this.#fail('header checksum mismatch', HEADER_SIZE - 1);
     this.#blockSizeMax = 4 ** (blockCode + 4);
@@ -150,14 +150,14 @@ export class Lz4FrameDecoder {
     let block = piece;
     if (this.#hasFlag(FLAG_BLOCK_CHECKSUM)) {
       block = piece.subarray(0, piece.length - WORD_SIZE);
-      this.#check(xxhash32(block), piece, block.length, 'block');
+      this.#verifyChecksum(xxhash32(block), piece, block.length, 'block');
     }
     const isLinked = !this.#hasFlag(FLAG_INDEPENDENT_BLOCKS);
     const sizeMax = Math.min(this.#blockSizeMax, this.#contentSize - this.#outputBytes);
     let content = block;
     if (!this.#isBlockStored) {
       const oldest = HISTORY_SIZE - (isLinked ? Math.min(HISTORY_SIZE, this.#outputBytes) : 0);
-      const end = decompress(block, this.#window, oldest, HISTORY_SIZE + sizeMax, this.#splitter.offset);
+      const end = decompressBlock(block, this.#window, oldest, HISTORY_SIZE + sizeMax, this.#splitter.offset);
       content = this.#window.subarray(HISTORY_SIZE, end);
     } else {
       if (block.length > sizeMax) this.#fail('content exceeds the declared size');
@@ -170,7 +170,7 @@ export class Lz4FrameDecoder {
   }
 
   /** Throws DecodeError unless the checksum stored at `position` in `piece` equals `checksum`. */
-  #check(checksum: number, piece: Uint8Array, position: number, what: string): void {
+  #verifyChecksum(checksum: number, piece: Uint8Array, position: number, what: string): void {
     if (new Reader(piece, position).uint32(what) !== checksum) this.#fail(`${what} checksum mismatch`, position);
   }
 
@@ -184,7 +184,13 @@ export class Lz4FrameDecoder {
  * Decompresses one block into `window`, from `HISTORY_SIZE` up to at most `limit`. Returns the end of its content.
  * Matches may begin at `oldest` or later. `blockOffset` is for error messages.
  */
-function decompress(block: Uint8Array, window: Uint8Array, oldest: number, limit: number, blockOffset: number): number {
+function decompressBlock(
+  block: Uint8Array,
+  window: Uint8Array,
+  oldest: number,
+  limit: number,
+  blockOffset: number,
+): number {
   let from = 0;
   let to = HISTORY_SIZE;
   for (;;) {
@@ -276,7 +282,7 @@ export class StoredFrameWriter {
     for (let position = 0; position < chunk.length;) {
       if (this.#blockLeft === 0) {
         this.#blockLeft = Math.min(STORED_BLOCK_SIZE, this.#contentLeft);
-        emit(word(UNCOMPRESSED_BIT + this.#blockLeft));
+        emit(encodeUint32(UNCOMPRESSED_BIT + this.#blockLeft));
       }
       const whole = position === 0 && chunk.length <= this.#blockLeft;
       const piece = whole ? chunk : chunk.subarray(position, position + this.#blockLeft);
@@ -302,7 +308,7 @@ function headerChecksum(header: Uint8Array): number {
   return (xxhash32(header.subarray(4, HEADER_SIZE - 1)) >>> 8) & 0xff;
 }
 
-function word(value: number): Uint8Array {
+function encodeUint32(value: number): Uint8Array {
   const writer = new Writer(WORD_SIZE);
   writer.uint32(value);
   return writer.written();

@@ -26,7 +26,6 @@ export type MetadataChoice =
   | { readonly kind: 'short'; readonly file: MetadataFile }
   | { readonly kind: 'damaged'; readonly file: MetadataFile; readonly reason: string };
 
-/** Returns the file for a version. */
 export function metadataFile(version: number): MetadataFile {
   return version % 2 === 1 ? 'metadata1' : 'metadata2';
 }
@@ -56,17 +55,17 @@ export function decodeMetadata(bytes: Uint8Array): Metadata {
 
 /** Chooses the newest valid state from the contents of both files. An argument is undefined if that file does not exist. */
 export function chooseMetadata(metadata1: Uint8Array | undefined, metadata2: Uint8Array | undefined): MetadataChoice {
-  const first = chooseFrom('metadata1', metadata1);
-  const second = chooseFrom('metadata2', metadata2);
+  const first = choiceFromFile('metadata1', metadata1);
+  const second = choiceFromFile('metadata2', metadata2);
   if (first.kind === 'damaged') return first;
   if (second.kind === 'damaged') return second;
 
   // Writes overwrite in place, so only the first write to a file can leave it short. C dqlite accepts any short file.
   // Here it is damage if the other file shows that the short file was once complete, because a vote may have been lost.
-  if (first.kind === 'short') return second.kind === 'brandNew' ? first : truncatedFile('metadata1');
+  if (first.kind === 'short') return second.kind === 'brandNew' ? first : truncatedFileChoice('metadata1');
   if (second.kind === 'short') {
     const created = first.kind === 'current' && first.metadata.version === 1;
-    return created ? second : truncatedFile('metadata2');
+    return created ? second : truncatedFileChoice('metadata2');
   }
 
   if (first.kind === 'brandNew') return second;
@@ -78,7 +77,7 @@ export function chooseMetadata(metadata1: Uint8Array | undefined, metadata2: Uin
   return version > second.metadata.version ? first : second;
 }
 
-function chooseFrom(file: MetadataFile, bytes: Uint8Array | undefined): MetadataChoice {
+function choiceFromFile(file: MetadataFile, bytes: Uint8Array | undefined): MetadataChoice {
   if (bytes === undefined) return { kind: 'brandNew' };
   if (bytes.length < METADATA_SIZE) return { kind: 'short', file };
   try {
@@ -89,6 +88,6 @@ function chooseFrom(file: MetadataFile, bytes: Uint8Array | undefined): Metadata
   }
 }
 
-function truncatedFile(file: MetadataFile): MetadataChoice {
+function truncatedFileChoice(file: MetadataFile): MetadataChoice {
   return { kind: 'damaged', file, reason: `the file was truncated to less than ${METADATA_SIZE} bytes` };
 }

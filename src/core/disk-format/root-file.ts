@@ -7,7 +7,7 @@ import { crc32 } from '../../base/lib/crc32.ts';
 const MAGIC = encodeUtf8('dqroot1\n');
 const CHECKSUM_SIZE = 8;
 /** The number of pages that one table describes. */
-const TABLE_PAGES = 512;
+const PAGES_PER_TABLE = 512;
 
 export interface RootEntry {
   readonly name: Uint8Array;
@@ -42,7 +42,7 @@ export function decodeRootFile(bytes: Uint8Array): RootEntry[] {
   for (let count = reader.safeUint64('database count'); count > 0; count--) {
     const name = reader.textBytes('database name').slice();
     const size = reader.safeUint64('database size');
-    const words = new Reader(reader.slice(8 * Math.ceil(size / TABLE_PAGES), 'table locations'));
+    const words = new Reader(reader.slice(8 * Math.ceil(size / PAGES_PER_TABLE), 'table locations'));
     const root = Int32Array.from({ length: words.remaining / 4 }, () => words.uint32('table location'));
     databases.push({ name, stored: { size, root } });
   }

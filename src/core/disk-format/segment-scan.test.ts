@@ -4,7 +4,7 @@ import fc from 'fast-check';
 import { crc32 } from '../../base/lib/crc32.ts';
 import type { FileScan } from './file-window.ts';
 import { runScan, scanFile, segmentOf } from './format.test.helpers.ts';
-import { findLaterBatch, scanSegment, type SegmentVerdict } from './segment-scan.ts';
+import { findLaterBatch, scanSegment, type SegmentScanResult } from './segment-scan.ts';
 import { batchHeaderSize, encodeBatchHeader, OPEN_SEGMENT_SIZE, type SegmentEntry } from './segment.ts';
 
 function command(size: number, byte = 0xab): SegmentEntry {
@@ -68,7 +68,7 @@ test('the scanner returns a distinct result for each way in which a segment can 
   const badType = encodeBatchHeader([{ term: 1, type: 'command', data }]);
   badType[24] = 7;
   new DataView(badType.buffer, badType.byteOffset).setUint32(0, crc32(badType.subarray(8)), true);
-  const cases: [string, Uint8Array, SegmentVerdict][] = [
+  const cases: [string, Uint8Array, SegmentScanResult][] = [
     ['empty file', new Uint8Array(0), { kind: 'unused' }],
     ['zeros', new Uint8Array(4096), { kind: 'unused' }],
     ['a few zeros', new Uint8Array(3), { kind: 'unused' }],

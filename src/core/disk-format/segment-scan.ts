@@ -49,7 +49,7 @@ export type BatchFault =
   /** The CRC of the header is valid, but it describes impossible entries. A torn write does not cause this. */
   | { readonly kind: 'malformed'; readonly end: number; readonly reason: string };
 
-export type SegmentVerdict =
+export type SegmentScanResult =
   /** The file is empty or all zero, so no entry was ever written to it. */
   | { readonly kind: 'unused' }
   | { readonly kind: 'wrongFormat'; readonly format: bigint }
@@ -58,7 +58,7 @@ export type SegmentVerdict =
   | BatchFault;
 
 /** Calls `onBatch` for each valid batch, up to the first invalid one. */
-export function* scanSegment(fileSize: number, onBatch: (batch: SegmentBatch) => void): FileScan<SegmentVerdict> {
+export function* scanSegment(fileSize: number, onBatch: (batch: SegmentBatch) => void): FileScan<SegmentScanResult> {
   const file = new FileWindow(fileSize);
   if (fileSize < SEGMENT_HEADER_SIZE) {
     return (yield* isZeroFrom(file, 0)) ? { kind: 'unused' } : { kind: 'truncated', end: 0, resumeOffset: fileSize };
@@ -89,7 +89,7 @@ export function* findLaterBatch(fileSize: number, start: number): FileScan<numbe
   while (offset + sizeMin <= fileSize) {
     let bytes = yield* file.readSome(offset, fileSize);
     if (bytes.length < sizeMin) bytes = yield* file.readExactly(offset, sizeMin);
-    const distance = findCandidate(bytes, fileSize - offset);
+    const distance = findBatchCandidate(bytes, fileSize - offset);
     if (distance === undefined) {
       // Positions whose header did not fit into `bytes` are examined again, with the bytes that follow.
       offset += Math.floor((bytes.length - sizeMin) / WORD_SIZE + 1) * WORD_SIZE;
@@ -107,7 +107,7 @@ export function* findLaterBatch(fileSize: number, start: number): FileScan<numbe
  * Returns the first position in `bytes` where a batch may begin, after a quick check: the number of entries and the
  * first descriptor must be possible in a file with `sizeLeft` more bytes. Batches begin only at multiples of a word.
  */
-function findCandidate(bytes: Uint8Array, sizeLeft: number): number | undefined {
+function findBatchCandidate(bytes: Uint8Array, sizeLeft: number): number | undefined {
   const view = viewOf(bytes);
   for (let offset = 0; offset + batchHeaderSize(1) <= bytes.length; offset += WORD_SIZE) {
     const count = view.getUint32(offset + 8, true);

@@ -6,7 +6,7 @@
 
 import { assert } from '../../base/lib/assert.ts';
 import { DecodeError, viewOf, WORD_SIZE } from '../../base/lib/bytes.ts';
-import { smallBytes } from '../../base/lib/small-bytes.ts';
+import { allocPooled } from '../../base/lib/small-bytes.ts';
 import { crc32 } from '../../base/lib/crc32.ts';
 
 export const SEGMENT_FORMAT: bigint = 1n;
@@ -61,7 +61,7 @@ export function batchHeaderSize(entryCount: number): number {
  */
 export function encodeBatchHeader(entries: readonly SegmentEntry[], dataCrc: number = dataCrcOf(entries)): Uint8Array {
   assert(entries.length >= 1 && entries.length <= BATCH_ENTRIES_MAX, `batch of ${entries.length} entries`);
-  const header = smallBytes(batchHeaderSize(entries.length));
+  const header = allocPooled(batchHeaderSize(entries.length));
   const view = viewOf(header);
   view.setUint32(8, entries.length, true);
   let offset = BATCH_PREFIX_SIZE;

@@ -94,7 +94,7 @@ export class SnapshotContentReader {
   /** The names of all databases so far, as byte strings. */
   readonly #names = new Set<string>();
   /** The sizes of all complete databases in pages; undefined unless shared pages are left out. */
-  #sizes: number[] | undefined = undefined;
+  #databasePageCounts: number[] | undefined = undefined;
 
   constructor(sink: SnapshotSink) {
     this.#sink = sink;
@@ -125,7 +125,7 @@ export class SnapshotContentReader {
   *#parseContent(): Parser<void> {
     const header = new Reader(yield HEADER_SIZE);
     const format = header.uint64('format');
-    if (format === SHARED_FORMAT && this.#sink.sharedPage !== undefined) this.#sizes = [];
+    if (format === SHARED_FORMAT && this.#sink.sharedPage !== undefined) this.#databasePageCounts = [];
     else if (format !== FORMAT) throw new DecodeError(`unsupported snapshot format ${format}`, 0);
     const databaseCount = header.uint64('database count');
     for (let i = 0n; i < databaseCount; i++) yield* this.#parseDatabase();
@@ -145,14 +145,14 @@ export class SnapshotContentReader {
     const framesSize = walSize - BigInt(WAL_HEADER_SIZE);
     if (
       walSize !== 0n &&
-      (this.#sizes !== undefined || framesSize < 0n || framesSize % BigInt(WAL_FRAME_SIZE) !== 0n)
+      (this.#databasePageCounts !== undefined || framesSize < 0n || framesSize % BigInt(WAL_FRAME_SIZE) !== 0n)
     ) {
       throw new DecodeError(`invalid WAL size ${walSize}`, this.#offset + 8);
     }
 
     const mainPages = Number(mainSize) / PAGE_SIZE;
     this.#sink.beginDatabase(name, mainPages);
-    if (this.#sizes !== undefined) yield* this.#parseSharedPages(mainPages, this.#sizes);
+    if (this.#databasePageCounts !== undefined) yield* this.#parseSharedPages(mainPages, this.#databasePageCounts);
     else for (let pageNumber = 1; pageNumber <= mainPages; pageNumber++) this.#sink.page(pageNumber, yield PAGE_SIZE);
     this.#sink.endDatabase(
       walSize === 0n ? mainPages : yield* this.#parseWal(Number(framesSize) / WAL_FRAME_SIZE, mainPages),

@@ -17,7 +17,7 @@ export interface SnapshotMeta {
 const FORMAT = 1n;
 const CRC_OFFSET = 8;
 /** The CRC covers everything from this offset on. */
-const CHECKED_OFFSET = 16;
+const CRC_START_OFFSET = 16;
 const CONFIGURATION_OFFSET = 32;
 export const CONFIGURATION_SIZE_MAX: number = 1024 * 1024;
 
@@ -31,7 +31,7 @@ export function encodeSnapshotMeta(meta: SnapshotMeta): Uint8Array {
   writer.safeUint64(configuration.length);
   writer.raw(configuration);
   const bytes = writer.written();
-  writer.view.setUint32(CRC_OFFSET, crc32(bytes.subarray(CHECKED_OFFSET)), true);
+  writer.view.setUint32(CRC_OFFSET, crc32(bytes.subarray(CRC_START_OFFSET)), true);
   return bytes;
 }
 
@@ -46,7 +46,7 @@ export function decodeSnapshotMeta(bytes: Uint8Array): SnapshotMeta {
   if (size > CONFIGURATION_SIZE_MAX || size !== reader.remaining) {
     throw new DecodeError(`invalid configuration size ${size} (${reader.remaining} bytes remain)`, 24);
   }
-  if (crc !== BigInt(crc32(bytes.subarray(CHECKED_OFFSET)))) {
+  if (crc !== BigInt(crc32(bytes.subarray(CRC_START_OFFSET)))) {
     throw new DecodeError('snapshot metadata checksum mismatch', CRC_OFFSET);
   }
   return { configurationIndex, configuration: decodeConfiguration(bytes, CONFIGURATION_OFFSET) };

@@ -42,7 +42,7 @@ export class WalReader {
     this.#salts = view.getBigUint64(16);
     this.#littleEndian = magic === MAGIC_LITTLE_ENDIAN;
     this.#updateChecksum(view, 0, 24);
-    if (!this.#matches(view, 24)) throw new DecodeError('WAL header checksum mismatch', offset + 24);
+    if (!this.#checksumMatches(view, 24)) throw new DecodeError('WAL header checksum mismatch', offset + 24);
   }
 
   frame(frame: Uint8Array, offset: number): WalFrame {
@@ -52,7 +52,7 @@ export class WalReader {
     if (view.getBigUint64(8) !== this.#salts) throw new DecodeError('WAL frame with mismatched salts', offset + 8);
     this.#updateChecksum(view, 0, 8);
     this.#updateChecksum(view, WAL_FRAME_HEADER_SIZE, frame.length);
-    if (!this.#matches(view, 16)) throw new DecodeError('WAL frame checksum mismatch', offset + 16);
+    if (!this.#checksumMatches(view, 16)) throw new DecodeError('WAL frame checksum mismatch', offset + 16);
     return { pageNumber, commitPages: view.getUint32(4), page: frame.subarray(WAL_FRAME_HEADER_SIZE) };
   }
 
@@ -68,7 +68,7 @@ export class WalReader {
     this.#sum2 = sum2;
   }
 
-  #matches(view: DataView, offset: number): boolean {
+  #checksumMatches(view: DataView, offset: number): boolean {
     return view.getInt32(offset) === this.#sum1 && view.getInt32(offset + 4) === this.#sum2;
   }
 }

@@ -64,7 +64,7 @@ export class ActivityMonitor {
     const locks = databases.flatMap(({ key, lock }) =>
       lock.owner === undefined && lock.waiting === 0
         ? []
-        : { database: nameOf(key), holder: lock.describeOwner(), waiting: lock.waiting },
+        : { database: databaseNameOf(key), holder: lock.describeOwner(), waiting: lock.waiting },
     );
     const clients = this.#busySessions().map(({ session, key, ageMs }) => ({
       ageMs,
@@ -75,7 +75,7 @@ export class ActivityMonitor {
   }
 
   /** Cancels a request or transaction that `list` returned. Returns `ended`, or the reason why it cannot be canceled. */
-  end(id: string, cause: string): 'ended' | 'finished' | 'committing' {
+  cancel(id: string, cause: string): 'ended' | 'finished' | 'committing' {
     const found = this.#busySessions().find(({ session }) => this.#idOf(session) === id);
     if (found === undefined) return 'finished';
     if (found.session.isCommitting) return 'committing';
@@ -95,16 +95,16 @@ export class ActivityMonitor {
   }
 
   #describe(session: Session, key: string): ClientActivity {
-    const { peer, running } = session;
+    const { peer, runningRequest } = session;
     const { transactionSinceMs, database } = session.client;
     const { owner } = database.lock;
     const nowMs = this.#engine.clock.monotonicMs();
     return {
       id: this.#idOf(session),
-      database: nameOf(key),
+      database: databaseNameOf(key),
       client: peer,
-      sql: running && decodeUtf8(running.sql.subarray(0, MAX_SQL_BYTES)),
-      runsForMs: running && nowMs - running.startMs,
+      sql: runningRequest && decodeUtf8(runningRequest.sql.subarray(0, MAX_SQL_BYTES)),
+      runsForMs: runningRequest && nowMs - runningRequest.startMs,
       transactionForMs: transactionSinceMs && nowMs - transactionSinceMs,
       holdsLock: session.holdsLock,
       waitsForLock: session.waitsForLock,
@@ -121,4 +121,4 @@ export class ActivityMonitor {
   }
 }
 
-const nameOf = (key: string): string => decodeUtf8(keyBytes(key));
+const databaseNameOf = (key: string): string => decodeUtf8(keyBytes(key));

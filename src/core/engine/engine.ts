@@ -30,7 +30,7 @@ import type {
   DoneCallback,
   DatabaseEngine,
   MaintenanceEngine,
-  ObstacleKind,
+  IncompatibilityKind,
   VersionHolder,
   ProposerEngine,
   Replicator,
@@ -41,9 +41,9 @@ import { LiveQueries } from './live/live-queries.ts';
 import { Maintenance } from './maintenance.ts';
 import { bufferBytesOf, RESIDENT_TRANSACTION_BYTES, type EngineOptions } from './options.ts';
 import { DedicatedConnections } from './dedicated-connections.ts';
-import type { HeldSpace } from './old-reads.ts';
-import { Pause } from './database/pause.ts';
-import { isLast, SplitTransactions } from './database/batch-slice.ts';
+import type { RetainedDiskSpace } from './old-reads.ts';
+import { LongStepPause } from './database/pause.ts';
+import { isLastSlice, SplitTransactions } from './database/batch-slice.ts';
 import type { SharedReaders } from './database/shared-readers.ts';
 import { Proposer } from './database/proposer.ts';
 import { CommittedReceipts } from './database/receipts.ts';
@@ -51,7 +51,7 @@ import { isSystemDatabase, Permissions } from './permissions.ts';
 import { Epochs } from './epochs.ts';
 import { ReadRunners } from './runners/read-runners.ts';
 import { WriteRunners } from './runners/write-runners.ts';
-import { Session, type Dialect } from './session/session.ts';
+import { Session, type HandshakeOptions } from './session/session.ts';
 import { StatisticsStore } from './statistics/store.ts';
 import { bytesKey } from './text/sql-text.ts';
 import { UnreadResponses } from './unread.ts';
@@ -74,10 +74,10 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly changeIndex: ChangeIndex = new ChangeIndex(this.catalog);
   readonly flusher: Flusher = new Flusher(this);
   readonly forks: Forks = new Forks(this);
-  readonly live: LiveQueries = new LiveQueries(this);
+  readonly liveQueries: LiveQueries = new LiveQueries(this);
   readonly unread: UnreadResponses;
   readonly heapLimiter: HeapLimiter;
-  readonly pause: Pause;
+  readonly pause: LongStepPause;
   /** Buffers for log entries. The replica returns them once the log and the network are done with them. */
   readonly entryBuffers: EntryBuffers;
   readonly #environment: SqliteEnvironment;
@@ -93,14 +93,14 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Requests that wait for the end of an election or of a restart of SQLite. */
   #waitingRequests: (() => void)[] = [];
   /** Returns the error for writes while the log cannot be written; undefined if it can. */
-  #diskRefusal: (() => SqlError) | undefined = undefined;
+  #diskRejection: (() => SqlError) | undefined = undefined;
   readonly streams: Set<VersionHolder> = new Set();
   readonly connections: DedicatedConnections = new DedicatedConnections(this);
   readonly #maintenance: Maintenance;
   readRunners: ReadRunners | undefined = undefined;
   writeRunners: WriteRunners | undefined = undefined;
   #mayShrink = true;
-  #hasPagedMembers = true;
+  #membersHavePageFiles = true;
   /** The log index of the last applied command, or of the last entry in the restored snapshot. */
   #appliedIndex = 0;
   /** Whether a snapshot is replacing the databases, so that their content belongs to no log index. */
@@ -134,7 +134,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     limits.spillPages = Math.max(1, Math.floor(options.spillBytes / PAGE_SIZE));
     this.entryBuffers = new EntryBuffers(2 * bufferBytesOf(options));
     this.clock = clock;
-    this.pause = new Pause(clock);
+    this.pause = new LongStepPause(clock);
     this.statistics = new StatisticsStore(clock, key => this.catalog.sizeWithPartsOf(key) > 1);
     this.#environment = environment;
     this.#logger = logger;
@@ -177,12 +177,12 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /** Returns the databases that have content, and that a client may read. */
-  readableBy(user: string): DatabaseSize[] {
+  databasesReadableBy(user: string): DatabaseSize[] {
     return this.catalog.sizes().filter(({ key, bytes }) => bytes > 0 && !this.permissions.refusal(user, key, 'read'));
   }
 
   /** The disk space that long reads keep in use, or undefined while it is small. */
-  get heldSpace(): HeldSpace | undefined {
+  get heldSpace(): RetainedDiskSpace | undefined {
     return this.#maintenance.oldReads.heldSpace;
   }
 
@@ -260,18 +260,18 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /** Whether all members that receive the log can apply parts of transactions (design rules, "Large transactions"). */
   set acceptsParts(acceptsParts: boolean) {
-    this.pool.limits.maxWholePages = acceptsParts ? Infinity : Math.floor(this.options.maxEntryBytes / PAGE_SIZE);
+    this.pool.limits.maxUnsplitPages = acceptsParts ? Infinity : Math.floor(this.options.maxEntryBytes / PAGE_SIZE);
   }
 
   /** Whether all members that receive the log have a page file. Otherwise the default limits protect their memory. */
-  set hasPagedMembers(isPaged: boolean) {
+  set membersHavePageFiles(isPaged: boolean) {
     const isLimited = !isPaged && this.options.sqlite.maxTransactionBytes === Infinity;
     this.pool.limits.maxResidentPages = isLimited ? RESIDENT_TRANSACTION_BYTES / PAGE_SIZE : Infinity;
-    this.#hasPagedMembers = isPaged;
+    this.#membersHavePageFiles = isPaged;
   }
 
-  get hasPagedMembers(): boolean {
-    return this.#hasPagedMembers;
+  get membersHavePageFiles(): boolean {
+    return this.#membersHavePageFiles;
   }
 
   handoverEnded(): void {
@@ -282,14 +282,14 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /** Rejects writes from now on, because the log cannot be written. Undoes all uncommitted changes. Reads continue. */
   writeFailed(refusal: () => SqlError): void {
-    this.#diskRefusal = refusal;
+    this.#diskRejection = refusal;
     this.#undo(refusal, refusal, false);
     this.forks.failAll(refusal);
   }
 
   /** Accepts writes again, because the log can be written. */
   writeRecovered(): void {
-    this.#diskRefusal = undefined;
+    this.#diskRejection = undefined;
     // Propose what was executed since the disk failed, if anything.
     this.proposer.resume();
   }
@@ -327,8 +327,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return this.#state === 'leading' ? undefined : notLeader();
   }
 
-  writeRefusal(): SqlError | undefined {
-    return this.refusal() ?? this.#diskRefusal?.();
+  writeRejection(): SqlError | undefined {
+    return this.refusal() ?? this.#diskRejection?.();
   }
 
   /**
@@ -353,7 +353,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   // throws SqlError.
 
   /** Opens a database for a client, and creates it if necessary. `peer` is the client's address, for messages. */
-  open(key: string, dialect: Dialect, user: string, peer?: string): Session {
+  open(key: string, dialect: HandshakeOptions, user: string, peer?: string): Session {
     this.permissions.check(user, key, 'read');
     const fenced = this.epochs.refusal(dialect.epoch);
     if (fenced !== undefined) throw fenced;
@@ -361,7 +361,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /** Pins the committed content of a database. Returns undefined if the database does not exist. */
-  image(key: string, user: string): DatabaseImage | undefined {
+  pinImage(key: string, user: string): DatabaseImage | undefined {
     this.permissions.check(user, key, 'read');
     const database = this.catalog.find(key);
     return database && new DatabaseImage(database, this, undefined, () => this.permissions.refusal(user, key, 'read'));
@@ -382,20 +382,20 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /** Starts uploading an SQLite file, either into an empty database or to replace the existing contents. */
-  upload(key: string, user: string, replaces: boolean, epoch?: Epoch): Upload {
+  beginUpload(key: string, user: string, replacesContent: boolean, epoch?: Epoch): Upload {
     this.permissions.check(user, key, 'owner');
-    const { maxWholePages, maxResidentPages } = this.pool.limits;
+    const { maxUnsplitPages, maxResidentPages } = this.pool.limits;
     return new Upload({
-      replaces,
+      replacesContent,
       database: () => this.catalog.open(key),
       pool: this.pool,
       runners: this.readRunners,
       clock: this.clock,
-      refusal: () => this.writeRefusal(),
-      permissionError: () => this.epochs.refusal(epoch) ?? this.permissions.replacementRefusal(user, key),
+      refusal: () => this.writeRejection(),
+      permissionError: () => this.epochs.refusal(epoch) ?? this.permissions.replacementRejection(user, key),
       maxBytes: Math.min(
         this.options.sqlite.maxTransactionBytes,
-        Math.min(maxWholePages, maxResidentPages) * PAGE_SIZE,
+        Math.min(maxUnsplitPages, maxResidentPages) * PAGE_SIZE,
       ),
     });
   }
@@ -434,12 +434,12 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
    * proposed the command as the current leader, and has therefore already executed it. Returns why some members could
    * not apply the command, or undefined. Throws DecodeError for an unknown command.
    */
-  apply(index: number, data: Uint8Array | undefined): ObstacleKind | undefined {
+  apply(index: number, data: Uint8Array | undefined): IncompatibilityKind | undefined {
     const proposal = data !== undefined && isFork(data) ? undefined : this.proposer.entryCommitted(index);
     this.#appliedIndex = index;
     if (proposal !== undefined) {
       proposal.database.changedIndex = index;
-      if (isLast(proposal.slice)) this.changeIndex.add(proposal.database.key, index);
+      if (isLastSlice(proposal.slice)) this.changeIndex.add(proposal.database.key, index);
       this.receipts.add(proposal.database.key, index, proposal.slice.receipts);
       const obstacle = proposal.database.commitSlice(proposal.slice);
       this.#maintenance.recycle(proposal.database.store);
@@ -454,7 +454,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     if (command.part?.isLast !== false) this.changeIndex.add(key, index);
     if (command.source !== undefined) return this.forks.apply(index, command);
     const database = this.catalog.tryOpen(key);
-    if (database === undefined) return this.#applyUnreadable(index, command);
+    if (database === undefined) return this.#applyToUnreadableDatabase(index, command);
     database.changedIndex = index;
     this.receipts.add(database.key, index, command.receipts);
     const obstacle = database.apply(command);
@@ -463,7 +463,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return obstacle;
   }
 
-  #applyUnreadable(index: number, command: FramesCommand): ObstacleKind | undefined {
+  #applyToUnreadableDatabase(index: number, command: FramesCommand): IncompatibilityKind | undefined {
     const key = bytesKey(command.name);
     const obstacle = this.catalog.applyDormant(index, command, this.splitTransactions);
     this.receipts.add(key, index, command.receipts);
@@ -527,8 +527,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.isInstalling = false;
     this.receipts.restored(index);
     this.catalog.restored(index);
-    this.changeIndex.restart(index);
-    this.live.resume();
+    this.changeIndex.resetTo(index);
+    this.liveQueries.resume();
   }
 
   /** Returns a receiver for the content of a snapshot, for an engine without databases. */

@@ -1,7 +1,7 @@
 /** Begins the next epoch of an application, after the last write of the current one (design rules, "Fencing"). */
 
 import { EPOCHS_DATABASE } from '../../base/lib/internal-databases.ts';
-import type { Assignment } from '../../protocol/lease/index.ts';
+import type { LeaseAssignment } from '../../protocol/lease/index.ts';
 import { assert } from '../../base/lib/assert.ts';
 import { quoteText } from '../../base/sql/quote.ts';
 import type { SqlError } from '../sqlite/index.ts';
@@ -10,12 +10,12 @@ import { notLeader } from './failure.ts';
 import type { DoneCallback } from './interfaces.ts';
 import { writeAsNode } from './system-write.ts';
 
-const EPOCHS_TABLE = `CREATE TABLE IF NOT EXISTS applications (
+const EPOCHS_TABLE_SQL = `CREATE TABLE IF NOT EXISTS applications (
   name TEXT PRIMARY KEY, epoch INTEGER NOT NULL, address TEXT NOT NULL, supervisor TEXT NOT NULL
 ) WITHOUT ROWID`;
 
 /** The node must be the leader. `finished` is called when the new epoch is committed, or with an error. */
-export function advanceEpoch(engine: Engine, application: string, next: Assignment, finished: DoneCallback): void {
+export function advanceEpoch(engine: Engine, application: string, next: LeaseAssignment, finished: DoneCallback): void {
   const { epochs } = engine;
   assert(!epochs.pendingChanges.has(application), 'one change of an epoch at a time');
   const done: DoneCallback = error => {
@@ -24,10 +24,10 @@ export function advanceEpoch(engine: Engine, application: string, next: Assignme
   };
   const write = (): void => {
     const isOutdated = epochs.assignmentOf(application)?.epoch !== next.epoch - 1;
-    const refusal = engine.writeRefusal() ?? (isOutdated ? notLeader() : undefined);
+    const refusal = engine.writeRejection() ?? (isOutdated ? notLeader() : undefined);
     if (refusal !== undefined) return done(refusal);
     const values = [quoteText(application), next.epoch, quoteText(next.address), quoteText(next.supervisor)].join(', ');
-    writeAsNode(engine, EPOCHS_DATABASE, `${EPOCHS_TABLE}; REPLACE INTO applications VALUES (${values})`, done);
+    writeAsNode(engine, EPOCHS_DATABASE, `${EPOCHS_TABLE_SQL}; REPLACE INTO applications VALUES (${values})`, done);
   };
   epochs.pendingChanges.add(application);
   for (const { sessions } of engine.databases.values()) for (const session of sessions) session.epochChanged();
@@ -41,7 +41,7 @@ export function advanceEpoch(engine: Engine, application: string, next: Assignme
 function whenAllCommitted(engine: Engine, callback: DoneCallback): void {
   const databases = [...engine.databases.values()];
   engine.guard(() => {
-    for (const database of databases) database.closeGroup();
+    for (const database of databases) database.commitGroup();
   });
   let waiting = databases.length + 1;
   let failure: SqlError | undefined;

@@ -4,28 +4,28 @@
  */
 
 import { EPOCHS_DATABASE } from '../../base/lib/internal-databases.ts';
-import { epochText, type Assignment, type Epoch } from '../../protocol/lease/index.ts';
+import { epochText, type LeaseAssignment, type Epoch } from '../../protocol/lease/index.ts';
 import { SQLITE_PERM_FENCED } from '../../base/lib/sqlite-codes.ts';
 import { SqlError } from '../sqlite/index.ts';
 import { notLeader } from './failure.ts';
 import type { PermissionEngine } from './permissions.ts';
-import { readTexts } from './system-database.ts';
+import { queryAsText } from './system-database.ts';
 
-const UNASSIGNED: Assignment = { epoch: 0, address: '', supervisor: '' };
+const UNASSIGNED: LeaseAssignment = { epoch: 0, address: '', supervisor: '' };
 
 export class Epochs {
   /** The applications whose next epoch is not committed yet. Their current epoch is suspended. */
   readonly pendingChanges: Set<string> = new Set();
   readonly #engine: PermissionEngine;
   /** Undefined if the table cannot be read. No epoch is valid then. */
-  #assignments: ReadonlyMap<string, Assignment> | undefined = undefined;
+  #assignments: ReadonlyMap<string, LeaseAssignment> | undefined = undefined;
 
   constructor(engine: PermissionEngine) {
     this.#engine = engine;
   }
 
   /** Returns the committed assignment, or undefined if the table cannot be read. */
-  assignmentOf(application: string): Assignment | undefined {
+  assignmentOf(application: string): LeaseAssignment | undefined {
     return this.#assignments && (this.#assignments.get(application) ?? UNASSIGNED);
   }
 
@@ -50,7 +50,7 @@ export class Epochs {
     if (this.#assignments !== undefined) return;
     engine.guard(() => {
       try {
-        const rows = readTexts(
+        const rows = queryAsText(
           engine.sqlite,
           database!,
           'SELECT name, epoch, address, supervisor FROM applications',

@@ -14,7 +14,7 @@ import {
   SQLITE_OK,
   SQLITE_READONLY,
 } from '../../base/lib/sqlite-codes.ts';
-import { CANNOT_SHRINK, SqlError } from '../sqlite/index.ts';
+import { CANNOT_SHRINK_MESSAGE, SqlError } from '../sqlite/index.ts';
 
 /** This node is not the leader, and the request had no effect. */
 export const notLeader = (): SqlError => new SqlError(SQLITE_IOERR_NOT_LEADER, 'not leader');
@@ -58,7 +58,7 @@ export const foreignKeysStayOn = (): SqlError =>
       '(reserve() in the client), and turn foreign keys back on after COMMIT',
   );
 
-export const cannotShrink = (): SqlError => new SqlError(SQLITE_IOERR_WRITE, CANNOT_SHRINK);
+export const cannotShrink = (): SqlError => new SqlError(SQLITE_IOERR_WRITE, CANNOT_SHRINK_MESSAGE);
 
 /** The server has ended the transaction. The client must send ROLLBACK (design rules, "Aborted transactions"). */
 export const transactionAborted = (cause: string): SqlError =>

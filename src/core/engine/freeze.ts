@@ -7,7 +7,7 @@ import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { SqlError } from '../sqlite/index.ts';
 import type { Engine } from './engine.ts';
 import type { DoneCallback } from './interfaces.ts';
-import { PERMISSION_TABLES } from './permission-change.ts';
+import { PERMISSION_TABLES_SQL } from './permission-change.ts';
 import { isSystemDatabase } from './permissions.ts';
 import { writeAsNode } from './system-write.ts';
 import { bytesKey } from './text/sql-text.ts';
@@ -20,7 +20,7 @@ export interface FreezeChange {
   readonly frozen: string;
 }
 
-const FREEZE_TABLES = `${PERMISSION_TABLES} CREATE TABLE IF NOT EXISTS frozen (database TEXT PRIMARY KEY) WITHOUT ROWID;`;
+const FREEZE_TABLES_SQL = `${PERMISSION_TABLES_SQL} CREATE TABLE IF NOT EXISTS frozen (database TEXT PRIMARY KEY) WITHOUT ROWID;`;
 
 /** `obstacle`, if set, says why a future leader might ignore a freeze. `finished` is called once, with an error on failure. */
 export function changeFreeze(
@@ -40,17 +40,20 @@ export function changeFreeze(
   if (kind === 'deleteFrozen') {
     return isFrozen ? writeLater(engine, key, 'PRAGMA delete_database', finished) : reject('is not frozen');
   }
-  if (isFrozen) return drain(engine, key, finished);
+  if (isFrozen) return drainWrites(engine, key, finished);
   if (isSystemDatabase(key)) return reject('belongs to the cluster, and cannot be frozen');
   if (engine.catalog.find(key)?.isEmpty !== false) return reject('does not exist', SQLITE_CANTOPEN);
   if (obstacle !== undefined) return reject(`cannot be frozen, because ${obstacle}`);
-  writeLater(engine, PERMISSIONS_DATABASE, `${FREEZE_TABLES} REPLACE INTO frozen VALUES (${quoteText(name)})`, error =>
-    error === undefined ? drain(engine, key, finished) : finished(error),
+  writeLater(
+    engine,
+    PERMISSIONS_DATABASE,
+    `${FREEZE_TABLES_SQL} REPLACE INTO frozen VALUES (${quoteText(name)})`,
+    error => (error === undefined ? drainWrites(engine, key, finished) : finished(error)),
   );
 }
 
 /** Waits for the writes that passed their permission check before the freeze. */
-function drain(engine: Engine, key: string, finished: DoneCallback): void {
+function drainWrites(engine: Engine, key: string, finished: DoneCallback): void {
   writeLater(engine, key, '', error => {
     const database = engine.databases.get(key);
     if (error !== undefined || database === undefined) finished(error);
@@ -62,7 +65,7 @@ function drain(engine: Engine, key: string, finished: DoneCallback): void {
 function writeLater(engine: Engine, key: string, sql: string, finished: DoneCallback): void {
   const start = (): void => {
     try {
-      const refusal = engine.writeRefusal();
+      const refusal = engine.writeRejection();
       if (refusal !== undefined) throw refusal;
       writeAsNode(engine, key, sql, finished);
     } catch (error) {

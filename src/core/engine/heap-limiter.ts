@@ -15,40 +15,40 @@ const RETRY_GROWTH_FRACTION = 1 / 64;
 export class HeapLimiter {
   readonly #engine: HeapEngine;
   readonly #logger: Logger;
-  readonly #fullBytes: number;
-  readonly #limit: number;
+  readonly #reclaimThresholdBytes: number;
+  readonly #limitBytes: number;
   /** Bytes that were in use after the last attempt. */
   #usedAfterReclaim = 0;
 
   constructor(engine: HeapEngine, logger: Logger) {
     this.#engine = engine;
     this.#logger = logger;
-    this.#limit = engine.options.sqlite.heapBytes;
-    this.#fullBytes = this.#limit * FULL_FRACTION;
+    this.#limitBytes = engine.options.sqlite.heapBytes;
+    this.#reclaimThresholdBytes = this.#limitBytes * FULL_FRACTION;
   }
 
   /** Reclaims memory if the heap is nearly full. Must be called before each request, and is cheap while the heap is small. */
   reclaimIfNeeded(): void {
     const { sqlite } = this.#engine;
-    if (sqlite.heap.size < this.#fullBytes || sqlite.broken !== undefined) return;
+    if (sqlite.heap.size < this.#reclaimThresholdBytes || sqlite.broken !== undefined) return;
     const { usedBytes } = sqlite;
-    if (usedBytes < this.#fullBytes) this.#usedAfterReclaim = 0;
-    else if (usedBytes >= this.#usedAfterReclaim + this.#limit * RETRY_GROWTH_FRACTION)
+    if (usedBytes < this.#reclaimThresholdBytes) this.#usedAfterReclaim = 0;
+    else if (usedBytes >= this.#usedAfterReclaim + this.#limitBytes * RETRY_GROWTH_FRACTION)
       this.#engine.guard(() => this.#reclaim());
   }
 
   #reclaim(): void {
     const { sqlite, connections } = this.#engine;
     connections.disposeIdle();
-    for (const connection of sqlite.connections) connection.shrink();
+    for (const connection of sqlite.connections) connection.releaseMemory();
     const largest = this.#readersBySize();
     // Go through the list twice: a client with temporary tables loses its transaction first, and the tables only if
     // that was not enough.
     for (const reader of [...largest, ...largest]) {
-      if (sqlite.usedBytes < this.#fullBytes) break;
+      if (sqlite.usedBytes < this.#reclaimThresholdBytes) break;
       const { heapBytes } = reader;
       if (heapBytes === 0) continue;
-      const cause = `other clients needed memory, and this client held ${heapBytes} of ${this.#limit} bytes (heapBytes)`;
+      const cause = `other clients needed memory, and this client held ${heapBytes} of ${this.#limitBytes} bytes (heapBytes)`;
       this.#logger.warn(
         { heapBytes },
         "a client lost its connection's state, because others needed the memory of SQLite",

@@ -13,9 +13,9 @@ import type { EntryBuffers } from './database/entry-buffers.ts';
 import type { SlowWrites } from './text/statement-cache.ts';
 import type { EngineOptions } from './options.ts';
 import type { LockBarrier } from './database/lock-barrier.ts';
-import type { Pause } from './database/pause.ts';
-import type { LongReads } from './runners/remote-read.ts';
-import type { LongWrites } from './runners/write-messages.ts';
+import type { LongStepPause } from './database/pause.ts';
+import type { LongReadExecutor } from './runners/remote-read.ts';
+import type { LongWriteExecutor } from './runners/write-messages.ts';
 import type { StatisticsStore } from './statistics/store.ts';
 import type { UnreadResponses } from './unread.ts';
 import type { LockOwner, WriteLock } from './database/write-lock.ts';
@@ -37,11 +37,10 @@ export interface ProposedCommand {
  * Why some members cannot apply a command: it makes a database smaller (design rules, "Shrinking databases"), is a
  * part of a transaction ("Large transactions"), or is a fork ("Forks").
  */
-export type ObstacleKind = 'shrink' | 'part' | 'fork';
+export type IncompatibilityKind = 'shrink' | 'part' | 'fork';
 
 /** The replica that the engine belongs to. */
 export interface Replicator {
-  /** Whether `propose` may be called. */
   readonly canPropose: boolean;
   /** Appends commands to the log of the leader. Returns the index of the first. */
   propose(commands: readonly ProposedCommand[]): number;
@@ -65,7 +64,7 @@ export interface EngineBase {
   readonly clock: Clock;
   readonly options: EngineOptions;
   readonly observer: DurationObserver | undefined;
-  readonly pause: Pause;
+  readonly pause: LongStepPause;
   readonly pool: PagePool;
   readonly sqlite: Sqlite;
   /** Runs work that calls into SQLite outside any request. If the SQLite instance breaks, the work may not finish. */
@@ -73,7 +72,7 @@ export interface EngineBase {
   /** Calls back, possibly synchronously, when a response that depends only on committed data may be sent. */
   whenSendable(callback: DoneCallback): void;
   /** Returns why a write is rejected now, or undefined. */
-  writeRefusal(): SqlError | undefined;
+  writeRejection(): SqlError | undefined;
   /** Logs a violated invariant that was handled. */
   logError(what: string, error: unknown): void;
 }
@@ -148,7 +147,7 @@ export interface VersionHolder {
 
 export interface StreamEngine {
   readonly clock: Clock;
-  readonly pause: Pause;
+  readonly pause: LongStepPause;
   /** Downloads and multi-chunk results. They may be canceled if old versions use too much memory. */
   readonly streams: Set<VersionHolder>;
   /** Replaces the SQLite instance. */
@@ -189,9 +188,9 @@ export interface ConnectionSource {
 
 export interface SessionEngine extends EngineBase, StreamEngine {
   /** If undefined, every statement runs on this thread. */
-  readonly readRunners: LongReads | undefined;
+  readonly readRunners: LongReadExecutor | undefined;
   /** If undefined, every write runs on this thread. */
-  readonly writeRunners: LongWrites | undefined;
+  readonly writeRunners: LongWriteExecutor | undefined;
   /** Calls back when this node can run or reject requests: immediately, or after an election or a restart of SQLite. */
   whenReady(ready: () => void): void;
 
@@ -205,7 +204,7 @@ export interface SessionEngine extends EngineBase, StreamEngine {
   readonly statistics: StatisticsStore;
   readonly unread: UnreadResponses;
   /** Whether all members have a page file. */
-  readonly hasPagedMembers: boolean;
+  readonly membersHavePageFiles: boolean;
   /** The total size of all prepared SQL, in bytes. */
   preparedBytes: number;
   /** The memory used by optimistic transactions, in bytes. */

@@ -10,15 +10,14 @@ import type { MaintenanceEngine, ClosableDatabase } from './interfaces.ts';
 import { OldReadLimiter } from './old-reads.ts';
 
 const INTERVAL_MS = 1000;
-/** The number of page images examined per event loop turn. */
-const RECYCLE_SLICE = 10_000;
+const RECYCLE_IMAGES_PER_TURN = 10_000;
 /** Connections and SQLite instances that were not used for this long are closed. */
 const IDLE_MS = 10_000;
 /** An idle SQLite instance is replaced only if its heap exceeds this size. */
 const LARGE_HEAP_BYTES = 64 * 1024 * 1024;
 /** The memory budget per open database. Its shared connections use 100 KiB to about 2 MiB, depending on their caches. */
 const BUDGET_PER_OPEN_BYTES = 4 * 1024 * 1024;
-const DEFAULT_MAX_OPEN = 256;
+const DEFAULT_MAX_OPEN_DATABASES = 256;
 
 export class Maintenance {
   readonly #engine: MaintenanceEngine;
@@ -62,23 +61,23 @@ export class Maintenance {
     this.#lastUsed = database;
     this.#openDatabases.delete(database);
     this.#openDatabases.add(database);
-    if (this.#openDatabases.size <= this.#maxOpen || this.#isTrimScheduled) return;
+    if (this.#openDatabases.size <= this.#maxOpenDatabases || this.#isTrimScheduled) return;
     this.#isTrimScheduled = true;
     // Defer the closing, because the caller is in the middle of a statement.
     this.#engine.clock.defer(() => this.#closeLeastUsed());
   }
 
-  get #maxOpen(): number {
+  get #maxOpenDatabases(): number {
     const { maxOpenDatabases, maxMemoryBytes } = this.#engine.options;
     const affordable = Math.ceil((maxMemoryBytes || Infinity) / BUDGET_PER_OPEN_BYTES);
-    return maxOpenDatabases || Math.min(DEFAULT_MAX_OPEN, affordable);
+    return maxOpenDatabases || Math.min(DEFAULT_MAX_OPEN_DATABASES, affordable);
   }
 
   #closeLeastUsed(): void {
     this.#isTrimScheduled = false;
     this.#lastUsed = undefined;
     for (const database of this.#openDatabases) {
-      if (this.#isStopped || this.#openDatabases.size <= this.#maxOpen) return;
+      if (this.#isStopped || this.#openDatabases.size <= this.#maxOpenDatabases) return;
       // The holder of the write lock may need the shared connections for its next statement.
       if (database.lock.owner !== undefined) continue;
       this.#openDatabases.delete(database);
@@ -100,7 +99,7 @@ export class Maintenance {
       this.#isRecycleScheduled = false;
       const [store] = this.#storesToRecycle;
       if (store === undefined) return;
-      store.recycle(RECYCLE_SLICE);
+      store.recycle(RECYCLE_IMAGES_PER_TURN);
       this.#storesToRecycle.delete(store);
       if (store.hasImagesToRecycle) this.#storesToRecycle.add(store);
       if (this.#storesToRecycle.size > 0) this.#recycleSoon();
@@ -109,7 +108,7 @@ export class Maintenance {
 
   #endIdleTransactions(): void {
     const { options, databases } = this.#engine;
-    for (const { lock } of databases.values()) lock.endIdleOwner(options.transactionIdleTimeoutMs);
+    for (const { lock } of databases.values()) lock.abortIdleOwner(options.transactionIdleTimeoutMs);
   }
 
   /**

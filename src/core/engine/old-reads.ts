@@ -10,7 +10,7 @@ const WARN_INTERVAL_MS = 600_000;
 const CANCEL_INTERVAL_MS = 5000;
 
 /** Disk space above `maxOldVersionBytes` that long reads keep in use. */
-export interface HeldSpace {
+export interface RetainedDiskSpace {
   /** An upper bound on the retained bytes: the used part of the page file minus the size of the databases. */
   readonly bytes: number;
   readonly reads: number;
@@ -20,7 +20,7 @@ export interface HeldSpace {
 export class OldReadLimiter {
   readonly #engine: MaintenanceEngine;
   readonly #logger: Logger;
-  heldSpace: HeldSpace | undefined = undefined;
+  heldSpace: RetainedDiskSpace | undefined = undefined;
   #nextWarningMs = -Infinity;
   #nextCancelMs = -Infinity;
 

@@ -140,8 +140,8 @@ export const SMALL_APPEND_BYTES: number = 64 * 1024;
  */
 export const MAX_OPTIMISTIC_BYTES: number = 64 * MIB;
 /** Memory limits for recorded statements, per transaction and in total. A transaction without a record cannot move to a runner. */
-export const MAX_RECORD_BYTES: number = 16 * MIB;
-export const MAX_RECORDED_BYTES: number = 64 * MIB;
+export const MAX_TRANSACTION_RECORD_BYTES: number = 16 * MIB;
+export const MAX_TOTAL_RECORD_BYTES: number = 64 * MIB;
 /**
  * A statement in an interactive transaction gets this many times `maxFastWriteMs` before it moves, because the move
  * repeats all earlier statements and slows down all later ones.

@@ -13,7 +13,7 @@ export type PermissionChange =
   | { readonly kind: 'revoke'; readonly client: string; readonly database: string | undefined }
   | { readonly kind: 'enforce'; readonly isOn: boolean };
 
-export const PERMISSION_TABLES: string = `
+export const PERMISSION_TABLES_SQL: string = `
   CREATE TABLE IF NOT EXISTS grants (
     client TEXT NOT NULL, database TEXT NOT NULL, level TEXT NOT NULL, name TEXT NOT NULL, PRIMARY KEY (client, database)
   ) WITHOUT ROWID;
@@ -21,7 +21,7 @@ export const PERMISSION_TABLES: string = `
 
 /** Calls `finished` when the change is committed and in force on this node, or with an error. Names must not contain NUL. */
 export function changePermissions(engine: Engine, change: PermissionChange, finished: DoneCallback): void {
-  writeAsNode(engine, PERMISSIONS_DATABASE, `${PERMISSION_TABLES} ${statementOf(change)}`, finished);
+  writeAsNode(engine, PERMISSIONS_DATABASE, `${PERMISSION_TABLES_SQL} ${statementOf(change)}`, finished);
 }
 
 function statementOf(change: PermissionChange): string {

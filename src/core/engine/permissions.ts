@@ -13,7 +13,7 @@ import { SQLITE_PERM, SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes
 import { SqlError, type Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
 import { noDatabase } from './failure.ts';
-import { readTexts } from './system-database.ts';
+import { queryAsText } from './system-database.ts';
 import { bytesKey, keyBytes } from './text/sql-text.ts';
 import type { EngineBase } from './interfaces.ts';
 
@@ -21,11 +21,11 @@ import type { EngineBase } from './interfaces.ts';
 export const isSystemDatabase = (key: string): boolean => key === PERMISSIONS_DATABASE || key === EPOCHS_DATABASE;
 
 /** The identity of anyone who authenticates as a member. It has all permissions. */
-export const MEMBER = 'member';
+export const MEMBER_IDENTITY = 'member';
 /** A grant to this name applies to all clients. It also identifies clients that present neither a key nor a token. */
 export const EVERYBODY = 'everybody';
 /** The identity with which this node itself changes grants and epochs. */
-export const NODE = 'node';
+export const NODE_IDENTITY = 'node';
 
 export const PERMISSIONS = ['read', 'write', 'owner', 'admin'] as const;
 export type PermissionLevel = (typeof PERMISSIONS)[number];
@@ -34,7 +34,7 @@ export type PermissionLevel = (typeof PERMISSIONS)[number];
 export const LEVEL = { none: 0, read: 1, write: 2, owner: 3, admin: 4 } as const;
 
 /** The verb for each permission level in error messages. */
-const ACTIONS: Readonly<Record<PermissionLevel, string>> = {
+const ACTION_VERBS: Readonly<Record<PermissionLevel, string>> = {
   read: 'read',
   write: 'write to',
   owner: 'change the schema of',
@@ -72,7 +72,6 @@ export class Permissions {
   /** Each client's levels, by database key. */
   #levels = new Map<string, Map<string, number>>();
   readonly #fingerprints = new Map<string, string>();
-  /** The keys of the frozen databases. */
   #frozenKeys: ReadonlySet<string> = new Set();
 
   constructor(engine: PermissionEngine) {
@@ -95,7 +94,7 @@ export class Permissions {
   /** Like `levelOf`, but a frozen database can only be read. */
   sessionLevelOf(client: string, key: string): number {
     const level = this.levelOf(client, key);
-    return this.isFrozen(key) && client !== NODE ? Math.min(level, LEVEL.read) : level;
+    return this.isFrozen(key) && client !== NODE_IDENTITY ? Math.min(level, LEVEL.read) : level;
   }
 
   /** Returns the error for a session whose level is too low for a write. */
@@ -106,14 +105,14 @@ export class Permissions {
   }
 
   /** Returns the error for a client that may not replace the contents of a database, or undefined. */
-  replacementRefusal(client: string, key: string): SqlError | undefined {
+  replacementRejection(client: string, key: string): SqlError | undefined {
     return this.refusal(client, key, 'owner') ?? (this.isFrozen(key) ? this.denial(key, 'owner') : undefined);
   }
 
   /** Returns the LEVEL of a client on a database. `key` is the database name as a byte string. */
   levelOf(client: string, key: string): number {
-    if (client === NODE) return LEVEL.admin;
-    const isUnrestricted = !this.#state.isOn || client === MEMBER;
+    if (client === NODE_IDENTITY) return LEVEL.admin;
+    const isUnrestricted = !this.#state.isOn || client === MEMBER_IDENTITY;
     const level = isUnrestricted
       ? LEVEL.admin
       : Math.max(this.#grantedLevel(client, key), this.#grantedLevel(EVERYBODY, key));
@@ -200,8 +199,8 @@ export class Permissions {
 function readGrants(sqlite: Sqlite, database: ReplicatedDatabase): PermissionState {
   const query = 'SELECT client, name, database, level FROM grants ORDER BY name, client, database';
   return {
-    isOn: readTexts(sqlite, database, 'SELECT 1 FROM enforced', 1).length > 0,
-    grants: readTexts(sqlite, database, query, 4).flatMap(([client, name, database, text]) => {
+    isOn: queryAsText(sqlite, database, 'SELECT 1 FROM enforced', 1).length > 0,
+    grants: queryAsText(sqlite, database, query, 4).flatMap(([client, name, database, text]) => {
       const right = PERMISSIONS.find(known => known === text);
       return right === undefined ? [] : [{ client: client!, name: name!, database: database!, right }];
     }),
@@ -210,9 +209,9 @@ function readGrants(sqlite: Sqlite, database: ReplicatedDatabase): PermissionSta
 
 /** Reads the keys of the frozen databases. Throws SqlError. */
 function readFrozen(sqlite: Sqlite, database: ReplicatedDatabase): Set<string> {
-  if (readTexts(sqlite, database, "SELECT 1 FROM sqlite_schema WHERE name = 'frozen'", 1).length === 0)
+  if (queryAsText(sqlite, database, "SELECT 1 FROM sqlite_schema WHERE name = 'frozen'", 1).length === 0)
     return new Set();
-  const names = readTexts(sqlite, database, 'SELECT database FROM frozen ORDER BY database', 1);
+  const names = queryAsText(sqlite, database, 'SELECT database FROM frozen ORDER BY database', 1);
   return new Set(names.map(([name]) => bytesKey(encodeUtf8(name!))));
 }
 
@@ -220,5 +219,5 @@ function readFrozen(sqlite: Sqlite, database: ReplicatedDatabase): Set<string> {
 export function accessDenied(key: string, right: PermissionLevel): SqlError {
   const name = decodeUtf8(keyBytes(key));
   const what = right === 'admin' ? 'the cluster' : `the database ${JSON.stringify(name)}`;
-  return new SqlError(SQLITE_PERM, `this client has no right to ${ACTIONS[right]} ${what}`);
+  return new SqlError(SQLITE_PERM, `this client has no right to ${ACTION_VERBS[right]} ${what}`);
 }

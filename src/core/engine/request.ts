@@ -4,7 +4,7 @@ import type { Writer } from '../../base/lib/bytes.ts';
 import type { ParameterTuple } from '../../protocol/wire/index.ts';
 import type { SqlError } from '../sqlite/index.ts';
 import { statementTail } from './failure.ts';
-import type { Form } from './rows/form.ts';
+import type { RequestFormat } from './rows/form.ts';
 import type { DoneCallback } from './interfaces.ts';
 import type { ReadJob } from './runners/read-messages.ts';
 import { hasStatement, type SqlSource } from './text/sql-text.ts';
@@ -18,7 +18,7 @@ export type ExecutionMode = 'prepare' | 'exec' | 'script' | 'query';
 export interface ExecutionRequest extends SqlSource {
   readonly mode: ExecutionMode;
   /** Binds the parameters and encodes the rows of a request in another protocol; undefined for dqlite's protocol. */
-  readonly form: Form | undefined;
+  readonly form: RequestFormat | undefined;
   readonly parameters: ParameterTuple | undefined;
   /** For mode `prepare`: whether more statements may follow the first. */
   readonly mayHaveTail: boolean;
@@ -32,7 +32,7 @@ export function executionRequest(
   { sql, key, strictNames }: SqlSource,
   mode: ExecutionMode,
   parameters: ParameterTuple | undefined,
-  { mayHaveTail = false, form }: { readonly mayHaveTail?: boolean; readonly form?: Form | undefined } = {},
+  { mayHaveTail = false, form }: { readonly mayHaveTail?: boolean; readonly form?: RequestFormat | undefined } = {},
 ): ExecutionRequest {
   return { sql, key, strictNames, mode, form, parameters, mayHaveTail };
 }
@@ -50,7 +50,7 @@ export interface ResponseSink {
 /** The rows of a result, which the client's connection fetches chunk by chunk. */
 export interface RowSource {
   /** Whether INTERRUPT may end the result, which is true if its statement has changed nothing. */
-  readonly mayStop: boolean;
+  readonly isInterruptible: boolean;
   /** Appends messages to `writer`, up to about `size` bytes. Returns whether the result is complete. Throws SqlError. */
   fill(writer: Writer, size: number): boolean;
   /**

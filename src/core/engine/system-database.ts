@@ -5,7 +5,7 @@ import { SqlConnection, type Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
 
 /** Runs a query on the committed version, and returns its values as text. Throws SqlError. */
-export function readTexts(sqlite: Sqlite, { store }: ReplicatedDatabase, sql: string, columns: number): string[][] {
+export function queryAsText(sqlite: Sqlite, { store }: ReplicatedDatabase, sql: string, columns: number): string[][] {
   const connection = new SqlConnection(sqlite, store, 'shared');
   try {
     const statement = connection.prepareInternal(sql);

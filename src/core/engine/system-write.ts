@@ -5,11 +5,11 @@ import type { Engine } from './engine.ts';
 import { noDatabase } from './failure.ts';
 import type { DoneCallback } from './interfaces.ts';
 import { executionRequest } from './request.ts';
-import { NODE } from './permissions.ts';
+import { NODE_IDENTITY } from './permissions.ts';
 
 /** Runs statements in one transaction. `finished` is called when it is committed, or with an error. */
 export function writeAsNode(engine: Engine, key: string, sql: string, finished: DoneCallback): void {
-  const session = engine.open(key, { storedValues: true, strictNames: true }, NODE);
+  const session = engine.open(key, { storedValues: true, strictNames: true }, NODE_IDENTITY);
   const done: DoneCallback = error => {
     session.terminate(noDatabase());
     finished(error);

@@ -8,7 +8,7 @@ import { SQLITE_NOMEM } from '../../base/lib/sqlite-codes.ts';
 import { SqlError } from '../sqlite/index.ts';
 
 /** Responses up to this size are never rejected, because the connection limit bounds their total memory. */
-const SMALL_BYTES = 256 * 1024;
+const SMALL_RESPONSE_BYTES = 256 * 1024;
 /** When other clients need the memory, a response that has been unread for this long is discarded. */
 const STALL_MS = 10_000;
 
@@ -34,20 +34,20 @@ export class UnreadResponse {
 
   /** Replaces the recorded size. */
   set(size: number): void {
-    this.#owner.count(this, size);
+    this.#owner.recordSize(this, size);
   }
 }
 
 export class UnreadResponses {
-  readonly #limit: number;
+  readonly #limitBytes: number;
   readonly #clock: Clock;
   readonly #logger: Logger;
   #bytes = 0;
   /** The responses with unread bytes, least recently updated first. */
   readonly #responses = new Set<UnreadResponse>();
 
-  constructor(limit: number, clock: Clock, logger: Logger) {
-    this.#limit = limit;
+  constructor(limitBytes: number, clock: Clock, logger: Logger) {
+    this.#limitBytes = limitBytes;
     this.#clock = clock;
     this.#logger = logger;
   }
@@ -57,7 +57,7 @@ export class UnreadResponses {
   }
 
   get isOverLimit(): boolean {
-    return this.#bytes > this.#limit;
+    return this.#bytes > this.#limitBytes;
   }
 
   /**
@@ -66,32 +66,32 @@ export class UnreadResponses {
    */
   admit(size: number, counted = 0): void {
     const others = this.#bytes - counted;
-    if (others + size <= this.#limit) return;
-    this.#disconnectIdle(others + size - this.#limit);
-    if (size <= SMALL_BYTES || this.#bytes - counted + size <= this.#limit) return;
-    const message = `unread responses would exceed ${this.#limit} bytes (maxUnreadBytes): request less data at a time, or retry later`;
+    if (others + size <= this.#limitBytes) return;
+    this.#disconnectStalled(others + size - this.#limitBytes);
+    if (size <= SMALL_RESPONSE_BYTES || this.#bytes - counted + size <= this.#limitBytes) return;
+    const message = `unread responses would exceed ${this.#limitBytes} bytes (maxUnreadBytes): request less data at a time, or retry later`;
     throw new SqlError(SQLITE_NOMEM, message);
   }
 
-  count(response: UnreadResponse, size: number): void {
+  recordSize(response: UnreadResponse, size: number): void {
     this.#bytes += size - response.bytes;
     response.bytes = size;
     this.#responses.delete(response);
     if (size === 0) return;
     response.sinceMs = this.#clock.monotonicMs();
     this.#responses.add(response);
-    if (this.#bytes > this.#limit) this.#disconnectIdle(this.#bytes - this.#limit);
+    if (this.#bytes > this.#limitBytes) this.#disconnectStalled(this.#bytes - this.#limitBytes);
   }
 
   /** Disconnects clients until `excess` bytes are free, starting with the one that has stalled longest. */
-  #disconnectIdle(excess: number): void {
+  #disconnectStalled(excess: number): void {
     const beforeMs = this.#clock.monotonicMs() - STALL_MS;
     let remaining = excess;
     for (const response of this.#responses) {
       if (remaining <= 0 || response.sinceMs > beforeMs) return;
       const { bytes } = response;
       remaining -= bytes;
-      this.count(response, 0);
+      this.recordSize(response, 0);
       this.#logger.warn({ bytes }, 'a client lost its answer: it did not read it, and others need the memory');
       response.disconnect();
     }

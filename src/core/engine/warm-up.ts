@@ -8,7 +8,7 @@ import type { Engine } from './engine.ts';
 import { notLeader } from './failure.ts';
 import type { ProposedCommand, Replicator } from './interfaces.ts';
 import { executionRequest, type ResponseSink, type ExecutionRequest } from './request.ts';
-import { NODE } from './permissions.ts';
+import { NODE_IDENTITY } from './permissions.ts';
 import type { Session } from './session/session.ts';
 
 /** What the warm-up runs: typical first statements of an application. */
@@ -62,7 +62,7 @@ class ImmediateReplicator implements Replicator {
 export async function warmUp(engine: Engine): Promise<void> {
   engine.start(new ImmediateReplicator(engine));
   engine.startLeading();
-  const session = engine.open('', { storedValues: false, strictNames: false }, NODE);
+  const session = engine.open('', { storedValues: false, strictNames: false }, NODE_IDENTITY);
   for (const [mode, text] of STATEMENTS) await run(session, mode, encodeUtf8(text));
   engine.stopLeading(notLeader);
   // Install an empty snapshot, which deletes the database that was used here.

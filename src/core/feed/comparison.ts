@@ -2,7 +2,7 @@
 
 import { Queue } from '../../base/lib/queue.ts';
 import { PAGE_SIZE, sizeField } from '../pages/index.ts';
-import { EMPTY, readSchema, type PageHints, type PageView, type Version } from '../row-diff/index.ts';
+import { EMPTY_VERSION, readSchema, type PageHints, type PageView, type DiffVersion } from '../row-diff/index.ts';
 import { ChangedPageSet } from './changed-pages.ts';
 import type { FeedEvent } from './events.ts';
 import type { RetainedVersion, SchemaSlot } from './history.ts';
@@ -11,10 +11,10 @@ import type { TableFilter } from './table-filter.ts';
 import type { TimeSlice } from './time-slice.ts';
 
 /** Limits on the parts of large steps that all comparisons cache together. A listener further behind recomputes the diff. */
-const KEPT_PARTS = 64;
-const KEPT_BYTES = 16 * 1024 * 1024;
+const MAX_CACHED_PARTS = 64;
+const MAX_CACHED_BYTES = 16 * 1024 * 1024;
 /** The number of comparisons that later listeners can join. */
-const MAX_SHARED = 32;
+const MAX_SHARED_COMPARISONS = 32;
 
 /** A part, with the events that were made from it for each filter. */
 export interface SharedPart extends FeedPart {
@@ -43,7 +43,7 @@ export class StepComparison {
   readonly #retainedParts: RetainedParts;
   #isComplete = false;
   #failure: { readonly error: unknown } | undefined = undefined;
-  #users = 1;
+  #refCount = 1;
 
   constructor(key: ComparisonKey, source: Generator<FeedPart | undefined, void>, kept: RetainedParts) {
     this.#retainedParts = kept;
@@ -83,7 +83,7 @@ export class StepComparison {
   #retainPart({ bytes }: FeedPart): void {
     const kept = this.#retainedParts;
     kept.bytes += bytes;
-    while (kept.parts.length >= KEPT_PARTS || (kept.parts.length > 0 && kept.bytes > KEPT_BYTES)) {
+    while (kept.parts.length >= MAX_CACHED_PARTS || (kept.parts.length > 0 && kept.bytes > MAX_CACHED_BYTES)) {
       const oldest = kept.parts.shift()!;
       kept.bytes -= oldest.bytes;
       oldest.comparison.#parts.shift();
@@ -101,13 +101,13 @@ export class StepComparison {
     }
   }
 
-  use(): this {
-    this.#users++;
+  retain(): this {
+    this.#refCount++;
     return this;
   }
 
-  unuse(): void {
-    if (--this.#users > 0) return;
+  release(): void {
+    if (--this.#refCount > 0) return;
     this.#source.return();
     this.#parts.length = 0;
   }
@@ -123,16 +123,16 @@ export class Comparisons {
     this.#slice = slice;
   }
 
-  /** Returns a comparison that other listeners may share. The caller must retain both versions and call `unuse` afterwards. */
+  /** Returns a comparison that other listeners may share. The caller must retain both versions and call `release` afterwards. */
   acquireShared(key: ComparisonKey, hints: PageHints): StepComparison {
     const { from, to, filter } = key;
     const found = this.#shared.find(
       ({ key: other }) => other.to === to && other.from === from && other.filter === filter,
     );
-    if (found !== undefined) return found.use();
+    if (found !== undefined) return found.retain();
     const comparison = this.createPrivate(key, hints);
-    if (this.#shared.unshift(comparison) > MAX_SHARED) this.#shared.pop()!.unuse();
-    return comparison.use();
+    if (this.#shared.unshift(comparison) > MAX_SHARED_COMPARISONS) this.#shared.pop()!.release();
+    return comparison.retain();
   }
 
   /** Returns the cached event for the latest step, if any. This is the fast path for all but the first listener at that step. */
@@ -148,7 +148,7 @@ export class Comparisons {
 
   /** Stops sharing the current comparisons, which frees those without listeners. */
   clear(): void {
-    for (const comparison of this.#shared.splice(0)) comparison.unuse();
+    for (const comparison of this.#shared.splice(0)) comparison.release();
   }
 }
 
@@ -160,7 +160,7 @@ function* compare(
   const { store } = to.history.database;
   // Hold both versions. With only a pin, a flush would free images that a paused diff still refers to.
   const holds = [to, from ?? to].map(({ pin }) => store.hold(pin.version));
-  const versionOf = ({ pin: { version }, schemaSlot }: RetainedVersion): Generator<undefined, Version> => {
+  const versionOf = ({ pin: { version }, schemaSlot }: RetainedVersion): Generator<undefined, DiffVersion> => {
     const size = store.sizeAt(version);
     const isDeleted = size === 1 && sizeField(store.firstPage(version)) === 0;
     const page = (number: number): Uint8Array | undefined =>
@@ -174,7 +174,7 @@ function* compare(
   };
   try {
     const changed = changedBetween(from, to);
-    const before = from === undefined ? EMPTY : yield* versionOf(from);
+    const before = from === undefined ? EMPTY_VERSION : yield* versionOf(from);
     const after = yield* versionOf(to);
     yield* partsOf({ before, after, changed, filter, hints });
   } finally {
@@ -183,8 +183,8 @@ function* compare(
 }
 
 /** Pairs a page view with its schema, which is read once and cached in `slot`. `view` is undefined for a deleted database. */
-function* withSchema(view: PageView | undefined, slot: SchemaSlot): Generator<undefined, Version> {
-  if (view === undefined) return EMPTY;
+function* withSchema(view: PageView | undefined, slot: SchemaSlot): Generator<undefined, DiffVersion> {
+  if (view === undefined) return EMPTY_VERSION;
   slot.schema ??= yield* readSchema(view);
   return { view, schema: slot.schema };
 }

@@ -9,7 +9,7 @@ import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import { parsePosition, type DatabaseChanges, type DatabaseWatchOptions } from '../../protocol/feed-position.ts';
 import type { FeedPosition } from '../../protocol/feed-position.ts';
 import { nameMatcher } from '../../base/lib/name-pattern.ts';
-import { isForeign } from '../../protocol/read-token.ts';
+import { isFromOtherCluster } from '../../protocol/read-token.ts';
 import type { Feeds } from './feeds.ts';
 import { positionAt } from './interfaces.ts';
 
@@ -34,9 +34,9 @@ export class DatabaseWatch {
   readonly #cleanups: (() => void)[];
   readonly #startMs: number;
   /** The subscriber's position, until the first event has been sent. */
-  #after: FeedPosition | undefined;
+  #startPosition: FeedPosition | undefined;
   /** The first event waits until this node has applied this entry. */
-  #notBefore: number;
+  #notBeforeIndex: number;
   /** The entry that the last event covered, and the subscriber's permissions at that time. */
   #lastSent: { readonly index: number; readonly grants: string } | undefined = undefined;
   /** The databases changed since the last event; undefined if they must be looked up in the change index. */
@@ -52,15 +52,16 @@ export class DatabaseWatch {
     this.#sink = sink;
     this.#startMs = node.clock.monotonicMs();
     const position = after === undefined ? undefined : parsePosition(after);
-    this.#after = position === undefined || isForeign(position, node.clusterId()) ? undefined : position;
-    this.#notBefore = this.#after?.index ?? Infinity;
+    this.#startPosition =
+      position === undefined || isFromOtherCluster(position, node.clusterId()) ? undefined : position;
+    this.#notBeforeIndex = this.#startPosition?.index ?? Infinity;
     this.#cleanups = [
       feeds.addHeartbeatStream(this),
       node.addLocalReader(),
       node.whenApplied(() => this.wake()),
       node.engine.changeIndex.listen(key => this.#pendingKeys?.add(key)),
     ];
-    if (this.#after === undefined) void this.#startAtLeader();
+    if (this.#startPosition === undefined) void this.#startAtLeader();
     else this.wake();
   }
 
@@ -68,7 +69,7 @@ export class DatabaseWatch {
   async #startAtLeader(): Promise<void> {
     const index = await this.#feeds.node.confirmCommit();
     if (index === undefined) return this.end(notLeader());
-    this.#notBefore = index === 'unsupported' ? 0 : index;
+    this.#notBeforeIndex = index === 'unsupported' ? 0 : index;
     this.wake();
   }
 
@@ -83,12 +84,12 @@ export class DatabaseWatch {
     });
   }
 
-  beat(): void {
-    const { node, awaited } = this.#feeds;
+  heartbeat(): void {
+    const { node, awaitedEntries } = this.#feeds;
     try {
-      if (this.#notBefore < Infinity && awaited.isLost(this.#notBefore, this.#startMs)) {
-        this.#after = undefined;
-        this.#notBefore = 0;
+      if (this.#notBeforeIndex < Infinity && awaitedEntries.isLost(this.#notBeforeIndex, this.#startMs)) {
+        this.#startPosition = undefined;
+        this.#notBeforeIndex = 0;
       }
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
@@ -107,14 +108,14 @@ export class DatabaseWatch {
     const { engine } = node;
     const index = node.appliedIndex();
     if (this.#sink.isFull || engine.isInstalling) this.#pendingKeys = undefined;
-    if (this.#isClosed || this.#sink.isFull || engine.isInstalling || index < this.#notBefore) return undefined;
+    if (this.#isClosed || this.#sink.isFull || engine.isInstalling || index < this.#notBeforeIndex) return undefined;
     const isFirst = this.#lastSent === undefined;
     const grants = engine.permissions.fingerprintOf(this.#user);
     const keys = this.#changedKeys(grants);
     this.#lastSent = { index, grants };
     this.#pendingKeys = new Set();
     const [changed, deleted]: [string[], string[]] = [[], []];
-    for (const key of keys ?? engine.readableBy(this.#user).map(database => database.key)) {
+    for (const key of keys ?? engine.databasesReadableBy(this.#user).map(database => database.key)) {
       const name = nameOf(key);
       if (!this.#matches(name) || engine.permissions.refusal(this.#user, key, 'read') !== undefined) continue;
       (engine.catalog.exists(key) ? changed : deleted).push(name);
@@ -127,7 +128,7 @@ export class DatabaseWatch {
   #changedKeys(grants: string): Iterable<string> | undefined {
     const { node, terms } = this.#feeds;
     const { changeIndex } = node.engine;
-    const [sent, after] = [this.#lastSent, this.#after];
+    const [sent, after] = [this.#lastSent, this.#startPosition];
     if (sent !== undefined) {
       if (sent.grants !== grants || sent.index < changeIndex.horizon) return undefined;
       return this.#pendingKeys ?? changeIndex.changedSince(sent.index);

@@ -11,7 +11,7 @@ import { Comparisons } from './comparison.ts';
 import { RecentVersions, type HistoryOwner } from './history.ts';
 import type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
 import { KnownTerms } from './known-terms.ts';
-import { LargeSteps } from './large-steps.ts';
+import { LargeStepLimiter } from './large-steps.ts';
 import { MAX_REPLAYS } from './replay.ts';
 import { FeedSubscription, type SubscriptionOwner } from './subscription.ts';
 import { TimeSlice } from './time-slice.ts';
@@ -30,17 +30,17 @@ const failoverError = (reason: string): SqlError => new SqlError(SQLITE_IOERR_NO
 
 /** A stream that gets a heartbeat each second, and ends when its client should use another node. */
 interface HeartbeatStream {
-  beat(): void;
+  heartbeat(): void;
   end(error: SqlError): void;
 }
 
 export class Feeds implements HistoryOwner, SubscriptionOwner {
   readonly node: FeedNode;
-  readonly recent: RecentVersions;
+  readonly recentVersions: RecentVersions;
   readonly comparisons: Comparisons;
-  readonly largeSteps: LargeSteps;
+  readonly largeSteps: LargeStepLimiter;
   readonly terms: KnownTerms;
-  readonly awaited: AwaitedEntries;
+  readonly awaitedEntries: AwaitedEntries;
   indexBeforeSnapshot = 0;
   readonly #slice: TimeSlice;
   readonly #databases = new Map<string, WatchedDatabase>();
@@ -65,12 +65,16 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   constructor(node: FeedNode) {
     const { changeHistoryBytes, changeHistoryMs, maxOldVersionBytes } = node.engine.options;
     this.node = node;
-    this.recent = new RecentVersions(node.clock, Math.min(changeHistoryBytes, maxOldVersionBytes / 4), changeHistoryMs);
+    this.recentVersions = new RecentVersions(
+      node.clock,
+      Math.min(changeHistoryBytes, maxOldVersionBytes / 4),
+      changeHistoryMs,
+    );
     this.#slice = new TimeSlice(node.clock);
     this.comparisons = new Comparisons(this.#slice);
-    this.largeSteps = new LargeSteps(node.engine);
+    this.largeSteps = new LargeStepLimiter(node.engine);
     this.terms = new KnownTerms(node);
-    this.awaited = new AwaitedEntries(node);
+    this.awaitedEntries = new AwaitedEntries(node);
   }
 
   get isInstalling(): boolean {
@@ -203,11 +207,11 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     const refusal =
       this.#progress.stuckTicks < STUCK_TICKS && this.node.receivesLog() ? undefined : this.unavailableError();
     for (const subscription of [...this.#subscriptions, ...this.#heartbeatStreams]) {
-      if (refusal === undefined) subscription.beat();
+      if (refusal === undefined) subscription.heartbeat();
       else subscription.end(refusal);
     }
     this.comparisons.clear();
-    this.recent.expire();
+    this.recentVersions.expire();
     this.#limitHeldVersions();
     this.largeSteps.tick();
     this.#renewRetention();
@@ -225,9 +229,9 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
 
   /** Releases the oldest versions of listeners that keep too much memory or disk space in use. */
   #limitHeldVersions(): void {
-    const { held, maxBytes } = this.recent;
+    const { heldByListeners, maxBytes } = this.recentVersions;
     let heldBytes = 0;
-    for (const version of held) heldBytes += version.bytes;
+    for (const version of heldByListeners) heldBytes += version.bytes;
     if (heldBytes <= maxBytes) return;
     // `heldBytes` is only an upper bound, because new pages and pages in the page file use no memory. Measure the
     // actual use.
@@ -243,9 +247,9 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     const stalledMs = isUrgent ? Infinity : clock.monotonicMs() - stallLimitMs;
     const candidates = [...this.#subscriptions].filter(({ stalledSinceMs }) => stalledSinceMs <= stalledMs);
     if (candidates.length === 0) return;
-    for (const version of held) {
+    for (const version of heldByListeners) {
       const { bytes } = version;
-      for (const subscription of candidates) if (subscription.needs(version)) subscription.release();
+      for (const subscription of candidates) if (subscription.needs(version)) subscription.releaseVersions();
       if (version.listenerCount === 0) heldBytes -= bytes;
       if (heldBytes <= maxBytes) break;
     }

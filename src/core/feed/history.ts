@@ -20,9 +20,9 @@ export class RetainedVersion {
   readonly history: VersionHistory;
   readonly pin: Pin;
   readonly schemaSlot: SchemaSlot;
-  /** The database has this content at the log indexes from `index` up to, but not including, `until`. */
+  /** The database has this content at the log indexes from `index` up to, but not including, `endIndex`. */
   readonly index: number;
-  until: number = Infinity;
+  endIndex: number = Infinity;
   previous: RetainedVersion | undefined = undefined;
   next: RetainedVersion | undefined = undefined;
   /** The pages that may differ in `next`. */
@@ -48,12 +48,12 @@ export class RetainedVersion {
     return Math.max(1, this.changed.size + this.truncatedPages) * PAGE_SIZE;
   }
 
-  use(): this {
+  retain(): this {
     this.listenerCount++;
     return this;
   }
 
-  unuse(): void {
+  release(): void {
     if (--this.listenerCount === 0 && !this.isRecent) this.history.remove(this);
   }
 }
@@ -66,7 +66,7 @@ export class RecentVersions {
   readonly #versions = new Queue<RetainedVersion>();
   #bytes = 0;
   /** The versions that are no longer recent but that listeners still need, oldest first. */
-  readonly held: Set<RetainedVersion> = new Set();
+  readonly heldByListeners: Set<RetainedVersion> = new Set();
 
   constructor(clock: Clock, maxBytes: number, maxMs: number) {
     this.#clock = clock;
@@ -99,12 +99,12 @@ export class RecentVersions {
     this.#bytes -= version.bytes;
     version.isRecent = false;
     if (version.listenerCount === 0) version.history.remove(version);
-    else this.held.add(version);
+    else this.heldByListeners.add(version);
   }
 }
 
 export interface HistoryOwner {
-  readonly recent: RecentVersions;
+  readonly recentVersions: RecentVersions;
   /** Whether the databases are being replaced by a snapshot, so that their content belongs to no log index. */
   readonly isInstalling: boolean;
   /** The last entry that was applied before that snapshot. */
@@ -133,7 +133,7 @@ export class VersionHistory implements ChangeListener {
   at(index: number): RetainedVersion | undefined {
     let version = this.newest;
     while (version !== undefined && version.index > index) version = version.previous;
-    return version !== undefined && index < version.until ? version : undefined;
+    return version !== undefined && index < version.endIndex ? version : undefined;
   }
 
   committed({ batch }: CommittedChange): void {
@@ -166,9 +166,9 @@ export class VersionHistory implements ChangeListener {
     if (previous !== undefined) {
       version.previous = previous;
       previous.next = version;
-      previous.until = until;
+      previous.endIndex = until;
       previous.truncatedPages = Math.max(0, store.sizeAt(previous.pin.version) - store.sizeAt(store.committed));
-      this.#owner.recent.add(previous);
+      this.#owner.recentVersions.add(previous);
     }
     this.#onVersionAdded();
   }
@@ -184,14 +184,14 @@ export class VersionHistory implements ChangeListener {
     }
     // Unlink the version, so that stale references to it do not keep the rest of the chain in memory.
     version.previous = version.next = undefined;
-    this.#owner.recent.held.delete(version);
+    this.#owner.recentVersions.heldByListeners.delete(version);
     this.database.store.unpin(version.pin);
   }
 
   /** Releases all versions. All listeners must have been removed first. */
   close(): void {
     const { database, newest } = this;
-    if (newest?.previous !== undefined) this.#owner.recent.forget(this);
+    if (newest?.previous !== undefined) this.#owner.recentVersions.forget(this);
     for (let version = newest; version !== undefined; version = version.previous) database.store.unpin(version.pin);
     database.changes.unlisten(this);
     database.removeUse();

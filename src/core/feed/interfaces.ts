@@ -57,7 +57,7 @@ export interface FeedSink {
    */
   send(event: FeedEvent): void;
   /** Called every second. `position` is set if the listener has received everything up to it. */
-  beat(position: string | undefined): void;
+  heartbeat(position: string | undefined): void;
   /** The subscription has ended. With SQLITE_IOERR_NOT_LEADER, the listener should continue on another node. */
   end(error: SqlError): void;
 }

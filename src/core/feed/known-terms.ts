@@ -7,7 +7,7 @@ import type { FeedNode } from './interfaces.ts';
 
 const MAX_TERMS = 100;
 /** Maximum number of entries scanned for term changes at once, as after a snapshot or a period without listeners. */
-const MAX_BATCH = 10_000;
+const MAX_SCANNED_ENTRIES = 10_000;
 
 export class KnownTerms {
   readonly #node: FeedNode;
@@ -25,7 +25,7 @@ export class KnownTerms {
     // On a term change, scan the skipped entries: a leader's last entries are often applied together with its
     // successor's first.
     if (this.#last !== undefined && this.#last.term !== term) {
-      for (let earlier = Math.max(this.#last.index + 1, index - MAX_BATCH); earlier < index; earlier++)
+      for (let earlier = Math.max(this.#last.index + 1, index - MAX_SCANNED_ENTRIES); earlier < index; earlier++)
         this.#record(earlier, this.#node.termAt(earlier));
     }
     this.#record(index, term);

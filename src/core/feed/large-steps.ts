@@ -8,26 +8,26 @@ import type { Engine } from '../engine/index.ts';
 import type { FeedListener } from './watched-database.ts';
 
 const KINDS = ['initial', 'changes'] as const;
-type Kind = (typeof KINDS)[number];
+type LargeStepKind = (typeof KINDS)[number];
 
-export class LargeSteps {
+export class LargeStepLimiter {
   readonly #engine: Engine;
   readonly #waiting = { initial: new Set<FeedListener>(), changes: new Set<FeedListener>() };
-  readonly #computing = new Map<Kind, FeedListener>();
+  readonly #computing = new Map<LargeStepKind, FeedListener>();
 
   constructor(engine: Engine) {
     this.#engine = engine;
   }
 
   /** Returns whether the listener may work on its next part. If not, it is woken later. */
-  enter(listener: FeedListener, kind: Kind): boolean {
+  tryAcquire(listener: FeedListener, kind: LargeStepKind): boolean {
     if (!this.#computing.has(kind) && !this.#engine.unread.isOverLimit) this.#computing.set(kind, listener);
     if (this.#computing.get(kind) !== listener) this.#waiting[kind].add(listener);
     return this.#computing.get(kind) === listener;
   }
 
   /** Releases the listener's turn. Must be called when the listener has its part, or no longer wants it. */
-  leave(listener: FeedListener): void {
+  release(listener: FeedListener): void {
     for (const kind of KINDS) {
       this.#waiting[kind].delete(listener);
       if (this.#computing.get(kind) !== listener) continue;

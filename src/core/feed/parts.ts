@@ -5,7 +5,15 @@
 
 import { PAGE_SIZE } from '../pages/index.ts';
 import { byPrimaryKey, changedTables, diffRows, valuesOf } from '../row-diff/index.ts';
-import type { PageHints, PageNumbers, DiffRow, RowDelta, DiffTable, FieldValue, Version } from '../row-diff/index.ts';
+import type {
+  PageHints,
+  PageNumbers,
+  DiffRow,
+  RowDelta,
+  DiffTable,
+  FieldValue,
+  DiffVersion,
+} from '../row-diff/index.ts';
 import type { FeedValue, TableChanges } from './events.ts';
 import type { TableFilter } from './table-filter.ts';
 
@@ -14,7 +22,7 @@ export const SINGLE_PART_BYTES: number = 512 * 1024;
 /** The size of each part of a step that is too large for a single part. */
 const PART_BYTES = 64 * 1024;
 /** The overhead counted for each change, so that a part cannot hold too many tiny rows. */
-const CHANGE_BYTES = 64;
+const CHANGE_OVERHEAD_BYTES = 64;
 
 export interface FeedPart {
   readonly tables: readonly TableChanges[];
@@ -28,8 +36,8 @@ export interface FeedPart {
 }
 
 export interface FeedStep {
-  readonly before: Version;
-  readonly after: Version;
+  readonly before: DiffVersion;
+  readonly after: DiffVersion;
   /** A superset of the pages that differ. */
   readonly changed: PageNumbers;
   readonly filter: TableFilter;
@@ -52,7 +60,7 @@ export function* partsOf(step: FeedStep): Generator<FeedPart | undefined, void> 
   // Rows can be paired by primary key only while all of them are in memory.
   const all = diff(filter.has);
   const taken: RowDelta[] = [];
-  if (before.schema.tables.size > 0 && (yield* takeAll(all, taken))) return yield partOf(taken, true);
+  if (before.schema.tables.size > 0 && (yield* takeSinglePart(all, taken))) return yield partOf(taken, true);
 
   let rows: RowDelta[] = [];
   let bytes = 0;
@@ -72,10 +80,13 @@ export function* partsOf(step: FeedStep): Generator<FeedPart | undefined, void> 
 }
 
 const bytesOf = (row: DiffRow | undefined): number => row?.large?.recordBytes ?? row?.record.length ?? 0;
-const sizeOf = ({ before, after }: RowDelta): number => CHANGE_BYTES + bytesOf(before) + bytesOf(after);
+const sizeOf = ({ before, after }: RowDelta): number => CHANGE_OVERHEAD_BYTES + bytesOf(before) + bytesOf(after);
 
 /** Moves changes to `taken` until they exceed `SINGLE_PART_BYTES`. Returns whether that was all of them. */
-function* takeAll(changes: Iterator<RowDelta | undefined, void>, taken: RowDelta[]): Generator<undefined, boolean> {
+function* takeSinglePart(
+  changes: Iterator<RowDelta | undefined, void>,
+  taken: RowDelta[],
+): Generator<undefined, boolean> {
   for (let bytes = 0; bytes <= SINGLE_PART_BYTES;) {
     const { done, value: change } = changes.next();
     if (done === true) return true;

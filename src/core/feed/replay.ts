@@ -26,7 +26,6 @@ export const MAX_REPLAYS = 4;
 export interface ArchivedPart extends FeedPart {
   readonly entry: number;
   readonly term: number;
-  /** The part's number within its entry. */
   readonly number: number;
 }
 
@@ -44,7 +43,7 @@ export interface ReplayBatch {
 /** Returns the next parts of a replay. Rejects if the archive does not have them. */
 export type ReadArchive = (task: FeedTask) => Promise<ReplayBatch>;
 
-export class Replay {
+export class ArchiveReplay {
   readonly #read: ReadArchive;
   readonly #filter: TableFilter;
   readonly #clusterId: string | undefined;

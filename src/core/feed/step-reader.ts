@@ -13,7 +13,6 @@ export class StepReader {
   readonly #comparisons: Comparisons;
   readonly #database: WatchedDatabase;
   #comparison: StepComparison;
-  /** The number of the next part. */
   #partNumber: number;
   /** Whether the sink reads this step's pages while it sends the latest event. */
   needsPages = false;
@@ -23,12 +22,15 @@ export class StepReader {
     this.#comparisons = comparisons;
     this.#database = database;
     this.#key = key;
-    this.to = key.to.use();
-    key.from?.use();
+    this.to = key.to.retain();
+    key.from?.retain();
     this.#partNumber = parts;
     // Most steps have one part, so a single comparison over the union of all filters serves every listener.
     const isCommon = parts === 0 && key.from !== undefined;
-    this.#comparison = comparisons.acquireShared(isCommon ? { ...key, filter: database.union } : key, database.hints);
+    this.#comparison = comparisons.acquireShared(
+      isCommon ? { ...key, filter: database.unionFilter } : key,
+      database.hints,
+    );
   }
 
   get isInitial(): boolean {
@@ -60,7 +62,7 @@ export class StepReader {
   }
 
   #switchComparison(comparison: StepComparison): void {
-    this.#comparison.unuse();
+    this.#comparison.release();
     this.#comparison = comparison;
   }
 
@@ -70,12 +72,12 @@ export class StepReader {
     const inside = { isInitial, to: to.index, parts: this.#partNumber + 1, filter: filter.hash };
     // Use the last index at which the old version was current, because another node is most likely to still retain that
     // index.
-    const start = isInitial ? to.index : from.until - 1;
+    const start = isInitial ? to.index : from.endIndex - 1;
     return {
       position: isLast ? positionAt(node, to.index) : positionAt(node, start, inside),
       reset: isInitial && this.#partNumber === 0,
       partial: !isLast,
-      merged: !isInitial && from.until !== to.index,
+      merged: !isInitial && from.endIndex !== to.index,
       schema: schema.filter(filter.has).map(({ name }) => name),
       tables: tables.filter(({ before, after }) => filter.has(before) || filter.has(after)),
     };
@@ -87,8 +89,8 @@ export class StepReader {
   }
 
   close(): void {
-    this.#comparison.unuse();
-    this.#key.from?.unuse();
-    this.to.unuse();
+    this.#comparison.release();
+    this.#key.from?.release();
+    this.to.release();
   }
 }

@@ -4,7 +4,7 @@ import { keyBytes, SqlError } from '../engine/index.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { parsePosition, type FeedPosition } from '../../protocol/feed-position.ts';
-import { isForeign } from '../../protocol/read-token.ts';
+import { isFromOtherCluster } from '../../protocol/read-token.ts';
 import { SQLITE_CORRUPT, SQLITE_ERROR, SQLITE_IOERR, SQLITE_IOERR_NOT_LEADER } from '../../base/lib/sqlite-codes.ts';
 import { MalformedPageError } from '../row-diff/index.ts';
 import type { AwaitedEntries } from './awaited-entries.ts';
@@ -13,8 +13,8 @@ import { emptyEvent, type FeedEvent } from './events.ts';
 import type { RetainedVersion } from './history.ts';
 import { positionAt, type FeedNode, type FeedRequest, type FeedSink } from './interfaces.ts';
 import type { KnownTerms } from './known-terms.ts';
-import type { LargeSteps } from './large-steps.ts';
-import { Replay } from './replay.ts';
+import type { LargeStepLimiter } from './large-steps.ts';
+import { ArchiveReplay } from './replay.ts';
 import { StepReader } from './step-reader.ts';
 import type { TableFilter } from './table-filter.ts';
 import type { FeedListener, WatchedDatabase } from './watched-database.ts';
@@ -22,9 +22,9 @@ import type { FeedListener, WatchedDatabase } from './watched-database.ts';
 export interface SubscriptionOwner {
   readonly node: FeedNode;
   readonly comparisons: Comparisons;
-  readonly largeSteps: LargeSteps;
+  readonly largeSteps: LargeStepLimiter;
   readonly terms: KnownTerms;
-  readonly awaited: AwaitedEntries;
+  readonly awaitedEntries: AwaitedEntries;
   /** Calls `advance` in a later turn of the event loop. */
   schedule(subscription: FeedSubscription): void;
   /** Calls `advance` when this node has applied more entries. */
@@ -55,7 +55,7 @@ export class FeedSubscription implements FeedListener {
   /** At most one of `#version`, `#step` and `#replay` is set. If none is, the subscription must start at `#position`. */
   #version: RetainedVersion | undefined = undefined;
   #step: StepReader | undefined = undefined;
-  #replay: Replay | undefined = undefined;
+  #replay: ArchiveReplay | undefined = undefined;
   /** The step whose pages the sink is reading for its current event. */
   #sendingStep: StepReader | undefined = undefined;
   #hasReplayFailed = false;
@@ -100,7 +100,7 @@ export class FeedSubscription implements FeedListener {
     if (this.#isClosed || !this.#isPermitted()) return;
     if (this.#sink.isFull) {
       this.stalledSinceMs = this.#owner.node.clock.monotonicMs();
-      return this.#owner.largeSteps.leave(this);
+      return this.#owner.largeSteps.release(this);
     }
     this.#endSending();
     try {
@@ -125,7 +125,7 @@ export class FeedSubscription implements FeedListener {
     const { newest } = this.#database.history;
     const position = this.#position === undefined ? undefined : parsePosition(this.#position);
     if (newest === undefined || !this.#isCaughtUp(position)) return this.#owner.awaitEntries(this);
-    const isUsable = position !== undefined && this.#isUsable(position);
+    const isUsable = position !== undefined && this.#isPositionValid(position);
     const after = isUsable === false ? undefined : position;
     if (after !== undefined && isUsable === true && this.#resume(after)) {
       if (after.inside === undefined) this.#send(emptyEvent(this.#position!, false));
@@ -134,7 +134,7 @@ export class FeedSubscription implements FeedListener {
     } else if (this.#request.initial === true) {
       this.#step = this.#openStep(undefined, newest);
     } else {
-      this.#version = newest.use();
+      this.#version = newest.retain();
       this.#send(emptyEvent(positionAt(node, node.appliedIndex()), position !== undefined));
     }
     this.#hasReplayFailed = false;
@@ -147,17 +147,17 @@ export class FeedSubscription implements FeedListener {
     const applied = node.appliedIndex();
     if (node.engine.isInstalling || this.#database.retainRequest !== 'done' || applied < this.#leaderCommit)
       return false;
-    const seen = position === undefined || isForeign(position, node.clusterId()) ? 0 : lastIndexOf(position);
+    const seen = position === undefined || isFromOtherCluster(position, node.clusterId()) ? 0 : lastIndexOf(position);
     const index = Math.max(seen, this.#request.notBefore ?? 0);
-    return applied >= index || this.#owner.awaited.isLost(index, this.#connectedMs);
+    return applied >= index || this.#owner.awaitedEntries.isLost(index, this.#connectedMs);
   }
 
   /** Whether a position belongs to this cluster's log, and to the listener's tables. Undefined if only the archive knows. */
-  #isUsable(position: FeedPosition): boolean | undefined {
+  #isPositionValid(position: FeedPosition): boolean | undefined {
     const { node } = this.#owner;
     const { inside, term } = position;
     const index = lastIndexOf(position);
-    if (isForeign(position, node.clusterId()) || index > node.appliedIndex()) return false;
+    if (isFromOtherCluster(position, node.clusterId()) || index > node.appliedIndex()) return false;
     if (inside !== undefined && inside.filter !== this.#filter.hash) return false;
     if (term === undefined) return true;
     return this.#owner.terms.matches(index, term) ?? (this.#position === this.#replayedPosition ? true : undefined);
@@ -175,16 +175,16 @@ export class FeedSubscription implements FeedListener {
     const { key, tables } = this.#request;
     const task = { id, database: decodeUtf8(keyBytes(key)), tables, last };
     const listener = { after, filter: this.#filter, clusterId: node.clusterId() };
-    this.#replay = new Replay(node.readArchive!, task, listener, () => this.wake());
+    this.#replay = new ArchiveReplay(node.readArchive!, task, listener, () => this.wake());
     return true;
   }
 
   /** Sends the next replayed event. When the replay ends, the subscription restarts from the retained versions or a new replay. */
-  #continueReplay(replay: Replay): void {
+  #continueReplay(replay: ArchiveReplay): void {
     const event = replay.next();
     if (event === 'reading') return;
     if (event === 'failed') this.#hasReplayFailed = true;
-    if (typeof event === 'string') return this.release();
+    if (typeof event === 'string') return this.releaseVersions();
     this.#replayedPosition = event.position;
     this.wake();
     this.#send(event);
@@ -207,7 +207,7 @@ export class FeedSubscription implements FeedListener {
     const from = history.at(index);
     if (from === undefined) return false;
     if (inside === undefined) {
-      this.#version = from.use();
+      this.#version = from.retain();
       return true;
     }
     const to = history.at(inside.to);
@@ -227,8 +227,8 @@ export class FeedSubscription implements FeedListener {
       if (next === undefined) return;
       const cachedEvent = this.#owner.comparisons.latestEvent(version, this.#filter);
       this.#step = cachedEvent === undefined ? this.#openStep(version, next) : undefined;
-      this.#version = cachedEvent === undefined ? undefined : next.use();
-      version.unuse();
+      this.#version = cachedEvent === undefined ? undefined : next.retain();
+      version.release();
       if (cachedEvent !== undefined) {
         if (next.next !== undefined) this.wake();
         return this.#send(cachedEvent);
@@ -236,13 +236,13 @@ export class FeedSubscription implements FeedListener {
     }
     const step = this.#step!;
     const { largeSteps, node } = this.#owner;
-    if (step.isLarge && !largeSteps.enter(this, step.isInitial ? 'initial' : 'changes')) return;
+    if (step.isLarge && !largeSteps.tryAcquire(this, step.isInitial ? 'initial' : 'changes')) return;
     const event = step.read(node);
     if (event === undefined) return this.wake();
-    largeSteps.leave(this);
+    largeSteps.release(this);
     if (step.needsPages) this.#sendingStep = step;
     if (!event.partial) {
-      this.#version = step.to.use();
+      this.#version = step.to.retain();
       this.#step = undefined;
       if (!step.needsPages) step.close();
     }
@@ -256,15 +256,16 @@ export class FeedSubscription implements FeedListener {
   }
 
   /** Must be called every second. */
-  beat(): void {
+  heartbeat(): void {
     const { node } = this.#owner;
     // Cancel a stalled replay, because another listener may be waiting for a replay slot.
-    if (this.#replay !== undefined && node.clock.monotonicMs() - this.stalledSinceMs > REPLAY_STALL_MS) this.release();
+    if (this.#replay !== undefined && node.clock.monotonicMs() - this.stalledSinceMs > REPLAY_STALL_MS)
+      this.releaseVersions();
     if (!this.#isPermitted() || this.#sink.isFull) return;
     const version = this.#version;
     if (version !== undefined && version.next === undefined && !node.engine.isInstalling)
       this.#position = positionAt(node, node.appliedIndex());
-    this.#sink.beat(version === undefined ? undefined : this.#position);
+    this.#sink.heartbeat(version === undefined ? undefined : this.#position);
     if (version === undefined) this.wake();
   }
 
@@ -273,13 +274,13 @@ export class FeedSubscription implements FeedListener {
   }
 
   /** Releases the listener's versions. It then starts again at its position, as after a reconnect. */
-  release(): void {
+  releaseVersions(): void {
     if (this.#sendingStep !== undefined && this.#sink.isFull && !this.#isClosed)
       return this.end(new SqlError(SQLITE_IOERR_NOT_LEADER, 'the listener has stopped reading a large row'));
     this.#endSending();
-    this.#version?.unuse();
+    this.#version?.release();
     this.#step?.close();
-    this.#owner.largeSteps.leave(this);
+    this.#owner.largeSteps.release(this);
     if (this.#replay !== undefined) this.#owner.endReplay();
     this.#version = this.#step = this.#replay = undefined;
     this.wake();
@@ -296,7 +297,7 @@ export class FeedSubscription implements FeedListener {
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    this.release();
+    this.releaseVersions();
     this.#database.remove(this, this.#filter);
     this.#owner.onSubscriptionClosed(this);
   }

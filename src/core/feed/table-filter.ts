@@ -1,6 +1,6 @@
 /** The tables that a listener receives. */
 
-import { fold } from '../../base/sql/quote.ts';
+import { foldCase } from '../../base/sql/quote.ts';
 import type { DiffTable } from '../row-diff/index.ts';
 
 export class TableFilter {
@@ -14,7 +14,7 @@ export class TableFilter {
 
   /** Without `names`, selects all ordinary tables except those that this package creates for itself. */
   static of(names: readonly string[] | undefined): TableFilter {
-    return new TableFilter(names === undefined, (names ?? []).map(fold));
+    return new TableFilter(names === undefined, (names ?? []).map(foldCase));
   }
 
   static union(filters: readonly TableFilter[]): TableFilter {
@@ -35,5 +35,5 @@ export class TableFilter {
 
   readonly has = ({ name, kind }: DiffTable): boolean =>
     (this.#selectsAll && kind === 'ordinary' && !name.startsWith('dqlite_')) ||
-    (this.#names.size > 0 && this.#names.has(fold(name)));
+    (this.#names.size > 0 && this.#names.has(foldCase(name)));
 }

@@ -19,7 +19,7 @@ export class WatchedDatabase {
   retainRequest: 'none' | 'sent' | 'done' = 'none';
   readonly #listeners = new Set<FeedListener>();
   readonly #filters = new Map<string, { readonly filter: TableFilter; users: number }>();
-  #union: TableFilter | undefined = undefined;
+  #unionFilter: TableFilter | undefined = undefined;
 
   constructor(database: ReplicatedDatabase, owner: HistoryOwner) {
     this.history = new VersionHistory(database, owner, () => this.wake());
@@ -30,10 +30,10 @@ export class WatchedDatabase {
   }
 
   /** The tables that any listener receives. */
-  get union(): TableFilter {
-    if (this.#union !== undefined) return this.#union;
+  get unionFilter(): TableFilter {
+    if (this.#unionFilter !== undefined) return this.#unionFilter;
     const union = TableFilter.union(Array.from(this.#filters.values(), ({ filter }) => filter));
-    return (this.#union = this.#filters.get(union.key)?.filter ?? union);
+    return (this.#unionFilter = this.#filters.get(union.key)?.filter ?? union);
   }
 
   wake(): void {
@@ -45,7 +45,7 @@ export class WatchedDatabase {
     const filter = TableFilter.of(tables);
     const entry = this.#filters.get(filter.key) ?? { filter, users: 0 };
     this.#filters.set(filter.key, entry);
-    if (entry.users++ === 0) this.#union = undefined;
+    if (entry.users++ === 0) this.#unionFilter = undefined;
     this.#listeners.add(listener);
     return entry.filter;
   }
@@ -54,6 +54,6 @@ export class WatchedDatabase {
     this.#listeners.delete(listener);
     if (--this.#filters.get(key)!.users > 0) return;
     this.#filters.delete(key);
-    this.#union = undefined;
+    this.#unionFilter = undefined;
   }
 }

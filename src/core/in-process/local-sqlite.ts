@@ -12,7 +12,7 @@
 import { MIB } from '../../base/lib/bytes.ts';
 import type { ThreadHost } from '../../base/host/index.ts';
 import { openMailbox, type Mailbox, type MessagePort } from '../../base/host/mailbox.ts';
-import type { OpenBlocking } from '../../base/lib/blocking-file.ts';
+import type { OpenBlockingFile } from '../../base/lib/blocking-file.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../base/lib/sqlite-codes.ts';
 import { SharedPages, type HeldVersion, type TableNotice, type WrittenPages } from '../pages/index.ts';
@@ -31,13 +31,13 @@ export interface LocalSqliteOptions {
   /** Whether the connection is dedicated to one client, which allows transactions, temporary tables and settings. */
   readonly ownsConnection?: boolean;
   /** Opens the node's page file. Default: `ThreadHost.blockingFile`. */
-  readonly openFile?: OpenBlocking | undefined;
+  readonly openFile?: OpenBlockingFile | undefined;
 }
 
 const MAX_ATTEMPTS = 2;
-const MAX_MS = 10;
+const DEFAULT_MAX_READ_MS = 10;
 /** How long to wait for a page from a mirror. Its thread times out much earlier, so this matters only if that thread has died. */
-const FETCH_MS = 60_000;
+const FETCH_TIMEOUT_MS = 60_000;
 
 const NO_LIMIT = { maxStepMs: 0 };
 const LIMITS: SqliteLimits = {
@@ -55,7 +55,7 @@ export class LocalSqlite {
   readonly host: ThreadHost;
   readonly #limits: SqliteLimits;
   /** Reusable memory for the pages that transactions change. */
-  readonly spare: Uint8Array[] = [];
+  readonly spareBuffers: Uint8Array[] = [];
   #sqlite: Sqlite | undefined = undefined;
 
   constructor(host: ThreadHost, limits: Partial<SqliteLimits> = {}) {
@@ -106,17 +106,17 @@ export class InProcessReplica {
 
   constructor(owner: LocalSqlite, send: (port: MessagePort) => void, options: LocalSqliteOptions) {
     this.#owner = owner;
-    this.#maxMs = options.maxMs ?? MAX_MS;
+    this.#maxMs = options.maxMs ?? DEFAULT_MAX_READ_MS;
     this.#ownsConnection = options.ownsConnection ?? false;
     this.#send = send;
     this.#mailbox = this.#openMailbox();
     this.#pages = new SharedPages(
       () => this.#mailbox.take() as TableNotice | undefined,
       options.openFile ?? owner.host.blockingFile,
-      owner.spare,
+      owner.spareBuffers,
       (page, answers, seen) => {
         this.#mailbox.reply(page);
-        return Atomics.wait(answers, 0, seen, FETCH_MS) !== 'timed-out';
+        return Atomics.wait(answers, 0, seen, FETCH_TIMEOUT_MS) !== 'timed-out';
       },
     );
   }
@@ -155,13 +155,13 @@ export class InProcessReplica {
     const { sqlite, host } = this.#owner;
     if (sqlite === undefined) return undefined;
     const endMs = host.clock.monotonicMs() + this.#maxMs;
-    for (let attempt = 1; attempt <= MAX_ATTEMPTS && this.#pages.start(); attempt++) {
+    for (let attempt = 1; attempt <= MAX_ATTEMPTS && this.#pages.beginRead(); attempt++) {
       try {
         const result = this.#attempt(sqlite, work);
-        if (this.#pages.isIntact()) return sqlite.timedOut ? undefined : result;
+        if (this.#pages.isReadConsistent()) return sqlite.timedOut ? undefined : result;
       } catch (error) {
         // Errors count only if no commit has invalidated the read. Otherwise retry.
-        if (this.#pages.isIntact()) {
+        if (this.#pages.isReadConsistent()) {
           if (sqlite.timedOut || error instanceof InstanceBroken) return undefined;
           throw error;
         }
@@ -197,7 +197,7 @@ export class InProcessReplica {
       this.#pages.isSchemaUncertain = false;
     }
     if (this.#pages.isSchemaUncertain) {
-      connection.forgetSchema();
+      connection.invalidateSchema();
       this.#pages.isSchemaUncertain = false;
     }
     return connection;
@@ -206,13 +206,13 @@ export class InProcessReplica {
   /** Begins a transaction on a version that the node has pinned. Returns false if it is not this replica's newest. */
   begin(held: HeldVersion): boolean {
     const { sqlite } = this.#owner;
-    if (sqlite === undefined || !this.#pages.hold(held)) return false;
+    if (sqlite === undefined || !this.#pages.beginTransaction(held)) return false;
     try {
       const connection = sqlite.run(() => sqlite.withTimeLimits(NO_LIMIT, () => this.#connectionOf(sqlite)));
       connection.file.hasWritePermit = true;
       return true;
     } catch (error) {
-      this.#pages.endAccess();
+      this.#pages.endTransaction();
       if (error instanceof SqlError || error instanceof InstanceBroken) return false;
       throw error;
     }
@@ -222,7 +222,7 @@ export class InProcessReplica {
   runInTransaction<T>(work: (connection: SqlConnection) => T): T {
     const connection = this.#connection!;
     const { sqlite } = connection;
-    const { active } = sqlite;
+    const { activeConnection } = sqlite;
     try {
       return sqlite.run(() => sqlite.withTimeLimits(NO_LIMIT, () => work(connection)));
     } catch (error) {
@@ -230,7 +230,7 @@ export class InProcessReplica {
       if (isLost) throw new SqlError(SQLITE_ABORT_ROLLBACK, `the transaction cannot continue: ${messageOf(error)}`);
       throw error;
     } finally {
-      sqlite.active = active;
+      sqlite.activeConnection = activeConnection;
     }
   }
 
@@ -254,7 +254,7 @@ export class InProcessReplica {
       const { lastInsertId, changes, totalChanges } = connection;
       counters = { lastInsertId, changes, totalChanges };
     }
-    return { written: this.#pages.endAccess(), counters };
+    return { written: this.#pages.endTransaction(), counters };
   }
 
   close(): void {

@@ -2,7 +2,7 @@
 
 import { FileError, type File } from '../../base/host/types.ts';
 import { DecodeError, decodeUtf8 } from '../../base/lib/bytes.ts';
-import { DamagedSlot, PAGE_SIZE, TABLE_PAGES, withStatedSize } from '../pages/index.ts';
+import { DamagedSlot, PAGE_SIZE, PAGES_PER_TABLE, withHeaderPageCount } from '../pages/index.ts';
 import type { StoredDatabase, StoredVersion } from '../pages/index.ts';
 import type { SnapshotFileName, SnapshotSink } from '../disk-format/index.ts';
 import type { FrozenFiles } from './frozen-files.ts';
@@ -53,13 +53,16 @@ export async function readSkippingDamage(
   const damaged: DamagedPages[] = [];
   for (const { name, stored } of databases) {
     sink.beginDatabase(name, stored.size);
-    for (let table = 0; table * TABLE_PAGES < stored.size; table++) {
+    for (let table = 0; table * PAGES_PER_TABLE < stored.size; table++) {
       const pages = await readablePages(file, stored, table);
       if (pages.includes(undefined)) await files.checkSnapshot(snapshot);
       for (const [i, content] of pages.entries()) {
-        const page = table * TABLE_PAGES + i + 1;
+        const page = table * PAGES_PER_TABLE + i + 1;
         if (content === undefined) addDamagedPage(damaged, decodeUtf8(name), page);
-        sink.page(page, content === undefined ? ZEROS : page === 1 ? withStatedSize(content, stored.size) : content);
+        sink.page(
+          page,
+          content === undefined ? ZEROS : page === 1 ? withHeaderPageCount(content, stored.size) : content,
+        );
       }
     }
     sink.endDatabase(stored.size);
@@ -71,7 +74,7 @@ const ZEROS = new Uint8Array(PAGE_SIZE);
 
 /** Returns the pages that one table describes, with undefined for the damaged ones. */
 async function readablePages(file: File, stored: StoredVersion, table: number): Promise<(Uint8Array | undefined)[]> {
-  const length = Math.min(TABLE_PAGES, stored.size - table * TABLE_PAGES);
+  const length = Math.min(PAGES_PER_TABLE, stored.size - table * PAGES_PER_TABLE);
   const all = await unlessDamaged(readTablePages(file, stored, table));
   if (all !== undefined) return Array.from({ length }, (_, i) => all.subarray(i * PAGE_SIZE, (i + 1) * PAGE_SIZE));
   const locations = await unlessDamaged(readTable(file, stored.root[2 * table]!, stored.root[2 * table + 1]!));

@@ -173,7 +173,7 @@ test('a batch that failed on a full disk does not reappear, even if only its tra
     await log.append([entryOf(3, 261_000)]);
     files.disk.capacity = files.disk.usedBytes + 200_000;
     await assert.rejects(log.append([entryOf(4, 2000)]), FileError);
-    assert.ok(log.isRepaired);
+    assert.ok(log.isFailedBatchRemoved);
     const again = await openLog(ended(files, new SeededRandom(seed)));
     assert.equal(again.lastIndex, 3, `seed ${seed}`);
   }
@@ -184,7 +184,7 @@ test('the log rejects further writes after a failure that it could not repair', 
   const log = await newLog(files);
   files.inject({ code: 'ENOSPC', at: 2, kinds: ['write'] });
   await assert.rejects(log.append([entryOf(2, 2000)]), FileError);
-  assert.ok(log.isRepaired);
+  assert.ok(log.isFailedBatchRemoved);
   assert.throws(() => log.append([entryOf(2, 8)]), /an append has failed/);
   await assert.rejects(log.writeSnapshot(metaOf(2), snapshotOf(1), keepNothing), /entries that are on disk/);
   files.inject({ code: 'EIO', at: 1, kinds: ['truncate'] });

@@ -1,7 +1,7 @@
 export { isSharedContent } from '../disk-format/index.ts';
 export { addDamagedPage, readSkippingDamage, readRootFile, type DamagedPages } from './damaged-pages.ts';
 export { FrozenFiles, isSnapshotReplaced } from './frozen-files.ts';
-export { describeVerdict } from './load-segments.ts';
+export { describeScanResult } from './load-segments.ts';
 export { type ExistingLog, Log, type LogOptions } from './log.ts';
 export { isDirectoryFile, PAGE_FILE, PAGES_SUSPECT_FILE, UNFINISHED_FILE } from './file-names.ts';
 export { runScan } from './read.ts';
@@ -9,7 +9,7 @@ export { ReadOnlyLog, type LogContent } from './read-only-log.ts';
 export type { LogRetention } from './retention.ts';
 export { SegmentIndex } from './segment-index.ts';
 export { SegmentReader } from './segment-reader.ts';
-export { DatabaseSizes, findObstacle } from './obstacles.ts';
+export { DatabaseSizes, findLastIncompatibleEntry } from './obstacles.ts';
 export {
   discardingSink,
   KEPT_SNAPSHOTS,

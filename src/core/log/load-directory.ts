@@ -38,10 +38,10 @@ export interface LoadOptions {
 }
 
 /** Called once, after the directory has been checked and before it is changed. A rejection aborts the startup. */
-type Approve = (loaded: LoadedDirectory) => Promise<void>;
+type ApproveDirectory = (loaded: LoadedDirectory) => Promise<void>;
 
 /** Rejects with DqliteError DAMAGED or IO, or with `FileError`. */
-export async function loadDirectory(options: LoadOptions, approve?: Approve): Promise<LoadedDirectory> {
+export async function loadDirectory(options: LoadOptions, approve?: ApproveDirectory): Promise<LoadedDirectory> {
   const { files, clock, directory, logger, pages } = options;
   const names = await files.list(directory);
   const metadata = await MetadataStore.load(files, directory);
@@ -55,7 +55,7 @@ export async function loadDirectory(options: LoadOptions, approve?: Approve): Pr
     if (checked === undefined) await approve?.(loaded);
     return loaded;
   } catch (error) {
-    await snapshots.pages?.revert().catch(() => {});
+    await snapshots.pages?.truncateToOriginalSize().catch(() => {});
     await snapshots.closePages(isPageFileUsed || names.includes(PAGE_FILE)).catch(() => {});
     throw error;
   }

@@ -13,7 +13,7 @@ import {
   parseFileName,
   scanSegment,
   SEGMENT_HEADER_SIZE,
-  type SegmentVerdict,
+  type SegmentScanResult,
 } from '../disk-format/index.ts';
 import { readExactly, type File, type Files, type Logger } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -54,7 +54,7 @@ export class SegmentLoader {
   /** Closed segments that an interrupted truncation has not removed yet, in order. */
   #staleSegments: readonly ClosedSegmentName[] = [];
   /** Closed segments whose entries the snapshot covers, and which are not connected to the segments that are kept. */
-  readonly superseded: ClosedSegmentName[] = [];
+  readonly supersededSegments: ClosedSegmentName[] = [];
   /** Damaged closed segments whose entries the snapshot covers. `finishRecovery` moves them aside. */
   readonly #damagedSegments: { readonly name: string; readonly error: string }[] = [];
   /** The end offset of each closed segment that has trailing zeros. `finishRecovery` cuts the zeros off, because C dqlite rejects them. */
@@ -124,7 +124,7 @@ export class SegmentLoader {
       if (!(error instanceof DqliteError) || error.code !== 'DAMAGED' || closed.last > snapshotIndex) throw error;
       this.#damagedSegments.push({ name: closed.name, error: error.message });
       for (const { name, firstIndex: first, lastIndex: last } of this.segments.splice(0)) {
-        this.superseded.push({ name, first, last });
+        this.supersededSegments.push({ name, first, last });
       }
       this.firstIndex = closed.last + 1;
     }
@@ -249,7 +249,7 @@ export class SegmentLoader {
         throw this.#damageError(first.name, undefined, problem, snapshotIndex + 1);
       }
     }
-    this.superseded.push(...closed.slice(0, start).filter(({ last }) => last <= snapshotIndex));
+    this.supersededSegments.push(...closed.slice(0, start).filter(({ last }) => last <= snapshotIndex));
     return closed.slice(start);
   }
 
@@ -287,7 +287,7 @@ export class SegmentLoader {
     if (verdict.kind === 'zeroTail' && segment.lastIndex === last) this.#paddedSegments.set(name, verdict.end);
     else if (verdict.kind !== 'complete') {
       const offset = 'end' in verdict ? verdict.end : 0;
-      throw this.#damageError(name, offset, describeVerdict(verdict), segment.lastIndex + 1, last);
+      throw this.#damageError(name, offset, describeScanResult(verdict), segment.lastIndex + 1, last);
     }
     if (segment.lastIndex !== last) {
       const problem = `it ends at entry ${segment.lastIndex}, but its name indicates ${last}`;
@@ -311,7 +311,7 @@ export class SegmentLoader {
     const torn = resumeOffset !== undefined;
     if (torn) await this.#checkTorn(segment, resumeOffset);
     else if (verdict.kind === 'malformed' || verdict.kind === 'wrongFormat') {
-      throw this.#damageError(name, segment.end, describeVerdict(verdict), segment.lastIndex + 1);
+      throw this.#damageError(name, segment.end, describeScanResult(verdict), segment.lastIndex + 1);
     }
     this.#openSegments.push({ segment, torn });
     return segment;
@@ -375,7 +375,7 @@ export class SegmentLoader {
     await this.#files.syncDirectory(this.#directory);
   }
 
-  #scan(segment: SegmentIndex): Promise<SegmentVerdict> {
+  #scan(segment: SegmentIndex): Promise<SegmentScanResult> {
     return this.#withFile(segment.name, file => scanInto(segment, file));
   }
 
@@ -400,7 +400,7 @@ export class SegmentLoader {
 }
 
 /** Returns the earliest offset where a valid batch could follow a torn write; undefined if the verdict is not a torn write. */
-function tornWriteEnd(verdict: SegmentVerdict): number | undefined {
+function tornWriteEnd(verdict: SegmentScanResult): number | undefined {
   switch (verdict.kind) {
     case 'truncated':
     case 'invalid':
@@ -418,7 +418,7 @@ function tornWriteEnd(verdict: SegmentVerdict): number | undefined {
 }
 
 /** Describes how a segment ends, for error messages. */
-export function describeVerdict(verdict: SegmentVerdict): string {
+export function describeScanResult(verdict: SegmentScanResult): string {
   switch (verdict.kind) {
     case 'unused':
       return 'the segment is empty or contains only zeros';
@@ -437,7 +437,7 @@ export function describeVerdict(verdict: SegmentVerdict): string {
   }
 }
 
-async function scanInto(segment: SegmentIndex, file: File): Promise<SegmentVerdict> {
+async function scanInto(segment: SegmentIndex, file: File): Promise<SegmentScanResult> {
   return runScan(
     file,
     scanSegment(await file.size(), batch => {

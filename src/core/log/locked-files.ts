@@ -6,7 +6,7 @@
 import type { Clock, DirectoryLock, File, Files, OpenOptions } from '../../base/host/types.ts';
 
 /** The node acknowledges a write only if the last check is at most this old. A check costs about 50 µs. */
-const MAX_AGE_MS = 100;
+const MAX_CHECK_AGE_MS = 100;
 
 export class LockedFiles implements Files {
   readonly #files: Files;
@@ -23,7 +23,7 @@ export class LockedFiles implements Files {
 
   /** Whether `check` must be called before the next acknowledgement. */
   get isCheckDue(): boolean {
-    return this.#clock.monotonicMs() - this.#checkedMs > MAX_AGE_MS;
+    return this.#clock.monotonicMs() - this.#checkedMs > MAX_CHECK_AGE_MS;
   }
 
   /** Rejects with DqliteError IO if the directory was deleted or replaced. */

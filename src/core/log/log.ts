@@ -34,7 +34,7 @@ import {
   type Term,
 } from '../raft/index.ts';
 import type { StoredDatabase } from '../pages/index.ts';
-import { dataChecksum, SLICE_SIZE } from './segment-writer.ts';
+import { dataChecksum, CHECKSUM_SLICE_BYTES } from './segment-writer.ts';
 import { loadDirectory, type LoadedDirectory } from './load-directory.ts';
 import { isReadableAs, type SegmentLoader } from './load-segments.ts';
 import { loadState } from './load-state.ts';
@@ -76,7 +76,7 @@ export interface LogOptions {
 
 /** What a readable directory contains. */
 export interface ExistingLog {
-  /** Access to the directory's files. A file passed to `Log.protect` must be written through this object. */
+  /** Access to the directory's files. A file passed to `Log.restoreIfLost` must be written through this object. */
   readonly files: Files;
   readonly isNew: boolean;
   readonly state: LoadedState;
@@ -85,7 +85,7 @@ export interface ExistingLog {
 /** 'failed' follows a failed append, truncation or snapshot install. Nothing can be appended until `recover` has resolved. */
 type State = 'idle' | 'appending' | 'failed';
 
-const OPEN_HINTS: Readonly<Partial<Record<FileErrorCode, string>>> = {
+const OPEN_ERROR_HINTS: Readonly<Partial<Record<FileErrorCode, string>>> = {
   EACCES: 'the user running the node must own the directory or have read and write access to it',
   EEXIST: 'specify a directory, or a path that does not exist yet',
   ENOSPC: 'the disk is full: free some space',
@@ -97,7 +97,7 @@ export class Log {
   readonly #watchedFiles: WatchedFiles;
   /** By file name, the function that rewrites a lost file. Only for files that a new snapshot cannot replace. */
   readonly #restorers = new Map<string, () => Promise<void>>();
-  #loggedFiles = '';
+  #lastLoggedFiles = '';
   readonly #segmentSize: number;
   readonly #nextSegment: NextSegment;
   readonly #lock: DirectoryLock;
@@ -112,7 +112,7 @@ export class Log {
   #firstIndex: Index;
   #lastIndex: Index;
   #state: State = 'idle';
-  #isRepaired = false;
+  #isFailedBatchRemoved = false;
   /** Settles when no append is in progress. */
   #lastAppend: Promise<void> = Promise.resolve();
   /** Whether the active segment must be closed when the current append has ended. */
@@ -134,7 +134,7 @@ export class Log {
     this.#files = files;
     this.#watchedFiles = watched;
     for (const name of METADATA_FILES) this.#restorers.set(name, () => metadata.restore());
-    snapshots.isIntact = name => this.#isIntact(name);
+    snapshots.isIntact = name => this.#isSnapshotIntact(name);
     this.#segmentSize = options.segmentSize ?? OPEN_SEGMENT_SIZE;
     const nextIndex = (): Index => this.#lastIndex + 1;
     this.#nextSegment = new NextSegment({ ...options, files, segmentSize: this.#segmentSize, nextIndex });
@@ -144,7 +144,7 @@ export class Log {
     this.#snapshot = snapshot;
     this.#reader = new SegmentReader(files, options.directory);
     this.#segments = [...loaded.segments];
-    this.#obsoleteSegments = new ObsoleteSegments(files, options.directory, loaded.superseded);
+    this.#obsoleteSegments = new ObsoleteSegments(files, options.directory, loaded.supersededSegments);
     this.#closer = new SegmentCloser({ ...options, files }, ({ index }) => {
       this.#segments = this.#segments.filter(segment => segment !== index);
     });
@@ -169,7 +169,7 @@ export class Log {
       const reason = error.path === directory ? error.message.replace(`${directory}: `, '') : error.message;
       throw new DqliteError('IO', `${directory} cannot be opened: ${reason}`, {
         cause: error,
-        hint: OPEN_HINTS[error.code],
+        hint: OPEN_ERROR_HINTS[error.code],
       });
     }
   }
@@ -340,7 +340,7 @@ export class Log {
   }
 
   /** Makes `checkFiles` call `restore` if another process removes or changes the file. Write the file only via `ExistingLog.files`. */
-  protect(name: string, restore: () => Promise<void>): void {
+  restoreIfLost(name: string, restore: () => Promise<void>): void {
     this.#watchedFiles.watch(name);
     this.#restorers.set(name, restore);
   }
@@ -352,14 +352,14 @@ export class Log {
   async checkFiles(): Promise<void> {
     const { directory, logger } = this.#options;
     await this.pages?.isAtPath();
-    await this.#watchedFiles.inspect(name => this.#isUnchanged(name).catch(() => false));
+    await this.#watchedFiles.inspect(name => this.#isSegmentUnchanged(name).catch(() => false));
     await this.#checkOpenFiles();
     const { lost, unexpected } = this.#watchedFiles;
     const files = [...lost, ...unexpected];
-    if (files.length > 0 && files.join() !== this.#loggedFiles) {
+    if (files.length > 0 && files.join() !== this.#lastLoggedFiles) {
       logger.warn({ lost, unexpected }, 'another program changed files in the data directory: the node repairs it');
     }
-    this.#loggedFiles = files.join();
+    this.#lastLoggedFiles = files.join();
     for (const name of unexpected) await this.#files.rename(this.#path(name), this.#path(UNEXPECTED_PREFIX + name));
     if (unexpected.length > 0) await this.#files.syncDirectory(directory);
     await this.#nextSegment.discardIfListed(lost);
@@ -376,7 +376,7 @@ export class Log {
   }
 
   /** Returns whether a closed segment's content is intact, so that a mere `touch` causes no repair, which would drop needed entries. */
-  async #isUnchanged(name: string): Promise<boolean> {
+  async #isSegmentUnchanged(name: string): Promise<boolean> {
     const segment = this.#segments.find(other => other.name === name);
     if (segment === undefined || parseFileName(name)?.kind !== 'closed') return false;
     const file = await this.#files.open(this.#path(name), { mode: 'read' });
@@ -430,14 +430,14 @@ export class Log {
     );
   }
 
-  async #isIntact(snapshot: SnapshotFileName): Promise<boolean> {
+  async #isSnapshotIntact(snapshot: SnapshotFileName): Promise<boolean> {
     if (this.#snapshots.databasesOf(snapshot) !== undefined && !(await this.pages!.isAtPath())) return false;
     return this.#watchedFiles.areIntact([dataFileOf(snapshot), metaFileOf(snapshot)]);
   }
 
   /**
    * Appends entries as one batch, which is durable when the promise resolves. On rejection, none of the entries is in the log,
-   * and nothing can be appended until `recover` has resolved. The next startup may still find the entries, unless `isRepaired` is
+   * and nothing can be appended until `recover` has resolved. The next startup may still find the entries, unless `isFailedBatchRemoved` is
    * true. Rejects with `FileError`, or with DqliteError IO if the directory was deleted or replaced. `mayBlock` is called just
    * before the write (see `blocking` of `File`).
    */
@@ -448,8 +448,8 @@ export class Log {
   }
 
   /** Whether the batch of the last failed `append` was removed from the disk completely. */
-  get isRepaired(): boolean {
-    return this.#isRepaired;
+  get isFailedBatchRemoved(): boolean {
+    return this.#isFailedBatchRemoved;
   }
 
   /** Makes the log writable after a failed `append`, `truncate` or `installSnapshot`: finishes or undoes it, and checks for space. */
@@ -548,7 +548,7 @@ export class Log {
 
   /** Removes the entries before the newest snapshot that `retention` does not keep. Appends can continue meanwhile. */
   async removeEntries({ after = 0, ...retention }: LogRetention): Promise<void> {
-    if (this.#snapshot !== undefined && !(await this.#isIntact(this.#snapshot))) return;
+    if (this.#snapshot !== undefined && !(await this.#isSnapshotIntact(this.#snapshot))) return;
     const sizeOf = (index: Index): number => this.#segmentOf(index).locate(index).size;
     // Entries are removed in whole segments, so round `after` up to the end of its segment.
     const end = after < this.#firstIndex ? after : this.#segmentOf(after).lastIndex;
@@ -601,7 +601,7 @@ export class Log {
     });
   }
 
-  /** Opens the newest snapshot to send it to another node. The caller must close it. `mayShare`: see `openStored`. */
+  /** Opens the newest snapshot to send it to another node. The caller must close it. `mayShare`: see `openRootFileContent`. */
   openSnapshot(mayShare = false): Promise<SnapshotStream> {
     assert(this.snapshot !== undefined, 'there is no snapshot');
     return this.#snapshots.open(this.snapshot, mayShare);
@@ -636,7 +636,7 @@ export class Log {
     try {
       const data = entries.map(entry => entry.data);
       const dataSize = data.reduce((sum, piece) => sum + piece.length, 0);
-      const checksum = dataSize > SLICE_SIZE ? await dataChecksum(data, this.#options.clock) : undefined;
+      const checksum = dataSize > CHECKSUM_SLICE_BYTES ? await dataChecksum(data, this.#options.clock) : undefined;
       const header = encodeBatchHeader(entries, checksum);
       const size = header.length + dataSize;
       if (this.#activeSegment?.writer.isFullFor(size) === true) {
@@ -661,7 +661,7 @@ export class Log {
       this.#bytesWritten += size;
       if (writer.usedBytes > this.#segmentSize * PREPARE_FRACTION) this.#nextSegment.prepare(true);
     } catch (error) {
-      this.#isRepaired = isOutOfResources(error) && (await this.#removeFailedBatch());
+      this.#isFailedBatchRemoved = isOutOfResources(error) && (await this.#removeFailedBatch());
       this.#state = 'failed';
       throw error;
     }

@@ -61,7 +61,7 @@ export class NextSegment {
     try {
       const writer = await SegmentWriter.create(name, file, segmentSize);
       await files.syncDirectory(directory);
-      if (isAhead) writer.fill();
+      if (isAhead) writer.preallocate();
       return writer;
     } catch (error) {
       try {

@@ -16,28 +16,27 @@ import type { LogContent } from './read-only-log.ts';
 const SIZE_OFFSET = 28;
 const READ_BYTES = 4 * 1024 * 1024;
 
-export interface ObstacleEntry {
+export interface EntryIncompatibility {
   readonly kind: 'shrink' | 'part' | 'fork';
   readonly database: string;
 }
 
 export class DatabaseSizes {
-  /** The size of each database in pages. */
-  readonly #sizes = new Map<string, number>();
+  readonly #pageCounts = new Map<string, number>();
 
   /** Sets the size of a database, as it is in a snapshot. */
   set(name: string, pages: number): void {
-    this.#sizes.set(name, pages);
+    this.#pageCounts.set(name, pages);
   }
 
   /** Updates the sizes with the next log entry. Returns a description if the entry is an obstacle, otherwise undefined. */
-  apply({ type, data }: Pick<RaftEntry, 'type' | 'data'>): ObstacleEntry | undefined {
+  apply({ type, data }: Pick<RaftEntry, 'type' | 'data'>): EntryIncompatibility | undefined {
     const command = type === 'command' ? framesOf(data) : undefined;
     if (command === undefined) return undefined;
     const database = decodeUtf8(command.name);
-    const before = this.#sizes.get(database) ?? 0;
-    const size = statedSize(command);
-    if (size !== undefined) this.#sizes.set(database, size);
+    const before = this.#pageCounts.get(database) ?? 0;
+    const size = headerPageCount(command);
+    if (size !== undefined) this.#pageCounts.set(database, size);
     if (command.source !== undefined) return { kind: 'fork', database };
     if (size !== undefined && (size < before || size === 0)) return { kind: 'shrink', database };
     return command.part === undefined ? undefined : { kind: 'part', database };
@@ -55,7 +54,7 @@ function framesOf(data: Uint8Array): FramesCommand | undefined {
 }
 
 /** Returns the database size in the command's last image of page 1. Undefined if it has no page 1, and so cannot shrink. */
-function statedSize(command: FramesCommand): number | undefined {
+function headerPageCount(command: FramesCommand): number | undefined {
   for (let page = command.count - 1; page >= 0; page--) {
     if (command.pageNumber(page) !== 1) continue;
     const data = command.pageData(page);
@@ -65,7 +64,7 @@ function statedSize(command: FramesCommand): number | undefined {
 }
 
 /** Returns the index of the last obstacle from `first` to `last`; 0 if there is none. */
-export async function findObstacle(log: LogContent, first: Index, last: Index): Promise<Index> {
+export async function findLastIncompatibleEntry(log: LogContent, first: Index, last: Index): Promise<Index> {
   const sizes = new DatabaseSizes();
   let found = 0;
   for (let index = first; index <= last;) {

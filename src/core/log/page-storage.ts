@@ -13,7 +13,7 @@ export interface PageStorageOptions {
 }
 
 /** The file is truncated by at most this many slots (64 MiB) at once, because that blocks the thread. */
-const TRIM_SLOTS = 16_384;
+const MAX_TRIM_SLOTS = 16_384;
 
 export class PageStorage {
   readonly file: PageFile;
@@ -67,7 +67,7 @@ export class PageStorage {
    * Truncates the file to its original size, removing the pages that a failed startup converted from a full snapshot. This works
    * because the file only grows before the first sweep.
    */
-  async revert(): Promise<void> {
+  async truncateToOriginalSize(): Promise<void> {
     if ((await this.#file.size()) > this.#openedBytes) await this.#file.truncate(this.#openedBytes);
   }
 
@@ -123,7 +123,7 @@ export class PageStorage {
       return await readTable(this.#file, slot, checksum);
     } catch (error) {
       if (!(error instanceof DamagedSlot || (error instanceof FileError && error.code === 'EIO'))) throw error;
-      this.file.reportSuspect(slot);
+      this.file.reportSuspectSlot(slot);
       return undefined;
     }
   }
@@ -131,7 +131,7 @@ export class PageStorage {
   /** Returns some of the free slots at the end of the file to the file system. Returns whether there were any. */
   trim(): boolean {
     const { file, slots } = this.file;
-    if (!slots.trim(TRIM_SLOTS)) return false;
+    if (!slots.trim(MAX_TRIM_SLOTS)) return false;
     file.truncate(slots.count * PAGE_SIZE);
     return true;
   }
@@ -144,7 +144,7 @@ export class PageStorage {
     const [last = [0, 0], next] = [...tablesOf(databases.map(({ stored }) => stored))].toSorted(([a], [b]) => b - a);
     const table = await readTable(this.#file, ...last).catch((error: unknown) => {
       if (!(error instanceof DamagedSlot) || next === undefined || last[0] >= this.file.slots.count) throw error;
-      this.file.reportSuspect(error.slot);
+      this.file.reportSuspectSlot(error.slot);
       return readTable(this.#file, ...next);
     });
     const beyond = table.find((word, i) => i % 2 === 0 && word >= this.file.slots.count);

@@ -32,16 +32,16 @@ export interface LogContent {
 const MAX_ATTEMPTS = 20;
 
 export class ReadOnlyLog implements LogContent {
-  readonly #frozen: FrozenFiles;
+  readonly #frozenFiles: FrozenFiles;
   readonly #loaded: LoadedDirectory;
   readonly #segments: readonly SegmentIndex[];
   readonly #reader: SegmentReader;
 
-  private constructor(frozen: FrozenFiles, directory: string, loaded: LoadedDirectory) {
-    this.#frozen = frozen;
+  private constructor(frozenFiles: FrozenFiles, directory: string, loaded: LoadedDirectory) {
+    this.#frozenFiles = frozenFiles;
     this.#loaded = loaded;
     this.#segments = loaded.segments.segments;
-    this.#reader = new SegmentReader(frozen, directory);
+    this.#reader = new SegmentReader(frozenFiles, directory);
   }
 
   /** Rejects with DqliteError DAMAGED or LOCKED (`isSnapshotReplaced`), or with `FileError`. */
@@ -129,6 +129,6 @@ export class ReadOnlyLog implements LogContent {
 
   async close(): Promise<void> {
     await this.#reader.close();
-    await this.#frozen.release();
+    await this.#frozenFiles.release();
   }
 }

@@ -4,7 +4,7 @@
  * needs the segment, so it can be removed.
  */
 
-import { FileError, readExactly, type File, type Files, type Readable } from '../../base/host/index.ts';
+import { FileError, readExactly, type File, type Files, type ReadableFile } from '../../base/host/index.ts';
 import { findLaterBatch } from '../disk-format/index.ts';
 import type { Index, RaftEntry } from '../raft/index.ts';
 import { damageError } from './damage.ts';
@@ -45,7 +45,7 @@ export class SegmentReader {
         const open = await this.#openFor(segment);
         if (ahead === undefined || segment !== current) ahead = new BufferedReader(open.file);
         current = segment;
-        await this.#check(open, ahead, index);
+        await this.#verifyBatch(open, ahead, index);
         const { term, type, offset, size } = segment.locate(index);
         entries.push({ term, type, data: await readExactly(ahead, offset, size) });
       }
@@ -92,7 +92,7 @@ export class SegmentReader {
     }
   }
 
-  async #check(open: OpenSegment, file: BufferedReader, index: Index): Promise<void> {
+  async #verifyBatch(open: OpenSegment, file: BufferedReader, index: Index): Promise<void> {
     const { segment } = open;
     const { offset, end } = segment.batchOf(index);
     if (open.checkedOffset === offset) return;
@@ -128,14 +128,14 @@ const WINDOW_SIZE = 512 * 1024;
  * Buffers a file in large chunks for a caller that makes small sequential reads. Each file read is a round trip to another
  * thread, which takes longer than reading the data. The buffer does not see later writes, so use it for one run of reads only.
  */
-class BufferedReader implements Readable {
+class BufferedReader implements ReadableFile {
   readonly path: string;
-  readonly #file: Readable;
+  readonly #file: ReadableFile;
   #window: Uint8Array = new Uint8Array(0);
   #windowOffset = 0;
   #size: number | undefined = undefined;
 
-  constructor(file: Readable) {
+  constructor(file: ReadableFile) {
     this.path = file.path;
     this.#file = file;
   }

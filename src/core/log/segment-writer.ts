@@ -14,9 +14,9 @@ const PREALLOCATION_STEP = 256 * 1024;
 /** The size of the writes that fill a segment with zeros in advance. */
 const FILL_STEP = 1024 * 1024;
 /** Zero bytes that must follow the last batch. C dqlite reads this many to detect that no further batch follows. */
-const SPARE_SIZE = 16;
+const TRAILING_ZERO_BYTES = 16;
 
-const zeros = new Uint8Array(FILL_STEP + SPARE_SIZE);
+const zeros = new Uint8Array(FILL_STEP + TRAILING_ZERO_BYTES);
 
 interface Batch {
   readonly offset: number;
@@ -28,10 +28,10 @@ export class SegmentWriter {
   readonly #file: File;
   /** A segment is full when it has this many bytes. */
   readonly #segmentSize: number;
-  readonly #step: number;
+  readonly #preallocationStep: number;
   #allocatedBytes = 0;
-  #filling: Promise<void> = Promise.resolve();
-  #fillWanted = false;
+  #preallocation: Promise<void> = Promise.resolve();
+  #isPreallocationWanted = false;
   #lastBatch: Batch | undefined = undefined;
   /** The last batch at the time of the previous `areBatchesIntact` call. */
   #checkedBatch: Batch | undefined = undefined;
@@ -47,26 +47,26 @@ export class SegmentWriter {
     this.name = name;
     this.#file = file;
     this.#segmentSize = segmentSize;
-    this.#step = Math.min(PREALLOCATION_STEP, segmentSize);
+    this.#preallocationStep = Math.min(PREALLOCATION_STEP, segmentSize);
   }
 
   /** Prepares a newly created file: allocates the first step, so that there is space for the first batch. */
   static async create(name: string, file: File, segmentSize: number = OPEN_SEGMENT_SIZE): Promise<SegmentWriter> {
     const writer = new SegmentWriter(name, file, segmentSize);
-    await file.write([zeros.subarray(0, writer.#step)], 0);
-    writer.#allocatedBytes = writer.#step;
+    await file.write([zeros.subarray(0, writer.#preallocationStep)], 0);
+    writer.#allocatedBytes = writer.#preallocationStep;
     return writer;
   }
 
   /** Allocates the rest of the segment in the background, until `begin` is called. */
-  fill(): void {
-    this.#fillWanted = true;
-    this.#filling = this.#fill();
+  preallocate(): void {
+    this.#isPreallocationWanted = true;
+    this.#preallocation = this.#preallocate();
   }
 
-  async #fill(): Promise<void> {
-    while (this.#fillWanted && this.#allocatedBytes < this.#segmentSize) {
-      const next = Math.min(this.#allocatedBytes + FILL_STEP, this.#segmentSize + SPARE_SIZE);
+  async #preallocate(): Promise<void> {
+    while (this.#isPreallocationWanted && this.#allocatedBytes < this.#segmentSize) {
+      const next = Math.min(this.#allocatedBytes + FILL_STEP, this.#segmentSize + TRAILING_ZERO_BYTES);
       try {
         await this.#file.write([zeros.subarray(0, next - this.#allocatedBytes)], this.#allocatedBytes);
       } catch {
@@ -80,8 +80,8 @@ export class SegmentWriter {
 
   /** Stops filling in advance. Must be called before the first batch. */
   async begin(): Promise<void> {
-    this.#fillWanted = false;
-    await this.#filling;
+    this.#isPreallocationWanted = false;
+    await this.#preallocation;
   }
 
   /** Whether the next batch must go into a new segment. An empty segment takes a batch of any size. */
@@ -100,8 +100,8 @@ export class SegmentWriter {
     let end = this.usedBytes;
     for (const piece of pieces) end += piece.length;
     let allocated = this.#allocatedBytes;
-    if (end + SPARE_SIZE > allocated) {
-      allocated = Math.ceil((end + SPARE_SIZE) / this.#step) * this.#step;
+    if (end + TRAILING_ZERO_BYTES > allocated) {
+      allocated = Math.ceil((end + TRAILING_ZERO_BYTES) / this.#preallocationStep) * this.#preallocationStep;
       pieces.push(zeros.subarray(0, allocated - end));
     }
     await this.#file.write(pieces, this.usedBytes, blocking);
@@ -171,16 +171,16 @@ export class SegmentWriter {
 }
 
 /** The number of bytes to checksum before yielding to the event loop. */
-export const SLICE_SIZE: number = 4 * 1024 * 1024;
+export const CHECKSUM_SLICE_BYTES: number = 4 * 1024 * 1024;
 
-/** Computes the checksum of a batch's data, yielding to the event loop after each `SLICE_SIZE` bytes. */
+/** Computes the checksum of a batch's data, yielding to the event loop after each `CHECKSUM_SLICE_BYTES` bytes. */
 export async function dataChecksum(data: readonly Uint8Array[], clock: Clock): Promise<number> {
   let crc = 0;
   let sinceYield = 0;
   for (const piece of data) {
-    for (let start = 0; start < piece.length; start += SLICE_SIZE) {
-      const slice = piece.subarray(start, start + SLICE_SIZE);
-      if (sinceYield + slice.length > SLICE_SIZE && sinceYield > 0) {
+    for (let start = 0; start < piece.length; start += CHECKSUM_SLICE_BYTES) {
+      const slice = piece.subarray(start, start + CHECKSUM_SLICE_BYTES);
+      if (sinceYield + slice.length > CHECKSUM_SLICE_BYTES && sinceYield > 0) {
         await new Promise<void>(resolve => clock.defer(resolve));
         sinceYield = 0;
       }

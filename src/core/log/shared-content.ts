@@ -4,7 +4,13 @@
  */
 
 import type { File } from '../../base/host/types.ts';
-import { PAGE_SIZE, TABLE_PAGES, withStatedSize, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
+import {
+  PAGE_SIZE,
+  PAGES_PER_TABLE,
+  withHeaderPageCount,
+  type StoredDatabase,
+  type StoredVersion,
+} from '../pages/index.ts';
 import {
   encodeDatabaseHeader,
   encodePageSources,
@@ -14,7 +20,7 @@ import {
 import { contentSize, readSlots, readTable } from './stored-content.ts';
 
 /** For each database, the sources (see `encodePageSources`) of the tables that have a shared page, by table number. */
-type Sources = readonly Map<number, Int32Array>[];
+type PageSources = readonly Map<number, Int32Array>[];
 
 interface SharedContent {
   readonly size: number;
@@ -38,7 +44,7 @@ export async function sharedContent(
 }
 
 /** Finds the shared pages. Forks share a page only at the same page number, so only tables with equal numbers are compared. */
-async function findSources(file: File, databases: readonly StoredDatabase[]): Promise<Sources> {
+async function findSources(file: File, databases: readonly StoredDatabase[]): Promise<PageSources> {
   const sources = databases.map(() => new Map<number, Int32Array>());
   let remaining = [...databases.entries()];
   for (let table = 0; remaining.length > 1; table++) {
@@ -48,26 +54,26 @@ async function findSources(file: File, databases: readonly StoredDatabase[]): Pr
       const found = new Int32Array(locations.length / 2);
       // Page 1 is always sent, because it states the size of its database.
       for (let entry = table === 0 ? 1 : 0; entry < found.length; entry++) {
-        const key = locations[2 * entry]! * TABLE_PAGES + entry;
+        const key = locations[2 * entry]! * PAGES_PER_TABLE + entry;
         found[entry] = owners.get(key) ?? 0;
         if (found[entry] === 0) owners.set(key, database + 1);
       }
       if (found.some(source => source !== 0)) sources[database]!.set(table, found);
     }
-    remaining = remaining.filter(([, { stored }]) => stored.size > (table + 1) * TABLE_PAGES);
+    remaining = remaining.filter(([, { stored }]) => stored.size > (table + 1) * PAGES_PER_TABLE);
   }
   return sources;
 }
 
 async function locationsOf(file: File, { size, root }: StoredVersion, table: number): Promise<Int32Array> {
   const locations = await readTable(file, root[2 * table]!, root[2 * table + 1]!);
-  return locations.subarray(0, 2 * (size - table * TABLE_PAGES));
+  return locations.subarray(0, 2 * (size - table * PAGES_PER_TABLE));
 }
 
 async function* chunksOf(
   file: File,
   databases: readonly StoredDatabase[],
-  sources: Sources,
+  sources: PageSources,
 ): AsyncGenerator<Uint8Array> {
   yield encodeSnapshotHeader(databases.length, true);
   for (const [database, { name, stored }] of databases.entries()) {
@@ -80,7 +86,7 @@ async function* chunksOf(
         file,
         locations.filter((_, word) => found[word >> 1] === 0),
       );
-      if (table === 0) pages.set(withStatedSize(pages.subarray(0, PAGE_SIZE), stored.size));
+      if (table === 0) pages.set(withHeaderPageCount(pages.subarray(0, PAGE_SIZE), stored.size));
       if (pages.length > 0) yield pages;
     }
   }

@@ -15,7 +15,7 @@ import { contentChunks, contentSize } from './stored-content.ts';
 /** Bytes that are read and decoded at once, which takes a few milliseconds. */
 const READ_SIZE = 1024 * 1024;
 /** The number of leading bytes needed to detect a file's format and the content size of an LZ4 frame. */
-const START_SIZE = 32;
+const FORMAT_PREFIX_BYTES = 32;
 
 /** A snapshot that is read to be sent to another node. */
 export interface SnapshotStream {
@@ -32,7 +32,7 @@ export async function openSnapshotData(files: Files, path: string): Promise<Stor
   let stream: SnapshotStream | undefined;
   try {
     const fileSize = await file.size();
-    const start = await readExactly(file, 0, Math.min(fileSize, START_SIZE));
+    const start = await readExactly(file, 0, Math.min(fileSize, FORMAT_PREFIX_BYTES));
     if (isRootFile(start)) return decodeRootFile(await readExactly(file, 0, fileSize));
     const isFrame = isLz4Frame(start);
     const size = isFrame ? lz4ContentSize(start) : fileSize;
@@ -78,7 +78,7 @@ export const missingPageFileError = (): DecodeError => new DecodeError(`the file
  * Returns the content of a root file's databases. Their slots must not be reused before `close`. `mayShare`: the
  * reader accepts content that leaves out shared pages.
  */
-export async function openStored(
+export async function openRootFileContent(
   files: Files,
   directory: string,
   databases: readonly StoredDatabase[],

@@ -29,7 +29,7 @@ import {
   isFullSnapshot,
   missingPageFileError,
   openSnapshotData,
-  openStored,
+  openRootFileContent,
   type SnapshotStream,
 } from './snapshot-data.ts';
 import { SnapshotFile } from './snapshot-file.ts';
@@ -51,7 +51,7 @@ export interface SnapshotContent {
   readonly size: number;
   pieces(): Iterable<Uint8Array>;
   /** Writes the pages that are only in memory to the page file, and returns all databases. */
-  store?(): Promise<StoredDatabase[]>;
+  writeToPageFile?(): Promise<StoredDatabase[]>;
 }
 
 /** A snapshot from another node. It is in a temporary file until it is published or discarded. */
@@ -231,7 +231,7 @@ export class SnapshotStore {
     }
     const stream = await this.open(snapshot);
     try {
-      if (pages !== undefined && stream.size > pages.flushBytes) this.#checkConversion(pages, stream.size);
+      if (pages !== undefined && stream.size > pages.flushBytes) this.#checkConversionSpace(pages, stream.size);
       const reader = new SnapshotContentReader(sink);
       for await (const chunk of stream.chunks()) reader.push(chunk);
       reader.finish();
@@ -246,7 +246,7 @@ export class SnapshotStore {
   }
 
   /** Throws DqliteError IO if the page file has no room for the content of a full snapshot. */
-  #checkConversion({ file }: PageStorage, size: number): void {
+  #checkConversionSpace({ file }: PageStorage, size: number): void {
     const [needed, free] = [Math.ceil(size * CONVERSION_RATIO), file.file.freeBytes()];
     if (free >= needed) return;
     const reason = `converting its snapshot to the page file needs ${needed} bytes of free disk space, but ${free} are free`;
@@ -265,7 +265,7 @@ export class SnapshotStore {
       const data = stored ?? (await openSnapshotData(this.#files, this.#path(dataFileOf(snapshot))));
       // A page file without slots means that the real file is missing and `openPages` has created an empty one.
       if (Array.isArray(data) && data.length > 0 && this.pages?.file.slots.count === 1) throw missingPageFileError();
-      const stream = 'chunks' in data ? data : await openStored(this.#files, this.#directory, data, mayShare);
+      const stream = 'chunks' in data ? data : await openRootFileContent(this.#files, this.#directory, data, mayShare);
       return {
         size: stream.size,
         async *chunks() {
@@ -286,7 +286,7 @@ export class SnapshotStore {
   /** Converts an error about the content of a snapshot to DqliteError DAMAGED. */
   #toDamageError(snapshot: SnapshotFileName, error: unknown): unknown {
     if (!(error instanceof DecodeError || error instanceof DamagedSlot)) return error;
-    if (error instanceof DamagedSlot) this.pages?.file.reportSuspect(error.slot);
+    if (error instanceof DamagedSlot) this.pages?.file.reportSuspectSlot(error.slot);
     const file = dataFileOf(snapshot);
     return damageError(
       { directory: this.#directory, file, problem: error.message, impact: describeLoss(snapshot) },
@@ -300,7 +300,7 @@ export class SnapshotStore {
     try {
       // Write a root file if pages are damaged too, because a full snapshot would have to read them.
       const wantsRoots = this.#isLarge(content.size) || this.pages?.isDamaged === true;
-      const stored = wantsRoots && (await this.pages!.isAtPath()) ? await content.store?.() : undefined;
+      const stored = wantsRoots && (await this.pages!.isAtPath()) ? await content.writeToPageFile?.() : undefined;
       if (stored !== undefined) await this.#writeRootFile(snapshot, stored);
       else await this.#writeFullSnapshot(snapshot, content.size, content.pieces());
       await this.#publish(snapshot);

@@ -4,7 +4,7 @@
  */
 
 import type { File } from '../../base/host/types.ts';
-import { checksumOf, DamagedSlot, PAGE_SIZE, TABLE_PAGES, withStatedSize } from '../pages/index.ts';
+import { checksumOf, DamagedSlot, PAGE_SIZE, PAGES_PER_TABLE, withHeaderPageCount } from '../pages/index.ts';
 import type { StoredDatabase, StoredVersion } from '../pages/index.ts';
 import { encodeDatabaseHeader, encodeSnapshotHeader, snapshotContentSize } from '../disk-format/index.ts';
 
@@ -36,7 +36,7 @@ export async function readTable(file: File, slot: number, checksum: number): Pro
 /** Returns the pages that one table of a version describes. */
 export async function readTablePages(file: File, { size, root }: StoredVersion, table: number): Promise<Uint8Array> {
   const locations = await readTable(file, root[2 * table]!, root[2 * table + 1]!);
-  return readSlots(file, locations.subarray(0, 2 * (size - table * TABLE_PAGES)));
+  return readSlots(file, locations.subarray(0, 2 * (size - table * PAGES_PER_TABLE)));
 }
 
 export function contentSize(databases: readonly StoredDatabase[]): number {
@@ -50,7 +50,7 @@ export async function* contentChunks(file: File, databases: readonly StoredDatab
     yield encodeDatabaseHeader({ name, pageCount: stored.size });
     for (let table = 0; 2 * table < stored.root.length; table++) {
       const pages = await readTablePages(file, stored, table);
-      if (table === 0) pages.set(withStatedSize(pages.subarray(0, PAGE_SIZE), stored.size));
+      if (table === 0) pages.set(withHeaderPageCount(pages.subarray(0, PAGE_SIZE), stored.size));
       yield pages;
     }
   }

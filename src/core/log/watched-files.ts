@@ -90,13 +90,14 @@ export class WatchedFiles implements Files {
       for (const [name, stamp] of stamps) {
         const expected = this.#expected.get(name);
         if (!isComparable(name) || expected?.stamp?.identity !== stamp.identity || expected.isLost) continue;
-        if (!matches(expected, stamp) && (await isUnchanged(name)) && isComparable(name)) expected.stamp = stamp;
+        if (!matchesExpected(expected, stamp) && (await isUnchanged(name)) && isComparable(name))
+          expected.stamp = stamp;
       }
     } finally {
       this.#changedDuringInspection = undefined;
     }
     for (const [name, expected] of this.#expected) {
-      if (isComparable(name)) expected.isLost = !matches(expected, stamps.get(name));
+      if (isComparable(name)) expected.isLost = !matchesExpected(expected, stamps.get(name));
     }
     [this.#previousStamps, this.#lastStamps] = [this.#lastStamps, stamps];
     this.unexpected = this.names.filter(name => isComparable(name) && !this.#expected.has(name));
@@ -105,7 +106,7 @@ export class WatchedFiles implements Files {
   /** Returns whether these files are as the node has left them. Rejects with `FileError`. */
   async areIntact(names: readonly string[]): Promise<boolean> {
     const stamps = await this.#files.stamps?.(this.#directory, names);
-    return stamps === undefined || names.every(name => matches(this.#expected.get(name), stamps.get(name)));
+    return stamps === undefined || names.every(name => matchesExpected(this.#expected.get(name), stamps.get(name)));
   }
 
   open(path: string, options: OpenOptions): Promise<File> {
@@ -224,7 +225,7 @@ export class WatchedFiles implements Files {
   }
 }
 
-function matches(expected: ExpectedFile | undefined, found: FileStamp | undefined): boolean {
+function matchesExpected(expected: ExpectedFile | undefined, found: FileStamp | undefined): boolean {
   if (expected?.stamp === undefined || found?.identity !== expected.stamp.identity) return false;
   return expected.isGrowing || found.version === expected.stamp.version;
 }

@@ -3,7 +3,7 @@
 import type { PageFile } from './page-file.ts';
 import { COLD, type PagePool, type PageMapping } from './page-pool.ts';
 import { PAGE_SIZE } from './slabs.ts';
-import { TABLE_PAGES, type StoredVersion } from './stored-version.ts';
+import { PAGES_PER_TABLE, type StoredVersion } from './stored-version.ts';
 import { VersionWriter } from './version-writer.ts';
 import { sortedPages } from './write-set.ts';
 
@@ -50,11 +50,11 @@ export class Flush {
 }
 
 /** Returns the pages of one page table that must be rewritten so that the table uses no slot at or above `limit`. */
-export function pagesBeyond(file: PageFile, { root }: StoredVersion, table: number, limit: number): number[] {
+export function pagesToRelocate(file: PageFile, { root }: StoredVersion, table: number, limit: number): number[] {
   const entries = new Int32Array(PAGE_SIZE / 4);
   file.readSlot(root[2 * table]!, root[2 * table + 1]!, new Uint8Array(entries.buffer), 0);
   const pages: number[] = [];
-  for (let i = 0; i < TABLE_PAGES; i++) if (entries[2 * i]! >= limit) pages.push(table * TABLE_PAGES + i + 1);
+  for (let i = 0; i < PAGES_PER_TABLE; i++) if (entries[2 * i]! >= limit) pages.push(table * PAGES_PER_TABLE + i + 1);
   // If only the table's own slot is beyond the limit, rewrite its first page, which moves the table too.
-  return pages.length === 0 && root[2 * table]! >= limit ? [table * TABLE_PAGES + 1] : pages;
+  return pages.length === 0 && root[2 * table]! >= limit ? [table * PAGES_PER_TABLE + 1] : pages;
 }

@@ -9,16 +9,16 @@ import {
   sameHeader,
   schemaCookie,
   sizeField,
-  statedSize,
+  headerPageCount,
   toStoredForm,
-  writeTemplate,
+  writeEmptyFirstPage,
   writeUint32,
 } from './header.ts';
 import { PAGE_SIZE } from './slabs.ts';
 
 function template(): Uint8Array {
   const page = new Uint8Array(PAGE_SIZE).fill(0xee);
-  writeTemplate(page, 0);
+  writeEmptyFirstPage(page, 0);
   return page;
 }
 
@@ -37,11 +37,11 @@ test('header integers are big-endian and unsigned', () => {
 test('the empty-database template is a valid page 1 at any buffer offset', () => {
   const page = template();
   assert.equal(headerError(page), undefined);
-  assert.equal(statedSize(page), 1);
+  assert.equal(headerPageCount(page), 1);
   assert.equal(sizeField(page), 1);
   assert.equal(schemaCookie(page), 0);
   const bytes = new Uint8Array(3 * PAGE_SIZE).fill(1);
-  writeTemplate(bytes, PAGE_SIZE);
+  writeEmptyFirstPage(bytes, PAGE_SIZE);
   assert.deepEqual(bytes.subarray(PAGE_SIZE, 2 * PAGE_SIZE), page);
   assert.ok(bytes[PAGE_SIZE - 1] === 1 && bytes[2 * PAGE_SIZE] === 1);
   assert.equal(headerError(bytes, PAGE_SIZE), undefined);
@@ -50,14 +50,14 @@ test('the empty-database template is a valid page 1 at any buffer offset', () =>
 test('the database size in the header is valid if it is nonzero and the two counters match', () => {
   const page = template();
   writeUint32(page, 28, 77);
-  assert.equal(statedSize(page), 77);
+  assert.equal(headerPageCount(page), 77);
   writeUint32(page, 24, 5);
-  assert.equal(statedSize(page), undefined, 'somebody has changed the counter only');
+  assert.equal(headerPageCount(page), undefined, 'somebody has changed the counter only');
   assert.equal(sizeField(page), 77);
   setValidSize(page, 78);
-  assert.equal(statedSize(page), 78);
+  assert.equal(headerPageCount(page), 78);
   setValidSize(page, 0);
-  assert.equal(statedSize(page), undefined);
+  assert.equal(headerPageCount(page), undefined);
 });
 
 test('header validation reports why bytes are not a valid page 1', () => {
@@ -114,7 +114,7 @@ test('a writer reads back the database header counters that it wrote', () => {
 test('headers compare as equal if they differ only in counters and format', () => {
   const ignored = new Set([18, 19, 24, 25, 26, 27, 92, 93, 94, 95, 96, 97, 98, 99]);
   const bytes = new Uint8Array(3 * PAGE_SIZE);
-  writeTemplate(bytes, PAGE_SIZE);
+  writeEmptyFirstPage(bytes, PAGE_SIZE);
   const page = template();
   assert.ok(sameHeader(page, 0, bytes, PAGE_SIZE));
   for (let i = 0; i < 100; i++) {

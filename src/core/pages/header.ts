@@ -46,7 +46,7 @@ export function writeUint32(bytes: Uint8Array, offset: number, value: number): v
 }
 
 /** Returns the size in pages from the header; undefined if it is 0 or stale (change counter and version-valid-for differ). */
-export function statedSize(bytes: Uint8Array, offset = 0): number | undefined {
+export function headerPageCount(bytes: Uint8Array, offset = 0): number | undefined {
   const size = readUint32(bytes, offset + SIZE_OFFSET);
   const valid = readUint32(bytes, offset + CHANGE_COUNTER_OFFSET) === readUint32(bytes, offset + VALID_FOR_OFFSET);
   return size !== 0 && valid ? size : undefined;
@@ -75,8 +75,8 @@ export function plainFirstPage(page: Uint8Array, pages: number): Uint8Array {
 }
 
 /** Returns page 1, or a corrected copy if its size field is not `pages`. C dqlite reads the database size from that field. */
-export function withStatedSize(page: Uint8Array, pages: number): Uint8Array {
-  if (statedSize(page) === pages) return page;
+export function withHeaderPageCount(page: Uint8Array, pages: number): Uint8Array {
+  if (headerPageCount(page) === pages) return page;
   const copy = page.slice();
   setValidSize(copy, pages);
   return copy;
@@ -196,7 +196,7 @@ const TEMPLATE_HEADER: readonly (readonly [offset: number, ...bytes: number[]])[
 ];
 
 /** Writes page 1 of a new, empty database. This first version is never replicated: each node writes it itself. */
-export function writeTemplate(bytes: Uint8Array, offset: number): void {
+export function writeEmptyFirstPage(bytes: Uint8Array, offset: number): void {
   bytes.fill(0, offset, offset + PAGE_SIZE);
   for (let i = 0; i < MAGIC.length; i++) bytes[offset + i] = MAGIC.charCodeAt(i);
   for (const [start, ...values] of TEMPLATE_HEADER) bytes.set(values, offset + start);
@@ -207,8 +207,8 @@ export function writeTemplate(bytes: Uint8Array, offset: number): void {
  * before the deletion. The cookie must not restart from 0: SQLite caches a parsed schema while the cookie is unchanged, so
  * connections would look for the new tables at the old root pages.
  */
-export function writeDeletion(bytes: Uint8Array, offset: number, cookie: number): void {
-  writeTemplate(bytes, offset);
+export function writeDeletionMarker(bytes: Uint8Array, offset: number, cookie: number): void {
+  writeEmptyFirstPage(bytes, offset);
   writeUint32(bytes, offset + SIZE_OFFSET, 0);
   writeUint32(bytes, offset + SCHEMA_COOKIE_OFFSET, cookie + 1);
 }

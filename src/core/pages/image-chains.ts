@@ -7,12 +7,12 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import { ImageNodes, NONE, VersionPin } from './nodes.ts';
+import { ImageNodes, NO_NODE, VersionPin } from './nodes.ts';
 import { COLD } from './page-pool.ts';
 import type { PageSlabs } from './slabs.ts';
 
 /** The number of images examined immediately when a pin is released. `recycle` examines the rest. */
-const EXAMINE_AT_ONCE = 512;
+const IMAGES_EXAMINED_ON_RELEASE = 512;
 
 /** Returns a fractional version between `version` and its predecessor, which no reader can have pinned. */
 const justBefore = (version: number): number => version - 0.5;
@@ -37,30 +37,30 @@ export class ImageChains {
   }
 
   /** Returns the image of a page at a pinned version, or COLD. */
-  at(page: number, version: number): number {
-    return this.#imageAt(this.#heads.get(page) ?? NONE, version);
+  imageAt(page: number, version: number): number {
+    return this.#imageAt(this.#heads.get(page) ?? NO_NODE, version);
   }
 
   /** Returns the version that wrote the image of a page at a pinned version, or undefined if the page is cold. */
   writeVersionOf(page: number, version: number): number | undefined {
-    const node = this.#nodeAt(this.#heads.get(page) ?? NONE, version);
-    return node === NONE ? undefined : this.#nodes.version[node];
+    const node = this.#nodeAt(this.#heads.get(page) ?? NO_NODE, version);
+    return node === NO_NODE ? undefined : this.#nodes.version[node];
   }
 
   #imageAt(head: number, version: number): number {
     const node = this.#nodeAt(head, version);
-    return node === NONE ? COLD : this.#nodes.image[node]!;
+    return node === NO_NODE ? COLD : this.#nodes.image[node]!;
   }
 
   #nodeAt(head: number, version: number): number {
     const nodes = this.#nodes;
     let node = head;
-    while (node !== NONE && nodes.version[node]! > version) node = nodes.older[node]!;
-    return node === NONE || nodes.end[node]! <= version ? NONE : node;
+    while (node !== NO_NODE && nodes.version[node]! > version) node = nodes.older[node]!;
+    return node === NO_NODE || nodes.end[node]! <= version ? NO_NODE : node;
   }
 
   /** Returns all images of a pinned version, by page. */
-  allAt(version: number): Map<number, number> {
+  imagesAt(version: number): Map<number, number> {
     const images = new Map<number, number>();
     for (const [page, head] of this.#heads) {
       const image = this.#imageAt(head, version);
@@ -73,15 +73,15 @@ export class ImageChains {
   replace(page: number, image: number, version: number): void {
     const nodes = this.#nodes;
     const node = nodes.allocate();
-    const older = this.#heads.get(page) ?? NONE;
+    const older = this.#heads.get(page) ?? NO_NODE;
     nodes.page[node] = page;
     nodes.version[node] = version;
     nodes.end[node] = Infinity;
     nodes.image[node] = image;
     nodes.older[node] = older;
-    nodes.newer[node] = NONE;
+    nodes.newer[node] = NO_NODE;
     this.#heads.set(page, node);
-    if (older === NONE) return;
+    if (older === NO_NODE) return;
     nodes.newer[older] = node;
     if (nodes.end[older] === Infinity) this.#retire(older, version);
   }
@@ -114,13 +114,13 @@ export class ImageChains {
     assert(newest === version, `version ${newest} is pinned and cannot be undone`);
     for (const [page, first] of this.#heads) {
       let head = first;
-      while (head !== NONE && nodes.version[head]! > version) {
+      while (head !== NO_NODE && nodes.version[head]! > version) {
         if (nodes.end[head] !== Infinity) this.#unretain(head);
         this.#remove(head);
-        head = this.#heads.get(page) ?? NONE;
+        head = this.#heads.get(page) ?? NO_NODE;
       }
       // The image that the pin retained for `version` becomes the current image again.
-      if (head !== NONE && nodes.end[head]! > version && nodes.end[head] !== Infinity) {
+      if (head !== NO_NODE && nodes.end[head]! > version && nodes.end[head] !== Infinity) {
         this.#unretain(head);
         nodes.end[head] = Infinity;
       }
@@ -130,7 +130,8 @@ export class ImageChains {
   /** Frees all images. */
   destroy(): void {
     for (const head of this.#heads.values()) {
-      for (let node = head; node !== NONE; node = this.#nodes.older[node]!) this.#slabs.free(this.#nodes.image[node]!);
+      for (let node = head; node !== NO_NODE; node = this.#nodes.older[node]!)
+        this.#slabs.free(this.#nodes.image[node]!);
     }
     this.#heads.clear();
     // Clear the pending pins, so that a later `recycle` does not free images whose memory has been reused.
@@ -165,9 +166,9 @@ export class ImageChains {
     const nodes = this.#nodes;
     const older = nodes.older[node]!;
     const newer = nodes.newer[node]!;
-    if (older !== NONE) nodes.newer[older] = newer;
-    if (newer !== NONE) nodes.older[newer] = older;
-    else if (older !== NONE) this.#heads.set(nodes.page[node]!, older);
+    if (older !== NO_NODE) nodes.newer[older] = newer;
+    if (newer !== NO_NODE) nodes.older[newer] = older;
+    else if (older !== NO_NODE) this.#heads.set(nodes.page[node]!, older);
     else this.#heads.delete(nodes.page[node]!);
     this.#slabs.free(nodes.image[node]!);
     nodes.free(node);
@@ -227,7 +228,7 @@ export class ImageChains {
     const position = this.#pinsBefore(pin.version);
     if (position === this.#pins.length - 1) this.#pins.pop();
     else this.#pins.splice(position, 1);
-    this.#examine(pin, EXAMINE_AT_ONCE);
+    this.#examine(pin, IMAGES_EXAMINED_ON_RELEASE);
     return true;
   }
 
@@ -249,7 +250,7 @@ export class ImageChains {
   #examine(pin: VersionPin, limit: number): number {
     for (let examined = 0; examined < limit; examined++) {
       const node = pin.take();
-      if (node === NONE) {
+      if (node === NO_NODE) {
         this.#freePins.push(pin);
         return examined;
       }

@@ -1,5 +1,5 @@
 export * from './header.ts';
-export { Flush, pagesBeyond } from './flush.ts';
+export { Flush, pagesToRelocate } from './flush.ts';
 export { PageFile } from './page-file.ts';
 export { PagePool, type PageLimits, type PageMapping } from './page-pool.ts';
 export { PageSet } from './page-set.ts';
@@ -12,7 +12,7 @@ export { PAGE_SIZE } from './slabs.ts';
 export type { SlotClaim } from './slots.ts';
 export { SparseTable } from './sparse-table.ts';
 export type { Pin, SqlitePages } from './sqlite-pages.ts';
-export { checksumOf, DamagedSlot, TABLE_PAGES, type StoredDatabase, type StoredVersion } from './stored-version.ts';
+export { checksumOf, DamagedSlot, PAGES_PER_TABLE, type StoredDatabase, type StoredVersion } from './stored-version.ts';
 export { VersionWriter } from './version-writer.ts';
 export { sortedPages, WriteSet, type StoredChange } from './write-set.ts';
-export { packedPages, packPages, unpackPages, type WrittenPages } from './written-pages.ts';
+export { iteratePackedPages, packPages, unpackPages, type WrittenPages } from './written-pages.ts';

@@ -10,8 +10,7 @@
  * 3. A node is in a retained list if and only if `end` is finite.
  */
 
-/** The node number that means "no node". */
-export const NONE = -1;
+export const NO_NODE = -1;
 
 const INITIAL_CAPACITY = 8;
 
@@ -34,11 +33,11 @@ export class ImageNodes {
   /** The number of the pin whose retained list contains the node. */
   owner: Int32Array = new Int32Array(INITIAL_CAPACITY);
   /** The head of the free list, which is linked through `older`. */
-  #freeHead = NONE;
+  #freeHead = NO_NODE;
   #nextUnused = 0;
 
   allocate(): number {
-    if (this.#freeHead !== NONE) {
+    if (this.#freeHead !== NO_NODE) {
       const node = this.#freeHead;
       this.#freeHead = this.older[node]!;
       return node;
@@ -75,7 +74,7 @@ export class VersionPin {
   readonly number: number;
   version = 0;
   references = 0;
-  #first = NONE;
+  #first = NO_NODE;
 
   constructor(nodes: ImageNodes, number: number) {
     this.#nodes = nodes;
@@ -86,8 +85,8 @@ export class VersionPin {
     const nodes = this.#nodes;
     nodes.owner[node] = this.number;
     nodes.retainedNext[node] = this.#first;
-    nodes.retainedPrevious[node] = NONE;
-    if (this.#first !== NONE) nodes.retainedPrevious[this.#first] = node;
+    nodes.retainedPrevious[node] = NO_NODE;
+    if (this.#first !== NO_NODE) nodes.retainedPrevious[this.#first] = node;
     this.#first = node;
   }
 
@@ -95,15 +94,15 @@ export class VersionPin {
     const nodes = this.#nodes;
     const next = nodes.retainedNext[node]!;
     const previous = nodes.retainedPrevious[node]!;
-    if (next !== NONE) nodes.retainedPrevious[next] = previous;
-    if (previous === NONE) this.#first = next;
+    if (next !== NO_NODE) nodes.retainedPrevious[next] = previous;
+    if (previous === NO_NODE) this.#first = next;
     else nodes.retainedNext[previous] = next;
   }
 
   /** Removes a node from the list and returns it; NONE if the list is empty. */
   take(): number {
     const node = this.#first;
-    if (node !== NONE) this.remove(node);
+    if (node !== NO_NODE) this.remove(node);
     return node;
   }
 }

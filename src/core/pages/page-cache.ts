@@ -13,9 +13,9 @@ import { PAGE_SIZE } from './slabs.ts';
 const BLOCK_FRAMES = 2 ** 18;
 /** Each line has a counter, a slot number, a checksum and a frame number. */
 const LINE_WORDS = 4;
-const SLOT = 1;
-const CHECKSUM = 2;
-const FRAME = 3;
+const SLOT_WORD = 1;
+const CHECKSUM_WORD = 2;
+const FRAME_WORD = 3;
 
 export interface CacheMemory {
   readonly lines: Int32Array;
@@ -45,7 +45,7 @@ export function allocateCache(bytes: number): CacheMemory {
 export class PageCache {
   readonly memory: CacheMemory;
   readonly #lines: Int32Array;
-  readonly #count: number;
+  readonly #lineCount: number;
   readonly #frames: CacheFrames;
   readonly #bytes: readonly Uint8Array[];
   readonly #words: readonly Int32Array[];
@@ -53,23 +53,23 @@ export class PageCache {
   constructor(memory: CacheMemory) {
     this.memory = memory;
     this.#lines = memory.lines;
-    this.#count = memory.lines.length / LINE_WORDS;
-    this.#frames = new CacheFrames(memory.frames, this.#count);
+    this.#lineCount = memory.lines.length / LINE_WORDS;
+    this.#frames = new CacheFrames(memory.frames, this.#lineCount);
     this.#bytes = memory.blocks.map(block => new Uint8Array(block));
     this.#words = memory.blocks.map(block => new Int32Array(block));
   }
 
   /** The bytes of page memory that the operating system has committed for the cache. */
-  get heldBytes(): number {
+  get allocatedBytes(): number {
     return this.#frames.usedCount * PAGE_SIZE;
   }
 
   /** Copies a slot to `target`. Returns false if it is not cached, in which case `target` may have been overwritten. */
   read(slot: number, checksum: number, target: Uint8Array, at: number): boolean {
-    const line = slot % this.#count;
+    const line = slot % this.#lineCount;
     const counter = this.#beginRead(line, slot, checksum);
     if (counter < 0) return false;
-    const frame = this.#lines[LINE_WORDS * line + FRAME]!;
+    const frame = this.#lines[LINE_WORDS * line + FRAME_WORD]!;
     const start = (frame % BLOCK_FRAMES) * PAGE_SIZE;
     target.set(this.#bytes[Math.floor(frame / BLOCK_FRAMES)]!.subarray(start, start + PAGE_SIZE), at);
     return this.#isUnchanged(line, counter);
@@ -77,10 +77,10 @@ export class PageCache {
 
   /** Like `read`, but copies only the two words at `entry` of a table. */
   readEntry(slot: number, checksum: number, entry: number, target: Int32Array): boolean {
-    const line = slot % this.#count;
+    const line = slot % this.#lineCount;
     const counter = this.#beginRead(line, slot, checksum);
     if (counter < 0) return false;
-    const frame = this.#lines[LINE_WORDS * line + FRAME]!;
+    const frame = this.#lines[LINE_WORDS * line + FRAME_WORD]!;
     const words = this.#words[Math.floor(frame / BLOCK_FRAMES)]!;
     const start = (frame % BLOCK_FRAMES) * (PAGE_SIZE / 4) + entry;
     target[0] = words[start]!;
@@ -90,7 +90,7 @@ export class PageCache {
 
   /** Whether the line of this slot has never been filled, or was invalidated. */
   hasRoomFor(slot: number): boolean {
-    return this.#lines[LINE_WORDS * (slot % this.#count) + SLOT] === 0;
+    return this.#lines[LINE_WORDS * (slot % this.#lineCount) + SLOT_WORD] === 0;
   }
 
   /**
@@ -99,7 +99,7 @@ export class PageCache {
    */
   isRescanned(slot: number): boolean {
     const { scanned } = this.memory;
-    const line = slot % this.#count;
+    const line = slot % this.#lineCount;
     const previous = scanned[line];
     scanned[line] = slot;
     return previous === slot;
@@ -107,16 +107,16 @@ export class PageCache {
 
   /** Caches a slot's content, unless the cache would have to grow beyond `maxBytes`. */
   fill(slot: number, checksum: number, content: Uint8Array, maxBytes: number = Infinity): void {
-    const line = slot % this.#count;
+    const line = slot % this.#lineCount;
     const counter = this.#lock(line);
     if (counter < 0) return;
     const lines = this.#lines;
     const start = LINE_WORDS * line;
-    const frame = lines[start + SLOT] === 0 ? this.#frames.take(maxBytes / PAGE_SIZE) : lines[start + FRAME]!;
+    const frame = lines[start + SLOT_WORD] === 0 ? this.#frames.take(maxBytes / PAGE_SIZE) : lines[start + FRAME_WORD]!;
     if (frame >= 0) {
-      lines[start + SLOT] = slot;
-      lines[start + CHECKSUM] = checksum;
-      lines[start + FRAME] = frame;
+      lines[start + SLOT_WORD] = slot;
+      lines[start + CHECKSUM_WORD] = checksum;
+      lines[start + FRAME_WORD] = frame;
       this.#bytes[Math.floor(frame / BLOCK_FRAMES)]!.set(content, (frame % BLOCK_FRAMES) * PAGE_SIZE);
     }
     this.#unlock(line, counter);
@@ -127,15 +127,15 @@ export class PageCache {
    * the same checksum as the old content.
    */
   invalidate(slot: number): void {
-    const line = slot % this.#count;
+    const line = slot % this.#lineCount;
     const lines = this.#lines;
     const start = LINE_WORDS * line;
-    const counter = slot !== 0 && lines[start + SLOT] === slot ? this.#lock(line) : -1;
+    const counter = slot !== 0 && lines[start + SLOT_WORD] === slot ? this.#lock(line) : -1;
     if (counter < 0) return;
     // Check again: another thread may have released the frame before this thread got the lock.
-    if (lines[start + SLOT] === slot) {
-      lines[start + SLOT] = 0;
-      this.#frames.release(lines[start + FRAME]!);
+    if (lines[start + SLOT_WORD] === slot) {
+      lines[start + SLOT_WORD] = 0;
+      this.#frames.release(lines[start + FRAME_WORD]!);
     }
     this.#unlock(line, counter);
   }
@@ -145,7 +145,9 @@ export class PageCache {
     const lines = this.#lines;
     const start = LINE_WORDS * line;
     const counter = Atomics.load(lines, start);
-    return (counter & 1) === 0 && lines[start + SLOT] === slot && lines[start + CHECKSUM] === checksum ? counter : -1;
+    return (counter & 1) === 0 && lines[start + SLOT_WORD] === slot && lines[start + CHECKSUM_WORD] === checksum
+      ? counter
+      : -1;
   }
 
   #isUnchanged(line: number, counter: number): boolean {

@@ -3,11 +3,11 @@
  * descriptor. All methods block, and throw `DamagedSlot` or the errors of `BlockingFile`.
  */
 
-import type { BlockingFile, FileHandle, OpenBlocking } from '../../base/lib/blocking-file.ts';
+import type { BlockingFile, FileHandle, OpenBlockingFile } from '../../base/lib/blocking-file.ts';
 import { allocateCache, PageCache, type CacheMemory } from './page-cache.ts';
 import { ReadAhead } from './read-ahead.ts';
 import { PAGE_SIZE } from './slabs.ts';
-import { Slots, type SlotClaim } from './slots.ts';
+import { SlotAllocator, type SlotClaim } from './slots.ts';
 import { checksumOf, DamagedSlot, entryOf, tableOf, type StoredVersion } from './stored-version.ts';
 
 /** What another thread needs to use the file. */
@@ -20,49 +20,49 @@ export interface SharedPageFile {
 /** Indexes in `counters`. */
 const HITS = 0;
 const MISSES = 1;
-const SUSPECT = 2;
+const SUSPECT_SLOT = 2;
 
 /** The cache size if the process may not reserve the configured size. */
 const FALLBACK_CACHE_BYTES = 16 * 2 ** 20;
 /** Writes grow the cache only up to this size, because the cache never shrinks and bulk-loaded data may never be read. */
 const WRITTEN_CACHE_BYTES = 64 * 2 ** 20;
 /** Consecutive slots are written with one system call, up to this many. */
-const RUN_PAGES = 64;
+const MAX_PAGES_PER_WRITE = 64;
 
-let run: Uint8Array | undefined;
-const location = new Int32Array(2);
+let writeBuffer: Uint8Array | undefined;
+const scratchLocation = new Int32Array(2);
 const tableWords = new Int32Array(PAGE_SIZE / 4);
 const tableBytes = new Uint8Array(tableWords.buffer);
 
 export class PageFile {
   readonly file: BlockingFile;
-  readonly slots: Slots;
+  readonly slots: SlotAllocator;
   readonly #counters: Int32Array;
   readonly #readAhead: ReadAhead;
   #cache: PageCache | undefined = undefined;
   /** The size of the cache, until it is allocated. Small databases never need it. */
   #cacheBytes = 0;
   /** Whether this thread fills only empty cache lines, so that its scans do not evict pages that other threads use. */
-  isScanner = false;
+  avoidsCacheEviction = false;
   /** The expected checksums, by slot, of page tables confirmed to be damaged. `VersionWriter` replaces these tables. */
   readonly lostTables: Map<number, number> = new Map();
 
   /** Opens the file on the node's thread. `bytes` is its size. */
   static open(file: BlockingFile, bytes: number, cacheBytes: number): PageFile {
     const counters = new Int32Array(new SharedArrayBuffer(4 * 3));
-    const opened = new PageFile(file, new Slots(Math.ceil(bytes / PAGE_SIZE)), counters);
+    const opened = new PageFile(file, new SlotAllocator(Math.ceil(bytes / PAGE_SIZE)), counters);
     opened.#cacheBytes = cacheBytes;
     return opened;
   }
 
   /** Opens the file on another thread. That thread can write only if it has a slot claim. */
-  static attach(open: OpenBlocking, shared: SharedPageFile, claim?: SlotClaim): PageFile {
-    const attached = new PageFile(open(shared.handle), new Slots(claim ?? 0), shared.counters);
+  static attach(open: OpenBlockingFile, shared: SharedPageFile, claim?: SlotClaim): PageFile {
+    const attached = new PageFile(open(shared.handle), new SlotAllocator(claim ?? 0), shared.counters);
     attached.#cache = shared.cache && new PageCache(shared.cache);
     return attached;
   }
 
-  private constructor(file: BlockingFile, slots: Slots, counters: Int32Array) {
+  private constructor(file: BlockingFile, slots: SlotAllocator, counters: Int32Array) {
     this.file = file;
     this.slots = slots;
     this.#counters = counters;
@@ -85,8 +85,8 @@ export class PageFile {
   }
 
   /** The bytes of memory that the cache has used so far. */
-  get heldCacheBytes(): number {
-    return this.#cache?.heldBytes ?? 0;
+  get allocatedCacheBytes(): number {
+    return this.#cache?.allocatedBytes ?? 0;
   }
 
   /** Removes an outdated slot from the cache, so that its frame is reused. The slot stays readable from disk. */
@@ -100,13 +100,13 @@ export class PageFile {
   }
 
   /** Asks the node's thread to verify a slot that could not be read. */
-  reportSuspect(slot: number): void {
-    Atomics.store(this.#counters, SUSPECT, slot);
+  reportSuspectSlot(slot: number): void {
+    Atomics.store(this.#counters, SUSPECT_SLOT, slot);
   }
 
-  /** Returns a slot that was passed to `reportSuspect` since the last call, or 0. */
-  takeSuspect(): number {
-    return Atomics.exchange(this.#counters, SUSPECT, 0);
+  /** Returns a slot that was passed to `reportSuspectSlot` since the last call, or 0. */
+  takeSuspectSlot(): number {
+    return Atomics.exchange(this.#counters, SUSPECT_SLOT, 0);
   }
 
   /** Copies a page of a version to `target`. Returns whether it had to read the disk. */
@@ -122,23 +122,23 @@ export class PageFile {
     if (content === undefined) this.#load(slot, checksum, (content = target.subarray(at, at + PAGE_SIZE)));
     else target.set(content, at);
     // The cache never shrinks, so data that is scanned only once stays out of it.
-    if (fillsCache && (!isScan || this.#cache?.isRescanned(slot) === true)) this.#fill(slot, checksum, content);
+    if (fillsCache && (!isScan || this.#cache?.isRescanned(slot) === true)) this.#fillCache(slot, checksum, content);
     return hasWaited;
   }
 
   /** Returns the slot and checksum of a page, in an array that the next call overwrites. */
   locate({ root }: StoredVersion, page: number): Int32Array {
     const slot = root[2 * tableOf(page)] ?? 0;
-    if (slot === 0) return location.fill(0);
+    if (slot === 0) return scratchLocation.fill(0);
     const checksum = root[2 * tableOf(page) + 1]!;
     const entry = entryOf(page);
     const cache = this.#lazyCache;
-    if (cache?.readEntry(slot, checksum, entry, location) === true) return location;
+    if (cache?.readEntry(slot, checksum, entry, scratchLocation) === true) return scratchLocation;
     this.#load(slot, checksum, tableBytes);
     cache?.fill(slot, checksum, tableBytes);
-    location[0] = tableWords[entry]!;
-    location[1] = tableWords[entry + 1]!;
-    return location;
+    scratchLocation[0] = tableWords[entry]!;
+    scratchLocation[1] = tableWords[entry + 1]!;
+    return scratchLocation;
   }
 
   /** Copies a slot to `target`, without filling the cache. Returns whether it had to read the disk. */
@@ -159,9 +159,9 @@ export class PageFile {
     return isHit;
   }
 
-  #fill(slot: number, checksum: number, content: Uint8Array): void {
+  #fillCache(slot: number, checksum: number, content: Uint8Array): void {
     const cache = this.#cache;
-    if (!this.isScanner || cache?.hasRoomFor(slot) === true) cache?.fill(slot, checksum, content);
+    if (!this.avoidsCacheEviction || cache?.hasRoomFor(slot) === true) cache?.fill(slot, checksum, content);
   }
 
   #load(slot: number, checksum: number, target: Uint8Array): void {
@@ -169,14 +169,14 @@ export class PageFile {
       this.file.read(target, slot * PAGE_SIZE);
       if (checksumOf(target) !== checksum) throw new DamagedSlot(slot);
     } catch (error) {
-      this.reportSuspect(slot);
+      this.reportSuspectSlot(slot);
       throw error;
     }
   }
 
   /** Writes `content(i)` to `slots[i]`, without a sync. Returns the checksums. */
   write(slots: Int32Array, content: (index: number) => Uint8Array, fillsCache: boolean): Int32Array {
-    const buffer = (run ??= new Uint8Array(RUN_PAGES * PAGE_SIZE));
+    const buffer = (writeBuffer ??= new Uint8Array(MAX_PAGES_PER_WRITE * PAGE_SIZE));
     const cache = this.#lazyCache;
     const checksums = new Int32Array(slots.length);
     let first = 0;

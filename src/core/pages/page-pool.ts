@@ -25,7 +25,7 @@ export interface PageLimits {
   /** The maximum size of all databases together. */
   maxDatabasePages: number;
   /** The maximum size of a transaction while any member cannot apply transaction parts. */
-  maxWholePages: number;
+  maxUnsplitPages: number;
   /** The maximum size of a transaction while any member keeps its databases in memory. */
   maxResidentPages: number;
   /** A transaction with more pages in memory spills them to the page file. */
@@ -33,7 +33,7 @@ export interface PageLimits {
 }
 
 /** Reads up to this size are copied in a loop, which is faster than a view. SQLite reads 16 header bytes per transaction. */
-const SHORT_READ = 32;
+const SHORT_READ_BYTES = 32;
 
 const scratch = new Uint8Array(PAGE_SIZE);
 
@@ -43,7 +43,7 @@ export class PagePool {
   file: PageFile | undefined = undefined;
   limits: PageLimits = {
     maxDatabasePages: Infinity,
-    maxWholePages: Infinity,
+    maxUnsplitPages: Infinity,
     maxResidentPages: Infinity,
     spillPages: Infinity,
   };
@@ -64,7 +64,7 @@ export class PagePool {
   }
 
   /** Returns a new image with the page that starts at `at` in `source`. */
-  store(source: Uint8Array, at = 0): number {
+  storeImage(source: Uint8Array, at = 0): number {
     const image = this.slabs.allocate();
     this.overwrite(image, source, at);
     return image;
@@ -83,7 +83,7 @@ export class PagePool {
   copy(image: number, target: Uint8Array, at: number, from: number, size: number): void {
     const slab = this.slabs.bytesOf(image);
     const start = this.slabs.offsetOf(image) + from;
-    if (size <= SHORT_READ) for (let i = 0; i < size; i++) target[at + i] = slab[start + i]!;
+    if (size <= SHORT_READ_BYTES) for (let i = 0; i < size; i++) target[at + i] = slab[start + i]!;
     else target.set(slab.subarray(start, start + size), at);
   }
 

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { PAGE_SIZE, PagePool, PageStore, type Pin } from './index.ts';
-import { LOCK_BYTE_PAGE, statedSize } from './header.ts';
+import { LOCK_BYTE_PAGE, headerPageCount } from './header.ts';
 import { PageSlabs } from './slabs.ts';
 
 const ZEROS = new Uint8Array(PAGE_SIZE);
@@ -121,7 +121,7 @@ class Model {
     const content: number[] = [];
     for (let page = 1; page <= this.store.sizeAt(version); page++) {
       const bytes = this.store.page(page, version);
-      const template = version === 1 || statedSize(bytes) === 1;
+      const template = version === 1 || headerPageCount(bytes) === 1;
       content.push(template ? -1 : this.tagOf(bytes));
     }
     return content;
@@ -146,7 +146,7 @@ class Model {
     for (const version of marked) {
       for (let page = 1; page <= store.sizeAt(version); page++) images.add(store.imageAt(page, version));
     }
-    assert.equal(this.slabs.used, images.size, 'images in use');
+    assert.equal(this.slabs.usedImages, images.size, 'images in use');
     const current = new Set<number>();
     for (let page = 1; page <= store.size; page++) current.add(store.imageAt(page, store.newest));
     assert.equal(store.retainedImages, images.size - current.size, 'retained images');
@@ -225,7 +225,7 @@ test('releasing a pin that retains many page images frees them incrementally', (
   while (store.recycle(1000)) slices++;
   assert.ok(slices >= 4);
   assert.equal(retained(), 0);
-  assert.equal(slabs.used, 5000);
+  assert.equal(slabs.usedImages, 5000);
 });
 
 test('destroying a store frees each page image once, even while cleanup is pending', () => {
@@ -243,9 +243,9 @@ test('destroying a store frees each page image once, even while cleanup is pendi
   write(1);
   assert.ok(store.hasImagesToRecycle);
   store.destroy();
-  assert.equal(slabs.used, 0);
+  assert.equal(slabs.usedImages, 0);
   while (store.recycle(1000));
-  assert.equal(slabs.used, 0);
+  assert.equal(slabs.usedImages, 0);
 });
 
 test('pages allocated and freed by one transaction are filled with zeros', () => {

@@ -22,7 +22,7 @@
 import { assert } from '../../base/lib/assert.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { Flush } from './flush.ts';
-import { LOCK_BYTE_PAGE, sizeField, writeTemplate } from './header.ts';
+import { LOCK_BYTE_PAGE, sizeField, writeEmptyFirstPage } from './header.ts';
 import { ImageChains } from './image-chains.ts';
 import type { VersionPin } from './nodes.ts';
 import { COLD, type PageLimits, type PageMapping, type PagePool } from './page-pool.ts';
@@ -94,7 +94,7 @@ export class PageStore implements SqlitePages {
     pool.databasePages += size;
     if (shared === undefined) {
       this.#images.replace(1, pool.slabs.allocate(), version);
-      writeTemplate(this.firstPage(version), 0);
+      writeEmptyFirstPage(this.firstPage(version), 0);
     }
     shared?.pages.forEach((page, i) => this.#images.replace(page, shared.images[i]!, version));
     this.#committed = this.#images.pin(version);
@@ -155,7 +155,7 @@ export class PageStore implements SqlitePages {
   }
 
   read(page: number, version: number, target: Uint8Array, at: number, from: number, size: number): boolean {
-    const image = this.#images.at(page, version);
+    const image = this.#images.imageAt(page, version);
     if (image === COLD) return this.pool.copyCold(this.baseAt(version), page, target, at, from, size);
     this.pool.copy(image, target, at, from, size);
     return false;
@@ -169,15 +169,15 @@ export class PageStore implements SqlitePages {
 
   /** Like `PagePool.content`. A view is valid until the store changes, or while the version is held. */
   page(page: number, version: number, buffer?: Uint8Array): Uint8Array {
-    return this.pool.content(this.#images.at(page, version), this.baseAt(version), page, buffer);
+    return this.pool.content(this.#images.imageAt(page, version), this.baseAt(version), page, buffer);
   }
 
   firstPage(version: number): Uint8Array {
-    return this.pool.slabs.view(this.#images.at(1, version));
+    return this.pool.slabs.view(this.#images.imageAt(1, version));
   }
 
   schemaCookieAt(version: number): number {
-    return this.pool.schemaCookieOf(this.#images.at(1, version));
+    return this.pool.schemaCookieOf(this.#images.imageAt(1, version));
   }
 
   schemaGenerationAt(version: number): number {
@@ -196,7 +196,7 @@ export class PageStore implements SqlitePages {
 
   /** Returns the image of a page, or COLD. Only the `pages` module may use it. */
   imageAt(page: number, version: number): number {
-    return this.#images.at(page, version);
+    return this.#images.imageAt(page, version);
   }
 
   /** Returns the stored version that holds the cold pages of `version`. */
@@ -211,7 +211,7 @@ export class PageStore implements SqlitePages {
   }
 
   pagesAt(version: number): PageMapping {
-    return { size: this.sizeAt(version), images: this.#images.allAt(version), stored: this.baseAt(version) };
+    return { size: this.sizeAt(version), images: this.#images.imagesAt(version), stored: this.baseAt(version) };
   }
 
   /** Keeps a version readable until `unpin`. It must be the newest, the committed or an already pinned one. */
@@ -260,7 +260,7 @@ export class PageStore implements SqlitePages {
   beginWith(pages: Iterable<number>, version: number): WriteSet {
     const set = this.begin(this.committed);
     for (const page of pages) {
-      const isLinked = this.#images.at(page, version) === COLD && set.link(page, this.baseAt(version));
+      const isLinked = this.#images.imageAt(page, version) === COLD && set.link(page, this.baseAt(version));
       if (!isLinked) set.write(page, this.page(page, version));
     }
     return set;
@@ -305,7 +305,7 @@ export class PageStore implements SqlitePages {
   #publishStored({ stored, firstPage, pages }: StoredChange, version: number): void {
     this.#bases.add(version, stored);
     this.#images.retireImages(version, page => page !== 1);
-    this.#images.replace(1, this.pool.store(firstPage), version);
+    this.#images.replace(1, this.pool.storeImage(firstPage), version);
     const spilled = (this.#spilledPages ??= new PageSet());
     for (const page of pages) spilled.add(page);
   }
@@ -355,7 +355,7 @@ export class PageStore implements SqlitePages {
     const previous = this.#committed;
     this.#committed = oldest.pin;
     this.unpin(previous);
-    this.#sizes.forget(this.#images.oldestPin);
+    this.#sizes.forgetBefore(this.#images.oldestPin);
     return oldest.batch;
   }
 
@@ -375,7 +375,7 @@ export class PageStore implements SqlitePages {
   }
 
   /** Like `apply`, for a copy of another database's version with a new page 1. The copy shares the cold pages, and gets its own images. */
-  applyCopy({ size, images, stored }: PageMapping, firstPage: Uint8Array): PageBatch {
+  applyFork({ size, images, stored }: PageMapping, firstPage: Uint8Array): PageBatch {
     assert(this.#newest === this.committed, 'a copy cannot follow uncommitted versions');
     const { pool } = this;
     const shrinks = size < this.size;
@@ -385,9 +385,9 @@ export class PageStore implements SqlitePages {
     const version = this.#issueVersion(size);
     this.#images.retireImages(version, page => page !== 1);
     for (const [page, image] of images) {
-      if (page !== 1) this.#images.replace(page, pool.store(pool.slabs.view(image)), version);
+      if (page !== 1) this.#images.replace(page, pool.storeImage(pool.slabs.view(image)), version);
     }
-    this.#images.replace(1, pool.store(firstPage), version);
+    this.#images.replace(1, pool.storeImage(firstPage), version);
     const pages = new Int32Array(size < LOCK_BYTE_PAGE ? size : size - 1);
     for (let i = 0; i < pages.length; i++) pages[i] = i + 1 < LOCK_BYTE_PAGE ? i + 1 : i + 2;
     const batch = { version, size, shrinks, pages, hasSpilled: true };
@@ -479,7 +479,7 @@ class SizeHistory {
   }
 
   /** Forgets size changes older than the oldest readable version. */
-  forget(oldest: number): void {
+  forgetBefore(oldest: number): void {
     const changes = this.#changes;
     let kept = 0;
     while (kept + 1 < changes.length && changes[kept + 1]!.version <= oldest) kept++;

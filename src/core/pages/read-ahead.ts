@@ -10,9 +10,9 @@ import { PAGE_SIZE } from './slabs.ts';
 import { checksumOf, tableOf, type StoredVersion } from './stored-version.ts';
 
 /** This many consecutive cache misses on ascending pages count as a scan. */
-const SCAN_PAGES = 8;
+const MIN_SCAN_PAGES = 8;
 /** The pages of a table alternate with those of its indexes, so a scan may advance by this many pages at once. */
-const MAX_STEP = 4;
+const MAX_SCAN_STRIDE = 4;
 /** A window is as long as the scan so far, up to this many pages. */
 const WINDOW_PAGES = 64;
 
@@ -20,7 +20,7 @@ export class ReadAhead {
   readonly #file: BlockingFile;
   readonly #slotOf: (version: StoredVersion, page: number) => number;
   #lastPage = 0;
-  #streak = 0;
+  #sequentialMisses = 0;
   /** The only version for which the buffer is valid. Slots are reused, and new content can have the same checksum. */
   #version: StoredVersion | undefined = undefined;
   #firstPage = 0;
@@ -37,17 +37,19 @@ export class ReadAhead {
   /** Records a cache miss, and returns whether it is part of a scan. */
   isScanning(page: number): boolean {
     const step = page - this.#lastPage;
-    const isNext = step > 0 && step <= MAX_STEP;
+    const isNext = step > 0 && step <= MAX_SCAN_STRIDE;
     this.#lastPage = page;
     // Interior pages interrupt a scan, so one jump does not end it.
-    this.#streak = isNext ? Math.min(this.#streak + 1, 2 * WINDOW_PAGES) : this.#streak >> 1;
-    return isNext && this.#streak >= SCAN_PAGES;
+    this.#sequentialMisses = isNext
+      ? Math.min(this.#sequentialMisses + 1, 2 * WINDOW_PAGES)
+      : this.#sequentialMisses >> 1;
+    return isNext && this.#sequentialMisses >= MIN_SCAN_PAGES;
   }
 
   /** Starts a new window unless the current window covers the page. Returns true if it did, which may have read the disk. */
   advance(version: StoredVersion, page: number, slot: number): boolean {
     const isOutside = version !== this.#version || page < this.#firstPage || page >= this.#endPage;
-    if (isOutside) this.#open(version, page, slot);
+    if (isOutside) this.#openWindow(version, page, slot);
     return isOutside;
   }
 
@@ -59,8 +61,8 @@ export class ReadAhead {
     return checksumOf(content) === checksum ? content : undefined;
   }
 
-  #open(version: StoredVersion, page: number, slot: number): void {
-    const size = Math.min(this.#streak, WINDOW_PAGES);
+  #openWindow(version: StoredVersion, page: number, slot: number): void {
+    const size = Math.min(this.#sequentialMisses, WINDOW_PAGES);
     this.#version = version;
     this.#firstPage = page;
     this.#endPage = page + 1;

@@ -53,7 +53,7 @@ class Recording {
   constructor(isHasty = false) {
     this.#write(() => {});
     const table = new SharedTable(this.#store, () => {});
-    this.table = table.notice as Table;
+    this.table = table.initialNotice as Table;
     this.first = this.#store.committed;
     this.steps = [];
     atomics.store = (cells: Int32Array, place: number, value: number) => {
@@ -126,7 +126,7 @@ function play(
     if (looks++ === 0) complete = first + steps.slice(0, done).filter(({ kind }) => kind === 'version').length;
   };
   const values = (): number[] => {
-    pages.start();
+    pages.beginRead();
     return ACCOUNTS.map(page => readWord(pages, page));
   };
   const read = (): void => {
@@ -143,7 +143,7 @@ function play(
     };
     try {
       const [one = NaN, other = NaN] = values();
-      if (pages.isIntact() || !checks) isRight = one + other === TOTAL && one >= complete;
+      if (pages.isReadConsistent() || !checks) isRight = one + other === TOTAL && one >= complete;
     } catch (error) {
       if (!/commits invalidated this read/.test(String(error))) throw error;
     } finally {
@@ -202,7 +202,7 @@ test('a reader finds every page as the database grows, shrinks and advances its 
   const notices: TableNotice[] = [];
   // After 20 versions the page versions are too large for the table.
   const table = new SharedTable(store, notice => notices.push(notice), 20);
-  notices.push(table.notice);
+  notices.push(table.initialNotice);
   const pages = new SharedPages(() => notices.shift(), noFile);
   for (let round = 0; round < 300; round++) {
     const set = store.begin();
@@ -212,15 +212,15 @@ test('a reader finds every page as the database grows, shrinks and advances its 
     const mark = store.pin(store.committed);
     table.publishCommit(store.apply(set));
     store.unpin(mark);
-    assert.ok(pages.start());
+    assert.ok(pages.beginRead());
     assert.equal(pages.sizeAt(pages.committed), store.size);
     for (let page = 1; page <= store.size; page++) {
       assert.equal(readWord(pages, page), firstWordOf(store.page(page, store.committed))[0], `page ${page}`);
     }
-    assert.ok(pages.isIntact());
+    assert.ok(pages.isReadConsistent());
   }
   table.close();
-  assert.equal(pages.start(), false);
+  assert.equal(pages.beginRead(), false);
 });
 
 test('a query that outlives its transaction never reads a page that has changed', () => {
@@ -233,14 +233,14 @@ test('a query that outlives its transaction never reads a page that has changed'
   write(1, 1, 2, 3);
   const notices: TableNotice[] = [];
   const table = new SharedTable(store, notice => notices.push(notice));
-  notices.push(table.notice);
+  notices.push(table.initialNotice);
   const pages = new SharedPages(() => notices.shift(), noFile);
   const commit = (...numbers: number[]): void => {
-    assert.ok(pages.hold(table.newest));
+    assert.ok(pages.beginTransaction(table.newest));
     const set = pages.begin();
     for (const page of numbers) set.write(page, pageWith(2));
     pages.publish(set);
-    pages.endAccess();
+    pages.endTransaction();
   };
 
   // The replica has not applied the transaction yet.

@@ -1,12 +1,12 @@
 /**
  * Reads the newest committed version of a database that another thread owns (`shared-table.ts`). Reads are lock-free: they copy
- * pages, and the result is valid only if `isIntact` returns true afterwards.
+ * pages, and the result is valid only if `isReadConsistent` returns true afterwards.
  *
  * A transaction on this thread reads a version that the node holds for it. The transaction has the write lock, so that version
- * stays the newest until it ends. The pages that it writes stay on this thread, and `endAccess` returns them.
+ * stays the newest until it ends. The pages that it writes stay on this thread, and `endTransaction` returns them.
  */
 
-import type { OpenBlocking } from '../../base/lib/blocking-file.ts';
+import type { OpenBlockingFile } from '../../base/lib/blocking-file.ts';
 import { LOCK_BYTE_PAGE, schemaCookie } from './header.ts';
 import { PageCache } from './page-cache.ts';
 import { PageFile } from './page-file.ts';
@@ -23,7 +23,7 @@ import { packPages, type WrittenPages } from './written-pages.ts';
 /** Maximum spins while waiting for the node to finish publishing a version, which takes a few microseconds. */
 const MAX_SPINS = 10_000;
 
-const INVALIDATED = new Error('concurrent commits invalidated this read');
+const INVALIDATED_ERROR = new Error('concurrent commits invalidated this read');
 
 /** Returns the cells of an empty table, for use while no database is attached. */
 const emptyCells = (): Int32Array => new Int32Array(cellIndex(SIZE_PAGE) + 2);
@@ -37,7 +37,7 @@ export class SharedPages implements SqlitePages {
   readonly mayShrink = true;
   readonly limits: PageLimits;
   readonly #pool: PagePool;
-  readonly #openFile: OpenBlocking;
+  readonly #openFile: OpenBlockingFile;
   readonly #takeNotice: () => TableNotice | undefined;
   readonly #fetch: FetchPage;
   #base = NOTHING_STORED;
@@ -62,12 +62,12 @@ export class SharedPages implements SqlitePages {
   /** The schema cookie when the latest transaction began. */
   #lastSchemaCookie = -1;
   /** Whether a transaction of this thread is open. */
-  #isHeld = false;
+  #inTransaction = false;
   /** The pages that SQLite has committed while holding the lock. It can commit repeatedly if user functions write. */
   #committedWrites: WriteSet | undefined = undefined;
   /**
    * The pages that the last transaction changed, kept until the next read or transaction starts. They are needed when a user
-   * function ends the transaction: its query keeps running, and `isIntact` will not be called for that query.
+   * function ends the transaction: its query keeps running, and `isReadConsistent` will not be called for that query.
    */
   #outdatedPages: ReadonlySet<number> | undefined = undefined;
   readonly #pin = { version: 0 };
@@ -84,7 +84,7 @@ export class SharedPages implements SqlitePages {
    */
   constructor(
     take: () => TableNotice | undefined,
-    openFile: OpenBlocking,
+    openFile: OpenBlockingFile,
     spare: Uint8Array[] = [],
     fetch: FetchPage = () => false,
   ) {
@@ -101,7 +101,7 @@ export class SharedPages implements SqlitePages {
       case 'table':
         // A new table means that another writer has committed, which an open transaction could not detect from its page
         // versions.
-        if (this.#isHeld) this.#isInvalidated = true;
+        if (this.#inTransaction) this.#isInvalidated = true;
         this.#cells = notice.cells;
         this.#tableNumber = notice.number;
         this.#attach(notice.places);
@@ -156,7 +156,7 @@ export class SharedPages implements SqlitePages {
   }
 
   /** Begins a read of the newest version. Returns false if there is none. */
-  start(): boolean {
+  beginRead(): boolean {
     if (Atomics.load(this.#cells, NOTICES_CELL) !== this.#noticesTaken) this.#takeNotices();
     const cells = this.#cells;
     this.#versionCount = 0;
@@ -182,7 +182,7 @@ export class SharedPages implements SqlitePages {
    * Returns whether the read saw a consistent version, that is, no page that it copied was replaced meanwhile. If not, both its
    * result and its error must be discarded.
    */
-  isIntact(): boolean {
+  isReadConsistent(): boolean {
     // The copies must be complete before the page versions are checked.
     Atomics.store(this.#barrierWord, 0, 0);
     memoryBarrier(this.#barrierWord);
@@ -198,17 +198,18 @@ export class SharedPages implements SqlitePages {
   // --- Transactions ---------------------------------------------------------------------------------------------
 
   /** Begins a transaction. Returns false if the held version is not the newest version in this thread's table. */
-  hold({ table, version }: HeldVersion): boolean {
-    if (!this.start() || this.#isInvalidated || this.#tableNumber !== table || this.#version !== version) return false;
-    this.#isHeld = true;
+  beginTransaction({ table, version }: HeldVersion): boolean {
+    if (!this.beginRead() || this.#isInvalidated || this.#tableNumber !== table || this.#version !== version)
+      return false;
+    this.#inTransaction = true;
     // Compare the schema cookie here, because for some statements, such as ALTER TABLE, SQLite does not check that its
     // parsed schema is current.
     let cookie: number;
     try {
       cookie = this.#size === 0 ? 0 : this.schemaCookieAt(this.#sqliteVersion);
     } catch (error) {
-      this.#isHeld = false;
-      if (error === INVALIDATED) return false;
+      this.#inTransaction = false;
+      if (error === INVALIDATED_ERROR) return false;
       throw error;
     }
     if (cookie !== this.#lastSchemaCookie) this.isSchemaUncertain = true;
@@ -221,18 +222,18 @@ export class SharedPages implements SqlitePages {
     return !this.#isOpen || this.#isInvalidated;
   }
 
-  /** Whether SQLite has committed pages that `endAccess` has not returned yet. */
+  /** Whether SQLite has committed pages that `endTransaction` has not returned yet. */
   get hasCommitted(): boolean {
     return this.#committedWrites !== undefined;
   }
 
   /** Ends the transaction. Returns the pages that SQLite has committed, or undefined if there are none. */
-  endAccess(): WrittenPages | undefined {
+  endTransaction(): WrittenPages | undefined {
     const written = this.#committedWrites && this.#pack(this.#committedWrites);
     this.#outdatedPages = new Set(this.#committedWrites?.images.keys());
     this.#size = this.sizeAt(this.#sqliteVersion);
     this.#committedWrites = undefined;
-    this.#isHeld = false;
+    this.#inTransaction = false;
     this.#pool.slabs.clear();
     // Invalidate SQLite's page cache, because it is not known yet whether the next version will include these writes.
     if (written !== undefined) this.#sqliteVersion++;
@@ -256,7 +257,7 @@ export class SharedPages implements SqlitePages {
       if (cells !== this.#cells) break;
     }
     this.#isInvalidated = true;
-    throw INVALIDATED;
+    throw INVALIDATED_ERROR;
   }
 
   #invalidateSqliteCaches(): void {
@@ -284,9 +285,9 @@ export class SharedPages implements SqlitePages {
     this.#versionCount = 0;
     this.#isInvalidated ||= this.#outdatedPages.has(page);
     const hasWaited = this.#copy(page, target, at, from, size);
-    if (this.isIntact()) return hasWaited;
+    if (this.isReadConsistent()) return hasWaited;
     this.#isInvalidated = true;
-    throw INVALIDATED;
+    throw INVALIDATED_ERROR;
   }
 
   #copy(page: number, target: Uint8Array, at: number, from: number, size: number): boolean {
@@ -320,7 +321,7 @@ export class SharedPages implements SqlitePages {
     if (lines.read(page, cacheKey(firstVersion, pageVersion), target, at)) return true;
     if (this.#isOpen && this.#fetch(page, answers, seen)) return false;
     this.#isInvalidated = true;
-    throw INVALIDATED;
+    throw INVALIDATED_ERROR;
   }
 
   /** Returns a view of page 1. In a partial mirror, the view is valid only until the next read. */
@@ -331,7 +332,7 @@ export class SharedPages implements SqlitePages {
   }
 
   #imageOf(page: number): number {
-    if (this.#isHeld) return this.#committedWrites?.images.get(page) ?? this.#heldImageOf(page);
+    if (this.#inTransaction) return this.#committedWrites?.images.get(page) ?? this.#heldImageOf(page);
     const cells = this.#cells;
     const place = cellIndex(page);
     const image = Atomics.load(cells, place) - 1;
@@ -342,7 +343,7 @@ export class SharedPages implements SqlitePages {
       Atomics.load(cells, NOTICES_CELL) !== this.#noticesTaken
     ) {
       this.#isInvalidated = true;
-      throw INVALIDATED;
+      throw INVALIDATED_ERROR;
     }
     if (this.#versionCount === this.#pageVersions.length) {
       const more = new Int32Array(2 * this.#versionCount);
@@ -373,13 +374,13 @@ export class SharedPages implements SqlitePages {
     return new WriteSet(this.#pool, this.sizeAt(version));
   }
 
-  /** Keeps the pages for `endAccess`. */
+  /** Keeps the pages for `endTransaction`. */
   publish(set: WriteSet): Pin {
     const { firstPage } = set;
     if (firstPage !== undefined && schemaCookie(firstPage) !== this.schemaCookieAt(this.#sqliteVersion)) {
       this.isSchemaUncertain = true;
     }
-    (this.#committedWrites ??= this.begin()).absorb(set);
+    (this.#committedWrites ??= this.begin()).merge(set);
     return this.pin(++this.#sqliteVersion);
   }
 

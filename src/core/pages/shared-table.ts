@@ -79,7 +79,7 @@ export class SharedTable {
   readonly #post: (notice: TableNotice) => void;
   readonly #maxPageVersion: number;
   #cells: Int32Array = new Int32Array(0);
-  #number = 0;
+  #tableNumber = 0;
   /** The version from which page versions count. */
   #firstVersion = 0;
   /** The number of slabs that all readers know. */
@@ -95,17 +95,17 @@ export class SharedTable {
   }
 
   /** The first notice for a new reader. */
-  get notice(): TableNotice {
-    return { kind: 'table', number: this.#number, cells: this.#cells, places: this.#locations };
+  get initialNotice(): TableNotice {
+    return { kind: 'table', number: this.#tableNumber, cells: this.#cells, places: this.#locations };
   }
 
   /** The newest committed version. */
   get newest(): HeldVersion {
-    return { table: this.#number, version: this.#cells[VERSION_CELL]! };
+    return { table: this.#tableNumber, version: this.#cells[VERSION_CELL]! };
   }
 
   /** Makes readers discard their parsed schema at the next version, whose new schema may reuse the old schema cookie. */
-  forgetSchema(): void {
+  invalidateSchema(): void {
     this.#isOutdated = true;
   }
 
@@ -172,11 +172,11 @@ export class SharedTable {
     for (const [page, image] of this.#store.pagesAt(committed).images) cells[cellIndex(page)] = image + 1;
     this.#slabCount = pool.slabs.slabCount;
     this.#cells = cells;
-    this.#number++;
+    this.#tableNumber++;
     this.#firstVersion = committed;
     this.#isOutdated = false;
     if (old.length === 0) return;
-    this.#post(this.notice);
+    this.#post(this.initialNotice);
     Atomics.add(old, NOTICES_CELL, 1);
     memoryBarrier(old);
   }

@@ -1,6 +1,6 @@
 /** One version of a database as a message for another thread, which reads its pages in place. */
 
-import type { OpenBlocking } from '../../base/lib/blocking-file.ts';
+import type { OpenBlockingFile } from '../../base/lib/blocking-file.ts';
 import { PageFile, type SharedPageFile } from './page-file.ts';
 import { PagePool, type PageMapping } from './page-pool.ts';
 import { PageSlabs } from './slabs.ts';
@@ -31,7 +31,7 @@ export function shareVersion(pool: PagePool, version: number, { size, images, st
 /** Returns the pool for a runner that has received a version. For `spare`, see `PageSlabs`. */
 export function attachPool(
   { memories, file }: SharedVersion,
-  open: OpenBlocking,
+  open: OpenBlockingFile,
   spare: Uint8Array[],
   claim?: SlotClaim,
 ): PagePool {
@@ -39,6 +39,6 @@ export function attachPool(
   pool.slabs.attach(memories);
   if (file === undefined) return pool;
   pool.file = PageFile.attach(open, file, claim);
-  pool.file.isScanner = true;
+  pool.file.avoidsCacheEviction = true;
   return pool;
 }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { PAGE_SIZE, PageSlabs, SLAB_IMAGES } from './slabs.ts';
+import { PAGE_SIZE, PageSlabs, IMAGES_PER_SLAB } from './slabs.ts';
 
 const wordsOf = (slabs: PageSlabs, image: number): Int32Array =>
   new Int32Array(slabs.bytesOf(image).buffer, slabs.offsetOf(image), PAGE_SIZE / 4);
@@ -23,10 +23,10 @@ test('page images in use never overlap after any sequence of allocations and fre
             images.push(image);
           }
         }
-        assert.equal(slabs.used, images.length);
+        assert.equal(slabs.usedImages, images.length);
         assert.equal(new Set(images).size, images.length, 'no image twice');
         for (const image of images) assert.equal(wordsOf(slabs, image).at(-1), image, 'not overwritten');
-        assert.ok(slabs.heldBytes >= images.length * PAGE_SIZE);
+        assert.ok(slabs.allocatedBytes >= images.length * PAGE_SIZE);
       }
     }),
     { numRuns: 60 },
@@ -35,14 +35,14 @@ test('page images in use never overlap after any sequence of allocations and fre
 
 test('freed page images are reused before more memory is allocated', () => {
   const slabs = new PageSlabs();
-  const images = Array.from({ length: 3 * SLAB_IMAGES }, () => slabs.allocate());
-  assert.equal(slabs.heldBytes, images.length * PAGE_SIZE);
+  const images = Array.from({ length: 3 * IMAGES_PER_SLAB }, () => slabs.allocate());
+  assert.equal(slabs.allocatedBytes, images.length * PAGE_SIZE);
   for (let round = 0; round < 10; round++) {
     for (let i = 0; i < images.length; i += 3) slabs.free(images[i]!);
     for (let i = 0; i < images.length; i += 3) images[i] = slabs.allocate();
     assert.equal(new Set(images).size, images.length);
   }
-  assert.equal(slabs.heldBytes, images.length * PAGE_SIZE);
+  assert.equal(slabs.allocatedBytes, images.length * PAGE_SIZE);
 });
 
 test('a page image cannot be freed twice', () => {

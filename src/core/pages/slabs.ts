@@ -11,8 +11,7 @@ import { assert } from '../../base/lib/assert.ts';
 import { PAGE_SIZE } from '../../base/lib/bytes.ts';
 
 export { PAGE_SIZE };
-/** The number of images in a slab. */
-export const SLAB_IMAGES = 8192;
+export const IMAGES_PER_SLAB = 8192;
 /** Other threads number their private slabs from here, above any slab of the node's thread (that would take 256 GiB). */
 const FIRST_PRIVATE_SLAB = 8192;
 
@@ -26,12 +25,12 @@ export class PageSlabs {
   readonly #freeImages: number[] = [];
   /** The number of images that were ever used, for which the system has provided memory. */
   #highWaterMark = 0;
-  readonly #spare: Uint8Array[];
+  readonly #spareBuffers: Uint8Array[];
 
   /** `spare` is given on a thread that reads the node's slabs. It keeps one slab for reuse between transactions. */
   constructor(spare?: Uint8Array[]) {
-    this.#spare = spare ?? [];
-    this.#firstImage = spare === undefined ? 0 : FIRST_PRIVATE_SLAB * SLAB_IMAGES;
+    this.#spareBuffers = spare ?? [];
+    this.#firstImage = spare === undefined ? 0 : FIRST_PRIVATE_SLAB * IMAGES_PER_SLAB;
   }
 
   /** The memory of the slabs, for `attach` on another thread. Slabs are only ever added. */
@@ -48,13 +47,12 @@ export class PageSlabs {
     this.#attachedSlabs = memories.map(memory => new Uint8Array(memory));
   }
 
-  /** The number of images in use. */
-  get used(): number {
+  get usedImages(): number {
     return this.#highWaterMark - this.#freeImages.length;
   }
 
   /** The bytes that the operating system has committed, including free images. */
-  get heldBytes(): number {
+  get allocatedBytes(): number {
     return this.#highWaterMark * PAGE_SIZE;
   }
 
@@ -62,20 +60,22 @@ export class PageSlabs {
   allocate(): number {
     const freed = this.#freeImages.pop();
     if (freed !== undefined) return freed;
-    if (this.#highWaterMark === this.#localSlabs.length * SLAB_IMAGES) {
-      this.#localSlabs.push(this.#spare.pop() ?? new Uint8Array(new SharedArrayBuffer(SLAB_IMAGES * PAGE_SIZE)));
+    if (this.#highWaterMark === this.#localSlabs.length * IMAGES_PER_SLAB) {
+      this.#localSlabs.push(
+        this.#spareBuffers.pop() ?? new Uint8Array(new SharedArrayBuffer(IMAGES_PER_SLAB * PAGE_SIZE)),
+      );
     }
     return this.#firstImage + this.#highWaterMark++;
   }
 
   free(image: number): void {
-    assert(image >= this.#firstImage && this.used > 0, 'an image was freed twice, or by another thread');
+    assert(image >= this.#firstImage && this.usedImages > 0, 'an image was freed twice, or by another thread');
     this.#freeImages.push(image);
   }
 
   /** Frees all images of this thread. */
   clear(): void {
-    if (this.#localSlabs.length > 0) this.#spare[0] = this.#localSlabs[0]!;
+    if (this.#localSlabs.length > 0) this.#spareBuffers[0] = this.#localSlabs[0]!;
     this.#localSlabs.length = 0;
     this.#freeImages.length = 0;
     this.#highWaterMark = 0;
@@ -85,13 +85,13 @@ export class PageSlabs {
   bytesOf(image: number): Uint8Array {
     const own = image - this.#firstImage;
     return own >= 0
-      ? this.#localSlabs[Math.floor(own / SLAB_IMAGES)]!
-      : this.#attachedSlabs[Math.floor(image / SLAB_IMAGES)]!;
+      ? this.#localSlabs[Math.floor(own / IMAGES_PER_SLAB)]!
+      : this.#attachedSlabs[Math.floor(image / IMAGES_PER_SLAB)]!;
   }
 
   /** Returns the offset of an image in its slab, in bytes. */
   offsetOf(image: number): number {
-    return (image % SLAB_IMAGES) * PAGE_SIZE;
+    return (image % IMAGES_PER_SLAB) * PAGE_SIZE;
   }
 
   view(image: number): Uint8Array {

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Slots } from './slots.ts';
+import { SlotAllocator } from './slots.ts';
 
 test('a sweep keeps the slots that a runner allocates under an open claim, and frees the garbage of the main thread', () => {
-  const slots = new Slots(1);
-  const runner = new Slots(slots.openClaim());
+  const slots = new SlotAllocator(1);
+  const runner = new SlotAllocator(slots.openClaim());
   const [claimed, reserved] = [runner.openReservation(), slots.openReservation()];
   const [kept, garbage] = [new Set<number>(), [] as number[]];
   for (let i = 0; i < 1000; i++) {

@@ -42,7 +42,7 @@ export type Reservation = Map<number, number>;
 
 const sharedWords = (count: number): Int32Array => new Int32Array(new SharedArrayBuffer(4 * count));
 
-export class Slots {
+export class SlotAllocator {
   #free: FreeList;
   readonly #end: Int32Array;
   /** The current batch, on a thread that has a claim. The slots from `next` to `end` are still unused. */

@@ -24,9 +24,9 @@ export const cacheKey = (firstVersion: number, pageVersion: number): number => (
 export class SparseTable {
   readonly #post: (notice: TableNotice) => void;
   readonly #cache: PageCache;
-  readonly #answers = new Int32Array(new SharedArrayBuffer(4));
+  readonly #fetchSignal = new Int32Array(new SharedArrayBuffer(4));
   #cells: Int32Array = new Int32Array(0);
-  #number: number;
+  #tableNumber: number;
   #firstVersion = 0;
   #version = 0;
 
@@ -34,18 +34,18 @@ export class SparseTable {
   constructor(post: (notice: TableNotice) => void, cacheBytes: number, lastNumber: number) {
     this.#post = post;
     this.#cache = new PageCache(allocateCache(cacheBytes));
-    this.#number = lastNumber;
+    this.#tableNumber = lastNumber;
   }
 
   /** The first notice for a new reader. */
-  get notice(): TableNotice {
-    const remote = { cache: this.#cache.memory, firstVersion: this.#firstVersion, answers: this.#answers };
+  get initialNotice(): TableNotice {
+    const remote = { cache: this.#cache.memory, firstVersion: this.#firstVersion, answers: this.#fetchSignal };
     const places = { memories: [], base: NOTHING_STORED, file: undefined, remote };
-    return { kind: 'table', number: this.#number, cells: this.#cells, places };
+    return { kind: 'table', number: this.#tableNumber, cells: this.#cells, places };
   }
 
   get newest(): HeldVersion {
-    return { table: this.#number, version: this.#cells[VERSION_CELL]! };
+    return { table: this.#tableNumber, version: this.#cells[VERSION_CELL]! };
   }
 
   /** Publishes the next version in the table, if anything has changed. The first call must pass 'all'. */
@@ -73,8 +73,8 @@ export class SparseTable {
 
   /** Wakes the reader that is waiting for a page. */
   wakeReader(): void {
-    Atomics.add(this.#answers, 0, 1);
-    Atomics.notify(this.#answers, 0);
+    Atomics.add(this.#fetchSignal, 0, 1);
+    Atomics.notify(this.#fetchSignal, 0);
   }
 
   /** Ends all reads. */
@@ -89,9 +89,9 @@ export class SparseTable {
     const old = this.#cells;
     this.#cells = new Int32Array(new SharedArrayBuffer(4 * cellIndex(2 * size + 1)));
     this.#cells[cellIndex(SIZE_PAGE)] = size;
-    this.#number++;
+    this.#tableNumber++;
     this.#firstVersion = this.#version;
-    this.#post(this.notice);
+    this.#post(this.initialNotice);
     if (old.length > 0) Atomics.add(old, NOTICES_CELL, 1);
   }
 }

@@ -7,8 +7,7 @@
 import { crc32 } from '../../base/lib/crc32.ts';
 import { PAGE_SIZE } from './slabs.ts';
 
-/** The number of pages that one table describes. */
-export const TABLE_PAGES: number = PAGE_SIZE / 8;
+export const PAGES_PER_TABLE: number = PAGE_SIZE / 8;
 
 /** One version of a database in the page file. It is immutable, and small enough for a message: 4 kB per GiB. */
 export interface StoredVersion {
@@ -26,10 +25,10 @@ export interface StoredDatabase {
 }
 
 /** Returns the number of the table that describes a page. */
-export const tableOf = (page: number): number => Math.floor((page - 1) / TABLE_PAGES);
+export const tableOf = (page: number): number => Math.floor((page - 1) / PAGES_PER_TABLE);
 
 /** Returns the index of a page's slot number in its table. The checksum follows it. */
-export const entryOf = (page: number): number => 2 * ((page - 1) % TABLE_PAGES);
+export const entryOf = (page: number): number => 2 * ((page - 1) % PAGES_PER_TABLE);
 
 export const checksumOf = (slot: Uint8Array): number => crc32(slot) | 0;
 

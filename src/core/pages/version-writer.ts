@@ -10,10 +10,17 @@ import type { PageFile } from './page-file.ts';
 import { PageSet } from './page-set.ts';
 import { PAGE_SIZE } from './slabs.ts';
 import type { Reservation } from './slots.ts';
-import { DamagedSlot, entryOf, NOTHING_STORED, TABLE_PAGES, tableOf, type StoredVersion } from './stored-version.ts';
+import {
+  DamagedSlot,
+  entryOf,
+  NOTHING_STORED,
+  PAGES_PER_TABLE,
+  tableOf,
+  type StoredVersion,
+} from './stored-version.ts';
 
 /** Changed tables are written out when there are more than this many (16 MiB, for 8 GiB of pages). */
-const MAX_TABLES = 4096;
+const MAX_CHANGED_TABLES = 4096;
 
 export class VersionWriter {
   readonly #file: PageFile;
@@ -47,9 +54,9 @@ export class VersionWriter {
 
   /** Sets the size in pages. New pages are zeros. */
   resize(size: number): void {
-    const tables = Math.ceil(size / TABLE_PAGES);
+    const tables = Math.ceil(size / PAGES_PER_TABLE);
     if (size < this.#size) {
-      if (size % TABLE_PAGES !== 0) this.#changeTable(tables - 1).fill(0, entryOf(size + 1));
+      if (size % PAGES_PER_TABLE !== 0) this.#changeTable(tables - 1).fill(0, entryOf(size + 1));
       for (const number of this.#changedTables.keys()) if (number >= tables) this.#changedTables.delete(number);
       this.#exclusivePages.deleteAbove(size);
       this.#root.length = 2 * tables;
@@ -60,7 +67,7 @@ export class VersionWriter {
 
   /** Writes pages, which must be distinct and within the size. Ascending order keeps scans sequential on disk. */
   write(pages: Int32Array, content: (page: number) => Uint8Array, fillsCache = false): void {
-    if (this.#changedTables.size > MAX_TABLES) this.#writeTables();
+    if (this.#changedTables.size > MAX_CHANGED_TABLES) this.#writeTables();
     const tables = Array.from(pages, page => this.#changeTable(tableOf(page)));
     const slots = pages.map((page, i) => {
       const previous = tables[i]![entryOf(page)]!;
@@ -127,7 +134,7 @@ export class VersionWriter {
     } catch (error) {
       const isLost = this.#file.lostTables.get(slot) === checksum && this.#base.root[2 * number] === slot;
       if (!(error instanceof DamagedSlot && isLost)) throw error;
-      const pages = this.#base.size - number * TABLE_PAGES;
+      const pages = this.#base.size - number * PAGES_PER_TABLE;
       return table.map((_, i) => (i >= 2 * pages ? 0 : i % 2 === 0 ? slot : ~checksum));
     }
   }

@@ -35,13 +35,13 @@ test('a write set behaves like a plain map under writes, truncations and drops',
         }
         assert.deepEqual(new Map(set.images), written);
         assert.deepEqual(
-          [set.size, set.baseLimit, set.pageCount, slabs.used],
+          [set.size, set.lastBasePage, set.pageCount, slabs.usedImages],
           [size, baseLimit, written.size, written.size],
         );
         for (let other = 1; other <= 25; other++) assert.equal(set.has(other), written.has(other));
       }
       set.discard();
-      assert.deepEqual([set.pageCount, slabs.used], [0, 0]);
+      assert.deepEqual([set.pageCount, slabs.usedImages], [0, 0]);
     }),
   );
 });

@@ -36,12 +36,11 @@ export class WriteSet {
   /** The size of the database in this transaction so far, in pages. */
   size: number;
   /** The last page that still has its content from before the transaction. Later ones are zeros unless written. */
-  baseLimit: number;
+  lastBasePage: number;
   #writer: VersionWriter | undefined = undefined;
   /** The written pages that are only in the page file. */
   #spilledPages: PageSet | undefined = undefined;
-  /** The smallest size since the last spill. */
-  #writerLimit = Infinity;
+  #minSizeSinceSpill = Infinity;
   #spillThreshold: number;
   /** Why the last attempt to spill has failed. */
   spillFailure: Error | undefined = undefined;
@@ -52,7 +51,7 @@ export class WriteSet {
     this.#base = base;
     this.#spillThreshold = pool.limits.spillPages;
     this.size = baseSize;
-    this.baseLimit = baseSize;
+    this.lastBasePage = baseSize;
   }
 
   get pageCount(): number {
@@ -96,7 +95,7 @@ export class WriteSet {
     const image = this.images.get(page);
     if (image !== undefined) return this.#pool.overwrite(image, source, at);
     if (this.images.size >= this.#spillThreshold) this.#trySpill();
-    this.images.set(page, this.#pool.store(source, at));
+    this.images.set(page, this.#pool.storeImage(source, at));
     this.#spilledPages?.delete(page);
     if (page > this.size) this.size = page;
   }
@@ -115,15 +114,15 @@ export class WriteSet {
   /** Adds zero pages, because SQLite does not write pages that it allocates and frees within one transaction. */
   fillGaps(): void {
     const { images } = this;
-    for (let page = this.baseLimit + 1; page <= this.size; page++) {
-      if (!images.has(page)) images.set(page, this.#pool.store(ZEROS));
+    for (let page = this.lastBasePage + 1; page <= this.size; page++) {
+      if (!images.has(page)) images.set(page, this.#pool.storeImage(ZEROS));
     }
   }
 
   /** Merges the pages of the next transaction into this set. Neither set may have spilled. */
-  absorb(next: WriteSet): void {
+  merge(next: WriteSet): void {
     next.fillGaps();
-    this.truncate(Math.max(1, next.baseLimit));
+    this.truncate(Math.max(1, next.lastBasePage));
     for (const [page, image] of next.images) {
       this.#drop(page);
       this.images.set(page, image);
@@ -151,8 +150,8 @@ export class WriteSet {
       this.#spilledPages?.deleteAbove(size);
     }
     this.size = size;
-    this.baseLimit = Math.min(this.baseLimit, size);
-    this.#writerLimit = Math.min(this.#writerLimit, size);
+    this.lastBasePage = Math.min(this.lastBasePage, size);
+    this.#minSizeSinceSpill = Math.min(this.#minSizeSinceSpill, size);
   }
 
   discard(): void {
@@ -180,7 +179,7 @@ export class WriteSet {
     if (this.images.has(1)) writer.write(Int32Array.of(1), () => firstPage);
     else writer.read(1, firstPage, 0);
     const changed = new PageSet();
-    for (let page = 1; page <= this.size; page++) if (page > this.baseLimit || this.has(page)) changed.add(page);
+    for (let page = 1; page <= this.size; page++) if (page > this.lastBasePage || this.has(page)) changed.add(page);
     return { stored: writer.finish(), firstPage, pages: changed.toArray() };
   }
 
@@ -222,9 +221,9 @@ export class WriteSet {
 
   /** Applies the truncations since the last spill. */
   #resize(writer: VersionWriter): void {
-    writer.resize(Math.min(this.#writerLimit, this.size));
+    writer.resize(Math.min(this.#minSizeSinceSpill, this.size));
     writer.resize(this.size);
-    this.#writerLimit = Infinity;
+    this.#minSizeSinceSpill = Infinity;
   }
 
   /** Creates the writer and copies the base version's in-memory pages into it, because they may be evicted or replaced at any time. */
@@ -232,8 +231,8 @@ export class WriteSet {
     const { images, stored } = this.#base();
     const writer = new VersionWriter(this.#pool.file!, stored);
     try {
-      writer.resize(this.baseLimit);
-      const pages = sortedPages(images.keys()).filter(page => page <= this.baseLimit);
+      writer.resize(this.lastBasePage);
+      const pages = sortedPages(images.keys()).filter(page => page <= this.lastBasePage);
       writer.write(pages, page => this.#pool.slabs.view(images.get(page)!), true);
       return writer;
     } catch (error) {

@@ -12,8 +12,8 @@ export interface WrittenPages {
   readonly pages: Uint8Array;
 }
 
-const NUMBER_SIZE = 8;
-const RECORD_SIZE = NUMBER_SIZE + PAGE_SIZE;
+const PAGE_NUMBER_SIZE = 8;
+const RECORD_SIZE = PAGE_NUMBER_SIZE + PAGE_SIZE;
 
 /** Encodes `WrittenPages.pages`. */
 export function packPages(numbers: readonly number[], content: (page: number) => Uint8Array): Uint8Array {
@@ -21,15 +21,15 @@ export function packPages(numbers: readonly number[], content: (page: number) =>
   const view = new DataView(bytes.buffer);
   for (const [i, page] of numbers.entries()) {
     view.setUint32(i * RECORD_SIZE, page, true);
-    bytes.set(content(page), i * RECORD_SIZE + NUMBER_SIZE);
+    bytes.set(content(page), i * RECORD_SIZE + PAGE_NUMBER_SIZE);
   }
   return bytes;
 }
 
 /** Decodes the result of `packPages`. The contents are views. */
-export function* packedPages(bytes: Uint8Array): Generator<[page: number, content: Uint8Array]> {
+export function* iteratePackedPages(bytes: Uint8Array): Generator<[page: number, content: Uint8Array]> {
   for (let start = 0; start < bytes.length; start += RECORD_SIZE) {
-    yield [uint32At(bytes, start), bytes.subarray(start + NUMBER_SIZE, start + RECORD_SIZE)];
+    yield [uint32At(bytes, start), bytes.subarray(start + PAGE_NUMBER_SIZE, start + RECORD_SIZE)];
   }
 }
 
@@ -37,6 +37,6 @@ export function* packedPages(bytes: Uint8Array): Generator<[page: number, conten
 export function unpackPages(bytes: Uint8Array, set: WriteSet): void {
   for (let start = 0; start < bytes.length; start += RECORD_SIZE) {
     const page = uint32At(bytes, start);
-    if (page !== LOCK_BYTE_PAGE) set.write(page, bytes, start + NUMBER_SIZE);
+    if (page !== LOCK_BYTE_PAGE) set.write(page, bytes, start + PAGE_NUMBER_SIZE);
   }
 }

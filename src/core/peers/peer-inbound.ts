@@ -9,7 +9,6 @@ import { DecodeError } from '../../base/lib/bytes.ts';
 import type { InstallSnapshot, RaftMessage, RaftPeer, PeerSender } from '../raft/index.ts';
 import { PeerParser, type PeerEvent } from './protocol/index.ts';
 
-/** Receives the data of one snapshot. */
 export interface SnapshotReceiver {
   /** Takes the next bytes. The caller can reuse them when it resolves. Never rejects. */
   push(bytes: Uint8Array): Promise<void>;

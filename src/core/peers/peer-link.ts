@@ -10,7 +10,7 @@
  */
 
 import type { Clock, Connection, Net } from '../../base/host/types.ts';
-import { delayOf } from '../../base/lib/backoff.ts';
+import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { Writer } from '../../base/lib/bytes.ts';
 import type { InstallSnapshot, RaftMessage, RaftPeer } from '../raft/index.ts';
 import { encodeRequest, protocolVersion } from '../../protocol/wire/index.ts';
@@ -67,10 +67,9 @@ export class PeerLink {
   #unackedBytes = 0;
   #silenceFactor = 1;
   #queue: LinkMessage[] = [];
-  /** When the newest message was queued. */
   #lastQueuedMs = 0;
   #failures = 0;
-  #notBeforeMs = 0;
+  #nextConnectMs = 0;
   #closed = false;
 
   constructor(peer: RaftPeer, options: PeerLinkOptions, onUnreachable: () => void) {
@@ -162,7 +161,7 @@ export class PeerLink {
 
   #connect(): void {
     const { net, clock, self, cluster, connectTimeoutMs, silenceMs } = this.#options;
-    if (clock.monotonicMs() < this.#notBeforeMs) {
+    if (clock.monotonicMs() < this.#nextConnectMs) {
       this.#queue = [];
       return;
     }
@@ -210,7 +209,7 @@ export class PeerLink {
 
   #onConnectionLost(): void {
     this.#queue = [];
-    this.#notBeforeMs = Math.max(this.#dialledMs, this.#connectedMs) + delayOf(BACKOFF, this.#failures++);
+    this.#nextConnectMs = Math.max(this.#dialledMs, this.#connectedMs) + backoffDelayMs(BACKOFF, this.#failures++);
     if (!this.#closed) this.#onUnreachable();
   }
 }

@@ -52,7 +52,7 @@ export class Peers {
   readonly #inbound = new Set<PeerInbound>();
   #bufferedBytes = 0;
   #isClosed = false;
-  #deltasFromMs = -Infinity;
+  #deltasPausedUntilMs = -Infinity;
   #deltaSavedBytes = 0;
   #deltaMismatches = 0;
 
@@ -70,7 +70,7 @@ export class Peers {
   /** Sets the feature bit in a response that allows its receiver to send page deltas (design rules, "Page deltas"). */
   #withDeltaSupport(message: Exclude<RaftMessage, InstallSnapshot>): Exclude<RaftMessage, InstallSnapshot> {
     if (!isResult(message) || message.features === undefined) return message;
-    if (this.#options.clock.monotonicMs() < this.#deltasFromMs) return message;
+    if (this.#options.clock.monotonicMs() < this.#deltasPausedUntilMs) return message;
     return { ...message, features: withDeltas(message.features) };
   }
 
@@ -179,7 +179,7 @@ export class Peers {
     }
     // The leader reconnects with empty bases, and resends the entries that were not acknowledged.
     this.#deltaMismatches++;
-    this.#deltasFromMs = clock.monotonicMs() + DELTA_PAUSE_MS;
+    this.#deltasPausedUntilMs = clock.monotonicMs() + DELTA_PAUSE_MS;
     logger.warn(fields, 'a page delta failed verification: this node requests full pages for 10 minutes');
   }
 }

@@ -10,7 +10,7 @@ export interface Capabilities {
   /** Whether all members can apply fork commands, with the same assumption as `acceptsParts`. */
   readonly acceptsForks: boolean;
   /** Whether all members that have replied can keep their databases on disk. */
-  readonly hasPagedMembers: boolean;
+  readonly membersHavePageFiles: boolean;
 }
 
 /** The capabilities of a node that does not lead. */
@@ -18,7 +18,7 @@ export const NO_CAPABILITIES: Capabilities = {
   hasOldMembers: false,
   acceptsParts: false,
   acceptsForks: false,
-  hasPagedMembers: false,
+  membersHavePageFiles: false,
 };
 
 export function capabilitiesOf(members: readonly PeerProgress[]): Capabilities {
@@ -26,6 +26,6 @@ export function capabilitiesOf(members: readonly PeerProgress[]): Capabilities {
     hasOldMembers: members.some(({ isLegacyVersion }) => isLegacyVersion !== false),
     acceptsParts: members.every(({ acceptsParts }) => acceptsParts !== false),
     acceptsForks: members.every(({ acceptsForks }) => acceptsForks !== false),
-    hasPagedMembers: members.every(({ hasPageFile }) => hasPageFile !== false),
+    membersHavePageFiles: members.every(({ hasPageFile }) => hasPageFile !== false),
   };
 }

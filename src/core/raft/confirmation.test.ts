@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { READ_PATIENCE_MS } from './confirmation.ts';
+import { PROBE_ALL_AFTER_MS } from './confirmation.ts';
 import { sent, Single } from './raft.test.helpers.ts';
 import type { RaftOutput } from './types.ts';
 
@@ -89,10 +89,10 @@ test('the leader probes another voter if one does not respond in time', () => {
   leader.answer(two, 1);
   leader.answer(three, 1);
   assert.deepEqual(asked(leader.read()), [2]);
-  assert.deepEqual(leader.hurry(READ_PATIENCE_MS - 1), []);
+  assert.deepEqual(leader.hurry(PROBE_ALL_AFTER_MS - 1), []);
   const all = leader.hurry(1);
   assert.deepEqual(asked(all), [2, 3]);
-  assert.deepEqual(leader.hurry(READ_PATIENCE_MS), [], 'all are asked already');
+  assert.deepEqual(leader.hurry(PROBE_ALL_AFTER_MS), [], 'all are asked already');
   assert.deepEqual(leader.answer(all[1]!, 1), [2]);
   assert.deepEqual(asked(leader.read()), [3]);
 });

@@ -4,27 +4,27 @@
  *
  * A round normally probes only enough voters for a majority, choosing the fastest responders. Two kinds of rounds probe all
  * voters to measure their speed again: the first round after each heartbeat, and the round that follows a round left unanswered
- * for `READ_PATIENCE_MS`.
+ * for `PROBE_ALL_AFTER_MS`.
  */
 
 import type { RaftServer } from './configuration.ts';
-import type { Core } from './core.ts';
+import type { RaftState } from './core.ts';
 import { PeerProgress } from './progress.ts';
 import { majorityOf } from './quorum.ts';
-import { Reads } from './reads.ts';
+import { ReadRounds } from './reads.ts';
 import type { Index, RequestId, ServerId } from './types.ts';
 
 /**
  * If a probe round is unanswered for this long, the leader probes all voters. The host checks the clock at the same interval, so
  * an unresponsive voter causes a single read delay of at most twice this time.
  */
-export const READ_PATIENCE_MS = 10;
+export const PROBE_ALL_AFTER_MS = 10;
 
 /**
  * A probed voter is replaced only by a voter that responds this many times faster. Alternating between equally fast voters makes
  * both slower, because their caches go cold.
  */
-const SWITCH_FACTOR = 2;
+const VOTER_SWITCH_FACTOR = 2;
 
 function isStillFastest(chosen: readonly PeerProgress[], voters: readonly PeerProgress[], needed: number): boolean {
   let count = 0;
@@ -38,14 +38,14 @@ function isStillFastest(chosen: readonly PeerProgress[], voters: readonly PeerPr
       quickestOtherMs = Math.min(quickestOtherMs, voter.responseMs);
     }
   }
-  return count === needed && chosen.length === needed && slowestChosenMs < SWITCH_FACTOR * quickestOtherMs;
+  return count === needed && chosen.length === needed && slowestChosenMs < VOTER_SWITCH_FACTOR * quickestOtherMs;
 }
 
-export class Confirmation {
-  readonly #core: Core;
+export class LeadershipConfirmation {
+  readonly #core: RaftState;
   readonly #progress: ReadonlyMap<ServerId, PeerProgress>;
   readonly #leader: { readonly firstIndex: Index };
-  readonly #reads: Reads;
+  readonly #reads: ReadRounds;
   /** The number of the newest round that probed all voters. */
   #lastFullRound = 0;
   /** Whether the next round must probe all voters. */
@@ -53,11 +53,11 @@ export class Confirmation {
   /** The fastest voters. A round probes only these unless it must probe all voters. */
   #fastestVoters: readonly PeerProgress[] = [];
 
-  constructor(core: Core, progress: ReadonlyMap<ServerId, PeerProgress>, leader: { readonly firstIndex: Index }) {
+  constructor(core: RaftState, progress: ReadonlyMap<ServerId, PeerProgress>, leader: { readonly firstIndex: Index }) {
     this.#core = core;
     this.#progress = progress;
     this.#leader = leader;
-    this.#reads = new Reads(core.term, core.settings.leases);
+    this.#reads = new ReadRounds(core.term, core.settings.leases);
   }
 
   read(request: RequestId): void {
@@ -101,14 +101,14 @@ export class Confirmation {
     if (number !== undefined) this.#probe(number);
   }
 
-  /** Probes all voters if the oldest round has been unanswered for `READ_PATIENCE_MS`. */
+  /** Probes all voters if the oldest round has been unanswered for `PROBE_ALL_AFTER_MS`. */
   probeAllIfOverdue(): void {
     const { nowMs } = this.#core;
     const { oldestRound } = this.#reads;
     if (
       oldestRound === undefined ||
       oldestRound.number <= this.#lastFullRound ||
-      nowMs - oldestRound.sentMs < READ_PATIENCE_MS
+      nowMs - oldestRound.sentMs < PROBE_ALL_AFTER_MS
     )
       return;
     // Reset the response times, so that later rounds probe the voters that respond first.
@@ -126,11 +126,11 @@ export class Confirmation {
     if (progress.electionTimeoutMs === Math.round(this.#core.settings.electionTimeoutMs)) {
       progress.leaseFromMs = Math.max(progress.leaseFromMs, sentMs);
     }
-    this.complete();
+    this.completeConfirmedReads();
   }
 
   /** Answers the reads that are confirmed. Must be called after each commit. */
-  complete(): void {
+  completeConfirmedReads(): void {
     const core = this.#core;
     // Before the barrier is committed, this node does not know which entries earlier leaders have committed.
     if (this.#reads.oldestRound === undefined || core.commitIndex < this.#leader.firstIndex) return;
@@ -157,7 +157,7 @@ export class Confirmation {
   #probe(number: number): void {
     const core = this.#core;
     for (const { peer } of this.#votersToProbe(number)) core.send(peer, { kind: 'readProbe', term: core.term, number });
-    this.complete();
+    this.completeConfirmedReads();
   }
 
   /** Returns the voters to probe in the round with this number. */

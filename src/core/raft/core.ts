@@ -37,14 +37,14 @@ import { Witness } from './witness.ts';
 /** Maximum number of outputs held until the term is durable. Further messages are dropped, which Raft tolerates. */
 const MAX_HELD_OUTPUTS = 10_000;
 
-export class Core {
+export class RaftState {
   readonly settings: RaftSettings;
   readonly log: RaftLog;
   readonly configurations: Configurations;
   readonly witness: Witness;
   /** The feature word that this node sends in its results. */
   features: bigint;
-  #wantsCommits = false;
+  #wantsCommitAnnouncements = false;
   #isDamaged = false;
   nowMs = 0;
   role: RaftRole = 'follower';
@@ -57,7 +57,7 @@ export class Core {
    * version gets a snapshot instead of entries up to here (design rules, "Shrinking databases"). Starts at the loaded
    * snapshot's index, because any entry before it may have made a database smaller.
    */
-  shrunkIndex: Index;
+  lastShrinkIndex: Index;
   /** Whether a log write has failed. Nothing is appended until writing works again. */
   storeFailed = false;
   /** The latest demotion of a voter that lost entries. Cleared once this node has tried to promote that member again. */
@@ -69,7 +69,7 @@ export class Core {
   #term: Term;
   #votedFor: ServerId | undefined;
   #isTermDirty = false;
-  #termWrites = 0;
+  #pendingTermWrites = 0;
   readonly #truncations = new Queue<Index>();
   #outputs: RaftOutput[] = [];
   readonly #heldOutputs = new Queue<RaftOutput>();
@@ -82,7 +82,7 @@ export class Core {
     this.#term = state.term;
     this.#votedFor = state.votedFor;
     this.commitIndex = state.snapshotIndex;
-    this.shrunkIndex = state.snapshotIndex;
+    this.lastShrinkIndex = state.snapshotIndex;
     this.storedIndex = state.log.lastIndex;
     const { id } = this.settings;
     this.configurations = new Configurations(id, state.committedConfiguration, state.committedConfigurationIndex);
@@ -101,8 +101,8 @@ export class Core {
   }
 
   /** Sets whether this node's responses ask the leader to announce each commit immediately. */
-  wantCommits(isWanted: boolean): void {
-    this.#wantsCommits = isWanted;
+  requestCommitAnnouncements(isWanted: boolean): void {
+    this.#wantsCommitAnnouncements = isWanted;
     this.features = this.#encodeFeatures();
   }
 
@@ -118,7 +118,7 @@ export class Core {
 
   #encodeFeatures(): bigint {
     const { leases, electionTimeoutMs } = this.settings;
-    return encodeFeatures(leases ? electionTimeoutMs : 0, this.#wantsCommits, this.#isDamaged);
+    return encodeFeatures(leases ? electionTimeoutMs : 0, this.#wantsCommitAnnouncements, this.#isDamaged);
   }
 
   get id(): ServerId {
@@ -158,16 +158,16 @@ export class Core {
     this.#verifiedMembers.set(id, address);
   }
 
-  begin(nowMs: number): void {
+  beginStep(nowMs: number): void {
     this.nowMs = nowMs;
     this.#outputs = [];
   }
 
   /** Returns the outputs of this step. */
-  end(): RaftOutput[] {
+  endStep(): RaftOutput[] {
     if (this.#isTermDirty) {
       this.#isTermDirty = false;
-      this.#termWrites++;
+      this.#pendingTermWrites++;
       this.#outputs.push({ kind: 'storeTerm', term: this.#term, votedFor: this.#votedFor });
     }
     return this.#outputs;
@@ -179,7 +179,7 @@ export class Core {
 
   /** Emits an output that must not be sent before the term is durable. */
   #emitWhenTermIsDurable(output: RaftOutput): void {
-    if (!this.#isTermDirty && this.#termWrites === 0) {
+    if (!this.#isTermDirty && this.#pendingTermWrites === 0) {
       this.#outputs.push(output);
     } else if (output.kind !== 'send' || this.#heldOutputs.length < MAX_HELD_OUTPUTS) {
       this.#heldOutputs.push(output);
@@ -190,7 +190,7 @@ export class Core {
     this.#emitWhenTermIsDurable({ kind: 'send', to, message });
   }
 
-  finish(request: RequestId, error: RaftErrorCode | undefined): void {
+  finishRequest(request: RequestId, error: RaftErrorCode | undefined): void {
     this.emit({ kind: 'finished', request, error });
   }
 
@@ -207,9 +207,9 @@ export class Core {
 
   /** Handles a completed write of term and vote. If no newer write is pending, releases the held outputs and returns true. */
   termStored(): boolean {
-    assert(this.#termWrites > 0, 'termStored answers a storeTerm');
-    this.#termWrites--;
-    if (this.#termWrites > 0 || this.#isTermDirty) return false;
+    assert(this.#pendingTermWrites > 0, 'termStored answers a storeTerm');
+    this.#pendingTermWrites--;
+    if (this.#pendingTermWrites > 0 || this.#isTermDirty) return false;
     for (const output of this.#heldOutputs.drain()) this.#outputs.push(output);
     return true;
   }
@@ -242,7 +242,7 @@ export class Core {
 
   #endTransfer(error: RaftErrorCode | undefined): void {
     if (this.#transfer === undefined) return;
-    this.finish(this.#transfer.request, error);
+    this.finishRequest(this.#transfer.request, error);
     this.#transfer = undefined;
   }
 
@@ -285,7 +285,7 @@ export class Core {
 
   #dropFrom(firstIndex: Index): void {
     this.log.truncate(firstIndex);
-    this.shrunkIndex = Math.min(this.shrunkIndex, firstIndex - 1);
+    this.lastShrinkIndex = Math.min(this.lastShrinkIndex, firstIndex - 1);
     this.storedIndex = Math.min(this.storedIndex, firstIndex - 1);
     if (this.configurations.truncate(firstIndex)) this.#configurationChanged();
   }

@@ -12,10 +12,10 @@
  */
 
 import { SeededRandom } from '../../base/lib/random.ts';
-import type { Core } from './core.ts';
+import type { RaftState } from './core.ts';
 import type { RequestVote, RequestVoteResult, TimeoutNow } from './messages.ts';
 import { majorityOf } from './quorum.ts';
-import type { Transitions } from './roles.ts';
+import type { RoleTransitions } from './roles.ts';
 import type { RaftPeer, ServerId, Term } from './types.ts';
 
 /** After a node has granted a vote, it ignores `campaign` for this long, so that the other candidate can win. */
@@ -35,16 +35,16 @@ interface LastLeader {
 }
 
 export class Election {
-  readonly #core: Core;
-  readonly #transitions: Transitions;
+  readonly #core: RaftState;
+  readonly #transitions: RoleTransitions;
   readonly #random: SeededRandom;
   #phase: 'preVote' | 'vote' | 'takeover' = 'preVote';
   readonly #votesReceived = new Set<ServerId>();
   #timeoutMs = 0;
   #lastContactMs = 0;
-  /** Whether `forgiveLateTick` has already extended the timeout since the last contact with the leader. */
-  #hasForgivenLateTick = false;
-  #refuseUntilMs = -Infinity;
+  /** Whether `compensateLateTick` has already extended the timeout since the last contact with the leader. */
+  #hasCompensatedLateTick = false;
+  #rejectVotesUntilMs = -Infinity;
   /** When this node last granted a vote or a pre-vote. */
   #lastGrantMs = -Infinity;
   #lastLeader: LastLeader | undefined = undefined;
@@ -53,7 +53,7 @@ export class Election {
   /** Whether a received snapshot is currently replacing the log. */
   isInstalling = false;
 
-  constructor(core: Core, transitions: Transitions) {
+  constructor(core: RaftState, transitions: RoleTransitions) {
     this.#core = core;
     this.#transitions = transitions;
     this.#random = new SeededRandom(core.settings.seed);
@@ -61,9 +61,10 @@ export class Election {
 
   start(): void {
     const core = this.#core;
-    this.resetTimer();
+    this.randomizeTimer();
     // A node in term 0 has never followed a leader, so no lease depends on it.
-    if (core.term > 0 && core.settings.mayOweLease) this.#refuseUntilMs = core.nowMs + core.settings.electionTimeoutMs;
+    if (core.term > 0 && core.settings.mayOweLease)
+      this.#rejectVotesUntilMs = core.nowMs + core.settings.electionTimeoutMs;
     this.leadIfOnlyVoter();
   }
 
@@ -83,7 +84,7 @@ export class Election {
   }
 
   /** Restarts the timer with a new random timeout between one and two election timeouts. */
-  resetTimer(): void {
+  randomizeTimer(): void {
     const { electionTimeoutMs } = this.#core.settings;
     this.#timeoutMs = electionTimeoutMs + this.#random.float() * electionTimeoutMs;
     this.restartTimer();
@@ -106,7 +107,7 @@ export class Election {
   /** Restarts the timer with the same timeout: the leader is alive, or this node has voted for another candidate. */
   restartTimer(): void {
     this.#lastContactMs = this.#core.nowMs;
-    this.#hasForgivenLateTick = false;
+    this.#hasCompensatedLateTick = false;
   }
 
   /**
@@ -114,9 +115,9 @@ export class Election {
    * timeout is extended only once per contact with the leader, because a CPU-starved node, whose ticks are all late, must still
    * notice that its leader is down (design rules, "Late ticks").
    */
-  forgiveLateTick(ms: number): void {
-    if (!this.#hasForgivenLateTick) this.#lastContactMs += ms;
-    this.#hasForgivenLateTick = true;
+  compensateLateTick(ms: number): void {
+    if (!this.#hasCompensatedLateTick) this.#lastContactMs += ms;
+    this.#hasCompensatedLateTick = true;
   }
 
   tick(): void {
@@ -126,7 +127,7 @@ export class Election {
       this.#startPreVote();
     } else {
       // This node cannot be elected now, but another candidate may need its vote. So forget the silent leader.
-      this.resetTimer();
+      this.randomizeTimer();
       core.setLeader(undefined);
     }
   }
@@ -136,7 +137,7 @@ export class Election {
   }
 
   /** Forgets the leader, so that this node can vote for another one. */
-  leaderGone(leader: ServerId): void {
+  forgetLeader(leader: ServerId): void {
     const core = this.#core;
     if (core.settings.leases || core.role !== 'follower' || core.leader?.id !== leader) return;
     this.#lastLeader = undefined;
@@ -165,7 +166,7 @@ export class Election {
     const core = this.#core;
     const { leases, electionTimeoutMs } = core.settings;
     if ((core.role === 'candidate' && this.#phase === 'takeover') || !this.#mayCampaign) return;
-    const leaseEndMs = Math.max(this.#refuseUntilMs, leases ? this.leaderHeardMs + electionTimeoutMs : -Infinity);
+    const leaseEndMs = Math.max(this.#rejectVotesUntilMs, leases ? this.leaderHeardMs + electionTimeoutMs : -Infinity);
     if (core.nowMs < leaseEndMs) return;
     this.#startTerm(this.#random.below(MAX_SKIPPED_TERMS));
     this.#phase = 'takeover';
@@ -175,7 +176,7 @@ export class Election {
     const core = this.#core;
     core.setRole('candidate');
     core.setLeader(undefined);
-    this.resetTimer();
+    this.randomizeTimer();
     this.#phase = 'preVote';
     this.#votesReceived.clear();
     this.#requestVotes(false);
@@ -196,7 +197,7 @@ export class Election {
     core.setTerm(core.term + 1 + skipped, core.id);
     core.setRole('candidate');
     core.setLeader(undefined);
-    this.resetTimer();
+    this.randomizeTimer();
   }
 
   #requestVotes(disruptLeader: boolean): void {
@@ -236,7 +237,7 @@ export class Election {
     else if (this.#phase === 'takeover') this.#transitions.becomeLeader();
   }
 
-  requestVote(from: RaftPeer, message: RequestVote): void {
+  onRequestVote(from: RaftPeer, message: RequestVote): void {
     const core = this.#core;
     const granted = this.#decideVote(message);
     if (granted) this.#lastGrantMs = core.nowMs;
@@ -267,14 +268,14 @@ export class Election {
   /** Returns whether there may be a live leader that the candidate would replace. */
   #hasLeader({ candidate, term }: RequestVote): boolean {
     const { role, leader, nowMs, settings } = this.#core;
-    if (role === 'leader' || nowMs < this.#refuseUntilMs) return true;
+    if (role === 'leader' || nowMs < this.#rejectVotesUntilMs) return true;
     const lastLeader = this.#lastLeader;
     // If the leader itself asks for votes in a later term, it no longer leads.
     if (lastLeader === undefined || (lastLeader.leader.id === candidate && term > lastLeader.term)) return false;
     return leader !== undefined || nowMs - lastLeader.atMs < settings.electionTimeoutMs;
   }
 
-  requestVoteResult(from: RaftPeer, message: RequestVoteResult): void {
+  onRequestVoteResult(from: RaftPeer, message: RequestVoteResult): void {
     const core = this.#core;
     if (core.role !== 'candidate' || !core.configurations.voters.some(({ id }) => id === from.id)) return;
     const isPreVote = this.#phase === 'preVote';
@@ -289,7 +290,7 @@ export class Election {
   }
 
   /** Handles the leader's request to take over: starts an election without a pre-vote, as soon as this node's log is durable. */
-  timeoutNow(from: RaftPeer, message: TimeoutNow): void {
+  onTimeoutNow(from: RaftPeer, message: TimeoutNow): void {
     const core = this.#core;
     this.#pendingTimeoutNow = undefined;
     const isFollowing = core.role === 'follower' && core.leader?.id === from.id && message.term === core.term;
@@ -302,6 +303,6 @@ export class Election {
   /** Retries the deferred TimeoutNow, if any. Called after a write or a truncation has become durable. */
   onStored(): void {
     const pending = this.#pendingTimeoutNow;
-    if (pending !== undefined) this.timeoutNow(pending.from, pending.message);
+    if (pending !== undefined) this.onTimeoutNow(pending.from, pending.message);
   }
 }

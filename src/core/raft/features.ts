@@ -15,29 +15,36 @@
  */
 
 /** The highest byte of the word, by which a dqlite-node member is recognised. */
-const DQLITE_NODE = 0xd7n;
+const DQLITE_NODE_SIGNATURE = 0xd7n;
 const SIGNATURE_SHIFT = 56n;
 const TIMEOUT_SHIFT = 32n;
 const TIMEOUT_MASK = 0xffffffn;
 const ACCEPTS_PARTS = 1n;
-const WANTS_COMMITS = 2n;
+const WANTS_COMMIT_ANNOUNCEMENTS = 2n;
 const HAS_PAGE_FILE = 4n;
 const ACCEPTS_FORKS = 8n;
 const IS_DAMAGED = 16n;
 const ACCEPTS_DELTAS = 32n;
 const ACCEPTS_SHARED_PAGES = 1n << 9n;
-const FENCES = 1n << 12n;
-const FREEZES = 1n << 15n;
+const SUPPORTS_FENCING = 1n << 12n;
+const SUPPORTS_FREEZING = 1n << 15n;
 
 export function encodeFeatures(electionTimeoutMs: number, wantsCommits = false, isDamaged = false): bigint {
   const timeout = BigInt(Math.min(Math.round(electionTimeoutMs), Number(TIMEOUT_MASK)));
-  const requests = (wantsCommits ? WANTS_COMMITS : 0n) | (isDamaged ? IS_DAMAGED : 0n);
-  const bits = ACCEPTS_PARTS | HAS_PAGE_FILE | ACCEPTS_FORKS | ACCEPTS_SHARED_PAGES | FENCES | FREEZES | requests;
-  return (DQLITE_NODE << SIGNATURE_SHIFT) | (timeout << TIMEOUT_SHIFT) | bits;
+  const requests = (wantsCommits ? WANTS_COMMIT_ANNOUNCEMENTS : 0n) | (isDamaged ? IS_DAMAGED : 0n);
+  const bits =
+    ACCEPTS_PARTS |
+    HAS_PAGE_FILE |
+    ACCEPTS_FORKS |
+    ACCEPTS_SHARED_PAGES |
+    SUPPORTS_FENCING |
+    SUPPORTS_FREEZING |
+    requests;
+  return (DQLITE_NODE_SIGNATURE << SIGNATURE_SHIFT) | (timeout << TIMEOUT_SHIFT) | bits;
 }
 
 function isDqliteNode(features: bigint | undefined): features is bigint {
-  return features !== undefined && features >> SIGNATURE_SHIFT === DQLITE_NODE;
+  return features !== undefined && features >> SIGNATURE_SHIFT === DQLITE_NODE_SIGNATURE;
 }
 
 /** Returns the election timeout of a dqlite-node member in milliseconds; undefined for a C member. */
@@ -71,11 +78,11 @@ export function acceptsDeltas(features: bigint | undefined): boolean {
 }
 
 export function supportsFencing(features: bigint | undefined): boolean {
-  return isDqliteNode(features) && (features & FENCES) !== 0n;
+  return isDqliteNode(features) && (features & SUPPORTS_FENCING) !== 0n;
 }
 
 export function supportsFreezing(features: bigint | undefined): boolean {
-  return isDqliteNode(features) && (features & FREEZES) !== 0n;
+  return isDqliteNode(features) && (features & SUPPORTS_FREEZING) !== 0n;
 }
 
 export function isDamaged(features: bigint | undefined): boolean {
@@ -83,6 +90,6 @@ export function isDamaged(features: bigint | undefined): boolean {
 }
 
 /** Returns whether a member wants each commit announced immediately. */
-export function wantsCommits(features: bigint | undefined): boolean {
-  return isDqliteNode(features) && (features & WANTS_COMMITS) !== 0n;
+export function wantsCommitAnnouncements(features: bigint | undefined): boolean {
+  return isDqliteNode(features) && (features & WANTS_COMMIT_ANNOUNCEMENTS) !== 0n;
 }

@@ -7,10 +7,10 @@
 
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { decodeConfiguration, findServer, voters, type Configuration } from './configuration.ts';
-import type { Core } from './core.ts';
+import type { RaftState } from './core.ts';
 import type { Election } from './election.ts';
 import type { AppendEntries, InstallSnapshot, ReadProbe } from './messages.ts';
-import type { Transitions } from './roles.ts';
+import type { RoleTransitions } from './roles.ts';
 import type { RaftEntry, Index, RaftPeer, PeerSender, SnapshotInfo, Term } from './types.ts';
 
 /** A snapshot whose data is arriving. */
@@ -20,7 +20,7 @@ interface SnapshotTransfer {
   progressMs: number;
 }
 
-function tryDecode(data: Uint8Array): Configuration | undefined {
+function tryDecodeConfiguration(data: Uint8Array): Configuration | undefined {
   try {
     return decodeConfiguration(data);
   } catch (error) {
@@ -34,9 +34,9 @@ const OLDER_COPY_ADVICE =
   ': one of the two nodes was restored from an older copy. Restart the node that has less data with an empty directory';
 
 export class Follower {
-  readonly #core: Core;
+  readonly #core: RaftState;
   readonly #election: Election;
-  readonly #transitions: Transitions;
+  readonly #transitions: RoleTransitions;
   /** This node's log matches the leader's log up to this index. */
   #matchIndex: Index = 0;
   #leaderCommit: Index = 0;
@@ -50,7 +50,7 @@ export class Follower {
   #incomingSnapshot: SnapshotTransfer | undefined = undefined;
   #installingSnapshot: SnapshotInfo | undefined = undefined;
 
-  constructor(core: Core, election: Election, transitions: Transitions) {
+  constructor(core: RaftState, election: Election, transitions: RoleTransitions) {
     this.#core = core;
     this.#election = election;
     this.#transitions = transitions;
@@ -68,18 +68,18 @@ export class Follower {
     this.#unacknowledged = [];
   }
 
-  appendEntries(from: PeerSender, message: AppendEntries): void {
+  onAppendEntries(from: PeerSender, message: AppendEntries): void {
     const core = this.#core;
     if (message.term < core.term) {
       this.#rejectOldLeader(from, message.previousIndex);
       return;
     }
-    if (!core.mayBeMember(from) && !this.#proveMembership(from, message)) return;
+    if (!core.mayBeMember(from) && !this.#verifyMembership(from, message)) return;
     if (!this.#follow(from, message.term)) return;
     this.reportedCommit = message.commitIndex;
     if (this.#installingSnapshot !== undefined && message.entries.length > 0) return;
     const { previousIndex, entries } = message;
-    if (!this.#matches(previousIndex, message.previousTerm)) {
+    if (!this.#logMatches(previousIndex, message.previousTerm)) {
       if (previousIndex <= core.commitIndex) {
         this.#reportViolation(
           from,
@@ -120,13 +120,13 @@ export class Follower {
    * Returns whether the message contains the entry. If the entry comes later in the log, this node asks for the leader's member
    * list instead.
    */
-  #proveMembership(from: PeerSender, message: AppendEntries): boolean {
+  #verifyMembership(from: PeerSender, message: AppendEntries): boolean {
     const core = this.#core;
     const { term, previousIndex, previousTerm, entries } = message;
     const changes: Configuration[] = [];
     for (const { type, data } of entries) {
       if (type !== 'change') continue;
-      const configuration = tryDecode(data);
+      const configuration = tryDecodeConfiguration(data);
       if (configuration === undefined) break;
       changes.push(configuration);
       const server = findServer(configuration, from.id);
@@ -134,7 +134,7 @@ export class Follower {
       core.addVerifiedMember(from);
       return true;
     }
-    if (previousIndex > core.commitIndex && !this.#matches(previousIndex, previousTerm)) {
+    if (previousIndex > core.commitIndex && !this.#logMatches(previousIndex, previousTerm)) {
       const { features } = core;
       const lastIndex = this.#matchHint(message);
       core.send(from, { kind: 'appendEntriesResult', term, rejected: previousIndex, lastIndex, features });
@@ -144,7 +144,7 @@ export class Follower {
     return false;
   }
 
-  readProbe(from: PeerSender, { term, number }: ReadProbe): void {
+  onReadProbe(from: PeerSender, { term, number }: ReadProbe): void {
     const core = this.#core;
     if (!core.mayBeMember(from)) {
       // Probe 0 only asks whether this node is alive. Other probes confirm reads, and only members may do that.
@@ -276,7 +276,7 @@ export class Follower {
     return true;
   }
 
-  #matches(index: Index, term: Term): boolean {
+  #logMatches(index: Index, term: Term): boolean {
     const { log, commitIndex } = this.#core;
     if (index > log.lastIndex) return false;
     // Entries that are no longer in the log were committed, so they match.

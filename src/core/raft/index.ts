@@ -1,5 +1,5 @@
 export * from './configuration.ts';
-export { READ_PATIENCE_MS } from './confirmation.ts';
+export { PROBE_ALL_AFTER_MS } from './confirmation.ts';
 export { acceptsDeltas, withDeltas } from './features.ts';
 export type * from './messages.ts';
 export { RaftLog } from './raft-log.ts';

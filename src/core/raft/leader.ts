@@ -12,8 +12,8 @@
 
 import { capabilitiesOf, NO_CAPABILITIES, type Capabilities } from './capabilities.ts';
 import { encodeConfiguration, findServer, withRole, type Configuration, type RaftServer } from './configuration.ts';
-import { Confirmation } from './confirmation.ts';
-import type { Core } from './core.ts';
+import { LeadershipConfirmation } from './confirmation.ts';
+import type { RaftState } from './core.ts';
 import { changedConfiguration, changeError } from './membership.ts';
 import type { AppendEntriesResult, ReadProbeResult } from './messages.ts';
 import { PeerProgress } from './progress.ts';
@@ -21,8 +21,8 @@ import { Promotion } from './promotion.ts';
 import { majorityOf, reachedByMajority } from './quorum.ts';
 import { abandonStalledRepairs, beginRepair } from './repair.ts';
 import { LogReplicator } from './replicator.ts';
-import { encodeDemotion, nextRestoration } from './restoration.ts';
-import type { Transitions } from './roles.ts';
+import { encodeDemotion, nextVoterRestoreChange } from './restoration.ts';
+import type { RoleTransitions } from './roles.ts';
 import type {
   MembershipChange,
   RaftEntry,
@@ -39,7 +39,7 @@ interface RequestedChange {
   readonly change: MembershipChange;
 }
 
-interface Transfer {
+interface LeadershipTransfer {
   readonly request: RequestId;
   readonly target: ServerId;
   readonly startMs: number;
@@ -51,18 +51,18 @@ const BARRIER_DATA = new Uint8Array(8);
 const INTERNAL_REQUEST: RequestId = 0;
 
 export class Leader {
-  readonly #core: Core;
-  readonly #transitions: Transitions;
+  readonly #core: RaftState;
+  readonly #transitions: RoleTransitions;
   readonly #replicator: LogReplicator;
   /** The index of the barrier, the first entry of this term. `#leadWithoutBarrier` sets it to the last index instead. */
   firstIndex: Index;
-  readonly confirmation: Confirmation;
+  readonly confirmation: LeadershipConfirmation;
   readonly #progress = new Map<ServerId, PeerProgress>();
   /** What all members support. The object is replaced whenever the members or their feature words change. */
   capabilities: Capabilities = NO_CAPABILITIES;
   #quorumCheckMs: number;
-  /** Whether `forgiveLateTick` has already postponed the next quorum check. Each check is postponed at most once. */
-  #hasForgivenLateTick = false;
+  /** Whether `compensateLateTick` has already postponed the next quorum check. Each check is postponed at most once. */
+  #hasCompensatedLateTick = false;
   /** The request whose change is in the log but not committed. */
   #changeRequest: RequestId | undefined = undefined;
   /** A change that waits until the barrier is committed. */
@@ -70,14 +70,14 @@ export class Leader {
   /** A change that waits for the witness to close the current configuration (that is, to rule out a takeover in it). */
   #changeAwaitingWitness: RequestedChange | undefined = undefined;
   #promotion: Promotion | undefined = undefined;
-  #transfer: Transfer | undefined = undefined;
+  #transfer: LeadershipTransfer | undefined = undefined;
 
-  constructor(core: Core, transitions: Transitions) {
+  constructor(core: RaftState, transitions: RoleTransitions) {
     this.#core = core;
     this.#transitions = transitions;
     this.firstIndex = core.log.lastIndex + 1;
     this.#replicator = new LogReplicator(core, this.firstIndex);
-    this.confirmation = new Confirmation(core, this.#progress, this);
+    this.confirmation = new LeadershipConfirmation(core, this.#progress, this);
     this.#quorumCheckMs = core.nowMs;
     this.#syncProgress();
   }
@@ -129,7 +129,7 @@ export class Leader {
   propose(entries: readonly ProposedEntry[]): void {
     if (!this.canPropose || entries.length === 0) return;
     const last = entries.findLastIndex(({ shrinks }) => shrinks === true);
-    if (last !== -1) this.#core.shrunkIndex = this.#core.log.lastIndex + 1 + last;
+    if (last !== -1) this.#core.lastShrinkIndex = this.#core.log.lastIndex + 1 + last;
     this.#append(entries);
   }
 
@@ -149,7 +149,7 @@ export class Leader {
     const transfer = this.#transfer;
     if (transfer !== undefined && core.nowMs - transfer.startMs >= electionTimeoutMs) {
       this.#transfer = undefined;
-      core.finish(transfer.request, 'noConnection');
+      core.finishRequest(transfer.request, 'noConnection');
       // A pending promotion was blocked by the transfer. Check it now, because a server that has caught up meanwhile
       // sends no further response.
       if (this.#promotion !== undefined) this.#checkPromotion(this.#progress.get(this.#promotion.server));
@@ -161,12 +161,12 @@ export class Leader {
   /** Demotes a voter that has lost acknowledged entries to a spare, and later promotes it again. */
   #restoreVoter(): void {
     const core = this.#core;
-    if (!this.canPropose || this.#isChanging || core.commitIndex < this.firstIndex) return;
-    const change = nextRestoration(core.configurations, this.#progress, core.demotion);
+    if (!this.canPropose || this.#isChangingMembership || core.commitIndex < this.firstIndex) return;
+    const change = nextVoterRestoreChange(core.configurations, this.#progress, core.demotion);
     // Try the promotion only once: if the member is down, each attempt blocks other membership changes for a while.
     core.demotion = undefined;
     if (change === undefined) return;
-    this.change(INTERNAL_REQUEST, change);
+    this.changeMembership(INTERNAL_REQUEST, change);
   }
 
   /** Appends a barrier that records the demotion of `server`, so that any later leader knows to promote it again. */
@@ -187,9 +187,9 @@ export class Leader {
   }
 
   /** Postpones the next quorum check, at most once, because this node could not receive replies while it was suspended. */
-  forgiveLateTick(ms: number): void {
-    if (!this.#hasForgivenLateTick) this.#quorumCheckMs += ms;
-    this.#hasForgivenLateTick = true;
+  compensateLateTick(ms: number): void {
+    if (!this.#hasCompensatedLateTick) this.#quorumCheckMs += ms;
+    this.#hasCompensatedLateTick = true;
   }
 
   /** Commits what a majority has stored, after more of this node's own log has become durable. */
@@ -215,12 +215,12 @@ export class Leader {
   onProbeResult(from: RaftPeer, message: ReadProbeResult): void {
     const progress = this.#recordReply(from, message.features);
     if (progress === undefined) return;
-    if (message.number === 0) this.#replicator.livenessProbeAnswered(progress);
+    if (message.number === 0) this.#replicator.onLivenessProbeResult(progress);
     this.confirmation.onProbeResult(progress, message.number);
   }
 
-  announce(index: Index): void {
-    for (const progress of this.#progress.values()) this.#replicator.announce(progress, index);
+  announceCommit(index: Index): void {
+    for (const progress of this.#progress.values()) this.#replicator.announceCommit(progress, index);
   }
 
   onUnreachable(peer: ServerId): void {
@@ -238,11 +238,11 @@ export class Leader {
     if (progress !== undefined) this.#replicator.snapshotSent(progress, isSent);
   }
 
-  change(request: RequestId, change: MembershipChange): void {
+  changeMembership(request: RequestId, change: MembershipChange): void {
     const core = this.#core;
     const error = this.#changeError(change);
     if (error !== undefined) {
-      core.finish(request, error);
+      core.finishRequest(request, error);
     } else if (core.commitIndex < this.firstIndex) {
       // A change before the first commit of a term could conflict with one of an earlier leader (raft-dev, 2015, "bug
       // in single-server membership changes").
@@ -262,8 +262,9 @@ export class Leader {
    */
   renewConfiguration(request: RequestId): void {
     const core = this.#core;
-    if (!this.canPropose) core.finish(request, 'notLeader');
-    else if (this.#isChanging || !core.witness.mayArm || core.witness.isClaimed) core.finish(request, 'cannotChange');
+    if (!this.canPropose) core.finishRequest(request, 'notLeader');
+    else if (this.#isChangingMembership || !core.witness.mayArm || core.witness.isClaimed)
+      core.finishRequest(request, 'cannotChange');
     else this.#appendConfiguration(request, core.configurations.current);
   }
 
@@ -276,29 +277,29 @@ export class Leader {
     if (this.canPropose && isClosed) return this.#appendApprovedChange(closing);
     // If the rejected change was the promotion of a spare, stop replicating to that spare.
     this.#syncProgress();
-    core.finish(closing.request, this.canPropose ? 'notClosed' : 'notLeader');
+    core.finishRequest(closing.request, this.canPropose ? 'notClosed' : 'notLeader');
   }
 
   /** Makes this node the only voter after the witness has chosen it. The current configuration is known to be committed. */
   takeOver(peer: ServerId): void {
     const core = this.#core;
     if (core.storeFailed) return;
-    if (this.#transfer !== undefined) core.finish(this.#transfer.request, 'noConnection');
+    if (this.#transfer !== undefined) core.finishRequest(this.#transfer.request, 'noConnection');
     this.#transfer = undefined;
     this.#endPromotion('cannotChange');
     this.#appendConfiguration(INTERNAL_REQUEST, withRole(core.configurations.current, peer, 'standby'));
   }
 
-  transfer(request: RequestId, target: ServerId): void {
+  transferLeadership(request: RequestId, target: ServerId): void {
     const core = this.#core;
     if (this.#transfer !== undefined) {
-      core.finish(request, 'cannotChange');
+      core.finishRequest(request, 'cannotChange');
       return;
     }
     const chosen = target === 0n ? this.#chooseSuccessor() : this.#progress.get(target);
     const isVoter = chosen !== undefined && core.configurations.voters.some(({ id }) => id === chosen.peer.id);
     if (!isVoter) {
-      core.finish(request, target === 0n ? 'notFound' : 'badId');
+      core.finishRequest(request, target === 0n ? 'notFound' : 'badId');
       return;
     }
     this.#transfer = { request, target: chosen.peer.id, startMs: core.nowMs, isSent: false };
@@ -314,7 +315,7 @@ export class Leader {
     // Resume replication to members that the dropped change had removed.
     this.#syncProgress();
     if (this.#changeRequest === undefined || this.#core.configurations.isChanging) return;
-    this.#core.finish(this.#changeRequest, 'leadershipLost');
+    this.#core.finishRequest(this.#changeRequest, 'leadershipLost');
     this.#changeRequest = undefined;
   }
 
@@ -335,13 +336,13 @@ export class Leader {
   end(): void {
     const core = this.#core;
     this.confirmation.end();
-    if (this.#changeAwaitingBarrier !== undefined) core.finish(this.#changeAwaitingBarrier.request, 'notLeader');
-    if (this.#changeAwaitingWitness !== undefined) core.finish(this.#changeAwaitingWitness.request, 'notLeader');
+    if (this.#changeAwaitingBarrier !== undefined) core.finishRequest(this.#changeAwaitingBarrier.request, 'notLeader');
+    if (this.#changeAwaitingWitness !== undefined) core.finishRequest(this.#changeAwaitingWitness.request, 'notLeader');
     this.#endPromotion('notLeader');
     // The next leader may still commit the change, so its outcome is unknown.
-    if (this.#changeRequest !== undefined) core.finish(this.#changeRequest, 'leadershipLost');
+    if (this.#changeRequest !== undefined) core.finishRequest(this.#changeRequest, 'leadershipLost');
     if (this.#transfer?.isSent === true) core.finishTransferOnNewLeader(this.#transfer.request);
-    else if (this.#transfer !== undefined) core.finish(this.#transfer.request, 'leadershipLost');
+    else if (this.#transfer !== undefined) core.finishRequest(this.#transfer.request, 'leadershipLost');
   }
 
   #append(proposed: readonly ProposedEntry[]): void {
@@ -421,7 +422,7 @@ export class Leader {
     const { electionTimeoutMs } = core.settings;
     if (core.nowMs - this.#quorumCheckMs < electionTimeoutMs) return true;
     this.#quorumCheckMs = core.nowMs;
-    this.#hasForgivenLateTick = false;
+    this.#hasCompensatedLateTick = false;
     const { voters } = core.configurations;
     const isActive = ({ id }: RaftServer): boolean => {
       const progress = this.#progress.get(id);
@@ -442,11 +443,11 @@ export class Leader {
     core.witness.caughtUp();
     if (isChanged) this.#changeCommitted();
     if (core.role !== 'leader') return;
-    this.confirmation.complete();
+    this.confirmation.completeConfirmedReads();
     const deferred = this.#changeAwaitingBarrier;
     if (deferred === undefined) return;
     this.#changeAwaitingBarrier = undefined;
-    this.change(deferred.request, deferred.change);
+    this.changeMembership(deferred.request, deferred.change);
   }
 
   /** Returns the highest index that a majority of the voters has stored. */
@@ -466,7 +467,7 @@ export class Leader {
     const core = this.#core;
     const request = this.#changeRequest;
     this.#changeRequest = undefined;
-    if (request !== undefined) core.finish(request, undefined);
+    if (request !== undefined) core.finishRequest(request, undefined);
     if (core.configurations.isVoter || core.configurations.isChanging) return;
     // This leader is no longer a voter. Announce the commit to the other members, then ask the most up-to-date voter to
     // take over, so that the cluster need not wait for an election timeout.
@@ -478,11 +479,11 @@ export class Leader {
 
   #changeError(change: MembershipChange): RaftErrorCode | undefined {
     if (!this.canPropose) return 'notLeader';
-    if (this.#isChanging) return 'cannotChange';
+    if (this.#isChangingMembership) return 'cannotChange';
     return changeError(this.#core.configurations.current, change);
   }
 
-  get #isChanging(): boolean {
+  get #isChangingMembership(): boolean {
     const isWaiting = this.#changeAwaitingBarrier !== undefined || this.#changeAwaitingWitness !== undefined;
     return this.#core.configurations.isChanging || this.#promotion !== undefined || isWaiting;
   }
@@ -506,7 +507,7 @@ export class Leader {
     if (promotion === undefined) return;
     this.#promotion = undefined;
     this.#syncProgress();
-    this.#core.finish(promotion.request, error);
+    this.#core.finishRequest(promotion.request, error);
   }
 
   /** Returns the voter with the highest match index. Prefers those that have replied lately, and are not damaged. */

@@ -300,7 +300,7 @@ test('the leader keeps applied entries in memory only while a member still needs
   const keptAfter = (member: number, match: number): number => {
     single.acknowledge(member, match, OURS);
     while (raft.releaseData(raft.commitIndex) !== undefined);
-    return lastIndex - raft.log.dataIndex + 1;
+    return lastIndex - raft.log.firstCachedIndex + 1;
   };
   single.step({ kind: 'stored', index: lastIndex });
   assert.ok(keptAfter(2, lastIndex) >= 10);

@@ -22,7 +22,7 @@ import {
   supportsFreezing,
   hasPageFile,
   isDamaged,
-  wantsCommits,
+  wantsCommitAnnouncements,
 } from './features.ts';
 import type { Index, RaftPeer } from './types.ts';
 
@@ -59,9 +59,9 @@ export class PeerProgress {
   /** The next index: the entry to send next. */
   next: Index;
   /** In the probe state: send no entries before the member answers or the next heartbeat is due. */
-  isWaiting = false;
+  isProbePaused = false;
   /** Whether the host is reading entries from disk for this member. */
-  isReading = false;
+  isReadingFromDisk = false;
   lastSentMs: number = -Infinity;
   /** Whether the member has replied since the last quorum check. */
   isActive = false;
@@ -99,11 +99,11 @@ export class PeerProgress {
   /** Whether the member can keep its databases on disk; undefined before the first reply. */
   hasPageFile: boolean | undefined = undefined;
   /** Whether the member enforces fencing when it leads; undefined before the first reply. */
-  fences: boolean | undefined = undefined;
+  supportsFencing: boolean | undefined = undefined;
   /** Whether the member rejects writes to frozen databases when it leads; undefined before the first reply. */
-  freezes: boolean | undefined = undefined;
+  supportsFreezing: boolean | undefined = undefined;
   /** Whether the member wants each commit announced immediately, because clients read its local replica. */
-  wantsCommits = false;
+  wantsCommitAnnouncements = false;
   /** The commit index in the last message to the member. */
   announcedCommit: Index = 0;
   /** The last entry that was not sent to this member, because it is a part of a transaction. */
@@ -135,7 +135,7 @@ export class PeerProgress {
 
   /** Returns whether the member wants commit announcements and has not been sent this commit index yet. */
   isMissingCommit(index: Index): boolean {
-    return this.wantsCommits && this.state === 'pipeline' && this.announcedCommit < index;
+    return this.wantsCommitAnnouncements && this.state === 'pipeline' && this.announcedCommit < index;
   }
 
   /**
@@ -185,16 +185,16 @@ export class PeerProgress {
     this.isDamaged = isDamaged(features);
     if (!this.isDamaged) this.failedRepairs = 0;
     this.hasPageFile = hasPageFile(features);
-    this.fences = supportsFencing(features);
-    this.freezes = supportsFreezing(features);
-    this.wantsCommits = wantsCommits(features);
+    this.supportsFencing = supportsFencing(features);
+    this.supportsFreezing = supportsFreezing(features);
+    this.wantsCommitAnnouncements = wantsCommitAnnouncements(features);
     return true;
   }
 
   enterProbeState(next: Index): void {
     this.state = 'probe';
     this.next = Math.max(next, this.match + 1);
-    this.isWaiting = false;
+    this.isProbePaused = false;
     this.#inflight.drain();
     this.#inflightBytes = 0;
   }
@@ -202,7 +202,7 @@ export class PeerProgress {
   enterPipelineState(): void {
     this.state = 'pipeline';
     this.next = this.match + 1;
-    this.isWaiting = false;
+    this.isProbePaused = false;
   }
 
   /** Records that the member has rejected a snapshot, or has not acknowledged it in time. The first retry is immediate. */
@@ -227,7 +227,7 @@ export class PeerProgress {
   recordSent(previousIndex: Index, count: number, bytes: number, barrierIndex: Index): void {
     const lastIndex = previousIndex + count;
     if (this.mayOverstateMatch(barrierIndex)) this.#addUnacked({ previousIndex, lastIndex });
-    if (this.state === 'probe') this.isWaiting = true;
+    if (this.state === 'probe') this.isProbePaused = true;
     if (this.state !== 'pipeline' || count === 0) return;
     this.next = lastIndex + 1;
     this.#inflight.push({ lastIndex, bytes });
@@ -237,11 +237,11 @@ export class PeerProgress {
   /** Records that a liveness probe was sent, which the member will answer. */
   livenessProbeSent(nowMs: number): void {
     this.lastSentMs = nowMs;
-    if (this.state === 'probe') this.isWaiting = true;
+    if (this.state === 'probe') this.isProbePaused = true;
   }
 
   /** Matches an acknowledgement to the message that it answers. Returns the highest index at which the logs are proven to match. */
-  provenMatch(lastIndex: Index, barrierIndex: Index): Index {
+  verifiedMatchIndex(lastIndex: Index, barrierIndex: Index): Index {
     if (!this.mayOverstateMatch(barrierIndex)) {
       if (this.#unacked.length > 0) this.#unacked = [];
       return lastIndex;

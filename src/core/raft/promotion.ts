@@ -20,23 +20,23 @@ export class Promotion {
   readonly request: RequestId;
   readonly #electionTimeoutMs: number;
   #round = 1;
-  #target: Index;
+  #targetIndex: Index;
   #startMs: number;
 
-  constructor(server: ServerId, request: RequestId, target: Index, nowMs: number, electionTimeoutMs: number) {
+  constructor(server: ServerId, request: RequestId, targetIndex: Index, nowMs: number, electionTimeoutMs: number) {
     this.server = server;
     this.request = request;
-    this.#target = target;
+    this.#targetIndex = targetIndex;
     this.#startMs = nowMs;
     this.#electionTimeoutMs = electionTimeoutMs;
   }
 
   /** Records the server's new match index, which may end the round. Returns whether the server has caught up. */
   recordProgress(match: Index, lastIndex: Index, nowMs: number): boolean {
-    if (match < this.#target) return false;
+    if (match < this.#targetIndex) return false;
     if (match === lastIndex || nowMs - this.#startMs < this.#electionTimeoutMs) return true;
     this.#round++;
-    this.#target = lastIndex;
+    this.#targetIndex = lastIndex;
     this.#startMs = nowMs;
     return false;
   }

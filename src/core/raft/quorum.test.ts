@@ -73,12 +73,12 @@ test('an ambiguous acknowledgement from a C dqlite node is attributed to the pen
   const barrierIndex = 100;
   progress.recordSent(40, 10, 80, barrierIndex);
   progress.recordSent(40, 10, 80, barrierIndex);
-  assert.equal(progress.provenMatch(90, barrierIndex), 50);
+  assert.equal(progress.verifiedMatchIndex(90, barrierIndex), 50);
   progress.recordAck(50);
   progress.recordSent(50, 10, 80, barrierIndex);
-  assert.equal(progress.provenMatch(90, barrierIndex), 50, 'perhaps the second answer to what was sent twice');
-  assert.equal(progress.provenMatch(90, barrierIndex), 60);
-  assert.equal(progress.provenMatch(90, barrierIndex), 50, 'nothing is left to answer: it shows nothing new');
+  assert.equal(progress.verifiedMatchIndex(90, barrierIndex), 50, 'perhaps the second answer to what was sent twice');
+  assert.equal(progress.verifiedMatchIndex(90, barrierIndex), 60);
+  assert.equal(progress.verifiedMatchIndex(90, barrierIndex), 50, 'nothing is left to answer: it shows nothing new');
   progress.recordAck(100);
-  assert.equal(progress.provenMatch(120, barrierIndex), 120, 'it has an entry of this leadership');
+  assert.equal(progress.verifiedMatchIndex(120, barrierIndex), 120, 'it has an entry of this leadership');
 });

@@ -95,7 +95,7 @@ test('the log behaves like an array of entries', () => {
         assert.equal(log.firstIndex, model.firstIndex);
         assert.equal(log.lastIndex, model.lastIndex);
         assert.equal(log.lastTerm, model.termAt(model.lastIndex));
-        assert.equal(log.dataIndex, model.lastIndex + 1 - here.length);
+        assert.equal(log.firstCachedIndex, model.lastIndex + 1 - here.length);
         assert.equal(
           log.dataBytes,
           here.reduce((sum, { entry }) => sum + entry.data.length, 0),

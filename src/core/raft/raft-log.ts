@@ -51,7 +51,7 @@ export class RaftLog {
   }
 
   /** The oldest entry whose data is in memory; lastIndex + 1 if there is none. */
-  get dataIndex(): Index {
+  get firstCachedIndex(): Index {
     return this.#lastIndex + 1 - this.#entries.length;
   }
 
@@ -84,7 +84,7 @@ export class RaftLog {
 
   /** Returns an entry with its data; undefined if that is not in memory. */
   entryAt(index: Index): RaftEntry | undefined {
-    const position = index - this.dataIndex;
+    const position = index - this.firstCachedIndex;
     return position < 0 ? undefined : this.#entries.at(position);
   }
 
@@ -135,7 +135,7 @@ export class RaftLog {
     if (firstIndex <= this.#firstIndex) return;
     assert(firstIndex <= this.#lastIndex + 1, 'only entries of the log can be dropped');
     const previousTerm = this.termAt(firstIndex - 1)!;
-    while (this.dataIndex < firstIndex && this.forgetOldestData() !== undefined);
+    while (this.firstCachedIndex < firstIndex && this.forgetOldestData() !== undefined);
     let kept = 0;
     while (kept + 1 < this.#runs.length && this.#runs[kept + 1]!.firstIndex <= firstIndex) kept++;
     this.#runs.splice(0, kept);

@@ -1,13 +1,13 @@
 /**
  * The consensus core: a pure, synchronous state machine. `types.ts` lists its inputs, its outputs and what it needs
  * from the host. This file passes each input to `Election`, `Follower` or, while this node leads, `Leader`, and changes
- * roles. All of them share the state in `Core`.
+ * roles. All of them share the state in `RaftState`.
  */
 
 import { assert } from '../../base/lib/assert.ts';
 import { NO_CAPABILITIES, type Capabilities } from './capabilities.ts';
 import { encodeConfiguration, type Configuration } from './configuration.ts';
-import { Core } from './core.ts';
+import { RaftState } from './core.ts';
 import { Election } from './election.ts';
 import { Follower } from './follower.ts';
 import { Leader } from './leader.ts';
@@ -15,7 +15,7 @@ import type { InstallSnapshot, RaftMessage } from './messages.ts';
 import { messageError } from './message-validation.ts';
 import type { LoadedState, RaftOptions } from './options.ts';
 import type { RaftLog } from './raft-log.ts';
-import type { Transitions } from './roles.ts';
+import type { RoleTransitions } from './roles.ts';
 import type {
   WitnessDecision,
   RaftEntry,
@@ -45,21 +45,21 @@ const LEADER_MESSAGE_KINDS = { appendEntries: true, readProbe: true, installSnap
  * Every member keeps this much recent entry data in memory, so that a new leader can usually update followers without reading its
  * disk. Keeping more would cost a page fault or a cache miss for each new entry.
  */
-const RECENT_BYTES = 256 * 1024;
+const RECENT_ENTRY_BYTES = 256 * 1024;
 
 export class Raft {
-  readonly #core: Core;
+  readonly #core: RaftState;
   readonly #election: Election;
   readonly #follower: Follower;
   #leader: Leader | undefined = undefined;
   #lastTickMs = 0;
-  readonly #transitions: Transitions = {
+  readonly #transitions: RoleTransitions = {
     becomeFollower: (term, leader) => this.#becomeFollower(term, leader),
     becomeLeader: () => this.#becomeLeader(),
   };
 
   constructor(options: RaftOptions, state: LoadedState) {
-    this.#core = new Core(options, state);
+    this.#core = new RaftState(options, state);
     this.#election = new Election(this.#core, this.#transitions);
     this.#follower = new Follower(this.#core, this.#election, this.#transitions);
   }
@@ -206,10 +206,10 @@ export class Raft {
    */
   releaseData(appliedIndex: Index): RaftEntry | undefined {
     const { log, storedIndex, settings } = this.#core;
-    const index = log.dataIndex;
+    const index = log.firstCachedIndex;
     if (index > appliedIndex || index > storedIndex) return undefined;
     if (this.hasPeers && log.dataBytes <= settings.maxCacheBytes) {
-      if (log.dataBytes <= RECENT_BYTES || this.#leader?.isMissingOnMember(index) === true) return undefined;
+      if (log.dataBytes <= RECENT_ENTRY_BYTES || this.#leader?.isMissingOnMember(index) === true) return undefined;
     }
     return log.forgetOldestData();
   }
@@ -218,7 +218,7 @@ export class Raft {
   // oxlint-disable-next-line max-lines-per-function -- a list: one case for each input
   step(input: RaftInput, nowMs: number): RaftOutput[] {
     const core = this.#core;
-    core.begin(nowMs);
+    core.beginStep(nowMs);
     switch (input.kind) {
       case 'start':
         this.#lastTickMs = nowMs;
@@ -240,10 +240,10 @@ export class Raft {
         if (this.#isAccepted(input.from, input.message)) this.#dispatchMessage(input.from, input.message);
         break;
       case 'membersRead':
-        this.#membersRead(input.from, input.servers);
+        this.#onMembersRead(input.from, input.servers);
         break;
       case 'leaderGone':
-        this.#election.leaderGone(input.leader);
+        this.#election.forgetLeader(input.leader);
         break;
       case 'campaign':
         this.#election.campaign();
@@ -255,12 +255,12 @@ export class Raft {
         this.#leader?.propose(input.entries);
         break;
       case 'change':
-        if (this.#leader === undefined) core.finish(input.request, 'notLeader');
-        else this.#leader.change(input.request, input.change);
+        if (this.#leader === undefined) core.finishRequest(input.request, 'notLeader');
+        else this.#leader.changeMembership(input.request, input.change);
         break;
       case 'transfer':
-        if (this.#leader === undefined) core.finish(input.request, 'notLeader');
-        else this.#leader.transfer(input.request, input.target);
+        if (this.#leader === undefined) core.finishRequest(input.request, 'notLeader');
+        else this.#leader.transferLeadership(input.request, input.target);
         break;
       case 'read':
         if (this.#leader === undefined) {
@@ -282,7 +282,7 @@ export class Raft {
         core.witness.peerLost();
         break;
       case 'witnessAnswered':
-        this.#witnessAnswered(input.index, input.decision);
+        this.#onWitnessResponse(input.index, input.decision);
         break;
       case 'closeFailed':
         this.#leader?.onWitnessCloseResult(false);
@@ -294,14 +294,14 @@ export class Raft {
         core.witness.isUsed = true;
         break;
       case 'renew':
-        if (this.#leader === undefined) core.finish(input.request, 'notLeader');
+        if (this.#leader === undefined) core.finishRequest(input.request, 'notLeader');
         else this.#leader.renewConfiguration(input.request);
         break;
       case 'wantCommits':
-        core.wantCommits(input.isWanted);
+        core.requestCommitAnnouncements(input.isWanted);
         break;
       case 'announce':
-        this.#leader?.announce(input.index);
+        this.#leader?.announceCommit(input.index);
         break;
       case 'termStored':
         if (core.termStored()) this.#election.termStored();
@@ -337,7 +337,7 @@ export class Raft {
         }
         break;
       case 'shrunk':
-        core.shrunkIndex = Math.max(core.shrunkIndex, input.index);
+        core.lastShrinkIndex = Math.max(core.lastShrinkIndex, input.index);
         break;
       case 'snapshotTaken':
         core.snapshot = input.snapshot;
@@ -368,10 +368,10 @@ export class Raft {
         break;
     }
     if (core.witness.hasWon) this.#takeOver();
-    return core.end();
+    return core.endStep();
   }
 
-  #witnessAnswered(index: Index, decision: WitnessDecision | undefined): void {
+  #onWitnessResponse(index: Index, decision: WitnessDecision | undefined): void {
     const core = this.#core;
     if (!core.witness.onStoreResponse(index, decision)) return;
     if (core.witness.isBound) this.#leader?.onWitnessCloseResult(decision === 'closed');
@@ -404,8 +404,8 @@ export class Raft {
     const lateMs = nowMs - this.#lastTickMs - heartbeatMs;
     this.#lastTickMs = nowMs;
     if (lateMs > heartbeatMs) {
-      this.#election.forgiveLateTick(lateMs);
-      this.#leader?.forgiveLateTick(lateMs);
+      this.#election.compensateLateTick(lateMs);
+      this.#leader?.compensateLateTick(lateMs);
     }
     this.#core.tick();
     if (this.#leader === undefined) this.#election.tick();
@@ -440,7 +440,7 @@ export class Raft {
   }
 
   /** Handles a peer's member list. The peer belongs to this cluster if the list has the peer and a known member besides this node. */
-  #membersRead(from: RaftPeer, servers: readonly RaftPeer[]): void {
+  #onMembersRead(from: RaftPeer, servers: readonly RaftPeer[]): void {
     const core = this.#core;
     const isMember = servers.some(({ id, address }) => id === from.id && address === from.address);
     if (isMember && core.configurations.canPrecede({ servers })) core.addVerifiedMember(from);
@@ -451,19 +451,19 @@ export class Raft {
     const core = this.#core;
     switch (message.kind) {
       case 'requestVote':
-        this.#election.requestVote(from, message);
+        this.#election.onRequestVote(from, message);
         return;
       case 'requestVoteResult':
-        this.#election.requestVoteResult(from, message);
+        this.#election.onRequestVoteResult(from, message);
         return;
       case 'appendEntries':
-        this.#follower.appendEntries(from, message);
+        this.#follower.onAppendEntries(from, message);
         return;
       case 'readProbe':
-        this.#follower.readProbe(from, message);
+        this.#follower.onReadProbe(from, message);
         return;
       case 'timeoutNow':
-        this.#election.timeoutNow(from, message);
+        this.#election.onTimeoutNow(from, message);
         return;
       case 'appendEntriesResult':
       case 'readProbeResult':
@@ -497,7 +497,7 @@ export class Raft {
     const ended = this.#leader;
     this.#leader = undefined;
     this.#follower.reset();
-    this.#election.resetTimer();
+    this.#election.randomizeTimer();
     core.setRole('follower');
     core.setLeader(leader);
     ended?.end();

@@ -15,7 +15,7 @@ import { Queue } from '../../base/lib/queue.ts';
 import { majorityOf } from './quorum.ts';
 import type { RequestId, Term } from './types.ts';
 
-/** What `Reads` needs to know of a voter other than the leader. */
+/** What `ReadRounds` needs to know of a voter other than the leader. */
 export interface ReadVoter {
   /** The number of the newest probe that the voter answered. */
   readonly ackedProbe: number;
@@ -23,7 +23,7 @@ export interface ReadVoter {
   readonly leaseFromMs: number;
 }
 
-interface Round {
+interface ProbeRound {
   /** The sequence number that this round's probes carry. */
   readonly number: number;
   readonly sentMs: number;
@@ -40,8 +40,8 @@ const LEASE_FRACTION = 0.8;
 const TERM_MODULUS = 2 ** 20;
 const PROBES_PER_TERM = 2 ** 32;
 
-export class Reads {
-  readonly #rounds = new Queue<Round>();
+export class ReadRounds {
+  readonly #rounds = new Queue<ProbeRound>();
   #waitingReads: RequestId[] = [];
   /** When the newest probes were sent. Their numbers are consecutive, up to `#lastNumber`. */
   readonly #probeTimesMs = new Queue<number>();
@@ -72,7 +72,7 @@ export class Reads {
   }
 
   /** The oldest round that waits for answers. */
-  get oldestRound(): Pick<Round, 'number' | 'sentMs'> | undefined {
+  get oldestRound(): Pick<ProbeRound, 'number' | 'sentMs'> | undefined {
     return this.#rounds.peek();
   }
 

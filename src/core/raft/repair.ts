@@ -3,7 +3,7 @@
  * withholds it from the member, which then needs a snapshot like any lagging member.
  */
 
-import type { Core } from './core.ts';
+import type { RaftState } from './core.ts';
 import type { PeerProgress } from './progress.ts';
 import { majorityOf } from './quorum.ts';
 import type { ServerId } from './types.ts';
@@ -11,7 +11,7 @@ import type { ServerId } from './types.ts';
 type Members = ReadonlyMap<ServerId, PeerProgress>;
 
 /** Each attempt sends all databases, so the pause doubles after each failure, from 30 s to about an hour. */
-const MAX_DOUBLINGS = 7;
+const MAX_BACKOFF_DOUBLINGS = 7;
 
 const isInRepair = ({ repairIndex, match }: PeerProgress): boolean => repairIndex > match;
 
@@ -19,7 +19,7 @@ const isInRepair = ({ repairIndex, match }: PeerProgress): boolean => repairInde
  * Whether the other voters can commit entries while this member receives none. A voter that is being probed counts only
  * during the transfer of the snapshot, which is too expensive to cancel for a reconnection.
  */
-function hasQuorumWithout(core: Core, members: Members, member: PeerProgress): boolean {
+function hasQuorumWithout(core: RaftState, members: Members, member: PeerProgress): boolean {
   const { voters } = core.configurations;
   const isAvailable = (other: PeerProgress | undefined): boolean =>
     (other?.state === 'pipeline' || (other?.state === 'probe' && member.state === 'snapshot')) &&
@@ -31,7 +31,7 @@ function hasQuorumWithout(core: Core, members: Members, member: PeerProgress): b
 }
 
 /** Cancels each repair that blocks commits, has timed out waiting for a snapshot, or has failed. Replication then resumes. */
-export function abandonStalledRepairs(core: Core, members: Members): void {
+export function abandonStalledRepairs(core: RaftState, members: Members): void {
   for (const member of members.values()) {
     if (!isInRepair(member)) continue;
     if (member.state === 'snapshot') {
@@ -45,13 +45,13 @@ export function abandonStalledRepairs(core: Core, members: Members): void {
       continue;
     }
     member.repairIndex = 0;
-    const pauseMs = core.settings.installSnapshotTimeoutMs * 2 ** Math.min(member.failedRepairs, MAX_DOUBLINGS);
+    const pauseMs = core.settings.installSnapshotTimeoutMs * 2 ** Math.min(member.failedRepairs, MAX_BACKOFF_DOUBLINGS);
     member.repairDeadlineMs = core.nowMs + pauseMs;
   }
 }
 
 /** Begins a repair if one is due. If it returns true, the caller must append an entry. */
-export function beginRepair(core: Core, members: Members): boolean {
+export function beginRepair(core: RaftState, members: Members): boolean {
   if (core.isDamaged) return false;
   for (const member of members.values()) {
     const isDue =

@@ -3,18 +3,18 @@
  * responses. The state of each member is in its `PeerProgress`.
  */
 
-import type { Core } from './core.ts';
+import type { RaftState } from './core.ts';
 import type { PeerProgress } from './progress.ts';
 import type { RaftEntry, Index } from './types.ts';
 
 export class LogReplicator {
-  readonly #core: Core;
+  readonly #core: RaftState;
   /** The index of the barrier, the first entry of this leadership. */
   readonly #barrierIndex: Index;
   /** The last entry that was sent to any member. */
   sentIndex: Index = 0;
 
-  constructor(core: Core, barrierIndex: Index) {
+  constructor(core: RaftState, barrierIndex: Index) {
     this.#core = core;
     this.#barrierIndex = barrierIndex;
   }
@@ -22,10 +22,10 @@ export class LogReplicator {
   /** Sends the member what its state allows now. */
   replicate(progress: PeerProgress): void {
     if (progress.state === 'probe') {
-      if (!progress.isWaiting) this.#sendEntries(progress);
+      if (!progress.isProbePaused) this.#sendEntries(progress);
       return;
     }
-    while (progress.state === 'pipeline' && this.#hasRoom(progress) && this.#sendEntries(progress));
+    while (progress.state === 'pipeline' && this.#hasInflightCapacity(progress) && this.#sendEntries(progress));
   }
 
   heartbeat(progress: PeerProgress): void {
@@ -39,10 +39,10 @@ export class LogReplicator {
     if (progress.state === 'probe') {
       // A C member has not answered. Another AppendEntries would make its later responses ambiguous, so only ask
       // whether it is alive.
-      const isSilent = progress.isWaiting && progress.mayOverstateMatch(this.#barrierIndex);
-      progress.isWaiting = false;
+      const isSilent = progress.isProbePaused && progress.mayOverstateMatch(this.#barrierIndex);
+      progress.isProbePaused = false;
       if (isSilent) this.#sendLivenessProbe(progress);
-      else if (progress.isReading) this.#sendHeartbeat(progress);
+      else if (progress.isReadingFromDisk) this.#sendHeartbeat(progress);
       else this.#sendEntries(progress);
       return;
     }
@@ -51,7 +51,7 @@ export class LogReplicator {
   }
 
   /** Sends a heartbeat with the commit index if the member wants announcements and does not know that `index` is committed. */
-  announce(progress: PeerProgress, index: Index): void {
+  announceCommit(progress: PeerProgress, index: Index): void {
     if (progress.isMissingCommit(index)) this.#sendHeartbeat(progress);
   }
 
@@ -59,7 +59,7 @@ export class LogReplicator {
   onAccepted(progress: PeerProgress, lastIndex: Index): boolean {
     const { log } = this.#core;
     progress.rejectionsOfAckedEntry = 0;
-    const index = Math.min(progress.provenMatch(lastIndex, this.#barrierIndex), log.lastIndex);
+    const index = Math.min(progress.verifiedMatchIndex(lastIndex, this.#barrierIndex), log.lastIndex);
     const hasAdvanced = index > progress.match;
     if (hasAdvanced) {
       progress.recordAck(index);
@@ -76,7 +76,7 @@ export class LogReplicator {
       else if (hasAdvanced) progress.enterProbeState(progress.match + 1);
       // The member reported a higher index than this response can prove. Send the next message immediately to verify
       // it.
-      else if (lastIndex > index) progress.isWaiting = false;
+      else if (lastIndex > index) progress.isProbePaused = false;
     }
     this.replicate(progress);
     return hasAdvanced;
@@ -105,14 +105,14 @@ export class LogReplicator {
         if (rejected !== progress.snapshotIndex) return;
         progress.snapshotFailed(this.#core.nowMs);
         // Try again at the next heartbeat at the earliest.
-        progress.isWaiting = true;
+        progress.isProbePaused = true;
     }
   }
 
   /** Resumes replication to a member that has answered a liveness probe. */
-  livenessProbeAnswered(progress: PeerProgress): void {
+  onLivenessProbeResult(progress: PeerProgress): void {
     if (progress.state !== 'probe') return;
-    progress.isWaiting = false;
+    progress.isProbePaused = false;
     this.replicate(progress);
   }
 
@@ -121,7 +121,7 @@ export class LogReplicator {
     // Snapshots have a separate connection. The host reports its end with `snapshotNotSent`.
     if (progress.state === 'snapshot' && progress.snapshotDeadlineMs === Infinity) return;
     progress.enterProbeState(progress.resumeIndex);
-    progress.isWaiting = true;
+    progress.isProbePaused = true;
   }
 
   snapshotSent(progress: PeerProgress, isSent: boolean): void {
@@ -132,13 +132,13 @@ export class LogReplicator {
       return;
     }
     progress.enterProbeState(progress.match + 1);
-    progress.isWaiting = true;
+    progress.isProbePaused = true;
   }
 
   entriesRead(progress: PeerProgress, firstIndex: Index, entries: readonly RaftEntry[]): void {
     const { log } = this.#core;
-    progress.isReading = false;
-    const isWanted = progress.state !== 'snapshot' && progress.next === firstIndex && !progress.isWaiting;
+    progress.isReadingFromDisk = false;
+    const isWanted = progress.state !== 'snapshot' && progress.next === firstIndex && !progress.isProbePaused;
     const isCurrent = entries.every((entry, i) => log.termAt(firstIndex + i) === entry.term);
     if (isWanted && isCurrent && entries.length > 0 && log.termAt(firstIndex - 1) !== undefined) {
       const applicable = this.#applicableEntries(progress, firstIndex, entries);
@@ -150,7 +150,7 @@ export class LogReplicator {
     // If no entries could be read, the next heartbeat tries again.
   }
 
-  #hasRoom(progress: PeerProgress): boolean {
+  #hasInflightCapacity(progress: PeerProgress): boolean {
     const { log, settings } = this.#core;
     return (
       progress.next <= log.lastIndex &&
@@ -170,7 +170,7 @@ export class LogReplicator {
       this.#sendSnapshot(progress);
       return false;
     }
-    if (next <= log.lastIndex && next < log.dataIndex) {
+    if (next <= log.lastIndex && next < log.firstCachedIndex) {
       this.#requestDiskRead(progress);
       return false;
     }
@@ -195,7 +195,8 @@ export class LogReplicator {
       withheldPart,
       withheldFork,
     } = progress;
-    const shrunk = isVersionKnown && isLegacyVersion === false ? 0 : Math.max(this.#core.shrunkIndex, maybeShrunkIndex);
+    const shrunk =
+      isVersionKnown && isLegacyVersion === false ? 0 : Math.max(this.#core.lastShrinkIndex, maybeShrunkIndex);
     const part = isVersionKnown && acceptsParts === true ? 0 : withheldPart;
     const fork = isVersionKnown && acceptsForks === true ? 0 : withheldFork;
     return Math.max(shrunk, part, fork, progress.repairIndex);
@@ -220,7 +221,7 @@ export class LogReplicator {
     const previous = progress.next - 1;
     if (log.termAt(previous) !== undefined) {
       this.#send(progress, previous, []);
-    } else if (progress.isReading) {
+    } else if (progress.isReadingFromDisk) {
       this.#sendLivenessProbe(progress);
     } else {
       // The member's next entries were compacted into a new snapshot.
@@ -253,14 +254,14 @@ export class LogReplicator {
   }
 
   #requestDiskRead(progress: PeerProgress): void {
-    if (progress.isReading) return;
+    if (progress.isReadingFromDisk) return;
     const { log, settings } = this.#core;
-    progress.isReading = true;
+    progress.isReadingFromDisk = true;
     this.#core.emit({
       kind: 'readEntries',
       peer: progress.peer.id,
       firstIndex: progress.next,
-      lastIndex: log.dataIndex - 1,
+      lastIndex: log.firstCachedIndex - 1,
       maxBytes: settings.maxBatchBytes,
     });
   }
@@ -281,7 +282,7 @@ export class LogReplicator {
       progress.enterProbeState(progress.match + 1);
       // Every probe response calls this method again, so send at most one probe per heartbeat interval.
       if (nowMs - progress.lastSentMs >= settings.heartbeatMs) this.#sendLivenessProbe(progress);
-      else progress.isWaiting = true;
+      else progress.isProbePaused = true;
       return;
     }
     progress.startSnapshot(snapshot.index);

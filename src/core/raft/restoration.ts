@@ -39,7 +39,7 @@ export function decodeDemotion(data: Uint8Array): ServerId | undefined {
 }
 
 /** Returns the next role change needed to restore a voter. `demotion` is the latest demotion that this node has not tried to undo. */
-export function nextRestoration(
+export function nextVoterRestoreChange(
   { current, currentIndex }: Configurations,
   progress: ReadonlyMap<ServerId, PeerProgress>,
   demotion: Demotion | undefined,

@@ -2,7 +2,7 @@
 
 import type { RaftPeer, Term } from './types.ts';
 
-export interface Transitions {
+export interface RoleTransitions {
   /** `term` must not be lower than the current term. */
   becomeFollower(term: Term, leader: RaftPeer | undefined): void;
   becomeLeader(): void;

@@ -27,7 +27,6 @@ export interface RaftPeer {
   readonly address: string;
 }
 
-/** The peer that sent a message. */
 export interface PeerSender extends RaftPeer {
   /** Whether the cluster identity in the peer's CONNECT is that of this node. Undefined if the peer sent none. */
   readonly isSameCluster?: boolean;
@@ -96,7 +95,7 @@ export type RaftInput =
   | { readonly kind: 'transfer'; readonly request: RequestId; readonly target: ServerId }
   /** Asks for proof that this node still leads, for reads that were already executed. */
   | { readonly kind: 'read'; readonly request: RequestId }
-  /** Sent every `READ_PATIENCE_MS` while a `read` is unanswered, so that the core can probe more voters. */
+  /** Sent every `PROBE_ALL_AFTER_MS` while a `read` is unanswered, so that the core can probe more voters. */
   | { readonly kind: 'hurry' }
 
   /**

@@ -16,8 +16,8 @@ import type { Configurations } from './membership.ts';
 import type { RaftLog } from './raft-log.ts';
 import type { WitnessDecision, Index, RaftOutput, RaftRole, ServerId, Term } from './types.ts';
 
-/** The part of `Core` that the rules use. */
-interface Core {
+/** The part of `WitnessRaftState` that the rules use. */
+interface WitnessRaftState {
   readonly id: ServerId;
   readonly role: RaftRole;
   readonly term: Term;
@@ -30,7 +30,7 @@ interface Core {
 }
 
 export class Witness {
-  readonly #core: Core;
+  readonly #core: WitnessRaftState;
   /** The index of the configuration that this node is bound to; 0 if there is none. The host persists it. */
   index: Index;
   /** Whether the cluster has or had a witness, as far as this node knows. */
@@ -43,7 +43,7 @@ export class Witness {
   /** Whether this node is barred from leading as the only voter, because its directory may be an old copy. */
   isHeld = false;
 
-  constructor(core: Core, index: Index) {
+  constructor(core: WitnessRaftState, index: Index) {
     this.#core = core;
     this.index = index;
   }

@@ -1,6 +1,6 @@
 /** Applies committed entries in order, from the core's in-memory log or, after a restart, from disk. */
 
-import { commandError, isFork, type ObstacleKind } from '../engine/index.ts';
+import { commandError, isFork, type IncompatibilityKind } from '../engine/index.ts';
 import { DamagedSlot } from '../pages/index.ts';
 import { decodeDemotion, type AppendEntries, type RaftEntry, type Index } from '../raft/index.ts';
 import type { ClusterIdentity } from './cluster-identity.ts';
@@ -11,7 +11,7 @@ const READ_BYTES = 4 * 1024 * 1024;
 
 export interface ApplierEvents {
   /** Called after applying an obstacle: an entry that some dqlite versions cannot apply. */
-  obstacleApplied(index: Index, obstacle: ObstacleKind): void;
+  incompatibleEntryApplied(index: Index, obstacle: IncompatibilityKind): void;
   /** Called when an entry needs a damaged slot of the page file. Resolves with true if a retry can succeed without the slot. */
   slotUnreadable(slot: number): Promise<boolean>;
   /** Called when an entry completes the last unfinished multi-part transaction. More entries may be applied right after. */
@@ -124,7 +124,7 @@ export class Applier {
 
   async #readAndApply(commitIndex: Index): Promise<void> {
     const { raft, log, clock } = this.#loop;
-    const end = Math.min(commitIndex, raft.log.dataIndex - 1);
+    const end = Math.min(commitIndex, raft.log.firstCachedIndex - 1);
     while (this.#lastIndex < end && !this.#loop.isStopped && !this.#isPaused) {
       const entries = await log.readEntries(this.#lastIndex + 1, end, READ_BYTES);
       for (const entry of entries) this.#applyEntry(this.#lastIndex + 1, entry);
@@ -137,7 +137,7 @@ export class Applier {
     const wasUnfinished = engine.splitTransactions.size > 0;
     engine.splitTransactions.enterTerm(entry.term);
     const obstacle = entry.type === 'command' ? engine.apply(index, entry.data) : undefined;
-    if (obstacle !== undefined) this.#events.obstacleApplied(index, obstacle);
+    if (obstacle !== undefined) this.#events.incompatibleEntryApplied(index, obstacle);
     if (entry.type === 'barrier') this.#applyBarrier(index, entry.data);
     this.#lastIndex = index;
     if (wasUnfinished && engine.splitTransactions.size === 0) this.#events.transactionsComplete();

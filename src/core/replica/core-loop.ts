@@ -14,7 +14,7 @@ export interface CoreLoop {
   /** Whether the node is stopping. No new work may start. */
   readonly isStopped: boolean;
   /** Returns the first entry that the log must keep for the archive of the cluster. */
-  archiveNeeds(): Index | undefined;
+  firstIndexForArchive(): Index | undefined;
   /** Passes an input to the core, and carries out the core's outputs. */
   step(input: RaftInput): void;
   /** Like `step`, but an error stops the node instead of being thrown. */

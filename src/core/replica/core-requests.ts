@@ -2,7 +2,7 @@
 
 import { type LeadershipCallback } from '../engine/index.ts';
 import {
-  READ_PATIENCE_MS,
+  PROBE_ALL_AFTER_MS,
   type MembershipChange,
   type RaftErrorCode,
   type RequestId,
@@ -16,7 +16,7 @@ const HANDOVER_GRACE_MS = 500;
 export type FinishCallback = (error: RaftErrorCode | undefined) => void;
 
 /** Reads that wait for the same confirmation. */
-interface Round {
+interface ConfirmationRound {
   readonly reads: LeadershipCallback[];
   isOver: boolean;
 }
@@ -34,7 +34,7 @@ export class CoreRequests {
   /** Whether the last confirmation covered a single read, which suggests that there is only one caller. */
   #wasSingleRead = true;
   /** The round that `confirmDuring` started ahead of the currently running read, which may join it. */
-  #earlyRound: Round | undefined = undefined;
+  #earlyRound: ConfirmationRound | undefined = undefined;
 
   constructor(loop: CoreLoop, electionTimeoutMs: number) {
     this.#loop = loop;
@@ -74,7 +74,7 @@ export class CoreRequests {
       read();
       return;
     }
-    const round: Round = { reads: [], isOver: false };
+    const round: ConfirmationRound = { reads: [], isOver: false };
     this.#loop.guard(() => this.#confirm(round));
     this.#earlyRound = round;
     try {
@@ -90,7 +90,7 @@ export class CoreRequests {
     this.#confirm({ reads: this.#reads.splice(0), isOver: false });
   }
 
-  #confirm(round: Round): void {
+  #confirm(round: ConfirmationRound): void {
     this.#unconfirmedCount++;
     const request = this.#register(error => {
       this.#unconfirmedCount--;
@@ -113,10 +113,10 @@ export class CoreRequests {
       this.#loop.guardedStep({ kind: 'hurry' });
       this.#scheduleProbeTimeout();
     };
-    clock.setTimer(READ_PATIENCE_MS, () => clock.defer(hurry));
+    clock.setTimer(PROBE_ALL_AFTER_MS, () => clock.defer(hurry));
   }
 
-  change(change: MembershipChange, finished: FinishCallback): void {
+  changeMembership(change: MembershipChange, finished: FinishCallback): void {
     const { engine, raft } = this.#loop;
     const begin = (done: FinishCallback): void =>
       this.#loop.step({ kind: 'change', request: this.#register(done), change });
@@ -128,12 +128,12 @@ export class CoreRequests {
     else begin(finished);
   }
 
-  renew(finished: FinishCallback): void {
+  renewConfiguration(finished: FinishCallback): void {
     this.#loop.step({ kind: 'renew', request: this.#register(finished) });
   }
 
   /** Makes another voter the leader (design rules, "Drain"). */
-  transfer(target: ServerId, finished: FinishCallback): void {
+  transferLeadership(target: ServerId, finished: FinishCallback): void {
     this.#handOver(done => this.#loop.step({ kind: 'transfer', request: this.#register(done), target }), finished);
   }
 

@@ -16,7 +16,7 @@ export class FileWatch {
   readonly #loop: CoreLoop;
   /** The check in progress, if any. The promise never rejects. */
   #running: Promise<void> | undefined = undefined;
-  #nextMs = -Infinity;
+  #nextCheckMs = -Infinity;
   /** The start time of the first check since the last successful check; undefined if there is none. */
   #pendingSinceMs: number | undefined = undefined;
   #error: string | undefined = undefined;
@@ -26,7 +26,7 @@ export class FileWatch {
   }
 
   tick(): void {
-    if (this.#running !== undefined || this.#loop.clock.monotonicMs() < this.#nextMs) return;
+    if (this.#running !== undefined || this.#loop.clock.monotonicMs() < this.#nextCheckMs) return;
     this.#running = this.#check().finally(() => (this.#running = undefined));
   }
 
@@ -62,7 +62,7 @@ export class FileWatch {
   async #check(): Promise<void> {
     const { clock, log, logger } = this.#loop;
     const startMs = clock.monotonicMs();
-    this.#nextMs = startMs + INTERVAL_MS;
+    this.#nextCheckMs = startMs + INTERVAL_MS;
     this.#pendingSinceMs ??= startMs;
     try {
       await log.checkFiles();

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Logger } from '../../base/host/types.ts';
 import type { Raft } from '../raft/index.ts';
-import { Followers } from './followers.ts';
+import { FollowerMonitor } from './followers.ts';
 
 const TICK_MS = 500;
 const LIMIT_MS = 3000;
@@ -15,12 +15,12 @@ class World {
   lastIndex = 10;
   readonly member = { peer: { id: 2n, address: 'b:1' }, match: 10, lastReplyMs: 0 };
   progress = new Map([[2n, this.member]]) as object as Raft['progress'];
-  readonly followers: Followers;
+  readonly followers: FollowerMonitor;
 
   constructor() {
     const keep = (_fields: object, message: string): void => void this.lines.push(`${this.nowMs / 1000} s: ${message}`);
     const logger: Logger = { debug() {}, info: keep, warn: keep, error: keep, fatal: keep };
-    this.followers = new Followers(logger, LIMIT_MS);
+    this.followers = new FollowerMonitor(logger, LIMIT_MS);
   }
 
   /** Advances time. `isHeard`: the member responds. `isFollowing`: it accepts new entries, which arrive one per tick. */

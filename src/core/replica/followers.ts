@@ -20,7 +20,7 @@ interface Sample {
 interface FollowerRecord {
   state: State;
   sinceMs: number;
-  logged: State;
+  loggedState: State;
 }
 
 /** A change is logged once it has lasted this long. */
@@ -29,7 +29,7 @@ const LOG_AFTER_MS = 5000;
 const MAX_SAMPLES = 2000;
 const PRECISION = 50;
 
-export class Followers {
+export class FollowerMonitor {
   readonly #logger: Logger;
   readonly #limitMs: number;
   /** The last index of the log at different times since this node became leader, the oldest first. */
@@ -71,25 +71,25 @@ export class Followers {
 
   #updateState(id: ServerId, member: Progress, lastIndex: number, nowMs: number): void {
     const state = this.stateOf(member, nowMs);
-    const seen = this.#records.get(id) ?? { state, sinceMs: nowMs, logged: 'upToDate' };
+    const seen = this.#records.get(id) ?? { state, sinceMs: nowMs, loggedState: 'upToDate' };
     this.#records.set(id, seen);
     if (seen.state !== state) {
       seen.state = state;
       seen.sinceMs = nowMs;
     }
-    if (seen.logged === state || nowMs - seen.sinceMs < LOG_AFTER_MS) return;
+    if (seen.loggedState === state || nowMs - seen.sinceMs < LOG_AFTER_MS) return;
     const peer = `${id} ${member.peer.address}`;
     if (state === 'gone') {
       const silentSeconds = Math.round((nowMs - member.lastReplyMs) / 1000);
       this.#logger.warn({ peer, silentSeconds }, 'a member is gone');
     } else if (state === 'behind') {
       const entries = lastIndex - member.match;
-      if (seen.logged === 'gone') this.#logger.info({ peer, entries }, 'a member is back, and catches up');
+      if (seen.loggedState === 'gone') this.#logger.info({ peer, entries }, 'a member is back, and catches up');
       else this.#logger.warn({ peer, entries }, 'a member is behind');
     } else {
-      this.#logger.info({ peer }, seen.logged === 'gone' ? 'a member is back' : 'a member has caught up');
+      this.#logger.info({ peer }, seen.loggedState === 'gone' ? 'a member is back' : 'a member has caught up');
     }
-    seen.logged = state;
+    seen.loggedState = state;
   }
 }
 

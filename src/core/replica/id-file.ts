@@ -11,7 +11,7 @@ import { decodeAscii } from '../../base/lib/user-text.ts';
 import type { ServerId } from '../raft/index.ts';
 
 /** The value of the `state` line during an automatic restore. An empty log then means the restore is unfinished. */
-export const RESTORING = 'restoring';
+export const RESTORING_STATE = 'restoring';
 
 /**
  * A node with one of these ids and an empty directory bootstraps a cluster, unless `join` or `new` is set. C dqlite

@@ -1,5 +1,5 @@
 export { ClusterIdentity, newClusterId } from './cluster-identity.ts';
-export { Followers } from './followers.ts';
+export { FollowerMonitor } from './followers.ts';
 export { readBinding } from './witness/notes.ts';
 export { describeWitness, detachWitness, witnessLocationOf } from './witness/recovery-plan.ts';
 export { retireWitness } from './witness/retire.ts';

@@ -75,7 +75,7 @@ export class LeaderWatch {
 
   /** Must be called when a connection to another member breaks. */
   onUnreachable(peer: bigint): void {
-    if (this.#leader?.id === peer) this.#schedule(CHECK_DELAY_MS, () => this.#check());
+    if (this.#leader?.id === peer) this.#schedule(CHECK_DELAY_MS, () => this.#checkLeaderAlive());
   }
 
   stop(): void {
@@ -102,12 +102,12 @@ export class LeaderWatch {
   #checkSilence(): void {
     const { raft, clock } = this.#loop;
     const silentMs = clock.monotonicMs() - raft.leaderHeardMs;
-    if (silentMs >= this.#silenceMs) return this.#check();
+    if (silentMs >= this.#silenceMs) return this.#checkLeaderAlive();
     this.#silenceMs = Math.max(this.#shortestSilenceMs, SILENCE_DECAY * this.#silenceMs);
     this.#schedule(Math.max(0, this.#silenceMs - silentMs), () => this.#checkSilence());
   }
 
-  #check(): void {
+  #checkLeaderAlive(): void {
     const leader = this.#leader;
     if (leader === undefined) return;
     const { raft, clock } = this.#loop;

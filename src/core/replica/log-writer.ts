@@ -38,12 +38,12 @@ export class LogWriter {
   #runningKind: WriteJob['kind'] | undefined = undefined;
   #onIdle: (() => void) | undefined = undefined;
   /** Settles when the snapshot in progress is written. Until then, truncations and snapshot installs must wait. */
-  snapshotTaken: Promise<void> | undefined = undefined;
+  pendingSnapshot: Promise<void> | undefined = undefined;
   /** Called before each write. Returns whether this thread may block on the disk, because no client or member needs the thread. */
   readonly #mayBlock: () => boolean;
 
   /** Waits before another attempt. Resolves with false if the node is being stopped. */
-  readonly #pause: () => Promise<boolean>;
+  readonly #waitBeforeRetry: () => Promise<boolean>;
 
   readonly #timing: { readonly clock: Clock; readonly observer: DurationObserver | undefined } | undefined;
 
@@ -51,14 +51,14 @@ export class LogWriter {
     log: Log,
     events: LogWriterEvents,
     mayBlock: () => boolean,
-    pause: () => Promise<boolean>,
+    waitBeforeRetry: () => Promise<boolean>,
     timing?: { readonly clock: Clock; readonly observer: DurationObserver | undefined },
   ) {
     this.#timing = timing;
     this.#log = log;
     this.#events = events;
     this.#mayBlock = mayBlock;
-    this.#pause = pause;
+    this.#waitBeforeRetry = waitBeforeRetry;
   }
 
   get isBusy(): boolean {
@@ -127,7 +127,7 @@ export class LogWriter {
   }
 
   async #truncateOrInstall(work: Exclude<WriteJob, Append>): Promise<void> {
-    await this.snapshotTaken;
+    await this.pendingSnapshot;
     return work.kind === 'truncate' ? this.#truncate(work.firstIndex) : this.#log.installSnapshot(work.received);
   }
 
@@ -138,7 +138,7 @@ export class LogWriter {
       try {
         return await attempt();
       } catch (error) {
-        if (!isOutOfResources(error) || !(await this.#pause())) throw error;
+        if (!isOutOfResources(error) || !(await this.#waitBeforeRetry())) throw error;
         attempt = () => this.#log.recover();
       }
     }

@@ -23,7 +23,7 @@ export class MemberLookups {
     this.#readMembers = readMembers;
   }
 
-  async ask(from: RaftPeer): Promise<void> {
+  async lookUp(from: RaftPeer): Promise<void> {
     const { address } = from;
     const loop = this.#loop;
     if (this.#recentAddresses.has(address) || this.#recentAddresses.size >= MAX_ADDRESSES) return;

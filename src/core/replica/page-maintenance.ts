@@ -10,19 +10,19 @@ import { DamagedSlot, PAGE_SIZE, type StoredDatabase, type StoredVersion } from 
 import type { CoreLoop } from './core-loop.ts';
 
 /** A sweep is due when this share of the data has been written since the last one. */
-const SWEEP_SHARE = 1 / 8;
+const SWEEP_AFTER_FRACTION = 1 / 8;
 /** The pause after a sweep, as a multiple of its duration. */
 const SWEEP_PAUSE_RATIO = 10;
 /** The file is shrunk if it exceeds this multiple of the data, plus room for the changes of several snapshots. */
 const SPARSE_RATIO = 1.5;
 const SPARE_FLUSHES = 4;
-/** Shrinking targets a file of `TARGET_RATIO` times the data size, and moves up to `MOVED_PAGES` (256 MiB) at a time. */
+/** Shrinking targets a file of `TARGET_RATIO` times the data size, and moves up to `MAX_RELOCATED_PAGES` (256 MiB) at a time. */
 const TARGET_RATIO = 1.125;
-const MOVED_PAGES = 65_536;
+const MAX_RELOCATED_PAGES = 65_536;
 /** The duration of one scrub cycle, which verifies every page once. */
-const SCRUB_MS = 86_400_000;
+const SCRUB_CYCLE_MS = 86_400_000;
 /** Maximum number of page tables that one tick verifies, for example after the clock has jumped. */
-const SCRUB_TABLES = 8;
+const MAX_SCRUB_TABLES_PER_TICK = 8;
 const FAILURE_PAUSE_MS = 10_000;
 /** The minimum interval between attempts to reread a damaged slot. */
 const RECHECK_MS = 10_000;
@@ -42,7 +42,7 @@ const RESTORE_HINT =
 const DETACHED_HINT =
   'the node writes whole snapshots instead of root files. Restart it after the next "snapshot taken"';
 
-type Table = readonly [version: StoredVersion, number: number];
+type PageTableRef = readonly [version: StoredVersion, number: number];
 
 export interface PageMaintenanceEvents {
   /** Requests snapshots that replace both root files on disk, so that the slots they refer to become free. */
@@ -68,7 +68,7 @@ export class PageMaintenance {
   #pausedUntilMs = 0;
   #nextSweepMs = 0;
   #nextHandoverMs = 0;
-  /** `Slots.takenCount` at the last sync. */
+  /** `SlotAllocator.takenCount` at the last sync. */
   #syncedCount: number;
   /** Whether the last sweep may have found room for pages from the end of the file. */
   #mayRelocate = false;
@@ -76,7 +76,10 @@ export class PageMaintenance {
   #sizesAtLastRequest = '';
   /** The position of the next page table to scrub, in the list of all databases' tables. */
   #scrubPosition: number | undefined = undefined;
-  #tableCache: { readonly databases?: readonly StoredDatabase[] | undefined; readonly tables: readonly Table[] } = {
+  #tableCache: {
+    readonly databases?: readonly StoredDatabase[] | undefined;
+    readonly tables: readonly PageTableRef[];
+  } = {
     tables: [],
   };
 
@@ -113,7 +116,7 @@ export class PageMaintenance {
     try {
       await this.#warnIfDetached();
       await this.#verifySuspect();
-      if (hasFailed && this.damage !== undefined && !this.#isIndispensable) await this.#loop.log.markPagesSuspect();
+      if (hasFailed && this.damage !== undefined && !this.#isNeededForQuorum) await this.#loop.log.markPagesSuspect();
     } catch (error) {
       this.#handleFailure(error);
     }
@@ -149,7 +152,7 @@ export class PageMaintenance {
   }
 
   async #verifySuspect(): Promise<void> {
-    const suspect = this.#pages.file.takeSuspect();
+    const suspect = this.#pages.file.takeSuspectSlot();
     if (suspect === 0) return;
     if (this.damage === undefined) await this.#verify(() => this.#pages.verifySlot(suspect, this.#versions));
     if (this.damage !== undefined) await this.markTableLost(suspect);
@@ -223,7 +226,8 @@ export class PageMaintenance {
     }
     // Forks share slots, so the databases can be much larger than the file.
     const stored = Math.min(needed, slots.count);
-    const isDue = slots.takenCount > SWEEP_SHARE * Math.max(stored, flushPages) || (isSparse && slots.hasGarbage);
+    const isDue =
+      slots.takenCount > SWEEP_AFTER_FRACTION * Math.max(stored, flushPages) || (isSparse && slots.hasGarbage);
     const startMs = clock.monotonicMs();
     if (!(isDue || this.#pages.isSweepWanted) || startMs < this.#nextSweepMs) return;
     await this.#pages.sweep(() => this.#loop.isStopped);
@@ -234,7 +238,7 @@ export class PageMaintenance {
 
   async #relocate(limit: number): Promise<void> {
     this.#mayRelocate = false;
-    const maxPages = Math.min(MOVED_PAGES, this.#pages.file.slots.freeBelow(limit));
+    const maxPages = Math.min(MAX_RELOCATED_PAGES, this.#pages.file.slots.freeBelow(limit));
     if (maxPages === 0 || (await this.#loop.engine.flusher.relocate(limit, maxPages)) === 0) return;
     this.#mayRelocate = true;
     this.#events.snapshotsWanted();
@@ -244,9 +248,9 @@ export class PageMaintenance {
   async #scrub(): Promise<void> {
     const { clock, log } = this.#loop;
     const tables = this.#tablesOf(log.storedDatabases);
-    const due = Math.floor(((clock.wallMs() % SCRUB_MS) / SCRUB_MS) * tables.length) + 1;
+    const due = Math.floor(((clock.wallMs() % SCRUB_CYCLE_MS) / SCRUB_CYCLE_MS) * tables.length) + 1;
     const first = Math.max(
-      due - SCRUB_TABLES,
+      due - MAX_SCRUB_TABLES_PER_TICK,
       this.#scrubPosition === undefined || due < this.#scrubPosition ? due - 1 : this.#scrubPosition,
     );
     this.#scrubPosition = due;
@@ -256,7 +260,7 @@ export class PageMaintenance {
     }
   }
 
-  #tablesOf(databases: readonly StoredDatabase[] | undefined): readonly Table[] {
+  #tablesOf(databases: readonly StoredDatabase[] | undefined): readonly PageTableRef[] {
     if (databases === this.#tableCache.databases) return this.#tableCache.tables;
     this.#tableCache = { databases, tables: tablesOf((databases ?? []).map(({ stored }) => stored)) };
     return this.#tableCache.tables;
@@ -279,14 +283,14 @@ export class PageMaintenance {
     this.#damagedSlot = error instanceof DamagedSlot ? error.slot : undefined;
     this.#nextRecheckMs = clock.monotonicMs() + RECHECK_MS;
     const isAlone = raft.configuration.servers.every(({ id, role }) => id === raft.id || role === 'spare');
-    const hint = isAlone ? RESTORE_HINT : this.#isIndispensable ? DEMOTE_HINT : REPAIR_HINT;
+    const hint = isAlone ? RESTORE_HINT : this.#isNeededForQuorum ? DEMOTE_HINT : REPAIR_HINT;
     this.damage = `${reason}: ${hint}`;
     raft.isDamaged = this.#pages.isDamaged = true;
     logger.error({ error: reason, hint }, 'the page file is damaged');
   }
 
   /** Whether the other voters have no majority without this node. They could not remove it, so it must remain able to start. */
-  get #isIndispensable(): boolean {
+  get #isNeededForQuorum(): boolean {
     const { raft } = this.#loop;
     const voters = raft.configuration.servers.filter(({ role }) => role === 'voter');
     return voters.length <= 2 && voters.some(({ id }) => id === raft.id);
@@ -295,14 +299,14 @@ export class PageMaintenance {
   #handleFailure(error: unknown): void {
     const { clock, logger, isStopped } = this.#loop;
     this.#pausedUntilMs = clock.monotonicMs() + FAILURE_PAUSE_MS;
-    if (error instanceof DamagedSlot) this.#pages.file.reportSuspect(error.slot);
+    if (error instanceof DamagedSlot) this.#pages.file.reportSuspectSlot(error.slot);
     if (!isStopped) logger.warn({ error: messageOf(error) }, 'maintenance of the page file failed');
   }
 }
 
 /** Returns the page tables of these versions. A table that several forks share is listed once. */
-function tablesOf(versions: readonly StoredVersion[]): Table[] {
-  const bySlot = new Map<number, Table>();
+function tablesOf(versions: readonly StoredVersion[]): PageTableRef[] {
+  const bySlot = new Map<number, PageTableRef>();
   for (const stored of versions) {
     for (let table = 0; 2 * table < stored.root.length; table++) bySlot.set(stored.root[2 * table]!, [stored, table]);
   }

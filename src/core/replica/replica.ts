@@ -45,14 +45,14 @@ import { CatchUp } from './catch-up.ts';
 import type { ClusterIdentity } from './cluster-identity.ts';
 import type { CoreLoop } from './core-loop.ts';
 import { CoreRequests, type FinishCallback } from './core-requests.ts';
-import type { Followers } from './followers.ts';
+import type { FollowerMonitor } from './followers.ts';
 import { FileWatch } from './file-watch.ts';
 import { IncomingSnapshots } from './incoming-snapshots.ts';
 import { MemberLookups, type ReadMembers } from './member-lookups.ts';
 import { LeaderWatch } from './leader-watch.ts';
 import { LogWriter } from './log-writer.ts';
 import { PageMaintenance } from './page-maintenance.ts';
-import { Snapshots, type SnapshotOptions } from './snapshots.ts';
+import { SnapshotManager, type SnapshotOptions } from './snapshots.ts';
 import { StarvationDetector } from './starvation.ts';
 import type { WitnessOptions } from './witness/context.ts';
 import { WitnessDriver } from './witness/driver.ts';
@@ -68,7 +68,7 @@ export interface ReplicaOptions extends SnapshotOptions {
   readonly identity: ClusterIdentity;
   readonly witness: WitnessOptions;
   /** Watches the other members while this node leads. */
-  readonly followers: Followers;
+  readonly followers: FollowerMonitor;
   /** Used to generate an identity for a cluster that has none. */
   readonly random: Random;
   /** See `Host.accepts`. */
@@ -105,11 +105,11 @@ export class Replica implements Replicator, CoreLoop {
   readonly #options: ReplicaOptions;
   readonly #peers: Peers;
   readonly #writer: LogWriter;
-  readonly #incoming: IncomingSnapshots;
+  readonly #incomingSnapshots: IncomingSnapshots;
   readonly #catchUp: CatchUp;
   readonly #memberLookups: MemberLookups;
   readonly #applier: Applier;
-  readonly #snapshots: Snapshots;
+  readonly #snapshots: SnapshotManager;
   readonly #recovery: WriteRecovery;
   readonly #pageMaintenance: PageMaintenance | undefined;
   readonly #fileWatch: FileWatch;
@@ -129,7 +129,7 @@ export class Replica implements Replicator, CoreLoop {
   #hasFailed = false;
   #isNew: boolean;
   /** Returns the first entry that the log must keep for the archive of the cluster. */
-  archiveNeeds: () => Index | undefined = () => undefined;
+  firstIndexForArchive: () => Index | undefined = () => undefined;
   readonly #listeners = new Set<(index: Index) => void>();
 
   constructor(raft: Raft, log: Log, engine: Engine, options: ReplicaOptions) {
@@ -148,8 +148,8 @@ export class Replica implements Replicator, CoreLoop {
     this.#peers = options.peers(this);
     options.identity.onChange = () => this.#peers.clusterChanged();
     this.#applier = new Applier(this, options.identity, log.snapshot?.index ?? 0, {
-      obstacleApplied: (index, obstacle) => {
-        this.#snapshots.obstacleApplied(index);
+      incompatibleEntryApplied: (index, obstacle) => {
+        this.#snapshots.incompatibleEntryApplied(index);
         if (obstacle === 'shrink') this.step({ kind: 'shrunk', index });
       },
       slotUnreadable: async slot => (await this.#pageMaintenance?.markTableLost(slot)) === true,
@@ -171,18 +171,18 @@ export class Replica implements Replicator, CoreLoop {
         failed: error => this.fail(error),
       },
       () => this.#mayBlock(),
-      () => this.#recovery.pause(),
+      () => this.#recovery.waitBeforeRetry(),
       engine,
     );
-    this.#snapshots = new Snapshots(this, this.#applier, this.#writer, options);
+    this.#snapshots = new SnapshotManager(this, this.#applier, this.#writer, options);
     this.#pageMaintenance =
       log.pages &&
       new PageMaintenance(this, log.pages, {
         snapshotsWanted: () => this.#snapshots.replaceAll(),
-        handoverWanted: () => this.transfer(0n, () => {}),
+        handoverWanted: () => this.transferLeadership(0n, () => {}),
       });
     this.#fileWatch = new FileWatch(this);
-    this.#incoming = new IncomingSnapshots(this, this.#warnings);
+    this.#incomingSnapshots = new IncomingSnapshots(this, this.#warnings);
     this.#catchUp = new CatchUp(this, this.#peers);
     this.#memberLookups = new MemberLookups(this, options.readMembers);
   }
@@ -192,9 +192,9 @@ export class Replica implements Replicator, CoreLoop {
   }
 
   start(): void {
-    const isHeld = this.witness.mustHold;
+    const isHeld = this.witness.needsStalenessCheck;
     this.step({ kind: 'start', isHeld });
-    if (this.witness.hasSetting) this.step({ kind: 'witnessUsed' });
+    if (this.witness.hasWitnessSetting) this.step({ kind: 'witnessUsed' });
     // A sole voter that is still a follower must wait for an election timeout before it can lead (`Election.start`).
     // Requests wait for that, and so does the start of the node.
     if (this.raft.isOnlyVoter && this.raft.role === 'follower' && !isHeld) this.engine.electionWon();
@@ -215,7 +215,7 @@ export class Replica implements Replicator, CoreLoop {
   }
 
   /** Takes a snapshot of this entry or a later one soon. */
-  wantSnapshot(index: Index): void {
+  requestSnapshot(index: Index): void {
     this.#snapshots.requestSnapshot(index);
   }
 
@@ -226,7 +226,7 @@ export class Replica implements Replicator, CoreLoop {
 
   /** The current problems with the data directory, for health reports. */
   get storageFindings(): Finding[] {
-    return [...this.#fileWatch.findings, ...this.#incoming.findings];
+    return [...this.#fileWatch.findings, ...this.#incomingSnapshots.findings];
   }
 
   get deltaMetrics(): Peers['deltaMetrics'] {
@@ -297,18 +297,18 @@ export class Replica implements Replicator, CoreLoop {
 
   // --- For clients ----------------------------------------------------------------------------------------------
 
-  change(change: MembershipChange, finished: FinishCallback): void {
-    this.#requests.change(change, finished);
+  changeMembership(change: MembershipChange, finished: FinishCallback): void {
+    this.#requests.changeMembership(change, finished);
   }
 
   /** Appends the latest configuration again, which gives it a new key in the witness. */
-  renew(finished: FinishCallback): void {
-    this.#requests.renew(finished);
+  renewConfiguration(finished: FinishCallback): void {
+    this.#requests.renewConfiguration(finished);
   }
 
   /** Transfers leadership to `target`. If `target` is 0, the core chooses a voter. */
-  transfer(target: ServerId, finished: FinishCallback): void {
-    this.#requests.transfer(target, finished);
+  transferLeadership(target: ServerId, finished: FinishCallback): void {
+    this.#requests.transferLeadership(target, finished);
   }
 
   /** See `GatewayNode.addLocalReader`. */
@@ -341,7 +341,7 @@ export class Replica implements Replicator, CoreLoop {
 
   snapshotOffered(from: PeerSender, message: InstallSnapshot, size: number): SnapshotReceiver | undefined {
     if (this.#isNew) return undefined;
-    return this.#incoming.offer(from, message, size);
+    return this.#incomingSnapshots.offer(from, message, size);
   }
 
   isMember(id: ServerId): boolean {
@@ -373,7 +373,7 @@ export class Replica implements Replicator, CoreLoop {
     await this.witness.stop();
     await this.#writer.idle();
     await this.#recovery.idle();
-    await this.#writer.snapshotTaken;
+    await this.#writer.pendingSnapshot;
     await this.#fileWatch.stop();
     await this.#pageMaintenance?.stop(this.#hasFailed);
     if (!this.#hasFailed && !this.#applier.isPaused) await this.#snapshots.prepareForStop();
@@ -412,7 +412,7 @@ export class Replica implements Replicator, CoreLoop {
       const nowMs = clock.monotonicMs();
       this.#options.followers.sample(this.raft, nowMs);
       // Exclude time spent in long statements, which would delay any other leader just as much.
-      const lateMs = nowMs - dueMs - this.engine.pause.takeLongMs();
+      const lateMs = nowMs - dueMs - this.engine.pause.takeLongStepsMs();
       if (this.#starvation.recordTick(nowMs, lateMs)) this.#yieldLeadership();
       if (this.#options.identity.id === undefined) this.guard(() => this.#discoverIdentity());
       this.log.checkDirectory().catch((error: unknown) => this.fail(error));
@@ -432,7 +432,7 @@ export class Replica implements Replicator, CoreLoop {
   #yieldLeadership(): void {
     if (this.raft.role !== 'leader' || this.raft.isOnlyVoter) return;
     this.logger.warn({}, 'this node gets too little processor time to lead: it hands over');
-    this.transfer(0n, () => {});
+    this.transferLeadership(0n, () => {});
   }
 
   /** Looks for the identity of a cluster that was bootstrapped without one. */
@@ -446,7 +446,7 @@ export class Replica implements Replicator, CoreLoop {
     // While the node stops, still handle `stored`, so that clients get responses to proposals that are being written.
     if (this.#isStopped && input.kind !== 'stored') return;
     for (const output of this.raft.step(input, this.clock.monotonicMs())) this.#outputs.push(output);
-    if (this.raft.capabilities !== this.#capabilities) this.#useCapabilities();
+    if (this.raft.capabilities !== this.#capabilities) this.#applyCapabilities();
     if (this.#isExecuting) return;
     this.#isExecuting = true;
     try {
@@ -461,14 +461,14 @@ export class Replica implements Replicator, CoreLoop {
     this.#recycleBuffers();
   }
 
-  #useCapabilities(): void {
+  #applyCapabilities(): void {
     const { engine } = this;
     const { capabilities } = this.raft;
     this.#capabilities = capabilities;
     engine.mayShrink = !capabilities.hasOldMembers;
     engine.acceptsParts = capabilities.acceptsParts;
     engine.forks.areSupported = capabilities.acceptsForks;
-    engine.hasPagedMembers = capabilities.hasPagedMembers;
+    engine.membersHavePageFiles = capabilities.membersHavePageFiles;
   }
 
   /** Returns entry buffers to the pool, unless a message that refers to them still waits for the socket. */
@@ -500,7 +500,7 @@ export class Replica implements Replicator, CoreLoop {
         this.#peers.send(output.to, output.message);
         return;
       case 'readMembers':
-        void this.#memberLookups.ask(output.from);
+        void this.#memberLookups.lookUp(output.from);
         return;
       case 'readEntries':
         void this.#catchUp.readEntries(output.peer, output.firstIndex, output.lastIndex, output.maxBytes);
@@ -512,13 +512,13 @@ export class Replica implements Replicator, CoreLoop {
         void this.#catchUp.sendSnapshot(output.to, output.message);
         return;
       case 'receiveSnapshot':
-        this.#incoming.accept();
+        this.#incomingSnapshots.accept();
         return;
       case 'discardSnapshot':
-        void this.#incoming.discard({ index: output.message.lastIndex, term: output.message.lastTerm });
+        void this.#incomingSnapshots.discard({ index: output.message.lastIndex, term: output.message.lastTerm });
         return;
       case 'installSnapshot': {
-        const received = this.#incoming.take(output.snapshot);
+        const received = this.#incomingSnapshots.take(output.snapshot);
         assert(received !== undefined, 'the snapshot has arrived');
         this.#applier.pause();
         this.#writer.install(received);

@@ -3,7 +3,7 @@
 import { sleep } from '../../base/host/index.ts';
 import { assert } from '../../base/lib/assert.ts';
 import { messageOf } from '../../base/lib/errors.ts';
-import { findObstacle, KEPT_SNAPSHOTS, type ReceivedSnapshot, type LogRetention } from '../log/index.ts';
+import { findLastIncompatibleEntry, KEPT_SNAPSHOTS, type ReceivedSnapshot, type LogRetention } from '../log/index.ts';
 import type { RaftEntry, Index } from '../raft/index.ts';
 import type { Applier } from './applier.ts';
 import type { CoreLoop } from './core-loop.ts';
@@ -20,12 +20,12 @@ const RETAINED_RATIO = 1.25;
 const STOP_LOG_BYTES = 4 * 1024 * 1024;
 /**
  * The pause after a snapshot before another one is taken only because of an obstacle or to free disk space:
- * `OBSTACLE_PAUSE_MS`, or `OBSTACLE_PAUSE_RATIO` times as long as the snapshot took, whichever is longer.
+ * `CLEANUP_PAUSE_MS`, or `CLEANUP_PAUSE_RATIO` times as long as the snapshot took, whichever is longer.
  */
-const OBSTACLE_PAUSE_MS = 10_000;
+const CLEANUP_PAUSE_MS = 10_000;
 /** The delay before a failed snapshot is retried. */
 const FAILURE_PAUSE_MS = 10_000;
-const OBSTACLE_PAUSE_RATIO = 20;
+const CLEANUP_PAUSE_RATIO = 20;
 
 /** The minimum interval between removals of entries that were retained only for the archive. */
 const RELEASE_PAUSE_MS = 1000;
@@ -51,7 +51,7 @@ export interface SnapshotOptions {
   readonly snapshotTrailing: number;
 }
 
-export class Snapshots {
+export class SnapshotManager {
   readonly #loop: CoreLoop;
   readonly #applier: Applier;
   readonly #writer: LogWriter;
@@ -66,9 +66,9 @@ export class Snapshots {
    * The index of the last applied obstacle: an entry that some dqlite versions cannot apply, and so must not find in the log
    * (design rules, "Shrinking databases" and "Large transactions").
    */
-  #obstacleIndex: Index = 0;
+  #incompatibleEntryIndex: Index = 0;
   /** The earliest time at which an obstacle may trigger another snapshot. */
-  #obstaclePausedUntilMs = 0;
+  #cleanupPausedUntilMs = 0;
   #pausedUntilMs = 0;
   /** The number of snapshots to take even if nothing is written. */
   #forcedSnapshots = 0;
@@ -112,18 +112,18 @@ export class Snapshots {
 
   /** Whether a snapshot may become due without any new entry. */
   get hasPendingWork(): boolean {
-    return this.hasObstacle || this.#forcedSnapshots > 0 || this.#isRepairDue || this.#isReleaseDue;
+    return this.hasIncompatibleEntry || this.#forcedSnapshots > 0 || this.#isRepairDue || this.#isArchivedRemovalDue;
   }
 
   /**
    * Whether the log has excess entries that the archive no longer needs. They must be removed without waiting for the next
    * snapshot, which only new writes trigger: those writes fail if the excess entries have filled the disk.
    */
-  get #isReleaseDue(): boolean {
+  get #isArchivedRemovalDue(): boolean {
     const { clock, log } = this.#loop;
     const index = log.snapshot?.index ?? -1;
     if (this.#lastArchiveIndex > index || clock.monotonicMs() < this.#releasePausedUntilMs) return false;
-    if ((this.#loop.archiveNeeds() ?? 0) <= this.#lastArchiveIndex) return false;
+    if ((this.#loop.firstIndexForArchive() ?? 0) <= this.#lastArchiveIndex) return false;
     return log.bytesAfter(0) - log.bytesAfter(index) > RETAINED_RATIO * SNAPSHOT_LOG_BYTES;
   }
 
@@ -139,18 +139,20 @@ export class Snapshots {
     return engine.databaseBytes > (log.pages?.flushBytes ?? Infinity);
   }
 
-  /** Takes a snapshot if one is due. */
   takeIfDue(): void {
     const { clock, engine, log, raft, isStopped } = this.#loop;
     const { lastIndex } = this.#applier;
-    if (isStopped || this.#writer.snapshotTaken !== undefined || !this.#writer.allowsSnapshot) return;
-    if ((this.#isObstacleDue && log.isRemovable(this.#obstacleIndex)) || this.#isReleaseDue) {
-      this.#writer.snapshotTaken = this.#removeEntries();
+    if (isStopped || this.#writer.pendingSnapshot !== undefined || !this.#writer.allowsSnapshot) return;
+    if (
+      (this.#isIncompatibleRemovalDue && log.isRemovable(this.#incompatibleEntryIndex)) ||
+      this.#isArchivedRemovalDue
+    ) {
+      this.#writer.pendingSnapshot = this.#removeEntries();
       return;
     }
     const isReplacing =
       this.#isRepairDue ||
-      (this.#forcedSnapshots > 0 && lastIndex > 0 && clock.monotonicMs() >= this.#obstaclePausedUntilMs);
+      (this.#forcedSnapshots > 0 && lastIndex > 0 && clock.monotonicMs() >= this.#cleanupPausedUntilMs);
     if ((lastIndex === this.#lastIndex && !isReplacing) || engine.splitTransactions.size > 0 || this.#applier.isPaused)
       return;
     const { snapshotThreshold } = this.#options;
@@ -159,17 +161,18 @@ export class Snapshots {
     // Without the page file, each snapshot copies all databases.
     const dueBytes =
       log.pages?.isDetached === true ? Math.max(SNAPSHOT_LOG_BYTES, engine.databaseBytes) : SNAPSHOT_LOG_BYTES;
-    if (!isDueByEntries && !isWanted && this.#logBytes < dueBytes && !this.#isObstacleDue && !isReplacing) return;
+    if (!isDueByEntries && !isWanted && this.#logBytes < dueBytes && !this.#isIncompatibleRemovalDue && !isReplacing)
+      return;
     if (this.#isPaused) return;
     // The newest committed configuration must be part of the snapshot.
     if (raft.committedConfigurationIndex > lastIndex) return;
-    this.#writer.snapshotTaken = this.#takeSnapshot();
+    this.#writer.pendingSnapshot = this.#takeSnapshot();
   }
 
   /** The first entry that a member or the archive still needs. */
   get #oldestNeededIndex(): Index | undefined {
     const { engine, log, raft } = this.#loop;
-    const needed = [raft.oldestNeededIndex, this.#loop.archiveNeeds()].filter(index => index !== undefined);
+    const needed = [raft.oldestNeededIndex, this.#loop.firstIndexForArchive()].filter(index => index !== undefined);
     // For large databases, even a long log is cheaper to send than a snapshot.
     for (const { resumeIndex: first } of this.#isPaged ? (raft.progress?.values() ?? []) : []) {
       const isReachable = first >= log.firstIndex;
@@ -198,7 +201,7 @@ export class Snapshots {
     this.#forcedSnapshots = Math.max(0, this.#forcedSnapshots - 1);
     try {
       const snapshot = { index, term, configuration, configurationIndex };
-      const needed = this.#loop.archiveNeeds() ?? 0;
+      const needed = this.#loop.firstIndexForArchive() ?? 0;
       await log.writeSnapshot(snapshot, content, this.#retention);
       this.#lastArchiveIndex = needed;
       this.#lastIndex = index;
@@ -213,8 +216,8 @@ export class Snapshots {
       logger.error({ index, error: messageOf(error) }, 'a snapshot could not be written');
     } finally {
       content.release();
-      this.#writer.snapshotTaken = undefined;
-      this.#pauseForObstacle(startMs);
+      this.#writer.pendingSnapshot = undefined;
+      this.#pauseCleanup(startMs);
     }
   }
 
@@ -222,32 +225,32 @@ export class Snapshots {
     return {
       entries: this.#options.snapshotTrailing,
       bytes: RETAINED_RATIO * SNAPSHOT_LOG_BYTES,
-      after: this.#isObstacleNeeded ? 0 : this.#obstacleIndex,
-      from: this.#loop.isStopped ? this.#loop.archiveNeeds() : this.#oldestNeededIndex,
+      after: this.#isIncompatibleEntryNeeded ? 0 : this.#incompatibleEntryIndex,
+      from: this.#loop.isStopped ? this.#loop.firstIndexForArchive() : this.#oldestNeededIndex,
     };
   }
 
   // --- Entries that some versions of dqlite cannot apply ----------------------------------------------------------
 
   /** Records that the entry at this index, which is applied, is an obstacle for some versions of dqlite. */
-  obstacleApplied(index: Index): void {
-    this.#obstacleIndex = index;
+  incompatibleEntryApplied(index: Index): void {
+    this.#incompatibleEntryIndex = index;
   }
 
   /** Whether the log on disk still contains an obstacle. */
-  get hasObstacle(): boolean {
-    return this.#loop.log.firstIndex <= this.#obstacleIndex;
+  get hasIncompatibleEntry(): boolean {
+    return this.#loop.log.firstIndex <= this.#incompatibleEntryIndex;
   }
 
   /** Whether it is time to take a snapshot in order to remove the obstacle. */
-  get #isObstacleDue(): boolean {
-    if (!this.hasObstacle || this.#loop.clock.monotonicMs() < this.#obstaclePausedUntilMs) return false;
-    return this.#lastIndex < this.#obstacleIndex || !this.#isObstacleNeeded;
+  get #isIncompatibleRemovalDue(): boolean {
+    if (!this.hasIncompatibleEntry || this.#loop.clock.monotonicMs() < this.#cleanupPausedUntilMs) return false;
+    return this.#lastIndex < this.#incompatibleEntryIndex || !this.#isIncompatibleEntryNeeded;
   }
 
-  #pauseForObstacle(startMs: number): void {
+  #pauseCleanup(startMs: number): void {
     const nowMs = this.#loop.clock.monotonicMs();
-    this.#obstaclePausedUntilMs = nowMs + Math.max(OBSTACLE_PAUSE_MS, OBSTACLE_PAUSE_RATIO * (nowMs - startMs));
+    this.#cleanupPausedUntilMs = nowMs + Math.max(CLEANUP_PAUSE_MS, CLEANUP_PAUSE_RATIO * (nowMs - startMs));
   }
 
   /** Removes unneeded entries, including obstacles, from before the last snapshot. Never rejects. */
@@ -255,16 +258,16 @@ export class Snapshots {
     const { clock, log, logger } = this.#loop;
     const startMs = clock.monotonicMs();
     try {
-      const needed = this.#loop.archiveNeeds() ?? 0;
+      const needed = this.#loop.firstIndexForArchive() ?? 0;
       await log.removeEntries(this.#retention);
       this.#lastArchiveIndex = needed;
       this.#loop.step({ kind: 'snapshotTaken', snapshot: log.snapshot!, firstIndex: log.firstIndex });
     } catch (error) {
       logger.warn({ error: messageOf(error) }, 'obsolete log segments could not be removed');
     } finally {
-      this.#writer.snapshotTaken = undefined;
+      this.#writer.pendingSnapshot = undefined;
       this.#releasePausedUntilMs = clock.monotonicMs() + RELEASE_PAUSE_MS;
-      this.#pauseForObstacle(startMs);
+      this.#pauseCleanup(startMs);
     }
   }
 
@@ -272,10 +275,10 @@ export class Snapshots {
    * Whether a member or the archive may still need the obstacle entry. While the node stops, only the archive counts, because a
    * member can catch up from a snapshot.
    */
-  get #isObstacleNeeded(): boolean {
-    if ((this.#loop.archiveNeeds() ?? Infinity) <= this.#obstacleIndex) return true;
+  get #isIncompatibleEntryNeeded(): boolean {
+    if ((this.#loop.firstIndexForArchive() ?? Infinity) <= this.#incompatibleEntryIndex) return true;
     const members = [...(this.#loop.raft.progress?.values() ?? [])];
-    return !this.#loop.isStopped && members.some(({ match }) => match < this.#obstacleIndex);
+    return !this.#loop.isStopped && members.some(({ match }) => match < this.#incompatibleEntryIndex);
   }
 
   /** Waits a limited time for the remaining parts of a large transaction, because no snapshot can be taken until they are applied. */
@@ -292,24 +295,25 @@ export class Snapshots {
     const isPossible = engine.splitTransactions.size === 0 && raft.committedConfigurationIndex <= lastIndex;
     const speedsUpStart = this.#isPaged && lastIndex > this.#lastIndex && this.#logBytes >= STOP_LOG_BYTES;
     if (isPossible && (speedsUpStart || this.#isRepairDue)) await this.#takeSnapshot();
-    await this.#removeObstacles();
+    await this.#removeIncompatibleEntries();
   }
 
-  async #removeObstacles(): Promise<void> {
+  async #removeIncompatibleEntries(): Promise<void> {
     const { engine, log, logger, raft } = this.#loop;
     try {
       // A killed process or an older version may have left an obstacle in the part of the log that this process did not
       // apply.
-      if (!this.hasObstacle) this.#obstacleIndex = await findObstacle(log, log.firstIndex, this.#startIndex);
+      if (!this.hasIncompatibleEntry)
+        this.#incompatibleEntryIndex = await findLastIncompatibleEntry(log, log.firstIndex, this.#startIndex);
     } catch (error) {
       logger.warn(
         { error: messageOf(error) },
         'could not read the log to check its compatibility with other dqlite versions',
       );
     }
-    if (!this.hasObstacle) return;
-    if (this.#isObstacleNeeded) return logger.warn({}, UNARCHIVED_WARNING);
-    if (log.isRemovable(this.#obstacleIndex)) return this.#removeEntries();
+    if (!this.hasIncompatibleEntry) return;
+    if (this.#isIncompatibleEntryNeeded) return logger.warn({}, UNARCHIVED_WARNING);
+    if (log.isRemovable(this.#incompatibleEntryIndex)) return this.#removeEntries();
     if (raft.committedConfigurationIndex > this.#applier.lastIndex) return;
     if (engine.splitTransactions.size > 0) {
       logger.warn({}, UNFINISHED_WARNING);

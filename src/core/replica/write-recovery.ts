@@ -11,8 +11,7 @@ import type { ServerId, Term } from '../raft/index.ts';
 import type { Applier } from './applier.ts';
 import type { CoreLoop } from './core-loop.ts';
 
-/** Time between attempts to write again. */
-const RETRY_MS = 1000;
+const WRITE_RETRY_INTERVAL_MS = 1000;
 
 const diskFullError = (): SqlError => new SqlError(SQLITE_FULL, 'database or disk is full');
 
@@ -54,7 +53,7 @@ export class WriteRecovery {
           const message = 'term and vote cannot be stored: this node neither votes nor follows until they can be';
           logger.error({ error: messageOf(error) }, message);
         }
-        if (!(await this.pause())) return;
+        if (!(await this.waitBeforeRetry())) return;
       }
     }
     this.#loop.guardedStep({ kind: 'termStored' });
@@ -66,8 +65,8 @@ export class WriteRecovery {
   }
 
   /** Waits before the next attempt. Resolves with false if the node is being stopped. */
-  async pause(): Promise<boolean> {
-    await sleep(this.#loop.clock, RETRY_MS);
+  async waitBeforeRetry(): Promise<boolean> {
+    await sleep(this.#loop.clock, WRITE_RETRY_INTERVAL_MS);
     return !this.#loop.isStopped;
   }
 
@@ -90,7 +89,7 @@ export class WriteRecovery {
         : 'too many files and connections are open: writes are refused until there are fewer';
       logger.error({ error: messageOf(error) }, message);
       const refusal = isFull ? diskFullError : tooManyFilesError;
-      if (isAlone) engine.writeFailed(log.isRepaired ? refusal : outcomeUnknownError);
+      if (isAlone) engine.writeFailed(log.isFailedBatchRemoved ? refusal : outcomeUnknownError);
       this.#loop.step({ kind: 'storeFailed' });
       this.#retryLater();
       return;
@@ -103,7 +102,7 @@ export class WriteRecovery {
 
   #retryLater(): void {
     const { clock, log } = this.#loop;
-    this.#retryTimer = clock.setTimer(RETRY_MS, () => {
+    this.#retryTimer = clock.setTimer(WRITE_RETRY_INTERVAL_MS, () => {
       this.#recovery = log.recover().then(
         () => this.#loop.guard(() => this.#onRecovered()),
         () => {

@@ -53,7 +53,7 @@ export class Ancestors {
     const path: number[] = [];
     for (let number = table.root; number !== target;) {
       if (path.push(number) > MAX_DEPTH) throw new MalformedPageError(number, 'its B-tree is too deep');
-      const page = this.#cachedPages.get(number) ?? (yield* this.#file.tree(number));
+      const page = this.#cachedPages.get(number) ?? (yield* this.#file.readTreePage(number));
       if (page.isLeaf) return undefined;
       if (page.hasRowids === table.withoutRowid)
         throw new MalformedPageError(number, 'its type does not fit its table');

@@ -34,7 +34,7 @@ export class TreeCursor {
 
   /** Moves to the first item of the current subtree. */
   *enter(): Pausable<void> {
-    const page = yield* this.file.tree(this.item as number);
+    const page = yield* this.file.readTreePage(this.item as number);
     this.#countPages(page, 1);
     if (page.hasRowids !== this.#hasRowids)
       throw new MalformedPageError(page.number, 'its type does not fit its table');
@@ -59,7 +59,7 @@ export class TreeCursor {
   }
 
   /** Returns the record of the current row, and moves past it. */
-  *take(): Pausable<Uint8Array> {
+  *takeRecord(): Pausable<Uint8Array> {
     const cell = this.item as Cell;
     this.#countPages(cell.page, this.file.chainLength(cell));
     const record = yield* readRecord(this.file, cell);
@@ -67,8 +67,8 @@ export class TreeCursor {
     return record;
   }
 
-  /** Like `take`, but leaves large values in their overflow pages. */
-  *takeSplit(stream: PageStream, key: readonly (number | undefined)[]): Pausable<SplitRecord> {
+  /** Like `takeRecord`, but leaves large values in their overflow pages. */
+  *takeSplitRecord(stream: PageStream, key: readonly (number | undefined)[]): Pausable<SplitRecord> {
     const cell = this.item as Cell;
     this.#countPages(cell.page, this.file.chainLength(cell));
     const split = yield* splitRecord(this.file, stream, cell, key);

@@ -9,7 +9,7 @@ import { PageHints } from './hints.ts';
 import { LARGE_ROW_BYTES } from './large-values.ts';
 import { compareKeys, hasBuiltInCollation, readKey } from './record.ts';
 import { hasSameLargeValues, type DiffRow, type RowDelta } from './rows.ts';
-import type { DiffTable, Version } from './schema.ts';
+import type { DiffTable, DiffVersion } from './schema.ts';
 import { MalformedPageError, readPage, type PageNumbers, type Pausable } from './view.ts';
 import { Ancestors } from './ancestors.ts';
 import { OverflowChains, Freelist } from './chains.ts';
@@ -39,8 +39,8 @@ class TableSide extends TreeCursor {
     const rowid = table.withoutRowid ? undefined : rowidOf(cell);
     const { stream } = this.file.view;
     if (stream === undefined || cell.payloadBytes <= LARGE_ROW_BYTES)
-      return { table, rowid, record: yield* this.take() };
-    const { record, large } = yield* this.takeSplit(
+      return { table, rowid, record: yield* this.takeRecord() };
+    const { record, large } = yield* this.takeSplitRecord(
       stream,
       table.key.map(column => table.columns[column]!.field),
     );
@@ -118,7 +118,12 @@ function isComparable(old: DiffTable, now: DiffTable): boolean {
  * its key in a WITHOUT ROWID table. `changed` must contain every page whose content differs, and may contain others.
  * Throws MalformedPageError.
  */
-export function* diffRows(before: Version, after: Version, changed: PageNumbers, options: DiffOptions = {}): Changes {
+export function* diffRows(
+  before: DiffVersion,
+  after: DiffVersion,
+  changed: PageNumbers,
+  options: DiffOptions = {},
+): Changes {
   const { tables: isWanted = (): boolean => true, hints = new PageHints() } = options;
   const oldFile = before.schema.tables.size === 0 ? undefined : yield* BtreeFile.open(before.view);
   const newFile = after.schema.tables.size === 0 ? undefined : yield* BtreeFile.open(after.view);

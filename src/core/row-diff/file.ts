@@ -63,28 +63,29 @@ export class TreePage {
   readonly isLeaf: boolean;
   /** Whether the page belongs to a table with rowids. Otherwise it belongs to an index or a WITHOUT ROWID table. */
   readonly hasRowids: boolean;
-  readonly #header: number;
-  readonly #pointers: number;
-  readonly #usable: number;
+  readonly #headerOffset: number;
+  readonly #cellPointersOffset: number;
+  readonly #usableBytes: number;
 
   static hasTreeType(number: number, bytes: Uint8Array): boolean {
     const type = bytes[number === 1 ? FILE_HEADER_BYTES : 0];
     return type === TABLE_LEAF || type === INDEX_LEAF || type === TABLE_INTERIOR || type === INDEX_INTERIOR;
   }
 
-  constructor(number: number, bytes: Uint8Array, usable: number) {
+  constructor(number: number, bytes: Uint8Array, usableBytes: number) {
     if (!TreePage.hasTreeType(number, bytes)) throw new MalformedPageError(number, 'it is not a B-tree page');
-    const header = number === 1 ? FILE_HEADER_BYTES : 0;
-    const type = bytes[header];
+    const headerOffset = number === 1 ? FILE_HEADER_BYTES : 0;
+    const type = bytes[headerOffset];
     this.number = number;
     this.bytes = bytes;
-    this.count = uint16(bytes, header + 3);
+    this.count = uint16(bytes, headerOffset + 3);
     this.isLeaf = type === TABLE_LEAF || type === INDEX_LEAF;
     this.hasRowids = type === TABLE_LEAF || type === TABLE_INTERIOR;
-    this.#header = header;
-    this.#pointers = header + (this.isLeaf ? 8 : 12);
-    this.#usable = usable;
-    if (this.#pointers + 2 * this.count > usable) throw new MalformedPageError(number, 'it has too many cells');
+    this.#headerOffset = headerOffset;
+    this.#cellPointersOffset = headerOffset + (this.isLeaf ? 8 : 12);
+    this.#usableBytes = usableBytes;
+    if (this.#cellPointersOffset + 2 * this.count > usableBytes)
+      throw new MalformedPageError(number, 'it has too many cells');
   }
 
   /** False for the interior pages of a rowid table, which hold only keys. */
@@ -92,39 +93,39 @@ export class TreePage {
     return this.isLeaf || !this.hasRowids;
   }
 
-  #offset(position: number): number {
-    const offset = uint16(this.bytes, this.#pointers + 2 * position);
-    if (offset >= this.#pointers + 2 * this.count && offset + 4 <= this.#usable) return offset;
+  #cellOffset(position: number): number {
+    const offset = uint16(this.bytes, this.#cellPointersOffset + 2 * position);
+    if (offset >= this.#cellPointersOffset + 2 * this.count && offset + 4 <= this.#usableBytes) return offset;
     throw new MalformedPageError(this.number, `cell ${position} begins outside the page's content`);
   }
 
   /** Returns the page to the left of a cell, or the rightmost child for position `count`. */
   child(position: number): number {
-    return readUint32(this.bytes, position === this.count ? this.#header + 8 : this.#offset(position));
+    return readUint32(this.bytes, position === this.count ? this.#headerOffset + 8 : this.#cellOffset(position));
   }
 
   rowid(position: number): bigint {
-    const offset = this.#offset(position);
+    const offset = this.#cellOffset(position);
     return rowidAt(this.bytes, this.isLeaf ? endOfVarint(this.bytes, offset) : offset + 4);
   }
 
   cell(position: number): Cell {
     const { bytes } = this;
-    const start = this.#offset(position) + (this.isLeaf ? 0 : 4);
+    const start = this.#cellOffset(position) + (this.isLeaf ? 0 : 4);
     const afterSize = endOfVarint(bytes, start);
     const payloadBytes = varint(bytes, start, afterSize);
     const payloadStart = this.hasRowids ? endOfVarint(bytes, afterSize) : afterSize;
     const local = this.#localBytes(payloadBytes);
     const payloadEnd = payloadStart + local;
     const end = local < payloadBytes ? payloadEnd + 4 : payloadEnd;
-    if (end > this.#usable || payloadBytes >= MAX_PAYLOAD_BYTES)
+    if (end > this.#usableBytes || payloadBytes >= MAX_PAYLOAD_BYTES)
       throw new MalformedPageError(this.number, `cell ${position} ends outside the page`);
     const overflow = local < payloadBytes ? readUint32(bytes, payloadEnd) : 0;
     return { page: this, start, end, payloadStart, payloadEnd, payloadBytes, overflow };
   }
 
   #localBytes(payloadBytes: number): number {
-    const usable = this.#usable;
+    const usable = this.#usableBytes;
     const maxLocal = this.hasRowids ? usable - 35 : Math.floor(((usable - 12) * 64) / 255) - 23;
     if (payloadBytes <= maxLocal) return payloadBytes;
     const minLocal = Math.floor(((usable - 12) * 32) / 255) - 23;
@@ -166,7 +167,7 @@ export class BtreeFile {
     this.usableBytes = header.length - header[20]!;
   }
 
-  *tree(page: number): Pausable<TreePage> {
+  *readTreePage(page: number): Pausable<TreePage> {
     return new TreePage(page, yield* readPage(this.view, page), this.usableBytes);
   }
 

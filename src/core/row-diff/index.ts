@@ -12,5 +12,12 @@ export {
   type DiffRow,
   type RowDelta,
 } from './rows.ts';
-export { changedTables, EMPTY, readSchema, type DiffSchema, type DiffTable, type Version } from './schema.ts';
+export {
+  changedTables,
+  EMPTY_VERSION,
+  readSchema,
+  type DiffSchema,
+  type DiffTable,
+  type DiffVersion,
+} from './schema.ts';
 export { MalformedPageError, type PageNumbers, type PageView, type Pausable } from './view.ts';

@@ -1,6 +1,6 @@
 /** Derives from a CREATE TABLE statement how SQLite stores the table's rows. */
 
-import { fold } from '../../base/sql/quote.ts';
+import { foldCase } from '../../base/sql/quote.ts';
 import { affinityOf, defaultOf, type Affinity } from './defaults.ts';
 import type { Field, KeyOrder } from './record.ts';
 import { isKeyword, nameOf, splitAtCommas, termsOf, type SqlTerm } from './terms.ts';
@@ -17,7 +17,7 @@ export interface StoredColumn {
   readonly defaultValue: Field;
 }
 
-export interface Layout {
+export interface TableLayout {
   /** In declared order. VIRTUAL generated columns are not stored, and are left out. */
   readonly columns: readonly StoredColumn[];
   /** The primary key, as indexes into `columns`. Empty if the table has none. */
@@ -46,22 +46,32 @@ interface Key {
 }
 
 const TABLE_CONSTRAINTS = ['constraint', 'primary', 'unique', 'check', 'foreign'];
-const AFTER_TYPE = [...TABLE_CONSTRAINTS, 'default', 'null', 'not', 'references', 'collate', 'as', 'deferrable'];
+const KEYWORDS_AFTER_TYPE = [
+  ...TABLE_CONSTRAINTS,
+  'default',
+  'null',
+  'not',
+  'references',
+  'collate',
+  'as',
+  'deferrable',
+];
 
 function parseColumnDefinition([name, ...terms]: readonly SqlTerm[]): ColumnDefinition {
   const end = terms.findIndex(
-    (term, i) => isKeyword(term, ...AFTER_TYPE) || (isKeyword(term, 'generated') && isKeyword(terms[i + 1], 'always')),
+    (term, i) =>
+      isKeyword(term, ...KEYWORDS_AFTER_TYPE) || (isKeyword(term, 'generated') && isKeyword(terms[i + 1], 'always')),
   );
   const typeTerms = end === -1 ? terms : terms.slice(0, end);
   const type = typeTerms.flatMap(term => (Array.isArray(term) ? [] : [nameOf(term)])).join(' ');
-  const hasIntegerType = typeTerms.length === 1 && fold(type) === 'integer';
+  const hasIntegerType = typeTerms.length === 1 && foldCase(type) === 'integer';
   return { name: nameOf(name), type, hasIntegerType, constraints: terms.slice(typeTerms.length) };
 }
 
 /** Returns the collation of the last COLLATE clause, which overrides earlier clauses. */
 function collationIn(terms: readonly SqlTerm[]): string | undefined {
   const position = terms.findLastIndex(term => isKeyword(term, 'collate'));
-  return position === -1 ? undefined : fold(nameOf(terms[position + 1]));
+  return position === -1 ? undefined : foldCase(nameOf(terms[position + 1]));
 }
 
 const flatten = (term: SqlTerm): SqlTerm[] => (Array.isArray(term) ? term.flatMap(flatten) : [term]);
@@ -88,7 +98,7 @@ function tableKeys(terms: readonly SqlTerm[], columns: readonly ColumnDefinition
     if (!isKeyword(term, 'primary', 'unique') || !Array.isArray(list)) return [];
     const items = splitAtCommas(list).flatMap(item => {
       const words = flatten(item).filter(word => !isKeyword(word, 'autoincrement'));
-      const column = columns.find(({ name }) => fold(name) === fold(nameOf(words[0])));
+      const column = columns.find(({ name }) => foldCase(name) === foldCase(nameOf(words[0])));
       return column === undefined ? [] : [{ column, words }];
     });
     const isIntegerKey = isPrimary && items.length === 1 && items[0]!.column.hasIntegerType;
@@ -127,7 +137,7 @@ const isStored = (column: ColumnDefinition): boolean =>
   asKeywordIndex(column) === -1 || isKeyword(column.constraints[asKeywordIndex(column) + 2], 'stored');
 
 /** `hasSortOrders` is false for schema formats below 4, in which SQLite ignores DESC. */
-export function layoutOf(sql: string, hasSortOrders: boolean): Layout {
+export function layoutOf(sql: string, hasSortOrders: boolean): TableLayout {
   const terms = termsOf(sql);
   const body = terms.findIndex(term => Array.isArray(term));
   const items = splitAtCommas(body === -1 ? [] : (terms[body] as SqlTerm[]));
@@ -143,7 +153,7 @@ export function layoutOf(sql: string, hasSortOrders: boolean): Layout {
   const alias = !withoutRowid && primary?.isIntegerKey === true ? primary.parts[0]!.column : undefined;
   const columns = stored.map((column): StoredColumn => {
     const { name, type, constraints } = column;
-    const affinity = hasOption('strict') && fold(type) === 'any' ? 'blob' : affinityOf(type);
+    const affinity = hasOption('strict') && foldCase(type) === 'any' ? 'blob' : affinityOf(type);
     const field = column === alias ? undefined : fields.indexOf(column);
     const defaultValue = defaultOf(defaultExpression(constraints), affinity);
     return { name, type, affinity, isGenerated: asKeywordIndex(column) !== -1, field, defaultValue };

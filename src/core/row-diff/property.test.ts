@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SeededRandom } from '../../base/lib/random.ts';
 import { attempt, numbers, World } from '../sqlite/sqlite.test.helpers.ts';
-import { changedTables, diffRows, MalformedPageError, PageHints, type Version } from './index.ts';
+import { changedTables, diffRows, MalformedPageError, PageHints, type DiffVersion } from './index.ts';
 import { rowText, Subject, versionOf, withoutPauses } from './row-diff.test.helpers.ts';
 
 const SEEDS = Number(process.env['SEEDS'] ?? 8);
@@ -84,8 +84,8 @@ function write({ connection }: Subject, random: SeededRandom): void {
 
 /** An altered table shows the same records differently, so only the identity of its rows is compared. */
 function check(
-  before: Version,
-  after: Version,
+  before: DiffVersion,
+  after: DiffVersion,
   changed: Set<number>,
   [old, now]: Set<string>[],
   hints: PageHints,
@@ -112,7 +112,7 @@ function check(
   return changes.length;
 }
 
-function differingPages({ view: a }: Version, { view: b }: Version): Set<number> {
+function differingPages({ view: a }: DiffVersion, { view: b }: DiffVersion): Set<number> {
   const read = (view: typeof a, page: number): Uint8Array => view.page(page) ?? read(view, page);
   const pages = Array.from({ length: Math.max(a.size, b.size) }, (_, i) => i + 1);
   return new Set(pages.filter(page => page > Math.min(a.size, b.size) || Buffer.compare(read(a, page), read(b, page))));
@@ -136,7 +136,7 @@ function play(seed: number): number {
     if (isPaged && random.chance(0.3)) subject.flush();
     const steps = random.chance(0.3) ? states : states.slice(-2);
     const pair = random.chance(0.2) ? [steps.at(-1)!, steps[0]!] : [steps[0]!, steps.at(-1)!];
-    const [before, after] = pair.map(({ version }) => version) as unknown as [Version, Version];
+    const [before, after] = pair.map(({ version }) => version) as unknown as [DiffVersion, DiffVersion];
     const changed = random.chance(0.3) ? differingPages(before, after) : new Set(steps.slice(1).flatMap(s => s.pages));
     const hints = random.chance(0.5) ? kept : new PageHints();
     count += check(

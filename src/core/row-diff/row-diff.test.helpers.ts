@@ -13,7 +13,7 @@ import {
   type Pausable,
   type DiffRow,
   type FieldValue,
-  type Version,
+  type DiffVersion,
 } from './index.ts';
 
 function memoryFile(): BlockingFile {
@@ -37,7 +37,7 @@ export function finish<T>(work: Pausable<T>): T {
   }
 }
 
-export const versionOf = (view: PageView): Version => ({ view, schema: finish(readSchema(view)) });
+export const versionOf = (view: PageView): DiffVersion => ({ view, schema: finish(readSchema(view)) });
 
 export const withoutPauses = <T>(items: Iterable<T | undefined>): T[] => [...items].filter(item => item !== undefined);
 
@@ -84,7 +84,7 @@ export class Subject {
     flush.close();
   }
 
-  hold(mustPause: () => boolean = () => false): Version & { hold: VersionHold } {
+  hold(mustPause: () => boolean = () => false): DiffVersion & { hold: VersionHold } {
     const { store } = this.world;
     const hold = store.hold(store.committed);
     const page = (number: number): Uint8Array | undefined => {

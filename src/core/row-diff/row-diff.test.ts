@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { attempt, numbers, World } from '../sqlite/sqlite.test.helpers.ts';
-import { byPrimaryKey, changedTables, diffRows, EMPTY, PageHints, valuesOf, type RowDelta } from './index.ts';
+import { byPrimaryKey, changedTables, diffRows, EMPTY_VERSION, PageHints, valuesOf, type RowDelta } from './index.ts';
 import { rowText, Subject, versionOf, withoutPauses } from './row-diff.test.helpers.ts';
 
 const world = await World.create();
@@ -21,7 +21,7 @@ function subjectWith(sql: string): Subject {
 }
 
 const allRows = (subject: Subject): Set<string> =>
-  new Set(withoutPauses(diffRows(EMPTY, subject.hold(), new Set())).map(({ after }) => rowText(after!)));
+  new Set(withoutPauses(diffRows(EMPTY_VERSION, subject.hold(), new Set())).map(({ after }) => rowText(after!)));
 
 const DEFINITIONS = [
   '(a INTEGER PRIMARY KEY DESC, b, c)',
@@ -137,7 +137,7 @@ test('rejects a B-tree that contains a cycle', () => {
   root.writeUint32BE(2, 8);
   const broken = versionOf({ size: view.size, page: page => (page === 2 ? root : view.page(page)) });
   assert.throws(
-    () => [...diffRows(EMPTY, broken, new Set())],
+    () => [...diffRows(EMPTY_VERSION, broken, new Set())],
     /^MalformedPageError: page \d+ .* larger than the database/,
   );
 });

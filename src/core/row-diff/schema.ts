@@ -1,16 +1,16 @@
 /** Reads the tables of a database from its `sqlite_schema`. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import { fold } from '../../base/sql/quote.ts';
+import { foldCase } from '../../base/sql/quote.ts';
 import { isUtf16, readUint32 } from '../pages/index.ts';
 import { TreeCursor } from './cursor.ts';
 import { BtreeFile } from './file.ts';
-import { layoutOf, type Layout } from './layout.ts';
+import { layoutOf, type TableLayout } from './layout.ts';
 import { decodeRecord, valueOf } from './record.ts';
 import { isKeyword, nameOf, termsOf } from './terms.ts';
 import type { PageView, Pausable } from './view.ts';
 
-export interface DiffTable extends Layout {
+export interface DiffTable extends TableLayout {
   readonly name: string;
   readonly root: number;
   readonly sql: string;
@@ -24,13 +24,16 @@ export interface DiffSchema {
   readonly tables: ReadonlyMap<string, DiffTable>;
 }
 
-export interface Version {
+export interface DiffVersion {
   readonly view: PageView;
   readonly schema: DiffSchema;
 }
 
 /** A database without tables. Compared with it, every row is new. */
-export const EMPTY: Version = { view: { size: 0, page: () => undefined }, schema: { cookie: 0, tables: new Map() } };
+export const EMPTY_VERSION: DiffVersion = {
+  view: { size: 0, page: () => undefined },
+  schema: { cookie: 0, tables: new Map() },
+};
 
 const SHADOW_SUFFIXES: readonly (readonly [module: RegExp, suffixes: readonly string[]])[] = [
   [/^fts5$/, ['config', 'content', 'data', 'docsize', 'idx']],
@@ -40,14 +43,14 @@ const SHADOW_SUFFIXES: readonly (readonly [module: RegExp, suffixes: readonly st
 
 function shadowNames(name: string, sql: string): string[] {
   const terms = termsOf(sql);
-  const module = fold(nameOf(terms[terms.findIndex(term => isKeyword(term, 'using')) + 1]));
+  const module = foldCase(nameOf(terms[terms.findIndex(term => isKeyword(term, 'using')) + 1]));
   const suffixes = SHADOW_SUFFIXES.find(([pattern]) => pattern.test(module))?.[1] ?? [];
-  return suffixes.map(suffix => `${fold(name)}_${suffix}`);
+  return suffixes.map(suffix => `${foldCase(name)}_${suffix}`);
 }
 
 /** Reads the schema, and reuses the layouts of unchanged tables from `earlier`. Throws DqliteError for a UTF-16 database. */
 export function* readSchema(view: PageView, earlier?: DiffSchema): Pausable<DiffSchema> {
-  if (view.size === 0) return EMPTY.schema;
+  if (view.size === 0) return EMPTY_VERSION.schema;
   const file = yield* BtreeFile.open(view);
   // Only C dqlite creates UTF-16 databases.
   if (isUtf16(file.header))
@@ -58,7 +61,7 @@ export function* readSchema(view: PageView, earlier?: DiffSchema): Pausable<Diff
       yield* cursor.enter();
       continue;
     }
-    const [type, name, , root, sql] = decodeRecord(yield* cursor.take())!.map(valueOf);
+    const [type, name, , root, sql] = decodeRecord(yield* cursor.takeRecord())!.map(valueOf);
     if (type === 'table' && typeof name === 'string' && typeof sql === 'string')
       rows.push({ name, root: typeof root === 'bigint' ? Number(root) : 0, sql });
   }
@@ -67,8 +70,8 @@ export function* readSchema(view: PageView, earlier?: DiffSchema): Pausable<Diff
   for (const row of rows.filter(({ root }) => root !== 0)) {
     const known = earlier?.tables.get(row.name);
     const layout = known?.sql === row.sql ? known : layoutOf(row.sql, readUint32(file.header, 44) >= 4);
-    const kind = shadows.has(fold(row.name)) ? 'shadow' : 'ordinary';
-    tables.set(row.name, { ...layout, ...row, kind: fold(row.name).startsWith('sqlite_') ? 'internal' : kind });
+    const kind = shadows.has(foldCase(row.name)) ? 'shadow' : 'ordinary';
+    tables.set(row.name, { ...layout, ...row, kind: foldCase(row.name).startsWith('sqlite_') ? 'internal' : kind });
   }
   return { cookie: readUint32(file.header, 40), tables };
 }

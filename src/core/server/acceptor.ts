@@ -86,11 +86,11 @@ export class Acceptor {
    * leader", which each client reads as the response to its next request. Resolves when all clients have disconnected,
    * or after a timeout.
    */
-  async leave(): Promise<void> {
+  async drainClients(): Promise<void> {
     const { clock } = this.#options;
     this.#isShuttingDown = true;
     await this.#stopListening();
-    for (const inbound of this.#connections) inbound.leave();
+    for (const inbound of this.#connections) inbound.beginShutdown();
     const startMs = clock.monotonicMs();
     let servedMs = startMs;
     while (this.#connections.size > this.#peerCount) {
@@ -110,7 +110,7 @@ export class Acceptor {
   /** Sets up a new connection. For a channel of a multiplexed socket, `siblings` counts that socket's channels. */
   #accept(connection: Connection, siblings?: ChannelCount): ConnectionHandlers {
     const { clock, maxRequestBytes, handler, rejectingHandler, logProtocolError } = this.#options;
-    const refusal = this.#refusal(connection, siblings?.accepted === 0);
+    const refusal = this.#rejectionOf(connection, siblings?.accepted === 0);
     const counted = refusal === undefined ? siblings : undefined;
     if (counted !== undefined && counted.accepted++ === 0) this.#muxSockets++;
     let isRefused = refusal !== undefined;
@@ -147,14 +147,14 @@ export class Acceptor {
     return new Multiplexer(socket, clock, {
       mayAccept: () =>
         !this.#isShuttingDown &&
-        (this.#rejectedCount < MAX_REJECTED || this.#refusal(socket, count.accepted === 0) === undefined),
+        (this.#rejectedCount < MAX_REJECTED || this.#rejectionOf(socket, count.accepted === 0) === undefined),
       accept: channel => this.#accept(channel, count),
       onProtocolViolation: reason => logProtocolError(socket.peer, reason),
     });
   }
 
   /** Returns why a connection is rejected, or undefined. `replacesSocket` is true for a socket's only channel, which adds no connection. */
-  #refusal(connection: Connection, replacesSocket: boolean): RequestFailure | undefined {
+  #rejectionOf(connection: Connection, replacesSocket: boolean): RequestFailure | undefined {
     const message = this.#options.refusal(connection);
     if (message !== undefined) return { code: SQLITE_AUTH, message };
     const { maxConnections } = this.#options;

@@ -33,7 +33,7 @@ import {
   noDatabase,
   noStatement,
   SqlError,
-  type Dialect,
+  type HandshakeOptions,
   type Engine,
   type ResponseSink,
   type RowSource,
@@ -41,7 +41,7 @@ import {
 } from '../engine/index.ts';
 import { MirrorSender } from './mirror-sender.ts';
 import { FileReceiver, handleDriverRequest } from './driver-requests.ts';
-import { DatabaseWatchSender, FeedSender, retain } from './feed-sender.ts';
+import { DatabaseWatchSender, FeedSender, handleRetain } from './feed-sender.ts';
 import { DumpStream, type ChunkSource } from './dump.ts';
 import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
 import { LiveSender } from './live-sender.ts';
@@ -52,7 +52,7 @@ import { GUARANTEED_SHARES } from './request-memory.ts';
 /** Sent in the response to CLIENT, as C dqlite does. Nothing enforces it. */
 const HEARTBEAT_TIMEOUT_MS = 15_000;
 /** The maximum delay that a timer supports. */
-const MAX_TIME_MS = 2 ** 31 - 1;
+const MAX_TIMER_MS = 2 ** 31 - 1;
 
 /** The requests that switch a connection to a protocol that channels do not carry. */
 const PROTOCOL_SWITCHES = new Set<WireRequest['kind']>(['connect', 'http', 'follow', 'multiplex']);
@@ -83,7 +83,7 @@ export class Dispatcher implements ResponseSink {
   /** Set if the client uses local reads. Must be called when the client disconnects. */
   #removeLocalReader: (() => void) | undefined = undefined;
   /** The name of the database that the client opened last, as a byte string. */
-  #key: string | undefined = undefined;
+  #databaseKey: string | undefined = undefined;
   readonly #receiver: FileReceiver;
   /** Set if the client belongs to a supervised application. */
   #epoch: Epoch | undefined = undefined;
@@ -183,7 +183,7 @@ export class Dispatcher implements ResponseSink {
       case 'live':
         return this.#runOrFail(() => this.#serveLive(request));
       case 'retain':
-        return this.#runOrFail(() => this.#respond(retain(node, this.#requester, request.json)));
+        return this.#runOrFail(() => this.#respond(handleRetain(node, this.#requester, request.json)));
       case 'heartbeat':
         // Unreachable: `decodeRequest` rejects this request.
         return this.fail(DQLITE_PARSE, 'unrecognized request type');
@@ -205,7 +205,7 @@ export class Dispatcher implements ResponseSink {
    */
   #sendIndexUnderLock(member: bigint): boolean {
     const node = this.#node;
-    const session = this.#openSession();
+    const session = this.#currentSession();
     if (session?.ownsWriteLock !== true || session.client.database.hasUncommitted) return false;
     if (!node.receivesLog(member)) return false;
     const index = node.commitIndex();
@@ -224,7 +224,7 @@ export class Dispatcher implements ResponseSink {
       if (this.#responder.isDisconnected) return;
       if (refusal !== undefined) return this.failed(refusal);
       this.#runOrFail(() =>
-        this.#responder.stream(DumpStream.of(archived?.image(key) ?? engine.image(key, this.#requester.user))),
+        this.#responder.stream(DumpStream.of(archived?.image(key) ?? engine.pinImage(key, this.#requester.user))),
       );
     };
     if (this.#hasClaimedToLead) engine.whenCurrent(() => engine.whenSendable(send), key);
@@ -262,7 +262,7 @@ export class Dispatcher implements ResponseSink {
   }
 
   #setEpoch(text: string): void {
-    if (this.#epoch !== undefined || this.#key !== undefined || this.#receiver.isReceiving) {
+    if (this.#epoch !== undefined || this.#databaseKey !== undefined || this.#receiver.isReceiving) {
       return this.fail(SQLITE_MISUSE, 'EPOCH can be sent only once, before OPEN and UPLOAD');
     }
     this.#epoch = parseEpoch(text);
@@ -271,7 +271,7 @@ export class Dispatcher implements ResponseSink {
   }
 
   #multiplex(): void {
-    if (this.#key !== undefined || this.#receiver.isReceiving) {
+    if (this.#databaseKey !== undefined || this.#receiver.isReceiving) {
       return this.fail(SQLITE_MISUSE, 'MULTIPLEX must be sent before OPEN and UPLOAD');
     }
     writeEmpty(this.#node.writer);
@@ -281,17 +281,22 @@ export class Dispatcher implements ResponseSink {
 
   #open(request: Extract<WireRequest, { kind: 'open' }>): void {
     const { name, flags } = request;
-    if (this.#openSession() !== undefined) {
+    if (this.#currentSession() !== undefined) {
       return this.fail(SQLITE_BUSY, 'a database for this connection is already open');
     }
     const problem = nameError(name);
     if (problem !== undefined) return this.fail(SQLITE_CANTOPEN, problem);
-    this.#key = bytesKey(name);
+    this.#databaseKey = bytesKey(name);
     const { user, peer } = this.#requester;
-    this.#node.archived?.prepare(this.#key);
-    if (this.#negotiated.dialect.mustExist === true && !this.#requireDatabase(this.#key, request)) return;
-    this.session = this.#node.engine.open(this.#key, { ...this.#negotiated.dialect, epoch: this.#epoch }, user, peer);
-    if (this.#negotiated.hasLockTimeout) this.session.client.lockTimeoutMs = Math.min(Number(flags), MAX_TIME_MS);
+    this.#node.archived?.prepare(this.#databaseKey);
+    if (this.#negotiated.dialect.mustExist === true && !this.#requireDatabase(this.#databaseKey, request)) return;
+    this.session = this.#node.engine.open(
+      this.#databaseKey,
+      { ...this.#negotiated.dialect, epoch: this.#epoch },
+      user,
+      peer,
+    );
+    if (this.#negotiated.hasLockTimeout) this.session.client.lockTimeoutMs = Math.min(Number(flags), MAX_TIMER_MS);
     return this.#respond({ kind: 'db', database: 0 });
   }
 
@@ -311,7 +316,7 @@ export class Dispatcher implements ResponseSink {
   }
 
   /** Returns the open session, if any. The server may have closed it, as after losing leadership, and OPEN must then be sent again. */
-  #openSession(): Session | undefined {
+  #currentSession(): Session | undefined {
     if (this.session?.isClosed === true) this.session = undefined;
     return this.session;
   }
@@ -329,9 +334,9 @@ export class Dispatcher implements ResponseSink {
 
   /** Returns the request's session. If no database is open, sends an error and returns undefined. */
   #sessionOf(request: StatementRequest): Session | undefined {
-    const session = request.database === 0 ? this.#openSession() : undefined;
+    const session = request.database === 0 ? this.#currentSession() : undefined;
     if (session === undefined)
-      this.failed(this.#node.engine.permissions.closedDatabaseError(this.#requester.user, this.#key));
+      this.failed(this.#node.engine.permissions.closedDatabaseError(this.#requester.user, this.#databaseKey));
     return session;
   }
 
@@ -341,7 +346,7 @@ export class Dispatcher implements ResponseSink {
     switch (request.kind) {
       case 'exec':
       case 'query': {
-        const prepared = session.prepared(request.statement);
+        const prepared = session.preparedSqlOf(request.statement);
         if (prepared === undefined) return this.failed(noStatement());
         return session.execute(executionRequest(prepared, request.kind, request.parameters), this);
       }
@@ -352,7 +357,7 @@ export class Dispatcher implements ResponseSink {
         return session.execute(executionRequest(session.text(sql), mode, parameters), this);
       }
       case 'prepare': {
-        const refusal = prepareRefusal(this.#node.engine, session, request.sql.length);
+        const refusal = prepareRejection(this.#node.engine, session, request.sql.length);
         if (refusal !== undefined) return this.fail(SQLITE_ERROR, refusal);
         const text = session.text(request.sql);
         const mayHaveTail = request.schema === 1;
@@ -362,21 +367,21 @@ export class Dispatcher implements ResponseSink {
   }
 
   #finalize(database: number, statement: number): void {
-    const session = database === 0 ? this.#openSession() : undefined;
+    const session = database === 0 ? this.#currentSession() : undefined;
     if (session === undefined) return this.failed(noDatabase());
     session.finalize(statement);
     return this.#respondEmpty();
   }
 
   #shipPages(request: Extract<WireRequest, { kind: 'changes' }>): void {
-    const session = request.database === 0 ? this.#openSession() : undefined;
+    const session = request.database === 0 ? this.#currentSession() : undefined;
     if (session === undefined) throw noDatabase();
     session.shipPages(request, this.#node.commitIndex());
     this.#respondEmpty();
   }
 
   #handleDriver(request: Parameters<typeof handleDriverRequest>[0]): void {
-    const session = this.#openSession();
+    const session = this.#currentSession();
     if (session === undefined || session.isLocal) return this.failed(noDatabase());
     handleDriverRequest(request, session, this.#node, this.#respond);
   }
@@ -409,7 +414,7 @@ export class Dispatcher implements ResponseSink {
 
   prepared(parameterCount: number, tail: number): void {
     const request = this.request;
-    const session = this.#openSession();
+    const session = this.#currentSession();
     if (request?.kind !== 'prepare') return;
     if (session === undefined) return this.failed(noDatabase());
     // Copy the SQL, because a view would keep the whole receive buffer alive.
@@ -454,7 +459,7 @@ export class Dispatcher implements ResponseSink {
  * Returns why the client cannot prepare another statement of `length` bytes, or undefined. The limits exist because a client may
  * forget to finalize its statements.
  */
-function prepareRefusal({ options, preparedBytes }: Engine, session: Session, length: number): string | undefined {
+function prepareRejection({ options, preparedBytes }: Engine, session: Session, length: number): string | undefined {
   const { maxStatements, maxPreparedBytes } = options;
   if (session.preparedCount >= maxStatements) {
     return `this connection has reached its limit of ${maxStatements} prepared statements (maxStatements): finalize unused statements`;
@@ -469,12 +474,13 @@ function prepareRefusal({ options, preparedBytes }: Engine, session: Session, le
 type GrantedFeatures = Pick<Extract<WireResponse, { kind: 'welcome' }>, 'features' | 'cluster'>;
 
 /** All features except the cluster identity, which a node may not know yet. */
-const ALWAYS_GRANTED = Object.values(feature).reduce<number>((all, flag) => all | flag, 0) & ~feature.clusterId;
+const ALWAYS_GRANTED_FEATURES =
+  Object.values(feature).reduce<number>((all, flag) => all | flag, 0) & ~feature.clusterId;
 
 interface NegotiatedFeatures {
   readonly granted: GrantedFeatures;
   /** The SQL dialect of the databases that the client opens from now on. */
-  readonly dialect: Dialect;
+  readonly dialect: HandshakeOptions;
   /** The client wants to know whether a failed statement has kept changed rows. */
   readonly reportsKeptRows: boolean;
   /** Whether the client's OPEN request specifies how long writes wait for the lock. */
@@ -497,7 +503,7 @@ function negotiate(
   if (id !== EXTENSION_ID || wanted === undefined) return undefined;
   const has = (flag: number): boolean => (wanted & flag) !== 0;
   const cluster = has(feature.clusterId) ? clusterId : undefined;
-  const features = (wanted & ALWAYS_GRANTED) | (cluster === undefined ? 0 : feature.clusterId);
+  const features = (wanted & ALWAYS_GRANTED_FEATURES) | (cluster === undefined ? 0 : feature.clusterId);
   return {
     granted: { features, cluster },
     dialect: {

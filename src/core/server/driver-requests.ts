@@ -44,10 +44,10 @@ function handleOutcome(
       other.terminate(noDatabase());
     }
   }
-  engine.guard(() => database.closeGroup());
+  engine.guard(() => database.commitGroup());
   database.whenSendable(database.store.newest, false, error => {
     // An entry may survive a restart even though its disk write failed.
-    const refusal = error ?? engine.writeRefusal();
+    const refusal = error ?? engine.writeRejection();
     if (refusal !== undefined) return respond(refusal);
     const found = engine.receipts.find(database.key, request, request.since);
     const response = { kind: 'outcome', index: node.commitIndex() } as const;
@@ -61,7 +61,6 @@ function handleOutcome(
 export class FileReceiver {
   readonly #engine: Engine;
   readonly #user: string;
-  /** The upload in progress, if any. */
   #upload: Upload | undefined = undefined;
 
   /** `user` is the identity that the client's permissions are granted to. */
@@ -83,7 +82,12 @@ export class FileReceiver {
     const problem = nameError(name);
     if (problem !== undefined) throw new SqlError(SQLITE_CANTOPEN, problem);
     const isLast = (options & uploadOption.last) !== 0;
-    this.#upload ??= this.#engine.upload(bytesKey(name), this.#user, (options & uploadOption.replace) !== 0, epoch);
+    this.#upload ??= this.#engine.beginUpload(
+      bytesKey(name),
+      this.#user,
+      (options & uploadOption.replace) !== 0,
+      epoch,
+    );
     this.#upload.add(content, isLast, error => {
       if (isLast || error !== undefined) this.close();
       answer(error);

@@ -12,7 +12,7 @@ import { MAX_BODY_WORDS, responseType, writeHeader } from '../../protocol/wire/i
 const MAX_FILE_NAME_SIZE = 1019;
 const WAL_SUFFIX = encodeUtf8('-wal');
 
-/** A response that is sent in chunks: rows or a dump. Unless `mayStop` is set, only a disconnect can cut it short. */
+/** A response that is sent in chunks: rows or a dump. Unless `isInterruptible` is set, only a disconnect can cut it short. */
 export type ChunkSource = Omit<RowSource, 'whenSendable'>;
 
 export type DumpSource = Pick<DatabaseImage, 'name' | 'size' | 'pages' | 'release'>;
@@ -21,7 +21,7 @@ export class DumpStream implements ChunkSource {
   readonly #image: DumpSource;
   readonly #pages: Iterator<Uint8Array>;
   /** A dump is a single message, so INTERRUPT cannot cut it short. */
-  readonly mayStop = false;
+  readonly isInterruptible = false;
   #started = false;
 
   /** Creates a stream for an image. Throws SqlError if `image` is undefined, which means that the database does not exist. */

@@ -81,7 +81,7 @@ export class FeedSender implements ProtocolHandler, FeedSink {
     this.#out.countUnread(this.#unsent?.bytes);
   }
 
-  beat(position: string | undefined): void {
+  heartbeat(position: string | undefined): void {
     this.#out.send(position === undefined ? undefined : jsonEvent({ position }));
   }
 
@@ -113,7 +113,7 @@ export class FeedSender implements ProtocolHandler, FeedSink {
 }
 
 /** Handles RETAIN, which keeps the change history of the listed databases. Throws SqlError. */
-export function retain(node: GatewayNode, { user }: Requester, json: string): { kind: 'empty' } {
+export function handleRetain(node: GatewayNode, { user }: Requester, json: string): { kind: 'empty' } {
   const keys = parseJson(json);
   if (!Array.isArray(keys) || !keys.every(key => typeof key === 'string' && /^[^\u0100-\uffff]*$/.test(key)))
     throw new SqlError(SQLITE_MISUSE, 'RETAIN must contain a JSON array of database names');

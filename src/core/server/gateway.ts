@@ -96,7 +96,7 @@ export class Gateway implements Responder {
     this.#dispatcher.close();
   }
 
-  leave(): void {
+  beginShutdown(): void {
     this.#isShuttingDown = true;
     this.#process();
   }
@@ -212,7 +212,7 @@ export class Gateway implements Responder {
     first = bytes;
     writer.clear();
     if (bytes.length > MAX_SMALL_CHUNK) return this.#responses.countUnread(bytes.length);
-    if (!done || !source.mayStop) return;
+    if (!done || !source.isInterruptible) return;
     this.#holdResponse = () => {
       this.#holdResponse = undefined;
       this.#source = undefined;
@@ -227,13 +227,13 @@ export class Gateway implements Responder {
     const { writer } = this.#node;
     try {
       const isComplete = source.fill(writer, CHUNK_SIZE);
-      if (writer.offset > MAX_SMALL_CHUNK && source.mayStop) this.#responses.admit();
+      if (writer.offset > MAX_SMALL_CHUNK && source.isInterruptible) this.#responses.admit();
       // A dump is one message in several chunks, so its last chunk has no header.
       if (isComplete && this.#dispatcher.request?.kind !== 'dump') this.#dispatcher.reportTransaction();
       return isComplete;
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
-      if (source.mayStop) {
+      if (source.isInterruptible) {
         writeFailure(writer, error.code, error.message);
         this.#dispatcher.reportTransaction();
       } else this.#inbound.drop();
@@ -289,7 +289,7 @@ export class Gateway implements Responder {
     this.#holdResponse = undefined;
     const source = this.#source;
     if (source !== undefined) {
-      if (!source.mayStop) return;
+      if (!source.isInterruptible) return;
       this.#source = undefined;
       this.#responses.isCongested = false;
       source.close();

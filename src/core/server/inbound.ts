@@ -41,7 +41,7 @@ export interface ClientHandler {
    * The node is shutting down. The handler answers all requests that have arrived. Then it sends "not leader", which
    * the client reads as the response to its next request, and calls `finish`.
    */
-  leave(): void;
+  beginShutdown(): void;
 }
 
 export interface InboundOptions {
@@ -145,7 +145,7 @@ export class Inbound implements ConnectionHandlers, RequestSender {
 
   /** Sends the bytes in the writer, and empties it. */
   send(writer: Writer): void {
-    if (writer.offset > 0 && !this.connection.send(writer.written())) writer.renew();
+    if (writer.offset > 0 && !this.connection.send(writer.written())) writer.replaceBuffer();
     writer.clear();
   }
 
@@ -160,7 +160,7 @@ export class Inbound implements ConnectionHandlers, RequestSender {
   }
 
   #switchTo(begin: (connection: Connection) => ProtocolHandler): void {
-    const rest = this.#parser.rest();
+    const rest = this.#parser.takeRemaining();
     this.#deadline.cancel();
     this.#stopReading();
     this.#protocol = begin(this.connection);
@@ -169,8 +169,8 @@ export class Inbound implements ConnectionHandlers, RequestSender {
   }
 
   /** Called at shutdown. Connections that have switched to raft or HTTP stay open. */
-  leave(): void {
-    if (this.#protocol === undefined && !this.#finished) this.#handler?.leave();
+  beginShutdown(): void {
+    if (this.#protocol === undefined && !this.#finished) this.#handler?.beginShutdown();
   }
 
   /** Whether a request may still be waiting for its response. */
@@ -220,7 +220,7 @@ export class Inbound implements ConnectionHandlers, RequestSender {
       if (pause) connection.pause();
       else connection.resume();
     }
-    if (isBufferFull && !pause && connection instanceof Channel) connection.expect(this.#parser.missingBytes);
+    if (isBufferFull && !pause && connection instanceof Channel) connection.widenWindowFor(this.#parser.missingBytes);
   }
 
   drained(): void {
@@ -249,7 +249,7 @@ export class Inbound implements ConnectionHandlers, RequestSender {
    * unknown. If it is unknown, the client is dropped.
    */
   #readHandshake(): boolean {
-    const version = this.#parser.handshake();
+    const version = this.#parser.takeHandshake();
     if (version === undefined) return false;
     if (version !== protocolVersion.current && version !== protocolVersion.legacy) {
       const isTls = (version & 0xffn) === TLS_HANDSHAKE;
@@ -295,7 +295,7 @@ export class Inbound implements ConnectionHandlers, RequestSender {
 
   #setCountedBytes(bytes: number): void {
     const { memory } = this.#options;
-    memory.used += bytes - this.#countedBytes;
+    memory.usedBytes += bytes - this.#countedBytes;
     this.#countedBytes = bytes;
     if (bytes === 0) this.#stopStallTracking();
   }

@@ -4,8 +4,13 @@
 
 import { advanceEpoch, notLeader, SqlError, type Engine } from '../engine/index.ts';
 import type { Clock, Logger } from '../../base/host/types.ts';
-import { Arbiter, type ApplicationStatus, type Assignment, type LeaseAnswer } from '../../protocol/lease/index.ts';
-import type { LeaseRequest, LeaseTimes, Renewal } from '../../protocol/lease/index.ts';
+import {
+  LeaseArbiter,
+  type ApplicationStatus,
+  type LeaseAssignment,
+  type LeaseResponse,
+} from '../../protocol/lease/index.ts';
+import type { LeaseRequest, LeaseTimeouts, LeaseRenewal } from '../../protocol/lease/index.ts';
 import { SQLITE_BUSY, SQLITE_ERROR, SQLITE_MISUSE } from '../../base/lib/sqlite-codes.ts';
 
 export interface LeaseNode {
@@ -13,7 +18,7 @@ export interface LeaseNode {
   readonly engine: Engine;
   readonly clock: Clock;
   readonly logger: Logger;
-  readonly times: LeaseTimes;
+  readonly times: LeaseTimeouts;
   term(): number;
   isMember(address: string): boolean;
   /** Whether a member has acknowledged this leader. */
@@ -34,7 +39,7 @@ const TRANSFER_PAUSE_MS = 30_000;
 
 interface Application {
   readonly name: string;
-  readonly arbiter: Arbiter;
+  readonly arbiter: LeaseArbiter;
   /** The earliest monotonic time for the next connection check of the lease holder. */
   nextProbeMs: number;
   /** The earliest monotonic time for the next leadership transfer to the lease holder. */
@@ -59,9 +64,9 @@ export class Leases {
   }
 
   /** Handles a LEASE request from an administrator. Calls `respond` once, possibly later. */
-  handleRequest(request: LeaseRequest, respond: (result: LeaseAnswer | SqlError) => void): void {
+  handleRequest(request: LeaseRequest, respond: (result: LeaseResponse | SqlError) => void): void {
     const { engine } = this.#node;
-    let answer: LeaseAnswer;
+    let answer: LeaseResponse;
     try {
       if (!engine.isReady) throw notLeader();
       answer = request.kind === 'renew' ? this.#renew(request) : this.#move(request.application, request.address);
@@ -74,7 +79,7 @@ export class Leases {
     return engine.whenSendable(error => respond(error ?? answer));
   }
 
-  #renew(renewal: Renewal): LeaseAnswer {
+  #renew(renewal: LeaseRenewal): LeaseResponse {
     const { application: name, address, supervisor } = renewal;
     const { clock, times } = this.#node;
     if (!this.#node.isMember(address)) throw new SqlError(SQLITE_BUSY, `${address} is not a member of the cluster`);
@@ -85,7 +90,7 @@ export class Leases {
       this.#dropInactive();
       application = {
         name,
-        arbiter: new Arbiter(name, times, nowMs),
+        arbiter: new LeaseArbiter(name, times, nowMs),
         nextProbeMs: 0,
         nextTransferMs: nowMs + TRANSFER_PAUSE_MS,
       };
@@ -101,7 +106,7 @@ export class Leases {
     return answer;
   }
 
-  #move(name: string | undefined, address: string): LeaseAnswer {
+  #move(name: string | undefined, address: string): LeaseResponse {
     const all = this.status() ?? [];
     const [status, other] = all.filter(application => application.name === (name ?? application.name));
     if (status === undefined || other !== undefined) {
@@ -111,7 +116,7 @@ export class Leases {
     }
     const application = this.#applications.get(status.name)!;
     const nowMs = this.#node.clock.monotonicMs();
-    const refusal = status.obstacle ?? application.arbiter.move(address, this.#assignmentOf(status.name), nowMs);
+    const refusal = status.obstacle ?? application.arbiter.requestMove(address, this.#assignmentOf(status.name), nowMs);
     if (refusal !== undefined) throw new SqlError(SQLITE_ERROR, refusal);
     return { ...(this.#statusOf(application) ?? status), isHolder: false };
   }
@@ -120,10 +125,11 @@ export class Leases {
     const { name, arbiter } = application;
     const { engine, clock, logger, address: leader } = this.#node;
     const current = engine.epochs.assignmentOf(name);
-    if (current === undefined || engine.epochs.pendingChanges.has(name) || engine.writeRefusal() !== undefined) return;
+    if (current === undefined || engine.epochs.pendingChanges.has(name) || engine.writeRejection() !== undefined)
+      return;
     const isFollowing = this.#node.isFollowing(current.address);
     const mayGrant = this.#node.voterWithoutFencing() === undefined;
-    const next = arbiter.next(current, { leader, isFollowing, mayGrant }, clock.monotonicMs());
+    const next = arbiter.nextAssignment(current, { leader, isFollowing, mayGrant }, clock.monotonicMs());
     if (next === undefined) return;
     // Errors are ignored, because the next lease renewal triggers a new decision.
     advanceEpoch(engine, name, next, error => {
@@ -135,7 +141,7 @@ export class Leases {
   }
 
   /** Detects a dead supervisor without waiting for its lease to expire. The supervisor and its node are one process. */
-  #probe(application: Application, assignment: Assignment): void {
+  #probe(application: Application, assignment: LeaseAssignment): void {
     const { engine, clock, times, address } = this.#node;
     const nowMs = clock.monotonicMs();
     const sinceMs = application.arbiter.suspectSinceMs(assignment, nowMs);
@@ -153,7 +159,7 @@ export class Leases {
    * Transfers leadership to the lease holder, because statements are fastest on the leader's machine. The first application by
    * name wins.
    */
-  #transferToHolder(application: Application, { address, state, isEverywhere }: Renewal): void {
+  #transferToHolder(application: Application, { address, state, isEverywhere }: LeaseRenewal): void {
     const nowMs = this.#node.clock.monotonicMs();
     if (isEverywhere || address === this.#node.address || nowMs < application.nextTransferMs) return;
     if (state !== 'starting' && state !== 'running') return;
@@ -161,7 +167,7 @@ export class Leases {
     if (this.#node.transferTo(address)) application.nextTransferMs = nowMs + TRANSFER_PAUSE_MS;
   }
 
-  #assignmentOf(name: string): Assignment {
+  #assignmentOf(name: string): LeaseAssignment {
     const assignment = this.#node.engine.epochs.assignmentOf(name);
     if (assignment === undefined) throw new SqlError(SQLITE_ERROR, 'the epochs of applications cannot be read');
     return assignment;

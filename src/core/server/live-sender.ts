@@ -4,7 +4,7 @@ import { bytesKey, nameError, notLeader, SqlError } from '../engine/index.ts';
 import type { LiveSubscriber, LiveSubscription, Session } from '../engine/index.ts';
 import type { Connection } from '../../base/host/types.ts';
 import { DecodeError } from '../../base/lib/bytes.ts';
-import { formatToken, isForeign, parseToken } from '../../protocol/read-token.ts';
+import { formatToken, isFromOtherCluster, parseToken } from '../../protocol/read-token.ts';
 import { SQLITE_CANTOPEN, SQLITE_MISUSE, SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
 import { decodeRequest, FrameParser, liveAction, MAX_LIVE_BYTES } from '../../protocol/wire/index.ts';
 import { MessageTooLargeError, type WireRequest } from '../../protocol/wire/index.ts';
@@ -13,7 +13,7 @@ import type { ProtocolHandler } from './stream.ts';
 import { Outbound } from './outbound.ts';
 
 /** The session runs no statements, so its dialect does not matter. */
-const DIALECT = { storedValues: true, strictNames: false, isLocal: true };
+const HANDSHAKE_OPTIONS = { storedValues: true, strictNames: false, isLocal: true };
 const NO_ROWS = new Uint8Array();
 
 type LiveRequest = Extract<WireRequest, { kind: 'live' }>;
@@ -30,7 +30,7 @@ export class LiveSender implements ProtocolHandler {
   readonly #out: Outbound;
   readonly #node: GatewayNode;
   readonly #user: string;
-  readonly #key: string;
+  readonly #databaseKey: string;
   readonly #strictNames: boolean;
   /** A session that only keeps the database open. */
   readonly #session: Session;
@@ -54,7 +54,7 @@ export class LiveSender implements ProtocolHandler {
     if (problem !== undefined) throw new SqlError(SQLITE_CANTOPEN, problem);
     const refusal = node.feeds.admissionError();
     if (refusal !== undefined) throw refusal;
-    const session = node.engine.open(bytesKey(name), DIALECT, user, peer);
+    const session = node.engine.open(bytesKey(name), HANDSHAKE_OPTIONS, user, peer);
     return connection => new LiveSender(connection, node, user, session, strictNames);
   }
 
@@ -62,11 +62,11 @@ export class LiveSender implements ProtocolHandler {
     this.#out = new Outbound(connection, node.engine, () => this.close());
     this.#node = node;
     this.#user = user;
-    this.#key = session.client.database.key;
+    this.#databaseKey = session.client.database.key;
     this.#session = session;
     this.#strictNames = strictNames;
     const removeHeartbeat = node.feeds!.addHeartbeatStream({
-      beat: () => this.#sendHeartbeat(),
+      heartbeat: () => this.#sendHeartbeat(),
       end: error => this.#end(error),
     });
     this.#cleanups = [removeHeartbeat, node.addLocalReader(), node.whenApplied(() => this.#resumeDeferred())];
@@ -108,7 +108,7 @@ export class LiveSender implements ProtocolHandler {
     if (token === undefined && after !== '') throw new DecodeError('the position is not a read token', 0);
     const query: Query = {
       digest,
-      after: token === undefined || isForeign(token, this.#node.clusterId()) ? 0 : token.index,
+      after: token === undefined || isFromOtherCluster(token, this.#node.clusterId()) ? 0 : token.index,
       sinceMs: this.#node.engine.clock.monotonicMs(),
       subscription: undefined,
       changed: (rows, changed) => this.#sendResult(id, query, rows, changed),
@@ -116,7 +116,12 @@ export class LiveSender implements ProtocolHandler {
     };
     const text = { sql, strictNames: this.#strictNames };
     try {
-      query.subscription = this.#node.engine.live.subscribe(this.#session.client.database, text, parameters, query);
+      query.subscription = this.#node.engine.liveQueries.subscribe(
+        this.#session.client.database,
+        text,
+        parameters,
+        query,
+      );
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
       return this.#sendFailure(id, error);
@@ -173,7 +178,7 @@ export class LiveSender implements ProtocolHandler {
 
   /** Returns whether the client may still read the database. If not, ends the connection. */
   #isPermitted(): boolean {
-    const refusal = this.#node.engine.permissions.refusal(this.#user, this.#key, 'read');
+    const refusal = this.#node.engine.permissions.refusal(this.#user, this.#databaseKey, 'read');
     if (refusal !== undefined || this.#session.isClosed) this.#end(refusal ?? notLeader());
     return !this.#isClosed;
   }
@@ -183,7 +188,7 @@ export class LiveSender implements ProtocolHandler {
     this.#out.send(undefined);
     try {
       for (const query of this.#deferredQueries)
-        if (this.#node.feeds!.awaited.isLost(query.after, query.sinceMs)) query.after = 0;
+        if (this.#node.feeds!.awaitedEntries.isLost(query.after, query.sinceMs)) query.after = 0;
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
       return this.#end(error);

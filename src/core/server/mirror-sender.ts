@@ -26,13 +26,13 @@ import { Outbound } from './outbound.ts';
 /** The maximum number of pages in one message. */
 const CHUNK_PAGES = 64;
 /** If more than this many pages change between two updates, a partial mirror discards its whole cache. */
-const MAX_CHANGED = 16_384;
+const MAX_CHANGED_PAGES = 16_384;
 /** Yield to other clients after this many messages. */
 const CHUNKS_PER_TURN = 4;
 /** Sending pauses while more than this many bytes are pending. */
 const MAX_PENDING_BYTES = 2 ** 20;
 /** The session runs no statements, so its dialect does not matter. */
-const DIALECT = { storedValues: false, strictNames: false, isLocal: true };
+const HANDSHAKE_OPTIONS = { storedValues: false, strictNames: false, isLocal: true };
 
 /** A version of the database whose changed pages are being sent to the mirror. */
 interface MirrorUpdate {
@@ -82,7 +82,7 @@ export class MirrorSender implements ProtocolHandler {
       throw new SqlError(SQLITE_IOERR_NOT_LEADER, 'this node does not have a replica of the data');
     const key = bytesKey(name);
     const { engine } = node;
-    const session = engine.open(key, DIALECT, user, peer);
+    const session = engine.open(key, HANDSHAKE_OPTIONS, user, peer);
     const { committedBytes } = databaseOf(engine, key);
     const acceptsPartial = maxBytes % 2 === FOLLOW_PARTIAL;
     const maxPages = acceptsPartial ? Math.floor(maxBytes / PAGE_SIZE) : Infinity;
@@ -101,10 +101,10 @@ export class MirrorSender implements ProtocolHandler {
     this.#database = databaseOf(node.engine, key);
     const { changes, store } = this.#database;
     const size = store.sizeAt(store.committed);
-    this.#track({ size, pages: size > maxPages ? [] : Array.from({ length: size }, (_, i) => i + 1) });
+    this.#trackChangedPages({ size, pages: size > maxPages ? [] : Array.from({ length: size }, (_, i) => i + 1) });
     const listener = {
       committed: ({ batch }: { readonly batch: PageBatch }) => {
-        this.#track(batch);
+        this.#trackChangedPages(batch);
         this.#schedule();
       },
       schemaForgotten: () => (this.#hasNewSchema = true),
@@ -117,9 +117,9 @@ export class MirrorSender implements ProtocolHandler {
     this.#schedule();
   }
 
-  #track({ size, pages }: Pick<PageBatch, 'size' | 'pages'>): void {
+  #trackChangedPages({ size, pages }: Pick<PageBatch, 'size' | 'pages'>): void {
     if (!this.#isPartial && size > this.#maxPages) this.#isPartial = this.#hasAllChanged = true;
-    if (this.#isPartial && this.#changedPages.size + pages.length > MAX_CHANGED) this.#hasAllChanged = true;
+    if (this.#isPartial && this.#changedPages.size + pages.length > MAX_CHANGED_PAGES) this.#hasAllChanged = true;
     if (this.#hasAllChanged) this.#changedPages.clear();
     else for (const page of pages) this.#changedPages.add(page);
   }
@@ -147,11 +147,11 @@ export class MirrorSender implements ProtocolHandler {
     this.#isScheduled = true;
     this.#node.clock.defer(() => {
       this.#isScheduled = false;
-      if (!this.#isClosed && this.#currentUpdate === undefined) this.#begin();
+      if (!this.#isClosed && this.#currentUpdate === undefined) this.#beginUpdate();
     });
   }
 
-  #begin(): void {
+  #beginUpdate(): void {
     if (this.#session.isClosed) return this.#out.close();
     const index = this.#node.appliedIndex();
     const isReached = this.#awaitedIndex > 0 && this.#awaitedIndex <= index;

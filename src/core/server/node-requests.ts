@@ -49,7 +49,7 @@ type NodeRequestKind =
   | 'rights';
 
 /** Returns whether a request changes the cluster, or lists all clients' permissions. */
-function isAdministration(request: NodeRequest): boolean {
+function isAdminRequest(request: NodeRequest): boolean {
   switch (request.kind) {
     case 'add':
     case 'assign':
@@ -77,7 +77,7 @@ export function handleNodeRequest(
   legacy: boolean,
   respond: Respond,
 ): void {
-  if (!isAdministration(request)) return handle(request, node, requester, legacy, respond);
+  if (!isAdminRequest(request)) return handle(request, node, requester, legacy, respond);
   // A new leader must first learn which permissions are committed.
   return node.engine.whenReady(() => {
     const isRefused = !node.engine.permissions.mayAdminister(requester.user);
@@ -232,7 +232,7 @@ function handleStatistics(json: string, node: GatewayNode, { user }: Requester, 
 
 /** Lists the databases that the client may read, as JSON. */
 function handleDatabases({ engine }: GatewayNode, { user }: Requester, respond: Respond): void {
-  const readable = engine.readableBy(user).map(({ name, bytes }) => ({ name: decodeUtf8(name), bytes }));
+  const readable = engine.databasesReadableBy(user).map(({ name, bytes }) => ({ name: decodeUtf8(name), bytes }));
   engine.whenSendable(error => respond(error ?? { kind: 'report', json: JSON.stringify(readable) }));
 }
 

@@ -4,7 +4,14 @@
  */
 
 import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
-import { changeFreeze, changePermissions, EVERYBODY, FREEZE_KINDS, MEMBER, nameError } from '../engine/index.ts';
+import {
+  changeFreeze,
+  changePermissions,
+  EVERYBODY,
+  FREEZE_KINDS,
+  MEMBER_IDENTITY,
+  nameError,
+} from '../engine/index.ts';
 import { PERMISSIONS } from '../engine/index.ts';
 import type { FreezeChange, PermissionGrant, PermissionChange, PermissionState } from '../engine/index.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
@@ -12,7 +19,7 @@ import { messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_ERROR, SQLITE_PERM } from '../../base/lib/sqlite-codes.ts';
 import type { RequestFailure, GatewayNode } from './gateway-node.ts';
 
-const CLIENT = /^(?:(?:key|token):[0-9a-f]{64}|shared|everybody)$/;
+const CLIENT_ID_PATTERN = /^(?:(?:key|token):[0-9a-f]{64}|shared|everybody)$/;
 const MAX_NAME_LENGTH = 100;
 /** The maximum number of grants across all clients. It is limited because each change rereads every grant. */
 const MAX_GRANTS = 10_000;
@@ -42,9 +49,9 @@ export function handlePermissions(
   if ('frozen' in parsed) return changeFreeze(engine, parsed, node.freezeObstacle?.(), changed);
   const change = parsed;
   const apply = (): void => {
-    const refusal = refusalOf(change, permissions.state, user);
+    const refusal = rejectionOf(change, permissions.state, user);
     if (refusal !== undefined) return finished(refusal);
-    return changePermissions(engine, withName(change, permissions.state), changed);
+    return changePermissions(engine, withExistingName(change, permissions.state), changed);
   };
   if (change.kind !== 'enforce' || !change.isOn || permissions.state.isOn) return apply();
   node.permissionObstacles().then(
@@ -76,7 +83,7 @@ function parsePermissionChange({
   isOn,
 }: Record<string, unknown>): PermissionChange {
   if (kind === 'enforce' && typeof isOn === 'boolean') return { kind, isOn };
-  if (typeof client !== 'string' || !CLIENT.test(client)) {
+  if (typeof client !== 'string' || !CLIENT_ID_PATTERN.test(client)) {
     throw new Error('the client must be "key:" or "token:" followed by 64 hexadecimal digits, "shared" or "everybody"');
   }
   if (database !== undefined && (typeof database !== 'string' || /\0/.test(database))) {
@@ -100,13 +107,13 @@ function parsePermissionChange({
 }
 
 /** A grant without a name keeps the client's existing name. */
-function withName(change: PermissionChange, { grants }: PermissionState): PermissionChange {
+function withExistingName(change: PermissionChange, { grants }: PermissionState): PermissionChange {
   if (change.kind !== 'grant' || change.name !== '') return change;
   const named = grants.find(({ client, name }) => client === change.client && name !== '');
   return named === undefined ? change : { ...change, name: named.name };
 }
 
-function refusalOf(
+function rejectionOf(
   change: PermissionChange,
   { isOn, grants }: PermissionState,
   user: string,
@@ -121,7 +128,7 @@ function refusalOf(
   const isAdministrator = next.some(
     ({ client, right }) => right === 'admin' && (client === user || client === EVERYBODY),
   );
-  if (!willBeOn || user === MEMBER || isAdministrator) return undefined;
+  if (!willBeOn || user === MEMBER_IDENTITY || isAdministrator) return undefined;
   const message =
     'you would no longer be able to administer the cluster: use the cluster secret, or grant yourself the "admin" permission first';
   return { code: SQLITE_PERM, message };

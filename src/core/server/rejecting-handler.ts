@@ -50,7 +50,7 @@ export class RejectingHandler {
 
   closed(): void {}
 
-  leave(): void {
+  beginShutdown(): void {
     this.#reject(this.#reason);
   }
 

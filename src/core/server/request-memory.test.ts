@@ -10,19 +10,19 @@ test('under memory pressure, a client that trickles bytes loses its request whil
   const sender = (name: string, size: number): { abandon: () => void } => ({
     abandon: () => {
       abandoned.push(name);
-      memory.used -= size;
+      memory.usedBytes -= size;
     },
   });
   const slow = sender('slow', 500 * KIB);
   const steady = sender('steady', 500 * KIB);
-  memory.used = 1000 * KIB;
+  memory.usedBytes = 1000 * KIB;
   for (let second = 0; second <= 20; second++) {
     memory.recordProgress(slow, 500 * KIB + second, second * 1000);
     memory.recordProgress(steady, 500 * KIB + second * 8 * KIB, second * 1000);
     assert.ok(memory.isWithinLimit(second * 1000));
   }
   assert.deepEqual(abandoned, []);
-  memory.used += KIB;
+  memory.usedBytes += KIB;
   assert.ok(memory.isWithinLimit(20_000));
   assert.deepEqual(abandoned, ['slow']);
 });

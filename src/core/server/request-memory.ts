@@ -28,14 +28,14 @@ interface Progress {
 }
 
 export class RequestMemory {
-  readonly #limit: number;
+  readonly #limitBytes: number;
   /** The memory that the requests of all clients use, in bytes. */
-  used = 0;
+  usedBytes = 0;
   /** The clients that the node is waiting on to send or read more, longest stalled first. */
   readonly #senders = new Map<RequestSender, Progress>();
 
-  constructor(limit: number) {
-    this.#limit = limit;
+  constructor(limitBytes: number) {
+    this.#limitBytes = limitBytes;
   }
 
   /** Records that the client must send or read more. `size` is the number of request bytes received. */
@@ -54,10 +54,10 @@ export class RequestMemory {
   /** Returns whether usage is within the limit, after aborting stalled requests if necessary. */
   isWithinLimit(nowMs: number): boolean {
     for (const [sender, { sinceMs }] of this.#senders) {
-      if (this.used <= this.#limit || nowMs - sinceMs < STALL_MS) break;
+      if (this.usedBytes <= this.#limitBytes || nowMs - sinceMs < STALL_MS) break;
       this.#senders.delete(sender);
       sender.abandon();
     }
-    return this.used <= this.#limit;
+    return this.usedBytes <= this.#limitBytes;
   }
 }

@@ -17,7 +17,7 @@ export interface HeldResponse {
 }
 
 /** Limits for the held responses of one client. */
-const MAX_HELD = 256;
+const MAX_HELD_RESPONSES = 256;
 const MAX_HELD_BYTES = 64 * 1024;
 /** A response buffer that has grown beyond this size is released. */
 const MAX_KEPT_BUFFER = 1024 * 1024;
@@ -48,7 +48,7 @@ export class ResponseQueue {
     const writer = this.#writer;
     if (this.#heldResponses.length === 0) this.#stream.send(writer);
     else if (writer.offset > 0) this.hold(writer.copy(), true);
-    if (writer.bytes.length > MAX_KEPT_BUFFER) writer.renew();
+    if (writer.bytes.length > MAX_KEPT_BUFFER) writer.replaceBuffer();
     else writer.clear();
   }
 
@@ -59,7 +59,7 @@ export class ResponseQueue {
   }
 
   get mayHoldMore(): boolean {
-    return this.#heldResponses.length < MAX_HELD && this.#heldBytes < MAX_HELD_BYTES;
+    return this.#heldResponses.length < MAX_HELD_RESPONSES && this.#heldBytes < MAX_HELD_BYTES;
   }
 
   /** Appends a response to the queue of held responses. */
@@ -108,7 +108,7 @@ export class ResponseQueue {
     try {
       this.#engine.unread.admit(this.#writer.offset);
     } catch (error) {
-      this.#writer.renew();
+      this.#writer.replaceBuffer();
       throw error;
     }
   }

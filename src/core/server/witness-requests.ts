@@ -1,6 +1,6 @@
 /** Handles WITNESS and WITNESSSYNC (wire spec sections 3.50 and 3.51). */
 
-import { MEMBER } from '../engine/index.ts';
+import { MEMBER_IDENTITY } from '../engine/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_ERROR, SQLITE_PERM } from '../../base/lib/sqlite-codes.ts';
 import { witnessLocationError } from '../../base/lib/witness-location.ts';
@@ -41,7 +41,7 @@ export function setWitness(
 }
 
 export function handleWitnessSync({ witness }: WitnessNode, json: string, { user }: Requester, respond: Respond): void {
-  if (user !== MEMBER) return respond({ code: SQLITE_PERM, message: 'only members can send WITNESSSYNC' });
+  if (user !== MEMBER_IDENTITY) return respond({ code: SQLITE_PERM, message: 'only members can send WITNESSSYNC' });
   if (witness === undefined) return respond(UNSUPPORTED);
   void witness.answer(json).then(answer => respond({ kind: 'report', json: answer }));
 }

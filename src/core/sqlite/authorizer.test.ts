@@ -1,7 +1,14 @@
 import assert from 'node:assert/strict';
 import { before, beforeEach, describe, test } from 'node:test';
 import { SQLITE_AUTH, SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT } from '../../base/lib/sqlite-codes.ts';
-import { STMT_CHECK, STMT_DEFINES, STMT_LONG, STMT_ONLY_TEMPORARY, STMT_PRAGMA, STMT_RANDOM } from './authorizer.ts';
+import {
+  STMT_INTEGRITY_CHECK,
+  STMT_DEFINES_SCHEMA,
+  STMT_LONG,
+  STMT_ONLY_TEMPORARY,
+  STMT_PRAGMA,
+  STMT_RANDOM,
+} from './authorizer.ts';
 import {
   STMT_DELETE_DATABASE,
   STMT_JOURNAL_MODE,
@@ -9,7 +16,7 @@ import {
   STMT_INTROSPECTS,
   STMT_SESSION,
   STMT_SETTING,
-  STMT_STICKY,
+  STMT_LEAVES_STATE,
   SqlError,
   type SqlConnection,
 } from './index.ts';
@@ -240,7 +247,7 @@ describe('allowed statements', () => {
 describe('statement flags', () => {
   const S = STMT_SESSION;
   const P = STMT_SESSION | STMT_PRAGMA;
-  const STICKY = STMT_SESSION | STMT_STICKY;
+  const STICKY = STMT_SESSION | STMT_LEAVES_STATE;
   const TEMPORARY = STICKY | STMT_ONLY_TEMPORARY;
   const table: readonly (readonly [sql: string, sqlFlags: number])[] = [
     ['SELECT * FROM t', 0],
@@ -253,18 +260,18 @@ describe('statement flags', () => {
     ['INSERT INTO t(b) VALUES (1) RETURNING a', 0],
     ['UPDATE t SET b = 1', 0],
     ['DELETE FROM t', 0],
-    ['CREATE TABLE u(a)', STMT_DEFINES],
-    ['CREATE INDEX ta ON t(a)', STMT_DEFINES],
-    ['CREATE VIEW w AS SELECT 1', STMT_DEFINES],
-    ['CREATE TRIGGER tr AFTER INSERT ON t BEGIN DELETE FROM t; END', STMT_DEFINES],
-    ['CREATE VIRTUAL TABLE g USING fts5(x)', STMT_DEFINES],
+    ['CREATE TABLE u(a)', STMT_DEFINES_SCHEMA],
+    ['CREATE INDEX ta ON t(a)', STMT_DEFINES_SCHEMA],
+    ['CREATE VIEW w AS SELECT 1', STMT_DEFINES_SCHEMA],
+    ['CREATE TRIGGER tr AFTER INSERT ON t BEGIN DELETE FROM t; END', STMT_DEFINES_SCHEMA],
+    ['CREATE VIRTUAL TABLE g USING fts5(x)', STMT_DEFINES_SCHEMA],
     ['DROP TABLE t', 0],
-    ['ALTER TABLE t ADD COLUMN c', STMT_DEFINES],
-    ['ALTER TABLE t RENAME TO tt', S | STMT_DEFINES],
-    ['ALTER TABLE t RENAME COLUMN b TO bb', S | STMT_DEFINES],
-    ['ALTER TABLE t DROP COLUMN b', S | STMT_DEFINES],
+    ['ALTER TABLE t ADD COLUMN c', STMT_DEFINES_SCHEMA],
+    ['ALTER TABLE t RENAME TO tt', S | STMT_DEFINES_SCHEMA],
+    ['ALTER TABLE t RENAME COLUMN b TO bb', S | STMT_DEFINES_SCHEMA],
+    ['ALTER TABLE t DROP COLUMN b', S | STMT_DEFINES_SCHEMA],
     // It creates the table for its results.
-    ['ANALYZE', STMT_DEFINES],
+    ['ANALYZE', STMT_DEFINES_SCHEMA],
     ['REINDEX', 0],
     ['VACUUM', 0],
     ['SELECT random(), abs(-1)', STMT_RANDOM],
@@ -288,7 +295,7 @@ describe('statement flags', () => {
     ['CREATE TEMP VIEW x AS SELECT 1', TEMPORARY],
     // SQLite reports this statement as a write to the table's schema.
     ['CREATE TEMP TRIGGER x AFTER INSERT ON t BEGIN SELECT 1; END', STICKY],
-    ['CREATE TRIGGER temp.x AFTER INSERT ON t BEGIN SELECT 1; END', STICKY | STMT_DEFINES],
+    ['CREATE TRIGGER temp.x AFTER INSERT ON t BEGIN SELECT 1; END', STICKY | STMT_DEFINES_SCHEMA],
     ['CREATE VIRTUAL TABLE temp.g USING fts5(x)', TEMPORARY],
     ['SELECT * FROM temp.sqlite_schema', S],
     ['SELECT * FROM sqlite_temp_schema', S],
@@ -305,10 +312,10 @@ describe('statement flags', () => {
     ['PRAGMA table_info(t)', P],
     ['PRAGMA user_version', P],
     ['PRAGMA user_version = 5', P],
-    ['PRAGMA integrity_check', STMT_LONG | STMT_CHECK],
-    ['PRAGMA quick_check(t)', STMT_LONG | STMT_CHECK],
-    ['PRAGMA foreign_key_check', STMT_LONG | STMT_CHECK],
-    ['SELECT * FROM pragma_integrity_check', STMT_LONG | STMT_CHECK],
+    ['PRAGMA integrity_check', STMT_LONG | STMT_INTEGRITY_CHECK],
+    ['PRAGMA quick_check(t)', STMT_LONG | STMT_INTEGRITY_CHECK],
+    ['PRAGMA foreign_key_check', STMT_LONG | STMT_INTEGRITY_CHECK],
+    ['SELECT * FROM pragma_integrity_check', STMT_LONG | STMT_INTEGRITY_CHECK],
     ['PRAGMA incremental_vacuum(5)', P],
     ['PRAGMA auto_vacuum', P],
     ['PRAGMA auto_vacuum = 1', P | STMT_MAY_WRITE],

@@ -10,8 +10,8 @@
  */
 
 import { SQLITE_OK } from '../../base/lib/sqlite-codes.ts';
-import { isOn } from '../../base/sql/pragma.ts';
-import { fold } from '../../base/sql/quote.ts';
+import { parsePragmaBoolean } from '../../base/sql/pragma.ts';
+import { foldCase } from '../../base/sql/quote.ts';
 import {
   ACTION_ATTACH,
   ACTION_CREATE_TEMP_INDEX,
@@ -40,7 +40,7 @@ const ACTION_CREATE_VTABLE = 29;
 /** The statement needs the client's dedicated connection. */
 export const STMT_SESSION = 1;
 /** The statement leaves state on the client's dedicated connection: temporary objects or settings. */
-export const STMT_STICKY = 2;
+export const STMT_LEAVES_STATE = 2;
 /** The statement is `PRAGMA journal_mode` without a value. dqlite answers `wal`. */
 export const STMT_JOURNAL_MODE = 4;
 /** The statement is `PRAGMA delete_database` (wire spec section 5.12). */
@@ -62,16 +62,16 @@ export const STMT_RANDOM = 128;
 export const STMT_LONG = 256;
 
 /** The statement creates or alters a table, index, view or trigger. */
-export const STMT_DEFINES = 512;
+export const STMT_DEFINES_SCHEMA = 512;
 
 /** The statement changes a connection setting that is stored in `SqlConnection.flags` or does not affect results. */
 export const STMT_SETTING = 1024;
 
 /** The statement is an integrity check, which would report an unreadable page as corruption. */
-export const STMT_CHECK = 2048;
+export const STMT_INTEGRITY_CHECK = 2048;
 
 /** The statement may change rows of other tables by the actions of foreign keys, such as ON DELETE CASCADE. */
-export const STMT_KEY_ACTION = 4096;
+export const STMT_FOREIGN_KEY_ACTION = 4096;
 
 /** The statement updates definitions in `sqlite_schema` (design rules, "Schema edits"). */
 export const STMT_EDITS_SCHEMA = 8192;
@@ -83,7 +83,8 @@ export const STMT_INTROSPECTS = 16_384;
 const SCHEMA_EDITS_PRAGMA = 'dqlite_writable_schema';
 
 /** Flags that do not affect which connection runs an autocommit write. */
-export const HARMLESS_FLAGS: number = STMT_RANDOM | STMT_LONG | STMT_CHECK | STMT_KEY_ACTION;
+export const CONNECTION_INDEPENDENT_FLAGS: number =
+  STMT_RANDOM | STMT_LONG | STMT_INTEGRITY_CHECK | STMT_FOREIGN_KEY_ACTION;
 
 /** Actions that write nothing, or whose schema does not matter. */
 const NON_WRITING_ACTIONS: ReadonlySet<number> = new Set([
@@ -97,7 +98,7 @@ const NON_WRITING_ACTIONS: ReadonlySet<number> = new Set([
 ]);
 
 /** Whether the action is a change to the rows of a table, by the statement itself or by a trigger. */
-export const isChange = (action: number): boolean =>
+export const isRowChange = (action: number): boolean =>
   action === ACTION_INSERT || action === ACTION_UPDATE || action === ACTION_DELETE;
 
 /** Limit for the page cache that a client can set for its connection. */
@@ -174,28 +175,31 @@ const SESSION_FUNCTIONS: ReadonlySet<string> = new Set(['last_insert_rowid', 'ch
 
 export interface Authorization {
   /** SQLITE_OK or AUTHORIZER_DENY. */
-  readonly answer: number;
+  readonly decision: number;
   readonly sqlFlags: number;
 }
 
-const ALLOWED: Authorization = { answer: SQLITE_OK, sqlFlags: 0 };
-const DENIED: Authorization = { answer: AUTHORIZER_DENY, sqlFlags: 0 };
-const SESSION: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION };
-const INTROSPECTS: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_INTROSPECTS };
-const PRAGMA: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_PRAGMA };
-const MAY_WRITE: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_PRAGMA | STMT_MAY_WRITE };
-const DEFINES: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_DEFINES };
-const CHECK: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_LONG | STMT_CHECK };
-const RANDOM: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_RANDOM };
-const STICKY: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_STICKY };
-const SETTING: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_STICKY | STMT_SETTING };
-const TEMPORARY: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_STICKY | STMT_ONLY_TEMPORARY };
+const ALLOWED: Authorization = { decision: SQLITE_OK, sqlFlags: 0 };
+const DENIED: Authorization = { decision: AUTHORIZER_DENY, sqlFlags: 0 };
+const SESSION: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_SESSION };
+const INTROSPECTS: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_INTROSPECTS };
+const PRAGMA: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_PRAGMA };
+const MAY_WRITE: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_PRAGMA | STMT_MAY_WRITE };
+const DEFINES: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_DEFINES_SCHEMA };
+const CHECK: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_LONG | STMT_INTEGRITY_CHECK };
+const RANDOM: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_RANDOM };
+const LEAVES_STATE: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_LEAVES_STATE };
+const SETTING: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_LEAVES_STATE | STMT_SETTING };
+const TEMPORARY: Authorization = {
+  decision: SQLITE_OK,
+  sqlFlags: STMT_SESSION | STMT_LEAVES_STATE | STMT_ONLY_TEMPORARY,
+};
 
 /** Returns the decision and the flags for one action. The arguments are those of SQLite's callback, and can be null pointers. */
 export function authorize(heap: Heap, action: number, first: Pointer, second: Pointer, schema: Pointer): Authorization {
   switch (action) {
     case ACTION_READ:
-      return authorizeTable(heap, first, schema, STICKY);
+      return authorizeTable(heap, first, schema, LEAVES_STATE);
     case ACTION_INSERT:
       // For `CREATE TRIGGER temp.name` on a main table, only the insert into the temp schema reveals a temporary
       // trigger.
@@ -214,9 +218,9 @@ export function authorize(heap: Heap, action: number, first: Pointer, second: Po
       return SESSION;
     case ACTION_ATTACH:
       // Allow only the unnamed temporary database, which VACUUM also attaches. VACUUM INTO names a file.
-      return first !== 0 && heap.bytes[first] === 0 ? STICKY : DENIED;
+      return first !== 0 && heap.bytes[first] === 0 ? LEAVES_STATE : DENIED;
     case ACTION_DETACH:
-      return STICKY;
+      return LEAVES_STATE;
     case ACTION_CREATE_VTABLE:
       return readLowercase(heap, second) === 'sqlite_dbpage' ? DENIED : isTemp(heap, schema) ? TEMPORARY : DEFINES;
     default: {
@@ -232,14 +236,14 @@ export function authorize(heap: Heap, action: number, first: Pointer, second: Po
 /** Returns the new setting if the action is the pragma that allows schema edits. */
 export function schemaEditsSetting(heap: Heap, action: number, name: Pointer, value: Pointer): boolean | undefined {
   if (action !== ACTION_PRAGMA || value === 0 || readLowercase(heap, name) !== SCHEMA_EDITS_PRAGMA) return undefined;
-  return isOn(readLowercase(heap, value));
+  return parsePragmaBoolean(readLowercase(heap, value));
 }
 
 /** Replaces `authorize` for row changes while the schema is writable. Allows only updates of `sqlite_master.sql`. */
 export function authorizeSchemaEdit(heap: Heap, action: number, name: Pointer, column: Pointer): Authorization {
   const isAllowed =
     action === ACTION_UPDATE && readLowercase(heap, name) === 'sqlite_master' && readLowercase(heap, column) === 'sql';
-  return isAllowed ? { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_DEFINES | STMT_EDITS_SCHEMA } : DENIED;
+  return isAllowed ? { decision: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_DEFINES_SCHEMA | STMT_EDITS_SCHEMA } : DENIED;
 }
 
 function authorizeFunction(name: string): Authorization {
@@ -254,7 +258,7 @@ export function writesDatabase(heap: Heap, action: number, schema: Pointer): boo
 
 /** Returns whether a pragma changes a setting of the connection. */
 export function isSetting(action: number, value: Pointer, { sqlFlags }: Authorization): boolean {
-  return action === ACTION_PRAGMA && value !== 0 && (sqlFlags & STMT_STICKY) !== 0;
+  return action === ACTION_PRAGMA && value !== 0 && (sqlFlags & STMT_LEAVES_STATE) !== 0;
 }
 
 function authorizePragma(name: string, value: string | undefined): Authorization {
@@ -262,13 +266,13 @@ function authorizePragma(name: string, value: string | undefined): Authorization
   if (value !== undefined && READ_ONLY_PRAGMAS.has(name)) return DENIED;
   if (name === 'cache_size' && value !== undefined && cacheBytes(value) > MAX_CACHE_BYTES) return DENIED;
   if (CHECK_PRAGMAS.has(name)) return CHECK;
-  if (name === 'journal_mode') return { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_JOURNAL_MODE };
-  if (name === 'delete_database') return { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_DELETE_DATABASE };
+  if (name === 'journal_mode') return { decision: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_JOURNAL_MODE };
+  if (name === 'delete_database') return { decision: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_DELETE_DATABASE };
   if (name === 'optimize' || (name === 'auto_vacuum' && value !== undefined)) return MAY_WRITE;
   // `data_version` values are comparable only within one connection.
-  if (name === 'data_version') return STICKY;
+  if (name === 'data_version') return LEAVES_STATE;
   if (value === undefined || STATELESS_PRAGMAS.has(name)) return PRAGMA;
-  return PORTABLE_SETTINGS.has(name) ? SETTING : STICKY;
+  return PORTABLE_SETTINGS.has(name) ? SETTING : LEAVES_STATE;
 }
 
 /** Returns the size of a page cache in bytes. `PRAGMA cache_size` takes a number of pages, or KiB as a negative number. */
@@ -307,5 +311,5 @@ function isTemp(heap: Heap, schema: Pointer): boolean {
 }
 
 function readLowercase(heap: Heap, pointer: Pointer): string {
-  return fold(heap.string(pointer) ?? '');
+  return foldCase(heap.string(pointer) ?? '');
 }

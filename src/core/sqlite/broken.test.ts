@@ -164,7 +164,7 @@ describe('a crashed SQLite instance', () => {
       writer,
       `CREATE TEMP TABLE x AS SELECT * FROM t; BEGIN; DELETE FROM t; INSERT INTO t SELECT value, zeroblob(3000) FROM ${numbers(100)}`,
     );
-    assert.ok(writer.file.set!.pageCount > 0 && writer.file.pin !== undefined && reader.file.pin !== undefined);
+    assert.ok(writer.file.writeSet!.pageCount > 0 && writer.file.pin !== undefined && reader.file.pin !== undefined);
 
     const { sqlite } = world;
     exhaust(sqlite, writer);
@@ -172,7 +172,7 @@ describe('a crashed SQLite instance', () => {
     assert.throws(() => sqlite.run(() => 'anything'), { name: 'InstanceBroken', cause: sqlite.broken });
     sqlite.abandon();
     for (const { file, closed } of [writer, reader]) {
-      assert.ok(closed && file.set === undefined && file.pin === undefined && !file.isOpen);
+      assert.ok(closed && file.writeSet === undefined && file.pin === undefined && !file.isOpen);
     }
     assert.equal(sqlite.connections.size, 0);
 

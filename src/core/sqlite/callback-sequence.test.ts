@@ -37,9 +37,9 @@ const record: VfsFault = (callback, argument, isMain) => {
 /** Returns the callbacks that an SQL string causes. */
 function callbacks(sql: string): string[] {
   sequence = [];
-  world.sqlite.vfs.fault = record;
+  world.sqlite.vfs.faultHook = record;
   attempt(connection, sql);
-  world.sqlite.vfs.fault = undefined;
+  world.sqlite.vfs.faultHook = undefined;
   return sequence;
 }
 

@@ -5,7 +5,7 @@
 
 import { assert } from '../../base/lib/assert.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
-import { TOO_SLOW } from '../../base/lib/errors.ts';
+import { STEP_TIMEOUT_MESSAGE } from '../../base/lib/errors.ts';
 import {
   SQLITE_AUTH,
   SQLITE_CONSTRAINT_COMMITHOOK,
@@ -21,15 +21,15 @@ import {
   SQLITE_TOOBIG,
 } from '../../base/lib/sqlite-codes.ts';
 import { fingerprint } from '../../base/lib/fingerprint.ts';
-import { fold } from '../../base/sql/quote.ts';
+import { foldCase } from '../../base/sql/quote.ts';
 import type { SqlitePages } from '../pages/index.ts';
 import {
   authorize,
-  STMT_CHECK,
+  STMT_INTEGRITY_CHECK,
   STMT_LONG,
   isSetting,
   authorizeSchemaEdit,
-  isChange,
+  isRowChange,
   schemaEditsSetting,
 } from './authorizer.ts';
 import {
@@ -58,11 +58,11 @@ import { findCounters, readCounter, writeCounter } from './internals/counters.ts
 import { allowQuotedStrings, findQuoteFlags } from './internals/double-quotes.ts';
 import { SqlError } from './error.ts';
 import { StatementAnalysis, VIRTUAL_TABLES_SQL, VirtualTables } from './statement-analysis.ts';
-import { MainFile, type View } from './main-file.ts';
+import { MainFile, type VersionSelector } from './main-file.ts';
 import { MAX_PATTERN_LENGTH, PROGRESS_OPCODES, type OpenConnection, type Sqlite } from './sqlite.ts';
 import { CompiledStatement, type StatementOwner } from './statement.ts';
 import { findValueLayout } from './internals/value-layout.ts';
-import { Budget } from './temp-file.ts';
+import { MemoryBudget } from './temp-file.ts';
 import type { Pointer } from './internals/wasm.ts';
 
 /**
@@ -114,10 +114,10 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   readonly role: ConnectionRole;
   readonly file: MainFile;
   readonly pointer: Pointer;
-  readonly #budget: Budget;
+  readonly #tempBudget: MemoryBudget;
   /** Pointers to SQLite's counters. */
-  readonly #changes: Pointer;
-  readonly #totalChanges: Pointer;
+  readonly #changesPointer: Pointer;
+  readonly #totalChangesPointer: Pointer;
   readonly #analysis: StatementAnalysis;
   /** Whether internal SQL is running, which bypasses the authorizer. */
   #isTrusted = true;
@@ -126,8 +126,8 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   /** The schema cookie of the schema that SQLite has parsed; -1 if it is unknown. */
   #schemaCookie = -1;
   #schemaGeneration: number | undefined = undefined;
-  /** A digest of the ANALYZE statistics when the schema was first read, or read after `forgetSchema`. */
-  #statistics: string | undefined = undefined;
+  /** A digest of the ANALYZE statistics when the schema was first read, or read after `invalidateSchema`. */
+  #statisticsDigest: string | undefined = undefined;
   #schemaProbe: SqlStatement | undefined = undefined;
   readonly #virtualTables = new VirtualTables();
   #virtualTablesProbe: SqlStatement | undefined = undefined;
@@ -143,21 +143,21 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     this.#analysis = new StatementAnalysis(sqlite, this.#virtualTables, role === 'shared');
     this.file = new MainFile(store);
     if (this.file.isUtf16) throw new SqlError(SQLITE_ERROR, UTF16_MESSAGE);
-    this.#budget = new Budget(sqlite.limits.tempBytesPerConnection, sqlite.tempBudget);
+    this.#tempBudget = new MemoryBudget(sqlite.limits.tempBytesPerConnection, sqlite.tempBudget);
     const { exports, heap, vfs } = sqlite;
     const name = sqlite.takeScratch(8);
     heap.bytes.set(encodeUtf8('dqlite\0'), name);
-    vfs.opening = this.file;
+    vfs.pendingMainFile = this.file;
     const code = exports.sqlite3_open_v2(name, sqlite.out, OPEN_READWRITE_CREATE, 0);
-    vfs.opening = undefined;
+    vfs.pendingMainFile = undefined;
     this.pointer = heap.uint32(sqlite.out);
     if (code !== SQLITE_OK) {
       if (this.pointer !== 0) exports.sqlite3_close_v2(this.pointer);
       throw new SqlError(code, 'the database could not be opened');
     }
-    sqlite.counters ??= findCounters(exports, heap, this.pointer);
-    this.#changes = this.pointer + sqlite.counters.changes;
-    this.#totalChanges = this.pointer + sqlite.counters.totalChanges;
+    sqlite.counterOffsets ??= findCounters(exports, heap, this.pointer);
+    this.#changesPointer = this.pointer + sqlite.counterOffsets.changes;
+    this.#totalChangesPointer = this.pointer + sqlite.counterOffsets.totalChanges;
     sqlite.connections.add(this);
     try {
       this.#setUp();
@@ -179,7 +179,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
       for (const option of options) exports.sqlite3__wasm_db_config_ip(this.pointer, option, value ? 1 : 0, 0);
     };
     configure([DBCONFIG_ENABLE_FKEY, DBCONFIG_DEFENSIVE, ...DOUBLE_QUOTED_STRINGS], true);
-    this.limitValues();
+    this.limitValueSize();
     exports.sqlite3_limit(this.pointer, LIMIT_LIKE_PATTERN_LENGTH, MAX_PATTERN_LENGTH);
     this.execute(
       `PRAGMA page_size=4096; PRAGMA journal_mode=MEMORY; PRAGMA synchronous=OFF; PRAGMA temp_store=1;
@@ -201,7 +201,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   }
 
   /** Turns the rollback journal off. After a failed write, the connection must be closed. */
-  dropJournal(): void {
+  disableJournal(): void {
     const { flags } = this;
     this.flags = (flags & ~FLAG_DEFENSIVE) >>> 0;
     try {
@@ -230,18 +230,18 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   }
 
   get changes(): number {
-    return readCounter(this.sqlite.heap, this.#changes);
+    return readCounter(this.sqlite.heap, this.#changesPointer);
   }
 
   /** Loads a client's counters into this connection, because other connections have run some of its statements. */
   loadCounters(client: ClientCounters): void {
-    writeCounter(this.sqlite.heap, this.#changes, client.changes);
-    writeCounter(this.sqlite.heap, this.#totalChanges, client.totalChanges);
+    writeCounter(this.sqlite.heap, this.#changesPointer, client.changes);
+    writeCounter(this.sqlite.heap, this.#totalChangesPointer, client.totalChanges);
     this.lastInsertId = client.lastInsertId;
   }
 
   get totalChanges(): number {
-    return readCounter(this.sqlite.heap, this.#totalChanges);
+    return readCounter(this.sqlite.heap, this.#totalChangesPointer);
   }
 
   /** Whether any deferred foreign key constraints are violated. */
@@ -265,7 +265,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     return heap.uint32(out);
   }
 
-  shrink(): void {
+  releaseMemory(): void {
     this.execute('PRAGMA shrink_memory');
   }
 
@@ -281,7 +281,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
    * Selects the version that the next transaction reads. SQLite reparses a changed schema when a statement starts, but
    * not when it compiles one, so `readSchema` must check the schema again.
    */
-  selectView(view: View): void {
+  selectView(view: VersionSelector): void {
     if (this.file.view === view) return;
     this.file.view = view;
     this.#schemaCookie = -1;
@@ -289,8 +289,8 @@ export class SqlConnection implements OpenConnection, StatementOwner {
 
   /** Makes callbacks refer to this connection. Must be called before each compilation and step. */
   activate(): void {
-    this.sqlite.active = this;
-    this.sqlite.vfs.budget = this.#budget;
+    this.sqlite.activeConnection = this;
+    this.sqlite.vfs.tempBudget = this.#tempBudget;
   }
 
   /**
@@ -312,12 +312,12 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     const text = sqlite.takeText(sql, offset);
     this.#analysis.clear();
     this.#compiling = true;
-    sqlite.isLimited = true;
+    sqlite.isTimeLimited = true;
     const flags = persistent ? PREPARE_PERSISTENT : 0;
     if (strictNames) allowQuotedStrings(sqlite.heap, this.pointer, sqlite.quoteFlags!, false);
     const code = sqlite.exports.sqlite3_prepare_v3(this.pointer, text, size + 1, flags, sqlite.out, sqlite.out + 4);
     if (strictNames) allowQuotedStrings(sqlite.heap, this.pointer, sqlite.quoteFlags!, true);
-    sqlite.isLimited = false;
+    sqlite.isTimeLimited = false;
     this.#compiling = false;
     const pointer = sqlite.heap.uint32(sqlite.out);
     const end = sqlite.heap.uint32(sqlite.out + 4);
@@ -328,12 +328,12 @@ export class SqlConnection implements OpenConnection, StatementOwner {
       this.statements.add(statement);
       statement.computedMs = sqlite.elapsedMs(startMs);
     }
-    if ((this.sqlFlags & STMT_CHECK) !== 0) this.#resetFullTextCaches();
+    if ((this.sqlFlags & STMT_INTEGRITY_CHECK) !== 0) this.#resetFullTextCaches();
     return { statement, tail: offset + end - text };
   }
 
   /** Limits the size of values that statements can read or write, in bytes. `maxValueBytes` is always an upper bound. */
-  limitValues(maxBytes: number = Infinity): void {
+  limitValueSize(maxBytes: number = Infinity): void {
     const limit = Math.min(maxBytes, this.sqlite.limits.maxValueBytes);
     this.sqlite.exports.sqlite3_limit(this.pointer, LIMIT_LENGTH, limit);
   }
@@ -422,7 +422,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
 
   /** Ends a leftover read transaction. A rolled-back statement on an R-Tree leaves one open until the next statement runs. */
   endLeftoverRead(): void {
-    if (this.autocommit && this.file.lock !== LOCK_NONE) this.execute('SELECT 1 FROM sqlite_schema LIMIT 0');
+    if (this.autocommit && this.file.lockLevel !== LOCK_NONE) this.execute('SELECT 1 FROM sqlite_schema LIMIT 0');
   }
 
   /** Begins, rolls back or releases the savepoint around a single statement. Throws SqlError. */
@@ -454,7 +454,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     if (setting !== undefined && (this.#isTrusted || this.#compiling)) this.mayEditSchema = setting;
     if (this.#isTrusted) return SQLITE_OK;
     const verdict =
-      this.#isCompilingEdit && isChange(action)
+      this.#isCompilingEdit && isRowChange(action)
         ? authorizeSchemaEdit(heap, action, first, second)
         : authorize(heap, action, first, second, schema);
     // Tables such as `pragma_user_version` read page 1, but go unflagged if only USING or NATURAL JOIN names their
@@ -462,14 +462,14 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     if (action === ACTION_PRAGMA && !this.#compiling) this.file.recordFullRead();
     // SQLite compiles its internal statements (FTS5, VACUUM) while another statement is running. They never change a
     // connection setting, so deny any attempt to do so.
-    if (!this.#compiling) return isSetting(action, second, verdict) ? AUTHORIZER_DENY : verdict.answer;
+    if (!this.#compiling) return isSetting(action, second, verdict) ? AUTHORIZER_DENY : verdict.decision;
     if (this.#virtualTables.fullText.size > 0 && action === ACTION_READ) this.#flagIfFullText(first);
     return this.#analysis.add(verdict, action, first, schema, trigger);
   }
 
   #flagIfFullText(table: Pointer): void {
     const name = this.sqlite.heap.string(table);
-    if (name !== undefined && this.#virtualTables.fullText.has(fold(name))) this.#analysis.addFlag(STMT_LONG);
+    if (name !== undefined && this.#virtualTables.fullText.has(foldCase(name))) this.#analysis.addFlag(STMT_LONG);
   }
 
   /** Returns the error of the last call. If a callback has recorded the cause, that replaces SQLite's message. */
@@ -479,12 +479,12 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     // Use the recorded cause only for codes that a callback can produce. Otherwise SQLite has already recovered from
     // it.
     const isFromCallback = primary === SQLITE_IOERR || primary === SQLITE_FULL || primary === SQLITE_INTERRUPT;
-    const isLate = vfs.cause === TOO_SLOW;
-    const cause = isFromCallback ? vfs.cause : undefined;
-    vfs.cause = undefined;
+    const isLate = vfs.failureCause === STEP_TIMEOUT_MESSAGE;
+    const cause = isFromCallback ? vfs.failureCause : undefined;
+    vfs.failureCause = undefined;
     // A commit or an allocation was rejected because the time limit had expired.
     if (code === SQLITE_CONSTRAINT_COMMITHOOK || (isLate && (code === SQLITE_NOMEM || code === SQLITE_IOERR_NOMEM)))
-      return new SqlError(SQLITE_INTERRUPT, TOO_SLOW);
+      return new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE);
     if (code === SQLITE_NOMEM) return new SqlError(code, 'out of memory');
     if (code === SQLITE_AUTH && this.#analysis.limitError !== undefined)
       return new SqlError(SQLITE_TOOBIG, this.#analysis.limitError);
@@ -507,7 +507,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     this.statements.clear();
     const code = exports.sqlite3_close_v2(this.pointer);
     connections.delete(this);
-    this.sqlite.active = undefined;
+    this.sqlite.activeConnection = undefined;
     // If a statement were left, `close_v2` would return OK and leave a zombie connection.
     assert(code === SQLITE_OK && !this.file.isOpen, 'a connection did not close');
   }
@@ -521,7 +521,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     if (cookie === this.#schemaCookie || this.#isTrusted) return;
     // SQLite compares only the cookie, so force a reparse if the schema generation has changed.
     const { schemaGeneration } = this.file;
-    if (schemaGeneration !== (this.#schemaGeneration ?? schemaGeneration)) this.forgetSchema();
+    if (schemaGeneration !== (this.#schemaGeneration ?? schemaGeneration)) this.invalidateSchema();
     this.#schemaGeneration = schemaGeneration;
     // Outside a transaction, any read resets `defer_foreign_keys`, so restore the flag after this internal read.
     const deferred = this.flags & FLAG_DEFER_FOREIGN_KEYS;
@@ -531,13 +531,13 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     if (code !== SQLITE_DONE && code !== SQLITE_ROW) throw this.error(code);
     this.#schemaCookie = cookie;
     this.#findVirtualTables();
-    if (this.role === 'session') this.#statistics ??= this.#readStatistics();
+    if (this.role === 'session') this.#statisticsDigest ??= this.#readStatistics();
     this.flags |= deferred;
   }
 
   /** Whether a new connection could choose other query plans. SQLite does not notice another connection's ANALYZE. */
   get mayHaveOldStatistics(): boolean {
-    return this.#statistics !== this.#readStatistics();
+    return this.#statisticsDigest !== this.#readStatistics();
   }
 
   /** Returns a digest of the ANALYZE statistics. Like SQLite, treats unreadable statistics as missing. */
@@ -554,8 +554,8 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   }
 
   /** Makes SQLite parse the schema again, although its cookie may be the same. Compiled statements stay valid. */
-  forgetSchema(): void {
-    this.#statistics = undefined;
+  invalidateSchema(): void {
+    this.#statisticsDigest = undefined;
     this.#schemaCookie = -1;
     const { flags } = this;
     this.execute('PRAGMA writable_schema=RESET');
@@ -574,7 +574,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
    * integrity check, which would then report corruption.
    */
   #resetFullTextCaches(): void {
-    for (const sql of this.#virtualTables.probes) {
+    for (const sql of this.#virtualTables.fullTextProbes) {
       try {
         this.execute(sql);
       } catch (error) {

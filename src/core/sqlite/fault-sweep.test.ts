@@ -165,7 +165,7 @@ for (const [name, script] of Object.entries(scripts)) {
           const where = `${callback} ${nth} fails with ${code}`;
           const connection = warm();
           let count = 0;
-          sqlite.vfs.fault = (called, _argument, isMain) =>
+          sqlite.vfs.faultHook = (called, _argument, isMain) =>
             called === callback &&
             (isMain || script.hasJournalFiles === true || ofTemporaryFiles.has(called)) &&
             ++count === nth
@@ -175,7 +175,7 @@ for (const [name, script] of Object.entries(scripts)) {
           try {
             error = execute(connection, script.sql);
           } finally {
-            sqlite.vfs.fault = undefined;
+            sqlite.vfs.faultHook = undefined;
           }
           faults++;
           const state = stateOf(store, store.newest);

@@ -114,14 +114,14 @@ describe('transaction size', () => {
       run(connection, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b); INSERT INTO t VALUES (1, 0)');
       commitAll(store);
       const before = pagesOf(store, store.newest);
-      const used = pool.slabs.used;
+      const used = pool.slabs.usedImages;
       for (let round = 0; round < 2; round++) {
         const error = failure(connection, sql);
         assert.equal(error.code, SQLITE_FULL);
         assert.equal(error.message, 'the transaction changes more than 1048576 bytes of pages (maxTransactionBytes)');
         assert.ok(connection.autocommit && isClean(connection));
         assert.deepEqual(pagesOf(store, store.newest), before);
-        assert.equal(pool.slabs.used, used);
+        assert.equal(pool.slabs.usedImages, used);
         assert.deepEqual(run(connection, 'SELECT * FROM t'), [[1, 0]]);
       }
       run(connection, `INSERT INTO t SELECT value, zeroblob(3000) FROM ${numbers(200, 100)}`);
@@ -504,11 +504,11 @@ describe('error causes', () => {
     const world = await World.create();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a UNIQUE); INSERT INTO t VALUES (1)');
-    world.sqlite.vfs.cause = 'stale';
+    world.sqlite.vfs.failureCause = 'stale';
     assert.equal(failure(connection, 'INSERT INTO t VALUES (1)').message, 'UNIQUE constraint failed: t.a');
-    assert.equal(world.sqlite.vfs.cause, undefined);
-    world.sqlite.vfs.cause = 'stale';
+    assert.equal(world.sqlite.vfs.failureCause, undefined);
+    world.sqlite.vfs.failureCause = 'stale';
     world.sqlite.withTimeLimits({ maxStepMs: 0 }, () => {});
-    assert.equal(world.sqlite.vfs.cause, undefined);
+    assert.equal(world.sqlite.vfs.failureCause, undefined);
   });
 });

@@ -3,8 +3,8 @@
  * and the pages that its transaction has written. All other pages are in the `PageStore`.
  *
  * Invariants
- * 1. `lock` is at least SHARED if and only if `pin` is set. The connection reads that version until it unlocks.
- * 2. `lock` is at least RESERVED if and only if `set` is set and not yet published. Then `hasWritePermit` is set, and `pin` was
+ * 1. `lockLevel` is at least SHARED if and only if `pin` is set. The connection reads that version until it unlocks.
+ * 2. `lockLevel` is at least RESERVED if and only if `writeSet` is set and not yet published. Then `hasWritePermit` is set, and `pin` was
  *    the newest version. The engine grants this write permit to one connection per database at a time.
  * 3. While `isPrivate` is set, invariant 2 does not hold: any number of connections may write, each on the version of
  *    its `pin`. Those writes cannot be published.
@@ -15,10 +15,10 @@ import type { Pin, SqlitePages, WriteSet } from '../pages/index.ts';
 import type { PageSource } from './page-source.ts';
 
 /** Which version a connection reads from its next SHARED lock on. */
-export type View = 'committed' | 'newest' | Pin;
+export type VersionSelector = 'committed' | 'newest' | Pin;
 
 /** The error for a transaction that makes a database smaller (design rules, "Shrinking databases"). */
-export const CANNOT_SHRINK: string =
+export const CANNOT_SHRINK_MESSAGE: string =
   'a member of the cluster runs a dqlite version that cannot shrink databases (VACUUM, auto_vacuum, delete_database), ' +
   'or a member has not responded since this node became leader';
 
@@ -26,14 +26,14 @@ export class MainFile {
   readonly store: SqlitePages;
   /** If set, SQLite reads this instead of the store, which holds only a placeholder (`SqliteEnvironment.sourceOf`). */
   source: PageSource | undefined = undefined;
-  view: View = 'committed';
+  view: VersionSelector = 'committed';
   /** Whether the engine owns the database's write lock for this connection. */
   hasWritePermit = false;
   /** Whether the transaction writes without the write permit, so that its changes cannot be published. */
   isPrivate = false;
-  lock = 0;
+  lockLevel = 0;
   pin: Pin | undefined = undefined;
-  set: WriteSet | undefined = undefined;
+  writeSet: WriteSet | undefined = undefined;
   /** Whether a write of this transaction was rejected. SQLite then rolls back, and the VFS ignores its further page writes. */
   doomed = false;
   /** The version that this connection has published; 0 if none. The engine resets it before a statement. */
@@ -64,7 +64,7 @@ export class MainFile {
    * SQLite's cookie. The higher bits are the schema generation, because a recreated database reuses cookies.
    */
   get schemaCookie(): number {
-    const written = this.set?.firstPage;
+    const written = this.writeSet?.firstPage;
     const cookie = written === undefined ? this.store.schemaCookieAt(this.version) : schemaCookie(written);
     return this.schemaGeneration * 2 ** 32 + cookie;
   }
@@ -96,7 +96,7 @@ export class MainFile {
     const defect = headerError(heap, page);
     if (defect !== undefined) return `${defect}: this statement would make the database unreadable`;
     const shrinks = sizeField(heap, page) < this.store.sizeAt(this.version);
-    return shrinks && !this.store.mayShrink ? CANNOT_SHRINK : undefined;
+    return shrinks && !this.store.mayShrink ? CANNOT_SHRINK_MESSAGE : undefined;
   }
 
   /**
@@ -121,22 +121,22 @@ export class MainFile {
       this.published = store.newest;
       this.newestSeen = store.newest;
     }
-    this.dropSet();
+    this.dropWriteSet();
     return undefined;
   }
 
-  dropSet(): void {
-    this.set?.discard();
-    this.set = undefined;
+  dropWriteSet(): void {
+    this.writeSet?.discard();
+    this.writeSet = undefined;
     this.doomed = false;
   }
 
   /** Releases everything that this file holds. */
   drop(): void {
-    this.dropSet();
+    this.dropWriteSet();
     if (this.pin !== undefined) this.store.unpin(this.pin);
     this.pin = undefined;
-    this.lock = 0;
+    this.lockLevel = 0;
     this.isOpen = false;
   }
 }

@@ -3,7 +3,7 @@
 /** Track at most 256 MiB of pages. A longer list would cost more memory than skipping query reruns is worth. */
 const MAX_PAGES = 65_536;
 
-export interface Dependencies {
+export interface ReadDependencies {
   /** Page numbers in ascending order. Undefined if the result may depend on any page. */
   readonly pages: Uint32Array | undefined;
   /** Whether the statement has read the current time. */
@@ -19,7 +19,7 @@ export class ReadSet {
     if (this.#pages.size <= MAX_PAGES) this.#pages.add(page);
   }
 
-  get dependencies(): Dependencies {
+  get dependencies(): ReadDependencies {
     const pages = this.#pages.size > MAX_PAGES ? undefined : Uint32Array.from(this.#pages).sort();
     return { pages, usedClock: this.usedClock };
   }

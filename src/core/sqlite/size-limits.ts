@@ -30,12 +30,12 @@ export function transactionSizeError(
   maxPages: number,
 ): string | undefined {
   const { pageCount, spillFailure } = set;
-  const { maxWholePages, maxResidentPages, spillPages } = limits;
-  if (pageCount < Math.min(maxPages, maxWholePages, maxResidentPages, UNSPILLED_RATIO * spillPages)) return undefined;
+  const { maxUnsplitPages, maxResidentPages, spillPages } = limits;
+  if (pageCount < Math.min(maxPages, maxUnsplitPages, maxResidentPages, UNSPILLED_RATIO * spillPages)) return undefined;
   const bytes = pageCount * PAGE_SIZE;
   const refusal = (reason: string): string => `the transaction changes more than ${bytes} bytes of pages${reason}`;
   if (pageCount >= maxPages) return refusal(' (maxTransactionBytes)');
-  if (pageCount >= maxWholePages) {
+  if (pageCount >= maxUnsplitPages) {
     const cause = 'a member of the cluster runs a dqlite version that cannot receive larger transactions in parts';
     return refusal(` (maxEntryBytes), and ${cause}`);
   }

@@ -24,7 +24,7 @@ import {
   type Pointer,
   type ConnectionRole,
   type SqliteLimits,
-  type View,
+  type VersionSelector,
 } from './index.ts';
 
 export type Value = number | bigint | string | null | Buffer;
@@ -64,7 +64,7 @@ export class TestEnvironment implements SqliteEnvironment {
 
 export interface ConnectOptions {
   readonly role?: ConnectionRole;
-  readonly view?: View;
+  readonly view?: VersionSelector;
   readonly hasWritePermit?: boolean;
   readonly store?: PageStore;
   /** The page cache size in pages. A small cache makes SQLite spill. */
@@ -106,7 +106,7 @@ export class World {
     this.closeAll();
     this.store.destroy();
     this.store = new PageStore(this.pool);
-    this.sqlite.vfs.fault = undefined;
+    this.sqlite.vfs.faultHook = undefined;
     this.environment.tickMs = 0;
     return this;
   }
@@ -129,7 +129,7 @@ export class World {
     commitAll(this.store);
     while (this.store.recycle(1000));
     assert.equal(this.store.retainedImages, 0, 'images that only old versions need');
-    assert.equal(this.pool.slabs.used, this.store.size, 'one image per page');
+    assert.equal(this.pool.slabs.usedImages, this.store.size, 'one image per page');
   }
 }
 
@@ -236,11 +236,11 @@ export function trusted(connection: SqlConnection, sql: string): Row[] {
 
 /** The state that a request must leave outside a transaction. Otherwise its connection must be closed. */
 export function isClean({ file }: SqlConnection): boolean {
-  return file.lock === LOCK_NONE && file.pin === undefined && file.set === undefined && !file.unusable;
+  return file.lockLevel === LOCK_NONE && file.pin === undefined && file.writeSet === undefined && !file.unusable;
 }
 
 /** Runs `PRAGMA integrity_check` on a separate connection, because full-text tables cache what they have read. */
-export function checkIntegrity(world: World, view: View = 'newest', store: PageStore = world.store): void {
+export function checkIntegrity(world: World, view: VersionSelector = 'newest', store: PageStore = world.store): void {
   const connection = world.connect({ view, store, hasWritePermit: false });
   try {
     assert.deepEqual(run(connection, 'PRAGMA integrity_check'), [['ok']]);

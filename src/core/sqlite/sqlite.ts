@@ -7,7 +7,7 @@
  * creates a new instance for the same page stores.
  */
 
-import { TOO_SLOW } from '../../base/lib/errors.ts';
+import { STEP_TIMEOUT_MESSAGE } from '../../base/lib/errors.ts';
 import { SQLITE_NOMEM } from '../../base/lib/sqlite-codes.ts';
 import { watchAllocations } from './internals/allocations.ts';
 import { enlargeStack } from './internals/stack.ts';
@@ -18,7 +18,7 @@ import type { QuoteFlags } from './internals/double-quotes.ts';
 import { InstanceBroken, SqlError } from './error.ts';
 import type { Heap } from './internals/heap.ts';
 import { StringFunctions } from './string-functions.ts';
-import { Budget } from './temp-file.ts';
+import { MemoryBudget } from './temp-file.ts';
 import type { ValueLayout } from './internals/value-layout.ts';
 import { Vfs, type SqliteEnvironment, type TimeAndSeed } from './vfs.ts';
 import { WasmInstance } from './internals/instance.ts';
@@ -35,7 +35,7 @@ export interface OpenConnection {
   /** Returns the authorizer's decision. */
   authorize(action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer): number;
   /** Frees SQLite's nonessential memory. */
-  shrink(): void;
+  releaseMemory(): void;
   /** Releases the connection's resources in the page store without calling into the broken WASM instance. */
   abandon(): void;
   close(): void;
@@ -102,14 +102,14 @@ export class Sqlite {
   readonly heap: Heap;
   readonly vfs: Vfs;
   readonly limits: SqliteLimits;
-  tempBudget: Budget;
+  tempBudget: MemoryBudget;
   readonly environment: SqliteEnvironment;
   /** Pointers to the callbacks that each connection installs. */
   readonly progressCallback: Pointer;
   readonly authorizerCallback: Pointer;
   readonly commitCallback: Pointer;
   /** The position of the counters in a connection object, found with the first connection. */
-  counters: CounterOffsets | undefined = undefined;
+  counterOffsets: CounterOffsets | undefined = undefined;
   quoteFlags: QuoteFlags | undefined = undefined;
   /** The position of values in a result row, found with the first connection. */
   valueLayout: ValueLayout | undefined = undefined;
@@ -126,16 +126,16 @@ export class Sqlite {
   /** An SQL function that returns NULL. */
   readonly nullCallback: Pointer;
   /** The connection whose statement is compiling or running. */
-  active: OpenConnection | undefined = undefined;
+  activeConnection: OpenConnection | undefined = undefined;
   /** When the running statement must end, on the monotonic clock. */
   deadlineMs: number = Infinity;
   #maxStepMs = 0;
   /** The time limit of the running compilation or step; 0 if there is none. */
   #grantedMs = 0;
   /** The CPU time of this thread when the current read first passed its deadline. */
-  #computedMs: number | undefined = undefined;
+  #cpuTimeAtDeadlineMs: number | undefined = undefined;
   /** Whether a client statement is compiling or running. Only then can allocations fail after the deadline. */
-  isLimited: boolean = false;
+  isTimeLimited: boolean = false;
   /** Whether the current `TimeoutScope` makes allocations fail after the deadline. */
   #failsAllocations = true;
   /** Whether the time limit made an operation fail in the last `withTimeLimits` call. SQLite may have ignored the failure. */
@@ -163,7 +163,7 @@ export class Sqlite {
     this.exports = instance.exports;
     this.environment = environment;
     this.limits = limits;
-    this.tempBudget = new Budget(limits.tempBytes);
+    this.tempBudget = new MemoryBudget(limits.tempBytes);
     this.heap = instance.heap;
     watchAllocations(instance, this.heap, () => this.#mayAllocate());
     this.vfs = new Vfs(instance, environment);
@@ -173,12 +173,12 @@ export class Sqlite {
     this.#stackTop = this.exports.emscripten_stack_get_current();
     this.#scratch = this.exports.sqlite3_malloc(SCRATCH_SIZE);
     this.out = instance.out;
-    this.mainSchema = instance.text('main');
-    this.disabledModules = DISABLED_MODULES.map(name => instance.text(name));
-    this.nullCallback = instance.install(() => {}, 'v(pip)');
-    this.progressCallback = instance.install((_context: Pointer) => this.#checkProgress(), 'i(p)');
+    this.mainSchema = instance.allocateText('main');
+    this.disabledModules = DISABLED_MODULES.map(name => instance.allocateText(name));
+    this.nullCallback = instance.installCallback(() => {}, 'v(pip)');
+    this.progressCallback = instance.installCallback((_context: Pointer) => this.#checkProgress(), 'i(p)');
     // Veto the commit after a timeout, because SQLite may have ignored the failure that the time limit caused.
-    this.commitCallback = instance.install((_context: Pointer) => (this.timedOut ? 1 : 0), 'i(p)');
+    this.commitCallback = instance.installCallback((_context: Pointer) => (this.timedOut ? 1 : 0), 'i(p)');
     const onInternalError = (error: unknown): void => {
       this.vfs.internalError = error;
     };
@@ -197,7 +197,7 @@ export class Sqlite {
       mayContinue,
       onInternalError,
     }).install();
-    this.authorizerCallback = instance.install(
+    this.authorizerCallback = instance.installCallback(
       (_context: Pointer, action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer) =>
         this.#authorize(action, first, second, schema, trigger),
       'i(pipppp)',
@@ -278,7 +278,7 @@ export class Sqlite {
       vfs.failsReadsAfterDeadline = refusal === 'pages';
     }
     this.#maxStepMs = maxStepMs;
-    vfs.cause = undefined;
+    vfs.failureCause = undefined;
     this.timedOut = false;
     const startMs = this.#setDeadline(grantedMs);
     // Assign the total instead of adding to it, so that nested calls do not count their time twice.
@@ -303,14 +303,14 @@ export class Sqlite {
   withoutDeadline<T>(work: () => T): T {
     const { deadlineMs, clockCheckedMs } = this;
     const grantedMs = this.#grantedMs;
-    const computedMs = this.#computedMs;
+    const computedMs = this.#cpuTimeAtDeadlineMs;
     try {
       return work();
     } finally {
       this.deadlineMs = deadlineMs;
       this.clockCheckedMs = clockCheckedMs;
       this.#grantedMs = grantedMs;
-      this.#computedMs = computedMs;
+      this.#cpuTimeAtDeadlineMs = computedMs;
     }
   }
 
@@ -322,7 +322,7 @@ export class Sqlite {
   #setDeadline(ms: number): number {
     this.#grantedMs = ms;
     this.vfs.hasWaitedForDisk = false;
-    this.#computedMs = undefined;
+    this.#cpuTimeAtDeadlineMs = undefined;
     this.clockCheckedMs = this.environment.monotonicMs();
     this.deadlineMs = ms === 0 ? Infinity : this.clockCheckedMs + ms;
     return this.clockCheckedMs;
@@ -373,7 +373,7 @@ export class Sqlite {
       // SQLite calls the progress handler once more after a statement has committed. If that call interrupted it, the
       // client would get an error for a committed change.
       if (!this.#isPastDeadline() || this.vfs.hasPublished) return 0;
-      this.vfs.cause = TOO_SLOW;
+      this.vfs.failureCause = STEP_TIMEOUT_MESSAGE;
       this.timedOut = true;
       return 1;
     } catch (error) {
@@ -395,13 +395,13 @@ export class Sqlite {
    */
   #extendIfDescheduled(pauseMs: number): boolean {
     const isQuick = this.#grantedMs !== this.#maxStepMs;
-    const mayHaveWaited = isQuick || this.#computedMs !== undefined || pauseMs >= SUSPENSION_THRESHOLD_MS;
+    const mayHaveWaited = isQuick || this.#cpuTimeAtDeadlineMs !== undefined || pauseMs >= SUSPENSION_THRESHOLD_MS;
     if (!mayHaveWaited || this.vfs.hasWaitedForDisk || this.environment.computedMs === undefined) return false;
     const computedMs = this.environment.computedMs();
     // Sampling the CPU time at the start of every read would cost more than most reads do. Start counting here instead,
     // which grants the full time limit a second time.
-    this.#computedMs ??= computedMs;
-    const restMs = this.#grantedMs - (computedMs - this.#computedMs);
+    this.#cpuTimeAtDeadlineMs ??= computedMs;
+    const restMs = this.#grantedMs - (computedMs - this.#cpuTimeAtDeadlineMs);
     if (restMs <= 0) return false;
     this.deadlineMs = this.clockCheckedMs + restMs;
     return true;
@@ -409,8 +409,8 @@ export class Sqlite {
 
   /** Returns whether SQLite may allocate memory. After the time limit an allocation fails, which ends a compilation or a long function. */
   #mayAllocate(): boolean {
-    if (!this.isLimited || !this.#failsAllocations || !this.#isPastDeadline() || this.vfs.hasPublished) return true;
-    this.vfs.cause = TOO_SLOW;
+    if (!this.isTimeLimited || !this.#failsAllocations || !this.#isPastDeadline() || this.vfs.hasPublished) return true;
+    this.vfs.failureCause = STEP_TIMEOUT_MESSAGE;
     this.timedOut = true;
     // Allow allocations for a grace period: SQLite needs memory to roll back, or to continue without this allocation.
     this.deadlineMs = this.clockCheckedMs + this.#grantedMs / GRACE_DIVISOR;
@@ -419,7 +419,9 @@ export class Sqlite {
 
   #authorize(action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer): number {
     try {
-      return this.active === undefined ? 0 : this.active.authorize(action, first, second, schema, trigger);
+      return this.activeConnection === undefined
+        ? 0
+        : this.activeConnection.authorize(action, first, second, schema, trigger);
     } catch (error) {
       this.vfs.internalError = error;
       return 1;

@@ -1,9 +1,9 @@
 /** What the authorizer finds out about a statement while it is compiled. */
 
-import { fold, quoteName } from '../../base/sql/quote.ts';
+import { foldCase, quoteName } from '../../base/sql/quote.ts';
 import {
-  isChange,
-  STMT_KEY_ACTION,
+  isRowChange,
+  STMT_FOREIGN_KEY_ACTION,
   STMT_ONLY_TEMPORARY,
   STMT_SESSION,
   writesDatabase,
@@ -69,12 +69,12 @@ export class StatementAnalysis {
   add(verdict: Authorization, action: number, first: Pointer, schema: Pointer, trigger: Pointer): number {
     this.#sqlFlags |= verdict.sqlFlags;
     if (trigger === 0 && action < 32) this.#actions |= 1 << action;
-    if (isChange(action)) {
+    if (isRowChange(action)) {
       if (this.#hasTooManyTriggers()) return AUTHORIZER_DENY;
       if (trigger === 0) this.#recordChangedTable(first);
     }
     this.#writesDatabase ||= writesDatabase(this.#sqlite.heap, action, schema);
-    return this.#isSharedConnection && (verdict.sqlFlags & STMT_SESSION) !== 0 ? AUTHORIZER_DENY : verdict.answer;
+    return this.#isSharedConnection && (verdict.sqlFlags & STMT_SESSION) !== 0 ? AUTHORIZER_DENY : verdict.decision;
   }
 
   addFlag(flag: number): void {
@@ -89,7 +89,7 @@ export class StatementAnalysis {
     if (table === this.#changedTable) return;
     const name = this.#sqlite.heap.string(table);
     if (name === undefined || name.startsWith('sqlite_') || this.#virtualTables.isShadow(name)) return;
-    if (this.#changedTable !== 0) this.#sqlFlags |= STMT_KEY_ACTION;
+    if (this.#changedTable !== 0) this.#sqlFlags |= STMT_FOREIGN_KEY_ACTION;
     this.#changedTable = table;
   }
 
@@ -114,7 +114,7 @@ export const VIRTUAL_TABLES_SQL = `SELECT lower(name), sql LIKE '%USING%fts%' FR
 
 /** The virtual tables that a connection has found in its schema. */
 export class VirtualTables {
-  /** The case-folded table names. SQL's `lower()` gives the same result as `fold`. */
+  /** The case-folded table names. SQL's `lower()` gives the same result as `foldCase`. */
   readonly #names = new Set<string>();
   readonly fullText: Set<string> = new Set();
 
@@ -130,12 +130,12 @@ export class VirtualTables {
 
   /** Returns whether `table` is a shadow table, which stores a virtual table's content and is changed only by SQLite. */
   isShadow(table: string): boolean {
-    const name = SHADOW_TABLE_NAME.exec(fold(table))?.[1];
+    const name = SHADOW_TABLE_NAME.exec(foldCase(table))?.[1];
     return name !== undefined && this.#names.has(name);
   }
 
   /** Returns queries that read a row of each full-text table. */
-  get probes(): string[] {
+  get fullTextProbes(): string[] {
     return Array.from(this.fullText, name => `SELECT 1 FROM main.${quoteName(name)} LIMIT 1`);
   }
 }

@@ -92,9 +92,9 @@ export class CompiledStatement<Owner extends StatementOwner> {
   stepAgain(): number {
     const { sqlite } = this.connection;
     sqlite.vfs.hasPublished = false;
-    sqlite.isLimited = true;
+    sqlite.isTimeLimited = true;
     const code = sqlite.exports.sqlite3_step(this.pointer);
-    sqlite.isLimited = false;
+    sqlite.isTimeLimited = false;
     if (code === SQLITE_ROW) this.#rows++;
     else this.#isRunning = false;
     return code;
@@ -188,7 +188,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   }
 
   /** The number of times that SQLite has recompiled the statement. A recompilation can change column names and types. */
-  get generation(): number {
+  get recompileCount(): number {
     return this.connection.sqlite.exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_REPREPARE, 0);
   }
 

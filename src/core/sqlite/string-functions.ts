@@ -27,7 +27,6 @@ export class StringFunctions {
   readonly #exports: Exports;
   readonly #heap: Heap;
   readonly #maxValueBytes: number;
-  /** Whether the statement may continue. */
   readonly #mayContinue: () => boolean;
   readonly #functions: readonly (readonly [name: Pointer, argumentCount: number, callback: Pointer, flags: number])[];
 
@@ -46,7 +45,7 @@ export class StringFunctions {
     this.#maxValueBytes = maxValueBytes;
     this.#mayContinue = mayContinue;
     const define = (name: string, argumentCount: number, call: Call): readonly [Pointer, number, Pointer, number] => {
-      const callback = instance.install((context: Pointer, count: number, values: Pointer) => {
+      const callback = instance.installCallback((context: Pointer, count: number, values: Pointer) => {
         try {
           call(
             context,
@@ -58,7 +57,7 @@ export class StringFunctions {
         }
       }, 'v(pip)');
       const flags = name === 'randomblob' ? FUNCTION_FLAGS : FUNCTION_FLAGS | DETERMINISTIC;
-      return [instance.text(name), argumentCount, callback, flags];
+      return [instance.allocateText(name), argumentCount, callback, flags];
     };
     this.#functions = [
       define('instr', 2, (context, values) => this.#instr(context, values)),
@@ -217,7 +216,7 @@ export class StringFunctions {
     let count = 0;
     for (let i = 0, end = 0; i < text.length && text[i] !== 0; i = end) {
       end = characterEnd(text, i);
-      const digit = digitOf(text[i]!);
+      const digit = hexDigitValue(text[i]!);
       if (digit >= 0) digits[count++] = digit;
       // No other characters are allowed between the two digits of a byte.
       else if (count % 2 === 1 || !ignoredCodes.has(codePoint(text, i, end))) return;
@@ -252,7 +251,7 @@ function distinctCharacters(text: Uint8Array): Uint8Array[] {
 }
 
 /** Returns the value of a hexadecimal digit, or -1. */
-function digitOf(byte: number): number {
+function hexDigitValue(byte: number): number {
   if (byte >= 0x30 && byte <= 0x39) return byte - 0x30;
   const letter = byte | 0x20;
   return letter >= 0x61 && letter <= 0x66 ? letter - 0x57 : -1;

@@ -1,7 +1,7 @@
 /** Searches strings in linear time (Knuth, Morris and Pratt 1977), and decodes UTF-8 like SQLite, which also accepts invalid bytes. */
 
 /** Returns the KMP failure function: for each prefix of the pattern, the length of its longest proper prefix that is also a suffix. */
-function bordersOf(pattern: Uint8Array): Int32Array {
+function kmpFailureTable(pattern: Uint8Array): Int32Array {
   const borders = new Int32Array(pattern.length);
   for (let i = 1, length = 0; i < pattern.length; i++) {
     while (length > 0 && pattern[i] !== pattern[length]) length = borders[length - 1]!;
@@ -13,7 +13,7 @@ function bordersOf(pattern: Uint8Array): Int32Array {
 
 /** Returns the first offset of a non-empty pattern, or -1. With `isText`, a match must begin at a character boundary. */
 export function indexOf(text: Uint8Array, pattern: Uint8Array, isText: boolean): number {
-  const borders = bordersOf(pattern);
+  const borders = kmpFailureTable(pattern);
   for (let i = 0, length = 0; i < text.length; i++) {
     while (length > 0 && text[i] !== pattern[length]) length = borders[length - 1]!;
     if (text[i] === pattern[length]) length++;
@@ -35,7 +35,7 @@ export function replaceAll(
   replacement: Uint8Array,
   result: Uint8Array | undefined,
 ): number {
-  const borders = bordersOf(pattern);
+  const borders = kmpFailureTable(pattern);
   let count = 0;
   let to = 0;
   for (let i = 0, length = 0; i < text.length; i++) {

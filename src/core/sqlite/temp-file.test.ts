@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { FileError } from '../../base/host/types.ts';
 import { simulatedTemporaryFile } from '../../base/simulation/temporary-file.ts';
-import { Budget, SharedBudget, TempFile } from './temp-file.ts';
+import { MemoryBudget, SharedMemoryBudget, TempFile } from './temp-file.ts';
 
 const CHUNK = 64 * 1024;
 
@@ -30,7 +30,7 @@ function diskFor(chunks: number): ReturnType<typeof simulatedTemporaryFile> {
 test('a temporary file behaves like a byte array under arbitrary reads, writes and truncations', () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 40 }), fc.option(position), fc.nat(12), (steps, afterBytes, room) => {
-      const budget = new Budget(Infinity);
+      const budget = new MemoryBudget(Infinity);
       const file = new TempFile(budget, afterBytes === null ? undefined : { afterBytes, open: () => diskFor(room) });
       let model = Buffer.alloc(0);
       const grow = (size: number): void => {
@@ -73,7 +73,7 @@ test('a temporary file behaves like a byte array under arbitrary reads, writes a
 });
 
 test('a temporary file spills to disk, falls back to memory on a full disk, and fails when both are full', () => {
-  const budget = new Budget(2 * CHUNK);
+  const budget = new MemoryBudget(2 * CHUNK);
   const file = new TempFile(budget, { afterBytes: CHUNK, open: () => diskFor(5) });
   const chunk = Buffer.alloc(CHUNK, 1);
   const used = Array.from({ length: 8 }, (_, i) => file.write(chunk, 0, CHUNK, i * CHUNK) && budget.used / CHUNK);
@@ -84,7 +84,7 @@ test('a temporary file spills to disk, falls back to memory on a full disk, and 
 });
 
 test('unwritten regions of a temporary file use no memory', () => {
-  const budget = new Budget(Infinity);
+  const budget = new MemoryBudget(Infinity);
   const file = new TempFile(budget);
   file.write(Buffer.alloc(10, 1), 0, 10, 1_000_000_000);
   assert.equal(budget.used, CHUNK);
@@ -98,7 +98,7 @@ test('unwritten regions of a temporary file use no memory', () => {
 });
 
 test('a write that exceeds the memory budget keeps the existing data, and the file can still be freed', () => {
-  const budget = new Budget(3 * CHUNK);
+  const budget = new MemoryBudget(3 * CHUNK);
   const file = new TempFile(budget);
   assert.ok(file.write(Buffer.alloc(2 * CHUNK, 1), 0, 2 * CHUNK, 0));
   assert.ok(!file.write(Buffer.alloc(3 * CHUNK, 2), 0, 3 * CHUNK, 2 * CHUNK));
@@ -113,25 +113,25 @@ test('a write that exceeds the memory budget keeps the existing data, and the fi
 });
 
 test('a memory budget and its parent are charged together, and neither is charged if one rejects the request', () => {
-  const node = new Budget(100);
-  const [first, second] = [new Budget(80, node), new Budget(80, node)];
-  assert.ok(first.take(60));
-  assert.ok(!first.take(21), 'its own limit');
-  assert.ok(!second.take(41), "the parent's limit");
+  const node = new MemoryBudget(100);
+  const [first, second] = [new MemoryBudget(80, node), new MemoryBudget(80, node)];
+  assert.ok(first.tryReserve(60));
+  assert.ok(!first.tryReserve(21), 'its own limit');
+  assert.ok(!second.tryReserve(41), "the parent's limit");
   assert.deepEqual([first.used, second.used, node.used], [60, 0, 60]);
-  assert.ok(second.take(40));
+  assert.ok(second.tryReserve(40));
   assert.deepEqual([first.used, second.used, node.used], [60, 40, 100]);
   first.release(60);
-  assert.ok(second.take(40));
+  assert.ok(second.tryReserve(40));
   second.release(80);
   assert.deepEqual([first.used, second.used, node.used], [0, 0, 0]);
-  assert.ok(first.take(80), 'exactly the limit');
+  assert.ok(first.tryReserve(80), 'exactly the limit');
 });
 
 test("threads share a memory budget, and a thread's share is released when it exits", () => {
   const used = new Int32Array(new SharedArrayBuffer(8));
-  const first = new SharedBudget(4 * CHUNK, used, 0);
-  const second = new SharedBudget(4 * CHUNK, used, 1);
+  const first = new SharedMemoryBudget(4 * CHUNK, used, 0);
+  const second = new SharedMemoryBudget(4 * CHUNK, used, 1);
   const files = [new TempFile(first), new TempFile(second)];
   const bytes = new Uint8Array(3 * CHUNK);
   assert.ok(files[0]!.write(bytes, 0, bytes.length, 0));
@@ -143,10 +143,10 @@ test("threads share a memory budget, and a thread's share is released when it ex
 });
 
 test("a temporary file never exposes another file's bytes, even from a failed write", () => {
-  const failed = new TempFile(new Budget(CHUNK));
+  const failed = new TempFile(new MemoryBudget(CHUNK));
   assert.equal(failed.write(Buffer.alloc(2 * CHUNK, 1), 0, 2 * CHUNK, 0), false);
   failed.close();
-  const file = new TempFile(new Budget(CHUNK));
+  const file = new TempFile(new MemoryBudget(CHUNK));
   file.write(Buffer.alloc(1), 0, 1, CHUNK - 1);
   const content = Buffer.alloc(CHUNK, 2);
   file.read(content, 0, CHUNK, 0);

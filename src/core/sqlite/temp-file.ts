@@ -9,20 +9,20 @@ import type { FileError, TemporaryFile } from '../../base/host/types.ts';
 const CHUNK_SIZE = 64 * 1024;
 
 /** Tracks memory use against a limit. Reserved bytes also count against the parent budget. */
-export class Budget {
+export class MemoryBudget {
   readonly limit: number;
-  readonly #parent: Budget | undefined;
+  readonly #parent: MemoryBudget | undefined;
   used = 0;
 
-  constructor(limit: number, parent?: Budget) {
+  constructor(limit: number, parent?: MemoryBudget) {
     this.limit = limit;
     this.#parent = parent;
   }
 
   /** Reserves bytes. Returns false, and reserves nothing, if there are not enough. */
-  take(size: number): boolean {
+  tryReserve(size: number): boolean {
     if (this.used + size > this.limit) return false;
-    if (this.#parent !== undefined && !this.#parent.take(size)) return false;
+    if (this.#parent !== undefined && !this.#parent.tryReserve(size)) return false;
     this.used += size;
     return true;
   }
@@ -34,7 +34,7 @@ export class Budget {
 }
 
 /** A budget shared by several threads. Each thread counts its chunks in its own slot of the shared array `used`. */
-export class SharedBudget extends Budget {
+export class SharedMemoryBudget extends MemoryBudget {
   readonly #used: Int32Array;
   readonly #slot: number;
 
@@ -44,11 +44,11 @@ export class SharedBudget extends Budget {
     this.#slot = slot;
   }
 
-  override take(size: number): boolean {
+  override tryReserve(size: number): boolean {
     Atomics.add(this.#used, this.#slot, size / CHUNK_SIZE);
     let chunks = 0;
     for (let slot = 0; slot < this.#used.length; slot++) chunks += Atomics.load(this.#used, slot);
-    if (chunks * CHUNK_SIZE <= this.limit && super.take(size)) return true;
+    if (chunks * CHUNK_SIZE <= this.limit && super.tryReserve(size)) return true;
     Atomics.sub(this.#used, this.#slot, size / CHUNK_SIZE);
     return false;
   }
@@ -60,7 +60,7 @@ export class SharedBudget extends Budget {
 }
 
 /** Where a temporary file spills when it outgrows memory. */
-export interface Spill {
+export interface SpillTarget {
   /** Only this many bytes at the start of each file stay in memory. */
   readonly afterBytes: number;
   /** Keeps temporary tables in memory instead of spilling them, because a client can keep them for any length of time. */
@@ -80,8 +80,8 @@ const MAX_SPARE_CHUNKS = 64;
 
 /** Methods throw FileError if disk I/O fails for a chunk that has already been spilled. */
 export class TempFile {
-  readonly #budget: Budget;
-  readonly #spill: Spill | undefined;
+  readonly #budget: MemoryBudget;
+  readonly #spill: SpillTarget | undefined;
   readonly #chunks: (Uint8Array | typeof ON_DISK | undefined)[] = [];
   #disk: TemporaryFile | undefined = undefined;
   /** Why spilling a new chunk failed. All later chunks stay in memory. */
@@ -91,7 +91,7 @@ export class TempFile {
   #zerosFrom = 0;
   readonly isJournal: boolean;
 
-  constructor(budget: Budget, spill?: Spill, isJournal = false) {
+  constructor(budget: MemoryBudget, spill?: SpillTarget, isJournal = false) {
     this.#budget = budget;
     this.#spill = spill;
     this.isJournal = isJournal;
@@ -138,7 +138,7 @@ export class TempFile {
   #addChunk(index: number, piece: Uint8Array, offset: number): boolean {
     const afterBytes = this.#spill?.afterBytes ?? Infinity;
     if (offset >= afterBytes && this.#trySpill(index, piece, offset)) return true;
-    if (this.#budget.take(CHUNK_SIZE)) {
+    if (this.#budget.tryReserve(CHUNK_SIZE)) {
       (this.#chunks[index] = spareChunks.pop() ?? new Uint8Array(CHUNK_SIZE)).set(piece, offset % CHUNK_SIZE);
       return true;
     }

@@ -231,7 +231,7 @@ export class Torture {
       // A transaction reads one version plus its own changes.
       const { file } = client.connection;
       const content = this.#read(client.connection);
-      if (file.set === undefined)
+      if (file.writeSet === undefined)
         assert.deepEqual(content, this.#contents.get(file.pin!.version), 'a transaction misread');
       else assert.deepEqual(content, this.#read(client.connection));
     } else if (dice < 560) {
@@ -250,8 +250,8 @@ export class Torture {
     const { file } = client.connection;
     const snapshot = file.pin?.version;
     const hasWritePermit = this.#acquire(client);
-    const old = snapshot !== undefined && snapshot !== store.newest && file.lock < LOCK_RESERVED;
-    const isWriting = file.lock >= LOCK_RESERVED;
+    const old = snapshot !== undefined && snapshot !== store.newest && file.lockLevel < LOCK_RESERVED;
+    const isWriting = file.lockLevel >= LOCK_RESERVED;
     const error = this.#execute(client, this.#statement(true));
     if (isWriting || (hasWritePermit && !old)) return;
     // The statement may have failed before its first write, or had nothing to write to.
@@ -259,7 +259,7 @@ export class Torture {
       [undefined, 1, SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT].includes(error?.code),
       `${error?.code} ${error?.message}`,
     );
-    assert.ok(file.lock < LOCK_RESERVED && file.set === undefined, 'RESERVED was granted');
+    assert.ok(file.lockLevel < LOCK_RESERVED && file.writeSet === undefined, 'RESERVED was granted');
     if (!client.connection.autocommit && this.#below(2) === 0) this.#execute(client, 'ROLLBACK');
   }
 
@@ -285,10 +285,10 @@ export class Torture {
     const code = callback === 'write' && this.#below(2) === 0 ? SQLITE_FULL : SQLITE_IOERR;
     let countdown = 1 + this.#below(callback === 'control' ? 6 : 25);
     const before = store.newest;
-    sqlite.vfs.fault = (called, _argument, isMain) =>
+    sqlite.vfs.faultHook = (called, _argument, isMain) =>
       called === callback && isMain && --countdown === 0 ? code : undefined;
     const error = this.#execute(client, this.#statement(false));
-    sqlite.vfs.fault = undefined;
+    sqlite.vfs.faultHook = undefined;
     if (countdown <= 0) this.#count('faults');
     if (error !== undefined && countdown <= 0) assert.equal(store.newest, before, 'an error, and a new version');
   }
@@ -313,7 +313,7 @@ export class Torture {
     assert.equal(sqlite.vfs.internalError, undefined);
     assert.equal(file.published > 0, store.newest !== before, 'published is told');
     if (store.newest !== before) this.#count('versions');
-    sqlite.vfs.fault = undefined;
+    sqlite.vfs.faultHook = undefined;
     if (connection.autocommit) {
       assert.ok(isClean(connection), `something is left after ${sql}`);
       this.#release(client);

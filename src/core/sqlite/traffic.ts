@@ -1,7 +1,7 @@
 /** Counts what the VFS reads and writes, so that another thread can report the progress of a statement. */
 
 /** The slots of a counter array. All values are in KiB. */
-export const TRAFFIC = {
+export const IO_COUNTER_SLOT = {
   /** KiB read from the database. */
   read: 0,
   /** KiB written to the database. */
@@ -12,6 +12,6 @@ export const TRAFFIC = {
 } as const;
 
 /** Only the statement's thread writes the counters, so the addition does not have to be atomic. */
-export function countTraffic(counters: Uint32Array | undefined, slot: number, bytes: number): void {
+export function countIo(counters: Uint32Array | undefined, slot: number, bytes: number): void {
   if (counters !== undefined) counters[slot]! += bytes >>> 10;
 }

@@ -75,18 +75,18 @@ describe('open and close', () => {
     const connection = world.connect({ cachePages: 5 });
     run(connection, 'CREATE TABLE t(a, b)');
     commitAll(store);
-    const before = store.pool.slabs.used;
+    const before = store.pool.slabs.usedImages;
     run(connection, 'CREATE TEMP TABLE x AS SELECT 1');
     run(connection, `BEGIN; INSERT INTO t SELECT value, zeroblob(3000) FROM ${numbers(100)}`);
     run(connection, `INSERT INTO x SELECT zeroblob(3000) FROM ${numbers(500)}`);
     const { file } = connection;
-    assert.ok(file.set!.pageCount > 50 && file.lock === LOCK_EXCLUSIVE && world.sqlite.tempBudget.used > 0);
+    assert.ok(file.writeSet!.pageCount > 50 && file.lockLevel === LOCK_EXCLUSIVE && world.sqlite.tempBudget.used > 0);
     connection.close();
     assert.deepEqual(
-      { lock: file.lock, pin: file.pin, set: file.set, isOpen: file.isOpen },
+      { lock: file.lockLevel, pin: file.pin, set: file.writeSet, isOpen: file.isOpen },
       { lock: LOCK_NONE, pin: undefined, set: undefined, isOpen: false },
     );
-    assert.equal(store.pool.slabs.used, before);
+    assert.equal(store.pool.slabs.usedImages, before);
     world.closeAndCheck();
   });
 
@@ -99,7 +99,7 @@ describe('open and close', () => {
     stream.step();
     writer.abandon();
     reader.abandon();
-    assert.ok(writer.file.set === undefined && writer.file.pin === undefined && reader.file.pin === undefined);
+    assert.ok(writer.file.writeSet === undefined && writer.file.pin === undefined && reader.file.pin === undefined);
     commitAll(store);
     assert.equal(store.retainedImages, 0);
   });
@@ -125,9 +125,9 @@ describe('open and close', () => {
   test('a failed open leaves no file behind', () => {
     fresh();
     const { vfs } = world.sqlite;
-    vfs.fault = callback => (callback === 'open' ? SQLITE_CANTOPEN : undefined);
+    vfs.faultHook = callback => (callback === 'open' ? SQLITE_CANTOPEN : undefined);
     assert.throws(() => world.connect(), { name: 'SqliteError', code: SQLITE_CANTOPEN });
-    vfs.fault = undefined;
+    vfs.faultHook = undefined;
     assert.equal(vfs.openFiles, 0);
     assert.equal(world.sqlite.connections.size, 0);
     assert.equal(value(world.connect(), 'SELECT 1'), 1);
@@ -136,9 +136,9 @@ describe('open and close', () => {
   test('a connection whose initialization fails is closed', () => {
     fresh();
     const { vfs } = world.sqlite;
-    vfs.fault = callback => (callback === 'read' ? SQLITE_IOERR : undefined);
+    vfs.faultHook = callback => (callback === 'read' ? SQLITE_IOERR : undefined);
     assert.throws(() => world.connect(), { name: 'SqliteError', code: SQLITE_IOERR });
-    vfs.fault = undefined;
+    vfs.faultHook = undefined;
     assert.equal(vfs.openFiles, 0);
     assert.equal(world.sqlite.connections.size, 0);
   });
@@ -263,17 +263,17 @@ describe('read', () => {
     writeUint32(written, 24, 0x01010101);
     writeUint32(written, 92, 0x01010101);
     assert.equal(file.write(0, written), SQLITE_OK);
-    assert.equal(connection.file.set!.pageCount, 0, 'nothing but counters');
+    assert.equal(connection.file.writeSet!.pageCount, 0, 'nothing but counters');
     assert.deepEqual(file.read(0, PAGE_SIZE).bytes, base);
     for (const offset of [28, 36, 40, 60, 99, 100, 1000, PAGE_SIZE - 1]) {
       const changed = Buffer.from(written);
       changed[offset]! ^= 1;
       assert.equal(file.write(0, changed), SQLITE_OK);
       const isCounted = offset !== 99; // SQLite's version number is one of the counters
-      assert.equal(connection.file.set!.pageCount, isCounted ? 1 : 0, `byte ${offset}`);
+      assert.equal(connection.file.writeSet!.pageCount, isCounted ? 1 : 0, `byte ${offset}`);
       assert.deepEqual(file.read(0, PAGE_SIZE).bytes, isCounted ? changed : base);
       assert.equal(file.write(0, written), SQLITE_OK);
-      assert.equal(connection.file.set!.pageCount, 0, 'as before again');
+      assert.equal(connection.file.writeSet!.pageCount, 0, 'as before again');
     }
     file.unlock(LOCK_NONE);
     file.free();
@@ -287,7 +287,7 @@ describe('read', () => {
     assert.equal(file.read(PAGE_SIZE - 8, 16).code & 0xff, SQLITE_IOERR);
     file.free();
     world.sqlite.vfs.internalError = undefined;
-    world.sqlite.vfs.cause = undefined;
+    world.sqlite.vfs.failureCause = undefined;
   });
 
   test('overflow pages of large values are read whole, with or without the cache', () => {
@@ -304,7 +304,7 @@ describe('read', () => {
     let reads = 0;
     for (const cachePages of [3, 250]) {
       const reader = world.connect({ view: 'newest', cachePages });
-      world.sqlite.vfs.fault = callback => void (callback === 'read' ? reads++ : 0);
+      world.sqlite.vfs.faultHook = callback => void (callback === 'read' ? reads++ : 0);
       for (const size of sizes) {
         const pattern = `${size % 97}-abc-`;
         const [[blob]] = run(reader, `SELECT b FROM t WHERE a = ${size}`) as [[Buffer]];
@@ -314,7 +314,7 @@ describe('read', () => {
       }
     }
     assert.ok(reads > 2000, 'pages were read');
-    world.sqlite.vfs.fault = undefined;
+    world.sqlite.vfs.faultHook = undefined;
   });
 });
 
@@ -525,9 +525,9 @@ describe('lock and unlock', () => {
     run(writer, 'CREATE TABLE t(a)');
     assert.deepEqual(run(reader, 'SELECT * FROM t'), []);
     run(writer, 'DROP TABLE t; CREATE TABLE t(b, c); INSERT INTO t VALUES (1, 2)');
-    world.sqlite.vfs.fault = callback => (callback === 'read' ? SQLITE_IOERR : undefined);
+    world.sqlite.vfs.faultHook = callback => (callback === 'read' ? SQLITE_IOERR : undefined);
     assert.equal(failure(reader, 'SELECT * FROM t').code, SQLITE_IOERR);
-    world.sqlite.vfs.fault = undefined;
+    world.sqlite.vfs.faultHook = undefined;
     const statement = prepare(reader, 'SELECT * FROM t');
     assert.equal(statement.columnCount, 2);
     statement.finalize();
@@ -540,7 +540,7 @@ describe('lock and unlock', () => {
     const file = new RawFile(connection);
     assert.equal(file.lock(LOCK_SHARED), SQLITE_OK);
     assert.equal(file.lock(LOCK_RESERVED), SQLITE_BUSY_SNAPSHOT);
-    assert.equal(connection.file.lock, LOCK_SHARED);
+    assert.equal(connection.file.lockLevel, LOCK_SHARED);
     assert.equal(file.unlock(LOCK_NONE), SQLITE_OK);
     file.free();
     const size = store.newest;
@@ -617,7 +617,7 @@ describe('file control', () => {
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a)');
     const versions: number[] = [];
-    world.sqlite.vfs.fault = (callback, argument) => {
+    world.sqlite.vfs.faultHook = (callback, argument) => {
       if (callback === 'control' && argument === FCNTL_COMMIT_PHASETWO) versions.push(store.newest);
       return undefined;
     };
@@ -626,7 +626,7 @@ describe('file control', () => {
     run(connection, 'BEGIN; INSERT INTO t VALUES (1); INSERT INTO t VALUES (2)');
     assert.equal(store.newest, before);
     run(connection, 'COMMIT');
-    world.sqlite.vfs.fault = undefined;
+    world.sqlite.vfs.faultHook = undefined;
     assert.deepEqual(versions, [before]);
     assert.equal(store.newest, before + 1);
     assert.equal(connection.file.published, before + 1);
@@ -755,7 +755,7 @@ describe('holes', () => {
     const follower = new FollowingDatabase(store, store.newest);
     const before = stateOf(store, store.newest);
     run(connection, `BEGIN; SAVEPOINT s; INSERT INTO t SELECT value, zeroblob(3000) FROM ${numbers(100, 2)}`);
-    assert.ok(connection.file.set!.size > 50, 'it spilled');
+    assert.ok(connection.file.writeSet!.size > 50, 'it spilled');
     run(connection, 'ROLLBACK TO s; UPDATE t SET b = 2; COMMIT');
     assert.equal(store.size, 2);
     follower.apply(store.seal(), store);
@@ -777,7 +777,7 @@ describe('holes', () => {
       'CREATE TABLE u AS SELECT * FROM t; CREATE INDEX ui ON u(b); DROP TABLE t',
     ]) {
       run(connection, `BEGIN; ${spoil}`);
-      assert.ok(connection.file.set!.pageCount > 0);
+      assert.ok(connection.file.writeSet!.pageCount > 0);
       run(connection, 'ROLLBACK');
       assert.equal(store.newest, version);
       assert.deepEqual(pagesOf(store, version), pages);
@@ -821,7 +821,7 @@ describe('the lock-byte page', () => {
     commitAll(store);
 
     const offsets: number[] = [];
-    world.sqlite.vfs.fault = (callback, offset, isMain) => {
+    world.sqlite.vfs.faultHook = (callback, offset, isMain) => {
       if (isMain && (callback === 'read' || callback === 'write')) offsets.push(offset / PAGE_SIZE + 1);
       return undefined;
     };
@@ -839,7 +839,7 @@ describe('the lock-byte page', () => {
     assert.deepEqual(run(reader, 'SELECT count(*), sum(length(b)) FROM t'), [[5, 60_000]]);
     run(writer, 'BEGIN; INSERT INTO t VALUES (6, zeroblob(100000)); ROLLBACK; DELETE FROM t WHERE a > 1');
     assert.deepEqual(run(writer, 'SELECT count(*), sum(length(b)) FROM t'), [[1, 4000]]);
-    world.sqlite.vfs.fault = undefined;
+    world.sqlite.vfs.faultHook = undefined;
     assert.ok(offsets.includes(LOCK_BYTE_PAGE + 1) && !offsets.includes(LOCK_BYTE_PAGE));
   });
 });

@@ -54,8 +54,8 @@ import type { MainFile } from './main-file.ts';
 import { readSource, type PageSource } from './page-source.ts';
 import type { ReadSet } from './read-set.ts';
 import { databasesFullText, pageFileError, transactionSizeError } from './size-limits.ts';
-import { Budget, isFileError, TempFile, type Spill } from './temp-file.ts';
-import { countTraffic, TRAFFIC } from './traffic.ts';
+import { MemoryBudget, isFileError, TempFile, type SpillTarget } from './temp-file.ts';
+import { countIo, IO_COUNTER_SLOT } from './traffic.ts';
 import type { Heap } from './internals/heap.ts';
 import type { WasmInstance } from './internals/instance.ts';
 import type { Pointer } from './internals/wasm.ts';
@@ -73,7 +73,7 @@ export interface SqliteEnvironment {
   /** Fills memory with random bytes, which seed SQLite's random numbers. */
   fillRandom(bytes: Uint8Array): void;
   /** If omitted, temporary files stay in memory. */
-  readonly spill?: Spill | undefined;
+  readonly spill?: SpillTarget | undefined;
   /** For historical queries: returns the content of the database whose placeholder has this schema cookie. */
   readonly sourceOf?: ((cookie: number) => PageSource | undefined) | undefined;
 }
@@ -120,13 +120,13 @@ export class Vfs {
   readonly #methods: Pointer;
   readonly pointer: Pointer;
   /** The file for the next xOpen of a main database. */
-  opening: MainFile | undefined = undefined;
+  pendingMainFile: MainFile | undefined = undefined;
   /** Limits the memory of temporary files that SQLite opens from now on. */
-  budget: Budget = new Budget(0);
+  tempBudget: MemoryBudget = new MemoryBudget(0);
   /** Limit of pages that one transaction may write. */
   maxTransactionPages = 0;
   /** Why a callback has failed. The client gets this text instead of SQLite's "disk I/O error". */
-  cause: string | undefined = undefined;
+  failureCause: string | undefined = undefined;
   /** Overrides the time and random numbers that SQL functions see. If undefined, real values are used. */
   timeAndSeed: TimeAndSeed | undefined = undefined;
   /** Records what the running statement reads, for live queries. */
@@ -137,15 +137,15 @@ export class Vfs {
   hasWaitedForDisk: boolean = false;
   /** An unexpected exception in a callback, which indicates a bug. */
   internalError: unknown = undefined;
-  /** If set, reads and writes are counted here (`TRAFFIC`). */
-  traffic: Uint32Array | undefined = undefined;
+  /** If set, reads and writes are counted here (`IO_COUNTER_SLOT`). */
+  ioCounters: Uint32Array | undefined = undefined;
   /** A hook with which tests observe callbacks or make them fail. */
-  fault: VfsFault | undefined = undefined;
+  faultHook: VfsFault | undefined = undefined;
 
   constructor(instance: WasmInstance, environment: SqliteEnvironment) {
     this.#heap = instance.heap;
     this.#environment = environment;
-    this.#methods = instance.struct('sqlite3_io_methods', {
+    this.#methods = instance.allocateStruct('sqlite3_io_methods', {
       iVersion: 1,
       xClose: (file: Pointer) => this.#close(file),
       xRead: (file: Pointer, target: Pointer, size: number, offset: bigint) => this.#read(file, target, size, offset),
@@ -174,7 +174,7 @@ export class Vfs {
     });
   }
 
-  /** Returns whether the running statement has exceeded its time limit, and if so, sets `cause`. */
+  /** Returns whether the running statement has exceeded its time limit, and if so, sets `failureCause`. */
   isPastDeadline: () => boolean = () => false;
   /** Whether page reads fail once the statement has exceeded its time limit (`TimeoutScope`). */
   failsReadsAfterDeadline: boolean = false;
@@ -188,15 +188,15 @@ export class Vfs {
   #fail(error: unknown, code: number): number {
     const failure = this.#lastFile instanceof TempFile ? error : pageFileError(error);
     if (failure instanceof SqlError) {
-      this.cause = failure.message;
+      this.failureCause = failure.message;
       return failure.code === SQLITE_FULL ? SQLITE_FULL : code;
     }
     if (isFileError(error)) {
-      this.cause = `a temporary file could not be used: ${error.message}`;
+      this.failureCause = `a temporary file could not be used: ${error.message}`;
       return error.code === 'ENOSPC' ? SQLITE_FULL : code;
     }
     this.internalError = error;
-    this.cause = `internal error: ${messageOf(error)}`;
+    this.failureCause = `internal error: ${messageOf(error)}`;
     return code;
   }
 
@@ -215,21 +215,21 @@ export class Vfs {
   #open(name: Pointer, pointer: Pointer, flags: number, out: Pointer): number {
     try {
       const isMain = (flags & OPEN_MAIN_DB) !== 0;
-      const fault = this.fault?.('open', flags, isMain);
+      const fault = this.faultHook?.('open', flags, isMain);
       if (fault !== undefined) return fault;
       let file: MainFile | TempFile;
       if (isMain) {
-        // `SqlConnection` sets `opening` before it opens its database. If it is unset, a client tried to ATTACH a named
+        // `SqlConnection` sets `pendingMainFile` before it opens its database. If it is unset, a client tried to ATTACH a named
         // file.
-        if (this.opening === undefined || name === 0) return SQLITE_CANTOPEN;
-        file = this.opening;
-        this.opening = undefined;
+        if (this.pendingMainFile === undefined || name === 0) return SQLITE_CANTOPEN;
+        file = this.pendingMainFile;
+        this.pendingMainFile = undefined;
         file.isOpen = true;
         file.source = this.#environment.sourceOf?.(file.store.schemaCookieAt(file.version));
       } else {
         const { spill } = this.#environment;
         const staysInMemory = spill?.excludesTables === true && (flags & OPEN_TEMP_DB) !== 0;
-        file = new TempFile(this.budget, staysInMemory ? undefined : spill, (flags & OPEN_JOURNALS) !== 0);
+        file = new TempFile(this.tempBudget, staysInMemory ? undefined : spill, (flags & OPEN_JOURNALS) !== 0);
       }
       this.#files.set(pointer, file);
       this.#heap.setUint32(pointer, this.#methods);
@@ -244,7 +244,7 @@ export class Vfs {
     try {
       const file = this.#file(pointer);
       // SQLite ignores the result of xClose, so close the file even if a test makes this callback fail.
-      const fault = this.fault?.('close', 0, !(file instanceof TempFile));
+      const fault = this.faultHook?.('close', 0, !(file instanceof TempFile));
       this.#files.delete(pointer);
       this.#lastPointer = 0;
       if (file instanceof TempFile) file.close();
@@ -260,7 +260,7 @@ export class Vfs {
       const file = this.#file(pointer);
       const heap = this.#heap.bytes;
       const offset = Number(offset64);
-      const fault = this.fault?.('read', offset, !(file instanceof TempFile));
+      const fault = this.faultHook?.('read', offset, !(file instanceof TempFile));
       if (fault !== undefined) return fault;
       // Never fail reads of an in-memory journal, so that a statement that timed out can still roll back.
       const mayStop = this.failsReadsAfterDeadline && !(file instanceof TempFile && file.isJournal && !file.hasSpilled);
@@ -272,20 +272,20 @@ export class Vfs {
       const page = Math.floor(offset / PAGE_SIZE) + 1;
       const within = offset % PAGE_SIZE;
       if (within + size > PAGE_SIZE) return this.#fail(new Error('read across pages'), SQLITE_IOERR_READ);
-      countTraffic(this.traffic, TRAFFIC.read, size);
+      countIo(this.ioCounters, IO_COUNTER_SLOT.read, size);
       this.readSet?.add(page);
-      const { set, store } = file;
+      const { writeSet, store } = file;
       const version = file.version;
-      const isWritten = set?.has(page) === true;
+      const isWritten = writeSet?.has(page) === true;
       if (!isWritten && file.source !== undefined) return readSource(file.source, heap, target, size, offset);
-      if (!isWritten && page > (set === undefined ? store.sizeAt(version) : set.baseLimit)) {
+      if (!isWritten && page > (writeSet === undefined ? store.sizeAt(version) : writeSet.lastBasePage)) {
         heap.fill(0, target, target + size);
         // A page within the size of the write set was allocated but never written: it is empty.
-        return page > (set?.size ?? 0) ? SQLITE_IOERR_SHORT_READ : SQLITE_OK;
+        return page > (writeSet?.size ?? 0) ? SQLITE_IOERR_SHORT_READ : SQLITE_OK;
       }
       if (!isWritten && version > store.committed) file.recordPageRead(page, version);
       const hasWaited = isWritten
-        ? set.read(page, heap, target, within, size)
+        ? writeSet.read(page, heap, target, within, size)
         : store.read(page, version, heap, target, within, size);
       if (page === 1)
         toPresentedForm(heap, target, within, size, isWritten ? undefined : version, store.sizeAt(version));
@@ -315,21 +315,22 @@ export class Vfs {
       const file = this.#file(pointer);
       const heap = this.#heap.bytes;
       const offset = Number(offset64);
-      const fault = this.fault?.('write', offset, !(file instanceof TempFile));
+      const fault = this.faultHook?.('write', offset, !(file instanceof TempFile));
       if (fault !== undefined) return fault;
-      countTraffic(this.traffic, file instanceof TempFile ? TRAFFIC.temporary : TRAFFIC.written, size);
+      countIo(this.ioCounters, file instanceof TempFile ? IO_COUNTER_SLOT.temporary : IO_COUNTER_SLOT.written, size);
       if (file instanceof TempFile) {
         this.hasWaitedForDisk ||= file.hasSpilled;
         if (file.write(heap, source, size, offset)) return SQLITE_OK;
-        this.cause = 'temporary files have reached the size limit for this connection or for the node';
-        if (file.spillFailure !== undefined) this.cause += `, and cannot spill to disk: ${file.spillFailure.message}`;
+        this.failureCause = 'temporary files have reached the size limit for this connection or for the node';
+        if (file.spillFailure !== undefined)
+          this.failureCause += `, and cannot spill to disk: ${file.spillFailure.message}`;
         return SQLITE_FULL;
       }
-      const { set, store } = file;
+      const { writeSet, store } = file;
       if (size !== PAGE_SIZE || offset % PAGE_SIZE !== 0) {
         return this.#fail(new Error(`write of ${size} bytes at ${offset}`), SQLITE_IOERR_WRITE);
       }
-      if (set === undefined) return this.#fail(new Error('write without RESERVED'), SQLITE_IOERR_WRITE);
+      if (writeSet === undefined) return this.#fail(new Error('write without RESERVED'), SQLITE_IOERR_WRITE);
       if (file.doomed) return SQLITE_OK;
       const page = offset / PAGE_SIZE + 1;
       if (page === 1) {
@@ -337,15 +338,17 @@ export class Vfs {
         if (refusal !== undefined) return this.#rejectWrite(file, refusal, SQLITE_IOERR_WRITE);
         if (!store.allowsSize(sizeField(heap, source)))
           return this.#rejectWrite(file, databasesFullText(store), SQLITE_FULL);
-        if (this.#isFirstPageSame(file, set, source)) {
-          set.dropFirstPage();
+        if (this.#isFirstPageSame(file, writeSet, source)) {
+          writeSet.dropFirstPage();
           return SQLITE_OK;
         }
       }
-      const refusal = set.has(page) ? undefined : transactionSizeError(set, store.limits, this.maxTransactionPages);
+      const refusal = writeSet.has(page)
+        ? undefined
+        : transactionSizeError(writeSet, store.limits, this.maxTransactionPages);
       if (refusal !== undefined) return this.#rejectWrite(file, refusal, SQLITE_FULL);
-      set.write(page, heap, source);
-      if (page === 1) toStoredForm(set.firstPage!, 0);
+      writeSet.write(page, heap, source);
+      if (page === 1) toStoredForm(writeSet.firstPage!, 0);
       return SQLITE_OK;
     } catch (error) {
       return this.#fail(error, SQLITE_IOERR_WRITE);
@@ -354,7 +357,7 @@ export class Vfs {
 
   #rejectWrite(file: MainFile, cause: string, code: number): number {
     file.doomed = true;
-    this.cause = cause;
+    this.failureCause = cause;
     return code;
   }
 
@@ -362,15 +365,15 @@ export class Vfs {
     try {
       const file = this.#file(pointer);
       const size = Number(size64);
-      const fault = this.fault?.('truncate', size, !(file instanceof TempFile));
+      const fault = this.faultHook?.('truncate', size, !(file instanceof TempFile));
       if (fault !== undefined) return fault;
       if (file instanceof TempFile) {
         file.truncate(size);
         return SQLITE_OK;
       }
-      const { set } = file;
-      if (set === undefined) return this.#fail(new Error('truncation without RESERVED'), SQLITE_IOERR_TRUNCATE);
-      if (!file.doomed) set.truncate(size / PAGE_SIZE);
+      const { writeSet } = file;
+      if (writeSet === undefined) return this.#fail(new Error('truncation without RESERVED'), SQLITE_IOERR_TRUNCATE);
+      if (!file.doomed) writeSet.truncate(size / PAGE_SIZE);
       return SQLITE_OK;
     } catch (error) {
       return this.#fail(error, SQLITE_IOERR_TRUNCATE);
@@ -380,12 +383,12 @@ export class Vfs {
   #fileSize(pointer: Pointer, out: Pointer): number {
     try {
       const file = this.#file(pointer);
-      const fault = this.fault?.('size', 0, !(file instanceof TempFile));
+      const fault = this.faultHook?.('size', 0, !(file instanceof TempFile));
       if (fault !== undefined) return fault;
       const size =
         file instanceof TempFile
           ? file.size
-          : Math.max(file.set?.size ?? file.store.sizeAt(file.version), file.source?.pageCount() ?? 0) * PAGE_SIZE;
+          : Math.max(file.writeSet?.size ?? file.store.sizeAt(file.version), file.source?.pageCount() ?? 0) * PAGE_SIZE;
       this.#heap.setUint32(out, size);
       this.#heap.setUint32(out + 4, Math.floor(size / 4294967296));
       return SQLITE_OK;
@@ -397,20 +400,20 @@ export class Vfs {
   #lock(pointer: Pointer, level: number): number {
     try {
       const file = this.#file(pointer);
-      const fault = this.fault?.('lock', level, !(file instanceof TempFile));
+      const fault = this.faultHook?.('lock', level, !(file instanceof TempFile));
       if (fault !== undefined) return fault;
       if (file instanceof TempFile) return SQLITE_OK;
       const { store } = file;
       if (file.pin === undefined) {
         file.pin = store.pin(file.version);
-        file.lock = LOCK_SHARED;
+        file.lockLevel = LOCK_SHARED;
       }
-      if (level >= LOCK_RESERVED && file.set === undefined) {
+      if (level >= LOCK_RESERVED && file.writeSet === undefined) {
         const mayPublish = file.hasWritePermit && file.pin.version === store.newest;
         if (!mayPublish && !file.isPrivate) return SQLITE_BUSY_SNAPSHOT;
-        file.set = store.begin(file.pin.version);
+        file.writeSet = store.begin(file.pin.version);
       }
-      file.lock = level;
+      file.lockLevel = level;
       return SQLITE_OK;
     } catch (error) {
       return this.#fail(error, SQLITE_IOERR_LOCK);
@@ -420,15 +423,15 @@ export class Vfs {
   #unlock(pointer: Pointer, level: number): number {
     try {
       const file = this.#file(pointer);
-      const fault = this.fault?.('unlock', level, !(file instanceof TempFile));
+      const fault = this.faultHook?.('unlock', level, !(file instanceof TempFile));
       if (fault !== undefined) return fault;
       if (file instanceof TempFile) return SQLITE_OK;
-      if (level < LOCK_RESERVED) file.dropSet();
+      if (level < LOCK_RESERVED) file.dropWriteSet();
       if (level === LOCK_NONE && file.pin !== undefined) {
         file.store.unpin(file.pin);
         file.pin = undefined;
       }
-      file.lock = level;
+      file.lockLevel = level;
       return SQLITE_OK;
     } catch (error) {
       return this.#fail(error, SQLITE_IOERR_UNLOCK);
@@ -437,7 +440,7 @@ export class Vfs {
 
   #fileControl(pointer: Pointer, operation: number): number {
     try {
-      const fault = this.fault?.('control', operation, !(this.#file(pointer) instanceof TempFile));
+      const fault = this.faultHook?.('control', operation, !(this.#file(pointer) instanceof TempFile));
       if (fault !== undefined) return fault;
       if (operation !== FCNTL_COMMIT_PHASETWO) return SQLITE_NOTFOUND;
       const file = this.#file(pointer);
@@ -448,17 +451,17 @@ export class Vfs {
   }
 
   #publish(file: MainFile): number {
-    if (file.set === undefined || file.pin === undefined) return SQLITE_NOTFOUND;
+    if (file.writeSet === undefined || file.pin === undefined) return SQLITE_NOTFOUND;
     if (!file.hasWritePermit) throw new Error('a transaction was committed without the write permit');
     this.hasPublished = true;
-    const defect = file.publish(file.set, file.pin);
+    const defect = file.publish(file.writeSet, file.pin);
     if (defect === undefined) return SQLITE_NOTFOUND;
-    this.cause = defect;
+    this.failureCause = defect;
     return SQLITE_IOERR;
   }
 
   #access(flags: number, out: Pointer): number {
-    const fault = this.fault?.('access', flags, true);
+    const fault = this.faultHook?.('access', flags, true);
     if (fault !== undefined) return fault;
     // Report that no journal exists: an unpublished transaction has changed nothing, so there is nothing to roll back.
     return this.#heap.setUint32(out, 0);

@@ -8,7 +8,7 @@ import type { LivePlan } from './live.ts';
 type BaseConstructor = new (...parts: unknown[]) => object;
 type Normalize = (value: never) => unknown;
 
-interface Prepared {
+interface PreparedQuery {
   readonly query: Query;
   readonly mode: 'arrays' | 'objects' | 'raw';
   readonly executeMethod: Method | 'values';
@@ -20,7 +20,7 @@ interface Prepared {
 interface Drizzle1 {
   readonly DefaultLogger: new () => Logger;
   readonly SQLiteDialect: BaseConstructor;
-  readonly SQLiteRemoteSession: new (...parts: unknown[]) => { prepareQuery(...parts: unknown[]): Prepared };
+  readonly SQLiteRemoteSession: new (...parts: unknown[]) => { prepareQuery(...parts: unknown[]): PreparedQuery };
   readonly SQLiteAsyncTransaction: BaseConstructor;
   readonly SqliteRemoteDatabase: BaseConstructor;
   readonly jitCompatCheck: (wanted: boolean | undefined) => boolean;
@@ -101,7 +101,7 @@ function proxyCallbacks(executor: DbClient): object {
   return { all: callback('all'), get: callback('get'), run: callback('run'), batch };
 }
 
-function createLivePlan(executor: DbClient, { query, mode, executeMethod, logger, mapper }: Prepared): LivePlan {
+function createLivePlan(executor: DbClient, { query, mode, executeMethod, logger, mapper }: PreparedQuery): LivePlan {
   const map = (rows: unknown[]): unknown => {
     const mapped = mapper === undefined ? rows : mapper(rows);
     return executeMethod === 'get' ? mapped[0] : mapped;
@@ -111,21 +111,21 @@ function createLivePlan(executor: DbClient, { query, mode, executeMethod, logger
 
 class Drizzle1Session extends drizzle.SQLiteRemoteSession {
   readonly #executor: DbClient;
-  readonly #shared: SessionSettings;
+  readonly #settings: SessionSettings;
 
-  constructor(executor: DbClient, shared: SessionSettings) {
-    super(proxyCallbacks(executor), shared.dialect, shared.relations, shared.options);
+  constructor(executor: DbClient, settings: SessionSettings) {
+    super(proxyCallbacks(executor), settings.dialect, settings.relations, settings.options);
     this.#executor = executor;
-    this.#shared = shared;
+    this.#settings = settings;
   }
 
-  override prepareQuery(...parts: unknown[]): Prepared {
+  override prepareQuery(...parts: unknown[]): PreparedQuery {
     const prepared = super.prepareQuery(...parts);
     return Object.assign(prepared, { livePlan: () => createLivePlan(this.#executor, prepared) });
   }
 
   transaction<T>(work: (transaction: object) => Promise<T>, config?: TransactionConfig): Promise<T> {
-    const { dialect, relations } = this.#shared;
+    const { dialect, relations } = this.#settings;
     return runInTransaction(
       this.#executor,
       transaction =>
@@ -133,7 +133,7 @@ class Drizzle1Session extends drizzle.SQLiteRemoteSession {
           new drizzle.SQLiteAsyncTransaction(
             'async',
             dialect,
-            new Drizzle1Session(transaction, this.#shared),
+            new Drizzle1Session(transaction, this.#settings),
             relations,
           ),
         ),

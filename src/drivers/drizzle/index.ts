@@ -5,7 +5,7 @@ import type * as core from 'drizzle-orm/sqlite-core';
 import type { Client, Transaction } from '../../client/index.ts';
 import { Database0 } from './database-0.ts';
 import { Database1 } from './database-1.ts';
-import { MAJOR } from './installed.ts';
+import { MAJOR_VERSION } from './installed.ts';
 import type * as v1 from './types-1.ts';
 
 export type { TransactionConfig } from './executor.ts';
@@ -29,7 +29,7 @@ export type DqliteDatabase<S extends Schema = NoSchema, C extends Client | Trans
 export const DqliteDatabase: new <S extends Schema = NoSchema, C extends Client | Transaction = Client>(
   client: C,
   config: Config<S>,
-) => DqliteDatabase<S, C> = MAJOR === 1 ? (Database1 as never) : Database0;
+) => DqliteDatabase<S, C> = MAJOR_VERSION === 1 ? (Database1 as never) : Database0;
 
 /**
  * Returns a Drizzle database that uses a client from `connect` or `node.connect`. Close the client when you are done.

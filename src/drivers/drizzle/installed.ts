@@ -11,7 +11,7 @@ export type Drizzle0 = typeof orm & typeof core & typeof proxy;
 const EXPORTS: Readonly<Record<string, unknown>> = { ...orm, ...core, ...proxy };
 
 /** The major version. Undefined for versions that this driver does not support. */
-export const MAJOR: 0 | 1 | undefined = majorVersion();
+export const MAJOR_VERSION: 0 | 1 | undefined = majorVersion();
 
 function majorVersion(): 0 | 1 | undefined {
   // Detect the version by its features: codecs exist since 1.0.0-rc.5, and the query cache since 0.44.
@@ -28,5 +28,5 @@ function Unsupported(): never {
 
 /** Returns the exports of one major version. With any other version installed, each of them throws when it is used. */
 export function drizzleExports<Exports extends object>(major: 0 | 1): Exports {
-  return (major === MAJOR ? EXPORTS : new Proxy({}, { get: () => Unsupported })) as Exports;
+  return (major === MAJOR_VERSION ? EXPORTS : new Proxy({}, { get: () => Unsupported })) as Exports;
 }

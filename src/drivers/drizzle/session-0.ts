@@ -32,12 +32,12 @@ export class Drizzle0Session<F extends FullSchema, S extends TablesRelationalCon
   S
 > {
   readonly #executor: DbClient;
-  readonly #shared: SessionSettings<S>;
+  readonly #settings: SessionSettings<S>;
 
-  constructor(executor: DbClient, shared: SessionSettings<S>) {
-    super(shared.dialect);
+  constructor(executor: DbClient, settings: SessionSettings<S>) {
+    super(settings.dialect);
     this.#executor = executor;
-    this.#shared = shared;
+    this.#settings = settings;
   }
 
   override prepareQuery(
@@ -45,7 +45,7 @@ export class Drizzle0Session<F extends FullSchema, S extends TablesRelationalCon
       core.SQLiteSession<'async', ExecResult, F, S>['prepareQuery']
     >
   ): PreparedQuery {
-    const { logger = new drizzle.NoopLogger(), cache } = this.#shared;
+    const { logger = new drizzle.NoopLogger(), cache } = this.#settings;
     // A query without fields is raw SQL, whose rows are returned as objects.
     const rows = fields === undefined && mapper === undefined ? 'object' : 'array';
     return new PreparedQuery(this.#executor, rows, [
@@ -63,7 +63,7 @@ export class Drizzle0Session<F extends FullSchema, S extends TablesRelationalCon
 
   countPlan(count: { readonly sql?: SQL }): LivePlan | undefined {
     if (count.sql === undefined) return undefined;
-    const { dialect, logger } = this.#shared;
+    const { dialect, logger } = this.#settings;
     const map = (rows: unknown[]): unknown => (rows[0] as unknown[])[0];
     return { executor: this.#executor, query: dialect.sqlToQuery(count.sql), form: 'array', logger, map };
   }
@@ -99,11 +99,11 @@ export class Drizzle0Session<F extends FullSchema, S extends TablesRelationalCon
     work: (transaction: core.SQLiteTransaction<'async', ExecResult, F, S>) => Promise<T>,
     config?: TransactionConfig,
   ): Promise<T> {
-    const { dialect, schema } = this.#shared;
+    const { dialect, schema } = this.#settings;
     return runInTransaction(
       this.#executor,
       transaction =>
-        work(new DqliteTransaction('async', dialect, new Drizzle0Session<F, S>(transaction, this.#shared), schema)),
+        work(new DqliteTransaction('async', dialect, new Drizzle0Session<F, S>(transaction, this.#settings), schema)),
       config,
     );
   }

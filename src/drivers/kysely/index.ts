@@ -18,8 +18,8 @@ import {
 } from 'kysely';
 import { isTransactionControl } from '../../base/sql/statements.ts';
 import { DqliteError, type Client, type Parameter, type Reserved, type Transaction } from '../../client/index.ts';
-import { PlanCache, holdLock, type HeldLock, type Plan } from '../../client/internal.ts';
-import { Scopes, transactionModeOf, type TransactionMode } from '../scopes.ts';
+import { ParsedSqlCache, holdLock, type HeldLock, type ParsedSql } from '../../client/internal.ts';
+import { TransactionScopes, transactionModeOf, type TransactionMode } from '../scopes.ts';
 import { interceptors } from './live.ts';
 
 export type { LiveOptions } from '../live.ts';
@@ -67,7 +67,7 @@ export class DqliteDialect implements Dialect {
 class DqliteDriver implements Driver {
   readonly #client: Client;
   readonly #mode: TransactionMode;
-  readonly #plans = new PlanCache();
+  readonly #plans = new ParsedSqlCache();
 
   constructor(client: Client, mode: TransactionMode) {
     this.#client = client;
@@ -121,9 +121,9 @@ class DqliteDriver implements Driver {
 class KyselyConnection implements DatabaseConnection {
   /** The lock under which the migrations on this connection run. */
   lock: HeldLock | undefined = undefined;
-  readonly scopes = new Scopes();
+  readonly scopes = new TransactionScopes();
   readonly #client: Client;
-  readonly #plans: PlanCache;
+  readonly #plans: ParsedSqlCache;
   #reserved: Reserved | undefined = undefined;
   /** Whether the transaction may only read. */
   #isReadOnly = false;
@@ -133,9 +133,9 @@ class KyselyConnection implements DatabaseConnection {
   #rollbackError: DqliteError | undefined = undefined;
   #isUsed = false;
   /** Set while the connection has run exactly one statement, outside Kysely's transactions. */
-  #onlyPlan: Plan | undefined = undefined;
+  #soleStatement: ParsedSql | undefined = undefined;
 
-  constructor(client: Client, plans: PlanCache) {
+  constructor(client: Client, plans: ParsedSqlCache) {
     this.#client = client;
     this.#plans = plans;
   }
@@ -194,7 +194,7 @@ class KyselyConnection implements DatabaseConnection {
   async #executorFor(sql: string): Promise<Client | Transaction> {
     this.lock?.signal.throwIfAborted();
     const transaction = this.scopes.current;
-    this.#onlyPlan = this.#isUsed || transaction !== undefined ? undefined : this.#plans.of(sql);
+    this.#soleStatement = this.#isUsed || transaction !== undefined ? undefined : this.#plans.of(sql);
     this.#isUsed = true;
     if (transaction !== undefined) {
       if (this.#rollbackError !== undefined) throw this.#rollbackError;
@@ -230,7 +230,7 @@ class KyselyConnection implements DatabaseConnection {
           throw error;
         }
       };
-      this.scopes.begun(reserved, commit, rollBack);
+      this.scopes.adoptTransaction(reserved, commit, rollBack);
       return;
     }
     await this.scopes.begin(work => this.#client.transaction(work, { mode }));
@@ -260,11 +260,12 @@ class KyselyConnection implements DatabaseConnection {
    * each statement, so the statements after that BEGIN would autocommit.
    */
   async release(): Promise<void> {
-    const plan = this.#onlyPlan;
-    const isLeftOpen = plan?.lastControl !== undefined && (await this.#reserved?.transactionStatus()) === 'open';
+    const plan = this.#soleStatement;
+    const isLeftOpen =
+      plan?.lastTransactionControl !== undefined && (await this.#reserved?.transactionStatus()) === 'open';
     await this.#reserved?.release();
     if (!isLeftOpen) return;
-    const message = `${plan.first.verb}: the transaction was rolled back, because its connection was released`;
+    const message = `${plan.firstStatement.verb}: the transaction was rolled back, because its connection was released`;
     throw new DqliteError('USAGE', message, {
       hint: 'use db.transaction(), or run the whole transaction in db.connection()',
       sql: plan.sql,
@@ -273,12 +274,12 @@ class KyselyConnection implements DatabaseConnection {
   }
 }
 
-function needsDedicatedConnection({ altersConnection, statements }: Plan): boolean {
+function needsDedicatedConnection({ altersConnection, statements }: ParsedSql): boolean {
   return altersConnection || statements.some(isTransactionControl);
 }
 
 /** Throws DqliteError USAGE if a statement may change something. */
-function checkReadOnly({ sql, statements }: Plan): void {
+function checkReadOnly({ sql, statements }: ParsedSql): void {
   const other = statements.find(({ isRead }) => !isRead);
   if (other === undefined) return;
   throw new DqliteError('USAGE', `${other.verb} cannot run in a transaction whose access mode is "read only"`, {

@@ -10,7 +10,7 @@ import type {
   Transaction as PrismaTransaction,
 } from '@prisma/driver-adapter-utils';
 import type { Client, QueryResult, TransactionOptions, Value } from '../../client/index.ts';
-import { Scopes, transactionModeOf } from '../scopes.ts';
+import { TransactionScopes, transactionModeOf } from '../scopes.ts';
 import { commitError, invalidIsolationLevel, prismaError } from './errors.ts';
 import { columnTypesOf, toParameter, toPrismaValue, type TimestampFormat } from './values.ts';
 
@@ -115,7 +115,7 @@ class Adapter extends Queryable implements SqlDriverAdapter {
   /** Takes the write lock at BEGIN by default, because Prisma does not retry the application's callback. */
   async startTransaction(isolationLevel?: IsolationLevel): Promise<PrismaTransaction> {
     if (isolationLevel !== undefined && isolationLevel !== 'SERIALIZABLE') throw invalidIsolationLevel(isolationLevel);
-    const scopes = new Scopes();
+    const scopes = new TransactionScopes();
     await withPrismaErrors(false, () => scopes.begin(work => this.executor.transaction(work, { mode: this.#mode })));
     return new AdapterTransaction(scopes, this.timestampFormat);
   }
@@ -129,9 +129,9 @@ class AdapterTransaction extends Queryable implements PrismaTransaction {
   /** Prisma does not send BEGIN and COMMIT as statements. */
   readonly options = { usePhantomQuery: true };
   protected readonly inTransaction = true;
-  readonly #scopes: Scopes;
+  readonly #scopes: TransactionScopes;
 
-  constructor(scopes: Scopes, timestampFormat: TimestampFormat) {
+  constructor(scopes: TransactionScopes, timestampFormat: TimestampFormat) {
     super(timestampFormat);
     this.#scopes = scopes;
   }

@@ -19,7 +19,7 @@ export function toParameter(arg: unknown, type: ArgScalarType | undefined, forma
   return type === 'bytes' ? Buffer.from(arg, 'base64') : arg;
 }
 
-const TYPES: ReadonlyMap<string, ColumnType> = new Map(
+const COLUMN_TYPES: ReadonlyMap<string, ColumnType> = new Map(
   (
     [
       [ColumnTypeEnum.Numeric, ['DECIMAL']],
@@ -43,7 +43,7 @@ const TYPES: ReadonlyMap<string, ColumnType> = new Map(
 export function columnTypesOf(columns: readonly Column[], rows: readonly Value[][]): ColumnType[] {
   return columns.map(({ declaredType }, i) => {
     const name = declaredType?.replace(/\s*\(.*/, '').toUpperCase();
-    const declared = name === undefined ? undefined : TYPES.get(name);
+    const declared = name === undefined ? undefined : COLUMN_TYPES.get(name);
     if (declared !== undefined) return declared;
     const type = typeOfValue(rows.find(row => row[i] !== null)?.[i]);
     // A column can mix types: SQLite returns a sum of 2 as INTEGER, and 2.5 as REAL.

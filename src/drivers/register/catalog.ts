@@ -11,7 +11,7 @@ import { CREATE_DATABASE_SCRIPT } from '../sync/replicated/pragmas.ts';
 import { targetOf, type FilesOptions } from './options.ts';
 import type { ReplicatedFile } from './patterns.ts';
 
-export const CATALOG = 'dqlite-node-register';
+export const CATALOG_DATABASE = 'dqlite-node-register';
 const SCHEMA = [
   'CREATE TABLE IF NOT EXISTS report (entries TEXT, address TEXT, files TEXT, has_refused INTEGER, paths TEXT, PRIMARY KEY (entries, address))',
   'CREATE TABLE IF NOT EXISTS import (database TEXT PRIMARY KEY, fingerprint TEXT, source TEXT, is_done INTEGER)',
@@ -20,10 +20,10 @@ const SCHEMA = [
   'CREATE TABLE IF NOT EXISTS deletion (sequence INTEGER PRIMARY KEY AUTOINCREMENT, database TEXT UNIQUE, is_done INTEGER)',
   'CREATE INDEX IF NOT EXISTS unfinished_deletion ON deletion (sequence) WHERE is_done = 0',
 ];
-const LAST_DELETION = 'SELECT coalesce(max(sequence), 0) AS sequence FROM deletion';
-const END_DELETION =
+const LAST_DELETION_SQL = 'SELECT coalesce(max(sequence), 0) AS sequence FROM deletion';
+const END_DELETION_SQL =
   'INSERT OR REPLACE INTO deletion SELECT NULL, database, 1 FROM deletion WHERE database = ? AND is_done = 0';
-const NEW_DELETIONS = 'SELECT * FROM deletion WHERE sequence > ? UNION SELECT * FROM deletion WHERE is_done = 0';
+const NEW_DELETIONS_SQL = 'SELECT * FROM deletion WHERE sequence > ? UNION SELECT * FROM deletion WHERE is_done = 0';
 /** Reads a database's state. `objects` excludes SQLite's internal tables, because a failed import cannot drop them. */
 const STATE_QUERY = `SELECT schema_version > 0 AS isWritten, page_count AS pages,
   (SELECT count(*) FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*') AS objects,
@@ -33,7 +33,7 @@ const REFUSAL_WAIT_MS = 30_000;
 const STATEMENT_TIMEOUT_MS = 5000;
 const PAUSE_MS = 100;
 /** The assumed speed of a slow disk. It scales the lease of the import lock to the size of the file. */
-const SLOW_BYTES_PER_MS = 30_000;
+const SLOW_DISK_BYTES_PER_MS = 30_000;
 const MIN_SCALED_LEASE_MS = 15_000;
 
 export interface ReportedFile extends ReplicatedFile {
@@ -53,14 +53,14 @@ export class Catalog {
   readonly #client: Client;
   readonly #knownToExist = new Set<string>();
   /** The sequence number of the last deletion that `newDeletions` has returned. */
-  #sequence: number;
+  #lastDeletionSequence: number;
 
   static async open(options: FilesOptions): Promise<Catalog> {
-    const client = await options.connect(CATALOG);
+    const client = await options.connect(CATALOG_DATABASE);
     try {
       const tables = await client.query("SELECT 1 FROM sqlite_schema WHERE name = 'deletion'");
       if (tables.length === 0) await client.batch(SCHEMA);
-      const { sequence } = (await client.query<{ sequence: number }>(LAST_DELETION).first())!;
+      const { sequence } = (await client.query<{ sequence: number }>(LAST_DELETION_SQL).first())!;
       return new Catalog(options, client, sequence);
     } catch (error) {
       await client.close();
@@ -68,14 +68,14 @@ export class Catalog {
     }
   }
 
-  private constructor(options: FilesOptions, client: Client, sequence: number) {
+  private constructor(options: FilesOptions, client: Client, lastDeletionSequence: number) {
     this.#options = options;
-    this.#sequence = sequence;
+    this.#lastDeletionSequence = lastDeletionSequence;
     this.#client = client;
   }
 
   /** Redoes the first start if this machine's paths changed while nothing is replicated yet, because the old paths were wrong. */
-  async resetIfMoved(): Promise<void> {
+  async resetIfPathsChanged(): Promise<void> {
     const { files, node } = this.#options;
     const sql = 'SELECT 1 FROM report WHERE entries = ? AND address = ? AND paths <> ?';
     const moved = await this.#client.query(sql, [this.#reportKey, node.address, String(files)]);
@@ -87,7 +87,7 @@ export class Catalog {
   }
 
   /** Returns the DQLITE_REPLICATE entries whose first start has not completed. */
-  async newEntries(): Promise<string[]> {
+  async entriesAwaitingFirstStart(): Promise<string[]> {
     const started = await this.#client.query<{ entry: string }>('SELECT entry FROM started');
     return this.#options.files.entries.filter(entry => !started.some(row => row.entry === entry));
   }
@@ -101,7 +101,7 @@ export class Catalog {
     return JSON.stringify(this.#options.files.entries);
   }
 
-  async report(files: readonly ReportedFile[]): Promise<void> {
+  async reportFiles(files: readonly ReportedFile[]): Promise<void> {
     const { address } = this.#options.node;
     await this.#client.exec('INSERT OR REPLACE INTO report VALUES (?, ?, ?, 0, ?)', [
       this.#reportKey,
@@ -132,13 +132,13 @@ export class Catalog {
   }
 
   /** Returns the files of each machine that has reported, by its address. */
-  async reports(): Promise<Map<string, ReportedFile[]>> {
+  async filesByMachine(): Promise<Map<string, ReportedFile[]>> {
     const sql = 'SELECT address, files FROM report WHERE entries = ? ORDER BY address';
     const rows = await this.#client.query<{ address: string; files: string }>(sql, [this.#reportKey]);
     return new Map(rows.map(({ address, files }) => [address, JSON.parse(files) as ReportedFile[]]));
   }
 
-  token(options: CallOptions = {}): Promise<string> {
+  readToken(options: CallOptions = {}): Promise<string> {
     return this.#client.token(options);
   }
 
@@ -168,7 +168,7 @@ export class Catalog {
   /** Whether the database has been created or fully imported. A true result is cached until `newDeletions` sees a deletion. */
   async exists(database: string): Promise<boolean> {
     if (this.#knownToExist.has(database)) return true;
-    const sequence = this.#sequence;
+    const sequence = this.#lastDeletionSequence;
     const { isWritten, pages, objects, isPartial } = await this.#withClient(
       database,
       async client => (await client.query(STATE_QUERY, [UNFINISHED_IMPORT]).first())!,
@@ -179,7 +179,7 @@ export class Catalog {
     if (pages === 1 && !(await this.#client.cluster.databases()).some(isListed)) return false;
     // A failed import drops its tables but leaves a nonzero schema version, so check the import record.
     if (objects === 0 && (await this.importRecordOf(database))?.isDone === 0) return false;
-    if (sequence === this.#sequence) this.#knownToExist.add(database);
+    if (sequence === this.#lastDeletionSequence) this.#knownToExist.add(database);
     return true;
   }
 
@@ -192,17 +192,17 @@ export class Catalog {
     );
     await this.#client.transaction(async transaction => {
       await transaction.exec('DELETE FROM import WHERE database = ?', [database]);
-      await transaction.exec(END_DELETION, [database]);
+      await transaction.exec(END_DELETION_SQL, [database]);
     });
   }
 
   /** Returns the databases that any machine has deleted since the previous call. They may exist again. */
   async newDeletions(): Promise<string[]> {
     type Row = { database: string; sequence: number; is_done: number };
-    const rows = await this.#client.query<Row>(NEW_DELETIONS, [this.#sequence]);
+    const rows = await this.#client.query<Row>(NEW_DELETIONS_SQL, [this.#lastDeletionSequence]);
     for (const { database, sequence } of rows) {
       this.#knownToExist.delete(database);
-      this.#sequence = Math.max(this.#sequence, sequence);
+      this.#lastDeletionSequence = Math.max(this.#lastDeletionSequence, sequence);
     }
     const deleted: string[] = [];
     // An unfinished deletion may be running or may have failed, so check whether the database still exists.
@@ -243,7 +243,7 @@ export class Catalog {
   import({ database, file, fingerprint }: ReportedFile, signal?: AbortSignal): Promise<void> {
     const { node, report } = this.#options;
     // Extend the lease for large files: counting rows and converting pages block this thread, so it cannot renew.
-    const blockedMs = (statSync(file, { throwIfNoEntry: false })?.size ?? 0) / SLOW_BYTES_PER_MS;
+    const blockedMs = (statSync(file, { throwIfNoEntry: false })?.size ?? 0) / SLOW_DISK_BYTES_PER_MS;
     const leaseMs = blockedMs > MIN_SCALED_LEASE_MS ? blockedMs : undefined;
     return this.#unlessExists(database, { signal, leaseMs }, async lost => {
       const files = openSource(file);
@@ -263,7 +263,7 @@ export class Catalog {
             temporaryDirectory: path.dirname(file),
           },
           isStopped: () => lost.aborted || signal?.aborted === true,
-          checkSource: () => files.check(),
+          checkSource: () => files.checkUnchanged(),
         });
         for (const note of notes) report(`dqlite-node: ${file}: ${note}`);
         if (source.queryStrings('SELECT 1 FROM sqlite_schema').length === 0)
@@ -291,7 +291,7 @@ export class Catalog {
     const locked = async (lost: AbortSignal): Promise<void> => {
       if (await this.exists(database)) return;
       // Finish any pending tombstone, in case a process died right after it deleted the database.
-      await this.#client.exec(END_DELETION, [database]);
+      await this.#client.exec(END_DELETION_SQL, [database]);
       await work(lost);
     };
     await this.#client.lock(database, locked, options);

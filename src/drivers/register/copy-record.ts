@@ -13,10 +13,10 @@ import { hasContent, type ReplicatedFile } from './patterns.ts';
 const STALE_LOCK_MS = 30_000;
 const LOCK_PAUSE_MS = 10;
 /** The offset of the write version field in a SQLite file header. */
-export const WRITE_VERSION = 18;
+export const WRITE_VERSION_OFFSET = 18;
 export const TEMP_PREFIX = '.dqlite-copy-';
 
-export interface Copy {
+export interface CopyIdentity {
   /** The file's size and modification time, as `statSignature` returns them. */
   readonly stat: string;
   readonly fingerprint: string;
@@ -24,7 +24,7 @@ export interface Copy {
 
 export interface PublishRecord {
   /** The valid copies. There are two while the file is being replaced, because a crash can leave either one at the path. */
-  readonly copies: readonly Copy[];
+  readonly copies: readonly CopyIdentity[];
   /** A read token. The copy contains all commits up to this token. */
   readonly token: string;
   /** When the file was last known to be current. */
@@ -100,7 +100,7 @@ export class CopyRecord {
     const before = this.read()?.copies ?? [];
     const stat = statSignature(file);
     if (stat === undefined) return 'absent';
-    const isListed = (copy: Copy): boolean => copy.stat === stat;
+    const isListed = (copy: CopyIdentity): boolean => copy.stat === stat;
     return before.some(isListed) || this.read()?.copies.some(isListed) === true ? 'ours' : 'unknown';
   }
 
@@ -160,7 +160,7 @@ export class CopyRecord {
     const descriptor = fs.openSync(temporary, 'r+');
     try {
       // SQLite opens a file with an unknown write version as read-only.
-      fs.writeSync(descriptor, Uint8Array.of(3), 0, 1, WRITE_VERSION);
+      fs.writeSync(descriptor, Uint8Array.of(3), 0, 1, WRITE_VERSION_OFFSET);
       fs.fsyncSync(descriptor);
     } finally {
       fs.closeSync(descriptor);

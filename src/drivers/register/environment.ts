@@ -3,15 +3,17 @@
 import { fileURLToPath } from 'node:url';
 import { optionalVariable, type Environment } from '../../base/lib/environment.ts';
 
-const DEFAULT_AGE_S = 60;
-const MAX_AGE_S = 7 * 24 * 3600;
+const DEFAULT_MAX_AGE_SECONDS = 60;
+const MAX_AGE_SECONDS = 7 * 24 * 3600;
 
 /** Returns the maximum age of published files in milliseconds, or undefined if publishing is off. Throws TypeError. */
 export function maxFileAgeOf(env: Environment): number | undefined {
-  const text = optionalVariable(env, 'DQLITE_FILE_AGE') ?? String(DEFAULT_AGE_S);
+  const text = optionalVariable(env, 'DQLITE_FILE_AGE') ?? String(DEFAULT_MAX_AGE_SECONDS);
   if (text === 'off') return undefined;
-  if (/^[1-9]\d*$/.test(text) && Number(text) <= MAX_AGE_S) return 1000 * Number(text);
-  throw new TypeError(`DQLITE_FILE_AGE must be "off" or a number of seconds from 1 to ${MAX_AGE_S}, not "${text}"`);
+  if (/^[1-9]\d*$/.test(text) && Number(text) <= MAX_AGE_SECONDS) return 1000 * Number(text);
+  throw new TypeError(
+    `DQLITE_FILE_AGE must be "off" or a number of seconds from 1 to ${MAX_AGE_SECONDS}, not "${text}"`,
+  );
 }
 
 /** Whether deleting a replicated file deletes its database. Throws TypeError. */

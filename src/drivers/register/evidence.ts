@@ -7,7 +7,7 @@ import { createHash } from 'node:crypto';
 import fs from 'node:fs';
 import path from 'node:path';
 
-const MAX_UNLISTED = 100;
+const MAX_UNLISTED_FILES = 100;
 const UNLISTED_PREFIX = 'unlisted-';
 
 export class HookReports {
@@ -31,12 +31,12 @@ export class HookReports {
     return fs.existsSync(this.hookFile);
   }
 
-  recordReplicated(): void {
+  recordReplicatedOpen(): void {
     createMarker(path.join(this.#directory, 'replicated'));
   }
 
   /** Whether the instance has opened a replicated database. */
-  get hasReplicated(): boolean {
+  get hasOpenedReplicated(): boolean {
     return fs.existsSync(path.join(this.#directory, 'replicated'));
   }
 
@@ -44,12 +44,13 @@ export class HookReports {
     const name = UNLISTED_PREFIX + createHash('sha256').update(file).digest('hex').slice(0, 16);
     // Store the path in a symbolic link, because a link and its content are created atomically.
     ignoringErrors(() => {
-      if (this.#unlistedNames.length < MAX_UNLISTED) fs.symlinkSync(`file ${file}`, path.join(this.#directory, name));
+      if (this.#unlistedNames.length < MAX_UNLISTED_FILES)
+        fs.symlinkSync(`file ${file}`, path.join(this.#directory, name));
     });
   }
 
   /** The databases that the instance has opened, and that are neither replicated nor declared as local. */
-  get unlisted(): string[] {
+  get unlistedDatabases(): string[] {
     const fileOf = (name: string): string => fs.readlinkSync(path.join(this.#directory, name)).slice('file '.length);
     return this.#unlistedNames.map(fileOf).toSorted();
   }

@@ -42,7 +42,7 @@ export async function fingerprintOf(file: string): Promise<string> {
       hash.update(chunk);
       await setImmediate();
     }
-    files.check();
+    files.checkUnchanged();
     return hash.digest('hex');
   } finally {
     merged?.close();

@@ -4,7 +4,7 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { findOpenFile } from '../../base/host/processes.ts';
+import { findProcessWithOpenFile } from '../../base/host/processes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { Catalog, type ReportedFile } from './catalog.ts';
 import { CopyRecord } from './copy-record.ts';
@@ -20,7 +20,7 @@ const REPORT_AFTER_MS = 1000;
 const TRANSIENT_CODES: readonly unknown[] = ['CONNECTION', 'NO_LEADER', 'NOT_LEADER', 'LEADERSHIP_LOST', 'TIMEOUT'];
 /** How long an application waits for another process to close a file that it wants to import. */
 const CLOSE_WAIT_MS = 10_000;
-const OPEN_PAUSE_MS = 500;
+const OPEN_FILE_POLL_MS = 500;
 
 export const isTransient = (error: unknown): error is DqliteError =>
   error instanceof DqliteError && TRANSIENT_CODES.includes(error.code);
@@ -48,14 +48,14 @@ export async function importFiles(options: ImportFilesOptions): Promise<void> {
     let catalog: Catalog | undefined;
     try {
       catalog = await Catalog.open(options);
-      await catalog.resetIfMoved();
-      for (const dbFile of await catalog.filterDeleted(options.files.candidates()))
+      await catalog.resetIfPathsChanged();
+      for (const dbFile of await catalog.filterDeleted(options.files.candidateFiles()))
         await new PublishedFile(options, dbFile).discard(true);
-      const entries = await catalog.newEntries();
+      const entries = await catalog.entriesAwaitingFirstStart();
       if (entries.length > 0) await runFirstStart(options, catalog, entries, onWait);
       else options.onLaterStart?.();
       const files: ReplicatedFile[] = [];
-      for (const dbFile of options.files.nonEmpty()) {
+      for (const dbFile of options.files.nonEmptyFiles()) {
         // A file that the application has written but never opened is a backup, not a database.
         const isAppWritten = new CopyRecord(options.node.directory, dbFile).appWriteTimeMs !== undefined;
         if (!isAppWritten || (await catalog.exists(dbFile.database))) files.push(dbFile);
@@ -74,7 +74,7 @@ export async function importFiles(options: ImportFilesOptions): Promise<void> {
 }
 
 function describeOpenFile(files: readonly ReplicatedFile[]): string | undefined {
-  const open = findOpenFile(files.map(({ file }) => file));
+  const open = findProcessWithOpenFile(files.map(({ file }) => file));
   return open && `${open.file} is still open in another process (${open.pid})`;
 }
 
@@ -90,7 +90,7 @@ async function waitUntilClosed(
     const blocker = describeOpenFile(originals) ?? (await options.findApplication?.());
     if (blocker === undefined) return;
     onWait(`the old application to stop before the import: ${blocker}`);
-    await sleep(OPEN_PAUSE_MS, undefined, { signal: options.signal });
+    await sleep(OPEN_FILE_POLL_MS, undefined, { signal: options.signal });
   }
 }
 
@@ -129,18 +129,19 @@ async function runFirstStart(
   const { address, join = [address] } = options.node;
   const isNew = ({ file }: ReplicatedFile): boolean => entries.includes(options.files.entryOf(file)!);
   const ownFiles: ReportedFile[] = [];
-  await waitUntilClosed(options, options.files.nonEmpty().filter(isNew), onWait);
-  for (const dbFile of options.files.nonEmpty().filter(isNew)) {
+  await waitUntilClosed(options, options.files.nonEmptyFiles().filter(isNew), onWait);
+  for (const dbFile of options.files.nonEmptyFiles().filter(isNew)) {
     // Skip databases that already exist, because their copies on different machines can legitimately differ in age.
     if (!(await catalog.exists(dbFile.database)))
       ownFiles.push({ ...dbFile, fingerprint: await fingerprintOf(dbFile.file) });
   }
-  await catalog.report(ownFiles);
+  await catalog.reportFiles(ownFiles);
   /** Advances the import. Returns a description of what it is waiting for, or undefined if it is complete. */
   const step = async (): Promise<string | undefined> => {
-    if ((await catalog.newEntries()).length === 0 || (await hasManualImport(catalog, isNew))) return undefined;
-    const reports = await catalog.reports();
-    if (!reports.has(address)) await catalog.report(ownFiles);
+    if ((await catalog.entriesAwaitingFirstStart()).length === 0 || (await hasManualImport(catalog, isNew)))
+      return undefined;
+    const reports = await catalog.filesByMachine();
+    if (!reports.has(address)) await catalog.reportFiles(ownFiles);
     const machines = await machinesIn(options.connect, join);
     // Compare counts rather than addresses, because the join list may spell the addresses differently.
     if (reports.size < machines.length) {

@@ -1,14 +1,14 @@
 /** Keeps an application's database files in sync with the cluster (docs/guides/register.md). The hook is `hook/index.ts`. */
 
 export { maxFileAgeOf, hookOption, mayDelete, withHook } from './environment.ts';
-export { CoverageRecord } from './files/coverage.ts';
+export { CoverageHistory } from './files/coverage.ts';
 export { FileGlobs, findGlobChange, parseGlobs } from './files/globs.ts';
 export { beginWithoutFiles, FileService, type WithoutFilesOptions } from './files/service.ts';
 export { importFiles } from './first-start.ts';
-export { InstanceCheck, pathWithShim } from './instance-check.ts';
+export { ReplicationCheck, pathWithShim } from './instance-check.ts';
 export type { FilesOptions } from './options.ts';
 export { ReplicatedFiles } from './patterns.ts';
 export { publishFiles } from './publisher.ts';
-export { NO_SETUP, Setup } from './setup.ts';
+export { NO_SETUP, SetupVerifier } from './setup.ts';
 export { SupervisedFiles } from './supervised-files.ts';
 export { recordVotingOnly } from './voting-only.ts';

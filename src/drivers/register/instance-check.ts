@@ -5,7 +5,7 @@ import path from 'node:path';
 import {
   environmentOf,
   isNodeProcess,
-  listeners,
+  listeningSockets,
   openFilesOf,
   otherProcesses,
   type ListeningSocket,
@@ -18,10 +18,10 @@ import type { ReplicatedFiles } from './patterns.ts';
 
 const HOOK_ADVICE =
   'If a start script sets NODE_OPTIONS, keep the inherited value: NODE_OPTIONS="$NODE_OPTIONS --more"';
-const WILDCARDS = ['0.0.0.0', '::'];
+const WILDCARD_HOSTS = ['0.0.0.0', '::'];
 const MAX_LISTED = 3;
 /** How often to look for databases that native code has opened, while no replicated one is in use. */
-const SEARCH_MS = 5000;
+const SEARCH_INTERVAL_MS = 5000;
 /** How long a process that has inherited its listening socket may take to load the hook. */
 const HOOK_LOAD_TIMEOUT_MS = 30_000;
 
@@ -56,9 +56,9 @@ export function pathWithShim(directory: string, { PATH = '' }: NodeJS.ProcessEnv
   return `${bin}:${PATH}`;
 }
 
-export class InstanceCheck {
+export class ReplicationCheck {
   readonly #files: ReplicatedFiles;
-  readonly #evidence: HookReports;
+  readonly #hookReports: HookReports;
   readonly #processes: () => readonly number[];
   /** The listening sockets whose processes have passed the check. */
   #checkedSockets = '';
@@ -70,21 +70,21 @@ export class InstanceCheck {
 
   constructor(files: ReplicatedFiles, directory: string, processes: () => readonly number[]) {
     this.#files = files;
-    this.#evidence = new HookReports(fs.realpathSync(directory));
+    this.#hookReports = new HookReports(fs.realpathSync(directory));
     this.#processes = processes;
   }
 
   /** Whether connections may go to this IP address and port. Throws if a Node.js process serves them without the hook. */
   mayServe({ host, port }: Omit<ListeningSocket, 'socket'>): boolean {
-    const all = listeners();
+    const all = listeningSockets();
     const key = all.map(({ socket }) => socket).join();
     if (key !== this.#checkedSockets) {
       const onPort = all.filter(item => item.port === port);
       const exact = onPort.filter(item => item.host === host);
-      const direct = exact.length > 0 ? exact : onPort.filter(item => WILDCARDS.includes(item.host));
+      const direct = exact.length > 0 ? exact : onPort.filter(item => WILDCARD_HOSTS.includes(item.host));
       if (!this.#requireHook(otherProcesses(), direct)) return false;
       // Behind a proxy, any listener may be the application, so check them all until one opens a replicated database.
-      const mayBeAny = !this.#evidence.hasReplicated && !this.#isServedByNode(direct);
+      const mayBeAny = !this.#hookReports.hasOpenedReplicated && !this.#isServedByNode(direct);
       if (mayBeAny && !this.#requireHook(this.#processes(), all)) return false;
       this.#loadDeadlines.clear();
       this.#checkedSockets = key;
@@ -93,14 +93,14 @@ export class InstanceCheck {
   }
 
   get hasHook(): boolean {
-    return this.#evidence.hasHook;
+    return this.#hookReports.hasHook;
   }
 
   /** Whether the instance has confirmed that the configured paths are correct. Undefined until it opens a database. */
   get usesListedPaths(): boolean | undefined {
-    const { hasHook, hasReplicated, unlisted } = this.#evidence;
-    if (unlisted.length > 0) return false;
-    return hasHook && (hasReplicated || this.#files.entries.length === 0) ? true : undefined;
+    const { hasHook, hasOpenedReplicated, unlistedDatabases } = this.#hookReports;
+    if (unlistedDatabases.length > 0) return false;
+    return hasHook && (hasOpenedReplicated || this.#files.entries.length === 0) ? true : undefined;
   }
 
   #isServedByNode(sockets: readonly ListeningSocket[]): boolean {
@@ -113,7 +113,7 @@ export class InstanceCheck {
     for (const pid of pids.filter(isNodeProcess)) {
       const open = openFilesOf(pid);
       const listener = listenerOf(open, sockets);
-      if (listener === undefined || open.includes(this.#evidence.hookFile)) continue;
+      if (listener === undefined || open.includes(this.#hookReports.hookFile)) continue;
       isLoaded = false;
       // Check again that the process is alive, because an exiting process closes its files one by one.
       if (this.#isLoading(pid) || !isNodeProcess(pid)) continue;
@@ -133,7 +133,7 @@ export class InstanceCheck {
   }
 
   get concerns(): Concern[] {
-    const evidence = this.#evidence;
+    const evidence = this.#hookReports;
     if (!evidence.hasHook) {
       return [
         {
@@ -142,24 +142,25 @@ export class InstanceCheck {
         },
       ];
     }
-    const { hasReplicated } = evidence;
-    if (!hasReplicated) this.#findUnlistedDatabases();
-    const { unlisted } = evidence;
-    const lasting = `its last instance here used ${formatList(unlisted)}, and no replicated database: correct the application or --replicate, and restart this machine's supervisor`;
-    this.lastingConcerns = unlisted.length === 0 || hasReplicated ? [] : [{ severity: 'problem', message: lasting }];
-    if (unlisted.length === 0) return [];
-    const message = hasReplicated
-      ? `a failover loses the data in ${formatList(unlisted)}: add it to --replicate, or declare it with --local`
-      : `the application uses ${formatList(unlisted)}, which is not replicated, and does not use ${formatList(String(this.#files).split(',')) || 'a replicated database'}: correct --replicate, or declare the file with --local`;
-    return [{ severity: hasReplicated ? 'warning' : 'problem', message }];
+    const { hasOpenedReplicated } = evidence;
+    if (!hasOpenedReplicated) this.#findUnlistedDatabases();
+    const { unlistedDatabases } = evidence;
+    const lasting = `its last instance here used ${formatList(unlistedDatabases)}, and no replicated database: correct the application or --replicate, and restart this machine's supervisor`;
+    this.lastingConcerns =
+      unlistedDatabases.length === 0 || hasOpenedReplicated ? [] : [{ severity: 'problem', message: lasting }];
+    if (unlistedDatabases.length === 0) return [];
+    const message = hasOpenedReplicated
+      ? `a failover loses the data in ${formatList(unlistedDatabases)}: add it to --replicate, or declare it with --local`
+      : `the application uses ${formatList(unlistedDatabases)}, which is not replicated, and does not use ${formatList(String(this.#files).split(',')) || 'a replicated database'}: correct --replicate, or declare the file with --local`;
+    return [{ severity: hasOpenedReplicated ? 'warning' : 'problem', message }];
   }
 
   /** Records open SQLite files that are not replicated, which finds the databases of drivers that the hook does not intercept. */
   #findUnlistedDatabases(): void {
     if (performance.now() < this.#nextSearchMs) return;
-    this.#nextSearchMs = performance.now() + SEARCH_MS;
+    this.#nextSearchMs = performance.now() + SEARCH_INTERVAL_MS;
     for (const file of new Set(this.#processes().flatMap(openFilesOf))) {
-      if (isDatabase(file) && this.#files.isUnlisted(file)) this.#evidence.recordUnlisted(file);
+      if (isDatabase(file) && this.#files.isUnlisted(file)) this.#hookReports.recordUnlisted(file);
     }
   }
 }

@@ -1,7 +1,7 @@
 /** The table in which each supervisor records its application, its files, and why it has suspended the application. */
 
 import type { Client } from '../../client/index.ts';
-import { CATALOG } from './catalog.ts';
+import { CATALOG_DATABASE } from './catalog.ts';
 import type { FilesOptions } from './options.ts';
 
 const SCHEMA =
@@ -21,7 +21,7 @@ export class MachineTable {
 
   /** Records this machine. A suspension survives the restart of its supervisor. */
   static async open(options: FilesOptions, application: string): Promise<MachineTable> {
-    const client = await options.connect(CATALOG);
+    const client = await options.connect(CATALOG_DATABASE);
     const { address } = options.node;
     try {
       await client.exec(SCHEMA);

@@ -2,7 +2,7 @@
 
 import type { DatabaseAddress } from '../../recovery/index.ts';
 import type { Client } from '../../client/index.ts';
-import { hostOfClient, nodeHost } from '../../base/host/index.ts';
+import { createClientHost, nodeHost } from '../../base/host/index.ts';
 import type { ThreadNodeOptions } from '../sync/replicated/options.ts';
 import type { ReplicatedFiles } from './patterns.ts';
 
@@ -23,5 +23,10 @@ export function targetOf(
   { node: { address, join = [], secret, secretFile, tls }, epoch }: FilesOptions,
   database: string,
 ): DatabaseAddress {
-  return { host: hostOfClient(nodeHost(), { secret, secretFile, tls }), servers: [address, ...join], database, epoch };
+  return {
+    host: createClientHost(nodeHost(), { secret, secretFile, tls }),
+    servers: [address, ...join],
+    database,
+    epoch,
+  };
 }

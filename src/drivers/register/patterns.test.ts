@@ -30,7 +30,9 @@ test('recognizes a file through a symbolic link', () => {
   fs.symlinkSync(at('real'), at('link'));
   fs.writeFileSync(at('real/a.db'), 'content');
   assert.equal(new ReplicatedFiles(['real/a.db'], root).databaseOf(at('link/a.db')), 'a.db');
-  assert.deepEqual(new ReplicatedFiles(['link/*.db'], root).nonEmpty(), [{ database: 'a.db', file: at('real/a.db') }]);
+  assert.deepEqual(new ReplicatedFiles(['link/*.db'], root).nonEmptyFiles(), [
+    { database: 'a.db', file: at('real/a.db') },
+  ]);
 });
 
 test('rejects invalid file lists, and two files that map to the same database name', () => {

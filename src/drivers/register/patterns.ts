@@ -6,7 +6,7 @@ import path from 'node:path';
 
 /** Matches files that are never replicated: SQLite's side files, and files that were moved aside after an import or a deletion. */
 const NEVER_REPLICATED = /-(?:wal|shm|journal)$|\.(?:imported|deleted)-[0-9a-f]{8}$/;
-export const LABEL: RegExp = /^([\w.-]+)=(.+)$/s;
+export const LABELED_ENTRY: RegExp = /^([\w.-]+)=(.+)$/s;
 /** The maximum number of symbolic links to follow, which guards against link loops. */
 const MAX_LINKS = 8;
 
@@ -63,7 +63,7 @@ const segmentRegExp = (glob: string): string =>
   (glob.startsWith('*') ? '(?!\\.)' : '') + glob.split(/\*+/).map(escapeRegExp).join('[^/]*');
 
 function parsePattern(given: string, cwd: string, verb = 'replicate'): Pattern {
-  const [, label, written = given] = LABEL.exec(given) ?? [];
+  const [, label, written = given] = LABELED_ENTRY.exec(given) ?? [];
   const absolute = path.resolve(cwd, written);
   const segments = absolute.split(path.sep);
   const last = segments.at(-1)!;
@@ -118,11 +118,11 @@ function* filesBelow(directory: string, depth: number): Generator<string> {
 
 export class ReplicatedFiles {
   readonly #patterns: readonly Pattern[];
-  readonly #local: readonly Pattern[];
+  readonly #localPatterns: readonly Pattern[];
 
   /** `local` lists files that are deliberately not replicated. It overrides globs, but not plain paths. Throws TypeError. */
   constructor(patterns: readonly string[], cwd: string = process.cwd(), local: readonly string[] = []) {
-    this.#local = local.map(pattern => parsePattern(pattern.replace(/\*\*$/, '**/*'), cwd, 'use --local'));
+    this.#localPatterns = local.map(pattern => parsePattern(pattern.replace(/\*\*$/, '**/*'), cwd, 'use --local'));
     // Plain paths take precedence, and then the globs with the longest names.
     const rank = ({ glob, name }: Pattern): number => (glob === undefined ? Number.MAX_SAFE_INTEGER : name.length);
     this.#patterns = patterns.map(pattern => parsePattern(pattern, cwd)).toSorted((a, b) => rank(b) - rank(a));
@@ -147,7 +147,7 @@ export class ReplicatedFiles {
         : prefixOf(local.root).startsWith(prefixOf(glob.root)) ||
           (local.depth > 1 && prefixOf(glob.root).startsWith(prefixOf(local.root)));
     const exceptions = this.#patterns.flatMap(glob =>
-      this.#local
+      this.#localPatterns
         .filter(local => glob.glob !== undefined && overlaps(glob, local))
         .map(({ text }) => `${glob.entry} ${path.relative(glob.root, text)}`),
     );
@@ -196,7 +196,7 @@ export class ReplicatedFiles {
   }
 
   #isLocal(file: string): boolean {
-    return this.#local.some(pattern => databaseIn(pattern, file) !== undefined);
+    return this.#localPatterns.some(pattern => databaseIn(pattern, file) !== undefined);
   }
 
   /** Whether a file is neither replicated nor declared as local. */
@@ -207,7 +207,7 @@ export class ReplicatedFiles {
 
   /** The entries for DQLITE_LOCAL, which are valid in any working directory. */
   get local(): string[] {
-    return this.#local.map(({ text }) => text);
+    return this.#localPatterns.map(({ text }) => text);
   }
 
   databaseOf(file: string): string | undefined {
@@ -230,18 +230,18 @@ export class ReplicatedFiles {
   }
 
   /** Returns the existing replicated files inside a directory. */
-  below(given: string): ReplicatedFile[] {
+  filesIn(given: string): ReplicatedFile[] {
     const directory = prefixOf(given);
-    return this.mayContain(given) ? this.nonEmpty().filter(({ file }) => file.startsWith(directory)) : [];
+    return this.mayContain(given) ? this.nonEmptyFiles().filter(({ file }) => file.startsWith(directory)) : [];
   }
 
   /** Returns the replicated files that exist and are not empty. */
-  nonEmpty(): ReplicatedFile[] {
-    return this.candidates().filter(({ file }) => [file, `${file}-wal`].some(hasContent));
+  nonEmptyFiles(): ReplicatedFile[] {
+    return this.candidateFiles().filter(({ file }) => [file, `${file}-wal`].some(hasContent));
   }
 
   /** Returns the plain paths, and the files that match a glob, even if they are empty. */
-  candidates(): ReplicatedFile[] {
+  candidateFiles(): ReplicatedFile[] {
     const candidates = this.#patterns.flatMap(({ root, glob, depth }) =>
       glob === undefined ? [canonicalPath(root)] : [...filesBelow(canonicalPath(root), depth)],
     );

@@ -12,13 +12,20 @@ import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { parseToken } from '../../protocol/read-token.ts';
 import { importCommandOf } from '../sync/replicated/options.ts';
 import type { Catalog } from './catalog.ts';
-import { CopyRecord, statSignature, syncDirectory, TEMP_PREFIX, WRITE_VERSION, type Copy } from './copy-record.ts';
+import {
+  CopyRecord,
+  statSignature,
+  syncDirectory,
+  TEMP_PREFIX,
+  WRITE_VERSION_OFFSET,
+  type CopyIdentity,
+} from './copy-record.ts';
 import { fingerprintOf, headerOf } from './fingerprint.ts';
 import { targetOf, type FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
 
 /** A leader that sends nothing for this long is frozen or unreachable. */
-const STALL_MS = 15_000;
+const STALL_TIMEOUT_MS = 15_000;
 /** A temporary file that has not been written for this long is assumed to be left over from a crash. */
 const ABANDONED_MS = 600_000;
 /** How many times to verify a file that changes during verification. The change may have been only a `touch`. */
@@ -67,7 +74,7 @@ function isStub(file: string): boolean {
   return stats?.size === 0 && stats.mtimeMs === 0;
 }
 
-function removeAbandoned(directory: string): void {
+function removeAbandonedTempFiles(directory: string): void {
   for (const name of fs.readdirSync(directory).filter(entry => entry.startsWith(TEMP_PREFIX))) {
     const file = path.join(directory, name);
     const writtenMs = fs.statSync(file, { throwIfNoEntry: false })?.mtimeMs ?? Infinity;
@@ -114,7 +121,7 @@ export class PublishedFile {
     // Reject a copy in WAL mode: we publish in rollback mode, so another program is about to write to it.
     const isKnown =
       fingerprint !== undefined &&
-      (isTouched ? headerOf(this.#file)[WRITE_VERSION] === 1 : await isImported(fingerprint));
+      (isTouched ? headerOf(this.#file)[WRITE_VERSION_OFFSET] === 1 : await isImported(fingerprint));
     // Do not suggest importing the file if copies are off: it is then probably a template, even if it has rows.
     const suggestsImport = !isKnown && this.#options.hasCopies !== false && (await hasRows(this.#file));
     const mustRetry = await record.withLock(() => {
@@ -186,7 +193,7 @@ export class PublishedFile {
   }
 
   /** Whether the path has a copy with all commits up to a read token. */
-  includes(token: string): boolean {
+  coversReadToken(token: string): boolean {
     return this.record.state === 'ours' && isSameOrLater(this.record.read()?.token ?? '', token);
   }
 
@@ -201,9 +208,9 @@ export class PublishedFile {
     const requireKnown = (): void => {
       if (record.state === 'unknown') throw this.#changedError(false);
     };
-    const replace = (temporary: string, copy: Copy): void => {
+    const replace = (temporary: string, copy: CopyIdentity): void => {
       // Another process may already have published a copy that is at least as new.
-      if (this.includes(token)) return;
+      if (this.coversReadToken(token)) return;
       requireKnown();
       const previous = record.read();
       const present = isStub(this.#file) ? undefined : fs.statSync(this.#file, { throwIfNoEntry: false });
@@ -232,9 +239,9 @@ export class PublishedFile {
     }
   }
 
-  async #withExport<T>(use: (temporary: string, copy: Copy) => Promise<T>): Promise<T> {
+  async #withExport<T>(use: (temporary: string, copy: CopyIdentity) => Promise<T>): Promise<T> {
     fs.mkdirSync(this.record.directory, { recursive: true, mode: 0o700 });
-    removeAbandoned(this.#tempDirectory);
+    removeAbandonedTempFiles(this.#tempDirectory);
     const temporary = path.join(this.#tempDirectory, TEMP_PREFIX + randomUUID());
     try {
       await exportDatabase({
@@ -242,7 +249,7 @@ export class PublishedFile {
         path: temporary,
         force: true,
         onProgress: () => {},
-        stallMs: STALL_MS,
+        stallMs: STALL_TIMEOUT_MS,
       });
       return await use(temporary, { stat: statSignature(temporary)!, fingerprint: await fingerprintOf(temporary) });
     } finally {

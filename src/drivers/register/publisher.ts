@@ -10,15 +10,15 @@ import type { FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
 import { FileChanged, PublishedFile } from './published-file.ts';
 
-const CHECK_MS = 1000;
+const CHECK_INTERVAL_MS = 1000;
 /** The offset of the change counter in the file header. It changes when SQLite writes, but not while the file is being copied. */
-const CHANGE_COUNTER = 24;
+const CHANGE_COUNTER_OFFSET = 24;
 /** The other nodes may be stopping too, so an exiting process waits only briefly for a leader. */
 const EXIT_TIMEOUT_MS = 2000;
 /** Publishing rounds start at least this multiple of their duration apart, so that large databases do not keep the disk busy. */
 const PAUSE_FACTOR = 10;
 /** How often to look for files that have appeared since the last round. */
-const SEARCH_MS = 5000;
+const SEARCH_INTERVAL_MS = 5000;
 /** How often to look for copies to remove if publishing is off. */
 const CLEANUP_INTERVAL_MS = 30_000;
 /** The limit on `CommitWatch`es, which each hold a connection. A database without one is copied after a commit to any database. */
@@ -31,7 +31,7 @@ export interface PublishOptions extends FilesOptions {
   onChanged(error: FileChanged): void;
 }
 
-interface Entry {
+interface PublishedDatabase {
   readonly database: string;
   file: PublishedFile;
   readonly watch: CommitWatch | undefined;
@@ -60,9 +60,9 @@ export class FilePublisher {
   strays: { readonly foreign: readonly string[]; readonly backups: readonly string[] } = { foreign: [], backups: [] };
   readonly #options: PublishOptions;
   readonly #catalog: Catalog;
-  readonly #entries = new Map<string, Entry>();
+  readonly #entries = new Map<string, PublishedDatabase>();
   /** The change counters of files that have no database, as of the previous search. */
-  #counters = new Map<string, number>();
+  #strayChangeCounters = new Map<string, number>();
   #lastSearchMs = Date.now();
   readonly #timers = new Map<unknown, NodeJS.Timeout>();
   #deletionQueue: Promise<unknown> = Promise.resolve();
@@ -82,8 +82,8 @@ export class FilePublisher {
     const { maxAgeMs } = this.#options;
     const roundMs = maxAgeMs === undefined ? CLEANUP_INTERVAL_MS : maxAgeMs / 2;
     this.#repeat(roundMs, roundMs, () => this.#publishRound());
-    this.#repeat(SEARCH_MS, SEARCH_MS, () => this.#findNewFiles());
-    this.#repeat(CHECK_MS, CHECK_MS, () => this.#checkFiles());
+    this.#repeat(SEARCH_INTERVAL_MS, SEARCH_INTERVAL_MS, () => this.#findNewFiles());
+    this.#repeat(CHECK_INTERVAL_MS, CHECK_INTERVAL_MS, () => this.#checkFiles());
   }
 
   #repeat(delayMs: number, periodMs: number, work: () => Promise<void>): void {
@@ -208,11 +208,12 @@ export class FilePublisher {
         entry.file = new PublishedFile(this.#options, { database, file });
         entry.version = undefined;
       }
-      for (const dbFile of this.#options.files.nonEmpty()) {
+      for (const dbFile of this.#options.files.nonEmptyFiles()) {
         // Skip our own copies, so that only other files cost a request to the cluster.
         const isOurs = new CopyRecord(this.#options.node.directory, dbFile).state === 'ours';
         if (!isOurs && (await this.exists(dbFile))) await this.#entryOf(dbFile).file.verify(this.#catalog);
-        else if (!isOurs && hasContent(dbFile.file)) this.#checkStray(dbFile, this.#counters.get(dbFile.file));
+        else if (!isOurs && hasContent(dbFile.file))
+          this.#checkStray(dbFile, this.#strayChangeCounters.get(dbFile.file));
       }
     } catch (error) {
       if (!(error instanceof FileChanged)) throw error;
@@ -226,12 +227,12 @@ export class FilePublisher {
     const strays: ReplicatedFile[] = [];
     const startMs = Date.now();
     await this.#applyDeletions();
-    for (const dbFile of this.#options.files.nonEmpty()) {
+    for (const dbFile of this.#options.files.nonEmptyFiles()) {
       const { database, file } = dbFile;
       if (await this.#catalog.exists(database)) this.#entryOf(dbFile);
       // A file that is being imported may have a write-ahead log.
       if (this.#entries.has(database) || (await this.#catalog.importRecordOf(database)) !== undefined) continue;
-      const before = this.#counters.get(file);
+      const before = this.#strayChangeCounters.get(file);
       counters.set(file, this.#checkStray(dbFile, before));
       strays.push(dbFile);
       if (before !== undefined) continue;
@@ -239,7 +240,7 @@ export class FilePublisher {
         `dqlite-node: ${file} is not replicated yet, because the application has not opened it with a supported driver`,
       );
     }
-    this.#counters = counters;
+    this.#strayChangeCounters = counters;
     this.#lastSearchMs = startMs;
     const sorted = { foreign: [] as string[], backups: [] as string[] };
     for (const dbFile of strays) sorted[this.#isBackup(dbFile) ? 'backups' : 'foreign'].push(dbFile.file);
@@ -256,10 +257,11 @@ export class FilePublisher {
   /** Returns the change counter of a file that has no database. Throws FileChanged if SQLite is writing to it. */
   #checkStray(dbFile: ReplicatedFile, before: number | undefined): number {
     const { file } = dbFile;
-    const counter = headerOf(file).readUint32BE(CHANGE_COUNTER);
+    const counter = headerOf(file).readUint32BE(CHANGE_COUNTER_OFFSET);
     const { appWriteTimeMs: placedMs = 0 } = new CopyRecord(this.#options.node.directory, dbFile);
     // Ignore a changed counter if the application just wrote the file, because each new backup has a different one.
-    const isWritten = (counter !== before && placedMs < this.#lastSearchMs - SEARCH_MS) || hasContent(`${file}-wal`);
+    const isWritten =
+      (counter !== before && placedMs < this.#lastSearchMs - SEARCH_INTERVAL_MS) || hasContent(`${file}-wal`);
     if (before === undefined || !isWritten) return counter;
     throw new FileChanged(
       file,
@@ -277,7 +279,7 @@ export class FilePublisher {
   /** Like `refresh`, but rejects quickly if there is no leader. */
   async refreshAtExit(): Promise<void> {
     if (this.#options.maxAgeMs === undefined) return;
-    await this.#catalog.token({ timeoutMs: EXIT_TIMEOUT_MS });
+    await this.#catalog.readToken({ timeoutMs: EXIT_TIMEOUT_MS });
     await this.refresh();
   }
 
@@ -285,7 +287,9 @@ export class FilePublisher {
     let failure: { readonly error: unknown } | undefined;
     const replicated = await this.below('');
     // Also discard the files of databases deleted before this process started, which `newDeletions` does not report.
-    await this.#discardDeleted(this.#options.files.candidates().filter(({ database }) => !this.#entries.has(database)));
+    await this.#discardDeleted(
+      this.#options.files.candidateFiles().filter(({ database }) => !this.#entries.has(database)),
+    );
     for (const dbFile of replicated) {
       // Continue after a failure, so that one failing file does not leave the other copies outdated.
       await this.#refresh(dbFile, allowedMs).catch((error: unknown) => {
@@ -319,7 +323,7 @@ export class FilePublisher {
     return true;
   }
 
-  #entryOf(replicated: ReplicatedFile): Entry {
+  #entryOf(replicated: ReplicatedFile): PublishedDatabase {
     const { database } = replicated;
     const options = this.#options;
     const entry = this.#entries.get(database) ?? {
@@ -345,7 +349,7 @@ export class FilePublisher {
     return done;
   }
 
-  async #update(entry: Entry, allowedMs: number, isWanted: boolean): Promise<void> {
+  async #update(entry: PublishedDatabase, allowedMs: number, isWanted: boolean): Promise<void> {
     if (this.#isStopped) return;
     const { file, watch } = entry;
     if (this.#options.maxAgeMs === undefined && !isWanted) return file.removeCopy();
@@ -357,13 +361,13 @@ export class FilePublisher {
     // Read the version and the token before the export, so that a commit during the export triggers another one.
     const version = await watch?.version();
     if (isPresent && version !== undefined && version === entry.version) return;
-    const token = await this.#catalog.token();
+    const token = await this.#catalog.readToken();
     const isDeleted = async (): Promise<boolean> => {
       await this.#applyDeletions();
       return this.#entries.get(entry.database) !== entry;
     };
     try {
-      if (!file.includes(token)) await file.publish(token, atMs, isDeleted);
+      if (!file.coversReadToken(token)) await file.publish(token, atMs, isDeleted);
     } catch (error) {
       if (!(error instanceof FileChanged)) throw error;
       // The file may only have been touched during the export, so verify its content and try again.

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { temporaryDirectory } from '../../../test/support/temporary.ts';
 import { FileGlobs, parseGlobs } from './files/globs.ts';
 import { ReplicatedFiles } from './patterns.ts';
-import { Setup } from './setup.ts';
+import { SetupVerifier } from './setup.ts';
 
 test('environment variables that point to replicated paths are compared between the active machine and a standby', async t => {
   const directory = fs.realpathSync(temporaryDirectory(t));
@@ -13,8 +13,9 @@ test('environment variables that point to replicated paths are compared between 
     `${directory}/data/cache.db`,
   ]);
   const globs = new FileGlobs(parseGlobs([`${directory}/keys/**`], [], []), files);
-  const setupOf = (env: NodeJS.ProcessEnv): Setup => new Setup({ files, globs, command: [], directory, env });
-  const machinesWith = (env: NodeJS.ProcessEnv): Parameters<Setup['concerns']>[0] => [
+  const setupOf = (env: NodeJS.ProcessEnv): SetupVerifier =>
+    new SetupVerifier({ files, globs, command: [], directory, env });
+  const machinesWith = (env: NodeJS.ProcessEnv): Parameters<SetupVerifier['concerns']>[0] => [
     { address: 'a:1', state: 'running', setup: setupOf(env).report },
   ];
   const database = `${directory}/data/a.db`;

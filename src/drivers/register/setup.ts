@@ -5,14 +5,14 @@ import path from 'node:path';
 import { MAX_VARIABLES, type Concern, type MachineSetup, type MachineStatus } from '../../protocol/lease/index.ts';
 import { hashOf, unlessMissing } from './files/disk.ts';
 import { isWithin, type FileGlobs } from './files/globs.ts';
-import { canonicalPath, LABEL, type ReplicatedFiles } from './patterns.ts';
+import { canonicalPath, LABELED_ENTRY, type ReplicatedFiles } from './patterns.ts';
 
 const SHELL_VARIABLES = /^(?:_|(?:OLD)?PWD|PATH)$/;
 
 /** Names of variables that probably locate the application's data. Others, such as HOME, may point to it by coincidence. */
 const DATA_VARIABLES = /(?:^|_)(?:DATA|DATABASE|DB|SQLITE)(?:DIR|PATH)?(?:_|$)/i;
 /** The target of a variable that names a file of `--replicate-files`, or a directory above a replicated path. */
-const OTHER_DATA = 'other';
+const OTHER_DATA_TARGET = 'other';
 
 const digestOf = (value: unknown): string => hashOf(JSON.stringify(value)).slice(0, 16);
 
@@ -35,18 +35,18 @@ function variableTarget(name: string, { files, globs, env }: SetupOptions): stri
   if (!value || (!/[./]/.test(value) && !/DIR|FOLDER|PATH|FILE/i.test(name))) return undefined;
   const file = canonicalPath(path.resolve(value));
   if (files.isReplicated(file)) return digestOf(files.entryOf(file));
-  const roots = [...files.paths.map(text => canonicalPath(text.replace(LABEL, '$2'))), ...(globs?.roots ?? [])];
-  return roots.some(root => isWithin(root, file)) || globs?.nameOf(file, false) ? OTHER_DATA : undefined;
+  const roots = [...files.paths.map(text => canonicalPath(text.replace(LABELED_ENTRY, '$2'))), ...(globs?.roots ?? [])];
+  return roots.some(root => isWithin(root, file)) || globs?.nameOf(file, false) ? OTHER_DATA_TARGET : undefined;
 }
 
-export class Setup {
+export class SetupVerifier {
   #report: MachineSetup;
   readonly #file: string;
   /** The digest of this setup. The `verified-setup` file contains it once the application has run with this setup. */
   readonly #digest: string;
   readonly #env: NodeJS.ProcessEnv;
   /** For each environment variable, the replicated data that it points to (see `variableTarget`). */
-  readonly #targets = new Map<string, string | undefined>();
+  readonly #variableTargets = new Map<string, string | undefined>();
   /**
    * Digests of the variables that differ from another machine's but were accepted because the application has run here with them.
    * Undefined until the application has run under a supervisor that compares variables.
@@ -70,9 +70,9 @@ export class Setup {
     this.#acceptedVariables = unlessMissing(() => fs.readFileSync(`${this.#file}-variables`, 'utf8'));
     for (const name of Object.keys(env).toSorted())
       if (/^(?!DQLITE_|npm_|INIT_CWD)[\w.-]{1,100}$/.test(name) && !SHELL_VARIABLES.test(name))
-        this.#targets.set(name, variableTarget(name, options));
+        this.#variableTargets.set(name, variableTarget(name, options));
     // Ignore variables that name the working directory or one of its parents, because many unrelated variables do.
-    const pointers = [...this.#targets].filter(
+    const pointers = [...this.#variableTargets].filter(
       ([name, target]) => target && !isWithin(cwd, canonicalPath(path.resolve(env[name]!))),
     );
     this.#report = {
@@ -98,7 +98,7 @@ export class Setup {
     const keyOf = (name: string): string => digestOf([this.#digest, name, env[name]]);
     const names = [...new Set(pointers.map(([name]) => name!))].filter(
       name =>
-        !pointers.some(([other, target]) => other === name && target === this.#targets.get(name)) &&
+        !pointers.some(([other, target]) => other === name && target === this.#variableTargets.get(name)) &&
         !this.#acceptedVariables?.includes(keyOf(name)),
     );
     if (this.#hasRunVerified && (names.length > 0 || this.#acceptedVariables === undefined)) {
@@ -111,7 +111,7 @@ export class Setup {
     // An unset variable is only a warning, because the application may get the same path from its own settings.
     const isLikely = pointers.some(
       ([name = '', target]) =>
-        names.includes(name) && env[name] && (target !== OTHER_DATA || DATA_VARIABLES.test(name)),
+        names.includes(name) && env[name] && (target !== OTHER_DATA_TARGET || DATA_VARIABLES.test(name)),
     );
     // An older supervisor, which did not record variables, may have verified the setup with these same values.
     const mayBeVerified = this.#report.isVerified && this.#acceptedVariables === undefined;

@@ -36,15 +36,14 @@ export interface SupervisedOptions extends Omit<ImportFilesOptions, 'signal' | '
 export class SupervisedFiles {
   /** Undefined until the files have been imported and verified, and again after an outside change to a file. */
   publisher: FilePublisher | undefined = undefined;
-  /** Whether the first import has not completed yet. */
-  isWaiting = true;
+  awaitsFirstImport = true;
   readonly #options: SupervisedOptions;
   readonly #closing = new AbortController();
-  #table: MachineTable | undefined = undefined;
+  #machineTable: MachineTable | undefined = undefined;
   #isFirstStart = true;
   #peers: readonly MachineRow[] = [];
   #waitReason = 'the check of its files';
-  #change: FileChanged | undefined = undefined;
+  #externalChange: FileChanged | undefined = undefined;
   /** Whether the application may have written since the files were last checked. */
   #hasRun = false;
   /** The reason why this machine suspends the application, if it does. `#storedSuspension` is the value in the cluster. */
@@ -59,7 +58,7 @@ export class SupervisedFiles {
   }
 
   get concerns(): Concern[] {
-    const obstacle = this.#obstacle;
+    const obstacle = this.#blockingConcern;
     if (obstacle !== undefined) return [obstacle];
     const { foreign, backups } = this.publisher!.strays;
     const concernOf = (severity: Concern['severity'], files: readonly string[]): Concern[] => {
@@ -73,10 +72,10 @@ export class SupervisedFiles {
     ];
   }
 
-  get #obstacle(): Concern | undefined {
+  get #blockingConcern(): Concern | undefined {
     const obstacle = (message: string): Concern => ({ severity: 'obstacle', message });
     if (this.#suspension !== null) return obstacle(`suspended on all machines: ${this.#suspension}`);
-    if (this.#change !== undefined) return obstacle(`withdrawn: ${this.#change.message}`);
+    if (this.#externalChange !== undefined) return obstacle(`withdrawn: ${this.#externalChange.message}`);
     const other = this.#peers.find(row => row.application === this.#options.application && row.suspension !== null);
     if (other !== undefined) return obstacle(`suspended by ${other.address}: ${other.suspension!.split('\n', 1)[0]}`);
     return this.publisher === undefined ? obstacle(`waiting for ${this.#waitReason}`) : undefined;
@@ -86,7 +85,7 @@ export class SupervisedFiles {
   async run(): Promise<void> {
     const { signal } = this.#closing;
     try {
-      const table = (this.#table = await this.#withRetries(() =>
+      const table = (this.#machineTable = await this.#withRetries(() =>
         MachineTable.open(this.#options, this.#options.application),
       ));
       const own = (await this.#withRetries(() => table.rows())).find(row => row.address === this.#options.node.address);
@@ -115,24 +114,24 @@ export class SupervisedFiles {
   async #keepPublishing(): Promise<never> {
     for (let nextMs = 0; ; await this.#sleep(POLL_MS)) {
       const startMs = performance.now();
-      if (this.publisher !== undefined || (startMs < nextMs && existsSync(this.#change?.file ?? ''))) continue;
+      if (this.publisher !== undefined || (startMs < nextMs && existsSync(this.#externalChange?.file ?? ''))) continue;
       try {
         await this.#withRetries(() => this.#open());
       } catch (error) {
         if (error instanceof FileChanged) this.#onFileChanged(error);
         // Exit only during the first import. Later, the cluster may depend on this node's vote.
-        else if ((this.isWaiting && this.#isFirstStart) || this.#closing.signal.aborted) throw error;
+        else if ((this.awaitsFirstImport && this.#isFirstStart) || this.#closing.signal.aborted) throw error;
         else this.#waitReason = `the database files: ${messageOf(error)}`;
         nextMs = startMs + PAUSE_FACTOR * (performance.now() - startMs);
       }
-      this.isWaiting = false;
+      this.awaitsFirstImport = false;
       this.#options.changed();
     }
   }
 
   async #open(): Promise<void> {
     const options = this.#options;
-    const change = this.#change;
+    const change = this.#externalChange;
     // Do not import a file that was written without the hook: that would resume the application that bypassed the hook.
     if (change !== undefined && existsSync(change.file)) {
       const database = options.files.databaseOf(change.file)!;
@@ -148,16 +147,16 @@ export class SupervisedFiles {
     const publisher = await publishFiles({ ...options, onChanged: error => this.#onFileChanged(error) });
     if (this.#closing.signal.aborted) return publisher.close();
     this.publisher = publisher;
-    this.#change = undefined;
+    this.#externalChange = undefined;
     this.#suspension = null;
     // Clear the stored suspension now, or other machines would grant a lease that no machine can use.
-    await this.#synchronize().catch(() => {});
+    await this.#syncSuspensions().catch(() => {});
   }
 
   #onFileChanged(change: FileChanged): void {
     void this.publisher?.close().catch(() => {});
     this.publisher = undefined;
-    this.#change = change;
+    this.#externalChange = change;
     if (this.#hasRun) this.#suspension = change.message;
     this.#options.changed();
   }
@@ -165,19 +164,19 @@ export class SupervisedFiles {
   async #keepPolling(): Promise<never> {
     for (; ; await this.#sleep(POLL_MS)) {
       // Ignore errors: without a leader, no machine can start the application anyway.
-      await this.#synchronize().catch(() => {});
+      await this.#syncSuspensions().catch(() => {});
       await this.#findSharedDatabases().catch(() => {});
       this.#options.changed();
     }
   }
 
   /** Stores this machine's suspension, and reads those of the others. */
-  #synchronize(): Promise<void> {
+  #syncSuspensions(): Promise<void> {
     const work = async (): Promise<void> => {
       const suspension = this.#suspension;
-      if (suspension !== this.#storedSuspension) await this.#table!.setSuspension(suspension);
+      if (suspension !== this.#storedSuspension) await this.#machineTable!.setSuspension(suspension);
       const { node } = this.#options;
-      const rows = await this.#table!.rows();
+      const rows = await this.#machineTable!.rows();
       this.#storedSuspension = rows.find(({ address }) => address === node.address)?.suspension ?? null;
       this.#peers = rows.filter(({ address }) => address !== node.address && this.#options.isMember(address));
     };
@@ -211,7 +210,7 @@ export class SupervisedFiles {
 
   /** Must be called before each start. If there is an obstacle, it is reported before this resolves. */
   async beforeStart(): Promise<void> {
-    await this.#withRetries(async () => Promise.all([this.publisher?.check(), this.#synchronize()]));
+    await this.#withRetries(async () => Promise.all([this.publisher?.check(), this.#syncSuspensions()]));
     this.#options.changed();
   }
 
@@ -229,12 +228,12 @@ export class SupervisedFiles {
   async onEnded(): Promise<void> {
     await this.publisher?.check();
     this.#hasRun = false;
-    if (this.#suspension !== this.#storedSuspension) await this.#synchronize();
+    if (this.#suspension !== this.#storedSuspension) await this.#syncSuspensions();
   }
 
   async close(): Promise<void> {
     this.#closing.abort();
     await this.publisher?.close();
-    await this.#table?.close();
+    await this.#machineTable?.close();
   }
 }

@@ -2,12 +2,12 @@
 
 import type { Client } from '../../client/index.ts';
 import { nodeHost } from '../../base/host/index.ts';
-import { CATALOG } from './catalog.ts';
+import { CATALOG_DATABASE } from './catalog.ts';
 import type { FilesOptions } from './options.ts';
 
 type Connect = FilesOptions['connect'];
 
-export interface VotingOnly {
+export interface VotingOnlyNode {
   /** The address in the join list. */
   readonly listed: string;
   /** The address in the cluster's configuration. */
@@ -15,7 +15,7 @@ export interface VotingOnly {
 }
 
 async function withCatalog<T>(connect: Connect, work: (client: Client) => Promise<T>): Promise<T> {
-  const client = await connect(CATALOG);
+  const client = await connect(CATALOG_DATABASE);
   return work(client).finally(() => client.close({ timeoutMs: 0 }));
 }
 
@@ -23,7 +23,7 @@ const hasTable = async (client: Client, table: string): Promise<boolean> =>
   (await client.query('SELECT 1 FROM sqlite_schema WHERE name = ?', [table])).length > 0;
 
 /** Must be called only for a new cluster. In an existing one, a node that has files may be about to switch to `dqlite-node run`. */
-export async function recordVotingOnly(connect: Connect, voters: readonly VotingOnly[]): Promise<void> {
+export async function recordVotingOnly(connect: Connect, voters: readonly VotingOnlyNode[]): Promise<void> {
   if (voters.length === 0) return;
   const sql = 'INSERT OR REPLACE INTO voting_only VALUES (?, ?)';
   const inserts = voters.map(({ listed, address }) => ({ sql, parameters: [listed, address] }));
@@ -42,7 +42,9 @@ export async function machinesIn(connect: Connect, join: readonly string[]): Pro
   // Exclude any machine that has ever run a supervisor from the voting-only ones, because it may have files.
   const sql = 'SELECT listed FROM voting_only WHERE address NOT IN (SELECT address FROM machine)';
   const voters = await withCatalog(connect, async client =>
-    (await hasTable(client, 'voting_only')) && (await hasTable(client, 'machine')) ? client.query<VotingOnly>(sql) : [],
+    (await hasTable(client, 'voting_only')) && (await hasTable(client, 'machine'))
+      ? client.query<VotingOnlyNode>(sql)
+      : [],
   );
   for (const { listed } of voters) machines.delete(listed);
   return [...machines];

@@ -187,10 +187,10 @@ export class PacketBus {
 
 // Packets are JSON. A binary value becomes `$b` followed by base64, and a string's leading `$` is doubled.
 
-const encode = (value: unknown): string => JSON.stringify(value, replace);
-const decode = (text: string): unknown => JSON.parse(text, revive);
+const encode = (value: unknown): string => JSON.stringify(value, jsonReplacer);
+const decode = (text: string): unknown => JSON.parse(text, jsonReviver);
 
-function replace(this: Record<string, unknown>, key: string, value: unknown): unknown {
+function jsonReplacer(this: Record<string, unknown>, key: string, value: unknown): unknown {
   // Read the original value, because `value` has already passed through `Buffer.toJSON`.
   const raw = this[key];
   if (raw instanceof ArrayBuffer) return `$b${Buffer.from(raw).toString('base64')}`;
@@ -198,7 +198,7 @@ function replace(this: Record<string, unknown>, key: string, value: unknown): un
   return typeof value === 'string' && value.startsWith('$') ? `$${value}` : value;
 }
 
-function revive(_key: string, value: unknown): unknown {
+function jsonReviver(_key: string, value: unknown): unknown {
   if (typeof value !== 'string' || !value.startsWith('$')) return value;
   return value.startsWith('$b') ? Buffer.from(value.slice(2), 'base64') : value.slice(1);
 }

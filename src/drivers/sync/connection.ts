@@ -104,7 +104,7 @@ export interface UserModule {
   make(...names: string[]): VirtualTable;
 }
 
-export type Definition = UserFunction | UserAggregate | UserModule;
+export type UserDefinition = UserFunction | UserAggregate | UserModule;
 
 /**
  * Integers are returned as numbers if they fit exactly, and as bigints otherwise. With `bigints`, they are always
@@ -119,7 +119,7 @@ export interface SyncConnection {
   cursor(statement: DriverStatement, values: readonly RawValue[], bigints: boolean): Cursor;
   /** Runs all statements in `sql`. Calls `log` before each one. */
   exec(sql: string, log?: (sql: string) => void): void;
-  define(definition: Definition): void;
+  define(definition: UserDefinition): void;
   /** Returns the database as the contents of a SQLite file. */
   serialize(schema: string): Uint8Array;
   /** Runs `work` under a distributed lock. */
@@ -174,8 +174,8 @@ export const sqliteFailure = (code: number, message: string, committed?: boolean
 export const isPromise = (result: unknown): boolean =>
   typeof (result as { readonly then?: unknown } | null | undefined)?.then === 'function';
 
-export const NO_STATEMENT = 'the SQL string contains no statement';
-export const SEVERAL_STATEMENTS = 'the SQL string contains more than one statement: use exec() to run several';
+export const NO_STATEMENT_MESSAGE = 'the SQL string contains no statement';
+export const SEVERAL_STATEMENTS_MESSAGE = 'the SQL string contains more than one statement: use exec() to run several';
 
 /** Runs `work`, and converts its errors to those of the emulated package. */
 export function runTranslatingErrors<T>(work: () => T, translate: (error: unknown) => unknown): T {

@@ -4,7 +4,7 @@ import { unescape } from 'node:querystring';
 import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { sqliteFailure } from './connection.ts';
 
-export interface Location {
+export interface DatabaseLocation {
   /** The file path, or undefined for an in-memory database. */
   readonly file: string | undefined;
   /** Connections in this thread that use the same name share one in-memory database. */
@@ -19,7 +19,7 @@ const MODES = ['ro', 'rw', 'rwc', 'memory'];
 export const isUri = (name: string): boolean => name.startsWith('file:');
 
 /** Throws SqlFailure for a URI that SQLite rejects. */
-export function parseLocation(name: string): Location {
+export function parseLocation(name: string): DatabaseLocation {
   if (!isUri(name)) return { file: name === '' || name === ':memory:' ? undefined : name };
   const { authority = '', path = '', query } = URI.exec(name)!.groups!;
   if (authority !== '' && authority !== 'localhost') {

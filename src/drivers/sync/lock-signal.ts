@@ -19,15 +19,15 @@ export interface LockSignal {
 export const NEVER_ABORTED_SIGNAL: LockSignal = { aborted: false, throwIfAborted() {} };
 
 /** The lease's expiry time according to `sharedNanoseconds`. */
-export type Expiry = BigInt64Array;
+export type SharedExpiry = BigInt64Array;
 
-export const newExpiry = (): Expiry => new BigInt64Array(new SharedArrayBuffer(8));
+export const newExpiry = (): SharedExpiry => new BigInt64Array(new SharedArrayBuffer(8));
 
-export function setExpiry(expiry: Expiry, leftMs: number): void {
+export function setExpiry(expiry: SharedExpiry, leftMs: number): void {
   Atomics.store(expiry, 0, sharedNanoseconds() + BigInt(Math.floor(leftMs * 1e6)));
 }
 
-export function lockSignal(name: string, expiry: Expiry): LockSignal {
+export function lockSignal(name: string, expiry: SharedExpiry): LockSignal {
   let isLost = false;
   const check = (): boolean => (isLost ||= sharedNanoseconds() >= Atomics.load(expiry, 0));
   return {

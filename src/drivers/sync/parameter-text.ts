@@ -4,9 +4,9 @@ import { tokensOf } from '../../base/sql/tokens.ts';
 import type { RawValue } from './connection.ts';
 
 /** Parameter names, including their prefixes, in index order. Undefined for `?`. */
-type Names = readonly (string | undefined)[];
+type ParameterNames = readonly (string | undefined)[];
 
-export function parametersOf(sql: string): Names {
+export function parametersOf(sql: string): ParameterNames {
   const names: (string | undefined)[] = [];
   for (const { kind, start, end } of tokensOf(sql)) {
     if (kind !== 'variable') continue;
@@ -24,7 +24,7 @@ const MAX_PARAMETERS = 32_766;
 /** Returns the statement with a literal in place of each parameter. */
 export function expandParameters(
   sql: string,
-  names: Names,
+  names: ParameterNames,
   values: readonly RawValue[],
   literal: (value: RawValue) => string,
 ): string {

@@ -1,19 +1,19 @@
 /** Decides whether a node may bootstrap an empty cluster, given the clusters in its archive location (design rules, "Bootstrap"). */
 
 import {
-  clustersIn,
+  listClusterIds,
   listClusters,
-  openLocation,
+  openArchiveLocation,
   type ArchivedCluster,
   type ArchiveOptions,
 } from '../../recovery/archive/index.ts';
-import { within, type Host, type Logger, type Objects } from '../../base/host/index.ts';
+import { waitAtMost, type Host, type Logger, type ObjectStore } from '../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 
 /** An archive location is considered unreachable if the first list request takes longer than this. */
-const REACH_TIMEOUT_MS = 10_000;
+const REACHABILITY_TIMEOUT_MS = 10_000;
 
-export interface CheckContext {
+export interface ArchiveCheckContext {
   readonly host: Host;
   readonly logger: Logger;
   readonly archive: ArchiveOptions;
@@ -24,18 +24,18 @@ export interface CheckContext {
  * CONFIGURATION, or IO if a retry may succeed. `addresses` contains this node's address and its join list.
  */
 export async function checkArchive(
-  context: CheckContext,
+  context: ArchiveCheckContext,
   addresses: readonly string[],
-  reachMs: number = REACH_TIMEOUT_MS,
+  reachMs: number = REACHABILITY_TIMEOUT_MS,
 ): Promise<ArchivedCluster | undefined> {
-  const objects = await openLocation(context.host, context.archive);
+  const objects = await openArchiveLocation(context.host, context.archive);
   // Close the store, because a request that timed out would keep the process alive.
-  return checkObjects(context, objects, addresses, reachMs).finally(() => objects.close?.());
+  return checkArchiveContents(context, objects, addresses, reachMs).finally(() => objects.close?.());
 }
 
-async function checkObjects(
-  { host, logger, archive }: CheckContext,
-  objects: Objects,
+async function checkArchiveContents(
+  { host, logger, archive }: ArchiveCheckContext,
+  objects: ObjectStore,
   addresses: readonly string[],
   reachMs: number,
 ): Promise<ArchivedCluster | undefined> {
@@ -45,7 +45,7 @@ async function checkObjects(
       hint: 'the cluster can be bootstrapped only when the archive is readable',
     });
   try {
-    const ids = await within(host.clock, reachMs, clustersIn(objects));
+    const ids = await waitAtMost(host.clock, reachMs, listClusterIds(objects));
     if (ids === undefined) throw new DqliteError('TIMEOUT', `no response within ${reachMs} ms`);
     if (ids.length === 0) return undefined;
   } catch (error) {
@@ -107,7 +107,7 @@ export function chooseCluster(
         cluster.beganMs! > newest.extent!.toMs ||
         (cluster.originEnd !== undefined && !hasOutlived(newest, cluster))),
   );
-  const replaced = replacedOrigins(newest, clusters);
+  const replaced = supersededAncestors(newest, clusters);
   const unrelated = candidates.find(cluster => cluster !== newest && !replaced.has(cluster));
   const rival = successor ?? unrelated;
   if (rival === undefined) return newest;
@@ -119,7 +119,7 @@ export function chooseCluster(
 }
 
 /** Returns the chain of clusters that `cluster` was restored from, stopping before one that may have kept running afterwards. */
-function replacedOrigins(cluster: ArchivedCluster, clusters: readonly ArchivedCluster[]): Set<ArchivedCluster> {
+function supersededAncestors(cluster: ArchivedCluster, clusters: readonly ArchivedCluster[]): Set<ArchivedCluster> {
   const replaced = new Set<ArchivedCluster>();
   for (let copy = cluster; copy.origin?.kind === 'restored';) {
     const id = copy.origin.cluster;

@@ -1,14 +1,14 @@
 /** Restores an archived cluster into the empty directory of this node (design rules, "Bootstrap"). */
 
-import { openLocation, updateRecord, type ArchivedCluster } from '../../recovery/archive/index.ts';
+import { openArchiveLocation, updateClusterRecord, type ArchivedCluster } from '../../recovery/archive/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Log, ReceivedSnapshot } from '../../core/log/index.ts';
 import { newClusterId } from '../../core/replica/index.ts';
-import { RESTORING, type IdFile, type Identity } from '../../core/replica/id-file.ts';
-import { restoredNotes } from '../../recovery/directory/restored-identity.ts';
-import { checkArchive, type CheckContext } from './archive-check.ts';
+import { RESTORING_STATE, type IdFile, type Identity } from '../../core/replica/id-file.ts';
+import { restoredIdFileFields } from '../../recovery/directory/restored-identity.ts';
+import { checkArchive, type ArchiveCheckContext } from './archive-check.ts';
 
-export interface RestoreContext extends CheckContext {
+export interface RestoreContext extends ArchiveCheckContext {
   readonly log: Log;
   /** The data directory, for temporary files. */
   readonly directory: string;
@@ -48,7 +48,7 @@ export async function stageRestore(
     loggedMs = clock.monotonicMs();
     logger.info({ entry, last, percent: Math.floor(share * 100) }, 'the archive is being restored');
   };
-  const restored = await tools.restore(host, opened, undefined, { directory, onProgress });
+  const restored = await tools.openRestoredState(host, opened, undefined, { directory, onProgress });
   const { lastIndex } = restored.point;
   const snapshot = await tools
     .stageSnapshot(log, restored, self, share => onProgress(lastIndex, lastIndex, share))
@@ -56,7 +56,7 @@ export async function stageRestore(
   const [cluster, from] = [newClusterId(host.random), tools.originOf(restored.point)];
   try {
     // Without this record, a cluster that is lost again before its first base snapshot could not be restored.
-    await updateRecord(await openLocation(host, archive), cluster, async () => ({
+    await updateClusterRecord(await openArchiveLocation(host, archive), cluster, async () => ({
       addresses: [...new Set([self.address, ...(source.addresses ?? [])])].toSorted(),
       beganMs: Math.floor(clock.wallMs()),
       origin: { kind: 'restored', ...from },
@@ -68,7 +68,7 @@ export async function stageRestore(
     throw error;
   }
   const writeIdentity = async (): Promise<void> => {
-    await idFile.write(self, { ...restoredNotes(cluster, from), state: RESTORING });
+    await idFile.write(self, { ...restoredIdFileFields(cluster, from), state: RESTORING_STATE });
     const lastWrite = new Date(source.extent!.toMs).toISOString();
     logger.warn(
       { from: from.cluster, entry: from.entry, lastWrite, cluster },

@@ -8,15 +8,15 @@ import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { isDirectoryFile } from '../../core/log/index.ts';
 import { IdFile } from '../../core/replica/id-file.ts';
 import { randomId } from './identity.ts';
-import { readInfo } from './info-file.ts';
+import { readInfoYaml } from './info-file.ts';
 import type { NodeOptions } from '../options.ts';
 
 /** The key in `dqlite-node-id` that records that this node may have requested its removal. Written before the request. */
 const LEAVING_KEY = 'leaving';
 /** The key in `dqlite-node-id` that names the subdirectory to which the damaged files are being moved. */
-const ASIDE_KEY = 'aside';
+const ASIDE_DIRECTORY_KEY = 'aside';
 /** go-dqlite files that describe the node's old identity. They are moved aside too. */
-const APPLICATION_FILES: readonly string[] = ['info.yaml', 'cluster.yaml', 'join'];
+const GO_DQLITE_FILES: readonly string[] = ['info.yaml', 'cluster.yaml', 'join'];
 
 /**
  * Removes the node from its cluster and moves its files aside, so that the next start joins. If the cluster does not
@@ -34,7 +34,7 @@ export async function discardData(
   const lock = await files.lock(directory);
   try {
     const idFile = await IdFile.open(files, directory);
-    const id = options.id ?? idFile.self?.id ?? (await readInfo(files, options))?.id;
+    const id = options.id ?? idFile.self?.id ?? (await readInfoYaml(files, options))?.id;
     try {
       const cluster = await import('../../client/cluster/index.ts');
       await cluster.removeMember(host, servers, {
@@ -51,7 +51,7 @@ export async function discardData(
     // If the process crashes after this write, `finishDiscarding` moves the remaining files at the next start.
     await idFile.write(
       { id: options.id ?? randomId(random), address },
-      { state: 'joining', [LEAVING_KEY]: undefined, [ASIDE_KEY]: subdirectory },
+      { state: 'joining', [LEAVING_KEY]: undefined, [ASIDE_DIRECTORY_KEY]: subdirectory },
     );
     await moveAside(files, directory, idFile, subdirectory);
     const fields = { error: damage.message, files: files.join(directory, subdirectory) };
@@ -75,7 +75,7 @@ export async function finishDiscarding(files: Files, directory: string): Promise
 
 async function pendingDiscardDirectory(files: Files, directory: string): Promise<string | undefined> {
   try {
-    return (await IdFile.open(files, directory)).note(ASIDE_KEY);
+    return (await IdFile.open(files, directory)).note(ASIDE_DIRECTORY_KEY);
   } catch (error) {
     // Ignore file errors here. Opening the log reports them.
     if (error instanceof FileError) return undefined;
@@ -87,10 +87,10 @@ async function moveAside(files: Files, directory: string, idFile: IdFile, subdir
   const target = files.join(directory, subdirectory);
   await files.makeDirectory(target);
   for (const name of await files.list(directory)) {
-    if (!isDirectoryFile(name) && !APPLICATION_FILES.includes(name)) continue;
+    if (!isDirectoryFile(name) && !GO_DQLITE_FILES.includes(name)) continue;
     await files.rename(files.join(directory, name), files.join(target, name));
   }
   await files.syncDirectory(target);
   await files.syncDirectory(directory);
-  await idFile.write(idFile.self!, { [ASIDE_KEY]: undefined });
+  await idFile.write(idFile.self!, { [ASIDE_DIRECTORY_KEY]: undefined });
 }

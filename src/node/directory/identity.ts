@@ -12,8 +12,8 @@ import { uint32At } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Configuration, ServerId } from '../../core/raft/index.ts';
 import { witnessLocationOf } from '../../core/replica/index.ts';
-import { BOOTSTRAP_IDS, RESTORING, type IdFile, type Identity } from '../../core/replica/id-file.ts';
-import type { Info } from './info-file.ts';
+import { BOOTSTRAP_IDS, RESTORING_STATE, type IdFile, type Identity } from '../../core/replica/id-file.ts';
+import type { InfoYaml } from './info-file.ts';
 import type { NodeOptions } from '../options.ts';
 
 /**
@@ -25,7 +25,12 @@ import type { NodeOptions } from '../options.ts';
 export type StartMode = 'found' | 'join' | 'wait' | 'continue';
 
 /** Chooses the start mode. `isEmpty` means that the log has no entries. Throws DqliteError CONFIGURATION. */
-export function startModeOf(options: NodeOptions, isEmpty: boolean, idFile: IdFile, info: Info | undefined): StartMode {
+export function startModeOf(
+  options: NodeOptions,
+  isEmpty: boolean,
+  idFile: IdFile,
+  info: InfoYaml | undefined,
+): StartMode {
   const { directory, id } = options;
   const state = idFile.note('state');
   const isUsed = !isEmpty || (idFile.self !== undefined && state === undefined);
@@ -42,7 +47,7 @@ export function startModeOf(options: NodeOptions, isEmpty: boolean, idFile: IdFi
     );
   }
   // A node that moves to another address has a log, but is not yet a member under its new id.
-  const isWaiting = isEmpty ? state !== undefined && state !== RESTORING : state === 'moving';
+  const isWaiting = isEmpty ? state !== undefined && state !== RESTORING_STATE : state === 'moving';
   if (isUsed && !(isWaiting && options.join === undefined)) return 'continue';
   if (options.join !== undefined) return 'join';
   if (options.new === true) return 'wait';
@@ -87,7 +92,7 @@ export function randomId(random: Random): ServerId {
 export function storedIdentity(
   options: NodeOptions,
   idFile: IdFile,
-  info: Info | undefined,
+  info: InfoYaml | undefined,
   { servers }: Configuration,
 ): Identity {
   const { self: noted } = idFile;

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { test } from 'node:test';
 import { nodeHost } from '../../base/host/index.ts';
-import { readInfo } from './info-file.ts';
+import { readInfoYaml } from './info-file.ts';
 
 const { files } = nodeHost();
 
@@ -15,7 +15,7 @@ test('info.yaml identifies the node, and is rejected if it is invalid or describ
   t.after(() => rmSync(directory, { recursive: true }));
   const check = async (text: string, address: string): Promise<void> => {
     writeFileSync(path.join(directory, 'info.yaml'), text);
-    await readInfo(files, { directory, id: 3297041220608546238n, address });
+    await readInfoYaml(files, { directory, id: 3297041220608546238n, address });
   };
   const rest = 'ID: 3297041220608546238\nRole: 0\n';
   await check(`Address: 10.0.0.1:9000\n${rest}`, '10.0.0.1:9000');

@@ -16,15 +16,15 @@ const FIELD =
 const IGNORED_LINE = /^\s*(?:#.*)?$|^---\s*$/;
 
 /** The fields of `info.yaml` that a node uses. A missing field is undefined. */
-export interface Info {
+export interface InfoYaml {
   readonly id: ServerId | undefined;
 }
 
 /** Reads `info.yaml`, if it exists. Rejects with DqliteError CONFIGURATION if the file describes another node. */
-export async function readInfo(
+export async function readInfoYaml(
   files: Files,
   { directory, ...asked }: Pick<NodeOptions, 'directory' | 'id' | 'address'>,
-): Promise<Info | undefined> {
+): Promise<InfoYaml | undefined> {
   const bytes = await readSmallFile(files, files.join(directory, FILE_NAME));
   if (bytes === undefined) return undefined;
   const fields = parseFields(directory, decodeAscii(bytes));

@@ -6,7 +6,7 @@ import { silentLogger } from '../../base/host/types.ts';
 import type { RaftServer } from '../../core/raft/index.ts';
 import { simulatedHost } from '../../base/simulation/index.ts';
 import { IdFile } from '../../core/replica/id-file.ts';
-import { formerIdentity, moveIfNeeded } from './moved-directory.ts';
+import { formerIdentity, changeAddressIfNeeded } from './moved-directory.ts';
 
 // Loading takes real time, in which the simulation would continue.
 await import('../../client/cluster/index.ts');
@@ -21,7 +21,7 @@ async function moves(servers: RaftServer[]): Promise<boolean> {
     await host.files.makeDirectory(options.directory);
     const idFile = await IdFile.open(host.files, options.directory);
     idFile.change(SELF, {});
-    await moveIfNeeded(options, host, silentLogger, idFile, { servers });
+    await changeAddressIfNeeded(options, host, silentLogger, idFile, { servers });
     return formerIdentity(idFile) !== undefined;
   };
   return host.scheduler.run(work());

@@ -14,14 +14,14 @@ import { randomId } from './identity.ts';
 import type { NodeOptions } from '../options.ts';
 
 /** The value of `state` in `dqlite-node-id` until the node is a member under its new id. */
-export const MOVING = 'moving';
+export const MOVING_STATE = 'moving';
 /** The key in `dqlite-node-id` that holds the node's previous id and address. */
-const FORMER_KEY = 'former';
+const FORMER_IDENTITY_KEY = 'former';
 
 /** Returns the previous id and address of a node that is changing its address. Undefined for any other node. */
 export function formerIdentity(idFile: IdFile): Identity | undefined {
-  const [id, address] = idFile.note(FORMER_KEY)?.split(' ') ?? [];
-  return idFile.note('state') === MOVING && address !== undefined ? { id: BigInt(id!), address } : undefined;
+  const [id, address] = idFile.note(FORMER_IDENTITY_KEY)?.split(' ') ?? [];
+  return idFile.note('state') === MOVING_STATE && address !== undefined ? { id: BigInt(id!), address } : undefined;
 }
 
 /**
@@ -29,7 +29,7 @@ export function formerIdentity(idFile: IdFile): Identity | undefined {
  * node is back at its former address. The caller must save `idFile`. Rejects with DqliteError CONFIGURATION if the directory is a
  * copy of a running node.
  */
-export async function moveIfNeeded(
+export async function changeAddressIfNeeded(
   { id, address: given, directory, join }: NodeOptions,
   host: Host,
   logger: Logger,
@@ -38,7 +38,7 @@ export async function moveIfNeeded(
 ): Promise<void> {
   const { self } = idFile;
   const address = knownSpelling(given, [self, formerIdentity(idFile), ...configuration.servers]);
-  if (endMove(address, idFile, configuration)) return;
+  if (tryEndAddressChange(address, idFile, configuration)) return;
   if (join === undefined || id !== undefined || self === undefined || self.address === address) return;
   // The address belongs to another member: this directory was copied for it after `dqlite-node recover`.
   if (configuration.servers.some(server => server.address === address)) return;
@@ -60,7 +60,7 @@ export async function moveIfNeeded(
   );
   idFile.change(
     { id: randomId(host.random), address },
-    { state: MOVING, [FORMER_KEY]: `${former.id} ${former.address}` },
+    { state: MOVING_STATE, [FORMER_IDENTITY_KEY]: `${former.id} ${former.address}` },
   );
 }
 
@@ -70,13 +70,13 @@ export async function moveIfNeeded(
  * - The node is back at its former address. It has answered no member under the new id, so this is like an ordinary restart.
  * - `dqlite-node recover` has made the new id a member.
  */
-function endMove(address: string, idFile: IdFile, configuration: Configuration): boolean {
+function tryEndAddressChange(address: string, idFile: IdFile, configuration: Configuration): boolean {
   const { self } = idFile;
   const former = formerIdentity(idFile);
   if (former === undefined || self === undefined) return false;
   const isMember = self.address === address && findServer(configuration, self.id)?.address === address;
   if (!isMember && former.address !== address) return false;
-  idFile.change(isMember ? self : former, { state: undefined, [FORMER_KEY]: undefined });
+  idFile.change(isMember ? self : former, { state: undefined, [FORMER_IDENTITY_KEY]: undefined });
   return true;
 }
 

@@ -1,6 +1,6 @@
 /** Opens a node's data directory: determines which node owns it, and loads the log, the databases and the Raft state. */
 
-import { openLocation } from '../../recovery/archive/index.ts';
+import { openArchiveLocation } from '../../recovery/archive/index.ts';
 import { FileError, type Connection, type ConnectionHandlers, type Host, type Logger } from '../../base/host/index.ts';
 import { uint32At } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -18,14 +18,14 @@ import { readBinding, newClusterId } from '../../core/replica/index.ts';
 import { restoreSingleNode } from '../bootstrap/auto-restore.ts';
 import type { Encryption } from '../encryption.ts';
 import { checkHttpStart } from '../http-access.ts';
-import { BOOTSTRAP_IDS, ID_FILE, IdFile, RESTORING } from '../../core/replica/id-file.ts';
+import { BOOTSTRAP_IDS, ID_FILE, IdFile, RESTORING_STATE } from '../../core/replica/id-file.ts';
 import { startModeOf, storedIdentity, newId, warnOfSecondCluster, type StartMode } from './identity.ts';
-import { readInfo, type Info } from './info-file.ts';
-import { formerIdentity, MOVING, moveIfNeeded } from './moved-directory.ts';
+import { readInfoYaml, type InfoYaml } from './info-file.ts';
+import { formerIdentity, MOVING_STATE, changeAddressIfNeeded } from './moved-directory.ts';
 import { archiveOf, engineOptionsOf, timingOf, type NodeOptions } from '../options.ts';
 
 /** The key in `dqlite-node-id` whose value `NO_LEASES` records that no leader lease depends on the node's last run. */
-export const LEASES = 'leases';
+export const LEASES_KEY = 'leases';
 export const NO_LEASES = 'none';
 
 export interface NodeParts {
@@ -43,11 +43,11 @@ export interface NodeParts {
 
 /** The parts of a node that exist before Raft is loaded. */
 interface OpenedFiles extends Pick<NodeParts, 'options' | 'host' | 'logger' | 'log' | 'idFile' | 'encryption'> {
-  readonly info: Info | undefined;
+  readonly info: InfoYaml | undefined;
 }
 
 interface CheckedFiles extends Pick<OpenedFiles, 'info' | 'idFile'> {
-  readonly beginning: StartMode;
+  readonly startMode: StartMode;
 }
 
 /** Opens the directory. On success, the caller must close the log. Rejects with DqliteError. */
@@ -78,22 +78,22 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
     approved = await checkStart({ options, host, logger, encryption }, found);
   };
   const log = await Log.open({ files, clock, directory, logger, restore, pages: limits, mustHaveData, approve });
-  return closeAfterError(log, directory, async () => {
-    const { info, idFile, beginning } = approved!;
+  return closeLogOnError(log, directory, async () => {
+    const { info, idFile, startMode } = approved!;
     const opened = { options, host, logger, log, idFile, info, encryption };
-    log.protect(ID_FILE, () => idFile.restore());
+    log.restoreIfLost(ID_FILE, () => idFile.restore());
     await idFile.save();
-    if (beginning !== 'continue') {
-      await initializeDirectory(beginning, opened);
+    if (startMode !== 'continue') {
+      await initializeDirectory(startMode, opened);
       // A spare that has moved may be back at its former address.
-      await moveIfNeeded(options, host, logger, idFile, { servers: [] });
+      await changeAddressIfNeeded(options, host, logger, idFile, { servers: [] });
       await idFile.save();
       if (log.snapshot !== undefined) await log.readSnapshot(await restore(log.pages));
     }
     const raft = await loadRaft(opened, limits);
     await encryption.recordState({ id: raft.id, address: raft.address }, idFile);
     engine ??= await newEngine(limits, { host, logger, directory }, log.pages!);
-    const isNew = beginning === 'join' || formerIdentity(idFile) !== undefined;
+    const isNew = startMode === 'join' || formerIdentity(idFile) !== undefined;
     return { options, host, logger, log, raft, engine, encryption, idFile, isNew };
   });
 }
@@ -103,12 +103,12 @@ async function checkStart(
   { options, host, logger, encryption }: Pick<NodeParts, 'options' | 'host' | 'logger' | 'encryption'>,
   { files, isNew, state }: ExistingLog,
 ): Promise<CheckedFiles> {
-  const info = await readInfo(files, options);
+  const info = await readInfoYaml(files, options);
   const idFile = await IdFile.open(files, options.directory);
   encryption.checkStillEncrypted(options, idFile);
   const startMode = startModeOf(options, isNew, idFile, info);
   if (startMode === 'continue') {
-    await moveIfNeeded(options, host, logger, idFile, configurationOf(state));
+    await changeAddressIfNeeded(options, host, logger, idFile, configurationOf(state));
     storedIdentity(options, idFile, info, configurationOf(state));
   } else {
     await encryption.checkExposure(options);
@@ -116,8 +116,8 @@ async function checkStart(
   await checkCanListen(host, options.bind ?? options.address);
   await checkHttpStart(options.http, options.insecure === true);
   const archive = archiveOf(options);
-  if (archive !== undefined) await openLocation(host, archive);
-  return { info, idFile, beginning: startMode };
+  if (archive !== undefined) await openArchiveLocation(host, archive);
+  return { info, idFile, startMode: startMode };
 }
 
 function configurationOf(state: LoadedState): Configuration {
@@ -134,7 +134,7 @@ async function mayAwaitSnapshot({ directory, join }: NodeOptions, { files }: Hos
 }
 
 /** Runs `work`. If it fails, closes the log, and converts a FileError to a DqliteError that names the directory. */
-export async function closeAfterError<T>(log: Log, directory: string, work: () => Promise<T>): Promise<T> {
+export async function closeLogOnError<T>(log: Log, directory: string, work: () => Promise<T>): Promise<T> {
   try {
     return await work();
   } catch (error) {
@@ -181,7 +181,7 @@ async function initializeDirectory(
   const recordedId = idFile.self?.address === address ? idFile.self.id : info?.id;
   const self = { id: newId(options, startMode, recordedId, random), address };
   // An interrupted restore leaves behind the identity of a cluster that was never created.
-  const stale = idFile.note('state') === RESTORING && { cluster: undefined, origin: undefined, state: undefined };
+  const stale = idFile.note('state') === RESTORING_STATE && { cluster: undefined, origin: undefined, state: undefined };
   if (startMode === 'found') {
     const archive = archiveOf(options);
     const secrets = (): readonly Uint8Array[] => encryption.archiveSecrets;
@@ -195,7 +195,7 @@ async function initializeDirectory(
   } else {
     // A spare that is changing its address also has an empty log. Keep the record of its former identity.
     const former = formerIdentity(idFile);
-    const state = former !== undefined && former.address !== address ? MOVING : 'joining';
+    const state = former !== undefined && former.address !== address ? MOVING_STATE : 'joining';
     await idFile.write(self, { ...stale, state: startMode === 'join' ? state : undefined });
   }
 }
@@ -212,8 +212,8 @@ async function loadRaft(
   if (idFile.self !== undefined && idFile.self.id !== self.id) await idFile.write(self);
   warnOfSecondCluster(options, configuration, logger);
   const { leases = false, logCacheBytes: maxCacheBytes = 2 * bufferBytesOf(limits) } = options;
-  const mayOweLease = idFile.note(LEASES) !== NO_LEASES;
-  if (leases && !mayOweLease) await idFile.write(self, { [LEASES]: undefined });
+  const mayOweLease = idFile.note(LEASES_KEY) !== NO_LEASES;
+  if (leases && !mayOweLease) await idFile.write(self, { [LEASES_KEY]: undefined });
   const witnessIndex = readBinding(idFile, state.log.lastIndex)?.index ?? 0;
   const settings = { leases, mayOweLease, witnessIndex, isPart, isFork, maxCacheBytes };
   return new Raft({ ...self, ...timingOf(options), ...settings, seed: randomSeed(host) }, state);

@@ -4,7 +4,7 @@ import { createHash, timingSafeEqual } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
 import type { TLSSocket } from 'node:tls';
 import { EVERYBODY } from '../../core/engine/index.ts';
-import { clientOfCertificate } from '../../base/host/index.ts';
+import { clientIdOfCertificate } from '../../base/host/index.ts';
 import { Failure } from './failure.ts';
 import type { HttpOptions } from './options.ts';
 
@@ -21,7 +21,7 @@ const hasValidCertificate = (socket: object): socket is TLSSocket =>
  */
 function clientWithCertificate({ headers, socket }: IncomingMessage): string | undefined {
   if (!hasValidCertificate(socket) || isCrossOrigin(headers)) return undefined;
-  return clientOfCertificate(socket.getPeerX509Certificate()!.raw);
+  return clientIdOfCertificate(socket.getPeerX509Certificate()!.raw);
 }
 
 const clientOfToken = (hash: Buffer): string => `token:${hash.toString('hex')}`;
@@ -56,7 +56,7 @@ function classifySender(headers: IncomingMessage['headers']): 'program' | 'ownPa
   return site === 'same-origin' && !isCrossOrigin(headers) ? 'ownPage' : 'otherPage';
 }
 
-export class Access {
+export class HttpAuthenticator {
   /** Whether non-browser requests may use any Host header when no tokens are configured. */
   readonly #isInsecure: boolean;
   #tokens: readonly Buffer[] = [];
@@ -85,12 +85,12 @@ export class Access {
   }
 
   /** Authenticates a WebSocket by its handshake, or else by the token in its first message. Returns the identity or throws Failure. */
-  checkToken(request: IncomingMessage, token: unknown): string {
+  authenticateWebSocket(request: IncomingMessage, token: unknown): string {
     const usesHandshakeAuth =
       this.#tokens.length === 0 ||
       clientWithCertificate(request) !== undefined ||
       request.headers.authorization !== undefined;
-    if (usesHandshakeAuth) return this.check(request);
+    if (usesHandshakeAuth) return this.authenticate(request);
     const user = typeof token === 'string' ? this.#userOfToken(token) : undefined;
     if (user !== undefined) return user;
     throw new Failure('UNAUTHORIZED', 'the token is missing or invalid', 401);
@@ -105,7 +105,7 @@ export class Access {
   }
 
   /** Returns the client's identity, or throws Failure. `allowsLateToken` lets a WebSocket send its token in the first message. */
-  check(request: IncomingMessage, allowsLateToken = false): string {
+  authenticate(request: IncomingMessage, allowsLateToken = false): string {
     const { headers } = request;
     const certified = clientWithCertificate(request);
     if (certified !== undefined) return certified;

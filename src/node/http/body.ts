@@ -4,10 +4,10 @@ import { MIB } from '../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { decodeText } from '../../base/lib/user-text.ts';
 import { SMALL_REQUEST_BYTES, type RequestSender } from '../../core/server/index.ts';
-import type { Exchange } from './exchange.ts';
+import type { HttpExchange } from './exchange.ts';
 import { Failure } from './failure.ts';
 import type { HttpMemory } from './memory.ts';
-import { object, type Fields } from './shape.ts';
+import { requireObject, type JsonFields } from './shape.ts';
 import { TimeSlicer } from './time-slicer.ts';
 
 /** Limit for one body that is read into memory. */
@@ -29,7 +29,7 @@ export class RequestReservation implements RequestSender {
   grow(size: number): void {
     const { requests, clock } = this.#memory;
     this.#bytes += size;
-    requests.used += size;
+    requests.usedBytes += size;
     if (this.#bytes <= SMALL_REQUEST_BYTES) return;
     const nowMs = clock.monotonicMs();
     requests.recordProgress(this, this.#bytes, nowMs);
@@ -45,7 +45,7 @@ export class RequestReservation implements RequestSender {
 
   release(): void {
     this.complete();
-    this.#memory.requests.used -= this.#bytes;
+    this.#memory.requests.usedBytes -= this.#bytes;
     this.#bytes = 0;
   }
 
@@ -57,14 +57,14 @@ export class RequestReservation implements RequestSender {
 
 /** A JSON request body in three forms: parsed, as a string and as raw bytes. */
 export interface JsonBody {
-  readonly fields: Fields;
+  readonly fields: JsonFields;
   readonly json: string;
   readonly body: Buffer;
 }
 
 /** Reads and parses a body, and calls `use` with it. Rejects with Failure if it is too large or invalid. */
-export async function withJson(
-  { request, response }: Exchange,
+export async function withJsonBody(
+  { request, response }: HttpExchange,
   memory: HttpMemory,
   use: (body: JsonBody) => Promise<void>,
 ): Promise<void> {
@@ -92,7 +92,7 @@ export async function withJson(
     const slicer = new TimeSlicer(memory.clock);
     const body = parseBody(pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces));
     // If parsing was slow, let other requests run first.
-    await slicer.next();
+    await slicer.yieldIfDue();
     await use(body);
   } finally {
     reservation.release();
@@ -152,5 +152,5 @@ export function parseBody(body: Buffer): JsonBody {
   } catch (error) {
     throw new Failure('REQUEST_INVALID', `the request body is not valid JSON: ${messageOf(error)}`);
   }
-  return { fields: object(value, 'body'), json, body };
+  return { fields: requireObject(value, 'body'), json, body };
 }

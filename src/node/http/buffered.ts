@@ -3,7 +3,7 @@
 import { Writer, MIB } from '../../base/lib/bytes.ts';
 import { SQLITE_TOOBIG } from '../../base/lib/sqlite-codes.ts';
 import { SqlError, UnreadResponse, type UnreadResponses } from '../../core/engine/index.ts';
-import type { Exchange } from './exchange.ts';
+import type { HttpExchange } from './exchange.ts';
 import { Failure } from './failure.ts';
 import type { JsonOutput } from './statement.ts';
 
@@ -39,7 +39,7 @@ export class BufferedOutput implements JsonOutput {
   }
 
   /** Returns a buffer that counts as unread until the response is sent or the client has disconnected. */
-  static for({ response }: Exchange, unread: UnreadResponses): BufferedOutput {
+  static for({ response }: HttpExchange, unread: UnreadResponses): BufferedOutput {
     const buffered = new BufferedOutput(unread, () => response.destroy());
     if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
     response.once('finish', () => buffered.recycle());

@@ -10,7 +10,7 @@ import { Failure } from './failure.ts';
 /** How long a client may keep sending its request after an error. */
 const LINGER_MS = 1000;
 
-export interface Exchange {
+export interface HttpExchange {
   readonly request: IncomingMessage;
   readonly response: ServerResponse;
   /** The client's identity, for permission checks. */
@@ -24,13 +24,14 @@ export interface Exchange {
 /** The header that carries the read token, both in responses and in requests for local reads. */
 export const READ_TOKEN_HEADER = 'dqlite-seen';
 
-export const parametersOf = ({ request }: Exchange): URLSearchParams => new URLSearchParams(request.url?.split('?')[1]);
+export const parametersOf = ({ request }: HttpExchange): URLSearchParams =>
+  new URLSearchParams(request.url?.split('?')[1]);
 
-export function sendText({ response }: Exchange, status: number, text: string, type = 'text/plain'): void {
+export function sendText({ response }: HttpExchange, status: number, text: string, type = 'text/plain'): void {
   response.writeHead(status, { 'content-type': type, 'content-length': Buffer.byteLength(text) }).end(text);
 }
 
-export function sendJson({ response, readToken }: Exchange, writer: Writer): void {
+export function sendJson({ response, readToken }: HttpExchange, writer: Writer): void {
   const body = writer.written();
   const headers = {
     'content-type': 'application/json',
@@ -41,7 +42,7 @@ export function sendJson({ response, readToken }: Exchange, writer: Writer): voi
 }
 
 /** Sends an error as JSON. Hrana clients recognize it by the content type `application/json`. */
-export function sendFailure(exchange: Pick<Exchange, 'request' | 'response'>, failure: Failure): void {
+export function sendFailure(exchange: Pick<HttpExchange, 'request' | 'response'>, failure: Failure): void {
   const body = bodyOf(failure);
   sendHead(exchange, failure.status, headersOf(failure, body));
   exchange.response.write(body);
@@ -59,7 +60,7 @@ const headersOf = ({ status }: Failure, body: string): http.OutgoingHttpHeaders 
 
 /** Sends the status and headers. If the request has not been fully received, also disables keep-alive. */
 export function sendHead(
-  { request, response }: Pick<Exchange, 'request' | 'response'>,
+  { request, response }: Pick<HttpExchange, 'request' | 'response'>,
   status: number,
   headers: http.OutgoingHttpHeaders,
 ): void {
@@ -67,7 +68,7 @@ export function sendHead(
 }
 
 /** Ends a response that `sendHead` has begun. */
-export function endResponse({ request, response }: Pick<Exchange, 'request' | 'response'>): void {
+export function endResponse({ request, response }: Pick<HttpExchange, 'request' | 'response'>): void {
   const end = (): void => void response.end();
   if (request.complete) return end();
   // The client is still sending. Closing the connection now could discard the response.

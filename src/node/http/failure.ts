@@ -1,6 +1,6 @@
 /** Errors for HTTP clients. Each has a message and a machine-readable code. */
 
-import { sqliteCodeName, TOO_SLOW, TOO_SLOW_HINT } from '../../base/lib/errors.ts';
+import { sqliteCodeName, STEP_TIMEOUT_MESSAGE, STEP_TIMEOUT_HINT } from '../../base/lib/errors.ts';
 import {
   SQLITE_IOERR_LEADERSHIP_LOST,
   SQLITE_IOERR_NOT_LEADER,
@@ -39,7 +39,7 @@ export interface ErrorBody {
 }
 
 /** This node is not the leader and the request had no effect, so it can be sent to the leader. */
-export class Misdirected extends Failure {
+export class MisdirectedRequest extends Failure {
   constructor() {
     super('NOT_LEADER', 'this node is not the leader: the request was not executed', 421);
   }
@@ -89,7 +89,7 @@ export function failureOf(error: unknown): Failure {
   if (message === 'nonempty statement tail') {
     return new Failure('SQL_MANY_STATEMENTS', 'the SQL string contains more than one statement: send them separately');
   }
-  const text = message === TOO_SLOW ? `${message}: ${TOO_SLOW_HINT}` : message;
+  const text = message === STEP_TIMEOUT_MESSAGE ? `${message}: ${STEP_TIMEOUT_HINT}` : message;
   const status = code === SQLITE_PERM ? 403 : undefined;
   const extended = code > 0xff ? sqliteCodeName(code) : undefined;
   return new Failure(sqliteCodeName(code & 0xff) ?? 'SQLITE_ERROR', text, status, extended);

@@ -5,15 +5,15 @@
 
 import type { IncomingMessage } from 'node:http';
 import type { Clock, Timer } from '../../base/host/types.ts';
-import type { AppliedIndex } from '../../base/lib/applied-index.ts';
-import { formatToken, isForeign, parseToken } from '../../protocol/read-token.ts';
+import type { AppliedIndexWaiters } from '../../base/lib/applied-index.ts';
+import { formatToken, isFromOtherCluster, parseToken } from '../../protocol/read-token.ts';
 import { READ_TOKEN_HEADER } from './exchange.ts';
 import { Failure } from './failure.ts';
 
 export interface ReplicaState {
   readonly clusterId: string | undefined;
   readonly commitIndex: number;
-  readonly applied: AppliedIndex;
+  readonly applied: AppliedIndexWaiters;
   /** The commit index in the leader's last message, or 0 before the first. Undefined on a leader, on a spare, or without a leader. */
   readonly leaderCommit: number | undefined;
   /** Asks the leader to announce each commit immediately, until the returned function is called. */
@@ -44,10 +44,10 @@ export class FollowerReads {
 
   /** Resolves with true if the replica is recent enough to serve a read that starts now. */
   async canServe({ headers }: IncomingMessage): Promise<boolean> {
-    this.#noteReader();
+    this.#recordLocalRead();
     const { [READ_TOKEN_HEADER]: seen } = headers;
     const token = typeof seen === 'string' ? parseToken(seen) : undefined;
-    const written = token === undefined || isForeign(token, this.#state.clusterId) ? 0 : token.index;
+    const written = token === undefined || isFromOtherCluster(token, this.#state.clusterId) ? 0 : token.index;
     const { leaderCommit = 0, applied } = this.#state;
     if (leaderCommit === 0) return false;
     const isApplied = await new Promise<boolean>(done =>
@@ -56,7 +56,7 @@ export class FollowerReads {
     return isApplied && this.#state.leaderCommit !== undefined;
   }
 
-  #noteReader(): void {
+  #recordLocalRead(): void {
     this.#removeReader ??= this.#state.addLocalReader();
     this.#timer?.cancel();
     this.#timer = this.#clock.setTimer(IDLE_MS, () => this.close());

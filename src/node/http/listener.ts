@@ -5,8 +5,8 @@ import https from 'node:https';
 import net, { type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import {
-  CLIENT_CERTIFICATES,
-  every,
+  CLIENT_CERTIFICATE_OPTIONS,
+  repeatEvery,
   isLoopback,
   nextTurn,
   parseAddress,
@@ -15,7 +15,7 @@ import {
 } from '../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { EVERYBODY } from '../../core/engine/index.ts';
-import { Access } from './access.ts';
+import { HttpAuthenticator } from './access.ts';
 import { consoleFile, consoleFileName } from '../console/index.ts';
 import { rejectUpgrade, READ_TOKEN_HEADER, sendFailure } from './exchange.ts';
 import { Failure, failureOf } from './failure.ts';
@@ -40,18 +40,18 @@ const MAX_CONNECTIONS = 10_000;
  */
 const DRAIN_MS = 1000;
 /** How long a stopping node may spend accepting pending connections. */
-const ACCEPT_MS = 500;
+const SHUTDOWN_ACCEPT_MS = 500;
 /** During shutdown, how long a just-accepted connection may take to send its first request. */
 const FIRST_REQUEST_MS = 300;
 /** How long requests may keep running after the listener has closed. */
-const CLOSING_MS = 5000;
+const CLOSE_GRACE_MS = 5000;
 const POLL_MS = 20;
 
 /** The health check paths. They need no token and accept any Host header, because Kubernetes sends an IP address. */
 const HEALTH_PATHS = ['/health', '/ready'];
 
 /** The response to a CORS preflight request. */
-const preflight = ({ headers }: IncomingMessage): OutgoingHttpHeaders => ({
+const preflightHeaders = ({ headers }: IncomingMessage): OutgoingHttpHeaders => ({
   'access-control-allow-methods': 'GET, HEAD, POST, PUT',
   'access-control-allow-headers': headers['access-control-request-headers'] ?? 'authorization, content-type',
   'access-control-max-age': '86400',
@@ -74,10 +74,9 @@ const SERVER_OPTIONS = {
 export class HttpListener {
   readonly #server: http.Server;
   readonly #service: HttpService;
-  readonly #access: Access;
+  readonly #access: HttpAuthenticator;
   /** The last response on each connection. */
   readonly #responses = new Map<Socket, ServerResponse>();
-  /** The number of connections accepted so far. */
   #acceptedCount = 0;
   #isStopping = false;
   /** During shutdown, the requests that are paused until the listener has closed. */
@@ -95,7 +94,7 @@ export class HttpListener {
   constructor(service: HttpService, options: HttpOptions, isInsecure: boolean) {
     this.#server = createServer(options, isInsecure);
     this.#service = service;
-    this.#access = new Access(options, isInsecure);
+    this.#access = new HttpAuthenticator(options, isInsecure);
     this.#server.on('request', (request, response) => this.#respond(request, response));
     this.#server.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head));
     this.#server.on('connection', () => this.#acceptedCount++);
@@ -126,13 +125,13 @@ export class HttpListener {
         // Any origin is safe, because clients authenticate with a token that browsers never send automatically.
         response.setHeader('access-control-allow-origin', '*');
         response.setHeader('access-control-expose-headers', READ_TOKEN_HEADER);
-        if (request.method === 'OPTIONS') return void response.writeHead(204, preflight(request)).end();
+        if (request.method === 'OPTIONS') return void response.writeHead(204, preflightHeaders(request)).end();
       }
       if (this.#isStopping && request.url === '/ready')
         throw new Failure('NOT_READY', 'this node is shutting down', 503);
       // Health checks are unauthenticated, so do not keep their connections open.
       if (HEALTH_PATHS.includes(request.url ?? '')) response.setHeader('connection', 'close');
-      else user = this.#access.check(request);
+      else user = this.#access.authenticate(request);
     } catch (error) {
       return sendFailure({ request, response }, failureOf(error));
     }
@@ -144,7 +143,7 @@ export class HttpListener {
     useOriginForm(request);
     try {
       if (!isWebSocket(request)) throw new Failure('UNSUPPORTED', 'only HTTP/1.1 is supported', 400);
-      this.#access.check(request, true);
+      this.#access.authenticate(request, true);
     } catch (error) {
       return rejectUpgrade(socket, failureOf(error));
     }
@@ -191,14 +190,14 @@ export class HttpListener {
    */
   async #acceptAll(): Promise<void> {
     this.#pausedRequests = [];
-    const endMs = realClock.monotonicMs() + ACCEPT_MS;
+    const endMs = realClock.monotonicMs() + SHUTDOWN_ACCEPT_MS;
     for (let accepted = -1; accepted !== this.#acceptedCount && realClock.monotonicMs() < endMs;) {
       accepted = this.#acceptedCount;
       await nextTurn();
     }
   }
 
-  /** Stops listening. Running requests get `CLOSING_MS` to finish. */
+  /** Stops listening. Running requests get `CLOSE_GRACE_MS` to finish. */
   async close(): Promise<void> {
     await this.#drain();
     await this.#acceptAll();
@@ -214,12 +213,12 @@ export class HttpListener {
       // Node counts WebSockets as connections of the server, but does not close them.
       this.#service.sockets.closeIdle();
     };
-    const idle = every(realClock, POLL_MS, () => realClock.defer(closeIdle));
+    const idle = repeatEvery(realClock, POLL_MS, () => realClock.defer(closeIdle));
     const closeAll = (): void => {
       server.closeAllConnections();
       this.#service.sockets.close();
     };
-    const limit = realClock.setTimer(CLOSING_MS, closeAll, true);
+    const limit = realClock.setTimer(CLOSE_GRACE_MS, closeAll, true);
     closeIdle();
     await closed;
     idle.cancel();
@@ -240,7 +239,7 @@ function useOriginForm(request: IncomingMessage): void {
 
 function tlsOptions(cert: string, key: string | undefined, ca: string | undefined): https.ServerOptions {
   const base = { cert, ...(key === undefined ? {} : { key }), minVersion: 'TLSv1.2' } as const;
-  return ca === undefined ? base : { ...base, ca, ...CLIENT_CERTIFICATES };
+  return ca === undefined ? base : { ...base, ca, ...CLIENT_CERTIFICATE_OPTIONS };
 }
 
 function createServer(options: HttpOptions, isInsecure: boolean): http.Server {

@@ -8,15 +8,15 @@ import { nameError, noDatabase } from '../../core/engine/index.ts';
 import type { Feeds } from '../../core/feed/index.ts';
 import type { Connection, Logger } from '../../base/host/types.ts';
 import type { ProtocolHandler } from '../../core/server/index.ts';
-import { forwardedUser, peerOf, type Access } from './access.ts';
-import { withJson } from './body.ts';
+import { forwardedUser, peerOf, type HttpAuthenticator } from './access.ts';
+import { withJsonBody } from './body.ts';
 import { BufferedOutput } from './buffered.ts';
 import { ConnectionStream } from './forwarding/connection-stream.ts';
-import { rejectUpgrade, sendFailure, sendJson, sendText, type Exchange } from './exchange.ts';
-import { Failure, failureOf, LeaderLost, Misdirected, HttpUnsupported } from './failure.ts';
+import { rejectUpgrade, sendFailure, sendJson, sendText, type HttpExchange } from './exchange.ts';
+import { Failure, failureOf, LeaderLost, MisdirectedRequest, HttpUnsupported } from './failure.ts';
 import { receiveFile, sendFile } from './admin/files.ts';
 import { fingerprintOf, type SqlRoute } from './plain/fingerprint.ts';
-import { cursor, pipeline, singleRequest, type StreamHolder } from './hrana/pipeline.ts';
+import { serveCursor, servePipeline, singleRequestHandler, type StreamHolder } from './hrana/pipeline.ts';
 import { HranaStream, databaseKey } from './hrana/requests.ts';
 import type { StreamLoss } from './hrana/loss.ts';
 import { LeaderRouter, NO_BODY } from './forwarding/leadership.ts';
@@ -26,21 +26,21 @@ import { idempotencyKeyOf, runOnce } from './plain/once.ts';
 import { FollowerReads, wantsLocalRead, type ReplicaState } from './follower-reads.ts';
 import { AdminRoutes, type AdminNode } from './admin/routes.ts';
 import { handleHistory, type HistoryReader } from './admin/point-in-time.ts';
-import { PlainSql } from './plain/requests.ts';
+import { JsonSqlRunner } from './plain/requests.ts';
 import { mayReadLocally, isReadOnlyRequest, runsSql } from './forwarding/repeatable.ts';
 import { processMetrics, type ProcessMetrics } from './admin/process.ts';
 import { allowsChanges, streamRows } from './plain/rows.ts';
-import { text, type Fields } from './shape.ts';
-import { Sockets } from './hrana/sockets.ts';
-import { sharedCall } from './shared-call.ts';
-import { holderOf, remoteLoss, Streams, type StreamLease } from './hrana/streams.ts';
+import { stringField, type JsonFields } from './shape.ts';
+import { HranaSocketServer } from './hrana/sockets.ts';
+import { coalesceCalls } from './shared-call.ts';
+import { batonNodeId, remoteLoss, StreamRegistry, type StreamLease } from './hrana/streams.ts';
 import { TimeSlicer } from './time-slicer.ts';
 
 /** What the HTTP endpoint needs from the node. */
 export interface HttpNode extends AdminNode {
   readonly logger: Logger;
   /** Runs historical queries. Undefined if the node has no archive. */
-  readonly past: HistoryReader | undefined;
+  readonly historyReader: HistoryReader | undefined;
   /** Returns the metrics of this node in Prometheus' text format. */
   metrics(process: ProcessMetrics): Promise<string>;
   /** Resolves with the state of the whole cluster as JSON. */
@@ -50,19 +50,19 @@ export interface HttpNode extends AdminNode {
 }
 
 const READY_TIMEOUT_MS = 2000;
-const VERSIONS = ['v2', 'v3'];
+const HRANA_VERSIONS = ['v2', 'v3'];
 
 export class HttpService {
-  readonly sockets: Sockets;
+  readonly sockets: HranaSocketServer;
   readonly #node: HttpNode;
   readonly #baseUrl: string | undefined;
-  readonly #streams: Streams;
+  readonly #streams: StreamRegistry;
   readonly #memory: HttpMemory;
   readonly #router: LeaderRouter;
   /** Parses the requests that other members forward. */
   readonly #forwardedServer: http.Server;
   readonly #memberStreams = new Set<ConnectionStream>();
-  readonly #feedClients = new Set<Exchange>();
+  readonly #feedClients = new Set<HttpExchange>();
   readonly #adminRoutes: AdminRoutes;
   readonly #status: () => Promise<string>;
   readonly #followerReads: FollowerReads;
@@ -71,11 +71,11 @@ export class HttpService {
   constructor(node: HttpNode, baseUrl: string | undefined) {
     this.#node = node;
     this.#baseUrl = baseUrl;
-    this.#streams = new Streams(node.id, node.clock);
+    this.#streams = new StreamRegistry(node.id, node.clock);
     this.#memory = new HttpMemory(node.clock);
     this.#router = new LeaderRouter(node);
     this.#adminRoutes = new AdminRoutes(node, this.#router, this.#memory);
-    this.#status = sharedCall(() => node.status());
+    this.#status = coalesceCalls(() => node.status());
     this.#followerReads = new FollowerReads(node.replica, node.clock);
     this.#forwardedServer = http.createServer({ requestTimeout: 0 }, (request, response) => {
       void this.serve({ request, response, user: forwardedUser(request), isForwarded: true });
@@ -83,7 +83,7 @@ export class HttpService {
     this.#forwardedServer.on('upgrade', (request, socket, head) => this.upgrade(request, socket, head));
     const defect = (error: unknown): void =>
       node.logger.error({ error: messageOf(error) }, 'a WebSocket request failed');
-    this.sockets = new Sockets({
+    this.sockets = new HranaSocketServer({
       engine: node.engine,
       clock: node.clock,
       memory: this.#memory,
@@ -113,7 +113,7 @@ export class HttpService {
   }
 
   /** Opens a WebSocket. `access` is undefined if another member has forwarded the request and checked the client. */
-  upgrade(request: IncomingMessage, socket: Duplex, head: Buffer, access?: Access): void {
+  upgrade(request: IncomingMessage, socket: Duplex, head: Buffer, access?: HttpAuthenticator): void {
     socket.on('error', () => {}); // A 'close' event follows.
     try {
       const [database = ''] = pathSegments(request.url ?? '/');
@@ -126,8 +126,8 @@ export class HttpService {
   }
 
   /** Serves a request, or responds with an error. Never rejects. */
-  async serve(client: Omit<Exchange, 'readToken'>): Promise<void> {
-    const exchange: Exchange = { ...client, readToken: () => this.#followerReads.token };
+  async serve(client: Omit<HttpExchange, 'readToken'>): Promise<void> {
+    const exchange: HttpExchange = { ...client, readToken: () => this.#followerReads.token };
     const { request, response } = exchange;
     try {
       await this.#route(exchange);
@@ -145,7 +145,7 @@ export class HttpService {
     }
   }
 
-  async #route(exchange: Exchange): Promise<void> {
+  async #route(exchange: HttpExchange): Promise<void> {
     const { method: sent = '', url = '/' } = exchange.request;
     // Route HEAD like GET. Node.js omits the response body.
     const method = sent === 'HEAD' ? 'GET' : sent;
@@ -159,27 +159,27 @@ export class HttpService {
       case 'GET v3':
         return sendText(exchange, 200, '');
       case 'POST v1/execute':
-        return this.#serveHrana(exchange, first, 1, singleRequest('execute'));
+        return this.#serveHrana(exchange, first, 1, singleRequestHandler('execute'));
       case 'POST v1/batch':
-        return this.#serveHrana(exchange, first, 1, singleRequest('batch'));
+        return this.#serveHrana(exchange, first, 1, singleRequestHandler('batch'));
       case 'POST v2/pipeline':
-        return this.#serveHrana(exchange, first, 2, pipeline);
+        return this.#serveHrana(exchange, first, 2, servePipeline);
       case 'POST v3/pipeline':
-        return this.#serveHrana(exchange, first, 3, pipeline);
+        return this.#serveHrana(exchange, first, 3, servePipeline);
       case 'POST v3/cursor':
-        return this.#serveHrana(exchange, first, 3, cursor);
+        return this.#serveHrana(exchange, first, 3, serveCursor);
       case 'POST query':
         return this.#servePlain(exchange, first, 'query');
       case 'POST read':
         return this.#servePlain(exchange, first, 'query', true);
       case 'POST rows':
-        return withJson(exchange, this.#memory, ({ fields, json, body }) => {
+        return withJsonBody(exchange, this.#memory, ({ fields, json, body }) => {
           const runLocally = (): Promise<void> => streamRows(exchange, engine, this.#node.clock, first, fields, json);
-          return this.#router.run(exchange, { body, runLocally, isRepeatable: () => !allowsChanges(fields) });
+          return this.#router.run(exchange, { body, runLocally, isRetryable: () => !allowsChanges(fields) });
         });
       case 'POST past':
-        return withJson(exchange, this.#memory, ({ fields }) =>
-          handleHistory(exchange, engine, this.#node.past, first, fields),
+        return withJsonBody(exchange, this.#memory, ({ fields }) =>
+          handleHistory(exchange, engine, this.#node.historyReader, first, fields),
         );
       case 'POST execute':
         return this.#servePlain(exchange, first, 'execute');
@@ -196,7 +196,7 @@ export class HttpService {
         return this.#router.run(exchange, {
           body: exchange.request,
           runLocally: () => receiveFile(exchange, engine, this.#memory, databaseKey(first)),
-          isRepeatable: () => false,
+          isRetryable: () => false,
         });
       default:
         throw new Failure('NOT_FOUND', `no route for ${sent} ${url}: see docs/reference/http-api.md`, 404);
@@ -204,7 +204,7 @@ export class HttpService {
   }
 
   /** Serves a node-level or cluster-level request. Returns undefined for a database request. */
-  #serveNodeRoute(exchange: Exchange, method: string, name: string): Promise<void> | undefined {
+  #serveNodeRoute(exchange: HttpExchange, method: string, name: string): Promise<void> | undefined {
     const adminResponse = this.#adminRoutes.route(exchange, method, name);
     if (adminResponse !== undefined || method !== 'GET') return adminResponse;
     const send = async (text: string, type?: string): Promise<void> => sendText(exchange, 200, text, type);
@@ -224,14 +224,14 @@ export class HttpService {
       case 'status':
         return this.#status().then(status => send(status, 'application/json'));
       default:
-        return VERSIONS.includes(name) ? send('') : undefined;
+        return HRANA_VERSIONS.includes(name) ? send('') : undefined;
     }
   }
 
   /** Reports whether a write would succeed now. */
-  async #serveReady(exchange: Exchange): Promise<void> {
+  async #serveReady(exchange: HttpExchange): Promise<void> {
     const { engine, clock } = this.#node;
-    const refusal = engine.writeRefusal();
+    const refusal = engine.writeRejection();
     if (refusal !== undefined) throw new Failure('NOT_READY', refusal.message, 503);
     await new Promise<void>((resolve, reject) => {
       const late = new Failure('NOT_READY', 'a majority of the voters is not responding', 503);
@@ -248,10 +248,15 @@ export class HttpService {
   // --- Hrana ----------------------------------------------------------------------------------------------------
 
   /** Serves a Hrana request with its stream: a new one, one that this node has kept, or one on another node. */
-  async #serveHrana(exchange: Exchange, database: string, version: number, serve: typeof pipeline): Promise<void> {
+  async #serveHrana(
+    exchange: HttpExchange,
+    database: string,
+    version: number,
+    serve: typeof servePipeline,
+  ): Promise<void> {
     const { isForwarded, user } = exchange;
     const { engine, clock, id } = this.#node;
-    await withJson(exchange, this.#memory, async ({ fields, body }) => {
+    await withJsonBody(exchange, this.#memory, async ({ fields, body }) => {
       const serveOn = (stream: HranaStream): Promise<void> =>
         this.#withStream(exchange, stream, database, streamHolder => serve(exchange, stream, fields, streamHolder));
       const serveOnNew = (loss?: StreamLoss, isLocal = false): Promise<void> => {
@@ -265,20 +270,20 @@ export class HttpService {
           isLocal,
           peer: peerOf(exchange.request, isForwarded),
         });
-        if (loss !== undefined) stream.replace(loss);
+        if (loss !== undefined) stream.replaceLostStream(loss);
         return serveOn(stream);
       };
       const atLeader = (loss?: StreamLoss): Promise<void> => {
         // If the lost stream had no state, a new stream can replace it without an error.
         const runLocally = (): Promise<void> => serveOnNew(loss?.state === 'none' ? undefined : loss);
-        return this.#router.run(exchange, { body, runLocally, isRepeatable: () => isReadOnlyRequest(fields) });
+        return this.#router.run(exchange, { body, runLocally, isRetryable: () => isReadOnlyRequest(fields) });
       };
       if ((fields['baton'] ?? undefined) === undefined) {
         if (await this.#tryLocalRead(exchange, fields, () => serveOnNew(undefined, true))) return;
         return atLeader();
       }
-      const baton = text(fields, 'baton');
-      const holder = holderOf(baton);
+      const baton = stringField(fields, 'baton');
+      const holder = batonNodeId(baton);
       const address = holder === undefined ? undefined : this.#node.addressOf(holder);
       if (holder === id || isForwarded || address === undefined) {
         const found = await this.#streams.take(baton, database, engine.permissions.state.isOn ? user : undefined);
@@ -287,7 +292,7 @@ export class HttpService {
             return await serveOn(found);
           } catch (error) {
             // Another node is the leader, and nothing was executed.
-            if (!(error instanceof Misdirected) || isForwarded) throw error;
+            if (!(error instanceof MisdirectedRequest) || isForwarded) throw error;
             return atLeader(found.loss);
           }
         }
@@ -305,13 +310,13 @@ export class HttpService {
 
   /** Calls `serve`, and then closes the stream unless `serve` has kept it for the next request. */
   async #withStream(
-    { response }: Exchange,
+    { response }: HttpExchange,
     stream: HranaStream,
     database: string,
     serve: (holder: StreamHolder) => Promise<void>,
   ): Promise<void> {
     let lease: StreamLease | undefined;
-    const onClose = (): void => stream.disconnected();
+    const onClose = (): void => stream.onDisconnect();
     response.once('close', onClose);
     try {
       await serve({
@@ -334,7 +339,7 @@ export class HttpService {
   }
 
   /** Serves a request from the local replica, if requested and possible. Resolves with true if it was served. */
-  async #tryLocalRead(exchange: Exchange, fields: Fields, serve: () => Promise<void>): Promise<boolean> {
+  async #tryLocalRead(exchange: HttpExchange, fields: JsonFields, serve: () => Promise<void>): Promise<boolean> {
     const { isForwarded, request } = exchange;
     if (
       isForwarded ||
@@ -348,7 +353,7 @@ export class HttpService {
       await serve();
       return true;
     } catch (error) {
-      if (error instanceof Misdirected) return false;
+      if (error instanceof MisdirectedRequest) return false;
       throw error;
     }
   }
@@ -356,22 +361,22 @@ export class HttpService {
   // --- Plain requests -------------------------------------------------------------------------------------------
 
   /** Streams a change feed from this node's replica. The request is never forwarded. */
-  #serveChanges(exchange: Exchange, database: string): Promise<void> {
+  #serveChanges(exchange: HttpExchange, database: string): Promise<void> {
     const { feeds, engine } = this.#node;
     this.#feedClients.add(exchange);
     return streamChanges(exchange, feeds, engine, database).finally(() => this.#feedClients.delete(exchange));
   }
 
   /** Disconnects the WebSockets and change feeds of clients whose token was revoked. */
-  closeRevoked(access: Access): void {
+  closeRevoked(access: HttpAuthenticator): void {
     this.sockets.closeRevoked(access);
     for (const { user, response } of this.#feedClients) if (!access.isAccepted(user)) response.destroy();
   }
 
-  #servePlain(exchange: Exchange, database: string, endpoint: SqlRoute, isReader = false): Promise<void> {
+  #servePlain(exchange: HttpExchange, database: string, endpoint: SqlRoute, isReader = false): Promise<void> {
     const { engine, clock } = this.#node;
     const { response, user } = exchange;
-    return withJson(exchange, this.#memory, async ({ fields, json, body }) => {
+    return withJsonBody(exchange, this.#memory, async ({ fields, json, body }) => {
       const key = isReader ? undefined : idempotencyKeyOf(exchange.request, fields);
       const run = async (isLocal: boolean): Promise<void> => {
         const dialect = { storedValues: true, strictNames: true, isReader, isLocal };
@@ -381,7 +386,7 @@ export class HttpService {
         response.once('close', onClose);
         try {
           const output = BufferedOutput.for(exchange, engine.unread);
-          const sql = new PlainSql(session, clock, json);
+          const sql = new JsonSqlRunner(session, clock, json);
           const serve = (): Promise<void> => sql[endpoint](fields, output);
           const fingerprint = (): Promise<string> => fingerprintOf(endpoint, fields, json, new TimeSlicer(clock));
           await (key === undefined ? serve() : runOnce(sql, { key, fingerprint, run: serve }, output));
@@ -392,8 +397,8 @@ export class HttpService {
         }
       };
       if (await this.#tryLocalRead(exchange, fields, () => run(true))) return;
-      const isRepeatable = (): boolean => isReader || key !== undefined || isReadOnlyRequest(fields);
-      await this.#router.run(exchange, { body, runLocally: () => run(false), isRepeatable, hasKey: key !== undefined });
+      const isRetryable = (): boolean => isReader || key !== undefined || isReadOnlyRequest(fields);
+      await this.#router.run(exchange, { body, runLocally: () => run(false), isRetryable, hasKey: key !== undefined });
     });
   }
 }

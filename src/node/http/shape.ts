@@ -5,46 +5,46 @@ import { Failure } from './failure.ts';
 /** The maximum array length. Even an empty item costs memory, because it adds an error to the response. */
 const MAX_ITEMS = 1_000_000;
 
-export type Fields = Readonly<Record<string, unknown>>;
+export type JsonFields = Readonly<Record<string, unknown>>;
 
 function invalidField(name: string, wanted: string): Failure {
   return new Failure('REQUEST_INVALID', `"${name}" in the request must be ${wanted}`);
 }
 
-export function object(value: unknown, name: string): Fields {
+export function requireObject(value: unknown, name: string): JsonFields {
   if (typeof value !== 'object' || value === null || Array.isArray(value)) throw invalidField(name, 'an object');
-  return value as Fields;
+  return value as JsonFields;
 }
 
 /** Returns a list. A field that is missing or null counts as an empty list. */
-export function list(fields: Fields, name: string): readonly unknown[] {
+export function listField(fields: JsonFields, name: string): readonly unknown[] {
   const value = fields[name] ?? [];
   if (!Array.isArray(value)) throw invalidField(name, 'an array');
   if (value.length > MAX_ITEMS) throw new Failure('LIMIT', `"${name}" has more than ${MAX_ITEMS} items`, 413);
   return value;
 }
 
-export function text(fields: Fields, name: string): string {
+export function stringField(fields: JsonFields, name: string): string {
   const value = fields[name];
   if (typeof value !== 'string') throw invalidField(name, 'a string');
-  return wellFormed(value);
+  return requireWellFormed(value);
 }
 
 /** Returns the string unchanged. Throws Failure if it has an unpaired surrogate, which SQLite would store as U+FFFD. */
-export function wellFormed(value: string): string {
+export function requireWellFormed(value: string): string {
   // The type definitions for Node.js 20 omit `isWellFormed`.
   if ((value as unknown as { isWellFormed(): boolean }).isWellFormed()) return value;
   throw new Failure('REQUEST_INVALID', 'a string in the request contains an unpaired surrogate, such as "\\ud83d"');
 }
 
 /** Returns a boolean field that defaults to true. */
-export function flagOrTrue(fields: Fields, name: string): boolean {
+export function flagOrTrue(fields: JsonFields, name: string): boolean {
   const value = fields[name] ?? true;
   if (typeof value !== 'boolean') throw invalidField(name, 'true or false');
   return value;
 }
 
-export function integer(fields: Fields, name: string): number {
+export function integerField(fields: JsonFields, name: string): number {
   const value = fields[name];
   if (!Number.isSafeInteger(value)) throw invalidField(name, 'an integer');
   return value as number;

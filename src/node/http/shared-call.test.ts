@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { sharedCall } from './shared-call.ts';
+import { coalesceCalls } from './shared-call.ts';
 
 test('concurrent callers share one call, and none receives a result older than its request', async () => {
   const calls: ((result: number) => void)[] = [];
   const turn = (): Promise<void> => new Promise(resolve => setImmediate(resolve));
-  const ask = sharedCall(() => new Promise<number>(resolve => calls.push(resolve)));
+  const ask = coalesceCalls(() => new Promise<number>(resolve => calls.push(resolve)));
   const first = [ask(), ask()];
   await turn();
   const later = Array.from({ length: 1000 }, ask);
@@ -21,7 +21,7 @@ test('concurrent callers share one call, and none receives a result older than i
 
 test('a failed call does not block the next one', async () => {
   let count = 0;
-  const ask = sharedCall(() => (++count === 1 ? Promise.reject(new Error('first')) : Promise.resolve(count)));
+  const ask = coalesceCalls(() => (++count === 1 ? Promise.reject(new Error('first')) : Promise.resolve(count)));
   await assert.rejects(ask(), /first/);
   assert.equal(await ask(), 2);
 });

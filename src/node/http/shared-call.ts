@@ -4,7 +4,7 @@
  * Returns a function that coalesces calls to `call`. A caller never gets the result of a call that started before it asked, so
  * all callers that arrive during one call share the next one.
  */
-export function sharedCall<T>(call: () => Promise<T>): () => Promise<T> {
+export function coalesceCalls<T>(call: () => Promise<T>): () => Promise<T> {
   let running: Promise<unknown> = Promise.resolve();
   let waiting: Promise<T> | undefined;
   return () => {

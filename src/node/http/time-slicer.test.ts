@@ -4,11 +4,11 @@ import { UnreadResponses, type Engine, type Session } from '../../core/engine/in
 import { nodeHost, silentLogger } from '../../base/host/index.ts';
 import type { Clock } from '../../base/host/types.ts';
 import { Writer } from '../../base/lib/bytes.ts';
-import type { Exchange } from './exchange.ts';
-import { pipeline } from './hrana/pipeline.ts';
+import type { HttpExchange } from './exchange.ts';
+import { servePipeline } from './hrana/pipeline.ts';
 import { HranaStream } from './hrana/requests.ts';
 import { HttpMemory } from './memory.ts';
-import { PlainSql } from './plain/requests.ts';
+import { JsonSqlRunner } from './plain/requests.ts';
 import { TimeSlicer } from './time-slicer.ts';
 
 const COUNT = 100;
@@ -35,15 +35,15 @@ test('yields to the event loop between statements or requests after 10 ms', asyn
   assert.equal(turns, COUNT);
 
   const response = { once: () => {}, writeHead: () => response, end: () => {} };
-  const exchange = { response, readToken: () => undefined } as unknown as Exchange;
+  const exchange = { response, readToken: () => undefined } as unknown as HttpExchange;
   const keeper = { slicer: new TimeSlicer(clock), unread, admit: () => {}, keep: () => '', baseUrl: undefined };
-  await pipeline(exchange, stream, { requests: Array(COUNT).fill({ type: 'get_autocommit' }) }, keeper);
+  await servePipeline(exchange, stream, { requests: Array(COUNT).fill({ type: 'get_autocommit' }) }, keeper);
   assert.equal(turns, 2 * COUNT);
 
   const counters = { totalChanges: 0, changes: 0, lastInsertId: 0n };
   const execute: Session['execute'] = (_request, answer) => answer.result(0n, 0);
   const session = { counters, inTransaction: true, text: () => ({}), execute } as unknown as Session;
   const statements = Array(COUNT).fill('SELECT 1');
-  await new PlainSql(session, clock, '').batch({ statements }, { writer: new Writer(), flush: () => {} });
+  await new JsonSqlRunner(session, clock, '').batch({ statements }, { writer: new Writer(), flush: () => {} });
   assert.equal(turns, 3 * COUNT);
 });

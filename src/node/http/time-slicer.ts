@@ -14,7 +14,7 @@ export class TimeSlicer {
   }
 
   /** Yields to the event loop if the time slice is used up. Await it between statements, which may never wait for I/O. */
-  async next(): Promise<void> {
+  async yieldIfDue(): Promise<void> {
     if (this.#clock.monotonicMs() < this.#endMs) return;
     await new Promise<void>(resolve => this.#clock.defer(resolve));
     this.#endMs = this.#clock.monotonicMs() + SLICE_MS;

@@ -2,7 +2,7 @@
 
 import type { MemberReport, NodeReport } from '../../client/cluster/index.ts';
 import type { ProcessMetrics } from '../http/index.ts';
-import { BOUNDS_MS, type Histogram } from '../../base/lib/histogram.ts';
+import { BUCKET_BOUNDS_MS, type Histogram } from '../../base/lib/histogram.ts';
 import type { DurationRecorder } from './observations.ts';
 
 type Labels = Readonly<Record<string, string>>;
@@ -31,7 +31,7 @@ class MetricsWriter {
     let count = 0;
     for (const [bucket, inBucket] of counts.entries()) {
       count += inBucket;
-      const bound = BOUNDS_MS[bucket];
+      const bound = BUCKET_BOUNDS_MS[bucket];
       this.#writeSample(`${name}_bucket`, { le: bound === undefined ? '+Inf' : String(bound / 1000) }, count);
     }
     this.#writeSample(`${name}_sum`, {}, sumMs / 1000);
@@ -144,11 +144,11 @@ function writeDeltas(to: MetricsWriter, { metrics }: NodeReport): void {
   ]);
 }
 
-const PROTECTIONS = ['protected', 'no-failover', 'one-copy', 'waiting', 'majority'] as const;
+const PROTECTION_STATES = ['protected', 'no-failover', 'one-copy', 'waiting', 'majority'] as const;
 
 function writeWitness(to: MetricsWriter, witness: NodeReport['witness']): void {
   if (witness === undefined) return;
-  const states = PROTECTIONS.map(state => [state === witness.protection ? 1 : 0, { state }] as const);
+  const states = PROTECTION_STATES.map(state => [state === witness.protection ? 1 : 0, { state }] as const);
   to.metric('dqlite_witness_state', 'gauge', 'The protection that the witness gives, as this node sees it.', states);
   to.metric('dqlite_witness_takeovers_total', 'counter', 'Times that this node continued without the other voter.', [
     [witness.takeovers],

@@ -49,7 +49,7 @@ function witnessFindings(
 
 /** Reports older members that would not enforce a freeze. They can be added or promoted after the freeze checked the versions. */
 function freezeFindings({ raft, engine }: NodeParts): Finding[] {
-  const older = raft.configuration.servers.filter(({ id }) => raft.progress?.get(id)?.freezes === false);
+  const older = raft.configuration.servers.filter(({ id }) => raft.progress?.get(id)?.supportsFreezing === false);
   if (older.length === 0 || engine.permissions.frozen.length === 0) return [];
   const addresses = older.map(({ address }) => address).join(', ');
   const message = `a member of an older version would accept writes to frozen databases as leader: upgrade or remove ${addresses}`;

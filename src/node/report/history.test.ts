@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { silentLogger } from '../../base/host/types.ts';
 import { Histogram } from '../../base/lib/histogram.ts';
 import { quantile } from './history.ts';
-import { Journal } from './journal.ts';
+import { EventJournal } from './journal.ts';
 
 test('an estimated quantile lies within the histogram bucket that contains it', () => {
   const histogram = new Histogram();
@@ -18,8 +18,8 @@ test('an estimated quantile lies within the histogram bucket that contains it', 
 });
 
 test('the log message history keeps the latest messages, each with a unique sequence number', () => {
-  const clock = { wallMs: () => 1000 } as ConstructorParameters<typeof Journal>[1];
-  const journal = new Journal(silentLogger, clock);
+  const clock = { wallMs: () => 1000 } as ConstructorParameters<typeof EventJournal>[1];
+  const journal = new EventJournal(silentLogger, clock);
   journal.debug({}, 'not kept');
   journal.info({ id: 2n ** 63n }, 'first');
   journal.error({ error: new Error('no space'), text: 'x'.repeat(9) }, 'second');

@@ -1,13 +1,13 @@
 /** A node's metrics for the last hour: one row every 10 s, 42 KiB in total. */
 
 import type { Timer } from '../../base/host/types.ts';
-import { BOUNDS_MS, type Histogram } from '../../base/lib/histogram.ts';
+import { BUCKET_BOUNDS_MS, type Histogram } from '../../base/lib/histogram.ts';
 import type { NodeParts } from '../directory/open-directory.ts';
 import type { DurationRecorder } from './observations.ts';
 import type { StorageMeter } from './storage.ts';
 
 const INTERVAL_MS = 10_000;
-const ROWS = 360;
+const MAX_ROWS = 360;
 
 /** Rates are per second. Latencies are the 50th and 99th percentiles, in milliseconds. */
 const COLUMNS = [
@@ -31,19 +31,19 @@ const COLUMNS = [
 
 export class MetricHistory {
   readonly #parts: NodeParts;
-  readonly #observations: DurationRecorder;
+  readonly #durations: DurationRecorder;
   readonly #storage: StorageMeter;
   /** A ring buffer of rows. The next row is written at position `#count % ROWS`. */
-  readonly #values = new Float64Array(ROWS * COLUMNS.length);
+  readonly #values = new Float64Array(MAX_ROWS * COLUMNS.length);
   #count = 0;
   #previousCounts: readonly (readonly number[])[] = [];
   #previousReads = { cacheHits: 0, cacheMisses: 0 };
   #timer: Timer | undefined = undefined;
 
-  constructor(parts: NodeParts, observations: DurationRecorder, storage: StorageMeter) {
+  constructor(parts: NodeParts, durations: DurationRecorder, storage: StorageMeter) {
     this.#storage = storage;
     this.#parts = parts;
-    this.#observations = observations;
+    this.#durations = durations;
     this.#takeDeltas();
     this.#scheduleSample();
   }
@@ -68,14 +68,14 @@ export class MetricHistory {
         Number(this.#parts.engine.isLeading),
       ];
       this.#previousReads = { cacheHits, cacheMisses };
-      this.#values.set(row, (this.#count++ % ROWS) * COLUMNS.length);
+      this.#values.set(row, (this.#count++ % MAX_ROWS) * COLUMNS.length);
       this.#scheduleSample();
     });
   }
 
   /** Returns how much each bucket of each histogram has grown since the last call. */
   #takeDeltas(): readonly (readonly number[])[] {
-    const { statements, changes, logWrites } = this.#observations;
+    const { statements, changes, logWrites } = this.#durations;
     const now = [statements, changes, logWrites].map(({ counts }: Histogram) => [...counts]);
     const grown = now.map((counts, i) =>
       counts.map((count, bucket) => count - (this.#previousCounts[i]?.[bucket] ?? 0)),
@@ -87,8 +87,8 @@ export class MetricHistory {
   /** Returns the rows newer than the time `ms`, as JSON. */
   rowsAfter(ms: number): string {
     const rows: string[] = [];
-    for (let row = Math.max(0, this.#count - ROWS); row < this.#count; row++) {
-      const start = (row % ROWS) * COLUMNS.length;
+    for (let row = Math.max(0, this.#count - MAX_ROWS); row < this.#count; row++) {
+      const start = (row % MAX_ROWS) * COLUMNS.length;
       const values = this.#values.subarray(start, start + COLUMNS.length);
       if (values[0]! > ms) rows.push(`[${values.join(',')}]`);
     }
@@ -109,9 +109,9 @@ export function quantile(counts: readonly number[], part: number): number {
       left -= count;
       continue;
     }
-    const from = BOUNDS_MS[bucket - 1] ?? 0;
-    const to = BOUNDS_MS[bucket] ?? from;
+    const from = BUCKET_BOUNDS_MS[bucket - 1] ?? 0;
+    const to = BUCKET_BOUNDS_MS[bucket] ?? from;
     return Math.round((from + ((to - from) * left) / count) * 100) / 100;
   }
-  return BOUNDS_MS.at(-1)!;
+  return BUCKET_BOUNDS_MS.at(-1)!;
 }

@@ -6,7 +6,7 @@ import { toJson } from '../../base/lib/json.ts';
 
 const MAX_EVENTS = 200;
 /** A message's fields are dropped if their JSON is longer than this. */
-const MAX_LENGTH = 1500;
+const MAX_FIELDS_LENGTH = 1500;
 
 type Level = 'info' | 'warn' | 'error' | 'fatal';
 
@@ -19,7 +19,7 @@ interface Event {
   readonly fields: string;
 }
 
-export class Journal implements Logger {
+export class EventJournal implements Logger {
   readonly #logger: Logger;
   readonly #clock: Clock;
   readonly #events: Event[] = [];
@@ -62,7 +62,7 @@ export class Journal implements Logger {
     ]);
     const text = toJson(Object.fromEntries(known));
     const at = Math.max(Math.floor(this.#clock.wallMs()), (this.#events.at(-1)?.at ?? 0) + 1);
-    this.#events.push({ at, level, message, fields: text.length > MAX_LENGTH ? '{}' : text });
+    this.#events.push({ at, level, message, fields: text.length > MAX_FIELDS_LENGTH ? '{}' : text });
     if (this.#events.length > MAX_EVENTS) this.#events.shift();
   }
 

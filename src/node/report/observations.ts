@@ -4,7 +4,7 @@ import type { Logger } from '../../base/host/types.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import { Histogram } from '../../base/lib/histogram.ts';
 import type { DurationObserver } from '../../base/lib/observer.ts';
-import type { Journal } from './journal.ts';
+import type { EventJournal } from './journal.ts';
 
 /** Limit of a logged statement's text, in bytes. */
 const MAX_SQL_SIZE = 1000;
@@ -20,10 +20,10 @@ export class DurationRecorder implements DurationObserver {
   readonly logWrites: Histogram = new Histogram();
   readonly #logger: Logger;
   readonly #slowMs: number;
-  readonly #journal: Journal | undefined;
+  readonly #journal: EventJournal | undefined;
 
   /** Statements that take at least `slowMs` are logged. */
-  constructor(logger: Logger, slowMs: number, journal?: Journal) {
+  constructor(logger: Logger, slowMs: number, journal?: EventJournal) {
     this.#logger = logger;
     this.#slowMs = slowMs;
     this.#journal = journal;

@@ -4,7 +4,7 @@ import type { ClusterStatus, Joiner, MemberReport, NodeMetrics, NodeReport } fro
 import { ARCHIVE_FORMAT, type Archiver } from '../../recovery/archive/index.ts';
 import { VERSION } from '../../base/lib/version.ts';
 import type { RaftServer } from '../../core/raft/index.ts';
-import type { Followers, Replica, ReplicaEvent } from '../../core/replica/index.ts';
+import type { FollowerMonitor, Replica, ReplicaEvent } from '../../core/replica/index.ts';
 import type { Leases } from '../../core/server/index.ts';
 import type { NodeParts } from '../directory/open-directory.ts';
 import { rolesOf } from '../options.ts';
@@ -12,7 +12,7 @@ import { findingsOf } from './findings.ts';
 import type { StorageMeter } from './storage.ts';
 
 interface ReportedNode extends NodeParts {
-  readonly followers: Followers;
+  readonly followers: FollowerMonitor;
   readonly replica: Replica;
   readonly joiner: Joiner | undefined;
   readonly archiver: Archiver | undefined;
@@ -46,7 +46,7 @@ export class Reporter {
       waits: this.#waitReason,
       state: raft.role,
       leader: leader && { id: leader.id, address: leader.address, forMs: Math.round(nowMs - this.#leaderSinceMs) },
-      members: raft.configuration.servers.map(server => this.#member(server, nowMs)),
+      members: raft.configuration.servers.map(server => this.#memberReport(server, nowMs)),
       servers: options.join ?? [],
       roles: rolesOf(options),
       encryption: encryption.report,
@@ -81,8 +81,8 @@ export class Reporter {
       lastIndex: raft.log.lastIndex,
       commitIndex: raft.commitIndex,
       appliedIndex: replica.appliedIndex,
-      pageBytes: slabs.used * 4096,
-      pageBytesHeld: slabs.heldBytes,
+      pageBytes: slabs.usedImages * 4096,
+      pageBytesHeld: slabs.allocatedBytes,
       sqliteHeapBytes: sqlite.heap.size,
       sqliteConnections: sqlite.connections.size,
       tempBytes: sqlite.tempBudget.used,
@@ -91,7 +91,7 @@ export class Reporter {
     };
   }
 
-  #member({ id, address, role }: RaftServer, nowMs: number): MemberReport {
+  #memberReport({ id, address, role }: RaftServer, nowMs: number): MemberReport {
     const { raft, log, followers } = this.#node;
     const progress = raft.progress?.get(id);
     if (progress === undefined) return { id, address, role };
@@ -109,7 +109,7 @@ export class Reporter {
     const { id, address, configuration } = raft;
     // A node that is changing its address has a configuration, but is not a member yet.
     if (configuration.servers.length > 0 && !replica.isNew) return undefined;
-    if (joiner !== undefined) return joiner.obstacle ?? 'it is asking to become a member';
+    if (joiner !== undefined) return joiner.failureReason ?? 'it is asking to become a member';
     return `it is waiting for "dqlite-node cluster add ${id} ${address}"`;
   }
 }

@@ -12,7 +12,7 @@ export class StorageMeter {
   readonly #parts: NodeParts;
   #cacheHits = 0;
   #cacheMisses = 0;
-  #disk = { diskBytes: 0, diskFreeBytes: 0 };
+  #diskUsage = { diskBytes: 0, diskFreeBytes: 0 };
   /** The size of the page file when the disk was measured. */
   #measuredPageFileBytes = 0;
   #timer: Timer | undefined = undefined;
@@ -30,7 +30,10 @@ export class StorageMeter {
     this.#countReads();
     try {
       const pageFileBytes = this.#pageFileBytes;
-      this.#disk = { diskBytes: await files.usedBytes(directory), diskFreeBytes: await files.freeBytes(directory) };
+      this.#diskUsage = {
+        diskBytes: await files.usedBytes(directory),
+        diskFreeBytes: await files.freeBytes(directory),
+      };
       this.#measuredPageFileBytes = pageFileBytes;
     } catch {
       // Keep the previous values. The log reports a failing disk.
@@ -46,14 +49,14 @@ export class StorageMeter {
   read(): StorageMetrics {
     this.#countReads();
     const pageFileBytes = this.#pageFileBytes;
-    const otherBytes = Math.max(0, this.#disk.diskBytes - this.#measuredPageFileBytes);
+    const otherBytes = Math.max(0, this.#diskUsage.diskBytes - this.#measuredPageFileBytes);
     return {
       cacheHits: this.#cacheHits,
       cacheMisses: this.#cacheMisses,
       pageFileBytes,
       // Use the current page file size, because the file can grow by gigabytes between two measurements.
       diskBytes: otherBytes + pageFileBytes,
-      diskFreeBytes: this.#disk.diskFreeBytes,
+      diskFreeBytes: this.#diskUsage.diskFreeBytes,
     };
   }
 

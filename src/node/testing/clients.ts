@@ -2,7 +2,7 @@
 
 import type { ClientHost } from '../../client/internal.ts';
 import {
-  every,
+  repeatEvery,
   nodeHost,
   realClock,
   type Connection,
@@ -49,7 +49,7 @@ export function clientHost(find: (address: string) => TestMachine | undefined): 
     const connection = TestMachine.dial(find(address), address);
     const send = connection.send.bind(connection);
     connection.send = bytes => {
-      timer ??= every(realClock, POLL_MS, check);
+      timer ??= repeatEvery(realClock, POLL_MS, check);
       waiting.add(connection);
       return send(bytes);
     };

@@ -2,7 +2,7 @@
 
 import { Client } from '../../client/index.ts';
 import { LeaderAccess } from '../../client/internal.ts';
-import { checkRuntime, every, nextTurn, realClock, sleep } from '../../base/host/index.ts';
+import { checkRuntime, repeatEvery, nextTurn, realClock, sleep } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { clientHost, openPort, type Port } from './clients.ts';
 import { checkClientOptions, type TestClientOptions } from './database.ts';
@@ -67,9 +67,9 @@ class InProcessCluster implements TestCluster {
   /** The nodes' ports. A port stays open while its node is down, so that no other process takes the address. */
   readonly #ports: Port[] = [];
   readonly #clients: Client[] = [];
-  readonly #find = (address: string): TestMachine | undefined => this.#machines.get(address);
-  readonly #host = clientHost(this.#find);
-  readonly #keepAlive = every(realClock, 60_000, () => {});
+  readonly #findMachine = (address: string): TestMachine | undefined => this.#machines.get(address);
+  readonly #host = clientHost(this.#findMachine);
+  readonly #keepAlive = repeatEvery(realClock, 60_000, () => {});
   #isClosed = false;
 
   constructor(test: TestContext | undefined) {
@@ -80,7 +80,7 @@ class InProcessCluster implements TestCluster {
     for (let id = 1n; id <= size; id++) {
       const port: Port = await openPort(connection => machine.accept(connection));
       const { address } = port;
-      const machine: TestMachine = new TestMachine(address, this.#find);
+      const machine: TestMachine = new TestMachine(address, this.#findMachine);
       this.#ports.push(port);
       this.#machines.set(address, machine);
       await machine.start(id === 1n ? {} : { id, new: true });

@@ -35,12 +35,12 @@ const ADDRESS = '127.0.0.1:0';
 
 const machine = new TestMachine(ADDRESS);
 let started: Promise<void> | undefined;
-let lastNumber = 0;
+let lastDatabaseNumber = 0;
 const openDatabases = new WeakSet<TestDatabase>();
 /** Migrated templates, keyed by the paths, sizes and times of the migration files, which can change in watch mode. */
 const templates = new Map<string, Promise<string>>();
 
-const newName = (): string => `test-${++lastNumber}`;
+const newName = (): string => `test-${++lastDatabaseNumber}`;
 
 /**
  * Returns a client for a new, empty or forked database on the real engine. With the context of a node:test or Vitest

@@ -1,6 +1,6 @@
 /** Controls when test databases and clusters are closed, and when they keep the process alive. */
 
-import { every, realClock } from '../../base/host/index.ts';
+import { repeatEvery, realClock } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 
 /** The context that node:test or Vitest passes to a test or a `beforeEach` hook. */
@@ -15,7 +15,7 @@ interface Closable {
 /** When a test has ended, its running calls get this long to finish. */
 export const CLOSE_TIMEOUT_MS = 500;
 
-const open = new Set<Closable>();
+const openResources = new Set<Closable>();
 
 const isContext = (value: unknown): value is TestContext =>
   Object(value) === value && ('onTestFinished' in (value as object) || 'after' in (value as object));
@@ -37,8 +37,8 @@ export function splitArguments<Options extends object>(
 /** Returns a function that calls `close` once. The end of the test and `closeTestDatabases` call it too. */
 export function closeAfterTest(test: TestContext | undefined, close: () => Promise<void>): () => Promise<void> {
   let closing: Promise<void> | undefined;
-  const entry = { close: () => (closing ??= withKeepAlive(close()).finally(() => open.delete(entry))) };
-  open.add(entry);
+  const entry = { close: () => (closing ??= withKeepAlive(close()).finally(() => openResources.delete(entry))) };
+  openResources.add(entry);
   if (test !== undefined && 'onTestFinished' in test) test.onTestFinished(entry.close);
   else test?.after(entry.close);
   return entry.close;
@@ -46,11 +46,11 @@ export function closeAfterTest(test: TestContext | undefined, close: () => Promi
 
 /** Closes all test databases and test clusters that are still open. In Jest, pass it to `afterEach`. */
 export async function closeTestDatabases(): Promise<void> {
-  await Promise.all([...open].map(entry => entry.close()));
+  await Promise.all([...openResources].map(entry => entry.close()));
 }
 
 /** Keeps the process alive until `work` settles. A test node's own timers and threads do not. */
 export function withKeepAlive<T>(work: Promise<T>): Promise<T> {
-  const timer = every(realClock, 60_000, () => {});
+  const timer = repeatEvery(realClock, 60_000, () => {});
   return work.finally(() => timer.cancel());
 }

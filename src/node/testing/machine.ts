@@ -56,15 +56,15 @@ class NodeRun {
 
 export class TestMachine {
   readonly address: string;
-  readonly #find: (address: string) => TestMachine | undefined;
+  readonly #findMachine: (address: string) => TestMachine | undefined;
   readonly #files = new AnonymousFiles();
   #run: NodeRun | undefined = undefined;
   #killing: Promise<void> = Promise.resolve();
 
   /** `find` returns the machine of another member. */
-  constructor(address: string, find: (address: string) => TestMachine | undefined = () => undefined) {
+  constructor(address: string, findMachine: (address: string) => TestMachine | undefined = () => undefined) {
     this.address = address;
-    this.#find = find;
+    this.#findMachine = findMachine;
   }
 
   get isRunning(): boolean {
@@ -136,7 +136,7 @@ export class TestMachine {
       files: untilKilled(this.#files, run),
       temporaryFile: temporaryFile && (() => temporaryFile(temporaryDirectory())),
       net: this.#netOf(run),
-      accepts: async address => this.#find(address)?.isRunning === true,
+      accepts: async address => this.#findMachine(address)?.isRunning === true,
       serversAt: () => undefined,
       threads: {
         start: (program, handlers) => {
@@ -165,7 +165,7 @@ export class TestMachine {
       },
       connect: async address => {
         if (run.isKilled) return never();
-        const ours = TestMachine.dial(this.#find(address), address);
+        const ours = TestMachine.dial(this.#findMachine(address), address);
         return handlers => {
           if (run.isKilled) ours.destroy();
           return ours.start(run.connections.add(ours, handlers));

@@ -5,19 +5,19 @@ import type { PackedError } from '../../base/lib/packed-error.ts';
 import type { NodeMetrics } from '../../client/cluster/index.ts';
 import type { ReplicaEvent } from '../../core/replica/index.ts';
 import type { NodeOptions } from '../options.ts';
-import type { NodeSelf, NodeState, RunningNode } from '../running-node.ts';
+import type { NodeIdAndAddresses, NodeState, RunningNode } from '../running-node.ts';
 
 /** Options that are functions. They cannot be sent to another thread. */
 type FunctionOptions = 'logger' | 'dial' | 'onFailure' | 'host';
 
 /** The options that can contain an S3 credentials callback. */
-export const STORES = ['archive', 'witness'] as const;
-export type Store = (typeof STORES)[number];
+export const STORE_OPTION_NAMES = ['archive', 'witness'] as const;
+export type StoreOptionName = (typeof STORE_OPTION_NAMES)[number];
 
 export interface NodeThreadData {
   readonly options: Omit<NodeOptions, FunctionOptions>;
   /** Which function options the application has set. */
-  readonly has: { readonly logger: boolean; readonly dial: boolean; readonly keys: readonly Store[] };
+  readonly has: { readonly logger: boolean; readonly dial: boolean; readonly keys: readonly StoreOptionName[] };
   readonly shared: SharedMetrics;
 }
 
@@ -34,7 +34,7 @@ export interface NodeMethods extends Pick<
   RunningNode,
   'handover' | 'status' | 'reach' | 'renew' | 'renewHttp' | 'share'
 > {
-  start(start: NodeThreadData): Promise<NodeSelf>;
+  start(start: NodeThreadData): Promise<NodeIdAndAddresses>;
   close(): void;
   /** Sets whether the application has clients that read the local replica. */
   setHasReaders(hasReaders: boolean): void;
@@ -63,7 +63,7 @@ export interface ApplicationMethods {
   dial(stream: number, address: string): void;
   /** Cancels a `dial` that has timed out. */
   abortDial(stream: number): void;
-  keys(store: Store): Promise<S3Keys>;
+  keys(store: StoreOptionName): Promise<S3Keys>;
 }
 
 const METRIC_NAMES: Readonly<Record<keyof NodeMetrics, true>> = {

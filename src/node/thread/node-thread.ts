@@ -14,7 +14,7 @@ import {
 } from '../../base/host/index.ts';
 import { packError, unpackError } from '../../base/lib/packed-error.ts';
 import { LocalNode } from '../local-node.ts';
-import type { NodeState, NodeSelf } from '../running-node.ts';
+import type { NodeState, NodeIdAndAddresses } from '../running-node.ts';
 import { METRICS, type LogLine, type NodeThreadData, type NodeMethods, type ApplicationMethods } from './messages.ts';
 
 /** The interval at which the application gets new metrics. */
@@ -67,7 +67,7 @@ class HostedNode {
     renew: protection => this.#node!.renew(protection),
     renewHttp: http => this.#node!.renewHttp(http),
     share: (database, port) => this.#node!.share(database, port),
-    accepted: (stream, peer, from) => this.#node!.accept(this.#borrow(stream, peer), new Uint8Array(), from),
+    accepted: (stream, peer, from) => this.#node!.accept(this.#borrowStream(stream, peer), new Uint8Array(), from),
     setHasReaders: hasReaders => {
       this.#removeReader?.();
       this.#removeReader = hasReaders ? this.#node!.addReader() : undefined;
@@ -75,12 +75,12 @@ class HostedNode {
     dialed: (stream, error) => {
       const { address, resolve, reject } = this.#dials.get(stream)!;
       this.#dials.delete(stream);
-      if (error === undefined) resolve(this.#borrow(stream, address));
+      if (error === undefined) resolve(this.#borrowStream(stream, address));
       else reject(unpackError(error));
     },
   };
 
-  async #start({ options, has, shared }: NodeThreadData): Promise<NodeSelf> {
+  async #start({ options, has, shared }: NodeThreadData): Promise<NodeIdAndAddresses> {
     const node = await LocalNode.start({
       dedicatedThread: true,
       ...options,
@@ -177,7 +177,7 @@ class HostedNode {
     return new Promise((resolve, reject) => this.#dials.set(stream, { address, resolve, reject }));
   };
 
-  #borrow(id: number, peer: string): BorrowedStream {
+  #borrowStream(id: number, peer: string): BorrowedStream {
     const stream = new BorrowedStream(id, peer, this.#port, () => this.#streams.delete(id));
     this.#streams.set(id, stream);
     return stream;

@@ -6,7 +6,7 @@
 
 import {
   ChannelNet,
-  freeLock,
+  removeExitedThreadLock,
   LentStream,
   nodeHost,
   NodeThreads,
@@ -14,7 +14,7 @@ import {
   streamPair,
   withoutKeySource,
   Rpc,
-  loadKeys,
+  loadCredentials,
   type ByteStream,
   type PeerKind,
   type Protection,
@@ -32,12 +32,12 @@ import type { ReplicaPosition } from '../../protocol/read-token.ts';
 import type { HttpOptions } from '../http/options.ts';
 import type { NodeOptions } from '../options.ts';
 import { EventStream } from '../report/event-stream.ts';
-import type { NodeSelf, NodeState, RunningNode } from '../running-node.ts';
+import type { NodeIdAndAddresses, NodeState, RunningNode } from '../running-node.ts';
 import {
   METRICS,
-  STORES,
+  STORE_OPTION_NAMES,
   type SharedMetrics,
-  type Store,
+  type StoreOptionName,
   type NodeMethods,
   type ApplicationMethods,
 } from './messages.ts';
@@ -47,12 +47,12 @@ const BLOCKING_CALL_MS = 10_000;
 
 export class RemoteNode implements RunningNode {
   // `self` and `state` are set before `start` resolves.
-  self!: NodeSelf;
+  self!: NodeIdAndAddresses;
   state!: NodeState;
   readonly #options: NodeOptions;
   readonly #thread: Thread;
   readonly #rpc: Rpc<NodeMethods>;
-  readonly #keys = new Map<Store, S3KeySource>();
+  readonly #s3KeySources = new Map<StoreOptionName, S3KeySource>();
   readonly #shared: SharedMetrics = {
     metrics: new Float64Array(new SharedArrayBuffer(METRICS.length * 8)),
     linesProcessed: new Int32Array(new SharedArrayBuffer(4)),
@@ -62,11 +62,11 @@ export class RemoteNode implements RunningNode {
   readonly #net = new ChannelNet(address => this.#dialNode(address), nodeHost().clock);
   /** The abort controllers of the pending `dial` calls, keyed by stream id. */
   readonly #dials = new Map<number, AbortController>();
-  #readers = 0;
+  #localReaderCount = 0;
   #lastStreamId = 0;
   #hasStarted = false;
   /** The node's final message, with the reason why it stopped. */
-  #outcome: { readonly error: unknown } | undefined = undefined;
+  #stopResult: { readonly error: unknown } | undefined = undefined;
   #hasEnded = false;
   readonly #ended: Promise<void>;
   #settleEnded: (error: unknown) => void = () => {};
@@ -98,13 +98,13 @@ export class RemoteNode implements RunningNode {
 
   async #start(): Promise<void> {
     const { logger, dial, onFailure: _onFailure, host: _host, ...plain } = this.#options;
-    for (const store of STORES) {
+    for (const store of STORE_OPTION_NAMES) {
       const location = plain[store];
       const [rest, keys] = typeof location === 'object' ? withoutKeySource(location) : [location];
       plain[store] = rest;
-      if (keys !== undefined) this.#keys.set(store, keys);
+      if (keys !== undefined) this.#s3KeySources.set(store, keys);
     }
-    const has = { logger: logger !== undefined, dial: dial !== undefined, keys: [...this.#keys.keys()] };
+    const has = { logger: logger !== undefined, dial: dial !== undefined, keys: [...this.#s3KeySources.keys()] };
     try {
       this.self = await this.#rpc.call('start', { options: plain, has, shared: this.#shared });
       this.#hasStarted = true;
@@ -149,7 +149,7 @@ export class RemoteNode implements RunningNode {
     const id = ++this.#lastStreamId;
     this.#rpc.send('accepted', id, prepareStream(stream), from);
     // The application may still use the memory of `head`, so send a copy.
-    this.#lend(id, stream).forward(new Uint8Array(head));
+    this.#lendStream(id, stream).forward(new Uint8Array(head));
   }
 
   connect(timeoutMs: number): ReturnType<RunningNode['connect']> {
@@ -173,8 +173,8 @@ export class RemoteNode implements RunningNode {
 
   addReader(): () => void {
     const count = (change: number): void => {
-      this.#readers += change;
-      if (!this.#hasEnded) this.#rpc.send('setHasReaders', this.#readers > 0);
+      this.#localReaderCount += change;
+      if (!this.#hasEnded) this.#rpc.send('setHasReaders', this.#localReaderCount > 0);
     };
     count(1);
     return () => count(-1);
@@ -210,11 +210,11 @@ export class RemoteNode implements RunningNode {
     stopped: error => this.#stopThread(error && unpackError(error)),
     dial: (stream, address) => void this.#dial(stream, address),
     abortDial: stream => this.#dials.get(stream)?.abort(),
-    keys: store => loadKeys(this.#keys.get(store)!),
+    keys: store => loadCredentials(this.#s3KeySources.get(store)!),
   };
 
   #stopThread(error: unknown): void {
-    this.#outcome = { error };
+    this.#stopResult = { error };
     this.#thread.stop();
   }
 
@@ -227,7 +227,7 @@ export class RemoteNode implements RunningNode {
       if (stream.destroyed) throw new Error('dial() returned a stream that is already closed');
       prepareStream(stream);
       this.#rpc.send('dialed', id, undefined);
-      this.#lend(id, stream);
+      this.#lendStream(id, stream);
     } catch (error) {
       this.#rpc.send('dialed', id, packError(error));
     } finally {
@@ -235,7 +235,7 @@ export class RemoteNode implements RunningNode {
     }
   }
 
-  #lend(id: number, stream: ByteStream): LentStream {
+  #lendStream(id: number, stream: ByteStream): LentStream {
     const lent = new LentStream(id, stream, this.#thread, () => this.#streams.delete(id));
     this.#streams.set(id, lent);
     return lent;
@@ -246,10 +246,10 @@ export class RemoteNode implements RunningNode {
     this.#hasEnded = true;
     for (const stream of this.#streams.values()) stream.destroy();
     for (const controller of this.#dials.values()) controller.abort();
-    const isExpected = this.#outcome !== undefined;
-    const { error } = (this.#outcome ??= { error: exitError(failure) });
+    const isExpected = this.#stopResult !== undefined;
+    const { error } = (this.#stopResult ??= { error: exitError(failure) });
     // If the lock cannot be freed, the next start of the node reports why.
-    if (!isExpected) await freeLock(this.#options.directory, this.#thread.id).catch(() => {});
+    if (!isExpected) await removeExitedThreadLock(this.#options.directory, this.#thread.id).catch(() => {});
     this.#events.end();
     this.#rpc.rejectAll(error ?? stoppedError());
     this.#settleEnded(error);

@@ -3,11 +3,11 @@
  * knows the committed assignment and the reports that it has received. Renewals never reach the log.
  */
 
-import type { ApplicationStatus, Renewal } from './messages.ts';
-import type { LeaseTimes } from './times.ts';
+import type { ApplicationStatus, LeaseRenewal } from './messages.ts';
+import type { LeaseTimeouts } from './times.ts';
 
 /** The committed record of which machine holds an application's lease. */
-export interface Assignment {
+export interface LeaseAssignment {
   /** 0 before the first start. */
   readonly epoch: number;
   /** The node address of the holder, or of the last holder. */
@@ -17,13 +17,13 @@ export interface Assignment {
 }
 
 interface ReceivedReport {
-  readonly renewal: Renewal;
+  readonly renewal: LeaseRenewal;
   readonly atMs: number;
 }
 
-export class Arbiter {
+export class LeaseArbiter {
   readonly #name: string;
-  readonly #times: LeaseTimes;
+  readonly #timeouts: LeaseTimeouts;
   readonly #startMs: number;
   /** The latest report from each supervisor, by node address. */
   readonly #lastReports = new Map<string, ReceivedReport>();
@@ -31,15 +31,15 @@ export class Arbiter {
   #deadEpoch = 0;
   #movingTo: string | undefined = undefined;
 
-  constructor(name: string, times: LeaseTimes, nowMs: number) {
+  constructor(name: string, timeouts: LeaseTimeouts, nowMs: number) {
     this.#name = name;
-    this.#times = times;
+    this.#timeouts = timeouts;
     this.#startMs = nowMs;
   }
 
   /** Records a report. Returns why it is rejected, or undefined. */
-  recordReport(renewal: Renewal, nowMs: number): string | undefined {
-    this.#forgetSilent(nowMs);
+  recordReport(renewal: LeaseRenewal, nowMs: number): string | undefined {
+    this.#forgetSilentSupervisors(nowMs);
     const other = this.#reports().find(
       ({ address, isEverywhere }) => address !== renewal.address && isEverywhere !== renewal.isEverywhere,
     );
@@ -52,22 +52,22 @@ export class Arbiter {
   }
 
   /** Returns when the holder last reported, if it has been silent for so long that its process may be dead. */
-  suspectSinceMs({ epoch, address, supervisor }: Assignment, nowMs: number): number | undefined {
+  suspectSinceMs({ epoch, address, supervisor }: LeaseAssignment, nowMs: number): number | undefined {
     if (supervisor === '' || epoch === this.#deadEpoch) return undefined;
     const atMs = this.#lastReports.get(address)?.atMs ?? -Infinity;
-    return nowMs - atMs > this.#times.suspectMs ? atMs : undefined;
+    return nowMs - atMs > this.#timeouts.suspectMs ? atMs : undefined;
   }
 
   /** Records that the holder's address accepted no connection, unless the holder has reported since `sinceMs`. */
-  recordUnreachable({ epoch, address }: Assignment, sinceMs: number): void {
+  recordUnreachable({ epoch, address }: LeaseAssignment, sinceMs: number): void {
     if ((this.#lastReports.get(address)?.atMs ?? -Infinity) > sinceMs) return;
     this.#lastReports.delete(address);
     this.#deadEpoch = epoch;
   }
 
   /** Asks the holder to release the lease to another machine. Returns why that is impossible, or undefined. */
-  move(address: string, current: Assignment, nowMs: number): string | undefined {
-    this.#forgetSilent(nowMs);
+  requestMove(address: string, current: LeaseAssignment, nowMs: number): string | undefined {
+    this.#forgetSilentSupervisors(nowMs);
     const target = this.#lastReports.get(address)?.renewal;
     if (target === undefined) {
       const known = this.#reports().map(report => report.address);
@@ -86,12 +86,12 @@ export class Arbiter {
    * Returns the assignment that must replace `current`, or undefined. `leader` is this node's address. `isFollowing`
    * states whether the holder's node has acknowledged this leader. Without `mayGrant`, a lease can only end.
    */
-  next(
-    current: Assignment,
+  nextAssignment(
+    current: LeaseAssignment,
     { leader, isFollowing, mayGrant }: { leader: string; isFollowing: boolean; mayGrant: boolean },
     nowMs: number,
-  ): Assignment | undefined {
-    this.#forgetSilent(nowMs);
+  ): LeaseAssignment | undefined {
+    this.#forgetSilentSupervisors(nowMs);
     const state = this.#stateOf(current, isFollowing, nowMs);
     if (state === 'held') {
       if (this.#movingTo === current.address) this.#movingTo = undefined;
@@ -101,7 +101,7 @@ export class Arbiter {
     const stays = state === 'released' && last?.stays === true;
     // If the holder was lost, prefer the leader's machine, which avoids a leadership transfer.
     const preferred = [this.#movingTo, stays ? current.address : undefined, state === 'lost' ? leader : undefined];
-    const chosen = mayGrant ? this.#choose(preferred, current.address) : undefined;
+    const chosen = mayGrant ? this.#chooseHolder(preferred, current.address) : undefined;
     if (chosen === undefined && state === 'vacant') return undefined;
     return {
       epoch: current.epoch + 1,
@@ -111,7 +111,7 @@ export class Arbiter {
   }
 
   #stateOf(
-    { epoch, address, supervisor }: Assignment,
+    { epoch, address, supervisor }: LeaseAssignment,
     isFollowing: boolean,
     nowMs: number,
   ): 'vacant' | 'held' | 'released' | 'lost' {
@@ -121,20 +121,20 @@ export class Arbiter {
     // A different supervisor at the holder's address means that the holder's process has exited.
     if (holder !== undefined || epoch === this.#deadEpoch) return 'lost';
     // Use the shorter `graceMs` if the holder's node does not follow this leader: it was silent for a whole election.
-    const { expireMs, graceMs } = this.#times;
+    const { expireMs, graceMs } = this.#timeouts;
     return nowMs - this.#startMs > (isFollowing ? expireMs : graceMs) ? 'lost' : 'held';
   }
 
   /** Picks the first preferred machine that is on standby. Otherwise machines take turns in address order. */
-  #choose(preferred: readonly (string | undefined)[], last: string): Renewal | undefined {
+  #chooseHolder(preferred: readonly (string | undefined)[], last: string): LeaseRenewal | undefined {
     const ready = this.#reports().filter(({ state }) => state === 'standby');
     const wanted = preferred.flatMap(address => ready.filter(report => report.address === address));
     return wanted[0] ?? ready.find(({ address }) => address > last) ?? ready[0];
   }
 
   /** Returns the application's status, or undefined if no supervisor has reported recently. */
-  status({ epoch, address, supervisor }: Assignment, nowMs: number): ApplicationStatus | undefined {
-    this.#forgetSilent(nowMs);
+  status({ epoch, address, supervisor }: LeaseAssignment, nowMs: number): ApplicationStatus | undefined {
+    this.#forgetSilentSupervisors(nowMs);
     const reports = this.#reports();
     if (reports.length === 0) return undefined;
     return {
@@ -156,15 +156,15 @@ export class Arbiter {
     };
   }
 
-  #reports(): Renewal[] {
+  #reports(): LeaseRenewal[] {
     return Array.from(this.#lastReports.values(), ({ renewal }) => renewal).sort((a, b) =>
       a.address < b.address ? -1 : 1,
     );
   }
 
-  #forgetSilent(nowMs: number): void {
+  #forgetSilentSupervisors(nowMs: number): void {
     for (const [address, { atMs }] of this.#lastReports)
-      if (nowMs - atMs > this.#times.expireMs) this.#lastReports.delete(address);
+      if (nowMs - atMs > this.#timeouts.expireMs) this.#lastReports.delete(address);
     if (this.#lastReports.get(this.#movingTo ?? '')?.renewal.state !== 'standby') this.#movingTo = undefined;
   }
 }

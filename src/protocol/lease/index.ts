@@ -1,16 +1,16 @@
-export { Arbiter, type Assignment } from './arbiter.ts';
+export { LeaseArbiter, type LeaseAssignment } from './arbiter.ts';
 export { epochText, isApplicationName, parseEpoch, type Epoch } from '../../base/lib/epoch.ts';
 export {
   readLeaseRequest,
   truncateTexts,
   type ApplicationStatus,
   type Concern,
-  type LeaseAnswer,
+  type LeaseResponse,
   type LeaseRequest,
   type MachineSetup,
   MAX_VARIABLES,
   type MachineState,
   type MachineStatus,
-  type Renewal,
+  type LeaseRenewal,
 } from './messages.ts';
-export { leaseTimes, type LeaseTimes } from './times.ts';
+export { leaseTimeouts, type LeaseTimeouts } from './times.ts';

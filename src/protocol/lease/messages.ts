@@ -66,7 +66,7 @@ export interface ApplicationStatus {
 }
 
 /** The periodic report of a supervisor. It renews the lease if the supervisor holds it. */
-export interface Renewal extends MachineStatus {
+export interface LeaseRenewal extends MachineStatus {
   readonly kind: 'renew';
   readonly application: string;
   /** A random id of the supervisor's process. A restarted supervisor does not inherit the lease. */
@@ -78,16 +78,16 @@ export interface Renewal extends MachineStatus {
   readonly stays: boolean;
 }
 
-interface Move {
+interface LeaseMoveRequest {
   readonly kind: 'move';
   /** The application to move. May be omitted if the cluster supervises only one application. */
   readonly application?: string | undefined;
   readonly address: string;
 }
 
-export type LeaseRequest = Renewal | Move;
+export type LeaseRequest = LeaseRenewal | LeaseMoveRequest;
 
-export interface LeaseAnswer extends ApplicationStatus {
+export interface LeaseResponse extends ApplicationStatus {
   /** Whether the supervisor that sent the request holds `epoch`. */
   readonly isHolder: boolean;
 }
@@ -100,10 +100,10 @@ export const MAX_VARIABLES = 20;
 
 const oneLine = (text: string, length: number): string => text.replaceAll(/\p{Cc}+/gu, ' ').slice(0, length);
 
-type Texts = Pick<MachineStatus, 'failure' | 'version' | 'concerns'>;
+type MachineTextFields = Pick<MachineStatus, 'failure' | 'version' | 'concerns'>;
 
 /** Shortens the texts of a report, so that the leader accepts it. */
-export const truncateTexts = ({ failure, version, concerns = [] }: Texts): Texts => ({
+export const truncateTexts = ({ failure, version, concerns = [] }: MachineTextFields): MachineTextFields => ({
   version: version && oneLine(version, MAX_TEXT_LENGTH),
   failure: failure && oneLine(failure, MAX_TEXT_LENGTH),
   concerns:
@@ -119,36 +119,37 @@ const isText = (value: unknown, length = MAX_TEXT_LENGTH): boolean =>
 /** Accepts unknown severities, which a later version may add. They are treated as problems. */
 const isConcern = (value: Partial<Concern> | null): boolean =>
   isText(value?.severity) && isText(value?.message, MAX_MESSAGE_LENGTH);
-const isFlag = (value: unknown): boolean => typeof value === 'boolean';
-const isDigests = (value: unknown, limit = MAX_DIGESTS): boolean =>
+const isBoolean = (value: unknown): boolean => typeof value === 'boolean';
+const isDigestList = (value: unknown, limit = MAX_DIGESTS): boolean =>
   Array.isArray(value) && value.length <= limit && value.every(digest => isText(digest));
 const isSetup = (value: Partial<MachineSetup> | null): boolean =>
   isText(value?.databases) &&
-  isDigests(value?.paths) &&
-  isDigests(value?.command) &&
-  isFlag(value?.isVerified) &&
-  isDigests(value?.variables ?? [], MAX_VARIABLES);
+  isDigestList(value?.paths) &&
+  isDigestList(value?.command) &&
+  isBoolean(value?.isVerified) &&
+  isDigestList(value?.variables ?? [], MAX_VARIABLES);
 const isOptionalText = (value: unknown): boolean => value === undefined || isText(value);
 
-const FIELDS: Readonly<Record<LeaseRequest['kind'], Readonly<Record<string, (value: unknown) => boolean>>>> = {
-  move: { application: isOptionalText, address: isText },
-  renew: {
-    application: isApplicationName,
-    address: isText,
-    supervisor: isText,
-    state: value => STATES.includes(value as MachineState),
-    listen: isOptionalText,
-    failure: isOptionalText,
-    version: isOptionalText,
-    files: isOptionalText,
-    setup: value => value === undefined || isSetup(value),
-    concerns: value =>
-      value === undefined || (Array.isArray(value) && value.length <= MAX_CONCERNS && value.every(isConcern)),
-    isEverywhere: isFlag,
-    released: Number.isSafeInteger,
-    stays: isFlag,
-  },
-};
+const FIELD_VALIDATORS: Readonly<Record<LeaseRequest['kind'], Readonly<Record<string, (value: unknown) => boolean>>>> =
+  {
+    move: { application: isOptionalText, address: isText },
+    renew: {
+      application: isApplicationName,
+      address: isText,
+      supervisor: isText,
+      state: value => STATES.includes(value as MachineState),
+      listen: isOptionalText,
+      failure: isOptionalText,
+      version: isOptionalText,
+      files: isOptionalText,
+      setup: value => value === undefined || isSetup(value),
+      concerns: value =>
+        value === undefined || (Array.isArray(value) && value.length <= MAX_CONCERNS && value.every(isConcern)),
+      isEverywhere: isBoolean,
+      released: Number.isSafeInteger,
+      stays: isBoolean,
+    },
+  };
 
 /** Validates a request and drops unknown fields. Throws Error. */
 export function readLeaseRequest(value: unknown): LeaseRequest {
@@ -156,7 +157,7 @@ export function readLeaseRequest(value: unknown): LeaseRequest {
   const { kind } = given;
   if (kind !== 'renew' && kind !== 'move') throw new Error('"kind" must be "renew" or "move"');
   const request: Record<string, unknown> = { kind };
-  for (const [name, isValid] of Object.entries(FIELDS[kind])) {
+  for (const [name, isValid] of Object.entries(FIELD_VALIDATORS[kind])) {
     if (!isValid(given[name])) throw new Error(`"${name}" is missing or invalid`);
     if (!['concerns', 'version', 'files', 'setup'].includes(name) || given[name] !== undefined)
       request[name] = given[name];

@@ -1,6 +1,6 @@
 /** The timeouts of a lease. They affect only how fast an application moves: fencing does not depend on time. */
 
-export interface LeaseTimes {
+export interface LeaseTimeouts {
   /** How often each supervisor reports to the leader. */
   readonly renewMs: number;
   /** If the holder is silent for this long, the leader checks whether its address still accepts connections. */
@@ -15,7 +15,7 @@ export interface LeaseTimes {
   readonly giveUpMs: number;
 }
 
-export const leaseTimes = (electionTimeoutMs: number): LeaseTimes => ({
+export const leaseTimeouts = (electionTimeoutMs: number): LeaseTimeouts => ({
   renewMs: 100,
   suspectMs: 300,
   probeMs: Math.max(400, electionTimeoutMs / 6),

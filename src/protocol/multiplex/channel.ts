@@ -5,14 +5,14 @@
 
 import type { Connection, ConnectionHandlers } from '../../base/host/types.ts';
 import { ByteQueue } from '../../base/lib/byte-queue.ts';
-import { smallBytes } from '../../base/lib/small-bytes.ts';
+import { allocPooled } from '../../base/lib/small-bytes.ts';
 import { frameType, MAX_PAYLOAD_BYTES, MAX_WINDOW_BYTES } from './frames.ts';
 
 /** What a channel needs from its multiplexer. */
-export interface Carrier {
+export interface ChannelTransport {
   readonly socket: Connection;
   /** Whether the socket has room, and no other channel is waiting for it. */
-  readonly isFree: boolean;
+  readonly canWriteNow: boolean;
   /** Returns false if the socket still needs the payload's memory. */
   writeData(id: number, payload: Uint8Array): boolean;
   writeControl(type: number, id: number, value: number): void;
@@ -31,33 +31,33 @@ export class Channel implements Connection {
   readonly kind: Connection['kind'];
   readonly client: string | undefined;
   readonly defect: string | undefined;
-  readonly #carrier: Carrier;
+  readonly #transport: ChannelTransport;
   readonly #windowBytes: number;
   readonly #handlers: ConnectionHandlers;
   readonly #unsent = new ByteQueue();
   /** The number of bytes that this end may still send. */
-  #credit: number;
+  #sendCredit: number;
   /** The number of bytes that the other end may still send. */
-  #granted: number;
+  #receiveCredit: number;
   #isPaused = false;
   #state: 'open' | 'ending' | 'closed' = 'open';
 
   /** `windowBytes` and `credit` are the initial credit of the other end and of this end. */
   constructor(
-    carrier: Carrier,
+    transport: ChannelTransport,
     id: number,
     { windowBytes, credit }: { readonly windowBytes: number; readonly credit: number },
     attach: (channel: Channel) => ConnectionHandlers,
   ) {
-    const { peer, kind, client, defect } = carrier.socket;
+    const { peer, kind, client, defect } = transport.socket;
     this.id = id;
     this.peer = peer;
     this.kind = kind;
     this.client = client;
     this.defect = defect;
-    this.#carrier = carrier;
-    this.#windowBytes = this.#granted = windowBytes;
-    this.#credit = credit;
+    this.#transport = transport;
+    this.#windowBytes = this.#receiveCredit = windowBytes;
+    this.#sendCredit = credit;
     this.#handlers = attach(this);
   }
 
@@ -69,13 +69,13 @@ export class Channel implements Connection {
   /** Sends bytes. If this returns false, the caller must never reuse the buffer: the socket may need it even after `drained`. */
   send(bytes: Uint8Array): boolean {
     if (this.#state !== 'open') return true;
-    const carrier = this.#carrier;
+    const carrier = this.#transport;
     let isReusable = true;
     let offset = 0;
-    while (offset < bytes.length && this.#unsent.size === 0 && this.#credit > 0 && carrier.isFree) {
-      const size = Math.min(bytes.length - offset, this.#credit, MAX_PAYLOAD_BYTES);
+    while (offset < bytes.length && this.#unsent.size === 0 && this.#sendCredit > 0 && carrier.canWriteNow) {
+      const size = Math.min(bytes.length - offset, this.#sendCredit, MAX_PAYLOAD_BYTES);
       const payload = size === bytes.length ? bytes : bytes.subarray(offset, offset + size);
-      this.#credit -= size;
+      this.#sendCredit -= size;
       offset += size;
       if (!carrier.writeData(this.id, payload)) isReusable = false;
     }
@@ -85,10 +85,10 @@ export class Channel implements Connection {
   /** Queues bytes to send later. Returns whether they were copied. */
   #queue(bytes: Uint8Array): boolean {
     const isCopied = bytes.length <= MAX_COPIED_BYTES;
-    const kept = isCopied ? smallBytes(bytes.length) : bytes;
+    const kept = isCopied ? allocPooled(bytes.length) : bytes;
     if (isCopied) kept.set(bytes);
     this.#unsent.push(kept);
-    if (this.#credit > 0) this.#carrier.schedule(this);
+    if (this.#sendCredit > 0) this.#transport.schedule(this);
     return isCopied;
   }
 
@@ -98,12 +98,12 @@ export class Channel implements Connection {
 
   resume(): void {
     this.#isPaused = false;
-    this.#replenish();
+    this.#replenishCredit();
   }
 
   /** Widens the window for a large message, of which `size` bytes are still missing. */
-  expect(size: number): void {
-    if (this.#granted < Math.min(size, MAX_WINDOW_BYTES / 2)) this.#grant(Math.min(size, MAX_WINDOW_BYTES));
+  widenWindowFor(size: number): void {
+    if (this.#receiveCredit < Math.min(size, MAX_WINDOW_BYTES / 2)) this.#grantCredit(Math.min(size, MAX_WINDOW_BYTES));
   }
 
   end(): void {
@@ -115,17 +115,17 @@ export class Channel implements Connection {
   destroy(): void {
     if (this.#state === 'closed') return;
     this.#discard();
-    this.#carrier.remove(this);
+    this.#transport.remove(this);
   }
 
-  #replenish(): void {
-    if (this.#granted <= this.#windowBytes / 2) this.#grant(this.#windowBytes);
+  #replenishCredit(): void {
+    if (this.#receiveCredit <= this.#windowBytes / 2) this.#grantCredit(this.#windowBytes);
   }
 
-  #grant(total: number): void {
+  #grantCredit(total: number): void {
     if (this.#isPaused || this.#state === 'closed') return;
-    this.#carrier.writeControl(frameType.credit, this.id, total - this.#granted);
-    this.#granted = total;
+    this.#transport.writeControl(frameType.credit, this.id, total - this.#receiveCredit);
+    this.#receiveCredit = total;
   }
 
   #discard(): void {
@@ -137,30 +137,30 @@ export class Channel implements Connection {
 
   /** Whether the other end has enough credit for a frame of this size. */
   mayReceive(size: number): boolean {
-    return size <= this.#granted;
+    return size <= this.#receiveCredit;
   }
 
   receive(bytes: Uint8Array): void {
-    this.#granted -= bytes.length;
+    this.#receiveCredit -= bytes.length;
     this.#handlers.received(bytes);
-    this.#replenish();
+    this.#replenishCredit();
   }
 
   /** Returns false if the credit would exceed the maximum window. */
   addCredit(size: number): boolean {
-    this.#credit += size;
-    if (this.#unsent.size > 0) this.#carrier.schedule(this);
-    return this.#credit <= MAX_WINDOW_BYTES;
+    this.#sendCredit += size;
+    if (this.#unsent.size > 0) this.#transport.schedule(this);
+    return this.#sendCredit <= MAX_WINDOW_BYTES;
   }
 
   /** Sends one frame of the unsent bytes. */
   sendNextFrame(): void {
-    const payload = this.#unsent.takeSome(Math.min(this.#credit, MAX_PAYLOAD_BYTES));
+    const payload = this.#unsent.takeUpTo(Math.min(this.#sendCredit, MAX_PAYLOAD_BYTES));
     if (payload === undefined) return;
-    this.#credit -= payload.length;
-    this.#carrier.writeData(this.id, payload);
+    this.#sendCredit -= payload.length;
+    this.#transport.writeData(this.id, payload);
     if (this.#unsent.size > 0) {
-      if (this.#credit > 0) this.#carrier.schedule(this);
+      if (this.#sendCredit > 0) this.#transport.schedule(this);
     } else if (this.#state === 'ending') {
       this.destroy();
     } else {

@@ -1,7 +1,7 @@
 /** The frames of a multiplexed socket (wire spec section 3.34). Only DATA has a payload. */
 
 import { uint32At } from '../../base/lib/bytes.ts';
-import { smallBytes } from '../../base/lib/small-bytes.ts';
+import { allocPooled } from '../../base/lib/small-bytes.ts';
 
 export const frameType = { data: 0, open: 1, close: 2, credit: 3 } as const;
 
@@ -32,9 +32,9 @@ export function encodeHeader(header: Uint8Array, type: number, id: number, value
 
 export interface FrameHandler {
   /** Handles a header. Returns false to stop reading. */
-  frame(type: number, id: number, value: number): boolean;
+  onHeader(type: number, id: number, value: number): boolean;
   /** Handles the next part of a DATA frame's payload. */
-  payload(id: number, bytes: Uint8Array): void;
+  onPayload(id: number, bytes: Uint8Array): void;
 }
 
 /** Passes payloads on as they arrive, so it never buffers more than a header. */
@@ -42,7 +42,7 @@ export class FrameReader {
   readonly #handler: FrameHandler;
   readonly #header = new Uint8Array(HEADER_BYTES);
   #headerBytes = 0;
-  #id = 0;
+  #channelId = 0;
   #missingBytes = 0;
 
   constructor(handler: FrameHandler) {
@@ -54,33 +54,33 @@ export class FrameReader {
       if (this.#missingBytes > 0) {
         const size = Math.min(this.#missingBytes, chunk.length - offset);
         this.#missingBytes -= size;
-        this.#handler.payload(this.#id, partOf(chunk, offset, size));
+        this.#handler.onPayload(this.#channelId, viewOrCopy(chunk, offset, size));
         offset += size;
       } else if (this.#headerBytes === 0 && chunk.length - offset >= HEADER_BYTES) {
-        if (!this.#begin(chunk, offset)) return;
+        if (!this.#beginFrame(chunk, offset)) return;
         offset += HEADER_BYTES;
       } else {
         this.#header[this.#headerBytes] = chunk[offset++]!;
         this.#headerBytes = (this.#headerBytes + 1) % HEADER_BYTES;
-        if (this.#headerBytes === 0 && !this.#begin(this.#header, 0)) return;
+        if (this.#headerBytes === 0 && !this.#beginFrame(this.#header, 0)) return;
       }
     }
   }
 
-  #begin(bytes: Uint8Array, offset: number): boolean {
+  #beginFrame(bytes: Uint8Array, offset: number): boolean {
     const type = bytes[offset + 7]!;
     const value = uint32At(bytes, offset + 4) & 0xff_ffff;
-    this.#id = uint32At(bytes, offset);
+    this.#channelId = uint32At(bytes, offset);
     if (type === frameType.data) this.#missingBytes = value;
-    return this.#handler.frame(type, this.#id, value);
+    return this.#handler.onHeader(type, this.#channelId, value);
   }
 }
 
 /** Returns part of a chunk. A small part is copied, so that it does not retain memory that its receiver does not account for. */
-function partOf(chunk: Uint8Array, offset: number, size: number): Uint8Array {
+function viewOrCopy(chunk: Uint8Array, offset: number, size: number): Uint8Array {
   const part = chunk.subarray(offset, offset + size);
   if (chunk.length <= SMALL_CHUNK_BYTES || size * MAX_RETENTION_RATIO >= chunk.length) return part;
-  const copy = smallBytes(size);
+  const copy = allocPooled(size);
   copy.set(part);
   return copy;
 }

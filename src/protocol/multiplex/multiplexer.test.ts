@@ -178,7 +178,7 @@ test('the flow control window grows to fit an expected message, but no further',
   const sender = pair.open();
   pair.settle();
   const { connection, bytes } = pair.accepted[0]!;
-  (connection as Channel).expect(300_000);
+  (connection as Channel).widenWindowFor(300_000);
   connection.pause();
   sender.connection.send(new Uint8Array(MIB));
   pair.settle();

@@ -5,7 +5,7 @@
 
 import type { Clock, Connection, ConnectionHandlers } from '../../base/host/types.ts';
 import { assert } from '../../base/lib/assert.ts';
-import { Channel, type Carrier } from './channel.ts';
+import { Channel, type ChannelTransport } from './channel.ts';
 import {
   encodeHeader,
   FrameReader,
@@ -19,9 +19,9 @@ import {
 } from './frames.ts';
 
 /** DATA frames wait while the socket has this many unsent bytes, so that one large message cannot delay other channels. */
-const FULL_BYTES = 256 * 1024;
+const HIGH_WATER_BYTES = 256 * 1024;
 /** Control frames are written even to a full socket. This limit stops a peer that provokes them without reading. */
-const MAX_PENDING_BYTES = 2 * FULL_BYTES;
+const MAX_PENDING_BYTES = 2 * HIGH_WATER_BYTES;
 
 const CLIENT_WINDOWS = { windowBytes: MAX_WINDOW_BYTES, credit: REQUEST_WINDOW_BYTES };
 const SERVER_WINDOWS = { windowBytes: REQUEST_WINDOW_BYTES, credit: MAX_WINDOW_BYTES };
@@ -34,14 +34,14 @@ export interface ChannelServer {
   onProtocolViolation(reason: string): void;
 }
 
-export class Multiplexer implements Carrier, FrameHandler {
+export class Multiplexer implements ChannelTransport, FrameHandler {
   readonly socket: Connection;
   readonly #clock: Clock;
   readonly #server: ChannelServer | undefined;
   readonly #reader = new FrameReader(this);
   readonly #channels = new Map<number, Channel>();
   /** The channels that have unsent bytes and credit, in the order of their turns. */
-  readonly #waiting = new Set<Channel>();
+  readonly #waitingChannels = new Set<Channel>();
   #header = new Uint8Array(HEADER_BYTES);
   #lastId = 0;
   #isClosed = false;
@@ -89,13 +89,13 @@ export class Multiplexer implements Carrier, FrameHandler {
     } finally {
       this.#nestingDepth--;
     }
-    if (this.#waiting.size > 0) this.drained();
+    if (this.#waitingChannels.size > 0) this.drained();
   }
 
   drained(): void {
-    for (const channel of this.#waiting) {
-      if (this.#isClosed || this.socket.pendingBytes >= FULL_BYTES) return;
-      this.#waiting.delete(channel);
+    for (const channel of this.#waitingChannels) {
+      if (this.#isClosed || this.socket.pendingBytes >= HIGH_WATER_BYTES) return;
+      this.#waitingChannels.delete(channel);
       channel.sendNextFrame();
     }
   }
@@ -114,9 +114,9 @@ export class Multiplexer implements Carrier, FrameHandler {
 
   // --- Incoming frames ------------------------------------------------------------------------------------------
 
-  frame(type: number, id: number, value: number): boolean {
+  onHeader(type: number, id: number, value: number): boolean {
     if (this.#isClosed) return false;
-    const violation = this.#handle(type, id, value);
+    const violation = this.#handleFrame(type, id, value);
     if (violation === undefined) return true;
     const reason = `invalid frame for channel ${id}: ${violation}`;
     this.#server?.onProtocolViolation(reason);
@@ -125,7 +125,7 @@ export class Multiplexer implements Carrier, FrameHandler {
   }
 
   /** Returns how the frame violates the protocol, if it does. */
-  #handle(type: number, id: number, value: number): string | undefined {
+  #handleFrame(type: number, id: number, value: number): string | undefined {
     if (type > frameType.credit) return `unknown type ${type}`;
     const hasValue = type === frameType.data || type === frameType.credit;
     if (hasValue !== value > 0) return `type ${type} cannot have the value ${value}`;
@@ -155,7 +155,7 @@ export class Multiplexer implements Carrier, FrameHandler {
     return undefined;
   }
 
-  payload(id: number, bytes: Uint8Array): void {
+  onPayload(id: number, bytes: Uint8Array): void {
     this.#channels.get(id)?.receive(bytes);
   }
 
@@ -166,14 +166,14 @@ export class Multiplexer implements Carrier, FrameHandler {
 
   #forget(channel: Channel): void {
     this.#channels.delete(channel.id);
-    this.#waiting.delete(channel);
+    this.#waitingChannels.delete(channel);
     if (this.#server === undefined && this.#channels.size === 0) this.#closeSocket();
   }
 
   // --- Called by channels ---------------------------------------------------------------------------------------
 
-  get isFree(): boolean {
-    return this.#waiting.size === 0 && this.socket.pendingBytes < FULL_BYTES;
+  get canWriteNow(): boolean {
+    return this.#waitingChannels.size === 0 && this.socket.pendingBytes < HIGH_WATER_BYTES;
   }
 
   writeData(id: number, payload: Uint8Array): boolean {
@@ -200,7 +200,7 @@ export class Multiplexer implements Carrier, FrameHandler {
   }
 
   schedule(channel: Channel): void {
-    this.#waiting.add(channel);
+    this.#waitingChannels.add(channel);
   }
 
   remove(channel: Channel): void {

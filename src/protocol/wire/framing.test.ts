@@ -149,11 +149,11 @@ test('the parser consumes the handshake first and can hand its remaining bytes t
   ]);
   const parser = new FrameParser(Infinity);
   parser.push(stream.subarray(0, 7));
-  assert.equal(parser.handshake(), undefined);
+  assert.equal(parser.takeHandshake(), undefined);
   parser.push(stream.subarray(7));
-  assert.equal(parser.handshake(), protocolVersion.legacy);
+  assert.equal(parser.takeHandshake(), protocolVersion.legacy);
   assert.equal(parser.next()?.type, 11);
-  assert.deepEqual(parser.rest(), new Uint8Array([42]));
+  assert.deepEqual(parser.takeRemaining(), new Uint8Array([42]));
   assert.equal(parser.bufferedBytes, 0);
 });
 

@@ -37,7 +37,7 @@ export class MessageTooLargeError extends Error {
   }
 }
 
-function wordsOf(bodySize: number): number {
+function wordCount(bodySize: number): number {
   const words = bodySize / WORD_SIZE;
   assert(Number.isInteger(words), 'a message body consists of whole words');
   assert(words <= MAX_BODY_WORDS, 'a message body has less than 2^32 words');
@@ -46,7 +46,7 @@ function wordsOf(bodySize: number): number {
 
 /** Writes the header of a message whose size is already known. */
 export function writeHeader(writer: Writer, { type, schema, bodySize }: FrameHeader): void {
-  writer.uint32(wordsOf(bodySize));
+  writer.uint32(wordCount(bodySize));
   writer.uint8(type);
   writer.uint8(schema);
   writer.uint16(0);
@@ -61,7 +61,7 @@ export function beginMessage(writer: Writer, type: number, schema = 0): number {
 
 /** Completes the header of the message that began at `start`. */
 export function endMessage(writer: Writer, start: number): void {
-  const words = wordsOf(writer.offset - start - HEADER_SIZE);
+  const words = wordCount(writer.offset - start - HEADER_SIZE);
   assert(words > 0, 'a message body is not empty');
   writer.view.setUint32(start, words, true);
 }
@@ -83,7 +83,7 @@ export class FrameParser {
 
   /** The number of bytes that the next message is still missing, or 0 if its header has not arrived. */
   get missingBytes(): number {
-    const header = this.#header();
+    const header = this.#peekHeader();
     return header === undefined ? 0 : Math.max(0, HEADER_SIZE + header.bodySize - this.#bytes.size);
   }
 
@@ -98,7 +98,7 @@ export class FrameParser {
   }
 
   /** Takes the protocol version, with which each connection begins. Returns undefined if it has not arrived yet. */
-  handshake(): bigint | undefined {
+  takeHandshake(): bigint | undefined {
     if (this.#bytes.size < WORD_SIZE) return undefined;
     return new Reader(this.#bytes.take(WORD_SIZE)).uint64('protocol version');
   }
@@ -108,7 +108,7 @@ export class FrameParser {
    * as the header has arrived.
    */
   next(): Frame | undefined {
-    const header = this.#header();
+    const header = this.#peekHeader();
     if (header === undefined) return undefined;
     const { type, schema, bodySize } = header;
     if (bodySize > this.#maxBodySize) throw new MessageTooLargeError(bodySize, this.#maxBodySize);
@@ -123,16 +123,16 @@ export class FrameParser {
    * not check the limit.
    */
   peek(): FrameHeader | undefined {
-    const header = this.#header();
+    const header = this.#peekHeader();
     return header !== undefined && this.#hasArrived(header) ? header : undefined;
   }
 
   /** Takes all remaining bytes, because another protocol follows. */
-  rest(): Uint8Array {
+  takeRemaining(): Uint8Array {
     return this.#bytes.take(this.#bytes.size);
   }
 
-  #header(): FrameHeader | undefined {
+  #peekHeader(): FrameHeader | undefined {
     if (this.#bytes.size < HEADER_SIZE) return undefined;
     const bodySize = this.#bytes.uint32(0) * WORD_SIZE;
     const kind = this.#bytes.uint32(4);

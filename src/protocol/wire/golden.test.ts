@@ -276,7 +276,7 @@ test('parses the handshake and CONNECT request of the connect fixture from one s
   const bytes = bytesOf(dump ?? assert.fail());
   const parser = new FrameParser(Infinity);
   parser.push(bytes);
-  assert.equal(parser.handshake(), 1n);
+  assert.equal(parser.takeHandshake(), 1n);
   const frame = parser.next() ?? assert.fail();
   checkRequest({ frame, message: bytes.subarray(8) }, { kind: 'connect', ...node, cluster: undefined });
 });

@@ -74,7 +74,7 @@ export function codecsOf<Kind extends string>(
 }
 
 /** Returns the codecs, indexed by message type. */
-export function byType(codecs: readonly MessageCodec[]): readonly (MessageCodec | undefined)[] {
+export function indexByType(codecs: readonly MessageCodec[]): readonly (MessageCodec | undefined)[] {
   const result: (MessageCodec | undefined)[] = [];
   for (const codec of codecs) result[codec.type] = codec;
   return result;

@@ -20,7 +20,7 @@ const MAX_SCHEMA_0_COUNT = 255;
 export class ParameterHeaderError extends DecodeError {}
 
 /** The count has 1 byte in schema 0 and 4 bytes in schema 1. */
-function countSize(schema: number): number {
+function countFieldSize(schema: number): number {
   return schema === 0 ? 1 : 4;
 }
 
@@ -46,7 +46,7 @@ export class ParameterTuple {
     if (size === 0) return new ParameterTuple(reader.bytes, start, schema, 0);
     if (size < WORD_SIZE) throw new ParameterHeaderError('truncated parameter header', start);
     const count = schema === 0 ? reader.uint8('parameter count') : reader.uint32('parameter count');
-    if (pad8(countSize(schema) + count) > size) {
+    if (pad8(countFieldSize(schema) + count) > size) {
       throw new ParameterHeaderError(`${count} parameters do not fit in ${size} bytes`, start);
     }
     return new ParameterTuple(reader.bytes, start, schema, count);
@@ -71,12 +71,12 @@ export class ParameterTuple {
 
   /** The offset of the types in `bytes`. Each has one byte. */
   get typesOffset(): number {
-    return this.start + countSize(this.schema);
+    return this.start + countFieldSize(this.schema);
   }
 
   /** The offset of the first value in `bytes`. */
   get valuesOffset(): number {
-    return this.start + (this.count === 0 ? 0 : pad8(countSize(this.schema) + this.count));
+    return this.start + (this.count === 0 ? 0 : pad8(countFieldSize(this.schema) + this.count));
   }
 
   /** Returns a tuple that stays valid after the message is released. */
@@ -109,7 +109,7 @@ export class ParameterCursor extends ValueCursor {
     if (this.#typeOffset === this.#typesEnd) return false;
     const type = this.bytes[this.#typeOffset] as number;
     if (type === valueType.unixtime) throw new DecodeError('unsupported UNIXTIME parameter', this.#typeOffset);
-    this.enter(type);
+    this.advanceToValue(type);
     this.#typeOffset++;
     return true;
   }

@@ -10,7 +10,7 @@ import { DecodeError, type Writer } from '../../base/lib/bytes.ts';
 import { DQLITE_PARSE, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { type RequestKind, requestType } from './codes.ts';
 import type { WireFailure } from './failure.ts';
-import { type MessageOf, byType, codecsOf } from './messages.ts';
+import { type MessageOf, indexByType, codecsOf } from './messages.ts';
 
 const requestFields = {
   leader: { unused: 'unused64' },
@@ -108,7 +108,7 @@ export type WireRequest = { [Kind in RequestKind]: MessageOf<Kind, (typeof reque
 const codecs = codecsOf(requestType, requestFields);
 
 /** The requests that servers understand. No version of dqlite has implemented HEARTBEAT. */
-const supportedCodecs = byType(Object.values(codecs).filter(codec => codec !== codecs.heartbeat));
+const supportedCodecs = indexByType(Object.values(codecs).filter(codec => codec !== codecs.heartbeat));
 
 /** The server does not know this type of request, or this schema of it. The connection can still be used. */
 export class UnsupportedRequestError extends DecodeError {

@@ -7,7 +7,7 @@ import { DecodeError, type Writer, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { type ResponseKind, responseType } from './codes.ts';
 import { decodeFailure, KEPT_ROWS_SCHEMA } from './failure.ts';
 import { beginMessage, endMessage } from './framing.ts';
-import { type MessageOf, byType, codecsOf } from './messages.ts';
+import { type MessageOf, indexByType, codecsOf } from './messages.ts';
 import { writeTextUntilNul } from './text.ts';
 
 const responseFields = {
@@ -62,7 +62,7 @@ export type ResponseVariant = 'legacyServer' | 'serversV0';
 
 const codecs = codecsOf(responseType, responseFields);
 
-const defaultVariant = byType(
+const defaultCodecs = indexByType(
   Object.values(codecs).filter(codec => codec !== codecs.legacyServer && codec !== codecs.serversV0),
 );
 
@@ -76,7 +76,7 @@ export function decodeResponse(
   body: Uint8Array,
   variant?: ResponseVariant,
 ): WireResponse {
-  const codec = variant !== undefined && responseType[variant] === type ? codecs[variant] : defaultVariant[type];
+  const codec = variant !== undefined && responseType[variant] === type ? codecs[variant] : defaultCodecs[type];
   if (codec === undefined) throw new DecodeError(`unknown response type ${type}`, 0);
   const maxSchema = codec === codecs.failure ? KEPT_ROWS_SCHEMA : codec.maxSchema;
   if (schema > maxSchema) throw new DecodeError(`unknown schema ${schema} for response type ${type}`, 0);

@@ -44,7 +44,7 @@ export class RowsReader extends ValueCursor {
   /** Whether the result is complete. Otherwise another ROWS message follows. */
   readonly done: boolean;
   readonly #names: readonly Uint8Array[];
-  #header = 0;
+  #rowHeaderOffset = 0;
   /** The index of the next column to read. */
   #column: number;
 
@@ -69,7 +69,7 @@ export class RowsReader extends ValueCursor {
     if (this.columnCount === 0) throw new DecodeError('unexpected row in a result without columns', this.position);
     const size = rowHeaderSize(this.columnCount);
     if (size > this.end - this.position) throw new DecodeError('truncated row header', this.position);
-    this.#header = this.position;
+    this.#rowHeaderOffset = this.position;
     this.position += size;
     this.#column = 0;
     return true;
@@ -78,8 +78,8 @@ export class RowsReader extends ValueCursor {
   /** Moves to the next value of the row. Returns false after the last value. */
   nextValue(): boolean {
     if (this.#column === this.columnCount) return false;
-    const pair = this.bytes[this.#header + (this.#column >> 1)] as number;
-    this.enter(this.#column % 2 === 0 ? pair & 0x0f : pair >> 4);
+    const pair = this.bytes[this.#rowHeaderOffset + (this.#column >> 1)] as number;
+    this.advanceToValue(this.#column % 2 === 0 ? pair & 0x0f : pair >> 4);
     this.#column++;
     return true;
   }

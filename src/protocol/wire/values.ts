@@ -86,7 +86,7 @@ export class ValueCursor {
   }
 
   /** Moves to the next value, which has this type. */
-  protected enter(type: number): void {
+  protected advanceToValue(type: number): void {
     const start = this.position;
     switch (type) {
       case valueType.integer:

@@ -1,6 +1,6 @@
 /** The interfaces through which the archiver uses its node and the host. */
 
-import type { Clock, Logger, Objects, Random, Threads } from '../../base/host/types.ts';
+import type { Clock, Logger, ObjectStore, Random, Threads } from '../../base/host/types.ts';
 import type { Log } from '../../core/log/index.ts';
 import type { Index, ServerId, Term } from '../../core/raft/index.ts';
 
@@ -38,9 +38,9 @@ export interface MemberResponse {
 export interface ArchivedNode {
   readonly id: ServerId;
   readonly clusterId: string | undefined;
-  /** See `MemberResponse.provisionalId`. The ID survives a restart once `keepProvisionalId` has resolved. */
+  /** See `MemberResponse.provisionalId`. The ID survives a restart once `saveProvisionalId` has resolved. */
   readonly provisionalId: string | undefined;
-  keepProvisionalId(id: string): Promise<void>;
+  saveProvisionalId(id: string): Promise<void>;
   readonly restoredFrom: RestoredFrom | undefined;
   readonly term: Term;
   readonly leaderId: ServerId | undefined;
@@ -49,23 +49,23 @@ export interface ArchivedNode {
   /** Resolves with true if a majority confirms this node's leadership after the call. */
   confirmLeadership(): Promise<boolean>;
   /** Whether this node is the leader and could leave archive verification to another voter. */
-  readonly isBusy: boolean;
+  readonly canDelegateVerification: boolean;
   /** The addresses of all members in the committed configuration. */
   readonly addresses: readonly string[];
   /** Queries all members, including this node. */
-  askMembers(): Promise<readonly MemberResponse[]>;
+  queryMembers(): Promise<readonly MemberResponse[]>;
   /** The last entry that this node has committed and applied. */
   readonly appliedIndex: Index;
   readonly log: Pick<Log, 'firstIndex' | 'lastIndex' | 'snapshot' | 'readEntries' | 'openSnapshot' | 'bytesAfter'>;
   termAt(index: Index): Term | undefined;
   /** Requests a snapshot at this index or later. */
-  wantSnapshot(index: Index): void;
+  requestSnapshot(index: Index): void;
   /** Returns undefined while a large transaction is incomplete, or if the node has no data yet. */
   pin(): PinnedDatabases | undefined;
 }
 
 export interface ArchiverOptions {
-  readonly objects: Objects;
+  readonly objects: ObjectStore;
   readonly node: ArchivedNode;
   readonly clock: Clock;
   readonly random: Random;
@@ -80,7 +80,7 @@ export interface ArchiverOptions {
 }
 
 /** Background reads share the archive with the chunk writer, so few may run concurrently. */
-export const BACKGROUND_REQUESTS = 8;
+export const MAX_BACKGROUND_REQUESTS = 8;
 export const MINUTE_MS = 60_000;
 export const HOUR_MS: number = 60 * MINUTE_MS;
 export const DAY_MS: number = 24 * HOUR_MS;

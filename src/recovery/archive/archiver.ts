@@ -19,29 +19,29 @@ import { Packer } from './packer.ts';
 import { KeyCheck } from './maintenance/key-check.ts';
 import { Verifier } from './maintenance/verifier.ts';
 import { ArchiveMaintenance } from './maintenance/maintenance.ts';
-import { WatchedObjects } from './watched-objects.ts';
+import { TimeLimitedObjectStore } from './watched-objects.ts';
 import { ChunkWriter } from './write/chunk-writer.ts';
 import { WriterRole } from './write/writer-role.ts';
-import { ArchiveLag, type Age } from './write/lag.ts';
+import { ArchiveLag, type EntryAge } from './write/lag.ts';
 import { ArchiveQueue } from './write/queue.ts';
 import { RestoreCheck } from './write/restore-check.ts';
 import { CommitTimestamps } from './write/timestamps.ts';
 
 /** A chunk is written at most this often, which limits the number of requests. */
-const INTERVAL_MS = 700;
+const MIN_CHUNK_INTERVAL_MS = 700;
 /** Any node may archive entries that are still missing from the archive after this long. */
 const OVERDUE_MS = MINUTE_MS;
 /** How often a follower checks the end of the archive: with unarchived entries (busy) and without (idle). */
 const BUSY_CHECK_MS = OVERDUE_MS / 2;
 const IDLE_CHECK_MS = 10 * MINUTE_MS;
 /** If the archive stays ahead of a writing node for this long, the node reports an error instead of waiting to catch up. */
-const MAX_AHEAD_MS = 2 * MINUTE_MS;
+const MAX_ARCHIVE_AHEAD_MS = 2 * MINUTE_MS;
 /** A follower that has been archiving overdue entries for this long also takes over merging and retention. */
-const FOLLOWER_WRITER_MS = 15 * MINUTE_MS;
+const FOLLOWER_MAINTENANCE_AFTER_MS = 15 * MINUTE_MS;
 /** Several followers may take turns archiving. A follower assumes that the leader has resumed only after this long without a write. */
 const FOLLOWER_IDLE_MS = 5 * MINUTE_MS;
 /** After a failure, the pause before the next attempt doubles up to this time. */
-const MAX_PAUSE_MS = MINUTE_MS;
+const MAX_RETRY_DELAY_MS = MINUTE_MS;
 /** The archive is unhealthy if a commit has not been restorable for this long. */
 const MAX_LAG_MS = MINUTE_MS;
 /** A request that the writer has waited for this long is reported as an outage. */
@@ -49,15 +49,15 @@ const HUNG_REQUEST_MS = 30_000;
 /** How long the warning about lost objects stays. Without it, the automatic repair would hide the loss from operators. */
 const LOSS_WARNING_MS = 24 * 60 * MINUTE_MS;
 /** How long a node keeps archiving during shutdown. */
-const LAST_WRITES_MS = 3000;
+const SHUTDOWN_DRAIN_MS = 3000;
 const NOT_SHARED_WARNING =
   'this archive location is at least a minute behind, because the leader does not write to it: use the same bucket or shared directory on all nodes';
 
 export class Archiver {
   readonly #options: ArchiverOptions;
   /** The chunk writer's requests are small, so they are checked for hangs separately from maintenance requests. */
-  readonly #writerObjects: WatchedObjects;
-  readonly #maintenanceObjects: WatchedObjects;
+  readonly #writerStore: TimeLimitedObjectStore;
+  readonly #maintenanceStore: TimeLimitedObjectStore;
   readonly #lag: ArchiveLag;
   readonly #queue: ArchiveQueue;
   readonly #packer: Packer;
@@ -66,7 +66,7 @@ export class Archiver {
   readonly #role: WriterRole;
   readonly #verifier: Verifier;
   /** Undefined until the cluster has an identity. */
-  #cluster: Readonly<{ writer: ChunkWriter; maintenance: ArchiveMaintenance; check: RestoreCheck }> | undefined =
+  #clusterTasks: Readonly<{ writer: ChunkWriter; maintenance: ArchiveMaintenance; check: RestoreCheck }> | undefined =
     undefined;
   #keyCheck: KeyCheck | undefined = undefined;
   #problem: string | undefined = undefined;
@@ -74,13 +74,13 @@ export class Archiver {
   #writerTerm: Term | undefined = undefined;
   #lastEndCheckMs = -Infinity;
   /** When this node last noticed that objects had disappeared. */
-  #lastLossMs = -Infinity;
-  #aheadSinceMs: number | undefined = undefined;
+  #lastObjectLossMs = -Infinity;
+  #archiveAheadSinceMs: number | undefined = undefined;
   /** Set while this follower archives overdue entries. `lastMs` and `end` describe its last write. */
   #followerWrites: Readonly<{ sinceMs: number; lastMs: number; end: Index; isLasting: boolean }> | undefined =
     undefined;
   #lastRoundMs = -Infinity;
-  #pauseMs = 0;
+  #retryDelayMs = 0;
   #timer: Timer | undefined = undefined;
   /** Which events start the next round early: any event, only becoming leader, or none. */
   #wakesOn: 'anything' | 'leadership' | 'nothing' = 'nothing';
@@ -91,8 +91,8 @@ export class Archiver {
 
   constructor(options: ArchiverOptions) {
     this.#options = options;
-    this.#writerObjects = new WatchedObjects(options.objects, options.clock);
-    this.#maintenanceObjects = new WatchedObjects(options.objects, options.clock);
+    this.#writerStore = new TimeLimitedObjectStore(options.objects, options.clock);
+    this.#maintenanceStore = new TimeLimitedObjectStore(options.objects, options.clock);
     this.#lag = new ArchiveLag(options);
     this.#queue = new ArchiveQueue(options);
     this.#packer = new Packer(options.threads);
@@ -100,42 +100,44 @@ export class Archiver {
     this.#formats = new MemberFormats(options.node);
     this.#role = new WriterRole(options, this.#formats, () => this.#wake());
     this.#verifier = new Verifier(
-      { ...options, objects: this.#maintenanceObjects },
+      { ...options, objects: this.#maintenanceStore },
       {
-        isOnTimeline: () => this.#cluster?.writer.isOnTimeline === true,
-        onMissing: () => {
-          this.#cluster?.writer.invalidateEnd();
+        isOnTimeline: () => this.#clusterTasks?.writer.isOnTimeline === true,
+        onEntryMissing: () => {
+          this.#clusterTasks?.writer.invalidateEnd();
           this.#wake();
         },
-        onUnreadable: index => this.#cluster?.maintenance.wantSnapshot(index),
+        onUnreadable: index => this.#clusterTasks?.maintenance.requestSnapshot(index),
       },
     );
   }
 
   start(): void {
-    this.#schedule(INTERVAL_MS, 'leadership');
+    this.#schedule(MIN_CHUNK_INTERVAL_MS, 'leadership');
     this.#verifier.start();
   }
 
   /** The first entry that the log must keep for the archive. */
-  get neededFrom(): Index | undefined {
-    return this.#isDrained ? undefined : this.#queue.firstKept(this.#cluster?.writer.end ?? 0);
+  get firstNeededIndex(): Index | undefined {
+    return this.#isDrained
+      ? undefined
+      : this.#queue.firstIndexToKeep(this.#clusterTasks?.writer.lastArchivedIndex ?? 0);
   }
 
-  /** See `WriterRole.hasAsked`. */
-  get hasAskedMembers(): boolean {
-    return this.#role.hasAsked;
+  /** See `WriterRole.hasQueriedMembers`. */
+  get hasQueriedMembers(): boolean {
+    return this.#role.hasQueriedMembers;
   }
 
   /** Compares the archive with the databases now. Rejects with DqliteError if the archive cannot be read. */
-  async prove(): Promise<ArchiveVerification> {
+  async verify(): Promise<ArchiveVerification> {
     if (this.#problem !== undefined) {
       throw new DqliteError(
         'IO',
         `the archive cannot be written, so it is missing the latest log entries: ${this.#problem}`,
       );
     }
-    return this.#verifier.prove();
+    return this.#verifier.verify();
   }
 
   secretsChanged(): void {
@@ -146,7 +148,7 @@ export class Archiver {
     const { node, clock } = this.#options;
     this.#timestamps.record(index, clock.wallMs());
     this.#lag.onApplied(index);
-    this.#queue.measure();
+    this.#queue.measureFreeSpace();
     // A leader proposes a cluster identity only after `WriterRole` has queried the members.
     if (node.isLeading && node.clusterId === undefined && !this.#isStopped) this.#role.tick();
     if (this.#isNewLeader && this.#wakesOn !== 'nothing') this.#schedule(0, 'nothing');
@@ -155,8 +157,8 @@ export class Archiver {
 
   get report(): ArchiveReport {
     const { objects, node, clock } = this.#options;
-    const { writer, maintenance } = this.#cluster ?? {};
-    const end = writer?.end;
+    const { writer, maintenance } = this.#clusterTasks ?? {};
+    const end = writer?.lastArchivedIndex;
     const [oldest] =
       end !== undefined && end < node.appliedIndex ? this.#timestamps.between(end + 1, node.appliedIndex) : [];
     const waitedMs = oldest === undefined ? 0 : Math.max(0, clock.wallMs() - oldest.ms);
@@ -169,7 +171,7 @@ export class Archiver {
       lagMs: this.#isWriter ? this.#unarchivedAge.ms : waitedMs,
       problem: this.#writeProblem,
       gap: writer?.gap,
-      proof: this.#verifier.last,
+      proof: this.#verifier.lastResult,
       isDeputy: this.#role.isDeputy || undefined,
       ...(this.#writerTerm === undefined ? {} : maintenance?.report),
     };
@@ -179,8 +181,8 @@ export class Archiver {
   get findings(): Finding[] {
     const { node, clock } = this.#options;
     const findings: Finding[] = [...(this.#keyCheck?.findings ?? []), ...this.#verifier.findings];
-    findings.push(...(this.#cluster?.maintenance.findings ?? []));
-    if (clock.monotonicMs() - this.#lastLossMs < LOSS_WARNING_MS) {
+    findings.push(...(this.#clusterTasks?.maintenance.findings ?? []));
+    if (clock.monotonicMs() - this.#lastObjectLossMs < LOSS_WARNING_MS) {
       const message =
         'objects have disappeared from the archive, so earlier restore points may be lost: find out what removed them, and run "dqlite-node restore --list"';
       findings.push({ kind: 'archive-objects-lost', severity: 'warning', message });
@@ -197,20 +199,20 @@ export class Archiver {
   }
 
   get #writeProblem(): string | undefined {
-    const isHung = this.#writerObjects.waitingMs >= HUNG_REQUEST_MS;
+    const isHung = this.#writerStore.oldestRequestAgeMs >= HUNG_REQUEST_MS;
     const { name } = this.#options.objects;
     return this.#problem ?? (isHung ? `${name} has not responded for ${HUNG_REQUEST_MS / 1000} s` : undefined);
   }
 
   /** The age of the oldest commit after the end of the archive. A gap before that end is reported separately. */
-  get #unarchivedAge(): Age {
-    const writer = this.#cluster?.writer;
-    return this.#lag.ageOf((writer?.end ?? 0) + 1, writer?.floorMs);
+  get #unarchivedAge(): EntryAge {
+    const writer = this.#clusterTasks?.writer;
+    return this.#lag.ageOf((writer?.lastArchivedIndex ?? 0) + 1, writer?.commitTimeFloorMs);
   }
 
   /** Why a restore may not reach a recent state. Only the node that is responsible for archiving can know. */
   get #restoreRisk(): Omit<Finding, 'severity'> | undefined {
-    const check = this.#cluster?.check;
+    const check = this.#clusterTasks?.check;
     if (check === undefined) return { kind: 'archive-unchecked', message: 'archiving has not started yet' };
     const { first, last } = check.missingRange ?? {};
     if (first !== undefined) {
@@ -235,35 +237,38 @@ export class Archiver {
     const { clock } = this.#options;
     this.#isStopped = true;
     this.#timer?.cancel();
-    this.#cluster?.check.setTerm(undefined);
-    const written = this.#running.then(() => this.#writeLast()).catch(() => {});
+    this.#clusterTasks?.check.setTerm(undefined);
+    const written = this.#running.then(() => this.#archiveRemaining()).catch(() => {});
     let limit: Timer | undefined;
     await Promise.race([
-      Promise.all([written, this.#cluster?.maintenance.stop(), this.#verifier.stop()]),
-      new Promise<void>(resolve => (limit = clock.setTimer(LAST_WRITES_MS, resolve, true))),
+      Promise.all([written, this.#clusterTasks?.maintenance.stop(), this.#verifier.stop()]),
+      new Promise<void>(resolve => (limit = clock.setTimer(SHUTDOWN_DRAIN_MS, resolve, true))),
     ]);
     limit?.cancel();
-    this.#writerObjects.abandon();
-    this.#maintenanceObjects.abandon();
+    this.#writerStore.abandon();
+    this.#maintenanceStore.abandon();
     this.#packer.close();
     await this.#options.objects.close?.();
   }
 
   /** Archives the remaining entries. Followers do this too, because a log may drop only archived entries at shutdown. */
-  async #writeLast(): Promise<void> {
+  async #archiveRemaining(): Promise<void> {
     const { node } = this.#options;
     const writer = this.#ensureWriter(node.clusterId ?? node.provisionalId);
     if (writer === undefined || this.#problem !== undefined) return;
     const wasOnDuty = this.#writerTerm !== undefined;
-    if (writer.isStale || (!wasOnDuty && writer.end! < node.appliedIndex)) await writer.findEnd();
+    if (writer.isEndStale || (!wasOnDuty && writer.lastArchivedIndex! < node.appliedIndex)) await writer.findEnd();
     // A follower's log no longer has the next entry. Writing would leave a gap that the leader may be about to fill.
-    if (!wasOnDuty && !this.#isWriter && writer.end! < node.log.firstIndex - 1) return;
-    this.#isDrained = (writer.isOnTimeline && writer.end! >= node.appliedIndex) || (await writer.write());
+    if (!wasOnDuty && !this.#isWriter && writer.lastArchivedIndex! < node.log.firstIndex - 1) return;
+    this.#isDrained = (writer.isOnTimeline && writer.lastArchivedIndex! >= node.appliedIndex) || (await writer.write());
   }
 
   #wake(): void {
     if (this.#wakesOn !== 'anything') return;
-    this.#schedule(Math.max(0, this.#lastRoundMs + INTERVAL_MS - this.#options.clock.monotonicMs()), 'leadership');
+    this.#schedule(
+      Math.max(0, this.#lastRoundMs + MIN_CHUNK_INTERVAL_MS - this.#options.clock.monotonicMs()),
+      'leadership',
+    );
   }
 
   #schedule(delayMs: number, wakesOn: 'anything' | 'leadership' | 'nothing'): void {
@@ -282,19 +287,24 @@ export class Archiver {
     try {
       await this.#archivePending();
       if (this.#problem !== undefined) logger.info({ place: objects.name }, 'the archive is writable again');
-      [this.#problem, this.#pauseMs] = [undefined, 0];
+      [this.#problem, this.#retryDelayMs] = [undefined, 0];
     } catch (error) {
       this.#recordFailure(error);
     }
     if (this.#isStopped) return;
-    this.#lag.onArchived(this.#cluster?.writer.end ?? 0);
-    this.#cluster?.check.tick();
+    this.#lag.onArchived(this.#clusterTasks?.writer.lastArchivedIndex ?? 0);
+    this.#clusterTasks?.check.tick();
     const keysMs = this.#keyCheck?.tick() ?? Infinity;
     // Maintenance continues while writes fail, because it frees space on a full disk.
-    const dueMs = Math.min(keysMs, this.#role.tick(), this.#cluster?.maintenance.tick() ?? Infinity, this.#nextWorkMs);
-    const earliestMs = this.#lastRoundMs + INTERVAL_MS;
+    const dueMs = Math.min(
+      keysMs,
+      this.#role.tick(),
+      this.#clusterTasks?.maintenance.tick() ?? Infinity,
+      this.#nextWorkMs,
+    );
+    const earliestMs = this.#lastRoundMs + MIN_CHUNK_INTERVAL_MS;
     const nowMs = clock.monotonicMs();
-    if (this.#problem !== undefined) this.#schedule(Math.max(0, earliestMs - nowMs) + this.#pauseMs, 'leadership');
+    if (this.#problem !== undefined) this.#schedule(Math.max(0, earliestMs - nowMs) + this.#retryDelayMs, 'leadership');
     else if (this.#isNewLeader) this.#schedule(0, 'nothing');
     else this.#schedule(Math.max(0, earliestMs - nowMs, Math.min(IDLE_CHECK_MS, dueMs - nowMs)), 'anything');
   }
@@ -311,11 +321,12 @@ export class Archiver {
   /** The monotonic time at which `#archivePending` is next due, unless more entries are applied first. */
   get #nextWorkMs(): number {
     const { node } = this.#options;
-    const writer = this.#cluster?.writer;
-    if (writer === undefined) return node.clusterId === undefined ? this.#lastRoundMs + INTERVAL_MS : 0;
-    if (writer.isStale) return 0;
-    if (this.#isWriter) return writer.end === node.appliedIndex && this.#writerTerm === node.term ? Infinity : 0;
-    return this.#lastEndCheckMs + (writer.end! < node.appliedIndex ? BUSY_CHECK_MS : IDLE_CHECK_MS);
+    const writer = this.#clusterTasks?.writer;
+    if (writer === undefined) return node.clusterId === undefined ? this.#lastRoundMs + MIN_CHUNK_INTERVAL_MS : 0;
+    if (writer.isEndStale) return 0;
+    if (this.#isWriter)
+      return writer.lastArchivedIndex === node.appliedIndex && this.#writerTerm === node.term ? Infinity : 0;
+    return this.#lastEndCheckMs + (writer.lastArchivedIndex! < node.appliedIndex ? BUSY_CHECK_MS : IDLE_CHECK_MS);
   }
 
   #recordFailure(error: unknown): void {
@@ -327,7 +338,7 @@ export class Archiver {
       logger.error({ place: objects.name, error: problem, hint }, 'the archive cannot be written: retrying');
     }
     this.#problem = problem;
-    this.#pauseMs = Math.min(MAX_PAUSE_MS, 2 * this.#pauseMs + INTERVAL_MS);
+    this.#retryDelayMs = Math.min(MAX_RETRY_DELAY_MS, 2 * this.#retryDelayMs + MIN_CHUNK_INTERVAL_MS);
   }
 
   async #archivePending(): Promise<void> {
@@ -339,26 +350,26 @@ export class Archiver {
     const isCheckDue = term === undefined && (this.#problem !== undefined || clock.monotonicMs() >= this.#nextWorkMs);
     if (isCheckDue || (term !== undefined && term !== this.#writerTerm)) writer.invalidateEnd();
     if (term !== this.#writerTerm) {
-      this.#aheadSinceMs = undefined;
+      this.#archiveAheadSinceMs = undefined;
       this.#lag.onBecameWriter();
     }
-    this.#cluster!.check.setTerm(term);
+    this.#clusterTasks!.check.setTerm(term);
     this.#writerTerm = term;
-    if (term === undefined && !writer.isStale) return;
+    if (term === undefined && !writer.isEndStale) return;
     // Start the worker thread while the first requests are in flight.
     if (term !== undefined) this.#packer.start();
-    if (writer.isStale) {
+    if (writer.isEndStale) {
       await writer.findEnd();
       this.#lastEndCheckMs = clock.monotonicMs();
     }
     const isRelieved =
-      writer.end !== this.#followerWrites?.end &&
+      writer.lastArchivedIndex !== this.#followerWrites?.end &&
       clock.monotonicMs() - (this.#followerWrites?.lastMs ?? 0) >= FOLLOWER_IDLE_MS;
     if (term !== undefined || isRelieved) this.#followerWrites = undefined;
     if (term === undefined) return this.#writeOverdue(writer);
     const isAhead = !(await writer.write());
-    this.#aheadSinceMs = isAhead ? (this.#aheadSinceMs ?? clock.monotonicMs()) : undefined;
-    if (clock.monotonicMs() - (this.#aheadSinceMs ?? Infinity) < MAX_AHEAD_MS) return;
+    this.#archiveAheadSinceMs = isAhead ? (this.#archiveAheadSinceMs ?? clock.monotonicMs()) : undefined;
+    if (clock.monotonicMs() - (this.#archiveAheadSinceMs ?? Infinity) < MAX_ARCHIVE_AHEAD_MS) return;
     writer.invalidateEnd();
     throw new DqliteError('CONFIGURATION', 'the archive has entries that this node does not have', {
       hint: 'if the cluster was restored from an older copy of its data, transfer leadership to a node that runs with --archive',
@@ -368,51 +379,55 @@ export class Archiver {
   /** Archives overdue entries on a follower. If each node has a separate archive directory, this is how followers fill theirs. */
   async #writeOverdue(writer: ChunkWriter): Promise<void> {
     const { clock, logger, objects } = this.#options;
-    if (this.#timestamps.lastCommittedBy(clock.wallMs() - OVERDUE_MS) <= writer.end! || !(await writer.write())) return;
+    if (
+      this.#timestamps.lastCommittedBy(clock.wallMs() - OVERDUE_MS) <= writer.lastArchivedIndex! ||
+      !(await writer.write())
+    )
+      return;
     const { sinceMs = clock.monotonicMs(), isLasting: wasLasting = false } = this.#followerWrites ?? {};
-    const isLasting = clock.monotonicMs() - sinceMs >= FOLLOWER_WRITER_MS;
-    this.#followerWrites = { sinceMs, lastMs: clock.monotonicMs(), end: writer.end!, isLasting };
+    const isLasting = clock.monotonicMs() - sinceMs >= FOLLOWER_MAINTENANCE_AFTER_MS;
+    this.#followerWrites = { sinceMs, lastMs: clock.monotonicMs(), end: writer.lastArchivedIndex!, isLasting };
     if (!isLasting || wasLasting) return;
     logger.warn({ place: objects.name }, NOT_SHARED_WARNING);
   }
 
   /** Returns the writer for `cluster`. It creates a new one if the provisional identity has changed. */
   #ensureWriter(cluster: string | undefined): ChunkWriter | undefined {
-    if (cluster !== undefined && cluster !== this.#cluster?.writer.cluster) {
-      void this.#cluster?.maintenance.stop();
-      this.#cluster?.check.setTerm(undefined);
-      const options = { ...this.#options, objects: this.#writerObjects };
-      const run = this.#packer.runPromptly;
+    if (cluster !== undefined && cluster !== this.#clusterTasks?.writer.cluster) {
+      void this.#clusterTasks?.maintenance.stop();
+      this.#clusterTasks?.check.setTerm(undefined);
+      const options = { ...this.#options, objects: this.#writerStore };
+      const run = this.#packer.runInlineIfSmall;
       const writer: ChunkWriter = new ChunkWriter(options, cluster, this.#timestamps, run, index => {
-        check.recordSkipped({ first: writer.end! + 1, last: index });
-        maintenance.wantSnapshot(index);
+        check.recordSkipped({ first: writer.lastArchivedIndex! + 1, last: index });
+        maintenance.requestSnapshot(index);
       });
       const check: RestoreCheck = new RestoreCheck(options, writer, {
         run,
         isSnapshotWanted: () => maintenance.isSnapshotWanted,
-        wantSnapshot: index => maintenance.wantSnapshot(index),
+        requestSnapshot: index => maintenance.requestSnapshot(index),
         invalidateEnd: suspect => {
           writer.invalidateEnd(suspect);
           this.#wake();
         },
-        onLoss: () => {
-          this.#lastLossMs = options.clock.monotonicMs();
-          maintenance.checkRecord();
+        onObjectsLost: () => {
+          this.#lastObjectLossMs = options.clock.monotonicMs();
+          maintenance.scheduleRecordCheck();
         },
       });
       const maintenance: ArchiveMaintenance = new ArchiveMaintenance(
-        { ...this.#options, objects: this.#maintenanceObjects },
+        { ...this.#options, objects: this.#maintenanceStore },
         writer,
         {
           onSnapshot: () => check.recheck(),
           formats: this.#formats,
-          isOnDuty: () => this.#isWriter || this.#followerWrites?.isLasting === true,
+          isResponsible: () => this.#isWriter || this.#followerWrites?.isLasting === true,
           wake: () => this.#wake(),
         },
       );
-      this.#cluster = { writer, maintenance, check };
+      this.#clusterTasks = { writer, maintenance, check };
       this.#keyCheck = new KeyCheck(this.#options, writer, () => this.#wake());
     }
-    return this.#cluster?.writer;
+    return this.#clusterTasks?.writer;
   }
 }

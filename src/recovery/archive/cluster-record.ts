@@ -3,7 +3,7 @@
  * encrypted, so a node without the secret can still identify the cluster that an archive belongs to.
  */
 
-import type { Objects } from '../../base/host/types.ts';
+import type { ObjectStore } from '../../base/host/types.ts';
 import type { RestoredFrom } from './archived-node.ts';
 import { VersionedRecord } from './records.ts';
 
@@ -22,17 +22,17 @@ export interface ClusterRecord {
   readonly copies?: readonly string[] | undefined;
 }
 
-const clusterRecords = (objects: Objects, cluster: string): VersionedRecord<ClusterRecord> =>
+const clusterRecords = (objects: ObjectStore, cluster: string): VersionedRecord<ClusterRecord> =>
   new VersionedRecord(objects, `${cluster}/about/`, validate);
 
 /** Returns the newest readable record, or undefined if there is none, as in archives written by version 0.3.0. */
-export function readRecord(objects: Objects, cluster: string): Promise<ClusterRecord | undefined> {
+export function readClusterRecord(objects: ObjectStore, cluster: string): Promise<ClusterRecord | undefined> {
   return clusterRecords(objects, cluster).read();
 }
 
 /** Updates the record with `next` and writes it if it changed. */
-export async function updateRecord(
-  objects: Objects,
+export async function updateClusterRecord(
+  objects: ObjectStore,
   cluster: string,
   next: (record: ClusterRecord | undefined) => Promise<ClusterRecord>,
 ): Promise<void> {

@@ -2,17 +2,17 @@
 
 export type { ArchivedNode, MemberResponse, RestoredFrom } from './archived-node.ts';
 export { Archiver } from './archiver.ts';
-export { updateRecord, type Origin } from './cluster-record.ts';
+export { updateClusterRecord, type Origin } from './cluster-record.ts';
 export { ARCHIVE_FORMAT } from './format/names.ts';
 export { main as packerMain } from './pack-program.ts';
-export { openLocation, type ArchiveOptions, type PlaceOptions } from './location.ts';
+export { openArchiveLocation, type ArchiveOptions, type PlaceOptions } from './location.ts';
 export { Archive, type AbandonedHistory, type RestoreTarget, type RestorePoint } from './read/archive.ts';
 export { commitsBetween, type Change, type Commit, type DatabaseSelector } from './read/changes.ts';
-export { clustersIn, listClusters, type ArchivedCluster } from './read/clusters.ts';
+export { listClusterIds, listClusters, type ArchivedCluster } from './read/clusters.ts';
 export { ArchivePageCache, type PageRange } from './read/page-cache.ts';
 export { PageOverlay, fullyChangedPair, type ArchivedVersionPages, type VersionPair } from './read/page-overlay.ts';
 export { PageReader } from './read/page-reader.ts';
 export type { SpoolOptions } from './read/page-spool.ts';
-export { openLastRewrite, type Rewrite } from './read/rewrites.ts';
+export { openLastRewrite, type DatabaseRewrite } from './read/rewrites.ts';
 export type { Span } from './read/spans.ts';
-export { commandsOf, combinedCommands, type VersionStep } from './read/versions.ts';
+export { commandsOf, combinedCommands, type CommitVersions } from './read/versions.ts';

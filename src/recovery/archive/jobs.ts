@@ -8,13 +8,13 @@ import { DecodeError } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
 import type { RaftEntry, Index, Term } from '../../core/raft/index.ts';
-import { commitTimes, decodeChunk, termInChunk, type Chunk } from './format/chunk.ts';
+import { commitTimeLookup, decodeChunk, termInChunk, type Chunk } from './format/chunk.ts';
 import { concatParts, MergedBuilder, type BuiltObject } from './format/merged-builder.ts';
 import { MergedContent } from './format/merged-content.ts';
 import { termIn, type TermRanges } from './format/merged-index.ts';
-import type { ChunkName, MergedName } from './format/names.ts';
-import { BLOCK_SLOTS, blockRanges, packPart, pagesOfBlock, PART_SLOTS } from './format/snapshot.ts';
-import { commandSums, pageChecksum, type CommandSums } from './page-sums.ts';
+import type { ChunkName, MergedObjectName } from './format/names.ts';
+import { SLOTS_PER_BLOCK, blockRanges, packPart, pagesOfBlock, SLOTS_PER_PART } from './format/snapshot.ts';
+import { commandChecksums, pageChecksum, type CommandChecksums } from './page-sums.ts';
 
 export interface PackedObject {
   /** The origin of the bytes, for error messages. */
@@ -25,7 +25,7 @@ export interface PackedObject {
 
 /** A range of entries within a log object. */
 export interface WantedRange {
-  readonly object: ChunkName | MergedName;
+  readonly object: ChunkName | MergedObjectName;
   readonly first: Index;
   readonly last: Index;
 }
@@ -37,7 +37,7 @@ export interface ReplayResult<Entries = RaftEntry[]> {
   readonly entries: Entries;
 }
 
-export class Jobs {
+export class PackerJobs {
   #builder: MergedBuilder | undefined = undefined;
 
   pack(content: Uint8Array, quality: number, key: Uint8Array | undefined): Uint8Array {
@@ -53,7 +53,7 @@ export class Jobs {
   }
 
   unpackPart(packed: PackedObject, number: number): Uint8Array {
-    return reportingDamage(packed.source, () => concatParts([...this.#unpackBlocks(packed, number)]));
+    return withDamageErrors(packed.source, () => concatParts([...this.#unpackBlocks(packed, number)]));
   }
 
   /** Returns whether an object is readable and equals `content`. Pass `part`, the part number, for a format 2 snapshot part. */
@@ -72,7 +72,7 @@ export class Jobs {
 
   /** Returns the page checksums of a snapshot part, unpacking one block at a time. `pages` has the page number of each slot. */
   sumPart(packed: PackedObject, number: number, pages: readonly number[]): number[] {
-    return reportingDamage(packed.source, () => {
+    return withDamageErrors(packed.source, () => {
       const sums: number[] = [];
       for (const block of this.#unpackBlocks(packed, number)) {
         for (let offset = 0; offset < block.length; offset += PAGE_SIZE)
@@ -85,19 +85,19 @@ export class Jobs {
 
   /** Returns entries that have the same effect on the databases as the requested range. */
   replay(packed: PackedObject, wanted: WantedRange): ReplayResult {
-    return reportingDamage(packed.source, () => {
+    return withDamageErrors(packed.source, () => {
       const { entries, ...terms } = this.#replay(packed, wanted);
       return { ...terms, entries: [...entries] };
     });
   }
 
   /** Like `replay`, but returns checksums instead of pages, which can be thousands of times the size of the object. */
-  sumLog(packed: PackedObject, wanted: WantedRange): ReplayResult<CommandSums[]> {
-    return reportingDamage(packed.source, () => {
+  sumLog(packed: PackedObject, wanted: WantedRange): ReplayResult<CommandChecksums[]> {
+    return withDamageErrors(packed.source, () => {
       const { entries, ...terms } = this.#replay(packed, wanted);
-      const commands: CommandSums[] = [];
+      const commands: CommandChecksums[] = [];
       for (const { type, term, data } of entries) {
-        const command = type === 'command' ? commandSums(term, data) : undefined;
+        const command = type === 'command' ? commandChecksums(term, data) : undefined;
         if (command !== undefined) commands.push(command);
       }
       return { ...terms, entries: commands };
@@ -105,8 +105,8 @@ export class Jobs {
   }
 
   /** Decodes every entry of a merged object, verifies them against the source checksum, and returns their terms. */
-  verify(packed: PackedObject, object: MergedName): TermRanges {
-    return reportingDamage(packed.source, () => {
+  verify(packed: PackedObject, object: MergedObjectName): TermRanges {
+    return withDamageErrors(packed.source, () => {
       const blocks: Uint8Array[] = [];
       const content = this.#decodeMerged(packed, object, blocks);
       content.verify();
@@ -122,17 +122,17 @@ export class Jobs {
   merge(packed: PackedObject, wanted: WantedRange): Index {
     const { object, first } = wanted;
     const unpacked: Uint8Array[] = [];
-    const { previousTerm, timeOf, entries } = reportingDamage(packed.source, () =>
+    const { previousTerm, timeOf, entries } = withDamageErrors(packed.source, () =>
       this.#exactEntries(packed, wanted, unpacked),
     );
     const builder = (this.#builder ??= new MergedBuilder(first, previousTerm));
-    if (builder.last !== first - 1 || builder.term !== previousTerm) return first - 1;
+    if (builder.lastIndex !== first - 1 || builder.term !== previousTerm) return first - 1;
     for (const entry of entries) {
       if (builder.isFull || (object.kind === 'chunk' && builder.isHalfFull)) break;
-      builder.add(entry, timeOf(builder.last + 1), object.isLate);
+      builder.add(entry, timeOf(builder.lastIndex + 1), object.isLate);
     }
     freeBuffers(largeBuffers(unpacked));
-    return builder.last;
+    return builder.lastIndex;
   }
 
   /** Finishes and returns the merged object under construction, if any. The next `merge` starts a new one. */
@@ -145,7 +145,7 @@ export class Jobs {
   *#unpackBlocks(packed: PackedObject, number: number): Generator<Uint8Array> {
     for (const [block, { offset, size }] of blockRanges(packed.bytes).entries()) {
       const content = this.unpack({ ...packed, bytes: packed.bytes.subarray(offset, offset + size) });
-      yield pagesOfBlock(content, (number - 1) * PART_SLOTS + block * BLOCK_SLOTS);
+      yield pagesOfBlock(content, (number - 1) * SLOTS_PER_PART + block * SLOTS_PER_BLOCK);
     }
   }
 
@@ -170,17 +170,17 @@ export class Jobs {
       unpacked.push(this.unpack(packed));
       const chunk = decodeAndCheckChunk(object, unpacked[0]!);
       const entries = chunk.entries.slice(first - chunk.first, last + 1 - chunk.first);
-      return { previousTerm: termInChunk(chunk, first - 1)!, timeOf: commitTimes(chunk.times), entries };
+      return { previousTerm: termInChunk(chunk, first - 1)!, timeOf: commitTimeLookup(chunk.times), entries };
     }
     const content = this.#decodeMerged(packed, object, unpacked);
     // Verify the source first, or the new object's checksum could make incorrectly decoded entries look valid.
     content.verify();
-    const [previousTerm, timeOf] = [termIn(content.index.terms, first - 1)!, commitTimes(content.commits.times)];
+    const [previousTerm, timeOf] = [termIn(content.index.terms, first - 1)!, commitTimeLookup(content.commits.times)];
     return { previousTerm, timeOf, entries: content.entries(first, last) };
   }
 
   /** `unpacked` receives the buffers that the result uses. */
-  #decodeMerged(packed: PackedObject, name: MergedName, unpacked: Uint8Array[] = []): MergedContent {
+  #decodeMerged(packed: PackedObject, name: MergedObjectName, unpacked: Uint8Array[] = []): MergedContent {
     return MergedContent.decode(name, packed.bytes, bytes => {
       unpacked.push(this.unpack({ ...packed, bytes }));
       return unpacked.at(-1)!;
@@ -189,15 +189,16 @@ export class Jobs {
 }
 
 /** Runs a job. Byte arrays of 64 KiB or more in the arguments may be transferred, so the caller must not reuse them. */
-export type RunJob = <Name extends keyof Jobs>(
+export type RunJob = <Name extends keyof PackerJobs>(
   name: Name,
-  ...parameters: Parameters<Jobs[Name]>
-) => Promise<ReturnType<Jobs[Name]>>;
+  ...parameters: Parameters<PackerJobs[Name]>
+) => Promise<ReturnType<PackerJobs[Name]>>;
 
 /** Returns a runner that executes jobs on the calling thread. */
 export function localRunner(): RunJob {
-  const jobs = new Jobs();
-  return async (name, ...parameters) => Reflect.apply(jobs[name], jobs, parameters) as ReturnType<Jobs[typeof name]>;
+  const jobs = new PackerJobs();
+  return async (name, ...parameters) =>
+    Reflect.apply(jobs[name], jobs, parameters) as ReturnType<PackerJobs[typeof name]>;
 }
 
 /** Decodes a chunk. Throws DecodeError if it is invalid or does not match its name. */
@@ -213,7 +214,7 @@ export function decodeAndCheckChunk({ first, last }: ChunkName, content: Uint8Ar
 }
 
 /** Turns a DecodeError into DqliteError DAMAGED. */
-export function reportingDamage<Result>(source: string, decode: () => Result): Result {
+export function withDamageErrors<Result>(source: string, decode: () => Result): Result {
   try {
     return decode();
   } catch (error) {

@@ -1,6 +1,6 @@
 /** The random archive key, stored once under each cluster secret so that a rotation rewrites no data. Reading needs one secret. */
 
-import { decrypt, encrypt, secretName, type Objects, type Random } from '../../base/host/index.ts';
+import { decrypt, encrypt, wrappingKeyId, type ObjectStore, type Random } from '../../base/host/index.ts';
 import { encodeHex } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 
@@ -9,7 +9,7 @@ const ID_BYTES = 8;
 
 const keyPrefix = (cluster: string): string => `${cluster}/keys/`;
 
-const keyName = (id: string, secret: Uint8Array): string => `${id}-${secretName(secret)}.key`;
+const keyName = (id: string, secret: Uint8Array): string => `${id}-${wrappingKeyId(secret)}.key`;
 
 /** The keys in the archive of one cluster. */
 export interface Keyring {
@@ -19,7 +19,7 @@ export interface Keyring {
 }
 
 /** The key to encrypt with, and all keys to decrypt with. */
-export interface Keys extends Keyring {
+export interface ArchiveKeys extends Keyring {
   readonly current: Uint8Array | undefined;
   readonly all: readonly Uint8Array[];
 }
@@ -28,9 +28,9 @@ interface StoredKeys {
   readonly ids: ReadonlySet<string>;
   readonly byId: Map<string, Uint8Array>;
   /** The names of the objects that were decrypted. */
-  readonly intact: ReadonlySet<string>;
+  readonly intactNames: ReadonlySet<string>;
   /** The location of an object that the secret in its name does not decrypt. */
-  readonly damaged: string | undefined;
+  readonly damagedPath: string | undefined;
 }
 
 /**
@@ -38,26 +38,26 @@ interface StoredKeys {
  * because an empty list makes `unpack` report that no secret was given. Unencrypted objects stay readable either way.
  */
 export async function decryptionKeys(
-  objects: Objects,
+  objects: ObjectStore,
   cluster: string,
   secrets: readonly Uint8Array[],
 ): Promise<Uint8Array[]> {
   if (secrets.length === 0) return [];
-  const { byId, damaged } = await readKeys(objects, cluster, secrets);
+  const { byId, damagedPath } = await readKeys(objects, cluster, secrets);
   if (byId.size > 0) return [...byId.values()];
-  if (damaged === undefined) return [new Uint8Array(KEY_BYTES)];
-  throw new DqliteError('DAMAGED', `${damaged} is damaged: its secret does not decrypt it`, {
+  if (damagedPath === undefined) return [new Uint8Array(KEY_BYTES)];
+  throw new DqliteError('DAMAGED', `${damagedPath} is damaged: its secret does not decrypt it`, {
     hint: 'pass an earlier secret of the cluster with --secret-file, or restore this object from a copy',
   });
 }
 
 /** Reads each key under each secret, because the name of an object does not prove that it can be decrypted. */
-async function readKeys(objects: Objects, cluster: string, secrets: readonly Uint8Array[]): Promise<StoredKeys> {
+async function readKeys(objects: ObjectStore, cluster: string, secrets: readonly Uint8Array[]): Promise<StoredKeys> {
   const directory = keyPrefix(cluster);
   const names = new Set((await objects.list(directory)).map(({ name }) => name));
   const ids = new Set([...names].flatMap(name => /^([\da-f]+)-[\da-f]+\.key$/.exec(name)?.[1] ?? []));
-  const [byId, intact] = [new Map<string, Uint8Array>(), new Set<string>()];
-  let damaged: string | undefined;
+  const [byId, intactNames] = [new Map<string, Uint8Array>(), new Set<string>()];
+  let damagedPath: string | undefined;
   for (const id of ids) {
     for (const secret of secrets) {
       const name = keyName(id, secret);
@@ -65,13 +65,13 @@ async function readKeys(objects: Objects, cluster: string, secrets: readonly Uin
       if (stored === undefined) continue;
       try {
         byId.set(id, decrypt(stored, name, [secret]));
-        intact.add(name);
+        intactNames.add(name);
       } catch {
-        damaged = `${objects.name}/${directory}${name}`;
+        damagedPath = `${objects.name}/${directory}${name}`;
       }
     }
   }
-  return { ids, byId, intact, damaged };
+  return { ids, byId, intactNames, damagedPath };
 }
 
 /**
@@ -79,13 +79,13 @@ async function readKeys(objects: Objects, cluster: string, secrets: readonly Uin
  * the listing lags or their objects were lost. With `random`, creates a key if none is readable.
  */
 export async function storeKeys(
-  objects: Objects,
+  objects: ObjectStore,
   cluster: string,
   secrets: readonly Uint8Array[],
   known: Keyring | undefined,
   random?: Random,
 ): Promise<Keyring> {
-  const { ids, byId, intact } = await readKeys(objects, cluster, secrets);
+  const { ids, byId, intactNames } = await readKeys(objects, cluster, secrets);
   for (const [id, key] of known?.byId ?? []) byId.set(id, key);
   if (byId.size === 0 && random !== undefined) {
     const key = new Uint8Array(KEY_BYTES);
@@ -97,7 +97,7 @@ export async function storeKeys(
   for (const [id, key] of byId) {
     for (const secret of secrets) {
       const name = keyName(id, secret);
-      if (!intact.has(name)) await objects.write(keyPrefix(cluster) + name, encrypt(key, secret));
+      if (!intactNames.has(name)) await objects.write(keyPrefix(cluster) + name, encrypt(key, secret));
     }
   }
   return { byId, unreadable: [...ids].filter(id => !byId.has(id)) };
@@ -108,12 +108,12 @@ export async function storeKeys(
  * keys are unreadable, creates a key for new commits. `KeyCheck` reports the unreadable keys.
  */
 export async function ensureKeys(
-  objects: Objects,
+  objects: ObjectStore,
   cluster: string,
   secrets: readonly Uint8Array[],
   random: Random,
-  known: Keys | undefined,
-): Promise<Keys> {
+  known: ArchiveKeys | undefined,
+): Promise<ArchiveKeys> {
   if (secrets.length === 0) return { current: undefined, all: [], byId: new Map(), unreadable: [] };
   const { byId, unreadable } = await storeKeys(objects, cluster, secrets, known, random);
   const [first] = [...byId.keys()].toSorted();

@@ -1,6 +1,6 @@
 /** Opens a user-supplied archive location: a directory, or an S3 bucket with its credentials. */
 
-import { s3LocationOf, type Host, type Objects, type S3Options } from '../../base/host/index.ts';
+import { s3LocationOf, type Host, type ObjectStore, type S3Options } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 
 export interface PlaceOptions extends S3Options {
@@ -21,7 +21,7 @@ export interface ArchiveOptions extends PlaceOptions {
 }
 
 /** Rejects with DqliteError CONFIGURATION. */
-export async function openLocation(host: Host, { to, ...options }: PlaceOptions): Promise<Objects> {
+export async function openArchiveLocation(host: Host, { to, ...options }: PlaceOptions): Promise<ObjectStore> {
   // A single letter is a Windows drive.
   if (!/^[a-z0-9]{2,}:/i.test(to)) return host.objectsAt(to);
   if (!/^s3:\/\/[^/]/.test(to)) {

@@ -17,7 +17,7 @@ export interface MemberSurvey {
 export class MemberFormats {
   readonly #node: ArchivedNode;
   /** The members whose latest response allowed format 2. The set is not persisted, because a member may be downgraded. */
-  #upgraded = new Set<ServerId>();
+  #upgradedMembers = new Set<ServerId>();
   #members: readonly MemberResponse[] = [];
 
   constructor(node: ArchivedNode) {
@@ -37,13 +37,13 @@ export class MemberFormats {
     return [{ kind: 'archive-retention', severity: 'warning', message }];
   }
 
-  async ask(): Promise<MemberSurvey> {
-    const members = (this.#members = await this.#node.askMembers());
+  async queryMembers(): Promise<MemberSurvey> {
+    const members = (this.#members = await this.#node.queryMembers());
     const upgraded = members.filter(({ id, format }) =>
-      format === 'unknown' ? this.#upgraded.has(id) : format === 'other' || format >= ARCHIVE_FORMAT,
+      format === 'unknown' ? this.#upgradedMembers.has(id) : format === 'other' || format >= ARCHIVE_FORMAT,
     );
     // Do not remember a C dqlite member as upgraded: it may restart as any version of dqlite-node, including 0.3.0.
-    this.#upgraded = new Set(upgraded.filter(({ format }) => format !== 'other').map(({ id }) => id));
+    this.#upgradedMembers = new Set(upgraded.filter(({ format }) => format !== 'other').map(({ id }) => id));
     return { members, outdatedMember: members.find(member => !upgraded.includes(member)) };
   }
 }

@@ -1,10 +1,10 @@
-/** The thread that runs the archive's `Jobs`. It runs at low priority, so that client requests take precedence. */
+/** The thread that runs the archive's `PackerJobs`. It runs at low priority, so that client requests take precedence. */
 
 import { freeBuffers, largeBuffers, Rpc, type ThreadMain } from '../../base/host/index.ts';
-import { Jobs } from './jobs.ts';
+import { PackerJobs } from './jobs.ts';
 
 export const main: ThreadMain = port => {
-  const receive = new Rpc(port, largeBuffers).serve(new Jobs());
+  const receive = new Rpc(port, largeBuffers).serve(new PackerJobs());
   return message => {
     receive(message);
     // Free the argument buffers: the caller has transferred them, and no job keeps its arguments.

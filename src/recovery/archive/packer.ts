@@ -1,9 +1,9 @@
-/** Runs the archive's `Jobs` in order on a background thread, which starts with the first job. */
+/** Runs the archive's `PackerJobs` in order on a background thread, which starts with the first job. */
 
 import { largeBuffers, Rpc } from '../../base/host/index.ts';
 import type { Thread, Threads } from '../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
-import { localRunner, type RunJob, type Jobs } from './jobs.ts';
+import { localRunner, type RunJob, type PackerJobs } from './jobs.ts';
 import { main } from './pack-program.ts';
 
 const PROGRAM = {
@@ -15,8 +15,8 @@ const PROGRAM = {
 
 export class Packer {
   readonly #threads: Threads;
-  readonly #rpc = new Rpc<Jobs>({ post: (...message) => this.start().post(...message) }, largeBuffers);
-  readonly #local = localRunner();
+  readonly #rpc = new Rpc<PackerJobs>({ post: (...message) => this.start().post(...message) }, largeBuffers);
+  readonly #runLocally = localRunner();
   #thread: Thread | undefined = undefined;
   #isClosed = false;
 
@@ -31,8 +31,8 @@ export class Packer {
     }) as never;
 
   /** Runs small jobs on the calling thread, because a busy machine can stall the background thread for a second. Stateless jobs only. */
-  readonly runPromptly: RunJob = (name, ...parameters) =>
-    (largeBuffers(parameters).length === 0 ? this.#local : this.run)(name, ...parameters);
+  readonly runInlineIfSmall: RunJob = (name, ...parameters) =>
+    (largeBuffers(parameters).length === 0 ? this.#runLocally : this.run)(name, ...parameters);
 
   /** Throws DqliteError CLOSED after `close`. */
   start(): Thread {

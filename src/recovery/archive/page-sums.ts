@@ -7,7 +7,7 @@ import { DecodeError } from '../../base/lib/bytes.ts';
 import { IntTable } from '../../base/lib/int-table.ts';
 import { crc32, decodeCommand, type FramesCommand, type SnapshotSink } from '../../core/disk-format/index.ts';
 import type { Term } from '../../core/raft/index.ts';
-import { LOCK_BYTE_PAGE, PAGE_SIZE, sizeField, statedSize } from '../../core/pages/index.ts';
+import { LOCK_BYTE_PAGE, PAGE_SIZE, sizeField, headerPageCount } from '../../core/pages/index.ts';
 
 /** Bytes of page 1 that differ between nodes: file format, change counter and size, version-valid-for and SQLite version numbers. */
 const NODE_LOCAL_RANGES: readonly (readonly [start: number, end: number])[] = [
@@ -16,23 +16,23 @@ const NODE_LOCAL_RANGES: readonly (readonly [start: number, end: number])[] = [
   [92, 100],
 ];
 
-const ZERO_SUM = crc32(new Uint8Array(PAGE_SIZE));
+const ZERO_PAGE_CHECKSUM = crc32(new Uint8Array(PAGE_SIZE));
 /** The placeholder checksum of a page that a sample skipped. The one page in 2^32 that really has this checksum is not compared. */
-export const UNREAD_SUM = 0;
+export const UNREAD_PAGE_CHECKSUM = 0;
 
 /** A command with checksums in place of its pages. It is plain data, so another thread can compute it. */
-export interface CommandSums extends Pick<FramesCommand, 'part'> {
+export interface CommandChecksums extends Pick<FramesCommand, 'part'> {
   readonly term: Term;
-  readonly key: string;
+  readonly databaseKey: string;
   readonly sourceKey: string | undefined;
-  readonly numbers: readonly number[];
-  readonly sums: readonly number[];
+  readonly pageNumbers: readonly number[];
+  readonly checksums: readonly number[];
   /** Set if the command writes page 1. */
   readonly header: { readonly statedSize: number | undefined; readonly isZero: boolean } | undefined;
 }
 
 export function pageChecksum(page: number, bytes: Uint8Array): number {
-  if (page === LOCK_BYTE_PAGE) return ZERO_SUM;
+  if (page === LOCK_BYTE_PAGE) return ZERO_PAGE_CHECKSUM;
   if (page !== 1) return crc32(bytes);
   const first = new Uint8Array(bytes);
   for (const [start, end] of NODE_LOCAL_RANGES) first.fill(0, start, end);
@@ -41,37 +41,37 @@ export function pageChecksum(page: number, bytes: Uint8Array): number {
 
 /** The pages of a transaction whose last part has not arrived. Each page takes only 8 bytes, because a transaction can be huge. */
 interface UnfinishedTransaction {
-  readonly numbers: IntTable;
-  readonly sums: IntTable;
-  highest: number;
+  readonly pageNumbers: IntTable;
+  readonly checksums: IntTable;
+  highestPage: number;
   statedSize: number | undefined;
   isZero: boolean;
 }
 
-class DatabaseSums {
-  sums: Uint32Array = new Uint32Array(16);
+class DatabaseChecksums {
+  checksums: Uint32Array = new Uint32Array(16);
   pageCount = 0;
   unfinished: UnfinishedTransaction | undefined = undefined;
 
   set(page: number, sum: number): void {
-    if (page > this.sums.length) {
-      const grown = new Uint32Array(Math.max(page, 2 * this.sums.length));
-      grown.set(this.sums);
-      this.sums = grown;
+    if (page > this.checksums.length) {
+      const grown = new Uint32Array(Math.max(page, 2 * this.checksums.length));
+      grown.set(this.checksums);
+      this.checksums = grown;
     }
-    this.sums[page - 1] = sum;
+    this.checksums[page - 1] = sum;
   }
 
   /** Sets the page count. Added pages count as zeros, because SQLite has not written them. */
   resize(pageCount: number): void {
-    for (let page = this.pageCount + 1; page <= pageCount; page++) this.set(page, ZERO_SUM);
+    for (let page = this.pageCount + 1; page <= pageCount; page++) this.set(page, ZERO_PAGE_CHECKSUM);
     this.pageCount = pageCount;
   }
 }
 
-export class PageSums implements SnapshotSink {
-  readonly #databases = new Map<string, DatabaseSums>();
-  #currentDatabase = new DatabaseSums();
+export class PageChecksums implements SnapshotSink {
+  readonly #databases = new Map<string, DatabaseChecksums>();
+  #currentDatabase = new DatabaseChecksums();
   #term: Term = 0;
 
   get pageCount(): number {
@@ -79,15 +79,15 @@ export class PageSums implements SnapshotSink {
   }
 
   beginDatabase(name: Uint8Array): void {
-    this.#currentDatabase = new DatabaseSums();
+    this.#currentDatabase = new DatabaseChecksums();
     this.#databases.set(databaseKey(name), this.#currentDatabase);
   }
 
   page(page: number, bytes: Uint8Array): void {
-    this.pageSum(page, pageChecksum(page, bytes));
+    this.setPageChecksum(page, pageChecksum(page, bytes));
   }
 
-  pageSum(page: number, sum: number): void {
+  setPageChecksum(page: number, sum: number): void {
     if (page > this.#currentDatabase.pageCount) this.#currentDatabase.resize(page);
     this.#currentDatabase.set(page, sum);
   }
@@ -98,53 +98,53 @@ export class PageSums implements SnapshotSink {
 
   /** Applies the data of a command, as `Database.apply` does. Throws DecodeError. */
   apply(term: Term, data: Uint8Array): void {
-    const command = commandSums(term, data);
-    if (command !== undefined) this.applySums(command);
+    const command = commandChecksums(term, data);
+    if (command !== undefined) this.applyChecksums(command);
   }
 
   /** Throws DecodeError. */
-  applySums(command: CommandSums): void {
-    const { term, key, sourceKey } = command;
+  applyChecksums(command: CommandChecksums): void {
+    const { term, databaseKey, sourceKey } = command;
     // A new leader does not finish its predecessor's transactions.
     if (term !== this.#term) for (const database of this.#databases.values()) database.unfinished = undefined;
     this.#term = term;
     const database =
-      sourceKey === undefined ? (this.#databases.get(key) ?? new DatabaseSums()) : this.#copyOf(sourceKey);
-    this.#databases.set(key, database);
+      sourceKey === undefined ? (this.#databases.get(databaseKey) ?? new DatabaseChecksums()) : this.#copyOf(sourceKey);
+    this.#databases.set(databaseKey, database);
     const { part } = command;
     if (part === undefined || part.pagesBefore === 0) database.unfinished = undefined;
     const pages = database.unfinished ?? {
-      numbers: new IntTable(),
-      sums: new IntTable(),
-      highest: 0,
+      pageNumbers: new IntTable(),
+      checksums: new IntTable(),
+      highestPage: 0,
       statedSize: undefined,
       isZero: false,
     };
     addToTransaction(pages, command);
     database.unfinished = part?.isLast === false ? pages : undefined;
     if (database.unfinished !== undefined) return;
-    if (pages.isZero && pages.highest === 1) {
-      this.#databases.delete(key);
+    if (pages.isZero && pages.highestPage === 1) {
+      this.#databases.delete(databaseKey);
       return;
     }
-    const size = pages.statedSize ?? Math.max(database.pageCount, pages.highest);
+    const size = pages.statedSize ?? Math.max(database.pageCount, pages.highestPage);
     database.resize(size);
-    for (let i = 0; i < pages.numbers.length; i++) {
-      const page = pages.numbers.get(i) >>> 0;
-      if (page <= size) database.set(page, pages.sums.get(i));
+    for (let i = 0; i < pages.pageNumbers.length; i++) {
+      const page = pages.pageNumbers.get(i) >>> 0;
+      if (page <= size) database.set(page, pages.checksums.get(i));
     }
   }
 
-  #copyOf(key: string): DatabaseSums {
+  #copyOf(key: string): DatabaseChecksums {
     const source = this.#databases.get(key);
     if (source === undefined) throw new DecodeError('the source of a fork is missing', 0);
-    const copy = new DatabaseSums();
-    [copy.sums, copy.pageCount] = [source.sums.slice(), source.pageCount];
+    const copy = new DatabaseChecksums();
+    [copy.checksums, copy.pageCount] = [source.checksums.slice(), source.pageCount];
     return copy;
   }
 
   /** Returns the first difference, as a sentence; undefined if there is none. An empty database may be missing. */
-  difference(other: PageSums): string | undefined {
+  firstDifference(other: PageChecksums): string | undefined {
     const names = new Set([...this.#databases.keys(), ...other.#databases.keys()]);
     for (const name of names) {
       const [mine, others] = [this.#databases.get(name), other.#databases.get(name)];
@@ -154,9 +154,9 @@ export class PageSums implements SnapshotSink {
       }
       if (mine.pageCount !== others.pageCount)
         return `the page count of ${name} differs: ${mine.pageCount} on this node, ${others.pageCount} in the archive`;
-      const mismatch = others.sums
+      const mismatch = others.checksums
         .subarray(0, mine.pageCount)
-        .findIndex((sum, position) => sum !== UNREAD_SUM && sum !== mine.sums[position]);
+        .findIndex((sum, position) => sum !== UNREAD_PAGE_CHECKSUM && sum !== mine.checksums[position]);
       if (mismatch !== -1) return `page ${mismatch + 1} of ${name} differs`;
     }
     return undefined;
@@ -164,29 +164,37 @@ export class PageSums implements SnapshotSink {
 }
 
 /** Returns undefined for a command that changes no page. Throws DecodeError. */
-export function commandSums(term: Term, data: Uint8Array): CommandSums | undefined {
+export function commandChecksums(term: Term, data: Uint8Array): CommandChecksums | undefined {
   const command = decodeCommand(data);
   if (command.kind !== 'frames') return undefined;
-  const numbers: number[] = [];
-  const sums: number[] = [];
-  let header: CommandSums['header'];
+  const pageNumbers: number[] = [];
+  const checksums: number[] = [];
+  let header: CommandChecksums['header'];
   for (let i = 0; i < command.count; i++) {
     const page = command.pageNumber(i);
     if (page === LOCK_BYTE_PAGE) continue;
     const bytes = command.pageData(i);
-    numbers.push(page);
-    sums.push(pageChecksum(page, bytes));
-    if (page === 1) header = { statedSize: statedSize(bytes), isZero: sizeField(bytes) === 0 };
+    pageNumbers.push(page);
+    checksums.push(pageChecksum(page, bytes));
+    if (page === 1) header = { statedSize: headerPageCount(bytes), isZero: sizeField(bytes) === 0 };
   }
   const { name, source, part } = command;
-  return { term, key: databaseKey(name), sourceKey: source && databaseKey(source), part, numbers, sums, header };
+  return {
+    term,
+    databaseKey: databaseKey(name),
+    sourceKey: source && databaseKey(source),
+    part,
+    pageNumbers,
+    checksums,
+    header,
+  };
 }
 
-function addToTransaction(pages: UnfinishedTransaction, { numbers, sums, header }: CommandSums): void {
-  for (const [i, page] of numbers.entries()) {
-    pages.numbers.set(pages.numbers.length, page);
-    pages.sums.set(pages.sums.length, sums[i]!);
-    pages.highest = Math.max(pages.highest, page);
+function addToTransaction(pages: UnfinishedTransaction, { pageNumbers, checksums, header }: CommandChecksums): void {
+  for (const [i, page] of pageNumbers.entries()) {
+    pages.pageNumbers.set(pages.pageNumbers.length, page);
+    pages.checksums.set(pages.checksums.length, checksums[i]!);
+    pages.highestPage = Math.max(pages.highestPage, page);
   }
   Object.assign(pages, header);
 }

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Objects } from '../../base/host/types.ts';
+import type { ObjectStore } from '../../base/host/types.ts';
 import { VersionedRecord } from './records.ts';
 
 test('updating an archive record takes into account newer versions that the listing does not show yet', async () => {
   const stored = new Map<string, Uint8Array>();
   let listed: string[] = [];
-  const objects: Objects = {
+  const objects: ObjectStore = {
     name: 'memory',
     list: async (folder, { after = '' } = {}) =>
       listed.map(path => ({ name: path.slice(folder.length), size: 1 })).filter(({ name }) => name > after),

@@ -1,6 +1,6 @@
 /** A small JSON document in the archive. Objects are never overwritten, so each version has the next number. */
 
-import type { Objects } from '../../base/host/types.ts';
+import type { ObjectStore } from '../../base/host/types.ts';
 import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { sortKey } from './format/names.ts';
 import { SortedListing, type StoredObject } from './read/sorted-listing.ts';
@@ -15,12 +15,12 @@ const parseName = (name: string): Version | undefined =>
   /^\d{16}\.json$/.test(name) ? { number: Number.parseInt(name, 10) } : undefined;
 
 export class VersionedRecord<Content> {
-  readonly #objects: Objects;
+  readonly #objects: ObjectStore;
   readonly #directory: SortedListing<Version>;
   readonly #validate: (content: Content) => Content | undefined;
 
   /** `validate` receives arbitrary JSON. If it throws or returns undefined, the version is skipped. */
-  constructor(objects: Objects, path: string, validate: (content: Content) => Content | undefined) {
+  constructor(objects: ObjectStore, path: string, validate: (content: Content) => Content | undefined) {
     this.#objects = objects;
     this.#directory = new SortedListing(objects, path, parseName);
     this.#validate = validate;
@@ -28,12 +28,12 @@ export class VersionedRecord<Content> {
 
   /** Returns the newest readable version. */
   async read(): Promise<Content | undefined> {
-    return this.#readNewest(await this.#directory.around(() => true));
+    return this.#readNewest(await this.#directory.listAround(() => true));
   }
 
   /** Writes the result of `next` if it differs, and returns it. Keeps the previous version in case listings lag. */
   async update(next: (content: Content | undefined) => Content | Promise<Content>): Promise<Content> {
-    const names: StoredVersion[] = [...(await this.#directory.around(() => true))];
+    const names: StoredVersion[] = [...(await this.#directory.listAround(() => true))];
     let added = this.#versionAfter(names);
     // The listing may lag, so probe for newer versions by name. A stale version could make an update look redundant.
     while ((await this.#objects.read(added.path)) !== undefined) {

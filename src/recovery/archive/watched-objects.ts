@@ -1,6 +1,6 @@
 /** Limits how long a node waits for its archive. Requests to a hard NFS mount hang forever while its server is down. */
 
-import type { ByteRange, Clock, ListedObject, ListOptions, Objects, WriteOptions } from '../../base/host/types.ts';
+import type { ByteRange, Clock, ListedObject, ListOptions, ObjectStore, WriteOptions } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { MINUTE_MS } from './archived-node.ts';
 
@@ -12,43 +12,43 @@ interface Request {
   readonly abandon: (error: Error) => void;
 }
 
-export class WatchedObjects implements Objects {
+export class TimeLimitedObjectStore implements ObjectStore {
   readonly name: string;
-  readonly #objects: Objects;
+  readonly #objects: ObjectStore;
   readonly #clock: Clock;
   /** The requests in flight, oldest first. */
   readonly #pending = new Set<Request>();
   #isAbandoned = false;
 
-  constructor(objects: Objects, clock: Clock) {
+  constructor(objects: ObjectStore, clock: Clock) {
     this.name = objects.name;
     this.#objects = objects;
     this.#clock = clock;
   }
 
-  get waitingMs(): number {
+  get oldestRequestAgeMs(): number {
     const [oldest] = this.#pending;
     return oldest === undefined ? 0 : this.#clock.monotonicMs() - oldest.startMs;
   }
 
   list(directory: string, options?: ListOptions): Promise<ListedObject[]> {
-    return this.#watch(() => this.#objects.list(directory, options));
+    return this.#withDeadline(() => this.#objects.list(directory, options));
   }
 
   read(name: string, range?: ByteRange): Promise<Uint8Array | undefined> {
-    return this.#watch(() => this.#objects.read(name, range));
+    return this.#withDeadline(() => this.#objects.read(name, range));
   }
 
   write(name: string, bytes: Uint8Array, options?: WriteOptions): Promise<void> {
-    return this.#watch(() => this.#objects.write(name, bytes, options));
+    return this.#withDeadline(() => this.#objects.write(name, bytes, options));
   }
 
   create(name: string, bytes: Uint8Array): Promise<boolean> {
-    return this.#watch(() => this.#objects.create(name, bytes));
+    return this.#withDeadline(() => this.#objects.create(name, bytes));
   }
 
   remove(names: readonly string[]): Promise<void> {
-    return this.#watch(() => this.#objects.remove(names));
+    return this.#withDeadline(() => this.#objects.remove(names));
   }
 
   /** Rejects all pending and future requests with DqliteError CLOSED. */
@@ -57,7 +57,7 @@ export class WatchedObjects implements Objects {
     for (const { abandon } of this.#pending) abandon(stoppingError());
   }
 
-  #watch<Result>(send: () => Promise<Result>): Promise<Result> {
+  #withDeadline<Result>(send: () => Promise<Result>): Promise<Result> {
     return new Promise((resolve, reject) => {
       if (this.#isAbandoned) throw stoppingError();
       const response = send();

@@ -5,7 +5,7 @@ import { silentLogger, type Host } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { ReadOnlyLog, isSnapshotReplaced } from '../../core/log/index.ts';
 import { isBadEnd, SalvagedLog } from './salvage.ts';
-import type { Survey } from './survey.ts';
+import type { DirectorySurvey } from './survey.ts';
 
 export type DirectoryState =
   /** The directory has no log, so a node would start as a new one. */
@@ -36,7 +36,7 @@ export type DirectoryState =
     };
 
 /** Rejects with DqliteError LOCKED or `FileError`. */
-export async function assess(host: Host, report: Survey): Promise<DirectoryState> {
+export async function assessDirectory(host: Host, report: DirectorySurvey): Promise<DirectoryState> {
   const options = { ...host, directory: report.directory, logger: silentLogger };
   if (report.metadata.length + report.segments.length + report.snapshots.length === 0) return { kind: 'empty' };
   try {

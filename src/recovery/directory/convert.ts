@@ -12,8 +12,8 @@ import {
 } from '../../core/log/index.ts';
 
 /** The free space needed beyond the pages: a factor for the snapshot's framing, and a fixed amount for the next log segment. */
-const SPARE_RATIO = 1.001;
-const SPARE_BYTES = 16 * 2 ** 20;
+const SPACE_MARGIN_RATIO = 1.001;
+const SPACE_MARGIN_BYTES = 16 * 2 ** 20;
 
 type OnProgress = (done: number, total: number) => void;
 
@@ -21,7 +21,11 @@ type OnProgress = (done: number, total: number) => void;
  * Resolves with whether the directory had a root file. The directory is valid at every point, and another call finishes
  * an interrupted one. Rejects with DqliteError CONFIGURATION, LOCKED, DAMAGED or IO, or with `FileError`.
  */
-export async function convert(host: Host, directory: string, onProgress: OnProgress = () => {}): Promise<boolean> {
+export async function convertToFullSnapshot(
+  host: Host,
+  directory: string,
+  onProgress: OnProgress = () => {},
+): Promise<boolean> {
   const names = await host.files.list(directory);
   if (names.includes(UNFINISHED_FILE) || !names.some(isDirectoryFile)) {
     const what = names.includes(UNFINISHED_FILE) ? 'an incomplete restore' : 'no Raft log';
@@ -30,16 +34,16 @@ export async function convert(host: Host, directory: string, onProgress: OnProgr
     });
   }
   try {
-    return await convertNewest(host, directory, undefined, onProgress);
+    return await convertNewestSnapshot(host, directory, undefined, onProgress);
   } catch (error) {
     if (!(error instanceof DqliteError) || error.code !== 'DAMAGED') throw error;
     // Verifying the snapshots first makes the log fall back to an older one, if that loses nothing.
-    await convertNewest(host, directory, discardingSink, onProgress);
+    await convertNewestSnapshot(host, directory, discardingSink, onProgress);
     return true;
   }
 }
 
-async function convertNewest(
+async function convertNewestSnapshot(
   host: Host,
   directory: string,
   restore: RestoreSinkFactory | undefined,
@@ -57,7 +61,7 @@ async function convertNewest(
 }
 
 async function checkSpace({ files }: Host, directory: string, snapshotBytes: number): Promise<void> {
-  const needed = Math.ceil(snapshotBytes * SPARE_RATIO + SPARE_BYTES);
+  const needed = Math.ceil(snapshotBytes * SPACE_MARGIN_RATIO + SPACE_MARGIN_BYTES);
   const free = (await files.freeBytes?.(directory)) ?? Infinity;
   if (free >= needed) return;
   const reason = `the new snapshot needs ${bytesText(needed)} of free disk space, but ${bytesText(free)} are free`;

@@ -1,6 +1,6 @@
 /** Writes a database from a data directory to a plain SQLite file, as of the last log entry. */
 
-import { bytesKey, NODE } from '../../core/engine/index.ts';
+import { bytesKey, NODE_IDENTITY } from '../../core/engine/index.ts';
 import { silentLogger, type Host, type TemporaryFile } from '../../base/host/index.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -15,7 +15,7 @@ import { checkOutput, writeOutput } from '../output-file.ts';
 import { SingleDatabaseLog } from './one-database.ts';
 import { replay } from './replay.ts';
 import { SalvagedLog } from './salvage.ts';
-import { survey } from './survey.ts';
+import { surveyDirectory } from './survey.ts';
 
 export interface DirectoryDumpOptions {
   readonly host: Host;
@@ -67,7 +67,7 @@ async function dumpLog(
   const one = await SingleDatabaseLog.of(log, database);
   const engine = await replay(host, one, (done, total) => onProgress('replaying', done, total), scratch);
   try {
-    const image = engine.image(bytesKey(encodeUtf8(database)), NODE);
+    const image = engine.pinImage(bytesKey(encodeUtf8(database)), NODE_IDENTITY);
     if (image === undefined) {
       const names = [...one.otherDatabases].map(name => `"${name}"`);
       throw new DqliteError('CONFIGURATION', `${directory} has no database "${database}"`, {
@@ -98,7 +98,7 @@ async function openLog(
 ): Promise<LogContent & { close(): Promise<void> }> {
   const options = { ...host, directory, logger: silentLogger };
   if (!salvage) return ReadOnlyLog.open(options);
-  const log = await SalvagedLog.open(options, await survey(options));
+  const log = await SalvagedLog.open(options, await surveyDirectory(options));
   if (log.lastIndex > 0) return log;
   await log.close();
   throw new DqliteError(

@@ -15,9 +15,9 @@ export class SingleDatabaseLog implements LogContent {
   /** The names of the other databases that were read so far, unless they were deleted. */
   readonly otherDatabases: Set<string> = new Set();
   readonly #log: LogContent;
-  readonly #key: string;
+  readonly #databaseKey: string;
   /** The requested database, and the databases that it was forked from. */
-  readonly #needed: ReadonlySet<string>;
+  readonly #neededDatabases: ReadonlySet<string>;
 
   static async of(log: LogContent, database: string): Promise<SingleDatabaseLog> {
     const forks: (readonly [target: string, source: string])[] = [];
@@ -35,20 +35,20 @@ export class SingleDatabaseLog implements LogContent {
     return new SingleDatabaseLog(log, key, needed);
   }
 
-  private constructor(log: LogContent, key: string, needed: ReadonlySet<string>) {
+  private constructor(log: LogContent, databaseKey: string, neededDatabases: ReadonlySet<string>) {
     this.snapshot = log.snapshot;
     this.lastIndex = log.lastIndex;
     this.#log = log;
-    this.#key = key;
-    this.#needed = needed;
+    this.#databaseKey = databaseKey;
+    this.#neededDatabases = neededDatabases;
   }
 
   readSnapshot(sink: SnapshotSink): Promise<void> {
     let current: SnapshotSink | undefined;
     return this.#log.readSnapshot({
       beginDatabase: (name, pages) => {
-        current = this.#needed.has(bytesKey(name)) ? sink : undefined;
-        if (bytesKey(name) !== this.#key) this.otherDatabases.add(decodeUtf8(name));
+        current = this.#neededDatabases.has(bytesKey(name)) ? sink : undefined;
+        if (bytesKey(name) !== this.#databaseKey) this.otherDatabases.add(decodeUtf8(name));
         current?.beginDatabase(name, pages);
       },
       page: (page, bytes) => current?.page(page, bytes),
@@ -68,10 +68,10 @@ export class SingleDatabaseLog implements LogContent {
 
   #isUnneeded(entry: RaftEntry): boolean {
     const command = tryDecodeFrames(entry);
-    if (command === undefined || bytesKey(command.name) === this.#key) return false;
+    if (command === undefined || bytesKey(command.name) === this.#databaseKey) return false;
     const isDeletion = command.count === 1 && command.pageNumber(0) === 1 && sizeField(command.pageData(0)) === 0;
     this.otherDatabases[isDeletion ? 'delete' : 'add'](decodeUtf8(command.name));
-    return !this.#needed.has(bytesKey(command.name));
+    return !this.#neededDatabases.has(bytesKey(command.name));
   }
 }
 

@@ -11,7 +11,7 @@ import { encodeConfiguration, type Configuration } from '../../core/raft/index.t
 /** The term of the appended entry. C dqlite always writes term 1, and all nodes must write the same term. */
 const RECOVERY_TERM = 1;
 
-export interface Recoverable {
+export interface RecoverableState {
   readonly term: number;
   readonly lastIndex: number;
   readonly lastTerm: number;
@@ -19,7 +19,7 @@ export interface Recoverable {
 }
 
 /** Returns the log position and membership. Read-only. Rejects with DqliteError DAMAGED or CONFIGURATION, or with `FileError`. */
-export async function inspectRecoverable(host: Host, directory: string): Promise<Recoverable> {
+export async function inspectRecoverable(host: Host, directory: string): Promise<RecoverableState> {
   const log = await ReadOnlyLog.open({ ...host, directory, logger: silentLogger });
   try {
     const { term, lastIndex } = log;
@@ -34,7 +34,7 @@ export async function inspectRecoverable(host: Host, directory: string): Promise
 }
 
 /** Durably appends the configuration and returns its index. A failure (LOCKED, DAMAGED or IO) leaves only harmless temporary files. */
-export async function recover(host: Host, directory: string, configuration: Configuration): Promise<number> {
+export async function forceConfiguration(host: Host, directory: string, configuration: Configuration): Promise<number> {
   const log = await Log.open({ ...host, directory, logger: silentLogger });
   try {
     await log.append([{ term: RECOVERY_TERM, type: 'change', data: encodeConfiguration(configuration) }]);

@@ -6,7 +6,7 @@ import { newClusterId } from '../../core/replica/index.ts';
 import { IdFile, type Identity } from '../../core/replica/id-file.ts';
 
 /** Returns the lines for `IdFile.write`. They replace any lines left by a node that was waiting to join a cluster. */
-export function restoredNotes(cluster: string, from: RestoredFrom): Record<string, string | undefined> {
+export function restoredIdFileFields(cluster: string, from: RestoredFrom): Record<string, string | undefined> {
   const origin = `${from.cluster} ${from.entry} ${from.timeline}`;
   return { cluster, origin, state: undefined, former: undefined, 'provisional-cluster': undefined };
 }
@@ -25,5 +25,5 @@ export async function writeIdentity(
   from: RestoredFrom,
 ): Promise<void> {
   const idFile = await IdFile.open(files, directory);
-  await idFile.write(self, restoredNotes(newClusterId(random), from));
+  await idFile.write(self, restoredIdFileFields(newClusterId(random), from));
 }

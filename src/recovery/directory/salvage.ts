@@ -19,7 +19,7 @@ import {
   surveySegments,
   type SegmentReport,
   type SnapshotReport,
-  type Survey,
+  type DirectorySurvey,
   type SurveyedSegment,
 } from './survey.ts';
 
@@ -28,21 +28,21 @@ export class SalvagedLog implements LogContent {
   readonly lastIndex: Index;
   /** The pages that `readSnapshot` has replaced by zeros. */
   damagedPages: readonly DamagedPages[] = [];
-  readonly #frozen: FrozenFiles;
+  readonly #frozenFiles: FrozenFiles;
   readonly #snapshots: SnapshotStore;
   readonly #reader: SegmentReader;
   readonly #segments: readonly SegmentIndex[];
 
   private constructor(
-    frozen: FrozenFiles,
+    frozenFiles: FrozenFiles,
     directory: string,
     snapshots: SnapshotStore,
     snapshot: Snapshot | undefined,
     segments: readonly SegmentIndex[],
   ) {
-    this.#frozen = frozen;
+    this.#frozenFiles = frozenFiles;
     this.#snapshots = snapshots;
-    this.#reader = new SegmentReader(frozen, directory);
+    this.#reader = new SegmentReader(frozenFiles, directory);
     this.#segments = segments;
     this.snapshot = snapshot;
     this.lastIndex = Math.max(snapshot?.index ?? 0, segments.at(-1)?.lastIndex ?? 0);
@@ -51,7 +51,7 @@ export class SalvagedLog implements LogContent {
   /** `survey` must describe the same directory. No node may be using it. */
   static async open(
     { files, clock, logger }: { files: Files; clock: Clock; logger: Logger },
-    survey: Survey,
+    survey: DirectorySurvey,
   ): Promise<SalvagedLog> {
     const { directory } = survey;
     const frozen = await FrozenFiles.capture(files, directory, isDirectoryFile);
@@ -69,9 +69,9 @@ export class SalvagedLog implements LogContent {
   }
 
   async readSnapshot(sink: SnapshotSink): Promise<void> {
-    const roots = await readRootFile(this.#frozen, this.snapshot!);
+    const roots = await readRootFile(this.#frozenFiles, this.snapshot!);
     if (roots === undefined) return this.#snapshots.read(this.snapshot!, sink);
-    this.damagedPages = await readSkippingDamage(this.#frozen, this.snapshot!, roots, sink);
+    this.damagedPages = await readSkippingDamage(this.#frozenFiles, this.snapshot!, roots, sink);
   }
 
   readEntries(first: Index, last: Index, maxBytes: number): Promise<RaftEntry[]> {
@@ -92,7 +92,7 @@ export class SalvagedLog implements LogContent {
 
   async close(): Promise<void> {
     await this.#reader.close();
-    await this.#frozen.release();
+    await this.#frozenFiles.release();
   }
 }
 

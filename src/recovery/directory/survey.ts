@@ -6,15 +6,15 @@ import {
   decodeSnapshotMeta,
   parseFileName,
   scanSegment,
-  type SegmentVerdict,
+  type SegmentScanResult,
   type SnapshotFileName,
   type SnapshotSink,
 } from '../../core/disk-format/index.ts';
 import { readExactly, readSmallFile, type Clock, type Files, type Logger } from '../../base/host/index.ts';
 import { DecodeError, decodeUtf8 } from '../../base/lib/bytes.ts';
-import { counted } from '../../base/lib/counted.ts';
+import { countWithNoun } from '../../base/lib/counted.ts';
 import { messageOf } from '../../base/lib/errors.ts';
-import { describeVerdict, FrozenFiles, isDirectoryFile, runScan } from '../../core/log/index.ts';
+import { describeScanResult, FrozenFiles, isDirectoryFile, runScan } from '../../core/log/index.ts';
 import {
   DatabaseSizes,
   PAGE_FILE,
@@ -66,7 +66,7 @@ export interface SegmentReport {
   readonly batches: number;
   readonly terms: readonly number[];
   /** How the file ends after its last valid entry. */
-  readonly end: SegmentVerdict['kind'];
+  readonly end: SegmentScanResult['kind'];
   readonly endOffset: number;
   readonly endWords: string;
   /** Set if the entries of a closed segment are damaged, or do not match the file name. */
@@ -107,7 +107,7 @@ interface IncompatibleEntry {
   readonly database: string;
 }
 
-export interface Survey {
+export interface DirectorySurvey {
   readonly directory: string;
   readonly metadata: readonly MetadataReport[];
   /** The snapshots in the directory, oldest first. */
@@ -138,7 +138,7 @@ export interface SurveyOptions {
 const META_SUFFIX = '.meta';
 
 /** Rejects with `FileError`. */
-export async function survey(options: SurveyOptions): Promise<Survey> {
+export async function surveyDirectory(options: SurveyOptions): Promise<DirectorySurvey> {
   const names = await options.files.list(options.directory);
   const frozen = await FrozenFiles.capture(options.files, options.directory, isDirectoryFile);
   try {
@@ -156,7 +156,7 @@ export interface SurveyedSegment {
 
 class DirectoryInspector {
   readonly #options: SurveyOptions;
-  readonly #frozen: FrozenFiles;
+  readonly #frozenFiles: FrozenFiles;
   readonly #configurations: { index: number; configuration: Configuration }[] = [];
   readonly #databases = new Map<string, { transactions: number; pageImages: number }>();
   readonly #sizes = new DatabaseSizes();
@@ -165,24 +165,24 @@ class DirectoryInspector {
     part?: IncompatibleEntry;
     fork?: IncompatibleEntry;
   } = {};
-  #total = 0;
-  #done = 0;
+  #totalBytes = 0;
+  #doneBytes = 0;
 
-  constructor(options: SurveyOptions, frozen: FrozenFiles) {
+  constructor(options: SurveyOptions, frozenFiles: FrozenFiles) {
     this.#options = options;
-    this.#frozen = frozen;
+    this.#frozenFiles = frozenFiles;
   }
 
-  async survey(allNames: readonly string[]): Promise<Survey> {
+  async survey(allNames: readonly string[]): Promise<DirectorySurvey> {
     const { directory } = this.#options;
-    const names = (await this.#frozen.list(directory)).sort();
-    for (const name of names) if (isSegmentOrSnapshot(name)) this.#total += await this.#sizeOf(name);
+    const names = (await this.#frozenFiles.list(directory)).sort();
+    for (const name of names) if (isSegmentOrSnapshot(name)) this.#totalBytes += await this.#sizeOf(name);
     const metadata: MetadataReport[] = [];
     for (const file of ['metadata1', 'metadata2'])
       if (names.includes(file)) metadata.push(await this.#inspectMetadata(file));
     const snapshots = await this.#inspectSnapshots(names);
     const segments: SegmentReport[] = [];
-    for (const { report, index } of await surveySegments(this.#frozen, directory, names, size =>
+    for (const { report, index } of await surveySegments(this.#frozenFiles, directory, names, size =>
       this.#reportProgress(size),
     )) {
       segments.push(report);
@@ -209,12 +209,12 @@ class DirectoryInspector {
   }
 
   #reportProgress(size: number): void {
-    this.#done += size;
-    this.#options.onProgress?.(this.#done, this.#total);
+    this.#doneBytes += size;
+    this.#options.onProgress?.(this.#doneBytes, this.#totalBytes);
   }
 
   async #inspectMetadata(file: string): Promise<MetadataReport> {
-    const bytes = (await readSmallFile(this.#frozen, this.#path(file))) ?? new Uint8Array(0);
+    const bytes = (await readSmallFile(this.#frozenFiles, this.#path(file))) ?? new Uint8Array(0);
     try {
       return { file, ...decodeMetadata(bytes) };
     } catch (error) {
@@ -230,8 +230,10 @@ class DirectoryInspector {
       if (parsed?.kind === 'snapshot') found.push(parsed);
     }
     found.sort((a, b) => a.term - b.term || a.index - b.index || a.timestampMs - b.timestampMs);
-    const roots = await Promise.all(found.map(snapshot => readRootFile(this.#frozen, snapshot).catch(() => undefined)));
-    for (const database of roots.flat()) this.#total += (database?.stored.size ?? 0) * PAGE_SIZE;
+    const roots = await Promise.all(
+      found.map(snapshot => readRootFile(this.#frozenFiles, snapshot).catch(() => undefined)),
+    );
+    for (const database of roots.flat()) this.#totalBytes += (database?.stored.size ?? 0) * PAGE_SIZE;
     const reports: SnapshotReport[] = [];
     // Read the newest snapshot first, because a running node replaces it soon.
     for (let i = found.length - 1; i >= 0; i--) reports.unshift(await this.#inspectSnapshot(found[i]!, roots[i]));
@@ -249,12 +251,12 @@ class DirectoryInspector {
     const databases = roots?.map(({ name, stored }) => ({ name: decodeUtf8(name), pages: stored.size })) ?? [];
     let report: SnapshotReport = { file, term, index, size, databases, ...(roots && { isRootFile: true }) };
     try {
-      const bytes = await readSmallFile(this.#frozen, this.#path(file + META_SUFFIX));
+      const bytes = await readSmallFile(this.#frozenFiles, this.#path(file + META_SUFFIX));
       if (bytes === undefined) return { ...report, damage: `its ${META_SUFFIX} file is missing` };
       report = { ...report, ...decodeSnapshotMeta(bytes) };
       if (roots !== undefined) return { ...report, ...(await this.#verifyPages(snapshot, roots)) };
       let name = '';
-      await new SnapshotStore(this.#frozen, directory, clock, logger).read(snapshot, {
+      await new SnapshotStore(this.#frozenFiles, directory, clock, logger).read(snapshot, {
         beginDatabase: bytesOfName => (name = decodeUtf8(bytesOfName)),
         page: () => {},
         endDatabase: pages => databases.push({ name, pages }),
@@ -273,16 +275,16 @@ class DirectoryInspector {
     roots: readonly StoredDatabase[],
   ): Promise<Pick<SnapshotReport, 'damage' | 'damagedPages'>> {
     const sink: SnapshotSink = { beginDatabase() {}, page: () => this.#reportProgress(PAGE_SIZE), endDatabase() {} };
-    const damagedPages = await readSkippingDamage(this.#frozen, snapshot, roots, sink);
+    const damagedPages = await readSkippingDamage(this.#frozenFiles, snapshot, roots, sink);
     const count = damagedPages.reduce((sum, { first, last }) => sum + last - first + 1, 0);
     return count === 0
       ? {}
-      : { damage: `${counted(count, 'page')} in the file "${PAGE_FILE}" cannot be read`, damagedPages };
+      : { damage: `${countWithNoun(count, 'page')} in the file "${PAGE_FILE}" cannot be read`, damagedPages };
   }
 
   async #inspectEntries(segment: SegmentIndex, name: string, snapshots: readonly SnapshotReport[]): Promise<void> {
     if (segment.isEmpty) return;
-    const file = await this.#frozen.open(this.#path(name), { mode: 'read' });
+    const file = await this.#frozenFiles.open(this.#path(name), { mode: 'read' });
     for (let index = segment.firstIndex; index <= segment.lastIndex; index++) {
       const { term, type, offset, size } = segment.locate(index);
       const data = type === 'barrier' ? new Uint8Array(0) : await readExactly(file, offset, size);
@@ -313,11 +315,11 @@ class DirectoryInspector {
   }
 
   async #sizeOf(name: string): Promise<number> {
-    return (await this.#frozen.open(this.#path(name), { mode: 'read' })).size();
+    return (await this.#frozenFiles.open(this.#path(name), { mode: 'read' })).size();
   }
 
   #path(name: string): string {
-    return this.#frozen.join(this.#options.directory, name);
+    return this.#frozenFiles.join(this.#options.directory, name);
   }
 }
 
@@ -383,7 +385,7 @@ async function surveySegment(
     index.end = batch.end;
   });
   const verdict = await runScan(file, scan);
-  const endWords = describeVerdict(verdict);
+  const endWords = describeScanResult(verdict);
   const whole = verdict.kind === 'complete' && index.lastIndex === last;
   const counted = `it ends at entry ${index.lastIndex}, but its name indicates ${last}`;
   const damage = last === undefined || whole ? undefined : verdict.kind === 'complete' ? counted : endWords;

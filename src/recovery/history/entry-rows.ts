@@ -1,11 +1,11 @@
 /** The rows that one log entry changed. */
 
-import type { RestorePoint, VersionPair, VersionStep } from '../archive/index.ts';
+import type { RestorePoint, VersionPair, CommitVersions } from '../archive/index.ts';
 import type { Value } from '../../client/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { byPrimaryKey, valuesOf, type DiffRow } from '../../core/row-diff/index.ts';
 import { tableFilter, type HistorySource } from './history.ts';
-import { StepDiffer } from './step-differ.ts';
+import { CommitDiffer } from './step-differ.ts';
 
 export interface EntryRow {
   readonly table: string;
@@ -18,20 +18,20 @@ export interface EntryRow {
   readonly after: Readonly<Record<string, Value>> | undefined;
 }
 
-export interface OpenedStep {
-  readonly step: VersionStep;
+export interface OpenedCommit {
+  readonly step: CommitVersions;
   /** The restore point before the entry. */
   readonly point: RestorePoint;
   close(): Promise<void>;
 }
 
 /** Rejects with DqliteError CONFIGURATION if the archive has no such commit. The caller must close the result. */
-export async function openStep({ archive, database, spool }: HistorySource, entry: number): Promise<OpenedStep> {
+export async function openCommit({ archive, database, spool }: HistorySource, entry: number): Promise<OpenedCommit> {
   for await (const [timeline, change] of archive.locatedChangesUpTo(entry, database)) {
     if (change.entry !== entry)
       throw notChangedError(entry, database, `the last change before it is entry ${change.entry}`);
     const point = { timeline, lastIndex: entry - 1 };
-    const steps = archive.stepsIn(point, entry, database, spool);
+    const steps = archive.commitsIn(point, entry, database, spool);
     const { done, value: step } = await steps.next();
     if (done !== true) return { step, point, close: async () => void (await steps.return(undefined)) };
     throw new DqliteError('CONFIGURATION', `the state before entry ${entry} is older than the archive`);
@@ -45,7 +45,7 @@ const notChangedError = (entry: number, database: string, hint: string): DqliteE
 /** Yields rows by table. Rejects with DqliteError. */
 export async function* entryRows(pair: VersionPair, tables: readonly string[] | undefined): AsyncGenerator<EntryRow> {
   const isWanted = tableFilter(tables);
-  const diff = await new StepDiffer().of(pair);
+  const diff = await new CommitDiffer().diff(pair);
   for await (const batch of diff.rows(({ kind, name }) => kind === 'ordinary' && isWanted(name))) {
     for (const { table, kind, key, before, after } of byPrimaryKey(batch)) {
       const { columns, key: positions } = (after ?? before)!.table;

@@ -7,12 +7,12 @@ import type {
   RestorePoint,
   DatabaseSelector,
   SpoolOptions,
-  VersionStep,
+  CommitVersions,
 } from '../archive/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { fold } from '../../base/sql/quote.ts';
+import { foldCase } from '../../base/sql/quote.ts';
 import { byPrimaryKey } from '../../core/row-diff/index.ts';
-import { shadowOwner, StepDiffer, tableOf } from './step-differ.ts';
+import { shadowOwner, CommitDiffer, tableOf } from './step-differ.ts';
 
 export interface TableCounts {
   readonly table: string;
@@ -41,7 +41,7 @@ export interface HistoryFilter {
 export interface HistoryWindow {
   readonly entries: readonly HistoryEntry[];
   readonly oldest: Change;
-  readonly examined: number;
+  readonly examinedCount: number;
   /** The tables of the filter that do not exist after the newest of these commits. */
   readonly absentTables: readonly string[];
   /** The commit before `oldest`, if it is large. A caller that has enough entries should stop here. */
@@ -53,16 +53,16 @@ export interface HistoryWindow {
  * window opens a separate restore point. The first window is small to fill a screen quickly, and later windows grow to amortize
  * that cost.
  */
-const FIRST_COMMITS = 256;
-const MAX_COMMITS = 32_768;
+const FIRST_WINDOW_COMMITS = 256;
+const MAX_WINDOW_COMMITS = 32_768;
 const WINDOW_GROWTH = 8;
 /** The average pages per commit that a window may hold. A commit that exceeds the budget starts a new window, which may never be read. */
 const PAGES_PER_COMMIT = 16;
 /** A window also ends before a commit of more than this many pages (16 MiB) that would triple its work. */
-const LARGE_PAGES = FIRST_COMMITS * PAGES_PER_COMMIT;
+const LARGE_COMMIT_PAGES = FIRST_WINDOW_COMMITS * PAGES_PER_COMMIT;
 /** Each written page is read from the log, fetched in its earlier version, and compared. */
-const STEPS_PER_PAGE = 3;
-const MAX_DIFFERS = 1000;
+const PROGRESS_STEPS_PER_PAGE = 3;
+const MAX_CACHED_DIFFERS = 1000;
 
 export interface HistorySource<Databases extends DatabaseSelector = string> {
   readonly archive: Archive;
@@ -83,18 +83,18 @@ export async function* readHistory(
   if (!Number.isSafeInteger(minRows) || minRows < 0) {
     throw new DqliteError('USAGE', `"minRows" must be a whole number, not ${String(minRows)}`);
   }
-  let [changes, pages, limit] = [[] as Change[], 0, FIRST_COMMITS];
+  let [changes, pages, limit] = [[] as Change[], 0, FIRST_WINDOW_COMMITS];
   let current: RestorePoint['timeline'] | undefined;
   for await (const [timeline, change] of source.archive.locatedChangesUpTo(until, source.database)) {
     if (since instanceof Date ? change.timeMs < since.getTime() : change.entry < (since ?? 0)) break;
     const isFull = changes.length === limit || pages + change.pages > limit * PAGES_PER_COMMIT;
-    const isLarge = change.pages > LARGE_PAGES;
+    const isLarge = change.pages > LARGE_COMMIT_PAGES;
     if (current !== undefined && (isFull || (isLarge && change.pages > 2 * pages) || timeline !== current)) {
       const window = await readWindow(source, current, changes, filter);
-      yield isLarge && window.examined === changes.length ? { ...window, nextLarge: change } : window;
+      yield isLarge && window.examinedCount === changes.length ? { ...window, nextLarge: change } : window;
       // Stop if retention has removed the state before some of these commits.
-      if (window.examined < changes.length) return;
-      [changes, pages, limit] = [[], 0, Math.min(MAX_COMMITS, limit * WINDOW_GROWTH)];
+      if (window.examinedCount < changes.length) return;
+      [changes, pages, limit] = [[], 0, Math.min(MAX_WINDOW_COMMITS, limit * WINDOW_GROWTH)];
     }
     current = timeline;
     changes.push(change);
@@ -109,8 +109,8 @@ export function tableFilter(tables: readonly string[] | undefined): (name: strin
   if (!Array.isArray(tables) || tables.some(name => typeof name !== 'string')) {
     throw new DqliteError('USAGE', '"tables" must be an array of table names');
   }
-  const names = new Set(tables.map(fold));
-  return name => names.has(fold(name));
+  const names = new Set(tables.map(foldCase));
+  return name => names.has(foldCase(name));
 }
 
 /** Summarizes one window of commits. `changes` are ordered newest first. */
@@ -121,39 +121,39 @@ async function readWindow(
   { tables, minRows = 0 }: HistoryFilter,
 ): Promise<HistoryWindow> {
   const [oldest, byEntry] = [changes.at(-1)!, new Map(changes.map(change => [change.entry, change]))];
-  const [differs, isWanted] = [new Map<string, StepDiffer>(), tableFilter(tables)];
+  const [differs, isWanted] = [new Map<string, CommitDiffer>(), tableFilter(tables)];
   const entries: HistoryEntry[] = [];
-  let [examined, absentTables] = [0, [] as string[]];
+  let [examinedCount, absentTables] = [0, [] as string[]];
   const largest = changes.reduce((a, b) => (b.pages > a.pages ? b : a));
-  const total = STEPS_PER_PAGE * changes.reduce((sum, { pages }) => sum + pages, 0);
+  const total = PROGRESS_STEPS_PER_PAGE * changes.reduce((sum, { pages }) => sum + pages, 0);
   let done = 0;
   const onPages = (count: number): void => onProgress?.(Math.min(1, (done += count) / total), largest);
   const point = { timeline, lastIndex: oldest.entry - 1 };
-  for await (const step of archive.stepsIn(point, changes[0]!.entry, database, spool, onPages)) {
-    const page: VersionStep['after']['page'] = number => (onPages(1), step.after.page(number));
-    const differ = differs.get(step.database) ?? new StepDiffer();
+  for await (const step of archive.commitsIn(point, changes[0]!.entry, database, spool, onPages)) {
+    const page: CommitVersions['after']['page'] = number => (onPages(1), step.after.page(number));
+    const differ = differs.get(step.database) ?? new CommitDiffer();
     // A differ holds a parsed schema, so keep only those of the databases that changed last.
     differs.delete(step.database);
-    if (differs.set(step.database, differ).size > MAX_DIFFERS) differs.delete(differs.keys().next().value!);
-    const { names, ...summary } = await summarizeStep(differ, { ...step, after: { ...step.after, page } }, isWanted);
+    if (differs.set(step.database, differ).size > MAX_CACHED_DIFFERS) differs.delete(differs.keys().next().value!);
+    const { names, ...summary } = await summarizeCommit(differ, { ...step, after: { ...step.after, page } }, isWanted);
     const rows = summary.tables.reduce((sum, { inserted, updated, deleted }) => sum + inserted + updated + deleted, 0);
     const isRelevant = tables === undefined || Object.values(summary).some(({ length }) => length > 0);
     if (isRelevant && rows >= minRows) entries.push({ ...byEntry.get(step.entry)!, ...summary });
-    examined++;
+    examinedCount++;
     if (step.entry === changes[0]!.entry)
       absentTables = tables?.filter(name => !names().some(tableFilter([name]))) ?? [];
   }
-  return { entries: entries.reverse(), oldest, examined, absentTables };
+  return { entries: entries.reverse(), oldest, examinedCount, absentTables };
 }
 
-const COUNTER = { insert: 'inserted', update: 'updated', delete: 'deleted' } as const;
+const COUNT_FIELD_BY_KIND = { insert: 'inserted', update: 'updated', delete: 'deleted' } as const;
 
-async function summarizeStep(
-  differ: StepDiffer,
-  step: VersionStep,
+async function summarizeCommit(
+  differ: CommitDiffer,
+  step: CommitVersions,
   isWanted: (name: string) => boolean,
 ): Promise<Omit<HistoryEntry, keyof Change> & { names: () => string[] }> {
-  const diff = await differ.of(step);
+  const diff = await differ.diff(step);
   const nameOf = (table: Parameters<typeof shadowOwner>[0]): string =>
     table.kind === 'shadow' ? shadowOwner(table) : table.name;
   const counts = new Map<string, { -readonly [Field in keyof TableCounts]: TableCounts[Field] }>();
@@ -163,7 +163,7 @@ async function summarizeStep(
     else {
       for (const { table, kind } of byPrimaryKey(batch)) {
         if (!counts.has(table)) counts.set(table, { table, inserted: 0, updated: 0, deleted: 0 });
-        counts.get(table)![COUNTER[kind]]++;
+        counts.get(table)![COUNT_FIELD_BY_KIND[kind]]++;
       }
     }
   }

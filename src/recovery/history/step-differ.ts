@@ -6,18 +6,18 @@ import { HEADER_SIZE, schemaCookie } from '../../core/pages/index.ts';
 import {
   changedTables,
   diffRows,
-  EMPTY,
+  EMPTY_VERSION,
   MalformedPageError,
   PageHints,
   readSchema,
   type RowDelta,
   type DiffTable,
-  type Version,
+  type DiffVersion,
 } from '../../core/row-diff/index.ts';
 
 export interface VersionDiff {
-  readonly before: Version;
-  readonly after: Version;
+  readonly before: DiffVersion;
+  readonly after: DiffVersion;
   /** The tables that were created, dropped or altered. */
   readonly schema: readonly string[];
   /** Yields the changed rows in batches, each of one table. */
@@ -25,7 +25,7 @@ export interface VersionDiff {
 }
 
 interface CachedSchema {
-  readonly schema: Version['schema'];
+  readonly schema: DiffVersion['schema'];
   readonly firstPage: Uint8Array;
   /** The pages other than page 1 that hold the schema table. */
   readonly pages: readonly number[];
@@ -35,17 +35,17 @@ const BATCH_ROWS = 10_000;
 const BATCH_BYTES = 16 * 1024 * 1024;
 
 /** Compares consecutive versions of one database. Methods reject with DqliteError. */
-export class StepDiffer {
+export class CommitDiffer {
   readonly #hints = new PageHints();
   #cachedSchema: CachedSchema | undefined = undefined;
 
   /** `pair.before` must be the `after` of the previous call, if there was one. */
-  async of(pair: VersionPair): Promise<VersionDiff> {
+  async diff(pair: VersionPair): Promise<VersionDiff> {
     const earlier = this.#cachedSchema ?? (await loadSchema(pair.before, pair));
     const isKept = earlier !== undefined && (await isSchemaUnchanged(pair, earlier));
     const later = (this.#cachedSchema = isKept ? earlier : await loadSchema(pair.after, pair));
-    const before = earlier === undefined ? EMPTY : { view: pair.before, schema: earlier.schema };
-    const after = later === undefined ? EMPTY : { view: pair.after, schema: later.schema };
+    const before = earlier === undefined ? EMPTY_VERSION : { view: pair.before, schema: earlier.schema };
+    const after = later === undefined ? EMPTY_VERSION : { view: pair.after, schema: later.schema };
     return {
       ...{ before, after, schema: isKept ? [] : changedTables(before.schema, after.schema) },
       rows: tables =>
@@ -85,7 +85,7 @@ async function loadSchema(view: ArchivedVersionPages, pair: VersionPair): Promis
     const { done, value } = advance(reading);
     if (done === true)
       return { schema: value, firstPage: await firstPageOf(view), pages: [...pages].filter(page => page > 1) };
-    await pair.fetch();
+    await pair.fetchMissingPage();
   }
 }
 
@@ -97,7 +97,7 @@ async function* batchesOf(
   for (let next = advance(changes); next.done !== true; next = advance(changes)) {
     const change = next.value;
     if (change === undefined) {
-      await pair.fetch();
+      await pair.fetchMissingPage();
       continue;
     }
     const isFull = batch.length >= BATCH_ROWS || bytes >= BATCH_BYTES;

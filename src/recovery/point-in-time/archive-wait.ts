@@ -7,7 +7,7 @@ import { sleep, type Clock } from '../../base/host/index.ts';
 /** Entries are normally archived within a second. After this long, the archive is reported as lagging. */
 export const ARCHIVE_WAIT_MS = 5000;
 /** The longer timeout for a lagging archive that is making progress, as it does after a VACUUM or an import. */
-const CATCH_UP_MS = 30_000;
+const CATCH_UP_TIMEOUT_MS = 30_000;
 const POLL_MS = 200;
 
 interface Status {
@@ -36,7 +36,7 @@ export async function whenArchived<S extends Status>(
     previous = entry ?? previous;
     // Require lag as well as progress: an up-to-date archive advances too, and the requested entry may not exist.
     const isCatchingUp = lagMs >= nowMs - startMs && nowMs - progressMs < ARCHIVE_WAIT_MS;
-    if (nowMs - startMs >= (isCatchingUp ? CATCH_UP_MS : ARCHIVE_WAIT_MS)) {
+    if (nowMs - startMs >= (isCatchingUp ? CATCH_UP_TIMEOUT_MS : ARCHIVE_WAIT_MS)) {
       onTimeout?.(entry);
       return status;
     }

@@ -1,6 +1,6 @@
 /** Computes the events of a change feed from the archive, on the thread of `restore-point-program.ts` (`core/feed/replay.ts`). */
 
-import { StepDiffer } from '../index.ts';
+import { CommitDiffer } from '../index.ts';
 import type { Archive } from '../archive/index.ts';
 import {
   MAX_REPLAYS,
@@ -59,14 +59,14 @@ async function* replayFeed(options: PastOptions, task: FeedTask): AsyncGenerator
   if (end <= after) throw cannotReplayError(`the archive ends at entry ${end}`);
   if (term !== undefined && term !== ((await termAt(archive, inside?.to ?? after)) ?? term))
     throw cannotReplayError('the position belongs to an earlier timeline');
-  const [differ, hints, filter] = [new StepDiffer(), new PageHints(), TableFilter.of(task.tables)];
-  for await (const step of archive.stepsAfter(after, database, spoolOptionsFor(options), end)) {
+  const [differ, hints, filter] = [new CommitDiffer(), new PageHints(), TableFilter.of(task.tables)];
+  for await (const step of archive.commitsAfter(after, database, spoolOptionsFor(options), end)) {
     const { entry, changed } = step;
     if (inside !== undefined && inside.to !== entry) break;
-    const { before, after: now } = await differ.of(step);
+    const { before, after: now } = await differ.diff(step);
     let number = 0;
     for (const part of partsOf({ before, after: now, changed, filter, hints })) {
-      if (part === undefined) await step.fetch();
+      if (part === undefined) await step.fetchMissingPage();
       else if (number++ >= (inside?.parts ?? 0)) yield { ...part, entry, term: step.term, number: number - 1 };
     }
     if (number > (inside?.parts ?? 0)) inside = undefined;

@@ -1,14 +1,14 @@
 /** Pages of the history and of an entry's rows, as JSON for the HTTP API. */
 
-import { plainValue, type EntryRow, type HistoryEntry } from '../index.ts';
+import { toJsonValue, type EntryRow, type HistoryEntry } from '../index.ts';
 import type { HistoryTask, RowsTask } from './restore-point-tasks.ts';
 import { historyWindows, type PastEntry } from './history.ts';
 import type { PastOptions } from './locate.ts';
 
 /** A page ends after this many commits even if none has matched, so that no request reads the whole archive. */
-const MAX_EXAMINED = 15_000;
+const MAX_EXAMINED_COMMITS = 15_000;
 /** A page of rows ends after about this much JSON. */
-const MAX_CHARACTERS = 8 * 1024 * 1024;
+const MAX_PAGE_CHARACTERS = 8 * 1024 * 1024;
 
 export const entryJson = ({ entry, timeMs, ...rest }: HistoryEntry): object => ({
   ...{ entry, at: new Date(timeMs).toISOString() },
@@ -17,7 +17,7 @@ export const entryJson = ({ entry, timeMs, ...rest }: HistoryEntry): object => (
 
 export function rowJson({ table, kind, key, before, after }: EntryRow): object {
   const plain = (values: EntryRow['before']): object | null =>
-    values === undefined ? null : Object.fromEntries(Object.entries(values).map(([name, v]) => [name, plainValue(v)]));
+    values === undefined ? null : Object.fromEntries(Object.entries(values).map(([name, v]) => [name, toJsonValue(v)]));
   return { table, kind, key: plain(key), before: plain(before), after: plain(after) };
 }
 
@@ -34,7 +34,7 @@ export async function historyPage(options: PastOptions, task: HistoryTask): Prom
       found.push(entry);
     }
     const isDone = found.length === limit && window.nextLarge !== undefined;
-    if (isDone || (examined += window.examined) >= MAX_EXAMINED)
+    if (isDone || (examined += window.examinedCount) >= MAX_EXAMINED_COMMITS)
       return page(window.oldest.isAbandoned ? null : window.oldest.entry);
   }
   return page(null);
@@ -45,7 +45,7 @@ export async function rowsPage(entry: PastEntry, { tables, offset, limit }: Rows
   const page = (next: number | null): string => `{"entry":${entry.entry},"rows":[${rows.join(',')}],"next":${next}}`;
   let [position, characters] = [0, 0];
   for await (const row of entry.rows({ tables })) {
-    if (rows.length === limit || characters >= MAX_CHARACTERS) return page(position);
+    if (rows.length === limit || characters >= MAX_PAGE_CHARACTERS) return page(position);
     if (position++ < offset) continue;
     rows.push(JSON.stringify(rowJson(row)));
     characters += rows.at(-1)!.length;

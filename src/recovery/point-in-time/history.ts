@@ -3,14 +3,14 @@
 import {
   entryRows,
   readHistory,
-  openStep,
+  openCommit,
   previewRevert,
   revert,
   createSpoolOptions,
   type EntryRow,
   type HistoryEntry,
   type HistoryFilter,
-  type OpenedStep,
+  type OpenedCommit,
   type RevertOptions,
   type UndoPreview,
   type UndoTarget,
@@ -63,7 +63,7 @@ export async function openEntry(options: Omit<PastOptions, 'at'>, database: stri
   }
   const { access, archive } = await locateCurrentArchive({ ...options, at: entry });
   const spool = spoolOptionsFor(options);
-  const opened = await openStep({ archive, database, spool }, entry);
+  const opened = await openCommit({ archive, database, spool }, entry);
   return new PastEntry(opened, () => undoTarget(access, { archive, point: opened.point, spool }, database));
 }
 
@@ -76,11 +76,11 @@ export class PastEntry implements AsyncDisposable {
   readonly entry: number;
   /** The commit time, in milliseconds since the Unix epoch. */
   readonly timeMs: number;
-  readonly #opened: OpenedStep;
+  readonly #opened: OpenedCommit;
   readonly #target: () => UndoTarget;
 
   /** Use `openEntry`. @internal */
-  constructor(opened: OpenedStep, target: () => UndoTarget) {
+  constructor(opened: OpenedCommit, target: () => UndoTarget) {
     this.entry = opened.step.entry;
     this.timeMs = opened.step.timeMs;
     this.#opened = opened;

@@ -13,9 +13,9 @@ import {
 } from '../archive/index.ts';
 import { clusterStatus, type ClusterStatus } from '../../client/cluster/index.ts';
 import {
-  archiveSecrets,
-  fileText,
-  hostOfClient,
+  archiveWrappingKeys,
+  readCredentialFile,
+  createClientHost,
   nodeHost,
   parseRestorePoint,
   timeText,
@@ -59,7 +59,7 @@ export async function locateArchive(
   options: PastOptions,
 ): Promise<{ access: ArchiveAccess | undefined; archive: Archive }> {
   const { servers, archive, secret, secretFile, tls } = options;
-  const access = servers && { host: hostOfClient(nodeHost(), { secret, secretFile, tls }), servers };
+  const access = servers && { host: createClientHost(nodeHost(), { secret, secretFile, tls }), servers };
   const status = access && (await statusWhenArchived(restoreTargetOf(options), access, options.onLag));
   const given = typeof archive === 'string' ? { to: archive } : archive;
   const to = given?.to ?? status?.archive?.place;
@@ -68,13 +68,13 @@ export async function locateArchive(
       hint: 'start its nodes with --archive, or specify an archive location',
     });
   }
-  const text = secretFile === undefined ? secret : fileText(secretFile);
+  const text = secretFile === undefined ? secret : readCredentialFile(secretFile);
   const opened = await openArchive({
     host: nodeHost(),
     place: { ...given, to },
     cluster: options.cluster ?? status?.cluster ?? status?.archive?.cluster,
     restoredFrom: options.cluster === undefined ? status?.archive?.restoredFrom : undefined,
-    secrets: text === undefined ? [] : archiveSecrets(text, secretFile ?? 'the secret'),
+    secrets: text === undefined ? [] : archiveWrappingKeys(text, secretFile ?? 'the secret'),
   });
   return { access: access && { ...access, cluster: status?.cluster ?? status?.archive?.cluster }, archive: opened };
 }
@@ -90,7 +90,7 @@ export function restoreTargetOf({ at }: PastOptions, name = 'at'): RestoreTarget
 export async function checkArchived(options: PastOptions): Promise<void> {
   const [at, { servers, secret, secretFile, tls }] = [restoreTargetOf(options), options];
   if (!(at instanceof Date) || servers === undefined) return;
-  const host = hostOfClient(nodeHost(), { secret, secretFile, tls });
+  const host = createClientHost(nodeHost(), { secret, secretFile, tls });
   const { entry, lagMs = 0 } = (await statusWhenArchived(at, { host, servers })).archive ?? {};
   const end = new Date(host.clock.wallMs() - lagMs);
   if (entry === undefined || lagMs < ARCHIVE_WAIT_MS || end >= at) return;

@@ -38,7 +38,7 @@ export async function servePages(cache: ArchivePageCache, key: string, request: 
     // Loop, because another request may trim the cache between the fetch and the read.
     while (!cache.has(key, page)) {
       cache.trim(MAX_CACHE_BYTES);
-      await cache.fetchAround(key, page);
+      await cache.fetchWithReadAhead(key, page);
     }
     let count = 0;
     while (count < maxPages && cache.read(key, page + count, pageIn(reply, count))) count++;
@@ -55,16 +55,16 @@ export async function servePages(cache: ArchivePageCache, key: string, request: 
 /** The query thread's end of the channel: requests pages, blocks until they arrive, and caches them. */
 export class PageChannel {
   readonly #send: (request: PageRequest) => void;
-  readonly #aroundWait: (wait: () => void) => void;
+  readonly #wrapWait: (wait: () => void) => void;
   readonly #memory = new SharedArrayBuffer(STATUS_BYTES + MAX_REPLY_PAGES * PAGE_SIZE);
   /** A direct-mapped cache. Each line's tag identifies the page that it holds. */
-  readonly #lines = new Uint8Array(CACHE_LINES * PAGE_SIZE);
+  readonly #cacheLines = new Uint8Array(CACHE_LINES * PAGE_SIZE);
   readonly #tags = new Float64Array(CACHE_LINES);
 
   /** `aroundWait` wraps each blocking wait, so that the caller can measure it. */
-  constructor(send: (request: PageRequest) => void, aroundWait: (wait: () => void) => void = wait => wait()) {
+  constructor(send: (request: PageRequest) => void, wrapWait: (wait: () => void) => void = wait => wait()) {
     this.#send = send;
-    this.#aroundWait = aroundWait;
+    this.#wrapWait = wrapWait;
   }
 
   /** Returns undefined for the number 0, which stands for a database that is not in the archive. */
@@ -79,11 +79,11 @@ export class PageChannel {
 
   #page(database: number, page: number): Uint8Array {
     if (!this.#has(database, page)) this.#fetch(database, page);
-    return pageIn(this.#lines, lineOf(database, page));
+    return pageIn(this.#cacheLines, cacheLineOf(database, page));
   }
 
   #has(database: number, page: number): boolean {
-    return page > 0 && this.#tags[lineOf(database, page)] === tagOf(database, page);
+    return page > 0 && this.#tags[cacheLineOf(database, page)] === tagOf(database, page);
   }
 
   #fetch(database: number, page: number): void {
@@ -92,7 +92,7 @@ export class PageChannel {
     let maxPages = 1;
     while (maxPages < MAX_REPLY_PAGES && this.#has(database, page - maxPages)) maxPages++;
     Atomics.store(status, 0, 0);
-    this.#aroundWait(() => {
+    this.#wrapWait(() => {
       this.#send({ kind: 'pages', database, page, maxPages, memory });
       // Wait in a loop, because a late notification for the previous reply can wake this thread early.
       while (Atomics.load(status, 0) === 0) Atomics.wait(status, 0, 0);
@@ -100,8 +100,8 @@ export class PageChannel {
     const count = Atomics.load(status, 0);
     if (count < 0) throw new SqlError(SQLITE_IOERR_READ, decodeUtf8(reply.slice(0, -count)));
     for (let i = 0; i < count; i++) {
-      const line = lineOf(database, page + i);
-      this.#lines.set(pageIn(reply, i), line * PAGE_SIZE);
+      const line = cacheLineOf(database, page + i);
+      this.#cacheLines.set(pageIn(reply, i), line * PAGE_SIZE);
       this.#tags[line] = tagOf(database, page + i);
     }
   }
@@ -110,5 +110,5 @@ export class PageChannel {
 const pageIn = (pages: Uint8Array, position: number): Uint8Array =>
   pages.subarray(position * PAGE_SIZE, (position + 1) * PAGE_SIZE);
 /** The odd factor spreads the first pages of different databases over the cache. */
-const lineOf = (database: number, page: number): number => (page + 509 * database) % CACHE_LINES;
+const cacheLineOf = (database: number, page: number): number => (page + 509 * database) % CACHE_LINES;
 const tagOf = (database: number, page: number): number => database * 2 ** 32 + page;

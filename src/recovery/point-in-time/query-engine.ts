@@ -5,7 +5,7 @@
  * cookie is the number of the database. The VFS of the engine and of its runners finds the real pages by that number.
  */
 
-import { defaultEngineOptions, Engine, keyBytes, MEMBER, type Replicator } from '../../core/engine/index.ts';
+import { defaultEngineOptions, Engine, keyBytes, MEMBER_IDENTITY, type Replicator } from '../../core/engine/index.ts';
 import {
   ChannelNet,
   silentLogger,
@@ -42,18 +42,18 @@ export interface QuerySetup {
 type PageSourceLookup = (database: number) => PageSource | undefined;
 
 /** A placeholder address that only the clients' host can resolve. */
-export const ADDRESS = '@past';
-const ID = 1n;
-const CONFIGURATION: Configuration = { servers: [{ id: ID, address: ADDRESS, role: 'voter' }] };
+export const PLACEHOLDER_ADDRESS = '@past';
+const NODE_ID = 1n;
+const CONFIGURATION: Configuration = { servers: [{ id: NODE_ID, address: PLACEHOLDER_ADDRESS, role: 'voter' }] };
 
 const MAX_CONNECTIONS = 1000;
 const MAX_REQUEST_BYTES = 256 * 1024 * 1024;
-const WRITER_BYTES = 64 * 1024;
+const WRITE_BUFFER_BYTES = 64 * 1024;
 /** The time limit for a statement that cannot move to a runner thread. It is long because pages are slow and there are no heartbeats. */
 const MAX_STEP_MS = 30_000;
 
 /** Acts as a single-node leader that never proposes anything. */
-const REPLICATOR: Replicator = {
+const READ_ONLY_REPLICATOR: Replicator = {
   canPropose: false,
   propose: () => 0,
   hasLease: () => true,
@@ -82,14 +82,14 @@ export class QueryEngine {
     };
     const options = { ...defaultEngineOptions, maxStepMs: MAX_STEP_MS };
     const started = new QueryEngine(await Engine.create(options, clock, environment, silentLogger), setup, sourceOf);
-    await started.#acceptor.listen(ADDRESS);
+    await started.#acceptor.listen(PLACEHOLDER_ADDRESS);
     return started;
   }
 
   private constructor(engine: Engine, { index, at, keys }: QuerySetup, sourceOf: PageSourceLookup) {
     const { clock } = engine;
     this.#engine = engine;
-    engine.start(REPLICATOR);
+    engine.start(READ_ONLY_REPLICATOR);
     engine.startLeading();
     const message = `a restore point (entry ${index}) is read-only: use "dqlite-node fork --at ${at}" to make a writable copy`;
     engine.writeFailed(() => new SqlError(SQLITE_READONLY, message));
@@ -101,7 +101,8 @@ export class QueryEngine {
     this.#acceptor = new Acceptor({
       ...{ net, clock, maxConnections: MAX_CONNECTIONS },
       ...{ maxRequestBytes: MAX_REQUEST_BYTES, maxBufferedBytes: 2 * MAX_REQUEST_BYTES },
-      handler: (inbound, legacy) => new Gateway(inbound, node, legacy, { user: MEMBER, peer: ADDRESS }),
+      handler: (inbound, legacy) =>
+        new Gateway(inbound, node, legacy, { user: MEMBER_IDENTITY, peer: PLACEHOLDER_ADDRESS }),
       rejectingHandler: (inbound, reason) => new RejectingHandler(inbound, node, reason),
       refusal: () => undefined,
       logProtocolError: () => {},
@@ -169,7 +170,7 @@ function readOnlyNode(engine: Engine, clock: Clock, index: number, refusal: stri
     return { received() {}, close() {} };
   };
   return {
-    ...{ id: ID, engine, clock, writer: new Writer(WRITER_BYTES) },
+    ...{ id: NODE_ID, engine, clock, writer: new Writer(WRITE_BUFFER_BYTES) },
     ...{ weight: 0n, failureDomain: 0n, doubleQuotedStrings: true },
     leader: () => CONFIGURATION.servers[0],
     configuration: () => CONFIGURATION,

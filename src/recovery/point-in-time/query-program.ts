@@ -26,13 +26,13 @@ export type FromQueryThread =
   | PageRequest
   | StreamMessage;
 
-const RUNNER = { module: new URL('./query-runner-program.js', import.meta.url).href, isBackground: true };
+const RUNNER_PROGRAM = { module: new URL('./query-runner-program.js', import.meta.url).href, isBackground: true };
 
 /**
  * Statement time limits count at most this much of each wait for pages, so a slow archive does not make statements fail. A read
  * that waits many times still moves to a runner thread, where it can be interrupted and delays no other client.
  */
-const COUNTED_WAIT_MS = 0.5;
+const MAX_COUNTED_WAIT_MS = 0.5;
 
 const IDLE_POLL_MS = 20;
 
@@ -50,7 +50,7 @@ export const main: ThreadMain = port => {
     wait => {
       const startMs = host.clock.monotonicMs();
       wait();
-      skippedMs += Math.max(0, host.clock.monotonicMs() - startMs - COUNTED_WAIT_MS);
+      skippedMs += Math.max(0, host.clock.monotonicMs() - startMs - MAX_COUNTED_WAIT_MS);
     },
   );
   const streams = new Map<number, BorrowedStream>();
@@ -91,7 +91,7 @@ export const main: ThreadMain = port => {
 function runnerThreads(threads: Threads, parent: ThreadPort): Threads {
   return {
     start: (program, handlers) =>
-      threads.start(program.main === runnerMain ? RUNNER : program, {
+      threads.start(program.main === runnerMain ? RUNNER_PROGRAM : program, {
         received: message =>
           (message as { kind: string }).kind === 'pages' ? parent.post(message) : handlers.received(message),
         ended: error => handlers.ended(error),

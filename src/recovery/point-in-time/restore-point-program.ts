@@ -17,7 +17,7 @@ import {
 import { listChanges, openPast, type Past } from './restore-point.ts';
 
 /** The minimum interval between progress messages. */
-const PROGRESS_MS = 300;
+const PROGRESS_INTERVAL_MS = 300;
 /** The number of recent changes to return, which is enough to fill one page of the console. */
 const MAX_CHANGES = 30;
 
@@ -28,7 +28,7 @@ export const main: ThreadMain = (port, { clock }) => {
   let lastProgressMs = -Infinity;
   const onProgress = (entry: number, last: number): void => {
     const nowMs = clock.monotonicMs();
-    if (nowMs - lastProgressMs < PROGRESS_MS) return;
+    if (nowMs - lastProgressMs < PROGRESS_INTERVAL_MS) return;
     lastProgressMs = nowMs;
     node.send('progress', { entry, last });
   };

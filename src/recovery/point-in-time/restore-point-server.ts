@@ -19,12 +19,11 @@ import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
 import type { PageSource } from '../../core/sqlite/index.ts';
 import { servePages } from './page-channel.ts';
-import { ADDRESS, QueryEngine, type QuerySetup } from './query-engine.ts';
+import { PLACEHOLDER_ADDRESS, QueryEngine, type QuerySetup } from './query-engine.ts';
 import type { FromQueryThread, ToQueryThread } from './query-program.ts';
 
 const PROGRAM = { module: new URL('./query-program.js', import.meta.url).href };
-/** The longest delay that a timer supports. */
-const FOREVER_MS = 2 ** 31 - 1;
+const MAX_TIMER_DELAY_MS = 2 ** 31 - 1;
 
 interface Backend {
   accept(stream: ByteStream): void;
@@ -34,14 +33,14 @@ interface Backend {
 /** Connects without a timeout. The first connection waits for the thread to start, which is slow on a busy machine. */
 class UntimedNet extends ChannelNet {
   override connect(address: string): ReturnType<ChannelNet['connect']> {
-    return super.connect(address, FOREVER_MS);
+    return super.connect(address, MAX_TIMER_DELAY_MS);
   }
 }
 
 export class RestorePointServer {
   /** Clients connect to this server by using `host` and `servers`. */
   readonly host: Host;
-  readonly servers: readonly string[] = [ADDRESS];
+  readonly servers: readonly string[] = [PLACEHOLDER_ADDRESS];
   readonly #setup: QuerySetup;
   readonly #directory: string;
   readonly #cache: ArchivePageCache;
@@ -87,7 +86,7 @@ export class RestorePointServer {
   async #startInThisThread(): Promise<Backend> {
     const [cache, { keys }] = [this.#cache, this.#setup];
     const sizes = await cache.open(keys);
-    for (const key of keys) await cache.fill(key);
+    for (const key of keys) await cache.fetchDatabase(key);
     const image = new Uint8Array(PAGE_SIZE);
     const sourceOf = (number: number): PageSource | undefined => {
       const page = (page: number): Uint8Array => {
@@ -106,7 +105,7 @@ class QueryThread implements Backend {
   readonly #thread: Thread;
   readonly #ended: Promise<void>;
   readonly #streams = new Map<number, LentStream>();
-  #lastStream = 0;
+  #lastStreamId = 0;
   /** The number of stream messages sent to the thread. `#isIdle` is true once the thread has processed all of them. */
   #sentMessages = 0;
   #isIdle = true;
@@ -145,7 +144,7 @@ class QueryThread implements Backend {
   }
 
   accept(stream: ByteStream): void {
-    const id = ++this.#lastStream;
+    const id = ++this.#lastStreamId;
     this.#port.post({ kind: 'connect', stream: id } satisfies ToQueryThread);
     this.#streams.set(id, new LentStream(id, stream, this.#port, () => this.#streams.delete(id)));
   }
@@ -178,6 +177,8 @@ class QueryThread implements Backend {
   #updateKeepAlive(): void {
     const isNeeded = this.#state === 'running' ? !this.#isIdle : this.#state !== 'ended';
     this.#keepAlive?.cancel();
-    this.#keepAlive = isNeeded ? this.#host.clock.setTimer(FOREVER_MS, () => this.#updateKeepAlive(), true) : undefined;
+    this.#keepAlive = isNeeded
+      ? this.#host.clock.setTimer(MAX_TIMER_DELAY_MS, () => this.#updateKeepAlive(), true)
+      : undefined;
   }
 }

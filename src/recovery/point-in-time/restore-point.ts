@@ -2,7 +2,7 @@
 
 import {
   listClusters as clustersOf,
-  openLocation,
+  openArchiveLocation,
   type AbandonedHistory,
   type Archive,
   type ArchivedCluster,
@@ -20,7 +20,7 @@ import {
   requireDatabaseKey,
   originOf,
   previewUndo,
-  restore,
+  openRestoredState,
   RestoredSource,
   undo,
   writeDatabase,
@@ -61,7 +61,7 @@ export async function openPast(options: PastOptions): Promise<Past> {
   const at = restoreTargetOf(options);
   const { access, archive } = await locateArchive({ ...options, at });
   const host = nodeHost();
-  const restored = await restore(host, archive, at, { ...scratch, onProgress });
+  const restored = await openRestoredState(host, archive, at, { ...scratch, onProgress });
   try {
     const { pages, point } = restored;
     const name = at instanceof Date && !(await archive.isAddressableByIndex(point)) ? at : point.lastIndex;
@@ -80,7 +80,7 @@ export async function openPast(options: PastOptions): Promise<Past> {
 
 /** Lists the clusters archived in a location, most recently written first. No secret is required. */
 export async function listClusters(archive: string | PlaceOptions): Promise<ArchivedCluster[]> {
-  return clustersOf(await openLocation(nodeHost(), typeof archive === 'string' ? { to: archive } : archive));
+  return clustersOf(await openArchiveLocation(nodeHost(), typeof archive === 'string' ? { to: archive } : archive));
 }
 
 /**
@@ -157,7 +157,9 @@ export class Past implements AsyncDisposable {
   /** Reports what `undo` would change, what would still differ, and whether it would fail. Takes no write lock. */
   async preview(database: string, options: UndoOptions = {}): Promise<UndoPreview> {
     const target = this.#undoTargetFor(database);
-    return this.#withSource(database, restored => withOpened(restored, source => previewUndo(source, target, options)));
+    return this.#withSource(database, restored =>
+      withOpenSource(restored, source => previewUndo(source, target, options)),
+    );
   }
 
   /** Returns the `differences` of `preview`. */
@@ -184,8 +186,8 @@ export class Past implements AsyncDisposable {
     const target = this.#undoTargetFor(database);
     return this.#withSource(database, async restored => {
       // Undoing a whole database uploads it, so fetch all its pages first.
-      if (options.tables === undefined) await restored.fill(this.onProgress);
-      return withOpened(restored, source => undo(source, target, options));
+      if (options.tables === undefined) await restored.fetchAllPages(this.onProgress);
+      return withOpenSource(restored, source => undo(source, target, options));
     });
   }
 
@@ -193,8 +195,8 @@ export class Past implements AsyncDisposable {
   async fork(database: string, name: string): Promise<void> {
     const target = { ...requireRunningCluster(this.#access), database: name };
     return this.#withSource(database, async restored => {
-      await restored.fill(this.onProgress);
-      await withOpened(restored, source => fork(source, `${database} ${this.at.valueOf()}`, target));
+      await restored.fetchAllPages(this.onProgress);
+      await withOpenSource(restored, source => fork(source, `${database} ${this.at.valueOf()}`, target));
     });
   }
 
@@ -248,7 +250,7 @@ export class Past implements AsyncDisposable {
   async #withSource<T>(database: string, use: (source: RestoredSource) => Promise<T>): Promise<T> {
     const { pages } = this.#restored;
     const key = requireDatabaseKey(pages, database);
-    if (this.#cachedSource?.source.key !== key) {
+    if (this.#cachedSource?.source.databaseKey !== key) {
       if (this.#cachedSource?.users === 0) this.#cachedSource.source.close();
       this.#cachedSource = { source: new RestoredSource(pages, key), users: 0 };
     }
@@ -262,7 +264,7 @@ export class Past implements AsyncDisposable {
   }
 }
 
-async function withOpened<T>(restored: RestoredSource, use: (source: SourceDatabase) => Promise<T>): Promise<T> {
+async function withOpenSource<T>(restored: RestoredSource, use: (source: SourceDatabase) => Promise<T>): Promise<T> {
   const source = await restored.open();
   try {
     return await use(source);

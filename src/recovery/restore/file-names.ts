@@ -3,9 +3,9 @@
 import { FileError, type Host } from '../../base/host/index.ts';
 import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { crc32 } from '../../core/disk-format/index.ts';
-import { SIDE_FILE } from '../output-file.ts';
+import { SIDECAR_SUFFIX } from '../output-file.ts';
 
-const STEM_CHARACTERS = 100;
+const MAX_STEM_LENGTH = 100;
 
 /**
  * Returns distinct file names, in the order of `databases`. A database keeps its name if the file system allows that.
@@ -31,7 +31,7 @@ export async function fileNamesFor(
   const plain = databases.map(name => decodeUtf8(name).replaceAll(/[/\\:\0]/g, '_'));
   const all = new Set(plain.map(foldFileName));
   const isUsable = (name: string): boolean =>
-    !/^\.\.?$/.test(name) && !(SIDE_FILE.test(name) && all.has(foldFileName(name.replace(SIDE_FILE, ''))));
+    !/^\.\.?$/.test(name) && !(SIDECAR_SUFFIX.test(name) && all.has(foldFileName(name.replace(SIDECAR_SUFFIX, ''))));
   const isUnchanged = (i: number): boolean => Buffer.compare(encodeUtf8(plain[i]!), databases[i]!) === 0;
   // Sort the databases, so that the winner of a name collision does not depend on their order in the snapshot.
   const order = [...databases.keys()].toSorted(
@@ -61,6 +61,6 @@ export const foldFileName = (name: string): string => name.normalize('NFC').toLo
 function portableFileName(database: Uint8Array, attempt: number): string {
   const stem = decodeUtf8(database)
     .replaceAll(/^\.|[^\w.-]/g, '_')
-    .slice(0, STEM_CHARACTERS);
+    .slice(0, MAX_STEM_LENGTH);
   return `${stem}~${crc32(database, attempt).toString(16).padStart(8, '0')}`;
 }

@@ -5,13 +5,13 @@ import {
   Cancellation,
   LeaderAccess,
   openBatches,
-  Plan,
+  ParsedSql,
   STORED_FORMAT,
   type ClientHost,
 } from '../../client/internal.ts';
 
 const MAX_ROWS = 1000;
-const MAX_MS = 60_000;
+const QUERY_TIMEOUT_MS = 60_000;
 
 /** `rows` has the same format as in the response to `POST /<database>/read`. */
 export interface FirstRows {
@@ -30,16 +30,16 @@ export async function firstRows(
 ): Promise<FirstRows> {
   const session = await new LeaderAccess(host, servers).openSession(database);
   try {
-    const cancellation = Cancellation.of(host.clock, undefined, MAX_MS)!;
+    const cancellation = Cancellation.of(host.clock, undefined, QUERY_TIMEOUT_MS)!;
     const { columns, batches } = await openBatches(
       session,
-      { plan: new Plan(sql), parameters: [] },
+      { plan: new ParsedSql(sql), parameters: [] },
       STORED_FORMAT,
       cancellation,
     );
     const rows: unknown[][] = [];
     for await (const batch of batches as AsyncGenerator<Value[][]>) {
-      rows.push(...batch.slice(0, MAX_ROWS - rows.length).map(row => row.map(plainValue)));
+      rows.push(...batch.slice(0, MAX_ROWS - rows.length).map(row => row.map(toJsonValue)));
       if (rows.length === MAX_ROWS) return { columns, rows, isCut: true };
     }
     return { columns, rows, isCut: false };
@@ -49,7 +49,7 @@ export async function firstRows(
 }
 
 /** Values that JSON cannot represent become tagged objects. */
-export function plainValue(value: Value): unknown {
+export function toJsonValue(value: Value): unknown {
   if (typeof value === 'bigint') {
     const number = Number(value);
     return Number.isSafeInteger(number) ? number : { integer: String(value) };

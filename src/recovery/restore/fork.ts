@@ -8,7 +8,7 @@ import type { SourceDatabase } from '../transfer/source-database.ts';
 import { isUploadable, upload } from '../transfer/upload.ts';
 
 /** How many attempts to make if the leader changes before it has proposed the fork. */
-const ATTEMPTS = 5;
+const MAX_ATTEMPTS = 5;
 
 /** Rejects with DqliteError CONFIGURATION if the database has tables or views. */
 export async function checkForkTarget(target: DatabaseAddress): Promise<void> {
@@ -36,7 +36,7 @@ export async function forkInstantly(source: string, target: DatabaseAddress): Pr
         const hint = `run the command again. If it reports that ${target.database} is not empty, the copy is complete`;
         throw new DqliteError(error.code, error.message, { cause: error, hint, committed: 'unknown' });
       }
-      if (error.code !== 'NOT_LEADER' || attempt === ATTEMPTS) throw error;
+      if (error.code !== 'NOT_LEADER' || attempt === MAX_ATTEMPTS) throw error;
     } finally {
       connection.close();
     }

@@ -2,9 +2,9 @@
 
 import {
   Archive,
-  clustersIn,
+  listClusterIds,
   listClusters,
-  openLocation,
+  openArchiveLocation,
   PageReader,
   type RestoreTarget,
   type PlaceOptions,
@@ -37,11 +37,11 @@ export async function openArchive({
   secrets,
   restoredFrom,
 }: OpenArchiveOptions): Promise<Archive> {
-  const objects = await openLocation(host, place);
+  const objects = await openArchiveLocation(host, place);
   if (cluster !== undefined && restoredFrom !== undefined) {
     return Archive.open(objects, cluster, secrets, host.clock, restoredFrom);
   }
-  const found = (await clustersIn(objects)).filter(id => id.startsWith(cluster ?? ''));
+  const found = (await listClusterIds(objects)).filter(id => id.startsWith(cluster ?? ''));
   const [id, other] = found;
   if (id === undefined) {
     throw new DqliteError(
@@ -85,7 +85,7 @@ export function createSpoolOptions(
 }
 
 /** Opens a restore point. Pages are fetched when they are read. The caller must close `pages`. Rejects with DqliteError. */
-export async function restore(
+export async function openRestoredState(
   host: Host,
   archive: Archive,
   moment: RestoreTarget,
@@ -94,7 +94,7 @@ export async function restore(
   const logs = await archive.logsAt(moment);
   const { timeline, lastIndex } = logs.at(-1)!;
   const spool = createSpoolOptions(host, scratch);
-  const pages = await PageReader.open(logs, spool, ({ entry, share }) => onProgress?.(entry, lastIndex, share));
+  const pages = await PageReader.open(logs, spool, ({ entry, fraction }) => onProgress?.(entry, lastIndex, fraction));
   return { pages, point: { timeline, lastIndex } };
 }
 

@@ -8,27 +8,27 @@ import { SourceDatabase } from '../transfer/source-database.ts';
  * A statement that needs an unfetched page is restarted after the fetch. The read-ahead is at least this fraction of the pages
  * that the statement had read, so all attempts together cost only a few times as much as the last attempt.
  */
-const READ_AHEAD_SHARE = 0.25;
+const READ_AHEAD_FRACTION = 0.25;
 
 /** Fetched pages stay available, mostly in a temporary file, until `close`. Methods reject with DqliteError. */
 export class RestoredSource {
-  readonly key: string;
+  readonly databaseKey: string;
   readonly #cache: ArchivePageCache;
 
-  constructor(pages: PageReader, key: string) {
-    this.key = key;
+  constructor(pages: PageReader, databaseKey: string) {
+    this.databaseKey = databaseKey;
     this.#cache = new ArchivePageCache(pages);
   }
 
   /** Fetches all pages. Until then, queries on the `SourceDatabase` must run inside `SourceDatabase.withFetchRetry`. */
-  async fill(onProgress?: (share: number) => void): Promise<void> {
-    await this.#cache.open([this.key]);
-    await this.#cache.fill(this.key, onProgress);
+  async fetchAllPages(onProgress?: (share: number) => void): Promise<void> {
+    await this.#cache.open([this.databaseKey]);
+    await this.#cache.fetchDatabase(this.databaseKey, onProgress);
   }
 
   /** Opens the database for SQL queries. The caller must close the result. */
   async open(): Promise<SourceDatabase> {
-    return openVersion(await this.#cache.version(this.key));
+    return openVersion(await this.#cache.openVersion(this.databaseKey));
   }
 
   close(): void {
@@ -53,7 +53,7 @@ export async function openVersion(pages: ArchivedVersionPages): Promise<SourceDa
     return target.length;
   };
   const fetchMissed = (): Promise<void> | undefined => {
-    const [page, minPages] = [missed, Math.max(1, Math.ceil(readCount * READ_AHEAD_SHARE))];
+    const [page, minPages] = [missed, Math.max(1, Math.ceil(readCount * READ_AHEAD_FRACTION))];
     [missed, readCount] = [0, 0];
     return page === 0 ? undefined : pages.fetch(page, minPages);
   };

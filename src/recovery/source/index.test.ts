@@ -14,15 +14,15 @@ test('a file can be imported while an application appends to its write-ahead log
   fs.writeFileSync(wal, Buffer.alloc(32 + 4120, 1));
   const source = openSource(main);
   t.after(() => source.close());
-  source.check();
+  source.checkUnchanged();
   fs.appendFileSync(wal, Buffer.alloc(4120, 2));
-  source.check();
+  source.checkUnchanged();
   const changed = { code: 'CONFIGURATION', message: /changed while it was being read/ };
 
   fs.writeFileSync(wal, Buffer.alloc(32, 3), { flag: 'r+' });
-  assert.throws(() => source.check(), changed);
+  assert.throws(() => source.checkUnchanged(), changed);
   fs.writeFileSync(wal, Buffer.alloc(32, 1), { flag: 'r+' });
-  source.check();
+  source.checkUnchanged();
   fs.utimesSync(main, 1, 1);
-  assert.throws(() => source.check(), changed);
+  assert.throws(() => source.checkUnchanged(), changed);
 });

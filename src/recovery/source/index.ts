@@ -1,7 +1,7 @@
 /** Opens an SQLite file for an import, without modifying it or its journal files. */
 
 import fs from 'node:fs';
-import { systemText } from '../../base/host/index.ts';
+import { systemErrorText } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { SyncFile } from '../transfer/wal-overlay.ts';
 
@@ -13,7 +13,7 @@ export interface SourceFiles {
   readonly main: SyncFile;
   readonly wal: SyncFile | undefined;
   /** Throws DqliteError if the database file changed or its WAL was reset since opening. Appending to the WAL is harmless. */
-  check(): void;
+  checkUnchanged(): void;
   close(): void;
 }
 
@@ -61,7 +61,7 @@ export function openSource(path: string): SourceFiles {
     return {
       main,
       wal,
-      check() {
+      checkUnchanged() {
         if (!main.hasChanged && wal?.header() === walHeader) return;
         throw new DqliteError('CONFIGURATION', `${path} changed while it was being read`, {
           hint: `stop the programs that write to it, or import a copy: sqlite3 ${path} ".backup copy.db"`,
@@ -83,7 +83,7 @@ function openFile(path: string): DescriptorFile {
     return new DescriptorFile(path);
   } catch (error) {
     if (error instanceof DqliteError) throw error;
-    throw new DqliteError('IO', `${path} cannot be opened: ${systemText(error)}`, { cause: error });
+    throw new DqliteError('IO', `${path} cannot be opened: ${systemErrorText(error)}`, { cause: error });
   }
 }
 

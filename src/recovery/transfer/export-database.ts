@@ -4,7 +4,7 @@ import type { File, Host, Timer } from '../../base/host/index.ts';
 import type { EachOptions } from '../../client/index.ts';
 import {
   checkDatabaseExists,
-  Dump,
+  DumpReader,
   eachDatabase,
   LeaderAccess,
   listMatching,
@@ -21,7 +21,7 @@ import { readDumpedPages } from './dumped-pages.ts';
 import type { DatabaseAddress } from './server-connection.ts';
 
 /** The stall timeout for each database, so that one hung server cannot hold up the export of all other databases. */
-const STALL_MS = 60_000;
+const STALL_TIMEOUT_MS = 60_000;
 
 export interface ExportOptions extends DatabaseAddress {
   readonly path: string;
@@ -89,7 +89,7 @@ export async function exportMatching(host: Host, options: ExportManyOptions): Pr
     try {
       await dumpToFile(
         connection,
-        { host, database, path, force: force || (resume && isAmbiguous), onProgress() {}, stallMs: STALL_MS },
+        { host, database, path, force: force || (resume && isAmbiguous), onProgress() {}, stallMs: STALL_TIMEOUT_MS },
         missing,
       );
     } finally {
@@ -115,7 +115,7 @@ async function dumpToFile(
   };
   try {
     progressed();
-    const dump = await Dump.begin(connection, database).catch(async (error: unknown) => {
+    const dump = await DumpReader.begin(connection, database).catch(async (error: unknown) => {
       throw error instanceof DqliteError && error.sqliteCode === DQLITE_NOTFOUND ? await noDatabase() : error;
     });
     let pageCount = 0;
@@ -134,7 +134,7 @@ async function dumpToFile(
 }
 
 /** Writes a database as it arrives. Returns its page count, or 0 if it does not exist (C dqlite 1.11). */
-async function writeDump(dump: Dump, file: File, onProgress: ExportOptions['onProgress']): Promise<number> {
+async function writeDump(dump: DumpReader, file: File, onProgress: ExportOptions['onProgress']): Promise<number> {
   let first: Uint8Array | undefined;
   const pageCount = await readDumpedPages(dump, async (page, bytes, mainSize) => {
     if (page === 1) first = bytes.slice(0, PAGE_SIZE);

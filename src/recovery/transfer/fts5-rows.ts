@@ -6,37 +6,37 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
-import { fts5Arguments, optionOf } from '../../base/sql/virtual-table.ts';
+import { fts5Arguments, fts5OptionOf } from '../../base/sql/virtual-table.ts';
 import { SQLITE_CORRUPT, SQLITE_ERROR, SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
 
 /** A connection that may create temporary tables. */
-export interface TextQueries {
+export interface TextQueryConnection {
   exec(sql: string): Promise<void>;
   /** For queries that return only text. */
   queryStrings(sql: string): Promise<string[][]>;
 }
 
-const VERIFICATION = 'dqlite-node index';
-const VERIFICATION_TERMS = 'temp."dqlite-node index terms"';
-const STORED_TERMS = 'temp."dqlite-node stored terms"';
+const VERIFICATION_TABLE = 'dqlite-node index';
+const VERIFICATION_VOCAB_TABLE = 'temp."dqlite-node index terms"';
+const STORED_VOCAB_TABLE = 'temp."dqlite-node stored terms"';
 /** Batch sizes that keep each statement below the time limit for one step, and keep the temporary index small. */
 const BATCH_ROWS = 250;
 const PAGE_OCCURRENCES = 50_000;
-const PRIME = 2_147_483_647;
+const CHECKSUM_MODULUS = 2_147_483_647;
 
 /** Returns the table and a WHERE clause that select the rows in the index. */
-export function indexedRows(name: string, sql: string): string {
-  const mayBePartial = optionOf(sql, 'content') !== undefined && optionOf(sql, 'columnsize') !== '0';
+export function indexedRowsSql(name: string, sql: string): string {
+  const mayBePartial = fts5OptionOf(sql, 'content') !== undefined && fts5OptionOf(sql, 'columnsize') !== '0';
   const isIndexed = `EXISTS (SELECT 1 FROM ${quoteName(`${name}_docsize`)} WHERE id = f.rowid)`;
   return `${quoteName(name)} AS f WHERE ${mayBePartial ? isIndexed : '1'}`;
 }
 
-/** Returns why inserting the `indexedRows` would not reproduce the table, or undefined if it would. */
-export async function fts5CopyProblem(db: TextQueries, name: string, sql: string): Promise<string | undefined> {
+/** Returns why inserting the `indexedRowsSql` would not reproduce the table, or undefined if it would. */
+export async function fts5CopyProblem(db: TextQueryConnection, name: string, sql: string): Promise<string | undefined> {
   const table = `the FTS5 table "${name}"`;
-  const content = optionOf(sql, 'content');
+  const content = fts5OptionOf(sql, 'content');
   if (content === '') return `${table} is contentless`;
-  if (optionOf(sql, 'locale') === '1') return `${table} stores locales`;
+  if (fts5OptionOf(sql, 'locale') === '1') return `${table} stores locales`;
   if (content === undefined) return undefined;
   try {
     return (await matchesContent(db, name, sql)) ? undefined : `${table} indexes other text than its content table has`;
@@ -46,43 +46,43 @@ export async function fts5CopyProblem(db: TextQueries, name: string, sql: string
     if (![SQLITE_ERROR, SQLITE_CORRUPT, SQLITE_READONLY].includes(code)) throw error;
     return `${table} cannot be compared with its content table`;
   } finally {
-    for (const temporary of [STORED_TERMS, VERIFICATION_TERMS, `temp.${quoteName(VERIFICATION)}`]) {
+    for (const temporary of [STORED_VOCAB_TABLE, VERIFICATION_VOCAB_TABLE, `temp.${quoteName(VERIFICATION_TABLE)}`]) {
       await db.exec(`DROP TABLE IF EXISTS ${temporary}`);
     }
   }
 }
 
-async function matchesContent(db: TextQueries, name: string, sql: string): Promise<boolean> {
+async function matchesContent(db: TextQueryConnection, name: string, sql: string): Promise<boolean> {
   const columns = (await db.queryStrings(`SELECT name FROM pragma_table_info(${quoteText(name)})`)).map(
     ([column]) => column!,
   );
   const list = ['rowid', ...columns.map(quoteName)].join(', ');
   const kept = fts5Arguments(sql).filter(({ option }) => option !== 'content' && option !== 'content_rowid');
-  const verificationTable = quoteName(VERIFICATION);
+  const verificationTable = quoteName(VERIFICATION_TABLE);
   await db.exec(
     `CREATE VIRTUAL TABLE temp.${verificationTable} USING fts5(${kept.map(({ text }) => text).join(', ')}, content='')`,
   );
   await db.exec(
-    `CREATE VIRTUAL TABLE ${VERIFICATION_TERMS} USING fts5vocab(temp, ${quoteText(VERIFICATION)}, instance)`,
+    `CREATE VIRTUAL TABLE ${VERIFICATION_VOCAB_TABLE} USING fts5vocab(temp, ${quoteText(VERIFICATION_TABLE)}, instance)`,
   );
-  await db.exec(`CREATE VIRTUAL TABLE ${STORED_TERMS} USING fts5vocab(main, ${quoteText(name)}, instance)`);
-  let difference = await checksumOf(db, STORED_TERMS, columns);
+  await db.exec(`CREATE VIRTUAL TABLE ${STORED_VOCAB_TABLE} USING fts5vocab(main, ${quoteText(name)}, instance)`);
+  let difference = await checksumOf(db, STORED_VOCAB_TABLE, columns);
   for (let after = ''; ;) {
-    const batch = `FROM ${indexedRows(name, sql)} ${after} ORDER BY rowid LIMIT ${BATCH_ROWS}`;
+    const batch = `FROM ${indexedRowsSql(name, sql)} ${after} ORDER BY rowid LIMIT ${BATCH_ROWS}`;
     const last = (await db.queryStrings(`SELECT CAST(rowid AS TEXT) ${batch}`)).at(-1);
     if (last === undefined) return difference === 0n;
     await db.exec(`INSERT INTO temp.${verificationTable} (${list}) SELECT ${list} ${batch}`);
-    difference -= await checksumOf(db, VERIFICATION_TERMS, columns);
+    difference -= await checksumOf(db, VERIFICATION_VOCAB_TABLE, columns);
     await db.exec(`INSERT INTO temp.${verificationTable} (${verificationTable}) VALUES ('delete-all')`);
     after = `AND rowid > ${BigInt(last[0]!)}`;
   }
 }
 
 /** Returns a sum over all occurrences of all terms, so the checksums of the batches add up to that of the index. */
-async function checksumOf(db: TextQueries, vocabulary: string, columns: readonly string[]): Promise<bigint> {
+async function checksumOf(db: TextQueryConnection, vocabulary: string, columns: readonly string[]): Promise<bigint> {
   const termsOf = (rest: string): Promise<string[][]> =>
     db.queryStrings(
-      `SELECT hex(term), CAST(${positionChecksum(columns)} AS TEXT)
+      `SELECT hex(term), CAST(${positionChecksumSql(columns)} AS TEXT)
        FROM (SELECT * FROM ${vocabulary} ${rest}) GROUP BY term ORDER BY term`,
     );
   let sum = 0n;
@@ -93,15 +93,15 @@ async function checksumOf(db: TextQueries, vocabulary: string, columns: readonly
     if (last === undefined) return sum;
     const text = `CAST(x'${last[0]}' AS TEXT)`;
     for (const [term, checksum] of [...terms, ...(await termsOf(`WHERE term = ${text}`))]) {
-      sum += (BigInt(`0x1${term}`) % BigInt(PRIME)) * BigInt(checksum!);
+      sum += (BigInt(`0x1${term}`) % BigInt(CHECKSUM_MODULUS)) * BigInt(checksum!);
     }
     after = `WHERE term > ${text}`;
   }
 }
 
 /** Returns an aggregate over the rows of an fts5vocab table of type `instance`. */
-export function positionChecksum(columns: readonly string[]): string {
+export function positionChecksumSql(columns: readonly string[]): string {
   const column = `CASE col ${columns.map((name, i) => `WHEN ${quoteText(name)} THEN ${i}`).join(' ')} ELSE 0 END`;
-  const position = `((doc % ${PRIME} * 48271 + coalesce(offset, 0) * 2053 + ${column} + 1) % ${PRIME})`;
-  return `sum(${position} * ${position} % ${PRIME})`;
+  const position = `((doc % ${CHECKSUM_MODULUS} * 48271 + coalesce(offset, 0) * 2053 + ${column} + 1) % ${CHECKSUM_MODULUS})`;
+  return `sum(${position} * ${position} % ${CHECKSUM_MODULUS})`;
 }

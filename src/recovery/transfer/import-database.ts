@@ -13,7 +13,7 @@
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
-import { CANNOT_SHRINK } from '../../core/sqlite/index.ts';
+import { CANNOT_SHRINK_MESSAGE } from '../../core/sqlite/index.ts';
 import { convertPages } from './convert-pages.ts';
 import { fts5CopyProblem } from './fts5-rows.ts';
 import {
@@ -22,7 +22,7 @@ import {
   planImport,
   findRejectedDefinition,
   type ImportPlan,
-  type RowCopy,
+  type RowCopyPlan,
   type ImportedObject,
 } from './import-plan.ts';
 import { buildInserts } from './insert.ts';
@@ -66,15 +66,15 @@ export interface ImportResult {
 }
 
 /** The largest file that is loaded in one transaction. Its table and index pages must fit the server's transaction size limit. */
-export const ONE_TRANSACTION_BYTES: number = 16 * 1024 * 1024;
+export const MAX_SINGLE_TRANSACTION_BYTES: number = 16 * 1024 * 1024;
 const TRANSACTION_BYTES = 4 * 1024 * 1024;
 const TRANSACTION_ROWS = 50_000;
-export const MARKER = 'dqlite-node import, unfinished';
+export const MARKER_TABLE = 'dqlite-node import, unfinished';
 /** How long to wait for another client's transaction. Each attempt lasts as long as the server's busy timeout. */
-const BUSY_MS = 10_000;
+const BUSY_TIMEOUT_MS = 10_000;
 const BUSY_RETRY_MS = 20;
 /** How long to look for a leader in order to clean up after a failure. */
-const FIND_LEADER_MS = 10_000;
+const FIND_LEADER_TIMEOUT_MS = 10_000;
 const LEADER_RETRY_MS = 100;
 const NOTHING_CHANGED = 'nothing was imported';
 const OUTCOME_UNKNOWN = 'the outcome of the import is unknown';
@@ -109,7 +109,7 @@ class ImportRun {
     this.#options = options;
     this.#plan = plan;
     this.server = server;
-    this.#isOneTransaction = options.source.size <= ONE_TRANSACTION_BYTES;
+    this.#isOneTransaction = options.source.size <= MAX_SINGLE_TRANSACTION_BYTES;
   }
 
   async load(): Promise<ImportResult> {
@@ -119,13 +119,13 @@ class ImportRun {
     await this.server.exec('PRAGMA ignore_check_constraints = ON');
     if (restart) await this.#removeUnfinished();
     const mayUpload = !add && (await acceptsUploads(this.#options.target));
-    if (mayUpload && isUploadable(source) && (await this.#mayKeepLayout())) {
+    if (mayUpload && isUploadable(source) && (await this.#mayKeepAutoVacuum())) {
       const imported = await this.#uploadUnchanged();
       if (imported !== undefined) return imported;
     }
     const isTooLarge = replace && !this.#isOneTransaction;
     const obstacle = isTooLarge ? undefined : await this.#sqlCopyProblem();
-    if (mayUpload && (isTooLarge || obstacle !== undefined || this.#failsWithSql())) {
+    if (mayUpload && (isTooLarge || obstacle !== undefined || this.#wouldSqlImportFail())) {
       const imported = await this.#uploadConverted();
       if (imported !== undefined) return imported;
     }
@@ -148,7 +148,7 @@ class ImportRun {
   }
 
   /** Whether the file's `auto_vacuum` setting may be uploaded. An import does not enable it, because shrinking fails on old members. */
-  async #mayKeepLayout(): Promise<boolean> {
+  async #mayKeepAutoVacuum(): Promise<boolean> {
     const { source, replace, keepsAutoVacuum } = this.#options;
     if (keepsAutoVacuum === true || !hasAutoVacuum(source)) return true;
     return replace && Number((await this.server.rows('PRAGMA auto_vacuum'))[0]![0]) !== 0;
@@ -174,7 +174,7 @@ class ImportRun {
     return undefined;
   }
 
-  #failsWithSql(): boolean {
+  #wouldSqlImportFail(): boolean {
     const { hasReadOnlyTable, tables, indexes } = this.#plan;
     return hasReadOnlyTable || findRejectedDefinition([...tables, ...indexes]) !== undefined;
   }
@@ -187,7 +187,7 @@ class ImportRun {
     try {
       return (await this.#upload(source)) ? imported : undefined;
     } catch (error) {
-      if (hasAutoVacuum(source) && messageOf(error).includes(CANNOT_SHRINK)) return undefined;
+      if (hasAutoVacuum(source) && messageOf(error).includes(CANNOT_SHRINK_MESSAGE)) return undefined;
       throw error;
     }
   }
@@ -229,9 +229,9 @@ class ImportRun {
     const { tables, internalTables } = this.#plan;
     const copies = [...tables.flatMap(table => table.copies), ...internalTables.map(({ copy }) => copy)];
     let rows = 0;
-    for (const { count } of copies) {
+    for (const { countSql } of copies) {
       try {
-        rows += Number(this.#options.source.queryStrings(count)[0]![0]);
+        rows += Number(this.#options.source.queryStrings(countSql)[0]![0]);
       } catch (error) {
         // Skip an FTS5 table whose content table is missing or needs an application-defined function.
         if (!(error instanceof DqliteError) || error.code !== 'UNSUPPORTED') throw error;
@@ -242,7 +242,7 @@ class ImportRun {
 
   #cannotReplaceError(): DqliteError {
     const { source } = this.#options;
-    const message = `the file is ${source.size} bytes, but --replace is limited to ${ONE_TRANSACTION_BYTES} bytes when the import uses SQL statements`;
+    const message = `the file is ${source.size} bytes, but --replace is limited to ${MAX_SINGLE_TRANSACTION_BYTES} bytes when the import uses SQL statements`;
     const hint = 'the leader does not support file uploads: upgrade it, or import the file under a new name';
     return new DqliteError('LIMIT', `${message}; ${NOTHING_CHANGED}`, { hint });
   }
@@ -262,8 +262,12 @@ class ImportRun {
     const large = !this.#isOneTransaction;
     if (large && !this.#options.add) {
       this.#hasMarkerTable = true;
-      await this.#createObject({ type: 'table', name: MARKER, sql: `CREATE TABLE ${quoteName(MARKER)} (file TEXT)` });
-      await this.server.exec(`INSERT INTO ${quoteName(MARKER)} VALUES (${quoteText(this.#options.sourceName)})`);
+      await this.#createObject({
+        type: 'table',
+        name: MARKER_TABLE,
+        sql: `CREATE TABLE ${quoteName(MARKER_TABLE)} (file TEXT)`,
+      });
+      await this.server.exec(`INSERT INTO ${quoteName(MARKER_TABLE)} VALUES (${quoteText(this.#options.sourceName)})`);
       await this.#commitAndBegin();
     }
     for (const table of tables) {
@@ -293,12 +297,12 @@ class ImportRun {
     // If the database already has tables, keep its version numbers.
     if (!this.#options.add) for (const pragma of pragmas) await this.server.exec(pragma);
     this.#options.checkSource?.();
-    if (this.#hasMarkerTable) await this.server.exec(`DROP TABLE ${quoteName(MARKER)}`);
+    if (this.#hasMarkerTable) await this.server.exec(`DROP TABLE ${quoteName(MARKER_TABLE)}`);
     await this.#commit();
   }
 
-  async #copy(copy: RowCopy): Promise<void> {
-    for (const { sql, parameters, bytes, rows } of buildInserts(copy, this.#options.source.query(copy.select))) {
+  async #copy(copy: RowCopyPlan): Promise<void> {
+    for (const { sql, parameters, bytes, rows } of buildInserts(copy, this.#options.source.query(copy.selectSql))) {
       if (this.#options.isStopped?.() === true) throw new DqliteError('CLOSED', 'interrupted');
       await this.#run(sql, copy.table, parameters);
       this.#rows += rows;
@@ -343,7 +347,7 @@ class ImportRun {
 
   /** Begins a write transaction, with retries because C dqlite returns SQLITE_BUSY immediately while another client is writing. */
   #begin(): Promise<void> {
-    return this.#retry(BUSY_MS, BUSY_RETRY_MS, () => this.server.exec('BEGIN IMMEDIATE'), SQLITE_BUSY);
+    return this.#retry(BUSY_TIMEOUT_MS, BUSY_RETRY_MS, () => this.server.exec('BEGIN IMMEDIATE'), SQLITE_BUSY);
   }
 
   /** Retries after a DqliteError for up to `limitMs`. If `onlyCode` is set, errors with other codes are final. */
@@ -364,8 +368,8 @@ class ImportRun {
   async #checkTarget(): Promise<void> {
     const sql = "SELECT name FROM sqlite_schema WHERE name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY rowid";
     const names = (await this.server.rows(sql)).map(([name]) => String(name));
-    if (names.includes(MARKER)) {
-      const [row] = await this.server.rows(`SELECT file FROM ${quoteName(MARKER)}`);
+    if (names.includes(MARKER_TABLE)) {
+      const [row] = await this.server.rows(`SELECT file FROM ${quoteName(MARKER_TABLE)}`);
       throw new DqliteError(
         'CONFIGURATION',
         `an earlier import of ${String(row?.[0])} into this database did not finish`,
@@ -410,7 +414,7 @@ class ImportRun {
 
   async #dropCreated(): Promise<void> {
     this.server.close();
-    this.server = await this.#retry(FIND_LEADER_MS, LEADER_RETRY_MS, () => connectServer(this.#options.target));
+    this.server = await this.#retry(FIND_LEADER_TIMEOUT_MS, LEADER_RETRY_MS, () => connectServer(this.#options.target));
     await this.server.exec('PRAGMA foreign_keys = OFF');
     await this.#begin();
     // The marker was created first, so it is dropped last.
@@ -433,7 +437,7 @@ class ImportRun {
   /** Removes everything if the marker shows an unfinished import. */
   async #removeUnfinished(): Promise<void> {
     await this.#begin();
-    if (await this.#hasTable(MARKER)) await this.#removeAll();
+    if (await this.#hasTable(MARKER_TABLE)) await this.#removeAll();
     await this.#commit();
   }
 
@@ -442,7 +446,7 @@ class ImportRun {
     const rows = await this.server.rows(
       `SELECT type, name FROM sqlite_schema
        WHERE type IN ('view', 'trigger', 'table') AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\'
-       ORDER BY name = ${quoteText(MARKER)}, type <> 'trigger', type <> 'view', sql NOT LIKE 'CREATE VIRTUAL%', rowid`,
+       ORDER BY name = ${quoteText(MARKER_TABLE)}, type <> 'trigger', type <> 'view', sql NOT LIKE 'CREATE VIRTUAL%', rowid`,
     );
     await this.#drop(rows.map(([type, name]) => ({ type: String(type), name: String(name) })));
   }
@@ -452,7 +456,7 @@ class ImportRun {
   }
 }
 
-function firstColumn(copy: RowCopy): string {
+function firstColumn(copy: RowCopyPlan): string {
   return copy.table === 'sqlite_sequence' ? 'name' : 'tbl';
 }
 

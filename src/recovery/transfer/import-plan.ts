@@ -1,9 +1,15 @@
 /** Plans an import before anything is written: whether it is possible, what to copy, and what to create before and after the rows. */
 
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
-import { fold, quoteName, quoteText } from '../../base/sql/quote.ts';
-import { COMPUTED_MODULES, COPYABLE_MODULES, moduleOf, optionOf, shadowTables } from '../../base/sql/virtual-table.ts';
-import { indexedRows } from './fts5-rows.ts';
+import { foldCase, quoteName, quoteText } from '../../base/sql/quote.ts';
+import {
+  COMPUTED_MODULES,
+  COPYABLE_MODULES,
+  moduleOf,
+  fts5OptionOf,
+  shadowTables,
+} from '../../base/sql/virtual-table.ts';
+import { indexedRowsSql } from './fts5-rows.ts';
 import { SourceDatabase } from './source-database.ts';
 
 export interface ImportedObject {
@@ -12,10 +18,10 @@ export interface ImportedObject {
   readonly sql: string;
 }
 
-export interface RowCopy {
+export interface RowCopyPlan {
   readonly table: string;
-  readonly select: string;
-  readonly count: string;
+  readonly selectSql: string;
+  readonly countSql: string;
   /** `INSERT INTO ... `, up to VALUES. */
   readonly insert: string;
   readonly columnCount: number;
@@ -23,7 +29,7 @@ export interface RowCopy {
 
 export interface TablePlan extends ImportedObject {
   readonly type: 'table';
-  readonly copies: readonly RowCopy[];
+  readonly copies: readonly RowCopyPlan[];
 }
 
 export interface ImportPlan {
@@ -42,7 +48,7 @@ export interface ImportPlan {
 /** A table that SQLite creates automatically, for AUTOINCREMENT or ANALYZE. */
 export interface InternalTable {
   readonly createSql?: string;
-  readonly copy: RowCopy;
+  readonly copy: RowCopyPlan;
 }
 
 const ROWID_NAMES = ['_rowid_', 'rowid', 'oid'];
@@ -73,9 +79,9 @@ export function planImport(source: SourceDatabase): ImportPlan {
         });
       } else notes.push(`${name} is not imported; run ANALYZE to regenerate the statistics`);
     } else if (kind?.kind === 'virtual') {
-      tables.push({ type, name, sql, copies: virtualCopies(source, name, sql) });
-    } else if (!shadows.has(fold(name))) {
-      const copy = tableCopy(source, name, kind?.withoutRowid === true);
+      tables.push({ type, name, sql, copies: planVirtualTableCopies(source, name, sql) });
+    } else if (!shadows.has(foldCase(name))) {
+      const copy = planTableCopy(source, name, kind?.withoutRowid === true);
       tables.push({ type, name, sql, copies: [copy] });
     }
   }
@@ -108,7 +114,7 @@ export function layoutNotes(source: SourceDatabase): string[] {
 
 /** Returns the first definition that plain SQLite rejects, for example because it calls a function of the application. */
 export function findRejectedDefinition(objects: readonly ImportedObject[]): string | undefined {
-  const scratch = SourceDatabase.scratch();
+  const scratch = SourceDatabase.openScratch();
   try {
     for (const { name, sql } of objects) {
       try {
@@ -146,7 +152,7 @@ function rejectUnknownModules(objects: readonly ImportedObject[]): void {
       hint: `only ${modules.join(', ')} can be imported: ${remedy}`,
     });
   }
-  const tokenized = objects.filter(({ sql }) => optionOf(sql, 'tokenize') !== undefined);
+  const tokenized = objects.filter(({ sql }) => fts5OptionOf(sql, 'tokenize') !== undefined);
   const rejected = tokenized.length === 0 ? undefined : findRejectedDefinition(tokenized);
   if (rejected !== undefined) throw new DqliteError('UNSUPPORTED', `the FTS5 table ${rejected}`, { hint: remedy });
 }
@@ -158,40 +164,40 @@ function columnsOf(source: SourceDatabase, table: string): string[] {
     .map(([name]) => name!);
 }
 
-function tableCopy(source: SourceDatabase, table: string, withoutRowid: boolean): RowCopy {
+function planTableCopy(source: SourceDatabase, table: string, withoutRowid: boolean): RowCopyPlan {
   const columns = columnsOf(source, table);
   const all = source
     .queryStrings(`SELECT name FROM pragma_table_xinfo(${quoteText(table)})`)
-    .map(([name]) => fold(name!));
+    .map(([name]) => foldCase(name!));
   // Copy the rowid, because other tables can refer to it. It is inaccessible if columns shadow all three of its names.
   const rowid = withoutRowid ? undefined : ROWID_NAMES.find(name => !all.includes(name));
   return planRowCopy(table, rowid === undefined ? columns.map(quoteName) : [rowid, ...columns.map(quoteName)]);
 }
 
-function virtualCopies(source: SourceDatabase, table: string, sql: string): RowCopy[] {
+function planVirtualTableCopies(source: SourceDatabase, table: string, sql: string): RowCopyPlan[] {
   const module = moduleOf(sql)!;
-  if (COMPUTED_MODULES.includes(module) || optionOf(sql, 'content') === '') return [];
+  if (COMPUTED_MODULES.includes(module) || fts5OptionOf(sql, 'content') === '') return [];
   const columns = columnsOf(source, table).map(quoteName);
   if (module !== 'fts5') return [planRowCopy(table, columns)];
   const config = quoteName(`${table}_config`);
   return [
-    planRowCopy(table, ['rowid', ...columns], indexedRows(table, sql)),
+    planRowCopy(table, ['rowid', ...columns], indexedRowsSql(table, sql)),
     {
       table,
-      select: `SELECT k, v FROM ${config} WHERE k <> 'version'`,
-      count: `SELECT count(*) FROM ${config} WHERE k <> 'version'`,
+      selectSql: `SELECT k, v FROM ${config} WHERE k <> 'version'`,
+      countSql: `SELECT count(*) FROM ${config} WHERE k <> 'version'`,
       insert: `INSERT INTO ${quoteName(table)} (${quoteName(table)}, rank)`,
       columnCount: 2,
     },
   ];
 }
 
-function planRowCopy(table: string, columns: readonly string[], from = quoteName(table)): RowCopy {
+function planRowCopy(table: string, columns: readonly string[], from = quoteName(table)): RowCopyPlan {
   const list = columns.join(', ');
   return {
     table,
-    select: `SELECT ${list} FROM ${from}`,
-    count: `SELECT count(*) FROM ${from}`,
+    selectSql: `SELECT ${list} FROM ${from}`,
+    countSql: `SELECT count(*) FROM ${from}`,
     insert: `INSERT INTO ${quoteName(table)} (${list})`,
     columnCount: columns.length,
   };

@@ -1,6 +1,6 @@
 /** Builds multi-row INSERTs within the parameter limit. Text with a NUL or invalid UTF-8 is sent as a blob and cast back to text. */
 
-import type { RowCopy } from './import-plan.ts';
+import type { RowCopyPlan } from './import-plan.ts';
 import { SourceText, type SourceValue } from './source-database.ts';
 import { real, type Parameter } from '../../client/index.ts';
 
@@ -20,7 +20,7 @@ export interface Insert {
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 export function* buildInserts(
-  copy: Pick<RowCopy, 'insert' | 'columnCount'>,
+  copy: Pick<RowCopyPlan, 'insert' | 'columnCount'>,
   rows: Iterable<SourceValue[]>,
 ): Generator<Insert> {
   const rowsPerStatement = Math.max(1, Math.floor(MAX_PARAMETERS / copy.columnCount));
@@ -38,7 +38,7 @@ export function* buildInserts(
     const cells = row.map((value, column) => {
       bytes += sizeOf(value);
       // If a row exceeds the parameter limit, inline the remaining values.
-      if (column >= MAX_PARAMETERS) return literal(value);
+      if (column >= MAX_PARAMETERS) return sqlLiteral(value);
       const { parameter, asText } = parameterOf(value);
       parameters.push(parameter);
       return asText ? 'CAST(? AS TEXT)' : '?';
@@ -57,12 +57,12 @@ export function sizeOf(value: SourceValue): number {
 function parameterOf(value: SourceValue): { readonly parameter: Parameter; readonly asText: boolean } {
   if (typeof value === 'number') return { parameter: real(value), asText: false };
   if (!(value instanceof SourceText)) return { parameter: value, asText: false };
-  const text = plainText(value.bytes);
+  const text = tryDecodeText(value.bytes);
   return text === undefined ? { parameter: value.bytes, asText: true } : { parameter: text, asText: false };
 }
 
 /** Returns undefined if sending the text as a string parameter would alter it. */
-function plainText(bytes: Uint8Array): string | undefined {
+function tryDecodeText(bytes: Uint8Array): string | undefined {
   if (bytes.includes(0)) return undefined;
   try {
     return strictUtf8.decode(bytes);
@@ -71,7 +71,7 @@ function plainText(bytes: Uint8Array): string | undefined {
   }
 }
 
-export function literal(value: SourceValue): string {
+export function sqlLiteral(value: SourceValue): string {
   if (value === null) return 'NULL';
   if (typeof value === 'bigint') return value === -(2n ** 63n) ? '(-9223372036854775807 - 1)' : String(value);
   if (typeof value === 'number') return realLiteral(value);

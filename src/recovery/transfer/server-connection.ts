@@ -1,10 +1,10 @@
 /** A session with the leader, for imports and undo. */
 
 import {
-  acceptsFiles,
+  supportsUpload,
   LeaderAccess,
-  Plan,
-  PlanCache,
+  ParsedSql,
+  ParsedSqlCache,
   STORED_FORMAT,
   type LeaderSession,
 } from '../../client/internal.ts';
@@ -26,7 +26,7 @@ interface LogSlice {
   readonly commands: readonly FramesCommand[];
   readonly end: LogPosition;
   /** The leader's commit index. */
-  readonly committed: number;
+  readonly commitIndex: number;
 }
 
 /** A database of a running cluster. */
@@ -47,7 +47,7 @@ export async function connectServer({ host, servers, database, epoch }: Database
 /** All methods reject with DqliteError. */
 export class TransferConnection {
   readonly #session: LeaderSession;
-  readonly #plans = new PlanCache();
+  readonly #sqlCache = new ParsedSqlCache();
 
   constructor(session: LeaderSession) {
     this.#session = session;
@@ -55,17 +55,17 @@ export class TransferConnection {
 
   /** Runs a statement that returns no rows. Text parameters must not contain a NUL. */
   async exec(sql: string, parameters: readonly Parameter[] = []): Promise<void> {
-    const plan = parameters.length === 0 ? new Plan(sql, { keepsComments: true }) : this.#plans.of(sql);
+    const plan = parameters.length === 0 ? new ParsedSql(sql, { keepsComments: true }) : this.#sqlCache.of(sql);
     await this.#session.execute({ plan, parameters }, STORED_FORMAT);
   }
 
   async rows(sql: string): Promise<Value[][]> {
-    const { rows } = await this.#session.execute({ plan: this.#plans.of(sql), parameters: [] }, STORED_FORMAT);
+    const { rows } = await this.#session.execute({ plan: this.#sqlCache.of(sql), parameters: [] }, STORED_FORMAT);
     return rows as Value[][];
   }
 
   /** Whether `readLog` may be called. C dqlite 1.11.1 never responds to a request that it does not know. */
-  get hasLog(): boolean {
+  get canReadLog(): boolean {
     return this.#session.supports(feature.receipts);
   }
 
@@ -81,12 +81,12 @@ export class TransferConnection {
       const command = decodeCommand(reader.slice(reader.safeUint64('size'), 'command'));
       if (command.kind === 'frames') commands.push(command);
     }
-    return { commands, end: { ...after, index: answer.index, term: answer.term }, committed: answer.committed };
+    return { commands, end: { ...after, index: answer.index, term: answer.term }, commitIndex: answer.committed };
   }
 
   /** Releases free pages for use by other databases. Skipped on C dqlite, where VACUUM can break old versions. */
   async shrink(): Promise<void> {
-    if (await acceptsFiles(this.#session.connection)) await this.exec('VACUUM');
+    if (await supportsUpload(this.#session.connection)) await this.exec('VACUUM');
   }
 
   close(): void {

@@ -22,7 +22,7 @@ import {
   SQLITE_OK,
   SQLITE_ROW,
 } from '../../base/lib/sqlite-codes.ts';
-import { inMemory, readWal, type SyncFile, type WalOverlay } from './wal-overlay.ts';
+import { inMemoryFile, readWal, type SyncFile, type WalOverlay } from './wal-overlay.ts';
 
 /** A TEXT value as raw bytes, which may be invalid UTF-8 or contain NULs. */
 export class SourceText {
@@ -43,7 +43,7 @@ const FORMAT_VERSIONS_OFFSET = 18;
 /** The text encoding in the header, as a big-endian word: 1 for UTF-8, 2 and 3 for UTF-16. */
 const ENCODING_OFFSET = 56;
 /** SQLITE_IOCAP_IMMUTABLE: SQLite takes no locks and looks for no journal. */
-const IMMUTABLE = 0x2000;
+const IOCAP_IMMUTABLE = 0x2000;
 const SECTOR_SIZE = 4096;
 
 export interface SourceOptions {
@@ -56,8 +56,7 @@ export interface SourceOptions {
   readonly onClose?: () => void;
 }
 
-/** The target of `vacuumInto`. */
-interface Output {
+interface VacuumOutput {
   readonly file: TemporaryFile;
   size: number;
   error?: unknown;
@@ -65,7 +64,7 @@ interface Output {
 
 interface ConnectionOptions extends Pick<SourceOptions, 'fetchMissed' | 'onClose'> {
   readonly isScratch?: boolean;
-  readonly output?: Output;
+  readonly output?: VacuumOutput;
 }
 
 export class SourceDatabase {
@@ -77,8 +76,8 @@ export class SourceDatabase {
   readonly #instance: WasmInstance;
   readonly #exports: Exports;
   readonly #heap: Heap;
-  readonly #pointer: Pointer;
-  readonly #out: Pointer;
+  readonly #dbPointer: Pointer;
+  readonly #outPointer: Pointer;
 
   private constructor(file: VirtualFile, { fetchMissed, onClose, isScratch, output }: ConnectionOptions) {
     const instance = new WasmInstance();
@@ -90,15 +89,15 @@ export class SourceDatabase {
     this.#instance = instance;
     this.#exports = exports;
     this.#heap = instance.heap;
-    this.#out = instance.out;
+    this.#outPointer = instance.out;
     installVfs(instance, file, output);
     const [path, flags] =
       isScratch === true ? [':memory:', OPEN_READWRITE_CREATE] : ['source', OPEN_READONLY | OPEN_URI];
-    const code = exports.sqlite3_open_v2(instance.text(path), this.#out, flags, 0);
-    this.#pointer = this.#heap.uint32(this.#out);
+    const code = exports.sqlite3_open_v2(instance.allocateText(path), this.#outPointer, flags, 0);
+    this.#dbPointer = this.#heap.uint32(this.#outPointer);
     if (code !== SQLITE_OK) throw this.#error('the database');
     for (const option of [DBCONFIG_DQS_DML, DBCONFIG_DQS_DDL]) {
-      exports.sqlite3__wasm_db_config_ip(this.#pointer, option, 1, 0);
+      exports.sqlite3__wasm_db_config_ip(this.#dbPointer, option, 1, 0);
     }
     for (const pragma of ['temp_store = MEMORY', 'trusted_schema = OFF', 'query_only = ON']) {
       for (const _row of this.query(`PRAGMA ${pragma}`)) break;
@@ -120,8 +119,8 @@ export class SourceDatabase {
   }
 
   /** Returns an empty database in memory, for trying out definitions with `exec`. */
-  static scratch(): SourceDatabase {
-    const empty = new VirtualFile(inMemory(new Uint8Array(0)), undefined, undefined, () => {});
+  static openScratch(): SourceDatabase {
+    const empty = new VirtualFile(inMemoryFile(new Uint8Array(0)), undefined, undefined, () => {});
     return new SourceDatabase(empty, { isScratch: true });
   }
 
@@ -140,13 +139,13 @@ export class SourceDatabase {
    * tables and indexes as they are, with their rowids. Throws DqliteError or `FileError`.
    */
   vacuumInto(file: TemporaryFile): number {
-    const output: Output = { file, size: 0 };
+    const output: VacuumOutput = { file, size: 0 };
     const copier = new SourceDatabase(this.#file, { output });
     const instance = copier.#instance;
     // Stubs for application-defined functions fail when called, so that the copy never depends on a made-up result.
     const fail = (context: Pointer): void => instance.exports.sqlite3_result_error_code(context, SQLITE_ERROR);
     try {
-      withStubFunctions(instance, copier.#pointer, instance.install(fail, 'v(pip)'), () => {
+      withStubFunctions(instance, copier.#dbPointer, instance.installCallback(fail, 'v(pip)'), () => {
         output.size = 0;
         file.truncate(0);
         copier.exec(`PRAGMA page_size = ${PAGE_SIZE}`);
@@ -184,10 +183,10 @@ export class SourceDatabase {
     const text = encodeUtf8(`${sql}\0`);
     const pointer = exports.sqlite3_malloc(text.length);
     this.#heap.bytes.set(text, pointer);
-    const prepared = exports.sqlite3_prepare_v3(this.#pointer, pointer, text.length, 0, this.#out, 0);
+    const prepared = exports.sqlite3_prepare_v3(this.#dbPointer, pointer, text.length, 0, this.#outPointer, 0);
     exports.sqlite3_free(pointer);
     if (prepared !== SQLITE_OK) throw this.#error(sql);
-    const statement = this.#heap.uint32(this.#out);
+    const statement = this.#heap.uint32(this.#outPointer);
     try {
       for (;;) {
         const code = exports.sqlite3_step(statement);
@@ -212,7 +211,7 @@ export class SourceDatabase {
   }
 
   close(): void {
-    this.#exports.sqlite3_close_v2(this.#pointer);
+    this.#exports.sqlite3_close_v2(this.#dbPointer);
     this.#onClose?.();
   }
 
@@ -239,8 +238,8 @@ export class SourceDatabase {
   }
 
   #error(what: string): DqliteError {
-    const message = this.#heap.string(this.#exports.sqlite3_errmsg(this.#pointer)) ?? 'unknown error';
-    const sqliteCode = this.#exports.sqlite3_extended_errcode(this.#pointer);
+    const message = this.#heap.string(this.#exports.sqlite3_errmsg(this.#dbPointer)) ?? 'unknown error';
+    const sqliteCode = this.#exports.sqlite3_extended_errcode(this.#dbPointer);
     // SQLITE_ERROR does not mean damage: a valid file can need an application-defined function, collation or tokenizer.
     if ((sqliteCode & 0xff) === SQLITE_ERROR) {
       const cause = new SqlError(sqliteCode, message);
@@ -360,7 +359,7 @@ interface FileAccess {
 /** A no-op file for the journal of `vacuumInto`. A failed copy is discarded, so the journal is never needed for a rollback. */
 const NULL_FILE: FileAccess = { read: target => (target.fill(0), false), write: () => true, size: () => 0 };
 
-const outputAccess = (output: Output): FileAccess => ({
+const outputAccess = (output: VacuumOutput): FileAccess => ({
   read(target, offset) {
     output.file.read(target, offset);
     return offset + target.length <= output.size;
@@ -381,7 +380,7 @@ const outputAccess = (output: Output): FileAccess => ({
 
 function fileMethods(instance: WasmInstance, file: FileAccess, characteristics: number): Pointer {
   const { heap } = instance;
-  return instance.struct('sqlite3_io_methods', {
+  return instance.allocateStruct('sqlite3_io_methods', {
     iVersion: 1,
     xClose: (_file: Pointer) => SQLITE_OK,
     xRead: (_file: Pointer, target: Pointer, size: number, offset: bigint) => {
@@ -412,11 +411,11 @@ function fileMethods(instance: WasmInstance, file: FileAccess, characteristics: 
 }
 
 /** Registers the callbacks as the default VFS of this database's dedicated SQLite instance. */
-function installVfs(instance: WasmInstance, file: VirtualFile, output: Output | undefined): void {
+function installVfs(instance: WasmInstance, file: VirtualFile, output: VacuumOutput | undefined): void {
   const { heap } = instance;
   const access = { read: file.read.bind(file), write: () => false, size: () => file.size };
   // Do not mark the file immutable for `vacuumInto`, because VACUUM would then keep its page size.
-  const methods = fileMethods(instance, access, output === undefined ? IMMUTABLE : 0);
+  const methods = fileMethods(instance, access, output === undefined ? IOCAP_IMMUTABLE : 0);
   instance.registerVfs('dqlite-source', {
     iVersion: 1,
     xOpen: (_vfs: Pointer, _name: Pointer, pointer: Pointer, flags: number, out: Pointer) => {

@@ -1,6 +1,6 @@
 /** Uploads an SQLite file to a dqlite-node leader page by page (wire spec section 3.23), which is many times faster than SQL. */
 
-import { acceptsFiles, LeaderAccess, uploadChunk, sendEpoch, type WireConnection } from '../../client/internal.ts';
+import { supportsUpload, LeaderAccess, uploadChunk, sendEpoch, type WireConnection } from '../../client/internal.ts';
 import { UPLOAD_CHUNK_BYTES } from '../../core/engine/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { headerError, PAGE_SIZE } from '../../core/pages/index.ts';
@@ -32,7 +32,7 @@ export function isUploadable(source: SourceDatabase): boolean {
 export async function acceptsUploads({ host, servers }: DatabaseAddress): Promise<boolean> {
   const connection = await new LeaderAccess(host, servers).connect();
   try {
-    return await acceptsFiles(connection);
+    return await supportsUpload(connection);
   } finally {
     connection.close();
   }
@@ -48,8 +48,8 @@ export async function upload(
     const connection = await access.connect();
     try {
       if (epoch !== undefined) await sendEpoch(connection, epoch);
-      if (!(await acceptsFiles(connection))) return false;
-      await send(connection, database, options);
+      if (!(await supportsUpload(connection))) return false;
+      await sendChunks(connection, database, options);
       return true;
     } catch (error) {
       const isUnchanged = error instanceof DqliteError && error.committed !== 'unknown';
@@ -61,7 +61,7 @@ export async function upload(
 }
 
 /** Rejects with DqliteError. `committed` is `'unknown'` if the upload may have taken effect. */
-async function send(
+async function sendChunks(
   connection: WireConnection,
   database: string,
   { source, replaces, isStopped, onProgress, checkSource }: PageUploadOptions,

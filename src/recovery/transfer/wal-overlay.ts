@@ -10,7 +10,7 @@ export interface SyncFile {
   read(target: Uint8Array, offset: number): number;
 }
 
-export function inMemory(bytes: Uint8Array): SyncFile {
+export function inMemoryFile(bytes: Uint8Array): SyncFile {
   return {
     size: bytes.length,
     read(target, offset) {

@@ -12,13 +12,13 @@ import { RowIds } from './row-ids.ts';
 import type { UndoSchema, UndoSchemaObject, UndoTable, Trigger } from './schema.ts';
 import { SchemaCheck } from './schema-check.ts';
 import { tablesRead, TriggerReplay } from './trigger-replay.ts';
-import { isFilledByTriggers, type IndexStep } from './virtual-tables.ts';
+import { isFilledByTriggers, type SearchIndexStep } from './virtual-tables.ts';
 import { removeRows, writeRows, type WrittenRows } from './write-rows.ts';
 
 export interface ApplyOptions {
   readonly missing: boolean;
   /** Indexes that the caller creates after the commit. */
-  readonly deferred: ReadonlySet<string>;
+  readonly deferredIndexes: ReadonlySet<string>;
   /** Called with each index before it is created, and with undefined afterwards. */
   readonly onIndex: (index: UndoSchemaObject | undefined) => void;
 }
@@ -27,8 +27,8 @@ export interface ApplyOptions {
 export async function applyPlan(server: TransferConnection, plan: UndoPlan, options: ApplyOptions): Promise<void> {
   const { comparison, scope } = plan;
   const { created, dropped, result } = scope;
-  const check = await SchemaCheck.before(server, scope);
-  const replays = await prepareReplays(server, plan);
+  const check = await SchemaCheck.beforeChange(server, scope);
+  const replays = await prepareTriggerReplays(server, plan);
 
   // Recreate all triggers of a table, because creation order determines firing order.
   const touched = new Set([...(await tablesWithWrites(plan)), ...[...created].map(({ owner }) => owner)]);
@@ -57,11 +57,11 @@ export async function applyPlan(server: TransferConnection, plan: UndoPlan, opti
     await replay[hasGap && replay.index.kind === 'stored' ? 'resync' : 'run'](written.get(source) ?? new RowIds());
   }
   for (const step of plan.indexes) {
-    if (step.method === 'rebuild') await rebuild(server, plan, step);
+    if (step.method === 'rebuild') await rebuildSearchIndex(server, plan, step);
     else if (step.method === 'copy' && !step.isExact) await reindexChangedRows(server, plan, step.table, written);
   }
   for (const { owner, sql } of triggers) if (result.table(owner) !== undefined) await server.exec(sql);
-  await check.after(plan);
+  await check.checkAfterChange(plan);
 }
 
 async function tablesWithWrites({
@@ -83,7 +83,7 @@ async function createIndexes(
   options: ApplyOptions,
 ): Promise<void> {
   for (const index of scope.created) {
-    if (index.type !== 'index' || options.deferred.has(index.name)) continue;
+    if (index.type !== 'index' || options.deferredIndexes.has(index.name)) continue;
     options.onIndex(index);
     try {
       await server.exec(index.sql);
@@ -122,7 +122,7 @@ async function writeStatistics(
   }
 }
 
-function createReplays(
+function createTriggerReplays(
   server: TransferConnection,
   { comparison, reverted, scope: { result } }: UndoPlan,
   index: UndoTable,
@@ -152,15 +152,15 @@ function parentsFirst(schema: UndoSchema, names: readonly string[]): string[] {
   return names.flatMap(withAncestors).filter(name => names.includes(name));
 }
 
-async function prepareReplays(server: TransferConnection, plan: UndoPlan): Promise<[TriggerReplay, string][]> {
+async function prepareTriggerReplays(server: TransferConnection, plan: UndoPlan): Promise<[TriggerReplay, string][]> {
   const { comparison, exactTables, indexes } = plan;
   const { reader, schema } = comparison.live;
   const replays = indexes.flatMap(({ table, method }) =>
-    method === 'replay' ? createReplays(server, plan, table) : [],
+    method === 'replay' ? createTriggerReplays(server, plan, table) : [],
   );
   for (const [replay, source] of replays) {
     const reversal = plan.reverted.find(({ table }) => table.owner === source);
-    if (reversal !== undefined) await replay.saveOldValues(reader, reversal.table, reversal.removed);
+    if (reversal !== undefined) await replay.saveOldValues(reader, reversal.table, reversal.idsToDelete);
     if (!exactTables.some(({ owner }) => owner === source)) continue;
     const { inserted, updated } = await comparison.changes(source);
     await replay.saveOldValues(reader, schema.table(source), RowIds.of(inserted, updated));
@@ -177,7 +177,7 @@ async function reindexChangedRows(
 ): Promise<void> {
   const { comparison, scope } = plan;
   const { historical } = comparison;
-  for (const [replay, source] of createReplays(server, plan, index)) {
+  for (const [replay, source] of createTriggerReplays(server, plan, index)) {
     const { inserted, deleted, updated } = await comparison.changesAfter(
       scope.result,
       source,
@@ -188,11 +188,15 @@ async function reindexChangedRows(
   }
 }
 
-async function rebuild(server: TransferConnection, plan: UndoPlan, { table, isExact }: IndexStep): Promise<void> {
+async function rebuildSearchIndex(
+  server: TransferConnection,
+  plan: UndoPlan,
+  { table, isExact }: SearchIndexStep,
+): Promise<void> {
   const { historical, live } = plan.comparison;
   await clearIndex(server, table);
   if (!isFilledByTriggers(plan.scope.result, table)) await fillFromContent(server, table);
-  else for (const [replay] of createReplays(server, plan, table)) await replay.fill();
+  else for (const [replay] of createTriggerReplays(server, plan, table)) await replay.fill();
   if (!isExact || (await isSameIndex(historical.reader, live.reader, table))) return;
   const message = `the rebuilt index ${table.name} differs from the restore point: the index was out of sync with its source tables at that point`;
   if (table.kind === 'external' || plan.scope.created.has(table)) plan.notes.push(message);

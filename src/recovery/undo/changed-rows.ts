@@ -1,7 +1,7 @@
 /** Turns the output of the row diff into the keys with which SQL finds those rows. */
 
 import { viewOf } from '../../base/lib/bytes.ts';
-import { fold } from '../../base/sql/quote.ts';
+import { foldCase } from '../../base/sql/quote.ts';
 import {
   fieldsOf,
   valuesOf,
@@ -16,13 +16,14 @@ import { toRowId } from './rows.ts';
 import type { KeyColumn, UndoTable } from './schema.ts';
 
 /** Returns the case-folded name of a table, or of the virtual table that it belongs to. */
-export const ownerOf = (table: StoredTable): string => fold(table.kind === 'shadow' ? shadowOwner(table) : table.name);
+export const owningTableName = (table: StoredTable): string =>
+  foldCase(table.kind === 'shadow' ? shadowOwner(table) : table.name);
 
 /** Returns the values of stored columns, with text as its exact bytes. */
 export function keyValues(row: DiffRow, key: readonly KeyColumn[]): SourceValue[] {
   const fields = fieldsOf(row);
   return key.map(({ name }) => {
-    const field = fields[row.table.columns.findIndex(column => fold(column.name) === fold(name))]!;
+    const field = fields[row.table.columns.findIndex(column => foldCase(column.name) === foldCase(name))]!;
     return typeof field === 'object' && field !== null && 'text' in field ? new SourceText(field.text) : field;
   });
 }
@@ -39,12 +40,12 @@ export function* affectedIds({ before, after }: RowDelta, table: UndoTable): Gen
     if (row === undefined) continue;
     const { name } = row.table;
     if (table.kind === 'ordinary' || /_(?:content|rowid)$/i.test(name)) yield rowIdOf(row, table);
-    else if (/_node$/i.test(name)) yield* cellIds(valuesOf(row)[1] as Uint8Array, table);
+    else if (/_node$/i.test(name)) yield* rtreeCellIds(valuesOf(row)[1] as Uint8Array, table);
   }
 }
 
 /** Yields the row IDs in an R-Tree node. An interior node yields node numbers instead, which are harmless false positives. */
-function* cellIds(node: Uint8Array, { columns, auxiliaryColumns }: UndoTable): Generator<RowId> {
+function* rtreeCellIds(node: Uint8Array, { columns, auxiliaryColumns }: UndoTable): Generator<RowId> {
   const view = viewOf(node);
   const cellBytes = ID_BYTES + COORDINATE_BYTES * (columns.length - 1 - auxiliaryColumns);
   for (let cell = 0; cell < view.getUint16(NODE_COUNT_OFFSET); cell++) {

@@ -1,11 +1,11 @@
 /** The two states that undo compares: the restore point and the live database. */
 
 import type { VersionPair } from '../archive/index.ts';
-import { fold } from '../../base/sql/quote.ts';
+import { foldCase } from '../../base/sql/quote.ts';
 import { hasSameValues, valuesOf, type DiffTable as StoredTable } from '../../core/row-diff/index.ts';
-import { StepDiffer, tableOf, type VersionDiff } from '../history/step-differ.ts';
-import { affectedIds, ownerOf, rowIdOf } from './changed-rows.ts';
-import type { KeyEvidence, KeyHistory } from './key-history.ts';
+import { CommitDiffer, tableOf, type VersionDiff } from '../history/step-differ.ts';
+import { affectedIds, owningTableName, rowIdOf } from './changed-rows.ts';
+import type { KeyReuseEvidence, KeyHistory } from './key-history.ts';
 import type { LivePages } from './live-pages.ts';
 import type { RowReader } from './reader.ts';
 import { addToGroup, RowIds, type RowId } from './row-ids.ts';
@@ -24,15 +24,15 @@ const noChanges = (): RowChanges => ({ inserted: new RowIds(), deleted: new RowI
 export const isUnchanged = ({ inserted, deleted, updated }: RowChanges): boolean =>
   inserted.length + deleted.length + updated.length === 0;
 
-export class Comparison {
+export class DatabaseComparison {
   /** The database at the restore point. */
   readonly historical: DatabaseState;
   readonly live: DatabaseState;
   readonly #livePages: LivePages;
   readonly #history: KeyHistory;
-  #evidence: Promise<KeyEvidence | undefined> | undefined = undefined;
+  #keyEvidence: Promise<KeyReuseEvidence | undefined> | undefined = undefined;
   readonly #changes = new Map<string, RowChanges>();
-  readonly #commitDiffer = new StepDiffer();
+  readonly #commitDiffer = new CommitDiffer();
   #diff: VersionDiff | undefined = undefined;
 
   private constructor(historical: DatabaseState, live: DatabaseState, livePages: LivePages, history: KeyHistory) {
@@ -47,14 +47,14 @@ export class Comparison {
     live: RowReader,
     livePages: LivePages,
     history: KeyHistory,
-  ): Promise<Comparison> {
+  ): Promise<DatabaseComparison> {
     const side = async (reader: RowReader): Promise<DatabaseState> => ({ reader, schema: await readSchema(reader) });
-    return new Comparison(await side(historical), await side(live), livePages, history);
+    return new DatabaseComparison(await side(historical), await side(live), livePages, history);
   }
 
   /** Resolves with undefined if the commits since the restore point are unavailable. */
-  keyEvidence(): Promise<KeyEvidence | undefined> {
-    return (this.#evidence ??= this.#history.read(this.historical, this.live));
+  keyEvidence(): Promise<KeyReuseEvidence | undefined> {
+    return (this.#keyEvidence ??= this.#history.read(this.historical, this.live));
   }
 
   /** `name` must be case-folded. A table that is missing on one side counts as empty. Results are cached. */
@@ -77,7 +77,7 @@ export class Comparison {
    * if they invalidated the whole comparison. `tables` must include every table passed to `changes`; undefined means all tables.
    */
   async catchUp(tables: ReadonlySet<string> | undefined): Promise<'nothing' | 'rows' | 'obsolete'> {
-    this.#evidence = undefined;
+    this.#keyEvidence = undefined;
     const touched = new Map<string, RowIds>();
     let [isObsolete, hasWrites] = [false, false];
     const isFollowed = await this.#livePages.update(async step => {
@@ -102,18 +102,21 @@ export class Comparison {
     tables: ReadonlySet<string> | undefined,
     touched: Map<string, RowIds>,
   ): Promise<Set<string> | undefined> {
-    const diff = await this.#commitDiffer.of(step);
+    const diff = await this.#commitDiffer.diff(step);
     if (diff.before.schema !== diff.after.schema) return undefined;
     const isWatched = (name: string): boolean => tables?.has(name) ?? true;
     const names = new Set<string>();
-    for await (const batch of diff.rows(table => table.name === 'sqlite_sequence' || isWatched(this.#ownerOf(table)))) {
+    for await (const batch of diff.rows(
+      table => table.name === 'sqlite_sequence' || isWatched(this.#owningTableName(table)),
+    )) {
       const stored = tableOf(batch[0]!);
       // A change to FTS5 settings counts as a schema change, because the settings are part of the table's definition.
       if (stored.kind === 'shadow' && /_config$/i.test(stored.name)) return undefined;
-      const owner = this.#ownerOf(stored);
+      const owner = this.#owningTableName(stored);
       const table = this.#changes.has(owner) ? keyedTable(this.live.schema, owner) : undefined;
       for (const change of batch) {
-        const name = owner === 'sqlite_sequence' ? fold(String(valuesOf((change.after ?? change.before)!)[0])) : owner;
+        const name =
+          owner === 'sqlite_sequence' ? foldCase(String(valuesOf((change.after ?? change.before)!)[0])) : owner;
         if (isWatched(name)) names.add(name);
         if (table !== undefined) for (const id of affectedIds(change, table)) addToGroup(touched, name, id);
       }
@@ -122,9 +125,9 @@ export class Comparison {
   }
 
   /** Undo treats the shadow tables of a module that it does not know, such as FTS4, as ordinary tables. */
-  #ownerOf(stored: StoredTable): string {
+  #owningTableName(stored: StoredTable): string {
     const isOrdinary = [this.historical, this.live].some(({ schema }) => schema.table(stored.name) !== undefined);
-    return isOrdinary ? fold(stored.name) : ownerOf(stored);
+    return isOrdinary ? foldCase(stored.name) : owningTableName(stored);
   }
 
   async #compare(name: string): Promise<RowChanges> {
@@ -141,8 +144,8 @@ export class Comparison {
     }
     const isDirect = table.kind === 'ordinary' && (!isInBoth || historical!.sql === live!.sql);
     const unclear = new RowIds();
-    this.#diff ??= await new StepDiffer().of(this.#livePages.versions);
-    for await (const batch of this.#diff.rows(stored => this.#ownerOf(stored) === name)) {
+    this.#diff ??= await new CommitDiffer().diff(this.#livePages.versions);
+    for await (const batch of this.#diff.rows(stored => this.#owningTableName(stored) === name)) {
       for (const change of batch) {
         const { before, after } = change;
         if (!isDirect) for (const id of affectedIds(change, table)) unclear.add(id);
@@ -200,7 +203,7 @@ const hasSameKey = (historical: UndoTable | undefined, live: UndoTable | undefin
 function hasSameLayout(historical: UndoTable, live: UndoTable): boolean {
   if (historical.sql === live.sql) return true;
   const isInPlace = (name: string, position: number): boolean =>
-    !hasColumn(live, name) || fold(live.columns[position] ?? '') === fold(name);
+    !hasColumn(live, name) || foldCase(live.columns[position] ?? '') === foldCase(name);
   const isComparable = historical.kind === 'ordinary' && live.kind === 'ordinary';
   return isComparable && historical.hasHiddenKey === live.hasHiddenKey && historical.columns.every(isInPlace);
 }

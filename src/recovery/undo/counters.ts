@@ -1,6 +1,6 @@
 /** Values that a database stores outside its tables: AUTOINCREMENT counters, `user_version` and `application_id`. */
 
-import { fold, quoteText } from '../../base/sql/quote.ts';
+import { foldCase, quoteText } from '../../base/sql/quote.ts';
 import { textOf } from '../transfer/source-database.ts';
 import { countRows, type RowReader } from './reader.ts';
 
@@ -21,7 +21,7 @@ export async function readCounters(reader: RowReader): Promise<AutoincrementCoun
     : [];
   const [values] = await reader.select(PRAGMAS, `FROM ${PRAGMAS.map(name => `pragma_${name}`).join(', ')}`);
   return {
-    sequences: new Map(sequences.map(([name, value]) => [fold(textOf(name!)), value as bigint])),
+    sequences: new Map(sequences.map(([name, value]) => [foldCase(textOf(name!)), value as bigint])),
     pragmas: Object.fromEntries(PRAGMAS.map((name, position) => [name, Number(values![position])])),
   };
 }

@@ -4,7 +4,7 @@ import { quoteName } from '../../base/sql/quote.ts';
 import { isUnchanged } from './comparison.ts';
 import type { UndoPlan } from './plan.ts';
 import { countRows } from './reader.ts';
-import type { Reversal } from './reversal.ts';
+import type { TableReversal } from './reversal.ts';
 import { hasRows, type UndoSchemaObject, type UndoTable } from './schema.ts';
 
 export interface TableDifference {
@@ -91,7 +91,7 @@ export async function differencesOf(plan: UndoPlan): Promise<TableDifference[]> 
   return found;
 }
 
-function differenceOf({ table, inserted, deleted, updated, conflicts }: Reversal): TableDifference {
+function differenceOf({ table, inserted, deleted, updated, conflicts }: TableReversal): TableDifference {
   return {
     ...{ table: table.name, state: 'same', added: inserted.length, removed: deleted.length, changed: updated.length },
     conflicts: [...conflicts.values()].reduce((sum, { length }) => sum + length, 0),

@@ -1,11 +1,11 @@
 /** Checks the foreign keys between restored and unrestored tables (design rules, "Undo"). */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import { counted } from '../../base/lib/counted.ts';
-import { isUnchanged, type Comparison } from './comparison.ts';
-import { References, unprovenParents, type BrokenReference } from './references.ts';
+import { countWithNoun } from '../../base/lib/counted.ts';
+import { isUnchanged, type DatabaseComparison } from './comparison.ts';
+import { ReferenceChecker, unverifiedParentsText, type BrokenReference } from './references.ts';
 import { RowIds } from './row-ids.ts';
-import { allIds, batches, toRowId, lookUp, describeRows } from './rows.ts';
+import { allIds, batches, toRowId, lookUpByKey, describeRows } from './rows.ts';
 import type { ForeignKey, UndoTable, DatabaseState } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
@@ -15,7 +15,7 @@ export interface UndoFindings {
   readonly blockers: DqliteError[];
 }
 
-interface Warning {
+interface ReferenceWarning {
   readonly side: DatabaseState;
   readonly child: UndoTable;
   readonly broken: readonly BrokenReference[];
@@ -24,15 +24,15 @@ interface Warning {
 
 /** Checks the references to and from tables that are restored exactly. */
 export async function checkReferences(
-  comparison: Comparison,
+  comparison: DatabaseComparison,
   restored: ReadonlySet<string>,
   { trustKeys = false }: UndoOptions,
   { notes, blockers }: UndoFindings,
 ): Promise<void> {
   const addBlocker = (message: string, hint: string): number =>
     blockers.push(new DqliteError('CONFIGURATION', message, { hint }));
-  const warnings = new Map<string, Warning[]>();
-  const warn = (parent: string, warning: Warning): unknown =>
+  const warnings = new Map<string, ReferenceWarning[]>();
+  const warn = (parent: string, warning: ReferenceWarning): unknown =>
     warnings.set(parent, [...(warnings.get(parent) ?? []), warning]);
   for (const state of ['historical', 'live'] as const) {
     // Restored children are checked against current parents, and current children against restored parents.
@@ -41,7 +41,7 @@ export async function checkReferences(
     for (const child of side.schema.tables.filter(({ owner }) => restored.has(owner) === isChildRestored)) {
       for (const foreignKey of child.foreignKeys.filter(({ parent }) => restored.has(parent) !== isChildRestored)) {
         const { parent } = foreignKey;
-        const references = new References(comparison, state, child, foreignKey);
+        const references = new ReferenceChecker(comparison, state, child, foreignKey);
         const broken = await brokenReferences(comparison, references, isChildRestored);
         const other = isChildRestored ? parent : child.name;
         const remedy =
@@ -61,7 +61,8 @@ export async function checkReferences(
 
         if (trustKeys) continue;
         const unproven = broken.filter(({ parentStatus, isNew }) => parentStatus === 'unproven' && isNew);
-        if (unproven.length > 0) warn(parent, { side, child, broken: unproven, parentsText: unprovenParents(parent) });
+        if (unproven.length > 0)
+          warn(parent, { side, child, broken: unproven, parentsText: unverifiedParentsText(parent) });
 
         const moved = broken.filter(({ parentStatus }) => parentStatus === 'different');
         if (moved.length === 0) continue;
@@ -86,8 +87,8 @@ export async function checkReferences(
 
 /** Returns the references that the undo would break. Checks only changed rows, unless the foreign key exists in only one state. */
 async function brokenReferences(
-  comparison: Comparison,
-  references: References,
+  comparison: DatabaseComparison,
+  references: ReferenceChecker,
   isChildRestored: boolean,
 ): Promise<BrokenReference[]> {
   const { child, foreignKey } = references;
@@ -109,8 +110,8 @@ const hasForeignKey = (table: UndoTable | undefined, foreignKey: ForeignKey): ta
   table?.foreignKeys.some(other => JSON.stringify(other) === JSON.stringify(foreignKey)) === true;
 
 /** Formats warnings as one message. They must all be about the same parent table. */
-async function describeWarnings(warnings: readonly Warning[]): Promise<string> {
-  const counts = warnings.map(({ child, broken }) => `${counted(broken.length, 'row')} of ${child.name}`);
+async function describeWarnings(warnings: readonly ReferenceWarning[]): Promise<string> {
+  const counts = warnings.map(({ child, broken }) => `${countWithNoun(broken.length, 'row')} of ${child.name}`);
   const lists: string[] = [];
   for (const { side, child, broken } of warnings) {
     const names = await describeRows(
@@ -126,8 +127,8 @@ async function describeWarnings(warnings: readonly Warning[]): Promise<string> {
 
 /** Whether a changed parent row has lost all its child rows. That suggests a deletion, because an edited parent usually keeps some. */
 async function hasLostAllChildren(
-  comparison: Comparison,
-  { child, foreignKey }: References,
+  comparison: DatabaseComparison,
+  { child, foreignKey }: ReferenceChecker,
   moved: readonly BrokenReference[],
 ): Promise<boolean> {
   const { reader, schema } = comparison.historical;
@@ -137,7 +138,7 @@ async function hasLostAllChildren(
   const lost = RowIds.of(deleted, updated);
   const key = foreignKey.columns.map(name => ({ name }));
   for (const tuples of batches([...new Map(moved.map(({ values }) => [toRowId(values), values])).values()])) {
-    const families = await lookUp(reader, earlier, key, tuples, []);
+    const families = await lookUpByKey(reader, earlier, key, tuples, []);
     if (families.some(rows => rows.length > 0 && rows.every(({ id }) => lost.has(id)))) return true;
   }
   return false;
@@ -145,7 +146,7 @@ async function hasLostAllChildren(
 
 /** Lists the rows that foreign key actions may have deleted or changed along with the restored rows. */
 export async function cascadeNotes(
-  comparison: Comparison,
+  comparison: DatabaseComparison,
   named: ReadonlySet<string>,
   missing: boolean,
 ): Promise<string[]> {
@@ -158,7 +159,7 @@ export async function cascadeNotes(
         const ofParent = await comparison.changes(parent);
         if (ofParent.deleted.length + ofParent.updated.length === 0) continue;
         const { deleted, updated } = await comparison.changes(child.owner);
-        const references = new References(comparison, 'historical', child, foreignKey);
+        const references = new ReferenceChecker(comparison, 'historical', child, foreignKey);
         const report = async (ids: RowIds, parentsText: string, advice: string): Promise<boolean> => {
           const broken = await references.findBroken(ids);
           const rows = broken
@@ -167,7 +168,7 @@ export async function cascadeNotes(
           if (rows.length === 0) return false;
           const names = await describeRows(historical.reader, child, rows);
           notes.push(
-            `${child.name} has ${parentsText} ${counted(rows.length, 'row')} that referred to ${parent} (${advice}): ${names}`,
+            `${child.name} has ${parentsText} ${countWithNoun(rows.length, 'row')} that referred to ${parent} (${advice}): ${names}`,
           );
           return true;
         };

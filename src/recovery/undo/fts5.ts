@@ -1,28 +1,32 @@
 /** Compares FTS5 indexes that do not store their text, and rebuilds them from their content table. */
 
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
-import { optionOf } from '../../base/sql/virtual-table.ts';
-import { positionChecksum } from '../transfer/fts5-rows.ts';
-import { literal } from '../transfer/insert.ts';
+import { fts5OptionOf } from '../../base/sql/virtual-table.ts';
+import { positionChecksumSql } from '../transfer/fts5-rows.ts';
+import { sqlLiteral } from '../transfer/insert.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { RowReader, UndoRow } from './reader.ts';
 import { isSameRow } from './rows.ts';
 import type { UndoTable, DatabaseState } from './schema.ts';
 
-const VOCABULARY = 'temp."dqlite-node undo terms"';
-const PAGE_TERMS = 5000;
+const VOCAB_TABLE = 'temp."dqlite-node undo terms"';
+const TERMS_PER_BATCH = 5000;
 const BATCH_ROWS = 250;
 /** The record of the `_data` table that begins with the number of indexed rows. */
-const TOTALS_ID = 1;
+const TOTALS_RECORD_ID = 1;
 
 /** Creates a temporary fts5vocab table for the index on each reader, runs `use`, and drops the tables. */
-async function withTerms<T>(readers: readonly RowReader[], { name }: UndoTable, use: () => Promise<T>): Promise<T> {
+async function withVocabTables<T>(
+  readers: readonly RowReader[],
+  { name }: UndoTable,
+  use: () => Promise<T>,
+): Promise<T> {
   for (const reader of readers) {
-    await reader.exec(`DROP TABLE IF EXISTS ${VOCABULARY}`);
-    await reader.exec(`CREATE VIRTUAL TABLE ${VOCABULARY} USING fts5vocab(main, ${quoteText(name)}, instance)`);
+    await reader.exec(`DROP TABLE IF EXISTS ${VOCAB_TABLE}`);
+    await reader.exec(`CREATE VIRTUAL TABLE ${VOCAB_TABLE} USING fts5vocab(main, ${quoteText(name)}, instance)`);
   }
   const result = await use();
-  for (const reader of readers) await reader.exec(`DROP TABLE ${VOCABULARY}`);
+  for (const reader of readers) await reader.exec(`DROP TABLE ${VOCAB_TABLE}`);
   return result;
 }
 
@@ -31,31 +35,31 @@ export function isSameIndex(historical: RowReader, live: RowReader, table: UndoT
   const page = (reader: RowReader, after: UndoRow | undefined): Promise<UndoRow[]> =>
     reader.select(
       ['term', 'checksum'],
-      `FROM (SELECT term, ${positionChecksum(table.columns)} AS checksum FROM ${VOCABULARY}
-       ${after === undefined ? '' : `WHERE term > ${literal(after[0]!)}`} GROUP BY term ORDER BY term LIMIT ${PAGE_TERMS})`,
+      `FROM (SELECT term, ${positionChecksumSql(table.columns)} AS checksum FROM ${VOCAB_TABLE}
+       ${after === undefined ? '' : `WHERE term > ${sqlLiteral(after[0]!)}`} GROUP BY term ORDER BY term LIMIT ${TERMS_PER_BATCH})`,
     );
-  return withTerms([historical, live], table, async () => {
+  return withVocabTables([historical, live], table, async () => {
     for (let last: UndoRow | undefined; ;) {
       const [then, now] = [await page(historical, last), await page(live, last)];
       if (then.length !== now.length || !then.every((row, i) => isSameRow(row, now[i]!))) return false;
-      if (then.length < PAGE_TERMS) return true;
+      if (then.length < TERMS_PER_BATCH) return true;
       last = then.at(-1);
     }
   });
 }
 
 export function isEmptyIndex(reader: RowReader, table: UndoTable): Promise<boolean> {
-  return withTerms(
+  return withVocabTables(
     [reader],
     table,
-    async () => (await reader.select(['1'], `FROM ${VOCABULARY} LIMIT 1`)).length === 0,
+    async () => (await reader.select(['1'], `FROM ${VOCAB_TABLE} LIMIT 1`)).length === 0,
   );
 }
 
-const rowCount = (table: string): string => `SELECT count(*) FROM ${quoteName(table)}`;
+const rowCountSql = (table: string): string => `SELECT count(*) FROM ${quoteName(table)}`;
 
 /** Runs scalar queries as one statement. A preview holds no lock, so separate statements could see different database versions. */
-async function selectTogether(reader: RowReader, queries: readonly string[]): Promise<UndoRow> {
+async function selectScalarsAtomically(reader: RowReader, queries: readonly string[]): Promise<UndoRow> {
   const names = queries.map((_query, i) => `v${i}`);
   const columns = queries.map((query, i) => `(${query}) AS ${names[i]}`);
   return (await reader.select(names, `FROM (SELECT ${columns.join(', ')})`))[0]!;
@@ -66,9 +70,12 @@ export async function isCompleteIndex(
   { reader, schema }: DatabaseState,
   { name, sql }: UndoTable,
 ): Promise<boolean | undefined> {
-  const content = optionOf(sql, 'content')!;
-  if (optionOf(sql, 'columnsize') === '0' || schema.table(content) === undefined) return undefined;
-  const [documents, rows] = await selectTogether(reader, [rowCount(`${name}_docsize`), rowCount(content)]);
+  const content = fts5OptionOf(sql, 'content')!;
+  if (fts5OptionOf(sql, 'columnsize') === '0' || schema.table(content) === undefined) return undefined;
+  const [documents, rows] = await selectScalarsAtomically(reader, [
+    rowCountSql(`${name}_docsize`),
+    rowCountSql(content),
+  ]);
   return documents === rows;
 }
 
@@ -78,12 +85,12 @@ export async function isCompleteIndex(
  */
 export async function hasStaleEntries({ reader, schema }: DatabaseState, { name, sql }: UndoTable): Promise<boolean> {
   // With `contentless_delete`, FTS5 handles REPLACE itself, and does not count deletions.
-  if (optionOf(sql, 'columnsize') === '0' || optionOf(sql, 'contentless_delete') === '1') return false;
-  const content = schema.table(optionOf(sql, 'content')!);
-  const [documents, totals, rows] = await selectTogether(reader, [
-    rowCount(`${name}_docsize`),
-    `SELECT block FROM ${quoteName(`${name}_data`)} WHERE id = ${TOTALS_ID}`,
-    content === undefined ? 'NULL' : rowCount(content.name),
+  if (fts5OptionOf(sql, 'columnsize') === '0' || fts5OptionOf(sql, 'contentless_delete') === '1') return false;
+  const content = schema.table(fts5OptionOf(sql, 'content')!);
+  const [documents, totals, rows] = await selectScalarsAtomically(reader, [
+    rowCountSql(`${name}_docsize`),
+    `SELECT block FROM ${quoteName(`${name}_data`)} WHERE id = ${TOTALS_RECORD_ID}`,
+    content === undefined ? 'NULL' : rowCountSql(content.name),
   ]);
   if (totals instanceof Uint8Array && firstVarint(totals) !== Number(documents)) return true;
   return rows !== null && Number(documents) > Number(rows);
@@ -103,8 +110,8 @@ export const clearIndex = (server: TransferConnection, { name }: UndoTable): Pro
 
 /** Like FTS5's `rebuild`, but in batches, so that no statement exceeds the time limit for one step. */
 export async function fillFromContent(server: TransferConnection, { name, sql, columns }: UndoTable): Promise<void> {
-  const id = `t.${quoteName(optionOf(sql, 'content_rowid') ?? 'rowid')}`;
-  const content = `${quoteName(optionOf(sql, 'content')!)} AS t`;
+  const id = `t.${quoteName(fts5OptionOf(sql, 'content_rowid') ?? 'rowid')}`;
+  const content = `${quoteName(fts5OptionOf(sql, 'content')!)} AS t`;
   const insert = `INSERT INTO ${quoteName(name)} (rowid, ${columns.map(quoteName).join(', ')})`;
   const values = columns.map(column => `t.${quoteName(column)}`).join(', ');
   for (let after = '1'; ;) {
@@ -112,6 +119,6 @@ export async function fillFromContent(server: TransferConnection, { name, sql, c
     const [row] = await server.rows(`SELECT max(id + 0) FROM (SELECT ${id} AS id ${batch})`);
     if (row![0] === null) return;
     await server.exec(`${insert} SELECT ${id}, ${values} ${batch}`);
-    after = `${id} > ${literal(row![0] as bigint)}`;
+    after = `${id} > ${sqlLiteral(row![0] as bigint)}`;
   }
 }

@@ -4,9 +4,9 @@
  */
 
 import type { VersionPair } from '../archive/index.ts';
-import { fold } from '../../base/sql/quote.ts';
+import { foldCase } from '../../base/sql/quote.ts';
 import { valuesOf, type DiffRow, type RowDelta } from '../../core/row-diff/index.ts';
-import { StepDiffer, tableOf, type VersionDiff } from '../history/step-differ.ts';
+import { CommitDiffer, tableOf, type VersionDiff } from '../history/step-differ.ts';
 import { keyValues } from './changed-rows.ts';
 import { readCounters } from './counters.ts';
 import type { LivePages } from './live-pages.ts';
@@ -14,16 +14,16 @@ import { addToGroup, RowIds } from './row-ids.ts';
 import { toRowId, isSameRow, rowsById } from './rows.ts';
 import type { KeyColumn, UndoTable, DatabaseState } from './schema.ts';
 
-export interface TableHistory {
+export interface RowidHistory {
   /** The rowids that may have been unused at some point, so that a commit could have reused a lower rowid. */
   readonly vacated: RowIds;
   /** The rowids that were deleted and then assigned to a row whose values differ from those at the restore point. */
   readonly reused: RowIds;
 }
 
-export interface KeyEvidence {
+export interface KeyReuseEvidence {
   /** The parent tables that have rowids, by case-folded name. */
-  readonly tables: ReadonlyMap<string, TableHistory>;
+  readonly tables: ReadonlyMap<string, RowidHistory>;
   /** The tables whose AUTOINCREMENT counter has at some point dropped below its value at the restore point. */
   readonly loweredCounters: ReadonlySet<string>;
 }
@@ -31,20 +31,20 @@ export interface KeyEvidence {
 /** Diffing every commit is expensive, so this class reads nothing until a plan needs it. The caller must call `close`. */
 export class KeyHistory {
   readonly #pages: LivePages;
-  readonly #entry: VersionPair | undefined;
-  readonly #differ = new StepDiffer();
-  readonly #tables = new Map<string, TableHistory>();
+  readonly #revertedEntry: VersionPair | undefined;
+  readonly #differ = new CommitDiffer();
+  readonly #tables = new Map<string, RowidHistory>();
   readonly #loweredCounters = new Set<string>();
   #counters: ReadonlyMap<string, bigint> | undefined = undefined;
 
   /** `entry` is the commit to revert, if any. */
-  constructor(pages: LivePages, entry: VersionPair | undefined) {
+  constructor(pages: LivePages, revertedEntry: VersionPair | undefined) {
     this.#pages = pages;
-    this.#entry = entry;
+    this.#revertedEntry = revertedEntry;
   }
 
   /** Examines all commits so far. Resolves with undefined if a commit is unavailable. Rejects with DqliteError. */
-  async read(historical: DatabaseState, live: DatabaseState): Promise<KeyEvidence | undefined> {
+  async read(historical: DatabaseState, live: DatabaseState): Promise<KeyReuseEvidence | undefined> {
     if (this.#counters === undefined) {
       this.#counters = (await readCounters(historical.reader)).sequences;
       const parents = [historical, live].flatMap(({ schema }) => schema.tables.flatMap(table => table.foreignKeys));
@@ -52,9 +52,9 @@ export class KeyHistory {
         if (parents.some(({ parent }) => parent === owner))
           this.#tables.set(owner, { vacated: new RowIds(), reused: new RowIds() });
       }
-      if (this.#entry !== undefined) await this.#addEntry(this.#entry);
+      if (this.#revertedEntry !== undefined) await this.#addRevertedEntry(this.#revertedEntry);
     }
-    const isComplete = await this.#pages.walk(step => this.#add(step, historical, live));
+    const isComplete = await this.#pages.walkCommits(step => this.#addCommit(step, historical, live));
     return isComplete ? { tables: this.#tables, loweredCounters: this.#loweredCounters } : undefined;
   }
 
@@ -63,19 +63,19 @@ export class KeyHistory {
   }
 
   /** Marks the reverted entry's rows as vacated. The revert changes them back, so a second run must not take them for untouched rows. */
-  async #addEntry(entry: VersionPair): Promise<void> {
-    const diff = await new StepDiffer().of(entry);
-    for await (const batch of diff.rows(({ name }) => this.#tables.has(fold(name)))) {
-      const { vacated } = this.#tables.get(fold(tableOf(batch[0]!).name))!;
+  async #addRevertedEntry(entry: VersionPair): Promise<void> {
+    const diff = await new CommitDiffer().diff(entry);
+    for await (const batch of diff.rows(({ name }) => this.#tables.has(foldCase(name)))) {
+      const { vacated } = this.#tables.get(foldCase(tableOf(batch[0]!).name))!;
       for (const { before } of batch) if (before?.rowid !== undefined) vacated.add(toRowId([before.rowid]));
     }
   }
 
-  async #add(step: VersionPair, historical: DatabaseState, live: DatabaseState): Promise<void> {
-    const diff = await this.#differ.of(step);
+  async #addCommit(step: VersionPair, historical: DatabaseState, live: DatabaseState): Promise<void> {
+    const diff = await this.#differ.diff(step);
     const updated = new Map<string, RowIds>();
-    for await (const batch of diff.rows(({ name }) => name === 'sqlite_sequence' || this.#tables.has(fold(name)))) {
-      const name = fold(tableOf(batch[0]!).name);
+    for await (const batch of diff.rows(({ name }) => name === 'sqlite_sequence' || this.#tables.has(foldCase(name)))) {
+      const name = foldCase(tableOf(batch[0]!).name);
       const history = this.#tables.get(name);
       if (history === undefined) {
         for (const change of batch) this.#addCounter(change, table => diff.after.schema.tables.has(table));
@@ -101,11 +101,11 @@ export class KeyHistory {
 
   #addCounter({ before, after }: RowDelta, exists: (table: string) => boolean): void {
     const table = String(valuesOf((before ?? after)!)[0]);
-    const original = this.#counters!.get(fold(table));
+    const original = this.#counters!.get(foldCase(table));
     const value = after && valuesOf(after)[1];
     // Ignore a counter that DROP TABLE removed. A new table with that name is detected by its low counter.
     const isLowered = after === undefined ? exists(table) : typeof value !== 'bigint' || value < (original ?? value);
-    if (isLowered && original !== undefined) this.#loweredCounters.add(fold(table));
+    if (isLowered && original !== undefined) this.#loweredCounters.add(foldCase(table));
   }
 }
 
@@ -114,7 +114,7 @@ export const hasRowid = ({ key }: UndoTable): boolean => key[0] !== undefined &&
 const keyColumnsOf = ({ columns }: UndoTable): KeyColumn[] => columns.map(name => ({ name }));
 
 const storedColumns = (row: DiffRow, columns: readonly KeyColumn[]): KeyColumn[] =>
-  columns.filter(({ name }) => row.table.columns.some(column => fold(column.name) === fold(name)));
+  columns.filter(({ name }) => row.table.columns.some(column => foldCase(column.name) === foldCase(name)));
 
 /** Whether a commit deleted a child row or changed its foreign key, as it must when it deletes a referenced parent row. */
 async function removesReference(diff: VersionDiff, ...sides: DatabaseState[]): Promise<boolean> {

@@ -3,12 +3,12 @@
 import {
   PageOverlay,
   fullyChangedPair,
-  type Rewrite,
+  type DatabaseRewrite,
   type SpoolOptions,
   type ArchivedVersionPages,
   type VersionPair,
 } from '../archive/index.ts';
-import { Dump, LeaderAccess } from '../../client/internal.ts';
+import { DumpReader, LeaderAccess } from '../../client/internal.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { DQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
@@ -19,9 +19,9 @@ import type { SourceDatabase } from '../transfer/source-database.ts';
 import { sleep } from '../../base/host/index.ts';
 
 /** The archived log from a restore point up to `end`. The leader's log supplies the entries after `end`. */
-interface LaterLog {
+interface LogAfterRestorePoint {
   /** The newest commit that rewrote the database. The consumer must close it. */
-  readonly rewrite?: Rewrite | undefined;
+  readonly rewrite?: DatabaseRewrite | undefined;
   /** Commands with the same effect on the database as that log, or as the part of it after `rewrite`. */
   readonly commands: AsyncIterable<FramesCommand> | Iterable<FramesCommand>;
   readonly end: LogPosition;
@@ -29,7 +29,7 @@ interface LaterLog {
 
 export interface UndoTarget extends DatabaseAddress {
   /** Resolves with undefined if the restore point is not in the cluster's history. `everyCommit` disables `rewrite` and combining. */
-  readonly laterLog?: ((everyCommit: boolean) => Promise<LaterLog | undefined>) | undefined;
+  readonly laterLog?: ((everyCommit: boolean) => Promise<LogAfterRestorePoint | undefined>) | undefined;
   /** Where to store changed pages. By default, they stay in memory. */
   readonly spool?: SpoolOptions | undefined;
 }
@@ -42,7 +42,7 @@ const [STORE_PAUSE_MS, MAX_STORE_PAUSES] = [2, 1000];
 export class LivePages {
   readonly #source: ArchivedVersionPages;
   /** The newest commit that rewrote the whole database, if any. The overlay is then based on that commit, not the restore point. */
-  #rewrite: Rewrite | undefined = undefined;
+  #rewrite: DatabaseRewrite | undefined = undefined;
   #overlay: PageOverlay;
   readonly #server: TransferConnection;
   readonly #target: UndoTarget;
@@ -50,7 +50,7 @@ export class LivePages {
   #position: LogPosition | undefined = undefined;
   #hasWalked = false;
 
-  /** The caller must either call `start` or use only `walk`, and must finally call `close`. */
+  /** The caller must either call `start` or use only `walkCommits`, and must finally call `close`. */
   constructor(source: SourceDatabase, server: TransferConnection, target: UndoTarget) {
     this.#source = pagesOf(source);
     this.#overlay = new PageOverlay(this.#source, target.spool ?? IN_MEMORY);
@@ -60,8 +60,8 @@ export class LivePages {
 
   /** The restore point, and the live database as of the last update. */
   get versions(): VersionPair {
-    const { total } = this.#overlay;
-    return this.#rewrite === undefined ? total : fullyChangedPair(this.#source, total.after);
+    const { cumulativeVersions } = this.#overlay;
+    return this.#rewrite === undefined ? cumulativeVersions : fullyChangedPair(this.#source, cumulativeVersions.after);
   }
 
   /** Whether `update` reports single commits. */
@@ -72,7 +72,7 @@ export class LivePages {
   async start(): Promise<void> {
     this.#position = await this.#replayArchivedLog().catch((error: unknown) => {
       // A gap or damage after the restore point does not prevent an undo.
-      if (!isDamage(error)) throw error;
+      if (!isDamageError(error)) throw error;
       return undefined;
     });
     await this.update(async () => {});
@@ -83,7 +83,7 @@ export class LivePages {
     try {
       if (this.#position !== undefined && (await this.#readLeaderLog(onCommit))) return true;
     } catch (error) {
-      if (!this.recoversFrom(error)) throw error;
+      if (!this.tryFallBackToDump(error)) throw error;
     }
     this.#position = undefined;
     if (this.#rewrite !== undefined) this.#rebase(undefined);
@@ -92,7 +92,7 @@ export class LivePages {
   }
 
   /** Passes each commit since the restore point or the last call to `onCommit`. Returns false if the log has a gap. */
-  async walk(onCommit: (step: VersionPair) => Promise<void>): Promise<boolean> {
+  async walkCommits(onCommit: (step: VersionPair) => Promise<void>): Promise<boolean> {
     try {
       if (!this.#hasWalked) {
         this.#hasWalked = true;
@@ -100,15 +100,15 @@ export class LivePages {
       }
       if (this.#position !== undefined && (await this.#readLeaderLog(onCommit))) return true;
     } catch (error) {
-      if (!isDamage(error)) throw error;
+      if (!isDamageError(error)) throw error;
     }
     this.#position = undefined;
     return false;
   }
 
   /** Whether `error` may come from damaged pages of `#rewrite`, which are read lazily. If so, the next `update` uses a dump. */
-  recoversFrom(error: unknown): boolean {
-    if (this.#rewrite === undefined || !isDamage(error)) return false;
+  tryFallBackToDump(error: unknown): boolean {
+    if (this.#rewrite === undefined || !isDamageError(error)) return false;
     this.#position = undefined;
     return true;
   }
@@ -118,7 +118,7 @@ export class LivePages {
     this.#rewrite?.close();
   }
 
-  #rebase(rewrite: Rewrite | undefined): void {
+  #rebase(rewrite: DatabaseRewrite | undefined): void {
     this.close();
     this.#rewrite = rewrite;
     this.#overlay = new PageOverlay(rewrite?.version ?? this.#source, this.#target.spool ?? IN_MEMORY);
@@ -126,12 +126,12 @@ export class LivePages {
 
   /** Applies the archived log. Returns the entry after which the leader's log continues it, if there is one. */
   async #replayArchivedLog(onCommit?: (step: VersionPair) => Promise<void>): Promise<LogPosition | undefined> {
-    const later = this.#server.hasLog ? await this.#target.laterLog?.(onCommit !== undefined) : undefined;
+    const later = this.#server.canReadLog ? await this.#target.laterLog?.(onCommit !== undefined) : undefined;
     if (later?.rewrite !== undefined) this.#rebase(later.rewrite);
     for await (const command of later?.commands ?? []) {
-      if (!this.#overlay.accepts(command)) return undefined;
-      if (!this.#overlay.add(command)) continue;
-      await onCommit?.(this.#overlay.step);
+      if (!this.#overlay.canStage(command)) return undefined;
+      if (!this.#overlay.stageCommand(command)) continue;
+      await onCommit?.(this.#overlay.stagedVersions);
       this.#overlay.commit();
     }
     return later?.end;
@@ -143,12 +143,12 @@ export class LivePages {
       const piece = await this.#server.readLog(this.#target.database, this.#position!);
       if (piece === undefined) return false;
       for (const command of piece.commands) {
-        if (!overlay.accepts(command)) return false;
-        if (!overlay.add(command)) continue;
-        await onCommit(overlay.step);
+        if (!overlay.canStage(command)) return false;
+        if (!overlay.stageCommand(command)) continue;
+        await onCommit(overlay.stagedVersions);
         overlay.commit();
       }
-      goal = Math.min(goal, piece.committed);
+      goal = Math.min(goal, piece.commitIndex);
       if (piece.end.index === this.#position!.index && piece.end.index < goal) {
         if (++pauses > MAX_STORE_PAUSES) return false;
         await sleep(this.#target.host.clock, STORE_PAUSE_MS, true);
@@ -162,10 +162,10 @@ export class LivePages {
     const { host, servers, database } = this.#target;
     const overlay = this.#overlay;
     overlay.discard();
-    const known = overlay.total.after;
+    const known = overlay.cumulativeVersions.after;
     const connection = await new LeaderAccess(host, servers).connect();
     try {
-      const dump = await Dump.begin(connection, database).catch((error: unknown) => {
+      const dump = await DumpReader.begin(connection, database).catch((error: unknown) => {
         if (!(error instanceof DqliteError) || error.sqliteCode !== DQLITE_NOTFOUND) throw error;
       });
       const stageChanged = async (first: number, bytes: Uint8Array, mainSize: number | undefined): Promise<void> => {
@@ -183,7 +183,7 @@ export class LivePages {
   }
 }
 
-const isDamage = (error: unknown): boolean => error instanceof DqliteError && error.code === 'DAMAGED';
+const isDamageError = (error: unknown): boolean => error instanceof DqliteError && error.code === 'DAMAGED';
 
 function pagesOf(source: SourceDatabase): ArchivedVersionPages {
   const read = (page: number): Uint8Array => {

@@ -2,7 +2,7 @@
 
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
 import type { RowReader, UndoRow } from './reader.ts';
-import type { Reversal } from './reversal.ts';
+import type { TableReversal } from './reversal.ts';
 import { addToGroup, RowIds, type RowId } from './row-ids.ts';
 import { batches, toRowId, isSameValue, rowsById } from './rows.ts';
 
@@ -18,14 +18,14 @@ export class LostValues {
   /** For each lost string or BLOB, the number of rows that lost it. Numbers are not counted, because they often match by chance. */
   readonly #counts = new Map<string, number>();
   /** For each value, the next value that the same row lost. */
-  readonly #pairs = new Map<string, Set<string>>();
+  readonly #nextLostValues = new Map<string, Set<string>>();
 
   private constructor(source: string, versions: Versions) {
     this.source = source;
     this.#versions = versions;
   }
 
-  static async of(reversal: Reversal, ids: Iterable<RowId>, versions: Versions): Promise<LostValues> {
+  static async of(reversal: TableReversal, ids: Iterable<RowId>, versions: Versions): Promise<LostValues> {
     const lost = new LostValues(reversal.table.name, versions);
     for (const batch of batches(ids)) {
       const [before, after] = await readBothVersions(reversal, batch, versions);
@@ -35,11 +35,11 @@ export class LostValues {
   }
 
   /** Returns the rows into which the entry wrote two values of one lost row, or a lost string that has no more copies than were lost. */
-  async findCopiesIn(reversal: Reversal): Promise<RowIds> {
+  async findCopiesIn(reversal: TableReversal): Promise<RowIds> {
     const holders = new RowIds();
-    if (this.#counts.size + this.#pairs.size === 0) return holders;
+    if (this.#counts.size + this.#nextLostValues.size === 0) return holders;
     const byValue = new Map<string, RowIds>();
-    for (const batch of batches(RowIds.of(reversal.original.inserted, reversal.original.updated))) {
+    for (const batch of batches(RowIds.of(reversal.originalChanges.inserted, reversal.originalChanges.updated))) {
       const [before, after] = await readBothVersions(reversal, batch, this.#versions);
       for (const [id, row] of after) {
         const values = differingValues(row, before.get(id)).flatMap(value => [
@@ -48,7 +48,7 @@ export class LostValues {
         ]);
         for (const value of values) {
           if (this.#counts.has(value)) addToGroup(byValue, value, id);
-          const next = this.#pairs.get(value);
+          const next = this.#nextLostValues.get(value);
           if (next !== undefined && values.some(other => next.has(other))) holders.add(id);
         }
       }
@@ -63,12 +63,12 @@ export class LostValues {
     for (const value of strings) this.#counts.set(value, (this.#counts.get(value) ?? 0) + 1);
     const values = [...new Set(row.map(comparisonKey))];
     for (const [i, next] of values.slice(1).entries())
-      this.#pairs.set(values[i]!, (this.#pairs.get(values[i]!) ?? new Set<string>()).add(next));
+      this.#nextLostValues.set(values[i]!, (this.#nextLostValues.get(values[i]!) ?? new Set<string>()).add(next));
   }
 }
 
 async function readBothVersions(
-  { table }: Reversal,
+  { table }: TableReversal,
   ids: readonly RowId[],
   { before, after }: Versions,
 ): Promise<[Map<RowId, UndoRow>, Map<RowId, UndoRow>]> {

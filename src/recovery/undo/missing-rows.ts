@@ -1,10 +1,10 @@
 /** Selects the rows that the `missing` option restores: deleted rows whose keys are unused and whose parents exist. */
 
-import type { Comparison } from './comparison.ts';
-import { References, unprovenParents } from './references.ts';
-import { KEY_IN_USE } from './reversal.ts';
+import type { DatabaseComparison } from './comparison.ts';
+import { ReferenceChecker, unverifiedParentsText } from './references.ts';
+import { KEY_IN_USE_REASON } from './reversal.ts';
 import { addToGroup, RowIds, type RowId } from './row-ids.ts';
-import { toRowId, lookUp, describeRows, readRows } from './rows.ts';
+import { toRowId, lookUpByKey, describeRows, readRows } from './rows.ts';
 import type { UndoTable } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
@@ -13,7 +13,7 @@ interface TableRows {
   readonly restorable: RowIds;
   readonly skipped: Map<string, RowIds>;
   /** The rows whose parent is identified only by an AUTOINCREMENT counter, grouped by parent table. */
-  readonly unproven: Map<string, RowIds>;
+  readonly unverified: Map<string, RowIds>;
   /** For each restorable row, the rows that cannot be restored without it. */
   readonly children: Map<RowId, [TableRows, RowId][]>;
 }
@@ -23,15 +23,19 @@ export const changedParentReason = (parent: string): string =>
   `their parent rows in ${parent} have changed and may be different rows with reused keys (if not, use the "trustKeys" option)`;
 
 export class MissingRows {
-  readonly #comparison: Comparison;
+  readonly #comparison: DatabaseComparison;
   readonly #tables = new Map<string, TableRows>();
 
-  private constructor(comparison: Comparison) {
+  private constructor(comparison: DatabaseComparison) {
     this.#comparison = comparison;
   }
 
   /** Each table must either have an unchanged definition or have been dropped. */
-  static async find(comparison: Comparison, tables: readonly UndoTable[], options: UndoOptions): Promise<MissingRows> {
+  static async find(
+    comparison: DatabaseComparison,
+    tables: readonly UndoTable[],
+    options: UndoOptions,
+  ): Promise<MissingRows> {
     const missing = new MissingRows(comparison);
     await missing.addTables(tables);
     if (options.force !== true) await missing.#checkParents(options.trustKeys === true);
@@ -53,21 +57,21 @@ export class MissingRows {
 
   /** Skips a row that a unique index rejected, and all rows that refer to it. */
   reject({ owner }: UndoTable, id: RowId): void {
-    skipWithDependents(this.#tables.get(owner)!, id, KEY_IN_USE);
+    skipWithDependents(this.#tables.get(owner)!, id, KEY_IN_USE_REASON);
   }
 
   async notes(): Promise<string[]> {
     const notes: string[] = [];
-    for (const { table, restorable, skipped, unproven } of this.#tables.values()) {
+    for (const { table, restorable, skipped, unverified } of this.#tables.values()) {
       for (const [reason, ids] of skipped) {
         const names = await describeRows(this.#comparison.historical.reader, table, ids);
         notes.push(`${table.name}: some rows are skipped because ${reason}: ${names}`);
       }
-      for (const [parent, all] of unproven) {
+      for (const [parent, all] of unverified) {
         const ids = [...all].filter(id => restorable.has(id));
         if (ids.length === 0) continue;
         const names = await describeRows(this.#comparison.historical.reader, table, ids);
-        notes.push(`${table.name}: some restored rows refer to ${unprovenParents(parent)}: ${names}`);
+        notes.push(`${table.name}: some restored rows refer to ${unverifiedParentsText(parent)}: ${names}`);
       }
     }
     return notes;
@@ -80,23 +84,23 @@ export class MissingRows {
       table,
       restorable: RowIds.of(candidates),
       skipped: new Map(),
-      unproven: new Map(),
+      unverified: new Map(),
       children: new Map(),
     };
     this.#tables.set(table.owner, rows);
     const now = live.schema.table(table.name);
     if (now === undefined) return;
     const { updated } = await this.#comparison.changes(table.owner);
-    if (!table.hasHiddenKey) for (const id of updated) skipWithDependents(rows, id, KEY_IN_USE);
+    if (!table.hasHiddenKey) for (const id of updated) skipWithDependents(rows, id, KEY_IN_USE_REASON);
     // Conflicts in partial and expression indexes are detected only when the rows are written.
     const hasKeyIndex = now.hasHiddenKey || now.key[0]?.collation !== undefined;
     for (const key of hasKeyIndex ? now.uniqueKeys : [now.key, ...now.uniqueKeys]) {
       const columns = key.map(({ name }) => name);
       for await (const batch of readRows(historical.reader, table, columns, RowIds.of(rows.restorable))) {
         const tuples = batch.map(({ values }) => values);
-        const holders = await lookUp(live.reader, now, key, tuples, []);
+        const holders = await lookUpByKey(live.reader, now, key, tuples, []);
         for (const [position, { id }] of batch.entries())
-          if (holders[position]!.length > 0) skipWithDependents(rows, id, KEY_IN_USE);
+          if (holders[position]!.length > 0) skipWithDependents(rows, id, KEY_IN_USE_REASON);
       }
     }
   }
@@ -107,7 +111,7 @@ export class MissingRows {
     const { inserted, deleted, updated } = await this.#comparison.changes(table.owner);
     const ids = RowIds.of(deleted, updated);
     // Match by content: VACUUM, REPLACE or an earlier undo may have changed rowids, also in a trigger-filled index.
-    const isIndex = table.kind !== 'ordinary' && historical.schema.sources(table).length > 0;
+    const isIndex = table.kind !== 'ordinary' && historical.schema.sourceTablesOf(table).length > 0;
     if (!(table.hasHiddenKey || isIndex) || ids.length === 0) return ids;
     const moved = new Map<string, number>();
     for await (const rows of readRows(live.reader, table, table.columns, RowIds.of(inserted, updated))) {
@@ -130,13 +134,13 @@ export class MissingRows {
   async #checkParents(trustKeys: boolean): Promise<void> {
     for (const rows of this.#tables.values()) {
       for (const foreignKey of rows.table.foreignKeys) {
-        const references = new References(this.#comparison, 'historical', rows.table, foreignKey);
+        const references = new ReferenceChecker(this.#comparison, 'historical', rows.table, foreignKey);
         const parents = this.#tables.get(foreignKey.parent);
         for (const { row, parent, parentStatus } of await references.findBroken(rows.restorable)) {
           if (parentStatus === 'different') {
             if (!trustKeys) skipWithDependents(rows, row, changedParentReason(foreignKey.parent));
           } else if (parentStatus === 'unproven') {
-            if (!trustKeys) addToGroup(rows.unproven, foreignKey.parent, row);
+            if (!trustKeys) addToGroup(rows.unverified, foreignKey.parent, row);
           } else if (parents?.restorable.has(parent!) === true) {
             if (!parents.children.has(parent!)) parents.children.set(parent!, []);
             parents.children.get(parent!)!.push([rows, row]);

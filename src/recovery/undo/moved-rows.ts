@@ -4,18 +4,18 @@
  * may be the moved copy of an unrestored row is kept (design rules, "Moved rows").
  */
 
-import { fold } from '../../base/sql/quote.ts';
+import { foldCase } from '../../base/sql/quote.ts';
 import type { SourceValue } from '../transfer/source-database.ts';
-import type { Comparison } from './comparison.ts';
+import type { DatabaseComparison } from './comparison.ts';
 import type { RowReader, UndoRow } from './reader.ts';
-import type { Reversal } from './reversal.ts';
+import type { TableReversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
 import { batches, toRowId, isSameValue, readRows, rowsById } from './rows.ts';
 
 /** Each search reads all changed rows and follows a chain of moves by one step. After this many searches, all candidates are kept. */
 const MAX_SEARCHES = 8;
 
-const isString = (value: SourceValue): boolean => typeof value === 'object';
+const isTextOrBlob = (value: SourceValue): boolean => typeof value === 'object';
 
 /** Returns the values other than NULL, each with the position of its column. */
 const cellsOf = (row: UndoRow, isWanted: (value: SourceValue, position: number) => boolean = () => true): string[] =>
@@ -24,53 +24,55 @@ const cellsOf = (row: UndoRow, isWanted: (value: SourceValue, position: number) 
 export class MovedRows {
   /** Whether a deleted row is neither restored nor found under another key, which means that it may have moved to another table. */
   hasMissingRow = false;
-  readonly #reversal: Reversal;
-  readonly #comparison: Comparison;
-  readonly #after: RowReader;
+  readonly #reversal: TableReversal;
+  readonly #comparison: DatabaseComparison;
+  readonly #afterReader: RowReader;
   readonly #trustKeys: boolean;
   /** The columns outside the primary key. */
   readonly #columns: readonly string[];
   /** The number of unrestored rows, keyed by their non-key values. */
   readonly #unrestoredCounts = new Map<string, number>();
   /** The rows that were not found under another key, and that `takeMissing` has not returned yet. */
-  #missing: RowId[] = [];
-  #searches = 0;
+  #missingRows: RowId[] = [];
+  #searchCount = 0;
 
-  constructor(reversal: Reversal, comparison: Comparison, after: RowReader, trustKeys: boolean) {
+  constructor(reversal: TableReversal, comparison: DatabaseComparison, afterReader: RowReader, trustKeys: boolean) {
     const { columns, primaryKey } = reversal.table;
     this.#reversal = reversal;
     this.#comparison = comparison;
-    this.#after = after;
+    this.#afterReader = afterReader;
     this.#trustKeys = trustKeys;
     this.#columns = columns.filter(column => !primaryKey.some(({ name }) => name === column));
   }
 
   /** Returns the rows to keep, because each may be the moved copy of a row that became unrestorable since the last call. */
   async takeMovedCopies(): Promise<RowIds> {
-    const { inserted, updated, original } = this.#reversal;
-    const unrestored = [...this.#reversal.takeUnrestored()].filter(id => !this.#trustKeys || original.deleted.has(id));
+    const { inserted, updated, originalChanges } = this.#reversal;
+    const unrestored = [...this.#reversal.takeUnrestored()].filter(
+      id => !this.#trustKeys || originalChanges.deleted.has(id),
+    );
     if (unrestored.length === 0) return new RowIds();
     const candidates = RowIds.of(inserted, this.#trustKeys ? [] : updated);
-    if (++this.#searches > MAX_SEARCHES) {
+    if (++this.#searchCount > MAX_SEARCHES) {
       this.hasMissingRow = true;
       return candidates;
     }
     const rows = await this.#read(this.#comparison.historical.reader, unrestored);
     const stayed = await this.#takeUnmoved(rows);
     const copies = await this.#takeCopies(rows);
-    this.#missing = [...this.#missing, ...stayed.keys(), ...rows.keys()];
+    this.#missingRows = [...this.#missingRows, ...stayed.keys(), ...rows.keys()];
     // A row that seems unmoved may still have moved, if the entry also changed its unique value and reused its key.
     const holders = RowIds.of(copies, await this.#findSimilar(stayed, inserted), await this.#takeEdited(rows));
     if (rows.size === 0) return holders;
-    this.hasMissingRow ||= [...rows.keys()].some(id => original.deleted.has(id));
+    this.hasMissingRow ||= [...rows.keys()].some(id => originalChanges.deleted.has(id));
     // With both inserts and deletes, the entry may have shifted all keys, so any candidate may hold any row.
-    if (original.inserted.length > 0 && original.deleted.length > 0) return candidates;
+    if (originalChanges.inserted.length > 0 && originalChanges.deleted.length > 0) return candidates;
     return RowIds.of(holders, await this.#findSimilar(rows, candidates));
   }
 
   /** Returns the unrestored rows that no search found under another key, since the last call. */
   takeMissing(): RowId[] {
-    return this.#missing.splice(0);
+    return this.#missingRows.splice(0);
   }
 
   #read(reader: RowReader, ids: Iterable<RowId>): Promise<Map<RowId, UndoRow>> {
@@ -79,11 +81,15 @@ export class MovedRows {
 
   /** Extracts from `rows` the updated rows that did not move, as shown by a unique string in a column that the entry never updated. */
   async #takeUnmoved(rows: Map<RowId, UndoRow>): Promise<Map<RowId, UndoRow>> {
-    const { inserted, updated, columns: written } = this.#reversal.original;
-    const isUnwritten = this.#columns.map(name => !written.has(fold(name)));
+    const { inserted, updated, columns: written } = this.#reversal.originalChanges;
+    const isUnwritten = this.#columns.map(name => !written.has(foldCase(name)));
     const stringsOf = ([id, row]: [RowId, UndoRow]): string[] =>
-      updated.has(id) ? cellsOf(row, (value, i) => isUnwritten[i]! && isString(value)) : [];
-    const unique = await this.#uniqueOwners(this.#after, RowIds.of(inserted, updated), [...rows].flatMap(stringsOf));
+      updated.has(id) ? cellsOf(row, (value, i) => isUnwritten[i]! && isTextOrBlob(value)) : [];
+    const unique = await this.#rowsByUniqueCell(
+      this.#afterReader,
+      RowIds.of(inserted, updated),
+      [...rows].flatMap(stringsOf),
+    );
     const stayed = new Map<RowId, UndoRow>();
     for (const [id, row] of rows) {
       if (!stringsOf([id, row]).some(cell => unique.has(cell))) continue;
@@ -95,7 +101,7 @@ export class MovedRows {
 
   /** Returns the live rows that equal one of `rows` except for the key, and removes the matched rows from `rows`. */
   async #takeCopies(rows: Map<RowId, UndoRow>): Promise<RowIds> {
-    const { table, original } = this.#reversal;
+    const { table, originalChanges } = this.#reversal;
     if (rows.size === 0) return new RowIds();
     const counts = new Map<string, number>();
     for (const values of rows.values()) {
@@ -104,7 +110,7 @@ export class MovedRows {
       this.#unrestoredCounts.set(content, (this.#unrestoredCounts.get(content) ?? 0) + 1);
     }
     const copies = new RowIds();
-    const ids = RowIds.of(original.inserted, this.#trustKeys ? [] : original.updated);
+    const ids = RowIds.of(originalChanges.inserted, this.#trustKeys ? [] : originalChanges.updated);
     for await (const batch of readRows(this.#comparison.live.reader, table, this.#columns, ids)) {
       for (const { id, values } of batch) {
         const content = toRowId(values);
@@ -120,15 +126,19 @@ export class MovedRows {
 
   /** Removes from `rows` the deleted rows that a unique string identifies in both versions. Returns the rows that now have their values. */
   async #takeEdited(rows: Map<RowId, UndoRow>): Promise<RowIds> {
-    const { inserted, deleted, updated } = this.#reversal.original;
+    const { inserted, deleted, updated } = this.#reversal.originalChanges;
     const holders = new RowIds();
     const sought = [...rows].filter(([id]) => deleted.has(id) && inserted.length > 0);
     if (sought.length === 0) return holders;
     const values = sought.flatMap(([, row]) => cellsOf(row));
-    const earlier = await this.#uniqueOwners(this.#comparison.historical.reader, RowIds.of(deleted, updated), values);
-    const later = await this.#uniqueOwners(this.#after, RowIds.of(inserted, updated), values);
+    const earlier = await this.#rowsByUniqueCell(
+      this.#comparison.historical.reader,
+      RowIds.of(deleted, updated),
+      values,
+    );
+    const later = await this.#rowsByUniqueCell(this.#afterReader, RowIds.of(inserted, updated), values);
     for (const [id, row] of sought) {
-      if (!cellsOf(row, isString).some(cell => earlier.has(cell) && later.has(cell))) continue;
+      if (!cellsOf(row, isTextOrBlob).some(cell => earlier.has(cell) && later.has(cell))) continue;
       for (const cell of cellsOf(row)) if (later.has(cell)) holders.add(later.get(cell)!);
       rows.delete(id);
     }
@@ -136,7 +146,7 @@ export class MovedRows {
   }
 
   /** For each of `cells` that occurs in exactly one of the rows `ids`, returns that row. */
-  async #uniqueOwners(reader: RowReader, ids: RowIds, cells: readonly string[]): Promise<Map<string, RowId>> {
+  async #rowsByUniqueCell(reader: RowReader, ids: RowIds, cells: readonly string[]): Promise<Map<string, RowId>> {
     const [unseen, holders] = [new Set(cells), new Map<string, RowId>()];
     for await (const batch of readRows(reader, this.#reversal.table, this.#columns, cells.length > 0 ? ids : [])) {
       for (const { id, values } of batch) {
@@ -152,8 +162,8 @@ export class MovedRows {
   /** Returns the candidates that gained a value which one of `rows` lost, or that are indistinguishable from a deleted row. */
   async #findSimilar(rows: ReadonlyMap<RowId, UndoRow>, candidates: RowIds): Promise<RowIds> {
     if (rows.size === 0 || candidates.length === 0) return new RowIds();
-    const { inserted, deleted, columns: written } = this.#reversal.original;
-    const isUnwritten = this.#columns.map(name => !written.has(fold(name)));
+    const { inserted, deleted, columns: written } = this.#reversal.originalChanges;
+    const isUnwritten = this.#columns.map(name => !written.has(foldCase(name)));
     const unwritten = (row: UndoRow): string => toRowId(row.filter((_value, i) => isUnwritten[i]));
     // Numbers can match by chance (`SET n = n + 1`), so if the entry only updated rows, compare the other columns too.
     const groupOf = (row: UndoRow, i: number): string =>
@@ -166,7 +176,7 @@ export class MovedRows {
       );
     const [lost, deletedRows] = [new Set<string>(), new Set<string>()];
     for (const batch of batches(rows.keys())) {
-      const successors = await this.#read(this.#after, batch);
+      const successors = await this.#read(this.#afterReader, batch);
       for (const id of batch) {
         for (const value of differing(rows.get(id)!, successors.get(id))) lost.add(value);
         if (deleted.has(id)) deletedRows.add(unwritten(rows.get(id)!));
@@ -174,7 +184,7 @@ export class MovedRows {
     }
     const found = new RowIds();
     for (const batch of batches(candidates)) {
-      const later = await this.#read(this.#after, batch);
+      const later = await this.#read(this.#afterReader, batch);
       const hasLostValue = (id: RowId, earlier?: UndoRow): boolean =>
         differing(later.get(id)!, earlier).some(value => lost.has(value));
       const suspects = batch.filter(id => hasLostValue(id));

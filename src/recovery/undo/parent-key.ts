@@ -1,14 +1,14 @@
 /** The columns that a foreign key refers to. Compares the two rows that have a given key in the two states. */
 
-import { fold, quoteName } from '../../base/sql/quote.ts';
+import { foldCase, quoteName } from '../../base/sql/quote.ts';
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
-import type { Comparison } from './comparison.ts';
+import type { DatabaseComparison } from './comparison.ts';
 import { readCounters } from './counters.ts';
-import { hasRowid, type TableHistory } from './key-history.ts';
+import { hasRowid, type RowidHistory } from './key-history.ts';
 import type { UndoRow } from './reader.ts';
-import type { Reversal } from './reversal.ts';
+import type { TableReversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
-import { toRowId, isSameValue, lookUp, type StoredRow } from './rows.ts';
+import { toRowId, isSameValue, lookUpByKey, type StoredRow } from './rows.ts';
 import { hasColumn, type ForeignKey, type KeyColumn, type UndoTable, type DatabaseState } from './schema.ts';
 
 /**
@@ -40,24 +40,29 @@ interface Parent {
 type CounterState = 'none' | 'intact' | 'suspect';
 
 /** How many of the newest rows to search for a row that was never deleted. If none is found, keys are assumed to be reusable. */
-const NEWEST_ROWS = 1000;
+const MAX_SURVIVOR_SEARCH_ROWS = 1000;
 
 export class ParentKey {
   /** The case-folded name of the parent table. */
   readonly #table: string;
   /** The state of the parent table's AUTOINCREMENT counter. Valid after `readHistory`. */
-  counter: CounterState = 'none';
-  readonly #comparison: Comparison;
+  counterState: CounterState = 'none';
+  readonly #comparison: DatabaseComparison;
   readonly #parent: Parent | undefined;
   readonly #otherParent: Parent | undefined;
-  readonly #reversal: Reversal | undefined;
+  readonly #reversal: TableReversal | undefined;
   /** The columns that exist in both states, with their names in this state and in the other. */
   readonly #columns: readonly (readonly [string, string])[];
-  #history: Promise<TableHistory | undefined> | undefined = undefined;
-  #newest: UndoRow[] | undefined = undefined;
+  #history: Promise<RowidHistory | undefined> | undefined = undefined;
+  #newestSurvivors: UndoRow[] | undefined = undefined;
 
   /** `state` is the state that defines the foreign key. The rows that `reversal` updates count as reverted. */
-  constructor(comparison: Comparison, state: 'historical' | 'live', foreignKey: ForeignKey, reversal?: Reversal) {
+  constructor(
+    comparison: DatabaseComparison,
+    state: 'historical' | 'live',
+    foreignKey: ForeignKey,
+    reversal?: TableReversal,
+  ) {
     const own = parentIn(comparison[state], foreignKey);
     const other = parentIn(comparison[state === 'historical' ? 'live' : 'historical'], foreignKey);
     this.#table = foreignKey.parent;
@@ -73,23 +78,23 @@ export class ParentKey {
   }
 
   /** Resolves with undefined if the table has no rowids or its history is unavailable. Any key may then be reused. */
-  readHistory(): Promise<TableHistory | undefined> {
+  readHistory(): Promise<RowidHistory | undefined> {
     return (this.#history ??= this.#readHistory());
   }
 
-  async #readHistory(): Promise<TableHistory | undefined> {
+  async #readHistory(): Promise<RowidHistory | undefined> {
     const own = this.#parent;
     const evidence = own && hasRowid(own.table) ? await this.#comparison.keyEvidence() : undefined;
     if (own === undefined || evidence === undefined) return undefined;
     const { sequences } = await readCounters(this.#comparison.historical.reader);
     const isRowid = !own.table.hasHiddenKey && own.key.every(({ name }) => keyIncludes(own.table.primaryKey, name));
     if (isRowid && sequences.has(this.#table) && !evidence.loweredCounters.has(this.#table))
-      this.counter = evidence.loweredCounters.size > 0 ? 'suspect' : 'intact';
+      this.counterState = evidence.loweredCounters.size > 0 ? 'suspect' : 'intact';
     return evidence.tables.get(this.#table);
   }
 
   /** For each key in a batch, returns the values of one foreign key of its row. Undefined if it refers to nothing. */
-  async references({ columns }: ForeignKey, tuples: readonly UndoRow[]): Promise<(UndoRow | undefined)[]> {
+  async foreignKeyValues({ columns }: ForeignKey, tuples: readonly UndoRow[]): Promise<(UndoRow | undefined)[]> {
     const rows = await rowsIn(this.#parent, tuples, columns);
     return rows.map(row => (row?.values.includes(null) === false ? row.values : undefined));
   }
@@ -114,13 +119,15 @@ export class ParentKey {
       }
       const id = reverted[position];
       const values = id === undefined ? other.values : this.#reversal!.revertedValues(id, columns, own.values);
-      const changed = columns.filter((_name, i) => !isSameValue(own.values[i]!, values[i]!)).map(fold);
-      const kept = columns.filter((name, i) => own.values[i] !== null && !changed.includes(fold(name))).map(fold);
+      const changed = columns.filter((_name, i) => !isSameValue(own.values[i]!, values[i]!)).map(foldCase);
+      const kept = columns
+        .filter((name, i) => own.values[i] !== null && !changed.includes(foldCase(name)))
+        .map(foldCase);
       found.push({
         id: own.id,
         similarity: await this.#similarity(own.id, tuple, kept, changed),
         isMoved: own.id !== other.id,
-        changedKeys: this.foreignKeys.filter(key => key.columns.some(name => changed.includes(fold(name)))),
+        changedKeys: this.foreignKeys.filter(key => key.columns.some(name => changed.includes(foldCase(name)))),
       });
     }
     return found;
@@ -129,7 +136,7 @@ export class ParentKey {
   async #revertedIds(tuples: readonly UndoRow[]): Promise<(RowId | undefined)[]> {
     const reversal = this.#reversal;
     if (reversal === undefined || reversal.updated.length === 0 || this.#parent === undefined) return [];
-    const holders = await lookUp(this.#parent.side.reader, reversal.table, this.#parent.key, tuples, []);
+    const holders = await lookUpByKey(this.#parent.side.reader, reversal.table, this.#parent.key, tuples, []);
     return holders.map(rows => rows.find(({ id }) => reversal.updated.has(id))?.id);
   }
 
@@ -138,16 +145,16 @@ export class ParentKey {
     const history = await this.readHistory();
     if (history === undefined) return [];
     const { updated } = await this.#comparison.changes(this.#table);
-    return (this.#newest ??= await this.#newestExcept(RowIds.of(history.vacated, updated)));
+    return (this.#newestSurvivors ??= await this.#newestExcept(RowIds.of(history.vacated, updated)));
   }
 
   async #newestExcept(excluded: RowIds): Promise<UndoRow[]> {
     const { side, table, key } = this.#parent!;
     const rowid = quoteName(table.key[0]!.name);
-    const from = `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT ${excluded.length + NEWEST_ROWS}`;
+    const from = `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT ${excluded.length + MAX_SURVIVOR_SEARCH_ROWS}`;
     const rows = await side.reader.select([rowid, ...key.map(({ name }) => quoteName(name))], from);
     const others = rows.filter(row => !excluded.has(toRowId(row.slice(0, 1))) && !row.includes(null));
-    return others.slice(0, NEWEST_ROWS).map(row => row.slice(1));
+    return others.slice(0, MAX_SURVIVOR_SEARCH_ROWS).map(row => row.slice(1));
   }
 
   /** `kept` and `changed` are case-folded column names. A column that is NULL in both states is in neither. */
@@ -159,19 +166,19 @@ export class ParentKey {
   ): Promise<RowSimilarity> {
     const { table, key } = this.#parent!;
     const isReference = ({ name }: KeyColumn): boolean =>
-      table.foreignKeys.some(({ columns }) => columns.some(column => fold(column) === fold(name)));
+      table.foreignKeys.some(({ columns }) => columns.some(column => foldCase(column) === foldCase(name)));
     // In a key such as (tenant, number), the UUID of the tenant does not prevent the reuse of the number.
     if (tuple.every(isUuid) || tuple.some((value, i) => isUuid(value) && !isReference(key[i]!))) return 'same';
     const values = kept.filter(name => !keyIncludes(key, name));
-    const uniques = table.uniqueKeys.filter(unique => unique.every(({ name }) => values.includes(fold(name))));
+    const uniques = table.uniqueKeys.filter(unique => unique.every(({ name }) => values.includes(foldCase(name))));
     if (uniques.some(unique => !unique.some(isReference))) return 'same';
     if (uniques.length > 0 || changed.length === 0) return 'similar';
     const history = await this.readHistory();
     if (history?.reused.has(id) === true) return 'replaced';
-    if (history === undefined || this.counter === 'none') return 'changed';
+    if (history === undefined || this.counterState === 'none') return 'changed';
     // Without a surviving row, distrust the counter: one commit can empty a table, reset its counter and raise it.
     if ((await this.newestSurvivors()).length === 0) return 'changed';
-    return this.counter === 'intact' && values.length >= changed.length ? 'edited' : 'rewritten';
+    return this.counterState === 'intact' && values.length >= changed.length ? 'edited' : 'rewritten';
   }
 }
 
@@ -199,11 +206,11 @@ async function rowsIn(
   columns: readonly string[],
 ): Promise<(StoredRow | undefined)[]> {
   if (parent === undefined) return [];
-  return (await lookUp(parent.side.reader, parent.table, parent.key, tuples, columns)).map(([row]) => row);
+  return (await lookUpByKey(parent.side.reader, parent.table, parent.key, tuples, columns)).map(([row]) => row);
 }
 
 const keyIncludes = (key: readonly KeyColumn[], name: string): boolean =>
-  key.some(part => fold(part.name) === fold(name));
+  key.some(part => foldCase(part.name) === foldCase(name));
 
 const UUID = /^[\da-f]{8}(?:-?[\da-f]{4}){3}-?[\da-f]{12}$/i;
 

@@ -1,9 +1,9 @@
 /** Decides whether a referenced key belongs to the same row in both states (design rules, "Undo"). */
 
-import type { Comparison } from './comparison.ts';
+import type { DatabaseComparison } from './comparison.ts';
 import { ParentKey, type RowSimilarity } from './parent-key.ts';
 import type { UndoRow } from './reader.ts';
-import type { Reversal } from './reversal.ts';
+import type { TableReversal } from './reversal.ts';
 import type { RowId } from './row-ids.ts';
 import { batches, toRowId } from './rows.ts';
 import type { ForeignKey } from './schema.ts';
@@ -34,17 +34,21 @@ interface ParentRow {
  * of a new customer. So this class follows the references of each parent row up to its last ancestor.
  */
 export class ParentRows {
-  readonly #comparison: Comparison;
+  readonly #comparison: DatabaseComparison;
   readonly #state: 'historical' | 'live';
-  readonly #reversals: ReadonlyMap<string, Reversal> | undefined;
+  readonly #reversals: ReadonlyMap<string, TableReversal> | undefined;
   readonly #keys = new Map<string, ParentKey>();
   readonly #rows = new Map<ParentKey, Map<string, ParentRow>>();
   /** For each key, the rows with the highest rowids that were never deleted, in descending order. */
-  readonly #newest = new Map<ParentKey, ParentRow[]>();
+  readonly #newestSurvivors = new Map<ParentKey, ParentRow[]>();
   #hasChangedRow = false;
 
   /** The rows that `reversals` update count as reverted. */
-  constructor(comparison: Comparison, state: 'historical' | 'live', reversals?: ReadonlyMap<string, Reversal>) {
+  constructor(
+    comparison: DatabaseComparison,
+    state: 'historical' | 'live',
+    reversals?: ReadonlyMap<string, TableReversal>,
+  ) {
     this.#reversals = reversals;
     this.#comparison = comparison;
     this.#state = state;
@@ -92,7 +96,7 @@ export class ParentRows {
       for (const foreignKey of key.foreignKeys) {
         const parentKey = this.#parentKeyFor(foreignKey);
         for (const batch of batches(rows)) {
-          for (const [position, tuple] of (await key.references(foreignKey, tuplesOf(batch))).entries()) {
+          for (const [position, tuple] of (await key.foreignKeyValues(foreignKey, tuplesOf(batch))).entries()) {
             if (tuple !== undefined) batch[position]!.parents.push([foreignKey, rowOf(parentKey, tuple)]);
           }
         }
@@ -122,19 +126,19 @@ export class ParentRows {
     for (;;) {
       const asked = new Set<ParentKey>();
       for (const key of this.#rows.keys()) await key.readHistory();
-      const suspects = this.#findSuspects(distrustsCounters, row => {
+      const suspects = this.#findPossiblyReplaced(distrustsCounters, row => {
         if (row.isMoved || row.similarity === 'replaced') return true;
         asked.add(row.key);
         return isAboveKept(row);
       });
       let isFinal = true;
       for (const key of asked) {
-        if (!this.#newest.has(key)) {
-          this.#newest.set(key, await this.#load(key, await key.newestSurvivors()));
+        if (!this.#newestSurvivors.has(key)) {
+          this.#newestSurvivors.set(key, await this.#load(key, await key.newestSurvivors()));
           isFinal = false;
           continue;
         }
-        const kept = this.#newest.get(key)!.find(row => row.id !== undefined && !suspects.has(row));
+        const kept = this.#newestSurvivors.get(key)!.find(row => row.id !== undefined && !suspects.has(row));
         if (kept === undefined || !isAboveKept(kept)) continue;
         highestKept.set(key, rowidOf(kept.id!));
         isFinal = false;
@@ -144,7 +148,7 @@ export class ParentRows {
   }
 
   /** Returns the changed rows whose keys can have been reused, and their descendants. */
-  #findSuspects(distrustsCounters: boolean, isReusable: (row: ParentRow) => boolean): Set<ParentRow> {
+  #findPossiblyReplaced(distrustsCounters: boolean, isReusable: (row: ParentRow) => boolean): Set<ParentRow> {
     const suspects = new Set<ParentRow>();
     const children = new Map<ParentRow, ParentRow[]>();
     for (const rows of this.#rows.values()) {
@@ -158,10 +162,10 @@ export class ParentRows {
     }
     for (const parent of suspects) {
       for (const child of children.get(parent) ?? []) {
-        const { counter } = child.key;
+        const { counterState } = child.key;
         // If one counter was lowered, the others probably were too.
-        const isDistrusted = distrustsCounters || counter === 'suspect' || parent.key.counter !== 'none';
-        if (counter === 'none' || (isDistrusted && isReusable(child))) suspects.add(child);
+        const isDistrusted = distrustsCounters || counterState === 'suspect' || parent.key.counterState !== 'none';
+        if (counterState === 'none' || (isDistrusted && isReusable(child))) suspects.add(child);
       }
     }
     return suspects;

@@ -1,17 +1,17 @@
 /** Plans an undo without writing anything: schema changes, rows, indexes, counters and warnings. */
 
 import { quoteName } from '../../base/sql/quote.ts';
-import { isUnchanged, type Comparison } from './comparison.ts';
+import { isUnchanged, type DatabaseComparison } from './comparison.ts';
 import { PRAGMAS, readCounters } from './counters.ts';
 import { cascadeNotes, checkReferences, type UndoFindings } from './foreign-keys.ts';
 import { MissingRows } from './missing-rows.ts';
-import type { Reversal } from './reversal.ts';
+import type { TableReversal } from './reversal.ts';
 import type { UndoTable } from './schema.ts';
 import { scopeOf, type UndoScope, type UndoOptions } from './scope.ts';
-import { planIndexes, type IndexStep } from './virtual-tables.ts';
+import { planSearchIndexes, type SearchIndexStep } from './virtual-tables.ts';
 
 export interface UndoPlan extends UndoFindings {
-  readonly comparison: Comparison;
+  readonly comparison: DatabaseComparison;
   readonly scope: UndoScope;
   /** The tables that are restored exactly. */
   readonly exactTables: readonly UndoTable[];
@@ -19,19 +19,19 @@ export interface UndoPlan extends UndoFindings {
   readonly missingRowTables: readonly UndoTable[];
   readonly missingRows: MissingRows;
   /** The tables in which the rows of one log entry are reverted. */
-  readonly reverted: readonly Reversal[];
+  readonly reverted: readonly TableReversal[];
   /** Like `reverted`, plus the tables that have only conflicts. */
-  readonly reversals: readonly Reversal[];
+  readonly reversals: readonly TableReversal[];
   /** The case-folded names of the tables that the undo was asked to restore. Undefined means the whole database. */
-  readonly subjects: readonly string[] | undefined;
-  readonly indexes: readonly IndexStep[];
+  readonly requestedTables: readonly string[] | undefined;
+  readonly indexes: readonly SearchIndexStep[];
   /** The AUTOINCREMENT counters to set. An undefined value removes the counter. */
   readonly sequences: ReadonlyMap<UndoTable, bigint | undefined>;
   readonly pragmas: ReadonlyMap<string, number>;
 }
 
 /** Rejects with DqliteError CONFIGURATION before reading any rows if the schemas make the undo impossible. */
-export async function planUndo(comparison: Comparison, options: UndoOptions): Promise<UndoPlan> {
+export async function planUndo(comparison: DatabaseComparison, options: UndoOptions): Promise<UndoPlan> {
   const { missing = false } = options;
   const isWhole = options.tables === undefined;
   const scope = scopeOf(comparison.historical.schema, comparison.live.schema, options);
@@ -61,13 +61,13 @@ export async function planUndo(comparison: Comparison, options: UndoOptions): Pr
     );
   }
 
-  const indexes = await planIndexes(comparison, scope, { missing, isWhole, exact, changed }, findings);
-  const indexesBy = (method: IndexStep['method']): UndoTable[] =>
+  const indexes = await planSearchIndexes(comparison, scope, { missing, isWhole, exact, changed }, findings);
+  const indexesBy = (method: SearchIndexStep['method']): UndoTable[] =>
     indexes.filter(step => step.method === method).map(({ table }) => comparison.historical.schema.table(table.name)!);
   await missingRows.addTables(indexesBy('complete'));
   return {
     ...{ ...findings, comparison, scope, indexes, missingRows, reverted: [], reversals: [] },
-    subjects: isWhole ? undefined : [...scope.requested, ...scope.created].map(({ owner }) => owner),
+    requestedTables: isWhole ? undefined : [...scope.requested, ...scope.created].map(({ owner }) => owner),
     exactTables: [...(missing ? [] : tables), ...indexesBy('copy')],
     missingRowTables: [...(missing ? tables : []), ...indexesBy('complete')],
     ...(await planCounters(comparison, scope, tables, options, findings)),
@@ -76,7 +76,7 @@ export async function planUndo(comparison: Comparison, options: UndoOptions): Pr
 
 /** Returns notes on data that triggers maintain in other tables, such as totals or audit logs. Triggers do not fire during an undo. */
 export function triggerNotes(
-  { historical }: Comparison,
+  { historical }: DatabaseComparison,
   { result, requested }: UndoScope,
   changed: ReadonlySet<string>,
 ): string[] {
@@ -85,7 +85,7 @@ export function triggerNotes(
     const isLeft = (table: UndoTable | undefined): table is UndoTable =>
       table !== undefined &&
       !requested.has(historical.schema.objectByName(table.name)!) &&
-      (table.kind === 'ordinary' || !result.sources(table).includes(owner));
+      (table.kind === 'ordinary' || !result.sourceTablesOf(table).includes(owner));
     // The application may write the table and its index together, through a view.
     const writers = [owner, ...views.filter(view => result.triggerTargets(view).includes(owner))];
     return writers.flatMap(writer =>
@@ -102,7 +102,11 @@ export function triggerNotes(
 }
 
 /** Returns notes on triggers that write to a missing view. Without the view, the undo cannot tell which index they update. */
-function droppedViewNotes({ historical }: Comparison, { result }: UndoScope, changed: ReadonlySet<string>): string[] {
+function droppedViewNotes(
+  { historical }: DatabaseComparison,
+  { result }: UndoScope,
+  changed: ReadonlySet<string>,
+): string[] {
   return [...changed].flatMap(owner =>
     result
       .triggerTargets(owner)
@@ -121,7 +125,7 @@ function adviceFor({ name, kind }: UndoTable): string {
 }
 
 async function planCounters(
-  { historical, live }: Comparison,
+  { historical, live }: DatabaseComparison,
   { created }: UndoScope,
   tables: readonly UndoTable[],
   options: UndoOptions,

@@ -3,13 +3,13 @@
 import type { VersionPair } from '../archive/index.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
-import { Comparison } from './comparison.ts';
+import { DatabaseComparison } from './comparison.ts';
 import { KeyHistory } from './key-history.ts';
 import { LivePages, type UndoTarget } from './live-pages.ts';
 import type { UndoPlan } from './plan.ts';
 import { serverReader, sourceReader } from './reader.ts';
 
-export type MakePlan = (comparison: Comparison) => Promise<UndoPlan>;
+export type MakePlan = (comparison: DatabaseComparison) => Promise<UndoPlan>;
 
 /** Each round covers the commits made during the previous one, so the rounds get shorter. */
 const CATCH_UP_ROUNDS = 3;
@@ -64,7 +64,12 @@ export class UndoPlanner {
     const comparison =
       last !== undefined && change !== 'obsolete'
         ? last.comparison
-        : await Comparison.of(sourceReader(this.#source), serverReader(this.#server), this.#live, this.#history);
+        : await DatabaseComparison.of(
+            sourceReader(this.#source),
+            serverReader(this.#server),
+            this.#live,
+            this.#history,
+          );
     return (this.#plan = await this.#makePlan(comparison));
   }
 
@@ -76,7 +81,7 @@ export class UndoPlanner {
     try {
       return await work();
     } catch (error) {
-      if (!this.#live.recoversFrom(error)) throw error;
+      if (!this.#live.tryFallBackToDump(error)) throw error;
       this.discardPlan();
       return work();
     }
@@ -93,16 +98,16 @@ export class UndoPlanner {
   }
 }
 
-/** Returns the tables that a plan may have read: those connected to its `subjects` by foreign keys or search indexes. */
-function relatedTables({ subjects, comparison: { historical, live } }: UndoPlan): Set<string> | undefined {
-  if (subjects === undefined) return undefined;
+/** Returns the tables that a plan may have read: those connected to its `requestedTables` by foreign keys or search indexes. */
+function relatedTables({ requestedTables, comparison: { historical, live } }: UndoPlan): Set<string> | undefined {
+  if (requestedTables === undefined) return undefined;
   const groups = [historical.schema, live.schema].flatMap(schema =>
     schema.tables.map(table => [
       ...[table.owner, ...table.foreignKeys.map(({ parent }) => parent)],
-      ...(table.kind === 'ordinary' ? [] : schema.sources(table)),
+      ...(table.kind === 'ordinary' ? [] : schema.sourceTablesOf(table)),
     ]),
   );
-  const related = new Set(subjects);
+  const related = new Set(requestedTables);
   for (const name of related) {
     for (const group of groups) if (group.includes(name)) for (const other of group) related.add(other);
   }

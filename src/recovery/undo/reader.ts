@@ -43,7 +43,7 @@ function decodeTagged(value: Value): SourceValue {
 }
 
 /** Returns small values as strings, and NULL as the empty string. */
-export async function selectTexts(
+export async function selectStrings(
   reader: RowReader,
   expressions: readonly string[],
   rest: string,

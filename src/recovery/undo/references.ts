@@ -1,6 +1,6 @@
 /** Checks whether foreign keys refer to the same parent rows at the restore point and in the live database. */
 
-import type { Comparison } from './comparison.ts';
+import type { DatabaseComparison } from './comparison.ts';
 import { ParentRows, type ParentVerdict } from './parent-rows.ts';
 import type { UndoRow } from './reader.ts';
 import type { RowId } from './row-ids.ts';
@@ -15,39 +15,39 @@ export interface BrokenReference extends ParentVerdict {
 }
 
 /** The number of child rows checked per group, which limits how many ancestor rows are in memory at a time. */
-const GROUP_ROWS = 25_000;
+const ROWS_PER_GROUP = 25_000;
 
 /** One foreign key of a child table, as one of the two states defines it. */
-export class References {
+export class ReferenceChecker {
   readonly child: UndoTable;
   readonly foreignKey: ForeignKey;
-  readonly #own: DatabaseState;
-  readonly #other: DatabaseState;
-  readonly #parents: () => ParentRows;
+  readonly #thisState: DatabaseState;
+  readonly #otherState: DatabaseState;
+  readonly #createParentRows: () => ParentRows;
 
-  constructor(comparison: Comparison, state: 'historical' | 'live', child: UndoTable, foreignKey: ForeignKey) {
+  constructor(comparison: DatabaseComparison, state: 'historical' | 'live', child: UndoTable, foreignKey: ForeignKey) {
     this.child = child;
     this.foreignKey = foreignKey;
-    this.#own = comparison[state];
-    this.#other = comparison[state === 'historical' ? 'live' : 'historical'];
-    this.#parents = () => new ParentRows(comparison, state);
+    this.#thisState = comparison[state];
+    this.#otherState = comparison[state === 'historical' ? 'live' : 'historical'];
+    this.#createParentRows = () => new ParentRows(comparison, state);
   }
 
   /** Returns the references of these rows that would lose or change their parent in the other state. */
   async findBroken(ids: Iterable<RowId>): Promise<BrokenReference[]> {
     const found: BrokenReference[][] = [];
-    for (const group of batches(ids, GROUP_ROWS)) found.push(await this.#brokenIn(group));
+    for (const group of batches(ids, ROWS_PER_GROUP)) found.push(await this.#brokenIn(group));
     return found.flat();
   }
 
   async #brokenIn(ids: readonly RowId[]): Promise<BrokenReference[]> {
     const rows: StoredRow[] = [];
-    for await (const batch of readRows(this.#own.reader, this.child, this.foreignKey.columns, ids)) {
+    for await (const batch of readRows(this.#thisState.reader, this.child, this.foreignKey.columns, ids)) {
       rows.push(...batch.filter(({ values }) => !values.includes(null)));
     }
     if (rows.length === 0) return [];
     const tuples = rows.map(({ values }) => values);
-    const verdicts = await this.#parents().checkKeys(this.foreignKey, tuples);
+    const verdicts = await this.#createParentRows().checkKeys(this.foreignKey, tuples);
     const others = await this.#otherValues(rows.filter((_row, i) => verdicts[i] !== undefined).map(({ id }) => id));
     return rows.flatMap(({ id, values }, i) => {
       const verdict = verdicts[i];
@@ -58,11 +58,11 @@ export class References {
 
   async #otherValues(ids: readonly RowId[]): Promise<Map<RowId, UndoRow>> {
     const { columns } = this.foreignKey;
-    const table = this.#other.schema.table(this.child.name);
+    const table = this.#otherState.schema.table(this.child.name);
     if (table?.key.length !== this.child.key.length || !columns.every(name => hasColumn(table, name))) return new Map();
-    return rowsById(this.#other.reader, table, columns, ids);
+    return rowsById(this.#otherState.reader, table, columns, ids);
   }
 }
 
-export const unprovenParents = (parent: string): string =>
+export const unverifiedParentsText = (parent: string): string =>
   `rows of ${parent} whose keys may have been reused (only if sqlite_sequence was lowered after the restore point)`;

@@ -1,7 +1,7 @@
 /** The rows that one log entry changed in one table, and which of them can be reverted. */
 
-import { fold, quoteName } from '../../base/sql/quote.ts';
-import type { Comparison } from './comparison.ts';
+import { foldCase, quoteName } from '../../base/sql/quote.ts';
+import type { DatabaseComparison } from './comparison.ts';
 import type { RowReader, UndoRow } from './reader.ts';
 import { addToGroup, RowIds, type RowId } from './row-ids.ts';
 import { batches, toRowId, isSameRow, isSameValue, describeRows, readRows, rowsById } from './rows.ts';
@@ -14,12 +14,13 @@ export interface ValueChange {
   readonly to: UndoRow | undefined;
 }
 
-export const KEY_IN_USE = 'their keys or UNIQUE values are already in use';
-const CHANGED_LATER = 'later writes changed them';
-const CHANGED_ELSEWHERE = 'later writes changed other columns of them (to revert them too, use the "merge" option)';
-const DELETED_LATER = 'later writes deleted them';
-const DUPLICATE = 'identical rows may have been added later';
-const RENUMBERED =
+export const KEY_IN_USE_REASON = 'their keys or UNIQUE values are already in use';
+const CHANGED_LATER_REASON = 'later writes changed them';
+const OTHER_COLUMNS_CHANGED_REASON =
+  'later writes changed other columns of them (to revert them too, use the "merge" option)';
+const DELETED_LATER_REASON = 'later writes deleted them';
+const DUPLICATE_REASON = 'identical rows may have been added later';
+const RENUMBERED_REASON =
   'the table has no primary key, and later writes or a VACUUM changed them or their rowids (if no VACUUM has run, use the "trustKeys" option)';
 
 /** The changes that an entry made to a table, regardless of later commits. */
@@ -32,14 +33,14 @@ interface OriginalChanges {
 }
 
 export interface ReversalOptions {
-  readonly comparison: Comparison;
+  readonly comparison: DatabaseComparison;
   /** The state after the entry. */
   readonly after: RowReader;
   readonly merge: boolean;
   readonly mayBeVacuumed: boolean;
 }
 
-export class Reversal {
+export class TableReversal {
   /** The table, keyed by its declared primary key if it has one, because REPLACE and VACUUM change hidden rowids. */
   readonly table: UndoTable;
   /** The columns of the rows that `rows()` yields. */
@@ -49,10 +50,10 @@ export class Reversal {
   readonly deleted: RowIds = new RowIds();
   readonly updated: RowIds = new RowIds();
   /** The updated rows that differ so much that the entry may have deleted them and reused their keys. */
-  readonly rewritten: RowIds = new RowIds();
+  readonly possiblyReplaced: RowIds = new RowIds();
   /** The rows that cannot be reverted, grouped by reason. */
   readonly conflicts: Map<string, RowIds> = new Map();
-  readonly original: OriginalChanges = {
+  readonly originalChanges: OriginalChanges = {
     inserted: new RowIds(),
     deleted: new RowIds(),
     updated: new RowIds(),
@@ -60,29 +61,29 @@ export class Reversal {
   };
   readonly #storedTable: UndoTable;
   /** `comparison.historical` is the state before the entry. */
-  readonly #comparison: Comparison;
-  readonly #after: RowReader;
+  readonly #comparison: DatabaseComparison;
+  readonly #afterReader: RowReader;
   /** Rows to write with other values than they had before the entry, because they keep later changes or need a new hidden rowid. */
   readonly #overrides = new Map<RowId, UndoRow>();
   readonly #updatedColumns = new Set<string>();
   /** The deleted and updated rows that are conflicts, and that `takeUnrestored` has not returned yet. */
   #unrestored = new RowIds();
 
-  private constructor(table: UndoTable, isKeyed: boolean, comparison: Comparison, after: RowReader) {
+  private constructor(table: UndoTable, isKeyed: boolean, comparison: DatabaseComparison, afterReader: RowReader) {
     this.table = isKeyed ? { ...table, key: table.primaryKey } : table;
     this.columns = columnsOf(table);
     this.#storedTable = table;
     this.#comparison = comparison;
-    this.#after = after;
+    this.#afterReader = afterReader;
   }
 
   /** `ids` must include the rows that the entry changed. They are primary keys if `isKeyed`. */
   static async of(
     { table, ids, isKeyed }: { readonly table: UndoTable; readonly ids: RowIds; readonly isKeyed: boolean },
     options: ReversalOptions,
-  ): Promise<Reversal> {
+  ): Promise<TableReversal> {
     const { comparison, after } = options;
-    const reversal = new Reversal(table, isKeyed, comparison, after);
+    const reversal = new TableReversal(table, isKeyed, comparison, after);
     for (const batch of batches(ids)) {
       const read = (reader: RowReader): Promise<Map<RowId, UndoRow>> =>
         rowsById(reader, reversal.table, reversal.columns, batch);
@@ -95,12 +96,12 @@ export class Reversal {
   }
 
   /** The live rows to delete. An updated row is deleted and inserted again, so that rows can swap unique values. */
-  get removed(): RowIds {
+  get idsToDelete(): RowIds {
     return RowIds.of(this.inserted, this.updated);
   }
 
   /** The keys that the rows from `rows()` have once they are inserted. */
-  get written(): RowIds {
+  get idsToInsert(): RowIds {
     const ids = RowIds.of(this.updated);
     const isMovable = this.table === this.#storedTable && this.table.hasHiddenKey;
     for (const id of this.deleted) {
@@ -126,7 +127,7 @@ export class Reversal {
     const override = this.#overrides.get(id);
     if (override === undefined) return before;
     return columns.map((name, i) => {
-      const position = this.columns.findIndex(other => fold(other) === fold(name));
+      const position = this.columns.findIndex(other => foldCase(other) === foldCase(name));
       return position === -1 ? before[i]! : override[position]!;
     });
   }
@@ -134,8 +135,8 @@ export class Reversal {
   /** Yields batches of the reverted rows whose values in these columns change. */
   async *valueChanges(columns: readonly string[]): AsyncGenerator<ValueChange[]> {
     const { historical, live } = this.#comparison;
-    const isGenerated = (name: string): boolean => !this.columns.some(other => fold(other) === fold(name));
-    const mayDiffer = columns.some(name => isGenerated(name) || this.#updatedColumns.has(fold(name)));
+    const isGenerated = (name: string): boolean => !this.columns.some(other => foldCase(other) === foldCase(name));
+    const mayDiffer = columns.some(name => isGenerated(name) || this.#updatedColumns.has(foldCase(name)));
     for (const batch of batches(RowIds.of(this.inserted, this.deleted, mayDiffer ? this.updated : []))) {
       const then = await rowsById(historical.reader, this.table, columns, batch);
       const now = await rowsById(live.reader, this.table, columns, batch);
@@ -144,7 +145,7 @@ export class Reversal {
         const from = this.deleted.has(id) ? undefined : now.get(id);
         return { id, from: from?.includes(null) ? undefined : from, to: to?.includes(null) ? undefined : to };
       });
-      yield moves.filter(({ from, to }) => !isSame(from, to));
+      yield moves.filter(({ from, to }) => !isSameOptionalRow(from, to));
     }
   }
 
@@ -164,14 +165,14 @@ export class Reversal {
 
   #addConflict(id: RowId, reason: string): void {
     addToGroup(this.conflicts, reason, id);
-    if (reason !== DUPLICATE && !this.original.inserted.has(id)) this.#unrestored.add(id);
+    if (reason !== DUPLICATE_REASON && !this.originalChanges.inserted.has(id)) this.#unrestored.add(id);
   }
 
   async notes(): Promise<string[]> {
     const notes: string[] = [];
     for (const [reason, ids] of this.conflicts) {
       // Fall back to the state after the entry, because a row that the entry inserted exists only there.
-      const names = await describeRows(this.#comparison.historical.reader, this.table, ids, this.#after);
+      const names = await describeRows(this.#comparison.historical.reader, this.table, ids, this.#afterReader);
       notes.push(`${this.table.name}: some rows are not reverted because ${reason}: ${names}`);
     }
     return notes;
@@ -182,46 +183,46 @@ export class Reversal {
     const hidden = Number(this.table.hasHiddenKey);
     const [before, after, live] = rows.map(row => row?.slice(hidden));
     const isKeyless = hidden === 1 && this.table === this.#storedTable;
-    if (isSame(before, after)) return;
-    this.#noteOriginal(id, before, after);
+    if (isSameOptionalRow(before, after)) return;
+    this.#recordOriginalChange(id, before, after);
     // After a VACUUM, the rowid may belong to another row, so only equal values identify a row.
-    if (mayBeVacuumed && this.table.primaryKey.length === 0 && !isSame(after, live)) {
-      if (after !== undefined) return this.#addConflict(id, RENUMBERED);
-      if (isSame(before, live)) return this.#addConflict(id, DUPLICATE);
+    if (mayBeVacuumed && this.table.primaryKey.length === 0 && !isSameOptionalRow(after, live)) {
+      if (after !== undefined) return this.#addConflict(id, RENUMBERED_REASON);
+      if (isSameOptionalRow(before, live)) return this.#addConflict(id, DUPLICATE_REASON);
     }
-    if (isSame(before, live)) return;
+    if (isSameOptionalRow(before, live)) return;
     if (after === undefined) {
       this.deleted.add(id);
-      if (live !== undefined && !isKeyless) this.skip(id, KEY_IN_USE);
-    } else if (live === undefined) this.#addConflict(id, DELETED_LATER);
+      if (live !== undefined && !isKeyless) this.skip(id, KEY_IN_USE_REASON);
+    } else if (live === undefined) this.#addConflict(id, DELETED_LATER_REASON);
     else if (before === undefined) {
       if (isSameRow(after, live)) this.inserted.add(id);
-      else this.#addConflict(id, CHANGED_LATER);
+      else this.#addConflict(id, CHANGED_LATER_REASON);
     } else {
       const wrote = before.map((value, i) => !isSameValue(value, after[i]!));
       const result = live.map((value, i) => (wrote[i] ? before[i]! : value));
       if (isSameRow(result, live)) return;
       if (!live.every((value, i) => !wrote[i] || isSameValue(value, after[i]!)))
-        return this.#addConflict(id, CHANGED_LATER);
-      if (!merge && !isSameRow(after, live)) return this.#addConflict(id, CHANGED_ELSEWHERE);
+        return this.#addConflict(id, CHANGED_LATER_REASON);
+      if (!merge && !isSameRow(after, live)) return this.#addConflict(id, OTHER_COLUMNS_CHANGED_REASON);
       this.updated.add(id);
       const count = wrote.filter(Boolean).length;
-      if (count > 1 && 2 * count >= wrote.length - this.table.primaryKey.length) this.rewritten.add(id);
+      if (count > 1 && 2 * count >= wrote.length - this.table.primaryKey.length) this.possiblyReplaced.add(id);
       for (const [i, isWritten] of wrote.entries())
-        if (isWritten) this.#updatedColumns.add(fold(this.columns[i + hidden]!));
+        if (isWritten) this.#updatedColumns.add(foldCase(this.columns[i + hidden]!));
       const row = [...rows[2]!.slice(0, hidden), ...result];
       if (!isSameRow(row, rows[0]!)) this.#overrides.set(id, row);
     }
   }
 
-  #noteOriginal(id: RowId, before: UndoRow | undefined, after: UndoRow | undefined): void {
-    const { inserted, deleted, updated, columns } = this.original;
+  #recordOriginalChange(id: RowId, before: UndoRow | undefined, after: UndoRow | undefined): void {
+    const { inserted, deleted, updated, columns } = this.originalChanges;
     if (before === undefined) inserted.add(id);
     else if (after === undefined) deleted.add(id);
     else {
       updated.add(id);
       const names = this.columns.slice(Number(this.table.hasHiddenKey));
-      for (const [i, value] of before.entries()) if (!isSameValue(value, after[i]!)) columns.add(fold(names[i]!));
+      for (const [i, value] of before.entries()) if (!isSameValue(value, after[i]!)) columns.add(foldCase(names[i]!));
     }
   }
 
@@ -246,7 +247,7 @@ export class Reversal {
     )) {
       for (const { id, values } of rows) {
         const count = newer.get(toRowId(values)) ?? 0;
-        if (count > 0 && this.skip(id, DUPLICATE)) newer.set(toRowId(values), count - 1);
+        if (count > 0 && this.skip(id, DUPLICATE_REASON)) newer.set(toRowId(values), count - 1);
       }
     }
   }
@@ -280,5 +281,5 @@ export class Reversal {
   }
 }
 
-const isSame = (a: UndoRow | undefined, b: UndoRow | undefined): boolean =>
+const isSameOptionalRow = (a: UndoRow | undefined, b: UndoRow | undefined): boolean =>
   a === undefined || b === undefined ? a === b : isSameRow(a, b);

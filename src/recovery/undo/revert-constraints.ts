@@ -4,19 +4,19 @@
  */
 
 import { quoteName } from '../../base/sql/quote.ts';
-import type { Comparison } from './comparison.ts';
+import type { DatabaseComparison } from './comparison.ts';
 import { LostValues } from './lost-values.ts';
 import { changedParentReason, missingParentReason } from './missing-rows.ts';
 import { MovedRows } from './moved-rows.ts';
 import { ParentRows } from './parent-rows.ts';
 import type { RowReader, UndoRow } from './reader.ts';
-import { unprovenParents } from './references.ts';
-import { KEY_IN_USE, type ValueChange, type Reversal } from './reversal.ts';
+import { unverifiedParentsText } from './references.ts';
+import { KEY_IN_USE_REASON, type ValueChange, type TableReversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
-import { toRowId, isSameRow, lookUp, describeRows, readRows, rowsById, rowsWith } from './rows.ts';
+import { toRowId, isSameRow, lookUpByKey, describeRows, readRows, rowsById, rowsByIdSql } from './rows.ts';
 import { hasColumn, type ForeignKey, type KeyColumn, type UndoTable, type DatabaseState } from './schema.ts';
 
-type Skip = readonly [reversal: Reversal, id: RowId, reason: string];
+type SkippedRow = readonly [reversal: TableReversal, id: RowId, reason: string];
 
 const KEY_CHANGE_REASON =
   'the entry may have changed their keys, and not all earlier keys can be restored, so some rows may exist twice ' +
@@ -43,21 +43,21 @@ interface ConstraintOptions {
 export class RevertConstraints {
   /** For each foreign key, the warning about parent rows whose identity could not be verified. */
   readonly #notes = new Map<ForeignKey, string>();
-  readonly #comparison: Comparison;
-  readonly #reversals: ReadonlyMap<string, Reversal>;
-  readonly #skips: Skip[] = [];
+  readonly #comparison: DatabaseComparison;
+  readonly #reversals: ReadonlyMap<string, TableReversal>;
+  readonly #skips: SkippedRow[] = [];
   /** For each row, the other rows that must be skipped if this row is skipped. */
-  readonly #dependents = new Map<Reversal, Map<RowId, Skip[]>>();
+  readonly #dependents = new Map<TableReversal, Map<RowId, SkippedRow[]>>();
 
-  private constructor(comparison: Comparison, reversals: readonly Reversal[]) {
+  private constructor(comparison: DatabaseComparison, reversals: readonly TableReversal[]) {
     this.#comparison = comparison;
     this.#reversals = new Map(reversals.map(reversal => [reversal.table.owner, reversal]));
   }
 
   /** Resolves with notes. Unique indexes that are partial or on expressions are checked when the rows are written. */
   static async enforce(
-    comparison: Comparison,
-    reversals: readonly Reversal[],
+    comparison: DatabaseComparison,
+    reversals: readonly TableReversal[],
     options: ConstraintOptions,
   ): Promise<string[]> {
     const { trustKeys } = options;
@@ -69,7 +69,7 @@ export class RevertConstraints {
       for (const foreignKey of child.foreignKeys) {
         await constraints.#checkParents(child, foreignKey, trustKeys);
         await constraints.#checkChildren(child, foreignKey);
-        if (!trustKeys) await constraints.#checkRewritten(child, foreignKey);
+        if (!trustKeys) await constraints.#checkPossiblyReplaced(child, foreignKey);
       }
     }
     await constraints.#applySkips(options);
@@ -80,7 +80,7 @@ export class RevertConstraints {
     const reversals = [...this.#reversals.values()];
     const moved = reversals.map(reversal => new MovedRows(reversal, this.#comparison, after, trustKeys));
     const versions = { before: this.#comparison.historical.reader, after };
-    const keepHolders = async (lost: LostValues, tables: readonly Reversal[]): Promise<void> => {
+    const keepHolders = async (lost: LostValues, tables: readonly TableReversal[]): Promise<void> => {
       const reason = movedFromReason(lost.source);
       for (const table of tables)
         for (const id of await lost.findCopiesIn(table)) this.#skips.push([table, id, reason]);
@@ -125,22 +125,24 @@ export class RevertConstraints {
     return keys.reduce((sum, { parent }) => sum + (this.#reversals.get(parent)?.updated.length ?? 0), 0);
   }
 
-  #addDependency(skip: Skip, reversal: Reversal, id: RowId): void {
-    const rows = this.#dependents.get(reversal) ?? new Map<RowId, Skip[]>();
+  #addDependency(skip: SkippedRow, reversal: TableReversal, id: RowId): void {
+    const rows = this.#dependents.get(reversal) ?? new Map<RowId, SkippedRow[]>();
     this.#dependents.set(reversal, rows);
     if (rows.get(id)?.push(skip) === undefined) rows.set(id, [skip]);
   }
 
-  async #checkUnique(reversal: Reversal, key: readonly KeyColumn[]): Promise<void> {
+  async #checkUnique(reversal: TableReversal, key: readonly KeyColumn[]): Promise<void> {
     const { reader } = this.#comparison.live;
     // Track the rows that really release their unique value, because a merged row can keep a later value.
     const moving = new RowIds();
-    const claims: [Skip, RowId][] = [];
+    const claims: [SkippedRow, RowId][] = [];
     for await (const batch of reversal.valueChanges(namesOf(key))) {
       for (const { id, from } of batch) if (from !== undefined) moving.add(id);
       const moves = batch.filter(({ to }) => to !== undefined);
-      for (const [position, holders] of (await lookUp(reader, reversal.table, key, targetsOf(moves), [])).entries()) {
-        const skip: Skip = [reversal, moves[position]!.id, KEY_IN_USE];
+      for (const [position, holders] of (
+        await lookUpByKey(reader, reversal.table, key, targetValuesOf(moves), [])
+      ).entries()) {
+        const skip: SkippedRow = [reversal, moves[position]!.id, KEY_IN_USE_REASON];
         for (const { id } of holders) claims.push([skip, id]);
       }
     }
@@ -159,12 +161,12 @@ export class RevertConstraints {
     for await (const batch of reversal.valueChanges(foreignKey.columns)) {
       const moves = batch.filter(({ to }) => to !== undefined);
       if (moves.length === 0) continue;
-      const earlier = parents && (await this.#earlierHolders(parents, foreignKey, targetsOf(moves)));
+      const earlier = parents && (await this.#previousKeyOwners(parents, foreignKey, targetValuesOf(moves)));
       const ancestors = new ParentRows(this.#comparison, 'historical', this.#reversals);
-      const verdicts = await ancestors.checkKeys(foreignKey, targetsOf(moves));
+      const verdicts = await ancestors.checkKeys(foreignKey, targetValuesOf(moves));
       for (const [position, { id }] of moves.entries()) {
         const [parent, parentStatus] = [earlier?.[position], verdicts[position]?.parentStatus];
-        const orphan: Skip = [reversal, id, missingParentReason(foreignKey.parent)];
+        const orphan: SkippedRow = [reversal, id, missingParentReason(foreignKey.parent)];
         if (parent !== undefined) this.#addDependency(orphan, parents!, parent);
         else if (parentStatus === 'absent') this.#skips.push(orphan);
         else if (parentStatus === undefined || trustKeys) continue;
@@ -177,7 +179,7 @@ export class RevertConstraints {
     const names = await describeRows(this.#comparison.historical.reader, reversal.table, unproven);
     this.#notes.set(
       foreignKey,
-      `${child.name}: some reverted rows refer to ${unprovenParents(foreignKey.parent)}: ${names}`,
+      `${child.name}: some reverted rows refer to ${unverifiedParentsText(foreignKey.parent)}: ${names}`,
     );
   }
 
@@ -195,9 +197,9 @@ export class RevertConstraints {
       const moves = batch.filter(({ from }) => from !== undefined);
       if (moves.length === 0) continue;
       const tuples = moves.map(({ from }) => from!);
-      const earlier = await this.#earlierHolders(reversal, foreignKey, tuples);
+      const earlier = await this.#previousKeyOwners(reversal, foreignKey, tuples);
       const successors = new Map(moves.map(({ id }, position) => [id, earlier[position]]));
-      const pairs = await this.#referrers(
+      const pairs = await this.#referencingRows(
         reversal.table,
         key,
         [...successors.keys()],
@@ -214,7 +216,7 @@ export class RevertConstraints {
   }
 
   /** Skips an apparent update that may be a delete plus an insert with the same key. The new row's children would get the old parent. */
-  async #checkRewritten(child: UndoTable, foreignKey: ForeignKey): Promise<void> {
+  async #checkPossiblyReplaced(child: UndoTable, foreignKey: ForeignKey): Promise<void> {
     const reversal = this.#reversals.get(foreignKey.parent);
     const key = reversal && referencedKey(reversal.table, foreignKey);
     if (reversal === undefined || key === undefined) return;
@@ -222,12 +224,12 @@ export class RevertConstraints {
     const children = this.#reversals.get(child.owner);
     const table = children?.table ?? child;
     const reason = `they may be new rows with reused keys, and newer rows of ${child.name} refer to them (if not, use the "trustKeys" option)`;
-    for await (const rows of readRows(historical.reader, reversal.table, namesOf(key), reversal.rewritten)) {
+    for await (const rows of readRows(historical.reader, reversal.table, namesOf(key), reversal.possiblyReplaced)) {
       const tuples = rows.map(({ values }) => values);
       const verdicts = await new ParentRows(this.#comparison, 'historical').checkKeys(foreignKey, tuples);
       const suspects = rows.filter((_row, i) => verdicts[i]?.parentStatus === 'different').map(({ id }) => id);
       const pairs =
-        suspects.length === 0 ? [] : await this.#referrers(reversal.table, key, suspects, table, foreignKey);
+        suspects.length === 0 ? [] : await this.#referencingRows(reversal.table, key, suspects, table, foreignKey);
       // An unchanged child row proves that its parent was never deleted.
       const ids = RowIds.of(pairs.map(([, referrer]) => referrer));
       const isComparable = historical.schema.table(child.name)?.sql === child.sql && child.key.length > 0;
@@ -238,7 +240,7 @@ export class RevertConstraints {
         pairs.filter(([, id]) => then.has(id) && isSameRow(then.get(id)!, now.get(id) ?? [])).map(([id]) => id),
       );
       for (const [parent, referrer] of pairs.filter(([id]) => !kept.has(id))) {
-        const skip: Skip = [reversal, parent, reason];
+        const skip: SkippedRow = [reversal, parent, reason];
         if (children?.inserted.has(referrer) || children?.updated.has(referrer))
           this.#addDependency(skip, children, referrer);
         else this.#skips.push(skip);
@@ -247,19 +249,19 @@ export class RevertConstraints {
   }
 
   /** For each value of a referenced key, returns the row that had it before the entry, if that row is written back. */
-  async #earlierHolders(
-    parents: Reversal,
+  async #previousKeyOwners(
+    parents: TableReversal,
     foreignKey: ForeignKey,
     tuples: readonly UndoRow[],
   ): Promise<(RowId | undefined)[]> {
     const key = referencedKey(parents.table, foreignKey);
     const holders =
-      key === undefined ? [] : await lookUp(this.#comparison.historical.reader, parents.table, key, tuples, []);
+      key === undefined ? [] : await lookUpByKey(this.#comparison.historical.reader, parents.table, key, tuples, []);
     return holders.map(rows => rows.find(({ id }) => parents.willWrite(id))?.id);
   }
 
   /** Returns pairs of a live parent row and a row that refers to it. A join compares them as SQLite's own check does. */
-  async #referrers(
+  async #referencingRows(
     parent: UndoTable,
     key: readonly KeyColumn[],
     ids: readonly RowId[],
@@ -274,14 +276,14 @@ export class RevertConstraints {
         ...parent.key.map((_part, position) => `p.c${position}`),
         ...child.key.map(({ name }) => `c.${quoteName(name)}`),
       ],
-      `FROM (SELECT ${selected.join(', ')} FROM ${rowsWith(parent, ids)}) AS p JOIN ${quoteName(child.name)} AS c ON ${match}`,
+      `FROM (SELECT ${selected.join(', ')} FROM ${rowsByIdSql(parent, ids)}) AS p JOIN ${quoteName(child.name)} AS c ON ${match}`,
     );
     return rows.map(row => [toRowId(row.slice(0, length)), toRowId(row.slice(length))]);
   }
 }
 
 const namesOf = (key: readonly KeyColumn[]): string[] => key.map(({ name }) => name);
-const targetsOf = (moves: readonly ValueChange[]): UndoRow[] => moves.map(({ to }) => to!);
+const targetValuesOf = (moves: readonly ValueChange[]): UndoRow[] => moves.map(({ to }) => to!);
 
 /** Returns undefined if the foreign key does not match its parent table. */
 function referencedKey(parent: UndoTable, { columns, parentColumns }: ForeignKey): readonly KeyColumn[] | undefined {

@@ -4,23 +4,23 @@ import type { VersionPair } from '../archive/index.ts';
 import { crc32 } from '../../base/lib/crc32.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { HELPER_TABLES, LOCK_TABLE, MESSAGE_TABLE } from '../../base/lib/helper-tables.ts';
-import { fold } from '../../base/sql/quote.ts';
+import { foldCase } from '../../base/sql/quote.ts';
 import { tableFilter } from '../history/history.ts';
-import { StepDiffer, tableOf } from '../history/step-differ.ts';
-import { affectedIds, keyValues, ownerOf } from './changed-rows.ts';
-import type { Comparison } from './comparison.ts';
+import { CommitDiffer, tableOf } from '../history/step-differ.ts';
+import { affectedIds, keyValues, owningTableName } from './changed-rows.ts';
+import type { DatabaseComparison } from './comparison.ts';
 import type { UndoFindings } from './foreign-keys.ts';
 import { LostValues } from './lost-values.ts';
 import { MissingRows } from './missing-rows.ts';
 import { triggerNotes, type UndoPlan } from './plan.ts';
-import { selectTexts } from './reader.ts';
-import { Reversal, type ReversalOptions } from './reversal.ts';
+import { selectStrings } from './reader.ts';
+import { TableReversal, type ReversalOptions } from './reversal.ts';
 import { RevertConstraints, type UnrestoredData } from './revert-constraints.ts';
 import { RowIds } from './row-ids.ts';
 import { toRowId } from './rows.ts';
 import { hasRows, isSameDefinition, type UndoSchema, type UndoSchemaObject, type DatabaseState } from './schema.ts';
 import { isSameSql } from './sql-text.ts';
-import { planIndexes } from './virtual-tables.ts';
+import { planSearchIndexes } from './virtual-tables.ts';
 
 export interface RevertOptions {
   /** Revert only the rows of these tables. Default: all tables that the entry changed, except `dqlite_message` and `dqlite_lock`. */
@@ -37,7 +37,7 @@ export interface RevertOptions {
 interface EntryKeys {
   readonly rowids: RowIds;
   /** The primary keys of the rows. Set only if the table has both a primary key and a hidden rowid, and no key contains NULL. */
-  primary: RowIds | undefined;
+  primaryKeys: RowIds | undefined;
   /** The sum of the new records' checksums minus that of the old records. It is 0 if only rowids changed. */
   checksumDelta: number;
 }
@@ -53,7 +53,7 @@ export interface RevertedEntry {
 const UNREVERTED_TABLES = new Set([MESSAGE_TABLE, LOCK_TABLE]);
 
 export async function readEntry(index: number, versions: VersionPair, after: DatabaseState): Promise<RevertedEntry> {
-  const diff = await new StepDiffer().of(versions);
+  const diff = await new CommitDiffer().diff(versions);
   const mayBeVacuum = diff.before.schema.cookie !== diff.after.schema.cookie;
   const tables = new Map<string, EntryKeys>();
   // Rebuilding a table can change its SQL without changing its definition, such as the quotes around its name.
@@ -62,10 +62,10 @@ export async function readEntry(index: number, versions: VersionPair, after: Dat
     return a !== undefined && b !== undefined && isSameSql(a, b);
   };
   for await (const batch of diff.rows(({ kind, name }) => kind !== 'internal' && hasOneDefinition(name))) {
-    const table = after.schema.table(ownerOf(tableOf(batch[0]!)));
+    const table = after.schema.table(owningTableName(tableOf(batch[0]!)));
     if (table === undefined) continue;
-    const primary = table.hasHiddenKey && table.primaryKey.length > 0 ? new RowIds() : undefined;
-    const keys = tables.get(table.owner) ?? { rowids: new RowIds(), primary, checksumDelta: 0 };
+    const primaryKeys = table.hasHiddenKey && table.primaryKey.length > 0 ? new RowIds() : undefined;
+    const keys = tables.get(table.owner) ?? { rowids: new RowIds(), primaryKeys, checksumDelta: 0 };
     tables.set(table.owner, keys);
     for (const change of hasRows(table) && table.key.length > 0 ? batch : []) {
       for (const id of affectedIds(change, table)) keys.rowids.add(id);
@@ -75,14 +75,14 @@ export async function readEntry(index: number, versions: VersionPair, after: Dat
       ] as const) {
         if (row === undefined) continue;
         if (mayBeVacuum) keys.checksumDelta += sign * crc32(row.record);
-        const key = keys.primary && keyValues(row, table.primaryKey);
-        if (key?.includes(null) === false) keys.primary!.add(toRowId(key));
-        else keys.primary = undefined;
+        const key = keys.primaryKeys && keyValues(row, table.primaryKey);
+        if (key?.includes(null) === false) keys.primaryKeys!.add(toRowId(key));
+        else keys.primaryKeys = undefined;
       }
     }
   }
   // Ignore the tables in which a VACUUM only gave the same records new hidden rowids.
-  for (const [name, { checksumDelta, primary }] of tables) {
+  for (const [name, { checksumDelta, primaryKeys: primary }] of tables) {
     if (mayBeVacuum && checksumDelta === 0 && primary === undefined && after.schema.table(name)!.hasHiddenKey)
       tables.delete(name);
   }
@@ -91,22 +91,22 @@ export async function readEntry(index: number, versions: VersionPair, after: Dat
 
 /** `comparison.historical` is the state before the entry. Rejects with DqliteError CONFIGURATION. */
 export async function planRevert(
-  comparison: Comparison,
+  comparison: DatabaseComparison,
   entry: RevertedEntry,
   options: RevertOptions,
 ): Promise<UndoPlan> {
   const { historical, live } = comparison;
   const findings: UndoFindings = { notes: [], blockers: [] };
-  const subjects = selectTables(comparison, entry, options, findings);
-  const all: Reversal[] = [];
+  const requestedTables = selectTables(comparison, entry, options, findings);
+  const all: TableReversal[] = [];
   // VACUUM changes the schema version, so an unchanged version rules it out.
   const mayBeVacuumed =
     options.trustKeys !== true && (await schemaVersion(entry.after)) !== (await schemaVersion(live));
   const shared = { comparison, after: entry.after.reader, merge: options.merge === true, mayBeVacuumed };
-  for (const name of subjects) all.push(await reversalOf(name, entry, shared));
+  for (const name of requestedTables) all.push(await reversalOf(name, entry, shared));
   const trustKeys = options.trustKeys === true;
   const mayRemoveMoved = !trustKeys && all.some(({ inserted, updated }) => inserted.length + updated.length > 0);
-  const unrestored = mayRemoveMoved ? await findUnrestored(entry, subjects, shared) : { overwritten: [] };
+  const unrestored = mayRemoveMoved ? await findUnrestored(entry, requestedTables, shared) : { overwritten: [] };
   findings.notes.push(
     ...(await RevertConstraints.enforce(comparison, all, { after: shared.after, trustKeys, unrestored })),
   );
@@ -125,20 +125,20 @@ export async function planRevert(
   const scope = scopeOf(changed);
   // Ordinary tables need no trigger notes, because what triggers wrote to them is part of the entry.
   const ordinary = historical.schema.tables.filter(({ kind }) => kind === 'ordinary').map(({ owner }) => owner);
-  findings.notes.push(...triggerNotes(comparison, scopeOf([...subjects, ...ordinary]), changed));
+  findings.notes.push(...triggerNotes(comparison, scopeOf([...requestedTables, ...ordinary]), changed));
   const effects = { missing: false, isWhole: false, isRevert: true, exact: new Set<string>(), changed };
-  const indexes = await planIndexes(comparison, scope, effects, findings);
+  const indexes = await planSearchIndexes(comparison, scope, effects, findings);
   return {
-    ...{ ...findings, comparison, scope, indexes, reverted, subjects, exactTables: [], missingRowTables: [] },
+    ...{ ...findings, comparison, scope, indexes, reverted, requestedTables, exactTables: [], missingRowTables: [] },
     ...{ missingRows: await MissingRows.find(comparison, [], {}), sequences: new Map(), pragmas: new Map() },
     reversals: all,
   };
 }
 
-function reversalOf(name: string, entry: RevertedEntry, options: ReversalOptions): Promise<Reversal> {
-  const { rowids, primary } = entry.tables.get(name)!;
+function reversalOf(name: string, entry: RevertedEntry, options: ReversalOptions): Promise<TableReversal> {
+  const { rowids, primaryKeys } = entry.tables.get(name)!;
   const table = options.comparison.live.schema.table(name)!;
-  return Reversal.of({ table, ids: primary ?? rowids, isKeyed: primary !== undefined }, options);
+  return TableReversal.of({ table, ids: primaryKeys ?? rowids, isKeyed: primaryKeys !== undefined }, options);
 }
 
 /** Examines the tables that are not reverted for rows which the entry deleted or overwrote, and which are still missing. */
@@ -153,7 +153,7 @@ async function findUnrestored(
   for (const table of historical.schema.tables.filter(hasRows)) {
     const { name, owner } = table;
     const isDerived =
-      table.kind !== 'ordinary' && historical.schema.sources(table).some(source => entry.tables.has(source));
+      table.kind !== 'ordinary' && historical.schema.sourceTablesOf(table).some(source => entry.tables.has(source));
     if (subjects.includes(owner) || HELPER_TABLES.has(owner) || isDerived) continue;
     const isIn = ({ schema }: DatabaseState): boolean => {
       const other = schema.table(owner);
@@ -166,19 +166,19 @@ async function findUnrestored(
     }
     const reversal = await reversalOf(owner, entry, options);
     const ids = RowIds.of(reversal.deleted, reversal.updated, reversal.takeUnrestored());
-    for (const id of ids) if (reversal.original.deleted.has(id)) missing ??= name;
+    for (const id of ids) if (reversal.originalChanges.deleted.has(id)) missing ??= name;
     overwritten.push(await LostValues.of(reversal, ids, { before: historical.reader, after: options.after }));
   }
   return { missing, overwritten };
 }
 
 async function schemaVersion({ reader }: DatabaseState): Promise<string> {
-  return (await selectTexts(reader, ['schema_version'], 'FROM pragma_schema_version'))[0]![0]!;
+  return (await selectStrings(reader, ['schema_version'], 'FROM pragma_schema_version'))[0]![0]!;
 }
 
 /** Returns the tables whose rows are reverted, and reports what else the entry changed. */
 function selectTables(
-  { historical, live }: Comparison,
+  { historical, live }: DatabaseComparison,
   entry: RevertedEntry,
   { tables }: RevertOptions,
   findings: UndoFindings,
@@ -187,7 +187,7 @@ function selectTables(
   const isWanted = tables === undefined ? (name: string): boolean => !UNREVERTED_TABLES.has(name) : tableFilter(tables);
   const redefined = redefinedObjects(historical.schema, after);
   const unknown = tables?.find(
-    name => !entry.tables.has(fold(name)) && !redefined.some(({ owner }) => owner === fold(name)),
+    name => !entry.tables.has(foldCase(name)) && !redefined.some(({ owner }) => owner === foldCase(name)),
   );
   if (unknown !== undefined) {
     const hint = `the tables that it changed: ${[...entry.tables.keys()].join(', ') || 'none'}`;
@@ -207,7 +207,7 @@ function selectTables(
   for (const name of entry.tables.keys()) {
     const [table, now] = [after.table(name)!, live.schema.table(name)];
     // Skip a search index whose source tables changed too, because it is updated along with them.
-    const isDerived = table.kind !== 'ordinary' && after.sources(table).some(source => entry.tables.has(source));
+    const isDerived = table.kind !== 'ordinary' && after.sourceTablesOf(table).some(source => entry.tables.has(source));
     if (isDerived || redefined.some(other => other.type === 'table' && other.owner === name)) continue;
     if (!isWanted(name)) {
       if (!UNREVERTED_TABLES.has(name))

@@ -12,7 +12,7 @@ export class RowIds implements Iterable<RowId> {
   length = 0;
   /** For each block, its ranges as a flat sorted list: start (inclusive), end (exclusive), start, end, and so on. */
   readonly #blocks = new Map<number, number[]>();
-  readonly #others = new Set<RowId>();
+  readonly #otherKeys = new Set<RowId>();
 
   static of(...lists: readonly Iterable<RowId>[]): RowIds {
     const ids = new RowIds();
@@ -21,8 +21,8 @@ export class RowIds implements Iterable<RowId> {
   }
 
   has(id: RowId): boolean {
-    if (!SMALL_INTEGER.test(id)) return this.#others.has(id);
-    return boundsUpTo(this.#blocks.get(Math.floor(Number(id) / BLOCK_ROWS)) ?? [], Number(id)) % 2 === 1;
+    if (!SMALL_INTEGER.test(id)) return this.#otherKeys.has(id);
+    return countBoundsUpTo(this.#blocks.get(Math.floor(Number(id) / BLOCK_ROWS)) ?? [], Number(id)) % 2 === 1;
   }
 
   add(id: RowId): this {
@@ -43,24 +43,24 @@ export class RowIds implements Iterable<RowId> {
       const bounds = this.#blocks.get(block)!;
       for (let i = 0; i < bounds.length; i += 2) for (let id = bounds[i]!; id < bounds[i + 1]!; id++) yield String(id);
     }
-    yield* this.#others;
+    yield* this.#otherKeys;
   }
 
   #toggle(id: RowId, change: 1 | -1): void {
     this.length += change;
-    if (!SMALL_INTEGER.test(id)) return void this.#others[change === 1 ? 'add' : 'delete'](id);
+    if (!SMALL_INTEGER.test(id)) return void this.#otherKeys[change === 1 ? 'add' : 'delete'](id);
     const block = Math.floor(Number(id) / BLOCK_ROWS);
     const bounds = this.#blocks.get(block) ?? [];
     this.#blocks.set(block, bounds);
     for (const bound of [Number(id), Number(id) + 1]) {
-      const position = boundsUpTo(bounds, bound);
+      const position = countBoundsUpTo(bounds, bound);
       if (bounds[position - 1] === bound) bounds.splice(position - 1, 1);
       else bounds.splice(position, 0, bound);
     }
   }
 }
 
-function boundsUpTo(bounds: readonly number[], value: number): number {
+function countBoundsUpTo(bounds: readonly number[], value: number): number {
   let [low, high] = [0, bounds.length];
   while (low < high) {
     const middle = (low + high) >> 1;

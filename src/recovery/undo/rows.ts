@@ -2,7 +2,7 @@
 
 import { moduleOf } from '../../base/sql/virtual-table.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
-import { literal, sizeOf } from '../transfer/insert.ts';
+import { sqlLiteral, sizeOf } from '../transfer/insert.ts';
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
 import type { RowReader, UndoRow } from './reader.ts';
 import { RowIds, type RowId } from './row-ids.ts';
@@ -15,7 +15,7 @@ export interface StoredRow {
 
 /** Separates the values in a `RowId`. It never occurs inside an SQL literal, because text is hex-encoded. */
 const SEPARATOR = ', ';
-export const toRowId = (key: readonly SourceValue[]): RowId => key.map(literal).join(SEPARATOR);
+export const toRowId = (key: readonly SourceValue[]): RowId => key.map(sqlLiteral).join(SEPARATOR);
 
 const BATCH_ROWS = 250;
 const FIRST_PAGE_ROWS = 16;
@@ -33,27 +33,27 @@ export function* batches<T>(items: Iterable<T>, size: number = BATCH_ROWS): Gene
 }
 
 /** All statements alias their table as `t`. Without the prefix, SQLite would treat an unknown column as a string. */
-const column = (name: string): string => `t.${quoteName(name)}`;
+const qualifiedColumn = (name: string): string => `t.${quoteName(name)}`;
 const collated = (sql: string, { collation }: KeyColumn): string =>
   collation === undefined ? sql : `${sql} COLLATE ${quoteName(collation)}`;
 
 function afterKeyCondition({ key }: UndoTable, id: RowId): string {
   const values = id.split(SEPARATOR).map((value, position) => collated(value, key[position]!));
-  return `(${key.map(({ name }) => column(name)).join(', ')}) > (${values.join(', ')})`;
+  return `(${key.map(({ name }) => qualifiedColumn(name)).join(', ')}) > (${values.join(', ')})`;
 }
 
 /** Returns `table AS t WHERE ...` for one batch of rows. */
-export function rowsWith({ name, key }: UndoTable, ids: readonly RowId[]): string {
+export function rowsByIdSql({ name, key }: UndoTable, ids: readonly RowId[]): string {
   const from = `${quoteName(name)} AS t WHERE`;
-  if (key.length === 1) return `${from} ${collated(column(key[0]!.name), key[0]!)} IN (${ids.join(', ')})`;
+  if (key.length === 1) return `${from} ${collated(qualifiedColumn(key[0]!.name), key[0]!)} IN (${ids.join(', ')})`;
   // This form uses the primary key index, whereas a chain of ORs would cause a full table scan.
   const values = key.map((part, position) => collated(`+column${position + 1}`, part)).join(', ');
   const wanted = `SELECT ${values} FROM (VALUES ${ids.map(id => `(${id})`).join(', ')})`;
-  return `${from} (${key.map(part => column(part.name)).join(', ')}) IN (${wanted})`;
+  return `${from} (${key.map(part => qualifiedColumn(part.name)).join(', ')}) IN (${wanted})`;
 }
 
-const orderOf = ({ key }: UndoTable): string =>
-  `ORDER BY ${key.map(part => collated(column(part.name), part)).join(', ')}`;
+const orderByKeySql = ({ key }: UndoTable): string =>
+  `ORDER BY ${key.map(part => collated(qualifiedColumn(part.name), part)).join(', ')}`;
 
 async function select(
   reader: RowReader,
@@ -62,7 +62,7 @@ async function select(
   rest: string,
 ): Promise<StoredRow[]> {
   const { length } = table.key;
-  const rows = await reader.select([...table.key.map(({ name }) => name), ...columns].map(column), rest);
+  const rows = await reader.select([...table.key.map(({ name }) => name), ...columns].map(qualifiedColumn), rest);
   return rows.map(row => ({ id: toRowId(row.slice(0, length)), values: row.slice(length) }));
 }
 
@@ -74,7 +74,7 @@ export async function* readRows(
   ids: Iterable<RowId>,
 ): AsyncGenerator<StoredRow[]> {
   for (const batch of batches(ids)) {
-    yield await select(reader, table, columns, `FROM ${rowsWith(table, batch)} ${orderOf(table)}`);
+    yield await select(reader, table, columns, `FROM ${rowsByIdSql(table, batch)} ${orderByKeySql(table)}`);
   }
 }
 
@@ -92,7 +92,7 @@ export async function* scanRows(
   let after: RowId | undefined;
   for (let pageRows = FIRST_PAGE_ROWS; ;) {
     const bound = after === undefined ? 1 : afterKeyCondition(table, after);
-    const rest = `FROM ${orderedSource(table)} AS t WHERE ${bound} ${orderOf(table)} LIMIT ${pageRows}`;
+    const rest = `FROM ${orderedSource(table)} AS t WHERE ${bound} ${orderByKeySql(table)} LIMIT ${pageRows}`;
     const page = await select(reader, table, columns, rest);
     if (page.length > 0) yield page;
     if (page.length < pageRows) return;
@@ -117,7 +117,7 @@ export async function allIds(reader: RowReader, table: UndoTable): Promise<RowId
 }
 
 /** For each tuple in a batch, returns the rows whose `key` columns match it under SQL comparison rules. */
-export async function lookUp(
+export async function lookUpByKey(
   reader: RowReader,
   table: UndoTable,
   key: readonly KeyColumn[],
@@ -128,9 +128,11 @@ export async function lookUp(
   if (tuples.length === 0) return found;
   const wanted = tuples.map((tuple, position) => `(${position}, ${toRowId(tuple)})`).join(', ');
   // The unary plus removes the value's affinity, so that only the column's affinity applies.
-  const match = key.map((part, position) => `${column(part.name)} = ${collated(`+w.column${position + 2}`, part)}`);
+  const match = key.map(
+    (part, position) => `${qualifiedColumn(part.name)} = ${collated(`+w.column${position + 2}`, part)}`,
+  );
   const rows = await reader.select(
-    ['w.column1', ...[...table.key.map(({ name }) => name), ...columns].map(column)],
+    ['w.column1', ...[...table.key.map(({ name }) => name), ...columns].map(qualifiedColumn)],
     `FROM (VALUES ${wanted}) AS w CROSS JOIN ${quoteName(table.name)} AS t ON ${match.join(' AND ')}`,
   );
   for (const [position, ...row] of rows) {
@@ -149,8 +151,8 @@ export function isSameValue(a: SourceValue, b: SourceValue): boolean {
 export const isSameRow = (a: UndoRow, b: UndoRow): boolean =>
   a.every((value, position) => isSameValue(value, b[position]!));
 
-const NAMED_ROWS = 20;
-const VALUE_CHARACTERS = 60;
+const MAX_LISTED_ROWS = 20;
+const MAX_DISPLAYED_CHARACTERS = 60;
 
 /** Lists rows for a message by primary key, or by all values if there is none. Rows that `reader` lacks are read from `fallback`. */
 export async function describeRows(
@@ -160,7 +162,7 @@ export async function describeRows(
   fallback?: RowReader,
 ): Promise<string> {
   const columns = table.primaryKey.length > 0 ? table.primaryKey.map(({ name }) => name) : table.columns;
-  const [first = []] = batches(ids, NAMED_ROWS);
+  const [first = []] = batches(ids, MAX_LISTED_ROWS);
   const rows = await rowsById(reader, table, columns, first);
   const others =
     fallback &&
@@ -173,10 +175,10 @@ export async function describeRows(
   const names = [...rows.values(), ...(others?.values() ?? [])].map(values =>
     values.map((value, i) => `${columns[i]} ${displayValue(value)}`).join(', '),
   );
-  return names.join('; ') + (ids.length > NAMED_ROWS ? `, and ${ids.length - NAMED_ROWS} more` : '');
+  return names.join('; ') + (ids.length > MAX_LISTED_ROWS ? `, and ${ids.length - MAX_LISTED_ROWS} more` : '');
 }
 
 function displayValue(value: SourceValue): string {
-  const sql = value instanceof SourceText ? quoteText(textOf(value)) : literal(value);
-  return sql.length > VALUE_CHARACTERS ? `${sql.slice(0, VALUE_CHARACTERS)}...` : sql;
+  const sql = value instanceof SourceText ? quoteText(textOf(value)) : sqlLiteral(value);
+  return sql.length > MAX_DISPLAYED_CHARACTERS ? `${sql.slice(0, MAX_DISPLAYED_CHARACTERS)}...` : sql;
 }

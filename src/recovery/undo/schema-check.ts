@@ -26,21 +26,22 @@ export class SchemaCheck {
     this.#scope = scope;
   }
 
-  static async before(server: TransferConnection, scope: UndoScope): Promise<SchemaCheck> {
+  static async beforeChange(server: TransferConnection, scope: UndoScope): Promise<SchemaCheck> {
     const check = new SchemaCheck(server, scope);
     if (scope.created.size + scope.dropped.size === 0) return check;
     for (const probe of probesOf(scope)) {
-      if (scope.created.has(probe.object) || (await check.#failure(probe)) === undefined) check.#probes.push(probe);
+      if (scope.created.has(probe.object) || (await check.#compileError(probe)) === undefined)
+        check.#probes.push(probe);
     }
     return check;
   }
 
-  async after({ notes, blockers }: UndoFindings): Promise<void> {
+  async checkAfterChange({ notes, blockers }: UndoFindings): Promise<void> {
     const { created, dropped } = this.#scope;
     const broken = new Set<UndoSchemaObject>();
     for (const probe of this.#probes) {
       const { object, operation } = probe;
-      const failure = broken.has(object) ? undefined : await this.#failure(probe);
+      const failure = broken.has(object) ? undefined : await this.#compileError(probe);
       if (failure === undefined) continue;
       broken.add(object);
       const isBack = created.has(object) && ![...dropped].some(({ owner }) => owner === object.owner);
@@ -51,7 +52,7 @@ export class SchemaCheck {
     }
   }
 
-  async #failure({ sql }: Probe): Promise<string | undefined> {
+  async #compileError({ sql }: Probe): Promise<string | undefined> {
     try {
       await this.#server.rows(`EXPLAIN ${sql}`);
       return undefined;

@@ -1,11 +1,11 @@
 /** The schema information that undo needs: objects, keys, and the source tables of each virtual table. */
 
-import { COPYABLE_MODULES, moduleOf, optionOf, shadowTables } from '../../base/sql/virtual-table.ts';
+import { COPYABLE_MODULES, moduleOf, fts5OptionOf, shadowTables } from '../../base/sql/virtual-table.ts';
 import { wordsOf, type Word } from '../../base/sql/words.ts';
-import { fold, quoteName, quoteText } from '../../base/sql/quote.ts';
-import { literal } from '../transfer/insert.ts';
+import { foldCase, quoteName, quoteText } from '../../base/sql/quote.ts';
+import { sqlLiteral } from '../transfer/insert.ts';
 import { textOf } from '../transfer/source-database.ts';
-import { countRows, selectTexts, type RowReader } from './reader.ts';
+import { countRows, selectStrings, type RowReader } from './reader.ts';
 import { isSameSql, namesRead, parseTrigger, type TriggerBody } from './sql-text.ts';
 
 interface Definition {
@@ -62,7 +62,7 @@ export type UndoSchemaObject = UndoTable | Trigger | (Definition & { readonly ty
 
 /** Returns an object's lookup key. Triggers have a separate namespace from tables, views and indexes. */
 const lookupKey = ({ type, name }: Pick<UndoSchemaObject, 'type' | 'name'>): string =>
-  `${type === 'trigger' ? 'trigger' : 'object'} ${fold(name)}`;
+  `${type === 'trigger' ? 'trigger' : 'object'} ${foldCase(name)}`;
 
 export function isSameDefinition(a: UndoSchemaObject, b: UndoSchemaObject): boolean {
   if (a.type === 'table' && b.type === 'table' && a.settings.join() !== b.settings.join()) return false;
@@ -75,8 +75,8 @@ const ROWID_NAMES = ['rowid', '_rowid_', 'oid'];
 
 /** Returns whether a SELECT can read a column with this name. */
 export function hasColumn({ columns, generatedColumns, key, hasHiddenKey }: UndoTable, name: string): boolean {
-  const isRowid = ROWID_NAMES.includes(fold(name)) && (hasHiddenKey || ROWID_NAMES.includes(key[0]?.name ?? ''));
-  return isRowid || [...columns, ...generatedColumns].some(column => fold(column) === fold(name));
+  const isRowid = ROWID_NAMES.includes(foldCase(name)) && (hasHiddenKey || ROWID_NAMES.includes(key[0]?.name ?? ''));
+  return isRowid || [...columns, ...generatedColumns].some(column => foldCase(column) === foldCase(name));
 }
 
 /** Returns the columns that reproduce a row. They include the rowid unless a column aliases it. */
@@ -115,7 +115,7 @@ export class UndoSchema {
 
   /** Returns the indexes and triggers of a table or view. */
   dependents(parent: UndoSchemaObject): UndoSchemaObject[] {
-    return this.objects.filter(object => object.owner === fold(parent.name) && object !== parent);
+    return this.objects.filter(object => object.owner === foldCase(parent.name) && object !== parent);
   }
 
   /** Returns the triggers that write to a virtual table, excluding triggers on views. */
@@ -127,11 +127,11 @@ export class UndoSchema {
 
   /** Returns the statements of a trigger that write to a virtual table, directly or through a view that does nothing else. */
   statementsFor(index: UndoTable, { body }: Trigger): TriggerBody['statements'] {
-    return body.statements.filter(({ target }) => this.#leadsTo(index, target, []));
+    return body.statements.filter(({ target }) => this.#writesOnlyToIndex(index, target, []));
   }
 
   /** Whether a write to `name` reaches only the index. A view must read and write nothing else, so that the write can be replayed. */
-  #leadsTo(index: UndoTable, name: string | undefined, views: readonly string[]): boolean {
+  #writesOnlyToIndex(index: UndoTable, name: string | undefined, views: readonly string[]): boolean {
     if (name === index.owner) return true;
     if (name === undefined || views.includes(name) || this.objectByName(name)?.type !== 'view') return false;
     const bodies = this.triggers.filter(({ owner }) => owner === name).map(({ body }) => body);
@@ -142,7 +142,7 @@ export class UndoSchema {
       namesRead(words).every(read => read === index.owner || this.objectByName(read)?.owner !== read);
     return (
       statements.length > 0 &&
-      statements.every(({ target }) => this.#leadsTo(index, target, [...views, name])) &&
+      statements.every(({ target }) => this.#writesOnlyToIndex(index, target, [...views, name])) &&
       texts.every(isSelfContained) &&
       // An UPDATE or DELETE also reads the view.
       (bodies.every(({ event }) => event === 'insert') || isSelfContained(wordsOf(this.objectByName(name)!.sql)))
@@ -162,15 +162,15 @@ export class UndoSchema {
   }
 
   /** Returns the case-folded names of the tables whose rows a virtual table indexes. */
-  sources(table: UndoTable): string[] {
-    const names = new Set(table.kind === 'external' ? [optionOf(table.sql, 'content')!] : []);
-    for (const name of names) for (const read of this.reads(this.objectByName(name))) names.add(read);
+  sourceTablesOf(table: UndoTable): string[] {
+    const names = new Set(table.kind === 'external' ? [fts5OptionOf(table.sql, 'content')!] : []);
+    for (const name of names) for (const read of this.namesReadByView(this.objectByName(name))) names.add(read);
     for (const { owner } of this.writingTriggers(table)) names.add(owner);
     return [...names].filter(name => this.objectByName(name)?.type !== 'view');
   }
 
   /** Returns the case-folded names of the tables and views that a view reads. */
-  reads(view: UndoSchemaObject | undefined): string[] {
+  namesReadByView(view: UndoSchemaObject | undefined): string[] {
     if (view?.type !== 'view') return [];
     return namesRead(wordsOf(view.sql)).filter(name => name !== view.owner && this.objectByName(name)?.owner === name);
   }
@@ -184,7 +184,7 @@ export interface DatabaseState {
 
 /** Rejects with DqliteError. */
 export async function readSchema(reader: RowReader): Promise<UndoSchema> {
-  const rows = await selectTexts(
+  const rows = await selectStrings(
     reader,
     ['type', 'name', 'tbl_name', 'sql'],
     "FROM sqlite_schema WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY rowid",
@@ -192,10 +192,10 @@ export async function readSchema(reader: RowReader): Promise<UndoSchema> {
   const shadows = new Set(rows.flatMap(([, name, , sql]) => shadowTables(name!, sql!)));
   const objects: UndoSchemaObject[] = [];
   for (const [type, name, owner, sql] of rows as [UndoSchemaObject['type'], string, string, string][]) {
-    const definition = { name, owner: fold(owner), sql };
+    const definition = { name, owner: foldCase(owner), sql };
     if (type === 'trigger') objects.push({ ...definition, type, body: parseTrigger(sql) });
     else if (type !== 'table') objects.push({ ...definition, type });
-    else if (!shadows.has(fold(name))) objects.push(await readTable(reader, definition));
+    else if (!shadows.has(foldCase(name))) objects.push(await readTable(reader, definition));
   }
   return new UndoSchema(objects);
 }
@@ -204,7 +204,7 @@ function kindOf(sql: string): UndoTable['kind'] {
   const module = moduleOf(sql);
   if (module === undefined) return 'ordinary';
   if (!Object.hasOwn(COPYABLE_MODULES, module)) return 'opaque';
-  const content = optionOf(sql, 'content');
+  const content = fts5OptionOf(sql, 'content');
   if (content === undefined) return 'stored';
   return content === '' ? 'contentless' : 'external';
 }
@@ -216,9 +216,13 @@ async function readTable(reader: RowReader, definition: Definition): Promise<Und
   const all =
     kind === 'opaque'
       ? []
-      : await selectTexts(reader, ['name', 'hidden', 'pk'], `FROM pragma_table_xinfo(${quoteText(name)}) ORDER BY cid`);
+      : await selectStrings(
+          reader,
+          ['name', 'hidden', 'pk'],
+          `FROM pragma_table_xinfo(${quoteText(name)}) ORDER BY cid`,
+        );
   const named = (test: (column: string[]) => boolean): string[] => all.filter(test).map(([column]) => column!);
-  const rowid = ROWID_NAMES.find(candidate => !all.some(([column]) => fold(column!) === candidate));
+  const rowid = ROWID_NAMES.find(candidate => !all.some(([column]) => foldCase(column!) === candidate));
   const columns = named(([, hidden]) => hidden === '0');
   const table = {
     ...definition,
@@ -246,7 +250,7 @@ async function readTable(reader: RowReader, definition: Definition): Promise<Und
   );
   const settings = options.map(
     ([k, v]) =>
-      `INSERT INTO ${quoteName(name)} (${quoteName(name)}, rank) VALUES (${quoteText(textOf(k!))}, ${literal(v!)})`,
+      `INSERT INTO ${quoteName(name)} (${quoteName(name)}, rank) VALUES (${quoteText(textOf(k!))}, ${sqlLiteral(v!)})`,
   );
   // Applications join FTS5 tables by rowid, so it counts as a primary key.
   return { ...table, hasHiddenKey: false, primaryKey: table.key, settings };
@@ -256,7 +260,7 @@ async function readKeys(
   reader: RowReader,
   table: string,
 ): Promise<{ primaryIndex: KeyColumn[] | undefined; isWithoutRowid: boolean; uniqueKeys: KeyColumn[][] }> {
-  const rows = await selectTexts(
+  const rows = await selectStrings(
     reader,
     ['i.name', 'i.origin', 'c.cid', 'c.key', 'c.name', 'c.coll'],
     `FROM pragma_index_list(${quoteText(table)}) AS i, pragma_index_xinfo(i.name) AS c
@@ -276,8 +280,8 @@ async function readKeys(
 
 async function readForeignKeys(reader: RowReader, table: string): Promise<ForeignKey[]> {
   const from = `FROM pragma_foreign_key_list(${quoteText(table)}) AS k ORDER BY id, seq`;
-  return groupByFirstValue(await selectTexts(reader, ['id', 'k."table"', 'k."from"', 'k."to"'], from)).map(parts => ({
-    parent: fold(parts[0]![1]!),
+  return groupByFirstValue(await selectStrings(reader, ['id', 'k."table"', 'k."from"', 'k."to"'], from)).map(parts => ({
+    parent: foldCase(parts[0]![1]!),
     columns: parts.map(part => part[2]!),
     parentColumns: parts.map(part => part[3]!).filter(column => column !== ''),
   }));

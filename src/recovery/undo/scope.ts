@@ -46,13 +46,13 @@ export function scopeOf(historical: UndoSchema, live: UndoSchema, { tables, miss
   const isReplaceable = (object: UndoSchemaObject): boolean =>
     requested.has(object) ||
     (object.type === 'table'
-      ? historical.sources(object).every(name => requested.has(historical.objectByName(name)!))
+      ? historical.sourceTablesOf(object).every(name => requested.has(historical.objectByName(name)!))
       : object.type !== 'view');
   // Tables and views come first, because their indexes and triggers are dropped with them.
   for (const object of [...covered].sort((a, b) => Number(isIndexOrTrigger(a)) - Number(isIndexOrTrigger(b)))) {
     const now = live.counterpart(object);
     if (now !== undefined && !dropped.has(now)) {
-      if (tables !== undefined) checkName(object, now, live);
+      if (tables !== undefined) checkNameConflict(object, now, live);
       // Rows without any key cannot be compared, so their table is always rewritten.
       if (isSameDefinition(object, now) && (object.type !== 'table' || object.key.length > 0)) continue;
       if (missing && object.type === 'table' && requested.has(object)) throw changedDefinitionError(object);
@@ -82,13 +82,13 @@ export function scopeOf(historical: UndoSchema, live: UndoSchema, { tables, miss
 
 const isIndexOrTrigger = ({ type }: UndoSchemaObject): boolean => type === 'index' || type === 'trigger';
 
-const NAMED_TABLES = 30;
+const MAX_LISTED_TABLES = 30;
 
 function objectNamed(historical: UndoSchema, name: string): UndoSchemaObject {
   const object = historical.objectByName(name) ?? historical.counterpart({ type: 'trigger', name });
   if (object !== undefined) return object;
   const names = historical.tables.map(table => table.name);
-  const list = names.slice(0, NAMED_TABLES).join(', ') + (names.length > NAMED_TABLES ? ', ...' : '');
+  const list = names.slice(0, MAX_LISTED_TABLES).join(', ') + (names.length > MAX_LISTED_TABLES ? ', ...' : '');
   throw new DqliteError('CONFIGURATION', `table "${name}" did not exist at the restore point`, {
     hint:
       names.length === 0
@@ -116,7 +116,7 @@ function withDependents(
           covered.add(object);
         continue;
       }
-      const inputs = object.type === 'table' ? historical.sources(object) : historical.reads(object);
+      const inputs = object.type === 'table' ? historical.sourceTablesOf(object) : historical.namesReadByView(object);
       const isVirtual = object.type === 'table' && object.kind !== 'ordinary';
       if ((isVirtual || object.type === 'view') && inputs.some(isCovered) && inputs.every(willExist))
         covered.add(object);
@@ -128,7 +128,7 @@ function withDependents(
   return covered;
 }
 
-function checkName(object: UndoSchemaObject, now: UndoSchemaObject, live: UndoSchema): void {
+function checkNameConflict(object: UndoSchemaObject, now: UndoSchemaObject, live: UndoSchema): void {
   if (now.type === object.type && now.owner === object.owner) return;
   const { type, name } = object;
   if (now.type !== type) {
@@ -162,10 +162,10 @@ function changedDefinitionError({ name, key }: UndoTable): DqliteError {
   });
 }
 
-type Changes = Omit<UndoScope, 'notes'>;
+type SchemaChanges = Omit<UndoScope, 'notes'>;
 
 function checkDependencies(
-  { requested, dropped, created, result }: Changes,
+  { requested, dropped, created, result }: SchemaChanges,
   historical: UndoSchema,
   live: UndoSchema,
 ): void {
@@ -189,15 +189,15 @@ function checkDependencies(
 
 /** Lists the related objects that will still differ from the restore point. */
 function remainingDifferences(
-  { requested, result }: Changes,
+  { requested, result }: SchemaChanges,
   covered: ReadonlySet<UndoSchemaObject>,
   historical: UndoSchema,
 ): string[] {
   const isNamed = (name: string): boolean => requested.has(historical.objectByName(name)!);
   const isRelated = (object: UndoSchemaObject): boolean => {
     if (covered.has(object) || object.type !== 'table')
-      return covered.has(object) || historical.reads(object).some(isNamed);
-    return [...object.foreignKeys.map(({ parent }) => parent), ...historical.sources(object)].some(isNamed);
+      return covered.has(object) || historical.namesReadByView(object).some(isNamed);
+    return [...object.foreignKeys.map(({ parent }) => parent), ...historical.sourceTablesOf(object)].some(isNamed);
   };
   const notes = historical.objects.filter(isRelated).flatMap(object => {
     const { type, name } = object;

@@ -3,7 +3,7 @@
  * define what such an index contains, and their other statements must not run twice.
  */
 
-import { fold, quoteName } from '../../base/sql/quote.ts';
+import { foldCase, quoteName } from '../../base/sql/quote.ts';
 import type { Word } from '../../base/sql/words.ts';
 import { buildInserts } from '../transfer/insert.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
@@ -79,7 +79,7 @@ export class TriggerReplay {
       .filter(({ owner }) => owner === source.owner)
       .reverse()
       .sort((a, b) => Number(b.body.isBefore) - Number(a.body.isBefore));
-    for (const { name } of source.primaryKey) this.#columns.add(fold(name));
+    for (const { name } of source.primaryKey) this.#columns.add(foldCase(name));
     for (const trigger of this.#triggers) {
       for (const column of trigger.body.columns) this.#columns.add(column);
       replaceRowReferences(wordsFor(schema, index, trigger), (_row, column) => (this.#columns.add(column), ''));
@@ -101,7 +101,7 @@ export class TriggerReplay {
       const [deletes, updates, additions]: [Change[], Change[], Change[]] = [[], [], []];
       for (const [id, values] of await this.#read(this.#reader, this.#source, ids)) {
         const old = this.#oldValues.get(id);
-        const keys = this.#source.primaryKey.map(({ name }) => fold(name));
+        const keys = this.#source.primaryKey.map(({ name }) => foldCase(name));
         if (old !== undefined && hasUpdate && keys.length > 0 && !differsIn(keys, { old, new: values })) {
           updates.push({ old, new: values });
           continue;

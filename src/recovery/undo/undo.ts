@@ -1,7 +1,7 @@
 /** Rolls back tables or a whole database in a running cluster, or reverts one log entry (design rules, "Undo"). */
 
-import type { VersionStep } from '../archive/index.ts';
-import { DqliteError, messageOf, TOO_SLOW } from '../../base/lib/errors.ts';
+import type { CommitVersions } from '../archive/index.ts';
+import { DqliteError, messageOf, STEP_TIMEOUT_MESSAGE } from '../../base/lib/errors.ts';
 import { tableFilter } from '../history/history.ts';
 import { openVersion } from '../restore/restored-source.ts';
 import { connectServer, type DatabaseAddress, type TransferConnection } from '../transfer/server-connection.ts';
@@ -48,17 +48,17 @@ export async function previewUndo(
 export async function undo(source: SourceDatabase, target: UndoTarget, options: UndoOptions): Promise<string[]> {
   checkUndoOptions(options);
   if (options.tables === undefined && (await replaceFile(source, target))) return [];
-  return withPlanner(source, target, options, comparison => planUndo(comparison, options), commit);
+  return withPlanner(source, target, options, comparison => planUndo(comparison, options), commitUndo);
 }
 
 /** Like `previewUndo`, for one entry. `target.laterLog` must begin with that entry. */
-export function previewRevert(step: VersionStep, target: UndoTarget, options: RevertOptions): Promise<UndoPreview> {
+export function previewRevert(step: CommitVersions, target: UndoTarget, options: RevertOptions): Promise<UndoPreview> {
   return withEntry(step, target, options, preview);
 }
 
 /** Like `undo`, for one entry. */
-export function revert(step: VersionStep, target: UndoTarget, options: RevertOptions): Promise<string[]> {
-  return withEntry(step, target, options, commit);
+export function revert(step: CommitVersions, target: UndoTarget, options: RevertOptions): Promise<string[]> {
+  return withEntry(step, target, options, commitUndo);
 }
 
 /** Throws DqliteError USAGE. */
@@ -70,7 +70,7 @@ function checkUndoOptions({ tables, missing }: UndoOptions): void {
 }
 
 async function withEntry<Result>(
-  step: VersionStep,
+  step: CommitVersions,
   target: UndoTarget,
   options: RevertOptions,
   work: UndoOperation<Result>,
@@ -105,7 +105,7 @@ async function withPlanner<Result>(
   options: UndoOptions,
   make: MakePlan,
   work: UndoOperation<Result>,
-  entry?: VersionStep,
+  entry?: CommitVersions,
 ): Promise<Result> {
   const server = await connectServer(target);
   const planner = new UndoPlanner(source, server, target, make, entry);
@@ -127,18 +127,24 @@ async function preview(_server: TransferConnection, planner: UndoPlanner, option
   };
 }
 
-async function commit(server: TransferConnection, planner: UndoPlanner, options: UndoOptions): Promise<string[]> {
+async function commitUndo(server: TransferConnection, planner: UndoPlanner, options: UndoOptions): Promise<string[]> {
   // Disable foreign keys, or deleting a row would cascade to other tables.
   await server.exec('PRAGMA foreign_keys = OFF');
   const deferred = new Map<string, string>();
   for (; ; planner.discardPlan()) {
     let building: UndoSchemaObject | undefined;
     try {
-      const notes = await transaction(server, planner, options, new Set(deferred.keys()), index => (building = index));
-      return [...notes, ...(await createDeferred(server, deferred))];
+      const notes = await runUndoTransaction(
+        server,
+        planner,
+        options,
+        new Set(deferred.keys()),
+        index => (building = index),
+      );
+      return [...notes, ...(await createDeferredIndexes(server, deferred))];
     } catch (error) {
       // If creating an index timed out, retry and create it after the commit, where the time limit is higher.
-      if (building === undefined || !messageOf(error).includes(TOO_SLOW)) throw error;
+      if (building === undefined || !messageOf(error).includes(STEP_TIMEOUT_MESSAGE)) throw error;
       deferred.set(building.name, building.sql);
     }
   }
@@ -157,11 +163,11 @@ async function notesOf(plan: UndoPlan, { force }: UndoOptions): Promise<string[]
 }
 
 /** All checks run before the commit, so a failed check leaves the database unchanged. */
-async function transaction(
+async function runUndoTransaction(
   server: TransferConnection,
   planner: UndoPlanner,
   options: UndoOptions,
-  deferred: ReadonlySet<string>,
+  deferredIndexes: ReadonlySet<string>,
   onIndex: (index: UndoSchemaObject | undefined) => void,
 ): Promise<string[]> {
   let plan: UndoPlan | undefined;
@@ -177,7 +183,7 @@ async function transaction(
     await server.rows('SELECT 1 FROM sqlite_schema LIMIT 1');
     plan = await planner.plan();
     check();
-    await applyPlan(server, plan, { missing: options.missing === true, deferred, onIndex });
+    await applyPlan(server, plan, { missing: options.missing === true, deferredIndexes, onIndex });
     check();
     notes = await notesOf(plan, options);
   } catch (error) {
@@ -217,7 +223,10 @@ function withOutcome(error: unknown, committed: false | 'unknown', hint?: string
   });
 }
 
-async function createDeferred(server: TransferConnection, indexes: ReadonlyMap<string, string>): Promise<string[]> {
+async function createDeferredIndexes(
+  server: TransferConnection,
+  indexes: ReadonlyMap<string, string>,
+): Promise<string[]> {
   const notes: string[] = [];
   for (const [name, sql] of indexes) {
     await server.exec(sql).catch((error: unknown) => {

@@ -2,15 +2,15 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { quoteName } from '../../base/sql/quote.ts';
-import { optionOf } from '../../base/sql/virtual-table.ts';
-import { isUnchanged, type Comparison } from './comparison.ts';
+import { fts5OptionOf } from '../../base/sql/virtual-table.ts';
+import { isUnchanged, type DatabaseComparison } from './comparison.ts';
 import { hasStaleEntries, isCompleteIndex, isEmptyIndex, isSameIndex } from './fts5.ts';
 import type { UndoFindings } from './foreign-keys.ts';
 import { isSameDefinition, type UndoSchema, type UndoTable } from './schema.ts';
 import type { UndoScope } from './scope.ts';
 import { needsOtherStatements, tablesRead } from './trigger-replay.ts';
 
-export interface IndexStep {
+export interface SearchIndexStep {
   /** The definition after the undo. */
   readonly table: UndoTable;
   /**
@@ -40,21 +40,21 @@ export interface TableEffects {
 export function isFilledByTriggers(schema: UndoSchema, table: UndoTable): boolean {
   const owners = schema.writingTriggers(table).flatMap(({ owner, body }) => (body.event === 'insert' ? [owner] : []));
   if (schema.writingTriggers(table).some(trigger => needsOtherStatements(schema, table, trigger))) return false;
-  const content = table.kind === 'external' ? optionOf(table.sql, 'content') : undefined;
+  const content = table.kind === 'external' ? fts5OptionOf(table.sql, 'content') : undefined;
   return owners.length > 0 && (content === undefined || owners.every(owner => owner === content));
 }
 
-export async function planIndexes(
-  comparison: Comparison,
+export async function planSearchIndexes(
+  comparison: DatabaseComparison,
   scope: UndoScope,
   effects: TableEffects,
   findings: UndoFindings,
-): Promise<IndexStep[]> {
-  const steps: IndexStep[] = [];
+): Promise<SearchIndexStep[]> {
+  const steps: SearchIndexStep[] = [];
   for (const table of scope.result.tables.filter(({ kind }) => kind !== 'ordinary')) {
-    const index = new IndexPlanner(comparison, scope, effects, table);
+    const index = new SearchIndexPlanner(comparison, scope, effects, table);
     if (!index.isAffected) continue;
-    const planned = await index.method();
+    const planned = await index.chooseMethod();
     // A whole database is restored exactly as it was, so existing index faults are not repaired.
     const method = effects.isWhole ? planned : await index.withRepair(planned);
     findings.notes.push(...index.notes);
@@ -66,19 +66,19 @@ export async function planIndexes(
 }
 
 /** How to restore an index. A DqliteError blocks the undo, and undefined means that the index needs no change. */
-type PlannedMethod = IndexStep['method'] | DqliteError | undefined;
+type RestoreMethodOrError = SearchIndexStep['method'] | DqliteError | undefined;
 
-class IndexPlanner {
+class SearchIndexPlanner {
   readonly isAffected: boolean;
   readonly isExact: boolean;
   readonly notes: string[] = [];
-  readonly #comparison: Comparison;
+  readonly #comparison: DatabaseComparison;
   readonly #scope: UndoScope;
-  readonly #missing: boolean;
+  readonly #isMissingOnly: boolean;
   readonly #isRevert: boolean;
   readonly #table: UndoTable;
   readonly #sources: readonly string[];
-  readonly #isNamed: boolean;
+  readonly #isRequested: boolean;
   readonly #isCreated: boolean;
   /** Whether its definition after the undo matches the restore point. */
   readonly #matchesRestorePoint: boolean;
@@ -87,7 +87,7 @@ class IndexPlanner {
   readonly #changedSources: readonly string[];
 
   constructor(
-    comparison: Comparison,
+    comparison: DatabaseComparison,
     scope: UndoScope,
     { missing, isRevert = false, exact, changed }: TableEffects,
     table: UndoTable,
@@ -97,17 +97,17 @@ class IndexPlanner {
     const then = historical.table(table.name);
     this.#comparison = comparison;
     this.#scope = scope;
-    this.#missing = missing;
+    this.#isMissingOnly = missing;
     this.#isRevert = isRevert;
     this.#table = table;
-    this.#sources = result.sources(table);
-    this.#isNamed = requested.has(then!);
+    this.#sources = result.sourceTablesOf(table);
+    this.#isRequested = requested.has(then!);
     this.#isCreated = created.has(table);
     this.#matchesRestorePoint = then !== undefined && isSameDefinition(then, table);
     this.#hasTriggersIntact = !result.writingTriggers(table).some(trigger => created.has(trigger));
     this.#changedSources = this.#sources.filter(name => changed.has(name));
     this.isAffected =
-      this.#isNamed ||
+      this.#isRequested ||
       this.#isCreated ||
       !this.#hasTriggersIntact ||
       this.#sources.some(name => requested.has(historical.objectByName(name)!));
@@ -121,7 +121,7 @@ class IndexPlanner {
     return this.#changedSources.length > 0;
   }
 
-  async method(): Promise<PlannedMethod> {
+  async chooseMethod(): Promise<RestoreMethodOrError> {
     if (this.#table.kind === 'stored') return this.#planStored();
     if (this.#table.kind === 'opaque') return this.#hasChangedSource ? this.#planReplay() : undefined;
     const { historical, live } = this.#comparison;
@@ -130,12 +130,12 @@ class IndexPlanner {
     if (this.isExact) return (await isEqual()) ? undefined : this.#planRebuild();
     if (this.#hasChangedSource) return (await this.#isReplayable()) ? 'replay' : this.#planRebuild();
     if (!this.#hasTriggersIntact || (await this.#isOutOfDate())) return this.#planRebuild();
-    const isSuspect = this.#matchesRestorePoint && (this.#isNamed || (await this.#areSourcesUnchanged()));
+    const isSuspect = this.#matchesRestorePoint && (this.#isRequested || (await this.#areSourcesUnchanged()));
     return isSuspect && !(await isEqual()) ? this.#planRebuild() : undefined;
   }
 
   /** Rebuilds an index that is already corrupt if that cannot lose entries, and otherwise reports it. */
-  async withRepair(method: PlannedMethod): Promise<PlannedMethod> {
+  async withRepair(method: RestoreMethodOrError): Promise<RestoreMethodOrError> {
     const table = this.#table;
     const { name, kind } = table;
     const isKept = (method === undefined || method === 'replay') && (kind === 'external' || kind === 'contentless');
@@ -151,8 +151,8 @@ class IndexPlanner {
     return method;
   }
 
-  async #planStored(): Promise<PlannedMethod> {
-    if (this.isExact || this.#isCreated || (this.#isNamed && !this.#missing)) return 'copy';
+  async #planStored(): Promise<RestoreMethodOrError> {
+    if (this.isExact || this.#isCreated || (this.#isRequested && !this.#isMissingOnly)) return 'copy';
     const { name } = this.#table;
     const advice = `restore ${name} without the "missing" option`;
     // Triggers cannot remove index rows whose old values are unknown.
@@ -173,7 +173,7 @@ class IndexPlanner {
     if (!this.#matchesRestorePoint) return undefined;
     if (await this.#areSourcesUnchanged()) return 'complete';
     // Do not restore missing index rows, because their source rows may have been deleted or edited on purpose.
-    if (this.#isNamed) this.notes.push(`${name} indexes tables that have changed: ${advice}`);
+    if (this.#isRequested) this.notes.push(`${name} indexes tables that have changed: ${advice}`);
     return undefined;
   }
 
@@ -191,7 +191,7 @@ class IndexPlanner {
     if (!this.#hasTriggersIntact || !has('delete') || !isFilledByTriggers(result, table)) return false;
     if (feeders.some(trigger => tablesRead(result, table, trigger).length > 0)) return false;
     // Without an update trigger, the indexed values of a row may differ from its current ones.
-    const knowsValues = this.#missing || (this.#isRevert && has('update'));
+    const knowsValues = this.#isMissingOnly || (this.#isRevert && has('update'));
     return table.kind === 'contentless' || (knowsValues && !(await this.#isOutOfDate()));
   }
 
@@ -215,7 +215,7 @@ class IndexPlanner {
     const { result } = this.#scope;
     const table = this.#table;
     if (table.kind === 'external') {
-      const content = optionOf(table.sql, 'content')!;
+      const content = fts5OptionOf(table.sql, 'content')!;
       return result.objectByName(content) === undefined
         ? this.#rejectionError(`its content table ${content} is missing`)
         : 'rebuild';

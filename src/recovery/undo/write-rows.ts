@@ -6,14 +6,14 @@ import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { UndoPlan } from './plan.ts';
 import type { UndoRow } from './reader.ts';
 import { RowIds, type RowId } from './row-ids.ts';
-import { batches, readRows, rowsById, rowsWith, scanRows } from './rows.ts';
+import { batches, readRows, rowsById, rowsByIdSql, scanRows } from './rows.ts';
 import { columnsOf, type UndoTable } from './schema.ts';
 
 /** The current ids of the written rows, keyed by case-folded table name. */
 export type WrittenRows = ReadonlyMap<string, RowIds>;
 
 async function deleteRows(server: TransferConnection, table: UndoTable, ids: Iterable<RowId>): Promise<void> {
-  for (const batch of batches(ids)) await server.exec(`DELETE FROM ${rowsWith(table, batch)}`);
+  for (const batch of batches(ids)) await server.exec(`DELETE FROM ${rowsByIdSql(table, batch)}`);
 }
 
 /** Removes the rows that are newer than the restore point or have changed. */
@@ -21,7 +21,7 @@ export async function removeRows(
   server: TransferConnection,
   { exactTables, reverted, scope, comparison }: UndoPlan,
 ): Promise<void> {
-  for (const { table, removed } of reverted) await deleteRows(server, table, removed);
+  for (const { table, idsToDelete } of reverted) await deleteRows(server, table, idsToDelete);
   for (const table of exactTables.filter(other => !scope.created.has(other))) {
     const { inserted, updated } = await comparison.changes(table.owner);
     await deleteRows(server, table, RowIds.of(inserted, updated));
@@ -34,7 +34,7 @@ export async function writeRows(server: TransferConnection, plan: UndoPlan): Pro
   const written = new Map<string, RowIds>();
   for (const reversal of plan.reverted) {
     for await (const rows of reversal.rows()) await insertRows(server, reversal.table, 'ABORT', rows, reversal.columns);
-    written.set(reversal.table.owner, reversal.written);
+    written.set(reversal.table.owner, reversal.idsToInsert);
   }
   for (const table of plan.exactTables) {
     const { deleted, updated } = await comparison.changes(table.owner);

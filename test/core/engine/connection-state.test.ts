@@ -79,7 +79,7 @@ test('an R-Tree that rejects a row leaves no lock on any connection', async () =
   const { store } = world.database('x');
   const isUnlocked = (): boolean =>
     [...(world.engine.sqlite.connections as Set<SqlConnection>)].every(
-      ({ file: { lock, pin }, role }) => lock === 0 || (role === 'shared' && pin!.version === store.newest),
+      ({ file: { lockLevel, pin }, role }) => lockLevel === 0 || (role === 'shared' && pin!.version === store.newest),
     );
   const refused = 'INSERT INTO g VALUES (2, 0, 1), (1, 0, 1)';
   world.exec(client, 'CREATE TEMP TABLE mine (a); INSERT INTO mine VALUES (7)');

@@ -9,7 +9,7 @@ import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import { SQLITE_ROW } from '../../../src/base/lib/sqlite-codes.ts';
 import { LocalSqlite, type InProcessReplica, type LocalSqliteOptions } from '../../../src/core/in-process/index.ts';
 import { PAGE_SIZE, PagePool, SharedPages } from '../../../src/core/pages/index.ts';
-import { SLAB_IMAGES } from '../../../src/core/pages/slabs.ts';
+import { IMAGES_PER_SLAB } from '../../../src/core/pages/slabs.ts';
 import { SqlError, type SqlConnection } from '../../../src/core/sqlite/index.ts';
 import { copySnapshot, EngineWorld } from '../../support/engine/engine-world.ts';
 import { until } from '../../support/wait.ts';
@@ -157,7 +157,7 @@ test('in-process reads continue when the node restarts its SQL engine, adds slab
   };
   const copy = open(world, 'left');
   for (let round = 0; round < 4; round++) {
-    fill('gone', SLAB_IMAGES / 2);
+    fill('gone', IMAGES_PER_SLAB / 2);
     fill('left', 500);
   }
   const count = 'SELECT count(*) FROM t WHERE length(a) = 4000';

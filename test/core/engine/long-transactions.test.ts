@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { EngineOptions, Session } from '../../../src/core/engine/index.ts';
-import { defaultEngineOptions, MAX_RECORD_BYTES } from '../../../src/core/engine/options.ts';
+import { defaultEngineOptions, MAX_TRANSACTION_RECORD_BYTES } from '../../../src/core/engine/options.ts';
 import { SqlError } from '../../../src/core/sqlite/index.ts';
 import { requests, type Bound, type Plain } from '../../support/client/connection.ts';
 import { EngineWorld, type EngineClient, type Outcome } from '../../support/engine/engine-world.ts';
@@ -92,7 +92,7 @@ class Caller {
     this.world.settle();
     clock.pass(100_000);
     assert.equal(engine.recordedBytes, 0);
-    assert.equal(this.world.threads.stopped, this.world.threads.started, 'all threads are idle');
+    assert.equal(this.world.threads.stoppedCount, this.world.threads.startedCount, 'all threads are idle');
     for (const { lock } of engine.databases.values()) assert.equal(lock.owner, undefined);
     this.world.close();
   }
@@ -277,7 +277,7 @@ test('a transaction too slow to move back to the main thread can use temporary t
 
 for (const [obstacle, sql, ...values] of [
   ['a temporary table', 'CREATE TEMP TABLE scratch (x)'],
-  ['an oversized replay record', 'INSERT INTO t VALUES (1, length(?))', new Uint8Array(MAX_RECORD_BYTES)],
+  ['an oversized replay record', 'INSERT INTO t VALUES (1, length(?))', new Uint8Array(MAX_TRANSACTION_RECORD_BYTES)],
 ] as const) {
   test(`maxStepMs limits each statement if ${obstacle} keeps the transaction on the main thread`, async () => {
     const db = await Caller.create({ maxStepMs: 200 });
@@ -376,7 +376,7 @@ test('a transaction returns to the main thread before the statements recorded fo
   db.run('BEGIN');
   db.move();
   for (let part = 0; part < 4; part++)
-    db.run('INSERT INTO log VALUES (length(?))', new Uint8Array(MAX_RECORD_BYTES / 4));
+    db.run('INSERT INTO log VALUES (length(?))', new Uint8Array(MAX_TRANSACTION_RECORD_BYTES / 4));
   assert.ok(!db.isMoved);
   db.run('CREATE TEMP TABLE kept (x); COMMIT');
   assert.deepEqual(db.rows('SELECT count(*) FROM log'), [[5]]);
@@ -447,11 +447,11 @@ test('a transaction does not return to the main thread if its replay differs fro
 test('a transaction that moved to a runner for a statement too large to record can still return to the main thread', async () => {
   const db = await Caller.create();
   db.run('BEGIN IMMEDIATE');
-  db.run(`INSERT INTO log VALUES (length('${'x'.repeat(MAX_RECORD_BYTES)}'))`);
+  db.run(`INSERT INTO log VALUES (length('${'x'.repeat(MAX_TRANSACTION_RECORD_BYTES)}'))`);
   db.run('INSERT INTO log VALUES (1)');
   assert.ok(db.isMoved);
   db.run('CREATE TEMP TABLE kept (x); COMMIT');
-  assert.deepEqual(db.rows('SELECT sum(n) FROM log'), [[MAX_RECORD_BYTES + 1]]);
+  assert.deepEqual(db.rows('SELECT sum(n) FROM log'), [[MAX_TRANSACTION_RECORD_BYTES + 1]]);
   db.close();
 });
 

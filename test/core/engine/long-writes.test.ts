@@ -140,7 +140,7 @@ test('a long write with large changes is atomic', async () => {
   const insert = `WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < 10000)
     INSERT INTO t SELECT i + 1000, zeroblob(3000) FROM s`;
   const { size } = store;
-  const { used } = store.pool.slabs;
+  const { usedImages } = store.pool.slabs;
   for (const end of [() => client.send(requests.interrupt), () => world.engine.writeFailed(() => DISK_FULL)]) {
     client.exec(insert);
     assert.equal(store.newest, store.committed);
@@ -148,7 +148,7 @@ test('a long write with large changes is atomic', async () => {
     assert.notEqual((await answerOf(world, client)).kind, 'result');
     world.engine.writeRecovered();
     assert.deepEqual(countRows(world, other), ALL);
-    assert.deepEqual([store.size, store.pool.slabs.used], [size, used]);
+    assert.deepEqual([store.size, store.pool.slabs.usedImages], [size, usedImages]);
   }
   assert.deepEqual(await run(world, client, insert), { kind: 'result', lastInsertId: 11_000n, changes: 10_000 });
   assert.deepEqual(world.query(other, 'SELECT count(*), sum(length(text)) FROM t WHERE id > 1000'), [[10_000, 3e7]]);
@@ -209,7 +209,7 @@ test('long writes reuse pages freed by earlier ones, even after a rejected write
     assert.equal((await run(world, client, 'UPDATE t SET text = zeroblob(3001)')).kind, 'result');
     client.query('DELETE FROM t RETURNING *');
     assert.equal((await answerOf(world, client)).kind, 'failure');
-    held.push(slabs.heldBytes);
+    held.push(slabs.allocatedBytes);
   }
   assert.equal(held[4], held[1]);
   assert.ok(held[4]! < 3 * world.database('x').store.size * 4096, `${held[4]} bytes held`);
@@ -282,7 +282,7 @@ test('a slow write in a commit group reruns alone, and the other writes complete
   const { world, client, other } = await worldWithRows();
   const third = world.connect('x');
   Object.assign(world.engine.options, { maxFastWriteMs: 20 });
-  const { started } = world.threads;
+  const { startedCount } = world.threads;
   other.exec('INSERT INTO t (id) VALUES (1001)');
   assert.ok(world.database('x').hasGroup);
   // Each clock read advances the time.
@@ -297,7 +297,7 @@ test('a slow write in a commit group reruns alone, and the other writes complete
   assert.deepEqual(await answerOf(world, other), { kind: 'result', lastInsertId: 1001n, changes: 1 });
   assert.deepEqual(await answerOf(world, client), { kind: 'result', lastInsertId: 200n, changes: 201 });
   assert.deepEqual(await answerOf(world, third), { kind: 'result', lastInsertId: 1002n, changes: 1 });
-  assert.equal(world.threads.started, started);
+  assert.equal(world.threads.startedCount, startedCount);
   world.close();
 });
 
@@ -323,7 +323,7 @@ test('connection settings apply on runner threads, but a client with temporary t
   await run(world, client, 'CREATE TABLE child (id REFERENCES t, CHECK (id > 0))');
   const violation = { kind: 'failure', code: 787, message: 'FOREIGN KEY constraint failed' } as const;
   assert.deepEqual(await run(world, client, 'INSERT INTO child VALUES (5000)'), violation);
-  const { started } = world.threads;
+  const { startedCount } = world.threads;
   const isElsewhere = async (sql: string): Promise<boolean> => {
     client.exec(sql);
     const { owner } = world.database('x').lock;
@@ -338,7 +338,7 @@ test('connection settings apply on runner threads, but a client with temporary t
   await run(world, client, 'CREATE TEMP TABLE mine (a)');
   assert.ok(!(await isElsewhere('INSERT INTO child VALUES (-2)')));
   await run(world, other, 'DELETE FROM child');
-  assert.equal(world.threads.started, started);
+  assert.equal(world.threads.startedCount, startedCount);
   world.close();
 });
 
@@ -488,7 +488,7 @@ test('a transaction sent as one script restarts from BEGIN on a runner if a stat
 
 test("a script's transaction is not moved to a runner if it leaves connection state behind or remains open", async () => {
   const { world, client, other } = await worldWithRows();
-  const { started } = world.threads;
+  const { startedCount } = world.threads;
   for (const [text, after] of [
     ['BEGIN; DELETE FROM t WHERE id = 1; CREATE TEMP TABLE mine AS SELECT 7 AS a; COMMIT', 'SELECT a FROM mine'],
     ['BEGIN; DELETE FROM t WHERE id = 2; SELECT 1 WHERE 0', 'SELECT 7 WHERE NOT EXISTS (SELECT 1 FROM t WHERE id = 2)'],
@@ -497,7 +497,7 @@ test("a script's transaction is not moved to a runner if it leaves connection st
     assert.deepEqual(world.query(client, after), [[7]], text);
   }
   assert.deepEqual(world.query(other, 'SELECT count(*) FROM t'), [[ROWS - 1]]);
-  assert.equal(world.threads.started, started);
+  assert.equal(world.threads.startedCount, startedCount);
   world.close();
 });
 

@@ -81,12 +81,12 @@ test('an unresponsive maintenance statement is terminated only when it is cancel
   // Idle runners stop by themselves.
   await pass(world, 10 * LOOK_MS);
   world.threads.hangs = () => true;
-  const { stopped } = world.threads;
+  const { stoppedCount } = world.threads;
   client.exec('VACUUM');
   await pass(world, 10 * LOOK_MS);
-  assert.deepEqual([world.threads.stopped, client.answers], [stopped, []]);
+  assert.deepEqual([world.threads.stoppedCount, client.answers], [stoppedCount, []]);
   client.close();
   await pass(world, LOOK_MS);
-  assert.equal(world.threads.stopped, stopped + 1);
+  assert.equal(world.threads.stoppedCount, stoppedCount + 1);
   world.close();
 });

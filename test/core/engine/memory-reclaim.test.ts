@@ -66,9 +66,9 @@ test('among many small databases, a connection takes less than 40 KiB of the hea
 test('idle runner threads stop after a minute', async () => {
   const world = await EngineWorld.withWriters();
   world.clock.pass(50_000);
-  assert.equal(world.threads.stopped, 0);
+  assert.equal(world.threads.stoppedCount, 0);
   world.clock.pass(20_000);
-  assert.deepEqual([world.threads.started, world.threads.stopped], [3, 3]);
+  assert.deepEqual([world.threads.startedCount, world.threads.stoppedCount], [3, 3]);
   world.close();
 });
 
@@ -79,9 +79,9 @@ test('a runner stops immediately after a large, slow write', () =>
       await world.exec('x', 'CREATE TABLE t (id INTEGER PRIMARY KEY, text)', insertRows(1, 100));
       threads.clockReadMs = () => 100;
       await world.exec('x', 'DELETE FROM t WHERE id = 1');
-      assert.deepEqual([threads.started, threads.stopped], [1, 0]);
+      assert.deepEqual([threads.startedCount, threads.stoppedCount], [1, 0]);
       await world.exec('x', 'VACUUM');
-      assert.deepEqual([threads.started, threads.stopped], [1, 1]);
+      assert.deepEqual([threads.startedCount, threads.stoppedCount], [1, 1]);
       await world.exec('x', 'DELETE FROM t');
     },
     { engine: { maxFastWriteMs: 0 } },

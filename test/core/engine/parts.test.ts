@@ -123,16 +123,16 @@ test('a leader deposed during a multi-entry transaction applies the rest as a fo
 test('the first entry of a new term aborts an incomplete multi-part transaction', async () => {
   const { world, client } = await prepared();
   world.engine.splitTransactions.enterTerm(1);
-  const used = world.engine.pool.slabs.used;
+  const used = world.engine.pool.slabs.usedImages;
   client.exec(LARGE);
   commitParts(world, 3);
   world.loseLeadership();
-  assert.equal(world.engine.pool.slabs.used, used + 3, 'only the committed parts stay');
+  assert.equal(world.engine.pool.slabs.usedImages, used + 3, 'only the committed parts stay');
   world.engine.splitTransactions.enterTerm(1);
   assert.equal(world.engine.splitTransactions.size, 1);
   world.engine.splitTransactions.enterTerm(2);
   assert.equal(world.engine.splitTransactions.size, 0);
-  assert.equal(world.engine.pool.slabs.used, used);
+  assert.equal(world.engine.pool.slabs.usedImages, used);
   world.lead();
   assert.deepEqual(world.query(world.connect('x'), COUNT), [[0]]);
   world.close();

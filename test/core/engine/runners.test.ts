@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { executionRequest, NODE, type RowSource } from '../../../src/core/engine/index.ts';
+import { executionRequest, NODE_IDENTITY, type RowSource } from '../../../src/core/engine/index.ts';
 import { decodeUtf8, encodeUtf8, Writer } from '../../../src/base/lib/bytes.ts';
 import { requests } from '../../support/client/connection.ts';
 import { EngineWorld, type EngineClient } from '../../support/engine/engine-world.ts';
@@ -41,7 +41,7 @@ class JsonReader {
     const values = { integer: plain, largeInteger: plain, float: plain, text: plain, blob: plain, null: nothing };
     const [beforeRow, afterRow, betweenRows] = ['[', ']', ','].map(encodeUtf8) as [Uint8Array, Uint8Array, Uint8Array];
     const style = { values, head: ['{"rows":['], beforeRow, afterRow, betweenRows, end: ']}' };
-    const session = world.engine.open('x', { storedValues: true, strictNames: true }, NODE);
+    const session = world.engine.open('x', { storedValues: true, strictNames: true }, NODE_IDENTITY);
     const form = { parameters: { positional: [], named: new Map() }, style };
     session.execute(executionRequest(session.text(encodeUtf8(sql)), 'query', undefined, { form }), {
       rows: source => (this.#source = source),
@@ -90,7 +90,7 @@ test('an INTERRUPT cancels a query on a runner and releases its read snapshot', 
   world.clock.pass(5000);
   world.settle();
   assert.equal(world.database('x').store.retainedImages, 0);
-  assert.equal(world.threads.stopped, 0, 'no thread was ended');
+  assert.equal(world.threads.stoppedCount, 0, 'no thread was ended');
   world.close();
 });
 
@@ -135,7 +135,7 @@ test('an unresponsive runner is terminated, its client gets an error, and other 
   assert.ok(answer.kind === 'failure');
   assert.equal(answer.code, 9);
   assert.match(answer.message, /its worker thread was terminated/);
-  assert.equal(world.threads.stopped, 1);
+  assert.equal(world.threads.stoppedCount, 1);
   for (const reader of slow) reader.drain();
   await world.until(() => slow.every(({ answers }) => answers.length > 0));
   for (const reader of slow) assert.deepEqual(idsOf(reader), ALL);
@@ -284,10 +284,10 @@ test('whole-database checks run on runners, even in a transaction that has not w
 test('closing the engine stops its runners and starts none for waiting reads', async () => {
   const { world } = await worldWithRows();
   for (const client of world.connectMany('x', 5)) client.query(LARGE);
-  const { started } = world.threads;
+  const { startedCount } = world.threads;
   world.close();
   world.turn();
-  assert.deepEqual([world.threads.started, world.threads.stopped], [started, started]);
+  assert.deepEqual([world.threads.startedCount, world.threads.stoppedCount], [startedCount, startedCount]);
 });
 
 test('the random interleaving test detects a runner that reads a newer version than it should', async () => {

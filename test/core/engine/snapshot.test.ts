@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { NODE } from '../../../src/core/engine/index.ts';
+import { NODE_IDENTITY } from '../../../src/core/engine/index.ts';
 import type { DatabaseCatalog } from '../../../src/core/engine/database/catalog.ts';
 import { SnapshotRestorer } from '../../../src/core/engine/database/snapshot.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, PagePool, type WriteSet } from '../../../src/core/pages/index.ts';
@@ -14,7 +14,7 @@ import { copySnapshot, EngineWorld } from '../../support/engine/engine-world.ts'
 const names = ({ engine }: EngineWorld): string[] => [...engine.databases.keys()].sort();
 
 function pagesOf(world: EngineWorld, name: string): Uint8Array {
-  const image = world.engine.image(name, NODE)!;
+  const image = world.engine.pinImage(name, NODE_IDENTITY)!;
   const pages = Buffer.concat([...image.pages()]);
   image.release();
   return pages;

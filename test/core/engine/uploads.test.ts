@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { MEMBER, SqlError, UPLOAD_CHUNK_BYTES } from '../../../src/core/engine/index.ts';
+import { MEMBER_IDENTITY, SqlError, UPLOAD_CHUNK_BYTES } from '../../../src/core/engine/index.ts';
 import { EngineWorld, type EngineClient } from '../../support/engine/engine-world.ts';
 
 const PAGES = 10_000;
@@ -20,12 +20,12 @@ async function replace(): Promise<Replacement> {
   const [source, client] = [world.connect('source'), world.connect('x')];
   world.exec(source, "CREATE TABLE t (a); INSERT INTO t VALUES ('new')");
   world.exec(client, "CREATE TABLE t (a); INSERT INTO t VALUES ('old')");
-  const image = world.engine.image('source', MEMBER)!;
+  const image = world.engine.pinImage('source', MEMBER_IDENTITY)!;
   const file = Buffer.alloc(PAGES * 4096);
   Buffer.concat([...image.plainPages()]).copy(file);
   image.release();
   file.writeUInt32BE(PAGES, 28);
-  const upload = world.engine.upload('x', MEMBER, true);
+  const upload = world.engine.beginUpload('x', MEMBER_IDENTITY, true);
   const outcome: (SqlError | undefined)[] = [];
   for (let offset = 0; offset < file.length; offset += UPLOAD_CHUNK_BYTES) {
     const isLast = offset + UPLOAD_CHUNK_BYTES >= file.length;
@@ -62,7 +62,7 @@ test('a leader deposed during an upload keeps the old content', async () => {
   world.loseLeadership();
   assert.equal(outcome[0]?.code, 10_250);
   world.turn();
-  assert.ok(slabs.used < 100, 'the new pages are free again');
+  assert.ok(slabs.usedImages < 100, 'the new pages are free again');
   world.lead();
   const client = world.connect('x');
   assert.deepEqual(rows({ ...replacement, client }), [['old']]);
@@ -82,6 +82,6 @@ test('a disk failure during an upload keeps the old content', async () => {
   world.engine.writeRecovered();
   world.exec(client, "INSERT INTO t VALUES ('next')");
   assert.deepEqual(rows(replacement), [['old'], ['next']]);
-  assert.ok(world.engine.pool.slabs.used < 100, 'the new pages are free again');
+  assert.ok(world.engine.pool.slabs.usedImages < 100, 'the new pages are free again');
   world.close();
 });

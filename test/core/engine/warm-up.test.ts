@@ -8,7 +8,7 @@ import { EngineWorld } from '../../support/engine/engine-world.ts';
 test('the warm-up leaves no databases or connections behind', async () => {
   const world = await EngineWorld.following({}, warmUp);
   const { engine } = world;
-  assert.deepEqual([engine.isLeading, engine.databases.size, engine.pool.slabs.used], [false, 0, 0]);
+  assert.deepEqual([engine.isLeading, engine.databases.size, engine.pool.slabs.usedImages], [false, 0, 0]);
   assert.equal(engine.sqlite.connections.size, 0);
   world.lead();
   const client = world.connect('x.db');

@@ -129,7 +129,7 @@ test('a change feed continues across schema changes, VACUUM, and the deletion an
   const { node, db } = await start(t);
   await db.exec("CREATE TABLE t (k TEXT PRIMARY KEY, v); INSERT INTO t VALUES ('a', 1), ('b', 2)");
   const feed = await started(db);
-  const file = Buffer.concat([...node.engine.image('app', '')!.plainPages()]);
+  const file = Buffer.concat([...node.engine.pinImage('app', '')!.plainPages()]);
   await db.exec("ALTER TABLE t ADD COLUMN w DEFAULT 'new'");
   assert.deepEqual((await next(feed)).schema, ['t']);
   await db.exec('VACUUM');

@@ -48,7 +48,7 @@ function listener({ node, feeds }: { node: TestNode; feeds: Feeds }, options: Pa
       sink.isFull = true;
       unread.set(eventBytes);
     },
-    beat() {},
+    heartbeat() {},
     end: (error: Error) => void errors.push(error),
   };
   const subscription = feeds.subscribe({ key: 'app', user: '', ...options }, sink);
@@ -142,7 +142,7 @@ test('a listener that stops reading inside a large row is disconnected before it
   await db.exec('DELETE FROM t');
   await until(() => errors.length > 0, 'the listener is disconnected');
   assert.match(errors[0]!.message, /stopped reading a large row/);
-  assert.equal(feeds.recent.held.size, 0);
+  assert.equal(feeds.recentVersions.heldByListeners.size, 0);
 });
 
 test('large events wait while unread responses are at their limit, but small events do not', async t => {
@@ -199,7 +199,7 @@ test('a stalled listener stops pinning an old version in the page file', async t
   const { events, read } = listener(setup, {});
   await until(() => events.length === 1, 'the feed has started');
   await db.exec('UPDATE t SET body = randomblob(1000000)');
-  await until(() => feeds.recent.held.size === 0, 'the version is released');
+  await until(() => feeds.recentVersions.heldByListeners.size === 0, 'the version is released');
   read();
   await until(() => events.at(-1)!.reset, 'the reset');
 });

@@ -30,7 +30,7 @@ class Watcher implements LiveSubscriber {
     const parameters = ParameterTuple.of(values.map(value => ({ type: valueType.integer, value: BigInt(value) })));
     const text = { sql: encodeUtf8(sql), strictNames: false };
     this.sql = sql;
-    this.subscription = world.engine.live.subscribe(world.database('app'), text, parameters, this);
+    this.subscription = world.engine.liveQueries.subscribe(world.database('app'), text, parameters, this);
     this.subscription.next();
   }
 
@@ -137,7 +137,7 @@ for (const [where, create] of Object.entries(WORLDS)) {
       }
     }
     for (const { subscription } of watchers) subscription.close();
-    assert.equal(world.engine.live.bytes, 0);
+    assert.equal(world.engine.liveQueries.bytes, 0);
   });
 }
 
@@ -157,7 +157,7 @@ test('a commit reruns only the live queries that read its pages', async t => {
     if (i % 3 === 0) world.exec(client, "INSERT INTO item VALUES (NULL, ?, 'one more', 0)", list);
     else world.exec(client, 'UPDATE item SET done = 1 - done WHERE id = ?', list * 50 + (i % 50));
   }
-  const runs = world.engine.live.runs - watchers.length;
+  const runs = world.engine.liveQueries.completedRuns - watchers.length;
   t.diagnostic(`${runs} runs, compared with ${commits * watchers.length} if every change to the table counted`);
   assert.ok(runs < (commits * watchers.length) / 30, `${runs} runs`);
   for (const [i, { rows }] of watchers.entries()) assert.deepEqual(rows, world.query(client, sql, 2 * i));
@@ -165,17 +165,17 @@ test('a commit reruns only the live queries that read its pages', async t => {
 
 test('identical live queries share one execution, and none runs without a waiting subscriber', async t => {
   const [world, client] = await start(t, 'CREATE TABLE t (a); CREATE TABLE other (a)');
-  const { live } = world.engine;
+  const { liveQueries } = world.engine;
   const watchers = Array.from({ length: 100 }, () => new Watcher(world, 'SELECT count(*) FROM t'));
   world.settle();
   world.exec(client, 'INSERT INTO other VALUES (zeroblob(100000))');
-  assert.equal(live.runs, 1);
+  assert.equal(liveQueries.completedRuns, 1);
   for (const watcher of watchers) watcher.isEager = false;
   for (let i = 0; i < 5; i++) world.exec(client, 'INSERT INTO t VALUES (1)');
-  assert.deepEqual([live.runs, watchers[0]!.rows], [2, [[1]]]);
+  assert.deepEqual([liveQueries.completedRuns, watchers[0]!.rows], [2, [[1]]]);
   for (const { subscription } of watchers) subscription.next();
   world.settle();
-  assert.deepEqual([live.runs, watchers[99]!.rows, watchers[99]!.results], [3, [[5]], 3]);
+  assert.deepEqual([liveQueries.completedRuns, watchers[99]!.rows, watchers[99]!.results], [3, [[5]], 3]);
 });
 
 test("a commit during a live query's execution on a runner is not missed, and a new subscriber gets no stale result", async t => {
@@ -252,19 +252,19 @@ for (const [where, create] of Object.entries(WORLDS).slice(1)) {
       [`${numbers(100)} SELECT zeroblob(100000) FROM n`, /exceeds 8388608 bytes/],
     ];
     for (const [sql, message] of cases) assert.match(errorOf(sql), message, sql);
-    assert.equal(world.engine.live.bytes, 0);
+    assert.equal(world.engine.liveQueries.bytes, 0);
   });
 }
 
 test('live queries stay correct while the memory for results and subscriptions is limited', async t => {
   const [world, client] = await start(t, 'CREATE TABLE t (a); INSERT INTO t VALUES (0)');
-  const { live } = world.engine;
+  const { liveQueries } = world.engine;
   const large = Array.from({ length: 80 }, (_, i) => new Watcher(world, 'SELECT a + ?, zeroblob(500000) FROM t', i));
   world.settle();
   world.exec(client, 'UPDATE t SET a = 100');
   large.push(new Watcher(world, large[0]!.sql, 79));
   world.settle();
-  assert.ok(live.bytes < 17 * MIB, `${live.bytes} bytes`);
+  assert.ok(liveQueries.bytes < 17 * MIB, `${liveQueries.bytes} bytes`);
   for (const [i, { rows }] of large.entries()) assert.equal((rows![0] as number[])[0], 100 + Math.min(i, 79));
   const sql = `SELECT ? /* ${'x'.repeat(60_000)} */`;
   assert.throws(

@@ -48,7 +48,7 @@ test('an invalid request closes the connection and frees its live queries', asyn
     connection.send(live(liveAction.subscribe, 1, 'SELECT 1'), live(liveAction.next, 7), live(liveAction.end, 7));
     connection.write(bytes);
     await fails(untilFailure(connection), SQLITE_MISUSE, /invalid LIVE request/);
-    assert.equal(engine.live.bytes, 0);
+    assert.equal(engine.liveQueries.bytes, 0);
   }
 });
 
@@ -64,7 +64,7 @@ test('connections with live queries count toward the limit of listeners', async 
   await connect();
   const feeds = attend.mock.calls[0]!.this as Feeds;
   attend.mock.restore();
-  for (let i = 1; i < 10_000; i++) feeds.addHeartbeatStream({ beat() {}, end() {} });
+  for (let i = 1; i < 10_000; i++) feeds.addHeartbeatStream({ heartbeat() {}, end() {} });
   await fails(connect(), SQLITE_IOERR_NOT_LEADER, /already has 10000 listeners/);
 });
 
@@ -82,5 +82,5 @@ test('the server buffers one result for a stalled client and sends the rest when
     if (response.kind === 'live') assert.ok(missing.delete(response.id) && response.rows.length > 500_000);
   }
   connection.close();
-  await until(() => engine.live.bytes === 0, 'the queries are freed');
+  await until(() => engine.liveQueries.bytes === 0, 'the queries are freed');
 });

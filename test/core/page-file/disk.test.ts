@@ -135,11 +135,11 @@ test('a read moves to a runner thread if it waits for a slow disk', () =>
     const file = files.sharedFile({ descriptor: ~0, path: PAGE_FILE });
     const { read } = file;
     file.read = (target, offset) => {
-      if (threads.started === 0) waitedMs += READ_MS;
+      if (threads.startedCount === 0) waitedMs += READ_MS;
       read(target, offset);
     };
     assert.equal(await world.query('a', 'SELECT count(*) FROM t WHERE length(body) > 3000'), BigInt(ROWS));
-    assert.equal(threads.started, 1);
+    assert.equal(threads.startedCount, 1);
     assert.ok(waitedMs <= 20, `the main thread has waited for ${waitedMs} ms`);
   }));
 

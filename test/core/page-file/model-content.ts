@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
-import { PAGE_SIZE, setValidSize, TABLE_PAGES } from '../../../src/core/pages/index.ts';
+import { PAGE_SIZE, setValidSize, PAGES_PER_TABLE } from '../../../src/core/pages/index.ts';
 import { encodeDatabaseHeader, encodeSnapshotHeader, type SnapshotSink } from '../../../src/core/disk-format/index.ts';
 
 export interface Content {
@@ -49,7 +49,7 @@ export function assertPage(content: Content, page: number, bytes: Uint8Array, re
 /** Returns the pages that transactions write: the first ones, and those around the boundaries of the tables. */
 export function hotPages(tables: number): number[] {
   const range = (first: number, count: number): number[] => Array.from({ length: count }, (_, i) => first + i);
-  return [...range(1, 14), ...range(1, tables - 1).flatMap(table => range(table * TABLE_PAGES - 3, 8))];
+  return [...range(1, 14), ...range(1, tables - 1).flatMap(table => range(table * PAGES_PER_TABLE - 3, 8))];
 }
 
 export function pickWithin(random: SeededRandom, pages: readonly number[], size: number): number {

@@ -109,7 +109,7 @@ function* readUnlocked(process: ModelProcess, { key }: ReplicatedDatabase, pages
   const begin = (): void => {
     racers.delete(begin);
     content = process.expected.get(key)!.committed;
-    assert.ok(pages.start());
+    assert.ok(pages.beginRead());
     assert.equal(pages.sizeAt(0), content.size);
     for (let count = 0; count < 3; count++) read();
   };
@@ -120,7 +120,7 @@ function* readUnlocked(process: ModelProcess, { key }: ReplicatedDatabase, pages
     yield;
     if (random.chance(0.3)) read();
   } while (random.chance(0.5));
-  if (!pages.isIntact()) return history.count('lock-free reads that were invalidated');
+  if (!pages.isReadConsistent()) return history.count('lock-free reads that were invalidated');
   assert.ifError(failure);
   for (const [page, copy] of copies) assertPage(content!, page, copy.content, 'lock-free read');
   history.count('lock-free reads');
@@ -131,7 +131,7 @@ function* readHeld(process: ModelProcess, database: ReplicatedDatabase, pages: S
   const content = process.expected.get(database.key)!.committed;
   const { committed } = database.store;
   const image = new DatabaseImage(database);
-  assert.ok(pages.hold(database.sharedReaders.newest!));
+  assert.ok(pages.beginTransaction(database.sharedReaders.newest!));
   do {
     const [page, copy] = [pickWithin(random, history.hotPages, content.size), new LateCopy(PAGE_SIZE)];
     try {
@@ -145,6 +145,6 @@ function* readHeld(process: ModelProcess, database: ReplicatedDatabase, pages: S
     assertPage(content, page, copy.content, 'held transaction');
     history.count('reads of held transactions');
   } while (random.chance(0.7));
-  pages.endAccess();
+  pages.endTransaction();
   image.release();
 }

@@ -5,7 +5,7 @@ import { DatabaseImage } from '../../../src/core/engine/database/database-image.
 import type { Flusher } from '../../../src/core/engine/database/flusher.ts';
 import { EngineSnapshot } from '../../../src/core/engine/database/snapshot.ts';
 import type { ReceivedSnapshot, Snapshot } from '../../../src/core/log/index.ts';
-import { pagesBeyond, type Flush, type StoredDatabase, type StoredVersion } from '../../../src/core/pages/index.ts';
+import { pagesToRelocate, type Flush, type StoredDatabase, type StoredVersion } from '../../../src/core/pages/index.ts';
 import { SnapshotContentReader } from '../../../src/core/disk-format/index.ts';
 import { encodeState, newDatabase, sinkInto, type Content, type State } from './model-content.ts';
 import { Expected, KEYS, type ModelProcess } from './model-process.ts';
@@ -176,7 +176,7 @@ export class ModelTasks {
     const [key, base] = random.pick(catalog.baseVersions()) ?? [];
     if (key === undefined || base === undefined) return;
     const tables = Array.from({ length: base.root.length / 2 }, (_, table) => table);
-    const moved = tables.flatMap(table => pagesBeyond(pages.file, base, table, limit).slice(0, 20));
+    const moved = tables.flatMap(table => pagesToRelocate(pages.file, base, table, limit).slice(0, 20));
     await this.flushOne(key, moved);
     if (moved.length > 0) history.count('relocations');
   }

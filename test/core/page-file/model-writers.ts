@@ -195,7 +195,7 @@ function* applyRest(
     while (process.random.chance(0.8)) yield;
     // Gaps are zeros anyway.
     for (const page of batch.pages.slice(from)) {
-      if (page <= parts.baseLimit || content.values.has(page)) parts.write(page, bytesOf(content, page));
+      if (page <= parts.lastBasePage || content.values.has(page)) parts.write(page, bytesOf(content, page));
     }
     parts.truncate(content.size);
     if (attempt(() => database.changes.apply(parts)) === undefined) {

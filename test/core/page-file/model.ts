@@ -222,7 +222,7 @@ class Run {
     this.#assertRetained([...roots, ...catalog.baseVersions().map(([, base]) => base)]);
     for (const { store } of catalog.active.values()) assert.equal(store.retainedImages, 0, 'old images have leaked');
     for (const database of catalog.active.values()) catalog.remove(database);
-    assert.deepEqual([pool.slabs.used, pool.databasePages], [0, 0], 'images have leaked');
+    assert.deepEqual([pool.slabs.usedImages, pool.databasePages], [0, 0], 'images have leaked');
     this.#assertRetained(roots);
     await pages.sweep(() => false);
     const { slots } = pages.file;

@@ -106,7 +106,7 @@ test('a scan fills the page cache only when it reads the pages for the second ti
   const file = await Scanned.open(2 * SIZE);
   const version = file.write();
   file.read(version);
-  assert.ok(file.pages.file.heldCacheBytes < 16 * PAGE_SIZE);
+  assert.ok(file.pages.file.allocatedCacheBytes < 16 * PAGE_SIZE);
   file.read(version);
   file.read(version);
   assert.equal(file.reads, 0);
@@ -127,10 +127,10 @@ test('a damaged or unreadable slot fails only its own page of a scan', async () 
   const damaged = pageFile.locate(version, 300)[0]!;
   pageFile.file.write(Uint8Array.of(0xff), damaged * PAGE_SIZE + 2000);
   assert.deepEqual(file.read(version), new Map([[300, new DamagedSlot(damaged)]]));
-  assert.equal(pageFile.takeSuspect(), damaged);
+  assert.equal(pageFile.takeSuspectSlot(), damaged);
   file.badSlot = pageFile.locate(version, 700)[0]!;
   assert.deepEqual([...file.read(version).keys()], [300, 700]);
-  assert.equal(pageFile.takeSuspect(), file.badSlot);
+  assert.equal(pageFile.takeSuspectSlot(), file.badSlot);
 });
 
 test('read-ahead does not return the old content of a reused slot with the same checksum', async () => {

@@ -67,7 +67,7 @@ test('the cache reuses the memory of replaced pages before it grows', async () =
       assert.deepEqual(found, pageOf(10 * round + page));
     }
     // Replaced tables stay until a sweep.
-    assert.equal(file.heldCacheBytes, (PAGES.length + round) * PAGE_SIZE);
+    assert.equal(file.allocatedCacheBytes, (PAGES.length + round) * PAGE_SIZE);
   }
 });
 
@@ -80,7 +80,7 @@ test('a bulk load uses at most 64 MiB of the page cache, and pages that were rea
   writer.resize(pages.length);
   writer.write(pages, () => loaded, true);
   const version = writer.finish();
-  assert.equal(file.heldCacheBytes, 64 * MIB);
+  assert.equal(file.allocatedCacheBytes, 64 * MIB);
   const readsDisk = (stored: StoredVersion): boolean => file.read(stored, pages.length, found, 0);
   assert.deepEqual([readsDisk(version), readsDisk(version), found], [true, false, loaded]);
   writer.write(Int32Array.of(pages.length), () => pageOf(2), true);
@@ -92,10 +92,10 @@ test('the cache reuses the memory of slots that a sweep has freed', async () => 
   write(pages, pageOf(1), true);
   const kept = write(pages, pageOf(2));
   pages.file.slots.retain(kept);
-  const { heldCacheBytes } = pages.file;
+  const { allocatedCacheBytes } = pages.file;
   await sweep(pages);
   for (const page of PAGES) pages.file.read(kept, page, pageOf(0), 0);
-  assert.equal(pages.file.heldCacheBytes, heldCacheBytes);
+  assert.equal(pages.file.allocatedCacheBytes, allocatedCacheBytes);
 });
 
 test('a finished database version stays intact if its writer continues to write pages', async () => {
@@ -188,7 +188,7 @@ async function openSnapshots(files: SimulatedFiles): Promise<[PageStorage, (inde
   const take = async (index: number): Promise<StoredVersion> => {
     const stored = write(pages, pageOf(index));
     const store = async (): Promise<StoredDatabase[]> => [{ name: Uint8Array.of(97), stored }];
-    await snapshots.write(metaOf(index), { size: PAGE_SIZE, pieces: () => [], store });
+    await snapshots.write(metaOf(index), { size: PAGE_SIZE, pieces: () => [], writeToPageFile: store });
     return stored;
   };
   return [pages, take];

@@ -10,7 +10,7 @@ import {
   decodeDemotion,
   encodeConfiguration,
   Raft,
-  READ_PATIENCE_MS,
+  PROBE_ALL_AFTER_MS,
   type MembershipChange,
   type RaftEntry,
   type Index,
@@ -362,9 +362,9 @@ export class Cluster {
     const hurry = (): void => {
       if (node.process !== process || !process.reads.has(request)) return;
       this.input(node, { kind: 'hurry' });
-      this.after(READ_PATIENCE_MS, hurry);
+      this.after(PROBE_ALL_AFTER_MS, hurry);
     };
-    this.after(READ_PATIENCE_MS, hurry);
+    this.after(PROBE_ALL_AFTER_MS, hurry);
   }
 
   change(node: SimulatedNode, change: MembershipChange): RequestId {

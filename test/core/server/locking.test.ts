@@ -225,7 +225,7 @@ test('a statement that timed out leaves nothing behind on its connection', async
   const [holder, client] = clients as [Connection, Connection];
   await client.exec('CREATE TEMP TABLE x (a)');
   const sessions = server.database(name).sessions as Set<Session>;
-  const owner = [...sessions].find(({ client }) => client.needsDedicated)!;
+  const owner = [...sessions].find(({ client }) => client.needsDedicatedConnection)!;
   await holder.exec('BEGIN IMMEDIATE');
   // Neither statement is cached: one is long, and the other uses a temporary table.
   const texts = [`INSERT INTO t VALUES (1) -- ${'x'.repeat(20_000)}`, 'INSERT INTO t SELECT a FROM x'];

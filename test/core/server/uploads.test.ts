@@ -81,14 +81,14 @@ for (const send of [put, upload]) {
       ['too large', Buffer.concat([withSize(9 * MIB), Buffer.alloc(9 * MIB - 4096)]), /load it into a new database/],
     ];
     const { slabs } = node.engine.pool;
-    const before = slabs.used;
+    const before = slabs.usedImages;
     for (const [what, body, message] of cases) {
       const answer = await send('app', body, true);
       assert.match(answer, message, what);
       assert.doesNotMatch(answer, /^(201|empty)/, what);
       assert.deepEqual(await client.query('SELECT v FROM old'), [['kept']], what);
     }
-    await until(() => slabs.used === before, 'the pages of refused files are free again');
+    await until(() => slabs.usedImages === before, 'the pages of refused files are free again');
   });
 
   test(`a damaged file is not loaded into an empty database and uses no space: ${send.name}`, async () => {
@@ -128,7 +128,7 @@ test('UPLOAD must be negotiated first, and an upload whose client disconnects ch
   const welcome = await connection.call(requests.client(EXTENSION_ID, feature.uploads));
   assert.ok(welcome.kind === 'welcome' && welcome.features === feature.uploads);
   const { slabs } = node.engine.pool;
-  const before = slabs.used;
+  const before = slabs.usedImages;
   for (const [name, options] of [
     ['left', 0],
     ['app', uploadOption.replace],
@@ -140,9 +140,9 @@ test('UPLOAD must be negotiated first, and an upload whose client disconnects ch
       options,
       content: file.subarray(0, UPLOAD_CHUNK_BYTES),
     });
-    assert.ok(slabs.used >= before + 1000, 'the piece is there');
+    assert.ok(slabs.usedImages >= before + 1000, 'the piece is there');
     sender.close();
-    await until(() => slabs.used <= before, 'the pages are free again');
+    await until(() => slabs.usedImages <= before, 'the pages are free again');
   }
   assert.deepEqual(await client.query('SELECT count(*) FROM t'), [[4]]);
   assert.equal(await upload('sent', file, false), 'empty');

@@ -268,7 +268,7 @@ test('on a full disk, unwritten changes are rolled back and rejected, reads cont
   assert.deepEqual(await values(client), [0]);
   files.fault = undefined;
   clock.leap(1000);
-  await until(() => server.engine.writeRefusal() === undefined, 'space on the disk');
+  await until(() => server.engine.writeRejection() === undefined, 'space on the disk');
   await client.exec('INSERT INTO t VALUES (3)');
   assert.deepEqual(await values(reader), [0, 3]);
   assert.equal(await reader.value('PRAGMA integrity_check'), 'ok');
@@ -283,7 +283,7 @@ test('writes are rejected only while the process has too many open files', async
     assert.deepEqual(await values(client), round === 0 ? [0] : [0, 2]);
     files.fault = undefined;
     clock.leap(1000);
-    await until(() => server.engine.writeRefusal() === undefined, 'places for files');
+    await until(() => server.engine.writeRejection() === undefined, 'places for files');
     await client.exec('INSERT INTO t VALUES (?)', 2 + round);
   }
 });
@@ -319,7 +319,7 @@ test('a full disk fails every waiting write and leaves none hanging', async () =
   const name = `visibility ${names - 1}`;
   assert.equal(server.database(name).lock.owner, undefined);
   clock.leap(1000);
-  await until(() => server.engine.writeRefusal() === undefined, 'space on the disk');
+  await until(() => server.engine.writeRejection() === undefined, 'space on the disk');
   await d.exec('INSERT INTO t VALUES (4)');
   for (const client of clients) assert.deepEqual(await values(client), [0, 4]);
 });

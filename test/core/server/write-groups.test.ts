@@ -402,7 +402,7 @@ test('a failed disk write rolls back the commit group', async () => {
   for (const client of clients) assert.equal(await answerOf(client), '13 database or disk is full');
   files.fault = undefined;
   clock.leap(1000);
-  await until(() => server.engine.writeRefusal() === undefined, 'space on the disk');
+  await until(() => server.engine.writeRejection() === undefined, 'space on the disk');
   assert.deepEqual(await one.query('SELECT a, b FROM t'), [[0, 0]]);
   assert.deepEqual(await together(clients, 'INSERT INTO t VALUES (1, 1)', 'UPDATE t SET b = 5'), [
     [2, 1],

@@ -5,7 +5,7 @@ import { createHash } from 'node:crypto';
 import { Writable } from 'node:stream';
 import { test } from 'node:test';
 import { ShellOutput } from '../../../src/cli/shell/io.ts';
-import type { Mode } from '../../../src/cli/shell/modes.ts';
+import type { OutputMode } from '../../../src/cli/shell/modes.ts';
 import { Shell } from '../../../src/cli/shell/shell.ts';
 import type { StatisticsReport } from '../../../src/client/index.ts';
 import { createSecret, nodeHost } from '../../../src/base/host/index.ts';
@@ -142,7 +142,7 @@ test('the top command shows a slow statement and its database, and suggests an i
 test('the shell draws a query plan as a tree only on a terminal and in a human-readable mode', async t => {
   const cluster = await TestCluster.start(t, 1);
   await (await cluster.client('app')).exec('CREATE TABLE t (a, b)');
-  const printed = async (isTTY: boolean, mode: Mode): Promise<string> => {
+  const printed = async (isTTY: boolean, mode: OutputMode): Promise<string> => {
     let text = '';
     const write = (chunk: Buffer, _encoding: string, done: () => void): void => {
       text += chunk.toString();

@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { MEMBER, reportStatistics } from '../../../src/core/engine/index.ts';
+import { MEMBER_IDENTITY, reportStatistics } from '../../../src/core/engine/index.ts';
 import type { StatementStatistics } from '../../../src/base/lib/statement-statistics.ts';
 import { requests } from '../../support/client/connection.ts';
 import { EngineWorld } from '../../support/engine/engine-world.ts';
 
 async function totalsOf({ engine }: EngineWorld, sql: string): Promise<StatementStatistics | undefined> {
-  return (await reportStatistics(engine, MEMBER, {}, '')).statements.find(statement => statement.sql === sql);
+  return (await reportStatistics(engine, MEMBER_IDENTITY, {}, '')).statements.find(statement => statement.sql === sql);
 }
 
 async function timesOf(world: EngineWorld, sql: string): Promise<number[]> {

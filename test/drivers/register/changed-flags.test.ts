@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { clusterStatus } from '../../../src/client/cluster/index.ts';
 import { nodeHost } from '../../../src/base/host/index.ts';
-import { DELETED, Offers } from '../../../src/drivers/register/files/offer.ts';
+import { DELETED_HASH, ImportOffers } from '../../../src/drivers/register/files/offer.ts';
 import { Child, completeLines, run } from '../../support/child.ts';
 import { MAIN } from '../../support/paths.ts';
 import { isAlive } from '../../support/supervision/machine.ts';
@@ -88,9 +88,9 @@ test('the application starts once an unreadable path is excluded from replicatio
 });
 
 test("a file changed on one machine and deleted on another requires an operator's decision", () => {
-  const offers = new Offers();
+  const offers = new ImportOffers();
   offers.add('a', [['key', 'hash', 'changed']]);
-  offers.add('b', [['key', DELETED, 'changed']]);
+  offers.add('b', [['key', DELETED_HASH, 'changed']]);
   assert.match(offers.conflict ?? '', /key exists on a, but may have been deleted on b/);
 });
 

@@ -5,9 +5,9 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { connect, type Client } from '../../../src/client/index.ts';
-import { CoverageRecord } from '../../../src/drivers/register/files/coverage.ts';
+import { CoverageHistory } from '../../../src/drivers/register/files/coverage.ts';
 import { MAX_FILE_BYTES } from '../../../src/drivers/register/files/disk.ts';
-import { importStep, retireOtherGlobs } from '../../../src/drivers/register/files/first-import.ts';
+import { advanceImport, retireOtherGlobs } from '../../../src/drivers/register/files/first-import.ts';
 import { FileGlobs, parseGlobs } from '../../../src/drivers/register/files/globs.ts';
 import { createTables, FileStore } from '../../../src/drivers/register/files/store.ts';
 import { Uploader, type FileChange } from '../../../src/drivers/register/files/uploader.ts';
@@ -41,8 +41,8 @@ class Disk {
     return new FileGlobs(parseGlobs([`${label}=${this.root}/**`], [], []), NO_DATABASES);
   }
 
-  get record(): CoverageRecord {
-    return new CoverageRecord(this.nodeDirectory, NO_DATABASES);
+  get record(): CoverageHistory {
+    return new CoverageHistory(this.nodeDirectory, NO_DATABASES);
   }
 
   rename(from: string, to: string): FileChange {
@@ -159,7 +159,7 @@ test('replicated files are committed consistently across renames, scans and impo
     // A temporary file's earlier version is incomplete.
     await uploader.commit(disk.rename('part', 'old'));
     assert.deepEqual(await stored(client), { 'e/b': 'fits', old: 'old' });
-    assert.deepEqual([...uploader.flaws.keys()], [disk.at('e/b'), disk.at('old')]);
+    assert.deepEqual([...uploader.skippedPaths.keys()], [disk.at('e/b'), disk.at('old')]);
   });
 
   await suite.test('file content is uploaded only if the cluster does not already have it', async t => {
@@ -182,7 +182,7 @@ test('replicated files are committed consistently across renames, scans and impo
     const client = await newClient(t);
     const join = disks.map(({ root }) => root);
     const step = (disk: Disk, label: string): Promise<string | undefined> =>
-      importStep(
+      advanceImport(
         { database: 'files', client, globs: disk.globs(label), record: disk.record, wasWaiting: true },
         { node: { address: disk.root, join }, isMember: () => true, connect: open },
       );

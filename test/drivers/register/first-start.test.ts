@@ -113,7 +113,7 @@ test('startup does not wait for all machines again when a replicated file moves 
   await cluster.publish(cluster.machine(['next/app.db'], 0, 2));
   assert.deepEqual(valuesIn(cluster.at('0/next/app.db')), ['kept']);
   const catalog = await Catalog.open(cluster.machine());
-  assert.equal((await catalog.reports().finally(() => catalog.close())).size, 2);
+  assert.equal((await catalog.filesByMachine().finally(() => catalog.close())).size, 2);
 });
 
 test('startup succeeds after a crash between renaming the original database file and renaming its write-ahead log', async t => {

@@ -6,7 +6,12 @@ import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { Node } from '../../../src/node/index.ts';
 import { HookReports } from '../../../src/drivers/register/evidence.ts';
-import { importFiles, InstanceCheck, ReplicatedFiles, SupervisedFiles } from '../../../src/drivers/register/index.ts';
+import {
+  importFiles,
+  ReplicationCheck,
+  ReplicatedFiles,
+  SupervisedFiles,
+} from '../../../src/drivers/register/index.ts';
 import { Child } from '../../support/child.ts';
 import { freePort, freePorts } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
@@ -64,7 +69,7 @@ test('a suspended application stays suspended after a supervisor restart, and ot
   await reports(standby, /^obstacle: suspended by /);
   await active.close();
   const restarted = cluster.supervise(0);
-  await until(() => !restarted.isWaiting, 'the files are checked', WAIT_MS);
+  await until(() => !restarted.awaitsFirstImport, 'the files are checked', WAIT_MS);
   await reports(restarted, /^obstacle: suspended on all machines/);
   for (const files of [standby, other]) await files.beforeStart();
   assert.deepEqual([standby.concerns[0]!.severity, other.concerns[0]!.severity], ['obstacle', 'warning']);
@@ -148,7 +153,7 @@ test(
     const child = new Child(t, process.execPath, ['-e', script]);
     const proxy = Number((await child.line(/^proxy/, WAIT_MS)).split(' ')[1]);
     try {
-      const check = new InstanceCheck(new ReplicatedFiles(['app.db']), directory, () => [child.pid, proxy]);
+      const check = new ReplicationCheck(new ReplicatedFiles(['app.db']), directory, () => [child.pid, proxy]);
       const peer = { host: '127.0.0.1', port };
       assert.equal(check.mayServe(peer), false);
       new HookReports(directory).recordHook();
@@ -171,9 +176,9 @@ test('an unlisted database is reported as a problem until a listed one is in use
     const files = new ReplicatedFiles(['app.db'], directory, local);
     const cache = path.join(directory, 'cache/pages.db');
     evidence.recordHook();
-    if (hasReplicated) evidence.recordReplicated();
+    if (hasReplicated) evidence.recordReplicatedOpen();
     if (files.isUnlisted(cache)) evidence.recordUnlisted(cache);
-    return new InstanceCheck(files, instance, () => []).concerns.map(({ severity }) => severity);
+    return new ReplicationCheck(files, instance, () => []).concerns.map(({ severity }) => severity);
   };
   assert.deepEqual(
     [severitiesWith([], false), severitiesWith([], true), severitiesWith(['cache/**'], false)],

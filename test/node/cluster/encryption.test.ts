@@ -8,9 +8,9 @@ import { connect, DqliteError } from '../../../src/client/index.ts';
 import {
   clientFile,
   createSecret,
-  hostOfClient,
+  createClientHost,
   nodeHost,
-  readSecret,
+  parseSecretFile,
   type Logger,
   type Net,
 } from '../../../src/base/host/index.ts';
@@ -79,7 +79,7 @@ class Nodes {
   }
 }
 
-const forClients = (secret: string): string => clientFile(readSecret(secret, 'the test'));
+const forClients = (secret: string): string => clientFile(parseSecretFile(secret, 'the test'));
 
 async function refusal(servers: readonly string[], secret?: string): Promise<string> {
   try {
@@ -145,7 +145,7 @@ test('member requests from clients or unauthenticated peers are rejected, logged
   await db.exec('CREATE TABLE t (x)');
   const before = nodes.terms();
   const messages = [...PEER_MESSAGES.map(encodeMessage), [encodeInstallSnapshot(SNAPSHOT, 8), new Uint8Array(8)]];
-  const senders = { stranger: nodeHost(), client: hostOfClient(nodeHost(), { secret: forClients(secret) }) };
+  const senders = { stranger: nodeHost(), client: createClientHost(nodeHost(), { secret: forClients(secret) }) };
   for (const [sender, { net }] of Object.entries(senders)) {
     nodes.warnings.length = 0;
     for (const message of messages) await pretend(net, leader!, member!, message);

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
 import { test } from 'node:test';
 import { nodeHost, silentLogger } from '../../../src/base/host/index.ts';
-import { survey } from '../../../src/recovery/index.ts';
+import { surveyDirectory } from '../../../src/recovery/index.ts';
 import { NumberedWrites, TestCluster } from '../../support/cluster/cluster.ts';
 import { Connection, fails } from '../../support/client/connection.ts';
 import { until } from '../../support/wait.ts';
@@ -83,7 +83,7 @@ test('after a VACUUM, a running node keeps the log entries that an offline membe
   await db.exec('VACUUM');
   const leader = await cluster.leader();
   const holdsShrink = async ({ directory }: { directory: string }): Promise<boolean> =>
-    (await survey({ ...nodeHost(), directory, logger: silentLogger })).shrink !== undefined;
+    (await surveyDirectory({ ...nodeHost(), directory, logger: silentLogger })).shrink !== undefined;
   const other = cluster.running.find(member => member !== leader)!;
   for (const { directory } of [leader, other]) {
     const hasSnapshot = (): boolean => readdirSync(directory).some(name => /^snapshot-\d+-\d+-\d+$/.test(name));

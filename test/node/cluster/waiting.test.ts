@@ -33,7 +33,7 @@ async function warningOf(servers: SimulatedServers, isNew = true): Promise<Warni
   const joined = joiner.run(aborting.signal);
   joined.catch(() => {});
   const warning = await servers.run(waiting, 60_000);
-  assert.equal(joiner.obstacle, warning.error);
+  assert.equal(joiner.failureReason, warning.error);
   aborting.abort();
   await assert.rejects(servers.run(joined, 60_000));
   return warning;

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { administer } from '../../../src/client/index.ts';
 import { sendWitnessSync } from '../../../src/client/cluster/index.ts';
-import { clientFile, createSecret, hostOfClient, nodeHost, readSecret } from '../../../src/base/host/index.ts';
+import { clientFile, createSecret, createClientHost, nodeHost, parseSecretFile } from '../../../src/base/host/index.ts';
 import { Node } from '../../../src/node/index.ts';
 import { FakeS3, s3Error } from '../../support/archive/fake-s3.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
@@ -149,11 +149,11 @@ test('only administrators can configure the witness, and only members can exchan
   const secret = createSecret();
   const cluster = await TestCluster.start(t, 1, { secret });
   await cluster.admin.enforceRights(true);
-  const client = clientFile(readSecret(secret, 'the secret'));
+  const client = clientFile(parseSecretFile(secret, 'the secret'));
   const setWitness = administer({ servers: cluster.servers, secret: client }).setWitness(temporaryDirectory(t));
   await assert.rejects(setWitness, /admin/);
   const sync = (secret: string): Promise<string | undefined> =>
-    sendWitnessSync(hostOfClient(nodeHost(), { secret }), cluster.servers[0]!, '{}');
+    sendWitnessSync(createClientHost(nodeHost(), { secret }), cluster.servers[0]!, '{}');
   assert.equal(await sync(client), undefined);
   assert.match((await sync(secret))!, /invalid WITNESSSYNC request/);
 });

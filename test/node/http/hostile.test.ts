@@ -234,7 +234,7 @@ test('a stalled partial request is dropped when other requests need its memory',
   const large = Buffer.from([0x81, 0xff, 0, 0, 0, 0, 0, 0x80, 0, 0, 0, 0, 0, 0]);
   for (const beginning of [head('POST /app/query'), head('PUT /copy/file'), handshake]) {
     // Other requests hold nearly all memory.
-    requests.used += 250 * MIB;
+    requests.usedBytes += 250 * MIB;
     const socket = net.connect(Number(port), host).on('error', () => {});
     socket.write(beginning);
     if (beginning === handshake) {
@@ -259,6 +259,6 @@ test('a stalled partial request is dropped when other requests need its memory',
     };
     await until(isFree, 'others get the memory');
     await within(closed, 'the client that has stopped is disconnected');
-    requests.used -= 250 * MIB;
+    requests.usedBytes -= 250 * MIB;
   }
 });

@@ -167,7 +167,7 @@ for (const event of ['the leader is lost', 'its node stops']) {
     const host = { ...nodeHost(), net: follower.net };
     const setTimer = host.clock.setTimer.bind(host.clock);
     let isWaiting = false;
-    // The time limit of `AppliedIndex.wait` never expires, so only the event can end the wait.
+    // The time limit of `AppliedIndexWaiters.wait` never expires, so only the event can end the wait.
     t.mock.method(host.clock, 'setTimer', (...timer: Parameters<Clock['setTimer']>) => {
       if (timer[1].name !== 'wake') return setTimer(...timer);
       isWaiting = true;

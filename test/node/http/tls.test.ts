@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs';
 import https from 'node:https';
 import path from 'node:path';
 import { test } from 'node:test';
-import { clientOfCertificate } from '../../../src/base/host/index.ts';
+import { clientIdOfCertificate } from '../../../src/base/host/index.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { TestNode } from '../../support/cluster/node.ts';
@@ -58,7 +58,7 @@ test("clients verify the node's certificate and authenticate with a token or a c
   const users: string[] = [];
   rights.check = user => void users.push(user);
   assert.equal(await statusOf(first!, { ...client, path: '/app/file' }), 404);
-  assert.deepEqual(users, [clientOfCertificate(client!.cert)], 'rights are those of the certificate');
+  assert.deepEqual(users, [clientIdOfCertificate(client!.cert)], 'rights are those of the certificate');
   await assert.rejects(statusOf(second!), /self-signed|self signed/);
 
   // An agent resumes the TLS session of its last connection. That proves nothing about a client without a certificate.

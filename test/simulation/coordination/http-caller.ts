@@ -4,7 +4,7 @@ import http from 'node:http';
 import { text } from 'node:stream/consumers';
 import { HttpService } from '../../../src/node/http/index.ts';
 import { MemberAgent } from '../../../src/node/http/forwarding/member-agent.ts';
-import { PlainSql } from '../../../src/node/http/plain/requests.ts';
+import { JsonSqlRunner } from '../../../src/node/http/plain/requests.ts';
 import { DATABASE, type Instance, type Stage } from './instance.ts';
 import { ADD_EFFECT, type OnceHistory, type Outcome } from './once-history.ts';
 
@@ -16,21 +16,21 @@ const PATIENCE_MS = 15_000;
  */
 export function acceptHttpCallers(stage: Stage): Disposable {
   // oxlint-disable-next-line typescript/unbound-method -- they are called with their objects below
-  const [serve, step] = [HttpService.prototype.serve, PlainSql.prototype.step];
+  const [serve, step] = [HttpService.prototype.serve, JsonSqlRunner.prototype.queryInTransaction];
   HttpService.prototype.serve = function (exchange) {
     const { headers } = exchange.request;
     const isForwarded = headers['x-caller'] === undefined;
     delete headers['x-caller'];
     return serve.call(this, { ...exchange, isForwarded });
   };
-  PlainSql.prototype.step = function (statement, output) {
+  JsonSqlRunner.prototype.queryInTransaction = function (statement, output) {
     if ((statement as { readonly sql?: string }).sql === 'COMMIT') stage.committing();
     return step.call(this, statement, output);
   };
   return {
     [Symbol.dispose]() {
       HttpService.prototype.serve = serve;
-      PlainSql.prototype.step = step;
+      JsonSqlRunner.prototype.queryInTransaction = step;
     },
   };
 }

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Transaction } from '../../../src/client/index.ts';
-import { streamOf } from '../../../src/base/simulation/index.ts';
+import { randomStreamFor } from '../../../src/base/simulation/index.ts';
 import { ClusterWorld } from '../cluster-world.ts';
 import { Instance } from './instance.ts';
 import { beforeCommit } from './once-caller.ts';
@@ -21,7 +21,9 @@ function scenario(name: string, play: (world: ClusterWorld, one: Instance, other
     );
     const live = async (): Promise<void> => {
       await world.found();
-      const [one, other] = ['one', 'other'].map(machine => Instance.start(world, 1, machine, streamOf(1, machine)));
+      const [one, other] = ['one', 'other'].map(machine =>
+        Instance.start(world, 1, machine, randomStreamFor(1, machine)),
+      );
       await world.sleep(3000);
       await one!.db.exec('CREATE TABLE t (a)');
       await one!.db.once('creates the table of keys', async () => {});

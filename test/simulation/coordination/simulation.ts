@@ -6,7 +6,7 @@
 import { createHash } from 'node:crypto';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
-import { streamOf } from '../../../src/base/simulation/index.ts';
+import { randomStreamFor } from '../../../src/base/simulation/index.ts';
 import { ClusterWorld, type Member } from '../cluster-world.ts';
 import type { SimulationOptions, SimulationReport } from '../simulation.ts';
 import { acceptHttpCallers, callHttp } from './http-caller.ts';
@@ -64,9 +64,9 @@ class CoordinationSimulation implements Stage {
 
   constructor(options: SimulationOptions, isLive: boolean) {
     const { seed } = options;
-    const latencies = streamOf(seed, 'latencies');
+    const latencies = randomStreamFor(seed, 'latencies');
     this.#options = options;
-    this.random = streamOf(seed, 'coordination');
+    this.random = randomStreamFor(seed, 'coordination');
     this.#liveCallers = isLive ? new LiveCallers(this) : undefined;
     // With a short log, a follower that was away installs a snapshot.
     const snapshotTrailing = isLive ? this.random.pick([5, 100]) : 100;

@@ -3,10 +3,10 @@
  * left out, and the archive is restored. No check reads the state of a running node to reach its verdict.
  */
 
-import { openArchive, restore, RestoredSource, type RestoreTarget } from '../../../src/recovery/index.ts';
+import { openArchive, openRestoredState, RestoredSource, type RestoreTarget } from '../../../src/recovery/index.ts';
 import type { Client } from '../../../src/client/client.ts';
 import type { ClusterStatus } from '../../../src/client/cluster/index.ts';
-import { archiveSecrets } from '../../../src/base/host/index.ts';
+import { archiveWrappingKeys } from '../../../src/base/host/index.ts';
 import { DqliteError, messageOf } from '../../../src/base/lib/errors.ts';
 import { simulatedHost } from '../../../src/base/simulation/index.ts';
 import { Violation } from '../history.ts';
@@ -89,9 +89,9 @@ async function restoredRows(site: Site, cluster: string | undefined, at: Restore
   const seed = site.random.uint32();
   const host = simulatedHost({ seed, scheduler: site.world.scheduler, objects: site.options.store.copy(seed) });
   const secret = currentSecret(site);
-  const secrets = secret === undefined ? [] : archiveSecrets(secret, 'the secret');
+  const secrets = secret === undefined ? [] : archiveWrappingKeys(secret, 'the secret');
   const archive = await openArchive({ host, place: { to: 'archive' }, cluster, secrets });
-  const { pages } = await restore(host, archive, at, { directory: 'tmp' });
+  const { pages } = await openRestoredState(host, archive, at, { directory: 'tmp' });
   try {
     if (!pages.keys.includes(DATABASE)) return [];
     const source = await new RestoredSource(pages, DATABASE).open();

@@ -6,7 +6,7 @@
 import { createHash } from 'node:crypto';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
-import { streamOf, type Disk } from '../../../src/base/simulation/index.ts';
+import { randomStreamFor, type Disk } from '../../../src/base/simulation/index.ts';
 import { Violation } from '../history.ts';
 import { Paging } from '../paging.ts';
 import type { SimulationOptions, SimulationReport } from '../simulation.ts';
@@ -71,13 +71,13 @@ class HealthSimulation extends World implements Scene {
     this.hash = hash;
     this.#steps = steps;
     this.#only = options.accident;
-    const random = (this.random = streamOf(seed, 'health'));
+    const random = (this.random = randomStreamFor(seed, 'health'));
     const paging = Paging.of(options)?.options;
     this.site = new Site(this, {
       name: 'production',
       seed,
       nodes: random.pick([1, 3]),
-      store: new Store(streamOf(seed, 'objects')),
+      store: new Store(randomStreamFor(seed, 'objects')),
       secret: random.chance(0.5) ? secretFrom(random) : undefined,
       settings: {
         latencyMs: LATENCY_MS,

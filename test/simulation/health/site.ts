@@ -3,15 +3,15 @@
 import { Client } from '../../../src/client/client.ts';
 import { LeaderAccess } from '../../../src/client/internal.ts';
 import { clusterStatus, type ClusterStatus } from '../../../src/client/cluster/index.ts';
-import { hostOfClient, type Host } from '../../../src/base/host/index.ts';
-import type { Clock, Objects } from '../../../src/base/host/types.ts';
+import { createClientHost, type Host } from '../../../src/base/host/index.ts';
+import type { Clock, ObjectStore } from '../../../src/base/host/types.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
 import {
   simulatedHost,
   SimulatedNetwork,
-  SimulatedObjects,
-  streamOf,
+  SimulatedObjectStore,
+  randomStreamFor,
   type Disk,
   type SimulatedHost,
 } from '../../../src/base/simulation/index.ts';
@@ -25,14 +25,14 @@ export const DATABASE = 'x.db';
 export const TABLE = 'CREATE TABLE t (n INTEGER PRIMARY KEY, filling)';
 
 /** An object store that can hang, and deny each kind of request. */
-export class Store extends SimulatedObjects {
-  denied: readonly (keyof Objects)[] = [];
+export class Store extends SimulatedObjectStore {
+  denied: readonly (keyof ObjectStore)[] = [];
   /** While it is set, requests wait for it. */
   hang: Promise<void> | undefined = undefined;
 
-  override at(caller: string, clock: Clock): Objects {
-    const objects = super.at(caller, clock);
-    const admit = async (kind: keyof Objects): Promise<void> => {
+  override openAs(caller: string, clock: Clock): ObjectStore {
+    const objects = super.openAs(caller, clock);
+    const admit = async (kind: keyof ObjectStore): Promise<void> => {
       await this.hang;
       if (!this.denied.includes(kind)) return;
       await new Promise<void>(resolve => clock.setTimer(10, resolve));
@@ -50,7 +50,7 @@ export class Store extends SimulatedObjects {
 
   /** Returns an independent store with the same objects, and without faults. */
   copy(seed: number): Store {
-    const copy = new Store(streamOf(seed, 'objects'));
+    const copy = new Store(randomStreamFor(seed, 'objects'));
     for (const [name, object] of this.stored) copy.stored.set(name, object);
     return copy;
   }
@@ -157,7 +157,7 @@ export class Machine {
 export class Site {
   readonly world: World;
   readonly options: SiteOptions;
-  readonly random: ReturnType<typeof streamOf>;
+  readonly random: ReturnType<typeof randomStreamFor>;
   readonly network: SimulatedNetwork;
   readonly machines: readonly Machine[];
   readonly addresses: readonly string[];
@@ -171,12 +171,12 @@ export class Site {
     this.world = world;
     this.options = options;
     this.secret = secret;
-    this.random = streamOf(seed, name);
-    this.network = new SimulatedNetwork({ scheduler, random: streamOf(seed, `network of ${name}`) });
+    this.random = randomStreamFor(seed, name);
+    this.network = new SimulatedNetwork({ scheduler, random: randomStreamFor(seed, `network of ${name}`) });
     this.machines = Array.from({ length: nodes }, (_, index) => new Machine(this, index + 1));
     this.addresses = this.machines.map(({ address }) => address);
     this.#operator = simulatedHost({ seed, scheduler, network: this.network, machine: 'operator' });
-    this.#clientHost = hostOfClient(this.#operator, { secret });
+    this.#clientHost = createClientHost(this.#operator, { secret });
   }
 
   /** Returns a site with the same settings and empty disks. */
@@ -196,7 +196,7 @@ export class Site {
   setSecret(secret: string): void {
     this.secret = secret;
     for (const { node } of this.machines) node?.renew({ secret });
-    this.#clientHost = hostOfClient(this.#operator, { secret });
+    this.#clientHost = createClientHost(this.#operator, { secret });
   }
 
   /** What `dqlite-node status` evaluates. */

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { LeaseLink } from '../../../src/cli/supervisor/lease-link.ts';
+import { LeaseClient } from '../../../src/cli/supervisor/lease-link.ts';
 import type { SupervisorOptions } from '../../../src/cli/supervisor/supervisor.ts';
 import type { Member } from '../cluster-world.ts';
 import { IdleInstance, SupervisedWorld } from './world.ts';
@@ -32,7 +32,7 @@ function play({ seed = 1, crashesOn, ...options }: Setting, scenario: (world: Wo
 }
 
 function move(world: World, address: string): Promise<unknown> {
-  return new LeaseLink(world.clientHost, () => world.leader()?.address, 1000).request({ kind: 'move', address });
+  return new LeaseClient(world.clientHost, () => world.leader()?.address, 1000).request({ kind: 'move', address });
 }
 
 const otherThan = (world: World, member: Member): Member => world.members.find(other => other !== member)!;

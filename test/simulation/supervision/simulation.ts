@@ -7,9 +7,9 @@ import { createHash } from 'node:crypto';
 import { Client } from '../../../src/client/client.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
-import { streamOf } from '../../../src/base/simulation/index.ts';
+import { randomStreamFor } from '../../../src/base/simulation/index.ts';
 import { KEEP_ALIVE_TIMEOUT_MS } from '../../../src/base/simulation/net.ts';
-import { LeaseLink } from '../../../src/cli/supervisor/lease-link.ts';
+import { LeaseClient } from '../../../src/cli/supervisor/lease-link.ts';
 import type { Member } from '../cluster-world.ts';
 import { Violation } from '../history.ts';
 import type { SimulationOptions, SimulationReport } from '../simulation.ts';
@@ -40,10 +40,10 @@ class SupervisionSimulation implements Stage {
 
   constructor(options: SimulationOptions) {
     const { seed, onRunners = seed % 5 === 0 } = options;
-    const latencies = streamOf(seed, 'latencies');
+    const latencies = randomStreamFor(seed, 'latencies');
     this.seed = seed;
     this.#options = options;
-    this.random = streamOf(seed, 'supervision');
+    this.random = randomStreamFor(seed, 'supervision');
     this.world = new SupervisedWorld(
       {
         ...{ seed, divideBytes: 16_384, runnerHangs: onRunners ? () => false : undefined },
@@ -177,7 +177,7 @@ class SupervisionSimulation implements Stage {
     'leadership transferred': () => this.#ask(this.world.cluster.transfer(0n, { timeoutMs: 2000 })),
     'application moved': () => {
       const { world } = this;
-      const link = new LeaseLink(world.clientHost, () => world.leader()?.address, 1000);
+      const link = new LeaseClient(world.clientHost, () => world.leader()?.address, 1000);
       this.#ask(link.request({ kind: 'move', address: this.random.pick(world.addresses) }).finally(() => link.close()));
     },
   };

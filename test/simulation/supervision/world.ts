@@ -1,28 +1,28 @@
 /** Three simulated machines, each with a node and the real supervisor. The test provides the application. */
 
-import { leaseTimes, parseEpoch } from '../../../src/protocol/lease/index.ts';
+import { leaseTimeouts, parseEpoch } from '../../../src/protocol/lease/index.ts';
 import { timingOf } from '../../../src/node/options.ts';
 import {
   Supervisor,
-  type Exit,
-  type Instance,
+  type ProcessExit,
+  type ApplicationInstance,
   type SupervisorOptions,
 } from '../../../src/cli/supervisor/supervisor.ts';
 import { ClusterWorld, type ClusterWorldOptions, type Member } from '../cluster-world.ts';
 
-export const KILLED: Exit = { code: 137, text: 'was ended by SIGKILL' };
+export const KILLED: ProcessExit = { code: 137, text: 'was ended by SIGKILL' };
 
 /** An application that accepts connections after `bootMs`, and does nothing else. */
-export class IdleInstance implements Instance {
+export class IdleInstance implements ApplicationInstance {
   readonly member: Member;
   /** 0 if the application runs on every machine. */
   readonly epoch: number;
   readonly startMs: number;
   readonly serving: Promise<void>;
-  readonly ended: Promise<Exit>;
+  readonly ended: Promise<ProcessExit>;
   isServing = false;
   hasEnded = false;
-  #end: (exit: Exit) => void = () => {};
+  #end: (exit: ProcessExit) => void = () => {};
 
   constructor(world: ClusterWorld, member: Member, epoch: string | undefined, bootMs = 200) {
     this.member = member;
@@ -32,7 +32,7 @@ export class IdleInstance implements Instance {
     this.ended = new Promise(resolve => (this.#end = resolve));
   }
 
-  exit(exit: Exit): void {
+  exit(exit: ProcessExit): void {
     this.hasEnded = true;
     this.isServing = false;
     this.#end(exit);
@@ -76,14 +76,14 @@ export class SupervisedWorld<Started extends IdleInstance> extends ClusterWorld 
     const supervisor = new Supervisor({
       ...{ host, address, application: 'app', listen: undefined, isEverywhere: false, maxRestarts: Infinity },
       logger: this.logger(`${member.machine} supervisor`),
-      times: leaseTimes(electionTimeoutMs),
+      times: leaseTimeouts(electionTimeoutMs),
       leader: () => node!.leader?.address,
       start: epoch => {
         const instance = this.#start(member, epoch);
         this.instances.push(instance);
         return instance;
       },
-      changed() {},
+      onChange() {},
       ...options,
     });
     this.supervisors.set(member, supervisor);

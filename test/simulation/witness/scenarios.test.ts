@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { closeOrigin } from '../../../src/core/replica/witness/retire.ts';
+import { closeOriginalClusterKey } from '../../../src/core/replica/witness/retire.ts';
 import { WitnessStore } from '../../../src/core/replica/witness/store.ts';
 import { LOCATION, WitnessWorld, type Machine } from './world.ts';
 
@@ -35,7 +35,7 @@ function scenario(name: string, script: (pair: Pair) => Promise<void>, hasOption
 
 const demote = ({ leader, follower }: Pair): Promise<unknown> =>
   new Promise(resolve =>
-    leader.replica!.change({ kind: 'assign', id: follower.replica!.raft.id, role: 'standby' }, resolve),
+    leader.replica!.changeMembership({ kind: 'assign', id: follower.replica!.raft.id, role: 'standby' }, resolve),
   );
 
 scenario('each voter sends at most two requests per minute to the witness store', async ({ world }) => {
@@ -201,10 +201,16 @@ scenario("a restored cluster closes its origin's witness key, and a running orig
   const { world, leader, count } = pair;
   const { clock } = world.clientHost;
   const open = async (location: string) => world.store.open(location, 'restored', clock);
-  assert.equal(await closeOrigin(new WitnessStore(LOCATION, leader.node!.clusterId!, open, clock)), undefined);
+  assert.equal(
+    await closeOriginalClusterKey(new WitnessStore(LOCATION, leader.node!.clusterId!, open, clock)),
+    undefined,
+  );
   await world.until(() => count('the witness is armed') === 1, 'a new key', 70_000);
   world.store.faults.set('restored', 'down');
-  assert.match((await closeOrigin(new WitnessStore(LOCATION, leader.node!.clusterId!, open, clock)))!, /not closed/);
+  assert.match(
+    (await closeOriginalClusterKey(new WitnessStore(LOCATION, leader.node!.clusterId!, open, clock)))!,
+    /not closed/,
+  );
 });
 
 scenario('a surviving voter that `recover` excluded never leads again', async ({ world, leader, follower }) => {
@@ -317,7 +323,7 @@ scenario(
 
 scenario('the witness store keeps a bounded number of records', async pair => {
   const { store, clientHost } = pair.world;
-  const objects = store.at(LOCATION).at(LOCATION, clientHost.clock);
+  const objects = store.at(LOCATION).openAs(LOCATION, clientHost.clock);
   for (const name of ['1-a', '2-b', '3-c'])
     await objects.create(`witness-${pair.leader.node!.clusterId}/probe-${name}`, new Uint8Array(1));
   for (let round = 0; round < 15; round++) {

@@ -214,7 +214,7 @@ class WitnessSimulation {
     if (id === undefined) return false;
     if (this.#random.chance(0.5)) store.faults.set(leader.name, this.#random.pick(STORE_FAULTS));
     if (this.#random.chance(0.5)) this.#isolate(machine);
-    leader.replica!.change({ kind: 'assign', id, role: 'standby' }, () => {});
+    leader.replica!.changeMembership({ kind: 'assign', id, role: 'standby' }, () => {});
     await this.#world.sleep(this.#random.pick([0, 15, 100]));
     this.#isolate(machine);
     peer.replica?.guardedStep({ kind: 'peerLost' });
@@ -310,7 +310,8 @@ class WitnessSimulation {
     await machine.close();
     const isRemoved = (): boolean =>
       world.leader?.replica!.raft.committedConfiguration.servers.every(server => server.id !== id) === true;
-    while (!(await world.reaches(isRemoved, 500))) world.leader?.replica!.change({ kind: 'remove', id }, () => {});
+    while (!(await world.reaches(isRemoved, 500)))
+      world.leader?.replica!.changeMembership({ kind: 'remove', id }, () => {});
     world.members = world.members.filter(member => member !== machine);
     this.#wipe(machine);
     this.#count('shrunk to two');

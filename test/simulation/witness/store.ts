@@ -1,9 +1,9 @@
 /** The witness's store as each machine sees it, with the faults of a bucket and of a share. */
 
-import type { Clock, Objects } from '../../../src/base/host/types.ts';
+import type { Clock, ObjectStore } from '../../../src/base/host/types.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
-import { SimulatedObjects } from '../../../src/base/simulation/index.ts';
+import { SimulatedObjectStore } from '../../../src/base/simulation/index.ts';
 
 /**
  * - `down`: requests fail or are never answered.
@@ -25,7 +25,7 @@ export class FaultyStore {
   /** Creates that have not taken effect or failed yet. */
   pendingCreates = 0;
   /** By location, and for an unmounted share by location and machine. */
-  readonly #stores = new Map<string, SimulatedObjects>();
+  readonly #stores = new Map<string, SimulatedObjectStore>();
   readonly #random: SeededRandom;
   /** Outlives the processes of the machines. */
   readonly #clock: Clock;
@@ -35,10 +35,10 @@ export class FaultyStore {
     this.#clock = clock;
   }
 
-  at(location: string): SimulatedObjects {
+  at(location: string): SimulatedObjectStore {
     const known = this.#stores.get(location);
     if (known !== undefined) return known;
-    const objects = new SimulatedObjects(this.#random);
+    const objects = new SimulatedObjectStore(this.#random);
     objects.delayMs = () => 0;
     this.#stores.set(location, objects);
     return objects;
@@ -51,8 +51,8 @@ export class FaultyStore {
   }
 
   /** Returns the store for the process with this clock. */
-  open(location: string, machine: string, clock: Clock): Objects {
-    const send = <T>(work: (objects: Objects) => Promise<T>, isCreate = false): Promise<T> =>
+  open(location: string, machine: string, clock: Clock): ObjectStore {
+    const send = <T>(work: (objects: ObjectStore) => Promise<T>, isCreate = false): Promise<T> =>
       new Promise((resolve, reject) => {
         const isSilent = this.faults.get(machine) !== 'read-only' && this.#random.chance(0.3);
         this.#serve(location, machine, work, isCreate).then(
@@ -80,7 +80,7 @@ export class FaultyStore {
   async #serve<T>(
     location: string,
     machine: string,
-    work: (objects: Objects) => Promise<T>,
+    work: (objects: ObjectStore) => Promise<T>,
     isCreate: boolean,
   ): Promise<T> {
     const [random, fault] = [this.#random, this.faults.get(machine)];
@@ -95,7 +95,7 @@ export class FaultyStore {
     this.pendingCreates += Number(isCreate);
     await new Promise<void>(resolve => this.#clock.setTimer(delayMs, resolve));
     const key = this.faults.get(machine) === 'unmounted' ? `${location} on ${machine}` : location;
-    const result = await work(this.at(key).at(location, this.#clock));
+    const result = await work(this.at(key).openAs(location, this.#clock));
     this.pendingCreates -= Number(isCreate);
     if (fails()) throw new DqliteError('IO', 'the response was lost');
     return result;

@@ -1,6 +1,6 @@
 /** Two or three machines with a witness, and clients that write to and read from every machine that claims to lead. */
 
-import { recover } from '../../../src/recovery/index.ts';
+import { forceConfiguration } from '../../../src/recovery/index.ts';
 import { LeaderAccess } from '../../../src/client/internal.ts';
 import { isOutOfResources, type Clock } from '../../../src/base/host/types.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
@@ -10,7 +10,7 @@ import { Node } from '../../../src/node/index.ts';
 import { voters } from '../../../src/core/raft/index.ts';
 import { Replica, retireWitness, type WitnessState } from '../../../src/core/replica/index.ts';
 import { BINDING_KEY, SETTING_KEY } from '../../../src/core/replica/witness/notes.ts';
-import { simulatedHost, streamOf, type Disk, type SimulatedHost } from '../../../src/base/simulation/index.ts';
+import { simulatedHost, randomStreamFor, type Disk, type SimulatedHost } from '../../../src/base/simulation/index.ts';
 import { History, INSERT, SUMMARY, Violation } from '../history.ts';
 import { DIRECTORY } from '../node-world.ts';
 import { SimulatedClient } from '../simulated-client.ts';
@@ -135,7 +135,7 @@ export class Machine {
     await this.#hideWitness(false);
     const file = await IdFile.open(host.files, DIRECTORY);
     const self = file.self!;
-    const index = await recover(host, DIRECTORY, { servers: [{ ...self, role: 'voter' }] });
+    const index = await forceConfiguration(host, DIRECTORY, { servers: [{ ...self, role: 'voter' }] });
     const open = async (location: string) => this.#world.store.open(location, this.name, host.clock);
     return retireWitness(file, self, index, open, host.clock);
   }
@@ -178,11 +178,11 @@ export class WitnessWorld extends World {
   #hasClients = false;
 
   constructor(options: WitnessWorldOptions, trace: (line: string) => void = () => {}) {
-    const latency = streamOf(options.seed, 'latency');
+    const latency = randomStreamFor(options.seed, 'latency');
     super(options.seed, trace, () => 0.2 + latency.float() * 5);
     this.options = options;
-    this.random = streamOf(options.seed, 'witness');
-    this.store = new FaultyStore(streamOf(options.seed, 'store'), this.clientHost.clock);
+    this.random = randomStreamFor(options.seed, 'witness');
+    this.store = new FaultyStore(randomStreamFor(options.seed, 'store'), this.clientHost.clock);
     this.machines = ['n1', 'n2', 'n3'].map(name => new Machine(this, name));
     this.members = this.machines.slice(0, 2);
     this.#violation = new Promise((_resolve, reject) => (this.#violate = reject));

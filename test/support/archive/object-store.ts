@@ -1,14 +1,14 @@
-/** The contract of `Objects`, as checks that every implementation must pass. */
+/** The contract of `ObjectStore`, as checks that every implementation must pass. */
 
 import assert from 'node:assert/strict';
-import type { ListOptions, Objects } from '../../../src/base/host/index.ts';
+import type { ListOptions, ObjectStore } from '../../../src/base/host/index.ts';
 
 /** More than one page of an S3 listing, and more than one bulk delete. */
 const MANY = 1010;
 const PARALLEL_WRITES = 101;
 
 /** The contract of `create`, which only a witness needs. */
-export async function checkCreate(objects: Objects, races = 5): Promise<void> {
+export async function checkCreate(objects: ObjectStore, races = 5): Promise<void> {
   for (let race = 0; race < races; race++) {
     const name = `race/${race}.x`;
     const created = await Promise.all([0, 1, 2].map(i => objects.create(name, Uint8Array.of(i))));
@@ -21,7 +21,7 @@ export async function checkCreate(objects: Objects, races = 5): Promise<void> {
 /** `objects` must be empty. `run` drives a simulation. */
 export async function checkObjectStore(
   t: { test(name: string, run: () => Promise<void>): Promise<void> },
-  objects: Objects,
+  objects: ObjectStore,
   run: (work: Promise<void>) => Promise<void> = work => work,
 ): Promise<void> {
   const check = (name: string, work: () => Promise<void>): Promise<void> => t.test(name, () => run(work()));

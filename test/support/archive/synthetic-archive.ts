@@ -7,12 +7,22 @@ import { randomFillSync } from 'node:crypto';
 import { DAY_MS } from '../../../src/recovery/archive/archived-node.ts';
 import { writeFormatMarker } from '../../../src/recovery/archive/format/format-marker.ts';
 import { MergedBuilder } from '../../../src/recovery/archive/format/merged-builder.ts';
-import { formatMerged, formatPart, formatSnapshot } from '../../../src/recovery/archive/format/names.ts';
-import { encodeSnapshotIndex, packPart, PART_SLOTS } from '../../../src/recovery/archive/format/snapshot.ts';
-import { pack, type Objects } from '../../../src/base/host/index.ts';
+import {
+  formatMergedName,
+  formatPartName,
+  formatBaseSnapshotName,
+} from '../../../src/recovery/archive/format/names.ts';
+import { encodeSnapshotIndex, packPart, SLOTS_PER_PART } from '../../../src/recovery/archive/format/snapshot.ts';
+import { pack, type ObjectStore } from '../../../src/base/host/index.ts';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
-import { LOCK_BYTE_PAGE, PAGE_SIZE, setValidSize, writeTemplate, writeUint32 } from '../../../src/core/pages/index.ts';
+import {
+  LOCK_BYTE_PAGE,
+  PAGE_SIZE,
+  setValidSize,
+  writeEmptyFirstPage,
+  writeUint32,
+} from '../../../src/core/pages/index.ts';
 import { framesEntry } from './model.ts';
 
 export const SYNTHETIC_CLUSTER: string = 'a'.repeat(32);
@@ -40,7 +50,10 @@ export interface SyntheticArchive {
   versionOf(id: number): number;
 }
 
-export async function writeSyntheticArchive(objects: Objects, options: SyntheticOptions): Promise<SyntheticArchive> {
+export async function writeSyntheticArchive(
+  objects: ObjectStore,
+  options: SyntheticOptions,
+): Promise<SyntheticArchive> {
   const { databaseBytes, logBytes, nowMs, random } = options;
   const table = new Table(Math.ceil(databaseBytes / PAGE_SIZE));
   const startMs = nowMs - 2 * DAY_MS;
@@ -61,27 +74,30 @@ export async function writeSyntheticArchive(objects: Objects, options: Synthetic
     if (entry === Math.floor(entryCount / 2)) yesterdays = versions.slice();
     if (!builder.isFull && entry < entryCount) continue;
     const { name, bytes } = builder.finish(undefined);
-    await objects.write(`${SYNTHETIC_CLUSTER}/merged/${formatMerged({ ...name, node: 1n, writtenMs: nowMs })}`, bytes);
+    await objects.write(
+      `${SYNTHETIC_CLUSTER}/merged/${formatMergedName({ ...name, node: 1n, writtenMs: nowMs })}`,
+      bytes,
+    );
     builder = new MergedBuilder(name.last + 1, 1);
   }
   const versionOf = (id: number): number => yesterdays[Math.floor((id - 1) / LEAF_ROWS)]!;
   return { rowCount: table.leafCount * LEAF_ROWS, yesterday: new Date(nowMs - DAY_MS), versionOf };
 }
 
-async function writeSnapshot(objects: Objects, table: Table, timeMs: number): Promise<void> {
-  const folder = `${SYNTHETIC_CLUSTER}/state/${formatSnapshot({ index: BASE_INDEX, term: 1, timeMs, node: 1n })}`;
+async function writeSnapshot(objects: ObjectStore, table: Table, timeMs: number): Promise<void> {
+  const folder = `${SYNTHETIC_CLUSTER}/state/${formatBaseSnapshotName({ index: BASE_INDEX, term: 1, timeMs, node: 1n })}`;
   const { pageCount } = table;
-  const buffer = new Uint8Array(PART_SLOTS * PAGE_SIZE);
+  const buffer = new Uint8Array(SLOTS_PER_PART * PAGE_SIZE);
   let part = 0;
-  for (let first = 1; first <= pageCount; first += PART_SLOTS) {
+  for (let first = 1; first <= pageCount; first += SLOTS_PER_PART) {
     const pages = randomFillSync(buffer.subarray(0, (pageCount + 1 - first) * PAGE_SIZE));
     for (let i = 0; i * PAGE_SIZE < pages.length; i++) {
       table.write(pages.subarray(i * PAGE_SIZE, (i + 1) * PAGE_SIZE), first + i);
     }
-    await objects.write(folder + formatPart(++part, 'pages'), packPart(part, pages, 0, undefined));
+    await objects.write(folder + formatPartName(++part, 'pages'), packPart(part, pages, 0, undefined));
   }
   const index = encodeSnapshotIndex([{ name: encodeUtf8(DATABASE), mainPages: pageCount, walPages: [], pageCount }]);
-  await objects.write(folder + formatPart(part, 'index'), pack(index, 0));
+  await objects.write(folder + formatPartName(part, 'index'), pack(index, 0));
 }
 
 /** The nodes of the tree follow page 1 level by level, from the root to the leaves. */
@@ -130,7 +146,7 @@ class Table {
   }
 
   #writeSchema(image: Uint8Array): void {
-    writeTemplate(image, 0);
+    writeEmptyFirstPage(image, 0);
     setValidSize(image, this.pageCount);
     // The schema cookie, the schema format and the text encoding.
     for (const [offset, value] of [

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import type { Client } from '../../../src/client/index.ts';
 import { nodeHost } from '../../../src/base/host/index.ts';
-import type { ArchivedVersionPages, VersionStep } from '../../../src/recovery/archive/index.ts';
+import type { ArchivedVersionPages, CommitVersions } from '../../../src/recovery/archive/index.ts';
 import { clusterStatus } from '../../../src/client/cluster/index.ts';
 import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
 import {
@@ -17,7 +17,7 @@ import {
   type UndoPreview,
   type UndoTarget,
 } from '../../../src/recovery/index.ts';
-import { inMemory } from '../../../src/recovery/transfer/wal-overlay.ts';
+import { inMemoryFile } from '../../../src/recovery/transfer/wal-overlay.ts';
 import type { AnyCluster } from '../cluster/cluster.ts';
 
 type Cluster = Pick<AnyCluster, 'servers' | 'admin' | 'client'>;
@@ -29,7 +29,7 @@ export class UndoScene {
   readonly #cluster: Cluster;
   readonly #database: string;
   #source: SourceDatabase | undefined = undefined;
-  #step: VersionStep | undefined = undefined;
+  #step: CommitVersions | undefined = undefined;
   /** Undefined with a C leader. Set it to undefined to make undo use dumps instead of the leader's log. */
   laterLog: UndoTarget['laterLog'] = undefined;
 
@@ -65,7 +65,7 @@ export class UndoScene {
       before: pagesOf(this.#source!),
       after: pagesOf(after),
       changed,
-      fetch: noFetch,
+      fetchMissingPage: noFetch,
     };
     after.close();
   }
@@ -110,7 +110,7 @@ export class UndoScene {
   }
 
   async #dump(): Promise<SourceDatabase> {
-    const [main, wal] = (await this.#cluster.admin.dump(this.#database)).map(({ content }) => inMemory(content));
+    const [main, wal] = (await this.#cluster.admin.dump(this.#database)).map(({ content }) => inMemoryFile(content));
     return SourceDatabase.open({ main: main!, wal });
   }
 }

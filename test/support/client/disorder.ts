@@ -2,7 +2,7 @@
 
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import type { WireRequest, WireResponse } from '../../../src/protocol/wire/index.ts';
-import { streamOf } from '../../../src/base/simulation/index.ts';
+import { randomStreamFor } from '../../../src/base/simulation/index.ts';
 import { busy, leadershipLost, notLeader, type FakeServer, type Reaction } from './fake-server.ts';
 import { SimulatedServers } from './simulated-servers.ts';
 
@@ -78,7 +78,7 @@ export class Disorder {
   }
 
   static async start(seed: number): Promise<Disorder> {
-    return new Disorder(await SimulatedServers.start(3, seed), streamOf(seed, 'disorder'));
+    return new Disorder(await SimulatedServers.start(3, seed), randomStreamFor(seed, 'disorder'));
   }
 
   #react(server: FakeServer, request: WireRequest, text: string, connection: object): Reaction {

@@ -135,14 +135,14 @@ export class FakeServer {
       received: bytes => {
         if (multiplexer !== undefined) return multiplexer.received(bytes);
         parser.push(bytes);
-        greeted ||= parser.handshake() !== undefined;
+        greeted ||= parser.takeHandshake() !== undefined;
         if (!greeted) return;
         for (let frame = parser.next(); frame !== undefined && this.#clients.has(client); frame = parser.next()) {
           const request = decodeRequest(frame.type, frame.schema, frame.body);
           this.#serve(client, request);
           if (request.kind !== 'multiplex') continue;
           multiplexer = this.#multiplex(client);
-          multiplexer.received(parser.rest());
+          multiplexer.received(parser.takeRemaining());
         }
       },
       drained: () => {

@@ -5,7 +5,7 @@ import {
   Scheduler,
   simulatedHost,
   SimulatedNetwork,
-  streamOf,
+  randomStreamFor,
   type SimulatedHost,
 } from '../../../src/base/simulation/index.ts';
 import { FakeServer } from './fake-server.ts';
@@ -18,7 +18,7 @@ export class SimulatedServers {
 
   private constructor(seed: number) {
     this.#seed = seed;
-    this.#network = new SimulatedNetwork({ scheduler: this.scheduler, random: streamOf(seed, 'network') });
+    this.#network = new SimulatedNetwork({ scheduler: this.scheduler, random: randomStreamFor(seed, 'network') });
   }
 
   /** Starts servers `s1:9001`, `s2:9001` and so on, each on a separate machine. The first is the leader. */

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { keyBytes, NODE } from '../../../src/core/engine/index.ts';
+import { keyBytes, NODE_IDENTITY } from '../../../src/core/engine/index.ts';
 import { nodeHost, silentLogger } from '../../../src/base/host/index.ts';
 import { Log } from '../../../src/core/log/index.ts';
 import { replay as replayLog } from '../../../src/recovery/index.ts';
@@ -19,7 +19,7 @@ export async function replay(directory: string, target: string): Promise<string[
     const engine = await replayLog(host, log);
     const names = [...engine.databases.keys()];
     for (const key of names) {
-      const image = engine.image(key, NODE);
+      const image = engine.pinImage(key, NODE_IDENTITY);
       assert.ok(image !== undefined);
       writeFileSync(path.join(target, Buffer.from(keyBytes(key)).toString()), Buffer.concat([...image.pages()]));
       image.release();

@@ -2,7 +2,7 @@
 
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { PAGE_SIZE, TABLE_PAGES } from '../../../src/core/pages/index.ts';
+import { PAGE_SIZE, PAGES_PER_TABLE } from '../../../src/core/pages/index.ts';
 import { decodeRootFile, isRootFile, parseFileName } from '../../../src/core/disk-format/index.ts';
 import { Child } from '../child.ts';
 import { ROOT } from '../paths.ts';
@@ -54,8 +54,8 @@ export function damagePage(directory: string, database: string, page: number, wh
   const { root } = roots.find(({ name }) => Buffer.from(name).toString() === database)!.stored;
   const file = path.join(directory, 'pages');
   const pages = readFileSync(file);
-  const table = root[2 * Math.floor((page - 1) / TABLE_PAGES)]!;
-  const slot = what === 'table' ? table : pages.readInt32LE(table * PAGE_SIZE + 8 * ((page - 1) % TABLE_PAGES));
+  const table = root[2 * Math.floor((page - 1) / PAGES_PER_TABLE)]!;
+  const slot = what === 'table' ? table : pages.readInt32LE(table * PAGE_SIZE + 8 * ((page - 1) % PAGES_PER_TABLE));
   pages[slot * PAGE_SIZE + 2000]! ^= 1;
   writeFileSync(file, pages, { flag: 'r+' });
 }

@@ -14,7 +14,7 @@ import {
   type EngineOptions,
   type Replicator,
   bytesKey,
-  MEMBER,
+  MEMBER_IDENTITY,
 } from '../../../src/core/engine/index.ts';
 import { Gateway, type GatewayNode } from '../../../src/core/server/index.ts';
 import { sameBytes, type Clock, type Logger, type Timer } from '../../../src/base/host/index.ts';
@@ -382,7 +382,7 @@ export class EngineWorld implements Replicator {
   }
 
   /** A client without a database. */
-  client(user: string = MEMBER): EngineClient {
+  client(user: string = MEMBER_IDENTITY): EngineClient {
     return new EngineClient(this.#node, user);
   }
 

@@ -4,7 +4,7 @@
  */
 
 import {
-  STMT_STICKY,
+  STMT_LEAVES_STATE,
   LOCK_SHARED,
   SqlError,
   type SqlConnection,
@@ -143,12 +143,12 @@ export class Reference {
     const statement = operation.waiting ?? compile(plain, sql);
     operation.isUnknown = false;
     operation.waiting = undefined;
-    if ((statement.sqlFlags & STMT_STICKY) !== 0) client.sticky = true;
+    if ((statement.sqlFlags & STMT_LEAVES_STATE) !== 0) client.sticky = true;
     try {
       const { needsLock } = statement;
       if (needsLock) {
         const { file } = plain;
-        const isOld = file.lock === LOCK_SHARED && file.version !== this.store.newest && this.#owner !== client;
+        const isOld = file.lockLevel === LOCK_SHARED && file.version !== this.store.newest && this.#owner !== client;
         const mustWait = this.#owner !== client && (this.#owner !== undefined || this.#queue.length > 0);
         if (isOld || this.#isOldThere(client, sql, mustWait) || this.#isOldDefinition(client, sql)) {
           throw new SqlError(BUSY_SNAPSHOT.code, BUSY_SNAPSHOT.message);
@@ -178,7 +178,7 @@ export class Reference {
    * stays open. DDL is excluded, because it may be a no-op. See below.
    */
   #isOldThere({ plain, session }: Client, sql: string, mustWait: boolean): boolean {
-    if (plain.file.lock !== LOCK_SHARED || plain.isWriting || !/^(?:INSERT|REPLACE|UPDATE|DELETE|WITH)/.test(sql))
+    if (plain.file.lockLevel !== LOCK_SHARED || plain.isWriting || !/^(?:INSERT|REPLACE|UPDATE|DELETE|WITH)/.test(sql))
       return false;
     const lock = this.#lock();
     if (mustWait) return lock.waiting === this.#queue.length;
@@ -187,11 +187,11 @@ export class Reference {
 
   /** The same for DDL, before the engine has run anything else. */
   #isOldDefinition({ plain, session }: Client, sql: string): boolean {
-    if (plain.file.lock !== LOCK_SHARED || plain.isWriting || !/^(?:CREATE|DROP|ALTER)/.test(sql)) return false;
+    if (plain.file.lockLevel !== LOCK_SHARED || plain.isWriting || !/^(?:CREATE|DROP|ALTER)/.test(sql)) return false;
     const { database } = session.client;
     if (!session.client.inTransaction || database.lock.owner === session) return false;
     const { file } = session.client.connection();
-    return file.lock === LOCK_SHARED && file.version !== database.store.newest;
+    return file.lockLevel === LOCK_SHARED && file.version !== database.store.newest;
   }
 
   #execute(client: Client, operation: Operation, statement: SqlStatement, hasLock: boolean): void {

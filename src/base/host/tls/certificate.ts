@@ -92,6 +92,6 @@ export function publicKeyBytes(key: KeyObject): Buffer {
 }
 
 /** Returns the identity that permissions use for a client with this public key. */
-export function clientOfKey(publicKey: KeyObject): string {
+export function clientIdOfKey(publicKey: KeyObject): string {
   return `key:${createHash('sha256').update(publicKeyBytes(publicKey)).digest('hex')}`;
 }

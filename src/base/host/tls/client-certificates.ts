@@ -8,7 +8,7 @@ import { constants } from 'node:crypto';
  * `authorized` if it never presented one. The server verifies certificates itself instead of leaving that to OpenSSL,
  * so that it can send a rejected client the reason.
  */
-export const CLIENT_CERTIFICATES: {
+export const CLIENT_CERTIFICATE_OPTIONS: {
   readonly requestCert: true;
   readonly rejectUnauthorized: false;
   readonly secureOptions: number;

@@ -11,21 +11,21 @@ import { createPrivateKey, createPublicKey, X509Certificate, type KeyObject } fr
 import type tls from 'node:tls';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import type { CertificateFiles, Connection, Credentials, PeerKind } from '../types.ts';
-import { clientOfKey, publicKeyBytes } from './certificate.ts';
-import { CLIENT_CERTIFICATES } from './client-certificates.ts';
+import { clientIdOfKey, publicKeyBytes } from './certificate.ts';
+import { CLIENT_CERTIFICATE_OPTIONS } from './client-certificates.ts';
 import { certificateErrorText } from './defects.ts';
 import { nodeTls } from './node-tls.ts';
-import { pemBlocks, pemText } from './pem.ts';
+import { pemBlocks, normalizePem } from './pem.ts';
 import type { SecretKeys } from './secret.ts';
 
 /** The identity of all clients that use the shared key, which `dqlite-node secret --client` writes without a name. */
-const SHARED_KEY = 'shared';
+const SHARED_KEY_CLIENT_ID = 'shared';
 
 export class SecretCredentials implements Credentials {
   readonly expiresMs = undefined;
   readonly publicKey: Buffer;
   readonly #keys: SecretKeys;
-  readonly #position: number;
+  readonly #secretIndex: number;
   readonly #contextOptions: tls.SecureContextOptions;
   readonly #isMember: boolean;
   readonly #memberKeys: readonly Buffer[];
@@ -35,11 +35,11 @@ export class SecretCredentials implements Credentials {
   readonly #peerKeys = new WeakMap<tls.TLSSocket, Buffer>();
 
   /** `position` is the 0-based index, within the file, of the secret whose key this side presents. */
-  constructor(keys: SecretKeys, position = 0) {
+  constructor(keys: SecretKeys, secretIndex = 0) {
     const { member, client, memberCertificates, authority } = keys;
-    const own = member[position] ?? client[position]!;
+    const own = member[secretIndex] ?? client[secretIndex]!;
     this.#keys = keys;
-    this.#position = position;
+    this.#secretIndex = secretIndex;
     this.#contextOptions = { ...own, minVersion: 'TLSv1.3' };
     this.#isMember = member.length > 0;
     this.publicKey = publicKeyOf(own.cert);
@@ -49,7 +49,7 @@ export class SecretCredentials implements Credentials {
   }
 
   server(): tls.TlsOptions {
-    if (this.#isMember) return { ...this.#contextOptions, ...CLIENT_CERTIFICATES };
+    if (this.#isMember) return { ...this.#contextOptions, ...CLIENT_CERTIFICATE_OPTIONS };
     throw new DqliteError('CONFIGURATION', 'this is a client secret, not the cluster secret', {
       hint: 'start the node with the file created by "dqlite-node secret" without --client',
     });
@@ -60,7 +60,7 @@ export class SecretCredentials implements Credentials {
     return { ...this.#contextOptions, rejectUnauthorized: false, checkServerIdentity: () => undefined };
   }
 
-  mayServe(): boolean {
+  isValidForHost(): boolean {
     return true;
   }
 
@@ -70,17 +70,17 @@ export class SecretCredentials implements Credentials {
     const publicKey = publicKeyBytes(certificate.publicKey);
     this.#peerKeys.set(socket, publicKey);
     const kind = this.kindOf({ publicKey });
-    if (kind !== undefined) return kind === 'client' ? { kind, client: SHARED_KEY } : { kind };
+    if (kind !== undefined) return kind === 'client' ? { kind, client: SHARED_KEY_CLIENT_ID } : { kind };
     if (!this.#authorityKeys.some(key => certificate.verify(key))) {
       throw new Error('its certificate belongs to a different secret');
     }
-    return { kind: 'client', client: clientOfKey(certificate.publicKey) };
+    return { kind: 'client', client: clientIdOfKey(certificate.publicKey) };
   }
 
-  matchingServer(server: tls.TLSSocket): Credentials | undefined {
+  credentialsForServer(server: tls.TLSSocket): Credentials | undefined {
     const publicKey = this.#peerKeys.get(server);
     const position = this.#memberKeys.findIndex(known => publicKey !== undefined && known.equals(publicKey));
-    if (position === this.#position || this.#keys.client[position] === undefined) return undefined;
+    if (position === this.#secretIndex || this.#keys.client[position] === undefined) return undefined;
     return new SecretCredentials(this.#keys, position);
   }
 
@@ -100,12 +100,12 @@ export class CertificateCredentials implements Credentials {
 
   /** Throws DqliteError CONFIGURATION. */
   constructor({ cert, key, ca, memberCa }: CertificateFiles) {
-    const keyPair = { cert: pemText(cert), key: pemText(key) };
-    const own = certificatesIn(cert, 'the certificate')[0]!;
+    const keyPair = { cert: normalizePem(cert), key: normalizePem(key) };
+    const own = parseCertificates(cert, 'the certificate')[0]!;
     this.#certificate = own;
-    const authorities = certificatesIn(ca, 'the CA certificates (ca)');
+    const authorities = parseCertificates(ca, 'the CA certificates (ca)');
     this.#memberAuthorities =
-      memberCa === undefined ? undefined : certificatesIn(memberCa, 'the member CA certificates (memberCa)');
+      memberCa === undefined ? undefined : parseCertificates(memberCa, 'the member CA certificates (memberCa)');
     const all = [...authorities, ...(this.#memberAuthorities ?? [])].map(String);
     try {
       if (!own.checkPrivateKey(createPrivateKey(keyPair.key))) throw new Error('it does not match the certificate');
@@ -131,7 +131,7 @@ export class CertificateCredentials implements Credentials {
   }
 
   server(): tls.TlsOptions {
-    return { ...this.#contextOptions, ...CLIENT_CERTIFICATES };
+    return { ...this.#contextOptions, ...CLIENT_CERTIFICATE_OPTIONS };
   }
 
   client(host: string): tls.ConnectionOptions {
@@ -149,13 +149,13 @@ export class CertificateCredentials implements Credentials {
     };
   }
 
-  mayServe(host: string): boolean {
+  isValidForHost(host: string): boolean {
     // Peers with the same DNS name accept this certificate at any address.
     if (this.#dnsName !== undefined) return true;
     return (isIP(host) === 0 ? this.#certificate.checkHost(host) : this.#certificate.checkIP(host)) !== undefined;
   }
 
-  matchingServer(): undefined {
+  credentialsForServer(): undefined {
     return undefined;
   }
 
@@ -166,7 +166,7 @@ export class CertificateCredentials implements Credentials {
   identify(socket: tls.TLSSocket): Pick<Connection, 'kind' | 'client'> {
     let certificate: X509Certificate | undefined = socket.getPeerX509Certificate();
     if (certificate === undefined) throw new Error('it presented no certificate');
-    const client = clientOfKey(certificate.publicKey);
+    const client = clientIdOfKey(certificate.publicKey);
     if (!socket.authorized) {
       const code = String(socket.authorizationError);
       throw new Error(certificateErrorText(code) ?? `its certificate was rejected: ${code}`);
@@ -197,7 +197,7 @@ function publicKeyOf(certificate: string): Buffer {
   return publicKeyBytes(createPublicKey(certificate));
 }
 
-function certificatesIn(text: string, what: string): X509Certificate[] {
+function parseCertificates(text: string, what: string): X509Certificate[] {
   try {
     const blocks = pemBlocks(text).filter(({ kind }) => kind === 'CERTIFICATE');
     if (blocks.length === 0) throw new Error('it contains no certificate');

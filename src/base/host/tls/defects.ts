@@ -1,6 +1,6 @@
 /** Explains why a TLS handshake failed, and what to do. */
 
-import { codeOf, systemText } from '../system-text.ts';
+import { errorCodeOf, systemErrorText } from '../system-text.ts';
 
 const UNTRUSTED_CA_TEXT = 'its certificate was issued by an untrusted CA (--tls-ca)';
 const CERTIFICATE_REJECTED_TEXT = 'it rejected the certificate that this process presented';
@@ -27,13 +27,13 @@ const ERROR_TEXTS: Readonly<Record<string, string>> = {
   ECONNRESET: 'it closed the connection during the TLS handshake',
 };
 
-export function handshakeText(error: unknown): string {
-  return certificateErrorText(codeOf(error)) ?? systemText(error);
+export function handshakeErrorText(error: unknown): string {
+  return certificateErrorText(errorCodeOf(error)) ?? systemErrorText(error);
 }
 
 /** Returns a hint if this side has rejected a server's certificate, and undefined for other errors. */
 export function handshakeHint(error: unknown): string | undefined {
-  const code = codeOf(error);
+  const code = errorCodeOf(error);
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID') {
     return "connect to an address listed in the server's certificate, or reissue the certificate with this address";
   }

@@ -20,15 +20,15 @@ export interface HttpsServer {
 
 type Accept = (stream: ByteStream, head: Uint8Array, from: PeerKind) => void;
 
-const PATH = '/internal/database';
-const HEADERS = { Connection: 'Upgrade', Upgrade: 'dqlite' };
+const UPGRADE_PATH = '/internal/database';
+const UPGRADE_HEADERS = { Connection: 'Upgrade', Upgrade: 'dqlite' };
 
 export class HttpsPort {
   readonly #server: HttpsServer;
   readonly #logger: Logger;
   #credentials: Credentials;
   #accept: Accept | undefined = undefined;
-  readonly #listener = (...[request, stream, head]: unknown[]): void =>
+  readonly #upgradeListener = (...[request, stream, head]: unknown[]): void =>
     this.#upgrade(request as http.IncomingMessage, stream as tls.TLSSocket, head as Uint8Array);
 
   /** Throws DqliteError CONFIGURATION for certificates that cannot be used. */
@@ -52,8 +52,8 @@ export class HttpsPort {
       ...this.#credentials.client(host),
       host,
       port,
-      path: PATH,
-      headers: HEADERS,
+      path: UPGRADE_PATH,
+      headers: UPGRADE_HEADERS,
       agent: false,
       signal,
     };
@@ -65,7 +65,7 @@ export class HttpsPort {
       });
       request.once('response', response => {
         response.destroy();
-        reject(new Error(`its HTTPS server returned status ${response.statusCode} for ${PATH}`));
+        reject(new Error(`its HTTPS server returned status ${response.statusCode} for ${UPGRADE_PATH}`));
       });
       request.once('error', reject);
       request.end();
@@ -75,15 +75,15 @@ export class HttpsPort {
   /** Passes the connections of other nodes to `accept` from now on. */
   serve(accept: Accept): void {
     this.#accept = accept;
-    this.#server.on('upgrade', this.#listener);
+    this.#server.on('upgrade', this.#upgradeListener);
   }
 
   close(): void {
-    this.#server.removeListener('upgrade', this.#listener);
+    this.#server.removeListener('upgrade', this.#upgradeListener);
   }
 
   #upgrade({ url }: http.IncomingMessage, stream: tls.TLSSocket, head: Uint8Array): void {
-    if (url !== PATH) {
+    if (url !== UPGRADE_PATH) {
       // Node.js leaves upgrade requests to the listeners, so close the connection unless another listener exists.
       if (this.#server.listenerCount('upgrade') === 1) stream.destroy();
       return;
@@ -96,7 +96,7 @@ export class HttpsPort {
       stream.end('HTTP/1.1 403 Forbidden\r\nConnection: close\r\nContent-Length: 0\r\n\r\n');
       return;
     }
-    const headers = Object.entries(HEADERS).map(([name, value]) => `${name}: ${value}\r\n`);
+    const headers = Object.entries(UPGRADE_HEADERS).map(([name, value]) => `${name}: ${value}\r\n`);
     stream.write(`HTTP/1.1 101 Switching Protocols\r\n${headers.join('')}\r\n`);
     this.#accept!(stream, head, kind);
   }

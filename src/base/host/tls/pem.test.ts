@@ -3,10 +3,10 @@ import { X509Certificate } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { credentialsOf } from './protection.ts';
-import { pemBlocks, pemText } from './pem.ts';
-import { createSecret, readSecret } from './secret.ts';
+import { pemBlocks, normalizePem } from './pem.ts';
+import { createSecret, parseSecretFile } from './secret.ts';
 
-const { cert, key } = readSecret(createSecret(), 'a').member[0]!;
+const { cert, key } = parseSecretFile(createSecret(), 'a').member[0]!;
 
 /** A key and a certificate in the forms that editors and environment variables produce. */
 const SAVED: Readonly<Record<string, string>> = {
@@ -18,7 +18,7 @@ const SAVED: Readonly<Record<string, string>> = {
 };
 
 for (const [name, text] of Object.entries(SAVED)) {
-  test(`PEM ${name} is normalized to OpenSSL's format`, () => assert.equal(pemText(text), key + cert));
+  test(`PEM ${name} is normalized to OpenSSL's format`, () => assert.equal(normalizePem(text), key + cert));
 }
 
 test('parses the type of each PEM block and keeps the headers of an encrypted key', () => {
@@ -27,7 +27,7 @@ test('parses the type of each PEM block and keeps the headers of an encrypted ke
   assert.deepEqual(first, { kind: 'RSA PRIVATE KEY', text: encrypted });
   assert.equal(second?.kind, 'CERTIFICATE');
   assert.equal(new X509Certificate(second.text).subject, 'CN=member');
-  assert.equal(pemText('no PEM'), 'no PEM');
+  assert.equal(normalizePem('no PEM'), 'no PEM');
 });
 
 test('certificates that OpenSSL rejects cause a configuration error', () => {

@@ -24,7 +24,7 @@ export function pemBlocks(text: string): PemBlock[] {
 }
 
 /** Returns the PEM in the form that OpenSSL accepts. A string without PEM blocks is returned unchanged. */
-export function pemText(text: string): string {
+export function normalizePem(text: string): string {
   const blocks = pemBlocks(text);
   return blocks.length === 0 ? text : blocks.map(block => block.text).join('');
 }

@@ -5,7 +5,7 @@ import { ChannelNet } from '../channel-net.ts';
 import type { Credentials, Dial, EncryptedNet, Host, Net, Protection } from '../types.ts';
 import { CertificateCredentials, SecretCredentials } from './credentials.ts';
 import { SecretFile } from './secret-file.ts';
-import { readSecret } from './secret.ts';
+import { parseSecretFile } from './secret.ts';
 
 /** Returns the file of the option `secretFile`, for callers that read it again later. */
 export function secretFileOf({ secretFile }: Protection): SecretFile | undefined {
@@ -24,8 +24,8 @@ export function credentialsOf(
   if ([secret, secretFile, tls].filter(given => given !== undefined).length > 1) {
     throw new DqliteError('USAGE', 'secret, secretFile and tls are mutually exclusive');
   }
-  if (secret !== undefined) return new SecretCredentials(readSecret(secret, 'the secret'));
-  if (file !== undefined) return file.readChanged();
+  if (secret !== undefined) return new SecretCredentials(parseSecretFile(secret, 'the secret'));
+  if (file !== undefined) return file.readIfChanged();
   return tls === undefined ? undefined : new CertificateCredentials(tls);
 }
 
@@ -42,11 +42,11 @@ export function withNet(host: Host, net: Host['net']): Host {
   };
 }
 
-/** Returns the host for a client. With a secret or certificates, the client connects in plain text only if `mayBePlain` returns true. */
-export function hostOfClient(
+/** Returns the host for a client. With a secret or certificates, the client connects in plain text only if `allowsPlainText` returns true. */
+export function createClientHost(
   host: Host,
   { dial, ...protection }: Protection & { readonly dial?: Dial | undefined } = {},
-  mayBePlain: () => boolean = () => false,
+  allowsPlainText: () => boolean = () => false,
 ): Host {
   if (dial !== undefined) {
     const { secret, secretFile, tls } = protection;
@@ -59,7 +59,7 @@ export function hostOfClient(
   const file = secretFileOf(protection);
   const credentials = credentialsOf(protection, file);
   if (credentials === undefined) return host;
-  const net = host.encrypted({ credentials, onRefused: () => {}, mayBePlain });
+  const net = host.encrypted({ credentials, onHandshakeFailed: () => {}, allowsPlainText });
   return withNet(host, file === undefined ? net : withSecretReload(net, file));
 }
 
@@ -69,7 +69,7 @@ function withSecretReload(net: EncryptedNet, file: SecretFile): Net {
     listen: (address, accept) => net.listen(address, accept),
     connect: (address, timeoutMs) => {
       try {
-        const credentials = file.readChanged();
+        const credentials = file.readIfChanged();
         if (credentials !== undefined) net.renew(credentials);
       } catch {
         // The file may be missing or incomplete while it is replaced. Connect with the secret that was read before.

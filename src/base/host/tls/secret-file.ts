@@ -4,11 +4,11 @@ import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { DqliteError } from '../../lib/errors.ts';
 import { decodeAscii } from '../../lib/user-text.ts';
-import { systemText } from '../system-text.ts';
+import { systemErrorText } from '../system-text.ts';
 import type { Credentials } from '../types.ts';
 import { SecretCredentials } from './credentials.ts';
-import { pemText } from './pem.ts';
-import { readSecret } from './secret.ts';
+import { normalizePem } from './pem.ts';
+import { parseSecretFile } from './secret.ts';
 
 export class SecretFile {
   readonly #path: string;
@@ -23,11 +23,11 @@ export class SecretFile {
    * Returns the credentials if the file has changed since the last call. Throws DqliteError CONFIGURATION if it cannot
    * be read or holds no secret.
    */
-  readChanged(): Credentials | undefined {
-    const text = fileText(this.#path);
+  readIfChanged(): Credentials | undefined {
+    const text = readCredentialFile(this.#path);
     if (text === this.#text) return undefined;
     this.#text = text;
-    return new SecretCredentials(readSecret(text, this.#path));
+    return new SecretCredentials(parseSecretFile(text, this.#path));
   }
 }
 
@@ -35,10 +35,10 @@ export class SecretFile {
  * Reads a file with a secret, tokens, certificates or keys. Returns certificates and keys normalized for OpenSSL.
  * Throws DqliteError CONFIGURATION.
  */
-export function fileText(file: string): string {
+export function readCredentialFile(file: string): string {
   try {
-    return pemText(decodeAscii(readFileSync(file)));
+    return normalizePem(decodeAscii(readFileSync(file)));
   } catch (error) {
-    throw new DqliteError('CONFIGURATION', `${file} cannot be read: ${systemText(error)}`, { cause: error });
+    throw new DqliteError('CONFIGURATION', `${file} cannot be read: ${systemErrorText(error)}`, { cause: error });
   }
 }

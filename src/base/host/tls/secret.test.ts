@@ -3,11 +3,11 @@ import { X509Certificate } from 'node:crypto';
 import { test } from 'node:test';
 import { DqliteError } from '../../lib/errors.ts';
 import { decodeAscii } from '../../lib/user-text.ts';
-import { clientFile, clientOfCertificate, createSecret, individualClientFile, readSecret } from './secret.ts';
+import { clientFile, clientIdOfCertificate, createSecret, individualClientFile, parseSecretFile } from './secret.ts';
 
 test('every node derives the same certificates from a secret, with different ones for members and clients', () => {
   const text = createSecret();
-  const [first, second] = [readSecret(text, 'a'), readSecret(`# of the cluster in Oslo\r\n${text}`, 'b')];
+  const [first, second] = [parseSecretFile(text, 'a'), parseSecretFile(`# of the cluster in Oslo\r\n${text}`, 'b')];
   assert.deepEqual(first, second);
   const [member, client] = [first.member[0]!, first.client[0]!];
   assert.notEqual(member.key, client.key);
@@ -16,14 +16,14 @@ test('every node derives the same certificates from a secret, with different one
   assert.equal(certificate.subjectAltName, 'DNS:member');
   assert.equal(certificate.ca, true);
   assert.ok(certificate.verify(certificate.publicKey), 'it is signed by itself');
-  assert.notDeepEqual(readSecret(createSecret(), 'c'), first);
+  assert.notDeepEqual(parseSecretFile(createSecret(), 'c'), first);
 });
 
 test('parses cluster and client secret files in common text formats', () => {
   const secrets = createSecret() + createSecret();
-  const clients = clientFile(readSecret(secrets, 'a'));
+  const clients = clientFile(parseSecretFile(secrets, 'a'));
   for (const text of [secrets, clients]) {
-    const right = readSecret(text, 'a');
+    const right = parseSecretFile(text, 'a');
     const utf16 = Buffer.from(`\uFEFF${text}`, 'utf16le');
     const saved = {
       'with CRLF and a mark': `\uFEFF${text.replaceAll('\n', '\r\n')}`,
@@ -33,12 +33,12 @@ test('parses cluster and client secret files in common text formats', () => {
       'by PowerShell, read as UTF-8': utf16.toString(),
       'with comments': `# Oslo\n\n ${text.trim()} # until May`,
     };
-    for (const [how, other] of Object.entries(saved)) assert.deepEqual(readSecret(other, 'a'), right, how);
+    for (const [how, other] of Object.entries(saved)) assert.deepEqual(parseSecretFile(other, 'a'), right, how);
   }
 });
 
 test('certificate derivation from a secret is stable across versions', () => {
-  const { member } = readSecret(`dqlite-secret-${'A'.repeat(43)}`, 'zeros');
+  const { member } = parseSecretFile(`dqlite-secret-${'A'.repeat(43)}`, 'zeros');
   assert.equal(
     new X509Certificate(member[0]!.cert).fingerprint256,
     '81:18:7C:B1:E6:A0:55:40:0E:E3:56:18:88:1A:0B:E6:1C:EE:1E:2C:F5:DD:3A:C7:03:B4:08:63:FE:A9:06:C9',
@@ -46,17 +46,17 @@ test('certificate derivation from a secret is stable across versions', () => {
 });
 
 test('a client secret contains the client key and member certificates, but not the member key', () => {
-  const keys = readSecret(createSecret() + createSecret(), 'two secrets');
+  const keys = parseSecretFile(createSecret() + createSecret(), 'two secrets');
   const text = clientFile(keys);
-  assert.deepEqual(readSecret(text, 'clients'), { ...keys, member: [], authority: [] });
+  assert.deepEqual(parseSecretFile(text, 'clients'), { ...keys, member: [], authority: [] });
   for (const { key } of keys.member) assert.ok(!text.includes(key.split('\n')[1]!));
-  assert.equal(clientFile(readSecret(text, 'clients')), text);
+  assert.equal(clientFile(parseSecretFile(text, 'clients')), text);
 });
 
 test('the error for an invalid secret names the file and the command to run, but omits the content', () => {
   for (const text of ['', '# nothing', 'hunter2', `${createSecret()}hunter2`, `dqlite-secret-${'A'.repeat(42)}`]) {
     assert.throws(
-      () => readSecret(text, 'my.secret'),
+      () => parseSecretFile(text, 'my.secret'),
       (error: unknown) => {
         assert.ok(error instanceof DqliteError);
         assert.equal(error.code, 'CONFIGURATION');
@@ -67,31 +67,41 @@ test('the error for an invalid secret names the file and the command to run, but
     );
   }
   for (const path of ['cluster.secret', '/etc/dqlite/secret', 'C:\\dqlite\\my.txt']) {
-    assert.throws(() => readSecret(path, 'the secret'), { hint: /--secret-file/ });
+    assert.throws(() => parseSecretFile(path, 'the secret'), { hint: /--secret-file/ });
   }
-  const whole = clientFile(readSecret(createSecret(), ''));
+  const whole = clientFile(parseSecretFile(createSecret(), ''));
   const withoutMembers = whole.slice(0, whole.lastIndexOf('-----BEGIN'));
-  assert.throws(() => readSecret(withoutMembers, 'x'), /x is not a client secret file: it has no member certificate/);
+  assert.throws(
+    () => parseSecretFile(withoutMembers, 'x'),
+    /x is not a client secret file: it has no member certificate/,
+  );
   const withoutKey = whole.slice(whole.indexOf('-----BEGIN CERT'));
-  assert.throws(() => readSecret(withoutKey, 'x'), /x is not a client secret file: it has no private key/);
+  assert.throws(() => parseSecretFile(withoutKey, 'x'), /x is not a client secret file: it has no private key/);
 });
 
 test('a client gets its own key, and a new secret can issue a certificate for the same key', () => {
   const [first, second] = [createSecret(), createSecret()];
-  const own = individualClientFile(readSecret(first, 'first'), 'reports');
-  const keys = readSecret(own.text, 'own');
+  const own = individualClientFile(parseSecretFile(first, 'first'), 'reports');
+  const keys = parseSecretFile(own.text, 'own');
   const [pair] = keys.client;
-  assert.equal(clientOfCertificate(pair!.cert), own.client);
+  assert.equal(clientIdOfCertificate(pair!.cert), own.client);
   assert.equal(new X509Certificate(pair!.cert).subject, 'CN=reports');
-  assert.notEqual(individualClientFile(readSecret(first, 'first'), 'reports').client, own.client, 'keys are random');
+  assert.notEqual(
+    individualClientFile(parseSecretFile(first, 'first'), 'reports').client,
+    own.client,
+    'keys are random',
+  );
 
-  const both = individualClientFile(readSecret(first + second, 'both'), 'reports', keys);
+  const both = individualClientFile(parseSecretFile(first + second, 'both'), 'reports', keys);
   assert.equal(both.client, own.client);
   assert.deepEqual(
-    readSecret(both.text, 'both').client.map(({ cert }) => clientOfCertificate(cert)),
+    parseSecretFile(both.text, 'both').client.map(({ cert }) => clientIdOfCertificate(cert)),
     [own.client, own.client],
   );
-  const shared = readSecret(clientFile(readSecret(first, 'first')), 'shared');
-  assert.throws(() => individualClientFile(readSecret(first, 'first'), 'x', shared), /the key shared by all clients/);
+  const shared = parseSecretFile(clientFile(parseSecretFile(first, 'first')), 'shared');
+  assert.throws(
+    () => individualClientFile(parseSecretFile(first, 'first'), 'x', shared),
+    /the key shared by all clients/,
+  );
   assert.throws(() => individualClientFile(shared, 'x'), /requires the cluster secret/);
 });

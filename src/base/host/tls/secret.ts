@@ -20,7 +20,7 @@ import {
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { valueLines, withoutQuotes } from '../../lib/user-text.ts';
 import type { KeyPair } from '../types.ts';
-import { issueCertificate, clientOfKey, createSelfSigned } from './certificate.ts';
+import { issueCertificate, clientIdOfKey, createSelfSigned } from './certificate.ts';
 import { pemBlocks } from './pem.ts';
 
 const SECRET_BYTES = 32;
@@ -39,7 +39,7 @@ export interface SecretKeys {
   readonly authority: readonly KeyPair[];
 }
 
-const AUTHORITY = 'client authority';
+const AUTHORITY_PURPOSE = 'client authority';
 
 /** Returns the text of a new secret file. */
 export function createSecret(): string {
@@ -47,28 +47,28 @@ export function createSecret(): string {
 }
 
 /** Parses a secret file or a client file. Throws DqliteError CONFIGURATION, whose message names `source` but never contains the secret. */
-export function readSecret(text: string, source: string): SecretKeys {
+export function parseSecretFile(text: string, source: string): SecretKeys {
   const ascii = stripUtf16Artifacts(text);
-  if (ascii.includes('-----BEGIN ')) return readClientFile(ascii, source);
+  if (ascii.includes('-----BEGIN ')) return parseClientFile(ascii, source);
   const keys = parseSecrets(ascii, source);
-  const member = keys.map(secret => keyPairOf(secret, 'member'));
+  const member = keys.map(secret => deriveKeyPair(secret, 'member'));
   return {
     member,
-    client: keys.map(secret => keyPairOf(secret, 'client')),
+    client: keys.map(secret => deriveKeyPair(secret, 'client')),
     memberCertificates: member.map(({ cert }) => cert),
-    authority: keys.map(secret => keyPairOf(secret, AUTHORITY)),
+    authority: keys.map(secret => deriveKeyPair(secret, AUTHORITY_PURPOSE)),
   };
 }
 
-/** Derives one key per secret for wrapping an archive's encryption key. Returns none for a client file. Throws like `readSecret`. */
-export function archiveSecrets(text: string, source: string): Uint8Array[] {
+/** Derives one key per secret for wrapping an archive's encryption key. Returns none for a client file. Throws like `parseSecretFile`. */
+export function archiveWrappingKeys(text: string, source: string): Uint8Array[] {
   const ascii = stripUtf16Artifacts(text);
   if (ascii.includes('-----BEGIN ')) return [];
   return parseSecrets(ascii, source).map(secret => deriveKey(secret, 'archive'));
 }
 
-/** Returns an identifier for a key from `archiveSecrets` that reveals nothing about the key. */
-export function secretName(secret: Uint8Array): string {
+/** Returns an identifier for a key from `archiveWrappingKeys` that reveals nothing about the key. */
+export function wrappingKeyId(secret: Uint8Array): string {
   return createHash('sha256').update(secret).digest('hex').slice(0, 16);
 }
 
@@ -116,7 +116,7 @@ export function individualClientFile(
     });
   }
   const [pair] = former?.client ?? [];
-  if (pair !== undefined && new X509Certificate(pair.cert).issuer !== `CN=${AUTHORITY}`) {
+  if (pair !== undefined && new X509Certificate(pair.cert).issuer !== `CN=${AUTHORITY_PURPOSE}`) {
     throw new DqliteError(
       'CONFIGURATION',
       'the --former file contains the key shared by all clients, not a per-client key',
@@ -124,15 +124,15 @@ export function individualClientFile(
   }
   const key = pair === undefined ? generateKeyPairSync('ed25519').privateKey : createPrivateKey(pair.key);
   const certificates = authority.map(
-    issuer => issueCertificate(key, name, { name: AUTHORITY, key: createPrivateKey(issuer.key) }).cert,
+    issuer => issueCertificate(key, name, { name: AUTHORITY_PURPOSE, key: createPrivateKey(issuer.key) }).cert,
   );
-  const client = clientOfKey(createPublicKey(key));
+  const client = clientIdOfKey(createPublicKey(key));
   const head = `# For the client "${name}" of a dqlite-node cluster, ${client}. Keep it private.\n`;
   const own = key.export({ format: 'pem', type: 'pkcs8' }) as string;
   return { text: head + own + certificates.join('') + memberCertificates.join(''), client };
 }
 
-function keyPairOf(secret: Buffer, purpose: 'member' | 'client' | typeof AUTHORITY): KeyPair {
+function deriveKeyPair(secret: Buffer, purpose: 'member' | 'client' | typeof AUTHORITY_PURPOSE): KeyPair {
   return createSelfSigned(deriveKey(secret, purpose), purpose);
 }
 
@@ -141,17 +141,17 @@ function deriveKey(secret: Buffer, purpose: string): Uint8Array {
 }
 
 /** Returns the identity that permissions use for the owner of a PEM or DER certificate. */
-export function clientOfCertificate(certificate: string | Uint8Array): string {
-  return clientOfKey(new X509Certificate(certificate).publicKey);
+export function clientIdOfCertificate(certificate: string | Uint8Array): string {
+  return clientIdOfKey(new X509Certificate(certificate).publicKey);
 }
 
-function readClientFile(text: string, source: string): SecretKeys {
+function parseClientFile(text: string, source: string): SecretKeys {
   const blocks = pemBlocks(text);
   const certificates = blocks.filter(({ kind }) => kind === 'CERTIFICATE').map(block => block.text);
   const keys = blocks.filter(({ kind }) => kind === 'PRIVATE KEY').map(block => block.text);
   try {
-    const ownKeys = new Map(keys.map(key => [clientOfKey(createPublicKey(createPrivateKey(key))), key]));
-    const keyOf = (cert: string): string | undefined => ownKeys.get(clientOfCertificate(cert));
+    const ownKeys = new Map(keys.map(key => [clientIdOfKey(createPublicKey(createPrivateKey(key))), key]));
+    const keyOf = (cert: string): string | undefined => ownKeys.get(clientIdOfCertificate(cert));
     // An individual client key has one certificate for each secret of the cluster.
     const client = certificates.flatMap(cert => {
       const key = keyOf(cert);

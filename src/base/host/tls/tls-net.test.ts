@@ -11,7 +11,7 @@ import { NodeNet } from '../node-net.ts';
 import type { Connection, ConnectionHandlers, Credentials, Listener, Protection } from '../types.ts';
 import { createSelfSigned } from './certificate.ts';
 import { credentialsOf } from './protection.ts';
-import { clientFile, createSecret, readSecret } from './secret.ts';
+import { clientFile, createSecret, parseSecretFile } from './secret.ts';
 import { TlsNet } from './tls-net.ts';
 
 const IGNORE: ConnectionHandlers = { received() {}, drained() {}, ended() {}, closed() {} };
@@ -28,11 +28,11 @@ class Server {
   readonly #watchers: (() => void)[] = [];
 
   constructor(credentials: Credentials) {
-    const onRefused = (peer: string, reason: string): void => {
+    const onHandshakeFailed = (peer: string, reason: string): void => {
       this.refused.push(`${peer} ${reason}`);
       this.#happened();
     };
-    this.net = new TlsNet({ credentials, onRefused, mayBePlain: () => false });
+    this.net = new TlsNet({ credentials, onHandshakeFailed, allowsPlainText: () => false });
   }
 
   static async start(protection: Protection): Promise<Server> {
@@ -60,7 +60,7 @@ class Server {
   /** Connects. Returns how the server sees the client, or why the client does not accept the server. */
   async meets(protection: Protection, address = this.listener.address): Promise<string> {
     const credentials = credentialsOf(protection)!;
-    const client = new TlsNet({ credentials, onRefused() {}, mayBePlain: () => false });
+    const client = new TlsNet({ credentials, onHandshakeFailed() {}, allowsPlainText: () => false });
     const before = this.accepted.length;
     try {
       const attach = await client.connect(address, 10_000);
@@ -151,7 +151,7 @@ test('both sides reject expired and untrusted certificates with a clear message'
 test('a client without a certificate is unauthenticated, even if it resumes an earlier TLS session', async () => {
   const secret = createSecret();
   const server = await Server.start({ secret });
-  const [pair] = readSecret(secret, 'the test').client;
+  const [pair] = parseSecretFile(secret, 'the test').client;
   let session: Buffer | undefined;
   const connect = async (options: tls.ConnectionOptions): Promise<string | undefined> => {
     const before = server.accepted.length;
@@ -173,11 +173,11 @@ test('a client without a certificate is unauthenticated, even if it resumes an e
 test('idle unauthenticated connections do not block new clients or displace established connections', async t => {
   const secret = createSecret();
   const server = await Server.start({ secret });
-  const forClients = clientFile(readSecret(secret, 'the test'));
+  const forClients = clientFile(parseSecretFile(secret, 'the test'));
   const client = new TlsNet({
     credentials: credentialsOf({ secret: forClients })!,
-    onRefused() {},
-    mayBePlain: () => false,
+    onHandshakeFailed() {},
+    allowsPlainText: () => false,
   });
   let lost = 0;
   const closed = (): void => void lost++;
@@ -205,7 +205,7 @@ test('idle unauthenticated connections do not block new clients or displace esta
 test('a listening server can switch to a new secret, but not to a client secret', async () => {
   const [first, second] = [createSecret(), createSecret()];
   const server = await Server.start({ secret: first });
-  const forClients = clientFile(readSecret(second, 'the test'));
+  const forClients = clientFile(parseSecretFile(second, 'the test'));
   assert.throws(
     () => server.net.renew(credentialsOf({ secret: forClients })!),
     /this is a client secret, not the cluster secret/,
@@ -245,7 +245,11 @@ test('a TLS connection fails if the server responds in plain text or not at all'
 test('small writes queued behind a pending write are copied, so the sender can reuse its buffer', async () => {
   const secret = createSecret();
   const server = await Server.start({ secret });
-  const client = new TlsNet({ credentials: credentialsOf({ secret })!, onRefused() {}, mayBePlain: () => false });
+  const client = new TlsNet({
+    credentials: credentialsOf({ secret })!,
+    onHandshakeFailed() {},
+    allowsPlainText: () => false,
+  });
   const connection = (await client.connect(server.listener.address, 10_000))(IGNORE);
   const memory = Buffer.from('one ');
   for (const text of ['one ', 'two ', 'six ']) {

@@ -7,9 +7,9 @@ import { hostOf, parseAddress, parseServerAddress } from '../address.ts';
 import { NodeConnection } from '../node-connection.ts';
 import { ACCEPT_OPTIONS, KEEP_ALIVE_MS, listenOn, NodeNet } from '../node-net.ts';
 import { Outbox } from '../outbox.ts';
-import { connectHint, peerOf, socketTarget } from '../socket-address.ts';
+import { connectHint, peerAddress, socketTarget } from '../socket-address.ts';
 import { sharedBufferReader } from '../socket-reader.ts';
-import { codeOf } from '../system-text.ts';
+import { errorCodeOf } from '../system-text.ts';
 import type {
   Connection,
   ConnectionHandlers,
@@ -18,7 +18,7 @@ import type {
   EncryptionOptions,
   Listener,
 } from '../types.ts';
-import { handshakeHint, handshakeText } from './defects.ts';
+import { handshakeHint, handshakeErrorText } from './defects.ts';
 import { nodeTls } from './node-tls.ts';
 
 /** The first byte of a TLS connection. No version of dqlite's protocol begins with it. */
@@ -29,7 +29,7 @@ const MAX_HANDSHAKES = 256;
 
 export class TlsNet implements EncryptedNet {
   readonly #outbox = new Outbox();
-  readonly #plain = new NodeNet();
+  readonly #plainNet = new NodeNet();
   readonly #options: EncryptionOptions;
   #credentials: Credentials;
   /** The credentials for the next outgoing connection. During a rotation, they may come from any secret in the file, not only the first. */
@@ -91,7 +91,7 @@ export class TlsNet implements EncryptedNet {
       attach(new NodeConnection(socket, { peer, ...identity, outbox: this.#outbox, copiesData: true }), accept);
     });
     tlsServer.on('tlsClientError', (error, socket) => {
-      this.#options.onRefused(handshakes.end(plainSocketOf(socket)), handshakeText(error));
+      this.#options.onHandshakeFailed(handshakes.end(plainSocketOf(socket)), handshakeErrorText(error));
       socket.destroy();
     });
     return tlsServer;
@@ -102,14 +102,14 @@ export class TlsNet implements EncryptedNet {
       return await this.#connectSecurely(address, timeoutMs);
     } catch (error) {
       const isPlain = error instanceof DqliteError && error.cause instanceof NotTlsError;
-      if (!isPlain || !this.#options.mayBePlain()) throw error;
-      return this.#plain.connect(address, timeoutMs);
+      if (!isPlain || !this.#options.allowsPlainText()) throw error;
+      return this.#plainNet.connect(address, timeoutMs);
     }
   }
 
   flush(): void {
     this.#outbox.flush();
-    this.#plain.flush();
+    this.#plainNet.flush();
   }
 
   #connectSecurely(
@@ -120,7 +120,7 @@ export class TlsNet implements EncryptedNet {
     const parsed = parseServerAddress(address);
     const target = socketTarget(parsed, address);
     return new Promise((resolve, reject) => {
-      const reading = sharedBufferReader.forConnecting(bytes => connection.received(bytes));
+      const reading = sharedBufferReader.connectOptions(bytes => connection.received(bytes));
       const options = credentials.client(parsed.kind === 'tcp' ? parsed.host : 'localhost');
       const socket = nodeTls().connect({ ...target, ...options, ...reading } as object as tls.ConnectionOptions);
       const made = { peer: address, kind: 'member', outbox: this.#outbox, copiesData: true } as const;
@@ -128,14 +128,16 @@ export class TlsNet implements EncryptedNet {
       let isConnected = false;
       const fail = (error: Error): void => {
         socket.destroy();
-        const isPlain = isConnected && NOT_TLS_CODES.includes(codeOf(error));
+        const isPlain = isConnected && NOT_TLS_CODES.includes(errorCodeOf(error));
         const cause = isPlain
           ? new NotTlsError('it does not use TLS, or it closed the connection', { cause: error })
           : error;
         const hint = isPlain
           ? 'if that server is unencrypted, connect without a secret or certificate'
           : (handshakeHint(error) ?? connectHint(address, error));
-        reject(cannotConnect('CONNECTION', address, isPlain ? cause.message : handshakeText(error), { cause, hint }));
+        reject(
+          connectError('CONNECTION', address, isPlain ? cause.message : handshakeErrorText(error), { cause, hint }),
+        );
       };
       socket.setTimeout(timeoutMs, () => fail(new Error(`no response within ${timeoutMs} ms`)));
       socket.once('error', fail);
@@ -152,9 +154,9 @@ export class TlsNet implements EncryptedNet {
           // Send this side's certificate first, so that the server can log the reason too.
           socket.end(() => socket.destroy());
           const reasons = { cause: error, hint: WRONG_CREDENTIALS_HINT };
-          return reject(cannotConnect('CONFIGURATION', address, messageOf(error), reasons));
+          return reject(connectError('CONFIGURATION', address, messageOf(error), reasons));
         }
-        const suiting = credentials.matchingServer(socket);
+        const suiting = credentials.credentialsForServer(socket);
         if (suiting !== undefined) {
           if (this.#outgoingCredentials === credentials) this.#outgoingCredentials = suiting;
           resolve(this.#connectSecurely(address, timeoutMs, suiting));
@@ -170,7 +172,7 @@ export class TlsNet implements EncryptedNet {
   }
 }
 
-function cannotConnect(
+function connectError(
   code: 'CONNECTION' | 'CONFIGURATION',
   address: string,
   reason: string,
@@ -194,7 +196,7 @@ class PendingHandshakes {
   readonly #peers = new WeakMap<net.Socket, string>();
 
   begin(socket: net.Socket): string {
-    const peer = peerOf(socket);
+    const peer = peerAddress(socket);
     if (this.#sockets.size >= MAX_HANDSHAKES) this.#oldestOfBusiestHost().destroy();
     this.#peers.set(socket, peer);
     this.#sockets.add(socket);
@@ -205,7 +207,7 @@ class PendingHandshakes {
   /** Stops tracking the socket's handshake, and returns the peer's address. */
   end(socket: net.Socket): string {
     this.#sockets.delete(socket);
-    return this.#peers.get(socket) ?? peerOf(socket);
+    return this.#peers.get(socket) ?? peerAddress(socket);
   }
 
   /** Returns the oldest connection from the machine with the most pending handshakes. */

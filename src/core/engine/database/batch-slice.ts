@@ -2,7 +2,7 @@
 
 import { sortedPages, type PageBatch } from '../../pages/index.ts';
 import type { LoggedReceipt } from '../../disk-format/index.ts';
-import type { SplitDatabase, ObstacleKind } from '../interfaces.ts';
+import type { SplitDatabase, IncompatibilityKind } from '../interfaces.ts';
 
 /** The pages of a batch that go into one log entry: `batch.pages[from]` up to, but excluding, `batch.pages[to]`. */
 export interface BatchSlice {
@@ -17,7 +17,7 @@ export interface BatchSlice {
 
 export const isPartial = ({ batch, from, to }: BatchSlice): boolean => from > 0 || to < batch.pages.length;
 
-export const isLast = ({ batch, to }: BatchSlice): boolean => to === batch.pages.length;
+export const isLastSlice = ({ batch, to }: BatchSlice): boolean => to === batch.pages.length;
 
 /** The databases that have an incomplete split transaction: some parts are committed, but not the last part. */
 export class SplitTransactions extends Set<SplitDatabase> {
@@ -34,7 +34,7 @@ export class SplitTransactions extends Set<SplitDatabase> {
   }
 }
 
-export function obstacleOf(shrinks: boolean, isPart: boolean): ObstacleKind | undefined {
+export function incompatibilityOf(shrinks: boolean, isPart: boolean): IncompatibilityKind | undefined {
   if (shrinks) return 'shrink';
   return isPart ? 'part' : undefined;
 }

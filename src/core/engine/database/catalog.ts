@@ -11,7 +11,7 @@ import {
   PAGE_SIZE,
   sizeField,
   sortedPages,
-  statedSize,
+  headerPageCount,
   VersionWriter,
   type PageFile,
   type PageMapping,
@@ -22,10 +22,10 @@ import {
 } from '../../pages/index.ts';
 import { decodeCommand, MAX_UNWRITTEN_PAGES, type FramesCommand } from '../../disk-format/index.ts';
 import { pageFileError, SqlError } from '../../sqlite/index.ts';
-import type { ObstacleKind, SplitDatabase } from '../interfaces.ts';
+import type { IncompatibilityKind, SplitDatabase } from '../interfaces.ts';
 import { bytesKey } from '../text/sql-text.ts';
 import type { ReplicatedDatabase } from './database.ts';
-import { obstacleOf } from './batch-slice.ts';
+import { incompatibilityOf } from './batch-slice.ts';
 
 interface DormantDatabase extends StoredDatabase {
   changedIndex: number;
@@ -42,15 +42,19 @@ export interface DatabaseSize {
 
 export class DatabaseCatalog {
   readonly #pool: PagePool;
-  readonly #create: (key: string) => ReplicatedDatabase;
+  readonly #createDatabase: (key: string) => ReplicatedDatabase;
   /** Whether a database must never be dormant. */
   readonly #mustStayActive: (key: string) => boolean;
   readonly #active = new Map<string, ReplicatedDatabase>();
   readonly #dormant = new Map<string, DormantDatabase>();
 
-  constructor(pool: PagePool, create: (key: string) => ReplicatedDatabase, mustStayActive: (key: string) => boolean) {
+  constructor(
+    pool: PagePool,
+    createDatabase: (key: string) => ReplicatedDatabase,
+    mustStayActive: (key: string) => boolean,
+  ) {
     this.#pool = pool;
-    this.#create = create;
+    this.#createDatabase = createDatabase;
     this.#mustStayActive = mustStayActive;
   }
 
@@ -116,7 +120,7 @@ export class DatabaseCatalog {
     } catch (error) {
       throw pageFileError(error);
     }
-    database = this.#create(key);
+    database = this.#createDatabase(key);
     this.#active.set(key, database);
     if (content === undefined) return database;
     database.store.apply(content);
@@ -136,7 +140,11 @@ export class DatabaseCatalog {
   }
 
   /** Like `ReplicatedDatabase.apply`, for a database that `tryOpen` cannot open. Throws like `DormantWrite.add`. */
-  applyDormant(index: number, command: FramesCommand, splitTransactions: Set<SplitDatabase>): ObstacleKind | undefined {
+  applyDormant(
+    index: number,
+    command: FramesCommand,
+    splitTransactions: Set<SplitDatabase>,
+  ): IncompatibilityKind | undefined {
     const key = bytesKey(command.name);
     const dormant = this.#dormant.get(key)!;
     if ((command.part?.pagesBefore ?? 0) === 0) dormant.pending?.dropParts();
@@ -153,7 +161,7 @@ export class DatabaseCatalog {
     if (stored === undefined) return 'part';
     this.dropDormant(key);
     this.#addDormant(key, { name: dormant.name, stored }, index);
-    return obstacleOf(stored.size < dormant.stored.size || stored.size === 1, command.part !== undefined);
+    return incompatibilityOf(stored.size < dormant.stored.size || stored.size === 1, command.part !== undefined);
   }
 
   #storedChangeFor(stored: StoredVersion, pages: Int32Array): StoredChange {
@@ -229,7 +237,7 @@ class DormantWrite {
   readonly #writer: VersionWriter;
   #pageCount = 0;
   /** The database size in pages according to the header on page 1. */
-  #statedSize: number | undefined = undefined;
+  #headerPageCount: number | undefined = undefined;
   /** The database size in pages, including the parts added so far. */
   size: number;
 
@@ -253,10 +261,11 @@ class DormantWrite {
     this.#writer.write(sortedPages(positions.keys()), page => command.pageData(positions.get(page)!));
     if (firstPageIndex !== -1) {
       const first = command.pageData(firstPageIndex);
-      this.#statedSize = sizeField(first) === 0 && this.#pageCount + positions.size === 1 ? 1 : statedSize(first);
+      this.#headerPageCount =
+        sizeField(first) === 0 && this.#pageCount + positions.size === 1 ? 1 : headerPageCount(first);
     }
     if (part?.isLast === false) return void (this.#pageCount += positions.size);
-    this.#writer.resize(this.#statedSize ?? this.size);
+    this.#writer.resize(this.#headerPageCount ?? this.size);
     return this.#writer.finish();
   }
 
@@ -299,7 +308,7 @@ export function commandError(
   }
   if (command.kind !== 'frames') return undefined;
   const { firstPageIndex, lastPage } = command;
-  const stated = firstPageIndex === -1 ? undefined : statedSize(command.pageData(firstPageIndex));
+  const stated = firstPageIndex === -1 ? undefined : headerPageCount(command.pageData(firstPageIndex));
   const size = Math.max(lastPage, stated ?? 0);
   const maxGrowth = MAX_UNWRITTEN_PAGES + (pendingBytes + data.length) / PAGE_SIZE;
   if (size <= maxGrowth || size <= maxGrowth + databases.sizeWithPartsOf(bytesKey(command.name))) return undefined;

@@ -1,12 +1,12 @@
 /** Records the last log entry that changed each database, also for databases that were deleted since. */
 
 /** The index is cleared when it holds more than this many deleted databases. */
-const MAX_DELETED = 10_000;
+const MAX_DELETED_DATABASES = 10_000;
 
 export class ChangeIndex {
   /** Changes up to this entry are not recorded. */
   horizon = 0;
-  readonly #entries = new Map<string, number>();
+  readonly #lastIndexByKey = new Map<string, number>();
   readonly #listeners = new Set<(key: string) => void>();
   readonly #catalog: { readonly count: number };
 
@@ -16,14 +16,14 @@ export class ChangeIndex {
 
   /** Must be called for each command that completes a transaction. */
   add(key: string, index: number): void {
-    if (this.#entries.size > this.#catalog.count + MAX_DELETED) this.restart(index - 1);
-    this.#entries.set(key, index);
+    if (this.#lastIndexByKey.size > this.#catalog.count + MAX_DELETED_DATABASES) this.resetTo(index - 1);
+    this.#lastIndexByKey.set(key, index);
     for (const listener of this.#listeners) listener(key);
   }
 
   /** Must be called when the databases have the content of a snapshot that ends with this entry. */
-  restart(index: number): void {
-    this.#entries.clear();
+  resetTo(index: number): void {
+    this.#lastIndexByKey.clear();
     this.horizon = index;
   }
 
@@ -31,7 +31,7 @@ export class ChangeIndex {
   changedSince(index: number): string[] | undefined {
     if (index < this.horizon) return undefined;
     const keys: string[] = [];
-    for (const [key, last] of this.#entries) if (last > index) keys.push(key);
+    for (const [key, last] of this.#lastIndexByKey) if (last > index) keys.push(key);
     return keys;
   }
 

@@ -63,8 +63,8 @@ export class ChangeHub {
   }
 
   /** Like `apply`, for a fork. */
-  applyCopy(source: PageMapping, firstPage: Uint8Array): PageBatch {
-    return this.#commitAndNotify(() => this.#store.applyCopy(source, firstPage));
+  applyFork(source: PageMapping, firstPage: Uint8Array): PageBatch {
+    return this.#commitAndNotify(() => this.#store.applyFork(source, firstPage));
   }
 
   /** Evicts pages with `PageStore.evict` and notifies the listeners. */
@@ -74,7 +74,7 @@ export class ChangeHub {
   }
 
   /** Invalidates cached schemas. Must be called when the next version may have a different schema with the same cookie. */
-  forgetSchema(): void {
+  invalidateSchema(): void {
     this.#store.beginSchemaGeneration();
     for (const listener of this.#listeners) listener.schemaForgotten?.();
   }

@@ -1,7 +1,7 @@
 /** The pages of a database at a held version, as in a database file. */
 
 import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
-import { Flush, PAGE_SIZE, plainFirstPage, withStatedSize } from '../../pages/index.ts';
+import { Flush, PAGE_SIZE, plainFirstPage, withHeaderPageCount } from '../../pages/index.ts';
 import type { VersionHold, SharedVersion, StoredVersion, WriteSet } from '../../pages/index.ts';
 import { pageFileError, SqlError } from '../../sqlite/index.ts';
 import type { VersionHolder, StreamEngine } from '../interfaces.ts';
@@ -59,7 +59,7 @@ export class DatabaseImage implements VersionHolder {
 
   /** Returns the pages in order, as C dqlite stores them. Throws like `page`. */
   *pages(): Generator<Uint8Array> {
-    yield withStatedSize(this.page(1), this.pageCount);
+    yield withHeaderPageCount(this.page(1), this.pageCount);
     for (let page = 2; page <= this.pageCount; page++) yield this.page(page);
   }
 

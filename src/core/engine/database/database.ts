@@ -11,8 +11,8 @@ import {
   PAGE_SIZE,
   PageStore,
   sizeField,
-  statedSize,
-  writeDeletion,
+  headerPageCount,
+  writeDeletionMarker,
   type PageBatch,
   type StoredChange,
   type PageMapping,
@@ -32,14 +32,14 @@ import type {
   DatabaseEngine,
   DatabaseSession,
   GroupDatabase,
-  ObstacleKind,
+  IncompatibilityKind,
   ClosableDatabase,
 } from '../interfaces.ts';
 import { BATCH_BYTES, MAX_SEALED_BYTES } from '../options.ts';
 import { SlowWrites } from '../text/statement-cache.ts';
 import { ChangeHub } from './changes.ts';
 import { LockBarrier } from './lock-barrier.ts';
-import { orderPagesForParts, isLast, isPartial, obstacleOf, type BatchSlice } from './batch-slice.ts';
+import { orderPagesForParts, isLastSlice, isPartial, incompatibilityOf, type BatchSlice } from './batch-slice.ts';
 import { ReaderPool } from './readers.ts';
 import { PendingReceipts } from './receipts.ts';
 import { SchemaSize } from './schema-size.ts';
@@ -53,7 +53,7 @@ import { WriteLock } from './write-lock.ts';
 interface WaitingResponse {
   readonly version: number;
   /** Whether the request created the version. If so, the version's commit also confirms leadership. */
-  readonly isCreator: boolean;
+  readonly createdVersion: boolean;
   readonly callback: DoneCallback;
 }
 
@@ -61,7 +61,7 @@ interface WaitingResponse {
 const DELAY_QUEUE_LENGTH = 4;
 
 /** Holds a cold page while it is copied into a log entry. */
-const scratch = new Uint8Array(PAGE_SIZE);
+const scratchPage = new Uint8Array(PAGE_SIZE);
 
 export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   /** The name as a byte string, one character per byte. */
@@ -142,7 +142,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   }
 
   /** Commits the open write group. Must be called before anything that needs the lock or the newest version. */
-  closeGroup(): void {
+  commitGroup(): void {
     this.#group?.close();
   }
 
@@ -193,12 +193,12 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   }
 
   /** Whether the next slice to be proposed is a part of a batch. */
-  get hasPart(): boolean {
+  get isNextSlicePart(): boolean {
     if (this.#splitProgress !== undefined) return true;
     if (!this.hasBatch) return false;
     const pages = this.#sealedBatches.peek()?.pages.length ?? this.store.openBatchPages;
-    const { maxWholePages } = this.store.limits;
-    return pages > (maxWholePages === Infinity ? this.#engine.options.divideBytes / PAGE_SIZE : maxWholePages);
+    const { maxUnsplitPages } = this.store.limits;
+    return pages > (maxUnsplitPages === Infinity ? this.#engine.options.divideBytes / PAGE_SIZE : maxUnsplitPages);
   }
 
   /** The size of the database in pages, with the parts of a transaction that are applied so far. */
@@ -276,12 +276,12 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
 
   /**
    * Calls back, possibly synchronously, when a response that could have seen `version` may be sent (design rules, "When
-   * a response may leave"). `isCreator` is true if the request created that version.
+   * a response may leave"). `createdVersion` is true if the request created that version.
    */
-  whenSendable(version: number, isCreator: boolean, callback: DoneCallback): void {
+  whenSendable(version: number, createdVersion: boolean, callback: DoneCallback): void {
     if (version <= this.store.committed) return this.#engine.whenSendable(callback);
-    this.#waitingResponses.push({ version, isCreator, callback });
-    if (!isCreator) this.#proposeWithoutDelay(version);
+    this.#waitingResponses.push({ version, createdVersion, callback });
+    if (!createdVersion) this.#proposeWithoutDelay(version);
   }
 
   /** Calls back, possibly synchronously, when everything executed so far is committed or has failed. */
@@ -296,9 +296,9 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     this.#proposeWithoutDelay(version);
   }
 
-  /** Removes and returns the next slice to propose: a whole batch or, if `hasPart`, up to `partPages` of its pages. */
+  /** Removes and returns the next slice to propose: a whole batch or, if `isNextSlicePart`, up to `partPages` of its pages. */
   takeNextSlice(partPages: number): BatchSlice {
-    const isPart = this.hasPart;
+    const isPart = this.isNextSlicePart;
     const split = this.#splitProgress;
     const taken = split?.batch ?? this.#takeBatch();
     const batch = isPart && split === undefined ? orderPagesForParts(taken) : taken;
@@ -324,9 +324,9 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     const pages: PageImages = {
       count: to - from,
       pageNumber: index => batch.pages[from + index]!,
-      pageData: index => this.store.page(batch.pages[from + index]!, batch.version, scratch),
+      pageData: index => this.store.page(batch.pages[from + index]!, batch.version, scratchPage),
     };
-    const part = isPartial(slice) ? { pagesBefore: from, isLast: isLast(slice) } : undefined;
+    const part = isPartial(slice) ? { pagesBefore: from, isLast: isLastSlice(slice) } : undefined;
     writeFrames(target, 0, this.name, pages, part);
     writeReceipts(target, framesSize(this.name, pages.count), slice.receipts);
   }
@@ -337,8 +337,8 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
    * waited for the batch also need a leadership check. Returns why some members could not apply the slice, or
    * undefined.
    */
-  commitSlice(slice: BatchSlice): ObstacleKind | undefined {
-    if (!isLast(slice)) {
+  commitSlice(slice: BatchSlice): IncompatibilityKind | undefined {
+    if (!isLastSlice(slice)) {
       this.#committedPart = slice;
       this.#engine.splitTransactions.add(this);
       return 'part';
@@ -357,11 +357,11 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     ) {
       responses.shift();
       this.#engine.proposer.responseWaitedForCommit();
-      if (response.isCreator) response.callback(undefined, nowMs);
+      if (response.createdVersion) response.callback(undefined, nowMs);
       else this.#engine.whenSendable(response.callback);
     }
     this.barrier.afterCommit();
-    return obstacleOf(shrinks, isPartial(slice));
+    return incompatibilityOf(shrinks, isPartial(slice));
   }
 
   /**
@@ -369,7 +369,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
    * transaction has no effect until its last part. Returns why some members could not apply the command, or undefined.
    * Throws DecodeError if earlier parts are missing.
    */
-  apply(command: FramesCommand): ObstacleKind | undefined {
+  apply(command: FramesCommand): IncompatibilityKind | undefined {
     const { store } = this;
     const { part } = command;
     assert(!this.hasUncommitted, 'an entry from elsewhere on top of uncommitted versions');
@@ -399,10 +399,10 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
       const isDeletion = sizeField(bytes) === 0 && set.pageCount === 1;
       // The leader may have dropped the deleted database and restarted its schema cookie at 0.
       if (isDeletion || store.size === 1) this.#invalidateSchema();
-      set.truncate(isDeletion ? 1 : (statedSize(bytes) ?? set.size));
+      set.truncate(isDeletion ? 1 : (headerPageCount(bytes) ?? set.size));
     }
     const { shrinks } = this.changes.apply(set);
-    return obstacleOf(shrinks, part !== undefined);
+    return incompatibilityOf(shrinks, part !== undefined);
   }
 
   dropParts(): void {
@@ -420,10 +420,10 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   }
 
   /** Like `replace`, for a fork. */
-  replaceByCopy(source: PageMapping, firstPage: Uint8Array): ObstacleKind {
+  replaceByFork(source: PageMapping, firstPage: Uint8Array): IncompatibilityKind {
     this.dropParts();
     this.#invalidateSchema();
-    return this.changes.applyCopy(source, firstPage).shrinks ? 'shrink' : 'fork';
+    return this.changes.applyFork(source, firstPage).shrinks ? 'shrink' : 'fork';
   }
 
   /** Deletes all content. Called when an installed snapshot does not contain this database, which means that it was deleted. */
@@ -437,7 +437,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
    * rules, "Deleted databases").
    */
   #invalidateSchema(): void {
-    this.changes.forgetSchema();
+    this.changes.invalidateSchema();
     this.#retireSharedConnections();
   }
 
@@ -477,7 +477,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     const set = store.begin();
     set.truncate(1);
     const page = new Uint8Array(PAGE_SIZE);
-    writeDeletion(page, 0, store.schemaCookieAt(store.newest));
+    writeDeletionMarker(page, 0, store.schemaCookieAt(store.newest));
     set.write(1, page);
     return set;
   }

@@ -6,7 +6,7 @@ import type { SharedVersion } from '../../pages/index.ts';
 import { FrameParser, RowsReader, valueType } from '../../../protocol/wire/index.ts';
 import { SqlError } from '../../sqlite/index.ts';
 import type { DoneCallback } from '../interfaces.ts';
-import type { LongReads } from '../runners/remote-read.ts';
+import type { LongReadExecutor } from '../runners/remote-read.ts';
 
 const MAX_ERRORS = 20;
 /** The heading that SQLite puts above structural errors. Row-level errors, such as a failed CHECK, are harmless. */
@@ -15,7 +15,12 @@ const STRUCTURE_HEADING = '*** in database main ***';
 const LEAKED_PAGE_ERROR = /never used$/;
 
 /** Calls back with SqlError if the file is corrupt or cannot be checked. For `wallMs`, see `ReadJob`. */
-export function checkFileIntegrity(runners: LongReads, file: SharedVersion, wallMs: number, done: DoneCallback): void {
+export function checkFileIntegrity(
+  runners: LongReadExecutor,
+  file: SharedVersion,
+  wallMs: number,
+  done: DoneCallback,
+): void {
   // SQLite checks the structure, then the rows. The row check can fail on a healthy file, as when a virtual column
   // reads malformed JSON. That failure discards all findings, so retry with a limit of one error.
   quickCheck(runners, file, wallMs, MAX_ERRORS, error => {
@@ -25,7 +30,7 @@ export function checkFileIntegrity(runners: LongReads, file: SharedVersion, wall
 }
 
 function quickCheck(
-  runners: LongReads,
+  runners: LongReadExecutor,
   file: SharedVersion,
   wallMs: number,
   maxErrors: number,

@@ -3,22 +3,22 @@
  * also starts on its own if too many pages accumulate, for example between the parts of a large transaction.
  */
 
-import { PAGE_SIZE, pagesBeyond, type Flush, type StoredVersion } from '../../pages/index.ts';
+import { PAGE_SIZE, pagesToRelocate, type Flush, type StoredVersion } from '../../pages/index.ts';
 import { bufferBytesOf } from '../options.ts';
 import { DatabaseImage } from './database-image.ts';
 import type { DatabaseCatalog } from './catalog.ts';
 import type { EngineBase } from '../interfaces.ts';
 
 /** The number of pages that are written in one turn of the event loop (1 MiB), unless the flush is falling behind. */
-const STEP_PAGES = 256;
+const PAGES_PER_TURN = 256;
 /** The file is synced after this many pages, because one large sync would delay the writes of the log. */
-const SYNC_PAGES = 1024;
+const PAGES_PER_SYNC = 1024;
 /** Pages in memory may exceed `flushBytes` by this factor while a snapshot is in progress. */
-const SLACK_FACTOR = 1.25;
+const MEMORY_SLACK_FACTOR = 1.25;
 /** With little memory, pages are flushed before a snapshot is due, but only if the databases exceed this size. */
-const MIN_BYTES = 32 * 2 ** 20;
+const MIN_EARLY_FLUSH_BYTES = 32 * 2 ** 20;
 /** The number of tables that `relocate` examines in one turn of the event loop. */
-const STEP_TABLES = 64;
+const TABLES_PER_TURN = 64;
 
 type FlusherEngine = EngineBase & { readonly catalog: DatabaseCatalog };
 
@@ -33,7 +33,7 @@ export class Flusher {
   /** The lowest number of page images in use since the last flush of all databases. */
   #minUsedImages = 0;
   /** The number of page images in use after the previous flush step. */
-  #usedAfterStep = Infinity;
+  #usedImagesAfterStep = Infinity;
   #pagesInTurn = 0;
   #unsyncedPages = 0;
 
@@ -45,17 +45,18 @@ export class Flusher {
   get maxBytes(): number {
     const { options } = this.#engine;
     // A small cache means that memory is scarce.
-    return Math.min(SLACK_FACTOR * options.flushBytes, Math.max(2 * bufferBytesOf(options), options.cacheBytes));
+    return Math.min(MEMORY_SLACK_FACTOR * options.flushBytes, Math.max(2 * bufferBytesOf(options), options.cacheBytes));
   }
 
   /** Starts a flush if changed pages use too much memory. Must be called after each commit. */
   flushIfNeeded(): void {
     const { maxBytes } = this;
     const { pool, options } = this.#engine;
-    const { used } = pool.slabs;
-    this.#minUsedImages = Math.min(this.#minUsedImages, used);
-    if (Math.min(used - this.#minUsedImages, pool.databasePages) * PAGE_SIZE <= maxBytes) return;
-    if (pool.databasePages * PAGE_SIZE <= Math.min(MIN_BYTES, SLACK_FACTOR * options.flushBytes)) return;
+    const { usedImages } = pool.slabs;
+    this.#minUsedImages = Math.min(this.#minUsedImages, usedImages);
+    if (Math.min(usedImages - this.#minUsedImages, pool.databasePages) * PAGE_SIZE <= maxBytes) return;
+    if (pool.databasePages * PAGE_SIZE <= Math.min(MIN_EARLY_FLUSH_BYTES, MEMORY_SLACK_FACTOR * options.flushBytes))
+      return;
     if (!this.#isFlushingAll && pool.file !== undefined) void this.#flushAll();
   }
 
@@ -70,7 +71,7 @@ export class Flusher {
     } catch (error) {
       if (!this.#isStopped) this.#engine.logError('changed pages stay in memory because the page file failed', error);
     }
-    this.#minUsedImages = pool.slabs.used;
+    this.#minUsedImages = pool.slabs.usedImages;
     this.#isFlushingAll = false;
   }
 
@@ -87,21 +88,25 @@ export class Flusher {
 
   async #write(flush: Flush): Promise<void> {
     const { slabs } = this.#engine.pool;
-    this.#usedAfterStep = slabs.used;
+    this.#usedImagesAfterStep = slabs.usedImages;
     while (flush.remainingPages > 0) {
       // Write twice as fast as new changes arrive, so that their memory stays bounded.
-      const count = Math.min(flush.remainingPages, STEP_PAGES + 2 * Math.max(0, slabs.used - this.#usedAfterStep));
+      const count = Math.min(
+        flush.remainingPages,
+        PAGES_PER_TURN + 2 * Math.max(0, slabs.usedImages - this.#usedImagesAfterStep),
+      );
       flush.step(count);
-      this.#usedAfterStep = slabs.used;
+      this.#usedImagesAfterStep = slabs.usedImages;
       this.#pagesInTurn += count;
       this.#unsyncedPages += count;
-      if (this.#pagesInTurn >= Math.min(STEP_PAGES, this.#engine.options.flushBytes / PAGE_SIZE)) await this.#pause();
+      if (this.#pagesInTurn >= Math.min(PAGES_PER_TURN, this.#engine.options.flushBytes / PAGE_SIZE))
+        await this.#yieldTurn();
     }
   }
 
-  async #pause(): Promise<void> {
+  async #yieldTurn(): Promise<void> {
     this.#pagesInTurn = 0;
-    if (this.#unsyncedPages < SYNC_PAGES) {
+    if (this.#unsyncedPages < PAGES_PER_SYNC) {
       await new Promise<void>(resolve => this.#engine.clock.defer(resolve));
     } else {
       this.#unsyncedPages = 0;
@@ -121,8 +126,8 @@ export class Flusher {
     for (const [key, base] of catalog.baseVersions()) {
       const moved: number[] = [];
       for (let table = 0; 2 * table < base.root.length && count + moved.length < maxPages; table++) {
-        moved.push(...pagesBeyond(pool.file!, base, table, limit).slice(0, maxPages - count - moved.length));
-        if (++tables % STEP_TABLES === 0) await this.#pause();
+        moved.push(...pagesToRelocate(pool.file!, base, table, limit).slice(0, maxPages - count - moved.length));
+        if (++tables % TABLES_PER_TURN === 0) await this.#yieldTurn();
       }
       const database = moved.length === 0 ? undefined : catalog.find(key);
       if (database === undefined) continue;

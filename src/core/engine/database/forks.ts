@@ -5,12 +5,12 @@
 
 import { DecodeError } from '../../../base/lib/bytes.ts';
 import { SQLITE_CANTOPEN, SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts';
-import { Flush, isSchemaEmpty, PAGE_SIZE, setValidSize, setSchemaCookie, statedSize } from '../../pages/index.ts';
+import { Flush, isSchemaEmpty, PAGE_SIZE, setValidSize, setSchemaCookie, headerPageCount } from '../../pages/index.ts';
 import type { PageMapping } from '../../pages/index.ts';
 import { encodeFork, type FramesCommand } from '../../disk-format/index.ts';
 import { databasesFullText, pageFileError, SqlError } from '../../sqlite/index.ts';
 import { databaseLocked, notLeader } from '../failure.ts';
-import type { EngineBase, DoneCallback, ProposedCommand, ObstacleKind } from '../interfaces.ts';
+import type { EngineBase, DoneCallback, ProposedCommand, IncompatibilityKind } from '../interfaces.ts';
 import type { Permissions } from '../permissions.ts';
 import { bytesKey } from '../text/sql-text.ts';
 import type { ReplicatedDatabase } from './database.ts';
@@ -63,25 +63,26 @@ export class Forks {
     const fork = { ...request, ...LOCK_OWNER, database };
     const settled: DoneCallback = error => {
       if (error === undefined && lock.owner === fork) this.#propose(fork);
-      else this.#finish(fork, this.#engine.writeRefusal() ?? notLeader());
+      else this.#finish(fork, this.#engine.writeRejection() ?? notLeader());
     };
     // Deferred, because the callback can run while entries are being applied.
     const granted = (): void =>
       database.whenAllCommitted(error =>
         this.#engine.whenCurrent(() => clock.defer(() => settled(error)), request.source),
       );
-    const expired = (): void => this.#finish(fork, this.#engine.writeRefusal() ?? databaseLocked(lock.describeOwner()));
+    const expired = (): void =>
+      this.#finish(fork, this.#engine.writeRejection() ?? databaseLocked(lock.describeOwner()));
     database.addUse();
-    this.#engine.guard(() => database.closeGroup());
+    this.#engine.guard(() => database.commitGroup());
     if (lock.request({ owner: fork, deadlineMs: 0, granted, expired })) granted();
   }
 
   #checkAllowed({ source, target, user, fencingError }: ForkRequest): void {
     const { permissions } = this.#engine;
-    const refusal = this.#engine.writeRefusal() ?? fencingError();
+    const refusal = this.#engine.writeRejection() ?? fencingError();
     if (refusal !== undefined) throw refusal;
     permissions.check(user, source, 'read');
-    const denial = permissions.replacementRefusal(user, target);
+    const denial = permissions.replacementRejection(user, target);
     if (denial !== undefined) throw denial;
   }
 
@@ -141,17 +142,17 @@ export class Forks {
   }
 
   /** Applies a committed fork. Throws DecodeError if the source does not match. */
-  apply(index: number, command: FramesCommand): ObstacleKind {
+  apply(index: number, command: FramesCommand): IncompatibilityKind {
     const { catalog } = this.#engine;
     const [key, firstPage] = [bytesKey(command.name), command.pageData(0)];
     const source = catalog.pagesOf(bytesKey(command.source!));
-    if (source === undefined || source.size !== statedSize(firstPage) || key === bytesKey(command.source!)) {
+    if (source === undefined || source.size !== headerPageCount(firstPage) || key === bytesKey(command.source!)) {
       throw new DecodeError('the source of a fork is missing or has another size', 0);
     }
     catalog.dropDormant(key);
     const target = catalog.open(key);
     target.changedIndex = index;
-    const obstacle = this.#withinMemoryLimit(source, pages => target.replaceByCopy(pages, firstPage));
+    const obstacle = this.#withinMemoryLimit(source, pages => target.replaceByFork(pages, firstPage));
     const fork = this.#proposedForks.get(index);
     this.#proposedForks.delete(index);
     if (fork !== undefined) this.#finish(fork, index);
@@ -159,9 +160,9 @@ export class Forks {
   }
 
   /** Calls `use` with the source's pages. If memory is short, first writes them to the page file, so that forks cannot fill the memory. */
-  #withinMemoryLimit(source: PageMapping, use: (pages: PageMapping) => ObstacleKind): ObstacleKind {
+  #withinMemoryLimit(source: PageMapping, use: (pages: PageMapping) => IncompatibilityKind): IncompatibilityKind {
     const { pool, flusher } = this.#engine;
-    const hasRoom = source.images.size <= 1 || pool.slabs.used * PAGE_SIZE <= flusher.maxBytes;
+    const hasRoom = source.images.size <= 1 || pool.slabs.usedImages * PAGE_SIZE <= flusher.maxBytes;
     if (hasRoom || pool.file === undefined) return use(source);
     const flush = new Flush(pool, source);
     let pages = source;

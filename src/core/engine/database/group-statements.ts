@@ -2,7 +2,7 @@
  * Runs single autocommit statements in a write group (`write-group.ts`). Each has the same outcome as if it ran alone:
  * a constraint violation undoes only that statement, and the counters are read as soon as it ends. Where SQLite does
  * not guarantee this, the statement must run alone:
- * - after every error that is not in `SELF_UNDOING` (`run-statement.ts`): inside a transaction SQLite may keep the rows
+ * - after every error that is not in `SELF_UNDOING_CODES` (`run-statement.ts`): inside a transaction SQLite may keep the rows
  *   that a failed statement has changed;
  * - after a constraint violation under FAIL, which keeps earlier changes: only a separate commit shows if any exist;
  * - if it is slow, so that it can move to another thread (`long-write.ts`).
@@ -10,7 +10,7 @@
 
 import { SQLITE_DONE } from '../../../base/lib/sqlite-codes.ts';
 import {
-  HARMLESS_FLAGS,
+  CONNECTION_INDEPENDENT_FLAGS,
   SqlError,
   type ClientCounters,
   type SqlConnection,
@@ -28,11 +28,11 @@ import { StatementCache } from '../text/statement-cache.ts';
 export interface GroupOutcome extends ClientCounters {
   readonly error: SqlError | undefined;
   /** The outcome might differ if the member ran alone. */
-  readonly isUncertain: boolean;
+  readonly mayDifferAlone: boolean;
 }
 
 /** Finds `ON CONFLICT FAIL` in tables, `OR FAIL` and `RAISE(FAIL, ...)` in triggers. */
-const FAIL_PROBE = "SELECT 1 FROM sqlite_schema WHERE upper(sql) GLOB '*[^A-Z0-9_$]FAIL[^A-Z0-9_$]*'";
+const FAIL_CLAUSE_SQL = "SELECT 1 FROM sqlite_schema WHERE upper(sql) GLOB '*[^A-Z0-9_$]FAIL[^A-Z0-9_$]*'";
 
 export class GroupStatements {
   readonly connection: SqlConnection;
@@ -42,12 +42,12 @@ export class GroupStatements {
   /** Caches the statements of optimistic transactions, which may also be reads or have a RETURNING clause. */
   readonly #transactionCache = new StatementCache<CompiledSql>(({ statement }) => statement.finalize());
   /** Schema cookie of the version that the group works on. */
-  #cookie = 0;
+  #schemaCookie = 0;
   /** Returns a row if the schema has a FAIL clause. */
-  #failProbe: SqlStatement | undefined = undefined;
-  #schemaHasFail = false;
-  /** The schema cookie that `#schemaHasFail` applies to. */
-  #failCookie = -1;
+  #failClauseQuery: SqlStatement | undefined = undefined;
+  #schemaHasFailClause = false;
+  /** The schema cookie that `#schemaHasFailClause` applies to. */
+  #failClauseCookie = -1;
 
   constructor(connection: SqlConnection, database: GroupDatabase, options: EngineOptions) {
     this.connection = connection;
@@ -58,7 +58,7 @@ export class GroupStatements {
   /** Must be called when a group begins. */
   groupBegins(): void {
     const { store } = this.#database;
-    this.#cookie = store.schemaCookieAt(store.newest);
+    this.#schemaCookie = store.schemaCookieAt(store.newest);
   }
 
   /**
@@ -87,22 +87,22 @@ export class GroupStatements {
     });
     const { lastInsertId, changes, totalChanges } = connection;
     meter.recordRun(statement, request.key);
-    statement.finish(this.#cache.accepts(request.key));
+    statement.finish(this.#cache.isCacheable(request.key));
     const isLong = sqlite.timedOut;
     if (isLong) this.#database.slowWrites.add(request.key);
-    const isUncertain = isLong || (error !== undefined && (!undoesItself(error) || this.#mayKeepRows(request)));
-    return { error, lastInsertId, changes, totalChanges, isUncertain };
+    const mayDifferAlone = isLong || (error !== undefined && (!undoesItself(error) || this.#hasFailClause(request)));
+    return { error, lastInsertId, changes, totalChanges, mayDifferAlone };
   }
 
   /** Compiles the statement at `offset` for an optimistic transaction. Returns undefined if no statement remains. Throws SqlError. */
   compile(request: ExecutionRequest, offset: number): CompiledSql | undefined {
     const { key } = request;
-    const isCached = offset === 0 && this.#transactionCache.accepts(key);
-    const cached = isCached ? this.#transactionCache.get(key, this.#cookie) : undefined;
+    const isCached = offset === 0 && this.#transactionCache.isCacheable(key);
+    const cached = isCached ? this.#transactionCache.get(key, this.#schemaCookie) : undefined;
     if (cached !== undefined) return cached;
     const { statement, tail } = compile(this.connection, request, offset, isCached);
     if (statement === undefined) return undefined;
-    const compiled = { statement, tail, cookie: this.#cookie };
+    const compiled = { statement, tail, cookie: this.#schemaCookie };
     if (isCached) this.#transactionCache.set(key, compiled);
     return compiled;
   }
@@ -115,7 +115,7 @@ export class GroupStatements {
   /** Returns undefined if the statement cannot run in a group. */
   #compileAutocommit(request: ExecutionRequest): SqlStatement | undefined {
     const { key } = request;
-    const cached = this.#cache.get(key, this.#cookie);
+    const cached = this.#cache.get(key, this.#schemaCookie);
     if (cached !== undefined) return cached;
     let statement: SqlStatement | undefined;
     try {
@@ -125,23 +125,27 @@ export class GroupStatements {
       return undefined;
     }
     if (statement === undefined) return undefined;
-    if (statement.isReadOnly || statement.columnCount > 0 || (statement.sqlFlags & ~HARMLESS_FLAGS) !== 0) {
+    if (
+      statement.isReadOnly ||
+      statement.columnCount > 0 ||
+      (statement.sqlFlags & ~CONNECTION_INDEPENDENT_FLAGS) !== 0
+    ) {
       statement.finalize();
       return undefined;
     }
-    if (this.#cache.accepts(key)) this.#cache.set(key, statement);
+    if (this.#cache.isCacheable(key)) this.#cache.set(key, statement);
     return statement;
   }
 
   /** Whether the statement or the schema has a FAIL clause. A different cookie means that the schema has changed. */
-  #mayKeepRows({ key }: ExecutionRequest): boolean {
+  #hasFailClause({ key }: ExecutionRequest): boolean {
     if (/\bFAIL\b/i.test(key)) return true;
-    if (this.#failCookie !== this.#cookie) {
-      this.#failProbe ??= this.connection.prepareInternal(FAIL_PROBE);
-      this.#schemaHasFail = this.#failProbe.step() !== SQLITE_DONE;
-      this.#failProbe.reset();
-      this.#failCookie = this.#cookie;
+    if (this.#failClauseCookie !== this.#schemaCookie) {
+      this.#failClauseQuery ??= this.connection.prepareInternal(FAIL_CLAUSE_SQL);
+      this.#schemaHasFailClause = this.#failClauseQuery.step() !== SQLITE_DONE;
+      this.#failClauseQuery.reset();
+      this.#failClauseCookie = this.#schemaCookie;
     }
-    return this.#schemaHasFail;
+    return this.#schemaHasFailClause;
   }
 }

@@ -9,7 +9,7 @@ const LONG_STEP_MS = 100;
 /** The maximum length of a pause. It is chosen to be longer than a commit. */
 const PAUSE_MS = 250;
 
-export class Pause {
+export class LongStepPause {
   readonly #clock: Clock;
   #timer: Timer | undefined = undefined;
   #callbacks: (() => void)[] = [];
@@ -47,7 +47,7 @@ export class Pause {
   }
 
   /** Returns the total duration of the long steps since the last call, and resets it. */
-  takeLongMs(): number {
+  takeLongStepsMs(): number {
     const longMs = this.#longStepsMs;
     this.#longStepsMs = 0;
     return longMs;

@@ -14,7 +14,7 @@ import { PAGE_SIZE } from '../../pages/index.ts';
 import type { ProposedCommand, ProposerEngine, Replicator } from '../interfaces.ts';
 import { APPEND_BYTES, SMALL_APPEND_BYTES } from '../options.ts';
 import type { ReplicatedDatabase } from './database.ts';
-import { isLast, isPartial, type BatchSlice } from './batch-slice.ts';
+import { isLastSlice, isPartial, type BatchSlice } from './batch-slice.ts';
 
 /** The maximum size of a part, as a fraction of the largest unsplit batch. Two parts fit in one log segment. */
 const MAX_PART_FRACTION = 0.49;
@@ -28,7 +28,7 @@ interface Proposal {
   /** When it was proposed, on the monotonic clock. */
   readonly startMs: number;
   /** The append was small, and no part of a transaction was in flight. */
-  readonly isQuick: boolean;
+  readonly isSmallCommit: boolean;
 }
 
 export class Proposer {
@@ -131,7 +131,7 @@ export class Proposer {
     const nowMs = clock.monotonicMs();
     const ms = nowMs - proposal.startMs;
     observer?.entryCommitted(ms);
-    if (proposal.isQuick) this.#partSizer.recordSmallCommit(ms);
+    if (proposal.isSmallCommit) this.#partSizer.recordSmallCommit(ms);
     if (isPartial(proposal.slice)) {
       this.#partSizer.recordPartCommit(ms);
       this.#isPartInFlight = false;
@@ -145,7 +145,7 @@ export class Proposer {
   proposedVersionOf(database: ReplicatedDatabase): number {
     let version = database.store.committed;
     for (const proposal of this.#proposals) {
-      if (proposal.database === database && isLast(proposal.slice)) version = proposal.slice.batch.version;
+      if (proposal.database === database && isLastSlice(proposal.slice)) version = proposal.slice.batch.version;
     }
     return version;
   }
@@ -193,7 +193,7 @@ export class Proposer {
     if (this.#isAppending || !isLeading || !replicator.canPropose || this.#queuedDatabases.size === 0) return;
     this.#isProposing = true;
     this.#engine.guard(() => {
-      for (const database of [...this.#queuedDatabases]) database.closeGroup();
+      for (const database of [...this.#queuedDatabases]) database.commitGroup();
     });
     this.#isProposing = false;
     const commands: ProposedCommand[] = [];
@@ -203,7 +203,7 @@ export class Proposer {
     const part = this.#nextPart();
     for (const database of part === undefined ? this.#queuedDatabases : [part]) {
       if (bytes >= APPEND_BYTES) break;
-      if (part === undefined && database.hasPart) continue;
+      if (part === undefined && database.isNextSlicePart) continue;
       this.#queuedDatabases.delete(database);
       if (!database.hasBatch) {
         if (database.hasGroup) requeued.push(database);
@@ -218,7 +218,7 @@ export class Proposer {
         this.#isAppending = true;
         return replicator.fail(error);
       }
-      commands.push({ data, shrinks: isLast(slice) && slice.batch.shrinks });
+      commands.push({ data, shrinks: isLastSlice(slice) && slice.batch.shrinks });
       slices.push({ database, slice });
       bytes += slice.size;
       if (database.hasBatch || database.hasGroup) requeued.push(database);
@@ -238,11 +238,11 @@ export class Proposer {
     this.#nonCommitResponses = 0;
     this.#hasSeveralClients = false;
     const startMs = this.#engine.clock.monotonicMs();
-    const isQuick = bytes < SMALL_APPEND_BYTES && !this.#isPartInFlight && !this.#lastWasPart;
+    const isSmallCommit = bytes < SMALL_APPEND_BYTES && !this.#isPartInFlight && !this.#lastWasPart;
     if (this.#lastWasPart) this.#isPartInFlight = true;
     const first = replicator.propose(commands);
     for (const [position, proposed] of slices.entries()) {
-      this.#proposals.push({ index: first + position, ...proposed, startMs, isQuick });
+      this.#proposals.push({ index: first + position, ...proposed, startMs, isSmallCommit });
     }
   }
 
@@ -255,7 +255,7 @@ export class Proposer {
     let next: ReplicatedDatabase | undefined;
     let isOtherWaiting = false;
     for (const database of this.#queuedDatabases) {
-      if (!database.hasPart) isOtherWaiting ||= database.hasBatch;
+      if (!database.isNextSlicePart) isOtherWaiting ||= database.hasBatch;
       else if (next === undefined || database.isSplit) next = database;
     }
     if (next === undefined || this.#lastWasPart) return isOtherWaiting ? undefined : next;
@@ -270,8 +270,8 @@ export class Proposer {
   }
 }
 
-const MIN_PAGES = 16;
-const INITIAL_PAGES = 64;
+const MIN_PART_PAGES = 16;
+const INITIAL_PART_PAGES = 64;
 /** Added to the target commit time of a part, because a delay of a few milliseconds is not noticeable. */
 const GRACE_MS = 4;
 /** The weight of the newest commit time in the moving average. */
@@ -291,8 +291,8 @@ class PartSizer {
 
   constructor(maxPages: number) {
     this.#maxPages = maxPages;
-    this.#minPages = Math.min(MIN_PAGES, maxPages);
-    this.pages = Math.min(INITIAL_PAGES, maxPages);
+    this.#minPages = Math.min(MIN_PART_PAGES, maxPages);
+    this.pages = Math.min(INITIAL_PART_PAGES, maxPages);
   }
 
   /** Records the commit time of a small entry that did not queue behind a part. */

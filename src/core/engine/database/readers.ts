@@ -11,7 +11,7 @@
 import { SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import type { PageStore } from '../../pages/index.ts';
 import {
-  STMT_CHECK,
+  STMT_INTEGRITY_CHECK,
   STMT_LONG,
   STMT_SESSION,
   SqlError,
@@ -26,7 +26,7 @@ import { hasStatement, statementKind, type SqlSource } from '../text/sql-text.ts
 import { StatementCache } from '../text/statement-cache.ts';
 
 /** The number of idle readers that stay open. */
-const IDLE_READERS = 2;
+const MAX_IDLE_READERS = 2;
 
 /** After one step this statement is still active, which keeps the read transaction open. */
 const KEEP_OPEN_SQL = 'SELECT 1 UNION ALL SELECT 1 FROM sqlite_schema';
@@ -72,7 +72,7 @@ export class ReadConnection {
   isRetired = false;
   readonly #cache = new StatementCache<ReadStatement>(read => read.statement.finalize());
   /** The schema cookie of `version`. */
-  #cookie = -1;
+  #schemaCookie = -1;
 
   constructor(sqlite: Sqlite, store: PageStore, maxRowBytes: number) {
     this.connection = new SqlConnection(sqlite, store, 'shared');
@@ -91,7 +91,7 @@ export class ReadConnection {
       throw this.connection.error(code);
     }
     this.version = store.committed;
-    this.#cookie = store.schemaCookieAt(this.version);
+    this.#schemaCookie = store.schemaCookieAt(this.version);
   }
 
   /** Ends the read transaction, so that its version can be recycled. */
@@ -102,7 +102,7 @@ export class ReadConnection {
   }
 
   compile(text: SqlSource): SharedStatement {
-    const cachedRead = this.#cache.get(text.key, this.#cookie);
+    const cachedRead = this.#cache.get(text.key, this.#schemaCookie);
     if (cachedRead !== undefined) return { kind: 'read', read: cachedRead };
     try {
       return this.#compile(text);
@@ -122,7 +122,7 @@ export class ReadConnection {
       const mayJoinGroup = columnCount === 0 && !hasStatement(sql, tail) && statementKind(sql) === 'change';
       return { kind: 'write', parameterCount, tail, mayJoinGroup };
     }
-    const cached = this.#cache.accepts(key) && (statement.sqlFlags & STMT_CHECK) === 0;
+    const cached = this.#cache.isCacheable(key) && (statement.sqlFlags & STMT_INTEGRITY_CHECK) === 0;
     const encoder = new RowEncoder(statement, this.#maxRowBytes);
     const isAlwaysLong = (statement.sqlFlags & STMT_LONG) !== 0;
     const limits = { isLong: isAlwaysLong, isAlwaysLong, maxValueBytes: maxValueBytesOf(statement) };
@@ -174,7 +174,7 @@ export class ReaderPool {
     if (other !== undefined) return other;
     const compiled = this.acquire().compile(text);
     const isKnown = compiled.kind === 'write' || compiled.kind === 'session';
-    if (isKnown && this.#nonReadStatements.accepts(key)) this.#nonReadStatements.set(key, compiled);
+    if (isKnown && this.#nonReadStatements.isCacheable(key)) this.#nonReadStatements.set(key, compiled);
     return compiled;
   }
 
@@ -201,7 +201,7 @@ export class ReaderPool {
       const reader = this.#readers[i]!;
       if (reader.busy) continue;
       reader.release();
-      if (++idle > IDLE_READERS) {
+      if (++idle > MAX_IDLE_READERS) {
         reader.connection.close();
         this.#readers.splice(i, 1);
       }

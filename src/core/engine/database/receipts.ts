@@ -13,10 +13,10 @@ import type { ClientCounters, SqlError } from '../../sqlite/index.ts';
 /** The limit for the rows of RETURNING in one receipt. */
 const MAX_ROW_BYTES = 2 ** 20;
 /** The limit for all receipts that a node keeps. */
-const MAX_BYTES = 16 * 2 ** 20;
+const MAX_TOTAL_BYTES = 16 * 2 ** 20;
 /** The approximate memory use of a stored receipt, excluding its response. */
 const OVERHEAD_BYTES = 400;
-const ROWS_LOST =
+const ROWS_LOST_MESSAGE =
   'the statement was committed, but its response was lost, and a result larger than 1 MiB cannot be recovered. Do not run it again';
 
 /** Identifies a request. */
@@ -39,7 +39,7 @@ export class PendingReceipt {
   /** Records the rows of RETURNING. Like `recordFailure`, it must be called in the event loop turn that created the version. */
   recordRows(rows: Uint8Array): void {
     if (rows.length <= MAX_ROW_BYTES) this.#response.raw(rows);
-    else writeFailure(this.#response, SQLITE_TOOBIG, ROWS_LOST, true);
+    else writeFailure(this.#response, SQLITE_TOOBIG, ROWS_LOST_MESSAGE, true);
   }
 
   recordFailure({ code, message, keptRows }: SqlError): void {
@@ -81,7 +81,7 @@ export class CommittedReceipts {
   /** Receipts of entries up to this one may be missing. */
   #horizon = 0;
 
-  constructor(maxBytes: number = MAX_BYTES) {
+  constructor(maxBytes: number = MAX_TOTAL_BYTES) {
     this.#maxBytes = maxBytes;
   }
 

@@ -12,7 +12,7 @@ import {
   type ClientCounters,
   type Sqlite,
   type SqlStatement,
-  type View,
+  type VersionSelector,
 } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
@@ -24,10 +24,10 @@ import { compile } from '../text/compile.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 
 /** The time limit for a comparison. A longer comparison would be slower than waiting for the commit. */
-const COMPARISON_MS = 2;
+const MAX_COMPARISON_MS = 2;
 /** Longer SQL strings can take a long time to compile, and SQLite cannot be interrupted while it plans a query. */
 const MAX_SQL_BYTES = 4096;
-const CACHED_STATEMENTS = 64;
+const MAX_CACHED_STATEMENTS = 64;
 
 export interface ShadowClient extends RequestClient {
   readonly engine: { readonly sqlite: Sqlite; readonly options: EngineOptions };
@@ -48,7 +48,7 @@ export function readForComparison(
   statement: SqlStatement,
   request: ExecutionRequest,
   { engine, storedValues }: ShadowClient,
-  { maxMs = COMPARISON_MS, keepsTransaction = false }: { maxMs?: number; keepsTransaction?: boolean } = {},
+  { maxMs = MAX_COMPARISON_MS, keepsTransaction = false }: { maxMs?: number; keepsTransaction?: boolean } = {},
 ): Writer | undefined {
   const { maxRowBytes, maxStepMs, maxFastMs } = engine.options;
   bindParameters(statement, request);
@@ -60,12 +60,12 @@ export function readForComparison(
 
 export class ShadowConnection {
   readonly #store: PageStore;
-  readonly #view: View;
+  readonly #view: VersionSelector;
   #connection: SqlConnection | undefined = undefined;
   #cache = newCache();
 
   /** Whenever a statement runs, `view` must have the same schema as the committed version. */
-  constructor(store: PageStore, view: View) {
+  constructor(store: PageStore, view: VersionSelector) {
     this.#store = store;
     this.#view = view;
   }
@@ -104,15 +104,15 @@ export class ShadowConnection {
       inTransaction: false,
       maxSpoolBytes,
       maxStepMs,
-      grantedMs: COMPARISON_MS,
+      grantedMs: MAX_COMPARISON_MS,
       refusal: 'pages',
     } as const;
     const written = this.#run(request, client, statement => {
       const { connection } = statement;
-      connection.limitValues(maxValueBytesOf(statement));
+      connection.limitValueSize(maxValueBytesOf(statement));
       const before = { ...countersOf(connection), storedValues: client.storedValues };
       const { result, error } = runRequest(statement, request, undefined, before, rules);
-      connection.limitValues();
+      connection.limitValueSize();
       return error === undefined && !sqlite.timedOut ? { ...countersOf(connection), rows: result } : undefined;
     });
     if (written === undefined) this.rollBack();
@@ -125,7 +125,7 @@ export class ShadowConnection {
   }
 
   #run<T>(request: ExecutionRequest, { engine }: ShadowClient, work: (statement: SqlStatement) => T): T | undefined {
-    if (request.sql.length > MAX_SQL_BYTES || !this.#cache.accepts(request.key)) return undefined;
+    if (request.sql.length > MAX_SQL_BYTES || !this.#cache.isCacheable(request.key)) return undefined;
     let statement: SqlStatement | undefined;
     let result: T | undefined;
     try {
@@ -165,4 +165,4 @@ export class ShadowConnection {
 }
 
 const newCache = (): StatementCache<SqlStatement> =>
-  new StatementCache(statement => statement.finalize(), CACHED_STATEMENTS);
+  new StatementCache(statement => statement.finalize(), MAX_CACHED_STATEMENTS);

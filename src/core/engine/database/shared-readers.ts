@@ -16,7 +16,7 @@ export class SharedReaders {
   readonly #listener: ChangeListener = {
     committed: ({ batch }) => this.#table!.publishCommit(batch),
     evicted: pages => this.#table!.publishEviction(pages),
-    schemaForgotten: () => this.#table!.forgetSchema(),
+    schemaForgotten: () => this.#table!.invalidateSchema(),
   };
 
   /** `onLastRemoved` is called when the last reader disconnects. */
@@ -37,7 +37,7 @@ export class SharedReaders {
       });
       this.#changes.listen(this.#listener);
     }
-    port.post(this.#table.notice);
+    port.post(this.#table.initialNotice);
     this.#ports.add(port);
   }
 

@@ -4,7 +4,7 @@
  */
 
 import { assert } from '../../../base/lib/assert.ts';
-import { LOCK_BYTE_PAGE, PAGE_SIZE, withStatedSize, WriteSet } from '../../pages/index.ts';
+import { LOCK_BYTE_PAGE, PAGE_SIZE, withHeaderPageCount, WriteSet } from '../../pages/index.ts';
 import type { PagePool, StoredDatabase } from '../../pages/index.ts';
 import {
   encodeDatabaseHeader,
@@ -46,13 +46,13 @@ export class EngineSnapshot {
     }
     for (const { name, stored } of this.#dormant) {
       yield encodeDatabaseHeader({ name, pageCount: stored.size });
-      yield withStatedSize(this.#pool.coldPage(stored, 1), stored.size);
+      yield withHeaderPageCount(this.#pool.coldPage(stored, 1), stored.size);
       for (let page = 2; page <= stored.size; page++) yield this.#pool.coldPage(stored, page);
     }
   }
 
   /** Writes all databases to the page file, without a final sync. They stay intact there until `release`. */
-  async store(): Promise<StoredDatabase[]> {
+  async writeToPageFile(): Promise<StoredDatabase[]> {
     const databases = [...this.#dormant];
     for (const image of this.#images) databases.push({ name: image.name, stored: await this.#flusher.flush(image) });
     return databases;

@@ -5,7 +5,7 @@
  * - In an empty database, each chunk is written in a separate transaction, so the file can be any size. Until the last
  *   chunk is written, the schema is empty and the pages are on SQLite's free list. The database therefore stays valid,
  *   even if the upload is interrupted.
- * - With `replaces`, the pages are staged in a write set. After the last chunk, one transaction replaces the database's contents with
+ * - With `replacesContent`, the pages are staged in a write set. After the last chunk, one transaction replaces the database's contents with
  *   them. Until then, other clients read and write the old contents.
  */
 
@@ -27,10 +27,10 @@ import {
   setValidSize,
   setFreePages,
   setSchemaCookie,
-  statedSize,
+  headerPageCount,
   toStoredForm,
   writeFreeTrunk,
-  writeTemplate,
+  writeEmptyFirstPage,
   shareVersion,
   WriteSet,
   type PagePool,
@@ -42,7 +42,7 @@ import type { ReplicatedDatabase } from './database.ts';
 import { cannotShrink, clientClosed, databaseLocked } from '../failure.ts';
 import { checkFileIntegrity } from './file-check.ts';
 import type { DoneCallback } from '../interfaces.ts';
-import type { LongReads } from '../runners/remote-read.ts';
+import type { LongReadExecutor } from '../runners/remote-read.ts';
 import { DatabaseImage } from './database-image.ts';
 import type { LockOwner, LockWaiter } from './write-lock.ts';
 
@@ -53,12 +53,12 @@ export const UPLOAD_CHUNK_BYTES: number = CHUNK_PAGES * PAGE_SIZE;
 
 export interface FileUploadOptions {
   /** Whether the file replaces the database's contents. Otherwise the database must be empty. */
-  readonly replaces: boolean;
+  readonly replacesContent: boolean;
   /** Returns the database, which is created if it does not exist. */
   readonly database: () => ReplicatedDatabase;
   readonly pool: PagePool;
   /** Undefined if this node has no worker threads. The file then cannot be checked. */
-  readonly runners: LongReads | undefined;
+  readonly runners: LongReadExecutor | undefined;
   readonly clock: Clock;
   /** Returns why nothing can be written now, or undefined. */
   readonly refusal: () => SqlError | undefined;
@@ -74,14 +74,14 @@ export class Upload implements LockOwner {
   readonly #options: FileUploadOptions;
   /** For an upload into an empty database: page 1, and the pages that are temporarily used for the free list. */
   readonly #heldBackPages = new Map<number, Uint8Array>();
-  /** The pages of the upload's final transaction. With `replaces`, they are the whole file. */
+  /** The pages of the upload's final transaction. With `replacesContent`, they are the whole file. */
   #stagedPages: WriteSet | undefined = undefined;
   /** The version that the final transaction builds on. Undefined if `#stagedPages` holds the whole file. */
   #baseImage: DatabaseImage | undefined = undefined;
   #isComplete = false;
   /** The number of pages that have arrived, and the total that the file header specifies. */
-  #size = 0;
-  #statedSize = 0;
+  #receivedPages = 0;
+  #headerPageCount = 0;
   /** The newest trunk page of the free list, and the number of free pages. */
   #trunkPage = 0;
   #freePageCount = 0;
@@ -110,12 +110,13 @@ export class Upload implements LockOwner {
     let next = (): void => done(undefined);
     try {
       const database = this.#options.database();
-      const refusal = this.#validate(chunk, isLast) ?? this.#refusal(database, this.#size + chunk.length / PAGE_SIZE);
+      const refusal =
+        this.#validate(chunk, isLast) ?? this.#writeRejection(database, this.#receivedPages + chunk.length / PAGE_SIZE);
       if (refusal !== undefined) throw refusal;
-      if (isLast || this.#options.replaces) this.#stage(database, chunk);
+      if (isLast || this.#options.replacesContent) this.#stage(database, chunk);
       const file = isLast ? this.#finishFile() : undefined;
-      if (file !== undefined) next = () => this.#check(file, done);
-      else if (!this.#options.replaces) next = () => this.#publishAsFreePages(chunk, done);
+      if (file !== undefined) next = () => this.#checkAndPublish(file, done);
+      else if (!this.#options.replacesContent) next = () => this.#publishAsFreePages(chunk, done);
     } catch (error) {
       return done(clientErrorOf(error));
     }
@@ -159,7 +160,7 @@ export class Upload implements LockOwner {
   /** Returns why the file cannot be stored, or undefined. */
   #validate(chunk: Uint8Array, isLast: boolean): SqlError | undefined {
     const invalidFile = (reason: string): SqlError => new SqlError(SQLITE_NOTADB, reason);
-    if (this.#size === 0) {
+    if (this.#receivedPages === 0) {
       if (chunk.length < PAGE_SIZE)
         return invalidFile('the file is not an SQLite database: it is shorter than one page');
       const problem = headerError(chunk);
@@ -170,35 +171,35 @@ export class Upload implements LockOwner {
         return invalidFile('the database file is encoded in UTF-16: convert it with "dqlite-node import"');
       this.isWalMode = isWalMode(chunk);
     }
-    const size = this.#size + chunk.length / PAGE_SIZE;
-    const stated = statedSize(this.#heldBackPages.get(1) ?? this.#stagedPages?.firstPage ?? chunk) ?? size;
+    const size = this.#receivedPages + chunk.length / PAGE_SIZE;
+    const stated = headerPageCount(this.#heldBackPages.get(1) ?? this.#stagedPages?.firstPage ?? chunk) ?? size;
     if (isLast ? stated !== size || !Number.isInteger(size) : stated < size) {
       const present = `it has ${size * PAGE_SIZE} bytes${isLast ? '' : ' or more'}`;
       return invalidFile(
         `the file size does not match its header: ${present}, but the header specifies ${stated} pages of ${PAGE_SIZE} bytes`,
       );
     }
-    this.#statedSize = stated;
-    const { maxBytes, replaces } = this.#options;
-    if (replaces && stated * PAGE_SIZE > maxBytes) {
+    this.#headerPageCount = stated;
+    const { maxBytes, replacesContent } = this.#options;
+    if (replacesContent && stated * PAGE_SIZE > maxBytes) {
       const large = `the file is ${stated * PAGE_SIZE} bytes, but the limit for replacing a database is ${maxBytes}`;
       return new SqlError(SQLITE_TOOBIG, `${large}: load it into a new database, which can be any size`);
     }
-    if (replaces || !isLast || this.#heldBackPages.size * PAGE_SIZE + chunk.length <= maxBytes) return undefined;
+    if (replacesContent || !isLast || this.#heldBackPages.size * PAGE_SIZE + chunk.length <= maxBytes) return undefined;
     const message = `the file is too large: its last transaction would exceed ${maxBytes} bytes. Use "dqlite-node import"`;
     return new SqlError(SQLITE_TOOBIG, message);
   }
 
   /** Returns why the first `size` pages of the file cannot be written to the database now, or undefined. */
-  #refusal(database: ReplicatedDatabase, size: number): SqlError | undefined {
+  #writeRejection(database: ReplicatedDatabase, size: number): SqlError | undefined {
     const { store } = database;
-    const { replaces } = this.#options;
+    const { replacesContent } = this.#options;
     if (this.#isClosed) return clientClosed();
     const refusal = this.#options.refusal() ?? this.#options.permissionError();
     if (refusal !== undefined) return refusal;
-    if (!store.allowsSize(this.#statedSize)) return new SqlError(SQLITE_FULL, databasesFullText(store));
-    if ((replaces ? this.#statedSize : size) < store.size && !store.mayShrink) return cannotShrink();
-    if (replaces) return undefined;
+    if (!store.allowsSize(this.#headerPageCount)) return new SqlError(SQLITE_FULL, databasesFullText(store));
+    if ((replacesContent ? this.#headerPageCount : size) < store.size && !store.mayShrink) return cannotShrink();
+    if (replacesContent) return undefined;
     if (this.#lastWritten !== undefined) {
       if (this.#lastWritten.database === database && this.#lastWritten.version === store.newest) return undefined;
       return new SqlError(SQLITE_BUSY, 'another client wrote to the database during the upload');
@@ -222,27 +223,27 @@ export class Upload implements LockOwner {
       if (refusal !== undefined) throw new SqlError(SQLITE_FULL, refusal);
       set.write(page, content);
     }
-    this.#size += chunk.length / PAGE_SIZE;
+    this.#receivedPages += chunk.length / PAGE_SIZE;
   }
 
   /** Returns the complete file, for the runner that checks it. Throws if the page file fails. */
   #finishFile(): SharedVersion {
     const set = this.#stagedPages!;
-    set.truncate(this.#size);
+    set.truncate(this.#receivedPages);
     toStoredForm(set.firstPage!, 0);
-    setValidSize(set.firstPage!, this.#size);
+    setValidSize(set.firstPage!, this.#receivedPages);
     return this.#baseImage?.shared(set) ?? shareVersion(this.#options.pool, 1, set.preview());
   }
 
   *#pagesOf(chunk: Uint8Array): Generator<[page: number, content: Uint8Array]> {
     for (let offset = 0; offset < chunk.length; offset += PAGE_SIZE) {
-      const page = this.#size + offset / PAGE_SIZE + 1;
+      const page = this.#receivedPages + offset / PAGE_SIZE + 1;
       if (page !== LOCK_BYTE_PAGE) yield [page, chunk.subarray(offset, offset + PAGE_SIZE)];
     }
   }
 
   /** Checks the integrity of the complete file, and then publishes it. */
-  #check(file: SharedVersion, done: DoneCallback): void {
+  #checkAndPublish(file: SharedVersion, done: DoneCallback): void {
     const { runners, clock } = this.#options;
     if (runners?.isAvailable !== true) return this.#publishAll(done);
     const checked: DoneCallback = error => (error === undefined ? this.#publishAll(done) : done(error));
@@ -263,7 +264,7 @@ export class Upload implements LockOwner {
     const { lock } = database;
     const granted = (): void => {
       try {
-        const refusal = this.#refusal(database, size);
+        const refusal = this.#writeRejection(database, size);
         if (refusal !== undefined) throw refusal;
         write(database);
       } catch (error) {
@@ -278,7 +279,7 @@ export class Upload implements LockOwner {
       granted,
       expired: () => done(databaseLocked(lock.describeOwner())),
     };
-    database.closeGroup();
+    database.commitGroup();
     if (lock.request(waiter)) granted();
   }
 
@@ -292,7 +293,7 @@ export class Upload implements LockOwner {
 
   /** Publishes the final transaction, which makes the file the content of the database. */
   #publishAll(done: DoneCallback): void {
-    this.#whenLocked(this.#size, done, database => {
+    this.#whenLocked(this.#receivedPages, done, database => {
       const { store, changes } = database;
       // The new schema needs a new cookie. Otherwise SQLite would keep using its cached schema.
       setSchemaCookie(this.#stagedPages!.firstPage!, store.schemaCookieAt(store.newest) + 1);
@@ -302,12 +303,12 @@ export class Upload implements LockOwner {
   }
 
   #publishAsFreePages(chunk: Uint8Array, done: DoneCallback): void {
-    this.#whenLocked(this.#size + CHUNK_PAGES, done, database => {
+    this.#whenLocked(this.#receivedPages + CHUNK_PAGES, done, database => {
       const { store } = database;
       const set = store.begin();
       set.keepInMemory();
       this.#writeAsFreePages(set, store, chunk);
-      set.truncate(this.#size);
+      set.truncate(this.#receivedPages);
       database.changes.publish(set);
     });
   }
@@ -328,16 +329,16 @@ export class Upload implements LockOwner {
     const previous = this.#trunkPage;
     this.#trunkPage = trunk!;
     this.#freePageCount += free.length + 1;
-    this.#size += CHUNK_PAGES;
+    this.#receivedPages += CHUNK_PAGES;
     const content = new Uint8Array(PAGE_SIZE);
     writeFreeTrunk(content, previous, free);
     set.write(this.#trunkPage, content);
     set.write(1, content);
     const first = set.firstPage!;
-    writeTemplate(first, 0);
+    writeEmptyFirstPage(first, 0);
     setSchemaCookie(first, store.schemaCookieAt(store.newest));
     setFreePages(first, this.#trunkPage, this.#freePageCount);
-    setValidSize(first, this.#size);
+    setValidSize(first, this.#receivedPages);
   }
 }
 

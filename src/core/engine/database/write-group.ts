@@ -84,10 +84,10 @@ export class WriteGroup implements LockOwner {
     if (outcome === undefined) return false;
     this.#results.push({ member, outcome });
     if (this.#results.length === 1) this.#database.groupBegan();
-    const { set } = connection.file;
+    const { writeSet } = connection.file;
     const isFull =
-      this.#results.length >= MAX_MEMBERS || (set !== undefined && set.pageCount * PAGE_SIZE >= BATCH_BYTES);
-    if (outcome.isUncertain || connection.autocommit || connection.hasDeferredViolations) this.#rollBack();
+      this.#results.length >= MAX_MEMBERS || (writeSet !== undefined && writeSet.pageCount * PAGE_SIZE >= BATCH_BYTES);
+    if (outcome.mayDifferAlone || connection.autocommit || connection.hasDeferredViolations) this.#rollBack();
     else if (isFull) this.close();
     return true;
   }

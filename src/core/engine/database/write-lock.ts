@@ -10,7 +10,7 @@ import type { DurationObserver } from '../../../base/lib/observer.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError } from '../../sqlite/index.ts';
-import type { Pause } from './pause.ts';
+import type { LongStepPause } from './pause.ts';
 
 export interface LockOwner {
   /**
@@ -45,13 +45,13 @@ export type PauseReason = 'backlog' | 'handover';
 export class WriteLock {
   readonly #clock: Clock;
   readonly #timeoutMs: number;
-  readonly #pause: Pause;
+  readonly #pause: LongStepPause;
   readonly #queue = new Queue<LockWaiter>();
   #owner: LockOwner | undefined = undefined;
   /** When the owner got the lock, on the monotonic clock. */
-  #sinceMs = 0;
+  #acquiredAtMs = 0;
   /** How many times the lock was granted to a waiter. */
-  grants = 0;
+  grantCount = 0;
   #isGranting = false;
   /** Granting the lock is postponed until the pause after a long step is over. */
   #isPostponed = false;
@@ -61,7 +61,7 @@ export class WriteLock {
 
   readonly #observer: () => DurationObserver | undefined;
 
-  constructor(clock: Clock, timeoutMs: number, pause: Pause, observer: () => DurationObserver | undefined) {
+  constructor(clock: Clock, timeoutMs: number, pause: LongStepPause, observer: () => DurationObserver | undefined) {
     this.#observer = observer;
     this.#clock = clock;
     this.#timeoutMs = timeoutMs;
@@ -80,7 +80,7 @@ export class WriteLock {
     const seconds = (sinceMs: number): string => `for ${Math.round((nowMs - sinceMs) / 1000)} s`;
     const { idleSince } = owner;
     const idleText = idleSince === undefined ? '' : `, and idle ${seconds(idleSince)}`;
-    return `${owner.describe()} ${seconds(this.#sinceMs)}${idleText}`;
+    return `${owner.describe()} ${seconds(this.#acquiredAtMs)}${idleText}`;
   }
 
   /**
@@ -90,16 +90,16 @@ export class WriteLock {
   describeWait(sinceMs: number, grants: number): string | undefined {
     const nowMs = this.#clock.monotonicMs();
     const waitedMs = nowMs - sinceMs;
-    const isOneHolder = this.#owner !== undefined && nowMs - this.#sinceMs >= waitedMs / 2;
-    if (isOneHolder || this.grants === grants) return this.describeOwner();
+    const isOneHolder = this.#owner !== undefined && nowMs - this.#acquiredAtMs >= waitedMs / 2;
+    if (isOneHolder || this.grantCount === grants) return this.describeOwner();
     const wait = waitedMs < 1000 ? `${Math.round(waitedMs)} ms` : `${Math.round(waitedMs / 1000)} s`;
-    const others = `${this.grants - grants + 1} writers ahead of it held the lock in turn`;
+    const others = `${this.grantCount - grants + 1} writers ahead of it held the lock in turn`;
     return `this write waited ${wait} in a queue, while ${others} (${this.#queue.length} more waiting)`;
   }
 
   #setOwner(owner: LockOwner): void {
     this.#owner = owner;
-    this.#sinceMs = this.#clock.monotonicMs();
+    this.#acquiredAtMs = this.#clock.monotonicMs();
   }
 
   get waiting(): number {
@@ -123,7 +123,7 @@ export class WriteLock {
   }
 
   /** Aborts an owner that has been idle for more than `limitMs` (0: no limit). `wantedBy` is about to request the lock. */
-  endIdleOwner(limitMs: number, wantedBy?: LockOwner): void {
+  abortIdleOwner(limitMs: number, wantedBy?: LockOwner): void {
     const owner = this.#owner;
     if (limitMs === 0 || owner === wantedBy || owner?.idleSince === undefined) return;
     if (owner.keepsIdleLock === true && wantedBy === undefined && this.#queue.length === 0) return;
@@ -178,12 +178,12 @@ export class WriteLock {
     try {
       while (this.#owner === undefined && this.#pauseReasons.size === 0 && this.#queue.length > 0) {
         if (this.#pause.isActive) {
-          this.#postpone();
+          this.#postponeGrant();
           break;
         }
         const waiter = this.#queue.shift()!;
         this.#setOwner(waiter.owner);
-        this.grants++;
+        this.grantCount++;
         this.#reportWait(waiter);
         waiter.granted();
       }
@@ -197,7 +197,7 @@ export class WriteLock {
     this.#observer()?.lockWaited(this.#clock.monotonicMs() - deadlineMs + this.#timeoutMs);
   }
 
-  #postpone(): void {
+  #postponeGrant(): void {
     if (this.#isPostponed) return;
     this.#isPostponed = true;
     this.#pause.whenOver(() => {

@@ -13,12 +13,12 @@ import type { ReplicatedDatabase } from '../database/database.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';
 import { bytesKey, sqlText, type SqlSource } from '../text/sql-text.ts';
 import { hasPage, PageWatchers, watchBytes } from './page-watchers.ts';
-import { rejectClockUse, runLocally, runRemotely, type LiveRunEngine, type LiveResult } from './run.ts';
+import { rejectClockUse, runOnMainThread, runOnRunner, type LiveRunEngine, type LiveResult } from './run.ts';
 
 /** Limits the memory of all queries and subscriptions, and separately that of their results and page lists. */
 const MAX_BYTES = 32 * MIB;
-const QUERY_BYTES = 1000;
-const SUBSCRIBER_BYTES = 300;
+const QUERY_OVERHEAD_BYTES = 1000;
+const SUBSCRIBER_OVERHEAD_BYTES = 300;
 /** The size limit for a live query's SQL. Every run compiles it on the main thread, which is slow for long statements. */
 const MAX_SQL_BYTES = 64 * 1024;
 /** Runs yield to other work after this time. It is short, because these runs delay the requests of other clients. */
@@ -56,7 +56,7 @@ class LiveQuery {
   /** The subscribers that wait, each with the oldest version that it accepts. */
   readonly waiting = new Map<LiveSubscriber, number>();
   /** The last result, as long as no page that it depends on has changed. `rows` is dropped if memory is short. */
-  current: { readonly digest: string; readonly rows: Uint8Array | undefined; readonly bytes: number } | undefined =
+  cachedResult: { readonly digest: string; readonly rows: Uint8Array | undefined; readonly bytes: number } | undefined =
     undefined;
   isLong = false;
 
@@ -92,8 +92,7 @@ export class LiveQueries {
   #isScheduled = false;
   #subscriptionBytes = 0;
   #resultBytes = 0;
-  /** The number of completed runs. */
-  runs = 0;
+  completedRuns = 0;
 
   constructor(engine: LiveEngine) {
     this.#engine = engine;
@@ -117,7 +116,7 @@ export class LiveQueries {
     const key = `${Number(strictNames)}${parameters.schema}${bytesKey(sql)}\0${bytesKey(values)}`;
     let query = this.#groups.get(database)?.queries.get(key);
     if (query === undefined) rejectClockUse(sql);
-    const bytes = SUBSCRIBER_BYTES + (query === undefined ? queryBytes(key) : 0);
+    const bytes = SUBSCRIBER_OVERHEAD_BYTES + (query === undefined ? queryBytes(key) : 0);
     if (this.#subscriptionBytes + bytes > MAX_BYTES) {
       const message = `the live queries of this node would exceed ${MAX_BYTES} bytes: end some, or use another node`;
       throw new SqlError(SQLITE_NOMEM, message);
@@ -131,7 +130,7 @@ export class LiveQueries {
     }
     const shared = query;
     shared.subscribers.add(subscriber);
-    return { next: () => this.#next(shared, subscriber), close: () => this.#unsubscribe(shared, subscriber) };
+    return { next: () => this.#requestNext(shared, subscriber), close: () => this.#unsubscribe(shared, subscriber) };
   }
 
   #groupOf(database: ReplicatedDatabase): DatabaseQueries {
@@ -147,11 +146,12 @@ export class LiveQueries {
     return group;
   }
 
-  #next(query: LiveQuery, subscriber: LiveSubscriber): void {
+  #requestNext(query: LiveQuery, subscriber: LiveSubscriber): void {
     if (!query.subscribers.has(subscriber)) return;
-    const { current } = query;
-    const isUnchanged = current?.digest === subscriber.digest;
-    if (!isUnchanged && current?.rows !== undefined) return subscriber.changed(current.rows, current.digest);
+    const { cachedResult } = query;
+    const isUnchanged = cachedResult?.digest === subscriber.digest;
+    if (!isUnchanged && cachedResult?.rows !== undefined)
+      return subscriber.changed(cachedResult.rows, cachedResult.digest);
     query.waiting.set(subscriber, query.group.database.store.committed);
     if (!isUnchanged) this.#invalidate(query);
   }
@@ -159,7 +159,7 @@ export class LiveQueries {
   #unsubscribe(query: LiveQuery, subscriber: LiveSubscriber): void {
     if (!query.subscribers.delete(subscriber)) return;
     query.waiting.delete(subscriber);
-    this.#subscriptionBytes -= SUBSCRIBER_BYTES;
+    this.#subscriptionBytes -= SUBSCRIBER_OVERHEAD_BYTES;
     if (query.subscribers.size > 0) return;
     this.#invalidate(query);
     this.#subscriptionBytes -= queryBytes(query.key);
@@ -198,8 +198,8 @@ export class LiveQueries {
   /** Drops the query's result, and schedules a run if a subscriber is waiting. */
   #invalidate(query: LiveQuery): void {
     query.group.watchers.delete(query);
-    this.#resultBytes -= query.current?.bytes ?? 0;
-    query.current = undefined;
+    this.#resultBytes -= query.cachedResult?.bytes ?? 0;
+    query.cachedResult = undefined;
     if (query.waiting.size === 0 || this.#remoteRun?.query === query || this.#runnerQueue.has(query)) return;
     this.#dueQueries.add(query);
     this.#schedule();
@@ -240,10 +240,10 @@ export class LiveQueries {
     const version = database.store.committed;
     const isNext = this.#runnerQueue.delete(query) || this.#runnerQueue.size === 0;
     this.#dueQueries.delete(query);
-    let outcome = new SqlError(SQLITE_ERROR, 'the SQL engine failed in a live query') as Outcome | undefined;
+    let outcome = new SqlError(SQLITE_ERROR, 'the SQL engine failed in a live query') as LiveOutcome | undefined;
     engine.guard(() => {
       try {
-        outcome = runLocally(engine, database, query.request, query.isLong);
+        outcome = runOnMainThread(engine, database, query.request, query.isLong);
       } catch (error) {
         if (!(error instanceof SqlError)) throw error;
         outcome = error;
@@ -255,7 +255,7 @@ export class LiveQueries {
       this.#runnerQueue.add(query);
       return;
     }
-    const cancel = runRemotely(engine, database, query.request, result => {
+    const cancel = runOnRunner(engine, database, query.request, result => {
       const { changed } = this.#remoteRun!;
       this.#remoteRun = undefined;
       this.#finish(query, result, version, changed && [...changed]);
@@ -265,7 +265,7 @@ export class LiveQueries {
   }
 
   /** Delivers the outcome of a run at `version`. `changed` has the pages that changed since, if they are known. */
-  #finish(query: LiveQuery, outcome: Outcome, version: number, changed: readonly number[] | undefined): void {
+  #finish(query: LiveQuery, outcome: LiveOutcome, version: number, changed: readonly number[] | undefined): void {
     if (outcome instanceof SqlError) {
       const subscribers = [...query.subscribers];
       for (const subscriber of subscribers) this.#unsubscribe(query, subscriber);
@@ -273,7 +273,7 @@ export class LiveQueries {
       return;
     }
     const { rows, digest, pages } = outcome;
-    this.runs++;
+    this.completedRuns++;
     query.isLong = outcome.isLong;
     const isCurrent = changed !== undefined && !changed.some(page => hasPage(pages, page));
     if (isCurrent) this.#cacheResult(query, outcome);
@@ -292,12 +292,12 @@ export class LiveQueries {
     const hasRows = hasPageList && this.#resultBytes + watchBytes(pages) + rows.length <= MAX_BYTES / 2;
     const bytes = (hasPageList ? watchBytes(pages) : 0) + (hasRows ? rows.length : 0);
     this.#resultBytes += bytes;
-    query.current = { digest, rows: hasRows ? rows : undefined, bytes };
+    query.cachedResult = { digest, rows: hasRows ? rows : undefined, bytes };
     query.group.watchers.add(query, hasPageList ? pages : undefined);
   }
 }
 
-type Outcome = LiveResult | SqlError;
+type LiveOutcome = LiveResult | SqlError;
 
 /** A query holds its SQL three times: as its key, as bytes, and as the key of the statement cache. */
-const queryBytes = (key: string): number => QUERY_BYTES + 3 * key.length;
+const queryBytes = (key: string): number => QUERY_OVERHEAD_BYTES + 3 * key.length;

@@ -5,7 +5,14 @@ import { fingerprint } from '../../../base/lib/fingerprint.ts';
 import { tokensOf } from '../../../base/sql/tokens.ts';
 import { SQLITE_ERROR, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { FrameParser, writeRowsEnd } from '../../../protocol/wire/index.ts';
-import { STMT_CHECK, STMT_RANDOM, ReadSet, SqlError, type Dependencies, type Sqlite } from '../../sqlite/index.ts';
+import {
+  STMT_INTEGRITY_CHECK,
+  STMT_RANDOM,
+  ReadSet,
+  SqlError,
+  type ReadDependencies,
+  type Sqlite,
+} from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ReadStatement } from '../database/readers.ts';
@@ -36,7 +43,7 @@ export interface LiveResult {
   readonly rows: Uint8Array;
   /** A hash of the columns and rows, which is identical on all nodes. */
   readonly digest: string;
-  readonly pages: Dependencies['pages'];
+  readonly pages: ReadDependencies['pages'];
   /** Whether the next run should start on a runner. */
   readonly isLong: boolean;
 }
@@ -62,7 +69,7 @@ export function rejectClockUse(sql: Uint8Array): void {
  * Returns the result, or undefined if the query must move to a runner. With `isLong`, only validates the statement if
  * runners are available. Throws SqlError or InstanceBroken.
  */
-export function runLocally(
+export function runOnMainThread(
   { sqlite, options, readRunners, statistics }: LiveRunEngine,
   database: ReplicatedDatabase,
   request: ExecutionRequest,
@@ -82,10 +89,10 @@ export function runLocally(
   let hasEnded = false;
   reader.busy = true;
   try {
-    validate(read, request);
+    validateLiveQuery(read, request);
     if (mayMove && (isLong || isAlwaysLong)) return undefined;
     bindParameters(statement, request);
-    reader.connection.shrink();
+    reader.connection.releaseMemory();
     sqlite.vfs.readSet = readSet;
     const cursor = new RowCursor(statement, encoder, options.maxStepMs, true);
     const writer = new Writer(512);
@@ -109,21 +116,21 @@ export function runLocally(
       meter.recordRun(statement, read.key);
       reader.finish(read, hasFailed);
     }
-    // If the query moves to a runner, `runRemotely` records its statistics instead.
+    // If the query moves to a runner, `runOnRunner` records its statistics instead.
     if (hasEnded) meter.end();
   }
 }
 
-function validate({ statement: { sqlFlags }, tail }: ReadStatement, request: ExecutionRequest): void {
+function validateLiveQuery({ statement: { sqlFlags }, tail }: ReadStatement, request: ExecutionRequest): void {
   rejectTail(request, tail);
-  if ((sqlFlags & STMT_CHECK) !== 0) throw liveQueryError('cannot run an integrity check');
+  if ((sqlFlags & STMT_INTEGRITY_CHECK) !== 0) throw liveQueryError('cannot run an integrity check');
   if ((sqlFlags & STMT_RANDOM) !== 0) {
     throw liveQueryError('cannot use random() or randomblob(), because its rows would change without a commit');
   }
 }
 
 /** Runs a validated query on a runner, and calls back in a later turn. Returns a function that cancels the run. */
-export function runRemotely(
+export function runOnRunner(
   { options, readRunners, statistics }: LiveRunEngine,
   database: ReplicatedDatabase,
   request: ExecutionRequest,
@@ -160,13 +167,13 @@ export function runRemotely(
     finished(outcome);
   };
   // If no runner can start, the read has already failed. Defer the callback in that case.
-  if (read.isFilled) readRunners!.clock.defer(filled);
+  if (read.canFill) readRunners!.clock.defer(filled);
   else read.whenFilled(filled);
   return () => read.close();
 }
 
 /** Joins the messages of a result, because a runner splits them by time, and equal rows must have equal digests. */
-function resultOf(messages: Uint8Array, { pages, usedClock }: Dependencies, isLong: boolean): LiveResult {
+function resultOf(messages: Uint8Array, { pages, usedClock }: ReadDependencies, isLong: boolean): LiveResult {
   if (usedClock) throw clockUseError();
   const parser = new FrameParser(Infinity);
   parser.push(messages);

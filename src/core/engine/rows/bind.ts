@@ -7,7 +7,7 @@ import { DecodeError } from '../../../base/lib/bytes.ts';
 import { SQLITE_ERROR, SQLITE_OK, SQLITE_RANGE } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { ParameterCursor, valueType, type ParameterTuple } from '../../../protocol/wire/index.ts';
-import type { JsonForm } from './form.ts';
+import type { JsonFormat } from './form.ts';
 import { bindAll } from './json/parameters.ts';
 import type { ExecutionRequest } from '../request.ts';
 
@@ -17,7 +17,7 @@ import type { ExecutionRequest } from '../request.ts';
  */
 export function bindParameters(
   statement: SqlStatement,
-  { parameters, form, mode }: Pick<ExecutionRequest, 'parameters' | 'mode'> & { readonly form: JsonForm | undefined },
+  { parameters, form, mode }: Pick<ExecutionRequest, 'parameters' | 'mode'> & { readonly form: JsonFormat | undefined },
   cursor?: ParameterCursor,
 ): void {
   if (form !== undefined) {
@@ -39,8 +39,7 @@ export function parametersAfter(tuple: ParameterTuple | undefined, count: number
   return cursor;
 }
 
-/** Returns the leading parameters that are integers. */
-export function integersOf(tuple: ParameterTuple | undefined): number[] {
+export function leadingIntegersOf(tuple: ParameterTuple | undefined): number[] {
   const integers: number[] = [];
   if (tuple === undefined) return integers;
   try {

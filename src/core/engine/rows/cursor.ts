@@ -9,8 +9,8 @@ import { beginMessage, endMessage, responseType, writeColumns, writeRowsEnd } fr
 import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { FAST_READ_BYTES, SLICE_MS } from '../options.ts';
 import { RowEncoder, type RowWriter } from './row-encoder.ts';
-import type { JsonForm } from './form.ts';
-import { JsonRows } from './json/rows.ts';
+import type { JsonFormat } from './form.ts';
+import { JsonRowWriter } from './json/rows.ts';
 
 /** A message ends with the row that reaches this size, including the header. This matches C dqlite byte for byte. */
 const FULL_MESSAGE_BYTES = 4096;
@@ -150,8 +150,8 @@ export class RowCursor {
 const encoders = new WeakMap<SqlStatement, RowEncoder>();
 
 /** Returns the writer for the rows of a statement. Without `form`, they are messages of dqlite's protocol. */
-export function rowWriter(statement: SqlStatement, maxRowBytes: number, form: JsonForm | undefined): RowWriter {
-  if (form !== undefined) return new JsonRows(statement, maxRowBytes, form.style);
+export function rowWriter(statement: SqlStatement, maxRowBytes: number, form: JsonFormat | undefined): RowWriter {
+  if (form !== undefined) return new JsonRowWriter(statement, maxRowBytes, form.style);
   let encoder = encoders.get(statement);
   if (encoder?.maxRowBytes !== maxRowBytes) encoders.set(statement, (encoder = new RowEncoder(statement, maxRowBytes)));
   return encoder;

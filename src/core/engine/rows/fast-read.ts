@@ -14,13 +14,13 @@ import type { RowCursor } from './cursor.ts';
  * The limit for (instructions between two clock checks) × (value size in bytes). At this limit the slowest instructions,
  * case-insensitive comparisons, take 60 ms.
  */
-const MAX_WORK = 64 * 1024 * 1024;
+const MAX_WORK_PER_CLOCK_CHECK = 64 * 1024 * 1024;
 /** The value size limit for most statements, given that SQLite checks the clock every 1,000 instructions. */
-const SMALL_VALUE_BYTES = MAX_WORK / 1000;
+const SMALL_VALUE_BYTES = MAX_WORK_PER_CLOCK_CHECK / 1000;
 
 /** Returns the size limit for values in the first attempt to run a statement, in bytes. */
 export function maxValueBytesOf({ programSize }: SqlStatement): number {
-  return Math.floor(Math.min(SMALL_VALUE_BYTES, MAX_WORK / programSize));
+  return Math.floor(Math.min(SMALL_VALUE_BYTES, MAX_WORK_PER_CLOCK_CHECK / programSize));
 }
 
 /**
@@ -30,14 +30,14 @@ export function maxValueBytesOf({ programSize }: SqlStatement): number {
 export function tryFastRead(
   cursor: RowCursor,
   writer: Writer,
-  { maxMs, maxValueBytes, keepsTransaction = false }: Omit<ReadMove, 'run'>,
+  { maxMs, maxValueBytes, keepsTransaction = false }: Omit<RunnerFallback, 'run'>,
 ): boolean {
   if (maxMs === 0) return false;
   const { statement } = cursor;
   const { connection } = statement;
   const start = writer.offset;
   const attempt = (maxBytes: number): boolean | undefined => {
-    connection.limitValues(maxBytes);
+    connection.limitValueSize(maxBytes);
     try {
       return cursor.tryFillAll(writer, maxMs, keepsTransaction);
     } catch (error) {
@@ -45,7 +45,7 @@ export function tryFastRead(
       writer.offset = start;
       return undefined;
     } finally {
-      if (connection.sqlite.broken === undefined) connection.limitValues(undefined);
+      if (connection.sqlite.broken === undefined) connection.limitValueSize(undefined);
     }
   };
   const isComplete = attempt(maxValueBytes);
@@ -56,14 +56,14 @@ export function tryFastRead(
   const { programSize } = statement;
   connection.checkClockEvery(programSize);
   try {
-    return attempt(Math.floor(MAX_WORK / programSize)) ?? false;
+    return attempt(Math.floor(MAX_WORK_PER_CLOCK_CHECK / programSize)) ?? false;
   } finally {
     if (connection.sqlite.broken === undefined) connection.checkClockEvery(undefined);
   }
 }
 
 /** Describes how a slow read continues on a runner. */
-export interface ReadMove {
+export interface RunnerFallback {
   /** How long the read may run on the main thread. */
   readonly maxMs: number;
   /** The size limit in bytes for values that the read handles on the main thread. */

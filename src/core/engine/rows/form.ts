@@ -8,7 +8,7 @@ import type { Parameters } from './json/parameters.ts';
 import { columnsOf, type ResultColumn, type RowStyle } from './json/rows.ts';
 
 /** The part of a form that is sent to a runner. It must be plain data. */
-export interface JsonForm {
+export interface JsonFormat {
   readonly parameters: Parameters;
   readonly style: RowStyle;
 }
@@ -21,7 +21,7 @@ export interface StatementDescription {
   readonly isReadOnly: boolean;
 }
 
-export interface Form extends JsonForm {
+export interface RequestFormat extends JsonFormat {
   /** Receives the description of the statement in mode `prepare`. */
   readonly compiled?: ((statement: StatementDescription) => void) | undefined;
 }

@@ -72,7 +72,7 @@ export class RowEncoder implements RowWriter {
   readonly #sqlite: Sqlite;
   readonly #layout: ValueLayout;
   readonly maxRowBytes: number;
-  #generation = -1;
+  #recompileCount = -1;
   #columnCount = 0;
   /** Whether the client wants values as SQLite stores them. */
   #storedValues = false;
@@ -95,11 +95,13 @@ export class RowEncoder implements RowWriter {
   }
 
   refresh(storedValues: boolean): void {
-    const { generation, columnCount } = this.#statement;
+    const { recompileCount, columnCount } = this.#statement;
     const isSame =
-      generation === this.#generation && columnCount === this.#columnCount && storedValues === this.#storedValues;
+      recompileCount === this.#recompileCount &&
+      columnCount === this.#columnCount &&
+      storedValues === this.#storedValues;
     if (isSame) return;
-    this.#generation = generation;
+    this.#recompileCount = recompileCount;
     this.#columnCount = columnCount;
     this.#storedValues = storedValues;
     const names: Uint8Array[] = [];
@@ -153,10 +155,10 @@ export class RowEncoder implements RowWriter {
     const declared = this.#declaredKinds[column]!;
     switch (kind) {
       case VALUE_INTEGER:
-        writer.words(words[(value + number) >> 2]!, words[(value + number + 4) >> 2]!);
+        writer.uint32Pair(words[(value + number) >> 2]!, words[(value + number + 4) >> 2]!);
         return integerType(declared);
       case VALUE_FLOAT:
-        writer.words(words[(value + number) >> 2]!, words[(value + number + 4) >> 2]!);
+        writer.uint32Pair(words[(value + number) >> 2]!, words[(value + number + 4) >> 2]!);
         return valueType.float;
       case CONVERTED_FLOAT:
         writer.double(this.#sqlite.exports.sqlite3_column_double(this.#statement.pointer, column));
@@ -176,7 +178,7 @@ export class RowEncoder implements RowWriter {
       case VALUE_NULL:
       default:
         // NULL in a date column is sent as an empty string, and in a BOOLEAN column as 0. Each is eight zero bytes.
-        writer.words(0, 0);
+        writer.uint32Pair(0, 0);
         return nullType(declared);
     }
   }

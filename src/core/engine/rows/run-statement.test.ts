@@ -14,11 +14,11 @@ test('reports the disk error of a temporary file that ends the transaction durin
   const statement = prepare(connection, "UPDATE t SET v = 'new'");
   const step = (): void => {
     assert.equal(statement.step(), SQLITE_DONE);
-    world.sqlite.vfs.fault = (callback, _argument, isMain) =>
+    world.sqlite.vfs.faultHook = (callback, _argument, isMain) =>
       !isMain && callback === 'write' ? SQLITE_IOERR : undefined;
   };
   const { error } = runStatement(statement, countersOf(connection), { maxStepMs: 0 }, () => {}, step, true);
-  world.sqlite.vfs.fault = undefined;
+  world.sqlite.vfs.faultHook = undefined;
   assert.deepEqual([error?.code, connection.autocommit], [SQLITE_IOERR, true], error?.message);
   assert.equal(value(connection, 'SELECT v FROM t'), 'old');
   world.closeAndCheck();

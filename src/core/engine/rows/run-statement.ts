@@ -5,7 +5,7 @@
  */
 
 import { Writer } from '../../../base/lib/bytes.ts';
-import { TOO_SLOW } from '../../../base/lib/errors.ts';
+import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import {
   SQLITE_CONSTRAINT,
   SQLITE_CONSTRAINT_CHECK,
@@ -27,7 +27,7 @@ import type { ParameterCursor } from '../../../protocol/wire/index.ts';
 import {
   SqlError,
   STMT_EDITS_SCHEMA,
-  STMT_KEY_ACTION,
+  STMT_FOREIGN_KEY_ACTION,
   type ClientCounters,
   type SqlConnection,
   type SqlStatement,
@@ -75,7 +75,7 @@ export function runStatement<T>(
   isAtomic = false,
 ): StepOutcome<T> {
   const { connection, sqlFlags } = statement;
-  const isGuarded = rules.guardsForeignKeys === true && (sqlFlags & STMT_KEY_ACTION) !== 0;
+  const isGuarded = rules.guardsForeignKeys === true && (sqlFlags & STMT_FOREIGN_KEY_ACTION) !== 0;
   const work = (): T => {
     bind();
     if ((sqlFlags & STMT_EDITS_SCHEMA) !== 0)
@@ -144,7 +144,7 @@ function bufferRows(
       throw new SqlError(SQLITE_TOOBIG, `a write returned more than ${maxSpoolBytes} bytes of rows`);
     }
     // The time limit covers all steps together, because other clients are blocked until the last step is done.
-    if (sqlite.clockCheckedMs > endMs) throw new SqlError(SQLITE_INTERRUPT, TOO_SLOW);
+    if (sqlite.clockCheckedMs > endMs) throw new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE);
   }
   unread?.admit(rows.offset);
   return rows;
@@ -207,7 +207,7 @@ export const countersOf = ({ lastInsertId, changes, totalChanges }: ClientCounte
  * Other errors can leave partial changes in a transaction, because SQLite keeps a statement journal only if it expects
  * a failure. SQLITE_CONSTRAINT_DATATYPE (a wrong type in a STRICT table) is such an error, so it is not listed.
  */
-const SELF_UNDOING: ReadonlySet<number> = new Set([
+const SELF_UNDOING_CODES: ReadonlySet<number> = new Set([
   SQLITE_CONSTRAINT, // R-Tree tables
   SQLITE_CONSTRAINT_CHECK,
   SQLITE_CONSTRAINT_FOREIGNKEY,
@@ -218,7 +218,7 @@ const SELF_UNDOING: ReadonlySet<number> = new Set([
 ]);
 
 /** Whether a statement that fails with this error has the same effect inside a transaction as outside one. */
-export const undoesItself = ({ code }: SqlError): boolean => SELF_UNDOING.has(code);
+export const undoesItself = ({ code }: SqlError): boolean => SELF_UNDOING_CODES.has(code);
 
 /** Returns the first value of an internal query. Throws SqlError. */
 function firstValue(connection: SqlConnection, sql: string): string {
@@ -262,7 +262,7 @@ function editSchema<T>(statement: SqlStatement, step: (statement: SqlStatement) 
     connection.execute(`PRAGMA main.schema_version = ${(cookie + 1) | 0}`);
     return rows;
   });
-  connection.forgetSchema();
+  connection.invalidateSchema();
   // While schema edits are allowed, SQLite does not report invalid definitions.
   connection.mayEditSchema = false;
   try {
@@ -275,6 +275,6 @@ function editSchema<T>(statement: SqlStatement, step: (statement: SqlStatement) 
   } finally {
     connection.mayEditSchema = true;
     // The savepoint may be rolled back, and SQLite does not know that this changes the schema.
-    connection.forgetSchema();
+    connection.invalidateSchema();
   }
 }

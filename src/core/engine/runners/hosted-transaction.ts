@@ -4,11 +4,11 @@
  */
 
 import { Writer } from '../../../base/lib/bytes.ts';
-import { TOO_SLOW } from '../../../base/lib/errors.ts';
+import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import {
-  STMT_DEFINES,
+  STMT_DEFINES_SCHEMA,
   STMT_DELETE_DATABASE,
   STMT_JOURNAL_MODE,
   STMT_MAY_WRITE,
@@ -34,7 +34,7 @@ import {
   runInTransaction,
   settleFailedWrite,
   VerifiableQuery,
-  type Limits,
+  type ReplayLimits,
 } from './replay.ts';
 import { failureOf, type RunnerClock } from './runner-clock.ts';
 import { needsDedicatedConnection, type RunnerStore } from './runner-store.ts';
@@ -45,7 +45,7 @@ import { beginStatement, setQuerying } from './write-meter.ts';
 /** SQLite's default cache size. Only the first transaction on a thread gets the large cache, so that all fit in the thread's heap. */
 const SMALL_CACHE_KIB = 2000;
 
-const MOVED_TO_WORKER = 'this transaction has moved to a worker thread because of a long statement';
+const MOVED_TO_WORKER_MESSAGE = 'this transaction has moved to a worker thread because of a long statement';
 
 const NO_COUNTERS = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
 
@@ -83,7 +83,7 @@ export class HostedTransaction {
   #usesTemporaryObjects = false;
   /** Whether an error has made it unsafe to continue or commit the transaction. */
   #isDoomed = false;
-  #computedMs = 0;
+  #cpuTimeMs = 0;
 
   constructor(host: TransactionHost, store: RunnerStore, meter: Uint32Array, hasSmallCache: boolean) {
     this.#host = host;
@@ -96,7 +96,7 @@ export class HostedTransaction {
     const { sqlite, clock } = this.#host;
     const startMs = clock.monotonicMs();
     const reply: Reply = {};
-    sqlite.vfs.traffic = this.#meter;
+    sqlite.vfs.ioCounters = this.#meter;
     this.#maxMs = maxMs;
     if (this.#isUnlimited) this.#liftTimeLimit();
     if (action.kind !== 'more') this.#endQuery();
@@ -119,9 +119,9 @@ export class HostedTransaction {
       : sqlite.withTimeLimits({ maxStepMs: 0 }, () => this.#store.close(!this.#isDoomed));
     // The runner's clock returns Infinity after a step is canceled.
     const ms = clock.monotonicMs() - startMs;
-    if (Number.isFinite(ms)) this.#computedMs += ms;
+    if (Number.isFinite(ms)) this.#cpuTimeMs += ms;
     const defaults = { failure: undefined, isRefused: false, tail: 0, parameterCount: 0, rows: undefined };
-    return { ...defaults, ...reply, counters, flags, isOpen, changed, computedMs: this.#computedMs };
+    return { ...defaults, ...reply, counters, flags, isOpen, changed, computedMs: this.#cpuTimeMs };
   }
 
   #perform(action: TransactionAction, reply: Reply): void {
@@ -150,7 +150,7 @@ export class HostedTransaction {
     if (needsBegin) connection.execute('BEGIN IMMEDIATE');
   }
 
-  get #limits(): Limits {
+  get #limits(): ReplayLimits {
     const { maxSpoolBytes, maxRowBytes } = this.#host.settings;
     return { maxStepMs: this.#maxMs, maxSpoolBytes, maxRowBytes };
   }
@@ -202,13 +202,16 @@ export class HostedTransaction {
    * Handles a statement that leaves state on the connection, which closes with this transaction. Returns true if it may run here,
    * or false if the transaction should return to the client's dedicated connection. Throws SqlError if neither is possible.
    */
-  #mayRunOnRunner({ sqlFlags }: SqlStatement, { mayReturn, offset }: RunAction, { sql }: ReadJob): boolean {
-    if (mayReturn) return false;
+  #mayRunOnRunner({ sqlFlags }: SqlStatement, { mayMoveBack, offset }: RunAction, { sql }: ReadJob): boolean {
+    if (mayMoveBack) return false;
     const name = statementName(sql, offset);
     if ((sqlFlags & STMT_DELETE_DATABASE) !== 0 || mayActWhenCompiled(sql, offset) || /^(?:AT|DE)TACH/.test(name)) {
       // A pragma may already have taken effect during compilation, so the transaction cannot continue.
       this.#isDoomed = true;
-      throw new SqlError(SQLITE_ERROR, `${MOVED_TO_WORKER}, where this ${name} cannot run. Run it after the COMMIT`);
+      throw new SqlError(
+        SQLITE_ERROR,
+        `${MOVED_TO_WORKER_MESSAGE}, where this ${name} cannot run. Run it after the COMMIT`,
+      );
     }
     this.#usesTemporaryObjects = true;
     return true;
@@ -221,7 +224,7 @@ export class HostedTransaction {
       throw new SqlError(refusal.code, refusal.message);
     }
     let denial = needsLock ? permissionError(action, statement, kind) : undefined;
-    if ((sqlFlags & STMT_DEFINES) !== 0) {
+    if ((sqlFlags & STMT_DEFINES_SCHEMA) !== 0) {
       denial ??= this.#schemaSize.refusal(connection, reply.tail! - offset, this.#host.settings.maxSchemaBytes);
     }
     if (denial !== undefined) throw denial;
@@ -233,7 +236,7 @@ export class HostedTransaction {
     reply.rows = result?.copy();
     // SQLite may have continued after the time limit made an allocation or a page read fail.
     this.#isDoomed = connection.sqlite.timedOut && (limits.refusal === 'pages' || kind !== 'pragma');
-    if (this.#isDoomed) throw new SqlError(SQLITE_INTERRUPT, TOO_SLOW);
+    if (this.#isDoomed) throw new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE);
     reply.hasNoEffect = settleFailedWrite(statement, error);
     if (error !== undefined) throw error;
     if (connection.autocommit && this.#usesTemporaryObjects) this.#rejectTemporaryObjects(connection);
@@ -245,7 +248,10 @@ export class HostedTransaction {
     const probe = connection.prepareInternal("SELECT name FROM sqlite_temp_master WHERE name NOT GLOB 'sqlite_*'");
     if (probe.step() === SQLITE_ROW) {
       const advice = `Drop "${probe.text(0)}" before the COMMIT, or create it afterwards`;
-      throw new SqlError(SQLITE_ERROR, `${MOVED_TO_WORKER}, where temporary objects cannot outlive it. ${advice}`);
+      throw new SqlError(
+        SQLITE_ERROR,
+        `${MOVED_TO_WORKER_MESSAGE}, where temporary objects cannot outlive it. ${advice}`,
+      );
     }
     this.#isDoomed = false;
   }

@@ -5,7 +5,13 @@
 
 import { Writer } from '../../../base/lib/bytes.ts';
 import type { ParameterTuple } from '../../../protocol/wire/index.ts';
-import { STMT_CHECK, STMT_LONG, SqlError, type SqlConnection, type SqlStatement } from '../../sqlite/index.ts';
+import {
+  STMT_INTEGRITY_CHECK,
+  STMT_LONG,
+  SqlError,
+  type SqlConnection,
+  type SqlStatement,
+} from '../../sqlite/index.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { RowCursor } from '../rows/cursor.ts';
 import { maxValueBytesOf, tryFastRead } from '../rows/fast-read.ts';
@@ -15,9 +21,9 @@ import { hasStatement, sqlText, type SqlSource } from '../text/sql-text.ts';
 import { LocalStatementCache, type ReadableReplica } from './local-statement-cache.ts';
 
 /** The time limit for a read in the client's thread. Slower reads run on the node. */
-const MAX_MS = 10;
-/** Must differ from `MAX_MS`, so that `Sqlite.withTimeLimits` counts CPU time rather than wall time. */
-const MAX_STEP_MS = 2 * MAX_MS;
+const MAX_READ_MS = 10;
+/** Must differ from `MAX_READ_MS`, so that `Sqlite.withTimeLimits` counts CPU time rather than wall time. */
+const MAX_STEP_MS = 2 * MAX_READ_MS;
 /** The row buffer is reused unless it has grown beyond this size. */
 const MAX_KEPT_BUFFER_BYTES = 1024 * 1024;
 /** Statements with larger rows run on the node instead. */
@@ -50,7 +56,7 @@ export class InProcessReader {
    */
   query(sql: Uint8Array, strictNames: boolean, parameters: ParameterTuple): Uint8Array | undefined {
     const text = sqlText(sql, strictNames);
-    if (!this.#statements.accepts(text.key)) return undefined;
+    if (!this.#statements.isCacheable(text.key)) return undefined;
     const run = (): 'done' | 'new' | 'elsewhere' | undefined =>
       this.#replica.read(connection => this.#run(connection, text.key, parameters));
     try {
@@ -76,12 +82,12 @@ export class InProcessReader {
     if (statement === undefined || read === undefined) return 'elsewhere';
     const { encoder, maxValueBytes } = read;
     const writer = this.#writer;
-    if (writer.bytes.length > MAX_KEPT_BUFFER_BYTES) writer.renew();
+    if (writer.bytes.length > MAX_KEPT_BUFFER_BYTES) writer.replaceBuffer();
     writer.clear();
     try {
       bindParameters(statement, { parameters, form: undefined, mode: 'query' });
       const cursor = new RowCursor(statement, encoder, MAX_STEP_MS, true);
-      return tryFastRead(cursor, writer, { maxMs: MAX_MS, maxValueBytes }) ? 'done' : 'elsewhere';
+      return tryFastRead(cursor, writer, { maxMs: MAX_READ_MS, maxValueBytes }) ? 'done' : 'elsewhere';
     } finally {
       if (connection.sqlite.broken === undefined) statement.finish(true);
     }
@@ -110,4 +116,4 @@ function compileRead(connection: SqlConnection, text: SqlSource): CachedRead {
 }
 
 const isShortRead = ({ isReadOnly, sqlFlags, columnCount }: SqlStatement): boolean =>
-  isReadOnly && (sqlFlags & (STMT_LONG | STMT_CHECK)) === 0 && columnCount > 0;
+  isReadOnly && (sqlFlags & (STMT_LONG | STMT_INTEGRITY_CHECK)) === 0 && columnCount > 0;

@@ -9,18 +9,18 @@ export interface ReadableReplica {
   read<T>(work: (connection: SqlConnection) => T): T | undefined;
 }
 
-interface Entry {
+interface CachedStatement {
   readonly connection: SqlConnection;
   readonly statement: SqlStatement | undefined;
 }
 
 /** Finalizes a statement, unless its connection is closed or its SQLite instance is broken. */
-export function finalize({ connection, statement }: Entry): void {
+export function finalize({ connection, statement }: CachedStatement): void {
   const { sqlite, closed } = connection;
   if (sqlite.broken === undefined && !closed) sqlite.run(() => statement?.finalize());
 }
 
-export class LocalStatementCache<T extends Entry> extends StatementCache<T> {
+export class LocalStatementCache<T extends CachedStatement> extends StatementCache<T> {
   readonly #replica: ReadableReplica;
 
   constructor(replica: ReadableReplica) {

@@ -1,8 +1,8 @@
 /** The messages between a node's main thread and its read runners (worker threads). */
 
-import type { Dependencies, SqliteLimits, StatementWork } from '../../sqlite/index.ts';
+import type { ReadDependencies, SqliteLimits, StatementWork } from '../../sqlite/index.ts';
 import type { SharedVersion } from '../../pages/index.ts';
-import type { JsonForm } from '../rows/form.ts';
+import type { JsonFormat } from '../rows/form.ts';
 import type { ScanEvidence } from '../statistics/index-advice.ts';
 
 /** About how many bytes of rows a runner sends at a time. */
@@ -16,7 +16,7 @@ export interface ReadJob {
   /** The bytes of a `ParameterTuple`, and their schema. */
   readonly parameters: { readonly bytes: Uint8Array; readonly schema: number } | undefined;
   /** Set for HTTP clients, and undefined for dqlite's protocol. */
-  readonly form: JsonForm | undefined;
+  readonly form: JsonFormat | undefined;
   /** Whether the client wants values as SQLite stores them, without conversion by declared column type. */
   readonly storedValues: boolean;
   /** The time that SQL sees, for example in `datetime('now')`. */
@@ -38,7 +38,7 @@ export interface ReadStart extends ReadJob {
 }
 
 /** Slots in the memory that a runner shares with its node, for signals that cannot wait until a statement ends. */
-export const CONTROL = {
+export const CONTROL_SLOT = {
   /** Written by the node: the number of the job that must stop now. */
   stoppedJob: 0,
   /** Written by the runner: the number of its current job. */
@@ -94,7 +94,7 @@ export type FromReadRunner =
       readonly computedMs: number;
       /** Running the statement again at the same version returns the same rows in the same order. */
       readonly isRepeatable: boolean;
-      readonly dependencies: Dependencies | undefined;
+      readonly dependencies: ReadDependencies | undefined;
       readonly work?: StatementWork | undefined;
     }
   | ({ readonly kind: 'failed'; readonly work?: StatementWork | undefined } & RunnerFailure)

@@ -11,7 +11,7 @@ import { attachPool, PinnedPages } from '../../pages/index.ts';
 import { ParameterTuple } from '../../../protocol/wire/index.ts';
 import {
   SqlConnection,
-  STMT_CHECK,
+  STMT_INTEGRITY_CHECK,
   STMT_RANDOM,
   InstanceBroken,
   ReadSet,
@@ -21,7 +21,7 @@ import {
   type SqlStatement,
 } from '../../sqlite/index.ts';
 import { bindParameters } from '../rows/bind.ts';
-import { explain, EXPLAIN_MS } from '../statistics/index-advice.ts';
+import { explain, EXPLAIN_TIMEOUT_MS } from '../statistics/index-advice.ts';
 import { compile } from '../text/compile.ts';
 import { RowCursor, rowWriter } from '../rows/cursor.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
@@ -68,11 +68,11 @@ class ReadProgram {
     const { job } = request;
     try {
       if (request.kind === 'run' && request.start?.explains !== undefined) {
-        this.#explain(job, Math.min(request.maxMs || Infinity, EXPLAIN_MS), request.start);
+        this.#explain(job, Math.min(request.maxMs || Infinity, EXPLAIN_TIMEOUT_MS), request.start);
       } else if (request.kind === 'run') {
         this.#run(job, request.maxMs, request.start);
       } else {
-        this.#end(job);
+        this.#endJob(job);
         this.#send({ kind: 'dropped' });
       }
     } catch (error) {
@@ -82,7 +82,7 @@ class ReadProgram {
       }
       if (!(error instanceof SqlError)) throw error;
       const work = this.#jobs.get(job)?.cursor.statement.takeWork();
-      this.#end(job);
+      this.#endJob(job);
       this.#send({ kind: 'failed', work, ...failureOf(error, TIME_LIMIT_ADVICE) });
     }
   }
@@ -92,7 +92,7 @@ class ReadProgram {
     if (start !== undefined) {
       this.#clock.wallMs = start.wallMs;
       const limits = { maxStepMs: maxMs, refusal: 'pages' } as const;
-      this.#sqlite.run(() => this.#sqlite.withTimeLimits(limits, () => this.#start(number, start, maxMs)));
+      this.#sqlite.run(() => this.#sqlite.withTimeLimits(limits, () => this.#startJob(number, start, maxMs)));
     }
     const running = this.#jobs.get(number);
     assert(running !== undefined, 'a job that runs was started');
@@ -101,13 +101,13 @@ class ReadProgram {
     this.#clock.wallMs = job.wallMs;
     const writer = this.#writer;
     writer.clear();
-    const limits = { maxStepMs: maxMs, refusal: refusalOf(cursor.statement) };
+    const limits = { maxStepMs: maxMs, refusal: timeoutScopeOf(cursor.statement) };
     const isLast = this.#sqlite.withTimeLimits(limits, () => cursor.fill(writer, CHUNK_SIZE, maxMs));
     const { rows } = cursor;
     const work = cursor.statement.takeWork();
-    if (isLast) this.#end(number);
+    if (isLast) this.#endJob(number);
     const bytes = writer.copy();
-    if (writer.bytes.length > 16 * CHUNK_SIZE) writer.renew();
+    if (writer.bytes.length > 16 * CHUNK_SIZE) writer.replaceBuffer();
     const computedMs = this.#clock.monotonicMs() - startMs;
     const dependencies = isLast ? readSet?.dependencies : undefined;
     const chunk = { kind: 'piece', bytes, rows, isLast, computedMs, isRepeatable, dependencies, work } as const;
@@ -115,7 +115,7 @@ class ReadProgram {
   }
 
   /** Compiles the statement on a new connection to its version. Throws SqlError. */
-  #start(number: number, start: ReadStart, maxMs: number): void {
+  #startJob(number: number, start: ReadStart, maxMs: number): void {
     const { version, parameters, form, storedValues, skippedRows, ...job } = start;
     const store = new PinnedPages(attachPool(version, this.#host.blockingFile, []), version);
     // Record from the start, because a virtual table reads its configuration when the statement is compiled.
@@ -132,7 +132,7 @@ class ReadProgram {
       const cursor = new RowCursor(statement, rowWriter(statement, this.#maxRowBytes, form), maxMs, storedValues);
       const isRepeatable = (statement.sqlFlags & STMT_RANDOM) === 0;
       this.#jobs.set(number, { job: start, cursor, connection, isRepeatable, readSet });
-      this.#sqlite.withTimeLimits({ maxStepMs: maxMs, refusal: refusalOf(statement) }, () =>
+      this.#sqlite.withTimeLimits({ maxStepMs: maxMs, refusal: timeoutScopeOf(statement) }, () =>
         cursor.skip(skippedRows, maxMs),
       );
     } catch (error) {
@@ -164,7 +164,7 @@ class ReadProgram {
     });
   }
 
-  #end(number: number): void {
+  #endJob(number: number): void {
     const running = this.#jobs.get(number);
     this.#jobs.delete(number);
     if (running !== undefined) this.#sqlite.run(() => running.connection.close());
@@ -188,5 +188,5 @@ function compileFileCheck(connection: SqlConnection, sql: Uint8Array): { stateme
 }
 
 /** Only an interrupt may stop an integrity check, which would report a denied read or allocation as corruption. */
-const refusalOf = ({ sqlFlags }: SqlStatement): 'nothing' | 'pages' =>
-  (sqlFlags & STMT_CHECK) === 0 ? 'pages' : 'nothing';
+const timeoutScopeOf = ({ sqlFlags }: SqlStatement): 'nothing' | 'pages' =>
+  (sqlFlags & STMT_INTEGRITY_CHECK) === 0 ? 'pages' : 'nothing';

@@ -11,7 +11,7 @@ import type { EngineOptions } from '../options.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import type { UnreadResponses } from '../unread.ts';
 import type { FromReadRunner, ReadJob, ToReadRunner } from './read-messages.ts';
-import { RemoteRead, type LongReads, type PinnedVersion, type ResultScheduler } from './remote-read.ts';
+import { RemoteRead, type LongReadExecutor, type PinnedVersion, type ResultScheduler } from './remote-read.ts';
 import { RunnerPool } from './runner-pool.ts';
 import { main } from './read-program.ts';
 import { RunnerThread } from './runner-thread.ts';
@@ -46,7 +46,7 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   run(result: RemoteRead): void {
     assert(this.running === undefined, 'a runner computes for one result at a time');
     this.running = result;
-    const { number, job, rows, computedMs } = result;
+    const { jobNumber, job, rows, computedMs } = result;
     const limitMs = timeLimitOf(job.sql, this.#owner.options.maxStatementMs);
     // 0 means no limit.
     const maxMs = limitMs === 0 ? 0 : Math.max(1, limitMs - computedMs);
@@ -55,15 +55,15 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     this.results.add(result);
     this.#pendingReplies.push(result);
     result.meter?.runnerStarted();
-    this.post({ kind: 'run', job: number, maxMs, start });
-    this.watch(number, maxMs === 0 ? Infinity : maxMs);
+    this.post({ kind: 'run', job: jobNumber, maxMs, start });
+    this.startWatchdog(jobNumber, maxMs === 0 ? Infinity : maxMs);
   }
 
   /** Tells the runner to close a result's statement, and interrupts the statement if it is running. */
   drop(result: RemoteRead): void {
     this.#pendingReplies.push(result);
-    this.post({ kind: 'drop', job: result.number });
-    if (this.running === result) this.interrupt(result.number);
+    this.post({ kind: 'drop', job: result.jobNumber });
+    if (this.running === result) this.interrupt(result.jobNumber);
   }
 
   protected ended(error: Error | undefined): void {
@@ -75,7 +75,7 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     assert(result !== undefined, 'a runner answers what it was asked');
     if (message.kind !== 'dropped') {
       this.running = undefined;
-      this.unwatch();
+      this.stopWatchdog();
       result.meter?.runnerReplied(message.work);
     }
     switch (message.kind) {
@@ -108,7 +108,7 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
 /** Each runner may use half as much memory as SQL on the main thread, so the pool at most doubles memory use. */
 const MAX_RUNNERS = 2;
 
-export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, ResultScheduler {
+export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecutor, ResultScheduler {
   readonly unread: UnreadResponses;
   readonly #threads: Threads;
   /** Results that are waiting for their next chunk, in request order. */
@@ -121,7 +121,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, Re
   }
 
   start(job: ReadJob, version: PinnedVersion, meter?: StatementMeter): RemoteRead {
-    const result = new RemoteRead(this.nextNumber(), job, version, this);
+    const result = new RemoteRead(this.nextJobNumber(), job, version, this);
     result.meter = meter;
     result.requestChunk();
     return result;
@@ -157,7 +157,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, Re
         result.version.release();
       } else if (result === runner.running || !this.isAvailable || (result.rows > 0 && !result.isRepeatable)) {
         result.version.release();
-        result.failed(runner.failure(error));
+        result.failed(runner.exitError(error));
       }
       // The other results restart on another runner when they need their next chunk, and skip the rows already sent.
     }
@@ -172,27 +172,27 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, Re
   #dispatch(): void {
     if (this.isClosed) return;
     for (const result of this.#queuedResults) {
-      const runner = this.#runnerOf(result) ?? this.#freeRunner();
+      const runner = this.#runnerOf(result) ?? this.#findIdleRunner();
       if (runner === undefined) break;
       if (runner.running !== undefined) continue;
       this.#queuedResults.delete(result);
       runner.run(result);
     }
-    this.updateIdle(({ results }) => results.size === 0);
+    this.updateIdleTimer(({ results }) => results.size === 0);
   }
 
   /** Returns the idle runner with the fewest open results. Starts a new one if all are busy. */
-  #freeRunner(): ReadRunner | undefined {
+  #findIdleRunner(): ReadRunner | undefined {
     let best: ReadRunner | undefined;
     for (const runner of this.runners) {
       if (runner.running !== undefined) continue;
       if (best === undefined || runner.results.size < best.results.size) best = runner;
     }
     if (best !== undefined || this.runners.size >= MAX_RUNNERS) return best;
-    return this.#start();
+    return this.#startRunner();
   }
 
-  #start(): ReadRunner | undefined {
+  #startRunner(): ReadRunner | undefined {
     try {
       const started = new ReadRunner(this.#threads, this);
       this.runners.add(started);

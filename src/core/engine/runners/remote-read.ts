@@ -4,7 +4,7 @@ import type { Clock } from '../../../base/host/types.ts';
 import type { Writer } from '../../../base/lib/bytes.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { SQLITE_NOMEM } from '../../../base/lib/sqlite-codes.ts';
-import { SqlError, type Dependencies } from '../../sqlite/index.ts';
+import { SqlError, type ReadDependencies } from '../../sqlite/index.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import { UnreadResponse, type UnreadResponses } from '../unread.ts';
 import type { ReadJob, ReadStart } from './read-messages.ts';
@@ -12,7 +12,7 @@ import type { ReadJob, ReadStart } from './read-messages.ts';
 /** The number of chunks buffered for a client that reads slowly. */
 const MAX_CHUNKS = 2;
 /** After a chunk larger than this, the next one is produced only when the client has consumed this one. */
-const LARGE_CHUNK = 1024 * 1024;
+const LARGE_CHUNK_BYTES = 1024 * 1024;
 
 const DISCARDED_MESSAGE =
   'the result was discarded because the client did not read it and other clients needed the memory (maxUnreadBytes)';
@@ -24,7 +24,7 @@ export interface PinnedVersion {
 }
 
 /** Runs reads off the main thread. */
-export interface LongReads {
+export interface LongReadExecutor {
   /** False if threads cannot be started. Long reads then stay on the main thread, under its limits. */
   readonly isAvailable: boolean;
   /** Runs a read at a version, which is released when the read is over. */
@@ -43,7 +43,7 @@ export interface ResultScheduler<Version = PinnedVersion> {
 
 export class RemoteRead<Version = PinnedVersion> {
   /** Identifies the statement to runners. */
-  readonly number: number;
+  readonly jobNumber: number;
   readonly job: ReadJob;
   /** Keeps the version readable until no runner needs it. A transaction that has moved to a runner holds its version itself. */
   readonly version: Version;
@@ -59,7 +59,7 @@ export class RemoteRead<Version = PinnedVersion> {
   /** Whether another runner would return the same rows in the same order. */
   isRepeatable = true;
   /** Set with the last chunk, if the job has `recordsReads`. */
-  dependencies: Dependencies | undefined = undefined;
+  dependencies: ReadDependencies | undefined = undefined;
   readonly #chunks = new Queue<Uint8Array>();
   /** Accounts for the memory of the buffered chunks. */
   readonly #unread: UnreadResponse;
@@ -70,8 +70,8 @@ export class RemoteRead<Version = PinnedVersion> {
   #isClosed = false;
   #onFilled: (() => void) | undefined = undefined;
 
-  constructor(number: number, job: ReadJob, version: Version, scheduler: ResultScheduler<Version>) {
-    this.number = number;
+  constructor(jobNumber: number, job: ReadJob, version: Version, scheduler: ResultScheduler<Version>) {
+    this.jobNumber = jobNumber;
     this.job = job;
     this.version = version;
     this.#scheduler = scheduler;
@@ -86,13 +86,13 @@ export class RemoteRead<Version = PinnedVersion> {
   }
 
   /** Whether `fill` can proceed: a chunk or an error has arrived, or the result has ended. */
-  get isFilled(): boolean {
+  get canFill(): boolean {
     return this.#chunks.length > 0 || this.#isComplete || this.#isClosed || this.#failure !== undefined;
   }
 
-  /** Calls back, possibly synchronously, once `isFilled` is true. */
+  /** Calls back, possibly synchronously, once `canFill` is true. */
   whenFilled(callback: () => void): void {
-    if (this.isFilled) return callback();
+    if (this.canFill) return callback();
     this.#onFilled = callback;
     this.requestChunk();
   }
@@ -104,14 +104,14 @@ export class RemoteRead<Version = PinnedVersion> {
       this.#unread.set(this.#unread.bytes - chunk.length);
       writer.raw(chunk);
     } else if (this.#failure !== undefined) throw this.#failure;
-    if (chunk === undefined || chunk.length <= LARGE_CHUNK) this.requestChunk();
+    if (chunk === undefined || chunk.length <= LARGE_CHUNK_BYTES) this.requestChunk();
     return this.#isComplete && this.#chunks.length === 0;
   }
 
   /** Requests the next chunk, unless enough are already buffered. */
   requestChunk(): void {
     const isOver = this.#isClosed || this.#isComplete || this.#failure !== undefined;
-    const isBufferFull = this.#chunks.length >= MAX_CHUNKS || this.#unread.bytes > LARGE_CHUNK;
+    const isBufferFull = this.#chunks.length >= MAX_CHUNKS || this.#unread.bytes > LARGE_CHUNK_BYTES;
     if (isOver || this.#isChunkRequested || isBufferFull) return;
     this.#isChunkRequested = true;
     this.#scheduler.scheduleChunk(this);

@@ -1,7 +1,7 @@
 /** Runs the recorded statements of a transaction again, on any thread (design rules, "Long transactions"). */
 
 import { Reader, Writer } from '../../../base/lib/bytes.ts';
-import { TOO_SLOW } from '../../../base/lib/errors.ts';
+import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import { fingerprint, Fingerprint } from '../../../base/lib/fingerprint.ts';
 import {
   SQLITE_BUSY_SNAPSHOT,
@@ -32,7 +32,7 @@ import type { RowWriter } from '../rows/row-encoder.ts';
 import type { ReadJob } from './read-messages.ts';
 import type { ReadDigest, RecordedStatement, TransactionStatement } from './write-messages.ts';
 
-export type Limits = Pick<EngineOptions, 'maxStepMs' | 'maxSpoolBytes' | 'maxRowBytes'>;
+export type ReplayLimits = Pick<EngineOptions, 'maxStepMs' | 'maxSpoolBytes' | 'maxRowBytes'>;
 export type RowsOutcome = StepOutcome<Writer | undefined>;
 
 /** The recorded result of a write that a replay skips (`settleFailedWrite`). */
@@ -41,7 +41,7 @@ export const NO_EFFECT = 'no effect';
 const REPEATABLE_CODES: ReadonlySet<number> = new Set([SQLITE_ERROR, SQLITE_CONSTRAINT, SQLITE_MISMATCH, SQLITE_RANGE]);
 
 /** Whether an error depends only on the statement and on the database contents. */
-export const isRepeatable = ({ code }: { readonly code: number }): boolean => REPEATABLE_CODES.has(code & 0xff);
+export const isRepeatableError = ({ code }: { readonly code: number }): boolean => REPEATABLE_CODES.has(code & 0xff);
 
 /** Returns a digest of the client-visible result (error, change count and rows), without the last insert rowid. */
 export function digestOf({ result: rows, error }: RowsOutcome, { changes }: ClientCounters): string {
@@ -62,7 +62,7 @@ export class VerifiableQuery {
   constructor(
     statement: SqlStatement,
     { form, storedValues }: Pick<ReadJob, 'form' | 'storedValues'>,
-    { maxStepMs, maxRowBytes }: Omit<Limits, 'maxSpoolBytes'>,
+    { maxStepMs, maxRowBytes }: Omit<ReplayLimits, 'maxSpoolBytes'>,
   ) {
     this.#digest = new RowDigest(rowWriter(statement, maxRowBytes, form));
     this.#storedValues = storedValues;
@@ -96,11 +96,11 @@ export class VerifiableQuery {
 }
 
 /** Whether a write has failed for a reason that may not recur in a replay, such as a full disk. Such a write changes no rows. */
-export function isUnrepeatable(
+export function isUnrepeatableFailure(
   { isReadOnly }: Pick<SqlStatement, 'isReadOnly'>,
   error: Pick<SqlError, 'code'> | undefined,
 ): boolean {
-  return !isReadOnly && error !== undefined && !isRepeatable(error);
+  return !isReadOnly && error !== undefined && !isRepeatableError(error);
 }
 
 /**
@@ -109,7 +109,7 @@ export function isUnrepeatable(
  */
 export function settleFailedWrite(statement: SqlStatement, error: SqlError | undefined): boolean {
   const { connection } = statement;
-  if (!isUnrepeatable(statement, error) || connection.autocommit || !connection.isWriting) return false;
+  if (!isUnrepeatableFailure(statement, error) || connection.autocommit || !connection.isWriting) return false;
   statement.reset();
   try {
     openJournal(connection);
@@ -147,7 +147,11 @@ export function requestOf(
 }
 
 /** Runs a compiled statement of an open transaction to completion. */
-export function runInTransaction(statement: SqlStatement, from: TransactionStatement, limits: Limits): RowsOutcome {
+export function runInTransaction(
+  statement: SqlStatement,
+  from: TransactionStatement,
+  limits: ReplayLimits,
+): RowsOutcome {
   const { job, mode, offset, usedParameters, timeAndSeed, guardsForeignKeys } = from;
   const { connection } = statement;
   const request = requestOf(job, mode);
@@ -160,7 +164,7 @@ export function runInTransaction(statement: SqlStatement, from: TransactionState
 }
 
 /** Runs a recorded statement again. Throws SqlError if it is too slow, or if its result differs from the recorded result. */
-export function replay(connection: SqlConnection, recorded: RecordedStatement, limits: Limits): void {
+export function replay(connection: SqlConnection, recorded: RecordedStatement, limits: ReplayLimits): void {
   const { sqlite } = connection;
   const { job, offset, rowid, maxRows } = recorded;
   connection.flags = recorded.flags;
@@ -181,16 +185,21 @@ export function replay(connection: SqlConnection, recorded: RecordedStatement, l
     resultDigest = digestOf({ result: undefined, error }, connection);
   }
   statement?.finalize();
-  if (sqlite.timedOut) throw new SqlError(SQLITE_INTERRUPT, TOO_SLOW);
+  if (sqlite.timedOut) throw new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE);
   if (resultDigest === recorded.resultDigest && (rowid ?? connection.lastInsertId) === connection.lastInsertId) return;
-  if (error !== undefined && !isRepeatable(error)) throw error;
+  if (error !== undefined && !isRepeatableError(error)) throw error;
   throw new SqlError(
     SQLITE_BUSY_SNAPSHOT,
     'this transaction was rolled back because one of its statements returned a different result on another thread. Retry it',
   );
 }
 
-function repeatQuery(statement: SqlStatement, from: TransactionStatement, maxRows: number, limits: Limits): string {
+function repeatQuery(
+  statement: SqlStatement,
+  from: TransactionStatement,
+  maxRows: number,
+  limits: ReplayLimits,
+): string {
   const { job, mode, timeAndSeed, counters = countersOf(statement.connection) } = from;
   const bind = (): void => bindParameters(statement, requestOf(job, mode));
   const repeat = (): string => new VerifiableQuery(statement, job, limits).repeat(maxRows);

@@ -1,10 +1,10 @@
 /** A runner's clock. It measures CPU time, and lets the node interrupt a job. */
 
 import type { ThreadHost } from '../../../base/host/types.ts';
-import { TOO_SLOW } from '../../../base/lib/errors.ts';
+import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import { SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
 import type { SqliteEnvironment, SqlError } from '../../sqlite/index.ts';
-import { CONTROL, type RunnerFailure, type SpillOptions } from './read-messages.ts';
+import { CONTROL_SLOT, type RunnerFailure, type SpillOptions } from './read-messages.ts';
 
 const TIME_LIMIT_MESSAGE = 'the statement exceeded its time limit (maxStatementMs)';
 
@@ -13,12 +13,12 @@ const TIME_LIMIT_MESSAGE = 'the statement exceeded its time limit (maxStatementM
  * it.
  */
 export function failureOf({ code, message, offset }: SqlError, advice: string = ''): RunnerFailure {
-  if (message === TOO_SLOW) return { code: SQLITE_INTERRUPT, message: TIME_LIMIT_MESSAGE + advice, offset };
+  if (message === STEP_TIMEOUT_MESSAGE) return { code: SQLITE_INTERRUPT, message: TIME_LIMIT_MESSAGE + advice, offset };
   return { code, message, offset };
 }
 
 /** How often the thread's CPU time is sampled. Between samples, it is extrapolated from elapsed time. */
-const SAMPLE_MS = 100;
+const CPU_SAMPLE_INTERVAL_MS = 100;
 /** The oldest sample from which a job may start. The thread was idle since then, which must not count as CPU time. */
 const START_SAMPLE_MS = 2;
 
@@ -28,9 +28,9 @@ export class RunnerClock {
   wallMs = 0;
   readonly #host: ThreadHost & Pick<SqliteEnvironment, 'sourceOf'>;
   readonly #control: Int32Array;
-  #job = 0;
+  #jobNumber = 0;
   #sampledAtMs = -Infinity;
-  #sampleMs = 0;
+  #sampledCpuTimeMs = 0;
 
   constructor(host: ThreadHost, control: Int32Array) {
     this.#host = host;
@@ -52,28 +52,30 @@ export class RunnerClock {
 
   /** Starts or resumes a job. Returns the CPU time so far. */
   begin(job: number): number {
-    this.#job = job;
-    Atomics.store(this.#control, CONTROL.currentJob, job);
-    return this.#computedMs(START_SAMPLE_MS);
+    this.#jobNumber = job;
+    Atomics.store(this.#control, CONTROL_SLOT.currentJob, job);
+    return this.#cpuTimeMs(START_SAMPLE_MS);
   }
 
   /** Tells the node's watchdog that the current job has no time limit. */
   liftTimeLimit(): void {
-    Atomics.store(this.#control, CONTROL.unlimitedJob, this.#job);
+    Atomics.store(this.#control, CONTROL_SLOT.unlimitedJob, this.#jobNumber);
   }
 
   /** Returns the CPU time of this thread, or Infinity if the job must stop, so that SQLite sees its time limit as exceeded. */
   monotonicMs(): number {
-    Atomics.add(this.#control, CONTROL.clockReads, 1);
-    return Atomics.load(this.#control, CONTROL.stoppedJob) === this.#job ? Infinity : this.#computedMs(SAMPLE_MS);
+    Atomics.add(this.#control, CONTROL_SLOT.clockReads, 1);
+    return Atomics.load(this.#control, CONTROL_SLOT.stoppedJob) === this.#jobNumber
+      ? Infinity
+      : this.#cpuTimeMs(CPU_SAMPLE_INTERVAL_MS);
   }
 
-  #computedMs(maxAgeMs: number): number {
+  #cpuTimeMs(maxAgeMs: number): number {
     const nowMs = this.#host.clock.monotonicMs();
     if (nowMs - this.#sampledAtMs >= maxAgeMs) {
       this.#sampledAtMs = nowMs;
-      this.#sampleMs = this.#host.computedMs();
+      this.#sampledCpuTimeMs = this.#host.computedMs();
     }
-    return this.#sampleMs + nowMs - this.#sampledAtMs;
+    return this.#sampledCpuTimeMs + nowMs - this.#sampledAtMs;
   }
 }

@@ -18,7 +18,7 @@ export class RunnerPool<Runner extends { stop(): void }> {
   protected readonly runners: Set<Runner> = new Set();
   protected isClosed = false;
   isAvailable = true;
-  #lastNumber = 0;
+  #lastJobNumber = 0;
   #idleTimer: Timer | undefined = undefined;
 
   constructor(clock: Clock, options: EngineOptions, logger: Logger) {
@@ -27,25 +27,25 @@ export class RunnerPool<Runner extends { stop(): void }> {
     this.logger = logger;
   }
 
-  nextNumber(): number {
-    return ++this.#lastNumber;
+  nextJobNumber(): number {
+    return ++this.#lastJobNumber;
   }
 
   /** Must be called whenever a runner starts or finishes its work. */
-  protected updateIdle(isIdle: (runner: Runner) => boolean): void {
-    if (![...this.runners].every(isIdle)) this.#cancelIdle();
+  protected updateIdleTimer(isIdle: (runner: Runner) => boolean): void {
+    if (![...this.runners].every(isIdle)) this.#cancelIdleTimer();
     else if (this.runners.size > 0) this.#idleTimer ??= this.clock.setTimer(IDLE_MS, () => this.stopIdleThreads());
   }
 
   /** Stops the threads now, unless one of them has work. */
   stopIdleThreads(): void {
     if (this.#idleTimer === undefined) return;
-    this.#cancelIdle();
+    this.#cancelIdleTimer();
     for (const runner of this.runners) runner.stop();
     this.runners.clear();
   }
 
-  #cancelIdle(): void {
+  #cancelIdleTimer(): void {
     this.#idleTimer?.cancel();
     this.#idleTimer = undefined;
   }
@@ -60,7 +60,7 @@ export class RunnerPool<Runner extends { stop(): void }> {
 
   close(): void {
     this.isClosed = true;
-    this.#cancelIdle();
+    this.#cancelIdleTimer();
     for (const runner of this.runners) runner.stop();
   }
 }

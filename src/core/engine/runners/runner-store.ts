@@ -6,20 +6,20 @@ import {
   SqlConnection,
   STMT_DELETE_DATABASE,
   STMT_SETTING,
-  STMT_STICKY,
+  STMT_LEAVES_STATE,
   type Sqlite,
   type SqlStatement,
 } from '../../sqlite/index.ts';
-import type { PagesStart, WriteResult } from './write-messages.ts';
+import type { WriteBase, WriteResult } from './write-messages.ts';
 
 export class RunnerStore {
   readonly #store: PageStore;
   #connection: SqlConnection | undefined = undefined;
 
   /** `spare` is the memory for changed pages, which `close` returns for the next write. */
-  constructor(start: PagesStart, host: ThreadHost, spare: Uint8Array[]) {
+  constructor(start: WriteBase, host: ThreadHost, spare: Uint8Array[]) {
     const pool = attachPool(start.version, host.blockingFile, spare, start.claim);
-    pool.databasePages = start.otherPages;
+    pool.databasePages = start.otherDatabasePages;
     pool.limits = start.limits;
     this.#store = new PageStore(pool, start.version);
     this.#store.mayShrink = start.mayShrink;
@@ -47,5 +47,7 @@ export class RunnerStore {
 
 /** Whether a statement leaves state on its connection that is not in `SqlConnection.flags`, or deletes the database. */
 export function needsDedicatedConnection({ sqlFlags }: SqlStatement): boolean {
-  return (sqlFlags & STMT_DELETE_DATABASE) !== 0 || (sqlFlags & (STMT_STICKY | STMT_SETTING)) === STMT_STICKY;
+  return (
+    (sqlFlags & STMT_DELETE_DATABASE) !== 0 || (sqlFlags & (STMT_LEAVES_STATE | STMT_SETTING)) === STMT_LEAVES_STATE
+  );
 }

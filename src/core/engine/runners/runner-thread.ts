@@ -7,7 +7,7 @@ import type { Clock, Thread, ThreadProgram, Threads, Timer } from '../../../base
 import { messageOf } from '../../../base/lib/errors.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError } from '../../sqlite/index.ts';
-import { CONTROL, type BrokenMessage } from './read-messages.ts';
+import { CONTROL_SLOT, type BrokenMessage } from './read-messages.ts';
 
 /** The watchdog's interval. A runner counts as unresponsive if it has not read its clock since the last check. */
 const WATCHDOG_INTERVAL_MS = 500;
@@ -17,14 +17,14 @@ const STOP_GRACE_MS = 3000;
 const START_TIMEOUT_MS = 60_000;
 
 const DID_NOT_START = 'a worker thread did not start the statement within 60 s: check the load on the machine';
-const DID_NOT_STOP =
+const DID_NOT_STOP_MESSAGE =
   'the statement exceeded its time limit (maxStatementMs) and did not stop, so its worker thread was terminated';
 
 export abstract class RunnerThread<Request, Reply extends { readonly kind: string }> {
   readonly #clock: Clock;
   readonly #thread: Thread;
-  /** The memory that the runner shares with the node (`CONTROL`). */
-  protected readonly control: Int32Array = new Int32Array(new SharedArrayBuffer(4 * CONTROL.size));
+  /** The memory that the runner shares with the node (`CONTROL_SLOT`). */
+  protected readonly control: Int32Array = new Int32Array(new SharedArrayBuffer(4 * CONTROL_SLOT.size));
   #watchdog: Timer | undefined = undefined;
   /** Why the node terminated the thread. */
   #terminationError: SqlError | undefined = undefined;
@@ -40,7 +40,7 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
         else this.received(message as Reply);
       },
       ended: error => {
-        this.unwatch();
+        this.stopWatchdog();
         this.ended(error);
       },
     });
@@ -65,7 +65,7 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
   }
 
   /** Returns the error for the statement that was running when the thread ended. */
-  failure(error: Error | undefined): SqlError {
+  exitError(error: Error | undefined): SqlError {
     const reason = error === undefined ? 'it was stopped' : messageOf(error);
     return (
       this.#terminationError ?? new SqlError(SQLITE_ERROR, `the worker thread running the statement exited: ${reason}`)
@@ -74,35 +74,35 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
 
   /** Asks the runner to stop a job, and terminates the thread if the job keeps running. */
   interrupt(job: number): void {
-    Atomics.store(this.control, CONTROL.stoppedJob, job);
-    this.watch(job, 0);
+    Atomics.store(this.control, CONTROL_SLOT.stoppedJob, job);
+    this.startWatchdog(job, 0);
   }
 
   /** Terminates the runner if it spends more than `limitMs` on a job and stops reading its clock. */
-  protected watch(job: number, limitMs: number): void {
+  protected startWatchdog(job: number, limitMs: number): void {
     const requestedMs = this.#clock.monotonicMs();
     let beganMs: number | undefined;
     let clockReads = -1;
     const check = (): void => {
-      const hasBegun = Atomics.load(this.control, CONTROL.currentJob) === job;
+      const hasBegun = Atomics.load(this.control, CONTROL_SLOT.currentJob) === job;
       const computedMs = this.#thread.computedMs();
       if (hasBegun) beganMs ??= computedMs;
       // A limit of 0 means that the job was canceled.
-      const isExempt = limitMs > 0 && Atomics.load(this.control, CONTROL.unlimitedJob) === job;
+      const isExempt = limitMs > 0 && Atomics.load(this.control, CONTROL_SLOT.unlimitedJob) === job;
       const isLate =
         beganMs === undefined
           ? this.#clock.monotonicMs() - requestedMs >= START_TIMEOUT_MS
           : computedMs - beganMs >= limitMs + STOP_GRACE_MS;
-      const isResponsive = clockReads !== (clockReads = Atomics.load(this.control, CONTROL.clockReads));
-      const message = beganMs === undefined ? DID_NOT_START : DID_NOT_STOP;
+      const isResponsive = clockReads !== (clockReads = Atomics.load(this.control, CONTROL_SLOT.clockReads));
+      const message = beganMs === undefined ? DID_NOT_START : DID_NOT_STOP_MESSAGE;
       if (isLate && !isExempt && !isResponsive) this.#terminate(new SqlError(SQLITE_INTERRUPT, message));
       else this.#watchdog = this.#clock.setTimer(WATCHDOG_INTERVAL_MS, check);
     };
-    this.unwatch();
+    this.stopWatchdog();
     this.#watchdog = this.#clock.setTimer(WATCHDOG_INTERVAL_MS, check);
   }
 
-  protected unwatch(): void {
+  protected stopWatchdog(): void {
     this.#watchdog?.cancel();
     this.#watchdog = undefined;
   }

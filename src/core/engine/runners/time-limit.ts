@@ -15,11 +15,11 @@ const MAX_HINT_MS = 3_600_000;
 /** Matches the hint before or after the first keyword. */
 const TIME_HINT = /^\s*(?:\w+\s*)?\/\*\+\s*MAX_EXECUTION_TIME\s*\(\s*(\d+)\s*\)\s*\*\//i;
 /** The hint must end within this many bytes. */
-const HEAD_BYTES = 200;
+const HINT_SEARCH_BYTES = 200;
 
 /** Returns a read's time limit; 0 means none. If the node's `maxStatementMs` is below the default, a hint cannot exceed it. */
 export function timeLimitOf(sql: Uint8Array, maxStatementMs: number): number {
-  const hintMs = TIME_HINT.exec(decodeUtf8(sql.subarray(0, HEAD_BYTES)))?.[1];
+  const hintMs = TIME_HINT.exec(decodeUtf8(sql.subarray(0, HINT_SEARCH_BYTES)))?.[1];
   if (hintMs === undefined) return maxStatementMs;
   const maxHintMs = isAtLeastDefault(maxStatementMs) ? Math.max(MAX_HINT_MS, maxStatementMs) : maxStatementMs;
   return Math.min(Math.max(1, Number(hintMs)), maxHintMs);

@@ -25,18 +25,18 @@ export interface WriteJob extends ReadJob {
 }
 
 /** The version that a write starts from, and its limits. */
-export interface PagesStart extends Pick<ReadStart, 'version'> {
+export interface WriteBase extends Pick<ReadStart, 'version'> {
   /** The claim on free slots that lets the runner write to the page file. */
   readonly claim: SlotClaim | undefined;
   /** Where the runner reports its progress (`write-meter.ts`). */
   readonly meter: Uint32Array;
   readonly mayShrink: boolean;
   /** The size of all other databases, in pages. */
-  readonly otherPages: number;
+  readonly otherDatabasePages: number;
   readonly limits: PageLimits;
 }
 
-export type WriteStart = WriteJob & PagesStart;
+export type WriteStart = WriteJob & WriteBase;
 
 /** The outcome of a write on a runner. */
 export interface WriteResult {
@@ -107,7 +107,7 @@ export interface RunAction extends Omit<TransactionStatement, 'job'> {
   /** The error for writes, if the node currently rejects them. */
   readonly refusal: RunnerFailure | undefined;
   /** Whether the transaction can move back to the client's dedicated connection if the statement needs it. */
-  readonly mayReturn: boolean;
+  readonly mayMoveBack: boolean;
 }
 
 export type TransactionAction =
@@ -115,7 +115,7 @@ export type TransactionAction =
       readonly kind: 'replay';
       readonly statements: readonly RecordedStatement[];
       /** Set in the first step. Without `needsBegin`, the first statement is a SAVEPOINT that opens the transaction. */
-      readonly opens?: { readonly pages: PagesStart; readonly needsBegin: boolean };
+      readonly opens?: { readonly pages: WriteBase; readonly needsBegin: boolean };
     }
   | RunAction
   /** Requests the next chunk of the last statement's rows. Any other action discards those rows. */
@@ -165,7 +165,7 @@ export interface WriteSettings {
   /** Whether VACUUM and schema changes may exceed the time limit. */
   readonly exemptsMaintenance: boolean;
   readonly control: Int32Array;
-  /** Shared memory with the size of each write runner's temporary files (`SharedBudget`). `slot` is this thread's index. */
+  /** Shared memory with the size of each write runner's temporary files (`SharedMemoryBudget`). `slot` is this thread's index. */
   readonly tempUsed: Int32Array;
   readonly slot: number;
 }
@@ -190,7 +190,7 @@ export interface RunnerTransaction {
 
 /** A write, or a step of a transaction, on a thread. Exactly one of `done` and `failed` is called, once. */
 export interface RemoteWrite {
-  readonly number: number;
+  readonly jobNumber: number;
   /** The transaction that this step belongs to. All its steps run on the same thread. */
   readonly transaction?: RunnerTransaction;
   /** The time limit, if it is not `maxStatementMs`. */
@@ -203,11 +203,11 @@ export interface RemoteWrite {
 }
 
 /** Runs writes off the main thread. */
-export interface LongWrites {
+export interface LongWriteExecutor {
   /** False if threads cannot be started. Long writes then stay on the main thread, under its limits. */
   readonly isAvailable: boolean;
   /** Returns a number for a new write. */
-  nextNumber(): number;
+  nextJobNumber(): number;
   /** Runs a write as soon as a thread is free. */
   start(write: RemoteWrite): void;
   /** Interrupts a running write and returns true, or drops a queued write without a callback and returns false. */

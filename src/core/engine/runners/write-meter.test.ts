@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
-import { TRAFFIC } from '../../sqlite/index.ts';
+import { IO_COUNTER_SLOT } from '../../sqlite/index.ts';
 import { beginStatement, newMeter, readMeter } from './write-meter.ts';
 
 test('progress is estimated for both passes of a VACUUM, but not for other statements', () => {
   const sql = encodeUtf8('VACUUM; CREATE UNIQUE INDEX i ON t (a)');
   const meter = newMeter(0);
   const fractionAt = (readKib: number, writtenKib: number): number | undefined => {
-    meter[TRAFFIC.read] = readKib;
-    meter[TRAFFIC.written] = writtenKib;
+    meter[IO_COUNTER_SLOT.read] = readKib;
+    meter[IO_COUNTER_SLOT.written] = writtenKib;
     return readMeter(meter, sql, 100).fraction;
   };
   // The second pass reads the pages again before it overwrites them.

@@ -1,7 +1,7 @@
 /** The progress of a long write, in memory that the runner shares with the node. A busy runner sends no messages. */
 
 import { PAGE_SIZE } from '../../pages/index.ts';
-import { TRAFFIC } from '../../sqlite/index.ts';
+import { IO_COUNTER_SLOT } from '../../sqlite/index.ts';
 import { statementName } from '../text/sql-text.ts';
 
 export interface WriteReport {
@@ -15,8 +15,8 @@ export interface WriteReport {
   readonly fraction: number | undefined;
 }
 
-/** The meter slot, after the `TRAFFIC` slots, that holds the offset of the current statement in the SQL string. */
-const OFFSET_SLOT = TRAFFIC.size;
+/** The meter slot, after the `IO_COUNTER_SLOT` slots, that holds the offset of the current statement in the SQL string. */
+const OFFSET_SLOT = IO_COUNTER_SLOT.size;
 /** Set by the runner if the current step of a transaction is a query. The node clears it before each step. */
 const QUERYING_SLOT = OFFSET_SLOT + 1;
 
@@ -40,9 +40,9 @@ export const isQuerying = (meter: Uint32Array): boolean => Atomics.load(meter, Q
 export function readMeter(meter: Uint32Array, sql: Uint8Array, usedPages: number): WriteReport {
   const bytes = (slot: number): number => 1024 * Atomics.load(meter, slot);
   const statement = statementName(sql, Atomics.load(meter, OFFSET_SLOT));
-  const [readBytes, writtenBytes] = [bytes(TRAFFIC.read), bytes(TRAFFIC.written)];
+  const [readBytes, writtenBytes] = [bytes(IO_COUNTER_SLOT.read), bytes(IO_COUNTER_SLOT.written)];
   // VACUUM reads every used page into a temporary copy, and then writes that copy back.
   const share = (done: number): number => Math.min(1, done / (Math.max(1, usedPages) * PAGE_SIZE));
   const fraction = statement === 'VACUUM' ? (share(readBytes) + share(writtenBytes)) / 2 : undefined;
-  return { statement, readBytes, writtenBytes, temporaryBytes: bytes(TRAFFIC.temporary), fraction };
+  return { statement, readBytes, writtenBytes, temporaryBytes: bytes(IO_COUNTER_SLOT.temporary), fraction };
 }

@@ -6,16 +6,16 @@
 
 import type { ThreadHost, ThreadMain, ThreadPort } from '../../../base/host/types.ts';
 import type { Writer } from '../../../base/lib/bytes.ts';
-import { TOO_SLOW } from '../../../base/lib/errors.ts';
+import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
 import type { ParameterCursor } from '../../../protocol/wire/index.ts';
 import {
-  STMT_DEFINES,
+  STMT_DEFINES_SCHEMA,
   STMT_JOURNAL_MODE,
   FLAG_DEFER_FOREIGN_KEYS,
   InstanceBroken,
-  SharedBudget,
+  SharedMemoryBudget,
   Sqlite,
   SqlError,
   type SqlConnection,
@@ -66,7 +66,7 @@ class WriteProgram {
   /** The open interactive transactions, by number. */
   readonly #transactions = new Map<number, HostedTransaction>();
   /** The deadline of the running write, in CPU time. */
-  #endMs = Infinity;
+  #deadlineMs = Infinity;
   readonly #settings: ToWriteRunner & { kind: 'begin' };
   readonly #clock: RunnerClock;
   readonly #sqlite: Sqlite;
@@ -78,7 +78,7 @@ class WriteProgram {
     this.#settings = settings;
     this.#clock = new RunnerClock(host, control);
     this.#sqlite = new Sqlite(this.#clock.environment(spill), limits);
-    this.#sqlite.tempBudget = new SharedBudget(limits.tempBytes, tempUsed, slot);
+    this.#sqlite.tempBudget = new SharedMemoryBudget(limits.tempBytes, tempUsed, slot);
   }
 
   receive({ job, maxMs, start }: ToWriteRunner & { kind: 'run' }): void {
@@ -112,13 +112,13 @@ class WriteProgram {
 
   #run(start: WriteStart, maxMs: number): Omit<WriteResult, 'computedMs'> {
     this.#clock.wallMs = start.wallMs;
-    this.#sqlite.vfs.traffic = start.meter;
+    this.#sqlite.vfs.ioCounters = start.meter;
     const store = new RunnerStore(start, this.#host, this.#spareBuffers);
     const progress = new WriteProgress(start);
     let connection: SqlConnection | undefined;
     let failure: RunnerFailure | undefined;
     let isRefused = false;
-    this.#endMs = maxMs === 0 ? Infinity : this.#clock.monotonicMs() + maxMs;
+    this.#deadlineMs = maxMs === 0 ? Infinity : this.#clock.monotonicMs() + maxMs;
     try {
       connection = store.connect(this.#sqlite);
       connection.flags = start.flags;
@@ -156,7 +156,8 @@ class WriteProgram {
   #runOne(connection: SqlConnection, start: WriteStart, progress: WriteProgress): boolean {
     const { sql, mode, isTransaction } = start;
     // All statements share one time limit.
-    const restMs = (): number => (this.#endMs === Infinity ? 0 : Math.max(1, this.#endMs - this.#clock.monotonicMs()));
+    const restMs = (): number =>
+      this.#deadlineMs === Infinity ? 0 : Math.max(1, this.#deadlineMs - this.#clock.monotonicMs());
     const offset = progress.tail;
     beginStatement(start.meter, offset);
     const kind = statementKind(sql, offset);
@@ -164,17 +165,17 @@ class WriteProgram {
       compile(connection, start, offset, false),
     );
     const { statement, tail } = compiled;
-    if (statement === undefined || (isTransaction && needsClient(statement))) return false;
+    if (statement === undefined || (isTransaction && needsMainThread(statement))) return false;
     if (mode !== 'script') rejectTail(start, tail);
-    const refusal = this.#refusal(start, statement, kind, tail - offset);
+    const refusal = this.#writeRejection(start, statement, kind, tail - offset);
     if (refusal !== undefined) throw refusal;
     if (this.#settings.exemptsMaintenance && isMaintenance(sql, offset)) {
-      this.#endMs = Infinity;
+      this.#deadlineMs = Infinity;
       this.#clock.liftTimeLimit();
     }
     // VACUUM needs no journal, which would be another full copy: if it fails, nothing is published and the connection
     // closes.
-    if (kind === 'vacuum' && connection.autocommit) connection.dropJournal();
+    if (kind === 'vacuum' && connection.autocommit) connection.disableJournal();
     const { result, error } = runRequest(
       statement,
       progress.request,
@@ -194,7 +195,7 @@ class WriteProgram {
     progress.work = statement.takeWork();
     if (error !== undefined) throw error;
     // In autocommit mode, a timeout has already failed the commit. In a transaction, stop before the next statement.
-    if (this.#sqlite.timedOut && !connection.autocommit) throw new SqlError(SQLITE_INTERRUPT, TOO_SLOW);
+    if (this.#sqlite.timedOut && !connection.autocommit) throw new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE);
     if (isTransaction && kind === 'pragma' && start.storedValues) {
       progress.wantsForeignKeysOff = wantsForeignKeysOff(sql, offset, tail, progress.wantsForeignKeysOff);
     }
@@ -206,10 +207,15 @@ class WriteProgram {
     return true;
   }
 
-  #refusal(start: WriteStart, statement: SqlStatement, kind: StatementKind, length: number): SqlError | undefined {
+  #writeRejection(
+    start: WriteStart,
+    statement: SqlStatement,
+    kind: StatementKind,
+    length: number,
+  ): SqlError | undefined {
     const { connection, sqlFlags, needsLock } = statement;
     const refusal = needsLock ? permissionError(start, statement, kind) : undefined;
-    if (refusal !== undefined || (sqlFlags & STMT_DEFINES) === 0) return refusal;
+    if (refusal !== undefined || (sqlFlags & STMT_DEFINES_SCHEMA) === 0) return refusal;
     return new SchemaSize().refusal(connection, length, this.#settings.maxSchemaBytes);
   }
 
@@ -241,6 +247,6 @@ class WriteProgress {
 }
 
 /** Whether a statement in a transaction leaves state on its connection, or is answered by the node itself. */
-function needsClient(statement: SqlStatement): boolean {
+function needsMainThread(statement: SqlStatement): boolean {
   return (statement.sqlFlags & STMT_JOURNAL_MODE) !== 0 || needsDedicatedConnection(statement);
 }

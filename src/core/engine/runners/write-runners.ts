@@ -9,7 +9,13 @@ import { assert } from '../../../base/lib/assert.ts';
 import type { SqliteLimits } from '../../sqlite/index.ts';
 import { bufferBytesOf, type EngineOptions } from '../options.ts';
 import { RunnerPool } from './runner-pool.ts';
-import type { FromWriteRunner, RunnerTransaction, LongWrites, RemoteWrite, ToWriteRunner } from './write-messages.ts';
+import type {
+  FromWriteRunner,
+  RunnerTransaction,
+  LongWriteExecutor,
+  RemoteWrite,
+  ToWriteRunner,
+} from './write-messages.ts';
 import { RunnerThread } from './runner-thread.ts';
 import { isAtLeastDefault } from './time-limit.ts';
 import { main } from './write-program.ts';
@@ -21,7 +27,7 @@ const PROGRAM = {
   hasSmallHeap: true,
 };
 /** A write that has spilled to disk and run this long counts as large. Its thread is then stopped to free memory. */
-const LARGE_MS = 1000;
+const LARGE_WRITE_MS = 1000;
 
 /** The node's handle to a worker thread that runs long writes, one at a time. */
 class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
@@ -46,19 +52,19 @@ class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
   run(write: RemoteWrite): void {
     assert(this.running === undefined, 'a thread runs one write at a time');
     this.running = write;
-    const { number, transaction, maxMs = this.#owner.options.maxStatementMs } = write;
+    const { jobNumber, transaction, maxMs = this.#owner.options.maxStatementMs } = write;
     if (transaction !== undefined) this.transactions.add(transaction);
-    this.post({ kind: 'run', job: number, maxMs, start: write.start() });
-    this.watch(number, maxMs === 0 ? Infinity : maxMs);
+    this.post({ kind: 'run', job: jobNumber, maxMs, start: write.start() });
+    this.startWatchdog(jobNumber, maxMs === 0 ? Infinity : maxMs);
   }
 
   protected received(message: FromWriteRunner): void {
-    this.unwatch();
+    this.stopWatchdog();
     const write = this.running!;
     this.running = undefined;
     write.done(message);
     const { changed, computedMs } = message;
-    this.#owner.threadFree(this, changed !== undefined && 'stored' in changed && computedMs >= LARGE_MS);
+    this.#owner.threadFree(this, changed !== undefined && 'stored' in changed && computedMs >= LARGE_WRITE_MS);
   }
 
   protected ended(error: Error | undefined): void {
@@ -66,13 +72,13 @@ class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
     const write = this.running;
     this.running = undefined;
     this.#owner.threadEnded(this, error);
-    if (write?.transaction === undefined) write?.failed(this.failure(error));
-    for (const transaction of this.transactions) transaction.threadLost(this.failure(error));
+    if (write?.transaction === undefined) write?.failed(this.exitError(error));
+    for (const transaction of this.transactions) transaction.threadLost(this.exitError(error));
   }
 }
 
 /** The maximum number of busy write runners. Together they may use as much memory as SQL on the main thread. */
-const MAX_THREADS = 4;
+const MAX_BUSY_THREADS = 4;
 /** The maximum number of threads, including those with idle transactions. At this limit, those also run other writes. */
 const MAX_TOTAL_THREADS = 8;
 /** The size of `tempUsed`. */
@@ -80,9 +86,9 @@ const THREAD_SLOTS = 16;
 
 const isIdle = ({ running, transactions }: WriteRunner): boolean => running === undefined && transactions.size === 0;
 
-export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites {
+export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteExecutor {
   readonly limits: SqliteLimits;
-  /** The size of each thread's temporary files (`SharedBudget`). */
+  /** The size of each thread's temporary files (`SharedMemoryBudget`). */
   readonly tempUsed: Int32Array = new Int32Array(new SharedArrayBuffer(4 * THREAD_SLOTS));
   readonly #threads: Threads;
   readonly #queuedWrites = new Queue<RemoteWrite>();
@@ -93,8 +99,8 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
     super(clock, options, logger);
     this.#threads = threads;
     const { sqlite } = options;
-    const heapBytes = sqlite.heapBytes / MAX_THREADS;
-    const cacheBytes = Math.min(heapBytes / 4, Math.max(bufferBytesOf(options), options.cacheBytes / MAX_THREADS));
+    const heapBytes = sqlite.heapBytes / MAX_BUSY_THREADS;
+    const cacheBytes = Math.min(heapBytes / 4, Math.max(bufferBytesOf(options), options.cacheBytes / MAX_BUSY_THREADS));
     // With a small cache, a write that changes pages in random order would read and write each one many times.
     const cacheKib = Math.max(sqlite.cacheKib, cacheBytes / 1024);
     // The journal of a write contains every page that it changes.
@@ -109,13 +115,13 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
   stop(write: RemoteWrite): boolean {
     this.#queuedWrites.remove(write);
     const thread = [...this.runners].find(({ running }) => running === write);
-    thread?.interrupt(write.number);
+    thread?.interrupt(write.jobNumber);
     return thread !== undefined;
   }
 
   transactionClosed(transaction: RunnerTransaction): void {
     for (const { transactions } of this.runners) transactions.delete(transaction);
-    if (!this.isClosed) this.updateIdle(isIdle);
+    if (!this.isClosed) this.updateIdleTimer(isIdle);
   }
 
   /** Resolves when no thread can write to the page file any more. Its descriptor must stay open until then. */
@@ -157,14 +163,14 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
       this.#queuedWrites.remove(next.write);
       next.thread.run(next.write);
     }
-    this.updateIdle(isIdle);
+    this.updateIdleTimer(isIdle);
   }
 
   /** Returns the first waiting write that a thread can take now. */
   #nextAssignment(): { write: RemoteWrite; thread: WriteRunner } | undefined {
     if (this.isClosed) return undefined;
     for (const write of this.#queuedWrites) {
-      const thread = this.#threadOf(write) ?? this.#freeThread();
+      const thread = this.#threadOf(write) ?? this.#findIdleThread();
       if (thread !== undefined && thread.running === undefined) return { write, thread };
     }
     return undefined;
@@ -190,12 +196,12 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
   }
 
   /** Returns a free thread, or starts one. Threads with open transactions are the last choice, because their next steps would wait. */
-  #freeThread(): WriteRunner | undefined {
+  #findIdleThread(): WriteRunner | undefined {
     const free = [...this.runners].filter(({ running }) => running === undefined);
     const [emptiest] = free.sort((one, other) => one.transactions.size - other.transactions.size);
     const busy = this.runners.size - free.length;
     if (emptiest?.transactions.size === 0 || this.runners.size >= MAX_TOTAL_THREADS) return emptiest;
-    if (busy >= MAX_THREADS) return undefined;
+    if (busy >= MAX_BUSY_THREADS) return undefined;
     try {
       // There are more slots than threads, because a stopped thread keeps its slot until it exits. Slot 0 belongs to
       // the main thread.

@@ -11,13 +11,13 @@ import { assert } from '../../../base/lib/assert.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
 import {
-  HARMLESS_FLAGS,
-  STMT_CHECK,
-  STMT_DEFINES,
+  CONNECTION_INDEPENDENT_FLAGS,
+  STMT_INTEGRITY_CHECK,
+  STMT_DEFINES_SCHEMA,
   STMT_INTROSPECTS,
   STMT_SESSION,
   STMT_SETTING,
-  STMT_STICKY,
+  STMT_LEAVES_STATE,
   type ClientCounters,
   type SqlConnection,
   type SqlError,
@@ -36,9 +36,10 @@ import type { LongTransaction } from './long-transaction.ts';
 import type { TransactionRecord } from './transaction-record.ts';
 
 /** The size of each client's statement cache. */
-const CACHED_STATEMENTS = 64;
+const MAX_CACHED_STATEMENTS = 64;
 /** Integrity checks cannot be cached, because they start during compilation (`SqlConnection.prepare`). */
-const CACHEABLE_FLAGS = (STMT_SESSION | STMT_INTROSPECTS | STMT_DEFINES | HARMLESS_FLAGS) & ~STMT_CHECK;
+const CACHEABLE_FLAGS =
+  (STMT_SESSION | STMT_INTROSPECTS | STMT_DEFINES_SCHEMA | CONNECTION_INDEPENDENT_FLAGS) & ~STMT_INTEGRITY_CHECK;
 
 /** The state of the client's open transaction. A fresh object replaces it when the transaction ends. */
 class TransactionState {
@@ -218,7 +219,7 @@ export class ClientState implements ClientCounters {
   }
 
   /** Whether even reads must run on the client's dedicated connection. */
-  get needsDedicated(): boolean {
+  get needsDedicatedConnection(): boolean {
     return this.#hasConnectionState || this.inTransaction || this.#abortCause !== undefined;
   }
 
@@ -250,13 +251,13 @@ export class ClientState implements ClientCounters {
   compile(text: SqlSource, offset: number): CompiledSql | undefined {
     const { key } = text;
     const connection = this.connection();
-    const cacheable = offset === 0 && this.#cache.accepts(key);
+    const cacheable = offset === 0 && this.#cache.isCacheable(key);
     const cookie = connection.file.schemaCookie;
     const cached = cacheable ? this.#cache.get(key, cookie) : undefined;
     if (cached !== undefined) return cached;
     const { statement, tail } = compile(connection, text, offset, cacheable);
     if (statement === undefined) return undefined;
-    if ((statement.sqlFlags & STMT_STICKY) !== 0) {
+    if ((statement.sqlFlags & STMT_LEAVES_STATE) !== 0) {
       this.#hasConnectionState = true;
       if ((statement.sqlFlags & STMT_SETTING) === 0) this.#isThreadBound = true;
     }
@@ -310,7 +311,7 @@ export class ClientState implements ClientCounters {
     this.longTransaction = this.record = undefined;
     this.#transactionSinceMs = undefined;
     this.#abortCause = abortCause;
-    if (this.transaction.hasNewSchema) this.#connection?.forgetSchema();
+    if (this.transaction.hasNewSchema) this.#connection?.invalidateSchema();
     this.transaction = new TransactionState();
   }
 
@@ -374,7 +375,7 @@ export class ClientState implements ClientCounters {
 }
 
 const newCache = (): StatementCache<CompiledSql> =>
-  new StatementCache(({ statement }) => statement.finalize(), CACHED_STATEMENTS);
+  new StatementCache(({ statement }) => statement.finalize(), MAX_CACHED_STATEMENTS);
 
 /**
  * Confirms leadership once for a transaction that holds the write lock (design rules, "One confirmation per lock"). No

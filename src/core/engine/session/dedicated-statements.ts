@@ -24,7 +24,7 @@ import { LEVEL } from '../permissions.ts';
 import { noRows } from '../rows/cursor.ts';
 import { describeStatement } from '../rows/form.ts';
 import type { CompiledSql } from '../text/compile.ts';
-import { commitRefusal, deletionRefusal, permissionError, writeRefusal } from '../text/refusal.ts';
+import { commitRejection, deletionRejection, permissionError, writeRejection } from '../text/refusal.ts';
 import {
   parseBeginConcurrent,
   hasStatement,
@@ -50,7 +50,7 @@ export class DedicatedStatements implements LockedWork {
    */
   readonly #restart: () => void;
   readonly #position: SqlPosition;
-  readonly #lock: LockWait;
+  readonly #lockWait: LockWait;
   readonly #movedWrite: MovedWrite;
   readonly #running: RunningRequest;
   /** Created only if the client is in an optimistic transaction. */
@@ -69,11 +69,11 @@ export class DedicatedStatements implements LockedWork {
       request,
       response,
       position: this.#position,
-      moved: this.#movedWrite,
+      movedWrite: this.#movedWrite,
       resume,
       isSlowRead: false,
     };
-    this.#lock = new LockWait(client, request, response, this);
+    this.#lockWait = new LockWait(client, request, response, this);
   }
 
   get #optimistic(): OptimisticStatements {
@@ -90,7 +90,7 @@ export class DedicatedStatements implements LockedWork {
     const { database, engine } = this.#client;
     const { clock } = engine;
     if (this.#client.optimistic === undefined) {
-      database.closeGroup();
+      database.commitGroup();
       this.#response.dependOnNewest();
     } else if (!this.hasBegun) {
       this.#response.dependOnCommitted();
@@ -107,7 +107,7 @@ export class DedicatedStatements implements LockedWork {
   /** Stops a write that waits for the lock or runs on another thread. The caller must then complete or fail the request. */
   stop(): void {
     this.#movedWrite.cancel();
-    this.#lock.stop();
+    this.#lockWait.stop();
   }
 
   /** Handles an INTERRUPT. Returns true if the caller may call `stop` now. */
@@ -181,15 +181,16 @@ export class DedicatedStatements implements LockedWork {
       pause.recordStep(startMs);
     }
     if (compiled === undefined) return compiled;
-    if (this.#movedWrite.staysLocal && kind === 'begin') return this.#replace(compiled, 'BEGIN IMMEDIATE');
+    if (this.#movedWrite.staysOnMainThread && kind === 'begin')
+      return this.#replaceStatement(compiled, 'BEGIN IMMEDIATE');
     // Return "wal" to match C dqlite, which runs in WAL mode.
     return (compiled.statement.sqlFlags & STMT_JOURNAL_MODE) === 0
       ? compiled
-      : this.#replace(compiled, "SELECT 'wal' AS journal_mode");
+      : this.#replaceStatement(compiled, "SELECT 'wal' AS journal_mode");
   }
 
   /** Discards the client's statement, and returns the internal statement `sql` in its place. */
-  #replace(compiled: CompiledSql, sql: string): CompiledSql {
+  #replaceStatement(compiled: CompiledSql, sql: string): CompiledSql {
     this.#finish(compiled);
     return { ...compiled, statement: compiled.statement.connection.prepareInternal(sql) };
   }
@@ -234,7 +235,7 @@ export class DedicatedStatements implements LockedWork {
     // version, so a write that had to wait for the lock would fail.
     if (!client.inTransaction && (kind === 'begin' || kind === 'savepoint')) connection.readSchema();
     const mayCommit = kind === 'commit' || kind === 'release';
-    const refusal = mayCommit && client.ownsWriteLock ? commitRefusal(client) : undefined;
+    const refusal = mayCommit && client.ownsWriteLock ? commitRejection(client) : undefined;
     // A rejected COMMIT leaves the transaction open.
     if (refusal !== undefined) this.#reject(compiled, refusal);
     return stepStatement(this.#running, compiled, kind);
@@ -246,11 +247,11 @@ export class DedicatedStatements implements LockedWork {
     const client = this.#client;
     const { store } = client.database;
     const { file } = compiled.statement.connection;
-    if (file.lock === LOCK_SHARED && file.version !== store.newest && !client.ownsWriteLock) {
+    if (file.lockLevel === LOCK_SHARED && file.version !== store.newest && !client.ownsWriteLock) {
       // A transaction that has read an old version can never write, so the client must roll back.
       this.#reject(compiled, new SqlError(SQLITE_BUSY_SNAPSHOT, 'database is locked'));
     }
-    const refusal = client.engine.writeRefusal() ?? permissionError(client, compiled.statement, kind);
+    const refusal = client.engine.writeRejection() ?? permissionError(client, compiled.statement, kind);
     if (refusal !== undefined) this.#reject(compiled, refusal);
     return this.#takeLock({ compiled, kind });
   }
@@ -259,13 +260,13 @@ export class DedicatedStatements implements LockedWork {
   #runUncompiled(kind: StatementKind): NextAction {
     const { database, engine, level } = this.#client;
     const refusal =
-      engine.writeRefusal() ?? (level < LEVEL.write ? engine.permissions.denial(database.key, 'write') : undefined);
+      engine.writeRejection() ?? (level < LEVEL.write ? engine.permissions.denial(database.key, 'write') : undefined);
     if (refusal !== undefined) throw refusal;
     return this.#takeLock({ compiled: undefined, kind });
   }
 
   #takeLock(write: LockedWrite): NextAction {
-    return this.#lock.take(write) ? this.#runGranted(write) : 'stop';
+    return this.#lockWait.take(write) ? this.#runGranted(write) : 'stop';
   }
 
   /** Takes the lock for an optimistic transaction, which then replays its recorded statements. */
@@ -296,7 +297,7 @@ export class DedicatedStatements implements LockedWork {
       this.restart();
       return 'stop';
     }
-    const refusal = writeRefusal(client, compiled.statement, kind, compiled.tail - this.#position.offset);
+    const refusal = writeRejection(client, compiled.statement, kind, compiled.tail - this.#position.offset);
     if (refusal !== undefined) {
       this.#finish(compiled);
       client.statementEnded(kind, undefined);
@@ -331,7 +332,7 @@ export class DedicatedStatements implements LockedWork {
 
   /** Handles `PRAGMA delete_database` (wire spec section 5.12), which takes effect at COMMIT. */
   #deleteDatabase(connection: SqlConnection, tail: number): NextAction {
-    const refusal = deletionRefusal(this.#client, connection.isWriting);
+    const refusal = deletionRejection(this.#client, connection.isWriting);
     if (refusal !== undefined) throw refusal;
     this.#client.transaction.deleteOnCommit = true;
     if (this.#position.advance(tail)) return 'next';

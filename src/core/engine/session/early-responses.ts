@@ -6,22 +6,21 @@
 
 import type { Writer } from '../../../base/lib/bytes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import { STMT_KEY_ACTION, STMT_RANDOM, type ClientCounters, type SqlStatement } from '../../sqlite/index.ts';
+import { STMT_FOREIGN_KEY_ACTION, STMT_RANDOM, type ClientCounters, type SqlStatement } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { sameRows, type ShadowClient, type ShadowWrite } from '../database/shadow.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 
 /** A statement with any other flag can depend on page 1 or on the connection, or can take a long time. */
-const PLAIN_FLAGS = STMT_RANDOM | STMT_KEY_ACTION;
+const ELIGIBLE_FLAGS = STMT_RANDOM | STMT_FOREIGN_KEY_ACTION;
 /** Limits on the number and size of the writes that are repeated on the shadow connection to compare results. */
 const MAX_WRITES = 16;
 const MAX_WRITE_BYTES = 64 * 1024;
 /** The maximum gap between the real and the shadow rowid. A larger gap would reveal an explicit rowid from an uncommitted transaction. */
 const MAX_SKIPPED_ROWIDS = 256;
 
-/** The client that holds the write lock. */
-interface Client extends ShadowClient {
+interface LockHoldingClient extends ShadowClient {
   readonly engine: ShadowClient['engine'] & { guard(work: () => void): void };
   readonly database: ReplicatedDatabase;
   readonly hasConnectionState: boolean;
@@ -30,7 +29,7 @@ interface Client extends ShadowClient {
 
 /** Decides which responses of a transaction may be sent early. One instance exists for as long as it holds the lock. */
 export class EarlyResponses {
-  readonly #client: Client;
+  readonly #client: LockHoldingClient;
   /** The client's counters before the first of `#writes`. */
   readonly #countersBefore: ClientCounters;
   /** Whether the transaction wrote before it got the lock. If so, `#writes` is incomplete. */
@@ -42,7 +41,7 @@ export class EarlyResponses {
   #hasDiverged = false;
 
   /** Must be created before the first statement that may be answered early. */
-  constructor(client: Client) {
+  constructor(client: LockHoldingClient) {
     this.#client = client;
     this.#countersBefore = countersOf(client);
     this.#hadWritten = client.transaction.mayHaveWritten;
@@ -51,7 +50,7 @@ export class EarlyResponses {
   /** Returns whether a statement can be answered early at all. */
   isEligible({ sqlFlags, isReadOnly, columnCount }: SqlStatement, kind: StatementKind): boolean {
     const { database } = this.#client;
-    const isPlain = (sqlFlags & ~PLAIN_FLAGS) === 0 && (isReadOnly ? columnCount > 0 : kind === 'change');
+    const isPlain = (sqlFlags & ~ELIGIBLE_FLAGS) === 0 && (isReadOnly ? columnCount > 0 : kind === 'change');
     return isPlain && !database.hasBacklog && database.hasCommittedSchema(database.store.newest);
   }
 

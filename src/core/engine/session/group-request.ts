@@ -28,15 +28,15 @@ export abstract class GroupRequest implements GroupMember {
   protected joinGroup(): boolean {
     const { database, engine } = this.client;
     // Enter this state first: if the request ends the group, `run` calls this member back before it returns.
-    this.response.enter('inGroup');
+    this.response.transitionTo('inGroup');
     const hasJoined = database.group(engine.sqlite).run(this);
-    if (!hasJoined) this.response.enter('running');
-    else if (this.response.state === 'inGroup') this.response.meter.wait('commit', engine.sqlite.timedUntilMs);
+    if (!hasJoined) this.response.transitionTo('running');
+    else if (this.response.state === 'inGroup') this.response.meter.beginWait('commit', engine.sqlite.timedUntilMs);
     return hasJoined;
   }
 
   groupRolledBack(): void {
-    this.response.enter('running');
+    this.response.transitionTo('running');
     if (this.client.isClosed) this.response.failNow(noDatabase());
     else this.response.guard(this.#runAlone);
   }
@@ -59,7 +59,7 @@ export class GroupWrite extends GroupRequest {
   join(): boolean {
     const { engine, level } = this.client;
     // A statement that will be rejected runs alone, because that path reports the reason.
-    if (level < LEVEL.write || engine.writeRefusal() !== undefined || this.#isLong) return false;
+    if (level < LEVEL.write || engine.writeRejection() !== undefined || this.#isLong) return false;
     return this.joinGroup();
   }
 

@@ -36,8 +36,8 @@ export class LockWait implements LockWaiter {
   /** The deadline, if the client has set its own lock timeout. */
   #clientDeadlineMs = 0;
   /** The monotonic time and the lock's grant count when the write joined the queue. */
-  #sinceMs = 0;
-  #grants = 0;
+  #enqueuedAtMs = 0;
+  #grantCountAtEnqueue = 0;
   #timer: { cancel(): void } | undefined = undefined;
 
   constructor(client: ClientState, request: ExecutionRequest, response: PendingResponse, work: LockedWork) {
@@ -51,21 +51,21 @@ export class LockWait implements LockWaiter {
   /** Requests the lock, and returns whether it was granted immediately. A later grant calls `LockedWork.lockGranted`. */
   take(write: LockedWrite): boolean {
     const { database, engine, isHalfClosed, lockTimeoutMs } = this.#client;
-    database.lock.endIdleOwner(engine.options.transactionIdleTimeoutMs, this.owner);
+    database.lock.abortIdleOwner(engine.options.transactionIdleTimeoutMs, this.owner);
     // A write group may have opened while a script yielded to other clients between two statements.
-    database.closeGroup();
+    database.commitGroup();
     if (database.lock.request(this)) return true;
     this.#pendingWrite = write;
-    this.#sinceMs = engine.clock.monotonicMs();
-    this.#grants = database.lock.grants;
-    this.#response.enter('waitingForLock');
+    this.#enqueuedAtMs = engine.clock.monotonicMs();
+    this.#grantCountAtEnqueue = database.lock.grantCount;
+    this.#response.transitionTo('waitingForLock');
     if (write.kind === 'begin' || this.#client.inTransaction) this.#client.queuedForLock();
     if (isHalfClosed) {
       this.stop();
       this.#response.fail(databaseLocked());
     } else if (lockTimeoutMs === 0) this.#timeOut();
     else if (lockTimeoutMs !== undefined) {
-      this.#clientDeadlineMs = this.#sinceMs + lockTimeoutMs;
+      this.#clientDeadlineMs = this.#enqueuedAtMs + lockTimeoutMs;
       this.#timer = engine.clock.setTimer(lockTimeoutMs, () => this.#timeOut());
     }
     return false;
@@ -80,7 +80,7 @@ export class LockWait implements LockWaiter {
     this.#timer?.cancel();
     const write = this.#pendingWrite!;
     this.#pendingWrite = undefined;
-    this.#response.enter('running');
+    this.#response.transitionTo('running');
     if (this.#client.engine.sqlite.broken !== undefined) this.#work.restart();
     else this.#response.guard(() => this.#work.lockGranted(write));
   }
@@ -101,7 +101,8 @@ export class LockWait implements LockWaiter {
     // Applications written for C dqlite match the exact error message.
     const isPlain = !storedValues && lock.owner?.isShortLived !== false;
     this.#response.fail(
-      engine.writeRefusal() ?? databaseLocked(isPlain ? undefined : lock.describeWait(this.#sinceMs, this.#grants)),
+      engine.writeRejection() ??
+        databaseLocked(isPlain ? undefined : lock.describeWait(this.#enqueuedAtMs, this.#grantCountAtEnqueue)),
     );
   }
 

@@ -11,7 +11,7 @@ import { notLeader, statementCanceled, transactionAborted } from '../failure.ts'
 import type { ReadJob } from '../runners/read-messages.ts';
 import type {
   RunnerTransaction,
-  LongWrites,
+  LongWriteExecutor,
   RemoteWrite,
   RunAction,
   StepResult,
@@ -23,7 +23,7 @@ import { RunnerPages, type RunnerClient } from './runner-pages.ts';
 import { hasEffect, type TransactionRecord } from './transaction-record.ts';
 
 /** The number of recorded statements in one message. Copying it blocks the main thread for a few milliseconds. */
-const REPLAY_BATCH = 500;
+const REPLAY_BATCH_STATEMENTS = 500;
 
 /**
  * Receives the runner's reply. An SqlError means that the transaction was aborted. `return` means that the statement has not run,
@@ -40,18 +40,18 @@ export interface RunnerStep {
 export class LongTransaction implements RunnerTransaction {
   readonly pages: RunnerPages;
   readonly #client: RunnerClient & { readonly holder: LockOwner };
-  readonly #runners: LongWrites;
+  readonly #runners: LongWriteExecutor;
   readonly #record: TransactionRecord;
-  readonly #number: number;
+  readonly #transactionNumber: number;
   readonly #steps = new Queue<RunnerStep>();
   #currentStep: { readonly step: RunnerStep; readonly write: RemoteWrite } | undefined = undefined;
   /** Whether all earlier versions are committed, so that the runner may read them. */
   #mayStart = false;
   /** A runner has the transaction open, or is about to open it. */
-  #isHosted = false;
+  #isOpenOnRunner = false;
   /** The last request sent to the runner, which still has its SQL. */
   #job: ReadJob | undefined = undefined;
-  #computedMs = 0;
+  #cpuTimeMs = 0;
   /** Whether a statement has run longer than the main thread's time limit. */
   #hasSlowStatement = false;
   /** Why the transaction was lost. */
@@ -64,11 +64,11 @@ export class LongTransaction implements RunnerTransaction {
     this.#client = client;
     this.#runners = client.engine.writeRunners!;
     this.#record = record;
-    this.#number = this.#runners.nextNumber();
+    this.#transactionNumber = this.#runners.nextJobNumber();
     this.pages = new RunnerPages(client);
     const statements = record.statements!;
-    for (let start = 0; start === 0 || start < statements.length; start += REPLAY_BATCH) {
-      const action = { kind: 'replay', statements: statements.slice(start, start + REPLAY_BATCH) } as const;
+    for (let start = 0; start === 0 || start < statements.length; start += REPLAY_BATCH_STATEMENTS) {
+      const action = { kind: 'replay', statements: statements.slice(start, start + REPLAY_BATCH_STATEMENTS) } as const;
       this.#steps.push({ action, callback: undefined });
     }
   }
@@ -77,14 +77,14 @@ export class LongTransaction implements RunnerTransaction {
   begin(): void {
     const { database, engine } = this.#client;
     database.whenAllCommitted(error => {
-      if (error !== undefined) return this.threadLost(engine.writeRefusal() ?? notLeader());
+      if (error !== undefined) return this.threadLost(engine.writeRejection() ?? notLeader());
       this.#mayStart = true;
       this.#sendNext();
     });
   }
 
   /** Whether the main thread could replay the transaction within its time limit. */
-  get mayReturn(): boolean {
+  get mayMoveBack(): boolean {
     return this.#record.statements !== undefined && !this.#hasSlowStatement;
   }
 
@@ -117,7 +117,7 @@ export class LongTransaction implements RunnerTransaction {
   close(cause = 'it has ended'): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    this.#error ??= this.#client.engine.writeRefusal() ?? transactionAborted(cause);
+    this.#error ??= this.#client.engine.writeRejection() ?? transactionAborted(cause);
     for (const step of this.#steps.drain()) this.#failLater(step);
     if (this.#currentStep === undefined) return this.#sendNext();
     this.#failLater(this.#currentStep.step);
@@ -125,7 +125,7 @@ export class LongTransaction implements RunnerTransaction {
   }
 
   threadLost(error: SqlError): void {
-    this.#isHosted = false;
+    this.#isOpenOnRunner = false;
     const step = this.#currentStep?.step;
     this.#currentStep = undefined;
     if (step !== undefined) this.#steps.unshift(step);
@@ -136,7 +136,7 @@ export class LongTransaction implements RunnerTransaction {
 
   /** Moves the transaction back to the main thread to run the waiting statement, if possible. The callback closes this object. */
   #tryMoveBack(step: RunnerStep | undefined = this.#steps.peekLast()): void {
-    if (step?.action.kind === 'run' && this.mayReturn) this.#reply(step, 'return');
+    if (step?.action.kind === 'run' && this.mayMoveBack) this.#reply(step, 'return');
   }
 
   #abort(error: SqlError): void {
@@ -165,7 +165,7 @@ export class LongTransaction implements RunnerTransaction {
 
   #sendNext(): void {
     if (this.#currentStep !== undefined) return;
-    if (this.#isClosed && !this.#isHosted) {
+    if (this.#isClosed && !this.#isOpenOnRunner) {
       this.pages.release();
       return this.#runners.transactionClosed(this);
     }
@@ -176,11 +176,11 @@ export class LongTransaction implements RunnerTransaction {
     if (step === undefined) return;
     const { maxStatementMs, maxStepMs } = this.#client.engine.options;
     const write: RemoteWrite = {
-      number: this.#runners.nextNumber(),
+      jobNumber: this.#runners.nextJobNumber(),
       transaction: this,
       // Moving to a runner must not shorten the time limit.
       maxMs: maxStatementMs === 0 || maxStepMs === 0 ? 0 : Math.max(maxStatementMs, maxStepMs),
-      start: () => ({ transaction: this.#number, action: this.#start(step.action) }),
+      start: () => ({ transaction: this.#transactionNumber, action: this.#start(step.action) }),
       done: result => this.#onStepDone(step, result),
       failed: error => this.threadLost(error),
     };
@@ -190,8 +190,8 @@ export class LongTransaction implements RunnerTransaction {
   }
 
   #start(action: TransactionAction): TransactionAction {
-    if (action.kind === 'replay' && !this.#isHosted) {
-      this.#isHosted = true;
+    if (action.kind === 'replay' && !this.#isOpenOnRunner) {
+      this.#isOpenOnRunner = true;
       return { ...action, opens: { pages: this.pages.lendVersion(0), needsBegin: this.#record.needsBegin } };
     }
     if (action.kind !== 'run') return action;
@@ -210,9 +210,9 @@ export class LongTransaction implements RunnerTransaction {
       traits !== undefined &&
       (result.isRefused ||
         (result.hasRun === true && hasEffect(traits, statementKind(action.job!.sql, action.offset), undefined)));
-    if (hasChanged && computedMs - this.#computedMs >= (maxStepMs || Infinity)) this.#hasSlowStatement = true;
-    this.#computedMs = computedMs;
-    this.#isHosted = isOpen;
+    if (hasChanged && computedMs - this.#cpuTimeMs >= (maxStepMs || Infinity)) this.#hasSlowStatement = true;
+    this.#cpuTimeMs = computedMs;
+    this.#isOpenOnRunner = isOpen;
     this.#currentStep = undefined;
     if (this.#isClosed) return this.#sendNext();
     if (kind === 'replay' && failure?.code === SQLITE_BUSY_SNAPSHOT) this.hasDiverged = true;

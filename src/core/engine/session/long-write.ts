@@ -5,7 +5,7 @@
  */
 
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import { STMT_DEFINES, SqlError, type SqlStatement } from '../../sqlite/index.ts';
+import { STMT_DEFINES_SCHEMA, SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
 import { notLeader } from '../failure.ts';
 import type { LockOwner } from '../database/write-lock.ts';
@@ -14,11 +14,11 @@ import { readJobOf, type ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import type { RemoteWrite, WriteJob, WriteResult, WriteStart } from '../runners/write-messages.ts';
 import type { WriteReport } from '../runners/write-meter.ts';
-import { isLongChange, statementName } from '../text/sql-text.ts';
+import { isLongDml, statementName } from '../text/sql-text.ts';
 
-/** Statements that read whole tables, and are therefore slow in a database with more than `LARGE_PAGES` pages. */
+/** Statements that read whole tables, and are therefore slow in a database with more than `LARGE_DATABASE_PAGES` pages. */
 const FULL_SCAN_STATEMENTS: ReadonlySet<string> = new Set(['ANALYZE', 'CREATE INDEX', 'REINDEX', 'VACUUM']);
-const LARGE_PAGES = 4096;
+const LARGE_DATABASE_PAGES = 4096;
 
 export interface LongWriteOutcome extends Omit<WriteResult, 'failure' | 'changed'> {
   readonly error: SqlError | undefined;
@@ -27,7 +27,7 @@ export interface LongWriteOutcome extends Omit<WriteResult, 'failure' | 'changed
 }
 
 /** Whether an autocommit write can move to a runner. Temporary tables and some settings exist only on the client's connection. */
-export function mayMove(
+export function mayMoveToRunner(
   { engine: { writeRunners }, isThreadBound }: Pick<ClientState, 'engine' | 'isThreadBound'>,
   { isReadOnly }: SqlStatement,
   kind: StatementKind,
@@ -43,7 +43,7 @@ export function mayCompileOnRunner(
   offset: number,
 ): boolean {
   if (isThreadBound || isLocal || inTransaction || mode === 'prepare') return false;
-  return writeRunners?.isAvailable === true && isLongChange(sql, offset);
+  return writeRunners?.isAvailable === true && isLongDml(sql, offset);
 }
 
 /** Whether the write at `offset` is known to be slow, so that it need not be tried on this thread. */
@@ -54,10 +54,10 @@ export function isKnownToBeSlow(
   offset: number,
 ): boolean {
   if (engine.options.maxFastWriteMs === 0 || (offset === 0 && database.slowWrites.has(key))) return true;
-  if (database.store.size <= LARGE_PAGES) return false;
+  if (database.store.size <= LARGE_DATABASE_PAGES) return false;
   const name = statementName(sql, offset);
   // With IF NOT EXISTS there may be nothing to create.
-  return FULL_SCAN_STATEMENTS.has(name) && (name !== 'CREATE INDEX' || (sqlFlags & STMT_DEFINES) !== 0);
+  return FULL_SCAN_STATEMENTS.has(name) && (name !== 'CREATE INDEX' || (sqlFlags & STMT_DEFINES_SCHEMA) !== 0);
 }
 
 /** Builds the runner job for the write or transaction at `offset`. */
@@ -85,7 +85,7 @@ export function writeJobOf(
 export class LongWrite implements RemoteWrite, LockOwner {
   readonly idleSince = undefined;
   readonly isShortLived = false;
-  readonly number: number;
+  readonly jobNumber: number;
   readonly #client: ClientState;
   readonly #job: WriteJob;
   readonly #onEnded: (outcome: LongWriteOutcome) => void;
@@ -94,7 +94,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
 
   /** `ended` is called once, unless `cancel` is called before. */
   constructor(client: ClientState, job: WriteJob, ended: (outcome: LongWriteOutcome) => void) {
-    this.number = client.engine.writeRunners!.nextNumber();
+    this.jobNumber = client.engine.writeRunners!.nextJobNumber();
     this.#client = client;
     this.#job = job;
     this.#onEnded = ended;
@@ -108,7 +108,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
     database.whenAllCommitted(error => {
       if (this.#isOver) return;
       if (error === undefined && database.lock.owner === this) engine.writeRunners!.start(this);
-      else this.abort(engine.writeRefusal() ?? notLeader());
+      else this.abort(engine.writeRejection() ?? notLeader());
     });
   }
 

@@ -15,11 +15,11 @@ import type { ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import type { RunnerFailure } from '../runners/read-messages.ts';
 import { RemoteRead } from '../runners/remote-read.ts';
-import { digestOf, isUnrepeatable, NO_EFFECT, replay } from '../runners/replay.ts';
+import { digestOf, isUnrepeatableFailure, NO_EFFECT, replay } from '../runners/replay.ts';
 import type { StepResult, TransactionStatement } from '../runners/write-messages.ts';
 import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';
 import type { ClientState } from './client-state.ts';
-import { admissionRefusal } from './runner-pages.ts';
+import { unreadLimitError } from './runner-pages.ts';
 import { LongTransaction, type RunnerStep } from './long-transaction.ts';
 import { RemoteRows } from './moving-rows.ts';
 import type { PendingResponse } from './response.ts';
@@ -83,7 +83,7 @@ export class MovedTransaction {
     try {
       connection.sqlite.withTimeLimits({ maxStepMs: 0 }, () => {
         connection.rollBack();
-        if (reloadsStatistics) connection.forgetSchema();
+        if (reloadsStatistics) connection.invalidateSchema();
         connection.selectView('newest');
         if (needsBegin) connection.execute('BEGIN IMMEDIATE');
       });
@@ -96,11 +96,12 @@ export class MovedTransaction {
   /** Runs the current statement of a transaction that has moved. Throws SqlError. */
   run(kind: StatementKind): void {
     const { longTransaction: long, record } = this.#client;
-    if (!long!.mayReturn) record!.drop();
+    if (!long!.mayMoveBack) record!.drop();
     // Move back before the record overflows, because it is needed to move back and no statement has been too slow for
     // the main thread.
     const isEnding = kind === 'commit' || kind === 'rollback';
-    if (!isEnding && long!.mayReturn && !record!.hasRoomFor(record!.jobOf(this.#request))) this.#moveBack(long!, kind);
+    if (!isEnding && long!.mayMoveBack && !record!.hasRoomFor(record!.jobOf(this.#request)))
+      this.#moveBack(long!, kind);
     else this.#send(long!, kind);
   }
 
@@ -120,13 +121,13 @@ export class MovedTransaction {
       flags: client.connection().flags,
       guardsForeignKeys: client.transaction.wantsForeignKeysOff,
     };
-    const error = engine.writeRefusal();
+    const error = engine.writeRejection();
     const refusal = error && { code: error.code, message: error.message, offset: -1 };
     const permissions = { level, database: { key: database.key }, refusal };
-    this.#response.enter('inLongWrite');
+    this.#response.transitionTo('inLongWrite');
     this.#response.meter.runnerStarted();
     const step = long.send(
-      { kind: 'run', ...statement, ...permissions, mayHaveTail, mayReturn: long.mayReturn },
+      { kind: 'run', ...statement, ...permissions, mayHaveTail, mayMoveBack: long.mayMoveBack },
       reply => {
         if (reply !== 'return' && !(reply instanceof SqlError)) this.#response.meter.runnerReplied(reply.work);
         this.#proceed(() => {
@@ -178,7 +179,7 @@ export class MovedTransaction {
   #proceed(work: () => void): void {
     this.#stopWaiting();
     if (this.#response.state === 'ended') return;
-    this.#response.enter('running');
+    this.#response.transitionTo('running');
     this.#response.guard(work);
   }
 
@@ -239,7 +240,7 @@ export class MovedTransaction {
     if (hasRun === true && traits !== undefined) {
       client.copyCounters(counters);
       if (result.hasNoEffect === true) record.addUnchecked({ ...statement, resultDigest: NO_EFFECT, rowid: undefined });
-      else if (isUnrepeatable(traits, error)) record.drop();
+      else if (isUnrepeatableFailure(traits, error)) record.drop();
       if (isOpen && hasEffect(traits, kind, error)) {
         const resultDigest = digestOf(
           error === undefined ? { result: rows, error } : { result: undefined, error },
@@ -262,7 +263,7 @@ export class MovedTransaction {
       }
       // If the rows exceed the memory limit, roll back the whole transaction: the runner can no longer undo just this
       // statement.
-      const refusal = isOpen ? admissionRefusal(client, result.rows) : undefined;
+      const refusal = isOpen ? unreadLimitError(client, result.rows) : undefined;
       error = refusal ?? error;
       if (refusal !== undefined) connection.rollBack();
     }
@@ -341,7 +342,7 @@ export class MovedTransaction {
   /** Lets other clients run. A partly replayed transaction is aborted if its request ends meanwhile. */
   #yield(startMs: number, next: () => void): void {
     const { engine, holder } = this.#client;
-    this.#response.enter('inLongWrite');
+    this.#response.transitionTo('inLongWrite');
     this.#cancel = () => holder.abort(statementCanceled());
     engine.pause.recordStep(startMs);
     engine.pause.whenOver(() => this.#response.whenReady(() => this.#proceed(next)));

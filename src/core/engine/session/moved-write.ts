@@ -5,10 +5,10 @@ import { SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
 import type { ClientCounters, SqlConnection, SqlStatement } from '../../sqlite/index.ts';
 import { clientClosed } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
-import { findCommitOrEnd, isLongChange } from '../text/sql-text.ts';
+import { findCommitOrEnd, isLongDml } from '../text/sql-text.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import type { ClientState } from './client-state.ts';
-import { LongWrite, mayCompileOnRunner, mayMove, writeJobOf, type LongWriteOutcome } from './long-write.ts';
+import { LongWrite, mayCompileOnRunner, mayMoveToRunner, writeJobOf, type LongWriteOutcome } from './long-write.ts';
 import { MovedTransaction, writerOf } from './moved-transaction.ts';
 import { mayMoveTransaction } from './recorded-step.ts';
 import type { PendingResponse } from './response.ts';
@@ -30,7 +30,7 @@ export class MovedWrite {
   #transaction: ScriptTransaction | undefined = undefined;
   #movedTransaction: MovedTransaction | undefined = undefined;
   /** Whether the transaction must run on the dedicated connection after all. The client already holds the write lock. */
-  staysLocal = false;
+  staysOnMainThread = false;
 
   constructor(
     client: ClientState,
@@ -59,9 +59,9 @@ export class MovedWrite {
   }
 
   /** Whether the current statement may move to a runner if it is slow. */
-  mayMove(statement: SqlStatement, kind: StatementKind): boolean {
-    if (!this.#client.inTransaction) return mayMove(this.#client, statement, kind);
-    return this.#transaction?.mayMove(kind, this.#position.offset) === true;
+  mayMoveToRunner(statement: SqlStatement, kind: StatementKind): boolean {
+    if (!this.#client.inTransaction) return mayMoveToRunner(this.#client, statement, kind);
+    return this.#transaction?.mayMoveToRunner(kind, this.#position.offset) === true;
   }
 
   /** Whether the next statement is so long that a runner must compile it, to avoid blocking other clients. */
@@ -69,16 +69,16 @@ export class MovedWrite {
     const { offset } = this.#position;
     if (!this.#client.inTransaction) return mayCompileOnRunner(this.#client, this.#request, offset);
     const { sql, mode } = this.#request;
-    if (this.#transaction?.mayMove('change', offset) === true) return isLongChange(sql, offset);
+    if (this.#transaction?.mayMoveToRunner('change', offset) === true) return isLongDml(sql, offset);
     if (sql.length - offset <= HUGE_WRITE_BYTES || mode === 'prepare') return false;
-    return mayMoveTransaction(this.#client) && isLongChange(sql, offset, HUGE_WRITE_BYTES);
+    return mayMoveTransaction(this.#client) && isLongDml(sql, offset, HUGE_WRITE_BYTES);
   }
 
   /** Must be called after each autocommit statement, and each BEGIN. */
   autocommitEnded(kind: StatementKind): void {
     const { mode, sql } = this.#request;
     const { offset, usedParameters } = this.#position;
-    const isBegun = kind === 'begin' && mode === 'script' && !this.staysLocal;
+    const isBegun = kind === 'begin' && mode === 'script' && !this.staysOnMainThread;
     this.#transaction = isBegun ? new ScriptTransaction(this.#client, sql, offset, usedParameters) : undefined;
   }
 
@@ -88,7 +88,7 @@ export class MovedWrite {
     const position = this.#position;
     const connection = client.connection();
     const transaction = client.inTransaction ? this.#transaction : undefined;
-    if (client.inTransaction && transaction?.mayMove(kind, position.offset) !== true)
+    if (client.inTransaction && transaction?.mayMoveToRunner(kind, position.offset) !== true)
       return this.movedTransaction.begin(kind);
     transaction?.rollBack(connection);
     const { offset, usedParameters } = transaction ?? position;
@@ -100,7 +100,7 @@ export class MovedWrite {
       ended();
       throw clientClosed();
     }
-    this.#response.enter('inLongWrite');
+    this.#response.transitionTo('inLongWrite');
     const job = writeJobOf(client, this.#request, offset, usedParameters, isTransaction);
     const long = new LongWrite(client, job, outcome => this.#onWriteEnded(outcome, isTransaction));
     this.#longWrite = long;
@@ -137,9 +137,9 @@ export class MovedWrite {
       if (!runsAgain) response.meter.recordScript(outcome.script);
       response.meter.runnerReplied(outcome.work);
     }
-    response.enter('running');
+    response.transitionTo('running');
     if (runsAgain) {
-      this.staysLocal = true;
+      this.staysOnMainThread = true;
       database.lock.transfer(long, holder);
       response.whenReady(() => response.guard(this.#resume));
       return;
@@ -200,7 +200,7 @@ class ScriptTransaction {
   }
 
   /** Whether the transaction may move to a runner if the statement at `offset` is slow. */
-  mayMove(kind: StatementKind, offset: number): boolean {
+  mayMoveToRunner(kind: StatementKind, offset: number): boolean {
     const { isThreadBound, ownsWriteLock, engine } = this.#client;
     if (isThreadBound || !ownsWriteLock || engine.writeRunners?.isAvailable !== true) return false;
     if (kind !== 'change' && kind !== 'other') return false;

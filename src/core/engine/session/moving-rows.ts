@@ -4,19 +4,19 @@
  */
 
 import type { Writer } from '../../../base/lib/bytes.ts';
-import { TOO_SLOW } from '../../../base/lib/errors.ts';
+import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type SqlConnection } from '../../sqlite/index.ts';
 import type { DoneCallback, StreamEngine } from '../interfaces.ts';
 import type { RowCursor } from '../rows/cursor.ts';
-import { tryFastRead, type ReadMove } from '../rows/fast-read.ts';
+import { tryFastRead, type RunnerFallback } from '../rows/fast-read.ts';
 import type { RemoteRead } from '../runners/remote-read.ts';
 
 /** Produces rows, one chunk at a time, for a statement that can only run on the node's main thread. */
 export class DedicatedRows {
   readonly #engine: StreamEngine;
   readonly #cursor: RowCursor;
-  readonly isFilled = true;
+  readonly canFill = true;
   readonly isInterrupted = false;
   /** The bytes of SQLite's heap that the running statement holds. */
   heapBytes = 0;
@@ -78,8 +78,8 @@ export class RemoteRows {
   }
 
   /** Whether `fill` has rows to write or an error to throw. If not, a runner is still working. */
-  get isFilled(): boolean {
-    return this.remote?.isFilled !== false;
+  get canFill(): boolean {
+    return this.remote?.canFill !== false;
   }
 
   /** Whether the next `fill` will throw the time limit error. */
@@ -89,7 +89,7 @@ export class RemoteRows {
 
   /** Writes the next chunk, if it has arrived. Returns whether the result is complete. Throws SqlError or InstanceBroken. */
   fill(writer: Writer): boolean {
-    this.#hadRows = this.remote!.isFilled;
+    this.#hadRows = this.remote!.canFill;
     return this.remote!.fill(writer);
   }
 
@@ -101,7 +101,7 @@ export class RemoteRows {
   whenMore(callback: () => void): void {
     // Send a runner's first rows in the same event loop turn as the leadership check. By a later turn, this node may
     // have lost leadership.
-    if (this.isFilled && this.#hadRows) this.#engine.clock.defer(callback);
+    if (this.canFill && this.#hadRows) this.#engine.clock.defer(callback);
     else this.whenFilled(callback);
   }
 
@@ -112,25 +112,25 @@ export class RemoteRows {
   }
 }
 
-export class MovingRows extends RemoteRows {
+export class RowsWithRunnerFallback extends RemoteRows {
   readonly #cursor: RowCursor;
-  readonly #move: ReadMove;
+  readonly #runnerFallback: RunnerFallback;
   /** Resets the statement on the main thread once the read has moved to a runner. */
   readonly #statementEnded: DoneCallback;
 
-  constructor(engine: StreamEngine, cursor: RowCursor, move: ReadMove, statementEnded: DoneCallback) {
+  constructor(engine: StreamEngine, cursor: RowCursor, runnerFallback: RunnerFallback, statementEnded: DoneCallback) {
     super(engine, undefined);
     this.#cursor = cursor;
-    this.#move = move;
+    this.#runnerFallback = runnerFallback;
     this.#statementEnded = statementEnded;
   }
 
   override fill(writer: Writer): boolean {
     if (this.remote !== undefined) return super.fill(writer);
     rejectIfClosed(this.#cursor.statement.connection);
-    if (tryFastRead(this.#cursor, writer, this.#move)) return true;
-    this.remote = this.#move.run();
-    this.#statementEnded(new SqlError(SQLITE_INTERRUPT, TOO_SLOW));
+    if (tryFastRead(this.#cursor, writer, this.#runnerFallback)) return true;
+    this.remote = this.#runnerFallback.run();
+    this.#statementEnded(new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE));
     return false;
   }
 }

@@ -5,7 +5,7 @@ import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { nestedBegin } from '../failure.ts';
 import { needsRows } from '../request.ts';
 import type { CompiledSql } from '../text/compile.ts';
-import { commitRefusal, permissionError } from '../text/refusal.ts';
+import { commitRejection, permissionError } from '../text/refusal.ts';
 import { hasStatement } from '../text/sql-text.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
 import type { OptimisticTransaction, RequestStatement } from './optimistic-transaction.ts';
@@ -66,7 +66,7 @@ export class OptimisticStatements {
     }
     response.dependOnNewest();
     try {
-      const refusal = commitRefusal(client);
+      const refusal = commitRejection(client);
       if (refusal !== undefined) throw refusal;
       if (!optimistic.convertToLocked(client.connection())) {
         const proceed = (): void => {
@@ -168,7 +168,7 @@ class OptimisticCommit extends GroupRequest {
 
   /** Replays the transaction in the open group, or begins a group. Returns false if it needs the write lock for itself. */
   join(): boolean {
-    return this.#transaction.mayJoinGroup && commitRefusal(this.client) === undefined && this.joinGroup();
+    return this.#transaction.mayJoinGroup && commitRejection(this.client) === undefined && this.joinGroup();
   }
 
   run(statements: GroupStatements): GroupOutcome | undefined {

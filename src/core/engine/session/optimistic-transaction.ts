@@ -15,7 +15,7 @@ import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, type PageStore } from '../../pages/index.ts';
 import {
-  STMT_KEY_ACTION,
+  STMT_FOREIGN_KEY_ACTION,
   STMT_RANDOM,
   STMT_INTROSPECTS,
   STMT_SESSION,
@@ -27,12 +27,12 @@ import {
 } from '../../sqlite/index.ts';
 import type { SessionEngine } from '../interfaces.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
-import { bindParameters, integersOf, parametersAfter } from '../rows/bind.ts';
+import { bindParameters, leadingIntegersOf, parametersAfter } from '../rows/bind.ts';
 import { RowCursor, rowWriter } from '../rows/cursor.ts';
 import { countersOf, runRequest, runStatement, type StepOutcome, type RequestClient } from '../rows/run-statement.ts';
 import { MAX_OPTIMISTIC_BYTES, SLICE_MS } from '../options.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';
-import { digestOf, isRepeatable } from '../runners/replay.ts';
+import { digestOf, isRepeatableError } from '../runners/replay.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import type { TransactionRecord } from './transaction-record.ts';
 
@@ -42,7 +42,7 @@ interface Compiler {
 }
 
 /** The members of `ClientState` that an optimistic transaction uses. */
-interface Client extends ClientCounters, Compiler {
+interface OptimisticClient extends ClientCounters, Compiler {
   readonly engine: SessionEngine;
   readonly database: { readonly store: PageStore };
   readonly storedValues: boolean;
@@ -62,7 +62,7 @@ export interface RequestStatement {
 
 interface RecordEntry {
   /** The statement, with a copy of its request that outlives the received message. */
-  readonly part: RequestStatement;
+  readonly statement: RequestStatement;
   /** The time and the random numbers that the statement saw. */
   readonly timeAndSeed: TimeAndSeed;
   /** A digest of the result, without the rowid. */
@@ -76,11 +76,11 @@ interface RecordEntry {
 type Outcome = StepOutcome<Writer | undefined>;
 
 /** Statements with any other flag are not recorded. */
-const RECORDABLE_FLAGS = STMT_SESSION | STMT_INTROSPECTS | STMT_RANDOM | STMT_KEY_ACTION;
+const RECORDABLE_FLAGS = STMT_SESSION | STMT_INTROSPECTS | STMT_RANDOM | STMT_FOREIGN_KEY_ACTION;
 const RECORDABLE_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'other', 'savepoint', 'release', 'rollbackTo']);
 
 /** The memory for one recorded statement, in addition to its text and parameters. */
-const RECORD_BYTES = 300;
+const STATEMENT_OVERHEAD_BYTES = 300;
 
 const conflictError = (): SqlError =>
   new SqlError(
@@ -89,7 +89,7 @@ const conflictError = (): SqlError =>
   );
 
 export class OptimisticTransaction {
-  readonly #client: Client;
+  readonly #client: OptimisticClient;
   /** The client's counters and settings at BEGIN. */
   readonly #countersAtBegin: ClientCounters;
   readonly #flags: number;
@@ -105,7 +105,7 @@ export class OptimisticTransaction {
   #lastRequest: ExecutionRequest | undefined = undefined;
   #lastCopy: ExecutionRequest | undefined = undefined;
   /** The total run time of the statements. */
-  #computedMs = 0;
+  #executionMs = 0;
   /** Whether a statement uses connection state, such as `changes()` or a savepoint. */
   #needsConnection = false;
   /**
@@ -114,12 +114,12 @@ export class OptimisticTransaction {
    */
   #tornVersion: number | undefined = undefined;
   /** The position in the record during a replay. */
-  #position: number | undefined = undefined;
+  #replayPosition: number | undefined = undefined;
   /** The client ran an unrecorded read, so COMMIT requires that the version it read is still the newest. */
   hasUnrecordedRead = false;
   hasWritten = false;
 
-  constructor(client: Client, connection: SqlConnection) {
+  constructor(client: OptimisticClient, connection: SqlConnection) {
     this.#client = client;
     this.#countersAtBegin = countersOf(client);
     this.#flags = connection.flags;
@@ -145,7 +145,7 @@ export class OptimisticTransaction {
       isReadOnly ? maxFastMs : maxFastWriteMs,
       true,
     );
-    this.#computedMs += engine.clock.monotonicMs() - startMs;
+    this.#executionMs += engine.clock.monotonicMs() - startMs;
     if (outcome === undefined) {
       if (!isReadOnly || connection.autocommit) this.#markTorn(connection, version);
       return undefined;
@@ -153,7 +153,7 @@ export class OptimisticTransaction {
     this.hasWritten ||= !isReadOnly;
     this.#client.copyCounters(connection);
     this.#record(part, timeAndSeed, outcome);
-    const pageBytes = (connection.file.set?.pageCount ?? 0) * PAGE_SIZE;
+    const pageBytes = (connection.file.writeSet?.pageCount ?? 0) * PAGE_SIZE;
     this.#addBytes(pageBytes - this.#pageBytes);
     this.#pageBytes = pageBytes;
     return outcome;
@@ -181,7 +181,7 @@ export class OptimisticTransaction {
    * section 3.2.1). They are ignored if the client's count of results differs from the server's.
    */
   allowNewRowids({ parameters }: ExecutionRequest): void {
-    const [count, seen] = integersOf(parameters);
+    const [count, seen] = leadingIntegersOf(parameters);
     if (count === this.#resultPositions.length && seen !== undefined && seen >= 0) this.#seenResults = seen;
   }
 
@@ -206,7 +206,7 @@ export class OptimisticTransaction {
   convertToLocked(connection: SqlConnection): boolean {
     const { engine, database } = this.#client;
     const { file } = connection;
-    if (this.#position === undefined) {
+    if (this.#replayPosition === undefined) {
       const isNewest = !connection.autocommit && (this.#tornVersion ?? file.version) === database.store.newest;
       if (!isNewest && this.hasUnrecordedRead) throw conflictError();
       const keepsPages = isNewest && connection.isWriting && this.#tornVersion === undefined;
@@ -223,12 +223,12 @@ export class OptimisticTransaction {
       // The rollback has reset `defer_foreign_keys`.
       connection.flags = this.#flags;
       connection.loadCounters(this.#countersAtBegin);
-      this.#position = 0;
+      this.#replayPosition = 0;
     }
     const endMs = engine.clock.monotonicMs() + SLICE_MS;
-    while (this.#position < this.#entries.length) {
-      if (!this.#replay(connection, this.#position)) throw conflictError();
-      this.#position++;
+    while (this.#replayPosition < this.#entries.length) {
+      if (!this.#replay(connection, this.#replayPosition)) throw conflictError();
+      this.#replayPosition++;
       if (engine.clock.monotonicMs() >= endMs) return false;
     }
     this.#client.copyCounters(connection);
@@ -237,7 +237,10 @@ export class OptimisticTransaction {
 
   /** Copies the record after `convertToLocked`, so that the locked transaction can still move to a runner. */
   copyTo(record: TransactionRecord): void {
-    for (const [position, { part, timeAndSeed, resultDigest, hasFailed, replayedRowid }] of this.#entries.entries()) {
+    for (const [
+      position,
+      { statement: part, timeAndSeed, resultDigest, hasFailed, replayedRowid },
+    ] of this.#entries.entries()) {
       const { request, offset, usedParameters } = part;
       const counters = position === 0 ? this.#countersAtBegin : undefined;
       const rowid = hasFailed ? undefined : replayedRowid;
@@ -260,7 +263,7 @@ export class OptimisticTransaction {
   get mayJoinGroup(): boolean {
     const { engine, hasConnectionState } = this.#client;
     if (hasConnectionState || this.#needsConnection || this.hasUnrecordedRead) return false;
-    return this.#position === undefined && this.#computedMs < engine.options.maxFastWriteMs;
+    return this.#replayPosition === undefined && this.#executionMs < engine.options.maxFastWriteMs;
   }
 
   /**
@@ -283,8 +286,8 @@ export class OptimisticTransaction {
   /** Runs a recorded statement again. Returns whether its result is the same. */
   #replay(connection: SqlConnection, position: number, compiler: Compiler = this.#client): boolean {
     const recorded = this.#entries[position]!;
-    const { part, timeAndSeed, resultDigest, hasFailed } = recorded;
-    const { request, offset } = part;
+    const { statement, timeAndSeed, resultDigest, hasFailed } = recorded;
+    const { request, offset } = statement;
     let compiled: CompiledSql | undefined;
     try {
       compiled = compiler.compile(request, offset);
@@ -297,7 +300,14 @@ export class OptimisticTransaction {
     const { lastInsertId, changes, totalChanges } = connection;
     const client = { lastInsertId, changes, totalChanges, storedValues };
     // A statement that succeeded needs no savepoint: if it fails now, the whole replay is rolled back.
-    const outcome = this.#execute(compiled.statement, part, client, timeAndSeed, engine.options.maxStepMs, hasFailed);
+    const outcome = this.#execute(
+      compiled.statement,
+      statement,
+      client,
+      timeAndSeed,
+      engine.options.maxStepMs,
+      hasFailed,
+    );
     const isSame = outcome !== undefined && digestOf(outcome, connection) === resultDigest;
     recorded.replayedRowid = connection.lastInsertId;
     compiler.finish(request.key, compiled);
@@ -338,16 +348,16 @@ export class OptimisticTransaction {
     });
     if (sqlite.timedOut) return undefined;
     const { result, error } = outcome;
-    const isRecordable = error === undefined ? !isRead || result !== undefined : isRepeatable(error);
+    const isRecordable = error === undefined ? !isRead || result !== undefined : isRepeatableError(error);
     return isRecordable ? outcome : undefined;
   }
 
   #record(part: RequestStatement, timeAndSeed: TimeAndSeed, outcome: Outcome): void {
     const { offset, usedParameters, kind } = part;
     const rowid = this.#client.lastInsertId;
-    this.#addBytes(RECORD_BYTES);
+    this.#addBytes(STATEMENT_OVERHEAD_BYTES);
     this.#entries.push({
-      part: { request: this.#copyOf(part.request), offset, usedParameters, kind },
+      statement: { request: this.#copyOf(part.request), offset, usedParameters, kind },
       timeAndSeed,
       resultDigest: digestOf(outcome, this.#client),
       hasFailed: outcome.error !== undefined,
@@ -375,5 +385,5 @@ export class OptimisticTransaction {
 const outcomeOf = (
   { lastInsertId, changes, totalChanges }: ClientCounters,
   error: SqlError | undefined,
-  isUncertain: boolean,
-): GroupOutcome => ({ error, lastInsertId, changes, totalChanges, isUncertain });
+  mayDifferAlone: boolean,
+): GroupOutcome => ({ error, lastInsertId, changes, totalChanges, mayDifferAlone });

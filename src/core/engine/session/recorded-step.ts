@@ -1,18 +1,18 @@
 /** Records the statements that a transaction runs on the main thread, and decides when it may move to a runner. */
 
 import { Writer } from '../../../base/lib/bytes.ts';
-import { TOO_SLOW } from '../../../base/lib/errors.ts';
+import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { STMT_EDITS_SCHEMA, STMT_MAY_WRITE, type SqlConnection, type SqlStatement } from '../../sqlite/index.ts';
-import { MAX_RECORD_BYTES, TRANSACTION_TIME_FACTOR } from '../options.ts';
+import { MAX_TRANSACTION_RECORD_BYTES, TRANSACTION_TIME_FACTOR } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { countersOf, runStatement } from '../rows/run-statement.ts';
 import {
   digestOf,
   isComparable,
-  isUnrepeatable,
+  isUnrepeatableFailure,
   NO_EFFECT,
   settleFailedWrite,
   VerifiableQuery,
@@ -40,7 +40,7 @@ export function moveAfterMs({ client, request }: StatementContext, kind: Stateme
   const { maxFastWriteMs, maxStepMs } = client.engine.options;
   // A statement with huge parameters gets the full time limit: it is slow because of its size, and a move would copy it
   // twice.
-  if ((request.parameters?.bytes.length ?? 0) > MAX_RECORD_BYTES / 2) return maxStepMs || undefined;
+  if ((request.parameters?.bytes.length ?? 0) > MAX_TRANSACTION_RECORD_BYTES / 2) return maxStepMs || undefined;
   return Math.min(TRANSACTION_TIME_FACTOR * maxFastWriteMs, maxStepMs || Infinity);
 }
 
@@ -90,14 +90,14 @@ export function runRecorded(
   const record = client.record ?? new TransactionRecord(client, !isOpening);
   const outcome = runAndRecord(running, record, statement, run, done => {
     const { error } = done;
-    if (connection.sqlite.timedOut || (mayMove && error?.message === TOO_SLOW)) {
+    if (connection.sqlite.timedOut || (mayMove && error?.message === STEP_TIMEOUT_MESSAGE)) {
       // SQLite has continued after a failed allocation, which a replay could not reproduce.
       if (!mayMove && error === undefined) record.drop();
       return undefined;
     }
     if (settleFailedWrite(statement, error)) return { resultDigest: NO_EFFECT, rowid: undefined };
     // What `PRAGMA optimize` analyzes depends on the history of its connection.
-    const isLocal = isUnrepeatable(statement, error) || (statement.sqlFlags & STMT_MAY_WRITE) !== 0;
+    const isLocal = isUnrepeatableFailure(statement, error) || (statement.sqlFlags & STMT_MAY_WRITE) !== 0;
     if (isLocal && connection.isWriting) record.drop();
     // A write that has failed without getting the lock has done nothing.
     if (connection.autocommit || (needsLock && !connection.isWriting) || !hasEffect(statement, kind, error))

@@ -21,7 +21,7 @@ import { readBeforeBarrier, stepRead, streamRead } from './shared-read.ts';
 import { parseBeginConcurrent, hasStatement } from '../text/sql-text.ts';
 
 /** Longer SQL strings wait for a pause to end. Shorter ones compile fast enough to run during it. */
-const LONG_TEXT_BYTES = 4096;
+const LONG_SQL_BYTES = 4096;
 
 export class RequestRouter {
   readonly #client: ClientState;
@@ -52,7 +52,8 @@ export class RequestRouter {
     const { form, mode } = this.#request;
     // HTTP requests (`form`) use shared connections only for queries.
     const isHttpNonQuery = form !== undefined && mode !== 'query';
-    if (isHttpNonQuery || this.#client.needsDedicated || this.#dedicated?.hasBegun === true) this.#runDedicated();
+    if (isHttpNonQuery || this.#client.needsDedicatedConnection || this.#dedicated?.hasBegun === true)
+      this.#runDedicated();
     else this.#runShared();
   }
 
@@ -68,7 +69,7 @@ export class RequestRouter {
     const request = this.#request;
     const { mode } = request;
     const response = this.response;
-    const isLongText = request.sql.length > LONG_TEXT_BYTES;
+    const isLongText = request.sql.length > LONG_SQL_BYTES;
     if (isLongText && mayCompileOnRunner(this.#client, request, 0)) return this.#runDedicated();
     if (isLongText && engine.pause.isActive) return response.retryAfterPause(() => this.start());
     const startMs = isLongText ? engine.clock.monotonicMs() : undefined;
@@ -98,7 +99,7 @@ export class RequestRouter {
       case 'error':
         if (this.#client.isLocal) throw compiled.error;
         // The SQL may refer to a table that another client has just created. Try again once it is committed.
-        database.closeGroup();
+        database.commitGroup();
         if (!response.mayRetry) throw compiled.error;
         response.retryWhenCommitted(() => this.start());
         return;

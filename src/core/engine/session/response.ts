@@ -23,7 +23,7 @@ import type { RowCursor } from '../rows/cursor.ts';
 import { leadershipLost, resultCanceled } from '../failure.ts';
 import type { DoneCallback, StreamResponse } from '../interfaces.ts';
 import type { ResponseSink, ExecutionRequest } from '../request.ts';
-import type { ReadMove } from '../rows/fast-read.ts';
+import type { RunnerFallback } from '../rows/fast-read.ts';
 import { StatementMeter } from '../statistics/meter.ts';
 import type { RemoteRows } from './moving-rows.ts';
 import { RowProducer } from './row-stream.ts';
@@ -95,16 +95,16 @@ export class PendingResponse implements StreamResponse {
     return this.#state;
   }
 
-  enter(state: RequestState): void {
+  transitionTo(state: RequestState): void {
     // Do not use `assert`: it would build the message on every call.
     if (state === this.#state || (this.#state !== 'running' && !TRANSITIONS[this.#state].includes(state))) {
       throw new AssertionError(`a request went from ${this.#state} to ${state}`);
     }
     this.#state = state;
-    if (state === 'running') this.meter.resume();
+    if (state === 'running') this.meter.endWait();
     if (state !== 'waitingForLock') return;
     this.hasWaitedForLock = true;
-    this.meter.wait('lock');
+    this.meter.beginWait('lock');
   }
 
   /** Ends the request. Does nothing if it has ended. */
@@ -140,7 +140,7 @@ export class PendingResponse implements StreamResponse {
   dependOnNewest(): void {
     const { database, engine } = this.#client;
     if (this.#undoCount !== database.undoCount) {
-      if (this.#hasPublished) throw engine.writeRefusal() ?? leadershipLost();
+      if (this.#hasPublished) throw engine.writeRejection() ?? leadershipLost();
       this.#undoCount = database.undoCount;
       this.#version = 0;
     }
@@ -212,15 +212,15 @@ export class PendingResponse implements StreamResponse {
   }
 
   /**
-   * Sends buffered rows. Pass `atOnce` only if they reveal nothing about the database, and `mayStop` only if their
+   * Sends buffered rows. Pass `atOnce` only if they reveal nothing about the database, and `isInterruptible` only if their
    * statement has changed nothing.
    */
-  deliverRows(rows: Writer, atOnce: boolean, mayStop = false): void {
-    this.enter('waitingForCommit');
+  deliverRows(rows: Writer, atOnce: boolean, isInterruptible = false): void {
+    this.transitionTo('waitingForCommit');
     this.#receipt?.recordRows(rows.written());
     let isSent = false;
     this.#sink.rows({
-      mayStop,
+      isInterruptible,
       fill: writer => {
         if (!isSent) writer.raw(rows.written());
         isSent = true;
@@ -233,8 +233,8 @@ export class PendingResponse implements StreamResponse {
   }
 
   /** Streams rows as the client reads them. `statementEnded` must reset the statement. `move` restarts a slow read on a runner. */
-  stream(cursor: RowCursor | RemoteRows, statementEnded: DoneCallback, move?: ReadMove): void {
-    this.enter('streaming');
+  stream(cursor: RowCursor | RemoteRows, statementEnded: DoneCallback, move?: RunnerFallback): void {
+    this.transitionTo('streaming');
     this.#stream = new RowProducer(this.#client.engine, cursor, this, statementEnded, move);
     if (this.#client.isDisconnected) this.#stream.terminate(resultCanceled());
     this.#sink.rows(this.#stream);
@@ -251,7 +251,7 @@ export class PendingResponse implements StreamResponse {
     if (this.#isUndone) {
       // Rows from a runner can arrive after their version was undone.
       this.meter.fail();
-      callback(engine.writeRefusal() ?? leadershipLost());
+      callback(engine.writeRejection() ?? leadershipLost());
       return;
     }
     const stream = this.#stream!;
@@ -302,10 +302,10 @@ export class PendingResponse implements StreamResponse {
   #send(deliver: () => void): void {
     const { engine } = this.#client;
     if (this.#isUndone) {
-      this.failNow(engine.writeRefusal() ?? leadershipLost());
+      this.failNow(engine.writeRejection() ?? leadershipLost());
       return;
     }
-    this.enter('waitingForCommit');
+    this.transitionTo('waitingForCommit');
     this.#client.whenSendable(this.#version, this.#createdVersion, error => {
       if (this.#state === 'ended') return;
       if (error !== undefined) {
@@ -326,7 +326,7 @@ export class PendingResponse implements StreamResponse {
   retryWhenCommitted(start: () => void): void {
     const { database } = this.#client;
     this.#hasRetried = true;
-    this.meter.wait('commit');
+    this.meter.beginWait('commit');
     database.whenSendable(database.store.newest, false, this.#waitToRetry(start));
   }
 
@@ -339,7 +339,7 @@ export class PendingResponse implements StreamResponse {
   /** Restarts the request from the current statement when the version of the lock barrier is committed or undone. */
   retryAfterBarrier(start: () => void): void {
     this.#hasPassedBarrier = true;
-    this.meter.wait('commit');
+    this.meter.beginWait('commit');
     this.#client.database.barrier.whenPassed(this.#waitToRetry(start));
   }
 
@@ -350,10 +350,10 @@ export class PendingResponse implements StreamResponse {
 
   /** Suspends the request. Returns the callback that restarts it, or fails it with an error. */
   #waitToRetry(start: () => void): (error?: SqlError) => void {
-    this.enter('waitingToRetry');
+    this.transitionTo('waitingToRetry');
     return error => {
       if (this.#state === 'ended') return;
-      this.enter('running');
+      this.transitionTo('running');
       if (error === undefined) this.whenReady(start);
       else this.fail(error);
     };

@@ -9,11 +9,11 @@ import { InstanceBroken, SqlError } from '../../sqlite/index.ts';
 import type { RowCursor } from '../rows/cursor.ts';
 import type { DoneCallback, VersionHolder, StreamEngine, StreamResponse } from '../interfaces.ts';
 import type { RowSource } from '../request.ts';
-import type { ReadMove } from '../rows/fast-read.ts';
-import { DedicatedRows, MovingRows, RemoteRows } from './moving-rows.ts';
+import type { RunnerFallback } from '../rows/fast-read.ts';
+import { DedicatedRows, RowsWithRunnerFallback, RemoteRows } from './moving-rows.ts';
 
 export class RowProducer implements RowSource, VersionHolder {
-  readonly mayStop = true;
+  readonly isInterruptible = true;
   readonly #engine: StreamEngine;
   readonly #response: StreamResponse;
   readonly #cursor: RowCursor | undefined;
@@ -38,7 +38,7 @@ export class RowProducer implements RowSource, VersionHolder {
     source: RowCursor | RemoteRows,
     response: StreamResponse,
     statementEnded: DoneCallback,
-    move: ReadMove | undefined,
+    move: RunnerFallback | undefined,
   ) {
     this.#engine = engine;
     this.#response = response;
@@ -49,7 +49,9 @@ export class RowProducer implements RowSource, VersionHolder {
     }
     this.#cursor = source;
     this.#rows =
-      move === undefined ? new DedicatedRows(engine, source) : new MovingRows(engine, source, move, statementEnded);
+      move === undefined
+        ? new DedicatedRows(engine, source)
+        : new RowsWithRunnerFallback(engine, source, move, statementEnded);
   }
 
   fill(writer: Writer, size: number): boolean {
@@ -106,7 +108,7 @@ export class RowProducer implements RowSource, VersionHolder {
   }
 
   get waitsForRunner(): boolean {
-    return !this.#rows.isFilled;
+    return !this.#rows.canFill;
   }
 
   get heapBytes(): number {

@@ -7,7 +7,7 @@ import { DatabaseImage } from '../database/database-image.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { cannotShrink } from '../failure.ts';
 import type { SessionEngine } from '../interfaces.ts';
-import type { PagesStart, WriteResult } from '../runners/write-messages.ts';
+import type { WriteBase, WriteResult } from '../runners/write-messages.ts';
 import { isQuerying, newMeter, readMeter, setQuerying, type WriteReport } from '../runners/write-meter.ts';
 
 /** The client that a runner writes for. */
@@ -20,7 +20,7 @@ export interface RunnerClient {
 export class RunnerPages {
   readonly #client: RunnerClient;
   /** The client's permission level when the write began. */
-  readonly #level: number;
+  readonly #permissionLevel: number;
   /** Pins the version that the write starts from, for as long as a thread reads it. */
   #image: DatabaseImage | undefined = undefined;
   /** Protects the slots of the page file that the thread writes, until they are published or the thread has stopped. */
@@ -29,11 +29,11 @@ export class RunnerPages {
 
   constructor(client: RunnerClient) {
     this.#client = client;
-    this.#level = client.level;
+    this.#permissionLevel = client.level;
   }
 
   /** Lends the committed version to a runner until `release`. `offset` is the position of its first statement. */
-  lendVersion(offset: number): PagesStart {
+  lendVersion(offset: number): WriteBase {
     const { database } = this.#client;
     const { store } = database;
     const { pool } = store;
@@ -45,7 +45,7 @@ export class RunnerPages {
       claim: this.#claim,
       meter: this.#meter,
       mayShrink: store.mayShrink,
-      otherPages: pool.databasePages - store.size,
+      otherDatabasePages: pool.databasePages - store.size,
       limits: pool.limits,
     };
   }
@@ -67,7 +67,7 @@ export class RunnerPages {
 
   /** Makes the runner's changes the newest version, or returns why that is not possible. Needs the write lock. */
   publish(changed: NonNullable<WriteResult['changed']>, rows: Uint8Array | undefined): SqlError | undefined {
-    const refusal = this.#refusal('stored' in changed ? changed.stored.size : changed.size, rows);
+    const refusal = this.#publishRejection('stored' in changed ? changed.stored.size : changed.size, rows);
     if (refusal === undefined)
       this.#client.database.changes.publish('stored' in changed ? changed : this.#toWriteSet(changed));
     return refusal;
@@ -82,15 +82,15 @@ export class RunnerPages {
   }
 
   /** Returns why the changes cannot be published, or undefined. Repeats the checks, because conditions can change during a write. */
-  #refusal(size: number, rows: Uint8Array | undefined): SqlError | undefined {
+  #publishRejection(size: number, rows: Uint8Array | undefined): SqlError | undefined {
     const { database, engine, level } = this.#client;
     const { store } = database;
-    const refusal = engine.writeRefusal();
+    const refusal = engine.writeRejection();
     if (refusal !== undefined) return refusal;
-    if (level < this.#level) return engine.permissions.denial(database.key, 'write');
+    if (level < this.#permissionLevel) return engine.permissions.denial(database.key, 'write');
     if (size < store.size && !store.mayShrink) return cannotShrink();
     if (!store.allowsSize(size)) return new SqlError(SQLITE_FULL, databasesFullText(store));
-    return admissionRefusal(this.#client, rows);
+    return unreadLimitError(this.#client, rows);
   }
 
   /** Releases the slots and the version that the runner no longer uses. */
@@ -103,7 +103,7 @@ export class RunnerPages {
 }
 
 /** Returns an error if the rows of a write would exceed the memory limit for unread responses. */
-export function admissionRefusal({ engine }: RunnerClient, rows: Uint8Array | undefined): SqlError | undefined {
+export function unreadLimitError({ engine }: RunnerClient, rows: Uint8Array | undefined): SqlError | undefined {
   try {
     if (rows !== undefined) engine.unread.admit(rows.length);
     return undefined;

@@ -19,7 +19,7 @@ import { LEVEL, accessDenied } from '../permissions.ts';
 import { sqlText, type SqlSource } from '../text/sql-text.ts';
 
 /** The options that a client negotiated in the handshake. */
-export interface Dialect {
+export interface HandshakeOptions {
   /** Rows hold values as they are stored, with the declared types of their columns. */
   readonly storedValues: boolean;
   /** A double-quoted name that matches no column is an error, not a string. */
@@ -34,7 +34,7 @@ export interface Dialect {
   readonly epoch?: Epoch | undefined;
 }
 
-const PERMISSIONS_CHANGED = "this client's permissions have changed";
+const PERMISSIONS_CHANGED_MESSAGE = "this client's permissions have changed";
 
 export class Session implements DatabaseSession, ConnectionHolder {
   readonly client: ClientState;
@@ -42,12 +42,11 @@ export class Session implements DatabaseSession, ConnectionHolder {
   readonly #engine: SessionEngine;
   readonly #database: ReplicatedDatabase;
   readonly #strictNames: boolean;
-  readonly #isReader: boolean;
+  readonly #isReadOnly: boolean;
   readonly #mustExist: boolean;
   readonly #epoch: Epoch | undefined;
   /** The identity that the client's permissions are granted to. */
   readonly #user: string;
-  /** The client's address, if it is known. */
   readonly peer: string | undefined;
   /**
    * SQL strings by statement id. A new statement gets the lowest free id (wire spec section 5.1). Compilation is
@@ -66,7 +65,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   constructor(
     engine: SessionEngine,
     database: ReplicatedDatabase,
-    { storedValues, strictNames, isLocal = false, isReader = false, mustExist = false, epoch }: Dialect,
+    { storedValues, strictNames, isLocal = false, isReader = false, mustExist = false, epoch }: HandshakeOptions,
     user: string,
     peer?: string,
   ) {
@@ -74,11 +73,11 @@ export class Session implements DatabaseSession, ConnectionHolder {
     this.#engine = engine;
     this.#database = database;
     this.#strictNames = strictNames;
-    this.#isReader = isReader;
+    this.#isReadOnly = isReader;
     this.#mustExist = mustExist;
     this.#epoch = epoch;
     this.#user = user;
-    this.client = new ClientState(engine, database, this, storedValues, isLocal, this.#level);
+    this.client = new ClientState(engine, database, this, storedValues, isLocal, this.#permissionLevel);
     database.addSession(this);
   }
 
@@ -107,7 +106,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   /** The most important client state that would be lost if this session ended. */
   get heldState(): 'settings' | 'transaction' | 'none' {
     if (this.client.hasConnectionState) return 'settings';
-    return this.client.needsDedicated ? 'transaction' : 'none';
+    return this.client.needsDedicatedConnection ? 'transaction' : 'none';
   }
 
   get counters(): ClientCounters {
@@ -151,7 +150,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     return this.#preparedCount;
   }
 
-  prepared(id: number): SqlSource | undefined {
+  preparedSqlOf(id: number): SqlSource | undefined {
     return this.#preparedSql[id];
   }
 
@@ -215,10 +214,10 @@ export class Session implements DatabaseSession, ConnectionHolder {
     const connection = client.openConnection;
     if (connection === undefined) return;
     const { file } = connection;
-    if (file.lock !== LOCK_NONE && !client.inTransaction) this.#engine.guard(() => connection.endLeftoverRead());
+    if (file.lockLevel !== LOCK_NONE && !client.inTransaction) this.#engine.guard(() => connection.endLeftoverRead());
     if (file.unusable) {
       this.connectionLost(new SqlError(SQLITE_ERROR, 'its connection became unusable'));
-    } else if (!client.inTransaction && (file.lock !== LOCK_NONE || file.set !== undefined)) {
+    } else if (!client.inTransaction && (file.lockLevel !== LOCK_NONE || file.writeSet !== undefined)) {
       this.#engine.logError('a connection still held a lock after its request ended', undefined);
       this.connectionLost(new SqlError(SQLITE_ERROR, 'internal error'));
     }
@@ -272,15 +271,15 @@ export class Session implements DatabaseSession, ConnectionHolder {
     return this.idleSince === undefined ? 0 : (this.client.openConnection?.heapBytes ?? 0);
   }
 
-  get #level(): number {
+  get #permissionLevel(): number {
     const level = this.#engine.permissions.sessionLevelOf(this.#user, this.#database.key);
-    return this.#isReader ? Math.min(level, LEVEL.read) : level;
+    return this.#isReadOnly ? Math.min(level, LEVEL.read) : level;
   }
 
   // The following members serve the activity report for operators (`activity.ts`).
 
   /** The running request. Defined only if the engine has an `observer`. */
-  get running(): { readonly sql: Uint8Array; readonly startMs: number } | undefined {
+  get runningRequest(): { readonly sql: Uint8Array; readonly startMs: number } | undefined {
     return this.#observedRequest;
   }
 
@@ -316,7 +315,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   permissionsChanged(): void {
     const { client } = this;
     const previousLevel = client.level;
-    client.level = this.#level;
+    client.level = this.#permissionLevel;
     if (client.level < previousLevel) this.#engine.clock.defer(() => this.#abortForbiddenWork());
   }
 
@@ -345,7 +344,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
       const { key } = this.#database;
       const error = permissions.isFrozen(key)
         ? permissions.denial(key, 'write')
-        : new SqlError(SQLITE_PERM, PERMISSIONS_CHANGED);
+        : new SqlError(SQLITE_PERM, PERMISSIONS_CHANGED_MESSAGE);
       this.#execution?.endLongWrite(error);
       if (client.ownsWriteLock) this.#abort(error.message);
     }
@@ -383,7 +382,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   }
 
   get isDisposable(): boolean {
-    return this.hasConnection && !this.client.needsDedicated && this.#execution === undefined;
+    return this.hasConnection && !this.client.needsDedicatedConnection && this.#execution === undefined;
   }
 
   dispose(): void {

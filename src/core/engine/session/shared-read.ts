@@ -12,7 +12,7 @@ import type { ClientState } from './client-state.ts';
 import { RowCursor, rowWriter } from '../rows/cursor.ts';
 import { rowsFromExec } from '../failure.ts';
 import { FAST_READ_BYTES } from '../options.ts';
-import { tryFastRead, type ReadMove } from '../rows/fast-read.ts';
+import { tryFastRead, type RunnerFallback } from '../rows/fast-read.ts';
 import type { ReadStatement } from '../database/readers.ts';
 import { readJobOf, type ExecutionRequest } from '../request.ts';
 import type { PendingResponse } from './response.ts';
@@ -33,21 +33,21 @@ export function streamRead(
   try {
     bindParameters(statement, request);
   } catch (error) {
-    finish(read, response, true);
+    finishRead(read, response, true);
     throw error;
   }
   response.dependOnCommitted();
   const encoder = request.form === undefined ? read.encoder : rowWriter(statement, maxRowBytes, request.form);
   const cursor = new RowCursor(statement, encoder, maxStepMs, storedValues);
   const mayMove = engine.readRunners?.isAvailable === true;
-  const move: ReadMove | undefined = mayMove
+  const move: RunnerFallback | undefined = mayMove
     ? {
         maxMs: read.isLong ? 0 : engine.options.maxFastMs,
         maxValueBytes: read.maxValueBytes,
-        run: () => runRemotely(read, request, client),
+        run: () => runOnRunner(read, request, client),
       }
     : undefined;
-  response.stream(cursor, error => finish(read, response, error !== undefined), move);
+  response.stream(cursor, error => finishRead(read, response, error !== undefined), move);
 }
 
 /**
@@ -73,19 +73,19 @@ export function readBeforeBarrier(
     // barrier.
     if (!(error instanceof SqlError)) throw error;
   }
-  finish(read, response, rows === undefined);
+  finishRead(read, response, rows === undefined);
   if (rows === undefined || !database.barrierShadow.returnsSameRows(rows, request, client)) return false;
   response.dependOnCommitted();
   response.deliverRows(rows, false, true);
   return true;
 }
 
-function finish(read: ReadStatement, { meter }: PendingResponse, hasFailed: boolean): void {
+function finishRead(read: ReadStatement, { meter }: PendingResponse, hasFailed: boolean): void {
   meter.recordRun(read.statement, read.key);
   read.reader.finish(read, hasFailed);
 }
 
-function runRemotely(read: ReadStatement, request: ExecutionRequest, client: ClientState): RemoteRead {
+function runOnRunner(read: ReadStatement, request: ExecutionRequest, client: ClientState): RemoteRead {
   const { database, engine, storedValues } = client;
   const version = new DatabaseImage(database, undefined, read.reader.connection.file.version);
   const result = engine.readRunners!.start(
@@ -121,7 +121,7 @@ export function stepRead(
       const cursor = new RowCursor(statement, encoder, options.maxStepMs, false);
       const limits = { maxMs: read.isLong ? 0 : options.maxFastMs, maxValueBytes };
       if (tryFastRead(cursor, new Writer(512), limits)) hasRows = cursor.rows > 0;
-      else stepRemotely(read, request, client, response);
+      else stepOnRunner(read, request, client, response);
     } else {
       const code = sqlite.withTimeLimits(options, () => statement.step(), statement);
       if (code !== SQLITE_ROW && code !== SQLITE_DONE) throw statement.connection.error(code);
@@ -129,19 +129,19 @@ export function stepRead(
     }
     hasFailed = hasRows === undefined;
   } finally {
-    finish(read, response, hasFailed);
+    finishRead(read, response, hasFailed);
   }
   response.dependOnCommitted();
   if (hasRows !== undefined) respondToExec(hasRows, response);
 }
 
-function stepRemotely(
+function stepOnRunner(
   read: ReadStatement,
   request: ExecutionRequest,
   client: ClientState,
   response: PendingResponse,
 ): void {
-  const result = runRemotely(read, request, client);
+  const result = runOnRunner(read, request, client);
   result.whenFilled(() => {
     const { failure, rows } = result;
     result.close();

@@ -27,33 +27,38 @@ export function shipPages(
 ): void {
   const { database, engine, level } = client;
   const refusal =
-    engine.writeRefusal() ?? (level < LEVEL.owner ? engine.permissions.denial(database.key, 'owner') : undefined);
+    engine.writeRejection() ?? (level < LEVEL.owner ? engine.permissions.denial(database.key, 'owner') : undefined);
   if (refusal !== undefined) throw refusal;
   if (client.abortCause !== undefined) throw transactionAborted(client.abortCause);
   const file = client.openConnection?.file;
   const hasLock = client.ownsWriteLock && client.optimistic === undefined;
-  if (!hasLock || file?.set === undefined || client.transaction.mayHaveWritten || client.transaction.deleteOnCommit) {
+  if (
+    !hasLock ||
+    file?.writeSet === undefined ||
+    client.transaction.mayHaveWritten ||
+    client.transaction.deleteOnCommit
+  ) {
     const message =
       'pages can be shipped only in a transaction that began with BEGIN IMMEDIATE and has made no other writes';
     throw new SqlError(SQLITE_MISUSE, message);
   }
   if (request.size > 0 || request.pages.length > 0)
-    checkBase(client, request.base ?? client.transaction.assumedBase, commitIndex);
+    checkBaseVersion(client, request.base ?? client.transaction.assumedBase, commitIndex);
   client.transaction.hasShippedPages = true;
   const { store } = file;
-  writePages(file, file.set, request.pages, engine.options.sqlite.maxTransactionBytes / PAGE_SIZE);
-  const { firstPage } = file.set;
+  writePages(file, file.writeSet, request.pages, engine.options.sqlite.maxTransactionBytes / PAGE_SIZE);
+  const { firstPage } = file.writeSet;
   client.transaction.hasNewSchema ||=
     firstPage !== undefined && schemaCookie(firstPage) !== store.schemaCookieAt(store.newest);
   if (!store.allowsSize(request.size)) throw new SqlError(SQLITE_FULL, databasesFullText(store));
   // A request without a size carries only counters.
-  if (request.size > 0) file.set.truncate(request.size);
+  if (request.size > 0) file.writeSet.truncate(request.size);
   const { lastInsertId, changes, totalChanges } = request;
   client.copyCounters({ lastInsertId, changes, totalChanges: client.totalChanges + totalChanges });
 }
 
 /** Throws SqlError unless the pages were built on the database's current version. They would corrupt any other version. */
-function checkBase({ database }: ClientState, base: number | undefined, commitIndex: number): void {
+function checkBaseVersion({ database }: ClientState, base: number | undefined, commitIndex: number): void {
   if (base !== undefined && base >= database.changedIndex && base <= commitIndex && !database.hasUncommitted) return;
   const reason = base === undefined ? 'may not have been' : 'was not';
   throw new SqlError(SQLITE_ABORT_ROLLBACK, `the transaction ran on a replica that ${reason} up to date`);

@@ -4,16 +4,16 @@
  */
 
 import type { Writer } from '../../../base/lib/bytes.ts';
-import { TOO_SLOW } from '../../../base/lib/errors.ts';
+import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import {
-  HARMLESS_FLAGS,
+  CONNECTION_INDEPENDENT_FLAGS,
   SqlError,
-  STMT_CHECK,
+  STMT_INTEGRITY_CHECK,
   STMT_EDITS_SCHEMA,
   STMT_LONG,
   STMT_MAY_WRITE,
-  STMT_STICKY,
+  STMT_LEAVES_STATE,
   type SqlStatement,
 } from '../../sqlite/index.ts';
 import { readForComparison } from '../database/shadow.ts';
@@ -25,7 +25,7 @@ import { runRequest, type StepOutcome } from '../rows/run-statement.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import { parseBeginConcurrent, hasStatement } from '../text/sql-text.ts';
 import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';
-import { maxValueBytesOf, type ReadMove } from '../rows/fast-read.ts';
+import { maxValueBytesOf, type RunnerFallback } from '../rows/fast-read.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ClientState } from './client-state.ts';
 import type { EarlyResponses } from './early-responses.ts';
@@ -43,7 +43,7 @@ export interface RunningRequest {
   readonly request: ExecutionRequest;
   readonly response: PendingResponse;
   readonly position: SqlPosition;
-  readonly moved: MovedWrite;
+  readonly movedWrite: MovedWrite;
   /** Continues the request at its current statement. Throws SqlError. */
   readonly resume: () => void;
   /** The request is a read that has already taken too long on the main thread. */
@@ -52,7 +52,7 @@ export interface RunningRequest {
 
 /** Runs one statement. The client must already hold the write lock if the statement needs it. Throws SqlError. */
 export function stepStatement(running: RunningRequest, compiled: CompiledSql, kind: StatementKind): NextAction {
-  const { client, request, response, position, moved } = running;
+  const { client, request, response, position, movedWrite } = running;
   const { statement } = compiled;
   const isOptimistic = client.optimistic !== undefined;
   statement.connection.file.published = 0;
@@ -62,13 +62,13 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   const isQuery = isRead && request.mode === 'query' && statement.columnCount > 0;
   if (isQuery && client.earlyResponses !== undefined) {
     if ((statement.sqlFlags & STMT_LONG) !== 0) return readAfterCommit(running, compiled);
-    if (early !== undefined && mayTryRead(client)) return readEarly(running, compiled, kind, early);
+    if (early !== undefined && mayTryEarlyRead(client)) return readEarly(running, compiled, kind, early);
   }
   const outcome = isQuery ? readRecorded(running, statement, kind) : runUnlessLong(running, statement, kind);
-  if (outcome === undefined) return stream(running, compiled, kind);
+  if (outcome === undefined) return streamToClient(running, compiled, kind);
   if (outcome === 'long') {
     client.finish(request.key, compiled);
-    moved.begin(kind);
+    movedWrite.begin(kind);
     return 'stop';
   }
   applyEffects(running, compiled, kind, outcome.error);
@@ -97,7 +97,10 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
 function onlyReads({ client, request }: RunningRequest, statement: SqlStatement, kind: StatementKind): boolean {
   const { sqlFlags, isReadOnly } = statement;
   if (!isReadOnly || (sqlFlags & STMT_MAY_WRITE) !== 0) return false;
-  return kind !== 'pragma' || ((sqlFlags & STMT_CHECK) !== 0 && readMoveFor(statement, request, client) !== undefined);
+  return (
+    kind !== 'pragma' ||
+    ((sqlFlags & STMT_INTEGRITY_CHECK) !== 0 && runnerFallbackFor(statement, request, client) !== undefined)
+  );
 }
 
 /** Returns undefined if the response cannot be early, or has no commit to wait for. */
@@ -113,9 +116,9 @@ function earlyResponsesFor(
 
 /**
  * Whether a read may be tried for an early response. That attempt cannot be stopped while it reads pages, which is acceptable
- * only if `readMoveFor` would make the same attempt anyway, or if no runners exist.
+ * only if `runnerFallbackFor` would make the same attempt anyway, or if no runners exist.
  */
-const mayTryRead = ({ engine, hasConnectionState, transaction }: ClientState): boolean =>
+const mayTryEarlyRead = ({ engine, hasConnectionState, transaction }: ClientState): boolean =>
   engine.readRunners === undefined || (!hasConnectionState && !transaction.mayHaveWritten);
 
 /** Runs a read and responds early if possible. Buffers the rows, because only a complete result can be compared. Throws SqlError. */
@@ -148,7 +151,7 @@ function readAfterCommit({ client, request, response, resume }: RunningRequest, 
 }
 
 /** Streams the rows to the client as it reads them. Throws SqlError. */
-function stream(
+function streamToClient(
   { client, request, response, position, isSlowRead }: RunningRequest,
   compiled: CompiledSql,
   kind: StatementKind,
@@ -160,10 +163,10 @@ function stream(
     client.statementEnded(kind, error);
   };
   statement.connection.loadCounters(client);
-  let move: ReturnType<typeof readMoveFor>;
+  let move: ReturnType<typeof runnerFallbackFor>;
   try {
     bindParameters(statement, request, position.parameters);
-    move = readMoveFor(statement, request, client);
+    move = runnerFallbackFor(statement, request, client);
     if (move !== undefined && isSlowRead) move = { ...move, maxMs: 0 };
   } catch (error) {
     if (error instanceof SqlError) ended(error);
@@ -180,11 +183,11 @@ function runUnlessLong(
   statement: SqlStatement,
   kind: StatementKind,
 ): StepOutcome<Writer | undefined> | 'long' {
-  const { client, request, position, moved } = running;
+  const { client, request, position, movedWrite } = running;
   const { engine, database, inTransaction } = client;
   const { sqlite, clock, pause, unread } = engine;
   const { maxStepMs, maxFastWriteMs, maxSpoolBytes } = engine.options;
-  const mayRestart = moved.mayMove(statement, kind);
+  const mayRestart = movedWrite.mayMoveToRunner(statement, kind);
   const fastMs = mayRestart ? maxFastWriteMs : moveAfterMs(running, kind);
   if (fastMs === 0 || (mayRestart && isKnownToBeSlow(client, statement, request, position.offset))) return 'long';
   const mayMove = fastMs !== undefined;
@@ -209,7 +212,8 @@ function runUnlessLong(
   pause.recordStep(startMs);
   // In a transaction, SQLite may have continued after the time limit made an allocation or a page read fail.
   const isLate =
-    (sqlite.timedOut && (inTransaction || outcome.error !== undefined)) || outcome.error?.message === TOO_SLOW;
+    (sqlite.timedOut && (inTransaction || outcome.error !== undefined)) ||
+    outcome.error?.message === STEP_TIMEOUT_MESSAGE;
   if (mayMove && isLate && statement.connection.file.published === 0) {
     if (!inTransaction) database.slowWrites.add(request.key);
     return 'long';
@@ -220,7 +224,7 @@ function runUnlessLong(
 
 /** Updates the client's state and the database after a statement. */
 function applyEffects(
-  { client, request, response, position, moved }: RunningRequest,
+  { client, request, response, position, movedWrite }: RunningRequest,
   compiled: CompiledSql,
   kind: StatementKind,
   failure: SqlError | undefined,
@@ -229,7 +233,7 @@ function applyEffects(
   const { connection, parameterCount } = statement;
   const { database, inTransaction, storedValues } = client;
   const { sql } = request;
-  if (!inTransaction) moved.autocommitEnded(kind);
+  if (!inTransaction) movedWrite.autocommitEnded(kind);
   else if (kind === 'pragma' && storedValues) {
     client.transaction.wantsForeignKeysOff = wantsForeignKeysOff(
       sql,
@@ -254,7 +258,7 @@ function applyEffects(
     if (failure !== undefined) failure.keptRows = true;
   }
   // SQLite reports ATTACH and DETACH as read-only, but they change the schema too.
-  const changesSchema = kind === 'other' && (!statement.isReadOnly || (statement.sqlFlags & STMT_STICKY) !== 0);
+  const changesSchema = kind === 'other' && (!statement.isReadOnly || (statement.sqlFlags & STMT_LEAVES_STATE) !== 0);
   client.statementEnded(kind, failure, changesSchema || (statement.sqlFlags & STMT_EDITS_SCHEMA) !== 0);
 }
 
@@ -262,7 +266,11 @@ function applyEffects(
  * Returns how a slow read in a transaction restarts on a runner, at the transaction's version. Returns undefined if the read must
  * stay on the main thread, for example because the transaction has written. Throws SqlError.
  */
-function readMoveFor(statement: SqlStatement, request: ExecutionRequest, client: ClientState): ReadMove | undefined {
+function runnerFallbackFor(
+  statement: SqlStatement,
+  request: ExecutionRequest,
+  client: ClientState,
+): RunnerFallback | undefined {
   const { engine, database, inTransaction, isThreadBound, storedValues } = client;
   const { connection, sqlFlags } = statement;
   const { readRunners, options, clock } = engine;
@@ -270,7 +278,7 @@ function readMoveFor(statement: SqlStatement, request: ExecutionRequest, client:
   if (!inTransaction || isThreadBound || readRunners?.isAvailable !== true) return undefined;
   const hasPrivatePages =
     client.transaction.mayHaveWritten && (client.ownsWriteLock || client.optimistic !== undefined);
-  if ((sqlFlags & ~HARMLESS_FLAGS) !== 0 || hasPrivatePages) return undefined;
+  if ((sqlFlags & ~CONNECTION_INDEPENDENT_FLAGS) !== 0 || hasPrivatePages) return undefined;
   const { file } = connection;
   const { store } = database;
   const { maxFastMs } = options;

@@ -4,16 +4,16 @@
  */
 
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import { STMT_MAY_WRITE, STMT_STICKY, type SqlError } from '../../sqlite/index.ts';
+import { STMT_MAY_WRITE, STMT_LEAVES_STATE, type SqlError } from '../../sqlite/index.ts';
 import type { SessionEngine } from '../interfaces.ts';
-import { MAX_RECORD_BYTES, MAX_RECORDED_BYTES } from '../options.ts';
+import { MAX_TRANSACTION_RECORD_BYTES, MAX_TOTAL_RECORD_BYTES } from '../options.ts';
 import { readJobOf, type ExecutionRequest } from '../request.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
-import { isRepeatable } from '../runners/replay.ts';
+import { isRepeatableError } from '../runners/replay.ts';
 import type { ReadDigest, RecordedStatement, RunnerStatementFlags } from '../runners/write-messages.ts';
 
 /** The memory for one recorded statement, in addition to its text and parameters. */
-const STATEMENT_BYTES = 600;
+const STATEMENT_OVERHEAD_BYTES = 600;
 
 export class TransactionRecord {
   readonly #engine: SessionEngine;
@@ -46,11 +46,14 @@ export class TransactionRecord {
 
   hasRoomFor(job: ReadJob): boolean {
     const bytes = this.#bytesOf(job);
-    return this.#bytes + bytes <= MAX_RECORD_BYTES && this.#engine.recordedBytes + bytes <= MAX_RECORDED_BYTES;
+    return (
+      this.#bytes + bytes <= MAX_TRANSACTION_RECORD_BYTES &&
+      this.#engine.recordedBytes + bytes <= MAX_TOTAL_RECORD_BYTES
+    );
   }
 
   #bytesOf(job: ReadJob): number {
-    return STATEMENT_BYTES + (job === this.#countedJob ? 0 : sizeOf(job));
+    return STATEMENT_OVERHEAD_BYTES + (job === this.#countedJob ? 0 : sizeOf(job));
   }
 
   /** Excludes the request that moves the transaction from the memory limit, because the record is needed to move back. */
@@ -94,9 +97,9 @@ export function hasEffect(
   error: Pick<SqlError, 'code'> | undefined,
 ): boolean {
   if (kind === 'begin') return false;
-  if (error !== undefined) return !isReadOnly && isRepeatable(error);
+  if (error !== undefined) return !isReadOnly && isRepeatableError(error);
   const isSavepoint = kind === 'savepoint' || kind === 'release' || kind === 'rollbackTo' || kind === 'rollback';
-  return isSavepoint || !isReadOnly || (sqlFlags & (STMT_MAY_WRITE | STMT_STICKY)) !== 0;
+  return isSavepoint || !isReadOnly || (sqlFlags & (STMT_MAY_WRITE | STMT_LEAVES_STATE)) !== 0;
 }
 
 function sizeOf({ sql, key, parameters, form }: ReadJob): number {

@@ -6,8 +6,8 @@
  * selective, so a sample of the real rows then decides whether the index is worth proposing.
  */
 
-import { isPlainName } from '../../../base/sql/keywords.ts';
-import { fold, quoteName, quoteText, unquoted } from '../../../base/sql/quote.ts';
+import { isBareIdentifier } from '../../../base/sql/keywords.ts';
+import { foldCase, quoteName, quoteText, unquoted } from '../../../base/sql/quote.ts';
 import { tokensOf } from '../../../base/sql/tokens.ts';
 import type { Explanation, IndexAdvice, PlanStep } from '../../../base/lib/statement-statistics.ts';
 import { SqlError, type SqlConnection } from '../../sqlite/index.ts';
@@ -23,11 +23,11 @@ const MAX_MATCHED_FRACTION = 0.05;
 const MAX_TOP_VALUE_FRACTION = 0.2;
 /** The assumed number of values of an IN operator. The statistics do not record it. */
 const LIST_VALUES = 20;
-const MAX_TERMS = 4;
+const MAX_INDEX_TERMS = 4;
 /** The maximum average size of the columns that are added to make an index covering, in bytes. */
 const MAX_COVERED_BYTES = 32;
 /** The functions that are tried in expression indexes. */
-const FUNCTIONS = ['lower', 'upper', 'date'];
+const INDEXABLE_FUNCTIONS = ['lower', 'upper', 'date'];
 
 const TEST_OPCODES = /^(?:Eq|Ne|Lt|Le|Gt|Ge|If|IfNot|NotNull|Found|NotFound)$/;
 
@@ -44,7 +44,7 @@ interface Table {
   readonly terms: readonly string[];
 }
 
-interface Candidate {
+interface CandidateIndex {
   readonly name: string;
   readonly table: Table;
   terms: readonly string[];
@@ -96,9 +96,9 @@ class Advisor {
     const roots = program.filter(row => /^Open(?:Read|Write)$/.test(row[1]!) && row[4] === '0').map(row => row[3]);
     const names = `SELECT DISTINCT tbl_name FROM sqlite_schema WHERE rootpage IN (${roots.join()}) AND tbl_name NOT GLOB 'sqlite_*'`;
     this.#isWrite = has('OpenWrite');
-    this.#tables = copy.rows(names).map(([name]) => this.#describe(name!));
+    this.#tables = copy.rows(names).map(([name]) => this.#describeTable(name!));
     const hidesMatches = has('AggStep') || this.#mentions('limit', 'distinct', 'group');
-    this.#matchedFraction = hidesMatches || tableSteps(this.#originalPlan) !== 1 ? undefined : yieldRatio;
+    this.#matchedFraction = hidesMatches || countTableSteps(this.#originalPlan) !== 1 ? undefined : yieldRatio;
     this.#matchesFew = !hidesMatches && (yieldRatio ?? 1) <= MAX_MATCHED_FRACTION;
   }
 
@@ -106,15 +106,15 @@ class Advisor {
     return words.some(word => this.#words.has(word));
   }
 
-  #describe(name: string): Table {
+  #describeTable(name: string): Table {
     const count = `SELECT count(*) FROM (SELECT 1 FROM ${quoteName(name)} LIMIT ${SAMPLE_ROWS})`;
     const all = this.#schemaCopy.rows(`SELECT name FROM pragma_table_xinfo(${quoteText(name)})`).flat();
     // A write also searches for the rows that refer to the changed ones.
     const keys = this.#isWrite
       ? this.#schemaCopy.rows(`SELECT "from" FROM pragma_foreign_key_list(${quoteText(name)})`).flat()
       : [];
-    const columns = all.filter(column => this.#words.has(fold(column)) || keys.includes(column)).map(sqlName);
-    const functions = FUNCTIONS.filter(word => this.#words.has(word));
+    const columns = all.filter(column => this.#words.has(foldCase(column)) || keys.includes(column)).map(sqlName);
+    const functions = INDEXABLE_FUNCTIONS.filter(word => this.#words.has(word));
     const terms = columns.flatMap(column => [
       column,
       ...functions.map(word => `${word}(${column})`),
@@ -135,7 +135,7 @@ class Advisor {
     if (!this.#tables.some(({ rows }) => rows >= MIN_ROWS)) return [];
     let pool = this.#tables
       .flatMap(table => table.terms.map(term => ({ table, terms: [term] })))
-      .map((candidate, number): Candidate => ({ ...candidate, name: `dqlite_candidate_${number}_` }));
+      .map((candidate, number): CandidateIndex => ({ ...candidate, name: `dqlite_candidate_${number}_` }));
     for (;;) {
       const offered = this.#planWith(pool);
       const picked = pool.filter(candidate => usesOf(offered, candidate).length > 0).map(single => ({ ...single }));
@@ -148,7 +148,7 @@ class Advisor {
     }
   }
 
-  #withIndexes<T>(indexes: readonly Candidate[], work: () => T): T {
+  #withIndexes<T>(indexes: readonly CandidateIndex[], work: () => T): T {
     const copy = this.#schemaCopy;
     copy.rows('SAVEPOINT trial');
     for (const index of indexes) copy.rows(definitionOf(index));
@@ -158,26 +158,26 @@ class Advisor {
     return answer;
   }
 
-  #planWith(indexes: readonly Candidate[]): PlanStep[] {
+  #planWith(indexes: readonly CandidateIndex[]): PlanStep[] {
     return this.#withIndexes(indexes, () => this.#schemaCopy.plan(this.#sql));
   }
 
   /** Whether the compiled statement still filters the rows that the indexes find. Ignores the LIMIT test, which follows MustBeInt. */
-  #filtersRows(indexes: readonly Candidate[]): boolean {
+  #filtersRows(indexes: readonly CandidateIndex[]): boolean {
     const opcodes = this.#withIndexes(indexes, () => this.#schemaCopy.rows(`EXPLAIN ${this.#sql}`)).map(row => row[1]!);
     return opcodes.some((opcode, i) => TEST_OPCODES.test(opcode) && opcodes[i - 1] !== 'MustBeInt');
   }
 
   /** Appends terms as long as the plan uses them, to narrow the search or to avoid a sort. */
-  #extend(candidate: Candidate, all: readonly Candidate[]): void {
+  #extend(candidate: CandidateIndex, all: readonly CandidateIndex[]): void {
     const score = (terms: readonly string[]): number => {
       candidate.terms = terms;
       const plan = this.#planWith(all);
       const uses = usesOf(plan, candidate).map(({ equalities, hasRange }) => 8 * equalities + (hasRange ? 1 : 0));
-      return Math.max(-Infinity, ...uses) - 4 * sortsOf(plan);
+      return Math.max(-Infinity, ...uses) - 4 * countSorts(plan);
     };
     let best = { terms: candidate.terms, score: score(candidate.terms) };
-    for (let length = 1; length < MAX_TERMS && best.terms.length === length; length++) {
+    for (let length = 1; length < MAX_INDEX_TERMS && best.terms.length === length; length++) {
       const { terms } = best;
       const unused = candidate.table.terms.filter(term => !terms.includes(term));
       const descending = this.#mentions('desc') ? unused.map(term => `${term} DESC`) : [];
@@ -195,14 +195,14 @@ class Advisor {
   }
 
   /** Returns whether there is evidence that each use of the index reads fewer rows or pages than a scan. */
-  #isBeneficial(candidate: Candidate, all: readonly Candidate[]): boolean {
+  #isBeneficial(candidate: CandidateIndex, all: readonly CandidateIndex[]): boolean {
     const plan = this.#planWith(all);
     const uses = usesOf(plan, candidate);
     const { table, terms } = candidate;
     const [matched, isExact] = [this.#matchedFraction, !this.#filtersRows(all)];
     // An index that provides an order is slower than a scan if another condition rejects most rows.
-    const stopsEarly = isExact && sortsOf(plan) < sortsOf(this.#originalPlan) && this.#mentions('limit');
-    const isNarrow = 2 * terms.length <= table.columnCount && tableSteps(plan) === 1;
+    const stopsEarly = isExact && countSorts(plan) < countSorts(this.#originalPlan) && this.#mentions('limit');
+    const isNarrow = 2 * terms.length <= table.columnCount && countTableSteps(plan) === 1;
     const helps = ({ isSearch, isCovering, equalities, hasRange }: IndexUse): boolean => {
       if (stopsEarly || (isSearch && isCovering && isNarrow && !this.#isWrite)) return true;
       if ((equalities === 0 && !hasRange) || (matched ?? 0) > MAX_MATCHED_FRACTION) return false;
@@ -240,7 +240,7 @@ class Advisor {
   }
 
   /** Returns whether `lookups` lookups match few rows of a sample, if values are searched as often as they occur. */
-  #isSelective({ table, terms }: Omit<Candidate, 'name'>, equalities: number, lookups = 1): boolean {
+  #isSelective({ table, terms }: Omit<CandidateIndex, 'name'>, equalities: number, lookups = 1): boolean {
     const keys = terms.slice(0, equalities).map(term => term.replace(/ DESC$/, ''));
     const aliases = keys.map((_, i) => `k${i}`);
     const sample = table.sample(keys.map((key, i) => `${key} AS k${i}`).join());
@@ -255,11 +255,11 @@ class Advisor {
   }
 
   /** Adds the statement's other columns if they are small. A covering index helps even if many rows match. */
-  #makeCovering(candidate: Candidate, all: readonly Candidate[]): boolean {
+  #makeCovering(candidate: CandidateIndex, all: readonly CandidateIndex[]): boolean {
     const { table, terms } = candidate;
     const others = table.columns.filter(column => !terms.includes(column));
     const length = terms.length + others.length;
-    if (others.length === 0 || length > MAX_TERMS || 2 * length > table.columnCount) return false;
+    if (others.length === 0 || length > MAX_INDEX_TERMS || 2 * length > table.columnCount) return false;
     const bytes = others.map(column => `ifnull(octet_length(${column}), 0)`).join(' + ');
     const sample = table.sample(`${bytes} AS n`);
     if (Number(this.#database.rows(`SELECT avg(n) FROM (${sample})`)[0]![0]) > MAX_COVERED_BYTES) return false;
@@ -274,7 +274,7 @@ class Advisor {
   }
 
   /** Removes the indexes that only change the join order or that index a small table, unless others depend on them. */
-  #dropUnneeded(picked: readonly Candidate[]): readonly Candidate[] {
+  #dropUnneeded(picked: readonly CandidateIndex[]): readonly CandidateIndex[] {
     let needed = picked;
     const cost = costOf(this.#planWith(picked));
     if (cost >= costOf(this.#originalPlan)) return [];
@@ -287,10 +287,10 @@ class Advisor {
   }
 
   /** Names the indexes, and checks that the planner uses exactly the statements that are proposed. */
-  #nameAndVerify(indexes: readonly Candidate[]): IndexAdvice[] {
-    const taken = new Set(this.#schemaCopy.rows('SELECT name FROM sqlite_schema').map(([name]) => fold(name!)));
+  #nameAndVerify(indexes: readonly CandidateIndex[]): IndexAdvice[] {
+    const taken = new Set(this.#schemaCopy.rows('SELECT name FROM sqlite_schema').map(([name]) => foldCase(name!)));
     const named = indexes.map(index => {
-      const stem = fold([index.table.name, ...index.terms, 'idx'].join(' '))
+      const stem = foldCase([index.table.name, ...index.terms, 'idx'].join(' '))
         .replaceAll(/[^\p{L}\d]+/gu, '_')
         .replace(/^_/, '');
       let name = stem;
@@ -304,20 +304,20 @@ class Advisor {
   }
 }
 
-const sqlName = (name: string): string => (isPlainName(name) ? name : quoteName(name));
+const sqlName = (name: string): string => (isBareIdentifier(name) ? name : quoteName(name));
 
-const definitionOf = ({ name, table, terms }: Candidate): string =>
+const definitionOf = ({ name, table, terms }: CandidateIndex): string =>
   `CREATE INDEX ${sqlName(name)} ON ${sqlName(table.name)} (${terms.join(', ')})`;
 
 const wordsOf = (sql: string): string[] =>
-  Array.from(tokensOf(sql), ({ start, end }) => fold(unquoted(sql.slice(start, end))));
+  Array.from(tokensOf(sql), ({ start, end }) => foldCase(unquoted(sql.slice(start, end))));
 
 function listColumnsOf(sql: string): string[] {
   const words = wordsOf(sql).filter(word => word !== '(' && word !== ')');
   return words.filter((_, i) => words[i + 1] === 'in' && (words[i + 2] !== '?' || words[i + 3] === ','));
 }
 
-function usesOf(plan: readonly PlanStep[], { name, terms }: Candidate): IndexUse[] {
+function usesOf(plan: readonly PlanStep[], { name, terms }: CandidateIndex): IndexUse[] {
   return plan.flatMap(({ detail }) => {
     const [step = '', conditions] = `${detail} `.split(` INDEX ${name} `);
     if (conditions === undefined) return [];
@@ -330,11 +330,11 @@ function usesOf(plan: readonly PlanStep[], { name, terms }: Candidate): IndexUse
   });
 }
 
-const tableSteps = (plan: readonly PlanStep[]): number =>
+const countTableSteps = (plan: readonly PlanStep[]): number =>
   plan.filter(({ detail }) => /^(?:SCAN|SEARCH) /.test(detail)).length;
 
 /** Counts the sorts in a plan. A partial sort, where an index provides the first ORDER BY terms, counts as half. */
-function sortsOf(plan: readonly PlanStep[]): number {
+function countSorts(plan: readonly PlanStep[]): number {
   const sorts = plan.filter(({ detail }) => /^USE TEMP B-TREE FOR .*ORDER BY$/.test(detail));
   return sorts.reduce((sum, { detail }) => sum + (detail.endsWith('FOR ORDER BY') ? 1 : 0.5), 0);
 }
@@ -344,7 +344,7 @@ export function costOf(plan: readonly PlanStep[]): number {
   const isScan = (detail: string): boolean =>
     /^SCAN (?!CONSTANT ROW)|USING AUTOMATIC /.test(detail) ||
     (detail.startsWith('SEARCH ') && !detail.includes(' USING '));
-  return plan.filter(({ detail }) => isScan(detail)).length + sortsOf(plan);
+  return plan.filter(({ detail }) => isScan(detail)).length + countSorts(plan);
 }
 
 /** Statistics of a statement's real executions. Their plans can differ from the normalized statement's, which has no literals. */
@@ -356,11 +356,11 @@ export interface ScanEvidence {
 }
 
 /** Matches the size in `CAST(a AS VARCHAR(?))`. It is removed, because it cannot be a parameter and has no effect. */
-const TYPE_SIZE = /(\bas \w+(?: \w+)?) ?\(\?(?:, ?\?)?\)/gi;
+const CAST_TYPE_SIZE = /(\bas \w+(?: \w+)?) ?\(\?(?:, ?\?)?\)/gi;
 /** Matches a LIMIT up to its row count. The planner uses that value, so an unbound parameter can give an unrealistic plan. */
 const LIMIT_COUNT = /\b(limit (?:\?, ?)?)\?/gi;
 /** The time limit for finding one statement's plan and index advice. */
-export const EXPLAIN_MS = 3000;
+export const EXPLAIN_TIMEOUT_MS = 3000;
 
 /** Finds the query plan of a normalized statement, and index advice. It never runs the statement. */
 export function explain(
@@ -372,7 +372,7 @@ export function explain(
   const sql = text
     .replaceAll(`(?${LIST_ELLIPSIS})`, '(?, ?)')
     .replaceAll(`)${LIST_ELLIPSIS}`, ')')
-    .replaceAll(TYPE_SIZE, '$1')
+    .replaceAll(CAST_TYPE_SIZE, '$1')
     .replaceAll(LIMIT_COUNT, '$1 20');
   const planner = new QueryPlanner(connection, connection.sqlite.environment.monotonicMs() + maxMs);
   let plan: PlanStep[] = [];

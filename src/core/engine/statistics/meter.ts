@@ -28,14 +28,23 @@ const MAX_CACHED_SQL_BYTES = 4096;
 /** Collects a script's statistics on a write runner, so that the main thread need not normalize a long script at once. */
 export class ScriptRecorder {
   readonly work: ScriptWork = { texts: [], samples: [] };
-  readonly #indexes = new Map<string, number>();
+  readonly #textIndexes = new Map<string, number>();
 
   add(request: SqlSource, offset: number, tail: number, totalChanges: number, work: StatementWork): void {
     const { texts, samples } = this.work;
     const text = normalize(request, offset, tail);
-    if (!this.#indexes.has(text)) this.#indexes.set(text, texts.push(text) - 1);
+    if (!this.#textIndexes.has(text)) this.#textIndexes.set(text, texts.push(text) - 1);
     const { computedMs, rows, fullScanSteps, sorts, autoIndexRows } = work;
-    samples.push(this.#indexes.get(text)!, tail, totalChanges, computedMs, rows, fullScanSteps, sorts, autoIndexRows);
+    samples.push(
+      this.#textIndexes.get(text)!,
+      tail,
+      totalChanges,
+      computedMs,
+      rows,
+      fullScanSteps,
+      sorts,
+      autoIndexRows,
+    );
   }
 }
 
@@ -100,7 +109,7 @@ export class StatementMeter {
 
   /** Starts timing a runner. If the statement is canceled and the runner never reports its work, the elapsed time counts instead. */
   runnerStarted(): void {
-    if (!this.#hasEnded) this.wait('runner');
+    if (!this.#hasEnded) this.beginWait('runner');
   }
 
   /** Records the work that a runner reports. `work` is undefined if the runner has not compiled the statement. */
@@ -125,14 +134,14 @@ export class StatementMeter {
   // --- Waiting --------------------------------------------------------------------------------------------------
 
   /** Starts timing a wait. Passing `nowMs` saves a clock read. */
-  wait(reason: 'lock' | 'commit' | 'runner', nowMs?: number): void {
+  beginWait(reason: 'lock' | 'commit' | 'runner', nowMs?: number): void {
     if (this.#waitsFor === reason) return;
-    this.resume();
+    this.endWait();
     this.#waitsFor = reason;
     this.#waitsSinceMs = nowMs ?? this.#store.clock.monotonicMs();
   }
 
-  resume(nowMs?: number): void {
+  endWait(nowMs?: number): void {
     const reason = this.#waitsFor;
     if (reason === undefined) return;
     this.#waitsFor = undefined;
@@ -149,7 +158,7 @@ export class StatementMeter {
     this.#isSendable = false;
     return (error, nowMs) => {
       this.#isSendable = true;
-      if (this.#waitsFor === 'commit') this.resume(nowMs);
+      if (this.#waitsFor === 'commit') this.endWait(nowMs);
       if (error !== undefined) this.fail();
       callback(error);
     };
@@ -157,7 +166,7 @@ export class StatementMeter {
 
   /** Starts timing a commit wait, unless the response was already sent (which saves clock reads) or a runner is still working. */
   waitUnlessSendable(nowMs?: number): void {
-    if (!this.#isSendable && this.#waitsFor !== 'runner') this.wait('commit', nowMs);
+    if (!this.#isSendable && this.#waitsFor !== 'runner') this.beginWait('commit', nowMs);
   }
 
   // --- Outcome --------------------------------------------------------------------------------------------------
@@ -176,7 +185,7 @@ export class StatementMeter {
     const text =
       tail - this.#offset > MAX_CACHED_SQL_BYTES ? '' : bytesKey(this.#request.sql.subarray(this.#offset, tail));
     let entry = this.#entryCache?.get(text);
-    if (entry?.shared === undefined) {
+    if (entry?.sharedText === undefined) {
       entry = this.#entryOf(tail);
       const cache = (this.#entryCache ??= new Map<string, StatisticsEntry | undefined>());
       if (text !== '' && cache.size < MAX_CACHED_ENTRIES) cache.set(text, entry);
@@ -194,7 +203,7 @@ export class StatementMeter {
     if (this.#hasEnded) return;
     this.#hasEnded = true;
     if (onlyCompiles && !this.#hasFailed) return;
-    if (this.#isSendable || this.#waitsFor !== 'commit') this.resume();
+    if (this.#isSendable || this.#waitsFor !== 'commit') this.endWait();
     this.#entry = this.#entryOf(this.#request.sql.length);
     if (this.#entry !== undefined) this.#count(this.#entry, this.#counters.totalChanges);
   }
@@ -211,7 +220,7 @@ export class StatementMeter {
   #entryOf(end: number): StatisticsEntry | undefined {
     const statement = this.#statement;
     const cached = statement?.statistics;
-    if (cached instanceof StatisticsEntry && cached.shared !== undefined) return cached;
+    if (cached instanceof StatisticsEntry && cached.sharedText !== undefined) return cached;
     const store = this.#store;
     let text = normalize(this.#request, this.#offset, end);
     if (text === '') return undefined;

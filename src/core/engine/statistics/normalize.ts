@@ -64,9 +64,9 @@ class Normalizer {
   /** If false, SQLite reads a double-quoted token as a string when it matches no column. */
   readonly #strictNames: boolean;
   #position = 0;
-  /** The normalized form of the input up to `#copied`. The input from `#copied` to `#position` is appended unchanged later. */
+  /** The normalized form of the input up to `#copiedUpTo`. The input from `#copiedUpTo` to `#position` is appended unchanged later. */
   #output = '';
-  #copied = 0;
+  #copiedUpTo = 0;
   #depth = 0;
   /** The nesting depth of the current ORDER BY or GROUP BY clause; -1 outside one. */
   #orderingDepth = -1;
@@ -86,7 +86,7 @@ class Normalizer {
       if (token === undefined) return this.#end(isPartial);
       const { kind, start, end } = token;
       if (kind === 'semicolon') return this.#end(false);
-      const length = this.#output.length + this.#position - this.#copied + (kind === 'string' ? 1 : end - start);
+      const length = this.#output.length + this.#position - this.#copiedUpTo + (kind === 'string' ? 1 : end - start);
       if (length > MAX_TEXT_BYTES) return this.#end(true);
       const gap = start - this.#position;
       if (gap > 1 || (gap === 1 && this.#sql[start - 1] !== ' ')) this.#replace(this.#position, start, ' ');
@@ -98,12 +98,12 @@ class Normalizer {
   }
 
   #end(isTruncated: boolean): string {
-    return this.#output + this.#sql.slice(this.#copied, this.#position) + (isTruncated ? TRUNCATED_SUFFIX : '');
+    return this.#output + this.#sql.slice(this.#copiedUpTo, this.#position) + (isTruncated ? TRUNCATED_SUFFIX : '');
   }
 
   #replace(start: number, end: number, text: string): void {
-    this.#output += this.#sql.slice(this.#copied, start) + text;
-    this.#copied = this.#position = end;
+    this.#output += this.#sql.slice(this.#copiedUpTo, start) + text;
+    this.#copiedUpTo = this.#position = end;
   }
 
   /** Skips whitespace and comments. */

@@ -10,18 +10,18 @@ import { compile } from '../text/compile.ts';
 
 export class QueryPlanner {
   readonly #connection: SqlConnection;
-  readonly #endMs: number;
+  readonly #deadlineMs: number;
 
-  constructor(connection: SqlConnection, endMs: number) {
+  constructor(connection: SqlConnection, deadlineMs: number) {
     this.#connection = connection;
-    this.#endMs = endMs;
+    this.#deadlineMs = deadlineMs;
   }
 
   /** Runs one statement, and returns its values as text. Throws SqlError. */
   rows(sql: string): string[][] {
     const connection = this.#connection;
     const { sqlite, pointer } = connection;
-    if (sqlite.environment.monotonicMs() >= this.#endMs) {
+    if (sqlite.environment.monotonicMs() >= this.#deadlineMs) {
       throw new SqlError(SQLITE_INTERRUPT, 'the search for an index took too long');
     }
     const text = { sql: encodeUtf8(sql), key: '', strictNames: true };
@@ -51,7 +51,7 @@ export class QueryPlanner {
     try {
       connection.file.isPrivate = true;
       connection.execute('BEGIN');
-      const copy = new QueryPlanner(connection, this.#endMs);
+      const copy = new QueryPlanner(connection, this.#deadlineMs);
       const objects = "SELECT sql FROM sqlite_schema WHERE sql NOT NULL AND name NOT GLOB 'sqlite_*'";
       for (const [sql] of this.rows(`${objects} ORDER BY type <> 'table', type = 'trigger', rowid`)) {
         try {

@@ -3,7 +3,7 @@
 import { decodeUtf8, encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
 import { fingerprint } from '../../../base/lib/fingerprint.ts';
 import {
-  DEFAULT_STATEMENTS,
+  DEFAULT_STATEMENT_LIMIT,
   type Explanation,
   type StatementStatistics,
   type StatisticsFilter,
@@ -19,9 +19,9 @@ import { bytesKey, keyBytes } from '../text/sql-text.ts';
 import { NOT_COMPILED_SUFFIX, TRUNCATED_SUFFIX } from './normalize.ts';
 import { Totals, type DatabaseEntries, type StatisticsEntry } from './store.ts';
 
-const HAS_PLAN = /^(?:select|with|values|insert|replace|update|delete)\b/i;
+const EXPLAINABLE_SQL = /^(?:select|with|values|insert|replace|update|delete)\b/i;
 /** The time budget of one report. After it, the remaining statements are not explained. */
-const REQUEST_MS = 10_000;
+const REPORT_BUDGET_MS = 10_000;
 
 /** Builds the statistics report. `node` is this node's address. Rejects with SqlError if the client may not read `filter.database`. */
 export async function reportStatistics(
@@ -30,7 +30,7 @@ export async function reportStatistics(
   filter: StatisticsFilter,
   node: string,
 ): Promise<StatisticsReport> {
-  const { id, sort = 'executionMs', limit = DEFAULT_STATEMENTS } = filter;
+  const { id, sort = 'executionMs', limit = DEFAULT_STATEMENT_LIMIT } = filter;
   const readable = readableDatabases(engine, user, filter.database);
   const databases = readable.map(({ key, entries, evictedTotals }) => {
     const totals = evictedTotals === undefined ? new Totals() : new Totals().add(evictedTotals);
@@ -41,14 +41,14 @@ export async function reportStatistics(
   const ranked = (limit === 0 ? [] : readable)
     .flatMap(({ entries }) => [...entries.values()])
     .filter(entry => id === undefined || idOf(entry) === id)
-    .map(entry => ({ entry, value: valueOf(entry, sort) }))
+    .map(entry => ({ entry, value: sortValueOf(entry, sort) }))
     .toSorted((a, b) => b.value - a.value)
     .slice(0, limit)
     .map(({ entry }) => ({ key: entry.database.key, statement: describe(entry) }));
   const since = new Date(engine.statistics.sinceMs).toISOString();
   const evicted = readable.reduce((sum, { evictedCount }) => sum + evictedCount, 0);
   const statements: StatementStatistics[] = [];
-  const endMs = engine.clock.monotonicMs() + REQUEST_MS;
+  const endMs = engine.clock.monotonicMs() + REPORT_BUDGET_MS;
   for (const { key, statement } of ranked) {
     if (filter.explain !== true) statements.push(statement);
     else statements.push({ ...statement, explanation: await explanationOf(engine, user, key, endMs, statement) });
@@ -73,20 +73,20 @@ function readableDatabases(
 
 const textOf = (bytes: string): string => decodeUtf8(keyBytes(bytes));
 
-function valueOf(entry: StatisticsEntry, order: StatisticsOrder): number {
+function sortValueOf(entry: StatisticsEntry, order: StatisticsOrder): number {
   if (order === 'totalMs') return entry.executionMs + entry.lockWaitMs + entry.commitWaitMs;
   return order === 'meanMs' ? entry.executionMs / entry.calls : entry[order];
 }
 
-function idOf({ database, shared }: StatisticsEntry): string {
-  shared!.digest ??= fingerprint(keyBytes(shared!.text));
-  const [, ...halves] = fingerprint(keyBytes(`${shared!.digest} ${database.key}`)).split(' ');
+function idOf({ database, sharedText }: StatisticsEntry): string {
+  sharedText!.digest ??= fingerprint(keyBytes(sharedText!.text));
+  const [, ...halves] = fingerprint(keyBytes(`${sharedText!.digest} ${database.key}`)).split(' ');
   return halves.map(half => Number(half).toString(16).padStart(8, '0')).join('');
 }
 
 function describe(entry: StatisticsEntry): StatementStatistics {
-  const { database, shared, p99Ms, maxMs } = entry;
-  const names = { id: idOf(entry), database: textOf(database.key), sql: textOf(shared!.text) };
+  const { database, sharedText, p99Ms, maxMs } = entry;
+  const names = { id: idOf(entry), database: textOf(database.key), sql: textOf(sharedText!.text) };
   return Object.assign(names, new Totals().add(entry), { p99Ms, maxMs });
 }
 
@@ -99,7 +99,7 @@ async function explanationOf(
   { sql, errors, fullScanSteps, sorts, autoIndexRows, rowsReturned, rowsChanged }: StatementStatistics,
 ): Promise<Explanation> {
   const missing = (error: string): Explanation => ({ plan: [], advice: [], error });
-  if (!HAS_PLAN.test(sql)) return { plan: [], advice: [] };
+  if (!EXPLAINABLE_SQL.test(sql)) return { plan: [], advice: [] };
   if (sql.endsWith(TRUNCATED_SUFFIX)) return missing('the statement is too long');
   if (sql.endsWith(NOT_COMPILED_SUFFIX)) return missing('the statement failed before it was compiled');
   if (engine.clock.monotonicMs() > endMs)

@@ -53,19 +53,19 @@ interface SharedText {
 export class StatisticsEntry extends Totals {
   readonly database: DatabaseEntries;
   /** The statement's text, or undefined once the entry is evicted. Compiled statements may still refer to an evicted entry. */
-  shared: SharedText | undefined;
+  sharedText: SharedText | undefined;
   maxMs = 0;
   /** The decayed execution time as of the last eviction. `weighedMs` is the value of `executionMs` at that time. */
   weight = 0;
   weighedMs = 0;
   /** A logarithmic histogram of the execution times, from the lowest to the highest bucket in use. */
-  #counts: number[] = [];
+  #histogram: number[] = [];
   #firstBucket = 0;
 
-  constructor(database: DatabaseEntries, shared: SharedText) {
+  constructor(database: DatabaseEntries, sharedText: SharedText) {
     super();
     this.database = database;
-    this.shared = shared;
+    this.sharedText = sharedText;
   }
 
   addCall(ms: number): void {
@@ -73,25 +73,26 @@ export class StatisticsEntry extends Totals {
     this.executionMs += ms;
     if (ms > this.maxMs) this.maxMs = ms;
     const bucket = Math.ceil(Math.log2(Math.max(ms, MIN_MS)) * BUCKETS_PER_DOUBLING) | 0;
-    if (bucket < this.#firstBucket || bucket >= this.#firstBucket + this.#counts.length) this.#extend(bucket);
-    this.#counts[bucket - this.#firstBucket]!++;
+    if (bucket < this.#firstBucket || bucket >= this.#firstBucket + this.#histogram.length)
+      this.#extendHistogram(bucket);
+    this.#histogram[bucket - this.#firstBucket]!++;
   }
 
-  #extend(bucket: number): void {
-    const old = this.#counts;
+  #extendHistogram(bucket: number): void {
+    const old = this.#histogram;
     const oldFirst = old.length === 0 ? bucket : this.#firstBucket;
     const first = Math.min(bucket, oldFirst);
     // oxlint-disable-next-line unicorn/no-new-array -- allocates the exact size
     const counts = new Array<number>(Math.max(bucket + 1, oldFirst + old.length) - first).fill(0);
     for (let i = 0; i < old.length; i++) counts[oldFirst - first + i] = old[i]!;
-    this.#counts = counts;
+    this.#histogram = counts;
     this.#firstBucket = first;
   }
 
   get p99Ms(): number {
     let slower = Math.floor(this.calls / 100);
-    let index = this.#counts.length - 1;
-    while (index > 0 && this.#counts[index]! <= slower) slower -= this.#counts[index--]!;
+    let index = this.#histogram.length - 1;
+    while (index > 0 && this.#histogram[index]! <= slower) slower -= this.#histogram[index--]!;
     return Math.min(this.maxMs, 2 ** ((this.#firstBucket + index) / BUCKETS_PER_DOUBLING));
   }
 }
@@ -101,7 +102,6 @@ export interface DatabaseEntries {
   readonly key: string;
   /** The database's statistics entries, by normalized statement. */
   readonly entries: Map<string, StatisticsEntry>;
-  /** The sum of the evicted entries. */
   evictedTotals: Totals | undefined;
   evictedCount: number;
 }
@@ -110,7 +110,7 @@ export class StatisticsStore {
   readonly clock: Clock;
   /** When counting began, on the wall clock. */
   sinceMs: number;
-  readonly #exists: (key: string) => boolean;
+  readonly #databaseExists: (key: string) => boolean;
   readonly #databases = new Map<string, DatabaseEntries>();
   readonly #texts = new Map<string, SharedText>();
   #textBytes = 0;
@@ -118,9 +118,9 @@ export class StatisticsStore {
   #weighedAtMs: number;
 
   /** `exists` returns whether a database has content. */
-  constructor(clock: Clock, exists: (key: string) => boolean) {
+  constructor(clock: Clock, databaseExists: (key: string) => boolean) {
     this.clock = clock;
-    this.#exists = exists;
+    this.#databaseExists = databaseExists;
     this.sinceMs = clock.wallMs();
     this.#weighedAtMs = clock.monotonicMs();
   }
@@ -183,13 +183,13 @@ export class StatisticsStore {
       database.evictedCount++;
       this.#remove(entry);
       // Remove names without a database, because a client can run statements under any number of such names.
-      if (database.entries.size === 0 && !this.#exists(database.key)) this.#databases.delete(database.key);
+      if (database.entries.size === 0 && !this.#databaseExists(database.key)) this.#databases.delete(database.key);
     }
   }
 
   #remove(entry: StatisticsEntry): void {
-    const shared = entry.shared!;
-    entry.shared = undefined;
+    const shared = entry.sharedText!;
+    entry.sharedText = undefined;
     entry.database.entries.delete(shared.text);
     this.#entryCount--;
     if (--shared.refCount > 0) return;

@@ -1,7 +1,7 @@
 /** Compiles client statements. Each client decides whether a name in double quotes may be a string. */
 
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
-import { fold } from '../../../base/sql/quote.ts';
+import { foldCase } from '../../../base/sql/quote.ts';
 import { tokenAt, tokensOf } from '../../../base/sql/tokens.ts';
 import { SqlError, type SqlConnection, type SqlStatement } from '../../sqlite/index.ts';
 import { bytesKey, parseBeginConcurrent, keyBytes, type SqlSource } from './sql-text.ts';
@@ -86,7 +86,7 @@ function compileInternalTable(
   for (const token of tokensOf(text)) {
     end = token.end;
     if (token.kind === 'semicolon') break;
-    words.push(fold(text.slice(token.start, token.end)));
+    words.push(foldCase(text.slice(token.start, token.end)));
   }
   const [, table] = /^create table (?:if not exists )?(.*)$/.exec(words.join(' ')) ?? [];
   if (table === undefined || !INTERNAL_TABLES.has(table)) return undefined;

@@ -3,14 +3,20 @@
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_ERROR, SQLITE_FULL, SQLITE_MISUSE, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { freePageCount, PAGE_SIZE } from '../../pages/index.ts';
-import { STMT_DEFINES, STMT_MAY_WRITE, OLD_MEMBER_TEXT, SqlError, type SqlStatement } from '../../sqlite/index.ts';
+import {
+  STMT_DEFINES_SCHEMA,
+  STMT_MAY_WRITE,
+  OLD_MEMBER_TEXT,
+  SqlError,
+  type SqlStatement,
+} from '../../sqlite/index.ts';
 import { cannotShrink } from '../failure.ts';
 import type { ClientState } from '../session/client-state.ts';
 import { RESIDENT_VACUUM_BYTES } from '../options.ts';
 import { LEVEL, accessDenied } from '../permissions.ts';
 
 /** Checks a write that holds the lock. `length` is the size of its SQL. */
-export function writeRefusal(
+export function writeRejection(
   client: ClientState,
   statement: SqlStatement,
   kind: StatementKind,
@@ -19,25 +25,25 @@ export function writeRefusal(
   const { database, engine, transaction } = client;
   const { connection, sqlFlags } = statement;
   // The disk may have failed, or the client may have lost its permission, while the statement waited for the lock.
-  const refusal = engine.writeRefusal() ?? permissionError(client, statement, kind);
+  const refusal = engine.writeRejection() ?? permissionError(client, statement, kind);
   if (refusal !== undefined) return refusal;
   if (transaction.deleteOnCommit) return onlyStatementError();
   // SQLite has not read the shipped pages and would overwrite them from its cache.
   if (transaction.hasShippedPages)
     return new SqlError(SQLITE_MISUSE, 'only COMMIT or ROLLBACK is allowed after pages have been shipped');
   const { maxSchemaBytes } = engine.options;
-  if ((sqlFlags & STMT_DEFINES) !== 0) return database.schemaSize.refusal(connection, length, maxSchemaBytes);
-  return kind === 'vacuum' ? vacuumRefusal(client) : undefined;
+  if ((sqlFlags & STMT_DEFINES_SCHEMA) !== 0) return database.schemaSize.refusal(connection, length, maxSchemaBytes);
+  return kind === 'vacuum' ? vacuumRejection(client) : undefined;
 }
 
 /** VACUUM copies all pages but the free ones to a temporary file, to the page file and to the log. */
 const VACUUM_COPIES = 3;
 
-function vacuumRefusal(client: ClientState): SqlError | undefined {
+function vacuumRejection(client: ClientState): SqlError | undefined {
   const { store } = client.database;
   const bytes = (store.size - freePageCount(store.firstPage(store.newest))) * PAGE_SIZE;
   const { maxVacuumBytes } = client.engine.options;
-  const obstacle = maxVacuumBytes === Infinity ? spillObstacle(client) : undefined;
+  const obstacle = maxVacuumBytes === Infinity ? whyCannotSpill(client) : undefined;
   const limit = obstacle === undefined ? maxVacuumBytes : RESIDENT_VACUUM_BYTES;
   if (bytes > limit) {
     const reason = `VACUUM would copy ${bytes} bytes, but the limit is ${limit} (maxVacuumBytes)`;
@@ -53,8 +59,8 @@ function vacuumRefusal(client: ClientState): SqlError | undefined {
 }
 
 /** Returns why a VACUUM would need memory in proportion to the database, or undefined. */
-function spillObstacle({ engine, isThreadBound }: ClientState): string | undefined {
-  if (!engine.hasPagedMembers) return OLD_MEMBER_TEXT;
+function whyCannotSpill({ engine, isThreadBound }: ClientState): string | undefined {
+  if (!engine.membersHavePageFiles) return OLD_MEMBER_TEXT;
   if (engine.writeRunners?.isAvailable !== true) return 'worker threads are not available';
   return isThreadBound
     ? 'this connection has temporary objects or settings that a worker thread cannot use'
@@ -81,20 +87,20 @@ export function permissionError(
   if (level >= LEVEL.owner) return undefined;
   if (level < LEVEL.write)
     return engine?.permissions.denial(database.key, 'write') ?? accessDenied(database.key, 'write');
-  const changesOnlyRows = kind === 'change' && (sqlFlags & (STMT_DEFINES | STMT_MAY_WRITE)) === 0;
+  const changesOnlyRows = kind === 'change' && (sqlFlags & (STMT_DEFINES_SCHEMA | STMT_MAY_WRITE)) === 0;
   return changesOnlyRows || TRANSACTION_CONTROL.includes(kind) ? undefined : accessDenied(database.key, 'owner');
 }
 
 /** Checks the COMMIT of a transaction that has written. */
-export function commitRefusal({ database, engine, level, transaction }: ClientState): SqlError | undefined {
+export function commitRejection({ database, engine, level, transaction }: ClientState): SqlError | undefined {
   const { deleteOnCommit, shippingError } = transaction;
   if (level < LEVEL.write) return engine.permissions.denial(database.key, 'write');
   if (shippingError !== undefined) return shippingError;
-  return engine.writeRefusal() ?? (deleteOnCommit && !database.store.mayShrink ? cannotShrink() : undefined);
+  return engine.writeRejection() ?? (deleteOnCommit && !database.store.mayShrink ? cannotShrink() : undefined);
 }
 
 /** Checks `PRAGMA delete_database` (wire spec section 5.12). `isWriting` is true if its transaction holds the lock. */
-export function deletionRefusal(
+export function deletionRejection(
   { database, engine, transaction, level }: ClientState,
   isWriting: boolean,
 ): SqlError | undefined {

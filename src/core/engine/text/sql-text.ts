@@ -26,10 +26,10 @@ const STRICT_PREFIX = '\u0100';
 
 export const NO_KEY = '';
 /** SQL strings with more bytes than this are not cached. */
-const CACHED_TEXT_SIZE = 16 * 1024;
+const MAX_CACHED_SQL_BYTES = 16 * 1024;
 
 export function sqlText(sql: Uint8Array, strictNames: boolean): SqlSource {
-  const key = sql.length > CACHED_TEXT_SIZE ? NO_KEY : bytesKey(sql);
+  const key = sql.length > MAX_CACHED_SQL_BYTES ? NO_KEY : bytesKey(sql);
   // Without double quotes an SQL string means the same to all clients.
   if (!strictNames || !sql.includes(DOUBLE_QUOTE)) return { sql, key, strictNames: false };
   return { sql, key: key === NO_KEY ? NO_KEY : STRICT_PREFIX + key, strictNames: true };
@@ -112,10 +112,10 @@ export function parseBeginConcurrent(sql: Uint8Array, offset: number): number | 
 }
 
 /** A longer INSERT, UPDATE or DELETE takes more time to compile than a write may use on the main thread. */
-const LONG_CHANGE_SIZE = 128 * 1024;
+const LONG_DML_BYTES = 128 * 1024;
 
 /** Whether the statement at `offset` is an INSERT, REPLACE, UPDATE or DELETE longer than `size` bytes, and so slow to compile. */
-export function isLongChange(sql: Uint8Array, offset: number, size: number = LONG_CHANGE_SIZE): boolean {
+export function isLongDml(sql: Uint8Array, offset: number, size: number = LONG_DML_BYTES): boolean {
   if (sql.length - offset <= size) return false;
   const start = skipBlank(sql, offset, true);
   const { text } = wordAt(sql, start);

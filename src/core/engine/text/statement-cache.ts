@@ -6,31 +6,30 @@
 import { NO_KEY } from './sql-text.ts';
 
 /** The capacity of a cache that all clients share. */
-const SHARED_ENTRIES = 200;
+const SHARED_CACHE_ENTRIES = 200;
 
 export class StatementCache<T> {
   readonly #entries = new Map<string, T>();
-  readonly #drop: (value: T) => void;
+  readonly #onEvict: (value: T) => void;
   readonly #maxEntries: number;
-  #cookie = -1;
+  #schemaCookie = -1;
 
   /** `drop` is called with each value that leaves the cache. */
-  constructor(drop: (value: T) => void, maxEntries: number = SHARED_ENTRIES) {
-    this.#drop = drop;
+  constructor(onEvict: (value: T) => void, maxEntries: number = SHARED_CACHE_ENTRIES) {
+    this.#onEvict = onEvict;
     this.#maxEntries = maxEntries;
   }
 
   /** Returns the cached value of an SQL string. Empties the cache first if the schema cookie has changed. */
   get(key: string, cookie: number): T | undefined {
-    if (cookie !== this.#cookie) {
+    if (cookie !== this.#schemaCookie) {
       this.clear();
-      this.#cookie = cookie;
+      this.#schemaCookie = cookie;
     }
     return this.#entries.get(key);
   }
 
-  /** Whether the text with this key can be cached. */
-  accepts(key: string): boolean {
+  isCacheable(key: string): boolean {
     return key !== NO_KEY;
   }
 
@@ -42,7 +41,7 @@ export class StatementCache<T> {
     if (this.#entries.size >= this.#maxEntries) {
       for (const [oldest, old] of this.#entries) {
         this.#entries.delete(oldest);
-        this.#drop(old);
+        this.#onEvict(old);
         break;
       }
     }
@@ -50,7 +49,7 @@ export class StatementCache<T> {
   }
 
   clear(): void {
-    for (const value of this.#entries.values()) this.#drop(value);
+    for (const value of this.#entries.values()) this.#onEvict(value);
     this.#entries.clear();
   }
 }

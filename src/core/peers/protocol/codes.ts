@@ -26,7 +26,7 @@ export const APPEND_ENTRIES_SIZE = 40;
 export const ENTRY_HEADER_SIZE = 16;
 
 /** The upper 32 bits of 2^62. No log reaches that index, so a previous index from 2^62 on marks a read probe. */
-export const PROBE_HIGH = 0x40000000;
+export const READ_PROBE_INDEX_HIGH_BITS = 0x40000000;
 
 /** Limit for headers. It allows about 262,000 entries. Newer C nodes have the same limit. */
 export const HEADER_SIZE_MAX: number = 4 * 1024 * 1024;

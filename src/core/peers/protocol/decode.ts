@@ -22,9 +22,9 @@ import {
   FLAG_PRE_VOTE,
   FLAG_RESULT_OF_PRE_VOTE,
   messageType,
-  PROBE_HIGH,
+  READ_PROBE_INDEX_HIGH_BITS,
 } from './codes.ts';
-import { readDelta, type BasePages } from './deltas.ts';
+import { readEntryDelta, type BasePages } from './deltas.ts';
 
 export interface EntryHeader {
   readonly term: Term;
@@ -95,7 +95,7 @@ export function decodeDeltas(
   if (total > DELTA_DATA_MAX) throw new DecodeError(`oversized deltas (${total} bytes; limit ${DELTA_DATA_MAX})`, 32);
   const entries = header.entries.map(({ term, type, size }) => {
     const data = allocate(size);
-    readDelta(reader, data, bases);
+    readEntryDelta(reader, data, bases);
     return { term, type, data };
   });
   const { term, previousIndex, previousTerm, commitIndex } = header;
@@ -210,7 +210,8 @@ function readProbeNumber(reader: Reader): number | undefined {
   const low = reader.uint32('index');
   const high = reader.uint32('index');
   // Number.MAX_SAFE_INTEGER has 21 bits in its upper half.
-  if (high >= PROBE_HIGH && high < PROBE_HIGH + 0x200000) return (high - PROBE_HIGH) * 4294967296 + low;
+  if (high >= READ_PROBE_INDEX_HIGH_BITS && high < READ_PROBE_INDEX_HIGH_BITS + 0x200000)
+    return (high - READ_PROBE_INDEX_HIGH_BITS) * 4294967296 + low;
   reader.offset = start;
   return undefined;
 }

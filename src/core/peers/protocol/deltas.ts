@@ -13,7 +13,7 @@ import type { RaftEntry } from '../../raft/index.ts';
 import { decodeCommand, type FramesCommand } from '../../disk-format/index.ts';
 import { DELTA_DATA_MAX, ENTRY_HEADER_SIZE } from './codes.ts';
 
-const SLOTS = 1024;
+const BASE_PAGE_SLOTS = 1024;
 /** Keeps keys within the small integers of V8. */
 const KEY_MASK = 2 ** 30 - 1;
 const BLOCK_SIZE = 32;
@@ -29,7 +29,7 @@ const DATA_SIZE_MIN = PAGE_SIZE;
 /** A rebuilt entry has the wrong checksum, so the two ends of the connection have different bases. */
 export class DeltaMismatch extends DecodeError {}
 
-interface Base {
+interface BasePage {
   readonly bytes: Uint8Array;
   readonly view: DataView;
   /** On the sender, a hash of the database and page that the slot holds. A collision only costs a comparison. */
@@ -38,15 +38,15 @@ interface Base {
 
 /** The base pages at one end of a connection. Each slot is allocated on first use. */
 export class BasePages {
-  readonly #slots: (Base | undefined)[] = [];
+  readonly #slots: (BasePage | undefined)[] = [];
   /** The memory in use. At most 4 MiB. */
   bytes: number = 0;
 
-  at(slot: number): Base {
+  at(slot: number): BasePage {
     return this.#slots[slot] ?? this.#add(slot);
   }
 
-  #add(slot: number): Base {
+  #add(slot: number): BasePage {
     // Keep the array dense: V8 turns a sparse one into a hash table.
     while (this.#slots.length < slot) this.#slots.push(undefined);
     const buffer = new ArrayBuffer(PAGE_SIZE);
@@ -66,7 +66,7 @@ export function shouldUseDeltas(entries: readonly RaftEntry[]): boolean {
 }
 
 /** Writes the data of an entry, and updates `bases`. The receiver must get everything that this function writes. */
-export function writeDelta(writer: Writer, { type, data }: RaftEntry, bases: BasePages): void {
+export function writeEntryDelta(writer: Writer, { type, data }: RaftEntry, bases: BasePages): void {
   const frames = type === 'command' ? framesOf(data) : undefined;
   const count = frames?.count ?? 0;
   const pagesOffset = frames?.pagesOffset ?? data.length;
@@ -80,11 +80,11 @@ export function writeDelta(writer: Writer, { type, data }: RaftEntry, bases: Bas
   const nameHash = hashOf(frames.name);
   for (let index = 0; index < count; index++) {
     const key = (nameHash + frames.pageNumber(index)) & KEY_MASK;
-    const base = bases.at(key % SLOTS);
-    writer.uint32(key % SLOTS);
+    const base = bases.at(key % BASE_PAGE_SLOTS);
+    writer.uint32(key % BASE_PAGE_SLOTS);
     if (base.key === key) {
       writer.reserve(BITMAP_SIZE + PAGE_SIZE);
-      writer.offset = writePage(writer.view, writer.offset, view, pagesOffset + index * PAGE_SIZE, base.view);
+      writer.offset = encodePageDelta(writer.view, writer.offset, view, pagesOffset + index * PAGE_SIZE, base.view);
     } else {
       // The slot holds a different page, so send this page in full: a comparison would save few bytes and is several
       // times slower.
@@ -98,7 +98,7 @@ export function writeDelta(writer: Writer, { type, data }: RaftEntry, bases: Bas
 }
 
 /** Rebuilds the data of an entry in `data`, and updates `bases`. Throws `DeltaMismatch` or another `DecodeError`. */
-export function readDelta(reader: Reader, data: Uint8Array, bases: BasePages): void {
+export function readEntryDelta(reader: Reader, data: Uint8Array, bases: BasePages): void {
   const start = reader.offset;
   const checksum = reader.uint32('entry checksum');
   const pagesOffset = reader.uint32('offset of the pages');
@@ -108,9 +108,9 @@ export function readDelta(reader: Reader, data: Uint8Array, bases: BasePages): v
   data.set(reader.slice(pagesOffset, 'bytes before the pages'));
   for (let offset = pagesOffset; offset < pagesEnd; offset += PAGE_SIZE) {
     const slot = reader.uint32('slot');
-    if (slot >= SLOTS) throw new DecodeError(`invalid slot ${slot}`, reader.offset - 4);
+    if (slot >= BASE_PAGE_SLOTS) throw new DecodeError(`invalid slot ${slot}`, reader.offset - 4);
     const base = bases.at(slot).bytes;
-    readPage(reader, base);
+    applyPageDelta(reader, base);
     data.set(base, offset);
   }
   if (pagesEnd < data.length) data.set(reader.slice(data.length - pagesEnd, 'bytes after the pages'), pagesEnd);
@@ -136,7 +136,13 @@ function hashOf(name: Uint8Array): number {
 }
 
 /** Writes the bitmap and the changed blocks of the page at `pageOffset`. Returns the offset after them. */
-function writePage(target: DataView, offset: number, source: DataView, pageOffset: number, base: DataView): number {
+function encodePageDelta(
+  target: DataView,
+  offset: number,
+  source: DataView,
+  pageOffset: number,
+  base: DataView,
+): number {
   let end = offset + BITMAP_SIZE;
   let at = 0;
   for (let word = 0; word < BITMAP_SIZE; word += 4) {
@@ -167,7 +173,7 @@ function writePage(target: DataView, offset: number, source: DataView, pageOffse
 }
 
 /** Copies the changed blocks of a page into its base. Adjacent blocks are copied together. */
-function readPage(reader: Reader, base: Uint8Array): void {
+function applyPageDelta(reader: Reader, base: Uint8Array): void {
   const bitmap = reader.skip(BITMAP_SIZE, 'bitmap');
   for (let word = 0; word < BITMAP_SIZE / 4; word++) {
     let bits = uint32At(reader.bytes, bitmap + 4 * word);

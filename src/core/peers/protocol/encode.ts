@@ -2,7 +2,7 @@
 
 import { assert } from '../../../base/lib/assert.ts';
 import { Writer } from '../../../base/lib/bytes.ts';
-import { copyOf } from '../../../base/lib/small-bytes.ts';
+import { pooledCopy } from '../../../base/lib/small-bytes.ts';
 import { encodeConfiguration, type AppendEntries, type InstallSnapshot, type RaftMessage } from '../../raft/index.ts';
 import {
   APPEND_ENTRIES_SIZE,
@@ -13,9 +13,9 @@ import {
   FLAG_RESULT_OF_PRE_VOTE,
   messageType,
   PREAMBLE_SIZE,
-  PROBE_HIGH,
+  READ_PROBE_INDEX_HIGH_BITS,
 } from './codes.ts';
-import { writeDelta, type BasePages } from './deltas.ts';
+import { writeEntryDelta, type BasePages } from './deltas.ts';
 
 /** Up to this total size, the data of several entries is copied after the header, because one send is cheaper than many. */
 const COPIED_SIZE_MAX = 64 * 1024;
@@ -34,7 +34,7 @@ export function encodeMessage(message: Exclude<RaftMessage, InstallSnapshot>): U
       writeProbeIndex(writer, message.number);
       writer.safeUint64(message.term);
       writer.zeros(16);
-      return [copyOf(writer.written())];
+      return [pooledCopy(writer.written())];
     }
     case 'appendEntriesResult': {
       const writer = beginMessage(messageType.appendEntriesResult, message.features === undefined ? 24 : 32);
@@ -42,7 +42,7 @@ export function encodeMessage(message: Exclude<RaftMessage, InstallSnapshot>): U
       writer.safeUint64(message.rejected);
       writer.safeUint64(message.lastIndex);
       if (message.features !== undefined) writer.uint64(message.features);
-      return [copyOf(writer.written())];
+      return [pooledCopy(writer.written())];
     }
     case 'readProbeResult': {
       const writer = beginMessage(messageType.appendEntriesResult, message.features === undefined ? 24 : 32);
@@ -50,7 +50,7 @@ export function encodeMessage(message: Exclude<RaftMessage, InstallSnapshot>): U
       writeProbeIndex(writer, message.number);
       writer.safeUint64(message.lastIndex);
       if (message.features !== undefined) writer.uint64(message.features);
-      return [copyOf(writer.written())];
+      return [pooledCopy(writer.written())];
     }
     case 'requestVote': {
       const writer = beginMessage(messageType.requestVote, 40);
@@ -59,21 +59,21 @@ export function encodeMessage(message: Exclude<RaftMessage, InstallSnapshot>): U
       writer.safeUint64(message.lastIndex);
       writer.safeUint64(message.lastTerm);
       writer.safeUint64((message.disruptLeader ? FLAG_DISRUPT_LEADER : 0) | (message.preVote ? FLAG_PRE_VOTE : 0));
-      return [copyOf(writer.written())];
+      return [pooledCopy(writer.written())];
     }
     case 'requestVoteResult': {
       const writer = beginMessage(messageType.requestVoteResult, message.preVote === undefined ? 16 : 24);
       writer.safeUint64(message.term);
       writer.safeUint64(message.granted ? 1 : 0);
       if (message.preVote !== undefined) writer.safeUint64(message.preVote ? FLAG_RESULT_OF_PRE_VOTE : 0);
-      return [copyOf(writer.written())];
+      return [pooledCopy(writer.written())];
     }
     case 'timeoutNow': {
       const writer = beginMessage(messageType.timeoutNow, 24);
       writer.safeUint64(message.term);
       writer.safeUint64(message.lastIndex);
       writer.safeUint64(message.lastTerm);
-      return [copyOf(writer.written())];
+      return [pooledCopy(writer.written())];
     }
   }
 }
@@ -89,7 +89,7 @@ export function encodeInstallSnapshot(message: InstallSnapshot, size: number): U
   writer.safeUint64(configuration.length);
   writer.raw(configuration);
   writer.safeUint64(size);
-  return copyOf(writer.written());
+  return pooledCopy(writer.written());
 }
 
 /**
@@ -99,9 +99,9 @@ export function encodeInstallSnapshot(message: InstallSnapshot, size: number): U
 export function encodeDeltas(message: AppendEntries, bases: BasePages): Uint8Array {
   const writer = beginMessage(messageType.appendDeltas, 0);
   writeAppendHeader(writer, message);
-  for (const entry of message.entries) writeDelta(writer, entry, bases);
+  for (const entry of message.entries) writeEntryDelta(writer, entry, bases);
   writer.view.setUint32(8, writer.offset - PREAMBLE_SIZE, true);
-  return copyOf(writer.written());
+  return pooledCopy(writer.written());
 }
 
 function encodeAppendEntries(message: AppendEntries): Uint8Array[] {
@@ -117,9 +117,9 @@ function encodeAppendEntries(message: AppendEntries): Uint8Array[] {
   const writer = beginMessage(messageType.appendEntries, headerSize);
   writeAppendHeader(writer, message);
   if (!shouldCopy)
-    return [copyOf(writer.written()), ...entries.map(entry => entry.data).filter(data => data.length > 0)];
+    return [pooledCopy(writer.written()), ...entries.map(entry => entry.data).filter(data => data.length > 0)];
   for (const { data } of entries) writer.raw(data);
-  return [copyOf(writer.written())];
+  return [pooledCopy(writer.written())];
 }
 
 function writeAppendHeader(writer: Writer, message: AppendEntries): void {
@@ -145,5 +145,5 @@ function beginMessage(type: number, headerSize: number): Writer {
 /** Writes 2^62 + `number`, which a JavaScript number cannot represent. */
 function writeProbeIndex(writer: Writer, number: number): void {
   writer.uint32(number >>> 0);
-  writer.uint32(PROBE_HIGH + Math.floor(number / 4294967296));
+  writer.uint32(READ_PROBE_INDEX_HIGH_BITS + Math.floor(number / 4294967296));
 }

@@ -36,7 +36,6 @@ const LARGE_ENTRY_SIZE = 64 * 1024;
 /** Only these bits of the type are used. */
 const TYPE_MASK = 0xffff;
 
-/** The data of a partly received entry. */
 interface PartialEntry {
   readonly data: Uint8Array;
   filled: number;
@@ -48,14 +47,14 @@ export class PeerParser {
   readonly #onBytesSaved: (bytes: number) => void;
   readonly #bytes = new ByteQueue();
   readonly #bases = new BasePages();
-  #append: AppendEntriesHeader | undefined = undefined;
-  /** The number of entries of `#append` already returned in earlier messages. `#entries` collects those for the next message. */
-  #emitted = 0;
+  #appendHeader: AppendEntriesHeader | undefined = undefined;
+  /** The number of entries of `#appendHeader` already returned in earlier messages. `#entries` collects those for the next message. */
+  #emittedEntries = 0;
   #entries: RaftEntry[] = [];
   #entriesBytes = 0;
   #partial: PartialEntry | undefined = undefined;
   /** The bytes of the snapshot that have not arrived yet; undefined if no snapshot is being received. */
-  #snapshotLeft: number | undefined = undefined;
+  #snapshotBytesLeft: number | undefined = undefined;
 
   constructor(options: PeerParserOptions = {}) {
     this.#maxBatchBytes = options.maxBatchBytes ?? DEFAULT_MAX_BATCH_BYTES;
@@ -75,12 +74,12 @@ export class PeerParser {
 
   /** Returns the next event; undefined if it has not arrived yet. After a DecodeError nothing more can be read. */
   next(): PeerEvent | undefined {
-    if (this.#snapshotLeft !== undefined) return this.#nextSnapshotData(this.#snapshotLeft);
-    if (this.#append === undefined) {
+    if (this.#snapshotBytesLeft !== undefined) return this.#nextSnapshotData(this.#snapshotBytesLeft);
+    if (this.#appendHeader === undefined) {
       const event = this.#nextHeader();
       if (event !== undefined) return event;
     }
-    return this.#append === undefined ? undefined : this.#nextEntries(this.#append);
+    return this.#appendHeader === undefined ? undefined : this.#nextEntries(this.#appendHeader);
   }
 
   #nextHeader(): PeerEvent | undefined {
@@ -92,22 +91,23 @@ export class PeerParser {
     if (size > HEADER_SIZE_MAX) throw new DecodeError(`oversized header (${size} bytes; limit ${HEADER_SIZE_MAX})`, 8);
     if (this.#bytes.size < PREAMBLE_SIZE + size) return undefined;
     this.#bytes.skip(PREAMBLE_SIZE);
-    if (type === messageType.appendDeltas) return { kind: 'message', message: this.#rebuild(this.#bytes.take(size)) };
+    if (type === messageType.appendDeltas)
+      return { kind: 'message', message: this.#rebuildFromDeltas(this.#bytes.take(size)) };
     const header = decodeHeader(type, this.#bytes.take(size));
     switch (header.kind) {
       case 'appendEntriesHeader':
-        this.#append = header;
-        this.#emitted = 0;
+        this.#appendHeader = header;
+        this.#emittedEntries = 0;
         return undefined;
       case 'installSnapshotHeader':
-        this.#snapshotLeft = header.size;
+        this.#snapshotBytesLeft = header.size;
         return { kind: 'snapshot', message: header.message, size: header.size };
       default:
         return { kind: 'message', message: header };
     }
   }
 
-  #rebuild(bytes: Uint8Array): AppendEntries {
+  #rebuildFromDeltas(bytes: Uint8Array): AppendEntries {
     const allocate = (size: number): Uint8Array =>
       size > LARGE_ENTRY_SIZE ? this.#allocate(size) : new Uint8Array(size);
     const message = decodeDeltas(bytes, this.#bases, allocate);
@@ -119,18 +119,18 @@ export class PeerParser {
 
   #nextSnapshotData(left: number): PeerEvent | undefined {
     if (left === 0) {
-      this.#snapshotLeft = undefined;
+      this.#snapshotBytesLeft = undefined;
       return { kind: 'snapshotEnd' };
     }
-    const bytes = this.#bytes.takeSome(left);
+    const bytes = this.#bytes.takeUpTo(left);
     if (bytes === undefined) return undefined;
-    this.#snapshotLeft = left - bytes.length;
+    this.#snapshotBytesLeft = left - bytes.length;
     return { kind: 'snapshotData', bytes };
   }
 
   #nextEntries(append: AppendEntriesHeader): PeerEvent | undefined {
     for (;;) {
-      const header = append.entries[this.#emitted + this.#entries.length];
+      const header = append.entries[this.#emittedEntries + this.#entries.length];
       if (header === undefined) break;
       const isFull = this.#entries.length > 0 && this.#entriesBytes + header.size > this.#maxBatchBytes;
       if (isFull) break;
@@ -144,12 +144,12 @@ export class PeerParser {
 
   /** Returns a message with the entries that are complete. */
   #emitBatch(append: AppendEntriesHeader): AppendEntries {
-    const first = this.#emitted;
+    const first = this.#emittedEntries;
     const entries = this.#entries;
-    this.#emitted += entries.length;
+    this.#emittedEntries += entries.length;
     this.#entries = [];
     this.#entriesBytes = 0;
-    if (this.#emitted === append.entries.length) this.#append = undefined;
+    if (this.#emittedEntries === append.entries.length) this.#appendHeader = undefined;
     return {
       kind: 'appendEntries',
       term: append.term,
@@ -168,7 +168,7 @@ export class PeerParser {
     }
     const partial = this.#partial;
     while (partial.filled < size) {
-      const bytes = this.#bytes.takeSome(size - partial.filled);
+      const bytes = this.#bytes.takeUpTo(size - partial.filled);
       if (bytes === undefined) return undefined;
       partial.data.set(bytes, partial.filled);
       partial.filled += bytes.length;

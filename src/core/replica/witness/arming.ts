@@ -7,7 +7,7 @@ import type { WitnessExchange } from './exchange.ts';
 import { WitnessKey } from './key.ts';
 import { BINDING_KEY, readBinding, encodeBinding, voterIds, type Binding } from './notes.ts';
 
-export class Arming {
+export class WitnessArming {
   readonly #context: WitnessContext;
   readonly #exchange: WitnessExchange;
   readonly #task: BackgroundTask;
@@ -88,7 +88,7 @@ export class Arming {
     if (isNew) node.step({ kind: 'bind', index: binding.index, term });
     if (!isNew || witness.index !== binding.index) throw concurrentChangeError();
     const key = (this.lastKey = new WitnessKey(this.#context, binding, true));
-    const written = this.#context.write({ [BINDING_KEY]: encodeBinding(binding) });
+    const written = this.#context.writeIdFile({ [BINDING_KEY]: encodeBinding(binding) });
     key.arming = written.catch(() => {});
     await written;
     return key;
@@ -104,7 +104,7 @@ export class Arming {
     const answer = this.#exchange.latestResponse(witness.peer!.id);
     if (setting?.location === undefined || answer === 'unsupported') return key !== undefined;
     if (key === undefined) return answer !== undefined;
-    return key.binding.version !== setting.version || key.reading === 'missing' || witness.decision === 'closed';
+    return key.binding.version !== setting.version || key.lastReading === 'missing' || witness.decision === 'closed';
   }
 
   /** Whether exactly one of the two voters is bound. This state is repaired immediately, even if the store is down. */
@@ -134,7 +134,7 @@ export class Arming {
     const key = await this.bind(binding, term);
     node.step({ kind: 'arm', index });
     await key.arming;
-    if (key.reading !== 'armed')
+    if (key.lastReading !== 'armed')
       throw key.problem === undefined ? concurrentChangeError() : new DqliteError('IO', key.problem);
     await this.#exchange.send(peer, { kind: 'read' });
     node.logger.info({ location, peer: peer.address }, 'the witness is armed');
@@ -154,7 +154,7 @@ export class Arming {
       await key.decide('closed').catch(describeFailure);
       await confirm();
     }
-    const error = await new Promise(resolve => node.renew(resolve));
+    const error = await new Promise(resolve => node.renewConfiguration(resolve));
     if (error !== undefined) throw concurrentChangeError();
   }
 }

@@ -2,10 +2,10 @@
 
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index } from '../../raft/index.ts';
-import type { Arming } from './arming.ts';
+import type { WitnessArming } from './arming.ts';
 import { describeFailure, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
 import { ORIGIN_CLOSED_KEY, voterIds } from './notes.ts';
-import { closeOrigin } from './retire.ts';
+import { closeOriginalClusterKey } from './retire.ts';
 import { WitnessStore } from './store.ts';
 
 const unknownStoreError = (location: string): DqliteError =>
@@ -15,12 +15,12 @@ const unknownStoreError = (location: string): DqliteError =>
 
 export class ConfigurationRecorder {
   readonly #context: WitnessContext;
-  readonly #arming: Arming;
+  readonly #arming: WitnessArming;
   readonly #task: BackgroundTask;
   /** The version of the setting and the index of the configuration that this node has last recorded. */
   #lastRecorded = '';
 
-  constructor(context: WitnessContext, arming: Arming) {
+  constructor(context: WitnessContext, arming: WitnessArming) {
     this.#context = context;
     this.#arming = arming;
     this.#task = new BackgroundTask(context.node, STORE_BACKOFF);
@@ -40,8 +40,8 @@ export class ConfigurationRecorder {
     const voters = voterIds(node.raft.committedConfiguration);
     this.#task.run(async () => {
       const store = await this.#verifiedStore(version, location);
-      await store.record(version, index, voters);
-      await this.#closeOrigin(location);
+      await store.recordCommitted(version, index, voters);
+      await this.#closeOriginalClusterKey(location);
       this.#lastRecorded = `${version} ${index}`;
       // Ignore pruning failures: old records are harmless, and the credentials may not allow deletion.
       await Promise.all([store.prune(version), store.pruneProbes()]).catch(describeFailure);
@@ -53,7 +53,7 @@ export class ConfigurationRecorder {
     const { setting, options } = this.#context;
     // Without a setting, any record in the store means that a witness was set up after this directory was last written.
     if (setting === undefined)
-      return (await this.#context.storeAt(options.option!).newestVersion()) === undefined ? 0 : Infinity;
+      return (await this.#context.storeAt(options.configuredLocation!).newestVersion()) === undefined ? 0 : Infinity;
     const { version, location } = setting;
     // Another member has reported that the witness is turned off.
     if (location === undefined) return 0;
@@ -71,13 +71,13 @@ export class ConfigurationRecorder {
   }
 
   /** On a restored cluster, closes the witness key of the original cluster, which disables that cluster's failover. */
-  async #closeOrigin(location: string): Promise<void> {
+  async #closeOriginalClusterKey(location: string): Promise<void> {
     const { node, options } = this.#context;
     const cluster = options.restoredFrom();
     if (cluster === undefined || options.file.note(ORIGIN_CLOSED_KEY) === cluster) return;
-    const warning = await closeOrigin(new WitnessStore(location, cluster, options.open, node.clock));
+    const warning = await closeOriginalClusterKey(new WitnessStore(location, cluster, options.open, node.clock));
     const message = 'the cluster that this one was restored from may still be running';
     if (warning !== undefined) node.logger.warn({ cluster, warning }, message);
-    await this.#context.write({ [ORIGIN_CLOSED_KEY]: cluster });
+    await this.#context.writeIdFile({ [ORIGIN_CLOSED_KEY]: cluster });
   }
 }

@@ -1,7 +1,7 @@
 /** State shared by the parts of the witness driver: the node, its witness setting, its stores, and background tasks. */
 
 import { FileError, sleep, type Clock } from '../../../base/host/index.ts';
-import { delayOf, type Backoff } from '../../../base/lib/backoff.ts';
+import { backoffDelayMs, type Backoff } from '../../../base/lib/backoff.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { MembershipChange, RaftPeer, RaftErrorCode, ServerRole, RaftServer } from '../../raft/index.ts';
 import type { CoreLoop } from '../core-loop.ts';
@@ -14,19 +14,19 @@ export interface WitnessOptions {
   readonly file: NoteFile;
   readonly open: OpenStore;
   /** Sends WITNESSSYNC. Resolves with the response, 'unsupported', or undefined if there is none. Never rejects. */
-  readonly ask: (address: string, json: string) => Promise<string | undefined>;
+  readonly sendSyncRequest: (address: string, json: string) => Promise<string | undefined>;
   /** The witness location from the node's options, if any. */
-  readonly option: string | undefined;
+  readonly configuredLocation: string | undefined;
   /** Whether this node, as the leader, makes a second member a voter. */
-  readonly promotes: boolean;
+  readonly promotesSecondVoter: boolean;
   /** Returns the id of the cluster whose archive this node was restored from. */
   readonly restoredFrom: () => string | undefined;
 }
 
 export interface WitnessedNode extends CoreLoop {
   readonly identity: { readonly id: string | undefined };
-  change(change: MembershipChange, finished: FinishCallback): void;
-  renew(finished: FinishCallback): void;
+  changeMembership(change: MembershipChange, finished: FinishCallback): void;
+  renewConfiguration(finished: FinishCallback): void;
   confirmLeadership(confirmed: (leads: boolean) => void): void;
 }
 
@@ -36,7 +36,7 @@ export const CHECK_INTERVAL_MS = 61_000;
 export const STORE_BACKOFF: Backoff = { firstMs: 500, maxMs: 30_000 };
 /** Maximum number of open stores: one each for the setting, the binding, and a location that is being tested. */
 const MAX_OPEN_STORES = 3;
-const IDENTITY_TICKS = 6;
+const CLUSTER_ID_WAIT_TICKS = 6;
 
 export class WitnessContext {
   readonly node: WitnessedNode;
@@ -71,7 +71,7 @@ export class WitnessContext {
   /** Waits a little for the cluster id, which the members of a new cluster learn within a few ticks. */
   async waitForClusterId(): Promise<void> {
     const { node, options } = this;
-    for (let tick = 0; tick < IDENTITY_TICKS && node.identity.id === undefined; tick++) {
+    for (let tick = 0; tick < CLUSTER_ID_WAIT_TICKS && node.identity.id === undefined; tick++) {
       await sleep(node.clock, options.heartbeatMs);
     }
   }
@@ -93,9 +93,9 @@ export class WitnessContext {
   }
 
   /** Changes the role of a member. Rejects with DqliteError. */
-  async assign({ id, address }: RaftPeer, role: ServerRole): Promise<void> {
+  async assignRole({ id, address }: RaftPeer, role: ServerRole): Promise<void> {
     const error = await new Promise<RaftErrorCode | undefined>(resolve =>
-      this.node.change({ kind: 'assign', id, role }, resolve),
+      this.node.changeMembership({ kind: 'assign', id, role }, resolve),
     );
     if (error !== undefined) throw new DqliteError('CONFIGURATION', `${address} could not become a ${role} (${error})`);
     this.node.logger.info({ member: address, role, reason: 'the cluster has a witness' }, 'a member has another role');
@@ -107,18 +107,18 @@ export class WitnessContext {
   }
 
   /** Adopts a setting if it is newer than this node's. Rejects with FileError. */
-  async adopt(setting: WitnessSetting | undefined): Promise<void> {
+  async adoptSetting(setting: WitnessSetting | undefined): Promise<void> {
     const previous = this.setting;
     if (setting === undefined || !isNewer(setting, previous)) return;
     this.setting = setting;
     this.node.guardedStep({ kind: 'witnessUsed' });
-    await this.write({ [SETTING_KEY]: encodeSetting(setting) });
+    await this.writeIdFile({ [SETTING_KEY]: encodeSetting(setting) });
     const { location } = setting;
     if (location !== previous?.location) this.node.logger.info({ location: location ?? 'none' }, 'the witness changed');
   }
 
   /** Durably writes these lines to `dqlite-node-id`. Rejects with FileError, or DqliteError if the node has stopped. */
-  async write(lines: Readonly<Record<string, string | undefined>>): Promise<void> {
+  async writeIdFile(lines: Readonly<Record<string, string | undefined>>): Promise<void> {
     const { raft, isStopped } = this.node;
     if (isStopped) throw new DqliteError('CLOSED', 'the node is stopping');
     await this.options.file.write({ id: raft.id, address: raft.address }, lines);
@@ -166,7 +166,7 @@ export class BackgroundTask {
     work()
       .then(
         () => end(undefined, intervalMs),
-        (error: unknown) => end(describeFailure(error), delayOf(this.#backoff, this.#failures)),
+        (error: unknown) => end(describeFailure(error), backoffDelayMs(this.#backoff, this.#failures)),
       )
       .catch((error: unknown) => this.#node.fail(error));
   }

@@ -7,10 +7,10 @@
  * `staleness-check.ts` keep an old copy of a directory from leading alone.
  */
 
-import { within } from '../../../base/host/index.ts';
+import { waitAtMost } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { voters, type RaftPeer, type ServerId } from '../../raft/index.ts';
-import { Arming } from './arming.ts';
+import { WitnessArming } from './arming.ts';
 import type { LeaderWatchOptions } from '../leader-watch.ts';
 import {
   WitnessContext,
@@ -31,7 +31,7 @@ import {
 import { ConfigurationRecorder } from './configuration-recorder.ts';
 import { decodeBinding, decodeSetting, encodeSetting } from './notes.ts';
 import { PeerWatch } from './peer-watch.ts';
-import { SecondVoter } from './second-voter.ts';
+import { SecondVoterPromoter } from './second-voter.ts';
 import { WitnessSetup } from './setup.ts';
 import { describeWait, type WitnessState, type WitnessWait } from './state.ts';
 
@@ -43,8 +43,8 @@ const CHECK_LIMIT_MS = 4000;
 export class WitnessDriver {
   readonly #context: WitnessContext;
   readonly #exchange: WitnessExchange;
-  readonly #arming: Arming;
-  readonly #secondVoter: SecondVoter;
+  readonly #arming: WitnessArming;
+  readonly #secondVoter: SecondVoterPromoter;
   readonly #stalenessCheck: StalenessCheck;
   readonly #setup: WitnessSetup;
   readonly #recorder: ConfigurationRecorder;
@@ -61,8 +61,8 @@ export class WitnessDriver {
   constructor(node: WitnessedNode, options: WitnessOptions & LeaderWatchOptions) {
     const context = (this.#context = new WitnessContext(node, options));
     const exchange = (this.#exchange = new WitnessExchange(context));
-    const arming = (this.#arming = new Arming(context, exchange));
-    this.#secondVoter = new SecondVoter(context, exchange, (location, member) =>
+    const arming = (this.#arming = new WitnessArming(context, exchange));
+    this.#secondVoter = new SecondVoterPromoter(context, exchange, (location, member) =>
       arming.verifyStore(location, [member]),
     );
     this.#recorder = new ConfigurationRecorder(context, arming);
@@ -72,16 +72,18 @@ export class WitnessDriver {
     this.#startMs = context.nowMs;
   }
 
-  get hasSetting(): boolean {
+  get hasWitnessSetting(): boolean {
     return this.#context.setting !== undefined;
   }
 
   /** Whether the core must be barred from leading as the only voter until the staleness check passes. */
-  get mustHold(): boolean {
+  get needsStalenessCheck(): boolean {
     const { setting, options, otherMembers, node } = this.#context;
     // A directory copied before the witness was configured has no setting, so fall back to the option.
     const hasWitness =
-      setting === undefined ? options.option !== undefined && otherMembers.length > 0 : setting.location !== undefined;
+      setting === undefined
+        ? options.configuredLocation !== undefined && otherMembers.length > 0
+        : setting.location !== undefined;
     return hasWitness && node.raft.isOnlyVoter;
   }
 
@@ -104,7 +106,7 @@ export class WitnessDriver {
   /** The witness state for status reports; undefined if the cluster has no witness. */
   get state(): WitnessState | undefined {
     const { node, setting, options } = this.#context;
-    const location = setting === undefined && node.raft.witness.isHeld ? options.option : setting?.location;
+    const location = setting === undefined && node.raft.witness.isHeld ? options.configuredLocation : setting?.location;
     if (location === undefined) return undefined;
     const common = { location, takeovers: this.#takeovers };
     const count = voters(node.raft.configuration).length;
@@ -124,7 +126,7 @@ export class WitnessDriver {
   /** Must be called once after the core's start, and at every tick. */
   tick(): void {
     const { node, setting, options } = this.#context;
-    if (setting === undefined && options.option === undefined && this.#arming.lastKey === undefined) return;
+    if (setting === undefined && options.configuredLocation === undefined && this.#arming.lastKey === undefined) return;
     if (node.raft.witness.isHeld) this.#stalenessCheck.tick();
     this.#updateWatch();
     this.#watch?.tick();
@@ -138,19 +140,23 @@ export class WitnessDriver {
   advance(): void {
     const { node, setting, options, otherMembers } = this.#context;
     const { raft } = node;
-    if ((setting === undefined && options.option === undefined) || node.identity.id === undefined || node.isStopped)
+    if (
+      (setting === undefined && options.configuredLocation === undefined) ||
+      node.identity.id === undefined ||
+      node.isStopped
+    )
       return;
     if (raft.role !== 'leader') return this.#advanceAsFollower();
     if (!node.engine.isLeading) return;
-    this.#exchange.greet(otherMembers);
+    this.#exchange.syncWith(otherMembers);
     this.#setup.tick();
     this.#recorder.tick();
     this.#arming.tick();
     const { peer } = raft.witness;
     // A voter cannot be repaired while every commit needs it (design rules, "Repair").
     const isDamaged = peer !== undefined && raft.progress?.get(peer.id)?.isDamaged === true;
-    if (isDamaged && options.promotes && setting?.location !== undefined)
-      this.#demotion.run(() => this.#context.assign(peer, 'standby'));
+    if (isDamaged && options.promotesSecondVoter && setting?.location !== undefined)
+      this.#demotion.run(() => this.#context.assignRole(peer, 'standby'));
   }
 
   /** Carries out a `witnessRequest` of the core. */
@@ -222,7 +228,7 @@ export class WitnessDriver {
     const { raft } = this.#context.node;
     const { leader, witness } = raft;
     if (leader === undefined || this.#context.setting === undefined) return;
-    this.#exchange.greet([leader]);
+    this.#exchange.syncWith([leader]);
     const { key } = this.#arming;
     // A leader on an older version changes the membership without closing, so close now to keep this node from
     // claiming.
@@ -246,9 +252,9 @@ export class WitnessDriver {
     if (key !== undefined && raft.witness.decision !== 'closed') {
       // A downgraded leader may have changed the membership without closing.
       if (this.#exchange.latestResponse(peer.id) !== 'unsupported') key.peerLost();
-    } else if (raft.witness.mayArm && this.#context.options.promotes) {
+    } else if (raft.witness.mayArm && this.#context.options.promotesSecondVoter) {
       // If the configuration is closed or not armed, the leader can demote the peer without a claim.
-      this.#demotion.run(() => this.#context.assign(peer, 'standby'));
+      this.#demotion.run(() => this.#context.assignRole(peer, 'standby'));
     }
   }
 
@@ -262,7 +268,7 @@ export class WitnessDriver {
     if (!context.mayBeMember(message.from))
       throw new DqliteError('CONFIGURATION', 'it does not know the sender as a member');
     if (this.#isLeaving && message.kind !== 'greet') throw new DqliteError('CLOSED', 'it is stopping');
-    await context.adopt(decodeSetting(message.setting));
+    await context.adoptSetting(decodeSetting(message.setting));
     await this.#performAction(message);
     const { index, peer } = raft.witness;
     return {
@@ -279,14 +285,14 @@ export class WitnessDriver {
     if (message.kind === 'greet') return;
     if (message.kind === 'check') {
       const checked = this.#verifyStore(message.location, message.storeId).then(() => true);
-      if (await within(this.#context.node.clock, CHECK_LIMIT_MS, checked)) return;
+      if (await waitAtMost(this.#context.node.clock, CHECK_LIMIT_MS, checked)) return;
       throw new DqliteError('TIMEOUT', `the witness ${message.location} did not respond within ${CHECK_LIMIT_MS} ms`);
     }
     if (String(peer?.id) !== message.from)
       throw new DqliteError('CONFIGURATION', 'the sender is not the other of two voters');
     if (message.kind === 'bind') await this.#arming.bind(decodeBinding(message.binding)!, message.term);
     else if (message.kind === 'read') await this.#arming.key?.decide().catch(describeFailure);
-    else await this.#context.assign(peer!, 'standby');
+    else await this.#context.assignRole(peer!, 'standby');
   }
 
   /** Verifies the store. Reads its id first, so that nothing is written to the mount point of an unmounted share. */

@@ -51,7 +51,7 @@ interface Contact {
   number: number;
 }
 
-const GREETING_BACKOFF = { firstMs: 200, maxMs: 10_000 };
+const SYNC_BACKOFF = { firstMs: 200, maxMs: 10_000 };
 
 export const unsupportedError = ({ address }: RaftPeer): DqliteError =>
   new DqliteError('UNSUPPORTED', `${address} does not support a witness`, {
@@ -68,7 +68,7 @@ export class WitnessExchange {
   }
 
   /** Greets these members every minute, when the term, configuration or setting changes, and more often while they report an obstacle. */
-  greet(members: readonly RaftPeer[]): void {
+  syncWith(members: readonly RaftPeer[]): void {
     const stateKey = this.#stateKey;
     for (const id of this.#contacts.keys()) if (!members.some(member => member.id === id)) this.#contacts.delete(id);
     for (const member of members) {
@@ -112,7 +112,7 @@ export class WitnessExchange {
       from: String(node.raft.id),
       setting: setting && encodeSetting(setting),
     };
-    const json = await options.ask(member.address, JSON.stringify({ ...action, ...sender }));
+    const json = await options.sendSyncRequest(member.address, JSON.stringify({ ...action, ...sender }));
     if (json === undefined) throw new DqliteError('CONNECTION', `${member.address} is not responding`);
     const answer = json === 'unsupported' ? json : readResponse(member, json, this.#context.nowMs);
     const contact = this.#contactOf(member.id);
@@ -122,7 +122,7 @@ export class WitnessExchange {
     }
     if (answer === 'unsupported') throw unsupportedError(member);
     if (answer.error !== undefined) throw new DqliteError('CONFIGURATION', `${member.address}: ${answer.error}`);
-    await this.#context.adopt(decodeSetting(answer.setting));
+    await this.#context.adoptSetting(decodeSetting(answer.setting));
     return answer;
   }
 
@@ -134,7 +134,7 @@ export class WitnessExchange {
   #contactOf(id: ServerId): Contact {
     const known = this.#contacts.get(id);
     const contact = known ?? {
-      task: new BackgroundTask(this.#context.node, GREETING_BACKOFF),
+      task: new BackgroundTask(this.#context.node, SYNC_BACKOFF),
       stateKey: '',
       answer: undefined,
       number: 0,

@@ -9,7 +9,7 @@ import type { WitnessReading } from './store.ts';
 /** The cluster is down while a claim fails, so it is retried more often than other requests. */
 const CLAIM_BACKOFF = { firstMs: 100, maxMs: 2000 };
 /** How long a follower gives the leader to arm a new binding before it reads the key on its own. */
-const ARMING_MS = 10_000;
+const ARMING_GRACE_MS = 10_000;
 
 export class WitnessKey {
   readonly binding: Binding;
@@ -19,7 +19,7 @@ export class WitnessKey {
   #rounds = 0;
   #hasWarned = false;
   /** The last response of the store; undefined before the first one. */
-  reading: WitnessReading['kind'] | undefined = undefined;
+  lastReading: WitnessReading['kind'] | undefined = undefined;
   #readProblem: string | undefined = undefined;
   /** Why the last create request failed. Only a successful create clears it. */
   #createProblem: string | undefined = undefined;
@@ -37,7 +37,7 @@ export class WitnessKey {
     this.#checkTask = new BackgroundTask(context.node, STORE_BACKOFF);
     this.#claimTask = new BackgroundTask(context.node, CLAIM_BACKOFF);
     this.#isStoreVerified = isNew;
-    if (isNew) this.#checkTask.dueMs = context.nowMs + ARMING_MS;
+    if (isNew) this.#checkTask.dueMs = context.nowMs + ARMING_GRACE_MS;
   }
 
   get isStoreVerified(): boolean {
@@ -52,7 +52,7 @@ export class WitnessKey {
   /** Reads the key at the start and then every minute, to find a late claim, a lost record or a failing store. */
   tick(): void {
     this.#checkTask.run(async () => {
-      if (this.reading === 'armed' && this.problem === undefined && this.#isStoreVerified) {
+      if (this.lastReading === 'armed' && this.problem === undefined && this.#isStoreVerified) {
         if (this.#context.node.raft.witness.decision !== undefined || (await this.#isUnchanged().catch(() => false)))
           return;
         this.#isStoreVerified = false;
@@ -103,7 +103,7 @@ export class WitnessKey {
   peerLost(): void {
     const { node } = this.#context;
     if (node.raft.witness.isArmed) node.guardedStep({ kind: 'peerLost' });
-    else if (this.reading === undefined) this.#claimTask.run(() => this.decide());
+    else if (this.lastReading === undefined) this.#claimTask.run(() => this.decide());
   }
 
   /** Carries out a `witnessRequest` of the core. */
@@ -127,8 +127,8 @@ export class WitnessKey {
       // If this node is missing entries that it had when it claimed, its directory is an old copy.
       const isOldCopy =
         reading.kind === 'armed' && reading.decision === node.raft.id && reading.committed > node.raft.storedIndex;
-      this.reading = isOldCopy ? 'superseded' : reading.kind;
-      if (reading.kind !== 'armed' || isOldCopy) throw unusableKeyError(this.reading, location);
+      this.lastReading = isOldCopy ? 'superseded' : reading.kind;
+      if (reading.kind !== 'armed' || isOldCopy) throw unusableKeyError(this.lastReading, location);
       this.#readProblem = undefined;
       if (proposal !== undefined) this.#createProblem = undefined;
       if (this.#isStoreVerified && this.#createProblem === undefined)

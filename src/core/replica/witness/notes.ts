@@ -45,7 +45,7 @@ export function encodeSetting({ version, origin, location }: WitnessSetting): st
 
 /** Parses a setting line. Throws DqliteError CONFIGURATION if it is invalid, as `decodeBinding` does. */
 export function decodeSetting(line: string | undefined): WitnessSetting | undefined {
-  return decode(SETTING_KEY, SETTING_LINE, line, ([version, origin, location]) => ({
+  return decodeLine(SETTING_KEY, SETTING_LINE, line, ([version, origin, location]) => ({
     version: Number(version),
     origin: origin as WitnessSetting['origin'],
     location: location && decodeURI(location),
@@ -57,7 +57,7 @@ export function encodeBinding({ index, version, storeId, voters, location }: Bin
 }
 
 export function decodeBinding(line: string | undefined): Binding | undefined {
-  return decode(BINDING_KEY, BINDING_LINE, line, ([index, version, storeId, voters, location]) => ({
+  return decodeLine(BINDING_KEY, BINDING_LINE, line, ([index, version, storeId, voters, location]) => ({
     index: Number(index),
     version: Number(version),
     storeId: storeId!,
@@ -93,7 +93,7 @@ export function nextVersion(previous: WitnessSetting | undefined, wallMs: number
   return Math.max((previous?.version ?? 0) + 1, Math.floor(wallMs));
 }
 
-function decode<T>(
+function decodeLine<T>(
   key: string,
   pattern: RegExp,
   line: string | undefined,

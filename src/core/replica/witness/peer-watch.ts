@@ -12,8 +12,8 @@ import type { WitnessContext } from './context.ts';
  * A peer that accepts connections is lost after this many election timeouts of silence. The leader must claim before its
  * quorum check fails. The follower must lead before a supervisor gives up, after two election timeouts.
  */
-const LEADER_TIMEOUTS = 2 / 3;
-const FOLLOWER_TIMEOUTS = 1.5;
+const LEADER_SILENCE_TIMEOUTS = 2 / 3;
+const FOLLOWER_SILENCE_TIMEOUTS = 1.5;
 /** A follower that answers, but stores no entries for this many election timeouts, is lost too. Its disk may be full. */
 const STALL_TIMEOUTS = 2;
 
@@ -32,7 +32,7 @@ export class PeerWatch {
   /** The follower's match index, and since when it has been behind the log at that index. */
   #stall: { readonly match: Index; readonly sinceMs: number } | undefined = undefined;
   /** Whether the peer's address has ever accepted a connection. Behind some proxies and firewalls it never does. */
-  #hasAccepted = false;
+  #hasAcceptedConnection = false;
   #isChecking = false;
   #timer: Timer | undefined = undefined;
   #isStopped = false;
@@ -57,14 +57,14 @@ export class PeerWatch {
     this.#updateHeardTime();
     if (lateMs > options.heartbeatMs && this.#pausedMs === 0) this.#pausedMs = lateMs;
     const silentMs = nowMs - this.#heardMs - this.#pausedMs;
-    const allowedTimeouts = this.#isLeader ? LEADER_TIMEOUTS : FOLLOWER_TIMEOUTS;
+    const allowedTimeouts = this.#isLeader ? LEADER_SILENCE_TIMEOUTS : FOLLOWER_SILENCE_TIMEOUTS;
     if (this.isLost || silentMs >= allowedTimeouts * options.electionTimeoutMs) this.#declareLost();
-    else if (silentMs >= 2 * options.heartbeatMs + EXTRA_SILENCE_MS) this.#check(0, 2 * options.heartbeatMs);
+    else if (silentMs >= 2 * options.heartbeatMs + EXTRA_SILENCE_MS) this.#checkPeerAlive(0, 2 * options.heartbeatMs);
   }
 
   /** Handles a broken connection. Both sides notice it immediately, so the leader needs only a short head start. */
   onUnreachable(): void {
-    if (!this.isLost) this.#check(CHECK_DELAY_MS, this.#context.options.heartbeatMs);
+    if (!this.isLost) this.#checkPeerAlive(CHECK_DELAY_MS, this.#context.options.heartbeatMs);
   }
 
   stop(): void {
@@ -76,7 +76,6 @@ export class PeerWatch {
     return this.#context.node.raft.role === 'leader';
   }
 
-  /** Updates `#heardMs` from the core. */
   #updateHeardTime(): void {
     const { node, options, nowMs } = this.#context;
     const progress = node.raft.progress?.get(this.peer.id);
@@ -87,13 +86,13 @@ export class PeerWatch {
     if (progress?.isTrusted === true && !isStalled) heardMs = progress.lastReplyMs;
     if (heardMs <= this.#heardMs) return;
     // Test the address again, because the peer may have been down when this watch began.
-    if (!this.#hasAccepted && (this.isLost || this.#heardMs === this.#startMs)) void this.#tryConnect();
+    if (!this.#hasAcceptedConnection && (this.isLost || this.#heardMs === this.#startMs)) void this.#tryConnect();
     this.#heardMs = heardMs;
     this.#pausedMs = 0;
   }
 
   /** Checks whether the peer's process or machine is down. A follower then waits `headStartMs`, so that the leader acts first. */
-  #check(delayMs: number, headStartMs: number): void {
+  #checkPeerAlive(delayMs: number, headStartMs: number): void {
     if (this.#isChecking) return;
     this.#isChecking = true;
     this.#schedule(delayMs, () => {
@@ -103,7 +102,7 @@ export class PeerWatch {
         this.#schedule(isAccepted || this.#isLeader ? 0 : headStartMs, () => {
           this.#isChecking = false;
           this.#updateHeardTime();
-          if (!isAccepted && this.#hasAccepted && this.#heardMs === heardMs) this.#declareLost();
+          if (!isAccepted && this.#hasAcceptedConnection && this.#heardMs === heardMs) this.#declareLost();
         }),
       );
     });
@@ -111,7 +110,7 @@ export class PeerWatch {
 
   async #tryConnect(): Promise<boolean> {
     const isAccepted = await this.#context.options.accepts(this.peer.address, CONNECT_TIMEOUT_MS);
-    this.#hasAccepted ||= isAccepted;
+    this.#hasAcceptedConnection ||= isAccepted;
     return isAccepted;
   }
 

@@ -15,7 +15,7 @@ import {
 } from './notes.ts';
 import { WitnessStore, type OpenStore } from './store.ts';
 
-const ADVICE = 'make sure that the former members stay stopped';
+const KEEP_STOPPED_ADVICE = 'make sure that the former members stay stopped';
 
 /**
  * For `recover`, which has written the configuration at `index`: closes the key, and marks the old membership as
@@ -39,7 +39,9 @@ export async function retireWitness(
     try {
       const id = await store.id();
       if (id === undefined || (binding?.version === setting.version && id !== binding.storeId)) {
-        warnings.push(`the witness ${location} has no record of this cluster, so it was not closed: ${ADVICE}`);
+        warnings.push(
+          `the witness ${location} has no record of this cluster, so it was not closed: ${KEEP_STOPPED_ADVICE}`,
+        );
       } else {
         const decision = await store.closeNewest();
         const newest = await store.newestCommitted(setting.version);
@@ -47,7 +49,7 @@ export async function retireWitness(
         if (![undefined, 'closed', String(self.id)].includes(decision)) warnings.push(takeoverWarning(decision!));
         else if (newest !== undefined && (newest.index >= index || !newest.voters.includes(String(self.id)))) {
           warnings.push(
-            `the cluster has continued without this node, and may have later writes or still be running: ${ADVICE}`,
+            `the cluster has continued without this node, and may have later writes or still be running: ${KEEP_STOPPED_ADVICE}`,
           );
         }
       }
@@ -69,7 +71,7 @@ export async function retireWitness(
  * Closes the witness key of the cluster that a restored cluster came from, then closes the store connection. If the original
  * cluster is still running, it just arms a new key. Resolves with a warning, if any.
  */
-export async function closeOrigin(store: WitnessStore): Promise<string | undefined> {
+export async function closeOriginalClusterKey(store: WitnessStore): Promise<string | undefined> {
   try {
     const decision = await store.closeNewest();
     return decision === undefined || decision === 'closed' ? undefined : takeoverWarning(decision);
@@ -81,6 +83,6 @@ export async function closeOrigin(store: WitnessStore): Promise<string | undefin
 }
 
 const takeoverWarning = (id: string): string =>
-  `node ${id} has taken over, and may have later writes or still be running: ${ADVICE}`;
+  `node ${id} has taken over, and may have later writes or still be running: ${KEEP_STOPPED_ADVICE}`;
 const notClosedWarning = (error: unknown): string =>
-  `the witness was not closed, so a former member can still take over: ${ADVICE} (${describeFailure(error)})`;
+  `the witness was not closed, so a former member can still take over: ${KEEP_STOPPED_ADVICE} (${describeFailure(error)})`;

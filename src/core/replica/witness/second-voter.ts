@@ -16,7 +16,7 @@ const TAKEOVER_RESET_TIMEOUTS = 200;
 /** Rejects unless the store works and `member` sees the same store as this node. */
 type VerifyStore = (location: string, member: RaftServer) => Promise<unknown>;
 
-export class SecondVoter {
+export class SecondVoterPromoter {
   readonly #context: WitnessContext;
   readonly #exchange: WitnessExchange;
   readonly #verifyStore: VerifyStore;
@@ -53,7 +53,7 @@ export class SecondVoter {
     const { node, options, setting, otherMembers, nowMs } = this.#context;
     const { raft } = node;
     const location = setting?.location;
-    if (!options.promotes || location === undefined || !node.engine.isLeading || !raft.isOnlyVoter) {
+    if (!options.promotesSecondVoter || location === undefined || !node.engine.isLeading || !raft.isOnlyVoter) {
       this.#steadySinceMs.clear();
       return;
     }
@@ -68,7 +68,7 @@ export class SecondVoter {
     const standby = due.find(answers) ?? due[0];
     const spare = standbys.length === 0 ? otherMembers.find(answers) : undefined;
     if (standby !== undefined) this.#task.run(() => this.#promote(standby, location));
-    else if (spare !== undefined) this.#task.run(() => this.#context.assign(spare, 'standby'));
+    else if (spare !== undefined) this.#task.run(() => this.#context.assignRole(spare, 'standby'));
   }
 
   onUnreachable(id: ServerId): void {
@@ -100,6 +100,6 @@ export class SecondVoter {
     await this.#verifyStore(location, member);
     const { node, setting } = this.#context;
     const isWanted = node.raft.isOnlyVoter && setting?.location === location;
-    if (isWanted && this.#isPromotionDue(member.id)) await this.#context.assign(member, 'voter');
+    if (isWanted && this.#isPromotionDue(member.id)) await this.#context.assignRole(member, 'voter');
   }
 }

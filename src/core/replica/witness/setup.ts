@@ -2,7 +2,7 @@
 
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { RaftPeer } from '../../raft/index.ts';
-import type { Arming } from './arming.ts';
+import type { WitnessArming } from './arming.ts';
 import { describeFailure, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
 import type { WitnessExchange } from './exchange.ts';
 import type { ConfigurationRecorder } from './configuration-recorder.ts';
@@ -14,12 +14,17 @@ const retryableError = (code: 'CONFIGURATION' | 'NOT_LEADER', message: string): 
 export class WitnessSetup {
   readonly #context: WitnessContext;
   readonly #exchange: WitnessExchange;
-  readonly #arming: Arming;
+  readonly #arming: WitnessArming;
   readonly #recorder: ConfigurationRecorder;
   readonly #task: BackgroundTask;
   #isChanging = false;
 
-  constructor(context: WitnessContext, exchange: WitnessExchange, arming: Arming, recorder: ConfigurationRecorder) {
+  constructor(
+    context: WitnessContext,
+    exchange: WitnessExchange,
+    arming: WitnessArming,
+    recorder: ConfigurationRecorder,
+  ) {
     this.#context = context;
     this.#exchange = exchange;
     this.#arming = arming;
@@ -35,7 +40,7 @@ export class WitnessSetup {
   tick(): void {
     const { options, setting } = this.#context;
     if (this.#isChanging) return;
-    if (this.#isOptionPending) this.#task.run(() => this.set(options.option, 'option', true));
+    if (this.#isOptionPending) this.#task.run(() => this.set(options.configuredLocation, 'option', true));
     else if (this.#isRetired) this.#task.run(() => this.set(setting!.location, setting!.origin, true));
   }
 
@@ -55,14 +60,15 @@ export class WitnessSetup {
 
   get #isOptionPending(): boolean {
     const { setting, options, node } = this.#context;
-    const isReplaceable = setting === undefined || (setting.origin === 'option' && setting.location !== options.option);
-    return options.option !== undefined && isReplaceable && node.engine.isLeading;
+    const isReplaceable =
+      setting === undefined || (setting.origin === 'option' && setting.location !== options.configuredLocation);
+    return options.configuredLocation !== undefined && isReplaceable && node.engine.isLeading;
   }
 
   /** Whether `recover` has retired this node's key. If both voters still commit, `recover` ran on a copy of a directory. */
   get #isRetired(): boolean {
     const { key } = this.#arming;
-    return key?.reading === 'retired' && key.binding.version === this.#context.setting?.version;
+    return key?.lastReading === 'retired' && key.binding.version === this.#context.setting?.version;
   }
 
   async #change(location: string | undefined, origin: WitnessSetting['origin'], isAutomatic: boolean): Promise<void> {
@@ -79,9 +85,9 @@ export class WitnessSetup {
     const { setting } = context;
     // A new version uses new keys, so repeating the command also repairs a store with inconsistent records.
     const isUnusable =
-      this.#recorder.problem !== undefined || this.#isRetired || this.#arming.key?.reading === 'superseded';
+      this.#recorder.problem !== undefined || this.#isRetired || this.#arming.key?.lastReading === 'superseded';
     if (setting === undefined || setting.location !== location || setting.origin !== origin || isUnusable) {
-      await context.adopt({ version: nextVersion(setting, context.node.clock.wallMs()), origin, location });
+      await context.adoptSetting({ version: nextVersion(setting, context.node.clock.wallMs()), origin, location });
     }
     const answers = await Promise.all(members.map(tryToGreet));
     await this.#arming.update();
@@ -91,8 +97,13 @@ export class WitnessSetup {
     }
     const { peer } = context.node.raft.witness;
     // Demote the peer, because two voters without a witness stop when either fails.
-    if (location === undefined && setting?.location !== undefined && peer !== undefined && context.options.promotes) {
-      await context.assign(peer, 'standby');
+    if (
+      location === undefined &&
+      setting?.location !== undefined &&
+      peer !== undefined &&
+      context.options.promotesSecondVoter
+    ) {
+      await context.assignRole(peer, 'standby');
     }
     const isKnownToAll = answers.every(answer => typeof answer === 'object');
     if (

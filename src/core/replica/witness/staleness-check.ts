@@ -13,7 +13,7 @@ import { RECOVERED_KEY } from './notes.ts';
 const BACKOFF = { firstMs: 500, maxMs: 5000 };
 
 /** Whether this node's directory is current or an old copy; undefined if there is no evidence either way. */
-type Verdict = 'current' | 'old' | undefined;
+type DirectoryStatus = 'current' | 'old' | undefined;
 
 export class StalenessCheck {
   readonly #context: WitnessContext;
@@ -36,7 +36,7 @@ export class StalenessCheck {
 
   /** Whether the directory is known to be an old copy. The store's verdict expires when the setting changes. */
   get isOldCopy(): boolean {
-    return this.#isBehindMember || this.#supersededVersion === this.#version;
+    return this.#isBehindMember || this.#supersededVersion === this.#settingVersion;
   }
 
   /** Why this node still waits. */
@@ -49,22 +49,22 @@ export class StalenessCheck {
     this.#task.run(() => this.#check().finally(this.#onAttemptEnded));
   }
 
-  get #version(): number {
+  get #settingVersion(): number {
     return this.#context.setting?.version ?? 0;
   }
 
   async #check(): Promise<void> {
     const { node, otherMembers, options } = this.#context;
     const { raft } = node;
-    const version = this.#version;
+    const version = this.#settingVersion;
     let storeProblem: string | undefined;
     const fromStore = this.#recorder.newestIndex().then(
-      (newest): Verdict => (newest > raft.configurationIndex ? 'old' : 'current'),
+      (newest): DirectoryStatus => (newest > raft.configurationIndex ? 'old' : 'current'),
       (error: unknown) => void (storeProblem = describeFailure(error)),
     );
     const fromMembers = otherMembers.map(member =>
       this.#exchange.send(member, { kind: 'greet' }).then(
-        ({ committed }): Verdict => (committed > raft.log.lastIndex ? 'old' : 'current'),
+        ({ committed }): DirectoryStatus => (committed > raft.log.lastIndex ? 'old' : 'current'),
         (error: unknown) => void describeFailure(error),
       ),
     );
@@ -82,7 +82,7 @@ export class StalenessCheck {
     this.#isBehindMember ||= verdicts.includes('old', 1);
     if (this.isOldCopy)
       throw new DqliteError('CONFIGURATION', 'its directory is an old copy: the cluster has committed later entries');
-    if (version !== this.#version) return this.#check();
+    if (version !== this.#settingVersion) return this.#check();
     // Do not wait after `recover`, without other members, or without a setting (probably the first start with the
     // option).
     const mustWait =

@@ -3,7 +3,7 @@
  * never changed. Names sort from the newest configuration to the oldest, so one short listing finds the newest.
  */
 
-import type { Clock, Objects, Random } from '../../../base/host/types.ts';
+import type { Clock, ObjectStore, Random } from '../../../base/host/types.ts';
 import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type { WitnessDecision, Index } from '../../raft/index.ts';
@@ -11,7 +11,7 @@ import { newClusterId as randomId } from '../cluster-identity.ts';
 import type { Binding } from './notes.ts';
 
 /** Opens the object store at `location`. Rejects with DqliteError if the location or its credentials are invalid. */
-export type OpenStore = (location: string) => Promise<Objects>;
+export type OpenStore = (location: string) => Promise<ObjectStore>;
 
 /** What the store shows for a configuration. */
 export type WitnessReading =
@@ -25,7 +25,7 @@ export type WitnessReading =
   | { readonly kind: 'retired' };
 
 /** An index that no configuration reaches. A record with it supersedes all others. */
-const LAST_INDEX: Index = Number.MAX_SAFE_INTEGER;
+const SUPERSEDING_INDEX: Index = Number.MAX_SAFE_INTEGER;
 const REQUEST_TIMEOUT_MS = 5000;
 /** The number of configurations whose records are kept. */
 const KEPT_CONFIGURATIONS = 8;
@@ -34,7 +34,7 @@ const LIST_LIMIT = 200;
 const PROBE_EXPIRY_MS = 3_600_000;
 const RECORD_NAME = /^(\d{16})\.(armed|committed|decision)$/;
 
-const descendingName = (number: number): string => String(LAST_INDEX - number).padStart(16, '0');
+const descendingName = (number: number): string => String(SUPERSEDING_INDEX - number).padStart(16, '0');
 const armingRecord = ({ storeId, voters }: Binding): string => `${storeId} ${voters}`;
 
 /** A cluster's records in the witness store. Methods reject with DqliteError IO if the store fails or times out. */
@@ -43,7 +43,7 @@ export class WitnessStore {
   readonly #open: OpenStore;
   readonly #root: string;
   readonly #clock: Clock;
-  #objects: Promise<Objects> | undefined = undefined;
+  #objects: Promise<ObjectStore> | undefined = undefined;
   #isClosed = false;
 
   constructor(location: string, cluster: string, open: OpenStore, clock: Clock) {
@@ -112,7 +112,7 @@ export class WitnessStore {
       this.newestIndex(binding.version),
     ]);
     if (id !== binding.storeId) return { kind: 'missing' };
-    if (newest > binding.index) return { kind: newest === LAST_INDEX ? 'retired' : 'superseded' };
+    if (newest > binding.index) return { kind: newest === SUPERSEDING_INDEX ? 'retired' : 'superseded' };
     if (!isArmed) return { kind: 'missing' };
     if (text === undefined) {
       if (proposal !== undefined) throw failure ?? this.#error(`${name} is missing after it was created`);
@@ -132,19 +132,19 @@ export class WitnessStore {
   }
 
   /** Records that a configuration with these voters is committed, so that an old copy of a directory can be recognized. */
-  async record(version: number, index: Index, voters: string): Promise<void> {
+  async recordCommitted(version: number, index: Index, voters: string): Promise<void> {
     await this.#create(this.#recordName({ version, index }, 'committed'), voters);
   }
 
   /** Marks all configurations under this version of the setting as superseded. */
   retire(version: number): Promise<void> {
-    return this.record(version, LAST_INDEX, 'retired');
+    return this.recordCommitted(version, SUPERSEDING_INDEX, 'retired');
   }
 
-  /** Resolves with the newest configuration that `record` has recorded, and the ids of its voters. */
+  /** Resolves with the newest configuration that `recordCommitted` has recorded, and the ids of its voters. */
   async newestCommitted(version: number): Promise<{ index: Index; voters: string[] } | undefined> {
     const records = await this.#listRecords(version, KEPT_CONFIGURATIONS);
-    const newest = records.find(({ index, kind }) => kind === 'committed' && index !== LAST_INDEX);
+    const newest = records.find(({ index, kind }) => kind === 'committed' && index !== SUPERSEDING_INDEX);
     return newest && { index: newest.index, voters: (await this.#read(newest.name))?.split(',') ?? [] };
   }
 
@@ -179,7 +179,7 @@ export class WitnessStore {
   async newestVersion(): Promise<number | undefined> {
     const listed = await this.#request(objects => objects.list(this.#root, { limit: KEPT_CONFIGURATIONS }));
     const directory = listed.find(({ name }) => /^\d{16}\/$/.test(name));
-    return directory && LAST_INDEX - Number(directory.name.slice(0, -1));
+    return directory && SUPERSEDING_INDEX - Number(directory.name.slice(0, -1));
   }
 
   /** Closes the newest armed configuration. Resolves with its decision; undefined if none is armed. */
@@ -213,7 +213,7 @@ export class WitnessStore {
     const listed = await this.#request(objects => objects.list(directory, { limit }));
     return listed.flatMap(({ name }) => {
       const [, number, kind] = RECORD_NAME.exec(name) ?? [];
-      return kind === undefined ? [] : [{ name: directory + name, index: LAST_INDEX - Number(number), kind }];
+      return kind === undefined ? [] : [{ name: directory + name, index: SUPERSEDING_INDEX - Number(number), kind }];
     });
   }
 
@@ -226,7 +226,7 @@ export class WitnessStore {
     return bytes && decodeUtf8(bytes).trim();
   }
 
-  #request<T>(work: (objects: Objects) => Promise<T>): Promise<T> {
+  #request<T>(work: (objects: ObjectStore) => Promise<T>): Promise<T> {
     if (this.#isClosed) return Promise.reject(this.#error('the connection was closed'));
     this.#objects ??= this.#open(this.location).catch((error: unknown) => {
       this.#objects = undefined;

@@ -39,8 +39,8 @@ export function watchAllocations(instance: WasmInstance, heap: Heap, mayAllocate
     count = 0;
     return !mayAllocate();
   };
-  const watchedMalloc = instance.install((size: number) => (isRefused(size) ? 0 : allocate(size)), 'i(i)');
-  const watchedRealloc = instance.install(
+  const watchedMalloc = instance.installCallback((size: number) => (isRefused(size) ? 0 : allocate(size)), 'i(i)');
+  const watchedRealloc = instance.installCallback(
     (pointer: Pointer, size: number) => (isRefused(size) ? 0 : reallocate(pointer, size)),
     'i(pi)',
   );

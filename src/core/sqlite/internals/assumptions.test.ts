@@ -38,14 +38,14 @@ class Build extends WasmInstance {
 
   get db(): Pointer {
     if (this.#db !== 0) return this.#db;
-    const name = this.text(':memory:');
+    const name = this.allocateText(':memory:');
     assert.equal(this.exports.sqlite3_open_v2(name, this.#out, OPEN_READWRITE_CREATE, 0), SQLITE_OK);
     return (this.#db = this.heap.uint32(this.#out));
   }
 
   readonly prepare = (sql: string): Prepared => {
     const { db, exports } = this;
-    const code = exports.sqlite3_prepare_v3(db, this.text(sql), -1, 0, this.#out, 0);
+    const code = exports.sqlite3_prepare_v3(db, this.allocateText(sql), -1, 0, this.#out, 0);
     assert.equal(code, SQLITE_OK, sql);
     const pointer = this.heap.uint32(this.#out);
     return {
@@ -104,8 +104,8 @@ assumption(1, 'pointers are numbers of 32 bits, and 64-bit integers are bigints'
 assumption(2, 'the module exports its table of functions, and entries can be replaced', instance => {
   const table = instance.exports.__indirect_function_table;
   assert.ok(table.length > 0, 'the module does not export its table of functions');
-  const place = instance.install(() => 1, 'i(i)');
-  const other = instance.install(() => 2, 'i(i)');
+  const place = instance.installCallback(() => 1, 'i(i)');
+  const other = instance.installCallback(() => 2, 'i(i)');
   table.set(place, table.get(other));
   assert.equal((table.get(place) as (argument: number) => number)(0), 2, 'an entry of the table cannot be replaced');
 });

@@ -37,7 +37,7 @@ export function replaceBuiltIn(
   assert(place !== undefined && others.length === 0, `${names.join()}: one implementation expected`);
   const table = instance.exports.__indirect_function_table;
   const replacement = replace(table.get(place) as SqlFunction);
-  table.set(place, table.get(instance.install(replacement, 'v(pip)')));
+  table.set(place, table.get(instance.installCallback(replacement, 'v(pip)')));
 }
 
 export interface Wildcards {
@@ -77,7 +77,7 @@ export function limitFullText(instance: WasmInstance, heap: Heap, errorCode: num
   let calls = 0;
   const limited = (context: Pointer, index: number, phrase: Pointer, column: Pointer, offset: Pointer): number =>
     ++calls % CALLS_PER_CHECK === 0 && !mayContinue() ? errorCode : original(context, index, phrase, column, offset);
-  table.set(tableIndex, table.get(instance.install(limited, 'i(pippp)')));
+  table.set(tableIndex, table.get(instance.installCallback(limited, 'i(pippp)')));
 }
 
 /** Returns the implementations of a SQL function, as indexes in the table of functions. */

@@ -19,16 +19,16 @@ const INITIAL_PAGES = 128;
 
 type Callback = (...values: never[]) => unknown;
 /** The members of a C struct: integers, pointers and methods. */
-type Members = Readonly<Record<string, number | Callback>>;
+type StructMembers = Readonly<Record<string, number | Callback>>;
 
-interface Layout {
+interface StructLayout {
   readonly name: string;
   readonly sizeof: number;
   readonly members: Readonly<Record<string, { readonly offset: number; readonly signature: string }>>;
 }
 
 let module: object | undefined;
-let layouts: readonly Layout[] | undefined;
+let layouts: readonly StructLayout[] | undefined;
 const adapters = new Map<string, object>();
 
 function compile(): object {
@@ -88,12 +88,12 @@ export class WasmInstance {
   }
 
   /** Copies a string into SQLite's heap and terminates it with NUL. The caller frees it. */
-  text(text: string): Pointer {
-    return this.bytes(Buffer.from(`${text}\0`));
+  allocateText(text: string): Pointer {
+    return this.allocateBytes(Buffer.from(`${text}\0`));
   }
 
   /** Copies bytes into SQLite's heap. The caller frees them. */
-  bytes(bytes: Uint8Array): Pointer {
+  allocateBytes(bytes: Uint8Array): Pointer {
     const pointer = this.exports.sqlite3_malloc(Math.max(bytes.length, 1));
     if (pointer === 0) throw new RangeError('SQLite is out of memory');
     this.heap.bytes.set(bytes, pointer);
@@ -104,7 +104,7 @@ export class WasmInstance {
    * Returns a C function pointer for a callback. The pointer is never freed. `signature` lists the result and parameter
    * types, as in `i(pj)`: `v` is void, `j` is 64 bits, and any other letter is 32 bits.
    */
-  install(callback: Callback, signature: string): Pointer {
+  installCallback(callback: Callback, signature: string): Pointer {
     const compiled = adapters.get(signature) ?? compileAdapter(signature);
     adapters.set(signature, compiled);
     const { exports } = new wasm.Instance(compiled, { e: { f: callback } });
@@ -115,26 +115,31 @@ export class WasmInstance {
   }
 
   /** Allocates one of SQLite's public structs. Omitted members are set to 0. */
-  struct(name: string, values: Members): Pointer {
+  allocateStruct(name: string, values: StructMembers): Pointer {
     const { sizeof, members } = this.#layout(name);
-    const pointer = this.bytes(new Uint8Array(sizeof));
+    const pointer = this.allocateBytes(new Uint8Array(sizeof));
     for (const [member, value] of Object.entries(values)) {
       const { offset, signature } = members[member]!;
-      this.heap.setUint32(pointer + offset, typeof value === 'number' ? value : this.install(value, signature));
+      this.heap.setUint32(pointer + offset, typeof value === 'number' ? value : this.installCallback(value, signature));
     }
     return pointer;
   }
 
   /** Registers a VFS as the default, so that SQLite never uses its built-in one, not even to seed its random numbers. */
-  registerVfs(name: string, members: Members): Pointer {
+  registerVfs(name: string, members: StructMembers): Pointer {
     const szOsFile = this.#layout('sqlite3_file').sizeof;
-    const pointer = this.struct('sqlite3_vfs', { szOsFile, mxPathname: 512, zName: this.text(name), ...members });
+    const pointer = this.allocateStruct('sqlite3_vfs', {
+      szOsFile,
+      mxPathname: 512,
+      zName: this.allocateText(name),
+      ...members,
+    });
     this.exports.sqlite3_vfs_register(pointer, 1);
     return pointer;
   }
 
-  #layout(name: string): Layout {
-    layouts ??= (JSON.parse(this.heap.string(this.exports.sqlite3__wasm_enum_json())!) as { structs: Layout[] })
+  #layout(name: string): StructLayout {
+    layouts ??= (JSON.parse(this.heap.string(this.exports.sqlite3__wasm_enum_json())!) as { structs: StructLayout[] })
       .structs;
     return layouts.find(layout => layout.name === name)!;
   }

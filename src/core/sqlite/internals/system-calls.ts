@@ -15,7 +15,6 @@ const MAX_SPARE_BYTES = 96 * 2 ** 20;
 /** Emscripten's error numbers. */
 const ENOENT = 44;
 const EBADF = 8;
-/** The descriptor of /dev/urandom. */
 const URANDOM_DESCRIPTOR = 100;
 
 /** Returns the module's imports. All file operations fail, except on /dev/urandom, which seeds SQLite's random numbers. */

@@ -32,11 +32,11 @@ export const VALUE_INTEGER = 0x04;
 export const VALUE_FLOAT = 0x08;
 export const VALUE_BLOB = 0x10;
 
-const INTEGER = 0x5eed_1dea_5eed_1deen;
-const FLOAT = -1.5e300;
+const PROBE_INTEGER = 0x5eed_1dea_5eed_1deen;
+const PROBE_FLOAT = -1.5e300;
 const TEXT_LENGTH = 0x5ee;
 const BLOB_LENGTH = 0x1de;
-const PROBE = `SELECT ${INTEGER}, ${FLOAT}, '${'t'.repeat(TEXT_LENGTH)}', x'${'b0'.repeat(BLOB_LENGTH)}', NULL`;
+const PROBE_SQL = `SELECT ${PROBE_INTEGER}, ${PROBE_FLOAT}, '${'t'.repeat(TEXT_LENGTH)}', x'${'b0'.repeat(BLOB_LENGTH)}', NULL`;
 const KINDS = [VALUE_INTEGER, VALUE_FLOAT, VALUE_TEXT, VALUE_BLOB, VALUE_NULL];
 const TEXT_COLUMN = 2;
 const BLOB_COLUMN = 3;
@@ -50,7 +50,7 @@ interface ProbeStatement {
 
 /** Finds the layout by running a probe statement on an open connection. The layout is the same for all statements. */
 export function findValueLayout(exports: Exports, heap: Heap, prepare: (sql: string) => ProbeStatement): ValueLayout {
-  const statement = prepare(PROBE);
+  const statement = prepare(PROBE_SQL);
   try {
     assert(statement.step() === SQLITE_ROW, 'a row of constants');
     const values = Array.from(KINDS, (_, column) => exports.sqlite3_column_value(statement.pointer, column));
@@ -81,7 +81,8 @@ export function findValueLayout(exports: Exports, heap: Heap, prepare: (sql: str
         'a number',
         8,
         offset =>
-          view.getBigInt64(first + offset, true) === INTEGER && view.getFloat64(second + offset, true) === FLOAT,
+          view.getBigInt64(first + offset, true) === PROBE_INTEGER &&
+          view.getFloat64(second + offset, true) === PROBE_FLOAT,
       ),
       pointer: find(
         'a pointer',

@@ -21,7 +21,7 @@ interface Baseline {
 }
 
 /** A set of globs that this machine has used. */
-export interface Coverage {
+export interface GlobCoverage {
   readonly database: string;
   /** The database's id (see `databaseIdOf`). If the database was recreated since, a missing row does not mean a deleted file. */
   readonly id: string;
@@ -29,18 +29,18 @@ export interface Coverage {
   baseline?: Baseline;
 }
 
-type StoredCoverage = Omit<Coverage, 'globs'> & { readonly globs: GlobSettings };
+type StoredCoverage = Omit<GlobCoverage, 'globs'> & { readonly globs: GlobSettings };
 
 /** Whether a glob root above `file` was removed, unmounted or recreated. If so, a missing file does not imply a deletion. */
 export const isRootReplaced = ({ roots }: Baseline, file: string): boolean =>
   Object.entries(roots).some(([root, identity]) => isWithin(file, root) && identityOf(statsOf(root)) !== identity);
 
-const hasSameGlobs = (set: Coverage, database: string, globs: FileGlobs): boolean =>
+const hasSameGlobs = (set: GlobCoverage, database: string, globs: FileGlobs): boolean =>
   set.database === database && JSON.stringify(set.globs.settings) === JSON.stringify(globs.settings);
 
-export class CoverageRecord {
+export class CoverageHistory {
   readonly #file: string;
-  #coverages: Coverage[];
+  #coverages: GlobCoverage[];
 
   /** `directory` is the node's data directory. */
   constructor(directory: string, databases: ReplicatedFiles) {
@@ -50,12 +50,12 @@ export class CoverageRecord {
   }
 
   /** All glob sets that this machine has used, newest first. */
-  get all(): readonly Coverage[] {
+  get all(): readonly GlobCoverage[] {
     return this.#coverages;
   }
 
   /** Returns the newest glob set that replicated a path, or undefined if the path was never replicated. */
-  coverageOf(file: string, isDirectory: boolean): Coverage | undefined {
+  coverageOf(file: string, isDirectory: boolean): GlobCoverage | undefined {
     return this.#coverages.find(({ globs }) => globs.nameOf(file, isDirectory) !== undefined);
   }
 
@@ -100,7 +100,7 @@ export class CoverageRecord {
     }
   }
 
-  /** Writes the record to disk. Must be called after a change to a `Coverage`. */
+  /** Writes the record to disk. Must be called after a change to a `GlobCoverage`. */
   save(): void {
     const directory = path.dirname(this.#file);
     const stored: StoredCoverage[] = this.#coverages.map(set => ({ ...set, globs: set.globs.settings }));

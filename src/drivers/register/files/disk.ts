@@ -9,12 +9,12 @@ import { isWithin, type FileGlobs } from './globs.ts';
 /** The size limit for a replicated file, which exists because each change commits the whole file. */
 export const MAX_FILE_BYTES: number = 16 * 2 ** 20;
 /** Disk work yields to the event loop after this long, because the same thread renews the lease and forwards connections. */
-const SLICE_MS = 4;
+const TIME_SLICE_MS = 4;
 /** The assumed timestamp granularity: within this time, a file can change again without getting a new timestamp. */
 const TIMESTAMP_GRANULARITY_MS = 2000;
 
 /** What the cluster stores about a file or directory. */
-export interface Entry {
+export interface FileEntry {
   readonly name: string;
   readonly mode: number;
   readonly modifiedMs: number;
@@ -34,7 +34,7 @@ let sliceEndMs = 0;
 export async function yieldIfDue(): Promise<void> {
   if (performance.now() < sliceEndMs) return;
   await nextTurn();
-  sliceEndMs = performance.now() + SLICE_MS;
+  sliceEndMs = performance.now() + TIME_SLICE_MS;
 }
 
 /** Returns undefined if the path does not exist. */
@@ -52,7 +52,7 @@ export const statsOf = (file: string): fs.Stats | undefined =>
   unlessMissing(() => fs.lstatSync(file, { throwIfNoEntry: false }));
 
 /** Returns the file, directory or link at a path, or undefined if it is missing or not replicated. */
-export function findPath(globs: FileGlobs, file: string): LocalFile | undefined {
+export function findLocalFile(globs: FileGlobs, file: string): LocalFile | undefined {
   const stats = statsOf(file);
   if (stats === undefined) return undefined;
   const isLinkedDirectory = stats.isSymbolicLink() && leadsToDirectory(file);
@@ -80,7 +80,7 @@ export async function listFiles(globs: FileGlobs, top = '/', skipsUnreadable = f
   const visit = (file: string): Promise<void> => (skipsUnreadable ? add(file).catch(() => {}) : add(file));
   const add = async (file: string): Promise<void> => {
     await yieldIfDue();
-    const found = all.has(file) ? undefined : findPath(globs, file);
+    const found = all.has(file) ? undefined : findLocalFile(globs, file);
     if (found === undefined) return;
     all.set(file, found);
     if (!found.stats.isDirectory()) return;
@@ -125,7 +125,7 @@ export function readEntry({
   file,
   name,
   stats,
-}: LocalFile): { readonly entry: Entry; readonly content?: Buffer } | undefined {
+}: LocalFile): { readonly entry: FileEntry; readonly content?: Buffer } | undefined {
   if (stats.isDirectory()) return { entry: { name, mode: stats.mode & 0o7777, modifiedMs: 0, size: 0, hash: null } };
   const { O_RDONLY, O_NOFOLLOW, O_NONBLOCK } = fs.constants;
   const descriptor = unlessMissing(() => fs.openSync(file, O_RDONLY | O_NOFOLLOW | O_NONBLOCK));

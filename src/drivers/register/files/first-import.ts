@@ -5,14 +5,14 @@
 
 import type { Client } from '../../../client/index.ts';
 import { machinesIn } from '../voting-only.ts';
-import type { CoverageRecord } from './coverage.ts';
+import type { CoverageHistory } from './coverage.ts';
 import { readEntry } from './disk.ts';
 import { nameMatcher, type FileGlobs } from './globs.ts';
 import {
-  DELETED,
+  DELETED_HASH,
   buildOffer,
-  Offers,
-  type Claim,
+  ImportOffers,
+  type FileClaim,
   type OfferItem,
   type OfferOptions,
   type StoredFiles,
@@ -30,7 +30,7 @@ import {
 
 interface OfferRow {
   readonly address: string;
-  /** The machine's `Claim`s, as a JSON array. */
+  /** The machine's `FileClaim`s, as a JSON array. */
   readonly hashes: string;
   readonly isImported: number;
 }
@@ -46,8 +46,8 @@ export interface ImportContext {
   readonly database: string;
   readonly client: Client;
   readonly globs: FileGlobs;
-  readonly record: CoverageRecord;
-  /** False if the previous call of `importStep` found that the import was complete. */
+  readonly record: CoverageHistory;
+  /** False if the previous call of `advanceImport` found that the import was complete. */
   readonly wasWaiting: boolean;
 }
 
@@ -73,18 +73,18 @@ export async function retireOtherGlobs(client: Client, globs: FileGlobs | undefi
 }
 
 /** Advances the import as far as possible. Returns a description of what it is waiting for, or undefined if it is complete. */
-export async function importStep(subject: ImportContext, options: ImportOptions): Promise<string | undefined> {
+export async function advanceImport(subject: ImportContext, options: ImportOptions): Promise<string | undefined> {
   const { database, client, globs, record } = subject;
   const isOver = await isImported(client, globs);
   if (isOver && !subject.wasWaiting) return undefined;
   await createTables(client);
   const id = (await databaseIdOf(client))!;
-  const waitsFor = isOver ? undefined : await withFormerDatabases(subject, options);
+  const waitsFor = isOver ? undefined : await importWithFormerDatabases(subject, options);
   if (waitsFor === undefined) record.adopt(database, id, globs);
   return waitsFor;
 }
 
-async function withFormerDatabases(subject: ImportContext, options: ImportOptions): Promise<string | undefined> {
+async function importWithFormerDatabases(subject: ImportContext, options: ImportOptions): Promise<string | undefined> {
   const { database, client, record } = subject;
   const clients = new Map([[database, client]]);
   try {
@@ -114,8 +114,8 @@ async function offerAndImport(
   const ownItems = isDone ? [] : await submitOffer(subject, clients, address, key);
   const sql = 'SELECT address, hashes, is_imported AS isImported FROM offer WHERE globs = ? ORDER BY address';
   const rows = (await client.query<OfferRow>(sql, [key])).filter(row => options.isMember(row.address));
-  const offers = new Offers();
-  for (const row of rows) offers.add(row.address, JSON.parse(row.hashes) as Claim[]);
+  const offers = new ImportOffers();
+  for (const row of rows) offers.add(row.address, JSON.parse(row.hashes) as FileClaim[]);
   const machines = await machinesIn(options.connect, join);
   const { conflict: choice } = offers;
   if (choice !== undefined) return choice;
@@ -188,7 +188,7 @@ async function importItems(
   clients: ReadonlyMap<string, Client>,
   address: string,
 ): Promise<void> {
-  const deleted = items.flatMap(({ claim: [name, hash] }) => (hash === DELETED ? name : []));
+  const deleted = items.flatMap(({ claim: [name, hash] }) => (hash === DELETED_HASH ? name : []));
   if (deleted.length > 0) await importDeletions(client, deleted, address);
   const present = items.flatMap(({ entry, ...item }) => (entry === undefined ? [] : { ...item, entry }));
   for (const batch of batchesOf(present)) {

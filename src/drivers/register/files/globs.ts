@@ -3,7 +3,7 @@
 import { lstatSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { messageOf } from '../../../base/lib/errors.ts';
-import { canonicalPath, escapeRegExp, LABEL, type ReplicatedFiles } from '../patterns.ts';
+import { canonicalPath, escapeRegExp, LABELED_ENTRY, type ReplicatedFiles } from '../patterns.ts';
 
 /** Files that belong to a replicated database: SQLite's side files, and files that were set aside. */
 const DATABASE_SUFFIX = /(?:\.[a-z]+-[\da-f]{8})?(?:-wal|-shm|-journal)?$/;
@@ -64,7 +64,7 @@ function linksIn(directory: string): string[] {
 }
 
 function parseGlob(given: string, cwd: string): Glob {
-  const [, label, written = given] = LABEL.exec(given) ?? [];
+  const [, label, written = given] = LABELED_ENTRY.exec(given) ?? [];
   const invalid = (reason: string): TypeError => new TypeError(`cannot use --replicate-files "${given}": ${reason}`);
   if (/[?[{]/.test(written)) throw invalid('the only wildcards are * and **');
   if (/^~(?:\/|$)/.test(written)) throw invalid('~ is not expanded, so write the full path');
@@ -93,30 +93,31 @@ class GlobMatcher {
   readonly root: string;
   readonly name: string;
   readonly entry: string;
-  readonly #files: RegExp;
+  readonly #filePattern: RegExp;
   /** The directories that can contain a match, at any depth. */
-  readonly #directories: RegExp;
+  readonly #directoryPattern: RegExp;
   /** The directories in which everything matches. */
-  readonly #trees: RegExp | undefined;
+  readonly #subtreePattern: RegExp | undefined;
 
   constructor({ root, name, rest }: Glob) {
     const sources = rest.map(segmentRegExp);
     this.root = root;
     this.name = name;
     this.entry = path.join(name, ...rest);
-    this.#files = new RegExp(`^${sources.join('')}$`);
-    this.#directories = new RegExp(
+    this.#filePattern = new RegExp(`^${sources.join('')}$`);
+    this.#directoryPattern = new RegExp(
       `^${sources.slice(0, -1).reduceRight((inner, part) => `(?:${part}${inner})?`, '')}$`,
     );
-    this.#trees = rest.slice(-2).join('/') === '**/*' ? new RegExp(`^${sources.slice(0, -1).join('')}$`) : undefined;
+    this.#subtreePattern =
+      rest.slice(-2).join('/') === '**/*' ? new RegExp(`^${sources.slice(0, -1).join('')}$`) : undefined;
   }
 
   matches(file: string, isDirectory: boolean): boolean {
-    return this.#test(isDirectory ? this.#directories : this.#files, file);
+    return this.#test(isDirectory ? this.#directoryPattern : this.#filePattern, file);
   }
 
   matchesAllIn(directory: string): boolean {
-    return this.#trees !== undefined && this.#test(this.#trees, directory);
+    return this.#subtreePattern !== undefined && this.#test(this.#subtreePattern, directory);
   }
 
   #test(expression: RegExp, file: string): boolean {
@@ -138,7 +139,7 @@ export class FileGlobs {
   readonly settings: GlobSettings;
   readonly roots: readonly string[];
   readonly #globs: readonly GlobMatcher[];
-  readonly #local: readonly GlobMatcher[];
+  readonly #localGlobs: readonly GlobMatcher[];
   /** Paths that are never replicated: the reserved paths, and symbolic links that appear in a glob as the operator wrote it. */
   readonly #excluded: readonly string[];
   readonly #databases: ReplicatedFiles;
@@ -153,7 +154,7 @@ export class FileGlobs {
     ];
     // Sort the globs, so that the order of the options does not decide the name of a file that two globs match.
     this.#globs = settings.globs.map(glob => new GlobMatcher(glob)).toSorted((a, b) => (a.entry < b.entry ? -1 : 1));
-    this.#local = settings.local.map(glob => new GlobMatcher(glob));
+    this.#localGlobs = settings.local.map(glob => new GlobMatcher(glob));
     this.roots = [...new Set(this.#globs.map(({ root }) => root))];
     for (const { name, root } of this.#globs) {
       if (this.#globs.some(other => other.name === name && other.root !== root))
@@ -223,7 +224,8 @@ export class FileGlobs {
 
   #isExcluded(file: string, isDirectory: boolean): boolean {
     if (this.#excluded.some(excluded => isWithin(file, excluded)) || PUBLISHER_TEMP_FILE.test(file)) return true;
-    if (this.#local.some(glob => glob.matchesAllIn(file) || (!isDirectory && glob.matches(file, false)))) return true;
+    if (this.#localGlobs.some(glob => glob.matchesAllIn(file) || (!isDirectory && glob.matches(file, false))))
+      return true;
     return !isDirectory && (this.#isDatabase(file) || this.#isDatabase(file.replace(DATABASE_SUFFIX, '')));
   }
 

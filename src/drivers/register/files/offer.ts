@@ -1,7 +1,7 @@
 /** Decides what a machine contributes to an import, and whether the machines agree (design rules, "Importing files"). */
 
-import { isRootReplaced, type Coverage, type CoverageRecord } from './coverage.ts';
-import { skipReason, listFiles, readEntry, yieldIfDue, type Entry, type LocalFile } from './disk.ts';
+import { isRootReplaced, type GlobCoverage, type CoverageHistory } from './coverage.ts';
+import { skipReason, listFiles, readEntry, yieldIfDue, type FileEntry, type LocalFile } from './disk.ts';
 import { nameMatcher, type FileGlobs } from './globs.ts';
 
 /**
@@ -15,28 +15,28 @@ import { nameMatcher, type FileGlobs } from './globs.ts';
 type ClaimKind = 'new' | 'copy' | 'changed' | 'kept' | 'renamed' | 'conflict';
 
 /** The placeholder hash in a claim for a deleted file. */
-export const DELETED = 'deleted';
+export const DELETED_HASH = 'deleted';
 
 /** A machine's statement about one file. Older supervisors omit `kind` or `mode`. For a conflict, `hash` holds advice instead. */
-export type Claim = readonly [name: string, hash: string | null, kind?: ClaimKind, mode?: number];
+export type FileClaim = readonly [name: string, hash: string | null, kind?: ClaimKind, mode?: number];
 
 export interface OfferItem {
-  readonly claim: Claim;
+  readonly claim: FileClaim;
   /** The row to store in the cluster, if any. */
-  readonly entry?: Entry | undefined;
+  readonly entry?: FileEntry | undefined;
   /** The local file, or the database that has the content. */
   readonly source?: LocalFile | string | undefined;
 }
 
 export interface StoredFiles {
   readonly id: string | undefined;
-  readonly entries: ReadonlyMap<string, Entry>;
+  readonly entries: ReadonlyMap<string, FileEntry>;
 }
 
 export interface OfferOptions {
   readonly database: string;
   readonly globs: FileGlobs;
-  readonly record: CoverageRecord;
+  readonly record: CoverageHistory;
   /** The stored files by database name, for `database` and for every former database in `record`. */
   readonly stored: ReadonlyMap<string, StoredFiles>;
   /** Whether the latest instance has replicated the path. */
@@ -82,7 +82,7 @@ export async function buildOffer(options: OfferOptions): Promise<OfferItem[]> {
     const row = stored.get(coverage!.database)!.entries.get(formerName);
     items.push(...localChangeClaims({ file, name, found, row, record, coverage: coverage! }));
     if (isRenamed && (row ?? target) !== undefined) {
-      const claim: Claim = [name, row === undefined ? DELETED : row.hash, 'renamed'];
+      const claim: FileClaim = [name, row === undefined ? DELETED_HASH : row.hash, 'renamed'];
       items.push({ claim, entry: row && { ...row, name }, source: coverage!.database });
     }
   }
@@ -97,7 +97,7 @@ function outdatedCopyPredicate({ globs, record }: OfferOptions): (name: string, 
   return (name, isDirectory) => matches(name, isDirectory) && !excepts(name, isDirectory);
 }
 
-function conflictItem(name: string, database: string, row: Entry): OfferItem {
+function conflictItem(name: string, database: string, row: FileEntry): OfferItem {
   const sql = `DELETE FROM file WHERE name = '${row.name.replaceAll("'", "''")}'`;
   return { claim: [name, `run "${sql}" in the database ${database}`, 'conflict'] };
 }
@@ -107,9 +107,9 @@ interface ReplicatedPath {
   readonly name: string;
   readonly found: LocalFile | undefined;
   /** The cluster's version. */
-  readonly row: Entry | undefined;
-  readonly coverage: Coverage;
-  readonly record: CoverageRecord;
+  readonly row: FileEntry | undefined;
+  readonly coverage: GlobCoverage;
+  readonly record: CoverageHistory;
 }
 
 /** Returns the claims that describe how the application changed a path on this machine since it was last replicated. */
@@ -119,7 +119,7 @@ function localChangeClaims({ file, name, found, row, coverage, record }: Replica
   const entry = found && readEntry(found)?.entry;
   const before = baseline.hashes[file];
   if (entry === undefined)
-    return before === undefined || isRootReplaced(baseline, file) ? [] : [{ claim: [name, DELETED, 'changed'] }];
+    return before === undefined || isRootReplaced(baseline, file) ? [] : [{ claim: [name, DELETED_HASH, 'changed'] }];
   if (entry.hash === before) {
     // Report a chmod as `kept`, not `changed`, because it does not conflict with new content from another machine.
     const isChmod = entry.mode !== (baseline.modes?.[file] ?? entry.mode) && !isRootReplaced(baseline, file);
@@ -143,25 +143,25 @@ interface MachineClaim {
 }
 
 const isLocalContent = ({ hash, kind }: MachineClaim): boolean =>
-  hash !== DELETED && (kind === 'new' || kind === 'copy' || kind === 'changed');
+  hash !== DELETED_HASH && (kind === 'new' || kind === 'copy' || kind === 'changed');
 
-export class Offers {
-  readonly #byName = new Map<string, MachineClaim[]>();
+export class ImportOffers {
+  readonly #claimsByName = new Map<string, MachineClaim[]>();
   /** File modes by name. If machines disagree, the mode is the intersection of their permission bits. */
   readonly modes: Map<string, number> = new Map();
   readonly #machinesWithCopies = new Set<string>();
 
-  add(address: string, claims: readonly Claim[]): void {
+  add(address: string, claims: readonly FileClaim[]): void {
     for (const [name, hash, kind = 'new', mode] of claims) {
       if (mode !== undefined) this.modes.set(name, mode & (this.modes.get(name) ?? mode));
-      this.#byName.set(name, [...(this.#byName.get(name) ?? []), { address, hash, kind }]);
+      this.#claimsByName.set(name, [...(this.#claimsByName.get(name) ?? []), { address, hash, kind }]);
       if (kind === 'copy') this.#machinesWithCopies.add(address);
     }
   }
 
   /** A description of the first conflict that the operator must resolve, or undefined if the machines agree. */
   get conflict(): string | undefined {
-    for (const [name, all] of this.#byName) {
+    for (const [name, all] of this.#claimsByName) {
       const choice = this.#describeConflict(all);
       if (choice !== undefined) return `a choice: ${name} ${choice}`;
     }
@@ -174,7 +174,8 @@ export class Offers {
     if (clash !== undefined)
       return `differs between the cluster and ${clash.address}. To keep the cluster's version, move the file away. To import the file, ${clash.hash}`;
     const contents = all.filter(
-      claim => isLocalContent(claim) || (claim.kind === 'renamed' && claim.hash !== DELETED && changed === undefined),
+      claim =>
+        isLocalContent(claim) || (claim.kind === 'renamed' && claim.hash !== DELETED_HASH && changed === undefined),
     );
     const other = contents.find(({ hash }) => hash !== contents[0]!.hash);
     if (other !== undefined) {
@@ -184,7 +185,7 @@ export class Offers {
         : 'Keep the correct file, and move the other one away';
       return `differs between ${contents[0]!.address} and ${other.address}. ${advice}`;
     }
-    const deletion = all.find(({ kind, hash }) => kind === 'changed' && hash === DELETED);
+    const deletion = all.find(({ kind, hash }) => kind === 'changed' && hash === DELETED_HASH);
     const holder = copy ?? (deletion && (contents[0] ?? first('kept')));
     const without =
       copy === undefined
@@ -195,10 +196,10 @@ export class Offers {
   }
 
   /** Whether the import applies a claim. A local file overrides a deletion, and both override a renamed row. */
-  accepts([name, hash, kind, mode]: Claim): boolean {
-    const all = this.#byName.get(name) ?? [];
+  accepts([name, hash, kind, mode]: FileClaim): boolean {
+    const all = this.#claimsByName.get(name) ?? [];
     if (kind === 'kept') return mode !== undefined && !all.some(claim => isLocalContent(claim));
-    if (kind !== 'renamed' && hash !== DELETED) return true;
+    if (kind !== 'renamed' && hash !== DELETED_HASH) return true;
     return !all.some(claim => isLocalContent(claim) || (kind === 'renamed' && claim.kind === 'changed'));
   }
 }

@@ -2,32 +2,40 @@
 
 import fs from 'node:fs';
 import path from 'node:path';
-import { skipReason, hashOf, listFiles, readEntry, statsOf, yieldIfDue, type Entry, type LocalFile } from './disk.ts';
+import {
+  skipReason,
+  hashOf,
+  listFiles,
+  readEntry,
+  statsOf,
+  yieldIfDue,
+  type FileEntry,
+  type LocalFile,
+} from './disk.ts';
 import { isWithin, type FileGlobs } from './globs.ts';
 import { batchesOf, type FileStore } from './store.ts';
 
 export interface PlacementOptions {
   readonly globs: FileGlobs;
   readonly store: FileStore;
-  /** Whether the application last ran on this machine. */
-  readonly wasHere: boolean;
+  readonly lastRanHere: boolean;
   /** The directory to which local files are moved if they differ from the cluster's. */
   readonly asideDirectory: string;
   /** The hashes of contents that this machine knows were once committed. A local file with such a hash is outdated and safe to delete. */
-  readonly committed: ReadonlySet<string>;
+  readonly committedHashes: ReadonlySet<string>;
   readonly signal: AbortSignal;
 }
 
 /** Writes the cluster's files to disk, and returns the paths that were moved aside. Safe to repeat after an interruption. */
 export function placeFiles(options: PlacementOptions): Promise<string[]> {
-  return new Placement(options).run();
+  return new FilePlacer(options).run();
 }
 
-class Placement {
+class FilePlacer {
   readonly #options: PlacementOptions;
   /** The cluster's files and directories, by local path. */
-  readonly #clusterFiles = new Map<string, Entry>();
-  readonly #moved: string[] = [];
+  readonly #clusterFiles = new Map<string, FileEntry>();
+  readonly #movedAside: string[] = [];
 
   constructor(options: PlacementOptions) {
     this.#options = options;
@@ -38,14 +46,14 @@ class Placement {
   }
 
   async run(): Promise<string[]> {
-    const { globs, store, wasHere } = this.#options;
+    const { globs, store, lastRanHere } = this.#options;
     const local = [...(await listFiles(globs)).values()];
     await this.#yieldOrAbort();
     for (const { file, stats } of local) if (stats.isDirectory()) setMode(file, stats.mode | 0o700);
     for (const found of local.toReversed()) {
       await this.#yieldOrAbort();
       // Keep a local file that grew past the size limit here, because the cluster has only an earlier version of it.
-      if (wasHere && skipReason(found.stats) === 'size') this.#clusterFiles.delete(found.file);
+      if (lastRanHere && skipReason(found.stats) === 'size') this.#clusterFiles.delete(found.file);
       else if (!this.#clusterFiles.has(found.file)) this.#removeUnwanted(found);
     }
     const wanted = [...this.#clusterFiles].map(([file, entry]) => ({ file, entry }));
@@ -69,7 +77,7 @@ class Placement {
     }
     // Restore directory modes, except for the working directory, which is not the application's data.
     for (const { file, entry } of directories) if (entry.name !== '.') setMode(file, entry.mode);
-    return this.#moved;
+    return this.#movedAside;
   }
 
   /** Yields to the event loop. Throws if this instance was canceled meanwhile, because the next instance may be running. */
@@ -95,11 +103,11 @@ class Placement {
 
   /** Frees a path. Deletes an outdated copy or an empty directory, and moves anything else to `asideDirectory`. */
   #freePath(file: string): void {
-    const { asideDirectory, committed } = this.#options;
+    const { asideDirectory, committedHashes } = this.#options;
     const stats = statsOf(file);
     if (stats === undefined) return;
     const hash = this.#hashAt(file);
-    if (hash !== undefined && committed.has(hash)) return fs.unlinkSync(file);
+    if (hash !== undefined && committedHashes.has(hash)) return fs.unlinkSync(file);
     if (stats.isDirectory() && fs.readdirSync(file).length === 0) return fs.rmdirSync(file);
     // Name the directory after the hash, so that a file that reappears in each new container is kept only once.
     const target = path.join(asideDirectory, (hash ?? hashOf(`${stats.ino} ${stats.ctimeMs}`)).slice(0, 16), file);
@@ -111,7 +119,7 @@ class Placement {
       fs.cpSync(file, target, { recursive: true, preserveTimestamps: true, verbatimSymlinks: true });
       fs.rmSync(file, { recursive: true });
     }
-    this.#moved.push(file);
+    this.#movedAside.push(file);
   }
 
   /** Creates a directory and its parents. Does not follow symbolic links, which could lead outside the globs' directories. */
@@ -127,7 +135,7 @@ class Placement {
     inheritOwner(directory);
   }
 
-  #write(file: string, entry: Entry, content: Uint8Array | undefined): void {
+  #write(file: string, entry: FileEntry, content: Uint8Array | undefined): void {
     if (content === undefined || hashOf(content) !== entry.hash)
       throw new Error(`the cluster's content of ${entry.name} does not match its hash`);
     const owner = statsOf(file);
@@ -145,7 +153,7 @@ function inheritOwner(file: string, owner?: fs.Stats): void {
   ifPermitted(() => fs.lchownSync(file, uid, gid));
 }
 
-function setAttributes(file: string, { mode, modifiedMs }: Entry): void {
+function setAttributes(file: string, { mode, modifiedMs }: FileEntry): void {
   setMode(file, mode);
   if (Math.round(fs.lstatSync(file).mtimeMs) !== modifiedMs)
     ifPermitted(() => fs.utimesSync(file, new Date(), new Date(modifiedMs)));

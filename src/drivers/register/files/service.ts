@@ -13,9 +13,9 @@ import type { Client, Cluster } from '../../../client/index.ts';
 import type { Concern } from '../../../protocol/lease/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import { isTransient } from '../first-start.ts';
-import type { CoverageRecord } from './coverage.ts';
+import type { CoverageHistory } from './coverage.ts';
 import { skipReason, hashOf, listFiles } from './disk.ts';
-import { importStep, retireOtherGlobs, type ImportOptions } from './first-import.ts';
+import { advanceImport, retireOtherGlobs, type ImportOptions } from './first-import.ts';
 import type { FileGlobs, GlobSettings } from './globs.ts';
 import { FileSession, skipConcerns } from './session.ts';
 import { databaseOf } from './store.ts';
@@ -38,13 +38,13 @@ export interface ServiceSettings extends GlobSettings {
 }
 
 /** A request from the hook. `begin` announces a change, and `commit` completes it. `begun` is the id of the `begin` message. */
-export interface Message extends FileChange {
+export interface HookRequest extends FileChange {
   readonly id: number;
   readonly step: 'begin' | 'commit';
   readonly begun?: number | undefined;
 }
 
-export interface Reply {
+export interface HookReply {
   readonly id: number;
   readonly error?: { readonly code: string; readonly message: string };
 }
@@ -52,7 +52,7 @@ export interface Reply {
 export interface ServiceOptions extends ImportOptions {
   readonly application: string;
   readonly node: ImportOptions['node'] & { readonly directory: string };
-  readonly record: CoverageRecord;
+  readonly record: CoverageHistory;
   readonly connect: (database: string, epoch?: string) => Promise<Client>;
   report(text: string): void;
   /** Called when the concerns may have changed. */
@@ -60,8 +60,7 @@ export interface ServiceOptions extends ImportOptions {
 }
 
 export class FileService {
-  /** Whether the first import has not completed yet. */
-  isWaiting = true;
+  awaitsFirstImport = true;
   readonly #globs: FileGlobs;
   readonly #token = randomBytes(16).toString('hex');
   readonly #server = net.createServer({ noDelay: true }, socket => this.#authenticate(socket));
@@ -114,7 +113,7 @@ export class FileService {
       const woken = new Promise<void>(resolve => (this.#wake = resolve));
       try {
         client ??= await options.connect(database);
-        const waitsFor = await importStep({ database, client, globs, record, wasWaiting }, options);
+        const waitsFor = await advanceImport({ database, client, globs, record, wasWaiting }, options);
         wasWaiting = waitsFor !== undefined;
         if (waitsFor === undefined) {
           const local = [...(await listFiles(globs)).values()];
@@ -127,7 +126,7 @@ export class FileService {
         if (this.#waitReason !== undefined && !isTransient(error))
           this.#waitReason = `the import of the files: ${messageOf(error)}`;
       }
-      if (this.#waitReason === undefined) this.isWaiting = false;
+      if (this.#waitReason === undefined) this.awaitsFirstImport = false;
       else if (this.#waitReason !== reported && performance.now() > reportMs && !signal.aborted)
         options.report(`dqlite-node is waiting for ${(reported = this.#waitReason)}`);
       this.#reportConcerns();
@@ -141,7 +140,7 @@ export class FileService {
   }
 
   /** Puts the files in place for an instance. Their changes are committed under its epoch until `signal` aborts. */
-  async begin(epoch: string, signal: AbortSignal): Promise<FileSession> {
+  async beginSession(epoch: string, signal: AbortSignal): Promise<FileSession> {
     const options = this.#options!;
     const session = new FileSession({
       ...{ globs: this.#globs, signal, address: options.node.address },
@@ -157,7 +156,7 @@ export class FileService {
     this.#session = session;
     signal.addEventListener('abort', () => {
       this.#session = undefined;
-      this.#standbyConcerns = skipConcerns(session.uploader.flaws);
+      this.#standbyConcerns = skipConcerns(session.uploader.skippedPaths);
       this.#reportConcerns();
     });
     this.#reportConcerns();
@@ -186,7 +185,7 @@ export class FileService {
 
   #serve(socket: net.Socket): void {
     const holds = new Map<number, { readonly session: FileSession; readonly hold: PendingChange }>();
-    const answer = async ({ id, step, begun = 0, paths, kind }: Message): Promise<Reply> => {
+    const answer = async ({ id, step, begun = 0, paths, kind }: HookRequest): Promise<HookReply> => {
       const held = holds.get(begun);
       holds.delete(begun);
       held?.session.uploader.release(held.hold);
@@ -205,7 +204,7 @@ export class FileService {
       }
     };
     const respond = async (line: string): Promise<void> =>
-      void socket.write(`${JSON.stringify(await answer(JSON.parse(line) as Message))}\n`);
+      void socket.write(`${JSON.stringify(await answer(JSON.parse(line) as HookRequest))}\n`);
     createInterface({ input: socket })
       .on('line', line => void respond(line).catch(() => socket.destroy()))
       .on('error', () => {});

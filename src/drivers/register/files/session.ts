@@ -16,7 +16,7 @@ import { FileStore, FilesDiverged } from './store.ts';
 import { Uploader } from './uploader.ts';
 
 const RETRY_MS = 50;
-const SCAN_MS = 1000;
+const SCAN_INTERVAL_MS = 1000;
 /** The pause between scans is at least this multiple of the time that a scan keeps the event loop busy. */
 const PAUSE_FACTOR = 5;
 
@@ -57,8 +57,8 @@ export class FileSession {
   /** Whether the store must be reopened, because an error left it unsure of what has been committed. */
   #mustReopenStore = true;
   #storeQueue: Promise<unknown> = Promise.resolve();
-  #moved: readonly string[] = [];
-  #isRecordCompact = false;
+  #movedAside: readonly string[] = [];
+  #isHashFileCompact = false;
   #failure: unknown = undefined;
 
   constructor(options: SessionOptions) {
@@ -74,18 +74,18 @@ export class FileSession {
   }
 
   get concerns(): Concern[] {
-    const { flaws, unmatched } = this.uploader;
+    const { skippedPaths, unmatchedGlobs } = this.uploader;
     return [
       ...concernFor(
         'problem',
         this.#failure === undefined ? [] : [messageOf(this.#failure)],
         'files cannot be replicated',
       ),
-      ...skipConcerns(flaws),
-      ...concernFor('warning', unmatched, 'no file matches these entries of --replicate-files'),
+      ...skipConcerns(skippedPaths),
+      ...concernFor('warning', unmatchedGlobs, 'no file matches these entries of --replicate-files'),
       ...concernFor(
         'warning',
-        this.#moved,
+        this.#movedAside,
         `local files that differed from the cluster's were moved to ${this.#asideDir}`,
       ),
     ];
@@ -94,14 +94,21 @@ export class FileSession {
   /** Puts the cluster's files in place, and begins to scan. */
   async open(): Promise<void> {
     const { globs, address, signal } = this.#options;
-    const committed = new Set(unlessMissing(() => fs.readFileSync(this.#hashFile, 'utf8'))?.split('\n'));
-    let wasHere: boolean | undefined;
+    const committedHashes = new Set(unlessMissing(() => fs.readFileSync(this.#hashFile, 'utf8'))?.split('\n'));
+    let lastRanHere: boolean | undefined;
     await this.#withStore(async store => {
       // Do not place files before the import is complete: an empty database would move every local file aside.
       if (!(await isImported(this.#client!, globs))) throw new FilesDiverged();
       await retireOtherGlobs(this.#client!, globs);
-      wasHere ??= store.previousWriter === address;
-      this.#moved = await placeFiles({ globs, store, wasHere, committed, signal, asideDirectory: this.#asideDir });
+      lastRanHere ??= store.previousWriter === address;
+      this.#movedAside = await placeFiles({
+        globs,
+        store,
+        lastRanHere,
+        committedHashes,
+        signal,
+        asideDirectory: this.#asideDir,
+      });
     });
     // Scan now, because `status` must show an oversized file as soon as the application runs.
     await this.scan(true);
@@ -109,7 +116,7 @@ export class FileSession {
   }
 
   /** Throws if the instance must be replaced, so that it starts with the files that the cluster has now. */
-  check(): void {
+  throwIfDiverged(): void {
     if (this.#failure instanceof FilesDiverged) throw this.#failure;
   }
 
@@ -119,7 +126,7 @@ export class FileSession {
       await this.uploader.scan(isLast);
       this.#failure = undefined;
       const hashes = (): string[] => [...this.#store!.entries.values()].flatMap(({ hash }) => hash ?? []);
-      if (!this.#isRecordCompact) this.#recordHashes(hashes(), 'w');
+      if (!this.#isHashFileCompact) this.#recordHashes(hashes(), 'w');
     } catch (error) {
       this.#failure = error;
     }
@@ -127,12 +134,12 @@ export class FileSession {
   }
 
   async #keepScanning(): Promise<never> {
-    for (let pauseMs = SCAN_MS; ;) {
+    for (let pauseMs = SCAN_INTERVAL_MS; ;) {
       await sleep(pauseMs, undefined, { signal: this.#options.signal });
       const { active } = performance.eventLoopUtilization();
       await this.scan(false);
       // Measure event loop time, not elapsed time, so that waiting for a leader does not make scans less frequent.
-      pauseMs = Math.max(SCAN_MS, PAUSE_FACTOR * (performance.eventLoopUtilization().active - active));
+      pauseMs = Math.max(SCAN_INTERVAL_MS, PAUSE_FACTOR * (performance.eventLoopUtilization().active - active));
     }
   }
 
@@ -142,7 +149,7 @@ export class FileSession {
     try {
       fs.mkdirSync(this.#options.directory, { recursive: true, mode: 0o700 });
       fs.writeFileSync(this.#hashFile, hashes.map(hash => `${hash}\n`).join(''), { flag, mode: 0o600 });
-      this.#isRecordCompact = flag === 'w';
+      this.#isHashFileCompact = flag === 'w';
     } catch {
       // Without the record, an outdated file is moved aside instead of deleted.
     }
@@ -158,7 +165,7 @@ export class FileSession {
   async #withRetries<T>(work: (store: FileStore) => Promise<T>): Promise<T> {
     const { address, signal } = this.#options;
     for (; ; await sleep(RETRY_MS, undefined, { signal })) {
-      this.check();
+      this.throwIfDiverged();
       try {
         this.#client ??= await this.#options.connect();
         if (signal.aborted) await this.#client.close({ timeoutMs: 0 });

@@ -3,7 +3,7 @@
 import { FILES_PREFIX } from '../../../base/lib/internal-databases.ts';
 import type { BatchStatement, Client } from '../../../client/index.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
-import type { Entry } from './disk.ts';
+import type { FileEntry } from './disk.ts';
 
 /** The contents have their own table, so that a rename or a chmod does not write them again. */
 const SCHEMA = [
@@ -16,7 +16,7 @@ const SCHEMA = [
   'CREATE TABLE IF NOT EXISTS started (entry TEXT, exceptions TEXT, PRIMARY KEY (entry, exceptions))',
   'CREATE TABLE IF NOT EXISTS identity AS SELECT hex(randomblob(8)) AS id',
 ];
-const ROWS = `SELECT value ->> 'name', value ->> 'mode', value ->> 'modifiedMs', value ->> 'size', value ->> 'hash' FROM json_each(?)`;
+const ENTRIES_FROM_JSON_SQL = `SELECT value ->> 'name', value ->> 'mode', value ->> 'modifiedMs', value ->> 'size', value ->> 'hash' FROM json_each(?)`;
 /** A SQL condition that keeps a delayed import request from changing files after the import has finished. */
 const IS_IMPORTING = 'EXISTS (SELECT 1 FROM offer WHERE address = ? AND NOT is_imported)';
 /** The content size at which a batch is sent as one request. */
@@ -52,8 +52,8 @@ export async function databaseIdOf(client: Client): Promise<string | undefined> 
   return (await unlessNoTables(client.query<{ id: string }>('SELECT id FROM identity').first()))?.id;
 }
 
-export async function readEntries(client: Client): Promise<Map<string, Entry>> {
-  const entries = await client.query<Entry>('SELECT name, mode, modified_ms AS modifiedMs, size, hash FROM file');
+export async function readEntries(client: Client): Promise<Map<string, FileEntry>> {
+  const entries = await client.query<FileEntry>('SELECT name, mode, modified_ms AS modifiedMs, size, hash FROM file');
   return new Map(entries.map(entry => [entry.name, entry]));
 }
 
@@ -69,7 +69,7 @@ const insertContent = (hash: string, content: Uint8Array): BatchStatement => ({
 });
 
 /** Splits entries into groups that fit into one request. */
-export function* batchesOf<T extends { readonly entry: Entry }>(items: Iterable<T>): Generator<T[]> {
+export function* batchesOf<T extends { readonly entry: FileEntry }>(items: Iterable<T>): Generator<T[]> {
   let batch: T[] = [];
   let bytes = 0;
   for (const item of items) {
@@ -86,11 +86,11 @@ export function* batchesOf<T extends { readonly entry: Entry }>(items: Iterable<
 /** Stores files during an import. If a stored file has the same content, the modes are intersected, unless its name is in `exact`. */
 export async function importEntries(
   client: Client,
-  files: readonly { readonly entry: Entry; readonly content?: Uint8Array | undefined }[],
+  files: readonly { readonly entry: FileEntry; readonly content?: Uint8Array | undefined }[],
   exact: readonly string[],
   address: string,
 ): Promise<void> {
-  const sql = `INSERT INTO file ${ROWS} WHERE ${IS_IMPORTING}
+  const sql = `INSERT INTO file ${ENTRIES_FROM_JSON_SQL} WHERE ${IS_IMPORTING}
     ON CONFLICT DO UPDATE SET
       mode = excluded.mode & iif(hash IS excluded.hash AND name NOT IN (SELECT value FROM json_each(?)), mode, -1),
       modified_ms = excluded.modified_ms, size = excluded.size, hash = excluded.hash`;
@@ -111,15 +111,15 @@ export async function importDeletions(client: Client, names: readonly string[], 
  */
 export class FileStore {
   /** The files and directories in the cluster, by name. */
-  readonly entries: Map<string, Entry>;
+  readonly entries: Map<string, FileEntry>;
   /** The address of the machine that was the previous writer. */
   readonly previousWriter: string | null;
   readonly #client: Client;
   /** For each content hash, the number of entries that refer to it. */
   readonly #refCounts = new Map<string, number>();
   #version: number;
-  #contents: BatchStatement[] = [];
-  #contentBytes = 0;
+  #stagedContents: BatchStatement[] = [];
+  #stagedBytes = 0;
 
   /** `after` is the store that this one replaces after an error. Rejects with DqliteError or FilesDiverged. */
   static async open(client: Client, address: string, after?: FileStore): Promise<FileStore> {
@@ -136,7 +136,7 @@ export class FileStore {
     return new FileStore(client, version + 1, row.address, await readEntries(client));
   }
 
-  private constructor(client: Client, version: number, previous: string | null, entries: Map<string, Entry>) {
+  private constructor(client: Client, version: number, previous: string | null, entries: Map<string, FileEntry>) {
     this.#client = client;
     this.#version = version;
     this.previousWriter = previous;
@@ -144,7 +144,7 @@ export class FileStore {
     for (const entry of entries.values()) this.#adjustRefCount(entry, 1);
   }
 
-  #adjustRefCount(entry: Entry | undefined, change: number): void {
+  #adjustRefCount(entry: FileEntry | undefined, change: number): void {
     if (!entry?.hash) return;
     const uses = (this.#refCounts.get(entry.hash) ?? 0) + change;
     if (uses === 0) this.#refCounts.delete(entry.hash);
@@ -158,13 +158,13 @@ export class FileStore {
   /** Adds file content to the next `commit`. Full batches are sent early, but no file refers to them until the commit. */
   async stage(hash: string, content: Uint8Array): Promise<void> {
     if (this.#refCounts.has(hash)) return;
-    if (this.#contentBytes >= BATCH_BYTES || this.#contents.length >= BATCH_FILES) await this.#write([]);
-    this.#contents.push(insertContent(hash, content));
-    this.#contentBytes += content.length;
+    if (this.#stagedBytes >= BATCH_BYTES || this.#stagedContents.length >= BATCH_FILES) await this.#write([]);
+    this.#stagedContents.push(insertContent(hash, content));
+    this.#stagedBytes += content.length;
   }
 
   /** Stores or deletes entries in one transaction. Without changes, it confirms that the epoch is still current. */
-  async commit(changes: ReadonlyMap<string, Entry | undefined>): Promise<void> {
+  async commit(changes: ReadonlyMap<string, FileEntry | undefined>): Promise<void> {
     if (changes.size === 0) {
       if ((await readWriterRow(this.#client)).version !== this.#version) throw new FilesDiverged();
       return;
@@ -179,7 +179,7 @@ export class FileStore {
         'DELETE FROM file WHERE name IN (SELECT value FROM json_each(?))',
         names.filter(name => changes.get(name) === undefined),
       ),
-      withList(`REPLACE INTO file ${ROWS}`, [...changes.values()]),
+      withList(`REPLACE INTO file ${ENTRIES_FROM_JSON_SQL}`, [...changes.values()]),
       withList(
         'DELETE FROM content WHERE hash IN (SELECT value FROM json_each(?)) AND NOT EXISTS (SELECT 1 FROM file WHERE file.hash = content.hash)',
         names.map(name => this.entries.get(name)?.hash),
@@ -196,10 +196,10 @@ export class FileStore {
   async #write(statements: readonly BatchStatement[]): Promise<void> {
     // If the version is not the expected one, CASE yields NULL, and the NOT NULL constraint fails the transaction.
     const sql = 'UPDATE writer SET version = CASE version WHEN ? THEN version + 1 END';
-    await this.#client.batch([{ sql, parameters: [this.#version] }, ...this.#contents, ...statements]);
+    await this.#client.batch([{ sql, parameters: [this.#version] }, ...this.#stagedContents, ...statements]);
     this.#version++;
-    this.#contents = [];
-    this.#contentBytes = 0;
+    this.#stagedContents = [];
+    this.#stagedBytes = 0;
   }
 }
 

@@ -6,7 +6,7 @@
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import {
-  findPath,
+  findLocalFile,
   skipReason,
   hasLinkedParent,
   identityOf,
@@ -16,7 +16,7 @@ import {
   signatureOf,
   statsOf,
   yieldIfDue,
-  type Entry,
+  type FileEntry,
   type SkipReason,
 } from './disk.ts';
 import { isWithin, type FileGlobs } from './globs.ts';
@@ -27,7 +27,7 @@ const MAX_HOLD_MS = 10_000;
 /** How long a commit waits for a concurrent call that is overwriting the same file. */
 const OVERWRITE_WAIT_MS = 250;
 /** A file that keeps changing is uploaded anyway after this many consecutive scans. */
-const MAX_SCANS = 3;
+const MAX_UNSTABLE_SCANS = 3;
 
 /** The change that one `node:fs` call makes to its paths. */
 export interface FileChange {
@@ -47,7 +47,7 @@ export interface PendingChange extends FileChange {
   readonly startMs: number;
 }
 
-interface Request extends PendingChange {
+interface CommitRequest extends PendingChange {
   readonly isScan: boolean;
   resolve(): void;
   reject(error: unknown): void;
@@ -58,7 +58,7 @@ interface PathState {
   readonly identity: string | undefined;
   /** The file's signature, or undefined if the file is too recent for an equal signature to prove that it is unchanged. */
   readonly signature: string | undefined;
-  readonly flaw: SkipReason | undefined;
+  readonly reasonSkipped: SkipReason | undefined;
 }
 
 /** Runs `work` on the store, and retries it after a transient error. */
@@ -69,24 +69,24 @@ const covers = ({ paths, kind }: FileChange, file: string): boolean =>
 
 export class Uploader {
   /** The paths that cannot be replicated. */
-  readonly flaws: Map<string, SkipReason> = new Map();
+  readonly skippedPaths: Map<string, SkipReason> = new Map();
   /** The glob entries that matched no file in the last scan. */
-  unmatched: readonly string[] = [];
+  unmatchedGlobs: readonly string[] = [];
   readonly #globs: FileGlobs;
   readonly #withStore: WithStore;
   readonly #onCommitted: (hashes: readonly string[]) => void;
-  readonly #holds = new Set<PendingChange>();
+  readonly #heldChanges = new Set<PendingChange>();
   /** For each path, the signature of the local file when it was last committed. */
   readonly #signatures = new Map<string, string>();
   /** For each path, the identity of the local file when it was last committed. */
   readonly #identities = new Map<string, string>();
   /** For each path that the last scan found changed: its signature, and the number of consecutive scans that saw it change. */
-  #changed = new Map<string, { readonly signature: string; readonly scans: number }>();
-  readonly #paths = new WeakMap<Entry, string | undefined>();
+  #changedInLastScan = new Map<string, { readonly signature: string; readonly scans: number }>();
+  readonly #pathByEntry = new WeakMap<FileEntry, string | undefined>();
   /** For each glob root, the device id of its file system. */
   readonly #devices = new Map<string, number>();
-  #queue: Request[] = [];
-  #retries: Request[] = [];
+  #queue: CommitRequest[] = [];
+  #retries: CommitRequest[] = [];
   #isBusy = false;
 
   /** `committed` is called with the content hashes of each commit, before the application's calls complete. */
@@ -99,12 +99,12 @@ export class Uploader {
   /** Must be called before a change, so that the scan does not commit half of it. */
   hold(change: FileChange): PendingChange {
     const hold = { ...change, startMs: performance.now() };
-    if (change.kind !== 'open') this.#holds.add(hold);
+    if (change.kind !== 'open') this.#heldChanges.add(hold);
     return hold;
   }
 
   release(hold: PendingChange): void {
-    this.#holds.delete(hold);
+    this.#heldChanges.delete(hold);
   }
 
   /** Must be called if a process dies during a change. The partial file stays held, so the cluster keeps the last complete version. */
@@ -129,14 +129,14 @@ export class Uploader {
   /** Commits changes that the hook has not reported. Unless `isLast` is set, a change waits until the next scan confirms it. */
   async scan(isLast: boolean): Promise<void> {
     const globs = this.#globs;
-    for (const hold of isLast ? [] : this.#holds)
+    for (const hold of isLast ? [] : this.#heldChanges)
       if (hold.kind === 'stream' && performance.now() - hold.startMs > MAX_HOLD_MS) this.release(hold);
     const local = await listFiles(globs);
     const signatures = new Map([...local].map(([file, { stats }]) => [file, signatureOf(stats)]));
     const stored = await this.#withStore(store => this.#storedPaths(store, '/'));
-    for (const file of [...stored, ...this.flaws.keys()]) if (!local.has(file)) signatures.set(file, 'missing');
-    const before = this.#changed;
-    this.#changed = new Map();
+    for (const file of [...stored, ...this.skippedPaths.keys()]) if (!local.has(file)) signatures.set(file, 'missing');
+    const before = this.#changedInLastScan;
+    this.#changedInLastScan = new Map();
     const paths = [];
     const changed = [...signatures].filter(([file, signature]) => signature !== this.#signatures.get(file));
     const isStable = (file: string): boolean => signatures.get(file) === before.get(file)?.signature;
@@ -145,15 +145,15 @@ export class Uploader {
       const isMissing = signature === 'missing';
       const scans = isMissing && !isStable(file) ? 1 : (before.get(file)?.scans ?? 1);
       // Wait for stable files: one that just changed may still be being written, or may be a missing file's new name.
-      const isDue = isLast || (isMissing ? areAllStable : isStable(file)) || scans >= MAX_SCANS;
+      const isDue = isLast || (isMissing ? areAllStable : isStable(file)) || scans >= MAX_UNSTABLE_SCANS;
       if (isDue) paths.push(file);
-      this.#changed.set(file, { signature, scans: isDue ? 1 : scans + 1 });
+      this.#changedInLastScan.set(file, { signature, scans: isDue ? 1 : scans + 1 });
     }
     const matched = new Set(
       [...local.values()].flatMap(item => (item.stats.isFile() ? globs.entriesOf(item.file) : [])),
     );
     // Skip this for the scan at startup, when the application may not have created its files yet.
-    if (!isLast) this.unmatched = globs.entries.filter(entry => !matched.has(entry));
+    if (!isLast) this.unmatchedGlobs = globs.entries.filter(entry => !matched.has(entry));
     await this.#request({ paths, kind: 'entry' }, Infinity, true);
   }
 
@@ -161,16 +161,16 @@ export class Uploader {
     this.#isBusy = true;
     while (this.#queue.length > 0) {
       const requests = this.#queue.splice(0);
-      if (await this.#settle(requests, requests.length === 1)) continue;
+      if (await this.#uploadAndSettle(requests, requests.length === 1)) continue;
       // Retry the requests one by one, so that one unreadable file does not fail the calls for other files.
       this.#retries = requests;
-      while (requests.length > 0) await this.#settle(requests.splice(0, 1), true);
+      while (requests.length > 0) await this.#uploadAndSettle(requests.splice(0, 1), true);
     }
     this.#isBusy = false;
   }
 
   /** Uploads and settles the requests. After a failure without `isFinal`, leaves them pending and returns false. */
-  async #settle(requests: readonly Request[], isFinal: boolean): Promise<boolean> {
+  async #uploadAndSettle(requests: readonly CommitRequest[], isFinal: boolean): Promise<boolean> {
     try {
       await this.#withStore(store => this.#upload(store, requests));
       for (const request of requests) request.resolve();
@@ -181,11 +181,11 @@ export class Uploader {
     return true;
   }
 
-  async #upload(store: FileStore, requests: readonly Request[]): Promise<void> {
-    const changes = new Map<string, Entry | undefined>();
+  async #upload(store: FileStore, requests: readonly CommitRequest[]): Promise<void> {
+    const changes = new Map<string, FileEntry | undefined>();
     const outcomes = new Map<string, PathState>();
     const calls = requests.filter(({ isScan }) => !isScan);
-    let reported = await this.#affectedBy(store, calls);
+    let reported = await this.#pathsAffectedBy(store, calls);
     const scanned = requests.flatMap(({ paths, isScan }) => (isScan ? paths : []));
     if (calls.length < requests.length)
       for (const root of this.#globs.roots) if (!reported.has(root)) await this.#checkRoot(store, root);
@@ -203,24 +203,28 @@ export class Uploader {
       }
       // A concurrent rename may have moved these files. Its source and target must be committed together.
       const renames = this.#pending.filter(item => item.paths.length === 2 && fresh.some(file => covers(item, file)));
-      reported = await this.#affectedBy(store, renames);
+      reported = await this.#pathsAffectedBy(store, renames);
     }
     this.#renameOversized(store, outcomes, changes);
     await store.commit(changes);
     this.#onCommitted([...changes.values()].flatMap(entry => entry?.hash ?? []));
-    for (const [file, { identity, signature, flaw }] of outcomes) {
+    for (const [file, { identity, signature, reasonSkipped }] of outcomes) {
       if (identity === undefined) this.#identities.delete(file);
       else this.#identities.set(file, identity);
-      if (flaw === undefined) this.flaws.delete(file);
-      else this.flaws.set(file, flaw);
+      if (reasonSkipped === undefined) this.skippedPaths.delete(file);
+      else this.skippedPaths.set(file, reasonSkipped);
       if (signature !== undefined) this.#signatures.set(file, signature);
     }
   }
 
   /** If an oversized file was renamed, moves its last replicated version to the new name, unless the cluster has that name. */
-  #renameOversized(store: FileStore, outcomes: Map<string, PathState>, changes: Map<string, Entry | undefined>): void {
-    for (const [file, { identity, flaw }] of outcomes) {
-      const name = flaw === 'size' ? this.#globs.nameOf(file, false) : undefined;
+  #renameOversized(
+    store: FileStore,
+    outcomes: Map<string, PathState>,
+    changes: Map<string, FileEntry | undefined>,
+  ): void {
+    for (const [file, { identity, reasonSkipped }] of outcomes) {
+      const name = reasonSkipped === 'size' ? this.#globs.nameOf(file, false) : undefined;
       if (name === undefined || store.entries.has(name)) continue;
       const source = [...outcomes.keys()].find(other => this.#identities.get(other) === identity);
       const row = source === undefined ? undefined : store.entries.get(this.#globs.nameOf(source, false) ?? '');
@@ -229,7 +233,7 @@ export class Uploader {
   }
 
   /** Returns the paths that the calls can affect, each with the time at which its first change began. */
-  async #affectedBy(store: FileStore, calls: readonly PendingChange[]): Promise<Map<string, number>> {
+  async #pathsAffectedBy(store: FileStore, calls: readonly PendingChange[]): Promise<Map<string, number>> {
     const all = new Map<string, number>();
     for (const { paths, kind, startMs } of calls) {
       const affected = new Set<string>();
@@ -266,44 +270,45 @@ export class Uploader {
   async #storedPaths(store: FileStore, top: string): Promise<string[]> {
     const paths = [];
     for (const entry of store.entries.values()) {
-      if (!this.#paths.has(entry)) {
+      if (!this.#pathByEntry.has(entry)) {
         await yieldIfDue();
-        this.#paths.set(entry, this.#globs.pathOf(entry.name, entry.hash === null));
+        this.#pathByEntry.set(entry, this.#globs.pathOf(entry.name, entry.hash === null));
       }
-      const file = this.#paths.get(entry);
+      const file = this.#pathByEntry.get(entry);
       if (file !== undefined && isWithin(file, top)) paths.push(file);
     }
     return paths;
   }
 
   /** Compares a local path with the cluster's version, and adds any difference to `changes`. */
-  async #compare(store: FileStore, file: string, changes: Map<string, Entry | undefined>): Promise<PathState> {
+  async #compare(store: FileStore, file: string, changes: Map<string, FileEntry | undefined>): Promise<PathState> {
     // A commit that reports an error may still have taken effect, so the old signature proves nothing from here on.
     this.#signatures.delete(file);
-    const found = hasLinkedParent(file) ? undefined : findPath(this.#globs, file);
+    const found = hasLinkedParent(file) ? undefined : findLocalFile(this.#globs, file);
     const signature = found !== undefined && hasStableTimestamp(found.stats) ? signatureOf(found.stats) : undefined;
-    const flaw = found && skipReason(found.stats);
+    const reasonSkipped = found && skipReason(found.stats);
     // Drop earlier results for this path, because one commit may compare it twice.
     for (const isDirectory of [false, true]) changes.delete(this.#globs.nameOf(file, isDirectory) ?? '');
-    if (flaw === 'size') return { identity: identityOf(found?.stats), signature, flaw };
-    const { entry, content } = (found !== undefined && flaw === undefined ? readEntry(found) : undefined) ?? {};
+    if (reasonSkipped === 'size') return { identity: identityOf(found?.stats), signature, reasonSkipped };
+    const { entry, content } =
+      (found !== undefined && reasonSkipped === undefined ? readEntry(found) : undefined) ?? {};
     for (const isDirectory of [false, true]) {
       const name = this.#globs.nameOf(file, isDirectory);
       const stored = name === undefined ? undefined : store.entries.get(name);
       if (stored !== undefined && (stored.hash === null) === isDirectory && name !== entry?.name)
         changes.set(name!, undefined);
     }
-    if (entry === undefined) return { identity: undefined, signature: flaw && signature, flaw };
+    if (entry === undefined) return { identity: undefined, signature: reasonSkipped && signature, reasonSkipped };
     const stored = store.entries.get(entry.name);
     if (stored?.hash !== entry.hash || stored.mode !== entry.mode || stored.modifiedMs !== entry.modifiedMs)
       changes.set(entry.name, entry);
     if (content !== undefined) await store.stage(entry.hash!, content);
-    return { identity: identityOf(found?.stats), signature, flaw };
+    return { identity: identityOf(found?.stats), signature, reasonSkipped };
   }
 
   /** Whether another call is writing the file. Streams opened before `sinceMs` are ignored: one may be waiting for this commit. */
   #isBeingOverwritten(file: string, sinceMs: number): boolean {
-    return [...this.#holds].some(
+    return [...this.#heldChanges].some(
       ({ kind, paths, startMs }) =>
         (kind === 'content' || (kind === 'stream' && startMs > sinceMs)) && paths.includes(file),
     );
@@ -311,7 +316,7 @@ export class Uploader {
 
   /** Whether the file vanished after the scan listed it. It may have been renamed, and the scan does not know the new name yet. */
   #hasJustVanished(file: string): boolean {
-    return this.#changed.get(file)?.signature !== 'missing' && statsOf(file) === undefined;
+    return this.#changedInLastScan.get(file)?.signature !== 'missing' && statsOf(file) === undefined;
   }
 
   /** Whether no pending call is changing the file. The scan skips other files, so that a rename commits in one transaction. */
@@ -321,6 +326,6 @@ export class Uploader {
 
   /** The calls that have begun, and whose commits come after the current one. */
   get #pending(): PendingChange[] {
-    return [...this.#holds, ...[...this.#retries, ...this.#queue].filter(({ isScan }) => !isScan)];
+    return [...this.#heldChanges, ...[...this.#retries, ...this.#queue].filter(({ isScan }) => !isScan)];
   }
 }

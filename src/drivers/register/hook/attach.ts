@@ -3,31 +3,31 @@
 import { splitStatements, wordsOf, type Word } from '../../../base/sql/words.ts';
 import { parseLocation } from '../../sync/location.ts';
 import { implementationOf, type Class } from './combine-classes.ts';
-import { intercept } from './file-guard.ts';
+import { interceptPath } from './file-guard.ts';
 import type { FileManager } from './file-manager.ts';
 
 type Method = (this: object, ...values: unknown[]) => unknown;
 /** Checks a file name in SQL. Returns the name to use in its place, or throws EROFS. */
-type NameCheck = (name: string) => string;
+type FileNameCheck = (name: string) => string;
 
 /** The methods of all drivers that take SQL, and those of their statements that take parameters. */
 const SQL_METHODS = ['exec', 'prepare', 'run', 'get', 'all', 'each'];
 const PARAMETER_METHODS = ['bind', 'run', 'get', 'all', 'each', 'iterate'];
 
-function nameCheckFor(manager: FileManager, verb: string): NameCheck {
+function nameCheckFor(manager: FileManager, verb: string): FileNameCheck {
   return name =>
     manager.unguarded(() => {
       const { file } = parseLocation(name);
       const dbFile = file === undefined || !manager.files.mayMatch(file) ? undefined : manager.files.find(file);
       if (dbFile === undefined) return name;
       if (verb === 'attach') return manager.readOnlyCopyOf(dbFile) ?? name;
-      intercept(manager, 'VACUUM INTO', 'change', dbFile.file, []);
+      interceptPath(manager, 'VACUUM INTO', 'change', dbFile.file, []);
       return name;
     });
 }
 
 /** Returns the token that names the file of an ATTACH or VACUUM INTO statement. */
-function fileWordOf(words: readonly Word[]): Word | undefined {
+function fileNameTokenOf(words: readonly Word[]): Word | undefined {
   const verb = words[0]?.keyword;
   if (verb === 'attach') return words[words[1]?.keyword === 'database' ? 2 : 1];
   return verb === 'vacuum' ? words.find((_word, i) => words[i - 1]?.keyword === 'into') : undefined;
@@ -37,7 +37,7 @@ interface CheckedSql {
   /** The SQL, with replicated file names replaced by the names of their read-only copies. */
   sql: string;
   /** The check for the parameters, if one of them is a file name. */
-  check?: NameCheck;
+  check?: FileNameCheck;
   /** Callbacks that check the literal file names again before each execution, which refreshes their read-only copies. */
   readonly rechecks: (() => unknown)[];
 }
@@ -46,7 +46,7 @@ function checkSql(manager: FileManager, sql: string): CheckedSql {
   const result: CheckedSql = { sql, rechecks: [] };
   for (const { text, start } of [...splitStatements(sql)].toReversed()) {
     const words = /\b(?:attach|vacuum)\b/i.test(text) ? wordsOf(text) : [];
-    const word = fileWordOf(words);
+    const word = fileNameTokenOf(words);
     if (word === undefined) continue;
     const check = nameCheckFor(manager, words[0]!.keyword);
     const [, quote, quoted] = /^(['"])(.*)\1$/s.exec(word.text) ?? [];
@@ -60,14 +60,14 @@ function checkSql(manager: FileManager, sql: string): CheckedSql {
   return result;
 }
 
-function mapStrings(value: unknown, check: NameCheck): unknown {
+function mapStrings(value: unknown, check: FileNameCheck): unknown {
   if (typeof value === 'string') return check(value);
   if (Array.isArray(value)) return value.map(item => mapStrings(item, check));
   if (value?.constructor !== Object) return value;
   return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, mapStrings(item, check)]));
 }
 
-function wrap(target: object, names: readonly string[], wrapper: (original: Method) => Method): void {
+function wrapMethods(target: object, names: readonly string[], wrapper: (original: Method) => Method): void {
   for (const name of names) {
     const original: unknown = Reflect.get(target, name);
     if (typeof original !== 'function') continue;
@@ -77,7 +77,7 @@ function wrap(target: object, names: readonly string[], wrapper: (original: Meth
 
 /** Checks the file names in SQL that goes to the native driver. `Database` is the class that `combineClasses` returned. */
 export function guardSql(manager: FileManager, Database: Class, Real: Class): void {
-  wrap(Database.prototype, SQL_METHODS, original => {
+  wrapMethods(Database.prototype, SQL_METHODS, original => {
     return function (...values) {
       const [given, ...rest] = values;
       if (implementationOf(this) !== Real || typeof given !== 'string' || !/\b(?:attach|vacuum)\b/i.test(given))
@@ -89,7 +89,8 @@ export function guardSql(manager: FileManager, Database: Class, Real: Class): vo
           return method.apply(this, mapStrings(parameters, check) as unknown[]);
         };
       const result = original.call(this, sql, ...(mapStrings(rest, check) as unknown[]));
-      if (result !== this && typeof result === 'object' && result !== null) wrap(result, PARAMETER_METHODS, withCheck);
+      if (result !== this && typeof result === 'object' && result !== null)
+        wrapMethods(result, PARAMETER_METHODS, withCheck);
       return result;
     };
   });

@@ -8,8 +8,8 @@ import type * as ClientInternal from '../../../client/internal.ts';
 import type * as Host from '../../../base/host/index.ts';
 import type * as SyncOptions from '../../sync/replicated/options.ts';
 import type * as Catalog from '../catalog.ts';
-import type { Message, Reply, ServiceSettings } from '../files/service.ts';
-import { load } from './file-manager.ts';
+import type { HookRequest, HookReply, ServiceSettings } from '../files/service.ts';
+import { loadModule } from './file-manager.ts';
 
 const WAIT_SLICE_MS = 1000;
 /** How long the supervisor may be silent before the thread asks the cluster whether the instance has been replaced. */
@@ -23,16 +23,16 @@ interface StartMessage extends Pick<ServiceSettings, 'port' | 'token'> {
   readonly status: Int32Array;
 }
 
-type Request = Omit<Message, 'id'>;
+type Request = Omit<HookRequest, 'id'>;
 
-export class CommitLink {
+export class SupervisorLink {
   readonly #channel: MessagePort;
   readonly #status = new Int32Array(new SharedArrayBuffer(4));
-  readonly #waiting = new Map<number, (reply: Reply) => void>();
+  readonly #waiting = new Map<number, (reply: HookReply) => void>();
   #lastId = 0;
 
   constructor({ port, token }: ServiceSettings) {
-    const { NodeThreads } = load('../../../base/host/index.js') as typeof Host;
+    const { NodeThreads } = loadModule('../../../base/host/index.js') as typeof Host;
     const ended = (): void => {
       Atomics.store(this.#status, 0, -1);
       for (const id of this.#waiting.keys()) this.#onReply(threadExitedReply(id));
@@ -41,16 +41,16 @@ export class CommitLink {
     const { port1, port2 } = new MessageChannel();
     const start: StartMessage = { port, token, channel: port2, status: this.#status };
     thread.post(start, [port2]);
-    this.#channel = port1.on('message', (reply: Reply) => this.#onReply(reply));
+    this.#channel = port1.on('message', (reply: HookReply) => this.#onReply(reply));
     port1.unref();
   }
 
   /** Blocks until the supervisor has replied. */
-  call(request: Request): Reply {
+  call(request: Request): HookReply {
     const id = this.#post(request);
     for (let waitedMs = 0; ;) {
       const seen = Atomics.load(this.#status, 0);
-      const reply = receiveMessageOnPort(this.#channel)?.message as Reply | undefined;
+      const reply = receiveMessageOnPort(this.#channel)?.message as HookReply | undefined;
       if (reply?.id === id) return reply;
       if (reply !== undefined) this.#onReply(reply);
       else if (seen < 0 || (seen === 0 && waitedMs >= THREAD_START_MS)) return threadExitedReply(id);
@@ -59,7 +59,7 @@ export class CommitLink {
   }
 
   /** Never rejects. The process stays alive until the supervisor has replied. */
-  send(request: Request): Promise<Reply> {
+  send(request: Request): Promise<HookReply> {
     const id = this.#post(request);
     if (Atomics.load(this.#status, 0) < 0) return Promise.resolve(threadExitedReply(id));
     this.#channel.ref();
@@ -71,14 +71,14 @@ export class CommitLink {
     return this.#lastId;
   }
 
-  #onReply(reply: Reply): void {
+  #onReply(reply: HookReply): void {
     this.#waiting.get(reply.id)?.(reply);
     this.#waiting.delete(reply.id);
     if (this.#waiting.size === 0) this.#channel.unref();
   }
 }
 
-const threadExitedReply = (id: number): Reply => ({
+const threadExitedReply = (id: number): HookReply => ({
   id,
   error: { code: 'EIO', message: "dqlite-node's file thread has exited" },
 });
@@ -89,12 +89,12 @@ const threadExitedReply = (id: number): Reply => ({
  */
 async function checkFence(): Promise<void> {
   try {
-    const fencing = (load('../../../client/internal.js') as typeof ClientInternal).fencingOptions(process.env);
+    const fencing = (loadModule('../../../client/internal.js') as typeof ClientInternal).fencingOptions(process.env);
     if (fencing.epoch === undefined) return;
-    const { withEnvironmentDefaults } = load('../../sync/replicated/options.js') as typeof SyncOptions;
+    const { withEnvironmentDefaults } = loadModule('../../sync/replicated/options.js') as typeof SyncOptions;
     const { address, join = [], secret, secretFile } = withEnvironmentDefaults({}, process.env);
-    const { connect } = load('../../../client/index.js') as typeof ClientApi;
-    const { CATALOG: database } = load('../catalog.js') as typeof Catalog;
+    const { connect } = loadModule('../../../client/index.js') as typeof ClientApi;
+    const { CATALOG_DATABASE: database } = loadModule('../catalog.js') as typeof Catalog;
     const client = await connect({ servers: [...join, address], database, secret, secretFile, ...fencing });
     await client.query('SELECT 1').finally(() => client.close({ timeoutMs: 0 }));
   } catch {
@@ -102,12 +102,12 @@ async function checkFence(): Promise<void> {
   }
 }
 
-function relay({ port, token, channel, status: signs }: StartMessage): void {
+function relayToSupervisor({ port, token, channel, status: signs }: StartMessage): void {
   const open = new Set<number>();
   const silence = setTimeout(() => {
     if (open.size > 0) void checkFence().then(() => silence.refresh());
   }, FENCE_CHECK_AFTER_MS);
-  const reply = (response: Reply): void => {
+  const reply = (response: HookReply): void => {
     open.delete(response.id);
     silence.refresh();
     channel.postMessage(response);
@@ -119,7 +119,7 @@ function relay({ port, token, channel, status: signs }: StartMessage): void {
     const opened = net.connect({ host: '127.0.0.1', port, noDelay: true });
     let reason = 'it has closed the connection';
     createInterface({ input: opened })
-      .on('line', line => reply(JSON.parse(line) as Reply))
+      .on('line', line => reply(JSON.parse(line) as HookReply))
       .on('error', (error: Error) => (reason = error.message));
     opened.on('close', () => {
       socket = undefined;
@@ -128,7 +128,7 @@ function relay({ port, token, channel, status: signs }: StartMessage): void {
     opened.write(token);
     return opened;
   };
-  channel.on('message', (message: Message) => {
+  channel.on('message', (message: HookRequest) => {
     if (open.size === 0) silence.refresh();
     open.add(message.id);
     (socket ??= connect()).write(`${JSON.stringify(message)}\n`);
@@ -140,6 +140,6 @@ export function main(): (message: unknown) => void {
     const start = message as StartMessage;
     Atomics.store(start.status, 0, 1);
     process.once('exit', () => Atomics.store(start.status, 0, -1));
-    relay(start);
+    relayToSupervisor(start);
   };
 }

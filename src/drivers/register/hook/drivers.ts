@@ -10,8 +10,8 @@ import * as constants from '../../sync/sqlite3/constants.ts';
 import type * as Sqlite3 from '../../sync/sqlite3/index.ts';
 import { guardSql } from './attach.ts';
 import { combineClasses, implementationOf, unionClass, type Class } from './combine-classes.ts';
-import { afterWrite, intercept, pathOf } from './file-guard.ts';
-import { load, type FileManager } from './file-manager.ts';
+import { afterWrite, interceptPath, pathOf } from './file-guard.ts';
+import { loadModule, type FileManager } from './file-manager.ts';
 
 type Exports = Readonly<Record<string, unknown>>;
 /** The real driver's exports, or the error from loading it. */
@@ -56,7 +56,7 @@ function redirectClass(manager: FileManager, api: DriverAdapter): Class {
 /** Runs a backup unless its target is a replicated path. There it would overwrite only the copy, and not restore the database. */
 async function guardedBackup<T>(manager: FileManager, target: unknown, backup: () => T): Promise<Awaited<T>> {
   const file = parseLocation(pathOf(target)?.trim() ?? '').file;
-  if (file !== undefined) manager.unguarded(() => intercept(manager, 'backup', 'change', file, []));
+  if (file !== undefined) manager.unguarded(() => interceptPath(manager, 'backup', 'change', file, []));
   const result = await backup();
   if (file !== undefined) afterWrite(manager, file);
   return result;
@@ -66,7 +66,7 @@ const exportsOf = (real: RealModule): Exports | undefined => (real instanceof Er
 const optionsIn = (values: readonly unknown[]): Exports => (values[1] ?? {}) as Exports;
 
 /** Keeps only the options that the real driver knows. Others, such as `database` or `address`, would misconfigure our driver. */
-const withOptions =
+const withKnownOptions =
   (known: readonly string[]): DriverAdapter['toOurArguments'] =>
   (values, ours) => {
     const options = Object.entries(optionsIn(values)).filter(([name]) => known.includes(name));
@@ -75,7 +75,7 @@ const withOptions =
 
 /** Loads the synchronous driver. `require` returns its default export, which has the named exports as properties. */
 const syncDriver = (): typeof Sync.default & typeof Sync =>
-  load('../../sync/index.js') as typeof Sync.default & typeof Sync;
+  loadModule('../../sync/index.js') as typeof Sync.default & typeof Sync;
 
 export function betterSqlite3(manager: FileManager, real: RealModule): unknown {
   const Ours = syncDriver();
@@ -83,7 +83,7 @@ export function betterSqlite3(manager: FileManager, real: RealModule): unknown {
     ...{ Ours, Real: exportsOf(real) as Class | undefined, real },
     nameOf: first => (typeof first === 'string' ? first.trim() : undefined),
     mayCreate: values => optionsIn(values)['readonly'] !== true && optionsIn(values)['fileMustExist'] !== true,
-    toOurArguments: withOptions(['readonly', 'fileMustExist', 'timeout', 'verbose', 'readOnly', 'memory']),
+    toOurArguments: withKnownOptions(['readonly', 'fileMustExist', 'timeout', 'verbose', 'readOnly', 'memory']),
   });
   const { backup } = Database.prototype as { backup: (...values: unknown[]) => unknown };
   Reflect.set(Database.prototype, 'backup', function (this: object, ...values: unknown[]) {
@@ -96,7 +96,7 @@ export function betterSqlite3(manager: FileManager, real: RealModule): unknown {
 
 export function libsql(manager: FileManager, real: RealModule): unknown {
   if (real instanceof Error) throw real;
-  const { Database: Ours } = load('../../sync/libsql/index.js') as typeof Libsql;
+  const { Database: Ours } = loadModule('../../sync/libsql/index.js') as typeof Libsql;
   const Database = redirectClass(manager, {
     ...{ Ours, Real: real as unknown as Class, real },
     nameOf: first => (typeof first === 'string' && !/^(?:libsql|https?|wss?):/.test(first) ? first : undefined),
@@ -130,7 +130,7 @@ export function nodeSqlite(manager: FileManager, real: RealModule): unknown {
       ...{ Ours, Real, real },
       nameOf: first => (first instanceof URL ? first.href : pathOf(first)),
       mayCreate: values => optionsIn(values)['readOnly'] !== true,
-      toOurArguments: withOptions(NODE_SQLITE_OPTIONS),
+      toOurArguments: withKnownOptions(NODE_SQLITE_OPTIONS),
     }),
     StatementSync: unionClass(StatementSync, native?.['StatementSync'] as Class | undefined),
   };
@@ -157,7 +157,7 @@ export const SQLITE3_EXPORTS: readonly string[] = [
 ];
 
 export function sqlite3(manager: FileManager, real: RealModule): unknown {
-  const ours = load('../../sync/sqlite3/index.js') as typeof Sqlite3.default;
+  const ours = loadModule('../../sync/sqlite3/index.js') as typeof Sqlite3.default;
   const native = exportsOf(real) as typeof ours | undefined;
   const modeOf = ([, mode]: readonly unknown[]): number | undefined => (typeof mode === 'number' ? mode : undefined);
   const Database = redirectClass(manager, {
@@ -175,7 +175,7 @@ export function sqlite3(manager: FileManager, real: RealModule): unknown {
     const [name, , , isDestination] = values;
     const file = typeof name === 'string' && isDestination !== false ? parseLocation(name).file : undefined;
     if (file !== undefined && implementationOf(this) !== ours.Database)
-      manager.unguarded(() => intercept(manager, 'backup', 'change', file, []));
+      manager.unguarded(() => interceptPath(manager, 'backup', 'change', file, []));
     return backup.apply(this, values);
   });
   const standIn: Exports = {
@@ -184,7 +184,7 @@ export function sqlite3(manager: FileManager, real: RealModule): unknown {
     Database,
     Statement: unionClass(ours.Statement, native?.Statement, native?.Database),
     Backup: unionClass(ours.Backup, native?.Backup, native?.Database),
-    cached: (load('../../sync/sqlite3/cached.js') as typeof Cached).createDatabaseCache(() => Database),
+    cached: (loadModule('../../sync/sqlite3/cached.js') as typeof Cached).createDatabaseCache(() => Database),
     verbose: () => {
       ours.verbose();
       native?.verbose();

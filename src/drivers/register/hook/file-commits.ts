@@ -6,10 +6,10 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import { FileGlobs } from '../files/globs.ts';
-import type { Reply, ServiceSettings } from '../files/service.ts';
+import type { HookReply, ServiceSettings } from '../files/service.ts';
 import type { FileChange } from '../files/uploader.ts';
 import { canonicalPath } from '../patterns.ts';
-import { CommitLink } from './commit-link.ts';
+import { SupervisorLink } from './commit-link.ts';
 import { pathOf, truncates } from './file-guard.ts';
 import type { FileManager } from './file-manager.ts';
 
@@ -19,7 +19,7 @@ type CallStyle = 'sync' | 'callback' | 'promise';
 type FileFunction = (...values: unknown[]) => unknown;
 
 /** The kind of each function's change, and the arguments that it changes. */
-const CHANGES: Readonly<Record<string, readonly [FileChange['kind'], ...PathArgument[]]>> = {
+const CHANGES_BY_FUNCTION: Readonly<Record<string, readonly [FileChange['kind'], ...PathArgument[]]>> = {
   writeFile: ['content', 'target'],
   appendFile: ['content', 'target'],
   copyFile: ['content', undefined, 'target'],
@@ -38,7 +38,7 @@ const CHANGES: Readonly<Record<string, readonly [FileChange['kind'], ...PathArgu
     ]),
   ),
 };
-const WRITES = ['write', 'writev'];
+const WRITE_FUNCTIONS = ['write', 'writev'];
 const HANDLE_METHODS = ['writeFile', 'appendFile', 'truncate', 'chmod', 'utimes', 'sync', 'datasync'];
 
 interface CommitPlan {
@@ -81,7 +81,7 @@ function descriptorOf(value: unknown): number | undefined {
   return typeof descriptor === 'number' ? descriptor : undefined;
 }
 
-function errorOf({ error }: Reply, name: string, { paths }: FileChange): Error | undefined {
+function errorOf({ error }: HookReply, name: string, { paths }: FileChange): Error | undefined {
   const message = `${error?.code}: ${name} cannot replicate ${paths.join(' and ')}: ${error?.message}`;
   return error && Object.assign(new Error(message), { code: error.code, syscall: name, path: paths[0] });
 }
@@ -93,7 +93,7 @@ class FileCommitter {
   /** The descriptors that are open for writing. Any of them may be renamed to a replicated path. */
   readonly #descriptors = new Map<number, Descriptor>();
   readonly #patchedPrototypes = new WeakSet<object>();
-  #link: CommitLink | undefined = undefined;
+  #link: SupervisorLink | undefined = undefined;
   /** Functions of `node:fs` call each other, and only the outer one commits. */
   #isNested = false;
 
@@ -109,7 +109,7 @@ class FileCommitter {
       this.#patch(fs, `${name}Sync`, 'sync', plan);
       this.#patch(fs.promises, name, 'promise', plan);
     };
-    for (const [name, [kind, ...types]] of Object.entries(CHANGES))
+    for (const [name, [kind, ...types]] of Object.entries(CHANGES_BY_FUNCTION))
       patch(name, values =>
         this.#planChange(
           name,
@@ -120,7 +120,7 @@ class FileCommitter {
     patch('mkdir', ([value]) => this.#planMkdir(this.#resolve(value, 'link')));
     patch('open', ([file, flags]) => this.#planOpen(file, flags));
     patch('mkstemp', () => ({ onSuccess: (result, isSync) => this.#trackTemporary(result, isSync) }));
-    for (const name of WRITES) patch(name, ([descriptor]) => this.#planWrite(descriptor));
+    for (const name of WRITE_FUNCTIONS) patch(name, ([descriptor]) => this.#planWrite(descriptor));
     patch('close', ([descriptor]) => this.#planClose(descriptor));
     // Commit before the "finish" event, which applications treat as the end of a write although the file is still open.
     const stream = Object.assign(fs.WriteStream.prototype, {
@@ -131,13 +131,13 @@ class FileCommitter {
     process.once('exit', () => {
       for (const [descriptor, { isSync }] of this.#descriptors) {
         const { change, begun } = (isSync === true && this.#planClose(descriptor)) || {};
-        if (change !== undefined) this.#commitLink.call({ ...change, step: 'commit', begun });
+        if (change !== undefined) this.#supervisorLink.call({ ...change, step: 'commit', begun });
       }
     });
   }
 
-  get #commitLink(): CommitLink {
-    return (this.#link ??= this.#manager.unguarded(() => new CommitLink(this.#settings)));
+  get #supervisorLink(): SupervisorLink {
+    return (this.#link ??= this.#manager.unguarded(() => new SupervisorLink(this.#settings)));
   }
 
   /** Returns the path that an argument stands for, or undefined if the call will reject it. */
@@ -172,15 +172,15 @@ class FileCommitter {
   }
 
   /** Announces a change to the supervisor and returns the message id. Throws if this machine must not change the files. */
-  #begin(name: string, change: FileChange): number {
-    const reply = this.#commitLink.call({ ...change, step: 'begin' });
+  #announceChange(name: string, change: FileChange): number {
+    const reply = this.#supervisorLink.call({ ...change, step: 'begin' });
     if (reply.error !== undefined) throw errorOf(reply, name, change)!;
     return reply.id;
   }
 
   #planChange(name: string, kind: FileChange['kind'], files: readonly (string | undefined)[]): CommitPlan | undefined {
     const change = this.#replicatedChange(kind, files);
-    return change && { change, begun: this.#begin(name, change) };
+    return change && { change, begun: this.#announceChange(name, change) };
   }
 
   /** Skips a directory that already exists, because tools call `mkdir` to ensure that it does, even on a standby. */
@@ -217,7 +217,7 @@ class FileCommitter {
     const prototype = Object.getPrototypeOf(opened) as object;
     if (this.#patchedPrototypes.has(prototype)) return false;
     this.#patchedPrototypes.add(prototype);
-    for (const name of WRITES) this.#patch(prototype, name, 'promise', (_, self) => this.#planWrite(self));
+    for (const name of WRITE_FUNCTIONS) this.#patch(prototype, name, 'promise', (_, self) => this.#planWrite(self));
     for (const name of HANDLE_METHODS)
       this.#patch(prototype, name, 'promise', (_, self) => this.#planChange(name, 'entry', [this.#resolve(self)]));
     return false;
@@ -276,7 +276,8 @@ class FileCommitter {
         try {
           return Reflect.apply(target, self, given);
         } catch (error) {
-          if (plan.change !== undefined) this.#commitLink.call({ ...plan.change, step: 'commit', begun: plan.begun });
+          if (plan.change !== undefined)
+            this.#supervisorLink.call({ ...plan.change, step: 'commit', begun: plan.begun });
           throw error;
         } finally {
           this.#isNested = false;
@@ -292,14 +293,14 @@ class FileCommitter {
   #completeSync(name: string, plan: CommitPlan, result: unknown): unknown {
     const { change, begun } = plan;
     if (plan.onSuccess?.(result, true) === false || change === undefined) return result;
-    const error = errorOf(this.#commitLink.call({ ...change, step: 'commit', begun }), name, change);
+    const error = errorOf(this.#supervisorLink.call({ ...change, step: 'commit', begun }), name, change);
     if (error !== undefined) throw error;
     return result;
   }
 
   /** Resolves with the error of the commit, if it has failed. */
   async #commit(name: string, { change, begun }: CommitPlan): Promise<Error | undefined> {
-    return change && errorOf(await this.#commitLink.send({ ...change, step: 'commit', begun }), name, change);
+    return change && errorOf(await this.#supervisorLink.send({ ...change, step: 'commit', begun }), name, change);
   }
 
   async #completePromise(name: string, plan: CommitPlan, call: Promise<unknown>): Promise<unknown> {
@@ -335,6 +336,6 @@ function throwIfError(error: unknown): void {
 }
 
 /** `settings` is the value of DQLITE_REPLICATE_SERVICE. */
-export function commitFiles(manager: FileManager, settings: string): void {
+export function installFileCommitter(manager: FileManager, settings: string): void {
   new FileCommitter(manager, JSON.parse(settings) as ServiceSettings).install();
 }

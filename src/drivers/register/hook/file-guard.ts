@@ -143,7 +143,7 @@ export function afterWrite(manager: FileManager, given: string): void {
   const { files } = manager;
   if (!manager.mayDelete) return;
   manager.unguarded(() => {
-    if (kindOf(given) === 'directory') manager.restore(files.below(given));
+    if (kindOf(given) === 'directory') manager.restore(files.filesIn(given));
     else if (files.mayMatch(given)) manager.restore([files.find(given) ?? []].flat());
   });
 }
@@ -151,14 +151,14 @@ export function afterWrite(manager: FileManager, given: string): void {
 const copyOptionsOf = (values: readonly unknown[]): fs.CopyOptions => values[2] ?? {};
 
 /** Wraps the filter of a `cp` call to check each file that it accepts, because only the filter knows which files are copied. */
-function guardFilter(manager: FileManager, values: unknown[]): void {
+function guardCopyFilter(manager: FileManager, values: unknown[]): void {
   const options = copyOptionsOf(values);
   const { filter } = options;
   if (typeof filter !== 'function') return;
   const guardedFilter: typeof filter = (source, target) => {
     const check = (isCopied: boolean): boolean => {
       if (isCopied && manager.files.mayMatch(target))
-        manager.unguarded(() => intercept(manager, 'cp', 'change', target, values));
+        manager.unguarded(() => interceptPath(manager, 'cp', 'change', target, values));
       return isCopied;
     };
     const verdict = filter(source, target);
@@ -168,7 +168,7 @@ function guardFilter(manager: FileManager, values: unknown[]): void {
 }
 
 /** Returns the replicated files that a call deletes or overwrites. */
-function affectedBy(
+function filesAffectedBy(
   manager: FileManager,
   use: PathUse,
   given: string,
@@ -187,7 +187,7 @@ function affectedBy(
 }
 
 /** Checks one path argument. Returns a replacement for `given`, or undefined. May change the flags of `open` in `values`. */
-export function intercept(
+export function interceptPath(
   manager: FileManager,
   name: string,
   use: PathUse,
@@ -195,7 +195,7 @@ export function intercept(
   values: unknown[],
 ): string | undefined {
   const { files } = manager;
-  if (use === 'open' && truncates(values[1])) return intercept(manager, name, 'change', given, values);
+  if (use === 'open' && truncates(values[1])) return interceptPath(manager, name, 'change', given, values);
   const dbFile = files.mayMatch(given) ? files.find(given) : undefined;
   if (use === 'change' || use === 'remove' || use === 'merge') {
     const { force = true, filter } = name === 'cp' ? copyOptionsOf(values) : {};
@@ -203,7 +203,7 @@ export function intercept(
     // Unlike other functions, `cp` resolves ".." textually, without following symbolic links.
     const target = use === 'merge' ? given : resolveParentSegments(given);
     if (target === undefined) return undefined;
-    const affected = affectedBy(manager, use, target, values);
+    const affected = filesAffectedBy(manager, use, target, values);
     guardChange(manager, name, target, values, force ? affected : affected.filter(({ file }) => !fs.existsSync(file)));
     if (dbFile !== undefined && use !== 'remove' && name !== 'unlink') manager.markAppWritten(dbFile);
   } else if (dbFile === undefined) {
@@ -225,7 +225,12 @@ export function intercept(
 type CallStyle = 'sync' | 'callback' | 'promise';
 
 /** Runs a call, and then `done` if it has succeeded. An error of `done` becomes the call's error. */
-function runThen(style: CallStyle, values: unknown[], call: () => unknown, done: (result: unknown) => void): unknown {
+function runWithSuccessHook(
+  style: CallStyle,
+  values: unknown[],
+  call: () => unknown,
+  done: (result: unknown) => void,
+): unknown {
   const finish = (result: unknown): unknown => (done(result), result);
   if (style === 'sync') return finish(call());
   if (style === 'promise') return (call() as Promise<unknown>).then(finish);
@@ -266,7 +271,7 @@ function guardedClose(manager: FileManager, original: FileFunction, style: CallS
       if (!openWrittenFiles.delete(values[0])) return Reflect.apply(target, self, values);
       if (style === 'callback') values[1] ??= (error: unknown) => assert.ifError(error);
       const call = (): unknown => Reflect.apply(target, self, values);
-      return runThen(style, values, call, () => afterWrite(manager, file!));
+      return runWithSuccessHook(style, values, call, () => afterWrite(manager, file!));
     },
   });
 }
@@ -281,12 +286,12 @@ function guardFunction(manager: FileManager, name: string, original: FileFunctio
         return Reflect.apply(target, self, values);
       let isReplicated = false;
       try {
-        if (name === 'cp') guardFilter(manager, values);
+        if (name === 'cp') guardCopyFilter(manager, values);
         for (const [i, use] of PATH_USES[name]!.entries()) {
           const file = pathOf(values[i]);
           if (file === undefined || (!DIRECTORY_USES.has(use) && !manager.files.mayMatch(file))) continue;
           isReplicated = true;
-          values[i] = manager.unguarded(() => intercept(manager, name, use, file, values)) ?? values[i];
+          values[i] = manager.unguarded(() => interceptPath(manager, name, use, file, values)) ?? values[i];
         }
       } catch (error) {
         const callback = values.at(-1);
@@ -302,7 +307,7 @@ function guardFunction(manager: FileManager, name: string, original: FileFunctio
       if (file === undefined) return call();
       const done = (result: unknown): void =>
         name === 'open' ? afterOpen(manager, file, result) : afterWrite(manager, file);
-      return runThen(style, values, call, done);
+      return runWithSuccessHook(style, values, call, done);
     },
   });
 }

@@ -10,18 +10,18 @@ import type * as SyncOptions from '../../sync/replicated/options.ts';
 import { CopyRecord, formerDatabaseAt } from '../copy-record.ts';
 import type { HookReports } from '../evidence.ts';
 import { prefixOf, type ReplicatedFile, type ReplicatedFiles } from '../patterns.ts';
-import type { PublisherMethods, PublisherCallbacks, Operations } from './publisher-thread.ts';
+import type { PublisherMethods, PublisherCallbacks, PublisherOperations } from './publisher-thread.ts';
 import { print } from './print.ts';
 
 /** Loads one of our modules on demand. The path is relative to this directory. */
-export const load: (module: string) => unknown = createRequire(import.meta.url);
+export const loadModule: (module: string) => unknown = createRequire(import.meta.url);
 
 const THREAD_START_MS = 60_000;
 /** How often a process that has not used a replicated path looks for writes that bypass the hook. */
 const IDLE_CHECK_MS = 10_000;
-const MAX_UNLISTED = 100;
+const MAX_UNLISTED_FILES = 100;
 /** How many recently used files are checked when a child process exits. The publisher's periodic check covers the rest. */
-const MAX_RECENT = 100;
+const MAX_RECENT_FILES = 100;
 
 export interface FileManagerOptions {
   readonly files: ReplicatedFiles;
@@ -30,13 +30,13 @@ export interface FileManagerOptions {
   /** Whether deleting a file deletes its database. */
   readonly mayDelete: boolean;
   /** Where the hook reports to its supervisor, or undefined if there is no supervisor. */
-  readonly evidence: HookReports | undefined;
+  readonly hookReports: HookReports | undefined;
   /** Whether a supervisor runs the node, the first import and the periodic publishing. */
   readonly isSupervised: boolean;
 }
 
 /** Returns a `callSync` callback that aborts the blocking call when the thread has exited, or after `limitMs`. */
-const exitCheck =
+const abortOnExitOrTimeout =
   (limitMs = Infinity) =>
   (waitedMs: number, hasExited: boolean): void => {
     if (hasExited || waitedMs >= limitMs) throw new Error("dqlite-node's file thread has exited");
@@ -49,7 +49,7 @@ export class FileManager {
   #rpc: Host.Rpc<PublisherMethods> | undefined = undefined;
   readonly #preparedDatabases = new Set<string>();
   readonly #recentFiles = new Map<string, ReplicatedFile>();
-  readonly #reported = new Set<string>();
+  readonly #warnedFiles = new Set<string>();
   readonly #unlisted = new Set<string>();
   /** Whether our own code is running. Its file accesses are not intercepted. */
   isUnguarded = false;
@@ -88,7 +88,7 @@ export class FileManager {
     return this.unguarded(() => {
       const { state } = record;
       if (state !== 'unknown' || record.read() === undefined) return state;
-      this.#call('prepare', dbFile, false);
+      this.#callPublisher('prepare', dbFile, false);
       return record.state;
     });
   }
@@ -101,10 +101,10 @@ export class FileManager {
   /** Imports or creates the database, unless it exists. Returns whether it exists now. */
   prepare(dbFile: ReplicatedFile, mayCreate: boolean): boolean {
     if (this.#isPrepared(dbFile)) return true;
-    const exists = this.#call('prepare', dbFile, mayCreate);
+    const exists = this.#callPublisher('prepare', dbFile, mayCreate);
     // `exists` is undefined while the process is exiting. Treat that as true.
     if (exists !== true) return exists === undefined;
-    if (this.#preparedDatabases.size === 0) this.unguarded(() => this.#options.evidence?.recordReplicated());
+    if (this.#preparedDatabases.size === 0) this.unguarded(() => this.#options.hookReports?.recordReplicatedOpen());
     this.#preparedDatabases.add(dbFile.database);
     this.#markRecent(dbFile);
     return true;
@@ -113,10 +113,10 @@ export class FileManager {
   /** Must be called when a native driver opens a file that is not replicated. Throws if it is an outdated copy. */
   onLocalOpen(given: string): void {
     const file = path.resolve(given);
-    if (this.#unlisted.has(file) || this.#unlisted.size >= MAX_UNLISTED) return;
+    if (this.#unlisted.has(file) || this.#unlisted.size >= MAX_UNLISTED_FILES) return;
     this.unguarded(() => {
       if (!this.files.isUnlisted(file)) return;
-      this.#options.evidence?.recordUnlisted(file);
+      this.#options.hookReports?.recordUnlisted(file);
       const database = existsSync(file) ? formerDatabaseAt(this.#options.directory, realpathSync(file)) : undefined;
       const listed = database && this.files.fileOf(database);
       if (listed) {
@@ -136,19 +136,19 @@ export class FileManager {
 
   /** Whether the cluster has the database, even if there is no file at its path. */
   hasDatabase(dbFile: ReplicatedFile): boolean {
-    return this.#isPrepared(dbFile) || this.#call('exists', dbFile) === true;
+    return this.#isPrepared(dbFile) || this.#callPublisher('exists', dbFile) === true;
   }
 
   /** Returns the cluster's databases inside a directory, even if there are no files at their paths. */
   databasesBelow(directory: string): readonly ReplicatedFile[] {
     // Rely on the copies if asking the cluster would start a node, because build tools inherit the hook.
     const hasNode = this.#options.isSupervised || this.#rpc !== undefined;
-    if (!hasNode && this.hasCopies && !this.mayDelete) return this.files.below(directory);
-    return this.#call('below', prefixOf(directory)) ?? [];
+    if (!hasNode && this.hasCopies && !this.mayDelete) return this.files.filesIn(directory);
+    return this.#callPublisher('below', prefixOf(directory)) ?? [];
   }
 
   delete(dbFile: ReplicatedFile): void {
-    this.#call('delete', dbFile);
+    this.#callPublisher('delete', dbFile);
     this.#preparedDatabases.delete(dbFile.database);
     this.#markRecent(dbFile);
   }
@@ -156,12 +156,12 @@ export class FileManager {
   /** Imports any of these files that the application has written in place of a deleted database. */
   restore(files: readonly ReplicatedFile[]): void {
     const placed = files.filter(dbFile => this.stateOf(dbFile) === 'unknown');
-    if (placed.length > 0) this.#call('restore', placed);
+    if (placed.length > 0) this.#callPublisher('restore', placed);
   }
 
   /** Returns the path of a sparse file with the database's size, or undefined if the cluster does not have the database. */
   placeholderOf(dbFile: ReplicatedFile): string | undefined {
-    const bytes = this.#call('sizeOf', dbFile);
+    const bytes = this.#callPublisher('sizeOf', dbFile);
     return bytes === undefined ? undefined : new CopyRecord(this.#options.directory, dbFile).createPlaceholder(bytes);
   }
 
@@ -179,7 +179,7 @@ export class FileManager {
   onChildExit(): void {
     for (const dbFile of this.#recentFiles.values()) {
       try {
-        if (this.stateOf(dbFile) === 'unknown') this.#call('prepare', dbFile, false);
+        if (this.stateOf(dbFile) === 'unknown') this.#callPublisher('prepare', dbFile, false);
       } catch (error) {
         print(`dqlite-node cannot check ${dbFile.file}: ${(error as Error).message}`);
       }
@@ -189,7 +189,7 @@ export class FileManager {
   #markRecent(dbFile: ReplicatedFile): void {
     this.#recentFiles.delete(dbFile.database);
     this.#recentFiles.set(dbFile.database, dbFile);
-    if (this.#recentFiles.size > MAX_RECENT) this.#recentFiles.delete(this.#recentFiles.keys().next().value!);
+    if (this.#recentFiles.size > MAX_RECENT_FILES) this.#recentFiles.delete(this.#recentFiles.keys().next().value!);
   }
 
   /** Records that the application itself is writing a file at a path that has no database. Must be called before the write. */
@@ -199,21 +199,21 @@ export class FileManager {
 
   /** Brings the copy of one database up to date, or all copies if no file is given. */
   refresh(dbFile: ReplicatedFile | undefined): void {
-    if (dbFile === undefined) this.#call('refresh');
-    else this.#call('refreshFile', dbFile);
+    if (dbFile === undefined) this.#callPublisher('refresh');
+    else this.#callPublisher('refreshFile', dbFile);
   }
 
   /** Warns about files that a driver has written without the hook noticing, such as libSQL or Prisma's engine. */
   #warnOfBypass(): void {
     try {
       this.unguarded(() => {
-        for (const dbFile of this.files.nonEmpty()) {
+        for (const dbFile of this.files.nonEmptyFiles()) {
           const { file } = dbFile;
           const isNew = (name: string): boolean =>
             (statSync(name, { throwIfNoEntry: false })?.mtimeMs ?? 0) > performance.timeOrigin;
-          if (this.#reported.has(file) || this.stateOf(dbFile) === 'ours' || ![file, `${file}-wal`].some(isNew))
+          if (this.#warnedFiles.has(file) || this.stateOf(dbFile) === 'ours' || ![file, `${file}-wal`].some(isNew))
             continue;
-          this.#reported.add(file);
+          this.#warnedFiles.add(file);
           print(`dqlite-node: ${file} was written without a supported driver, so these changes are NOT replicated`);
         }
       });
@@ -223,36 +223,36 @@ export class FileManager {
   }
 
   /** Runs an operation on the publisher thread and blocks for its result. Returns undefined while the process is exiting. */
-  #call<Name extends keyof Operations>(
+  #callPublisher<Name extends keyof PublisherOperations>(
     name: Name,
-    ...args: Parameters<Operations[Name]>
-  ): Awaited<ReturnType<Operations[Name]>> | undefined {
+    ...args: Parameters<PublisherOperations[Name]>
+  ): Awaited<ReturnType<PublisherOperations[Name]>> | undefined {
     if (this.#isStopping) return undefined;
-    this.#rpc ??= this.unguarded(() => this.#start());
+    this.#rpc ??= this.unguarded(() => this.#startPublisher());
     try {
-      return this.#rpc.callSync(exitCheck(), 'run', name, args) as never;
+      return this.#rpc.callSync(abortOnExitOrTimeout(), 'run', name, args) as never;
     } catch (error) {
       const { message, mustStop } = error as Error & { readonly mustStop?: boolean };
-      if (mustStop === true) this.#stop(message);
+      if (mustStop === true) this.#exitWithError(message);
       throw mustStop === undefined ? error : Object.assign(new Error(message), { code: 'EIO' });
     }
   }
 
-  #start(): Host.Rpc<PublisherMethods> {
+  #startPublisher(): Host.Rpc<PublisherMethods> {
     const { files, maxAgeMs, isSupervised } = this.#options;
-    const node = (load('../../sync/replicated/options.js') as typeof SyncOptions).withEnvironmentDefaults(
+    const node = (loadModule('../../sync/replicated/options.js') as typeof SyncOptions).withEnvironmentDefaults(
       {},
       process.env,
     );
-    if (!isSupervised) (load('../../sync/replicated/node.js') as typeof SyncNode).ensureNodeThread({});
-    const { NodeThreads, Rpc } = load('../../../base/host/index.js') as typeof Host;
+    if (!isSupervised) (loadModule('../../sync/replicated/node.js') as typeof SyncNode).ensureNodeThread({});
+    const { NodeThreads, Rpc } = loadModule('../../../base/host/index.js') as typeof Host;
     const rpc = new Rpc<PublisherMethods>({ post: (...message) => thread.post(...message) });
     const thread: Host.Thread = new NodeThreads().start(
       { module: new URL('./publisher-thread.js', import.meta.url).href },
-      { received: rpc.serve<PublisherCallbacks>({ stop: reason => this.#stop(reason) }), ended: () => {} },
+      { received: rpc.serve<PublisherCallbacks>({ stop: reason => this.#exitWithError(reason) }), ended: () => {} },
     );
     const start = { patterns: String(files).split(','), local: files.local, node, maxAgeMs, isSupervised };
-    rpc.callSync(exitCheck(THREAD_START_MS), 'start', start);
+    rpc.callSync(abortOnExitOrTimeout(THREAD_START_MS), 'start', start);
     // Update the copies at exit, because no supervisor will. The node is still running during the exit handlers.
     if (!isSupervised && isMainThread) process.once('exit', () => this.#refreshAtExit());
     return rpc;
@@ -260,14 +260,14 @@ export class FileManager {
 
   #refreshAtExit(): void {
     try {
-      if (this.#preparedDatabases.size > 0) this.#call('refreshAtExit');
+      if (this.#preparedDatabases.size > 0) this.#callPublisher('refreshAtExit');
     } catch (error) {
       print(`dqlite-node could not update the database files before exiting: ${(error as Error).message}`);
     }
   }
 
   /** Exits instead of throwing, because an application that catches the error would continue with the wrong data. */
-  #stop(message: string): void {
+  #exitWithError(message: string): void {
     this.#isStopping = true;
     print(`dqlite-node is stopping the application: ${message}`);
     if (!isMainThread) process.kill(process.pid, 'SIGTERM');

@@ -16,7 +16,7 @@ import { HookReports } from '../evidence.ts';
 import { ReplicatedFiles } from '../patterns.ts';
 import { onChildExit } from './child-exits.ts';
 import { keepHookInChildren } from './children.ts';
-import { commitFiles } from './file-commits.ts';
+import { installFileCommitter } from './file-commits.ts';
 import { guardFiles } from './file-guard.ts';
 import { FileManager } from './file-manager.ts';
 import { redirectDrivers } from './loader.ts';
@@ -48,12 +48,12 @@ function install(env: NodeJS.ProcessEnv): void {
   if (optionalVariable(env, 'DQLITE_REPLICATE_FILES') !== undefined && service === undefined)
     throw new TypeError('DQLITE_REPLICATE_FILES works only under "dqlite-node run"');
   const instance = optionalVariable(env, 'DQLITE_INSTANCE');
-  const evidence = instance === undefined ? undefined : new HookReports(instance);
+  const hookReports = instance === undefined ? undefined : new HookReports(instance);
   const directory = path.resolve(dataDirectoryOf(env) ?? DEFAULT_DIRECTORY);
   const manager = new FileManager({
     files,
     directory,
-    evidence,
+    hookReports,
     maxAgeMs: maxFileAgeOf(env),
     mayDelete: mayDelete(env),
     isSupervised: env['DQLITE_SUPERVISED'] === '1',
@@ -70,9 +70,9 @@ function install(env: NodeJS.ProcessEnv): void {
   guardAddons(manager);
   onChildExit(() => manager.onChildExit());
   guardFiles(manager);
-  if (service !== undefined) commitFiles(manager, service);
+  if (service !== undefined) installFileCommitter(manager, service);
   syncBuiltinESMExports();
-  if (isMainThread && !isPackageManager()) evidence?.recordHook();
+  if (isMainThread && !isPackageManager()) hookReports?.recordHook();
 }
 
 // Node.js 20 runs resolve hooks on a thread without a parent port, and loads this module there too.

@@ -16,21 +16,25 @@ interface Loader {
     ...rest: unknown[]
   ) => unknown;
   _extensions: Record<string, (module: Module, file: string, ...rest: unknown[]) => void>;
-  registerHooks?: (hooks: { readonly resolve: Resolve }) => void;
+  registerHooks?: (hooks: { readonly resolve: ResolveHook }) => void;
 }
 
-interface Context {
+interface ResolveContext {
   readonly conditions: Iterable<string>;
   readonly parentURL: string | undefined;
 }
 
-type Resolve = (name: string, context: Context, next: (name: string, context: Context) => unknown) => unknown;
+type ResolveHook = (
+  name: string,
+  context: ResolveContext,
+  next: (name: string, context: ResolveContext) => unknown,
+) => unknown;
 
 /**
  * Returns a resolve hook that maps the import of a driver to a module that exports its replacement. Node.js 20 runs the source of
  * this function on another thread, so it must not refer to anything outside itself.
  */
-function resolverFor(exported: Readonly<Record<string, readonly string[]>>, global: string): Resolve {
+function resolverFor(exported: Readonly<Record<string, readonly string[]>>, global: string): ResolveHook {
   return (name, context, next) => {
     if (!Object.hasOwn(exported, name) || ![...context.conditions].includes('import')) return next(name, context);
     const source = `const driver = globalThis[Symbol.for(${JSON.stringify(global)})](...${JSON.stringify([name, context.parentURL])});

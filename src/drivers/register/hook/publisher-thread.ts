@@ -19,7 +19,7 @@ export interface StartOptions {
   readonly isSupervised: boolean;
 }
 
-export type Operations = Pick<
+export type PublisherOperations = Pick<
   FilePublisher,
   'prepare' | 'exists' | 'sizeOf' | 'below' | 'delete' | 'restore' | 'refresh' | 'refreshFile' | 'refreshAtExit'
 >;
@@ -27,7 +27,7 @@ export type Operations = Pick<
 export interface PublisherMethods {
   start(start: StartOptions): void;
   /** Rejects with an error whose field `mustStop` is true if the application must not continue. */
-  run(operation: keyof Operations, args: readonly unknown[]): Promise<unknown>;
+  run(operation: keyof PublisherOperations, args: readonly unknown[]): Promise<unknown>;
 }
 
 export interface PublisherCallbacks {

@@ -2,7 +2,7 @@
 
 import { inspect } from 'node:util';
 import type { Row } from '../../../client/index.ts';
-import type { Definition, RawValue } from '../connection.ts';
+import type { UserDefinition, RawValue } from '../connection.ts';
 import type { ClusterOptions } from '../replicated/options.ts';
 import type { DefinitionOptions, ProgramAggregate, ProgramFunction, ChangeWatcher, WatchOptions } from '../types.ts';
 import type { LockSignal } from '../lock-signal.ts';
@@ -21,7 +21,7 @@ import {
   runOnConnection,
   type DatabaseState,
 } from './state.ts';
-import { INTERNAL, Statement, type StatementPurpose } from './statement.ts';
+import { CONSTRUCTOR_KEY, Statement, type StatementPurpose } from './statement.ts';
 import { wrapInTransaction, type TransactionFunction } from './transaction.ts';
 
 const DEFAULT_TIMEOUT_MS = 5000;
@@ -102,7 +102,7 @@ export class Database {
     const state: DatabaseState = {
       connection,
       log: (verbose as ((sql: string) => void) | null) ?? undefined,
-      ...{ isOpen: true, isBusy: false, iterators: 0, isUnsafe: false, bigints: false },
+      ...{ isOpen: true, isBusy: false, openIteratorCount: 0, isUnsafe: false, bigints: false },
     };
     this.#state = state;
     const read = (get: () => unknown): PropertyDescriptor => ({ get, enumerable: true });
@@ -127,7 +127,7 @@ export class Database {
 
   #prepare(source: string, use: StatementPurpose): StatementOf<unknown[], unknown> {
     if (typeof source !== 'string') throw new TypeError('the SQL must be a string');
-    return new Statement(INTERNAL, this.#state, this, source, use);
+    return new Statement(CONSTRUCTOR_KEY, this.#state, this, source, use);
   }
 
   /** Runs all statements in a SQL string. */
@@ -204,7 +204,7 @@ export class Database {
     return this.#define(parseTableModule(name, definition, this.#state.bigints));
   }
 
-  #define(definition: Definition): this {
+  #define(definition: UserDefinition): this {
     const state = this.#state;
     checkReady(state);
     checkNoIterators(state);

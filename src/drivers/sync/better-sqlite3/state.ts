@@ -10,7 +10,7 @@ export interface DatabaseState {
   isOpen: boolean;
   /** Whether a statement is running. User functions that it calls must not run other statements. */
   isBusy: boolean;
-  iterators: number;
+  openIteratorCount: number;
   isUnsafe: boolean;
   /** Whether new statements return integers as bigints. */
   bigints: boolean;
@@ -31,8 +31,8 @@ export function checkReady(state: DatabaseState): void {
   checkIdle(state);
 }
 
-export function checkNoIterators({ iterators }: DatabaseState): void {
-  if (iterators > 0) throw new TypeError(BUSY_MESSAGE);
+export function checkNoIterators({ openIteratorCount }: DatabaseState): void {
+  if (openIteratorCount > 0) throw new TypeError(BUSY_MESSAGE);
 }
 
 /** Writes are not allowed during iteration, except in unsafe mode. */

@@ -18,7 +18,7 @@ export interface RunResult {
 }
 
 /** A private constructor argument that prevents applications from constructing statements and iterators directly. */
-export const INTERNAL: unique symbol = Symbol('internal');
+export const CONSTRUCTOR_KEY: unique symbol = Symbol('internal');
 
 const booleanArgument = (args: readonly unknown[]): boolean => {
   if (args.length === 0) return true;
@@ -48,7 +48,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
 
   /** @internal */
   constructor(key: unknown, state: DatabaseState, database: Owner, source: string, purpose: StatementPurpose) {
-    if (key !== INTERNAL) throw new TypeError('statements can be created only with prepare()');
+    if (key !== CONSTRUCTOR_KEY) throw new TypeError('statements can be created only with prepare()');
     checkReady(state);
     const isPragma = purpose === 'pragma';
     if (isPragma) checkWriteAllowed(state);
@@ -129,14 +129,14 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
       if (!isDone) {
         isDone = true;
         this.#isIterating = false;
-        state.iterators--;
+        state.openIteratorCount--;
         withApiErrors(() => cursor?.close());
       }
       return { done: true, value: undefined };
     };
     let isDone = false;
     this.#isIterating = true;
-    state.iterators++;
+    state.openIteratorCount++;
     const next = (): IteratorResult<unknown> => {
       checkIdle(state);
       if (isDone) return finish();
@@ -156,7 +156,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
       checkIdle(state);
       return finish();
     };
-    return new StatementIterator(INTERNAL, this, next, stop) as IterableIterator<Result>;
+    return new StatementIterator(CONSTRUCTOR_KEY, this, next, stop) as IterableIterator<Result>;
   }
 
   bind(...args: Parameters): this {
@@ -218,7 +218,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
     if (this.#mode === 'raw') return row => row.map(convert);
     if (this.#mode === 'expand') return this.#expandedRowBuilder(names, convert);
     const { length } = names;
-    const set = names.includes('__proto__') ? define : assign;
+    const set = names.includes('__proto__') ? defineColumn : assignColumn;
     return row => {
       const result: Record<string, unknown> = {};
       for (let i = 0; i < length; i++) set(result, names[i]!, convert(row[i]!));
@@ -235,22 +235,22 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
       const result: Record<string, Record<string, unknown>> = {};
       for (const [i, name] of names.entries()) {
         const table = sources[i]?.table ?? '$';
-        if (!Object.hasOwn(result, table)) define(result, table, {});
-        define(result[table]!, name, convert(row[i]!));
+        if (!Object.hasOwn(result, table)) defineColumn(result, table, {});
+        defineColumn(result[table]!, name, convert(row[i]!));
       }
       return result;
     };
   }
 }
 
-type Setter = (row: Record<string, unknown>, name: string, value: unknown) => void;
+type ColumnSetter = (row: Record<string, unknown>, name: string, value: unknown) => void;
 
-const assign: Setter = (row, name, value) => {
+const assignColumn: ColumnSetter = (row, name, value) => {
   row[name] = value;
 };
 
 /** Sets a column with `defineProperty`, because a plain assignment treats the name `__proto__` specially. */
-const define: Setter = (row, name, value) =>
+const defineColumn: ColumnSetter = (row, name, value) =>
   void Object.defineProperty(row, name, { value, enumerable: true, configurable: true, writable: true });
 
 class StatementIterator implements IterableIterator<unknown> {
@@ -265,7 +265,7 @@ class StatementIterator implements IterableIterator<unknown> {
     next: () => IteratorResult<unknown>,
     stop: () => IteratorResult<unknown>,
   ) {
-    if (key !== INTERNAL) throw new TypeError('iterators can be created only with iterate()');
+    if (key !== CONSTRUCTOR_KEY) throw new TypeError('iterators can be created only with iterate()');
     defineConstants(this, { statement });
     this.#next = next;
     this.#stop = stop;

@@ -5,14 +5,14 @@ import { scanSql } from '../../../base/sql/statements.ts';
 import { WasmInstance, type Pointer } from '../../../core/sqlite/index.ts';
 import { enlargeStack } from '../../../core/sqlite/internals/stack.ts';
 import {
-  NO_STATEMENT,
-  SEVERAL_STATEMENTS,
+  NO_STATEMENT_MESSAGE,
+  SEVERAL_STATEMENTS_MESSAGE,
   sqliteFailure,
   type Changes,
   type ColumnOrigin,
   type DriverStatement,
   type Cursor,
-  type Definition,
+  type UserDefinition,
   type RowSet,
   type RawValue,
   type SyncConnection,
@@ -27,17 +27,16 @@ import { bindValue, columnValue, withText } from './values.ts';
 const DEFAULT_PRAGMAS = 'PRAGMA page_size = 4096; PRAGMA cache_size = -16000';
 const READ_WRITE_CREATE = 6;
 const OPEN_URI = 0x40;
-const PERSISTENT = 1;
-const FREE_ON_CLOSE = 1;
-const RESIZEABLE = 2;
-const READ_ONLY = 4;
-/** Options of `sqlite3_db_config`. */
-const FOREIGN_KEYS = 1002;
-const DEFENSIVE = 1010;
-const WRITABLE_SCHEMA = 1011;
+const PREPARE_PERSISTENT = 1;
+const DESERIALIZE_FREEONCLOSE = 1;
+const DESERIALIZE_RESIZEABLE = 2;
+const DESERIALIZE_READONLY = 4;
+const DBCONFIG_ENABLE_FKEY = 1002;
+const DBCONFIG_DEFENSIVE = 1010;
+const DBCONFIG_WRITABLE_SCHEMA = 1011;
 const DOUBLE_QUOTED_STRING_OPTIONS = [1013, 1014];
 /** The names of the run-time limits, in the order of SQLite's SQLITE_LIMIT_* numbers. */
-const LIMITS = [
+const LIMIT_NAMES = [
   ...['length', 'sqlLength', 'column', 'exprDepth', 'compoundSelect', 'vdbeOp', 'functionArg', 'attach'],
   ...['likePatternLength', 'variableNumber', 'triggerDepth'],
 ];
@@ -120,7 +119,7 @@ export class MemoryConnection implements SyncConnection {
   readonly #statements = new Set<Pointer>();
   #isOpen = true;
   /** The exception that a user function threw during the current call. */
-  #thrown: UserException | undefined = undefined;
+  #userException: UserException | undefined = undefined;
 
   constructor({
     content,
@@ -137,14 +136,14 @@ export class MemoryConnection implements SyncConnection {
     this.#db = heap.uint32(out);
     this.#checkCode(code);
     c.sqlite3_extended_result_codes(this.#db, 1);
-    this.#configure(FOREIGN_KEYS, true);
+    this.#configure(DBCONFIG_ENABLE_FKEY, true);
     for (const option of DOUBLE_QUOTED_STRING_OPTIONS) this.#configure(option, doubleQuotedStrings);
     this.setDefensive(true);
     // For a shared database, any lock holder is in this same thread, so waiting would be pointless.
     if (sharedName === undefined) this.exec(`PRAGMA busy_timeout = ${timeoutMs}`);
     if (content === undefined) this.exec(`${DEFAULT_PRAGMAS}; PRAGMA query_only = ${isReadOnly}`);
     else this.#load(content, isReadOnly);
-    for (const [id, name] of LIMITS.entries()) {
+    for (const [id, name] of LIMIT_NAMES.entries()) {
       if (limits[name] !== undefined) c.sqlite3_limit(this.#db, id, Math.min(limits[name], 2 ** 31 - 1));
     }
   }
@@ -152,8 +151,8 @@ export class MemoryConnection implements SyncConnection {
   #load(content: Uint8Array, isReadOnly: boolean): void {
     const { exports: c } = this.#sqlite;
     const size = BigInt(content.length);
-    const flags = FREE_ON_CLOSE | RESIZEABLE | (isReadOnly ? READ_ONLY : 0);
-    const data = this.#sqlite.bytes(content);
+    const flags = DESERIALIZE_FREEONCLOSE | DESERIALIZE_RESIZEABLE | (isReadOnly ? DESERIALIZE_READONLY : 0);
+    const data = this.#sqlite.allocateBytes(content);
     const code = withText(this.#sqlite, 'main', main => c.sqlite3_deserialize(this.#db, main, data, size, size, flags));
     if (code === SQLITE_OK) return;
     this.close();
@@ -169,10 +168,10 @@ export class MemoryConnection implements SyncConnection {
       const { pointer, tail } = this.#prepare(text);
       return { pointer, rest: this.#sqlite.heap.string(tail)! };
     });
-    if (pointer === 0) throw new RangeError(NO_STATEMENT);
+    if (pointer === 0) throw new RangeError(NO_STATEMENT_MESSAGE);
     if (rest !== '' && scanSql(rest).statements.length > 0) {
       this.finalize(pointer);
-      throw new RangeError(SEVERAL_STATEMENTS);
+      throw new RangeError(SEVERAL_STATEMENTS_MESSAGE);
     }
     const statement = new MemoryStatement(this.#sqlite, pointer, sql);
     statementFinalizer.register(statement, { owner: this, pointer }, statement);
@@ -182,7 +181,7 @@ export class MemoryConnection implements SyncConnection {
   /** Compiles the first statement of a SQL string. The pointer is 0 if there is none. */
   #prepare(text: Pointer): { pointer: Pointer; tail: Pointer } {
     const { exports: c, heap, out } = this.#sqlite;
-    this.#checkCode(c.sqlite3_prepare_v3(this.#db, text, -1, PERSISTENT, out, out + 4));
+    this.#checkCode(c.sqlite3_prepare_v3(this.#db, text, -1, PREPARE_PERSISTENT, out, out + 4));
     const pointer = heap.uint32(out);
     if (pointer !== 0) this.#statements.add(pointer);
     return { pointer, tail: heap.uint32(out + 4) };
@@ -261,8 +260,10 @@ export class MemoryConnection implements SyncConnection {
     });
   }
 
-  define(definition: Definition): void {
-    this.#checkCode(registerDefinition(this.#sqlite, this.#db, definition, error => (this.#thrown ??= { error })));
+  define(definition: UserDefinition): void {
+    this.#checkCode(
+      registerDefinition(this.#sqlite, this.#db, definition, error => (this.#userException ??= { error })),
+    );
   }
 
   /** Runs `work` without a lock, because no other instance can use an in-memory database. */
@@ -293,7 +294,7 @@ export class MemoryConnection implements SyncConnection {
   withRelaxedChecks(work: () => void): void {
     const allow = (isOn: boolean): void => {
       this.setDefensive(!isOn);
-      for (const option of [WRITABLE_SCHEMA, ...DOUBLE_QUOTED_STRING_OPTIONS]) this.#configure(option, isOn);
+      for (const option of [DBCONFIG_WRITABLE_SCHEMA, ...DOUBLE_QUOTED_STRING_OPTIONS]) this.#configure(option, isOn);
     };
     allow(true);
     try {
@@ -304,7 +305,7 @@ export class MemoryConnection implements SyncConnection {
   }
 
   setDefensive(isOn: boolean): void {
-    this.#configure(DEFENSIVE, isOn);
+    this.#configure(DBCONFIG_DEFENSIVE, isOn);
   }
 
   close(): void {
@@ -332,8 +333,8 @@ export class MemoryConnection implements SyncConnection {
 
   /** Throws unless `code` is SQLITE_OK. */
   #checkCode(code: number): void {
-    const thrown = this.#thrown;
-    this.#thrown = undefined;
+    const thrown = this.#userException;
+    this.#userException = undefined;
     if (code === SQLITE_OK) return;
     if (thrown !== undefined) throw thrown.error;
     const { exports: c, heap } = this.#sqlite;
@@ -360,7 +361,7 @@ const callbacks = new WeakMap<WasmInstance, { functions?: FunctionRegistry; tabl
 export function registerDefinition(
   sqlite: WasmInstance,
   db: Pointer,
-  definition: Definition,
+  definition: UserDefinition,
   onError: OnError,
 ): number {
   const shared = callbacks.get(sqlite) ?? {};

@@ -23,18 +23,18 @@ export class FunctionRegistry {
   readonly #definitions = new Map<number, { definition: UserFunction | UserAggregate; onError: OnError }>();
   readonly #states = new Map<number, AggregateState>();
   #lastId = 0;
-  readonly #call: Pointer;
-  readonly #destroy: Pointer;
-  readonly #step: Pointer;
-  readonly #inverse: Pointer;
-  readonly #value: Pointer;
-  readonly #final: Pointer;
+  readonly #callCallback: Pointer;
+  readonly #destroyCallback: Pointer;
+  readonly #stepCallback: Pointer;
+  readonly #inverseCallback: Pointer;
+  readonly #valueCallback: Pointer;
+  readonly #finalCallback: Pointer;
 
   constructor(sqlite: WasmInstance) {
     this.#sqlite = sqlite;
     type Call = (context: Pointer, count: number, values: Pointer) => void;
     const call: Call = (context, count, values) =>
-      this.#guard<UserFunction>(context, definition => {
+      this.#runCatching<UserFunction>(context, definition => {
         const result = definition.call(...this.#readArguments(definition, count, values));
         setResult(sqlite, context, result, definition.errorPrefix);
       });
@@ -45,12 +45,15 @@ export class FunctionRegistry {
           const next = definition[name]!(state.value, ...this.#readArguments(definition, count, values));
           if (next !== undefined) state.value = next;
         });
-    this.#call = sqlite.install(call, 'v(iii)');
-    this.#step = sqlite.install(step('step'), 'v(iii)');
-    this.#inverse = sqlite.install(step('inverse'), 'v(iii)');
-    this.#value = sqlite.install((context: Pointer) => this.#setAggregateResult(context, false), 'v(i)');
-    this.#final = sqlite.install((context: Pointer) => this.#setAggregateResult(context, true), 'v(i)');
-    this.#destroy = sqlite.install((id: number) => void this.#definitions.delete(id), 'v(i)');
+    this.#callCallback = sqlite.installCallback(call, 'v(iii)');
+    this.#stepCallback = sqlite.installCallback(step('step'), 'v(iii)');
+    this.#inverseCallback = sqlite.installCallback(step('inverse'), 'v(iii)');
+    this.#valueCallback = sqlite.installCallback(
+      (context: Pointer) => this.#setAggregateResult(context, false),
+      'v(i)',
+    );
+    this.#finalCallback = sqlite.installCallback((context: Pointer) => this.#setAggregateResult(context, true), 'v(i)');
+    this.#destroyCallback = sqlite.installCallback((id: number) => void this.#definitions.delete(id), 'v(i)');
   }
 
   /** Registers a function or aggregate on `db`. Returns SQLite's result code. */
@@ -60,9 +63,17 @@ export class FunctionRegistry {
     this.#definitions.set(id, { definition, onError });
     return withText(this.#sqlite, definition.name, name => {
       const head = [db, name, definition.argumentCount, flagsOf(definition), id] as const;
-      if ('call' in definition) return c.sqlite3_create_function_v2(...head, this.#call, 0, 0, this.#destroy);
-      const [value, inverse] = definition.inverse === undefined ? [0, 0] : [this.#value, this.#inverse];
-      return c.sqlite3_create_window_function(...head, this.#step, this.#final, value, inverse, this.#destroy);
+      if ('call' in definition)
+        return c.sqlite3_create_function_v2(...head, this.#callCallback, 0, 0, this.#destroyCallback);
+      const [value, inverse] = definition.inverse === undefined ? [0, 0] : [this.#valueCallback, this.#inverseCallback];
+      return c.sqlite3_create_window_function(
+        ...head,
+        this.#stepCallback,
+        this.#finalCallback,
+        value,
+        inverse,
+        this.#destroyCallback,
+      );
     });
   }
 
@@ -72,7 +83,7 @@ export class FunctionRegistry {
   }
 
   /** Runs `work` and reports an exception as a SQL error. An exception that unwound through SQLite would skip SQLite's cleanup. */
-  #guard<Kind extends FunctionOptions>(context: Pointer, work: (definition: Kind) => void): void {
+  #runCatching<Kind extends FunctionOptions>(context: Pointer, work: (definition: Kind) => void): void {
     const { exports: c, out } = this.#sqlite;
     const { definition, onError } = this.#definitions.get(c.sqlite3_user_data(context))!;
     try {
@@ -85,7 +96,7 @@ export class FunctionRegistry {
 
   #withAggregateState(context: Pointer, work: (definition: UserAggregate, state: AggregateState) => void): void {
     const state = this.#stateOf(context);
-    this.#guard<UserAggregate>(context, definition => {
+    this.#runCatching<UserAggregate>(context, definition => {
       if (state.hasFailed) return;
       try {
         if (state.value === NOT_STARTED) state.value = definition.start();

@@ -27,15 +27,15 @@ interface Scan {
   count: number;
 }
 
-const DIRECT_ONLY = 3;
+const VTAB_DIRECTONLY = 3;
 /** SQLite's SQLITE_INDEX_CONSTRAINT_* operator codes. */
-const EQUAL = 2;
-const LIMIT = 73;
-const OFFSET = 74;
+const CONSTRAINT_EQ = 2;
+const CONSTRAINT_LIMIT = 73;
+const CONSTRAINT_OFFSET = 74;
 /** `sqlite3_vtab` consists of three words. The last one points to an error message. */
-const TABLE_SIZE = 12;
+const VTAB_STRUCT_BYTES = 12;
 const ERROR_MESSAGE_OFFSET = 8;
-const CURSOR_SIZE = 4;
+const CURSOR_STRUCT_BYTES = 4;
 /** Higher than the cost of any real scan, so that the query planner avoids running the generator in an inner loop. */
 const SCAN_COST = 1e9;
 
@@ -45,17 +45,17 @@ export class VirtualTableRegistry {
   readonly #tables = new Map<Pointer, Table>();
   readonly #scans = new Map<Pointer, Scan>();
   #lastId = 0;
-  readonly #destroy: Pointer;
+  readonly #destroyCallback: Pointer;
   readonly #ordinaryModule: Pointer;
   readonly #eponymousModule: Pointer;
 
   constructor(sqlite: WasmInstance) {
     this.#sqlite = sqlite;
-    this.#destroy = sqlite.install((id: number) => void this.#modules.delete(id), 'v(i)');
+    this.#destroyCallback = sqlite.installCallback((id: number) => void this.#modules.delete(id), 'v(i)');
     const scanMethod =
       (work: (scan: Scan, ...values: never[]) => void) =>
       (cursor: Pointer, ...values: never[]): number =>
-        this.#guard(this.#scans.get(cursor)!.table.module, () => work(this.#scans.get(cursor)!, ...values));
+        this.#runCatching(this.#scans.get(cursor)!.table.module, () => work(this.#scans.get(cursor)!, ...values));
     const disconnect = (table: Pointer): number => this.#free(this.#tables, table);
     const methods = {
       xConnect: this.#connect.bind(this),
@@ -70,9 +70,9 @@ export class VirtualTableRegistry {
       xColumn: scanMethod(this.#column.bind(this)),
       xRowid: scanMethod(({ count }, out: Pointer) => sqlite.heap.view.setBigInt64(out, BigInt(count), true)),
     };
-    // A module is eponymous if xCreate is null or equal to xConnect. `struct` gives each member a distinct pointer.
-    this.#eponymousModule = sqlite.struct('sqlite3_module', methods);
-    this.#ordinaryModule = sqlite.struct('sqlite3_module', { ...methods, xCreate: methods.xConnect });
+    // A module is eponymous if xCreate is null or equal to xConnect. `allocateStruct` gives each member a distinct pointer.
+    this.#eponymousModule = sqlite.allocateStruct('sqlite3_module', methods);
+    this.#ordinaryModule = sqlite.allocateStruct('sqlite3_module', { ...methods, xCreate: methods.xConnect });
   }
 
   /** Registers a virtual table module on `db`. Returns SQLite's result code. */
@@ -82,12 +82,12 @@ export class VirtualTableRegistry {
     this.#modules.set(id, { ...module, onError });
     const methods = module.isEponymous ? this.#eponymousModule : this.#ordinaryModule;
     return withText(this.#sqlite, module.name, name =>
-      c.sqlite3_create_module_v2(db, name, methods, id, this.#destroy),
+      c.sqlite3_create_module_v2(db, name, methods, id, this.#destroyCallback),
     );
   }
 
   #allocate(size: number): Pointer {
-    return this.#sqlite.bytes(new Uint8Array(size));
+    return this.#sqlite.allocateBytes(new Uint8Array(size));
   }
 
   #free(owners: Map<Pointer, unknown>, pointer: Pointer): number {
@@ -97,7 +97,7 @@ export class VirtualTableRegistry {
   }
 
   /** Runs `work` and converts an exception to a result code, because exceptions must not unwind through SQLite. */
-  #guard(module: Module, work: () => void): number {
+  #runCatching(module: Module, work: () => void): number {
     try {
       work();
       return SQLITE_OK;
@@ -110,15 +110,15 @@ export class VirtualTableRegistry {
   #connect(db: Pointer, id: number, count: number, names: Pointer, out: Pointer): number {
     const { exports: c, heap } = this.#sqlite;
     const module = this.#modules.get(id)!;
-    return this.#guard(module, () => {
+    return this.#runCatching(module, () => {
       const texts = Array.from({ length: count }, (_, i) => heap.string(heap.uint32(names + 4 * i))!);
       const definition = module.make(...texts);
       const { columns, parameters } = definition;
       const all = [...parameters.map(name => `${quoteName(name)} HIDDEN`), ...columns.map(quoteName)];
       const code = withText(this.#sqlite, `CREATE TABLE x(${all.join(', ')})`, sql => c.sqlite3_declare_vtab(db, sql));
       if (code !== SQLITE_OK) throw new Error(`SQLite rejected the columns of the virtual table ${module.name}`);
-      if (definition.isDirectOnly) c.sqlite3__wasm_vtab_config(db, DIRECT_ONLY);
-      const table = this.#allocate(TABLE_SIZE);
+      if (definition.isDirectOnly) c.sqlite3__wasm_vtab_config(db, VTAB_DIRECTONLY);
+      const table = this.#allocate(VTAB_STRUCT_BYTES);
       this.#tables.set(table, { module, definition });
       heap.setUint32(out, table);
     });
@@ -133,11 +133,11 @@ export class VirtualTableRegistry {
       const constraint = heap.uint32(index + 4) + 12 * i;
       const parameter = heap.uint32(constraint);
       const kind = heap.bytes[constraint + 4];
-      if (kind === LIMIT || kind === OFFSET || parameter >= parameters.length) continue;
-      if (kind !== EQUAL) {
+      if (kind === CONSTRAINT_LIMIT || kind === CONSTRAINT_OFFSET || parameter >= parameters.length) continue;
+      if (kind !== CONSTRAINT_EQ) {
         const message = `the virtual table parameter "${parameters[parameter]}" supports only equality (=) constraints`;
         this.#sqlite.exports.sqlite3_free(heap.uint32(pointer + ERROR_MESSAGE_OFFSET));
-        heap.setUint32(pointer + ERROR_MESSAGE_OFFSET, this.#sqlite.text(message));
+        heap.setUint32(pointer + ERROR_MESSAGE_OFFSET, this.#sqlite.allocateText(message));
         return SQLITE_ERROR;
       }
       // The constraint is not usable in this plan. Reject the plan, or the generator would run without that argument.
@@ -160,7 +160,7 @@ export class VirtualTableRegistry {
   }
 
   #open(table: Pointer, out: Pointer): number {
-    const cursor = this.#allocate(CURSOR_SIZE);
+    const cursor = this.#allocate(CURSOR_STRUCT_BYTES);
     this.#scans.set(cursor, {
       table: this.#tables.get(table)!,
       values: [],

@@ -17,7 +17,7 @@ type SqliteApi = Pick<WasmInstance, 'exports' | 'heap'>;
 
 /** Calls `work` with a temporary copy of `text` in SQLite's heap. */
 export function withText<T>(sqlite: WasmInstance, text: string, work: (pointer: Pointer) => T): T {
-  const pointer = sqlite.text(text);
+  const pointer = sqlite.allocateText(text);
   try {
     return work(pointer);
   } finally {
@@ -116,7 +116,7 @@ export function setResult(sqlite: WasmInstance, context: Pointer, value: unknown
   const isText = typeof value === 'string';
   if (!isText && !(value instanceof Uint8Array)) throw new TypeError(`${errorPrefix} an invalid value`);
   const bytes = isText ? Buffer.from(value) : value;
-  const pointer = sqlite.bytes(bytes);
+  const pointer = sqlite.allocateBytes(bytes);
   (isText ? c.sqlite3_result_text : c.sqlite3_result_blob)(context, pointer, bytes.length, TRANSIENT);
   c.sqlite3_free(pointer);
 }

@@ -6,14 +6,14 @@ import type { Row } from '../../../client/index.ts';
 import { nextTurn } from '../../../base/host/index.ts';
 import type { ClusterOptions } from '../replicated/options.ts';
 import { splitScript } from '../replicated/script.ts';
-import { NO_STATEMENT, pageCountOf, writeBackup, type RawValue, type SyncConnection } from '../connection.ts';
+import { NO_STATEMENT_MESSAGE, pageCountOf, writeBackup, type RawValue, type SyncConnection } from '../connection.ts';
 import type { DefinitionOptions, ProgramAggregate, ProgramFunction, ChangeWatcher, WatchOptions } from '../types.ts';
 import { parseLocation } from '../location.ts';
 import { toNumberIfSafe } from '../change-watcher.ts';
 import { openConnection } from '../open.ts';
 import { parseAggregateOptions, parseFunctionArguments } from './definitions.ts';
 import { codedError, withApiErrors, translateError, invalidStateError, invalidTypeError } from './errors.ts';
-import { INTERNAL, StatementSync, type StatementOptions } from './statement-sync.ts';
+import { CONSTRUCTOR_KEY, StatementSync, type StatementOptions } from './statement-sync.ts';
 import { TagStore } from './tag-store.ts';
 
 const DEFAULT_TIMEOUT_MS = 5000;
@@ -136,14 +136,14 @@ export class DatabaseSync {
     const connection = this.#requireConnection();
     if (typeof sql !== 'string') throw invalidTypeError('the SQL must be a string');
     const first = splitScript(sql)[0]?.text;
-    if (first === undefined) throw codedError(TypeError, 'ERR_INVALID_ARG_VALUE', NO_STATEMENT);
+    if (first === undefined) throw codedError(TypeError, 'ERR_INVALID_ARG_VALUE', NO_STATEMENT_MESSAGE);
     const compiled = withApiErrors(() => connection.compile(first));
     const getConnection = (): SyncConnection => {
       if (this.#requireConnection() !== connection)
         throw invalidStateError('the database was closed after the statement was prepared');
       return connection;
     };
-    return new StatementSync(INTERNAL, getConnection, compiled, { ...this.#options, ...options });
+    return new StatementSync(CONSTRUCTOR_KEY, getConnection, compiled, { ...this.#options, ...options });
   }
 
   /** Creates a statement cache for tagged templates: `` store.get`SELECT * FROM user WHERE id = ${id}` ``. */

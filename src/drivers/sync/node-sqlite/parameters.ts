@@ -5,7 +5,7 @@ import { SQLITE_RANGE } from '../../../base/lib/sqlite-codes.ts';
 import { sqliteFailure, type RawValue } from '../connection.ts';
 import { codedError, invalidStateError, invalidTypeError } from './errors.ts';
 
-interface NamingRules {
+interface NamedParameterOptions {
   /** Whether `{ a: 1 }` stands for `:a`, `@a` and `$a`. */
   readonly allowBareNamedParameters?: boolean;
   readonly allowUnknownNamedParameters?: boolean;
@@ -38,7 +38,7 @@ const isNamedParameter = (name: string | undefined): boolean => name !== undefin
 export function orderParameters(
   names: readonly (string | undefined)[],
   args: readonly unknown[],
-  { allowBareNamedParameters: allowsBare = true, allowUnknownNamedParameters: allowsUnknown }: NamingRules,
+  { allowBareNamedParameters: allowsBare = true, allowUnknownNamedParameters: allowsUnknown }: NamedParameterOptions,
 ): RawValue[] {
   const values: RawValue[] = names.map(() => null);
   const [first] = args;

@@ -23,7 +23,7 @@ export interface StatementResult {
 type Row = Record<string, RawValue> | RawValue[];
 
 /** Prevents applications from calling the constructor. */
-export const INTERNAL: unique symbol = Symbol('internal');
+export const CONSTRUCTOR_KEY: unique symbol = Symbol('internal');
 
 function checkedBoolean(value: unknown): boolean {
   if (typeof value !== 'boolean') throw invalidTypeError('the argument must be a boolean');
@@ -47,7 +47,7 @@ export class StatementSync {
 
   /** @internal */
   constructor(key: unknown, connection: () => SyncConnection, compiled: DriverStatement, options: StatementOptions) {
-    if (key !== INTERNAL)
+    if (key !== CONSTRUCTOR_KEY)
       throw codedError(Error, 'ERR_ILLEGAL_CONSTRUCTOR', 'statements can be created only with prepare()');
     this.#connection = connection;
     this.#compiled = compiled;

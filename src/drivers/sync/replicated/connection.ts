@@ -7,7 +7,7 @@ import path from 'node:path';
 import { MessageChannel } from 'node:worker_threads';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { isTransactionControl, scanSql, type StatementText } from '../../../base/sql/statements.ts';
-import { isOn } from '../../../base/sql/pragma.ts';
+import { parsePragmaBoolean } from '../../../base/sql/pragma.ts';
 import { beginMode, findCounterFunction } from '../../../base/sql/words.ts';
 import {
   isPromise,
@@ -16,7 +16,7 @@ import {
   type Changes,
   type DriverStatement,
   type Cursor,
-  type Definition,
+  type UserDefinition,
   type PartialRows,
   type RowSet,
   type RawValue,
@@ -37,8 +37,8 @@ import { ReplicatedStatement } from './statement.ts';
 import { INVALIDATED, LocalConnection } from './local-connection.ts';
 import { bufferedCursor, leaderCursor, toSafeNumbers } from './cursors.ts';
 import { LocalTransaction } from './local-transaction.ts';
-import { createsTemporary, Placement } from './placement.ts';
-import { CREATE_DATABASE_SCRIPT, NO_ROWS, PragmaRunner, type Execution } from './pragmas.ts';
+import { createsTemporary, StatementPlacement } from './placement.ts';
+import { CREATE_DATABASE_SCRIPT, NO_ROWS, PragmaRunner, type ExecutionCallbacks } from './pragmas.ts';
 import {
   withUnknownOutcome,
   transactionEndedError,
@@ -64,13 +64,13 @@ export class ReplicatedConnection implements SyncConnection {
   readonly #handle: DatabaseHandle;
   readonly #schema: SchemaCopy;
   readonly #settings: PragmaState;
-  readonly #local: LocalConnection;
+  readonly #localConnection: LocalConnection;
   readonly #transaction: LocalTransaction;
   readonly #pragmas: PragmaRunner;
   /** Where reads outside transactions run (the `reads` option). */
   readonly #readMode: 'local' | 'leader';
   readonly #watchers = new Set<Watcher>();
-  readonly #placement = new Placement(() => this.#schema.definitions);
+  readonly #placement = new StatementPlacement(() => this.#schema.definitions);
   /** Whether the latest transaction began on the leader because the local replica was behind. */
   #beganWithStaleReplica = false;
   /** Whether the open transaction may have changed the schema. */
@@ -85,11 +85,11 @@ export class ReplicatedConnection implements SyncConnection {
     this.openRequest = { database, timeoutMs, isReadOnly };
     this.#settings = new PragmaState(timeoutMs, isReadOnly);
     this.#handle = DatabaseHandle.open(thread, this.openRequest);
-    this.#local = new LocalConnection(thread, database);
-    this.#transaction = new LocalTransaction(this.#handle, this.#local);
+    this.#localConnection = new LocalConnection(thread, database);
+    this.#transaction = new LocalTransaction(this.#handle, this.#localConnection);
     this.#schema = new SchemaCopy(isNewest => this.#readSchema(!isNewest), this.#readMode === 'local');
     const parts = { handle: this.#handle, settings: this.#settings, schema: this.#schema };
-    this.#pragmas = new PragmaRunner({ ...parts, local: this.#local, transaction: this.#transaction });
+    this.#pragmas = new PragmaRunner({ ...parts, local: this.#localConnection, transaction: this.#transaction });
   }
 
   get inTransaction(): boolean {
@@ -117,12 +117,13 @@ export class ReplicatedConnection implements SyncConnection {
 
   /** Reads the schema through this thread's connection, without the leader. Returns undefined if the leader must be asked. */
   #readLocalSchema(allowsStale: boolean): RowSet | undefined {
-    const { temporaryHome: home } = this.#placement;
+    const { temporaryObjectLocation: home } = this.#placement;
     if (this.#transaction.hasEnded()) {
       if (home === 'local') throw transactionEndedError();
       return undefined;
     }
-    const read = (): ReturnType<LocalConnection['rows']> => this.#local.rows(SCHEMA_QUERY, [], false, Infinity);
+    const read = (): ReturnType<LocalConnection['rows']> =>
+      this.#localConnection.rows(SCHEMA_QUERY, [], false, Infinity);
     if (this.#transaction.isActive) return this.#transaction.rows(SCHEMA_QUERY, [], false, Infinity);
     if (home !== 'local') return allowsStale && home === undefined ? this.#readLocally(read, false) : undefined;
     if (!allowsStale && this.#readMode === 'leader') return this.#readWithWritersBlocked(read);
@@ -147,12 +148,12 @@ export class ReplicatedConnection implements SyncConnection {
     if (pragma === undefined) return this.#run(sql, text, values);
     const result = this.#pragmas.run(statement, this.#writeExecution(sql, values), () => this.#run(sql, text, values));
     if (pragma.name === 'foreign_keys' && pragma.value !== undefined && this.#transaction.isActive) {
-      this.#local.wantsForeignKeysOff = !isOn(pragma.value);
+      this.#localConnection.wantsForeignKeysOff = !parsePragmaBoolean(pragma.value);
     }
     return result;
   }
 
-  #writeExecution(sql: string, values: readonly RawValue[]): Execution<Changes> {
+  #writeExecution(sql: string, values: readonly RawValue[]): ExecutionCallbacks<Changes> {
     return {
       local: () => this.#transaction.run(sql, values),
       onLeader: () => this.#handle.call('run', sql, values),
@@ -160,7 +161,12 @@ export class ReplicatedConnection implements SyncConnection {
     };
   }
 
-  #readExecution(sql: string, values: readonly RawValue[], bigints: boolean, limit: number): Execution<RowSet> {
+  #readExecution(
+    sql: string,
+    values: readonly RawValue[],
+    bigints: boolean,
+    limit: number,
+  ): ExecutionCallbacks<RowSet> {
     const convert = (value: RawValue): RawValue => (bigints && typeof value === 'number' ? BigInt(value) : value);
     return {
       local: () => this.#transaction.rows(sql, values, bigints, limit),
@@ -216,7 +222,7 @@ export class ReplicatedConnection implements SyncConnection {
     if (kind === 'begin' && !isConcurrent && !PLAIN_BEGIN.test(sql)) this.#schema.compileSchemaless(sql);
     if (begins) this.#beganWithStaleReplica = false;
     if (begins && !this.#settings.isReadOnly && !isConcurrent) {
-      if (this.#placement.temporaryHome !== 'leader' && !hasEnded && !this.#tryBeginLocally()) {
+      if (this.#placement.temporaryObjectLocation !== 'leader' && !hasEnded && !this.#tryBeginLocally()) {
         // The transaction is now open on the leader. If the statement is a SAVEPOINT, roll back and let the SAVEPOINT
         // open the transaction, so that its RELEASE commits.
         if (kind === 'begin') return this.#noChanges;
@@ -229,9 +235,9 @@ export class ReplicatedConnection implements SyncConnection {
 
   /** Takes the write lock. Returns false if the transaction was opened on the leader and must run there. */
   #tryBeginLocally(): boolean {
-    const { hasDefinitions, temporaryHome: home } = this.#placement;
-    const isLocal = this.#transaction.begin(hasDefinitions || home === 'local');
-    this.#beganWithStaleReplica = !isLocal && this.#local.hasReplica;
+    const { hasUserDefinitions, temporaryObjectLocation: home } = this.#placement;
+    const isLocal = this.#transaction.begin(hasUserDefinitions || home === 'local');
+    this.#beganWithStaleReplica = !isLocal && this.#localConnection.hasReplica;
     return isLocal;
   }
 
@@ -243,7 +249,12 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   /** Tries the steps of a route until one can run the statement. */
-  #runRoute<T>(steps: readonly RouteStep[], sql: string, text: StatementText, { local, onLeader }: Execution<T>): T {
+  #runRoute<T>(
+    steps: readonly RouteStep[],
+    sql: string,
+    text: StatementText,
+    { local, onLeader }: ExecutionCallbacks<T>,
+  ): T {
     const runAt = (where: 'local' | 'leader', work: () => T): T => {
       const result = work();
       if (mayChangeSchema(text)) this.#placement.recordSchemaChange(sql, where);
@@ -271,7 +282,7 @@ export class ReplicatedConnection implements SyncConnection {
     if (this.#transaction.hasEnded()) throw transactionEndedError();
     throw rejection === undefined || this.#beganWithStaleReplica
       ? this.#cannotRunLocallyError()
-      : withFallbackReason(rejection, this.#local.hasReplica);
+      : withFallbackReason(rejection, this.#localConnection.hasReplica);
   }
 
   /**
@@ -280,7 +291,7 @@ export class ReplicatedConnection implements SyncConnection {
    */
   #checkFirstTemporaryObject(sql: string, text: StatementText): void {
     const isTemporarilyBehind =
-      this.#beganWithStaleReplica && !this.#handle.isLeaderOld && this.#placement.hasDefinitions;
+      this.#beganWithStaleReplica && !this.#handle.isLeaderOld && this.#placement.hasUserDefinitions;
     if (isTemporarilyBehind && createsTemporary(sql) && this.#placement.locationOf(sql, text) === 'prefer local')
       throw replicaBehindError(false);
   }
@@ -288,13 +299,13 @@ export class ReplicatedConnection implements SyncConnection {
   #cannotRunLocallyError(): SqlFailure {
     return this.#beganWithStaleReplica
       ? replicaBehindError(this.#handle.isLeaderOld)
-      : localStateRequiredError(this.#local.hasReplica);
+      : localStateRequiredError(this.#localConnection.hasReplica);
   }
 
   /** Returns false if the statement is a no-op on a read-only connection. Throws if it is not allowed to run now. */
   #mustRun(sql: string, text: StatementText): boolean {
-    if (this.#local.isReading) {
-      this.#local.abandonRead();
+    if (this.#localConnection.isReading) {
+      this.#localConnection.abandonRead();
       throw busyError(
         'a user-defined function cannot write during a read: the query will be restarted in a transaction',
       );
@@ -350,7 +361,7 @@ export class ReplicatedConnection implements SyncConnection {
     bigints: boolean,
     limit: number,
   ): PartialRows | undefined {
-    const read = (): ReturnType<LocalConnection['rows']> => this.#local.rows(sql, values, bigints, limit);
+    const read = (): ReturnType<LocalConnection['rows']> => this.#localConnection.rows(sql, values, bigints, limit);
     return readKind === 'locked replica'
       ? this.#readWithWritersBlocked(read)
       : this.#readLocally(read, readKind === 'replica only');
@@ -359,13 +370,13 @@ export class ReplicatedConnection implements SyncConnection {
   /** Runs a read in this thread. Returns undefined if the leader must run it. `mustBeLocal` means that the leader cannot. */
   #readLocally<T>(read: () => T | typeof INVALIDATED | undefined, mustBeLocal: boolean): T | undefined {
     if (this.inTransaction) return undefined;
-    if (this.#local.isReading) return unlessInvalidated(read());
+    if (this.#localConnection.isReading) return unlessInvalidated(read());
     this.#handle.catchUpWithSiblings();
-    if (mustBeLocal && (this.#handle.isBehind || !this.#local.hasReplica)) this.#ensureReplica();
+    if (mustBeLocal && (this.#handle.isBehind || !this.#localConnection.hasReplica)) this.#ensureReplica();
     if (this.#handle.isBehind && !mustBeLocal) return undefined;
     let result = read();
     // A replica may have become available since the last read.
-    if (result === undefined && !this.#handle.isBehind && !this.#local.hasReplica) {
+    if (result === undefined && !this.#handle.isBehind && !this.#localConnection.hasReplica) {
       this.#ensureReplica();
       result = read();
     }
@@ -377,8 +388,8 @@ export class ReplicatedConnection implements SyncConnection {
   /** Connects this thread to the node's replica or to a mirror, if either is available. */
   #ensureReplica(): void {
     this.#handle.call('ensureReplica');
-    if (this.#local.hasReplica) return;
-    this.#local.reopen();
+    if (this.#localConnection.hasReplica) return;
+    this.#localConnection.reopen();
     // `reopen` sends a new message port to the node's thread. Wait for one round trip to be sure that the port has
     // arrived.
     this.#handle.call('ensureReplica');
@@ -387,7 +398,7 @@ export class ReplicatedConnection implements SyncConnection {
   /** Blocks writers during a read that cannot run on the leader, so that concurrent commits cannot invalidate it. */
   #readWithWritersBlocked<T>(read: () => T | typeof INVALIDATED | undefined): T | undefined {
     if (this.inTransaction) return undefined;
-    if (this.#local.isReading) return unlessInvalidated(read());
+    if (this.#localConnection.isReading) return unlessInvalidated(read());
     this.#handle.call('blockWriters');
     try {
       // Commits that were already in flight can still invalidate the read.
@@ -473,7 +484,7 @@ export class ReplicatedConnection implements SyncConnection {
 
   /** Must be called after every statement except local reads, even if the statement failed. */
   #afterStatement(text: StatementText): void {
-    if (text.kind !== 'pragma') this.#local.defersForeignKeys = false;
+    if (text.kind !== 'pragma') this.#localConnection.defersForeignKeys = false;
     // Like ROLLBACK, an error can end the transaction and undo a schema change.
     const mayBeUndone = this.#hasUncommittedSchema && (text.kind === 'rollbackTo' || !this.inTransaction);
     if (!mayChangeSchema(text) && !mayBeUndone && !this.#schema.isSchemaWritable) return;
@@ -482,11 +493,11 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   /** Registers a user function or virtual table. It exists only in this thread, not on the leader. */
-  define(definition: Definition): void {
+  define(definition: UserDefinition): void {
     const { name } = definition;
     this.#schema.define(definition);
-    this.#local.define((sqlite, db, onError) => registerDefinition(sqlite, db, definition, onError));
-    const isFirst = !this.#placement.hasDefinitions;
+    this.#localConnection.define((sqlite, db, onError) => registerDefinition(sqlite, db, definition, onError));
+    const isFirst = !this.#placement.hasUserDefinitions;
     this.#placement.define(name, this.#schema.isBuiltIn(name));
     if (isFirst) this.#handle.call('ensureReplica');
   }
@@ -517,7 +528,7 @@ export class ReplicatedConnection implements SyncConnection {
   serialize(schema: string): Uint8Array {
     if (this.#transaction.hasEnded()) throw transactionEndedError();
     if (schema !== 'main') throw sqliteFailure(SQLITE_ERROR, `only the main database can be copied, not ${schema}`);
-    const bytes = this.#readLocally(() => this.#local.serialize(), true);
+    const bytes = this.#readLocally(() => this.#localConnection.serialize(), true);
     if (bytes !== undefined) return bytes;
     if (this.inTransaction) {
       throw busyError('only committed data can be copied: end the transaction first');
@@ -546,7 +557,7 @@ export class ReplicatedConnection implements SyncConnection {
 
   close(): void {
     for (const watcher of this.#watchers) watcher.close();
-    this.#local.close();
+    this.#localConnection.close();
     this.#schema.close();
     this.#handle.close();
   }

@@ -95,8 +95,8 @@ const pathConflictError = (database: string, file: string, other: string): SqlFa
       `'${database}' } if both paths refer to the same file`,
   );
 
-let files: FilePathRegistry | undefined;
-const getRegistry = (options: OpenSettings): FilePathRegistry => (files ??= new FilePathRegistry(options));
+let registry: FilePathRegistry | undefined;
+const getRegistry = (options: OpenSettings): FilePathRegistry => (registry ??= new FilePathRegistry(options));
 
 /** Throws SqlFailure if a file's database belongs to another file. Must be called before the application uses it. */
 export function checkDatabasePath(file: string, options: OpenSettings): void {

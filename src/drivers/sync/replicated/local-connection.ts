@@ -12,7 +12,7 @@ import {
   type InProcessReplica,
   type WrittenPages,
 } from '../../../core/in-process/index.ts';
-import type { OpenBlocking } from '../../../base/lib/blocking-file.ts';
+import type { OpenBlockingFile } from '../../../base/lib/blocking-file.ts';
 import { scanSql } from '../../../base/sql/statements.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
 import {
@@ -58,7 +58,7 @@ export class LocalConnection {
   /** The PRAGMAs to apply to each new SQLite connection. */
   #settings: readonly string[] = [];
   /** Settings that have not been applied to the current connection yet. */
-  #newSettings: readonly string[] = [];
+  #unappliedSettings: readonly string[] = [];
   /** The values of `changes()`, `total_changes()` and `last_insert_rowid()` in a transaction. */
   #counters: ClientCounters = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
   /** The connection that is up to date with all user functions, virtual tables and settings. */
@@ -70,7 +70,7 @@ export class LocalConnection {
   /** Whether `#counters` must be copied to the connection before its next statement. */
   #hasNewCounters = false;
   /** The nesting depth of running statements. With node:sqlite, a user function can run statements too. */
-  #depth = 0;
+  #nestingDepth = 0;
   /** The connection used by the current read, if that read is outside a transaction. */
   #readConnection: SqlConnection | undefined = undefined;
   #isReadAbandoned = false;
@@ -80,7 +80,7 @@ export class LocalConnection {
   defersForeignKeys = false;
 
   /** `openFile` is for simulated nodes, whose page file is not a real file. */
-  constructor(thread: NodeThread, database: string, openFile?: OpenBlocking) {
+  constructor(thread: NodeThread, database: string, openFile?: OpenBlockingFile) {
     sqlite ??= new LocalSqlite(nodeHost(), LIMITS);
     // No time limit: a synchronous application expects to block until its read finishes.
     this.#replica = sqlite.open(port => thread.share(database, port), {
@@ -202,9 +202,9 @@ export class LocalConnection {
   }
 
   /** Applies a setting that the leader connection has accepted. */
-  set(pragma: string): void {
+  applySetting(pragma: string): void {
     this.#settings = withSetting(this.#settings, pragma);
-    this.#newSettings = withSetting(this.#newSettings, pragma);
+    this.#unappliedSettings = withSetting(this.#unappliedSettings, pragma);
     this.#preparedConnection = undefined;
   }
 
@@ -215,8 +215,8 @@ export class LocalConnection {
     }
     this.#registeredCounts.set(connection, this.#registrations.length);
     if (registeredCount === undefined) for (const pragma of this.#settings) connection.execute(pragma);
-    for (const pragma of this.#newSettings) connection.execute(pragma);
-    this.#newSettings = [];
+    for (const pragma of this.#unappliedSettings) connection.execute(pragma);
+    this.#unappliedSettings = [];
     this.#preparedConnection = connection;
   }
 
@@ -245,7 +245,7 @@ export class LocalConnection {
 
   /** Whether a statement that began under the write lock is running, which means that the caller is a user function. */
   get isRunning(): boolean {
-    return this.#depth > 0;
+    return this.#nestingDepth > 0;
   }
 
   /** Whether SQLite has an open transaction. SQLite can roll back automatically after an error. */
@@ -302,7 +302,7 @@ export class LocalConnection {
 
   #runInTransaction<T>(work: (connection: SqlConnection) => T): T {
     this.#userException = undefined;
-    this.#depth++;
+    this.#nestingDepth++;
     try {
       return this.#replica.runInTransaction(connection => {
         if (connection !== this.#preparedConnection) this.#configureConnection(connection);
@@ -320,7 +320,7 @@ export class LocalConnection {
       throw error;
     } finally {
       this.#userException = undefined;
-      this.#depth--;
+      this.#nestingDepth--;
     }
   }
 
@@ -338,7 +338,7 @@ export class LocalConnection {
 
   #withStatement<T>(connection: SqlConnection, sql: string, work: (compiled: LocalStatement) => T): T {
     // A nested call must not use the cache, because the cached statement may still be running.
-    if (this.#depth > 1) return runUncached(newStatement(connection, sql), work);
+    if (this.#nestingDepth > 1) return runUncached(newStatement(connection, sql), work);
     const cached = this.#statementCache.get(sql);
     if (cached !== undefined) return work(cached);
     const compiled = newStatement(connection, sql);

@@ -17,7 +17,7 @@ import { bufferedCursor } from './cursors.ts';
 export interface LocalStatement {
   readonly connection: SqlConnection;
   readonly statement: SqlStatement;
-  /** The column names. They are valid until SQLite recompiles the statement, which changes its `generation`. */
+  /** The column names. They are valid until SQLite recompiles the statement, which changes its `recompileCount`. */
   names: readonly string[];
   generation: number;
 }
@@ -56,7 +56,7 @@ export function readRows(
   try {
     const rows: RawValue[][] = [];
     let code = statement.step();
-    const { generation } = statement;
+    const { recompileCount: generation } = statement;
     const names = generation === compiled.generation ? compiled.names : columnNamesOf(statement);
     for (; code === SQLITE_ROW; code = statement.step()) {
       if (rows.push(readRow(compiled, names.length, bigints)) === limit) break;

@@ -4,8 +4,8 @@ import type { MessagePort } from 'node:worker_threads';
 import type { ChangeEvent } from '../../../client/index.ts';
 import type { HeldVersion } from '../../../core/in-process/index.ts';
 import type { Changes, RowSet, RawValue } from '../connection.ts';
-import type { Expiry } from '../lock-signal.ts';
-import type { ShippedStart, ShippedPages } from '../thread/shipped-transactions.ts';
+import type { SharedExpiry } from '../lock-signal.ts';
+import type { ShippedTransactionStart, ShippedPages } from '../thread/shipped-transactions.ts';
 import type { WatchOptions } from '../types.ts';
 import type { ThreadNodeOptions } from './options.ts';
 
@@ -26,15 +26,15 @@ export interface OpenRequest {
 }
 
 export interface BeginResult extends HeldVersion {
-  readonly counters: ShippedStart['counters'];
+  readonly counters: ShippedTransactionStart['counters'];
 }
 
-export interface Batch {
+export interface RowBatch {
   readonly rows: RawValue[][];
   readonly isLast: boolean;
 }
 
-export interface FirstBatch extends Batch {
+export interface FirstRowBatch extends RowBatch {
   readonly cursor: number;
   readonly names: readonly string[];
 }
@@ -44,8 +44,8 @@ interface DriverCalls {
   run(sql: string, values: readonly RawValue[]): Changes;
   rows(sql: string, values: readonly RawValue[], limit: number): RowSet;
   /** Starts reading rows in batches. Several cursors can be open at once. */
-  iterate(sql: string, values: readonly RawValue[]): FirstBatch;
-  more(cursor: number): Batch;
+  iterate(sql: string, values: readonly RawValue[]): FirstRowBatch;
+  more(cursor: number): RowBatch;
   stop(cursor: number): void;
   script(sql: string): void;
   /** Makes a replica available in this process, so that statements can call user functions. */
@@ -67,7 +67,7 @@ interface DriverCalls {
   blockWriters(): void;
   unblockWriters(): void;
   /** Acquires a distributed lock. */
-  lock(name: string, expiry: Expiry): void;
+  lock(name: string, expiry: SharedExpiry): void;
   unlock(name: string): void;
   /** Returns the database as a SQLite file, without uncommitted changes. */
   file(): Uint8Array;

@@ -5,7 +5,7 @@ import { ReplicatedConnection, type OpenSettings } from './connection.ts';
 
 const METADATA_DATABASE = 'dqlite-node-files';
 const TIMEOUT_MS = 5000;
-const CREATE = `
+const CREATE_TABLES_SQL = `
   CREATE TABLE IF NOT EXISTS file (database TEXT, path TEXT, PRIMARY KEY (database, path)) WITHOUT ROWID;
   CREATE TABLE IF NOT EXISTS opening (database TEXT, address TEXT, file TEXT, PRIMARY KEY (database, address)) WITHOUT ROWID;
   CREATE TABLE IF NOT EXISTS start (at INTEGER);
@@ -23,7 +23,7 @@ export class DriverMetadata {
       timeoutMs: TIMEOUT_MS,
     } as const;
     this.#connection = new ReplicatedConnection(METADATA_DATABASE, { ...options, ...overrides });
-    this.#connection.exec(CREATE);
+    this.#connection.exec(CREATE_TABLES_SQL);
   }
 
   run(sql: string, ...values: readonly RawValue[]): void {

@@ -1,11 +1,11 @@
 /** Starts, watches and stops the node's thread. Each `DatabaseHandle` sends its calls through `rpc`. */
 
 import type { MessagePort } from 'node:worker_threads';
-import { every, NodeThreads, realClock, Rpc, type Thread, type Timer } from '../../../base/host/index.ts';
+import { repeatEvery, NodeThreads, realClock, Rpc, type Thread, type Timer } from '../../../base/host/index.ts';
 import { SqlFailure } from '../connection.ts';
 import { HEARTBEAT_SLOT, type CallReply, type ThreadMethods, type ThreadCallbacks } from './messages.ts';
 import type { ThreadNodeOptions } from './options.ts';
-import { Siblings } from './siblings.ts';
+import { SiblingProcesses } from './siblings.ts';
 
 const POLL_MS = 1000;
 /** The node's thread is considered dead after this long without a heartbeat (`HEARTBEAT_SLOT`). */
@@ -31,7 +31,7 @@ export class NodeThread {
   /** For each open database, whether the local replica may be missing the application's writes. See `DatabaseHandle.isBehind`. */
   readonly isBehindByDatabase: Map<string, boolean> = new Map();
   /** Tracks commits by this machine's other processes. Set only for unmodified applications, which expect to see every commit. */
-  readonly siblings: Siblings | undefined;
+  readonly siblings: SiblingProcesses | undefined;
 
   /** Starts the node and blocks until it is ready. Throws SqlFailure. */
   constructor(options: ThreadNodeOptions) {
@@ -48,13 +48,13 @@ export class NodeThread {
     );
     unwrapReply(this.rpc.callSync(this.livenessCheck(), 'start', options, this.threadStatus));
     const isUnmodified = Boolean(process.env['DQLITE_REPLICATE']) || process.env['DQLITE_SUPERVISED'] === '1';
-    this.siblings = isUnmodified ? Siblings.join(options.directory) : undefined;
+    this.siblings = isUnmodified ? SiblingProcesses.join(options.directory) : undefined;
   }
 
   /** Makes a call that does not block. Rejects with SqlFailure if the thread has exited. */
   async request(call: (rpc: Rpc<ThreadMethods>) => Promise<CallReply>): Promise<CallReply> {
     if (this.#hasExited) throw threadExitedError();
-    this.#timer ??= every(realClock, POLL_MS, () => this.rpc.poll());
+    this.#timer ??= repeatEvery(realClock, POLL_MS, () => this.rpc.poll());
     try {
       return await call(this.rpc);
     } finally {

@@ -6,7 +6,7 @@ import { nextTick } from '../../../base/host/index.ts';
 import { NodeThread } from './node-thread.ts';
 import { withEnvironmentDefaults, directoryOf, type ThreadNodeOptions } from './options.ts';
 
-let running: { readonly options: ThreadNodeOptions; readonly thread: NodeThread } | undefined;
+let runningNode: { readonly options: ThreadNodeOptions; readonly thread: NodeThread } | undefined;
 
 /** Runs `work` after all 'exit' handlers, even those added later, because they may still write. Node.js has no event for this. */
 function afterExitHandlers(work: () => void): void {
@@ -21,11 +21,11 @@ function afterExitHandlers(work: () => void): void {
   Object.assign(process, { emit: emitAndEnd });
 }
 
-export const runningNodeOptions = (): ThreadNodeOptions => running!.options;
+export const runningNodeOptions = (): ThreadNodeOptions => runningNode!.options;
 
 /** Whether a node is running, or these options name an existing data directory. Does not start a node. */
 export const mayHaveData = (explicit: Partial<ThreadNodeOptions>): boolean =>
-  running !== undefined ||
+  runningNode !== undefined ||
   (Boolean(explicit.address ?? process.env['DQLITE_ADDRESS']) && existsSync(directoryOf(explicit, process.env)));
 
 /**
@@ -33,10 +33,10 @@ export const mayHaveData = (explicit: Partial<ThreadNodeOptions>): boolean =>
  * options conflict with those of the running node.
  */
 export function ensureNodeThread(explicit: Partial<ThreadNodeOptions>): NodeThread {
-  if (running === undefined) {
+  if (runningNode === undefined) {
     const options = withEnvironmentDefaults(explicit, process.env);
     const thread = new NodeThread(options);
-    running = { options, thread };
+    runningNode = { options, thread };
     // Long waits are acceptable during startup, because the application is not serving requests yet. Startup ends with
     // the first turn of the event loop.
     nextTick(() => thread.rpc.send('started'));
@@ -45,10 +45,10 @@ export function ensureNodeThread(explicit: Partial<ThreadNodeOptions>): NodeThre
     return thread;
   }
   for (const [name, value] of Object.entries(explicit)) {
-    if (value === undefined || isDeepStrictEqual(running.options[name as keyof ThreadNodeOptions], value)) continue;
+    if (value === undefined || isDeepStrictEqual(runningNode.options[name as keyof ThreadNodeOptions], value)) continue;
     throw new TypeError(
       `the node in this process is already running with a different ${name}: use the same options for all databases`,
     );
   }
-  return running.thread;
+  return runningNode.thread;
 }

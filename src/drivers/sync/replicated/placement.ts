@@ -6,7 +6,7 @@
 
 import type { StatementText } from '../../../base/sql/statements.ts';
 import { COPYABLE_MODULES } from '../../../base/sql/virtual-table.ts';
-import { fold } from '../../../base/sql/quote.ts';
+import { foldCase } from '../../../base/sql/quote.ts';
 import { wordsOf } from '../../../base/sql/words.ts';
 import { SqlFailure } from '../connection.ts';
 
@@ -62,9 +62,9 @@ export const createsTemporary = (sql: string): boolean =>
 /** Caches the tokens, so that a prepared statement is tokenized only once. */
 const wordsByStatement = new WeakMap<StatementText, readonly string[]>();
 
-export class Placement {
+export class StatementPlacement {
   /** Which connection has the temporary objects. Undefined until the first one is created. */
-  temporaryHome: 'local' | 'leader' | undefined = undefined;
+  temporaryObjectLocation: 'local' | 'leader' | undefined = undefined;
   /** The names of all temporary objects. Dropped ones stay in the set, because a rollback can bring them back. */
   readonly #temporaryNames = new Set<string>();
   #hasTemporaryTrigger = false;
@@ -80,34 +80,37 @@ export class Placement {
     this.#schema = schema;
   }
 
-  get hasDefinitions(): boolean {
+  get hasUserDefinitions(): boolean {
     return this.#userDefinedNames.size > 0;
   }
 
   /** Records a user-defined function or virtual table module. */
   define(name: string, isBuiltIn: boolean): void {
-    for (const word of [fold(name), ...FUNCTION_CATALOG]) this.#userDefinedNames.add(word);
-    if (isBuiltIn) this.#overriddenBuiltIns.add(fold(name));
+    for (const word of [foldCase(name), ...FUNCTION_CATALOG]) this.#userDefinedNames.add(word);
+    if (isBuiltIn) this.#overriddenBuiltIns.add(foldCase(name));
     this.#overrideSearch = undefined;
   }
 
   /** Whether the leader rejected a statement because it needs a user-defined function or virtual table. */
   isMissingDefinition(error: unknown): error is SqlFailure {
-    if (!(error instanceof SqlFailure) || !this.hasDefinitions) return false;
+    if (!(error instanceof SqlFailure) || !this.hasUserDefinitions) return false;
     const table = /no such table: (?:main\.)?(.*)$/.exec(error.message)?.[1];
-    return table === undefined ? MISSING_DEFINITION_ERROR.test(error.message) : this.#userDefinedNames.has(fold(table));
+    return table === undefined
+      ? MISSING_DEFINITION_ERROR.test(error.message)
+      : this.#userDefinedNames.has(foldCase(table));
   }
 
   /** Whether the leader can run these statements as one request, without routing each of them. */
   allowsBatch(sql: string): boolean {
-    return this.temporaryHome === undefined && !this.hasDefinitions && !mayCreateTemporary(sql);
+    return this.temporaryObjectLocation === undefined && !this.hasUserDefinitions && !mayCreateTemporary(sql);
   }
 
   locationOf(sql: string, text: StatementText): RunLocation {
     if (this.allowsBatch(sql)) return 'any';
     const words = wordsByStatement.get(text) ?? tokenNamesOf(sql);
     wordsByStatement.set(text, words);
-    if (this.temporaryHome !== undefined && this.#usesTemporary(words, text)) return this.temporaryHome;
+    if (this.temporaryObjectLocation !== undefined && this.#usesTemporary(words, text))
+      return this.temporaryObjectLocation;
     if (this.#overriddenBuiltIns.size > 0) {
       if (this.#callsOverridden(words)) return 'local';
       if (this.#isOverriddenInSchema()) return text.isRead || text.kind === 'pragma' ? 'prefer local' : 'local';
@@ -146,7 +149,7 @@ export class Placement {
 
   /** Tracks the temporary objects that a statement creates or renames. Must be called after each successful CREATE or ALTER. */
   recordSchemaChange(sql: string, where: 'local' | 'leader'): void {
-    if (this.temporaryHome === undefined && !mayCreateTemporary(sql)) return;
+    if (this.temporaryObjectLocation === undefined && !mayCreateTemporary(sql)) return;
     const words = tokenNamesOf(sql);
     const created = createdObjectOf(words);
     if (created === undefined) {
@@ -157,7 +160,7 @@ export class Placement {
     }
     const isOnTemporary = created.type !== 'table' && words.some(word => this.#temporaryNames.has(word));
     if (!created.isTemporary && !isOnTemporary) return;
-    this.temporaryHome ??= where;
+    this.temporaryObjectLocation ??= where;
     this.#temporaryNames.add(created.name);
     // A virtual table stores its content in shadow tables.
     if (words[1] === 'virtual')

@@ -1,7 +1,7 @@
 /** Runs PRAGMA statements. The driver emulates some, and applies others to both SQLite connections. */
 
 import { SQLITE_IOERR_WRITE } from '../../../base/lib/sqlite-codes.ts';
-import { isOn, type Pragma } from '../../../base/sql/pragma.ts';
+import { parsePragmaBoolean, type Pragma } from '../../../base/sql/pragma.ts';
 import { SqlFailure, type RowSet } from '../connection.ts';
 import type { ReplicatedStatement } from './statement.ts';
 import type { LocalConnection } from './local-connection.ts';
@@ -12,7 +12,7 @@ import type { SchemaCopy } from './schema-copy.ts';
 import { changesConnection, withSetting, type PragmaState } from './settings.ts';
 
 /** Callbacks that produce the result of a statement, one for each place where it can run. */
-export interface Execution<T> {
+export interface ExecutionCallbacks<T> {
   readonly local: () => T;
   readonly onLeader: () => T;
   /** Converts the rows of an emulated PRAGMA to the result. */
@@ -36,7 +36,7 @@ export function ignoreShrinkError(error: unknown): void {
   if (!(error instanceof SqlFailure) || error.sqliteCode !== SQLITE_IOERR_WRITE) throw error;
 }
 
-interface Deps {
+interface PragmaRunnerDeps {
   readonly handle: DatabaseHandle;
   readonly settings: PragmaState;
   readonly local: LocalConnection;
@@ -45,17 +45,17 @@ interface Deps {
 }
 
 export class PragmaRunner {
-  readonly #deps: Deps;
+  readonly #deps: PragmaRunnerDeps;
   /** Settings changed in a local transaction and not yet sent to the leader. They stay in effect even if the transaction fails. */
   #unsentSettings: string[] = [];
   #hasSchemaChanged = false;
 
-  constructor(deps: Deps) {
+  constructor(deps: PragmaRunnerDeps) {
     this.#deps = deps;
   }
 
   /** Runs a PRAGMA. Calls `runNormally` if the PRAGMA needs no special handling. */
-  run<T>(statement: ReplicatedStatement, execution: Execution<T>, runNormally: () => T): T {
+  run<T>(statement: ReplicatedStatement, execution: ExecutionCallbacks<T>, runNormally: () => T): T {
     const { handle, settings, local, transaction, schema } = this.#deps;
     const { sql, pragma, emulatedColumns } = statement;
     if (pragma === undefined) return runNormally();
@@ -70,8 +70,8 @@ export class PragmaRunner {
     if (changesConnection(pragma, inTransaction)) {
       const result = transaction.isActive ? execution.local() : execution.onLeader();
       if (transaction.isActive) this.#unsentSettings = withSetting(this.#unsentSettings, sql);
-      local.set(sql);
-      schema.set(sql);
+      local.applySetting(sql);
+      schema.applySetting(sql);
       return result;
     }
     const { name, value } = pragma;
@@ -86,7 +86,7 @@ export class PragmaRunner {
       return execution.emulated({ names: [name], rows: [[0]] });
     if (name === 'defer_foreign_keys' && value !== undefined && !inTransaction) {
       const result = execution.onLeader();
-      local.defersForeignKeys = isOn(value);
+      local.defersForeignKeys = parsePragmaBoolean(value);
       return result;
     }
     if (!enablesAutoVacuum(pragma) || inTransaction || !this.#isNewDatabase) return runNormally();

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RunLocation } from './placement.ts';
-import { route, type TransactionPlace } from './route.ts';
+import { route, type TransactionLocation } from './route.ts';
 
 /** Statement | what it needs | open transaction | option `reads` | steps. `*` stands for every value. */
 const TABLE = `
@@ -31,7 +31,7 @@ const ROWS = TABLE.trim()
 test('routes every kind of statement in every state', () => {
   for (const kind of ['query', 'write', 'drop']) {
     for (const place of ['any', 'prefer local', 'local', 'leader'] satisfies RunLocation[]) {
-      for (const transaction of ['none', 'local', 'leader'] satisfies TransactionPlace[]) {
+      for (const transaction of ['none', 'local', 'leader'] satisfies TransactionLocation[]) {
         for (const reads of ['local', 'leader'] as const) {
           const state = [kind, place, transaction, reads];
           const expected = ROWS.filter(row => state.every((value, i) => row[i] === '*' || row[i] === value));

@@ -3,7 +3,7 @@
 import type { RunLocation } from './placement.ts';
 
 /** Where the open transaction runs: in this thread (`local`) or on the leader. */
-export type TransactionPlace = 'none' | 'local' | 'leader';
+export type TransactionLocation = 'none' | 'local' | 'leader';
 
 /**
  * - `replica`: a lock-free read, if the replica is up to date.
@@ -35,7 +35,7 @@ export interface StatementTraits {
 
 export function route(
   { isQuery, isDrop, place }: StatementTraits,
-  transaction: TransactionPlace,
+  transaction: TransactionLocation,
   reads: 'local' | 'leader',
 ): Route {
   if (transaction === 'local') return { steps: ['transaction'] };

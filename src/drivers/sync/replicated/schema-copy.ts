@@ -4,7 +4,7 @@
  * has just created.
  */
 
-import { SqlFailure, type Definition } from '../connection.ts';
+import { SqlFailure, type UserDefinition } from '../connection.ts';
 import { MemoryConnection } from '../memory/connection.ts';
 import { withSetting } from './settings.ts';
 
@@ -35,22 +35,22 @@ const creationRankOf = ({ sql, isTemporary }: SchemaDefinition): number =>
   (isTemporary ? 2 : 0) + (sql.startsWith('CREATE VIRTUAL ') ? 0 : 1);
 
 export class SchemaCopy {
-  readonly #load: (isNewest: boolean) => SchemaDefinition[];
+  readonly #loadDefinitions: (isNewest: boolean) => SchemaDefinition[];
   readonly #readsMayBeStale: boolean;
   /** User functions, virtual tables and settings, which are reapplied whenever the copy is rebuilt. */
-  readonly #userDefinitions: Definition[] = [];
+  readonly #userDefinitions: UserDefinition[] = [];
   #settings: readonly string[] = [];
   #definitions: readonly string[] = [];
   #connection: MemoryConnection | undefined = undefined;
-  #empty: MemoryConnection | undefined = undefined;
+  #schemalessConnection: MemoryConnection | undefined = undefined;
   /** Whether the copy is incomplete, because this thread's SQLite rejected a definition. */
   #isPartial = false;
   /** Whether the schema came from the leader. The local replica may be missing recent schema changes. */
-  #isNewest = false;
+  #isFromLeader = false;
 
   /** `load(true)` must return the latest schema. */
-  constructor(load: (isNewest: boolean) => SchemaDefinition[], readsMayBeStale: boolean) {
-    this.#load = load;
+  constructor(loadDefinitions: (isNewest: boolean) => SchemaDefinition[], readsMayBeStale: boolean) {
+    this.#loadDefinitions = loadDefinitions;
     this.#readsMayBeStale = readsMayBeStale;
   }
 
@@ -81,7 +81,7 @@ export class SchemaCopy {
       if (!(error instanceof SqlFailure)) throw error;
       if (error.message === SCHEMA_PROTECTED_MESSAGE && this.isSchemaWritable) return undefined;
       // Another connection may have changed the schema.
-      if (!isNew || (needsNewest && !this.#isNewest)) return this.#reloadAndCompile(sql, needsNewest);
+      if (!isNew || (needsNewest && !this.#isFromLeader)) return this.#reloadAndCompile(sql, needsNewest);
       if (this.#isPartial) return undefined;
       throw error;
     }
@@ -102,7 +102,7 @@ export class SchemaCopy {
   }
 
   get #emptyConnection(): MemoryConnection {
-    return (this.#empty ??= new MemoryConnection());
+    return (this.#schemalessConnection ??= new MemoryConnection());
   }
 
   /** Whether SQLite has a function or a virtual table module of this name. */
@@ -122,10 +122,10 @@ export class SchemaCopy {
 
   close(): void {
     this.invalidate();
-    this.#empty?.close();
+    this.#schemalessConnection?.close();
   }
 
-  define(definition: Definition): void {
+  define(definition: UserDefinition): void {
     this.#ensureConnection(false).define(definition);
     this.#userDefinitions.push(definition);
     // A definition that was rejected earlier may compile now.
@@ -133,7 +133,7 @@ export class SchemaCopy {
   }
 
   /** Applies a connection setting. Some affect compilation: with `foreign_keys = OFF`, more statements compile. */
-  set(pragma: string): void {
+  applySetting(pragma: string): void {
     this.#settings = withSetting(this.#settings, pragma);
     this.#connection?.exec(pragma);
   }
@@ -141,7 +141,7 @@ export class SchemaCopy {
   #ensureConnection(isNewest: boolean): MemoryConnection {
     if (this.#connection !== undefined) return this.#connection;
     this.#isPartial = false;
-    const objects = this.#load(isNewest).toSorted((a, b) => creationRankOf(a) - creationRankOf(b));
+    const objects = this.#loadDefinitions(isNewest).toSorted((a, b) => creationRankOf(a) - creationRankOf(b));
     const connection = new MemoryConnection();
     for (const definition of this.#userDefinitions) connection.define(definition);
     connection.withRelaxedChecks(() => {
@@ -155,7 +155,7 @@ export class SchemaCopy {
     });
     for (const pragma of this.#settings) connection.exec(pragma);
     this.#definitions = objects.map(({ sql }) => sql);
-    this.#isNewest = isNewest;
+    this.#isFromLeader = isNewest;
     this.#connection = connection;
     return connection;
   }

@@ -3,7 +3,7 @@
  * rejects those, because a replicated database has no such file.
  */
 
-import { isOn, pragmaOf, type Pragma } from '../../../base/sql/pragma.ts';
+import { parsePragmaBoolean, pragmaOf, type Pragma } from '../../../base/sql/pragma.ts';
 
 interface Setting {
   /** The default value, or undefined if the PRAGMA returns no row. */
@@ -137,7 +137,7 @@ export class PragmaState {
     if (name === 'journal_mode') {
       return JOURNAL_MODES.has(text) && !(text === 'off' && this.isDefensive) ? text : undefined;
     }
-    if (name === 'query_only') return Number(isOn(text));
+    if (name === 'query_only') return Number(parsePragmaBoolean(text));
     const word = SETTINGS[name]!.words?.indexOf(text) ?? -1;
     if (word !== -1) return word;
     return name === 'busy_timeout' ? Math.min(Math.max(parseNumber(text), 0), 2 ** 31 - 1) : parseNumber(text);
@@ -154,9 +154,10 @@ export function withSchemaEdits(sql: string, env: Readonly<Record<string, string
   if (!/writable_schema/i.test(sql)) return sql;
   const { name, value } = pragmaOf(sql) ?? {};
   if (name !== 'writable_schema' || value === undefined) return sql;
-  if (env['DQLITE_WRITABLE_SCHEMA'] === '1') return `PRAGMA dqlite_writable_schema = ${isOn(value) ? 'ON' : 'OFF'}`;
+  if (env['DQLITE_WRITABLE_SCHEMA'] === '1')
+    return `PRAGMA dqlite_writable_schema = ${parsePragmaBoolean(value) ? 'ON' : 'OFF'}`;
   // Warn, because an operator who runs a third-party application would otherwise see only a failed migration.
-  if (isOn(value) && env['DQLITE_REPLICATE'] !== undefined && !hasWarned) {
+  if (parsePragmaBoolean(value) && env['DQLITE_REPLICATE'] !== undefined && !hasWarned) {
     hasWarned = true;
     console.error(
       'dqlite-node ignores PRAGMA writable_schema, so changes to sqlite_master will fail. To allow them, set DQLITE_WRITABLE_SCHEMA=1',

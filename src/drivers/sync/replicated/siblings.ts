@@ -13,10 +13,10 @@ import { realClock } from '../../../base/host/index.ts';
 /** How long a process caches that it has no siblings. A new sibling waits this long before its first statement. */
 const SIBLING_SCAN_INTERVAL_MS = 20;
 /** The number of token slots. A hash collision between databases is harmless: it only causes extra catch-ups. */
-const SLOTS = 512;
+const TOKEN_SLOT_COUNT = 512;
 
 const slotOf = (database: string): number =>
-  Buffer.from(database).reduce((hash, byte) => (hash * 31 + byte) % SLOTS, 0);
+  Buffer.from(database).reduce((hash, byte) => (hash * 31 + byte) % TOKEN_SLOT_COUNT, 0);
 
 function isAlive(pid: number): boolean {
   try {
@@ -26,7 +26,7 @@ function isAlive(pid: number): boolean {
   }
 }
 
-export class Siblings {
+export class SiblingProcesses {
   /** A directory with one marker file for each process, and one more for all worker threads of a process. */
   readonly #directory: string;
   readonly #markerName = isMainThread ? `${process.pid}` : `${process.pid}-workers`;
@@ -38,9 +38,9 @@ export class Siblings {
   #hadNoSiblings = false;
 
   /** Returns undefined if this process may not write to the node's directory, for example as another user. */
-  static join(nodeDirectory: string): Siblings | undefined {
+  static join(nodeDirectory: string): SiblingProcesses | undefined {
     try {
-      return new Siblings(nodeDirectory);
+      return new SiblingProcesses(nodeDirectory);
     } catch (error) {
       console.error(
         `dqlite-node: this process may miss recent commits of others unless DQLITE_READS=leader: ${String(error)}`,

@@ -3,8 +3,8 @@
 import { isTransactionControl, scanSql, type StatementText } from '../../../base/sql/statements.ts';
 import { pragmaOf, type Pragma } from '../../../base/sql/pragma.ts';
 import {
-  NO_STATEMENT,
-  SEVERAL_STATEMENTS,
+  NO_STATEMENT_MESSAGE,
+  SEVERAL_STATEMENTS_MESSAGE,
   type ColumnOrigin,
   type DriverStatement,
   type RawValue,
@@ -27,8 +27,8 @@ export class ReplicatedStatement implements DriverStatement {
   /** Throws RangeError unless `sql` is exactly one statement. */
   constructor(sql: string, schema: SchemaCopy) {
     const { statements } = scanSql(sql);
-    if (statements.length === 0) throw new RangeError(NO_STATEMENT);
-    if (statements.length > 1) throw new RangeError(SEVERAL_STATEMENTS);
+    if (statements.length === 0) throw new RangeError(NO_STATEMENT_MESSAGE);
+    if (statements.length > 1) throw new RangeError(SEVERAL_STATEMENTS_MESSAGE);
     const text = statements[0]!;
     this.sql = sql;
     this.text = text;

@@ -20,7 +20,7 @@ export class Backup extends EventEmitter {
   retryErrors: number[] = [SQLITE_BUSY, SQLITE_LOCKED];
   readonly #database: Owner;
   readonly #file: string;
-  #running = 0;
+  #runningCount = 0;
   #isFinished = false;
 
   constructor(database: Owner, file: string, ...rest: [string?, string?, boolean?, Callback?]) {
@@ -38,22 +38,22 @@ export class Backup extends EventEmitter {
   }
 
   get idle(): boolean {
-    return this.#running === 0;
+    return this.#runningCount === 0;
   }
 
   #enqueue(callback: unknown, work: (connection: AsyncConnection) => Promise<unknown[]>): this {
     const reply = new CallbackReply(this, callback, () => `Backup(${this.#file})`);
     const { scheduler } = this.#database[INTERNALS];
     const fail = (error: unknown): void => {
-      this.#running--;
+      this.#runningCount--;
       this.failed = !this.completed;
       reply.fail(error);
     };
     const succeed = (values: unknown[]): void => {
-      this.#running--;
+      this.#runningCount--;
       reply.call(...values);
     };
-    this.#running++;
+    this.#runningCount++;
     scheduler.submit({
       isExclusive: true,
       start: connection => scheduler.track(work(connection).then(succeed, fail)),

@@ -47,7 +47,7 @@ export class CallbackReply {
   readonly #target: EventEmitter;
   readonly #callback: Callback | undefined;
   readonly #context = new AsyncResource('sqlite3');
-  readonly #origin: Error | undefined;
+  readonly #callSite: Error | undefined;
 
   /** `call` returns a description of the call, which verbose mode adds to stack traces. */
   constructor(target: EventEmitter, callback: unknown, call: () => string) {
@@ -55,7 +55,7 @@ export class CallbackReply {
       throw new TypeError('the callback must be a function');
     this.#target = target;
     this.#callback = callback as Callback | undefined;
-    this.#origin = isVerbose ? Object.assign(new Error(call()), { name: '--> in' }) : undefined;
+    this.#callSite = isVerbose ? Object.assign(new Error(call()), { name: '--> in' }) : undefined;
   }
 
   call(...values: unknown[]): void {
@@ -66,7 +66,7 @@ export class CallbackReply {
   /** Passes the error to the callback. If there is no callback, the target emits an `error` event. */
   fail(cause: unknown): void {
     const error = toSqlite3Error(cause);
-    const origin = this.#origin;
+    const origin = this.#callSite;
     if (origin !== undefined)
       error.stack += `\n--> in ${origin.message}\n${origin.stack!.replace(/^[^]*?\n(?= +at )/, '')}`;
     if (this.#callback !== undefined) this.call(error);

@@ -9,7 +9,7 @@ import { Queue } from '../../../base/lib/queue.ts';
 import type { SqlFailure } from '../connection.ts';
 import { closedError, type AsyncConnection } from './connection.ts';
 
-interface Call {
+interface ScheduledCall {
   readonly isExclusive: boolean;
   start(connection: AsyncConnection): void;
   reject(error: SqlFailure): void;
@@ -19,8 +19,8 @@ export class CallScheduler {
   /** Whether new calls are exclusive, as in `serialize`. */
   isSerial = false;
   #connection: AsyncConnection | 'opening' | 'closed' = 'opening';
-  readonly #waiting = new Queue<Call>();
-  #running = 0;
+  readonly #waitingCalls = new Queue<ScheduledCall>();
+  #runningCount = 0;
   #isRunningExclusive = false;
   /** Whether the running call started without waiting, and is exclusive only because of `serialize`. */
   #isRunningFirstSerial = false;
@@ -34,10 +34,10 @@ export class CallScheduler {
   setConnection(connection: AsyncConnection | 'closed', announce: () => void): void {
     this.#connection = connection;
     announce();
-    this.#advance();
+    this.#startWaitingCalls();
   }
 
-  submit(call: Call): void {
+  submit(call: ScheduledCall): void {
     const connection = this.#connection;
     const isExclusive = call.isExclusive || this.isSerial;
     // The `sqlite3` package does not lock the database for a serialized statement that did not have to wait.
@@ -46,7 +46,7 @@ export class CallScheduler {
     if (call.isExclusive && this.#isRunningFirstSerial) this.#isRunningExclusive = false;
     if (connection === 'closed') nextTick(() => call.reject(closedError()));
     else if (connection !== 'opening' && isNested) call.start(connection);
-    else if (connection === 'opening' || this.#mustWait(isExclusive)) this.#waiting.push({ ...call, isExclusive });
+    else if (connection === 'opening' || this.#mustWait(isExclusive)) this.#waitingCalls.push({ ...call, isExclusive });
     else this.#start({ ...call, isExclusive }, connection, isExclusive && !call.isExclusive);
   }
 
@@ -68,29 +68,29 @@ export class CallScheduler {
 
   /** Counts `work`, which must not reject, as running. If it resolves with a function, that function runs before queued calls. */
   track(work: Promise<(() => void) | void>): void {
-    this.#running++;
+    this.#runningCount++;
     void work.then(finished => {
-      this.#running--;
+      this.#runningCount--;
       finished?.();
-      this.#advance();
+      this.#startWaitingCalls();
     });
   }
 
   #mustWait(isExclusive: boolean): boolean {
-    return this.#running > 0 && (isExclusive || this.#isRunningExclusive);
+    return this.#runningCount > 0 && (isExclusive || this.#isRunningExclusive);
   }
 
-  #start(call: Call, connection: AsyncConnection, isFirstSerial = false): void {
+  #start(call: ScheduledCall, connection: AsyncConnection, isFirstSerial = false): void {
     this.#isRunningExclusive = call.isExclusive;
     this.#isRunningFirstSerial = isFirstSerial;
     call.start(connection);
   }
 
-  #advance(): void {
-    for (let call = this.#waiting.peek(); call !== undefined; call = this.#waiting.peek()) {
+  #startWaitingCalls(): void {
+    for (let call = this.#waitingCalls.peek(); call !== undefined; call = this.#waitingCalls.peek()) {
       const connection = this.#connection;
       if (connection === 'opening' || (connection !== 'closed' && this.#mustWait(call.isExclusive))) return;
-      this.#waiting.shift();
+      this.#waitingCalls.shift();
       if (connection === 'closed') call.reject(closedError('Database handle'));
       else this.#start(call, connection);
     }

@@ -71,7 +71,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     if (this.#databaseMethod === undefined) reply.call(null);
     this.#connection = connection;
     this.#state = 'idle';
-    this.#advance();
+    this.#runNextCall();
   }
 
   #createReply(callback: unknown, call: () => string): CallbackReply {
@@ -82,11 +82,11 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     const owner = this.#databaseMethod === undefined ? 'Statement' : 'Database';
     const reply = this.#createReply(callback, () => `${owner}#${method}(${inspect(this.sql)})`);
     if (this.#state !== 'failed') this.#calls.push([reply, work]);
-    this.#advance();
+    this.#runNextCall();
     return this;
   }
 
-  #advance(): void {
+  #runNextCall(): void {
     const call = this.#state === 'idle' ? this.#calls.shift() : undefined;
     if (call === undefined) return;
     this.#state = 'busy';
@@ -102,7 +102,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
       reply.fail(error);
     }
     this.#state = 'idle';
-    this.#advance();
+    this.#runNextCall();
   }
 
   #rewind(): void {

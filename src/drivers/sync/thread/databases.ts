@@ -29,7 +29,7 @@ const PAUSE_MS = 50;
 /** The minimum wait for a leader. It applies even if the application does not want to wait for locks. */
 const MIN_LEADER_WAIT_MS = 5000;
 /** Only databases with at least this timeout get the long startup wait. With a shorter one, the application expects lock errors. */
-const LONG_TIMEOUT_MS = 5000;
+const STARTUP_WAIT_THRESHOLD_MS = 5000;
 /** The minimum time that a call waits for the replica, regardless of its `timeout`. */
 const MIN_CATCH_UP_WAIT_MS = 1000;
 /** A change feed that finds no node for this long emits an error, which may end the application. */
@@ -241,7 +241,7 @@ export class OpenDatabases {
     const keepsBegin = isReadOnly || isAsync;
     const session = new DriverSession(client, this.#access, timeoutMs, keepsBegin, text => this.#access.report(text));
     session.minLeaderWaitMs = MIN_LEADER_WAIT_MS;
-    if (this.#isStarting && timeoutMs >= LONG_TIMEOUT_MS) session.minWaitMs = STARTUP_TIMEOUT_MS;
+    if (this.#isStarting && timeoutMs >= STARTUP_WAIT_THRESHOLD_MS) session.minWaitMs = STARTUP_TIMEOUT_MS;
     const id = ++this.#lastId;
     this.#databases.set(id, { id, session, database, isAsync, pinned: undefined });
     return id;
@@ -261,7 +261,7 @@ export class OpenDatabases {
 
   async #setLockTimeout(opened: OpenDatabase, timeoutMs: number): Promise<void> {
     const { session } = opened;
-    if (timeoutMs < LONG_TIMEOUT_MS) session.minWaitMs = 0;
+    if (timeoutMs < STARTUP_WAIT_THRESHOLD_MS) session.minWaitMs = 0;
     await session.switchClient(await this.#newClient(opened, timeoutMs), timeoutMs);
   }
 

@@ -8,7 +8,7 @@ import { sleep, type ThreadHost } from '../../../base/host/index.ts';
 import { decodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Client, Reserved } from '../../../client/index.ts';
-import { withOutcome, expectKind, isBusy, Collected, Plan, STORED_FORMAT } from '../../../client/internal.ts';
+import { withOutcome, expectKind, isBusy, CollectingCall, ParsedSql, STORED_FORMAT } from '../../../client/internal.ts';
 import { feature, FrameParser, outcomeState } from '../../../protocol/wire/index.ts';
 
 /** Older tags are renewed before a write. A new leader needs all receipts since the tag's index, and snapshots drop old ones. */
@@ -27,7 +27,7 @@ export interface LinkOwner {
   prepare(connection: Reserved): Promise<void>;
   onDisconnect(): void;
   /** Called after each write, even a failed one. */
-  onProgress(progress: Progress): void;
+  onProgress(progress: CommitProgress): void;
 }
 
 /** The values of `last_insert_rowid()` and `changes()`. */
@@ -36,21 +36,21 @@ export interface Counters {
   readonly changes: number;
 }
 
-interface Progress extends Counters {
+interface CommitProgress extends Counters {
   /** A committed log index, at or after every write acknowledged on this connection. */
   readonly index: number;
 }
 
 /** The result of a request that was committed but whose response was lost. */
-export interface Receipt extends Progress {
-  readonly collected: Collected;
+export interface Receipt extends CommitProgress {
+  readonly collected: CollectingCall;
   /** Set if the statement failed. Some of its changes may still have been kept. */
   readonly error: Error | undefined;
   /** The remainder of a script, which has not run. */
   readonly rest: string;
 }
 
-interface Tag {
+interface WriteTag {
   /** A random id for the connection. */
   readonly writer: bigint;
   readonly sequence: number;
@@ -60,8 +60,8 @@ interface Tag {
 }
 
 interface TagResponse {
-  readonly tag: Tag;
-  readonly progress: Progress;
+  readonly tag: WriteTag;
+  readonly progress: CommitProgress;
 }
 
 /** Whether the error leaves the connection unusable. */
@@ -74,9 +74,9 @@ export class LeaderLink {
   readonly #owner: LinkOwner;
   #connection: Reserved | undefined = undefined;
   /** The tag of the next write, or undefined if the leader does not support receipts. */
-  #tag: Tag | undefined = undefined;
+  #tag: WriteTag | undefined = undefined;
   /** How many times the link had to ask a leader for the outcome of a write whose response was lost. */
-  recoveries = 0;
+  recoveryCount = 0;
 
   constructor(client: Client, host: LinkHost, owner: LinkOwner) {
     this.client = client;
@@ -147,7 +147,7 @@ export class LeaderLink {
     return { tag: { ...tag, since: progress.index, sinceMs: clock.monotonicMs() }, progress };
   }
 
-  async #retag(connection: Reserved, sent = this.#sendTag(connection)): Promise<Progress> {
+  async #retag(connection: Reserved, sent = this.#sendTag(connection)): Promise<CommitProgress> {
     const { tag, progress } = await sent;
     this.#tag = tag;
     return progress;
@@ -200,7 +200,7 @@ export class LeaderLink {
 
   /** Finds out how far a script got before it timed out on the write lock. Rejects if nothing was committed. */
   async #recoverScriptReceipt(
-    tag: Tag,
+    tag: WriteTag,
     sql: string,
     locked: DqliteError,
     next: Promise<TagResponse> | undefined,
@@ -213,7 +213,7 @@ export class LeaderLink {
     throw outcome === 'absent' ? withOutcome(locked, { committed: false }) : locked;
   }
 
-  async #ensureFreshTag(): Promise<Tag | undefined> {
+  async #ensureFreshTag(): Promise<WriteTag | undefined> {
     if (this.#connection === undefined) await this.#connect();
     else if (this.#tag !== undefined && this.#host.clock.monotonicMs() - this.#tag.sinceMs > MAX_TAG_AGE_MS) {
       await this.call(connection => this.#retag(connection)).catch((error: unknown) => Promise.reject(asUnsent(error)));
@@ -231,14 +231,14 @@ export class LeaderLink {
   }
 
   /** Reconnects and fetches the receipt of a write. Rejects if the write was not committed or its outcome is unknown. */
-  async #recoverReceipt(tag: Tag, sql: string, lost: DqliteError): Promise<Receipt> {
+  async #recoverReceipt(tag: WriteTag, sql: string, lost: DqliteError): Promise<Receipt> {
     const { clock } = this.#host;
     // Wait twice as long as usual, because replacing a hung leader takes longer than the normal timeout.
     const endMs = clock.monotonicMs() + 2 * this.#owner.maxWaitMs();
     const ask = async (connection: Reserved): ReturnType<typeof requestOutcome> =>
       connection.session.supports(feature.receipts) ? requestOutcome(connection, tag, sql) : 'forgotten';
     let outcome: Awaited<ReturnType<typeof ask>> | undefined;
-    this.recoveries++;
+    this.recoveryCount++;
     do {
       if (this.#connection !== undefined) abortConnection(this.#connection, 'the response to a write was lost');
       await this.disconnect();
@@ -259,18 +259,22 @@ export class LeaderLink {
  * Returns the outcome of a request that was sent after log index `since` was committed. `absent` means that it was not
  * committed and never will be. `forgotten` means that this leader does not know.
  */
-async function requestOutcome({ session }: Reserved, tag: Tag, sql: string): Promise<Receipt | 'absent' | 'forgotten'> {
+async function requestOutcome(
+  { session }: Reserved,
+  tag: WriteTag,
+  sql: string,
+): Promise<Receipt | 'absent' | 'forgotten'> {
   const { state, index, tail, response } = expectKind(
     'outcome',
     await session.connection.call({ kind: 'outcome', ...tag }),
   );
   if (state !== outcomeState.committed) return state === outcomeState.absent ? 'absent' : 'forgotten';
-  const plan = new Plan(sql);
+  const plan = new ParsedSql(sql);
   const messages = new FrameParser(response.length);
   messages.push(response);
-  const withCounters = new Collected(plan, STORED_FORMAT);
+  const withCounters = new CollectingCall(plan, STORED_FORMAT);
   withCounters.message(messages.next()!);
-  const collected = messages.bufferedBytes === 0 ? withCounters : new Collected(plan, STORED_FORMAT);
+  const collected = messages.bufferedBytes === 0 ? withCounters : new CollectingCall(plan, STORED_FORMAT);
   for (let frame = messages.next(); frame !== undefined; frame = messages.next()) collected.message(frame);
   const end = await collected.ended;
   const error = end.kind === 'done' ? undefined : session.errorOf(plan, end, undefined);

@@ -7,7 +7,7 @@ import type { ThreadHost, Timer } from '../../../base/host/index.ts';
 import type { MessagePort } from '../../../base/host/mailbox.ts';
 import { ChangeHub } from '../../../core/engine/local.ts';
 import {
-  packedPages,
+  iteratePackedPages,
   PagePool,
   PageStore,
   SharedTable,
@@ -52,7 +52,7 @@ class FullCopy {
     unpackPages(pages, set);
     if (!isLast) return;
     this.#pendingPages = undefined;
-    if (hasNewSchema) this.table.forgetSchema();
+    if (hasNewSchema) this.table.invalidateSchema();
     set.truncate(size);
     if (set.pageCount > 0) this.#changes.apply(set);
   }
@@ -61,10 +61,10 @@ class FullCopy {
 export class MirrorPages {
   readonly #supplier: PageSupplier;
   readonly #ports = new Set<MessagePort>();
-  readonly #post = (notice: TableNotice): void => {
+  readonly #postNotice = (notice: TableNotice): void => {
     for (const port of this.#ports) port.postMessage(notice);
   };
-  #fullCopy: FullCopy | undefined = new FullCopy(this.#post);
+  #fullCopy: FullCopy | undefined = new FullCopy(this.#postNotice);
   #table: SharedTable | SparseTable = this.#fullCopy!.table;
   /** The page that the application's thread is blocked on. */
   #awaitedPage: { readonly page: number; readonly timer: Timer } | undefined = undefined;
@@ -82,14 +82,14 @@ export class MirrorPages {
   #applyPartial({ size, hasNewSchema, pages }: MirrorUpdate, changed: readonly number[] | 'all'): void {
     const old = this.#table;
     const table =
-      old instanceof SparseTable ? old : new SparseTable(this.#post, this.#supplier.maxBytes, old.newest.table);
+      old instanceof SparseTable ? old : new SparseTable(this.#postNotice, this.#supplier.maxBytes, old.newest.table);
     table.publishChange(hasNewSchema ? 'all' : changed, size);
     if (old instanceof SharedTable) old.abandon();
     this.#table = table;
     this.#fullCopy = undefined;
     const missing = this.#awaitedPage;
     let hasArrived = missing !== undefined && missing.page > size;
-    for (const [page, content] of packedPages(pages)) {
+    for (const [page, content] of iteratePackedPages(pages)) {
       table.fill(page, content);
       hasArrived ||= page === missing?.page;
     }
@@ -115,7 +115,7 @@ export class MirrorPages {
     this.#ports.add(port);
     port.on('close', () => this.#ports.delete(port));
     port.on('message', page => this.#ports.has(port) && this.#fetch(page as number));
-    port.postMessage(this.#table.notice);
+    port.postMessage(this.#table.initialNotice);
   }
 
   /** Keeps the newest version readable until `release`. Returns undefined if no connection is reading. */

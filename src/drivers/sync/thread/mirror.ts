@@ -5,7 +5,7 @@
 
 import type { ThreadHost } from '../../../base/host/index.ts';
 import type { MessagePort } from '../../../base/host/mailbox.ts';
-import { AppliedIndex } from '../../../base/lib/applied-index.ts';
+import { AppliedIndexWaiters } from '../../../base/lib/applied-index.ts';
 import type { Client } from '../../../client/index.ts';
 import { parseToken } from '../../../protocol/read-token.ts';
 import type { DriverReplica } from './driver-replica.ts';
@@ -34,7 +34,7 @@ export class Mirror implements DriverReplica {
   readonly #pages: MirrorPages;
   /** The last log index that the mirror has applied, or 0 until the initial transfer is complete. */
   #index = 0;
-  readonly #applied: AppliedIndex;
+  readonly #applied: AppliedIndexWaiters;
   #updateCount = 0;
   /** Counts calls of `catchUp`. Only the latest call may mark the mirror as up to date. */
   #catchUpGeneration = 0;
@@ -50,7 +50,7 @@ export class Mirror implements DriverReplica {
   constructor(source: MirrorSource, onEnded: () => void) {
     this.#clock = source.clock;
     this.#source = source;
-    this.#applied = new AppliedIndex(source.clock, () => (this.#isClosed ? 0 : this.#index));
+    this.#applied = new AppliedIndexWaiters(source.clock, () => (this.#isClosed ? 0 : this.#index));
     this.#onEnded = onEnded;
     this.#pages = new MirrorPages({
       clock: source.clock,
@@ -60,7 +60,7 @@ export class Mirror implements DriverReplica {
     });
   }
 
-  async follow(database: string): Promise<void> {
+  async subscribe(database: string): Promise<void> {
     const wanted = { database, maxBytes: this.#source.maxBytes, acceptsPartial: true };
     const receiver = {
       onUpdate: (pages: MirrorUpdate) => this.#applyUpdate(pages),

@@ -111,7 +111,7 @@ export class Replicas {
       this.#clock.setTimer(REJECTION_BACKOFF_MS, () => this.#rejectedDatabases.delete(database), true);
     });
     this.#mirrors.set(database, mirror);
-    void mirror.follow(database);
+    void mirror.subscribe(database);
   }
 
   #clientFor(database: string): Promise<Client> {

@@ -6,7 +6,7 @@
  */
 
 import { sleep } from '../../../base/host/index.ts';
-import { delayOf } from '../../../base/lib/backoff.ts';
+import { backoffDelayMs } from '../../../base/lib/backoff.ts';
 import { DqliteError, messageOf, type ErrorCode } from '../../../base/lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
 import { pragmaOf } from '../../../base/sql/pragma.ts';
@@ -17,19 +17,19 @@ import { real, type Client, type Parameter, type Value, type Reserved } from '..
 import { holdLock, STORED_ROWS, withOutcome, isBusy, type RowIterator } from '../../../client/internal.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
 import { sessionOption, feature } from '../../../protocol/wire/index.ts';
-import type { Batch, FirstBatch } from '../replicated/messages.ts';
+import type { RowBatch, FirstRowBatch } from '../replicated/messages.ts';
 import { createsTemporary } from '../replicated/placement.ts';
 import { toSqlPart, type SqlPart } from '../replicated/script.ts';
 import { changesConnection, withSetting } from '../replicated/settings.ts';
 import type { Changes, RowSet, RawValue } from '../connection.ts';
-import { setExpiry, type Expiry } from '../lock-signal.ts';
+import { setExpiry, type SharedExpiry } from '../lock-signal.ts';
 import { isConnectionLoss, LeaderLink, type Counters, type LinkHost, type Receipt } from './leader-link.ts';
 import {
   beginShipped,
   commitShipped,
   recommitShipped,
   abortShipped,
-  type ShippedStart,
+  type ShippedTransactionStart,
   type ShippedPages,
 } from './shipped-transactions.ts';
 
@@ -86,7 +86,7 @@ export class DriverSession {
   #isNewConnection = true;
   /** Results that the application reads in batches. */
   readonly #cursors = new Map<number, AsyncIterator<Value[]>>();
-  #lastCursor = 0;
+  #lastCursorId = 0;
   /** Whether the leader may still be sending the rows of a cursor. */
   #isStreaming = false;
   /** Functions that release the application's locks, by lock name. */
@@ -214,9 +214,9 @@ export class DriverSession {
     return result;
   }
 
-  async iterate(sql: string, values: readonly RawValue[]): Promise<FirstBatch> {
-    const cursor = ++this.#lastCursor;
-    const open = async (connection: Reserved): Promise<FirstBatch> => {
+  async iterate(sql: string, values: readonly RawValue[]): Promise<FirstRowBatch> {
+    const cursor = ++this.#lastCursorId;
+    const open = async (connection: Reserved): Promise<FirstRowBatch> => {
       const rows = connection.query(sql, values.map(toClientParameter), STORED_ROWS)[Symbol.asyncIterator]();
       this.#cursors.set(cursor, rows);
       this.#isStreaming = true;
@@ -226,7 +226,7 @@ export class DriverSession {
     return this.#runWithRetries(toSqlPart(sql), () => this.#link.call(open));
   }
 
-  async more(cursor: number): Promise<Batch> {
+  async more(cursor: number): Promise<RowBatch> {
     this.#checkNotLost(NO_SQL);
     try {
       return await this.#readBatch(cursor);
@@ -236,7 +236,7 @@ export class DriverSession {
     }
   }
 
-  async #readBatch(cursor: number): Promise<Batch> {
+  async #readBatch(cursor: number): Promise<RowBatch> {
     const source = this.#cursors.get(cursor);
     if (source === undefined) {
       throw new DqliteError('CONNECTION', 'the connection was lost before the last row. Run the query again');
@@ -282,7 +282,7 @@ export class DriverSession {
    * Begins a transaction that runs in the application's thread. Resolves with undefined if the leader must run the
    * statements. `member` is the node whose replica the application reads.
    */
-  begin(member: bigint | undefined): Promise<ShippedStart | undefined> {
+  begin(member: bigint | undefined): Promise<ShippedTransactionStart | undefined> {
     return this.#runWithRetries(BEGIN, () => this.#link.call(({ session }) => beginShipped(session, member)));
   }
 
@@ -380,7 +380,7 @@ export class DriverSession {
     this.#effects.needsCatchUp = false;
   }
 
-  async lock(name: string, expiry: Expiry): Promise<void> {
+  async lock(name: string, expiry: SharedExpiry): Promise<void> {
     if (this.#locks.has(name)) throw new DqliteError('USAGE', `this application already holds the lock ${name}`);
     const timer = this.#clock.setTimer(REPORT_AFTER_MS, () =>
       this.#report(`dqlite-node is waiting for the lock ${name}, which another instance holds`),
@@ -451,7 +451,7 @@ export class DriverSession {
     const { text: sql, statements } = part;
     const mayCommit = this.#hasTransaction
       ? this.#commitsTransaction(part)
-      : statements.some(({ isRead, kind }) => !isRead && !NON_COMMITTING.has(kind));
+      : statements.some(({ isRead, kind }) => !isRead && !NON_COMMITTING_KINDS.has(kind));
     return this.#runWithRetries(part, () =>
       mayCommit ? this.#link.write(sql, work, resultOf, statements[0]!.returning) : this.#link.call(work),
     );
@@ -462,7 +462,7 @@ export class DriverSession {
     const { text: sql, statements } = part;
     const link = this.#link;
     const lockMs = Math.max(this.timeoutMs, this.minWaitMs);
-    const lastRecovery = link.recoveries + MAX_RECOVERIES;
+    const lastRecovery = link.recoveryCount + MAX_RECOVERIES;
     let startMs = this.#clock.monotonicMs();
     let isReported = false;
     // A script can take several requests, and the index of an earlier one does not cover this one.
@@ -470,7 +470,7 @@ export class DriverSession {
     this.#checkNotLost(part);
     const isWrite = !statements.every(({ isRead }) => isRead);
     for (let attempt = 0; ; attempt++) {
-      const { recoveries } = link;
+      const { recoveryCount } = link;
       try {
         if (isWrite && this.#isStreaming) await this.#bufferCursors();
         const result = await work();
@@ -493,7 +493,7 @@ export class DriverSession {
         if (isConnectionLoss(error)) await link.disconnect();
         const nowMs = this.#clock.monotonicMs();
         // Restart the timeout after a failover, because detecting a hung leader can use up all of it.
-        if (link.recoveries > recoveries && link.recoveries <= lastRecovery) startMs = nowMs;
+        if (link.recoveryCount > recoveryCount && link.recoveryCount <= lastRecovery) startMs = nowMs;
         if (!isRetryable(error, statements)) throw error;
         const limitMs = isBusy(error as DqliteError) ? lockMs : Math.max(lockMs, this.minLeaderWaitMs);
         if (nowMs - startMs >= limitMs) throw asUncommitted(error as DqliteError, statements);
@@ -502,7 +502,7 @@ export class DriverSession {
           isReported = true;
         }
       }
-      await sleep(this.#clock, delayOf(BACKOFF, attempt), true);
+      await sleep(this.#clock, backoffDelayMs(BACKOFF, attempt), true);
     }
   }
 
@@ -517,7 +517,7 @@ export class DriverSession {
     this.#isNewConnection = true;
     this.isLeaderOld = !session.supports(feature.changes);
     for (const pragma of this.#settings) await connection.exec(pragma);
-    session.isResumed = true;
+    session.replacesLostConnection = true;
     if (session.supports(feature.receipts)) {
       // Restore the counters. `keepsIdleLock` lets an idle transaction keep the write lock until another writer needs
       // it.
@@ -551,7 +551,7 @@ export class DriverSession {
   /** After an error in a transaction, finds out whether the transaction has ended. */
   async #checkTransactionAfterError(error: unknown, part: SqlPart): Promise<void> {
     if (isConnectionLoss(error)) await this.#link.disconnect();
-    if (!(await this.#hasEnded())) return;
+    if (!(await this.#hasTransactionEnded())) return;
     const isEnd = this.#commitsTransaction(part);
     const { committed, sqliteCode = 0 } = error as Partial<DqliteError>;
     // A COMMIT whose response was lost may have taken effect.
@@ -565,7 +565,7 @@ export class DriverSession {
     }
   }
 
-  async #hasEnded(): Promise<boolean> {
+  async #hasTransactionEnded(): Promise<boolean> {
     if (this.#link.connection === undefined) return true;
     const status = await this.#link.call(connection => connection.transactionStatus()).catch(() => 'aborted');
     if (status === 'open') return false;
@@ -579,7 +579,7 @@ export class DriverSession {
 const ROLLBACK_KINDS: ReadonlySet<string> = new Set(['rollback', 'rollbackTo', 'release']);
 
 /** Outside a transaction these statements commit nothing. */
-const NON_COMMITTING: ReadonlySet<string> = new Set(['begin', 'savepoint', 'commit', ...ROLLBACK_KINDS]);
+const NON_COMMITTING_KINDS: ReadonlySet<string> = new Set(['begin', 'savepoint', 'commit', ...ROLLBACK_KINDS]);
 
 function resultOf({ collected: { columns, rows, rowsAffected }, error, rest }: Receipt): Result {
   if (error !== undefined) throw error;

@@ -19,7 +19,7 @@ import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { feature } from '../../../protocol/wire/index.ts';
 
 /** The state that the replica must start from. */
-export interface ShippedStart {
+export interface ShippedTransactionStart {
   /** The connection's counters at the start of the transaction. */
   readonly counters: Pick<ShippedPages, 'lastInsertId' | 'changes' | 'totalChanges'>;
   /** The commit index at the start of the transaction. */
@@ -72,7 +72,7 @@ async function awaitAll<T extends readonly unknown[]>(calls: { readonly [I in ke
 export async function beginShipped(
   session: LeaderSession,
   member: bigint | undefined,
-): Promise<ShippedStart | undefined> {
+): Promise<ShippedTransactionStart | undefined> {
   if (!session.supports(feature.changes) || member === undefined) {
     await session.execute(BEGIN_IMMEDIATE, STORED_FORMAT);
     return undefined;

@@ -3,8 +3,8 @@
  * application is blocked, so applications that wait for each other's nodes cannot deadlock.
  */
 
-import { hostOfClient, nodeHost, Rpc, type ThreadHost, type ThreadPort } from '../../../base/host/index.ts';
-import { delayOf } from '../../../base/lib/backoff.ts';
+import { createClientHost, nodeHost, Rpc, type ThreadHost, type ThreadPort } from '../../../base/host/index.ts';
+import { backoffDelayMs } from '../../../base/lib/backoff.ts';
 import { optionalVariable } from '../../../base/lib/environment.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { connect, type Client } from '../../../client/index.ts';
@@ -135,7 +135,7 @@ class SyncThread implements NodeAccess {
     let attempt = 0;
     const checkForLeader = async (): Promise<boolean> => {
       try {
-        const host = hostOfClient(nodeHost(), { secret, secretFile, tls });
+        const host = createClientHost(nodeHost(), { secret, secretFile, tls });
         await new LeaderAccess(host, [address, ...join]).cluster.leader();
         return true;
       } catch {
@@ -145,7 +145,7 @@ class SyncThread implements NodeAccess {
     const check = async (): Promise<void> => {
       const hasLeader = await checkForLeader();
       if (isDone || (!hasLeader && (await this.takeOver()))) return;
-      timer = this.clock.setTimer(delayOf(TAKEOVER_BACKOFF, ++attempt), check);
+      timer = this.clock.setTimer(backoffDelayMs(TAKEOVER_BACKOFF, ++attempt), check);
     };
     let timer = this.clock.setTimer(TAKEOVER_BACKOFF.firstMs, check);
     return () => {
@@ -188,7 +188,7 @@ class SyncThread implements NodeAccess {
   async export(database: string, path: string): Promise<void> {
     const { exportDatabase } = await import('../../../recovery/index.ts');
     const { address, join = [], ...protection } = this.#options;
-    const host = hostOfClient(nodeHost(), protection);
+    const host = createClientHost(nodeHost(), protection);
     await exportDatabase({
       host,
       servers: [address, ...join],
@@ -202,6 +202,6 @@ class SyncThread implements NodeAccess {
 
   follow(...[wanted, receiver]: Parameters<NodeAccess['follow']>): Promise<MirrorStream> {
     const { address, ...protection } = this.#options;
-    return MirrorStream.open(hostOfClient(nodeHost(), protection).net, address, wanted, receiver);
+    return MirrorStream.open(createClientHost(nodeHost(), protection).net, address, wanted, receiver);
   }
 }

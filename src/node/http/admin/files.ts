@@ -6,7 +6,7 @@ import { SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER } from '../../../
 import { UnreadResponse, UPLOAD_CHUNK_BYTES, type Engine } from '../../../core/engine/index.ts';
 import { RequestReservation } from '../body.ts';
 import type { HttpMemory } from '../memory.ts';
-import { parametersOf, READ_TOKEN_HEADER, sendChunk, sendText, type Exchange } from '../exchange.ts';
+import { parametersOf, READ_TOKEN_HEADER, sendChunk, sendText, type HttpExchange } from '../exchange.ts';
 import { Failure, uploadInterrupted } from '../failure.ts';
 import { waitUntilSendable } from '../statement.ts';
 
@@ -15,10 +15,14 @@ const CHUNK_SIZE = 256 * 1024;
 const LEADER_LOST_CODES: readonly number[] = [SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER];
 
 /** Sends the committed content of a database without blocking writes. */
-export async function sendFile({ request, response, user }: Exchange, engine: Engine, database: string): Promise<void> {
+export async function sendFile(
+  { request, response, user }: HttpExchange,
+  engine: Engine,
+  database: string,
+): Promise<void> {
   await new Promise<void>(resolve => engine.whenCurrent(resolve, database));
   await waitUntilSendable(engine);
-  const image = engine.image(database, user);
+  const image = engine.pinImage(database, user);
   if (image === undefined) throw new Failure('NOT_FOUND', 'no such database', 404);
   try {
     response.writeHead(200, { 'content-type': 'application/vnd.sqlite3', 'content-length': image.size });
@@ -45,13 +49,13 @@ const WAL_NOTE =
 
 /** Streams an uploaded file into an empty database. With `?replace`, it replaces the existing content. */
 export async function receiveFile(
-  exchange: Exchange,
+  exchange: HttpExchange,
   engine: Engine,
   memory: HttpMemory,
   database: string,
 ): Promise<void> {
   const { request, response, user, readToken } = exchange;
-  const upload = engine.upload(database, user, hasReplaceParameter(exchange));
+  const upload = engine.beginUpload(database, user, hasReplaceParameter(exchange));
   const held = new RequestReservation(memory, () => response.destroy());
   let size = 0;
   try {
@@ -73,7 +77,7 @@ export async function receiveFile(
 }
 
 /** Returns whether the URL enables the `replace` parameter. */
-function hasReplaceParameter(exchange: Exchange): boolean {
+function hasReplaceParameter(exchange: HttpExchange): boolean {
   const value = parametersOf(exchange).get('replace');
   return value !== null && value !== '0' && value !== 'false';
 }

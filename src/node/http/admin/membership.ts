@@ -5,9 +5,9 @@ import { witnessLocationError } from '../../../base/lib/witness-location.ts';
 import { clientRole, type WireRequest } from '../../../protocol/wire/index.ts';
 import { membershipFailure, setWitness, type GatewayNode } from '../../../core/server/index.ts';
 import { peerOf } from '../access.ts';
-import { sendText, type Exchange } from '../exchange.ts';
+import { sendText, type HttpExchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
-import { text, type Fields } from '../shape.ts';
+import { stringField, type JsonFields } from '../shape.ts';
 
 /** The dqlite protocol requests that these routes correspond to. */
 type MemberChange = Extract<WireRequest, { kind: 'assign' | 'remove' | 'transfer' | 'witness' }>;
@@ -18,7 +18,7 @@ export type AdministeredNode = Pick<
 >;
 
 /** Logs an administrative request. Throws SqlError unless the client has the admin permission. */
-export function authorize(exchange: Exchange, node: AdministeredNode, request: WireRequest): void {
+export function authorize(exchange: HttpExchange, node: AdministeredNode, request: WireRequest): void {
   const isRefused = !node.engine.permissions.mayAdminister(exchange.user);
   const peer = peerOf(exchange.request, exchange.isForwarded) ?? 'a member';
   node.logAdminRequest({ user: exchange.user, peer }, request, isRefused);
@@ -26,7 +26,7 @@ export function authorize(exchange: Exchange, node: AdministeredNode, request: W
 }
 
 /** Makes one change, and responds when it is committed. Rejects with Failure or SqlError. */
-export async function changeMembers(exchange: Exchange, node: AdministeredNode, fields: Fields): Promise<void> {
+export async function changeMembers(exchange: HttpExchange, node: AdministeredNode, fields: JsonFields): Promise<void> {
   const change = parseChange(fields);
   authorize(exchange, node, change);
   await new Promise<void>((resolve, reject) => {
@@ -41,7 +41,7 @@ export async function changeMembers(exchange: Exchange, node: AdministeredNode, 
     else if (change.kind === 'remove') node.changeMembership({ kind: 'remove', id: change.id }, finished);
     else
       node.changeMembership(
-        { kind: 'assign', id: change.id, role: text(fields, 'role') as keyof typeof clientRole },
+        { kind: 'assign', id: change.id, role: stringField(fields, 'role') as keyof typeof clientRole },
         finished,
       );
   });
@@ -49,9 +49,9 @@ export async function changeMembers(exchange: Exchange, node: AdministeredNode, 
 }
 
 /** Parses a membership request. Throws Failure. */
-function parseChange(fields: Fields): MemberChange {
+function parseChange(fields: JsonFields): MemberChange {
   if (fields['witness'] !== undefined) {
-    const location = text(fields, 'witness');
+    const location = stringField(fields, 'witness');
     // Validate the location before the request is logged, because an invalid one may contain credentials.
     const invalid = location === '' ? undefined : witnessLocationError(location);
     if (invalid !== undefined) throw new Failure('REQUEST_INVALID', invalid);
@@ -63,11 +63,11 @@ function parseChange(fields: Fields): MemberChange {
       'REQUEST_INVALID',
       'the request must contain "transfer", "assign" or "remove" with a member id, or "witness"',
     );
-  const id = text(fields, kind);
+  const id = stringField(fields, kind);
   if (!/^\d{1,20}$/.test(id))
     throw new Failure('REQUEST_INVALID', `"${kind}" must be a member id, as a string of digits`);
   if (kind !== 'assign') return { kind, id: BigInt(id) };
-  const role = text(fields, 'role');
+  const role = stringField(fields, 'role');
   if (!Object.hasOwn(clientRole, role))
     throw new Failure(
       'REQUEST_INVALID',

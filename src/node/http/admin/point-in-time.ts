@@ -8,10 +8,10 @@ import type {
   RestoreProgress,
   RestorePointTask,
 } from '../../../recovery/point-in-time/restore-point-tasks.ts';
-import type { Exchange } from '../exchange.ts';
+import type { HttpExchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
-import { integer, flagOrTrue, list, text, type Fields } from '../shape.ts';
+import { integerField, flagOrTrue, listField, stringField, type JsonFields } from '../shape.ts';
 
 /** The allowed clock skew: the browser computes restore points with its own clock, which may be ahead. */
 const CLOCK_SKEW_MS = 5 * 60_000;
@@ -20,7 +20,7 @@ const [DEFAULT_ROWS, MAX_ROWS] = [100, 1000];
 
 export interface HistoryReader {
   /** Runs a task on the archive. Resolves with the result as JSON, or rejects with DqliteError. */
-  ask(
+  runTask(
     at: RestorePointText | undefined,
     task: RestorePointTask,
     onProgress: (progress: RestoreProgress) => void,
@@ -29,11 +29,11 @@ export interface HistoryReader {
 
 /** Sends progress lines, then the result. An error is also sent as a line, because the HTTP status is already sent. */
 export async function handleHistory(
-  { user, response }: Exchange,
+  { user, response }: HttpExchange,
   { permissions }: Engine,
   past: HistoryReader | undefined,
   database: string,
-  fields: Fields,
+  fields: JsonFields,
 ): Promise<void> {
   const task = parseTask(database, fields);
   permissions.check(user, databaseKey(database), ['read', 'changes', 'compare'].includes(task.kind) ? 'read' : 'owner');
@@ -44,7 +44,7 @@ export async function handleHistory(
   const resolvedTime = typeof at === 'string' ? `,"at":"${timeText(new Date(at))}"` : '';
   response.writeHead(200, { 'content-type': 'application/x-ndjson' });
   try {
-    const answer = await past.ask(at, task, ({ entry, last }) =>
+    const answer = await past.runTask(at, task, ({ entry, last }) =>
       response.write(`{"restored":${entry},"of":${last}}\n`),
     );
     response.end(`{"result":${answer}${resolvedTime}}\n`);
@@ -56,13 +56,13 @@ export async function handleHistory(
 }
 
 /** Parses the body of a historical request. Throws Failure. */
-function parseTask(database: string, fields: Fields): RestorePointTask {
-  if (fields['sql'] !== undefined) return { database, kind: 'read', sql: text(fields, 'sql') };
-  const kind = text(fields, 'do');
+function parseTask(database: string, fields: JsonFields): RestorePointTask {
+  if (fields['sql'] !== undefined) return { database, kind: 'read', sql: stringField(fields, 'sql') };
+  const kind = stringField(fields, 'do');
   if (kind === 'changes') return { database, kind };
-  const tables = fields['tables'] === undefined ? undefined : list(fields, 'tables').map(String);
+  const tables = fields['tables'] === undefined ? undefined : listField(fields, 'tables').map(String);
   const count = (name: string, min: number, max = Number.MAX_SAFE_INTEGER): number | undefined => {
-    const value = (fields[name] ?? undefined) === undefined ? undefined : integer(fields, name);
+    const value = (fields[name] ?? undefined) === undefined ? undefined : integerField(fields, name);
     if (value === undefined || (value >= min && value <= max)) return value;
     throw new Failure('REQUEST_INVALID', `"${name}" must be ${value < min ? `at least ${min}` : `at most ${max}`}`);
   };
@@ -72,7 +72,7 @@ function parseTask(database: string, fields: Fields): RestorePointTask {
     return { database, kind, tables, since, limit, before: count('before', 2), minRows: count('minRows', 0) };
   }
   if (kind === 'rows') {
-    const [entry, limit] = [integer(fields, 'entry'), count('limit', 1, MAX_ROWS) ?? DEFAULT_ROWS];
+    const [entry, limit] = [integerField(fields, 'entry'), count('limit', 1, MAX_ROWS) ?? DEFAULT_ROWS];
     return { database, kind, tables, entry, limit, offset: count('offset', 0) ?? 0 };
   }
   if (kind !== 'compare' && kind !== 'undo')
@@ -88,7 +88,7 @@ function parseTask(database: string, fields: Fields): RestorePointTask {
       trustKeys: flag('trustKeys'),
       force: flag('force'),
     };
-    return { database, kind: 'revert', entry: integer(fields, 'entry'), tables, ...flags };
+    return { database, kind: 'revert', entry: integerField(fields, 'entry'), tables, ...flags };
   }
   if (flag('merge')) throw new Failure('REQUEST_INVALID', '"merge" requires "entry"');
   if (flag('missing') && tables === undefined) throw new Failure('REQUEST_INVALID', '"missing" requires "tables"');
@@ -96,7 +96,7 @@ function parseTask(database: string, fields: Fields): RestorePointTask {
 }
 
 /** Parses a restore point from the field `name`. Throws Failure. */
-function restorePointField(fields: Fields, name: string): RestorePointText {
+function restorePointField(fields: JsonFields, name: string): RestorePointText {
   const at = fields[name];
   if (typeof at === 'number' && Number.isSafeInteger(at) && at >= 0) return at;
   if (typeof at !== 'string') {

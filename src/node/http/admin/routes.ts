@@ -4,14 +4,14 @@ import { decodeUtf8 } from '../../../base/lib/bytes.ts';
 import { ActivityMonitor, type Engine } from '../../../core/engine/index.ts';
 import { changeMembers, type AdministeredNode } from './membership.ts';
 import { handleApplications, moveApplication } from './applications.ts';
-import { withJson } from '../body.ts';
-import { parametersOf, sendText, type Exchange } from '../exchange.ts';
+import { withJsonBody } from '../body.ts';
+import { parametersOf, sendText, type HttpExchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
 import { NO_BODY, type LeaderRouter, type LeadershipNode } from '../forwarding/leadership.ts';
 import type { HttpMemory } from '../memory.ts';
 import { handleRunning, cancelRunning } from './running.ts';
 import { handleStatements, resetStatements } from './statements.ts';
-import type { Fields } from '../shape.ts';
+import type { JsonFields } from '../shape.ts';
 import { waitUntilSendable } from '../statement.ts';
 
 /** What the administrative routes need from the node. */
@@ -38,7 +38,7 @@ export class AdminRoutes {
   }
 
   /** Serves an administrative request. Returns undefined for any other request. */
-  route(exchange: Exchange, method: string, name: string): Promise<void> | undefined {
+  route(exchange: HttpExchange, method: string, name: string): Promise<void> | undefined {
     const { engine } = this.#node;
     const atLeader = (runLocally: () => Promise<void>): Promise<void> =>
       this.#leadership.run(exchange, { ...NO_BODY, runLocally });
@@ -56,15 +56,19 @@ export class AdminRoutes {
         return memberOf(exchange) === '' ? atLeader(runLocally) : this.#serveAtMember(exchange, runLocally);
       }
       case 'POST running':
-        return this.#onLeader(exchange, true, async fields =>
+        return this.#serveOnLeader(exchange, true, async fields =>
           cancelRunning(exchange, engine, this.#activities, fields),
         );
       case 'POST cluster':
-        return this.#onLeader(exchange, false, fields => changeMembers(exchange, this.#node.administration(), fields));
+        return this.#serveOnLeader(exchange, false, fields =>
+          changeMembers(exchange, this.#node.administration(), fields),
+        );
       case 'GET applications':
         return atLeader(async () => handleApplications(exchange, this.#node.administration()));
       case 'POST applications':
-        return this.#onLeader(exchange, true, fields => moveApplication(exchange, this.#node.administration(), fields));
+        return this.#serveOnLeader(exchange, true, fields =>
+          moveApplication(exchange, this.#node.administration(), fields),
+        );
       case 'GET history':
         return this.#serveNewItems(exchange, after => this.#node.history(after));
       case 'GET events':
@@ -78,20 +82,24 @@ export class AdminRoutes {
     }
   }
 
-  #onLeader(exchange: Exchange, isRepeatable: boolean, serve: (fields: Fields) => Promise<void>): Promise<void> {
-    return withJson(exchange, this.#memory, ({ fields, body }) =>
-      this.#leadership.run(exchange, { body, runLocally: () => serve(fields), isRepeatable: () => isRepeatable }),
+  #serveOnLeader(
+    exchange: HttpExchange,
+    isRepeatable: boolean,
+    serve: (fields: JsonFields) => Promise<void>,
+  ): Promise<void> {
+    return withJsonBody(exchange, this.#memory, ({ fields, body }) =>
+      this.#leadership.run(exchange, { body, runLocally: () => serve(fields), isRetryable: () => isRepeatable }),
     );
   }
 
   /** Responds with the items newer than `?after`, which identifies the newest item that the client has. */
-  #serveNewItems(exchange: Exchange, answer: (after: number) => string): Promise<void> {
+  #serveNewItems(exchange: HttpExchange, answer: (after: number) => string): Promise<void> {
     const after = Number(parametersOf(exchange).get('after') ?? 0);
     return this.#serveAtMember(exchange, async () => sendText(exchange, 200, answer(after), 'application/json'));
   }
 
   /** Responds with data from this node, or from the member in `?node`. */
-  async #serveAtMember(exchange: Exchange, runLocally: () => Promise<void>): Promise<void> {
+  async #serveAtMember(exchange: HttpExchange, runLocally: () => Promise<void>): Promise<void> {
     const member = memberOf(exchange);
     if (member !== '' && member !== String(this.#node.id) && !exchange.isForwarded) {
       const address = /^\d{1,20}$/.test(member) ? this.#node.addressOf(BigInt(member)) : undefined;
@@ -103,12 +111,14 @@ export class AdminRoutes {
   }
 }
 
-const memberOf = (exchange: Exchange): string => parametersOf(exchange).get('node') ?? '';
+const memberOf = (exchange: HttpExchange): string => parametersOf(exchange).get('node') ?? '';
 
 /** Lists the databases that the client may read. */
-async function handleDatabases(exchange: Exchange, engine: Engine): Promise<void> {
+async function handleDatabases(exchange: HttpExchange, engine: Engine): Promise<void> {
   await new Promise<void>(resolve => engine.whenCurrent(resolve));
-  const readable = engine.readableBy(exchange.user).map(({ name, bytes }) => ({ name: decodeUtf8(name), bytes }));
+  const readable = engine
+    .databasesReadableBy(exchange.user)
+    .map(({ name, bytes }) => ({ name: decodeUtf8(name), bytes }));
   await waitUntilSendable(engine);
   sendText(exchange, 200, JSON.stringify(readable), 'application/json');
 }

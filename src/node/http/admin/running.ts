@@ -1,25 +1,25 @@
 /** Lists and terminates client activity on the leader. Restricted to administrators, because SQL can contain data. */
 
 import type { ActivityMonitor, Engine } from '../../../core/engine/index.ts';
-import { sendText, type Exchange } from '../exchange.ts';
+import { sendText, type HttpExchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
-import { text, type Fields } from '../shape.ts';
+import { stringField, type JsonFields } from '../shape.ts';
 
 const CANCEL_REASON = 'an operator canceled it';
 
-export function handleRunning(exchange: Exchange, { permissions }: Engine, activities: ActivityMonitor): void {
+export function handleRunning(exchange: HttpExchange, { permissions }: Engine, activities: ActivityMonitor): void {
   permissions.check(exchange.user, '', 'admin');
   sendText(exchange, 200, JSON.stringify(activities.list()), 'application/json');
 }
 
 export function cancelRunning(
-  exchange: Exchange,
+  exchange: HttpExchange,
   { permissions }: Engine,
   activities: ActivityMonitor,
-  fields: Fields,
+  fields: JsonFields,
 ): void {
   permissions.check(exchange.user, '', 'admin');
-  const outcome = activities.end(text(fields, 'end'), CANCEL_REASON);
+  const outcome = activities.cancel(stringField(fields, 'end'), CANCEL_REASON);
   if (outcome === 'finished') throw new Failure('NOT_FOUND', 'the statement or transaction has already finished', 404);
   if (outcome === 'committing') {
     throw new Failure('COMMITTING', 'the write is already being committed, so it cannot be canceled', 409);

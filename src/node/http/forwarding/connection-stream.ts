@@ -8,7 +8,6 @@ export class ConnectionStream extends Duplex {
   #onDrained: (() => void) | undefined = undefined;
   #hasEnded = false;
 
-  /** Handles the events of the connection. */
   readonly handlers: ConnectionHandlers = {
     received: bytes => {
       if (this.#hasEnded || this.destroyed) return;

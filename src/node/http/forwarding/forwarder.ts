@@ -2,9 +2,9 @@
 
 import http from 'node:http';
 import { CLIENT_HEADER, PEER_HEADER, peerOf } from '../access.ts';
-import type { Exchange } from '../exchange.ts';
+import type { HttpExchange } from '../exchange.ts';
 import { LeaderLost, HttpUnsupported } from '../failure.ts';
-import { Unreachable, type MemberAgent } from './member-agent.ts';
+import { MemberUnreachable, type MemberAgent } from './member-agent.ts';
 
 /** Headers that apply only to one connection, or to the member that the client contacted. */
 const HOP_HEADERS = [
@@ -29,7 +29,7 @@ export type Body = Uint8Array | http.IncomingMessage;
 export function sendToMember(
   agent: MemberAgent,
   address: string,
-  { request, user }: Exchange,
+  { request, user }: HttpExchange,
   body: Body,
   signal: AbortSignal,
 ): Promise<http.IncomingMessage | undefined> {
@@ -49,7 +49,7 @@ export function sendToMember(
       resolve(undefined);
     });
     sent.on('error', error => {
-      if (error instanceof Unreachable) resolve(undefined);
+      if (error instanceof MemberUnreachable) resolve(undefined);
       else if (error instanceof HttpUnsupported) reject(error);
       else reject(new LeaderLost(address));
     });

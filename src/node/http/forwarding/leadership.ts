@@ -3,8 +3,8 @@
 import { sleep, type Clock, type Net, type Timer } from '../../../base/host/index.ts';
 import type { Engine } from '../../../core/engine/index.ts';
 import { OutcomeTracker } from '../plain/doubt.ts';
-import { endResponse, sendHead, type Exchange } from '../exchange.ts';
-import { Failure, uploadInterrupted, LeaderLost, Misdirected } from '../failure.ts';
+import { endResponse, sendHead, type HttpExchange } from '../exchange.ts';
+import { Failure, uploadInterrupted, LeaderLost, MisdirectedRequest } from '../failure.ts';
 import { sendToMember, type Body } from './forwarder.ts';
 import { MemberAgent } from './member-agent.ts';
 
@@ -29,14 +29,14 @@ export interface LeaderTask {
   /** Does the work locally. Rejects with Misdirected if this node is not the leader and nothing was executed. */
   readonly runLocally: () => Promise<void>;
   /** Whether the request may be retried if the leader fails while running it. */
-  readonly isRepeatable: () => boolean;
+  readonly isRetryable: () => boolean;
   /** Whether the request has an idempotency key. */
   readonly hasKey?: boolean;
   /** How long to wait for a leader. */
   readonly limitMs?: number;
 }
 
-export const NO_BODY: Omit<LeaderTask, 'runLocally'> = { body: new Uint8Array(0), isRepeatable: () => true };
+export const NO_BODY: Omit<LeaderTask, 'runLocally'> = { body: new Uint8Array(0), isRetryable: () => true };
 
 /** How long a request waits for a leader by default. */
 const LEADER_WAIT_MS = 10_000;
@@ -70,7 +70,7 @@ export class LeaderRouter {
         await new Promise<void>(resolve => engine.whenReady(resolve));
         if (engine.isLeading) return 'here';
       } else if (isForwarded) {
-        throw new Misdirected();
+        throw new MisdirectedRequest();
       } else if (leader !== undefined) {
         return leader;
       }
@@ -83,7 +83,7 @@ export class LeaderRouter {
    * Does the work locally if this node is the leader, otherwise forwards the request. Retries a request that had no
    * effect. If the leader fails, retries only a read (once) or a request with an idempotency key.
    */
-  async run(exchange: Exchange, work: LeaderTask): Promise<void> {
+  async run(exchange: HttpExchange, work: LeaderTask): Promise<void> {
     const outcome = work.hasKey === true ? new OutcomeTracker() : undefined;
     try {
       await this.#run(exchange, work, outcome);
@@ -92,8 +92,8 @@ export class LeaderRouter {
     }
   }
 
-  async #run(exchange: Exchange, work: LeaderTask, outcome: OutcomeTracker | undefined): Promise<void> {
-    const { body, runLocally, isRepeatable, limitMs = LEADER_WAIT_MS } = work;
+  async #run(exchange: HttpExchange, work: LeaderTask, outcome: OutcomeTracker | undefined): Promise<void> {
+    const { body, runLocally, isRetryable, limitMs = LEADER_WAIT_MS } = work;
     const { clock } = this.#node;
     let endMs = clock.monotonicMs() + limitMs;
     let hasRetried = false;
@@ -105,10 +105,10 @@ export class LeaderRouter {
       } catch (error) {
         const isUnknown = outcome?.recordError(error) === true;
         if (error instanceof LeaderLost) {
-          if (hasRetried || !isRepeatable()) throw error;
+          if (hasRetried || !isRetryable()) throw error;
           hasRetried = true;
           endMs = clock.monotonicMs() + limitMs;
-        } else if (!(error instanceof Misdirected || isUnknown) || exchange.isForwarded) throw error;
+        } else if (!(error instanceof MisdirectedRequest || isUnknown) || exchange.isForwarded) throw error;
       }
       if (!(body instanceof Uint8Array) && body.readableDidRead) throw uploadInterrupted();
       if (clock.monotonicMs() > endMs) throw noLeader();
@@ -117,7 +117,7 @@ export class LeaderRouter {
   }
 
   /** Forwards a request and its response. Resolves with false if it had no effect, or rejects with LeaderLost if that is unknown. */
-  async forward(exchange: Exchange, address: string, body: Body, outcome?: OutcomeTracker): Promise<boolean> {
+  async forward(exchange: HttpExchange, address: string, body: Body, outcome?: OutcomeTracker): Promise<boolean> {
     const { response } = exchange;
     const replaced = new AbortController();
     const watch = this.#abortOnNewLeader(address, replaced);

@@ -23,7 +23,7 @@ export interface AgentHost {
 }
 
 /** The member could not be reached, so no request was sent. */
-export class Unreachable extends Error {}
+export class MemberUnreachable extends Error {}
 
 const CONNECT_TIMEOUT_MS = 3000;
 const MAX_FREE_CONNECTIONS = 64;
@@ -51,7 +51,8 @@ export class MemberAgent extends http.Agent {
     const stream = new ConnectionStream();
     this.#open(this.#address ?? host!, stream).then(
       () => created(null, stream),
-      (error: unknown) => created(error instanceof HttpUnsupported ? error : new Unreachable(String(error)), stream),
+      (error: unknown) =>
+        created(error instanceof HttpUnsupported ? error : new MemberUnreachable(String(error)), stream),
     );
   }
 
@@ -62,7 +63,7 @@ export class MemberAgent extends http.Agent {
     const connection = (await net.connect(address, CONNECT_TIMEOUT_MS))(handshake);
     connection.send(encodeMessage(HELLO, true));
     const timer = clock.setTimer(CONNECT_TIMEOUT_MS, () => handshake.ended());
-    const answer = await handshake.answer;
+    const answer = await handshake.result;
     timer.cancel();
     if (answer === 'ours' && !handshake.isClosed) {
       handshake.nextHandlers = stream.handlers;
@@ -97,7 +98,7 @@ type HandshakeResult = 'ours' | 'foreign' | 'refused' | 'none';
 /** Reads the response to `HELLO`, then passes the connection's events to the next handler. */
 class Handshake implements ConnectionHandlers {
   #settle!: (answer: HandshakeResult) => void;
-  readonly answer = new Promise<HandshakeResult>(resolve => (this.#settle = resolve));
+  readonly result = new Promise<HandshakeResult>(resolve => (this.#settle = resolve));
   readonly #parser = new FrameParser(MAX_WELCOME_BYTES);
   nextHandlers: ConnectionHandlers | undefined = undefined;
   isClosed = false;

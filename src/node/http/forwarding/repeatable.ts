@@ -1,10 +1,10 @@
 /** Classifies a request without running it. A read-only request can run on a follower, or be retried on the next leader. */
 
 import { isTransactionControl, scanSql, type StatementText } from '../../../base/sql/statements.ts';
-import { list, object, type Fields } from '../shape.ts';
+import { listField, requireObject, type JsonFields } from '../shape.ts';
 
 /** Returns whether a request is read-only. Applies only to requests without a Hrana baton, which start a new stream. */
-export function isReadOnlyRequest(request: Fields): boolean {
+export function isReadOnlyRequest(request: JsonFields): boolean {
   return statementsIn(request).every(statement => statement.isRead || isTransactionControl(statement));
 }
 
@@ -12,11 +12,13 @@ export function isReadOnlyRequest(request: Fields): boolean {
  * Returns whether a follower can serve a request that has no baton. The request must contain only SELECTs and leave no
  * stream state. A cursor is limited to one statement, because it cannot be forwarded once its response has started.
  */
-export function mayReadLocally(request: Fields): boolean {
+export function mayReadLocally(request: JsonFields): boolean {
   const { batch } = request;
   return (
-    list(request, 'requests').every(part => STATELESS_TYPES.includes(object(part, 'requests')['type'] as string)) &&
-    (batch === undefined || list(object(batch, 'batch'), 'steps').length <= 1) &&
+    listField(request, 'requests').every(part =>
+      STATELESS_TYPES.includes(requireObject(part, 'requests')['type'] as string),
+    ) &&
+    (batch === undefined || listField(requireObject(batch, 'batch'), 'steps').length <= 1) &&
     statementsIn(request).every(({ isRead }) => isRead)
   );
 }
@@ -24,21 +26,21 @@ export function mayReadLocally(request: Fields): boolean {
 const STATELESS_TYPES: readonly string[] = ['execute', 'batch', 'close'];
 
 /** Returns whether a request begins or ends a transaction. */
-export const endsTransaction = (request: Fields): boolean =>
+export const endsTransaction = (request: JsonFields): boolean =>
   statementsIn(request).some(({ kind }) => ['begin', 'commit', 'rollback'].includes(kind));
 
-const statementsIn = (request: Fields): StatementText[] =>
+const statementsIn = (request: JsonFields): StatementText[] =>
   sqlStringsIn(request).flatMap(sql => scanSql(sql).statements);
 
 /** Returns whether a Hrana request runs statements, rather than only describing them or closing its stream. */
-export const runsSql = (request: Fields): boolean =>
+export const runsSql = (request: JsonFields): boolean =>
   request['batch'] !== undefined ||
-  list(request, 'requests').some(part =>
-    ['execute', 'batch', 'sequence'].includes(object(part, 'requests')['type'] as string),
+  listField(request, 'requests').some(part =>
+    ['execute', 'batch', 'sequence'].includes(requireObject(part, 'requests')['type'] as string),
   );
 
 /** Returns all SQL strings in a Hrana or plain JSON request. Avoids recursion, because clients can nest values without limit. */
-function sqlStringsIn(request: Fields): string[] {
+function sqlStringsIn(request: JsonFields): string[] {
   const texts: string[] = [];
   const open: [string, unknown][] = [['', request]];
   for (let next = open.pop(); next !== undefined; next = open.pop()) {

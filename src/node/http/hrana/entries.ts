@@ -7,7 +7,7 @@ import { Failure } from '../failure.ts';
 import type { JsonOutput } from '../statement.ts';
 
 /** When this many entries are buffered, the statement pauses until the client fetches some. */
-const MAX_BUFFERED = 1000;
+const MAX_BUFFERED_ENTRIES = 1000;
 
 interface EntryChunk {
   readonly entries: readonly string[];
@@ -66,7 +66,7 @@ export class CursorBuffer {
     if (this.#buffered.length === 0 && this.#failure !== undefined) throw this.#failure;
     const entries = this.#buffered.splice(0, Math.max(1, count));
     this.#updateUnreadBytes();
-    if (this.#buffered.length < MAX_BUFFERED) this.#wakeWriter();
+    if (this.#buffered.length < MAX_BUFFERED_ENTRIES) this.#wakeWriter();
     return { entries, isDone: this.#isDone && this.#buffered.length === 0 && this.#failure === undefined };
   }
 
@@ -79,7 +79,7 @@ export class CursorBuffer {
       throw error;
     }
     this.#collectOutput();
-    while (this.#buffered.length >= MAX_BUFFERED && !this.#isClosed) {
+    while (this.#buffered.length >= MAX_BUFFERED_ENTRIES && !this.#isClosed) {
       await new Promise<void>(resolve => (this.#wakeWriter = resolve));
     }
     if (this.#isClosed) throw new Failure('CLOSED', 'the cursor was closed');

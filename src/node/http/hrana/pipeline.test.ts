@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Exchange } from '../exchange.ts';
+import type { HttpExchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
-import { pipeline, type StreamHolder } from './pipeline.ts';
+import { servePipeline, type StreamHolder } from './pipeline.ts';
 import type { HranaStream } from './requests.ts';
 
 test('a Hrana stream that cannot be kept open is rejected before its statements run', async () => {
@@ -12,7 +12,7 @@ test('a Hrana stream that cannot be kept open is rejected before its statements 
     throw new Failure('LIMIT', 'too many streams', 503);
   };
   const requests = [{ type: 'execute', stmt: { sql: 'INSERT INTO t VALUES (1)' } }];
-  const answer = pipeline({} as Exchange, stream, { requests }, { admit } as unknown as StreamHolder);
+  const answer = servePipeline({} as HttpExchange, stream, { requests }, { admit } as unknown as StreamHolder);
   await assert.rejects(answer, Failure);
   assert.equal(served, 0);
 });

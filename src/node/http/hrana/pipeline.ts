@@ -7,8 +7,8 @@ import { toErrorBody, type HranaStream } from './requests.ts';
 import { writeAscii, writeJson } from '../../../base/lib/json-text.ts';
 import type { StreamState } from './loss.ts';
 import { BufferedOutput } from '../buffered.ts';
-import { READ_TOKEN_HEADER, sendJson, sendChunk, type Exchange } from '../exchange.ts';
-import { list, object, type Fields } from '../shape.ts';
+import { READ_TOKEN_HEADER, sendJson, sendChunk, type HttpExchange } from '../exchange.ts';
+import { listField, requireObject, type JsonFields } from '../shape.ts';
 import type { TimeSlicer } from '../time-slicer.ts';
 
 /** Keeps the stream of a request for the next request of the same client. */
@@ -23,20 +23,20 @@ export interface StreamHolder {
   readonly unread: UnreadResponses;
 }
 
-const CLOSED_IN_TRANSACTION =
+const CLOSED_IN_TRANSACTION_MESSAGE =
   'the client closed the stream during a write transaction, so the transaction was rolled back. With the libsql ' +
   'package, prepare statements after BEGIN. MikroORM needs a dialect: see docs/guides/orms.md';
 
 /** The entries of a cursor are sent in chunks of about this many bytes. */
 const CHUNK_SIZE = 16 * 1024;
 
-export async function pipeline(
-  exchange: Exchange,
+export async function servePipeline(
+  exchange: HttpExchange,
   stream: HranaStream,
-  fields: Fields,
+  fields: JsonFields,
   holder: StreamHolder,
 ): Promise<void> {
-  const requests = list(fields, 'requests');
+  const requests = listField(fields, 'requests');
   const closes = requests.some(isClose);
   if (!closes) holder.admit();
   if (requests.length === 0) stream.checkLoss();
@@ -45,18 +45,18 @@ export async function pipeline(
   let isClosed = false;
   writeAscii(writer, '{"results":[');
   for (const [position, value] of requests.entries()) {
-    await holder.slicer.next();
+    await holder.slicer.yieldIfDue();
     if (position > 0) writeAscii(writer, ',');
     const start = writer.offset;
     try {
-      const request = object(value, 'requests');
+      const request = requireObject(value, 'requests');
       if (isClosed) throw new Failure('STREAM_EXPIRED', 'the stream was closed by an earlier request');
       writeAscii(writer, '{"type":"ok","response":');
       if (isClose(request)) {
         isClosed = true;
         // The `libsql` package misses a BEGIN if the statement was prepared before that BEGIN, and closes the
         // stream right after the write. That rolls the write back, so the client must get an error.
-        if (position > 0 && stream.ownsWriteLock) throw new Failure('STREAM_EXPIRED', CLOSED_IN_TRANSACTION);
+        if (position > 0 && stream.ownsWriteLock) throw new Failure('STREAM_EXPIRED', CLOSED_IN_TRANSACTION_MESSAGE);
         writeAscii(writer, '{"type":"close"}');
       } else await stream.serve(request, output);
       writeAscii(writer, '}');
@@ -79,21 +79,21 @@ const isClose = (request: unknown): boolean =>
   typeof request === 'object' && request !== null && 'type' in request && request.type === 'close';
 
 /** Serves a Hrana 1 request on a dedicated stream. Its result is the whole response. Rejects if the request fails. */
-export const singleRequest =
+export const singleRequestHandler =
   (type: 'execute' | 'batch') =>
-  async (exchange: Exchange, stream: HranaStream, fields: Fields, { unread }: StreamHolder): Promise<void> => {
+  async (exchange: HttpExchange, stream: HranaStream, fields: JsonFields, { unread }: StreamHolder): Promise<void> => {
     const output = BufferedOutput.for(exchange, unread);
     await stream.serve({ ...fields, type }, output);
     sendJson(exchange, output.writer);
   };
 
-export async function cursor(
-  { response, readToken }: Exchange,
+export async function serveCursor(
+  { response, readToken }: HttpExchange,
   stream: HranaStream,
-  fields: Fields,
+  fields: JsonFields,
   holder: StreamHolder,
 ): Promise<void> {
-  const batch = object(fields['batch'], 'batch');
+  const batch = requireObject(fields['batch'], 'batch');
   holder.admit();
   const writer = new Writer(1024);
   const unread = new UnreadResponse(holder.unread, () => response.destroy());
@@ -106,7 +106,7 @@ export async function cursor(
     hasBegun = true;
     // Issue the baton before the batch ends, so the client can already send its next request. Remaining steps may add
     // state.
-    const state = isComplete || list(batch, 'steps').length <= 1 ? stream.state : 'settings';
+    const state = isComplete || listField(batch, 'steps').length <= 1 ? stream.state : 'settings';
     const baton = stream.isFinished ? null : holder.keep(state, () => response.destroy());
     response.once('close', onClose);
     // Send a read token only if the batch is complete, because its remaining statements may write.

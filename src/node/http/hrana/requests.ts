@@ -13,23 +13,23 @@ import {
 } from '../../../core/engine/index.ts';
 import { scanSql } from '../../../base/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
-import { Failure, failureOf, Misdirected, needsLeader, type ErrorBody } from '../failure.ts';
+import { Failure, failureOf, MisdirectedRequest, needsLeader, type ErrorBody } from '../failure.ts';
 import { StreamLost, lostStreamAction, type StreamLoss, type StreamState } from './loss.ts';
 import { cursorStyle, NO_COLUMNS, RESULT_WITHOUT_ROWS, resultStyle } from './style.ts';
 import { decodeBase64 } from '../base64.ts';
 import { writeAscii, writeJson } from '../../../base/lib/json-text.ts';
-import { integer, flagOrTrue, list, object, text, type Fields } from '../shape.ts';
+import { integerField, flagOrTrue, listField, requireObject, stringField, type JsonFields } from '../shape.ts';
 import { NO_PARAMETERS, runSql, type StatementEffect, type JsonOutput, type StatementRequest } from '../statement.ts';
 import type { HttpMemory } from '../memory.ts';
 import { StoredSql } from './stored-texts.ts';
 import { TimeSlicer } from '../time-slicer.ts';
 
 /** The error for closing a session. It is created once, because creating an error costs more than a short request. */
-const CLOSED = noDatabase();
+const SESSION_CLOSED_ERROR = noDatabase();
 /** An idle write transaction is rolled back after this long, because it blocks other writers. */
 export const WRITER_IDLE_MS = 4000;
 /** The maximum nesting depth of conditions in a batch. */
-const MAX_DEPTH = 100;
+const MAX_CONDITION_DEPTH = 100;
 
 export interface HranaStreamOptions {
   readonly engine: Engine;
@@ -56,7 +56,6 @@ export class HranaStream {
   #session: Session | undefined = undefined;
   #hasRun = false;
   #isLocal: boolean;
-  /** Whether the client has disconnected. */
   #isDisconnected = false;
   /** Set if this stream replaces a lost one that the client thinks it still has. */
   #loss: StreamLoss | undefined = undefined;
@@ -82,21 +81,20 @@ export class HranaStream {
     return this.#hasRun;
   }
 
-  /** Marks this stream as the replacement for a lost one. */
-  replace(loss: StreamLoss): void {
+  replaceLostStream(loss: StreamLoss): void {
     this.#loss = loss;
   }
 
   /** Must be called between HTTP requests. Resets the stream if the node has lost leadership. */
   resume(): void {
     // Drop a local-read session, because the next request may write.
-    if (this.#isLocal) this.#session?.terminate(CLOSED);
+    if (this.#isLocal) this.#session?.terminate(SESSION_CLOSED_ERROR);
     this.#isLocal = false;
     if (this.#session?.isClosed !== true) return;
     const { state } = this;
     this.#session = undefined;
     this.#hasRun = false;
-    if (state !== 'none') this.#loss = { failure: leaderChanged(), state, wasUsed: false };
+    if (state !== 'none') this.#loss = { failure: leaderChangedError(), state, wasUsed: false };
   }
 
   /** How the previous stream was lost, if this stream replaces one. */
@@ -127,11 +125,11 @@ export class HranaStream {
   /** Ends the stream and rolls back its transaction. */
   close(): void {
     if (this.#ownsStoredSql) this.#storedSql.clear();
-    this.#session?.terminate(CLOSED);
+    this.#session?.terminate(SESSION_CLOSED_ERROR);
   }
 
   /** Must be called when the client disconnects. Cancels its reads and any write that is waiting for the lock. */
-  disconnected(): void {
+  onDisconnect(): void {
     this.#isDisconnected = true;
     this.#session?.disconnected();
   }
@@ -142,17 +140,17 @@ export class HranaStream {
   }
 
   /** Runs a request and writes its response. Rejects with Misdirected if it must be retried on the leader. */
-  async serve(request: Fields, output: JsonOutput): Promise<void> {
+  async serve(request: JsonFields, output: JsonOutput): Promise<void> {
     const { writer } = output;
     const { type } = request;
     switch (type) {
       case 'execute':
         writeAscii(writer, '{"type":"execute","result":');
-        await this.#execute(object(request['stmt'], 'stmt'), output);
+        await this.#execute(requireObject(request['stmt'], 'stmt'), output);
         return writeAscii(writer, '}');
       case 'batch':
         writeAscii(writer, '{"type":"batch","result":');
-        await this.#batch(object(request['batch'], 'batch'), output);
+        await this.#batch(requireObject(request['batch'], 'batch'), output);
         return writeAscii(writer, '}');
       case 'sequence':
         await this.#run({ mode: 'script', sql: this.#sqlOf(request), style: RESULT_WITHOUT_ROWS }, output);
@@ -174,13 +172,13 @@ export class HranaStream {
   }
 
   /** Runs a batch and writes its results as entries of a cursor, one per line. */
-  async writeEntries(batch: Fields, { writer, flush }: JsonOutput): Promise<void> {
+  async writeEntries(batch: JsonFields, { writer, flush }: JsonOutput): Promise<void> {
     const output: JsonOutput = { writer, flush: () => this.#awaitReader(flush()) };
-    await this.#steps(batch, async (step, statement) => {
+    await this.#runSteps(batch, async (step, statement) => {
       const style = wantsRows(statement) ? cursorStyle(step) : { ...cursorStyle(step), isWithoutRows: true };
       let hasFailed = false;
       try {
-        const { hasRows, affectedRows, lastInsertId } = await this.#statement(statement, style, output);
+        const { hasRows, affectedRows, lastInsertId } = await this.#runStatement(statement, style, output);
         if (!hasRows) writeAscii(writer, headOf(style, []));
         const counters = { affected_row_count: affectedRows, last_insert_rowid: String(lastInsertId) };
         writeJson(writer, { type: 'step_end', ...counters });
@@ -213,21 +211,21 @@ export class HranaStream {
   }
 
   /** Runs a statement and writes a StmtResult. */
-  async #execute(statement: Fields, output: JsonOutput): Promise<void> {
+  async #execute(statement: JsonFields, output: JsonOutput): Promise<void> {
     const { writer } = output;
     writeAscii(writer, '{');
     const style = wantsRows(statement) ? this.#style : RESULT_WITHOUT_ROWS;
-    const { hasRows, affectedRows, lastInsertId } = await this.#statement(statement, style, output);
+    const { hasRows, affectedRows, lastInsertId } = await this.#runStatement(statement, style, output);
     if (!hasRows) writeAscii(writer, NO_COLUMNS);
     writeAscii(writer, `,"affected_row_count":${affectedRows},"last_insert_rowid":"${lastInsertId}"}`);
   }
 
   /** Runs a batch and writes a BatchResult. */
-  async #batch(batch: Fields, output: JsonOutput): Promise<void> {
+  async #batch(batch: JsonFields, output: JsonOutput): Promise<void> {
     const { writer } = output;
     const errors: unknown[] = [];
     writeAscii(writer, '{"step_results":[');
-    await this.#steps(
+    await this.#runSteps(
       batch,
       async (step, statement) => {
         if (step > 0) writeAscii(writer, ',');
@@ -254,19 +252,19 @@ export class HranaStream {
   }
 
   /** Runs the steps whose conditions hold. `runStep` returns whether the step succeeded. */
-  async #steps(
-    batch: Fields,
-    runStep: (step: number, statement: Fields) => Promise<boolean>,
+  async #runSteps(
+    batch: JsonFields,
+    runStep: (step: number, statement: JsonFields) => Promise<boolean>,
     skipped: (step: number) => void = () => {},
   ): Promise<void> {
     const succeeded: (boolean | undefined)[] = [];
     const slicer = new TimeSlicer(this.#options.clock);
-    for (const [position, value] of list(batch, 'steps').entries()) {
-      await slicer.next();
-      const step = object(value, 'steps');
+    for (const [position, value] of listField(batch, 'steps').entries()) {
+      await slicer.yieldIfDue();
+      const step = requireObject(value, 'steps');
       const condition = step['condition'] ?? undefined;
-      if (condition === undefined || this.#evaluateCondition(object(condition, 'condition'), succeeded, 0)) {
-        succeeded.push(await runStep(position, object(step['stmt'], 'stmt')));
+      if (condition === undefined || this.#evaluateCondition(requireObject(condition, 'condition'), succeeded, 0)) {
+        succeeded.push(await runStep(position, requireObject(step['stmt'], 'stmt')));
       } else {
         skipped(position);
         succeeded.push(undefined);
@@ -274,14 +272,15 @@ export class HranaStream {
     }
   }
 
-  #evaluateCondition(condition: Fields, succeeded: readonly (boolean | undefined)[], depth: number): boolean {
-    if (depth > MAX_DEPTH) throw new Failure('LIMIT', `conditions are nested more than ${MAX_DEPTH} levels deep`);
+  #evaluateCondition(condition: JsonFields, succeeded: readonly (boolean | undefined)[], depth: number): boolean {
+    if (depth > MAX_CONDITION_DEPTH)
+      throw new Failure('LIMIT', `conditions are nested more than ${MAX_CONDITION_DEPTH} levels deep`);
     const holds = (inner: unknown): boolean =>
-      this.#evaluateCondition(object(inner, 'condition'), succeeded, depth + 1);
+      this.#evaluateCondition(requireObject(inner, 'condition'), succeeded, depth + 1);
     switch (condition['type']) {
       case 'ok':
       case 'error': {
-        const step = integer(condition, 'step');
+        const step = integerField(condition, 'step');
         if (step < 0 || step >= succeeded.length) {
           throw new Failure('REQUEST_INVALID', `a condition refers to step ${step}, which is not an earlier step`);
         }
@@ -290,9 +289,9 @@ export class HranaStream {
       case 'not':
         return !holds(condition['cond']);
       case 'and':
-        return list(condition, 'conds').every(holds);
+        return listField(condition, 'conds').every(holds);
       case 'or':
-        return list(condition, 'conds').some(holds);
+        return listField(condition, 'conds').some(holds);
       case 'is_autocommit':
         return this.#isAutocommit;
       default:
@@ -310,7 +309,7 @@ export class HranaStream {
     writeJson(output.writer, { type: 'describe', result });
   }
 
-  #statement(statement: Fields, style: RowStyle, output: JsonOutput): Promise<StatementEffect> {
+  #runStatement(statement: JsonFields, style: RowStyle, output: JsonOutput): Promise<StatementEffect> {
     const parameters = parametersOf(statement);
     return this.#run({ mode: 'query', sql: this.#sqlOf(statement), parameters, style }, output);
   }
@@ -322,18 +321,23 @@ export class HranaStream {
     if (this.#loss !== undefined && request.mode !== 'prepare' && !this.#mayRun(this.#loss, request.sql))
       return NO_EFFECT;
     try {
-      const effect = await runSql(this.#open(), this.#options.clock, { parameters: NO_PARAMETERS, ...request }, output);
+      const effect = await runSql(
+        this.#ensureSession(),
+        this.#options.clock,
+        { parameters: NO_PARAMETERS, ...request },
+        output,
+      );
       this.#hasRun = true;
       return effect;
     } catch (error) {
-      if (needsLeader(error, this.#isLocal) && (!this.#hasRun || this.#isLocal)) throw new Misdirected();
+      if (needsLeader(error, this.#isLocal) && (!this.#hasRun || this.#isLocal)) throw new MisdirectedRequest();
       this.#hasRun = true;
       throw error;
     }
   }
 
   /** Returns the SQL of a request. Stored SQL does not survive the loss of its stream. */
-  #sqlOf(request: Fields): string {
+  #sqlOf(request: JsonFields): string {
     try {
       return this.#storedSql.sqlOf(request);
     } catch (error) {
@@ -360,9 +364,9 @@ export class HranaStream {
     }
   }
 
-  #open(): Session {
+  #ensureSession(): Session {
     if (this.#session?.isClosed === true) {
-      if (this.#hasRun) throw leaderChanged();
+      if (this.#hasRun) throw leaderChangedError();
       this.#session = undefined;
     }
     if (this.#session !== undefined) return this.#session;
@@ -376,7 +380,7 @@ export class HranaStream {
   }
 }
 
-const leaderChanged = (): Failure => {
+const leaderChangedError = (): Failure => {
   const reason = 'the stream was closed because the leader changed: any open transaction was rolled back';
   return new Failure('STREAM_EXPIRED', reason);
 };
@@ -388,26 +392,26 @@ function streamLostError({ failure: { code, message, status }, state }: StreamLo
 
 const NO_EFFECT: StatementEffect = { hasRows: false, affectedRows: 0, lastInsertId: 0n };
 
-const wantsRows = (statement: Fields): boolean => flagOrTrue(statement, 'want_rows');
+const wantsRows = (statement: JsonFields): boolean => flagOrTrue(statement, 'want_rows');
 
 /** Converts an error to a response field. Rethrows errors that apply to the whole HTTP request. */
 export function toErrorBody(error: unknown): ErrorBody {
-  if (error instanceof Misdirected || error instanceof StreamLost) throw error;
+  if (error instanceof MisdirectedRequest || error instanceof StreamLost) throw error;
   return failureOf(error).report;
 }
 
-function parametersOf(statement: Fields): Parameters {
-  const named = list(statement, 'named_args').map(argument => {
-    const fields = object(argument, 'named_args');
-    return [text(fields, 'name'), parseValue(object(fields['value'], 'value'))] as const;
+function parametersOf(statement: JsonFields): Parameters {
+  const named = listField(statement, 'named_args').map(argument => {
+    const fields = requireObject(argument, 'named_args');
+    return [stringField(fields, 'name'), parseValue(requireObject(fields['value'], 'value'))] as const;
   });
   const values = new Map(named);
   if (values.size < named.length) throw new Failure('REQUEST_INVALID', '"named_args" contains a duplicate name');
-  const positional = list(statement, 'args').map(argument => parseValue(object(argument, 'args')));
+  const positional = listField(statement, 'args').map(argument => parseValue(requireObject(argument, 'args')));
   return { positional, named: values };
 }
 
-function parseValue(value: Fields): BoundValue {
+function parseValue(value: JsonFields): BoundValue {
   switch (value['type']) {
     case 'null':
       return null;
@@ -425,9 +429,9 @@ function parseValue(value: Fields): BoundValue {
       if (typeof value['value'] === 'number') return value['value'];
       break;
     case 'text':
-      return text(value, 'value');
+      return stringField(value, 'value');
     case 'blob': {
-      const bytes = decodeBase64(text(value, 'base64'));
+      const bytes = decodeBase64(stringField(value, 'base64'));
       if (bytes !== undefined) return bytes;
       throw new Failure('REQUEST_INVALID', 'a blob argument is not valid base64');
     }

@@ -38,7 +38,7 @@ test('batches queued behind the first cursor count as pending requests until the
     const host = { engine, clock, memory, database: 'app', user: 'everybody', version: 3, logInternalError: () => {} };
     const client = new HranaSocket(socket as unknown as WebSocket, host);
     const ask = (request: object, size: number): Promise<void> => {
-      client.received({ request_id: 1, request }, size);
+      client.onMessage({ request_id: 1, request }, size);
       return turn();
     };
     return { ask, codes, closed: () => closed() };
@@ -80,7 +80,7 @@ test('pending requests are limited per WebSocket and in total', () => {
       logInternalError: () => {},
     });
     const message = { request_id: 1, request: { type: 'store_sql' } };
-    return { received: () => client.received(message, 60 * MIB), events, closed: () => closed() };
+    return { received: () => client.onMessage(message, 60 * MIB), events, closed: () => closed() };
   };
   const clients = [open(), open(), open()];
   for (const { received } of [...clients, ...clients]) received();

@@ -5,17 +5,16 @@ import { UnreadResponse } from '../../../core/engine/index.ts';
 import { RequestReservation, MAX_BODY_BYTES } from '../body.ts';
 import { BufferedOutput } from '../buffered.ts';
 import { CursorBuffer } from './entries.ts';
-import { Failure, failureOf, Misdirected } from '../failure.ts';
+import { Failure, failureOf, MisdirectedRequest } from '../failure.ts';
 import { HranaStream, type HranaStreamOptions } from './requests.ts';
 import { writeAscii, writeJson } from '../../../base/lib/json-text.ts';
-import { integer, object, type Fields } from '../shape.ts';
+import { integerField, requireObject, type JsonFields } from '../shape.ts';
 import type { JsonOutput } from '../statement.ts';
 import { StoredSql } from './stored-texts.ts';
 import type { WebSocket } from 'ws';
 
 /** What a WebSocket needs from the node. */
 export interface SocketHost extends HranaStreamOptions {
-  /** Logs an unexpected internal error. */
   logInternalError(error: unknown): void;
 }
 
@@ -32,10 +31,10 @@ const MAX_REQUEST_BYTES = MAX_BODY_BYTES;
 const PING_INTERVAL_MS = 2000;
 
 // Codes for closing a connection (RFC 6455, section 7.4, and its registry).
-export const PROTOCOL_ERROR = 1002;
-const INTERNAL_ERROR = 1011;
-export const RESTART = 1012;
-export const TRY_AGAIN = 1013;
+export const CLOSE_PROTOCOL_ERROR = 1002;
+const CLOSE_INTERNAL_ERROR = 1011;
+export const CLOSE_SERVICE_RESTART = 1012;
+export const CLOSE_TRY_AGAIN_LATER = 1013;
 
 interface Stream {
   readonly hrana: HranaStream;
@@ -62,12 +61,11 @@ export class HranaSocket {
   readonly #liveStreams = new Set<Stream>();
   readonly #cursors = new Map<number, OpenCursor>();
   /** Maps the request that opened a cursor to a promise that settles when its batch ends. */
-  readonly #batches = new WeakMap<Fields, Promise<void>>();
+  readonly #batches = new WeakMap<JsonFields, Promise<void>>();
   #runningCount = 0;
   #runningBytes = 0;
   #timer: Timer;
   #isAlive = true;
-  /** The number of requests received so far. */
   #receivedCount = 0;
   /** The value of `#receivedCount` at the last ping, if no request was running at that time. */
   #countAtIdlePing: number | undefined = undefined;
@@ -91,14 +89,14 @@ export class HranaSocket {
   }
 
   /** Handles a client request. `size` is the length of the message in bytes. */
-  received(message: Fields, size: number): void {
+  onMessage(message: JsonFields, size: number): void {
     let id: number;
-    let request: Fields;
+    let request: JsonFields;
     try {
-      id = integer(message, 'request_id');
-      request = object(message['request'], 'request');
+      id = integerField(message, 'request_id');
+      request = requireObject(message['request'], 'request');
     } catch (error) {
-      return this.#socket.close(PROTOCOL_ERROR, failureOf(error).message);
+      return this.#socket.close(CLOSE_PROTOCOL_ERROR, failureOf(error).message);
     }
     const reservation = new RequestReservation(this.#host.memory, () => {});
     try {
@@ -106,13 +104,13 @@ export class HranaSocket {
       reservation.complete();
     } catch (error) {
       reservation.release();
-      return this.#socket.close(TRY_AGAIN, failureOf(error).message);
+      return this.#socket.close(CLOSE_TRY_AGAIN_LATER, failureOf(error).message);
     }
     this.#receivedCount++;
     this.#runningCount++;
     this.#runningBytes += size;
     if (this.#isFull) this.#socket.pause();
-    void this.#answer(id, request).finally(() => {
+    void this.#handleRequest(id, request).finally(() => {
       // `open_cursor` is answered before its batch has run, so keep counting the request's memory until the batch ends.
       void (this.#batches.get(request) ?? Promise.resolve()).then(() => reservation.release());
       this.#runningCount--;
@@ -127,7 +125,7 @@ export class HranaSocket {
     return this.#runningCount >= MAX_REQUESTS || this.#runningBytes >= MAX_REQUEST_BYTES;
   }
 
-  async #answer(id: number, request: Fields): Promise<void> {
+  async #handleRequest(id: number, request: JsonFields): Promise<void> {
     const output = new BufferedOutput(this.#host.engine.unread, () => this.#socket.terminate());
     try {
       await this.#respond(id, request, output);
@@ -136,7 +134,7 @@ export class HranaSocket {
     }
   }
 
-  async #respond(id: number, request: Fields, output: BufferedOutput): Promise<void> {
+  async #respond(id: number, request: JsonFields, output: BufferedOutput): Promise<void> {
     const { writer } = output;
     writeAscii(writer, `{"type":"response_ok","request_id":${id},"response":`);
     try {
@@ -149,13 +147,13 @@ export class HranaSocket {
         failure = failureOf(error);
       } catch {
         this.#host.logInternalError(error);
-        return this.#socket.close(INTERNAL_ERROR, "internal error: see the node's log");
+        return this.#socket.close(CLOSE_INTERNAL_ERROR, "internal error: see the node's log");
       }
       writeJson(writer, { type: 'response_error', request_id: id, error: failure.report });
-      if (error instanceof Misdirected) {
+      if (error instanceof MisdirectedRequest) {
         // Close the socket, so that the client reconnects and reaches the new leader.
         this.#socket.send(writer.written(), { binary: false });
-        return this.#socket.close(RESTART, 'the leader changed');
+        return this.#socket.close(CLOSE_SERVICE_RESTART, 'the leader changed');
       }
     }
     return new Promise(resolve =>
@@ -166,19 +164,19 @@ export class HranaSocket {
     );
   }
 
-  async #serve(request: Fields, output: JsonOutput): Promise<void> {
+  async #serve(request: JsonFields, output: JsonOutput): Promise<void> {
     const { writer } = output;
     const { type } = request;
     switch (type) {
       case 'open_stream':
-        this.#open(integer(request, 'stream_id'));
+        this.#openStream(integerField(request, 'stream_id'));
         return writeJson(writer, { type });
       case 'close_stream': {
-        const id = integer(request, 'stream_id');
+        const id = integerField(request, 'stream_id');
         const stream = this.#streams.get(id);
         this.#streams.delete(id);
         for (const [cursorId, cursor] of this.#cursors) if (cursor.stream === stream) void this.#closeCursor(cursorId);
-        if (stream !== undefined) await this.#close(stream);
+        if (stream !== undefined) await this.#closeStream(stream);
         return writeJson(writer, { type });
       }
       case 'store_sql':
@@ -191,13 +189,13 @@ export class HranaSocket {
         this.#openCursor(request);
         return writeJson(writer, { type });
       case 'fetch_cursor': {
-        const cursor = this.#cursors.get(integer(request, 'cursor_id'));
+        const cursor = this.#cursors.get(integerField(request, 'cursor_id'));
         if (cursor === undefined) throw new Failure('REQUEST_INVALID', 'no such cursor');
-        const { entries, isDone } = await cursor.entries.fetch(integer(request, 'max_count'));
+        const { entries, isDone } = await cursor.entries.fetch(integerField(request, 'max_count'));
         return writer.raw(Buffer.from(`{"type":"fetch_cursor","entries":[${entries.join(',')}],"done":${isDone}}`));
       }
       case 'close_cursor': {
-        await this.#closeCursor(integer(request, 'cursor_id'));
+        await this.#closeCursor(integerField(request, 'cursor_id'));
         return writeJson(writer, { type });
       }
       default: {
@@ -214,7 +212,7 @@ export class HranaSocket {
     return result;
   }
 
-  #open(id: number): void {
+  #openStream(id: number): void {
     if (this.#streams.has(id)) throw new Failure('REQUEST_INVALID', `stream ${id} is already open`);
     if (this.#streams.size >= MAX_STREAMS)
       throw new Failure('LIMIT', `too many open streams: the limit is ${MAX_STREAMS}`);
@@ -225,19 +223,19 @@ export class HranaSocket {
   }
 
   /** Closes a stream when its last request has ended. */
-  async #close(stream: Stream): Promise<void> {
+  async #closeStream(stream: Stream): Promise<void> {
     await stream.lastRequest;
     stream.hrana.close();
     this.#liveStreams.delete(stream);
   }
 
-  #openCursor(request: Fields): void {
-    const id = integer(request, 'cursor_id');
+  #openCursor(request: JsonFields): void {
+    const id = integerField(request, 'cursor_id');
     if (this.#cursors.has(id)) throw new Failure('REQUEST_INVALID', `cursor ${id} is already open`);
     if (this.#cursors.size >= MAX_CURSORS)
       throw new Failure('LIMIT', `too many open cursors: the limit is ${MAX_CURSORS}`);
     const stream = this.#streamOf(request);
-    const batch = object(request['batch'], 'batch');
+    const batch = requireObject(request['batch'], 'batch');
     const unread = new UnreadResponse(this.#host.engine.unread, () => this.#socket.terminate());
     const entries = new CursorBuffer(unread, this.#host.clock);
     let isRunning = false;
@@ -266,8 +264,8 @@ export class HranaSocket {
     return cursor?.ended;
   }
 
-  #streamOf(request: Fields): Stream {
-    const id = integer(request, 'stream_id');
+  #streamOf(request: JsonFields): Stream {
+    const id = integerField(request, 'stream_id');
     const stream = this.#streams.get(id);
     if (stream === undefined) throw new Failure('REQUEST_INVALID', `no such stream: ${id}`);
     return stream;
@@ -289,8 +287,8 @@ export class HranaSocket {
     this.#storedSql.clear();
     for (const { entries } of this.#cursors.values()) entries.close();
     for (const stream of this.#liveStreams) {
-      stream.hrana.disconnected();
-      void this.#close(stream);
+      stream.hrana.onDisconnect();
+      void this.#closeStream(stream);
     }
   }
 }

@@ -7,7 +7,7 @@ import { WebSocket } from 'ws';
 import { UnreadResponses, type Engine } from '../../../core/engine/index.ts';
 import { nodeHost, silentLogger, type Net } from '../../../base/host/index.ts';
 import { HttpMemory } from '../memory.ts';
-import { Sockets } from './sockets.ts';
+import { HranaSocketServer } from './sockets.ts';
 
 test('an unsolicited pong is harmless while the leader is unresponsive', async t => {
   const { clock } = nodeHost();
@@ -18,7 +18,7 @@ test('an unsolicited pong is harmless while the leader is unresponsive', async t
     connecting();
     return new Promise(() => {});
   };
-  const sockets = new Sockets({
+  const sockets = new HranaSocketServer({
     engine,
     clock,
     memory: new HttpMemory(clock),

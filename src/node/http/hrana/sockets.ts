@@ -5,16 +5,22 @@ import type { Duplex } from 'node:stream';
 import { WebSocket, WebSocketServer } from 'ws';
 import { UnreadResponse } from '../../../core/engine/index.ts';
 import type { Net } from '../../../base/host/types.ts';
-import { CLIENT_HEADER, PEER_HEADER, peerOf, forwardedUser, type Access } from '../access.ts';
+import { CLIENT_HEADER, PEER_HEADER, peerOf, forwardedUser, type HttpAuthenticator } from '../access.ts';
 import { RequestReservation, MAX_BODY_BYTES } from '../body.ts';
 import { Failure, failureOf, HttpUnsupported } from '../failure.ts';
-import { HranaSocket, PROTOCOL_ERROR, RESTART, TRY_AGAIN, type SocketHost } from './socket.ts';
+import {
+  HranaSocket,
+  CLOSE_PROTOCOL_ERROR,
+  CLOSE_SERVICE_RESTART,
+  CLOSE_TRY_AGAIN_LATER,
+  type SocketHost,
+} from './socket.ts';
 import type { LeaderInfo } from '../forwarding/leadership.ts';
 import { MemberAgent } from '../forwarding/member-agent.ts';
 import type { HttpMemory } from '../memory.ts';
-import { object, type Fields } from '../shape.ts';
+import { requireObject, type JsonFields } from '../shape.ts';
 
-export interface SocketsNode extends Omit<SocketHost, 'database' | 'user' | 'version'> {
+export interface SocketServerNode extends Omit<SocketHost, 'database' | 'user' | 'version'> {
   readonly net: Net;
 }
 
@@ -31,8 +37,8 @@ const MAX_HELLO_BYTES = 64 * 1024;
 /** `ws` throws if a close reason exceeds 123 bytes. Three are reserved for the U+FFFD that replaces a truncated character. */
 const MAX_REASON_BYTES = 120;
 
-const POLICY_VIOLATION = 1008;
-const STOPPING = 'this node is shutting down';
+const CLOSE_POLICY_VIOLATION = 1008;
+const SHUTDOWN_REASON = 'this node is shutting down';
 
 interface SocketState {
   readonly inbox: Inbox;
@@ -42,9 +48,9 @@ interface SocketState {
   user: string | undefined;
 }
 
-export class Sockets {
-  readonly #node: SocketsNode;
-  readonly #open = new Map<WebSocket, SocketState>();
+export class HranaSocketServer {
+  readonly #node: SocketServerNode;
+  readonly #openSockets = new Map<WebSocket, SocketState>();
   readonly #server = new WebSocketServer({
     noServer: true,
     maxPayload: MAX_BODY_BYTES,
@@ -53,7 +59,7 @@ export class Sockets {
     handleProtocols: offered => PROTOCOLS.find(protocol => offered.has(protocol)) ?? false,
   });
 
-  constructor(node: SocketsNode) {
+  constructor(node: SocketServerNode) {
     this.#node = node;
   }
 
@@ -69,14 +75,14 @@ export class Sockets {
       database,
       access,
       target,
-    }: { database: string; access: Access | undefined; target: () => Promise<'here' | LeaderInfo> },
+    }: { database: string; access: HttpAuthenticator | undefined; target: () => Promise<'here' | LeaderInfo> },
   ): void {
     this.#server.handleUpgrade(request, socket, head, client => {
       trackPartialMessages(client, socket, this.#node.memory);
       const inbox = new Inbox(client);
       const state: SocketState = { inbox, isIdle: () => true, user: undefined };
-      this.#open.set(client, state);
-      client.on('close', () => this.#open.delete(client));
+      this.#openSockets.set(client, state);
+      client.on('close', () => this.#openSockets.delete(client));
       client.on('error', () => {}); // A 'close' event follows.
       let helloBytes = head.length;
       const count = (bytes: Buffer): void => {
@@ -94,25 +100,26 @@ export class Sockets {
             if (found === 'here') this.#serve(client, state, { database, user, peer });
             else this.#relay(client, state, { address: found.address, url: request.url ?? '/', user, peer });
           })
-          .catch((error: unknown) => inbox.close(TRY_AGAIN, failureOf(error).message));
+          .catch((error: unknown) => inbox.close(CLOSE_TRY_AGAIN_LATER, failureOf(error).message));
       });
     });
   }
 
   /** Closes the connections that have no pending requests. Called when the node is stopping. */
   closeIdle(): void {
-    for (const { inbox, isIdle } of this.#open.values()) if (isIdle()) inbox.close(RESTART, STOPPING);
+    for (const { inbox, isIdle } of this.#openSockets.values())
+      if (isIdle()) inbox.close(CLOSE_SERVICE_RESTART, SHUTDOWN_REASON);
   }
 
   /** Closes connections whose token has been revoked. */
-  closeRevoked(access: Access): void {
-    for (const { inbox, user } of this.#open.values()) {
-      if (user !== undefined && !access.isAccepted(user)) inbox.close(POLICY_VIOLATION, 'the token was revoked');
+  closeRevoked(access: HttpAuthenticator): void {
+    for (const { inbox, user } of this.#openSockets.values()) {
+      if (user !== undefined && !access.isAccepted(user)) inbox.close(CLOSE_POLICY_VIOLATION, 'the token was revoked');
     }
   }
 
   close(): void {
-    for (const socket of this.#open.keys()) socket.terminate();
+    for (const socket of this.#openSockets.keys()) socket.terminate();
   }
 
   /** Waits for `hello`, checks its token, and calls `onHello` with the client's identity. */
@@ -120,23 +127,23 @@ export class Sockets {
     client: WebSocket,
     inbox: Inbox,
     request: IncomingMessage,
-    access: Access | undefined,
+    access: HttpAuthenticator | undefined,
     onHello: (user: string) => void,
   ): void {
     const timer = this.#node.clock.setTimer(HELLO_TIMEOUT_MS, () => client.terminate());
     client.on('close', () => timer.cancel());
-    inbox.deliver((data, isBinary) => {
+    inbox.deliverTo((data, isBinary) => {
       timer.cancel();
-      inbox.hold();
+      inbox.pause();
       const message = parseMessage(data, isBinary);
-      if (message?.['type'] !== 'hello') return inbox.close(PROTOCOL_ERROR, 'the first message must be a hello');
+      if (message?.['type'] !== 'hello') return inbox.close(CLOSE_PROTOCOL_ERROR, 'the first message must be a hello');
       let user: string;
       try {
-        user = access?.checkToken(request, message['jwt']) ?? forwardedUser(request);
+        user = access?.authenticateWebSocket(request, message['jwt']) ?? forwardedUser(request);
       } catch (error) {
         const { message: text, code } = failureOf(error);
         client.send(JSON.stringify({ type: 'hello_error', error: { message: text, code } }), { binary: false });
-        return inbox.close(POLICY_VIOLATION, text);
+        return inbox.close(CLOSE_POLICY_VIOLATION, text);
       }
       client.send('{"type":"hello_ok"}', { binary: false });
       return onHello(user);
@@ -147,12 +154,12 @@ export class Sockets {
     const { inbox } = state;
     const socket = new HranaSocket(client, { ...this.#node, ...served, version: client.protocol === 'hrana3' ? 3 : 2 });
     state.isIdle = () => socket.isIdle;
-    inbox.deliver((data, isBinary) => {
+    inbox.deliverTo((data, isBinary) => {
       const message = parseMessage(data, isBinary);
-      if (message?.['type'] === 'request') socket.received(message, data.length);
+      if (message?.['type'] === 'request') socket.onMessage(message, data.length);
       // Clients may send a new token at any time. It is acknowledged but ignored.
       else if (message?.['type'] === 'hello') client.send('{"type":"hello_ok"}', { binary: false });
-      else inbox.close(PROTOCOL_ERROR, 'invalid Hrana message');
+      else inbox.close(CLOSE_PROTOCOL_ERROR, 'invalid Hrana message');
     });
   }
 
@@ -176,7 +183,7 @@ export class Sockets {
     });
     leader.on('open', () => {
       leader.send('{"type":"hello","jwt":null}', { binary: false });
-      inbox.deliver((data, isBinary) => {
+      inbox.deliverTo((data, isBinary) => {
         unanswered++;
         relayMessage(client, leader, data, isBinary);
       });
@@ -199,14 +206,14 @@ export class Sockets {
     });
     leader.on('error', error => {
       inbox.close(
-        TRY_AGAIN,
+        CLOSE_TRY_AGAIN_LATER,
         error instanceof HttpUnsupported ? error.message : `the connection to ${address} was lost`,
       );
     });
     leader.on('close', (code, reason) => {
       agent.destroy();
       // Pass on only RESTART. Codes such as 1005 and 1006 mean that no close frame arrived, and must never be sent.
-      inbox.close(code === RESTART ? RESTART : TRY_AGAIN, String(reason));
+      inbox.close(code === CLOSE_SERVICE_RESTART ? CLOSE_SERVICE_RESTART : CLOSE_TRY_AGAIN_LATER, String(reason));
     });
     client.on('close', () => {
       unread.set(0);
@@ -253,18 +260,18 @@ class Inbox {
     });
   }
 
-  hold(): void {
+  pause(): void {
     this.#receiver = undefined;
     this.#socket.pause();
   }
 
   /** Closes the connection. Keeps reading until the client has answered the close message. */
   close(code: number, reason: string): void {
-    this.deliver(() => {});
+    this.deliverTo(() => {});
     this.#socket.close(code, Buffer.from(reason).subarray(0, MAX_REASON_BYTES).toString());
   }
 
-  deliver(receiver: Receiver): void {
+  deliverTo(receiver: Receiver): void {
     this.#receiver = receiver;
     this.#socket.resume();
     for (const [data, isBinary] of this.#pending.splice(0)) receiver(data, isBinary);
@@ -280,10 +287,10 @@ function relayMessage(from: WebSocket, to: WebSocket, data: Buffer, binary: bool
   if (to.bufferedAmount >= MAX_PENDING_BYTES) from.pause();
 }
 
-function parseMessage(data: Buffer, isBinary: boolean): Fields | undefined {
+function parseMessage(data: Buffer, isBinary: boolean): JsonFields | undefined {
   if (isBinary) return undefined;
   try {
-    return object(JSON.parse(data.toString()), 'message');
+    return requireObject(JSON.parse(data.toString()), 'message');
   } catch (error) {
     if (error instanceof SyntaxError || error instanceof Failure) return undefined;
     throw error;

@@ -3,11 +3,11 @@
 import { GUARANTEED_SHARES } from '../../../core/server/index.ts';
 import { Failure } from '../failure.ts';
 import type { HttpMemory } from '../memory.ts';
-import { integer, text, type Fields } from '../shape.ts';
+import { integerField, stringField, type JsonFields } from '../shape.ts';
 
 /** Limits per client: the number of strings, and their total length in characters. */
-const MAX_TEXTS = 10_000;
-const MAX_TEXT_LENGTH = 16 * 1024 * 1024;
+const MAX_SQL_COUNT = 10_000;
+const MAX_LENGTH_PER_CLIENT = 16 * 1024 * 1024;
 /** The total limit across clients. Above it, each client may still store a small amount, so that none is starved. */
 const MAX_TOTAL_LENGTH = 64 * 1024 * 1024;
 
@@ -17,21 +17,21 @@ const toStandardSql = (sql: string): string =>
 
 export class StoredSql {
   readonly #memory: HttpMemory;
-  readonly #texts = new Map<number, string>();
+  readonly #sqlById = new Map<number, string>();
   #length = 0;
 
   constructor(memory: HttpMemory) {
     this.#memory = memory;
   }
 
-  store(request: Fields): void {
-    const id = integer(request, 'sql_id');
-    const sql = text(request, 'sql');
-    if (this.#texts.has(id)) throw new Failure('REQUEST_INVALID', `SQL id ${id} is already in use`);
-    if (this.#texts.size >= MAX_TEXTS || this.#length + sql.length > MAX_TEXT_LENGTH) {
+  store(request: JsonFields): void {
+    const id = integerField(request, 'sql_id');
+    const sql = stringField(request, 'sql');
+    if (this.#sqlById.has(id)) throw new Failure('REQUEST_INVALID', `SQL id ${id} is already in use`);
+    if (this.#sqlById.size >= MAX_SQL_COUNT || this.#length + sql.length > MAX_LENGTH_PER_CLIENT) {
       throw new Failure(
         'LIMIT',
-        `too much stored SQL: the limit is ${MAX_TEXTS} strings or ${MAX_TEXT_LENGTH} characters`,
+        `too much stored SQL: the limit is ${MAX_SQL_COUNT} strings or ${MAX_LENGTH_PER_CLIENT} characters`,
       );
     }
     const isFull = this.#memory.storedSqlLength + sql.length > MAX_TOTAL_LENGTH;
@@ -39,34 +39,34 @@ export class StoredSql {
       throw new Failure('LIMIT', 'stored SQL strings on this node exceed the memory limit', 503);
     }
     this.#memory.storedSqlLength += sql.length;
-    this.#texts.set(id, sql);
+    this.#sqlById.set(id, sql);
     this.#length += sql.length;
   }
 
-  close(request: Fields): void {
-    const id = integer(request, 'sql_id');
-    const length = this.#texts.get(id)?.length ?? 0;
+  close(request: JsonFields): void {
+    const id = integerField(request, 'sql_id');
+    const length = this.#sqlById.get(id)?.length ?? 0;
     this.#length -= length;
     this.#memory.storedSqlLength -= length;
-    this.#texts.delete(id);
+    this.#sqlById.delete(id);
   }
 
   get isEmpty(): boolean {
-    return this.#texts.size === 0;
+    return this.#sqlById.size === 0;
   }
 
   /** Must be called when the client can no longer use the strings. */
   clear(): void {
     this.#memory.storedSqlLength -= this.#length;
     this.#length = 0;
-    this.#texts.clear();
+    this.#sqlById.clear();
   }
 
   /** Returns the SQL of a request, which contains either the string or its id. */
-  sqlOf(request: Fields): string {
-    if ((request['sql'] ?? undefined) !== undefined) return toStandardSql(text(request, 'sql'));
-    const id = integer(request, 'sql_id');
-    const sql = this.#texts.get(id);
+  sqlOf(request: JsonFields): string {
+    if ((request['sql'] ?? undefined) !== undefined) return toStandardSql(stringField(request, 'sql'));
+    const id = integerField(request, 'sql_id');
+    const sql = this.#sqlById.get(id);
     if (sql === undefined) throw new Failure('REQUEST_INVALID', `no stored SQL with id ${id}`);
     return sql;
   }

@@ -14,7 +14,7 @@ import type { StreamLoss, StreamState } from './loss.ts';
 const IDLE_TIMEOUT_MS = 10_000;
 const MAX_STREAMS = 10_000;
 /** How many expired batons are remembered, so that their clients get an accurate error. */
-const MAX_EXPIRED = 10_000;
+const MAX_EXPIRED_BATONS = 10_000;
 
 /** A stream that is kept for the next request. The current request must call `release` when it finishes. */
 export interface StreamLease {
@@ -32,12 +32,12 @@ interface IdleStream {
   onReleased: (() => void) | undefined;
 }
 
-export class Streams {
+export class StreamRegistry {
   readonly #nodePrefix: string;
   readonly #clock: Clock;
-  readonly #key = randomBytes(32);
-  readonly #idle = new Map<string, IdleStream>();
-  readonly #expired = new Map<string, StreamState>();
+  readonly #signingKey = randomBytes(32);
+  readonly #idleStreams = new Map<string, IdleStream>();
+  readonly #expiredBatons = new Map<string, StreamState>();
   #lastSequence = 0;
 
   constructor(node: bigint, clock: Clock) {
@@ -47,7 +47,7 @@ export class Streams {
 
   /** Throws Failure if a new stream would exceed the limit. */
   admit({ hasRun }: HranaStream): void {
-    if (!hasRun && this.#idle.size >= MAX_STREAMS) {
+    if (!hasRun && this.#idleStreams.size >= MAX_STREAMS) {
       throw new Failure('LIMIT', `too many open streams on this node: the limit is ${MAX_STREAMS}`, 503);
     }
   }
@@ -57,10 +57,10 @@ export class Streams {
     const name = `${this.#nodePrefix}.${(++this.#lastSequence).toString(36)}-${state}`;
     const baton = `${name}.${this.#sign(name)}`;
     const kept: IdleStream = { stream, database, interrupt, timer: undefined, onReleased: undefined };
-    this.#idle.set(baton, kept);
+    this.#idleStreams.set(baton, kept);
     const release = (): void => {
       // The next request has already claimed the stream, or the node is stopping.
-      if (!this.#idle.has(baton)) return kept.onReleased?.();
+      if (!this.#idleStreams.has(baton)) return kept.onReleased?.();
       const idleMs = stream.ownsWriteLock ? WRITER_IDLE_MS : IDLE_TIMEOUT_MS;
       kept.timer = this.#clock.setTimer(idleMs, () => this.#expire(baton, stream));
     };
@@ -68,11 +68,11 @@ export class Streams {
   }
 
   #expire(baton: string, stream: HranaStream): void {
-    this.#idle.delete(baton);
-    this.#expired.set(baton, stream.state);
-    for (const oldest of this.#expired.keys()) {
-      if (this.#expired.size <= MAX_EXPIRED) break;
-      this.#expired.delete(oldest);
+    this.#idleStreams.delete(baton);
+    this.#expiredBatons.set(baton, stream.state);
+    for (const oldest of this.#expiredBatons.keys()) {
+      if (this.#expiredBatons.size <= MAX_EXPIRED_BATONS) break;
+      this.#expiredBatons.delete(oldest);
     }
     stream.close();
   }
@@ -82,14 +82,14 @@ export class Streams {
    * `user`: the required owner of the stream; undefined if permissions are not enforced. Rejects with Failure.
    */
   async take(baton: string, database: string, user?: string): Promise<HranaStream | StreamLoss> {
-    const kept = this.#idle.get(baton);
+    const kept = this.#idleStreams.get(baton);
     if (kept === undefined) return this.#lossOf(baton);
     const { stream, timer } = kept;
     if (kept.database !== database) throw new Failure('BATON_INVALID', 'the baton belongs to another database');
     if (user !== undefined && user !== stream.user) {
       throw new Failure('BATON_INVALID', 'the baton belongs to another client', 403);
     }
-    this.#idle.delete(baton);
+    this.#idleStreams.delete(baton);
     if (timer !== undefined) timer.cancel();
     else {
       // The previous request is still streaming a cursor, so interrupt it and wait for it to release the stream.
@@ -107,27 +107,28 @@ export class Streams {
     const expected = Buffer.from(this.#sign(`${node}.${number}`));
     const given = Buffer.from(signature);
     // The signature also fails for batons from before a restart, because the node then has a new key.
-    if (given.length !== expected.length || !timingSafeEqual(given, expected)) return remoteLoss(baton, UNKNOWN_BATON);
-    const state = this.#expired.get(baton);
+    if (given.length !== expected.length || !timingSafeEqual(given, expected))
+      return remoteLoss(baton, UNKNOWN_BATON_MESSAGE);
+    const state = this.#expiredBatons.get(baton);
     if (state === undefined) return { failure: batonReusedError(), state: batonState(baton), wasUsed: true };
-    this.#expired.delete(baton);
+    this.#expiredBatons.delete(baton);
     return { failure: idleExpiredError(), state, wasUsed: false };
   }
 
   close(): void {
-    for (const { stream, timer } of this.#idle.values()) {
+    for (const { stream, timer } of this.#idleStreams.values()) {
       timer?.cancel();
       stream.close();
     }
-    this.#idle.clear();
+    this.#idleStreams.clear();
   }
 
   #sign(name: string): string {
-    return createHmac('sha256', this.#key).update(name).digest('base64url').slice(0, 22);
+    return createHmac('sha256', this.#signingKey).update(name).digest('base64url').slice(0, 22);
   }
 }
 
-const UNKNOWN_BATON = 'the baton does not match any stream on this node: any open transaction was rolled back';
+const UNKNOWN_BATON_MESSAGE = 'the baton does not match any stream on this node: any open transaction was rolled back';
 
 const idleExpiredError = (): Failure => {
   const limits = `${WRITER_IDLE_MS / 1000} s in a write transaction, otherwise ${IDLE_TIMEOUT_MS / 1000} s`;
@@ -158,7 +159,7 @@ function batonState(baton: string): StreamState {
 }
 
 /** Returns the id of the node that holds a baton's stream, or undefined if the baton is malformed. */
-export function holderOf(baton: string): bigint | undefined {
+export function batonNodeId(baton: string): bigint | undefined {
   const [node] = baton.split('.');
   if (node === undefined || !/^[0-9a-z]{1,13}$/.test(node)) return undefined;
   let id = 0n;

@@ -1,39 +1,39 @@
 /** The JSON in which Hrana encodes results. */
 
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
-import { frame, headOf, type RowStyle, type ValueStyle } from '../../../core/engine/index.ts';
+import { delimiters, headOf, type RowStyle, type ValueStyle } from '../../../core/engine/index.ts';
 
-const VALUES: ValueStyle = {
-  integer: frame('{"type":"integer","value":"', '"}'),
-  largeInteger: frame('{"type":"integer","value":"', '"}'),
-  float: frame('{"type":"float","value":', '}'),
-  text: frame('{"type":"text","value":', '}'),
-  blob: frame('{"type":"blob","base64":"', '"}'),
+const VALUE_STYLE: ValueStyle = {
+  integer: delimiters('{"type":"integer","value":"', '"}'),
+  largeInteger: delimiters('{"type":"integer","value":"', '"}'),
+  float: delimiters('{"type":"float","value":', '}'),
+  text: delimiters('{"type":"text","value":', '}'),
+  blob: delimiters('{"type":"blob","base64":"', '"}'),
   null: encodeUtf8('{"type":"null"}'),
   isUnpadded: true,
 };
 /** Hrana 3 sends an infinite REAL as NULL, because the Go and Rust clients cannot parse `1e999` and would fail the response. */
-const VALUES_3: ValueStyle = { ...VALUES, infinite: VALUES.null };
+const VALUE_STYLE_V3: ValueStyle = { ...VALUE_STYLE, infinite: VALUE_STYLE.null };
 
 /** The columns and rows of a StmtResult. */
-const RESULT: RowStyle = {
-  values: VALUES,
+const RESULT_STYLE: RowStyle = {
+  values: VALUE_STYLE,
   head: ['"cols":', { columns: 'all' }, ',"rows":['],
   beforeRow: encodeUtf8('['),
   afterRow: encodeUtf8(']'),
   betweenRows: encodeUtf8(','),
   end: ']',
 };
-const RESULT_3: RowStyle = { ...RESULT, values: VALUES_3 };
+const RESULT_STYLE_V3: RowStyle = { ...RESULT_STYLE, values: VALUE_STYLE_V3 };
 
-export const resultStyle = (version: number): RowStyle => (version < 3 ? RESULT : RESULT_3);
-export const RESULT_WITHOUT_ROWS: RowStyle = { ...RESULT, isWithoutRows: true };
+export const resultStyle = (version: number): RowStyle => (version < 3 ? RESULT_STYLE : RESULT_STYLE_V3);
+export const RESULT_WITHOUT_ROWS: RowStyle = { ...RESULT_STYLE, isWithoutRows: true };
 /** The columns and rows of a StmtResult for a statement that has none. */
-export const NO_COLUMNS: string = headOf(RESULT, []) + RESULT.end;
+export const NO_COLUMNS: string = headOf(RESULT_STYLE, []) + RESULT_STYLE.end;
 
 /** The entries of a cursor, one per line. Cursors exist from version 3 on. */
 export const cursorStyle = (step: number): RowStyle => ({
-  values: VALUES_3,
+  values: VALUE_STYLE_V3,
   head: [`{"type":"step_begin","step":${step},"cols":`, { columns: 'all' }, '}\n'],
   beforeRow: encodeUtf8('{"type":"row","row":['),
   afterRow: encodeUtf8(']}\n'),

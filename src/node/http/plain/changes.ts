@@ -5,7 +5,7 @@ import type { Feeds, FeedSink } from '../../../core/feed/index.ts';
 import { realClock } from '../../../base/host/index.ts';
 import { feedOptionsError, type FeedOptions } from '../../../protocol/feed-position.ts';
 import { SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
-import type { Exchange } from '../exchange.ts';
+import type { HttpExchange } from '../exchange.ts';
 import { Failure, failureOf } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
 import { encodeEvent, expandChunks } from './event-text.ts';
@@ -19,7 +19,12 @@ const RETRY_MS = 500;
 const PARAMETERS = ['tables', 'after', 'initial'];
 
 /** Resolves when the stream has ended. Rejects if the request is invalid or not permitted. */
-export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: Engine, database: string): Promise<void> {
+export async function streamChanges(
+  exchange: HttpExchange,
+  feeds: Feeds,
+  engine: Engine,
+  database: string,
+): Promise<void> {
   const { request, response, user } = exchange;
   const options = parseFeedOptions(exchange);
   const key = databaseKey(database);
@@ -44,7 +49,7 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
       [remaining, restBytes] = [expandChunks(pieces), largeBytes];
       writeRest();
     },
-    beat: position => void response.write(position === undefined ? ':\n\n' : `id: ${position}\n\n`),
+    heartbeat: position => void response.write(position === undefined ? ':\n\n' : `id: ${position}\n\n`),
     end: error => {
       // An error event cannot follow a partially written event, so drop the connection.
       if (remaining !== undefined && restBytes > 0) return void response.destroy();
@@ -76,7 +81,7 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
 }
 
 /** Writes chunks until the response buffer is full. Returns whether all of them were written. */
-function writeChunks(response: Exchange['response'], pieces: Iterator<Uint8Array>): boolean {
+function writeChunks(response: HttpExchange['response'], pieces: Iterator<Uint8Array>): boolean {
   try {
     for (let piece = pieces.next(); piece.done !== true; piece = pieces.next()) {
       if (!response.write(piece.value)) return false;
@@ -93,7 +98,7 @@ const errorBody = (error: SqlError): object =>
   error.code === SQLITE_IOERR_NOT_LEADER ? { message: error.message, code: 'NOT_READY' } : failureOf(error).report;
 
 /** Parses the feed options from the query string and `Last-Event-ID`. Throws Failure. */
-function parseFeedOptions({ request }: Exchange): FeedOptions {
+function parseFeedOptions({ request }: HttpExchange): FeedOptions {
   const query = new URLSearchParams(/\?(.*)$/s.exec(request.url ?? '')?.[1]);
   const unknown = [...query.keys()].find(name => !PARAMETERS.includes(name));
   if (unknown !== undefined)

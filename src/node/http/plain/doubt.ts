@@ -6,7 +6,7 @@
 import { SqlError } from '../../../core/engine/index.ts';
 import { Failure, failureOf, outcomeUnknown } from '../failure.ts';
 
-const UNKNOWN = outcomeUnknown('the leader changed');
+const OUTCOME_UNKNOWN_ERROR = outcomeUnknown('the leader changed');
 /** The statuses that settle the outcome: the key is stored for this request (200) or for a different one (422). */
 const SETTLED_STATUSES = [200, 422];
 
@@ -15,14 +15,14 @@ export class OutcomeTracker {
 
   /** Records the error of an attempt. Returns whether that error leaves the outcome unknown. */
   recordError(error: unknown): boolean {
-    const isUnknown = isExpected(error) && failureOf(error).code === UNKNOWN.code;
+    const isUnknown = isExpected(error) && failureOf(error).code === OUTCOME_UNKNOWN_ERROR.code;
     this.#mayHaveCommitted ||= isUnknown;
     return isUnknown;
   }
 
   /** Returns the error that replaces a leader's response with this status, or undefined to pass the response on. */
   errorForStatus(status: number): Failure | undefined {
-    if (status === UNKNOWN.status) return UNKNOWN;
+    if (status === OUTCOME_UNKNOWN_ERROR.status) return OUTCOME_UNKNOWN_ERROR;
     // `finalError` converts this to OUTCOME_UNKNOWN. Returning that code here would trigger another retry.
     return this.#hidesOutcome(status) ? new Failure('RETRY_FAILED', `status ${status}`, status) : undefined;
   }
@@ -35,7 +35,7 @@ export class OutcomeTracker {
   }
 
   #hidesOutcome(status: number): boolean {
-    return this.#mayHaveCommitted && status !== UNKNOWN.status && !SETTLED_STATUSES.includes(status);
+    return this.#mayHaveCommitted && status !== OUTCOME_UNKNOWN_ERROR.status && !SETTLED_STATUSES.includes(status);
   }
 }
 

@@ -6,7 +6,7 @@
 import { createHash } from 'node:crypto';
 import type { BoundValue } from '../../../core/engine/index.ts';
 import { parametersOf, statementOf } from './requests.ts';
-import { list, text, type Fields } from '../shape.ts';
+import { listField, stringField, type JsonFields } from '../shape.ts';
 import type { TimeSlicer } from '../time-slicer.ts';
 
 export type SqlRoute = 'query' | 'execute' | 'batch';
@@ -14,7 +14,7 @@ export type SqlRoute = 'query' | 'execute' | 'batch';
 /** Returns the hash of a request. `json` is its raw body. Rejects with Failure if the request is malformed. */
 export async function fingerprintOf(
   endpoint: SqlRoute,
-  fields: Fields,
+  fields: JsonFields,
   json: string,
   slicer: TimeSlicer,
 ): Promise<string> {
@@ -23,12 +23,12 @@ export async function fingerprintOf(
     const bytes = value instanceof Uint8Array ? value : Buffer.from(String(value));
     hash.update(` ${value === null ? 'null' : typeof value} ${bytes.length} `).update(bytes);
   };
-  for (const item of endpoint === 'batch' ? list(fields, 'statements') : [fields]) {
-    await slicer.next();
+  for (const item of endpoint === 'batch' ? listField(fields, 'statements') : [fields]) {
+    await slicer.yieldIfDue();
     const statement = statementOf(item);
     const { positional, named } = parametersOf(statement, json);
     hash.update(` statement ${positional.length} ${named.size}`);
-    add(text(statement, 'sql'));
+    add(stringField(statement, 'sql'));
     for (const value of positional) add(value);
     for (const name of [...named.keys()].sort()) {
       add(name);

@@ -5,17 +5,17 @@
 
 import type { IncomingMessage } from 'node:http';
 import { SqlError } from '../../../core/engine/index.ts';
-import { KEEP_SECONDS, missingPermissionError, ONCE_SQL } from '../../../client/coordination/index.ts';
+import { DEFAULT_KEY_RETENTION_SECONDS, missingPermissionError, ONCE_SQL } from '../../../client/coordination/index.ts';
 import { decodeUtf8, encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_PERM } from '../../../base/lib/sqlite-codes.ts';
-import { Failure, failureOf, Misdirected } from '../failure.ts';
-import type { PlainSql } from './requests.ts';
+import { Failure, failureOf, MisdirectedRequest } from '../failure.ts';
+import type { JsonSqlRunner } from './requests.ts';
 import { endsTransaction, isReadOnlyRequest } from '../forwarding/repeatable.ts';
-import type { Fields } from '../shape.ts';
+import type { JsonFields } from '../shape.ts';
 import type { JsonOutput } from '../statement.ts';
 
 /** Returns the request's `Idempotency-Key`, or undefined if it has none or is read-only. Throws Failure. */
-export function idempotencyKeyOf({ headers }: IncomingMessage, fields: Fields): string | undefined {
+export function idempotencyKeyOf({ headers }: IncomingMessage, fields: JsonFields): string | undefined {
   const { 'idempotency-key': key } = headers;
   if (key === undefined || isReadOnlyRequest(fields)) return undefined;
   if (typeof key !== 'string' || !/^[\x20-\x7e]+$/.test(key)) {
@@ -27,7 +27,7 @@ export function idempotencyKeyOf({ headers }: IncomingMessage, fields: Fields): 
 }
 
 /** A plain JSON write with an idempotency key. */
-export interface KeyedRequest {
+export interface IdempotentRequest {
   readonly key: string;
   /** Resolves with a hash of what the request does. Rejects with Failure if it is malformed. */
   readonly fingerprint: () => Promise<string>;
@@ -39,7 +39,7 @@ export interface KeyedRequest {
  * Runs a request and stores its key in one transaction. A retry gets the original response. Rejects with Misdirected if
  * this node lost leadership and the request definitely had no effect.
  */
-export async function runOnce(sql: PlainSql, request: KeyedRequest, output: JsonOutput): Promise<void> {
+export async function runOnce(sql: JsonSqlRunner, request: IdempotentRequest, output: JsonOutput): Promise<void> {
   let isCommitting = false;
   try {
     await queryRows(sql, 'BEGIN IMMEDIATE');
@@ -48,16 +48,16 @@ export async function runOnce(sql: PlainSql, request: KeyedRequest, output: Json
     await queryRows(sql, 'COMMIT');
   } catch (error) {
     const { code } = failureOf(error);
-    throw code === 'NOT_LEADER' || (code === 'OUTCOME_UNKNOWN' && !isCommitting) ? new Misdirected() : error;
+    throw code === 'NOT_LEADER' || (code === 'OUTCOME_UNKNOWN' && !isCommitting) ? new MisdirectedRequest() : error;
   }
 }
 
 async function runOrReplay(
-  sql: PlainSql,
-  { key, fingerprint, run }: KeyedRequest,
+  sql: JsonSqlRunner,
+  { key, fingerprint, run }: IdempotentRequest,
   { writer }: JsonOutput,
 ): Promise<void> {
-  const [taken] = await withKeyTable(sql, () => queryRows(sql, ONCE_SQL.take, key, KEEP_SECONDS, 0));
+  const [taken] = await withKeyTable(sql, () => queryRows(sql, ONCE_SQL.take, key, DEFAULT_KEY_RETENTION_SECONDS, 0));
   if (taken === undefined) {
     const [stored, request] = (await queryRows(sql, ONCE_SQL.readRequest, key))[0]!;
     // The fingerprint is NULL if the key was stored by the client's `once` or by a node of version 0.3.0.
@@ -76,14 +76,14 @@ async function runOrReplay(
   await queryRows(sql, ONCE_SQL.keepRequest, key, await fingerprint());
 }
 
-async function queryRows(sql: PlainSql, text: string, ...args: (string | number)[]): Promise<unknown[][]> {
+async function queryRows(sql: JsonSqlRunner, text: string, ...args: (string | number)[]): Promise<unknown[][]> {
   const writer = new Writer();
-  await sql.step({ sql: text, args }, { writer, flush() {} });
+  await sql.queryInTransaction({ sql: text, args }, { writer, flush() {} });
   return (JSON.parse(decodeUtf8(writer.written())) as { readonly rows?: unknown[][] }).rows ?? [];
 }
 
 /** Runs `work`. If the table of idempotency keys does not exist, creates it and runs `work` again. */
-async function withKeyTable<T>(sql: PlainSql, work: () => Promise<T>): Promise<T> {
+async function withKeyTable<T>(sql: JsonSqlRunner, work: () => Promise<T>): Promise<T> {
   try {
     return await work();
   } catch (error) {

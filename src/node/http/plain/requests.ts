@@ -4,30 +4,30 @@ import type { Clock } from '../../../base/host/types.ts';
 import { decodeBase64 } from '../base64.ts';
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import {
-  frame,
+  delimiters,
   type ExecutionMode,
   type Parameters,
   type RowStyle,
   type Session,
   type BoundValue,
 } from '../../../core/engine/index.ts';
-import { Failure, failureOf, Misdirected, needsLeader } from '../failure.ts';
+import { Failure, failureOf, MisdirectedRequest, needsLeader } from '../failure.ts';
 import { writeAscii } from '../../../base/lib/json-text.ts';
-import { list, object, text, wellFormed, type Fields } from '../shape.ts';
+import { listField, requireObject, stringField, requireWellFormed, type JsonFields } from '../shape.ts';
 import { NO_PARAMETERS, runSql, type JsonOutput } from '../statement.ts';
 import { TimeSlicer } from '../time-slicer.ts';
 
-export const VALUES: RowStyle['values'] = {
-  integer: frame('', ''),
-  largeInteger: frame('{"integer":"', '"}'),
-  float: frame('', ''),
-  text: frame('', ''),
-  blob: frame('{"base64":"', '"}'),
+export const VALUE_STYLE: RowStyle['values'] = {
+  integer: delimiters('', ''),
+  largeInteger: delimiters('{"integer":"', '"}'),
+  float: delimiters('', ''),
+  text: delimiters('', ''),
+  blob: delimiters('{"base64":"', '"}'),
   null: encodeUtf8('null'),
 };
 
-const ROWS: RowStyle = {
-  values: VALUES,
+const ROW_STYLE: RowStyle = {
+  values: VALUE_STYLE,
   head: ['"columns":', { columns: 'name' }, ',"types":', { columns: 'decltype' }, ',"rows":['],
   beforeRow: encodeUtf8('['),
   afterRow: encodeUtf8(']'),
@@ -35,64 +35,64 @@ const ROWS: RowStyle = {
   end: '],',
 };
 
-export class PlainSql {
+export class JsonSqlRunner {
   readonly #session: Session;
   readonly #clock: Clock;
-  readonly #json: string;
+  readonly #requestJson: string;
   #hasRun = false;
 
   /** `json` is the raw request body. */
-  constructor(session: Session, clock: Clock, json: string) {
+  constructor(session: Session, clock: Clock, requestJson: string) {
     this.#session = session;
     this.#clock = clock;
-    this.#json = json;
+    this.#requestJson = requestJson;
   }
 
   /** Runs one statement and writes its rows and effects. */
   query(statement: unknown, output: JsonOutput): Promise<void> {
-    return this.#requireCommitted(() => this.step(statement, output));
+    return this.#requireCommitted(() => this.queryInTransaction(statement, output));
   }
 
   /** Runs one statement inside a transaction that the caller manages. */
-  step(statement: unknown, output: JsonOutput): Promise<void> {
+  queryInTransaction(statement: unknown, output: JsonOutput): Promise<void> {
     const fields = statementOf(statement);
-    return this.#run(text(fields, 'sql'), 'query', parametersOf(fields, this.#json), output);
+    return this.#run(stringField(fields, 'sql'), 'query', parametersOf(fields, this.#requestJson), output);
   }
 
   /** Runs all statements in an SQL string. Rejects arguments, because they would be ignored and bound as NULL. */
-  async execute(fields: Fields, output: JsonOutput): Promise<void> {
+  async execute(fields: JsonFields, output: JsonOutput): Promise<void> {
     const other = Object.keys(fields).find(name => name !== 'sql' && !(name === 'args' && isEmpty(fields[name])));
     if (other !== undefined) {
       const message = `"execute" accepts only "sql", not ${JSON.stringify(other)}: use "query" or "batch" to pass "args"`;
       throw new Failure('REQUEST_INVALID', message);
     }
-    await this.#requireCommitted(() => this.#run(text(fields, 'sql'), 'script', NO_PARAMETERS, output));
+    await this.#requireCommitted(() => this.#run(stringField(fields, 'sql'), 'script', NO_PARAMETERS, output));
   }
 
   /** Runs statements in one transaction and writes the results of all. */
-  async batch(fields: Fields, output: JsonOutput): Promise<void> {
-    // `list` treats a missing field as an empty array, so a misspelled name would silently do nothing.
+  async batch(fields: JsonFields, output: JsonOutput): Promise<void> {
+    // `listField` treats a missing field as an empty array, so a misspelled name would silently do nothing.
     if (fields['statements'] === undefined) throw new Failure('REQUEST_INVALID', 'the request is missing "statements"');
     if (this.#session.inTransaction) return this.#runStatements(fields, output);
     const { writer } = output;
     const ignored = writer.offset;
-    await this.step('BEGIN IMMEDIATE', output);
+    await this.queryInTransaction('BEGIN IMMEDIATE', output);
     writer.offset = ignored;
     await this.#runStatements(fields, output);
     const end = writer.offset;
-    await this.step('COMMIT', output);
+    await this.queryInTransaction('COMMIT', output);
     writer.offset = end;
   }
 
-  async #runStatements(fields: Fields, output: JsonOutput): Promise<void> {
+  async #runStatements(fields: JsonFields, output: JsonOutput): Promise<void> {
     const { writer } = output;
     writeAscii(writer, '{"results":[');
     const slicer = new TimeSlicer(this.#clock);
-    for (const [position, statement] of list(fields, 'statements').entries()) {
-      await slicer.next();
+    for (const [position, statement] of listField(fields, 'statements').entries()) {
+      await slicer.yieldIfDue();
       if (position > 0) writeAscii(writer, ',');
       try {
-        await this.step(statement, output);
+        await this.queryInTransaction(statement, output);
       } catch (error) {
         const { code, message, status, extendedCode } = failureOf(error);
         throw new Failure(code, `statement ${position + 1}: ${message}; nothing was changed`, status, extendedCode);
@@ -119,36 +119,43 @@ export class PlainSql {
     const { writer } = output;
     writeAscii(writer, '{');
     try {
-      const request = { sql, mode, parameters, style: mode === 'query' ? ROWS : { ...ROWS, isWithoutRows: true } };
+      const request = {
+        sql,
+        mode,
+        parameters,
+        style: mode === 'query' ? ROW_STYLE : { ...ROW_STYLE, isWithoutRows: true },
+      };
       const { affectedRows, lastInsertId } = await runSql(this.#session, this.#clock, request, output);
       writeAscii(writer, `"rowsAffected":${affectedRows},"lastInsertId":"${lastInsertId}"}`);
       this.#hasRun = true;
     } catch (error) {
-      throw !this.#hasRun && needsLeader(error, this.#session.isLocal) ? new Misdirected() : error;
+      throw !this.#hasRun && needsLeader(error, this.#session.isLocal) ? new MisdirectedRequest() : error;
     }
   }
 }
 
 /** Returns the fields of a statement. A plain string is short for `{ sql }`. */
-export const statementOf = (statement: unknown): Fields =>
-  typeof statement === 'string' ? { sql: statement } : object(statement, 'statement');
+export const statementOf = (statement: unknown): JsonFields =>
+  typeof statement === 'string' ? { sql: statement } : requireObject(statement, 'statement');
 
 const isEmpty = (args: unknown): boolean =>
   args === null || (typeof args === 'object' && Object.keys(args).length === 0);
 
 /** Parses `args`, an array of positional values or an object of named values. `json` is the raw request body. */
-export function parametersOf(fields: Fields, json: string): Parameters {
+export function parametersOf(fields: JsonFields, json: string): Parameters {
   const { args } = fields;
   if (args === undefined || args === null || Array.isArray(args)) {
-    return { positional: list(fields, 'args').map(value => parseValue(value, json)), named: new Map() };
+    return { positional: listField(fields, 'args').map(value => parseValue(value, json)), named: new Map() };
   }
-  const named = Object.entries(object(args, 'args')).map(([name, value]) => [name, parseValue(value, json)] as const);
+  const named = Object.entries(requireObject(args, 'args')).map(
+    ([name, value]) => [name, parseValue(value, json)] as const,
+  );
   return { positional: [], named: new Map(named) };
 }
 
 function parseValue(value: unknown, json: string): BoundValue {
   if (value === null) return value;
-  if (typeof value === 'string') return wellFormed(value);
+  if (typeof value === 'string') return requireWellFormed(value);
   if (typeof value === 'boolean') return value ? 1n : 0n;
   if (typeof value === 'number') {
     if (Number.isSafeInteger(value)) return BigInt(value);
@@ -157,7 +164,7 @@ function parseValue(value: unknown, json: string): BoundValue {
     const message = `an integer beyond 2^53 in args must be sent as {"integer":"<digits>"} or {"real":${value}}`;
     throw new Failure('REQUEST_INVALID', message);
   }
-  const fields = object(value, 'args');
+  const fields = requireObject(value, 'args');
   const { integer, real, base64 } = fields;
   if (Object.keys(fields).length === 1) {
     if (typeof integer === 'string' && /^-?\d{1,20}$/.test(integer)) return BigInt(integer);

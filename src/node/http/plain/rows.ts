@@ -4,16 +4,16 @@ import type { Clock } from '../../../base/host/types.ts';
 import { encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
 import { noDatabase, UnreadResponse, type Engine, type RowStyle } from '../../../core/engine/index.ts';
 import { peerOf } from '../access.ts';
-import { sendChunk, type Exchange } from '../exchange.ts';
-import { Failure, failureOf, Misdirected, needsLeader } from '../failure.ts';
+import { sendChunk, type HttpExchange } from '../exchange.ts';
+import { Failure, failureOf, MisdirectedRequest, needsLeader } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
 import { idempotencyKeyOf } from './once.ts';
-import { parametersOf, VALUES } from './requests.ts';
-import { text, type Fields } from '../shape.ts';
+import { parametersOf, VALUE_STYLE } from './requests.ts';
+import { stringField, type JsonFields } from '../shape.ts';
 import { runSql } from '../statement.ts';
 
-const LINES: RowStyle = {
-  values: VALUES,
+const JSON_LINES_STYLE: RowStyle = {
+  values: VALUE_STYLE,
   head: ['{"columns":', { columns: 'name' }, ',"types":', { columns: 'decltype' }, '}\n'],
   beforeRow: encodeUtf8('['),
   afterRow: encodeUtf8(']\n'),
@@ -22,18 +22,18 @@ const LINES: RowStyle = {
 };
 
 /** Whether the request permits its statement to write. */
-export const allowsChanges = (fields: Fields): boolean => fields['changes'] === true;
+export const allowsChanges = (fields: JsonFields): boolean => fields['changes'] === true;
 
 /**
  * The first line contains the columns, and the last contains the change counters or the error. If an error occurs
  * before anything has been sent, the promise rejects instead. `json` is the raw request body.
  */
 export async function streamRows(
-  exchange: Exchange,
+  exchange: HttpExchange,
   engine: Engine,
   clock: Clock,
   database: string,
-  fields: Fields,
+  fields: JsonFields,
   json: string,
 ): Promise<void> {
   const { response, user } = exchange;
@@ -43,7 +43,7 @@ export async function streamRows(
     throw new Failure('REQUEST_INVALID', message);
   }
   const dialect = { storedValues: true, strictNames: true, isReader: !allowsChanges(fields) };
-  const request = { sql: text(fields, 'sql'), mode: 'query', style: LINES } as const;
+  const request = { sql: stringField(fields, 'sql'), mode: 'query', style: JSON_LINES_STYLE } as const;
   const parameters = parametersOf(fields, json);
   const session = engine.open(databaseKey(database), dialect, user, peerOf(exchange.request, exchange.isForwarded));
   const onClose = (): void => session.disconnected();
@@ -60,7 +60,7 @@ export async function streamRows(
     const { affectedRows, lastInsertId } = await runSql(session, clock, { ...request, parameters }, { writer, flush });
     writeLastLine({ rowsAffected: affectedRows, lastInsertId: String(lastInsertId) });
   } catch (error) {
-    if (!response.headersSent) throw needsLeader(error, false) ? new Misdirected() : error;
+    if (!response.headersSent) throw needsLeader(error, false) ? new MisdirectedRequest() : error;
     writer.clear();
     writeLastLine({ error: failureOf(error).report });
   } finally {

@@ -1,30 +1,30 @@
 /** Finds the commands of one database that are a `Boundary`. Tracks the database size in the same way as `Database.apply`. */
 
-import { sizeField, statedSize } from '../../../core/pages/index.ts';
+import { sizeField, headerPageCount } from '../../../core/pages/index.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import type { Boundary } from './merged-index.ts';
 
 export class BoundaryFinder {
   /** The database size in pages, if it is known from an earlier command. */
-  #size: number | undefined = undefined;
+  #pageCount: number | undefined = undefined;
 
   /** Returns undefined if the command only overwrites pages and grows its database. */
-  next(entry: Index, command: FramesCommand): Boundary | undefined {
+  boundaryOf(entry: Index, command: FramesCommand): Boundary | undefined {
     const { part, count, lastPage, firstPageIndex, source } = command;
     const header = firstPageIndex < 0 ? undefined : command.pageData(firstPageIndex);
     const isDeletion = header !== undefined && part === undefined && count === 1 && sizeField(header) === 0;
-    const stated = header && statedSize(header);
-    const known = this.#size;
+    const stated = header && headerPageCount(header);
+    const known = this.#pageCount;
     const isPlain =
       header === undefined
         ? lastPage <= (known ?? Infinity)
         : stated !== undefined && stated >= Math.max(known ?? Infinity, lastPage);
     if (isPlain && part === undefined && source === undefined) {
-      this.#size = stated ?? known;
+      this.#pageCount = stated ?? known;
       return undefined;
     }
-    this.#size = part === undefined ? stated : undefined;
+    this.#pageCount = part === undefined ? stated : undefined;
     const [isFirst, isLast] = [(part?.pagesBefore ?? 0) === 0, part?.isLast ?? true];
     return {
       entry,

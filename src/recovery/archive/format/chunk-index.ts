@@ -14,7 +14,7 @@ import {
   decodeCommits,
   encodeCommits,
   encodeIndex,
-  FIRST_DATABASE,
+  FIRST_DATABASE_KIND,
   readIndex,
   type Boundary,
   type CommitTable,
@@ -25,7 +25,7 @@ import type { LogRange } from './names.ts';
 /** A chunk with a smaller stored size never has an index, so readers need not look for one. */
 export const MIN_INDEXED_BYTES: number = 4096;
 /** An index is worth its extra request only if it saves a reader this many distinct pages (1 MiB). */
-const MIN_PAGES = 256;
+const MIN_INDEXED_PAGES = 256;
 
 interface ChunkDatabase {
   readonly name: Uint8Array;
@@ -54,12 +54,12 @@ export function encodeChunkIndex(chunk: Chunk, size: number): Uint8Array | undef
   const contents = groupByDatabase(chunk);
   const databases = contents.map(({ name, commands }) => {
     const [finder, written] = [new BoundaryFinder(), new Set<number>()];
-    const boundaries = commands.flatMap(([entry, command]): Boundary | [] => finder.next(entry, command) ?? []);
+    const boundaries = commands.flatMap(([entry, command]): Boundary | [] => finder.boundaryOf(entry, command) ?? []);
     for (const [, command] of commands) for (let i = 0; i < command.count; i++) written.add(command.pageNumber(i));
     const pages = [...written].sort((a, b) => a - b);
     return { name, boundaries, pages, blocks: pages.map(() => 0) };
   });
-  if (databases.reduce((sum, { pages }) => sum + pages.length, 0) < MIN_PAGES) return undefined;
+  if (databases.reduce((sum, { pages }) => sum + pages.length, 0) < MIN_INDEXED_PAGES) return undefined;
   const terms = { starts: [first - 1], values: [previousTerm] };
   for (const [position, { term }] of entries.entries()) {
     if (term === terms.values.at(-1)) continue;
@@ -74,7 +74,7 @@ export function encodeChunkIndex(chunk: Chunk, size: number): Uint8Array | undef
 function buildCommitTable({ first, times, entries }: Chunk, databases: readonly ChunkDatabase[]): CommitTable {
   const kinds = entries.map(({ type }) => ENTRY_TYPES.indexOf(type));
   for (const [number, { commands }] of databases.entries()) {
-    for (const [entry] of commands) kinds[entry - first] = FIRST_DATABASE + number;
+    for (const [entry] of commands) kinds[entry - first] = FIRST_DATABASE_KIND + number;
   }
   const all = databases.flatMap(({ commands }) => commands).sort(([a], [b]) => a - b);
   const pages = all.flatMap(([, command]) => Array.from({ length: command.count }, (_, i) => command.pageNumber(i)));

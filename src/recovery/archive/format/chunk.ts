@@ -83,7 +83,7 @@ export function termInChunk({ first, previousTerm, entries }: Chunk, index: Inde
 }
 
 /** Returns a function that looks up an entry's commit time. It is fastest for nearly sequential lookups. */
-export function commitTimes(times: readonly CommitTime[]): (index: Index) => number {
+export function commitTimeLookup(times: readonly CommitTime[]): (index: Index) => number {
   let position = 0;
   return index => {
     while (position > 0 && times[position]!.index > index) position--;

@@ -4,16 +4,16 @@ import { DecodeError, type Reader, type Writer, viewOf } from '../../../base/lib
 import { readVarint, writeVarint } from './varint.ts';
 
 /** For fewer unchanged bytes than this, extending a run is cheaper than starting a new one. */
-const MIN_GAP = 4;
+const MIN_GAP_BYTES = 4;
 /**
  * A run of at least this length may include unchanged gaps of up to `LONG_RUN_GAP`. Where SQLite has rearranged cells, some bytes
  * stay equal by chance. Ending runs there would split the cells, and Brotli would not find their earlier copies.
  */
-const LONG_RUN = 16;
+const LONG_RUN_BYTES = 16;
 const LONG_RUN_GAP = 32;
 /** SQLite shifts a page's array of 2-byte cell pointers whenever it inserts or removes a cell. */
-const SHIFTS = [2, -2];
-const MIN_MOVE = 12;
+const CELL_POINTER_SHIFTS = [2, -2];
+const MIN_MOVE_BYTES = 12;
 
 /** Writes the delta from `image` to `next`, and applies it to `image`. */
 export function writeDelta(writer: Writer, image: Uint8Array, next: Uint8Array): void {
@@ -42,7 +42,7 @@ function changedRuns(image: Uint8Array, next: Uint8Array): Run[] {
     while (start < length && image[start] === next[start]) start++;
     if (start === length) return runs;
     let end = start + 1;
-    for (let i = end; i < length && i - end < (end - start < LONG_RUN ? MIN_GAP : LONG_RUN_GAP); i++) {
+    for (let i = end; i < length && i - end < (end - start < LONG_RUN_BYTES ? MIN_GAP_BYTES : LONG_RUN_GAP); i++) {
       if (image[i] !== next[i]) end = i + 1;
     }
     runs.push([start, end]);
@@ -53,11 +53,11 @@ function changedRuns(image: Uint8Array, next: Uint8Array): Run[] {
 function writeMoves(writer: Writer, image: Uint8Array, next: Uint8Array, runs: readonly Run[]): boolean {
   const before = writer.offset;
   for (const [start, end] of runs) {
-    for (const shift of end - start < MIN_MOVE ? [] : SHIFTS) {
+    for (const shift of end - start < MIN_MOVE_BYTES ? [] : CELL_POINTER_SHIFTS) {
       let [from, to] = [(start + end) >> 1, (start + end) >> 1];
       while (from > start && image[from - 1 - shift] === next[from - 1]) from--;
       while (to < end && image[to - shift] === next[to]) to++;
-      if (to - from < MIN_MOVE) continue;
+      if (to - from < MIN_MOVE_BYTES) continue;
       for (const value of [2 * (to - from) + 1, from, shift > 0 ? 2 * shift : -2 * shift - 1])
         writeVarint(writer, value);
       image.copyWithin(from, from - shift, to - shift);

@@ -5,18 +5,18 @@
  * retention in 0.3.0 from deleting anything.
  */
 
-import { pack, type Objects } from '../../../base/host/index.ts';
+import { pack, type ObjectStore } from '../../../base/host/index.ts';
 import { Writer } from '../../../base/lib/bytes.ts';
-import { ARCHIVE_FORMAT, MARKER_NAME } from './names.ts';
+import { ARCHIVE_FORMAT, FORMAT_MARKER_NAME } from './names.ts';
 
-const markerPath = (cluster: string): string => `${cluster}/log/${MARKER_NAME}`;
+const markerPath = (cluster: string): string => `${cluster}/log/${FORMAT_MARKER_NAME}`;
 
-export async function hasFormatMarker(objects: Objects, cluster: string): Promise<boolean> {
+export async function hasFormatMarker(objects: ObjectStore, cluster: string): Promise<boolean> {
   return (await objects.read(markerPath(cluster))) !== undefined;
 }
 
 /** The marker must be durable before any format 2 object is written. */
-export function writeFormatMarker(objects: Objects, cluster: string): Promise<void> {
+export function writeFormatMarker(objects: ObjectStore, cluster: string): Promise<void> {
   const content = new Writer();
   content.safeUint64(ARCHIVE_FORMAT);
   return objects.write(markerPath(cluster), pack(content.written(), 0), { mayUseReserve: true });

@@ -6,15 +6,15 @@ import { DecodeError, Reader, Writer } from '../../../base/lib/bytes.ts';
 import { decodeChunk, encodeChunk, type Chunk } from './chunk.ts';
 import { applyDelta, writeDelta } from './delta.ts';
 import {
-  formatChunk,
-  formatMerged,
-  formatSnapshot,
-  MARKER_NAME,
-  parseChunk,
-  parseMerged,
-  parseSnapshot,
+  formatChunkName,
+  formatMergedName,
+  formatBaseSnapshotName,
+  FORMAT_MARKER_NAME,
+  parseChunkName,
+  parseMergedName,
+  parseBaseSnapshotName,
 } from './names.ts';
-import { readSeries, writeSeries } from './varint.ts';
+import { readDeltaList, writeDeltaList } from './varint.ts';
 
 const index = fc.integer({ min: 1, max: 2 ** 50 });
 const record = { noNullPrototype: true };
@@ -61,24 +61,31 @@ test('object names encode their metadata and sort by log index', () => {
   const range = { first: 9, last: 100, previousTerm: 1, term: 2, fromMs: 1000, toMs: 2000, isLate: true };
   const chunk = { kind: 'chunk', ...range, node: 2n ** 64n - 1n } as const;
   const merged = { ...chunk, kind: 'merged', writtenMs: 3000, load: 7, indexSize: 120 } as const;
-  const text = formatChunk(chunk);
-  assert.deepEqual([parseChunk(text), parseMerged(formatMerged(merged))], [chunk, merged]);
-  assert.ok(text < formatChunk({ ...chunk, first: 10 }));
-  assert.ok(formatMerged(merged) < formatMerged({ ...merged, first: 1, last: 101 }));
-  for (const other of ['', 'x.log', text.replace('.late', '.gone'), text.slice(1), formatMerged(merged), MARKER_NAME]) {
-    assert.equal(parseChunk(other), undefined);
+  const text = formatChunkName(chunk);
+  assert.deepEqual([parseChunkName(text), parseMergedName(formatMergedName(merged))], [chunk, merged]);
+  assert.ok(text < formatChunkName({ ...chunk, first: 10 }));
+  assert.ok(formatMergedName(merged) < formatMergedName({ ...merged, first: 1, last: 101 }));
+  for (const other of [
+    '',
+    'x.log',
+    text.replace('.late', '.gone'),
+    text.slice(1),
+    formatMergedName(merged),
+    FORMAT_MARKER_NAME,
+  ]) {
+    assert.equal(parseChunkName(other), undefined);
   }
   const snapshot = { index: 7, term: 2, timeMs: 3000, node: 4n };
-  assert.deepEqual(parseSnapshot(formatSnapshot(snapshot)), snapshot);
-  assert.equal(parseSnapshot('7-2/'), undefined);
+  assert.deepEqual(parseBaseSnapshotName(formatBaseSnapshotName(snapshot)), snapshot);
+  assert.equal(parseBaseSnapshotName('7-2/'), undefined);
 });
 
 test('a series of integers round-trips', () => {
   fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 2 ** 51 })), values => {
       const writer = new Writer();
-      writeSeries(writer, values);
-      assert.deepEqual(readSeries(new Reader(writer.written()), 'values'), values);
+      writeDeltaList(writer, values);
+      assert.deepEqual(readDeltaList(new Reader(writer.written()), 'values'), values);
     }),
   );
 });

@@ -11,12 +11,12 @@ import { applyDelta, writeDelta } from './delta.ts';
 import {
   encodeCommits,
   encodeIndex,
-  entrySum,
-  FIRST_DATABASE,
+  entryChecksum,
+  FIRST_DATABASE_KIND,
   type Boundary,
   type DatabaseIndex,
 } from './merged-index.ts';
-import type { MergedName } from './names.ts';
+import type { MergedObjectName } from './names.ts';
 import { writeVersions } from './page-block.ts';
 import { writeBytes, writeVarint } from './varint.ts';
 
@@ -27,13 +27,13 @@ const MAX_VERSIONS = 500_000;
 /** The target uncompressed size of a block. All versions of a page are always in the same block. */
 const BLOCK_BYTES = 256 * 1024;
 /** A block with fewer pages than this may be larger. Hot pages exchange cells, and these duplicates compress only within a block. */
-const FEW_PAGES = 48;
-const FEW_PAGES_BLOCK_BYTES = 1024 * 1024;
+const TARGET_MIN_BLOCK_PAGES = 48;
+const EXTENDED_BLOCK_BYTES = 1024 * 1024;
 /** The Brotli quality level. Higher levels save a few percent but take several times as long. */
-const QUALITY = 5;
+const BROTLI_QUALITY = 5;
 
 export interface BuiltObject {
-  readonly name: Omit<MergedName, 'node' | 'writtenMs'>;
+  readonly name: Omit<MergedObjectName, 'node' | 'writtenMs'>;
   readonly bytes: Uint8Array;
 }
 
@@ -45,43 +45,43 @@ interface PageHistory {
 }
 
 class DatabaseHistory {
-  readonly number: number;
+  readonly position: number;
   readonly name: Uint8Array;
   readonly pages = new Map<number, PageHistory>();
   readonly boundaries: Boundary[] = [];
   /** The previous command without its page numbers and pages. */
   envelope: Uint8Array = new Uint8Array();
-  readonly finder = new BoundaryFinder();
+  readonly boundaryFinder = new BoundaryFinder();
 
-  constructor(number: number, name: Uint8Array) {
-    this.number = number;
+  constructor(position: number, name: Uint8Array) {
+    this.position = position;
     this.name = new Uint8Array(name);
   }
 }
 
 export class MergedBuilder {
-  readonly #first: Index;
+  readonly #firstIndex: Index;
   readonly #terms: { starts: Index[]; values: Term[] };
   readonly #databases = new Map<string, DatabaseHistory>();
   readonly #commitTimes: CommitTime[] = [];
-  readonly #kinds: number[] = [];
-  readonly #counts: number[] = [];
-  readonly #pages: number[] = [];
-  readonly #rest = new Writer();
+  readonly #entryKinds: number[] = [];
+  readonly #pageCounts: number[] = [];
+  readonly #pageNumbers: number[] = [];
+  readonly #otherBytes = new Writer();
   readonly #scratch = { image: new Uint8Array(PAGE_SIZE), delta: new Writer() };
-  #lastSum = 0;
-  #sum = 0;
+  #lastEntryChecksum = 0;
+  #checksum = 0;
   #isLate = false;
   #pageCount = 0;
   #deltaBytes = 0;
 
-  constructor(first: Index, previousTerm: Term) {
-    this.#first = first;
-    this.#terms = { starts: [first - 1], values: [previousTerm] };
+  constructor(firstIndex: Index, previousTerm: Term) {
+    this.#firstIndex = firstIndex;
+    this.#terms = { starts: [firstIndex - 1], values: [previousTerm] };
   }
 
-  get last(): Index {
-    return this.#first + this.#kinds.length - 1;
+  get lastIndex(): Index {
+    return this.#firstIndex + this.#entryKinds.length - 1;
   }
 
   get term(): Term {
@@ -94,29 +94,33 @@ export class MergedBuilder {
 
   /** Whether the object is too large to be merged again. Finishing it at this size halves the memory needed to merge a bulk load. */
   get isHalfFull(): boolean {
-    return 2 * (this.#deltaBytes + this.#rest.offset) > MAX_DELTA_BYTES;
+    return 2 * (this.#deltaBytes + this.#otherBytes.offset) > MAX_DELTA_BYTES;
   }
 
   get #fillRatio(): number {
-    const bytes = (this.#deltaBytes + this.#rest.offset) / MAX_DELTA_BYTES;
-    return Math.max(bytes, this.#pageCount / MAX_PAGES, (this.#kinds.length + this.#pages.length) / MAX_VERSIONS);
+    const bytes = (this.#deltaBytes + this.#otherBytes.offset) / MAX_DELTA_BYTES;
+    return Math.max(
+      bytes,
+      this.#pageCount / MAX_PAGES,
+      (this.#entryKinds.length + this.#pageNumbers.length) / MAX_VERSIONS,
+    );
   }
 
   /** Appends the next entry. Copies what it needs, so the caller may reuse the entry's data. */
   add(entry: RaftEntry, ms: number, isLate: boolean): void {
-    const index = this.last + 1;
+    const index = this.lastIndex + 1;
     if (entry.term !== this.term) {
       this.#terms.starts.push(index);
       this.#terms.values.push(entry.term);
     }
     if (this.#commitTimes.at(-1)?.ms !== ms) this.#commitTimes.push({ index, ms });
     this.#isLate ||= isLate;
-    this.#sum = entrySum(entry, this.#sum);
-    this.#lastSum = entrySum(entry);
+    this.#checksum = entryChecksum(entry, this.#checksum);
+    this.#lastEntryChecksum = entryChecksum(entry);
     const command = tryDecodeFrames(entry);
     if (command !== undefined) return this.#addFrames(index, command, entry.data);
-    this.#kinds.push(ENTRY_TYPES.indexOf(entry.type));
-    writeBytes(this.#rest, entry.data);
+    this.#entryKinds.push(ENTRY_TYPES.indexOf(entry.type));
+    writeBytes(this.#otherBytes, entry.data);
   }
 
   #addFrames(index: Index, command: FramesCommand, data: Uint8Array): void {
@@ -124,17 +128,17 @@ export class MergedBuilder {
     const key = String.fromCharCode(...name);
     const database = this.#databases.get(key) ?? new DatabaseHistory(this.#databases.size, name);
     this.#databases.set(key, database);
-    const boundary = database.finder.next(index, command);
+    const boundary = database.boundaryFinder.boundaryOf(index, command);
     if (boundary !== undefined) database.boundaries.push(boundary);
-    this.#kinds.push(FIRST_DATABASE + database.number);
-    this.#counts.push(count);
+    this.#entryKinds.push(FIRST_DATABASE_KIND + database.position);
+    this.#pageCounts.push(count);
     const envelope = concatParts([data.subarray(0, framesSize(name, 0)), data.subarray(framesSize(name, count))]);
     if (envelope.length !== database.envelope.length) database.envelope = new Uint8Array(envelope.length);
-    writeVarint(this.#rest, envelope.length);
-    writeDelta(this.#rest, database.envelope, envelope);
+    writeVarint(this.#otherBytes, envelope.length);
+    writeDelta(this.#otherBytes, database.envelope, envelope);
     for (let i = 0; i < count; i++) {
       const page = command.pageNumber(i);
-      this.#pages.push(page);
+      this.#pageNumbers.push(page);
       this.#addVersion(database, page, index, command.pageData(i));
     }
   }
@@ -157,13 +161,19 @@ export class MergedBuilder {
 
   /** Requires at least one entry. Frees the pages, so it can be called only once. */
   finish(key: Uint8Array | undefined): BuiltObject {
-    const [first, last, terms, times] = [this.#first, this.last, this.#terms, this.#commitTimes];
-    const table = { times, kinds: this.#kinds, counts: this.#counts, pages: this.#pages, rest: this.#rest.written() };
-    const commits = pack(encodeCommits(table), QUALITY, key);
+    const [first, last, terms, times] = [this.#firstIndex, this.lastIndex, this.#terms, this.#commitTimes];
+    const table = {
+      times,
+      kinds: this.#entryKinds,
+      counts: this.#pageCounts,
+      pages: this.#pageNumbers,
+      rest: this.#otherBytes.written(),
+    };
+    const commits = pack(encodeCommits(table), BROTLI_QUALITY, key);
     const { databases, blocks } = this.#packPages(key);
-    const sums = { sum: this.#sum, lastSum: this.#lastSum };
+    const sums = { sum: this.#checksum, lastSum: this.#lastEntryChecksum };
     const sizes = { commitsSize: commits.length, blockSizes: blocks.map(({ length }) => length) };
-    const index = pack(encodeIndex({ first, last, terms, databases, ...sums, ...sizes }), QUALITY, key);
+    const index = pack(encodeIndex({ first, last, terms, databases, ...sums, ...sizes }), BROTLI_QUALITY, key);
     const bytes = concatParts([index, commits, ...blocks]);
     freeBuffers(largeBuffers(blocks));
     return {
@@ -185,17 +195,18 @@ export class MergedBuilder {
     const endBlock = (): void => {
       // Free the copied buffers first, so that the packed block can reuse their memory.
       freeBuffers(copied.splice(0));
-      if (block.offset > 0) blocks.push(pack(block.written(), QUALITY, key));
+      if (block.offset > 0) blocks.push(pack(block.written(), BROTLI_QUALITY, key));
       block.clear();
       pageCount = 0;
     };
-    const databases = [...this.#databases.values()].map(({ number, name, boundaries, pages: histories }) => {
+    const databases = [...this.#databases.values()].map(({ position, name, boundaries, pages: histories }) => {
       const pages = [...histories.keys()].toSorted((a, b) => a - b);
       const blockOfPage = pages.map(page => {
         const { image, entries, deltas } = histories.get(page)!;
-        if (block.offset + deltas.offset > (pageCount < FEW_PAGES ? FEW_PAGES_BLOCK_BYTES : BLOCK_BYTES)) endBlock();
+        if (block.offset + deltas.offset > (pageCount < TARGET_MIN_BLOCK_PAGES ? EXTENDED_BLOCK_BYTES : BLOCK_BYTES))
+          endBlock();
         pageCount++;
-        writeVersions(block, { database: number, page, entries, deltas: deltas.written() });
+        writeVersions(block, { database: position, page, entries, deltas: deltas.written() });
         copied.push(deltas.bytes.buffer as ArrayBuffer);
         if (image !== undefined) copied.push(image.buffer as ArrayBuffer);
         return blocks.length;

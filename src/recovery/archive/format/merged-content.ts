@@ -9,19 +9,19 @@ import { applyDelta } from './delta.ts';
 import {
   decodeCommits,
   decodeIndex,
-  entrySum,
-  FIRST_DATABASE,
+  entryChecksum,
+  FIRST_DATABASE_KIND,
   type Boundary,
   type CommitTable,
   type DatabaseIndex,
   type MergedIndex,
 } from './merged-index.ts';
-import type { LogRange, MergedName } from './names.ts';
+import type { LogRange, MergedObjectName } from './names.ts';
 import { decodeBlock, PageCursor, type PageVersions } from './page-block.ts';
 import { readBytes, readVarint } from './varint.ts';
 
 /** The maximum number of pages in one combined command, which limits how long the command takes to apply. */
-const COMBINED_PAGES = 256;
+const MAX_COMBINED_PAGES = 256;
 const PAGE_NUMBER_SIZE = 8;
 
 /** The state of one database during a pass over the entries. */
@@ -32,7 +32,7 @@ interface DatabaseState {
   envelope: Uint8Array;
 }
 
-/** An entry that has not been applied to the page cursors yet. The consumer must call `advance` or `rebuildEntry`. */
+/** An entry that has not been applied to the page cursors yet. The consumer must call `advanceCursors` or `rebuildEntry`. */
 type PendingEntry = { readonly index: Index; readonly term: Term } & (
   | { readonly database: undefined; readonly entry: RaftEntry }
   | { readonly database: DatabaseState; readonly pages: readonly number[] }
@@ -61,7 +61,7 @@ export class MergedContent {
     this.#onlyDatabase = only;
   }
 
-  static decode(name: MergedName, bytes: Uint8Array, unpack: (packed: Uint8Array) => Uint8Array): MergedContent {
+  static decode(name: MergedObjectName, bytes: Uint8Array, unpack: (packed: Uint8Array) => Uint8Array): MergedContent {
     const reader = new Reader(bytes);
     const index = decodeAndCheckIndex(name, unpack(reader.slice(name.indexSize, 'index')));
     const commits = decodeCommits(unpack(reader.slice(index.commitsSize, 'commit table')));
@@ -72,12 +72,12 @@ export class MergedContent {
   /** Checks that decoding yields the entries from which the object was built. */
   verify(): void {
     let sum = 0;
-    for (const entry of this.entries(this.index.first, this.index.last)) sum = entrySum(entry, sum);
+    for (const entry of this.entries(this.index.first, this.index.last)) sum = entryChecksum(entry, sum);
     if (sum !== this.index.sum) throw new DecodeError('the entries differ from those that were merged', 0);
   }
 
   *entries(first: Index, last: Index): Generator<RaftEntry> {
-    for (const step of this.#steps(first, last)) yield rebuildEntry(step);
+    for (const step of this.#pendingEntries(first, last)) yield rebuildEntry(step);
   }
 
   /**
@@ -87,7 +87,7 @@ export class MergedContent {
   *combined(first: Index, last: Index): Generator<RaftEntry> {
     const changed = new Map<DatabaseState, Set<number>>();
     let term = 0;
-    for (const step of this.#steps(first, last)) {
+    for (const step of this.#pendingEntries(first, last)) {
       const { index, database } = step;
       ({ term } = step);
       if (database === undefined) {
@@ -100,7 +100,7 @@ export class MergedContent {
         }
         yield rebuildEntry(step);
       } else {
-        advance(step);
+        advanceCursors(step);
         if (!changed.has(database)) changed.set(database, new Set());
         for (const page of step.pages) changed.get(database)!.add(page);
       }
@@ -108,7 +108,7 @@ export class MergedContent {
     for (const [database, pages] of changed) yield* newestVersions(database, pages, term);
   }
 
-  *#steps(first: Index, last: Index): Generator<PendingEntry> {
+  *#pendingEntries(first: Index, last: Index): Generator<PendingEntry> {
     const { kinds, counts, pages } = this.commits;
     const { starts, values } = this.index.terms;
     const databases = this.index.databases.map((database, number) => this.#createDatabaseState(database, number));
@@ -118,7 +118,7 @@ export class MergedContent {
       if (starts[termRun + 1] === index) termRun++;
       const term = values[termRun]!;
       const kind = kinds[index - this.index.first]!;
-      const database = databases[kind - FIRST_DATABASE];
+      const database = databases[kind - FIRST_DATABASE_KIND];
       let step: PendingEntry;
       if (database === undefined) {
         const type = ENTRY_TYPES[kind];
@@ -130,13 +130,13 @@ export class MergedContent {
         applyDelta(rest, database.envelope);
         const written = pages.slice(pageOffset, (pageOffset += counts[command++] ?? 0));
         if (this.#onlyDatabase === undefined) step = { index, term, database, pages: written };
-        else if (this.#onlyDatabase !== kind - FIRST_DATABASE) {
+        else if (this.#onlyDatabase !== kind - FIRST_DATABASE_KIND) {
           step = { index, term, database: undefined, entry: { term, type: 'barrier', data: new Uint8Array() } };
         } else
           step = { index, term, database, pages: written.filter(page => index >= first || database.cursors.has(page)) };
       }
       if (index >= first) yield step;
-      else advance(step);
+      else advanceCursors(step);
     }
   }
 
@@ -176,7 +176,7 @@ function cursorOf({ cursors }: DatabaseState, page: number): PageCursor {
   return cursor;
 }
 
-function advance(step: PendingEntry): void {
+function advanceCursors(step: PendingEntry): void {
   if (step.database !== undefined) for (const page of step.pages) cursorOf(step.database, page).advance(step.index);
 }
 
@@ -201,8 +201,8 @@ function rebuildEntry(step: PendingEntry): RaftEntry {
 /** Pages are in ascending order, so page 1 sets the database size before later commands write the other pages. */
 function* newestVersions(database: DatabaseState, changed: Iterable<number>, term: Term): Generator<RaftEntry> {
   const all = [...changed].toSorted((a, b) => a - b);
-  for (let start = 0; start < all.length; start += COMBINED_PAGES) {
-    const pages = all.slice(start, start + COMBINED_PAGES);
+  for (let start = 0; start < all.length; start += MAX_COMBINED_PAGES) {
+    const pages = all.slice(start, start + MAX_COMBINED_PAGES);
     const data = new Uint8Array(framesSize(database.name, pages.length));
     const pageData = (i: number): Uint8Array => cursorOf(database, pages[i]!).image;
     writeFrames(data, 0, database.name, { count: pages.length, pageNumber: i => pages[i]!, pageData });

@@ -8,11 +8,11 @@ import {
   readBytes,
   readCount,
   readList,
-  readSeries,
+  readDeltaList,
   readVarint,
   writeBytes,
   writeList,
-  writeSeries,
+  writeDeltaList,
   writeVarint,
 } from './varint.ts';
 
@@ -52,9 +52,9 @@ export interface TermRanges {
 export interface MergedIndex {
   readonly first: Index;
   readonly last: Index;
-  /** The running `entrySum` of all entries, computed from the source objects before encoding. */
+  /** The running `entryChecksum` of all entries, computed from the source objects before encoding. */
   readonly sum: number;
-  /** `entrySum` of the last entry alone. */
+  /** `entryChecksum` of the last entry alone. */
   readonly lastSum: number;
   readonly terms: TermRanges;
   /** The stored sizes of the commit table and of the page blocks, which follow the index in this order. */
@@ -65,7 +65,7 @@ export interface MergedIndex {
 
 export interface CommitTable {
   readonly times: readonly CommitTime[];
-  /** For each entry, its index in `ENTRY_TYPES`. For a FRAMES command, `FIRST_DATABASE` plus the database's index. */
+  /** For each entry, its index in `ENTRY_TYPES`. For a FRAMES command, `FIRST_DATABASE_KIND` plus the database's index. */
   readonly kinds: readonly number[];
   /** The page count of each FRAMES command. `pages` has all their page numbers, in order. */
   readonly counts: readonly number[];
@@ -74,7 +74,7 @@ export interface CommitTable {
   readonly rest: Uint8Array;
 }
 
-export const FIRST_DATABASE: number = ENTRY_TYPES.length;
+export const FIRST_DATABASE_KIND: number = ENTRY_TYPES.length;
 
 /** Yields the entry index, page numbers and database of each command in `range`. `databases` holds positions in the index. */
 export function* commandsOf(
@@ -85,15 +85,15 @@ export function* commandsOf(
 ): Generator<[Index, number[], number]> {
   for (let entry = first, command = 0, offset = 0; entry <= range.last; entry++) {
     const kind = kinds[entry - first]!;
-    if (kind < FIRST_DATABASE) continue;
+    if (kind < FIRST_DATABASE_KIND) continue;
     const start = offset;
     offset += counts[command++]!;
-    const database = kind - FIRST_DATABASE;
+    const database = kind - FIRST_DATABASE_KIND;
     if (entry >= range.first && databases.has(database)) yield [entry, pages.slice(start, offset), database];
   }
 }
 
-export function entrySum({ term, type, data }: RaftEntry, previous = 0): number {
+export function entryChecksum({ term, type, data }: RaftEntry, previous = 0): number {
   const header = new Writer(16);
   header.safeUint64(term);
   header.safeUint64(ENTRY_TYPES.indexOf(type));
@@ -109,7 +109,7 @@ export function encodeIndex(index: MergedIndex): Uint8Array {
   const hasForks = index.databases.some(({ boundaries }) => boundaries.some(({ source }) => source !== undefined));
   const format = hasForks ? FORMAT_WITH_FORKS : FORMAT;
   for (const value of [format, index.first, index.last, index.sum, index.lastSum]) writeVarint(writer, value);
-  writeSeries(writer, index.terms.starts);
+  writeDeltaList(writer, index.terms.starts);
   writeList(writer, index.terms.values);
   writeVarint(writer, index.commitsSize);
   writeList(writer, index.blockSizes);
@@ -117,14 +117,14 @@ export function encodeIndex(index: MergedIndex): Uint8Array {
   for (const { name, boundaries, pages, blocks } of index.databases) {
     writeBytes(writer, name);
     const details = boundaries.map(({ isFirst, isLast, size }) => 4 * size + (isLast ? 2 : 0) + (isFirst ? 1 : 0));
-    writeSeries(
+    writeDeltaList(
       writer,
       boundaries.map(({ entry }) => entry),
     );
     writeList(writer, details);
     if (hasForks) for (const { source = new Uint8Array() } of boundaries) writeBytes(writer, source);
-    writeSeries(writer, pages);
-    writeSeries(writer, blocks);
+    writeDeltaList(writer, pages);
+    writeDeltaList(writer, blocks);
   }
   return writer.written();
 }
@@ -140,7 +140,7 @@ export function readIndex(reader: Reader): MergedIndex {
     last: readVarint(reader, 'last entry'),
     sum: readVarint(reader, 'checksum'),
     lastSum: readVarint(reader, 'checksum of the last entry'),
-    terms: { starts: readSeries(reader, 'term start indexes'), values: readList(reader, 'terms') },
+    terms: { starts: readDeltaList(reader, 'term start indexes'), values: readList(reader, 'terms') },
     commitsSize: readVarint(reader, 'size of the commit table'),
     blockSizes: readList(reader, 'block sizes'),
     databases: Array.from({ length: readCount(reader, 'databases') }, () => readDatabase(reader, format)),
@@ -149,13 +149,13 @@ export function readIndex(reader: Reader): MergedIndex {
 
 function readDatabase(reader: Reader, format: number): DatabaseIndex {
   const name = readBytes(reader, 'database name');
-  const entries = readSeries(reader, 'boundaries');
+  const entries = readDeltaList(reader, 'boundaries');
   const boundaries = readList(reader, 'boundaries').map((detail, i) => ({
     ...{ entry: entries[i] ?? 0, size: Math.floor(detail / 4) },
     ...{ isFirst: detail % 2 === 1, isLast: detail % 4 >= 2 },
     ...(format === FORMAT_WITH_FORKS && readSource(reader)),
   }));
-  return { name, boundaries, pages: readSeries(reader, 'pages'), blocks: readSeries(reader, 'blocks') };
+  return { name, boundaries, pages: readDeltaList(reader, 'pages'), blocks: readDeltaList(reader, 'blocks') };
 }
 
 function readSource(reader: Reader): Pick<Boundary, 'source'> {
@@ -165,11 +165,11 @@ function readSource(reader: Reader): Pick<Boundary, 'source'> {
 
 export function encodeCommits({ times, kinds, counts, pages, rest }: CommitTable): Uint8Array {
   const writer = new Writer();
-  writeSeries(
+  writeDeltaList(
     writer,
     times.map(({ index }) => index),
   );
-  writeSeries(
+  writeDeltaList(
     writer,
     times.map(({ ms }) => ms),
   );
@@ -180,9 +180,9 @@ export function encodeCommits({ times, kinds, counts, pages, rest }: CommitTable
 
 export function decodeCommits(bytes: Uint8Array): CommitTable {
   const reader = new Reader(bytes);
-  const indexes = readSeries(reader, 'moments');
+  const indexes = readDeltaList(reader, 'moments');
   return {
-    times: readSeries(reader, 'times').map((ms, i) => ({ index: indexes[i] ?? 0, ms })),
+    times: readDeltaList(reader, 'times').map((ms, i) => ({ index: indexes[i] ?? 0, ms })),
     kinds: readList(reader, 'entries'),
     counts: readList(reader, 'page counts'),
     pages: readList(reader, 'page numbers'),

@@ -10,16 +10,20 @@ import { SeededRandom } from '../../../base/lib/random.ts';
 import { SnapshotContentReader } from '../../../core/disk-format/index.ts';
 import type { RaftEntry } from '../../../core/raft/index.ts';
 import { replay } from '../../index.ts';
-import { Jobs } from '../jobs.ts';
+import { PackerJobs } from '../jobs.ts';
 import { encodeChunk } from './chunk.ts';
 import { tryDecodeFrames, MergedBuilder } from './merged-builder.ts';
 import { MergedContent } from './merged-content.ts';
-import type { ChunkName, MergedName } from './names.ts';
+import type { ChunkName, MergedObjectName } from './names.ts';
 import { decodeBlock } from './page-block.ts';
 
 const KEY = new Uint8Array(32).fill(7);
 
-function merged(entries: readonly RaftEntry[], first = 1, key?: Uint8Array): { name: MergedName; bytes: Uint8Array } {
+function merged(
+  entries: readonly RaftEntry[],
+  first = 1,
+  key?: Uint8Array,
+): { name: MergedObjectName; bytes: Uint8Array } {
   const builder = new MergedBuilder(first, 0);
   for (const [i, entry] of entries.entries()) builder.add(entry, 1000 + (i >> 1), false);
   const { name, bytes } = builder.finish(key);
@@ -104,13 +108,13 @@ test('a merged object stores small changes in a few bytes each, and combines the
 test('a merged object is full when it reaches its limit of distinct pages', () => {
   const builder = new MergedBuilder(1, 0);
   const page = headerPage(1);
-  while (!builder.isFull) builder.add(framesEntry(1, 'a', [[builder.last + 1, page]]), 0, false);
-  assert.equal(builder.last, 8192);
+  while (!builder.isFull) builder.add(framesEntry(1, 'a', [[builder.lastIndex + 1, page]]), 0, false);
+  assert.equal(builder.lastIndex, 8192);
 });
 
 test('merging a bulk load stops before the size limit, and yields an object that is more than half full', () => {
   const pages = Array.from({ length: 1000 }, (_, i): [number, Uint8Array] => [i + 2, randomBytes(4096)]);
-  const jobs = new Jobs();
+  const jobs = new PackerJobs();
   const merge = (first: number): number => {
     const entries = [framesEntry(1, `db${first}`, pages)];
     const bytes = pack(encodeChunk({ first, previousTerm: 1, times: [{ index: first, ms: 1 }], entries }), 1, KEY);
@@ -139,7 +143,7 @@ test('merging a bulk load keeps only one copy of each page in memory', () => {
 test('detects corruption anywhere in a merged object, even if the checksums are valid', () => {
   const { name, bytes } = merged(randomLog(new SeededRandom(1), 20));
   const verify = (changed: Uint8Array, object = name): unknown =>
-    new Jobs().verify({ source: 'x', bytes: changed, keys: [] }, object);
+    new PackerJobs().verify({ source: 'x', bytes: changed, keys: [] }, object);
   verify(bytes);
   // Seven bytes in the header of each packed block are unused.
   const unused = new Set(

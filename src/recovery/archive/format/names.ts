@@ -21,7 +21,7 @@ export interface ChunkName extends LogRange {
   readonly node: ServerId;
 }
 
-export interface MergedName extends LogRange {
+export interface MergedObjectName extends LogRange {
   readonly kind: 'merged';
   readonly node: ServerId;
   readonly writtenMs: number;
@@ -46,38 +46,38 @@ export type PartKind = 'part' | 'last' | 'pages' | 'index';
 export const ARCHIVE_FORMAT = 2;
 
 const INDEX_DIGITS = 16;
-const NUMBER_DIGITS = 5;
+const PART_NUMBER_DIGITS = 5;
 const CHUNK_NAME_PATTERN = /^(\d{16})-(\d{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)\.(log|late)$/;
 const MERGED_NAME_PATTERN = /^(\d{16})-(\d{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)\.(log|late)$/;
 
 export const sortKey = (index: Index): string => String(index).padStart(INDEX_DIGITS, '0');
-export const padNumber = (number: number): string => String(number).padStart(NUMBER_DIGITS, '0');
+export const padNumber = (number: number): string => String(number).padStart(PART_NUMBER_DIGITS, '0');
 
 /** Version 0.3.0 parses this name as a chunk that contains every entry: see `format-marker.ts`. */
-export const MARKER_NAME: string = `${sortKey(1)}-${Number.MAX_SAFE_INTEGER}-0-${Number.MAX_SAFE_INTEGER}-0-253402300799000-0.log`;
+export const FORMAT_MARKER_NAME: string = `${sortKey(1)}-${Number.MAX_SAFE_INTEGER}-0-${Number.MAX_SAFE_INTEGER}-0-253402300799000-0.log`;
 
 const suffixOf = ({ isLate }: LogRange): string => (isLate ? 'late' : 'log');
 
-export function formatChunk(name: ChunkName): string {
+export function formatChunkName(name: ChunkName): string {
   const { first, last, previousTerm, term, fromMs, toMs, node } = name;
   return `${[sortKey(first), sortKey(last), previousTerm, term, fromMs, toMs, node].join('-')}.${suffixOf(name)}`;
 }
 
 /** The parsers return undefined if the name does not match their format. */
-export function parseChunk(name: string): ChunkName | undefined {
-  const match = name === MARKER_NAME ? null : CHUNK_NAME_PATTERN.exec(name);
+export function parseChunkName(name: string): ChunkName | undefined {
+  const match = name === FORMAT_MARKER_NAME ? null : CHUNK_NAME_PATTERN.exec(name);
   const range = match && parseRange(match, Number(match[1]), Number(match[2]));
   return range ? { kind: 'chunk', ...range, node: BigInt(match[7]!) } : undefined;
 }
 
 /** The name begins with the last index, so a listing from any entry starts with the object that contains it. */
-export function formatMerged(name: MergedName): string {
+export function formatMergedName(name: MergedObjectName): string {
   const { first, last, previousTerm, term, fromMs, toMs, node, writtenMs, load, indexSize } = name;
   const numbers = [sortKey(last), sortKey(first), previousTerm, term, fromMs, toMs, node, writtenMs, load, indexSize];
   return `${numbers.join('-')}.${suffixOf(name)}`;
 }
 
-export function parseMerged(name: string): MergedName | undefined {
+export function parseMergedName(name: string): MergedObjectName | undefined {
   const match = MERGED_NAME_PATTERN.exec(name);
   const range = match && parseRange(match, Number(match[2]), Number(match[1]));
   if (!range) return undefined;
@@ -92,14 +92,14 @@ function parseRange(match: RegExpExecArray, first: Index, last: Index): LogRange
 }
 
 /** Returns the name of the directory that holds the snapshot's parts. */
-export function formatSnapshot({ index, term, timeMs, node }: BaseSnapshotName): string {
+export function formatBaseSnapshotName({ index, term, timeMs, node }: BaseSnapshotName): string {
   return `${[sortKey(index), term, timeMs, node].join('-')}/`;
 }
 
-export function parseSnapshot(name: string): BaseSnapshotName | undefined {
+export function parseBaseSnapshotName(name: string): BaseSnapshotName | undefined {
   const match = /^(\d{16})-(\d+)-(\d+)-(\d+)\/$/.exec(name);
   if (match === null) return undefined;
   return { index: Number(match[1]), term: Number(match[2]), timeMs: Number(match[3]), node: BigInt(match[4]!) };
 }
 
-export const formatPart = (number: number, kind: PartKind): string => `${padNumber(number)}.${kind}`;
+export const formatPartName = (number: number, kind: PartKind): string => `${padNumber(number)}.${kind}`;

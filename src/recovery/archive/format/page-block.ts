@@ -4,7 +4,7 @@ import { DecodeError, Reader, type Writer } from '../../../base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import { applyDelta } from './delta.ts';
-import { readBytes, readSeries, readVarint, writeBytes, writeSeries, writeVarint } from './varint.ts';
+import { readBytes, readDeltaList, readVarint, writeBytes, writeDeltaList, writeVarint } from './varint.ts';
 
 export interface PageVersions {
   /** The position of the database in the object's index. */
@@ -18,7 +18,7 @@ export interface PageVersions {
 export function writeVersions(writer: Writer, { database, page, entries, deltas }: PageVersions): void {
   writeVarint(writer, database);
   writeVarint(writer, page);
-  writeSeries(writer, entries);
+  writeDeltaList(writer, entries);
   writeBytes(writer, deltas);
 }
 
@@ -30,7 +30,7 @@ export function decodeBlock(bytes: Uint8Array): PageVersions[] {
     pages.push({
       database: readVarint(reader, 'database'),
       page: readVarint(reader, 'page'),
-      entries: readSeries(reader, 'versions'),
+      entries: readDeltaList(reader, 'versions'),
       deltas: readBytes(reader, 'deltas'),
     });
   }

@@ -11,11 +11,11 @@ import { concatParts } from './merged-builder.ts';
 import { readBytes, readCount, readList, readVarint, writeBytes, writeList, writeVarint } from './varint.ts';
 
 const FORMAT = 2;
-export const BLOCK_SLOTS = 64;
-const PART_BLOCKS = 64;
-export const PART_SLOTS: number = BLOCK_SLOTS * PART_BLOCKS;
+export const SLOTS_PER_BLOCK = 64;
+const BLOCKS_PER_PART = 64;
+export const SLOTS_PER_PART: number = SLOTS_PER_BLOCK * BLOCKS_PER_PART;
 /** A part begins with the stored size of each block. */
-export const BLOCK_TABLE_SIZE: number = 4 * PART_BLOCKS;
+export const BLOCK_TABLE_SIZE: number = 4 * BLOCKS_PER_PART;
 
 /** A database's slots hold pages 1 to `mainPages`, then `walPages`. Only C dqlite snapshots have a WAL. */
 export interface SnapshotDatabase {
@@ -57,11 +57,11 @@ export function decodeSnapshotIndex(bytes: Uint8Array): SnapshotDatabase[] {
 export function packPart(number: number, pages: Uint8Array, quality: number, key: Uint8Array | undefined): Uint8Array {
   const table = new Writer(BLOCK_TABLE_SIZE);
   const blocks: Uint8Array[] = [];
-  const content = new Writer(8 + BLOCK_SLOTS * PAGE_SIZE);
-  for (let slot = 0; slot * PAGE_SIZE < pages.length; slot += BLOCK_SLOTS) {
+  const content = new Writer(8 + SLOTS_PER_BLOCK * PAGE_SIZE);
+  for (let slot = 0; slot * PAGE_SIZE < pages.length; slot += SLOTS_PER_BLOCK) {
     content.clear();
-    content.safeUint64((number - 1) * PART_SLOTS + slot);
-    content.raw(pages.subarray(slot * PAGE_SIZE, (slot + BLOCK_SLOTS) * PAGE_SIZE));
+    content.safeUint64((number - 1) * SLOTS_PER_PART + slot);
+    content.raw(pages.subarray(slot * PAGE_SIZE, (slot + SLOTS_PER_BLOCK) * PAGE_SIZE));
     blocks.push(pack(content.written(), quality, key));
     table.uint32(blocks.at(-1)!.length);
   }
@@ -74,7 +74,7 @@ export function packPart(number: number, pages: Uint8Array, quality: number, key
 export function blockRanges(table: Uint8Array): { offset: number; size: number }[] {
   if (table.length < BLOCK_TABLE_SIZE) throw new DecodeError('the block table is truncated', table.length);
   let end = BLOCK_TABLE_SIZE;
-  const sizes = Array.from({ length: PART_BLOCKS }, (_, block) => uint32At(table, 4 * block));
+  const sizes = Array.from({ length: BLOCKS_PER_PART }, (_, block) => uint32At(table, 4 * block));
   return sizes.filter(size => size > 0).map(size => ({ offset: (end += size) - size, size }));
 }
 

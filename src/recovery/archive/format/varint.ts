@@ -35,7 +35,7 @@ export function readList(reader: Reader, what: string): number[] {
 }
 
 /** Writes a list as the zigzag-encoded differences between neighbors, which compress well for ascending values. */
-export function writeSeries(writer: Writer, values: readonly number[]): void {
+export function writeDeltaList(writer: Writer, values: readonly number[]): void {
   writeVarint(writer, values.length);
   let previous = 0;
   for (const value of values) {
@@ -44,7 +44,7 @@ export function writeSeries(writer: Writer, values: readonly number[]): void {
   }
 }
 
-export function readSeries(reader: Reader, what: string): number[] {
+export function readDeltaList(reader: Reader, what: string): number[] {
   let value = 0;
   return readList(reader, what).map(step => (value += step % 2 === 0 ? step / 2 : -(step + 1) / 2));
 }

@@ -7,19 +7,19 @@
 import { messageOf } from '../../../base/lib/errors.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
 import { MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
-import { readRecord, updateRecord } from '../cluster-record.ts';
-import { clustersIn } from '../read/clusters.ts';
+import { readClusterRecord, updateClusterRecord } from '../cluster-record.ts';
+import { listClusterIds } from '../read/clusters.ts';
 
 const INTERVAL_MS = 5 * MINUTE_MS;
 /** A record may get its origin later. After this many reads without one, the origin is assumed to be unknown. */
-const MAX_READS = 3;
+const MAX_ORIGIN_READS = 3;
 
 export class CloneDetector {
   readonly #options: ArchiverOptions;
   readonly #cluster: string;
   /** The other clusters in the location. An origin never changes, so a check usually takes a single request. */
   #otherClusters = new Map<string, { readonly isCopy: boolean; readonly readsLeft: number }>();
-  #nextMs = 0;
+  #nextCheckMs = 0;
   #running: Promise<void> | undefined = undefined;
 
   constructor(options: ArchiverOptions, cluster: string) {
@@ -40,11 +40,11 @@ export class CloneDetector {
   /** Starts a check if one is due. Returns the monotonic time at which to call it again. */
   tick(): number {
     const nowMs = this.#options.clock.monotonicMs();
-    if (nowMs >= this.#nextMs) {
-      this.#nextMs = nowMs + INTERVAL_MS;
+    if (nowMs >= this.#nextCheckMs) {
+      this.#nextCheckMs = nowMs + INTERVAL_MS;
       void this.check();
     }
-    return this.#nextMs;
+    return this.#nextCheckMs;
   }
 
   /** Looks for copies now. Never rejects, because the writer and maintenance already report archive outages. */
@@ -60,19 +60,19 @@ export class CloneDetector {
 
   async #check(): Promise<void> {
     const { objects } = this.#options;
-    const ids = (await clustersIn(objects)).filter(id => id !== this.#cluster);
+    const ids = (await listClusterIds(objects)).filter(id => id !== this.#cluster);
     this.#otherClusters = new Map(
-      ids.map(id => [id, this.#otherClusters.get(id) ?? { isCopy: false, readsLeft: MAX_READS }]),
+      ids.map(id => [id, this.#otherClusters.get(id) ?? { isCopy: false, readsLeft: MAX_ORIGIN_READS }]),
     );
     for (const [id, { readsLeft }] of this.#otherClusters) {
       if (readsLeft === 0) continue;
-      const origin = (await readRecord(objects, id))?.origin;
+      const origin = (await readClusterRecord(objects, id))?.origin;
       const isCopy = origin?.kind === 'restored' && origin.cluster === this.#cluster;
       this.#otherClusters.set(id, { isCopy, readsLeft: origin === undefined ? readsLeft - 1 : 0 });
     }
     const copies = this.#copies;
     if (copies.length === 0) return;
-    await updateRecord(objects, this.#cluster, async record => {
+    await updateClusterRecord(objects, this.#cluster, async record => {
       if (record === undefined) throw new Error('the cluster record has not been written yet');
       return { ...record, copies };
     });

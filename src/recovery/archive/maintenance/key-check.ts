@@ -5,11 +5,11 @@
  * Every node runs the check at startup and whenever its secrets change, because nodes have different secrets during a rotation.
  */
 
-import { secretName } from '../../../base/host/index.ts';
+import { wrappingKeyId } from '../../../base/host/index.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
 import { HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
-import { readRecord } from '../cluster-record.ts';
+import { readClusterRecord } from '../cluster-record.ts';
 import { storeKeys, type Keyring } from '../keys.ts';
 import type { ChunkWriter } from '../write/chunk-writer.ts';
 
@@ -17,11 +17,11 @@ const INTERVAL_MS = HOUR_MS;
 /** The check interval while a key is unreadable. It is short because another node or the operator may fix the key. */
 const UNREADABLE_INTERVAL_MS = MINUTE_MS;
 /** After a failure, the pause doubles from this time up to a minute. */
-const MIN_PAUSE_MS = 1000;
+const MIN_RETRY_DELAY_MS = 1000;
 
 interface Failure {
   readonly message: string;
-  readonly pauseMs: number;
+  readonly retryDelayMs: number;
 }
 
 export class KeyCheck {
@@ -31,13 +31,13 @@ export class KeyCheck {
   /** The keys of earlier clusters, kept in case the old secret is removed during an outage. */
   readonly #ancestorKeys = new Map<string, Keyring>();
   /** The names of the secrets under which all readable keys are stored. Undefined until a check has succeeded. */
-  #storedSecretNames: readonly string[] | undefined = undefined;
+  #storedWrappingKeyIds: readonly string[] | undefined = undefined;
   /** The paths of the keys that no secret decrypts, as patterns. */
   #unreadableKeys: readonly string[] = [];
   #failure: Failure | undefined = undefined;
   #isReadingAncestors = false;
   #isRunning = false;
-  #nextMs = 0;
+  #nextCheckMs = 0;
 
   constructor(options: ArchiverOptions, writer: ChunkWriter, wake: () => void) {
     this.#options = options;
@@ -49,7 +49,7 @@ export class KeyCheck {
     let names: string[];
     try {
       // The secret file may have become invalid since the node last reloaded it.
-      names = this.#options.secrets().map(secretName);
+      names = this.#options.secrets().map(wrappingKeyId);
     } catch (error) {
       const message = `the archive cannot be encrypted, because the secret is unusable: ${messageOf(error)}`;
       return [{ kind: 'archive-key-pending', severity: 'problem', message }];
@@ -60,13 +60,14 @@ export class KeyCheck {
         'add the earlier secret to the secret file as its second line. If that secret is lost, move these keys out of the archive';
       return [{ kind: 'archive-key-unreadable', severity: 'problem', message }];
     }
-    const isStored = names.map(name => this.#storedSecretNames?.includes(name) === true);
+    const isStored = names.map(name => this.#storedWrappingKeyIds?.includes(name) === true);
     if (isStored.every(Boolean)) {
       const message = `each of this node's ${names.length} secrets decrypts the whole archive: the archive does not need the old secret`;
       return names.length > 1 ? [{ kind: 'secret-rotation', severity: 'warning', message }] : [];
     }
     // Until the first check, the writer reports whether the cluster's own archive is usable.
-    const isKnown = this.#storedSecretNames !== undefined || (this.#failure !== undefined && this.#isReadingAncestors);
+    const isKnown =
+      this.#storedWrappingKeyIds !== undefined || (this.#failure !== undefined && this.#isReadingAncestors);
     if (!isKnown && names.length === 1) return [];
     const reason = this.#failure === undefined ? '' : ` (${this.#failure.message})`;
     const message = `the archive's keys are not yet stored under every secret of this node${reason}: keep the old secret`;
@@ -74,33 +75,33 @@ export class KeyCheck {
   }
 
   secretsChanged(): void {
-    this.#nextMs = 0;
+    this.#nextCheckMs = 0;
     this.#wake();
   }
 
   /** Starts a check if one is due. Returns the monotonic time at which to call it again. */
   tick(): number {
     if (this.#isRunning) return Infinity;
-    if (this.#options.clock.monotonicMs() < this.#nextMs) return this.#nextMs;
+    if (this.#options.clock.monotonicMs() < this.#nextCheckMs) return this.#nextCheckMs;
     void this.#run();
     return Infinity;
   }
 
   async #run(): Promise<void> {
-    [this.#isRunning, this.#nextMs] = [true, Infinity];
+    [this.#isRunning, this.#nextCheckMs] = [true, Infinity];
     let delayMs: number;
     try {
       await this.#check();
       this.#failure = undefined;
       delayMs = this.#unreadableKeys.length > 0 ? UNREADABLE_INTERVAL_MS : INTERVAL_MS;
     } catch (error) {
-      delayMs = Math.min(MINUTE_MS, 2 * (this.#failure?.pauseMs ?? MIN_PAUSE_MS / 2));
-      this.#failure = { message: messageOf(error), pauseMs: delayMs };
+      delayMs = Math.min(MINUTE_MS, 2 * (this.#failure?.retryDelayMs ?? MIN_RETRY_DELAY_MS / 2));
+      this.#failure = { message: messageOf(error), retryDelayMs: delayMs };
     }
     // The secrets may have changed again in the meantime.
-    this.#nextMs = Math.min(this.#nextMs, this.#options.clock.monotonicMs() + delayMs);
+    this.#nextCheckMs = Math.min(this.#nextCheckMs, this.#options.clock.monotonicMs() + delayMs);
     this.#isRunning = false;
-    if (delayMs < INTERVAL_MS || this.#nextMs === 0) this.#wake();
+    if (delayMs < INTERVAL_MS || this.#nextCheckMs === 0) this.#wake();
   }
 
   async #check(): Promise<void> {
@@ -123,7 +124,7 @@ export class KeyCheck {
         'no secret of this node decrypts these archive keys: new commits use another key, and earlier restore points need the earlier secret',
       );
     }
-    [this.#storedSecretNames, this.#unreadableKeys] = [secrets.map(secretName), unreadable];
+    [this.#storedWrappingKeyIds, this.#unreadableKeys] = [secrets.map(wrappingKeyId), unreadable];
   }
 
   /** The operator may delete the archive of an earlier cluster. Writing its keys back would recreate it. */
@@ -135,7 +136,7 @@ export class KeyCheck {
   }
 
   async #originOf(cluster: string): Promise<string | undefined> {
-    const origin = (await readRecord(this.#options.objects, cluster))?.origin;
+    const origin = (await readClusterRecord(this.#options.objects, cluster))?.origin;
     return origin?.kind === 'restored' ? origin.cluster : undefined;
   }
 }

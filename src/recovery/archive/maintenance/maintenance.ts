@@ -4,13 +4,13 @@
  * time on any node, so a deposed leader may finish its cycle.
  */
 
-import { delayOf } from '../../../base/lib/backoff.ts';
+import { backoffDelayMs } from '../../../base/lib/backoff.ts';
 import type { ArchiveReport } from '../../../client/cluster/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
 import type { Index } from '../../../core/raft/index.ts';
-import { BACKGROUND_REQUESTS, DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
-import { updateRecord, type Origin } from '../cluster-record.ts';
+import { MAX_BACKGROUND_REQUESTS, DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
+import { updateClusterRecord, type Origin } from '../cluster-record.ts';
 import { hasFormatMarker, writeFormatMarker } from '../format/format-marker.ts';
 import { ARCHIVE_FORMAT } from '../format/names.ts';
 import type { MemberFormats } from '../member-formats.ts';
@@ -24,8 +24,8 @@ import type { Timeline } from '../read/timeline.ts';
 import type { ChunkWriter } from '../write/chunk-writer.ts';
 import { lastEntryRef, relationByTerm } from '../write/history-check.ts';
 import { CloneDetector } from './clone-detector.ts';
-import { SETTLE_MS, SHORTEST_PERIOD_MS } from './merge-plan.ts';
-import { GRACE_MS, Merger } from './merger.ts';
+import { MERGE_DELAY_MS, SHORTEST_PERIOD_MS } from './merge-plan.ts';
+import { REMOVAL_GRACE_MS, Merger } from './merger.ts';
 import { ArchiveRetention } from './retention.ts';
 import { isSnapshotDue } from './snapshot-policy.ts';
 import { SnapshotWriter } from './snapshot-writer.ts';
@@ -35,20 +35,20 @@ const MERGE_BUDGET_MS = 5 * MINUTE_MS;
 /** A gap in the log triggers a base snapshot only after this long, because the listing may just be lagging. */
 const GAP_CONFIRMATION_MS = 10_000;
 /** The bounds of the exponential backoff after a failure. */
-const MIN_PAUSE_MS = 2000;
-const MAX_PAUSE_MS = 5 * MINUTE_MS;
+const MIN_RETRY_DELAY_MS = 2000;
+const MAX_RETRY_DELAY_MS = 5 * MINUTE_MS;
 /** Failures are reported as a cluster problem once they have lasted this long. */
 const REPORT_FAILURE_AFTER_MS = 15 * MINUTE_MS;
 
 export interface MaintenanceDependencies {
-  readonly isOnDuty: () => boolean;
+  readonly isResponsible: () => boolean;
   readonly formats: MemberFormats;
   /** Requests that `tick` be called soon. */
   readonly wake: () => void;
   readonly onSnapshot: () => void;
 }
 
-interface Cycle {
+interface CycleContext {
   readonly timeline: Timeline;
   readonly reader: ArchiveReader;
   readonly key: Uint8Array | undefined;
@@ -61,7 +61,7 @@ export class ArchiveMaintenance {
   readonly #retention: ArchiveRetention;
   readonly #snapshots: SnapshotWriter;
   readonly #cloneDetector: CloneDetector;
-  readonly #unreadable = new Set<string>();
+  readonly #unreadablePaths = new Set<string>();
   #merger: Merger | undefined = undefined;
   #packer: Packer | undefined = undefined;
   #running: Promise<void> | undefined = undefined;
@@ -73,7 +73,7 @@ export class ArchiveMaintenance {
   #previousCycle: { readonly end: Index; readonly ms: number } | undefined = undefined;
   #suspectedGap: { readonly first: Index; readonly sinceMs: number } | undefined = undefined;
   /** Deadlines on the monotonic clock. */
-  #nextMs = 0;
+  #nextCycleMs = 0;
   #nextHourlyMs = 0;
   #retryUnreadableMs = 0;
   #busyUntilMs = 0;
@@ -101,17 +101,17 @@ export class ArchiveMaintenance {
   }
 
   /** Writes the cluster record soon, if it is missing. */
-  checkRecord(): void {
+  scheduleRecordCheck(): void {
     this.#recordedAddresses = undefined;
   }
 
   get findings(): Finding[] {
-    const onDuty = this.#deps.isOnDuty() ? [...this.#retention.findings, ...this.#cloneDetector.findings] : [];
+    const onDuty = this.#deps.isResponsible() ? [...this.#retention.findings, ...this.#cloneDetector.findings] : [];
     return [...this.#deps.formats.findings, ...onDuty];
   }
 
   /** Any node may call this, even if it is not responsible for archiving. */
-  wantSnapshot(index: Index): void {
+  requestSnapshot(index: Index): void {
     this.#wantedSnapshotIndex = Math.max(this.#wantedSnapshotIndex ?? 0, index);
     this.#deps.wake();
   }
@@ -122,23 +122,23 @@ export class ArchiveMaintenance {
   }
 
   get #detectsClones(): boolean {
-    return !this.#isStopped && this.#deps.isOnDuty();
+    return !this.#isStopped && this.#deps.isResponsible();
   }
 
   #tickCycle(): number {
     const { node, clock } = this.#options;
     const nowMs = clock.monotonicMs();
     if (this.#running !== undefined || this.#isStopped || !this.#writer.isOnTimeline) return Infinity;
-    const isOnDuty = this.#deps.isOnDuty();
+    const isOnDuty = this.#deps.isResponsible();
     if (!isOnDuty && this.#wantedSnapshotIndex === undefined) this.#failure = undefined;
     const isAwaited = this.#wantedSnapshotIndex !== undefined && !this.#hasWantedSnapshot;
-    if (isAwaited) node.wantSnapshot(this.#wantedSnapshotIndex!);
+    if (isAwaited) node.requestSnapshot(this.#wantedSnapshotIndex!);
     const isUrgent = this.#hasWantedSnapshot || (isOnDuty && this.#addresses.join() !== this.#recordedAddresses);
     // New entries cut the hour-long idle wait short.
     if (this.#failure === undefined && node.appliedIndex !== this.#previousCycle?.end) {
-      this.#nextMs = Math.min(this.#nextMs, this.#nextPeriodMs);
+      this.#nextCycleMs = Math.min(this.#nextCycleMs, this.#nextPeriodMs);
     }
-    const dueMs = isUrgent && this.#failure === undefined ? nowMs : isOnDuty || isUrgent ? this.#nextMs : Infinity;
+    const dueMs = isUrgent && this.#failure === undefined ? nowMs : isOnDuty || isUrgent ? this.#nextCycleMs : Infinity;
     if (dueMs > nowMs) return isAwaited ? nowMs : dueMs;
     this.#running = this.#runCycle().finally(() => {
       this.#running = undefined;
@@ -169,14 +169,14 @@ export class ArchiveMaintenance {
   /** The monotonic time at which the next five-minute period can be merged. */
   get #nextPeriodMs(): number {
     const { clock } = this.#options;
-    return clock.monotonicMs() + SHORTEST_PERIOD_MS - ((clock.wallMs() - SETTLE_MS) % SHORTEST_PERIOD_MS);
+    return clock.monotonicMs() + SHORTEST_PERIOD_MS - ((clock.wallMs() - MERGE_DELAY_MS) % SHORTEST_PERIOD_MS);
   }
 
   async #runCycle(): Promise<void> {
     const { clock, threads, logger } = this.#options;
     const packer = (this.#packer = new Packer(threads));
     try {
-      this.#nextMs = await this.#runSteps(packer);
+      this.#nextCycleMs = await this.#runSteps(packer);
       this.#failure = undefined;
     } catch (error) {
       const [message, nowMs] = [messageOf(error), clock.monotonicMs()];
@@ -186,9 +186,9 @@ export class ArchiveMaintenance {
         logger.warn({ error: message, hint }, 'archive maintenance failed: retrying');
       }
       // A missing base snapshot is urgent, because nothing after a gap can be restored without it.
-      const maxMs = this.#wantedSnapshotIndex === undefined ? MAX_PAUSE_MS : MINUTE_MS;
+      const maxMs = this.#wantedSnapshotIndex === undefined ? MAX_RETRY_DELAY_MS : MINUTE_MS;
       this.#failure = { message, sinceMs, count: count + 1 };
-      this.#nextMs = nowMs + delayOf({ firstMs: MIN_PAUSE_MS, maxMs }, count);
+      this.#nextCycleMs = nowMs + backoffDelayMs({ firstMs: MIN_RETRY_DELAY_MS, maxMs }, count);
     } finally {
       packer.close();
     }
@@ -208,7 +208,7 @@ export class ArchiveMaintenance {
     }
     if (clock.monotonicMs() >= this.#retryUnreadableMs) {
       // Retry unreadable objects daily, because the failures may have been transient.
-      this.#unreadable.clear();
+      this.#unreadablePaths.clear();
       this.#retryUnreadableMs = clock.monotonicMs() + DAY_MS;
     }
     const reader = new ArchiveReader({
@@ -216,33 +216,33 @@ export class ArchiveMaintenance {
       clock,
       keys,
       run,
-      parallel: BACKGROUND_REQUESTS,
-      unreadable: this.#unreadable,
+      parallel: MAX_BACKGROUND_REQUESTS,
+      unreadable: this.#unreadablePaths,
     });
     const cycle = { timeline, reader, key };
     const isHourly = clock.monotonicMs() >= this.#nextHourlyMs;
     const errors: unknown[] = [];
     const step = async <Result>(isDue: boolean, work: () => Promise<Result>): Promise<Result | undefined> =>
       isDue && !this.#isStopped ? work().catch((error: unknown) => void errors.push(error)) : undefined;
-    const { isOnDuty } = this.#deps;
+    const { isResponsible } = this.#deps;
     const isRecordDue = isHourly || this.#addresses.join() !== this.#recordedAddresses;
-    await step(isOnDuty() && isRecordDue, () => this.#updateClusterRecord());
-    await step(isOnDuty(), () => this.#inspect(cycle));
+    await step(isResponsible() && isRecordDue, () => this.#updateClusterRecord());
+    await step(isResponsible(), () => this.#checkRestorable(cycle));
     // The writer may have begun a new timeline during this cycle.
     const isCurrent = timeline === this.#writer.timeline && this.#writer.isOnTimeline;
     await step(this.#hasWantedSnapshot && isCurrent, () => this.#uploadSnapshot(cycle));
-    await step(isOnDuty() && isRecordDue, async () => {
+    await step(isResponsible() && isRecordDue, async () => {
       // The responses are remembered, in case a member is down when the first merge or base snapshot is due.
-      const { members } = await this.#deps.formats.ask();
+      const { members } = await this.#deps.formats.queryMembers();
       await this.#retention.run(reader, this.#writer.timelines, members);
       this.#nextHourlyMs = clock.monotonicMs() + HOUR_MS;
     });
-    const outcome = await step(isOnDuty(), () => this.#merge(cycle));
+    const outcome = await step(isResponsible(), () => this.#merge(cycle));
     if (errors.length > 0) throw errors[0];
     const nowMs = clock.monotonicMs();
     if (outcome === 'interrupted') return nowMs;
     if (this.#suspectedGap !== undefined) return nowMs + GAP_CONFIRMATION_MS;
-    if (outcome === 'waiting') return nowMs + GRACE_MS;
+    if (outcome === 'waiting') return nowMs + REMOVAL_GRACE_MS;
     return nowMs < this.#busyUntilMs ? this.#nextPeriodMs : Math.max(this.#nextPeriodMs, this.#nextHourlyMs);
   }
 
@@ -250,14 +250,14 @@ export class ArchiveMaintenance {
     const { objects, node, clock } = this.#options;
     const { cluster, timelines } = this.#writer;
     const addresses = this.#addresses;
-    await updateRecord(objects, cluster, async record => {
+    await updateClusterRecord(objects, cluster, async record => {
       if (record?.origin?.kind === 'restored' && record.originEnd === undefined) {
         // Versions up to 0.6.0 did not record `originEnd`. Add it if the origin has not written since the restore.
         const end = await newestExtent(objects, record.origin.cluster);
         if (end !== undefined && end.toMs < record.beganMs) return { ...record, addresses, originEnd: end.last };
       }
       if (record?.origin !== undefined) return { ...record, addresses };
-      const [[oldest], members] = await Promise.all([oldestObjects(timelines[0]!), node.askMembers()]);
+      const [[oldest], members] = await Promise.all([oldestObjects(timelines[0]!), node.queryMembers()]);
       const from = members.find(({ restoredFrom }) => restoredFrom !== undefined)?.restoredFrom;
       const isFromStart = oldest?.first === 1 || node.log.firstIndex === 1;
       const origin: Origin | undefined = from
@@ -273,17 +273,17 @@ export class ArchiveMaintenance {
   }
 
   /** Checks that the newest entry can be restored, and whether a base snapshot is due. */
-  async #inspect({ reader, timeline }: Cycle): Promise<void> {
+  async #checkRestorable({ reader, timeline }: CycleContext): Promise<void> {
     const { node, clock, days, logger } = this.#options;
-    const [previous, end, nowMs] = [this.#previousCycle, this.#writer.end!, clock.monotonicMs()];
+    const [previous, end, nowMs] = [this.#previousCycle, this.#writer.lastArchivedIndex!, clock.monotonicMs()];
     const basis = await findRestoreBasis(reader, timeline, Infinity);
-    if (end !== previous?.end) this.#busyUntilMs = nowMs + SHORTEST_PERIOD_MS + SETTLE_MS;
+    if (end !== previous?.end) this.#busyUntilMs = nowMs + SHORTEST_PERIOD_MS + MERGE_DELAY_MS;
     this.#previousCycle = { end, ms: nowMs };
     const base = basis.snapshot?.index ?? 0;
     const last = basis.chain.at(-1)?.last ?? base;
     const entryRefs = basis.chain.map(({ object }) => lastEntryRef(object));
     const foreign = entryRefs.find(entryRef => relationByTerm(node, entryRef) === 'foreign');
-    const isLost = previous !== undefined && last < previous.end && nowMs - previous.ms >= GRACE_MS;
+    const isLost = previous !== undefined && last < previous.end && nowMs - previous.ms >= REMOVAL_GRACE_MS;
     if (foreign !== undefined || isLost || last > node.appliedIndex) this.#writer.invalidateEnd(foreign);
     const suspected = this.#suspectedGap;
     this.#suspectedGap = undefined;
@@ -297,7 +297,7 @@ export class ArchiveMaintenance {
     if (isGap || isSnapshotDue(basis, clock.wallMs(), days)) this.#wantedSnapshotIndex = node.appliedIndex;
   }
 
-  async #uploadSnapshot({ timeline, reader: { run }, key }: Cycle): Promise<void> {
+  async #uploadSnapshot({ timeline, reader: { run }, key }: CycleContext): Promise<void> {
     const format = (await this.#mayUseNewFormat()) ? ARCHIVE_FORMAT : 1;
     const { index } = await this.#snapshots.upload({ timeline, format, run, key });
     if (index >= this.#wantedSnapshotIndex! && timeline === this.#writer.timeline)
@@ -305,14 +305,15 @@ export class ArchiveMaintenance {
     this.#deps.onSnapshot();
   }
 
-  #merge({ timeline, reader, key }: Cycle): ReturnType<Merger['run']> {
+  #merge({ timeline, reader, key }: CycleContext): ReturnType<Merger['run']> {
     const { clock } = this.#options;
     if (this.#merger?.timeline !== timeline) this.#merger = new Merger(this.#options, timeline);
     const endMs = clock.monotonicMs() + MERGE_BUDGET_MS;
     const isSnapshotReady = (): boolean => this.#hasWantedSnapshot && this.#failure === undefined;
     return this.#merger.run({
       ...{ reader, key, mayWrite: () => this.#mayUseNewFormat() },
-      shouldYield: () => this.#isStopped || !this.#deps.isOnDuty() || isSnapshotReady() || clock.monotonicMs() > endMs,
+      shouldYield: () =>
+        this.#isStopped || !this.#deps.isResponsible() || isSnapshotReady() || clock.monotonicMs() > endMs,
     });
   }
 
@@ -321,7 +322,7 @@ export class ArchiveMaintenance {
     const { objects, logger } = this.#options;
     const { cluster } = this.#writer;
     const isMarked = await hasFormatMarker(objects, cluster);
-    const behind = isMarked ? undefined : (await this.#deps.formats.ask()).outdatedMember;
+    const behind = isMarked ? undefined : (await this.#deps.formats.queryMembers()).outdatedMember;
     const reason =
       behind && `${behind.address} ${behind.format === 'unknown' ? 'is not responding' : 'runs an earlier version'}`;
     if (reason !== undefined && reason !== this.#formatUpgradeBlocker) {

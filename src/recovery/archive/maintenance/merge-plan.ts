@@ -2,34 +2,38 @@
 
 import type { Index } from '../../../core/raft/index.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../archived-node.ts';
-import type { MergedName } from '../format/names.ts';
-import { buildChain, clipChain, gapsIn, type LogObject, type Slice } from '../read/chain.ts';
+import type { MergedObjectName } from '../format/names.ts';
+import { buildChain, clipChain, gapsIn, type LogObject, type LogObjectSlice } from '../read/chain.ts';
 import type { StoredObject } from '../read/sorted-listing.ts';
 
 export const SHORTEST_PERIOD_MS: number = 5 * MINUTE_MS;
 const PERIODS_MS = [DAY_MS, HOUR_MS, SHORTEST_PERIOD_MS];
 /** A period is merged this long after it ends, so that its chunks have time to appear in listings. */
-export const SETTLE_MS: number = MINUTE_MS;
+export const MERGE_DELAY_MS: number = MINUTE_MS;
 /** Objects that are fuller than this percentage are never merged again. Any two objects at or below it fit into one. */
-const MAX_MERGED_LOAD = 50;
+const MAX_MERGEABLE_FILL_PERCENT = 50;
 
 export interface Replacement {
   readonly object: LogObject;
   /** The merged objects that together contain all entries of `object`. The last of them contains its last entry. */
-  readonly by: readonly StoredObject<MergedName>[];
+  readonly replacedBy: readonly StoredObject<MergedObjectName>[];
 }
 
 /** Groups slices by elapsed day, hour or five minutes. No group spans a base snapshot, so retention can remove all that precedes one. */
-export function planMerges(chain: readonly Slice[], snapshots: readonly Index[], nowMs: number): Slice[][] {
-  const groups: Slice[][] = [];
-  let open: { key: string; load: number; slices: Slice[] } | undefined;
+export function planMerges(
+  chain: readonly LogObjectSlice[],
+  snapshots: readonly Index[],
+  nowMs: number,
+): LogObjectSlice[][] {
+  const groups: LogObjectSlice[][] = [];
+  let open: { key: string; load: number; slices: LogObjectSlice[] } | undefined;
   let passed = 0;
   for (const slice of chain) {
     const { object, first, last } = slice;
     while ((snapshots[passed] ?? Infinity) < last) passed++;
     const period = periodOf(object.toMs, nowMs);
     const load = object.kind === 'merged' ? object.load : 0;
-    if (period === undefined || load > MAX_MERGED_LOAD) continue;
+    if (period === undefined || load > MAX_MERGEABLE_FILL_PERCENT) continue;
     const key = `${period} ${passed}`;
     if (open?.key !== key || open.slices.at(-1)!.last !== first - 1 || open.load + load > 100) {
       open = { key, load: 0, slices: [] };
@@ -43,8 +47,8 @@ export function planMerges(chain: readonly Slice[], snapshots: readonly Index[],
 
 /** Returns a key for the longest elapsed period containing the time. Future times (clock skew) count as elapsed. */
 function periodOf(timeMs: number, nowMs: number): string | undefined {
-  if (Math.abs(nowMs - timeMs) < SETTLE_MS) return undefined;
-  const length = PERIODS_MS.find(ms => Math.floor(timeMs / ms) !== Math.floor((nowMs - SETTLE_MS) / ms));
+  if (Math.abs(nowMs - timeMs) < MERGE_DELAY_MS) return undefined;
+  const length = PERIODS_MS.find(ms => Math.floor(timeMs / ms) !== Math.floor((nowMs - MERGE_DELAY_MS) / ms));
   return length === undefined ? undefined : `${length} ${Math.floor(timeMs / length)}`;
 }
 
@@ -55,19 +59,21 @@ function periodOf(timeMs: number, nowMs: number): string | undefined {
  */
 export function findReplacedObjects(
   objects: readonly LogObject[],
-  merged: readonly StoredObject<MergedName>[],
+  merged: readonly StoredObject<MergedObjectName>[],
 ): Replacement[] {
   const cover = buildChain(merged);
   const replaced = objects.flatMap((object): Replacement[] => {
     if (object.kind === 'merged') {
       const greater = cover
-        .map(slice => slice.object as StoredObject<MergedName>)
-        .find(other => isGreater(other, object));
-      return greater === undefined ? [] : [{ object, by: [greater] }];
+        .map(slice => slice.object as StoredObject<MergedObjectName>)
+        .find(other => supersedes(other, object));
+      return greater === undefined ? [] : [{ object, replacedBy: [greater] }];
     }
     const slices = clipChain(cover, object.first, object.last);
     const isCovered = gapsIn(slices, object.first, object.last).length === 0;
-    return isCovered ? [{ object, by: slices.map(slice => slice.object as StoredObject<MergedName>) }] : [];
+    return isCovered
+      ? [{ object, replacedBy: slices.map(slice => slice.object as StoredObject<MergedObjectName>) }]
+      : [];
   });
   // Keep the newest replaced chunk, so that a listing that misses a merged object shows a gap, not a shorter log.
   const chunks = replaced.filter(({ object }) => object.kind === 'chunk');
@@ -75,7 +81,7 @@ export function findReplacedObjects(
   return replaced.filter(replacement => replacement !== newest);
 }
 
-function isGreater(a: StoredObject<MergedName>, b: StoredObject<MergedName>): boolean {
+function supersedes(a: StoredObject<MergedObjectName>, b: StoredObject<MergedObjectName>): boolean {
   if (a.first > b.first || a.last < b.last) return false;
   if (a.first < b.first || a.last > b.last) return true;
   return a.writtenMs === b.writtenMs ? a.path > b.path : a.writtenMs > b.writtenMs;

@@ -2,7 +2,7 @@
  * Merges chunks into large objects and removes the sources. It needs no persistent state: each pass lists the chunks
  * and the recent merged objects, so any node can resume after a crash at any point.
  *
- * A source is removed only when its replacement appears in a listing, is `GRACE_MS` old, and has been read back and
+ * A source is removed only when its replacement appears in a listing, is `REMOVAL_GRACE_MS` old, and has been read back and
  * decoded completely.
  */
 
@@ -11,19 +11,19 @@ import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import { DAY_MS, type ArchiverOptions } from '../archived-node.ts';
 import { termIn, type TermRanges } from '../format/merged-index.ts';
-import { formatMerged, type MergedName } from '../format/names.ts';
-import { buildChain, type LogObject, type Slice } from '../read/chain.ts';
+import { formatMergedName, type MergedObjectName } from '../format/names.ts';
+import { buildChain, type LogObject, type LogObjectSlice } from '../read/chain.ts';
 import { mergeSlices } from '../read/merge-slices.ts';
-import { isDamage, isMissing, type ArchiveReader } from '../read/reader.ts';
+import { isDamageError, isMissingObjectError, type ArchiveReader } from '../read/reader.ts';
 import type { StoredObject } from '../read/sorted-listing.ts';
 import type { Timeline } from '../read/timeline.ts';
 import { planMerges, findReplacedObjects } from './merge-plan.ts';
-import { Remover } from './remover.ts';
+import { ObjectRemover } from './remover.ts';
 
 /** Gives listings on other machines time to catch up, and most running restores time to finish reading the sources. */
-export const GRACE_MS = 30_000;
+export const REMOVAL_GRACE_MS = 30_000;
 /** The maximum number of chunk names that a pass keeps in memory. */
-const WINDOW_CHUNKS = 5000;
+const MAX_WINDOW_CHUNKS = 5000;
 /** Merged objects older than this have already been merged into daily objects. */
 const RECENT_MS = 2 * DAY_MS;
 
@@ -41,28 +41,31 @@ export type MergeOutcome = 'done' | 'waiting' | 'interrupted';
 export class Merger {
   readonly timeline: Timeline;
   readonly #options: ArchiverOptions;
-  readonly #remover: Remover;
+  readonly #remover: ObjectRemover;
   /** Where an interrupted pass continues. */
   #resumeAt: string | 0 = 0;
-  #recentFrom: Index = 0;
+  #firstRecentIndex: Index = 0;
   /** Objects whose entries differ from those of the merged object that covers them. */
   readonly #divergentPaths = new Set<string>();
 
   constructor(options: ArchiverOptions, timeline: Timeline) {
     this.timeline = timeline;
     this.#options = options;
-    this.#remover = new Remover(options.objects);
+    this.#remover = new ObjectRemover(options.objects);
   }
 
   async run(pass: MergePass): Promise<MergeOutcome> {
     await this.#remover.retry();
     let firstWaiting: string | 0 | undefined;
     for (let start = this.#resumeAt; ;) {
-      const { items: chunks, next } = await this.timeline.chunks.page(start, WINDOW_CHUNKS);
+      const { items: chunks, next } = await this.timeline.chunks.page(start, MAX_WINDOW_CHUNKS);
       const usable = chunks.filter(({ path }) => !pass.reader.unreadable.has(path));
-      const first = Math.min(usable[0]?.first ?? Infinity, next === undefined ? await this.#firstRecent() : Infinity);
+      const first = Math.min(
+        usable[0]?.first ?? Infinity,
+        next === undefined ? await this.#findFirstRecentIndex() : Infinity,
+      );
       const last = next === undefined ? Infinity : chunks.reduce((highest, chunk) => Math.max(highest, chunk.last), 0);
-      if (await this.#process(pass, chunks, first, last)) firstWaiting ??= start;
+      if (await this.#processWindow(pass, chunks, first, last)) firstWaiting ??= start;
       if (pass.shouldYield()) {
         this.#resumeAt = firstWaiting ?? next ?? 0;
         return 'interrupted';
@@ -74,28 +77,28 @@ export class Merger {
     return firstWaiting === undefined ? 'done' : 'waiting';
   }
 
-  async #firstRecent(): Promise<Index> {
+  async #findFirstRecentIndex(): Promise<Index> {
     const sinceMs = this.#options.clock.wallMs() - RECENT_MS;
-    const near = await this.timeline.merged.around(({ toMs }) => toMs < sinceMs, this.#recentFrom);
+    const near = await this.timeline.merged.listAround(({ toMs }) => toMs < sinceMs, this.#firstRecentIndex);
     const recent = near.find(({ toMs }) => toMs >= sinceMs);
-    this.#recentFrom = recent?.first ?? near.at(-1)?.last ?? 0;
+    this.#firstRecentIndex = recent?.first ?? near.at(-1)?.last ?? 0;
     return recent?.first ?? Infinity;
   }
 
   /** Processes `chunks` and the merged objects from `first` to `last`. Returns whether any sources await removal. */
-  async #process(pass: MergePass, chunks: readonly LogObject[], first: Index, last: Index): Promise<boolean> {
+  async #processWindow(pass: MergePass, chunks: readonly LogObject[], first: Index, last: Index): Promise<boolean> {
     if (first === Infinity) return false;
     const { clock } = this.#options;
-    const isWanted = (object: MergedName): boolean => object.first <= last;
+    const isWanted = (object: MergedObjectName): boolean => object.first <= last;
     const isReadable = ({ path }: LogObject): boolean => !pass.reader.unreadable.has(path);
-    const merged = (await this.timeline.merged.from(first, isWanted)).filter(isWanted);
+    const merged = (await this.timeline.merged.listFrom(first, isWanted)).filter(isWanted);
     const objects = [...chunks, ...merged];
-    const pastGracePeriod = merged.filter(({ writtenMs }) => Math.abs(clock.wallMs() - writtenMs) >= GRACE_MS);
+    const pastGracePeriod = merged.filter(({ writtenMs }) => Math.abs(clock.wallMs() - writtenMs) >= REMOVAL_GRACE_MS);
     await this.#removeReplaced(pass, objects, pastGracePeriod.filter(isReadable));
     const chain = buildChain(objects.filter(isReadable));
     let isWaiting = pastGracePeriod.length < merged.length;
     if (planMerges(chain, [], clock.wallMs()).length === 0 || !(await pass.mayWrite())) return isWaiting;
-    const snapshots = await this.timeline.snapshots.from(first, ({ index }) => index <= last);
+    const snapshots = await this.timeline.snapshots.listFrom(first, ({ index }) => index <= last);
     for (const slices of planMerges(
       chain,
       snapshots.map(({ index }) => index),
@@ -108,7 +111,7 @@ export class Merger {
   }
 
   /** Returns whether it wrote anything. */
-  async #merge({ reader, key, shouldYield }: MergePass, slices: readonly Slice[]): Promise<boolean> {
+  async #merge({ reader, key, shouldYield }: MergePass, slices: readonly LogObjectSlice[]): Promise<boolean> {
     const { objects, node, clock } = this.#options;
     let hasWritten = false;
     for await (const built of mergeSlices(reader, slices, key, ({ object }, error) =>
@@ -118,7 +121,7 @@ export class Merger {
       // Non-contiguous sources are yielded separately. Do not rewrite one that is already a merged object.
       if (slices.some(({ object }) => object.kind === 'merged' && object.first <= first && object.last >= last))
         continue;
-      const name = formatMerged({ ...built.name, node: node.id, writtenMs: Math.floor(clock.wallMs()) });
+      const name = formatMergedName({ ...built.name, node: node.id, writtenMs: Math.floor(clock.wallMs()) });
       await objects.write(this.timeline.merged.path + name, built.bytes, { mayUseReserve: true });
       freeBuffers(largeBuffers(built.bytes));
       hasWritten = true;
@@ -130,10 +133,10 @@ export class Merger {
   /** Returns true if the error is specific to this object. An unreadable object stays until retention removes it. */
   #skipUnreadable(reader: ArchiveReader, { path }: LogObject, error: unknown): boolean {
     const hasNoKey = error instanceof DqliteError && error.code === 'CONFIGURATION';
-    if (!isDamage(error) && !hasNoKey) return false;
+    if (!isDamageError(error) && !hasNoKey) return false;
     reader.markUnreadable(path);
     // If the object is missing, another node may have merged and removed it.
-    if (!isMissing(error))
+    if (!isMissingObjectError(error))
       this.#options.logger.error({ error: messageOf(error) }, 'an object in the archive is unreadable');
     return true;
   }
@@ -141,34 +144,35 @@ export class Merger {
   async #removeReplaced(
     pass: MergePass,
     objects: readonly LogObject[],
-    merged: readonly StoredObject<MergedName>[],
+    merged: readonly StoredObject<MergedObjectName>[],
   ): Promise<void> {
     const { reader } = pass;
     const verified = new Map<string, TermRanges | undefined>();
     const removable: LogObject[] = [];
-    for (const { object, by } of findReplacedObjects(objects, merged)) {
+    for (const { object, replacedBy } of findReplacedObjects(objects, merged)) {
       if (this.#divergentPaths.has(object.path)) continue;
-      for (const replacement of by) {
+      for (const replacement of replacedBy) {
         if (!verified.has(replacement.path)) verified.set(replacement.path, await this.#verify(reader, replacement));
       }
-      if (by.some(({ path }) => verified.get(path) === undefined)) continue;
+      if (replacedBy.some(({ path }) => verified.get(path) === undefined)) continue;
       // An object from an abandoned history has the same indexes but different entries.
-      if (termIn(verified.get(by.at(-1)!.path)!, object.last) === object.term) removable.push(object);
-      else if (this.#divergentPaths.size < WINDOW_CHUNKS) this.#divergentPaths.add(object.path);
+      if (termIn(verified.get(replacedBy.at(-1)!.path)!, object.last) === object.term) removable.push(object);
+      else if (this.#divergentPaths.size < MAX_WINDOW_CHUNKS) this.#divergentPaths.add(object.path);
     }
     if (removable.length === 0) return;
     const indexes = await this.timeline.indexesOf(removable);
     await this.#remover.remove(removable.flatMap(({ path }) => [indexes.get(path)?.path ?? [], path].flat()));
   }
 
-  async #verify(reader: ArchiveReader, object: StoredObject<MergedName>): Promise<TermRanges | undefined> {
+  async #verify(reader: ArchiveReader, object: StoredObject<MergedObjectName>): Promise<TermRanges | undefined> {
     try {
-      return await reader.trackingDamage(object.path, async () =>
+      return await reader.withDamageTracking(object.path, async () =>
         reader.run('verify', await reader.fetch(object.path), object),
       );
     } catch (error) {
       // Fail the pass to back off, in case the store corrupts every object. The next pass redoes the merge.
-      if (!this.#skipUnreadable(reader, object, error) || (isDamage(error) && !isMissing(error))) throw error;
+      if (!this.#skipUnreadable(reader, object, error) || (isDamageError(error) && !isMissingObjectError(error)))
+        throw error;
       return undefined;
     }
   }

@@ -1,14 +1,14 @@
-import type { Objects } from '../../../base/host/types.ts';
+import type { ObjectStore } from '../../../base/host/types.ts';
 
 /**
  * Removes objects and remembers a failed removal. Before a removal, callers download and verify the replacement objects. They
  * call `retry` first, so that a store that denies deletes does not cost them that download in every cycle.
  */
-export class Remover {
-  readonly #objects: Objects;
+export class ObjectRemover {
+  readonly #objects: ObjectStore;
   #pending: readonly string[] = [];
 
-  constructor(objects: Objects) {
+  constructor(objects: ObjectStore) {
     this.#objects = objects;
   }
 

@@ -4,7 +4,7 @@
  * instead. Each version of the record is valid by itself: a stale or lost version only postpones deletion.
  */
 
-import type { Objects } from '../../../base/host/types.ts';
+import type { ObjectStore } from '../../../base/host/types.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS, type MemberResponse } from '../archived-node.ts';
 import { VersionedRecord } from '../records.ts';
@@ -30,11 +30,11 @@ export interface RetentionRecord extends ClockReading {
 /** A restore from the oldest point in the retention period has at least this long to finish. */
 const GRACE_MS = HOUR_MS;
 /** The longest gap between processes that counts as running time. Writes are hourly, so it covers a restart or leader change. */
-const HANDOVER_MS = 90 * MINUTE_MS;
+const MAX_HANDOVER_GAP_MS = 90 * MINUTE_MS;
 /** Bounds the size of the record, however long the retention period is. */
 const SIGHTINGS_PER_PERIOD = 1000;
 
-export function retentionRecords(objects: Objects, cluster: string): VersionedRecord<RetentionRecord> {
+export function retentionRecords(objects: ObjectStore, cluster: string): VersionedRecord<RetentionRecord> {
   return new VersionedRecord(objects, `${cluster}/retention/`, record => {
     const { monotonicMs, wallMs, runningMs, days, sightings } = record;
     const numbers = [monotonicMs, wallMs, runningMs, ...Object.values(days), ...sightings.flat()];
@@ -43,7 +43,7 @@ export function retentionRecords(objects: Objects, cluster: string): VersionedRe
 }
 
 /** Returns the next version of the record. `newest` must have been listed before `now` was read. */
-export function advance(
+export function nextRetentionRecord(
   record: RetentionRecord | undefined,
   now: ClockReading,
   days: RetentionRecord['days'],
@@ -55,7 +55,8 @@ export function advance(
   const sightings = next.sightings.slice(expired === undefined ? 0 : next.sightings.indexOf(expired));
   const [timeline, index, seenMs] = sightings.at(-1) ?? [-1, 0, -Infinity];
   const isNew = (newest[0] - timeline || newest[1] - index) > 0;
-  if (isNew && runningMs - seenMs >= periodMs(next) / SIGHTINGS_PER_PERIOD) sightings.push([...newest, runningMs]);
+  if (isNew && runningMs - seenMs >= retentionPeriodMs(next) / SIGHTINGS_PER_PERIOD)
+    sightings.push([...newest, runningMs]);
   return { ...next, sightings };
 }
 
@@ -63,7 +64,7 @@ export function advance(
 function elapsedMs(from: ClockReading, to: ClockReading): number {
   if (from.process === to.process) return to.monotonicMs - from.monotonicMs;
   const ms = to.wallMs - from.wallMs;
-  return Math.abs(ms) <= HANDOVER_MS ? ms : 0;
+  return Math.abs(ms) <= MAX_HANDOVER_GAP_MS ? ms : 0;
 }
 
 /** Returns the size of the wall-clock jump between two readings, or 0 if the jump is small or cannot be detected. */
@@ -71,7 +72,7 @@ export function clockStepMs(from: ClockReading, to: ClockReading): number {
   const ms = to.wallMs - from.wallMs;
   // Between two processes, a jump forward may just be downtime, so only a jump back counts.
   const stepMs = from.process === to.process ? ms - elapsedMs(from, to) : Math.min(0, ms);
-  return Math.abs(stepMs) > HANDOVER_MS ? stepMs : 0;
+  return Math.abs(stepMs) > MAX_HANDOVER_GAP_MS ? stepMs : 0;
 }
 
 /** Returns each member's retention period, or its recorded period if it reports none. Omits members that have never responded. */
@@ -88,12 +89,12 @@ export function daysByMember(
 }
 
 /** The age at which a snapshot expires: the longest retention period among the members, plus the grace period. */
-export function periodMs({ days }: RetentionRecord): number {
+export function retentionPeriodMs({ days }: RetentionRecord): number {
   return Math.max(...Object.values(days)) * DAY_MS + GRACE_MS;
 }
 
 /** Returns the newest sighting that is older than the retention period. */
 export function expiredSighting(record: RetentionRecord): SnapshotSighting | undefined {
-  const limitMs = record.runningMs - periodMs(record);
+  const limitMs = record.runningMs - retentionPeriodMs(record);
   return record.sightings.findLast(([, , seenMs]) => seenMs <= limitMs);
 }

@@ -10,19 +10,19 @@ import type { Finding } from '../../../base/lib/finding.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import { DAY_MS, HOUR_MS, type ArchiverOptions, type MemberResponse } from '../archived-node.ts';
 import type { BaseSnapshotName } from '../format/names.ts';
-import { logAfter } from '../read/archived-log.ts';
+import { chainAfterSnapshot } from '../read/archived-log.ts';
 import { checkSnapshot } from '../read/base-snapshot.ts';
-import { isDamage, type ArchiveReader } from '../read/reader.ts';
+import { isDamageError, type ArchiveReader } from '../read/reader.ts';
 import type { StoredObject } from '../read/sorted-listing.ts';
 import { oldestObjects } from '../read/spans.ts';
 import type { BaseSnapshot, Timeline } from '../read/timeline.ts';
-import { Remover } from './remover.ts';
+import { ObjectRemover } from './remover.ts';
 import {
-  advance,
+  nextRetentionRecord,
   clockStepMs,
   daysByMember,
   expiredSighting,
-  periodMs,
+  retentionPeriodMs,
   retentionRecords,
   type RetentionRecord,
 } from './retention-record.ts';
@@ -32,7 +32,7 @@ const MIN_RECORD_INTERVAL_MS = HOUR_MS / 2;
 
 export class ArchiveRetention {
   readonly #options: ArchiverOptions;
-  readonly #remover: Remover;
+  readonly #remover: ObjectRemover;
   #processId: string | undefined = undefined;
   /** Timelines below this number are known to be empty. */
   #oldestTimeline = 0;
@@ -42,7 +42,7 @@ export class ArchiveRetention {
 
   constructor(options: ArchiverOptions) {
     this.#options = options;
-    this.#remover = new Remover(options.objects);
+    this.#remover = new ObjectRemover(options.objects);
   }
 
   get findings(): Finding[] {
@@ -76,7 +76,7 @@ export class ArchiveRetention {
         reader,
         timeline,
         timeline.number < number ? Infinity : index,
-        periodMs(record),
+        retentionPeriodMs(record),
       );
       if (base === undefined) continue;
       let removed = await this.#removeBefore(timeline, base.index);
@@ -98,7 +98,7 @@ export class ArchiveRetention {
       this.#processId = encodeHex(bytes);
     }
     const process = this.#processId;
-    const newest = (await timeline.snapshots.around(() => true)).at(-1)?.index ?? 0;
+    const newest = (await timeline.snapshots.listAround(() => true)).at(-1)?.index ?? 0;
     return retentionRecords(objects, timeline.cluster).update(record => {
       const now = { process, monotonicMs: Math.floor(clock.monotonicMs()), wallMs: Math.floor(clock.wallMs()) };
       const days = { ...daysByMember(members, record?.days ?? {}), [String(node.id)]: own };
@@ -108,7 +108,7 @@ export class ArchiveRetention {
       const stepMs = record === undefined ? 0 : clockStepMs(record, now);
       if (stepMs !== 0) this.#clockStep = { ms: stepMs, seenMs: now.monotonicMs };
       const isFresh = record?.process === process && now.monotonicMs - record.monotonicMs < MIN_RECORD_INTERVAL_MS;
-      return isFresh ? { ...record, days } : advance(record, now, days, [timeline.number, newest]);
+      return isFresh ? { ...record, days } : nextRetentionRecord(record, now, days, [timeline.number, newest]);
     });
   }
 
@@ -130,13 +130,16 @@ export class ArchiveRetention {
       const isPreceded = names[0]!.index < name.index || log.some(({ last }) => last <= name.index);
       if ((!isPreceded && timeline.number === this.#oldestTimeline) || reader.unreadable.has(name.path)) continue;
       const snapshot = await timeline.completeSnapshot(name);
-      if (snapshot === undefined || (await logAfter(reader, timeline, snapshot, snapshot.index + 1)) === undefined)
+      if (
+        snapshot === undefined ||
+        (await chainAfterSnapshot(reader, timeline, snapshot, snapshot.index + 1)) === undefined
+      )
         continue;
       try {
         await checkSnapshot(reader, snapshot);
         return snapshot;
       } catch (error) {
-        if (!isDamage(error) && !(error instanceof DqliteError && error.code === 'CONFIGURATION')) throw error;
+        if (!isDamageError(error) && !(error instanceof DqliteError && error.code === 'CONFIGURATION')) throw error;
         reader.markUnreadable(name.path);
         logger.error({ error: messageOf(error) }, 'an object in the archive is unreadable');
       }
@@ -151,7 +154,7 @@ export class ArchiveRetention {
       await this.#remover.remove(paths);
       removed += paths.length;
     };
-    for (const { path, index: taken } of await snapshots.from(0, name => name.index < index)) {
+    for (const { path, index: taken } of await snapshots.listFrom(0, name => name.index < index)) {
       if (taken < index) await remove((await objects.list(path)).map(({ name }) => path + name));
     }
     for (const directory of [merged, chunkIndexes, chunks]) {

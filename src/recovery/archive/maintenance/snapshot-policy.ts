@@ -8,9 +8,9 @@ const MIN_LOG_BYTES = 32 * 1024 * 1024;
 /** Limits the number of objects that a restore must list and fetch if chunks are not being merged. */
 const MAX_LOG_OBJECTS = 20_000;
 /** A snapshot of this size is cheap enough to write daily for any change. */
-const SMALL_BYTES = 4 * 1024 * 1024;
+const SMALL_SNAPSHOT_BYTES = 4 * 1024 * 1024;
 /** A larger snapshot is written daily only if the log has grown to this fraction of its size. */
-const DAILY_SHARE = 1 / 8;
+const DAILY_SNAPSHOT_LOG_RATIO = 1 / 8;
 
 /**
  * A snapshot is due when the log since the last snapshot is larger than that snapshot, as stored in the archive. This
@@ -27,5 +27,5 @@ export function isSnapshotDue({ snapshot, chain }: RestoreBasis, nowMs: number, 
   if (logBytes >= Math.max(MIN_LOG_BYTES, size) || chain.length >= MAX_LOG_OBJECTS) return true;
   // A future timestamp comes from a wrong clock, and must not postpone the next snapshot indefinitely.
   const ageMs = Math.abs(nowMs - (snapshot?.timeMs ?? chain[0]!.object.fromMs));
-  return ageMs >= (size <= SMALL_BYTES || logBytes >= DAILY_SHARE * size ? 1 : days) * DAY_MS;
+  return ageMs >= (size <= SMALL_SNAPSHOT_BYTES || logBytes >= DAILY_SNAPSHOT_LOG_RATIO * size ? 1 : days) * DAY_MS;
 }

@@ -8,18 +8,18 @@ import type { SnapshotStream } from '../../../core/log/index.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { SnapshotContentReader, type SnapshotSink } from '../../../core/disk-format/index.ts';
 import { DAY_MS, HOUR_MS, type ArchiverOptions } from '../archived-node.ts';
-import { formatPart, formatSnapshot, type PartKind, type BaseSnapshotName } from '../format/names.ts';
-import { encodeSnapshotIndex, PART_SLOTS, type SnapshotDatabase } from '../format/snapshot.ts';
+import { formatPartName, formatBaseSnapshotName, type PartKind, type BaseSnapshotName } from '../format/names.ts';
+import { encodeSnapshotIndex, SLOTS_PER_PART, type SnapshotDatabase } from '../format/snapshot.ts';
 import type { RunJob } from '../jobs.ts';
 import type { StoredObject } from '../read/sorted-listing.ts';
 import type { Timeline } from '../read/timeline.ts';
 import { RESERVE_BYTES } from '../write/queue.ts';
 
-const PART_BYTES = PART_SLOTS * PAGE_SIZE;
-const QUALITY = 3;
+const PART_BYTES = SLOTS_PER_PART * PAGE_SIZE;
+const BROTLI_QUALITY = 3;
 /** An open snapshot occupies disk space once newer ones exist, so an upload that makes no progress is abandoned. */
-const WAIT_LIMIT_MS = HOUR_MS;
-const CHECK_MS = 2000;
+const MAX_UPLOAD_STALL_MS = HOUR_MS;
+const PAUSED_CHECK_INTERVAL_MS = 2000;
 /** How many of the newest snapshots are checked for abandoned uploads. Retention removes older ones. */
 const CHECKED_SNAPSHOTS = 8;
 
@@ -43,17 +43,17 @@ interface UploadProgress {
   readonly stream: SnapshotStream;
   readonly parts: AsyncIterator<Part, void>;
   /** The parts that the archive had when the snapshot was opened. */
-  readonly present: ReadonlySet<string>;
-  /** The part whose request has not succeeded yet. Its content is already packed, unless the part is listed in `present`. */
-  unsent: Part | undefined;
+  readonly existingParts: ReadonlySet<string>;
+  /** The part whose request has not succeeded yet. Its content is already packed, unless the part is listed in `existingParts`. */
+  unsentPart: Part | undefined;
   /** The monotonic time of the last successful write. */
-  writtenMs: number | undefined;
+  lastWriteMs: number | undefined;
 }
 
 export class SnapshotWriter {
   readonly #options: ArchiverOptions;
   /** An upload that a failed write has interrupted. It keeps its snapshot open, even if the node takes newer ones. */
-  #paused: { readonly progress: UploadProgress; readonly timer: Timer } | undefined = undefined;
+  #pausedUpload: { readonly progress: UploadProgress; readonly timer: Timer } | undefined = undefined;
   /** The directory of an unfinished upload that cannot be resumed, because its parts differ from the local snapshot. */
   #unusableDirectory: string | undefined = undefined;
 
@@ -64,18 +64,18 @@ export class SnapshotWriter {
   /** Resumes the paused upload, or uploads the newest local snapshot. The completion marker is written last. Calls must not overlap. */
   async upload(upload: SnapshotUpload): Promise<BaseSnapshotName> {
     const { logger } = this.#options;
-    const paused = this.#paused?.progress;
+    const paused = this.#pausedUpload?.progress;
     if (paused?.timeline !== upload.timeline || paused.format !== upload.format) await this.close();
-    const progress = this.#takePausedUpload() ?? (await this.#begin(upload));
+    const progress = this.#takePausedUpload() ?? (await this.#beginUpload(upload));
     const { name, stream } = progress;
     try {
-      const parts = await this.#send(progress, upload);
+      const parts = await this.#uploadParts(progress, upload);
       if (parts !== undefined) {
         logger.info({ index: name.index, bytes: stream.size, parts }, 'archived a base snapshot');
         return name;
       }
     } finally {
-      if (progress.unsent === undefined || progress.writtenMs === undefined) await release(progress);
+      if (progress.unsentPart === undefined || progress.lastWriteMs === undefined) await closeUpload(progress);
       else this.#pause(progress);
     }
     return this.upload(upload);
@@ -86,50 +86,51 @@ export class SnapshotWriter {
     const { clock, freeBytes } = this.#options;
     const check = async (): Promise<void> => {
       const free = (await freeBytes?.().catch(() => undefined)) ?? Infinity;
-      if (this.#paused?.timer !== timer) return;
-      if (free < RESERVE_BYTES || clock.monotonicMs() - progress.writtenMs! >= WAIT_LIMIT_MS) await this.close();
+      if (this.#pausedUpload?.timer !== timer) return;
+      if (free < RESERVE_BYTES || clock.monotonicMs() - progress.lastWriteMs! >= MAX_UPLOAD_STALL_MS)
+        await this.close();
       else this.#pause(progress);
     };
-    const timer = clock.setTimer(CHECK_MS, () => void check());
-    this.#paused = { progress, timer };
+    const timer = clock.setTimer(PAUSED_CHECK_INTERVAL_MS, () => void check());
+    this.#pausedUpload = { progress, timer };
   }
 
   /** Abandons the interrupted upload, if there is one. Never rejects. */
   async close(): Promise<void> {
     const progress = this.#takePausedUpload();
-    if (progress !== undefined) await release(progress);
+    if (progress !== undefined) await closeUpload(progress);
   }
 
   #takePausedUpload(): UploadProgress | undefined {
-    const paused = this.#paused;
-    this.#paused = undefined;
+    const paused = this.#pausedUpload;
+    this.#pausedUpload = undefined;
     paused?.timer.cancel();
     return paused?.progress;
   }
 
   /** Reuses the parts of an earlier upload of the same snapshot, such as one from before a restart. */
-  async #begin({ timeline, format }: SnapshotUpload): Promise<UploadProgress> {
+  async #beginUpload({ timeline, format }: SnapshotUpload): Promise<UploadProgress> {
     const { objects, node, clock, logger } = this.#options;
     const { index, term } = node.log.snapshot!;
     const stream = await node.log.openSnapshot();
     try {
       if (node.log.snapshot?.index !== index)
         throw new DqliteError('IO', 'a newer snapshot replaced the one that was being archived');
-      const listed = await timeline.snapshots.around(name => name.index <= index);
+      const listed = await timeline.snapshots.listAround(name => name.index <= index);
       const begun = listed.findLast(name => name.index === index && name.term === term && name.node === node.id);
       const isResumed =
         begun !== undefined &&
         begun.path !== this.#unusableDirectory &&
         (await timeline.completeSnapshot(begun)) === undefined;
       const name = isResumed ? begun : { index, term, timeMs: Math.floor(clock.wallMs()), node: node.id };
-      const present = new Set(isResumed ? (await objects.list(begun.path)).map(part => part.name) : []);
+      const existingParts = new Set(isResumed ? (await objects.list(begun.path)).map(part => part.name) : []);
       const earlier = listed.filter(other => other.index < index).slice(-CHECKED_SNAPSHOTS);
       // Only warn on failure, because the node may not have permission to delete.
       await this.#removeAbandoned(timeline, earlier).catch((error: unknown) =>
         logger.warn({ error: messageOf(error) }, 'an unfinished base snapshot could not be removed'),
       );
       const parts = splitIntoParts(stream, format);
-      return { timeline, format, name, stream, parts, present, unsent: undefined, writtenMs: undefined };
+      return { timeline, format, name, stream, parts, existingParts, unsentPart: undefined, lastWriteMs: undefined };
     } catch (error) {
       await stream.close();
       throw error;
@@ -137,28 +138,28 @@ export class SnapshotWriter {
   }
 
   /** Returns the number of parts, or undefined if the upload must start over. */
-  async #send(progress: UploadProgress, upload: SnapshotUpload): Promise<number | undefined> {
+  async #uploadParts(progress: UploadProgress, upload: SnapshotUpload): Promise<number | undefined> {
     const { run, key } = upload;
     const { objects, clock } = this.#options;
-    const directory = progress.timeline.snapshots.path + formatSnapshot(progress.name);
+    const directory = progress.timeline.snapshots.path + formatBaseSnapshotName(progress.name);
     for (;;) {
-      const part = progress.unsent ?? (await progress.parts.next()).value!;
+      const part = progress.unsentPart ?? (await progress.parts.next()).value!;
       const { number, kind, content } = part;
-      if (!progress.present.has(formatPart(number, kind))) {
-        progress.unsent ??= {
+      if (!progress.existingParts.has(formatPartName(number, kind))) {
+        progress.unsentPart ??= {
           ...part,
           content: await (kind === 'pages'
-            ? run('packPart', number, content, QUALITY, key)
-            : run('pack', content, QUALITY, key)),
+            ? run('packPart', number, content, BROTLI_QUALITY, key)
+            : run('pack', content, BROTLI_QUALITY, key)),
         };
-        await objects.write(directory + formatPart(number, kind), progress.unsent.content);
-        freeBuffers(largeBuffers(progress.unsent.content));
-        progress.unsent = undefined;
+        await objects.write(directory + formatPartName(number, kind), progress.unsentPart.content);
+        freeBuffers(largeBuffers(progress.unsentPart.content));
+        progress.unsentPart = undefined;
       } else if (!(await this.#isStored(progress, directory, part, upload))) {
         this.#unusableDirectory = directory;
         return undefined;
       }
-      progress.writtenMs = clock.monotonicMs();
+      progress.lastWriteMs = clock.monotonicMs();
       if (kind === 'index' || kind === 'last') return number;
     }
   }
@@ -172,10 +173,10 @@ export class SnapshotWriter {
   ): Promise<boolean> {
     const { number, kind, content } = part;
     const { objects } = this.#options;
-    const path = directory + formatPart(number, kind);
-    progress.unsent = part;
+    const path = directory + formatPartName(number, kind);
+    progress.unsentPart = part;
     const bytes = await objects.read(path);
-    progress.unsent = undefined;
+    progress.unsentPart = undefined;
     if (bytes === undefined) return false;
     const packed = { source: path, bytes, keys: key === undefined ? [] : [key] };
     return run('hasContent', packed, content, kind === 'pages' ? number : undefined);
@@ -198,14 +199,14 @@ export class SnapshotWriter {
 
 /** Returns whether part `number` is the last stored part. A listing can lag, so this reads the possible successors by name. */
 async function isLastPart({ objects }: Timeline, directory: string, number: number): Promise<boolean> {
-  const next = (['pages', 'part', 'last'] as const).map(kind => formatPart(number + 1, kind));
-  for (const name of [formatPart(number, 'index'), ...next]) {
+  const next = (['pages', 'part', 'last'] as const).map(kind => formatPartName(number + 1, kind));
+  for (const name of [formatPartName(number, 'index'), ...next]) {
     if ((await objects.read(directory + name, { offset: 0, size: 1 })) !== undefined) return false;
   }
   return true;
 }
 
-async function release({ parts, stream }: UploadProgress): Promise<void> {
+async function closeUpload({ parts, stream }: UploadProgress): Promise<void> {
   // The snapshot was only read, so a failure to close it loses nothing.
   await parts.return!().catch(() => {});
   await stream.close().catch(() => {});
@@ -220,19 +221,19 @@ async function* splitIntoParts(stream: SnapshotStream, format: number): AsyncGen
   let number = 0;
   for await (const chunk of stream.chunks()) {
     reader.push(chunk);
-    for (const content of parts.full.splice(0)) yield { number: ++number, kind, content };
+    for (const content of parts.fullParts.splice(0)) yield { number: ++number, kind, content };
   }
   reader.finish();
-  if (slots === undefined) yield { number: number + 1, kind: 'last', content: parts.rest };
+  if (slots === undefined) yield { number: number + 1, kind: 'last', content: parts.lastPart };
   else {
-    if (parts.rest.length > 0) yield { number: ++number, kind, content: parts.rest };
+    if (parts.lastPart.length > 0) yield { number: ++number, kind, content: parts.lastPart };
     yield { number, kind: 'index', content: encodeSnapshotIndex(slots.databases) };
   }
 }
 
-/** Splits bytes into parts. A part is emitted only once more bytes follow, so the last part stays in `rest`. */
+/** Splits bytes into parts. A part is emitted only once more bytes follow, so the last part stays in `lastPart`. */
 class PartSplitter {
-  readonly full: Uint8Array[] = [];
+  readonly fullParts: Uint8Array[] = [];
   #part: Uint8Array;
   #used = 0;
 
@@ -240,14 +241,14 @@ class PartSplitter {
     this.#part = new Uint8Array(Math.min(PART_BYTES, maxSize));
   }
 
-  get rest(): Uint8Array {
+  get lastPart(): Uint8Array {
     return this.#part.subarray(0, this.#used);
   }
 
   push(bytes: Uint8Array): void {
     for (let offset = 0; offset < bytes.length;) {
       if (this.#used === PART_BYTES) {
-        this.full.push(this.#part);
+        this.fullParts.push(this.#part);
         [this.#part, this.#used] = [new Uint8Array(PART_BYTES), 0];
       }
       const taken = bytes.subarray(offset, offset + this.#part.length - this.#used);
@@ -265,18 +266,18 @@ class SlotWriter implements SnapshotSink {
   readonly databases: SnapshotDatabase[] = [];
   readonly #parts: PartSplitter;
   #current = { name: new Uint8Array(), mainPages: 0, walPages: [] as number[] };
-  #written = 0;
+  #writtenPages = 0;
 
   constructor(parts: PartSplitter) {
     this.#parts = parts;
   }
 
   beginDatabase(name: Uint8Array, mainPages: number): void {
-    [this.#current, this.#written] = [{ name: new Uint8Array(name), mainPages, walPages: [] }, 0];
+    [this.#current, this.#writtenPages] = [{ name: new Uint8Array(name), mainPages, walPages: [] }, 0];
   }
 
   page(page: number, bytes: Uint8Array): void {
-    if (this.#written++ >= this.#current.mainPages) this.#current.walPages.push(page);
+    if (this.#writtenPages++ >= this.#current.mainPages) this.#current.walPages.push(page);
     this.#parts.push(bytes);
   }
 

@@ -11,11 +11,11 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import { SnapshotContentReader } from '../../../core/disk-format/index.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import type { PinnedDatabases } from '../archived-node.ts';
-import { readRecord } from '../cluster-record.ts';
-import { reportingDamage } from '../jobs.ts';
-import { PageSums } from '../page-sums.ts';
+import { readClusterRecord } from '../cluster-record.ts';
+import { withDamageErrors } from '../jobs.ts';
+import { PageChecksums } from '../page-sums.ts';
 import { ArchivedLog } from '../read/archived-log.ts';
-import { sumSnapshot } from '../read/base-snapshot.ts';
+import { checksumSnapshot } from '../read/base-snapshot.ts';
 import type { ArchiveReader } from '../read/reader.ts';
 import { oldestObjects } from '../read/spans.ts';
 import { readTimelines, type BaseSnapshot, type SnapshotPart, type Timeline } from '../read/timeline.ts';
@@ -36,14 +36,14 @@ export interface VerificationOptions {
   readonly cluster: string;
   readonly clock: Clock;
   /** Consecutive numbers select different samples of the base snapshot. If undefined, all of it is read. */
-  readonly sample: number | undefined;
+  readonly sampleNumber: number | undefined;
   readonly isStopped: () => boolean;
   readonly isOnTimeline: () => boolean;
   /** Called while the archive does not have the entry. */
-  readonly onMissing: () => void;
+  readonly onEntryMissing: () => void;
 }
 
-export interface Verification {
+export interface VerificationResult {
   readonly index: Index;
   readonly pages: number;
   /** A description of the first difference, or undefined if the archive matches the databases. */
@@ -51,7 +51,10 @@ export interface Verification {
 }
 
 /** Rejects with DqliteError if the archive cannot be read or is damaged. */
-export async function verifyRestore(options: VerificationOptions, pinned: PinnedDatabases): Promise<Verification> {
+export async function verifyRestore(
+  options: VerificationOptions,
+  pinned: PinnedDatabases,
+): Promise<VerificationResult> {
   const { index } = pinned;
   let size = 0;
   const paced = (bytes: number): Promise<void> | void => {
@@ -59,7 +62,7 @@ export async function verifyRestore(options: VerificationOptions, pinned: Pinned
     size = 0;
     return pause(options, PAUSE_MS);
   };
-  const own = new PageSums();
+  const own = new PageChecksums();
   try {
     const reader = new SnapshotContentReader(own);
     for (const piece of pinned.pieces()) {
@@ -70,23 +73,23 @@ export async function verifyRestore(options: VerificationOptions, pinned: Pinned
   } finally {
     pinned.release();
   }
-  const archived = await sumArchive(options, index);
-  return { index, pages: own.pageCount, difference: own.difference(archived) };
+  const archived = await checksumArchive(options, index);
+  return { index, pages: own.pageCount, difference: own.firstDifference(archived) };
 }
 
 /** Computes the archive's page checksums. The worker gets one object at a time, so pages do not pile up if it is short of CPU. */
-async function sumArchive(options: VerificationOptions, index: Index): Promise<PageSums> {
-  const { reader, sample } = options;
-  const sums = new PageSums();
+async function checksumArchive(options: VerificationOptions, index: Index): Promise<PageChecksums> {
+  const { reader, sampleNumber } = options;
+  const sums = new PageChecksums();
   const log = await openLog(reader, await waitForEntry(options, index), index);
   const { snapshot } = log;
   if (snapshot !== undefined)
-    await sumSnapshot(reader, snapshot, sums, sampleFilter(snapshot, sample), () => pause(options, 1));
+    await checksumSnapshot(reader, snapshot, sums, sampleFilter(snapshot, sampleNumber), () => pause(options, 1));
   for await (const [{ object }, commands] of log.decodeObjects((packed, slice) =>
     reader.run('sumLog', packed, slice),
   )) {
-    reportingDamage(`${reader.objects.name}/${object.path}`, () =>
-      commands.forEach(command => sums.applySums(command)),
+    withDamageErrors(`${reader.objects.name}/${object.path}`, () =>
+      commands.forEach(command => sums.applyChecksums(command)),
     );
     await pause(options, 0);
   }
@@ -105,7 +108,7 @@ function pause({ clock, isStopped }: VerificationOptions, ms: number): Promise<v
 
 /** Waits until the current timeline has the entry. */
 async function waitForEntry(options: VerificationOptions, index: Index): Promise<Timeline> {
-  const { reader, cluster, clock, isOnTimeline, onMissing } = options;
+  const { reader, cluster, clock, isOnTimeline, onEntryMissing } = options;
   const endMs = clock.monotonicMs() + ARCHIVE_WAIT_MS;
   for (let pollMs = MIN_POLL_MS; ; pollMs = Math.min(MAX_POLL_MS, 2 * pollMs)) {
     const timeline = isOnTimeline() ? (await readTimelines(reader.objects, cluster)).at(-1) : undefined;
@@ -114,7 +117,7 @@ async function waitForEntry(options: VerificationOptions, index: Index): Promise
     if (clock.monotonicMs() > endMs) {
       throw new DqliteError('TIMEOUT', `entry ${index} has not been archived yet: "dqlite-node status" shows why`);
     }
-    onMissing();
+    onEntryMissing();
     await pause(options, pollMs);
   }
 }
@@ -124,7 +127,7 @@ async function awaitsSnapshot(timeline: Timeline): Promise<boolean> {
   if (await hasSnapshot(timeline)) return false;
   const [[oldest], record] = await Promise.all([
     oldestObjects(timeline),
-    readRecord(timeline.objects, timeline.cluster),
+    readClusterRecord(timeline.objects, timeline.cluster),
   ]);
   // The leader writes the cluster record just before the upload, so without a record the upload is still pending.
   return oldest?.first !== 1 && (record === undefined || record.origin?.kind === 'restored');
@@ -135,7 +138,7 @@ async function hasSnapshot(timeline: Timeline): Promise<boolean> {
 }
 
 async function hasEntry(timeline: Timeline, index: Index): Promise<boolean> {
-  if (((await timeline.head(index))?.last ?? 0) >= index) return true;
+  if (((await timeline.newestLogObject(index))?.last ?? 0) >= index) return true;
   const { value: snapshot } = await timeline.snapshotsUpTo(index).next();
   return snapshot?.index === index;
 }

@@ -5,13 +5,13 @@ import type { Timer } from '../../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
 import type { Index } from '../../../core/raft/index.ts';
-import { BACKGROUND_REQUESTS, DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
+import { MAX_BACKGROUND_REQUESTS, DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import type { RunJob } from '../jobs.ts';
 import { decryptionKeys } from '../keys.ts';
 import { Packer } from '../packer.ts';
-import { ArchiveReader, isDamage } from '../read/reader.ts';
+import { ArchiveReader, isDamageError } from '../read/reader.ts';
 import { readTimelines } from '../read/timeline.ts';
-import { verifyRestore, type Verification } from './verification.ts';
+import { verifyRestore, type VerificationResult } from './verification.ts';
 
 const INTERVAL_MS = DAY_MS;
 /** The first verification comes soon after startup, because the node does not remember earlier ones. */
@@ -25,7 +25,7 @@ export interface VerifierDependencies {
   /** Whether the archive's current timeline is known to be this node's history. */
   readonly isOnTimeline: () => boolean;
   /** Called while the archive does not have the entry that is being verified. */
-  readonly onMissing: () => void;
+  readonly onEntryMissing: () => void;
   /** Called with the index that cannot be restored because an object is damaged or missing. */
   readonly onUnreadable: (index: Index) => void;
 }
@@ -39,27 +39,27 @@ export class Verifier {
   #isSampling = false;
   #isStopped = false;
   /** The number of the next sample. It starts from the current date, so it also advances on a node that restarts daily. */
-  #sample: number;
+  #nextSampleNumber: number;
   /** The monotonic time of the next scheduled verification. */
   #dueMs = 0;
   /** A multiplier for the retry delays. It doubles after each failed verification, because a retry downloads everything. */
-  #backoff = 1;
+  #backoffFactor = 1;
   /** The path of the newest base snapshot when the last verification began. */
   #lastBasePath: string | undefined = undefined;
   /** Set while scheduled verifications cannot run. */
   #failure: { readonly message: string; readonly sinceMs: number } | undefined = undefined;
-  last: ArchiveVerification | undefined = undefined;
+  lastResult: ArchiveVerification | undefined = undefined;
 
   constructor(options: ArchiverOptions, dependencies: VerifierDependencies) {
     this.#options = options;
     this.#deps = dependencies;
     // Adding the node ID makes the followers verify different samples.
-    this.#sample = Math.floor(options.clock.wallMs() / INTERVAL_MS) + Number(options.node.id % 1000n);
+    this.#nextSampleNumber = Math.floor(options.clock.wallMs() / INTERVAL_MS) + Number(options.node.id % 1000n);
   }
 
   /** Each node reports its own failed verification, because another node's later sample may miss the damage. */
   get findings(): Finding[] {
-    const { entry, defect } = this.last ?? {};
+    const { entry, defect } = this.lastResult ?? {};
     if (defect !== undefined) {
       const message = `archive verification failed at entry ${entry}: ${defect}`;
       return [{ kind: 'archive-verification-failed', severity: 'problem', message }];
@@ -83,16 +83,16 @@ export class Verifier {
   }
 
   /** Verifies every page. Damage or a missing key is reported in the result. Rejects with DqliteError if the archive is unreachable. */
-  async prove(): Promise<ArchiveVerification> {
+  async verify(): Promise<ArchiveVerification> {
     while (this.#running !== undefined && this.#isSampling) await this.#running.catch(() => {});
-    return this.#begin(undefined);
+    return this.#startVerification(undefined);
   }
 
   get #hasFailed(): boolean {
-    return this.last?.defect !== undefined;
+    return this.lastResult?.defect !== undefined;
   }
 
-  #begin(sample: number | undefined): Promise<ArchiveVerification> {
+  #startVerification(sample: number | undefined): Promise<ArchiveVerification> {
     if (this.#running !== undefined) return this.#running;
     this.#isSampling = sample !== undefined;
     return (this.#running = this.#verifyArchive(sample).finally(() => {
@@ -108,7 +108,7 @@ export class Verifier {
     const isWatching = this.#hasFailed && this.#failure === undefined;
     const delayMs = Math.min(
       Math.max(0, this.#dueMs - clock.monotonicMs()),
-      isWatching ? this.#backoff * REPAIR_POLL_MS : Infinity,
+      isWatching ? this.#backoffFactor * REPAIR_POLL_MS : Infinity,
     );
     this.#timer = clock.setTimer(delayMs, () => void this.#tick().then(() => this.#schedule()));
   }
@@ -118,15 +118,15 @@ export class Verifier {
     const startMs = clock.monotonicMs();
     const isDue = startMs >= this.#dueMs || !this.#hasFailed;
     this.#dueMs = isDue ? startMs + RETRY_MS : this.#dueMs;
-    if (node.isBusy && !this.#hasFailed) {
+    if (node.canDelegateVerification && !this.#hasFailed) {
       this.#failure = undefined;
       return;
     }
     try {
-      if (!isDue && (await this.#newestBase()) === this.#lastBasePath) return;
+      if (!isDue && (await this.#newestBasePath()) === this.#lastBasePath) return;
       // After a failure, verify every page, because a sample cannot show that the damage is repaired.
-      await this.#begin(this.#hasFailed ? undefined : this.#sample);
-      this.#sample++;
+      await this.#startVerification(this.#hasFailed ? undefined : this.#nextSampleNumber);
+      this.#nextSampleNumber++;
       if (!this.#hasFailed) this.#dueMs = Math.max(startMs + INTERVAL_MS, clock.monotonicMs() + RETRY_MS);
     } catch (error) {
       if (this.#isStopped) return;
@@ -136,15 +136,15 @@ export class Verifier {
     }
   }
 
-  async #newestBase(): Promise<string | undefined> {
+  async #newestBasePath(): Promise<string | undefined> {
     const { objects, node } = this.#options;
     const timeline = (await readTimelines(objects, (node.clusterId ?? node.provisionalId)!)).at(-1)!;
     return (await timeline.snapshotsUpTo(Infinity).next()).value?.path;
   }
 
-  async #verifyArchive(sample: number | undefined): Promise<ArchiveVerification> {
+  async #verifyArchive(sampleNumber: number | undefined): Promise<ArchiveVerification> {
     const { objects, clock, logger, node, secrets, threads } = this.#options;
-    const { isOnTimeline, onMissing, onUnreadable } = this.#deps;
+    const { isOnTimeline, onEntryMissing, onUnreadable } = this.#deps;
     const cluster = node.clusterId ?? node.provisionalId;
     const pinned = node.pin();
     if (cluster === undefined || pinned === undefined) {
@@ -154,35 +154,35 @@ export class Verifier {
     const { index: entry } = pinned;
     const at = new Date(clock.wallMs()).toISOString();
     let defect: string | undefined;
-    let verification: Verification | undefined;
+    let verification: VerificationResult | undefined;
     // Use a dedicated thread, so that decoding large objects does not delay new chunks.
     const packer = (this.#packer = new Packer(threads));
     try {
-      this.#lastBasePath = await this.#newestBase();
+      this.#lastBasePath = await this.#newestBasePath();
       const keys = await decryptionKeys(objects, cluster, secrets());
       const reader = new ArchiveReader({
         objects,
         clock,
         keys,
         run: treatMissingKeyAsDamage(packer.run),
-        parallel: BACKGROUND_REQUESTS,
+        parallel: MAX_BACKGROUND_REQUESTS,
       });
       verification = await verifyRestore(
-        { reader, cluster, clock, sample, isOnTimeline, onMissing, isStopped: () => this.#isStopped },
+        { reader, cluster, clock, sampleNumber, isOnTimeline, onEntryMissing, isStopped: () => this.#isStopped },
         pinned,
       );
       defect = verification.difference;
     } catch (error) {
-      if (!isDamage(error)) throw error;
+      if (!isDamageError(error)) throw error;
       defect = error.message;
       onUnreadable(entry);
     } finally {
       packer.close();
       pinned.release();
     }
-    this.#backoff = this.#hasFailed ? 2 * this.#backoff : 1;
-    if (defect !== undefined) this.#dueMs = clock.monotonicMs() + Math.min(INTERVAL_MS, this.#backoff * RETRY_MS);
-    [this.last, this.#failure] = [{ entry, at, defect }, undefined];
+    this.#backoffFactor = this.#hasFailed ? 2 * this.#backoffFactor : 1;
+    if (defect !== undefined) this.#dueMs = clock.monotonicMs() + Math.min(INTERVAL_MS, this.#backoffFactor * RETRY_MS);
+    [this.lastResult, this.#failure] = [{ entry, at, defect }, undefined];
     if (defect === undefined)
       logger.info({ entry, pages: verification!.pages }, 'archive verified: it matches the databases');
     else
@@ -190,7 +190,7 @@ export class Verifier {
         { entry, defect },
         'THE DATABASES CANNOT BE RESTORED: the archive does not match the live databases',
       );
-    return this.last;
+    return this.lastResult;
   }
 }
 

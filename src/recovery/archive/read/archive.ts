@@ -3,23 +3,23 @@
  * the clusters that it was restored from (docs/internals/archive-format.md, "Restored clusters").
  */
 
-import type { Clock, Objects } from '../../../base/host/types.ts';
+import type { Clock, ObjectStore } from '../../../base/host/types.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index, Term } from '../../../core/raft/index.ts';
 import type { RestoredFrom } from '../archived-node.ts';
-import { readRecord } from '../cluster-record.ts';
+import { readClusterRecord } from '../cluster-record.ts';
 import { localRunner } from '../jobs.ts';
 import { decryptionKeys } from '../keys.ts';
 import { ArchivedLog } from './archived-log.ts';
 import { changesBetween, type Change, type DatabaseSelector } from './changes.ts';
 import { newestExtent } from './clusters.ts';
-import { entryAt, MAX_CLOCK_SKEW_MS } from './restore-points.ts';
+import { entryAtTime, MAX_CLOCK_SKEW_MS } from './restore-points.ts';
 import type { SpoolOptions } from './page-spool.ts';
 import { ArchiveReader } from './reader.ts';
 import { oldestObjects, listSpans, type Span } from './spans.ts';
 import { timelineAt } from './timeline-at.ts';
 import { readTimelines, type Timeline } from './timeline.ts';
-import { walkCommits, type DatabaseLog, type VersionStep } from './versions.ts';
+import { walkCommits, type DatabaseLog, type CommitVersions } from './versions.ts';
 
 /** A restore point as the user specifies it: a log index or a time. Undefined means the newest entry. */
 export type RestoreTarget = number | Date | undefined;
@@ -76,7 +76,7 @@ export class Archive {
 
   /** For `secrets`, see `archiveSecrets`. `restoredFrom` comes from a running node, in case it is not archived yet. */
   static open(
-    objects: Objects,
+    objects: ObjectStore,
     cluster: string,
     secrets: readonly Uint8Array[],
     clock: Clock,
@@ -85,7 +85,7 @@ export class Archive {
     return Archive.#open(objects, cluster, { secrets, clock, restoredFrom, successors: [] });
   }
 
-  static async #open(objects: Objects, cluster: string, openOptions: OpenOptions): Promise<Archive> {
+  static async #open(objects: ObjectStore, cluster: string, openOptions: OpenOptions): Promise<Archive> {
     const { secrets, clock } = openOptions;
     const [keys, timelines] = await Promise.all([
       decryptionKeys(objects, cluster, secrets),
@@ -134,12 +134,12 @@ export class Archive {
    * Yields the commits of a database after a restore point, oldest first, up to `last` or else the newest entry. Rejects
    * with DqliteError CONFIGURATION if the restore point is not part of the cluster's current history.
    */
-  async *stepsAfter(
+  async *commitsAfter(
     target: number | Date,
     database: string,
     spool: SpoolOptions,
     last?: Index,
-  ): AsyncGenerator<VersionStep> {
+  ): AsyncGenerator<CommitVersions> {
     const base = await this.logsAt(target);
     const later = await this.laterLog(base.at(-1)!, database);
     if (later === undefined) {
@@ -148,8 +148,8 @@ export class Archive {
     yield* walkCommits(base, { ...later, last: Math.min(later.last, last ?? Infinity) }, spool);
   }
 
-  /** Like `stepsAfter`, but for any timeline. Skips a commit if retention has removed the state before it. */
-  async *stepsIn(
+  /** Like `commitsAfter`, but for any timeline. Skips a commit if retention has removed the state before it. */
+  async *commitsIn(
     { timeline, lastIndex }: RestorePoint,
     last: Index,
     database: DatabaseSelector,
@@ -158,7 +158,7 @@ export class Archive {
   ): ReturnType<typeof walkCommits> {
     if (timeline.cluster !== this.cluster) {
       const earlier = await this.#openPredecessor((await this.#loadPredecessor())!);
-      return yield* earlier.stepsIn({ timeline, lastIndex }, last, database, spool, onPages);
+      return yield* earlier.commitsIn({ timeline, lastIndex }, last, database, spool, onPages);
     }
     const base = await this.#logsIn(timeline, lastIndex).catch(async (error: unknown) => {
       const first = (await listSpans(timeline)).find(span => span.last >= last)?.first;
@@ -178,7 +178,7 @@ export class Archive {
   async laterLog(point: RestorePoint, database: string): Promise<(DatabaseLog & { term: Term }) | undefined> {
     const { timeline, lastIndex: after } = point;
     if (timeline !== this.#timelines.at(-1)) return undefined;
-    const head = await timeline.head(after);
+    const head = await timeline.newestLogObject(after);
     const end = head !== undefined && head.last >= after ? head : undefined;
     // If the log ends before the restore point, the restore point is a base snapshot, which supplies the term.
     const term = end?.term ?? (await timeline.snapshotsUpTo(after).next()).value?.term ?? 0;
@@ -191,7 +191,7 @@ export class Archive {
     const start = isOwn ? point : { timeline: this.#timelines[0]!, lastIndex: 0 };
     for (const timeline of this.#timelines.slice(start.timeline.number).toReversed()) {
       const isLater = timeline !== start.timeline;
-      const last = (await timeline.head())?.last ?? 0;
+      const last = (await timeline.newestLogObject())?.last ?? 0;
       for await (const change of changesBetween(this.reader, timeline, isLater ? 0 : start.lastIndex, last, database)) {
         // A later timeline begins with a copy of older entries. Stop there, so that they are not reported twice.
         if (isLater && change.timeMs <= timeline.start.beganMs) break;
@@ -216,7 +216,7 @@ export class Archive {
 
   async #resolveEntry(timeline: Timeline, target: RestoreTarget): Promise<Index | undefined> {
     return target instanceof Date
-      ? entryAt(this.reader, timeline, target.getTime(), this.#openOptions.clock.wallMs())
+      ? entryAtTime(this.reader, timeline, target.getTime(), this.#openOptions.clock.wallMs())
       : target;
   }
 
@@ -226,11 +226,11 @@ export class Archive {
       return [await ArchivedLog.open(this.reader, timeline, entry)];
     } catch (error) {
       const from = isConfigurationError(error) ? await this.#predecessorContinuedBy(timeline) : undefined;
-      const end = from && ((await timeline.head())?.last ?? from.entry);
+      const end = from && ((await timeline.newestLogObject())?.last ?? from.entry);
       if (from === undefined || (entry ?? 0) > end!) throw error;
       const earlier = await this.#openPredecessor(from);
       const [archive, base] = await earlier.#locate(from.entry, from.timeline);
-      const own = await ArchivedLog.after(this.reader, timeline, from.entry, entry ?? end!);
+      const own = await ArchivedLog.openAfter(this.reader, timeline, from.entry, entry ?? end!);
       return [...(await archive.#logsIn(base, from.entry)), own];
     }
   }
@@ -320,7 +320,7 @@ const isConfigurationError = (error: unknown): boolean =>
   error instanceof DqliteError && error.code === 'CONFIGURATION';
 
 async function readPredecessor(first: Timeline, reported: RestoredFrom | undefined): Promise<Predecessor | undefined> {
-  const record = await readRecord(first.objects, first.cluster);
+  const record = await readClusterRecord(first.objects, first.cluster);
   const from = record?.origin?.kind === 'restored' ? record.origin : reported;
   if (from === undefined) return undefined;
   const [oldest] = await oldestObjects(first);

@@ -9,16 +9,16 @@ import type { SnapshotSink } from '../../../core/disk-format/index.ts';
 import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
 import type { PackedObject, ReplayResult } from '../jobs.ts';
 import { readSnapshot } from './base-snapshot.ts';
-import { buildChain, clipChain, gapsIn, type Gap, type Slice } from './chain.ts';
+import { buildChain, clipChain, gapsIn, type LogGap, type LogObjectSlice } from './chain.ts';
 import { prefetched } from './prefetch.ts';
-import { isDamage, MissingError, type ArchiveReader } from './reader.ts';
+import { isDamageError, MissingObjectError, type ArchiveReader } from './reader.ts';
 import { readExtent, oldestObjects } from './spans.ts';
 import type { BaseSnapshot, Timeline } from './timeline.ts';
 
 export interface ReadProgress {
   readonly entry: Index;
   /** The fraction of the stored bytes read so far, from 0 to 1. */
-  readonly share: number;
+  readonly fraction: number;
 }
 
 /** The callback can return a promise to pause reading. */
@@ -27,40 +27,42 @@ export type OnProgress = (progress: ReadProgress) => Promise<void> | void;
 /** The newest usable snapshot up to an entry, and the log after it. Without a snapshot, the log must start at 1. */
 export interface RestoreBasis {
   readonly snapshot: BaseSnapshot | undefined;
-  readonly chain: readonly Slice[];
+  readonly chain: readonly LogObjectSlice[];
 }
 
 /** With `last` = Infinity, the chain ends with the newest entry. */
 export async function findRestoreBasis(reader: ArchiveReader, timeline: Timeline, last: Index): Promise<RestoreBasis> {
   for await (const snapshot of timeline.snapshotsUpTo(last)) {
-    const chain = reader.unreadable.has(snapshot.path) ? undefined : await logAfter(reader, timeline, snapshot, last);
+    const chain = reader.unreadable.has(snapshot.path)
+      ? undefined
+      : await chainAfterSnapshot(reader, timeline, snapshot, last);
     if (chain !== undefined) return { snapshot, chain };
   }
   // A log that does not start at 1 is unusable without a snapshot, so list only its first object in that case.
   const start = (await oldestObjects(timeline))[0]?.first ?? 1;
   return {
     snapshot: undefined,
-    chain: clipChain(await reader.chain(timeline, 1, start === 1 ? last : start), 1, last),
+    chain: clipChain(await reader.listChain(timeline, 1, start === 1 ? last : start), 1, last),
   };
 }
 
 /** Returns the chain from a snapshot up to `last`, or undefined if the snapshot belongs to an abandoned history. */
-export async function logAfter(
+export async function chainAfterSnapshot(
   reader: ArchiveReader,
   timeline: Timeline,
   { index, term }: BaseSnapshot,
   last: Index,
-): Promise<Slice[] | undefined> {
+): Promise<LogObjectSlice[] | undefined> {
   const objects = await timeline.logBetween(index, last);
   const chain = buildChain(objects, reader.unreadable);
-  const hasEntry = (range: Gap): boolean => range.first <= index && range.last >= index;
+  const hasEntry = (range: LogGap): boolean => range.first <= index && range.last >= index;
   if (objects.some(hasEntry) && !chain.some(hasEntry)) return undefined;
   const near = chain.findLast(slice => slice.first <= index + 1 && slice.last >= index);
   try {
     if (near !== undefined && (await reader.termAt(near.object, index)) !== term) return undefined;
   } catch (error) {
     // Keep the snapshot if the log object is damaged, because that does not make the snapshot invalid.
-    if (!isDamage(error)) throw error;
+    if (!isDamageError(error)) throw error;
   }
   return clipChain(chain, index + 1, last);
 }
@@ -70,7 +72,7 @@ export class ArchivedLog {
   readonly lastIndex: Index;
   readonly snapshot: BaseSnapshot | undefined;
   /** The log after the snapshot, as it was listed. It has no gaps. */
-  readonly chain: readonly Slice[];
+  readonly chain: readonly LogObjectSlice[];
   readonly reader: ArchiveReader;
 
   private constructor(reader: ArchiveReader, timeline: Timeline, { snapshot, chain }: RestoreBasis, lastIndex: Index) {
@@ -110,12 +112,12 @@ export class ArchivedLog {
   }
 
   /** Opens only the entries after `base`, for a caller that already has the state at `base`. Rejects like `open`. */
-  static async after(reader: ArchiveReader, timeline: Timeline, base: Index, last: Index): Promise<ArchivedLog> {
+  static async openAfter(reader: ArchiveReader, timeline: Timeline, base: Index, last: Index): Promise<ArchivedLog> {
     const chain = last > base ? await reader.withRetries(() => listWithoutGaps(reader, timeline, base + 1, last)) : [];
     return new ArchivedLog(reader, timeline, { snapshot: undefined, chain }, last);
   }
 
-  /** Lists the log again, avoiding unreadable objects and snapshots if there are alternatives. Rejects with `MissingError` on a gap. */
+  /** Lists the log again, avoiding unreadable objects and snapshots if there are alternatives. Rejects with `MissingObjectError` on a gap. */
   async relist(): Promise<ArchivedLog> {
     const { reader, timeline, snapshot, lastIndex } = this;
     if (snapshot !== undefined && reader.unreadable.has(snapshot.path)) {
@@ -136,10 +138,10 @@ export class ArchivedLog {
   ): Promise<void> {
     const { snapshot, lastIndex } = this;
     const base = snapshot?.index ?? 0;
-    const sizeOf = ({ object }: Slice): number => object.size;
+    const sizeOf = ({ object }: LogObjectSlice): number => object.size;
     const total = this.chain.reduce((sum, slice) => sum + sizeOf(slice), snapshot?.size ?? 0);
     const report = (entry: Index, bytes: number): Promise<void> | void =>
-      onProgress({ entry, share: bytes >= total ? 1 : bytes / total });
+      onProgress({ entry, fraction: bytes >= total ? 1 : bytes / total });
     if (snapshot !== undefined) await readSnapshot(this.reader, snapshot, sink(), bytes => report(base, bytes));
     let done = snapshot?.size ?? 0;
     for await (const [slice, entries] of this.decodeObjects((packed, range) =>
@@ -152,19 +154,19 @@ export class ArchivedLog {
 
   /** Yields what `decode` returns for each object after the snapshot. It decodes one object at a time, on demand. */
   async *decodeObjects<Entries>(
-    decode: (packed: PackedObject, slice: Slice) => Promise<ReplayResult<Entries>>,
-  ): AsyncGenerator<[Slice, Entries]> {
+    decode: (packed: PackedObject, slice: LogObjectSlice) => Promise<ReplayResult<Entries>>,
+  ): AsyncGenerator<[LogObjectSlice, Entries]> {
     const reader = this.reader;
     let next = this.chain[0]?.first ?? this.lastIndex + 1;
     let term: Term | undefined = this.snapshot?.term;
-    let chain: readonly Slice[] | undefined = this.chain;
+    let chain: readonly LogObjectSlice[] | undefined = this.chain;
     const retry = reader.createRetrier(() => next);
     while (next <= this.lastIndex) {
       try {
         chain ??= await listWithoutGaps(reader, this.timeline, next, this.lastIndex);
-        const fetch = ({ object }: Slice): ReturnType<ArchiveReader['fetch']> => reader.fetch(object.path);
+        const fetch = ({ object }: LogObjectSlice): ReturnType<ArchiveReader['fetch']> => reader.fetch(object.path);
         for (const [slice, fetched] of prefetched(chain, reader.parallel, ({ object }) => object.size, fetch)) {
-          const replayed = await reader.trackingDamage(slice.object.path, async () => {
+          const replayed = await reader.withDamageTracking(slice.object.path, async () => {
             const packed = await fetched;
             const result = await decode(packed, slice);
             if (term === undefined || result.previousTerm === term) return result;
@@ -181,17 +183,22 @@ export class ArchivedLog {
   }
 }
 
-/** Rejects with `MissingError` if the listing has a gap. */
-async function listWithoutGaps(reader: ArchiveReader, timeline: Timeline, first: Index, last: Index): Promise<Slice[]> {
-  const chain = clipChain(await reader.chain(timeline, first, last), first, last);
+/** Rejects with `MissingObjectError` if the listing has a gap. */
+async function listWithoutGaps(
+  reader: ArchiveReader,
+  timeline: Timeline,
+  first: Index,
+  last: Index,
+): Promise<LogObjectSlice[]> {
+  const chain = clipChain(await reader.listChain(timeline, first, last), first, last);
   const [gap] = gapsIn(chain, first, last);
   if (gap !== undefined) throw missingEntriesError(reader.objects.name, gap.first, gap.last);
   return chain;
 }
 
-export function missingEntriesError(location: string, first: Index, last: Index): MissingError {
+export function missingEntriesError(location: string, first: Index, last: Index): MissingObjectError {
   const entries = first === last ? `entry ${first} is` : `entries ${first} to ${last} are`;
-  return new MissingError('DAMAGED', `${entries} missing from ${location}`, {
+  return new MissingObjectError('DAMAGED', `${entries} missing from ${location}`, {
     hint: `--at ${first - 1} restores the state before the gap; restore --list shows all restore points`,
   });
 }

@@ -3,9 +3,9 @@
 import { DecodeError } from '../../../base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { SnapshotContentReader, type SnapshotSink } from '../../../core/disk-format/index.ts';
-import { decodeSnapshotIndex, PART_SLOTS, slotCount, type SnapshotDatabase } from '../format/snapshot.ts';
-import { reportingDamage } from '../jobs.ts';
-import { PageSums, UNREAD_SUM } from '../page-sums.ts';
+import { decodeSnapshotIndex, SLOTS_PER_PART, slotCount, type SnapshotDatabase } from '../format/snapshot.ts';
+import { withDamageErrors } from '../jobs.ts';
+import { PageChecksums, UNREAD_PAGE_CHECKSUM } from '../page-sums.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 import type { BaseSnapshot, SnapshotPart } from './timeline.ts';
@@ -25,7 +25,7 @@ export function readSnapshot(
   sink: SnapshotSink,
   onRead: (bytes: number) => Promise<void> | void,
 ): Promise<void> {
-  return reader.trackingDamage(path, async () => {
+  return reader.withDamageTracking(path, async () => {
     const source = `${reader.objects.name}/${path}`;
     const content: ContentReader =
       indexPath === undefined
@@ -43,12 +43,12 @@ export function readSnapshot(
         ? reader.run('unpack', packed)
         : reader.run('unpackPart', packed, part.number));
       for (let offset = 0; offset < bytes.length; offset += SLICE_BYTES) {
-        reportingDamage(source, () => content.push(bytes.subarray(offset, offset + SLICE_BYTES)));
+        withDamageErrors(source, () => content.push(bytes.subarray(offset, offset + SLICE_BYTES)));
         await onRead(done + part.size * Math.min(1, (offset + SLICE_BYTES) / bytes.length));
       }
       done += part.size;
     }
-    reportingDamage(source, () => content.finish());
+    withDamageErrors(source, () => content.finish());
   });
 }
 
@@ -57,16 +57,16 @@ export function readSnapshot(
  * this thread. A format 1 snapshot is a single stream, so it is always read in full. `pause` is called between steps of about a
  * millisecond. Rejects with DqliteError.
  */
-export function sumSnapshot(
+export function checksumSnapshot(
   reader: ArchiveReader,
   snapshot: BaseSnapshot,
-  sums: PageSums,
+  sums: PageChecksums,
   isWanted: (part: SnapshotPart) => boolean,
   pause: () => Promise<void>,
 ): Promise<void> {
   const { path, parts, indexPath } = snapshot;
   if (indexPath === undefined) return readSnapshot(reader, snapshot, sums, pause);
-  return reader.trackingDamage(path, async () => {
+  return reader.withDamageTracking(path, async () => {
     const source = `${reader.objects.name}/${path}`;
     const slots = new SlotIterator(await reader.readDecoded(indexPath, undefined, decodeSnapshotIndex));
     // Always read an empty part: it costs nothing, and the read reports the part as damaged.
@@ -77,23 +77,23 @@ export function sumSnapshot(
       part => (isRead(part) ? part.size : 0),
       async part => (isRead(part) ? reader.fetch(part.path) : undefined),
     )) {
-      const [packed, taken] = [await fetched, slots.take(PART_SLOTS)];
+      const [packed, taken] = [await fetched, slots.take(SLOTS_PER_PART)];
       const pages = taken.map(({ page }) => page);
       const read = packed && (await reader.run('sumPart', packed, part.number, pages));
       for (const [i, slot] of taken.entries())
-        writeSlot(sums, slot, () => sums.pageSum(slot.page, read?.[i] ?? UNREAD_SUM));
+        writeSlot(sums, slot, () => sums.setPageChecksum(slot.page, read?.[i] ?? UNREAD_PAGE_CHECKSUM));
       await pause();
     }
-    reportingDamage(source, () => slots.finish());
+    withDamageErrors(source, () => slots.finish());
   });
 }
 
 /** Reads a whole snapshot without keeping its pages. Rejects with DqliteError if it is unreadable. */
 export function checkSnapshot(reader: ArchiveReader, snapshot: BaseSnapshot): Promise<void> {
-  return sumSnapshot(
+  return checksumSnapshot(
     reader,
     snapshot,
-    new PageSums(),
+    new PageChecksums(),
     () => true,
     async () => {},
   );

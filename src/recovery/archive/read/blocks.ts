@@ -1,7 +1,7 @@
 /** Reads packed blocks of archive objects with range requests. Unpacking verifies the checksum of each block. */
 
 import type { ByteRange } from '../../../base/host/index.ts';
-import { reportingDamage } from '../jobs.ts';
+import { withDamageErrors } from '../jobs.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 
@@ -30,7 +30,7 @@ export async function readBlocks<Block extends BlockRange>(
   const fetch = ({ path, offset, size }: BlockRange): ReturnType<ArchiveReader['fetch']> =>
     reader.fetch(path, { offset, size });
   for (const [request, fetched] of prefetched(requests, reader.parallel, ({ size }) => size, fetch)) {
-    await reader.trackingDamage(request.path, async () => {
+    await reader.withDamageTracking(request.path, async () => {
       const packed = await fetched;
       for (const block of request.blocks) {
         const start = block.offset - request.offset;
@@ -38,7 +38,7 @@ export async function readBlocks<Block extends BlockRange>(
           ...packed,
           bytes: packed.bytes.subarray(start, start + block.size),
         });
-        reportingDamage(packed.source, () => use(block, content));
+        withDamageErrors(packed.source, () => use(block, content));
       }
     });
   }

@@ -4,35 +4,35 @@
  */
 
 import type { Index, Term } from '../../../core/raft/index.ts';
-import type { ChunkName, LogRange, MergedName } from '../format/names.ts';
+import type { ChunkName, LogRange, MergedObjectName } from '../format/names.ts';
 import type { StoredObject } from './sorted-listing.ts';
 
-export type LogObject = StoredObject<ChunkName> | StoredObject<MergedName>;
+export type LogObject = StoredObject<ChunkName> | StoredObject<MergedObjectName>;
 
 /** The range of entries to read from one object. */
-export interface Slice {
+export interface LogObjectSlice {
   readonly object: LogObject;
   readonly first: Index;
   readonly last: Index;
 }
 
-export interface Gap {
+export interface LogGap {
   readonly first: Index;
   readonly last: Index;
 }
 
 /** Returns ascending slices that cover each entry exactly once. Objects in `avoided` are used only as a last resort. */
-export function buildChain(objects: readonly LogObject[], avoided?: { has(path: string): boolean }): Slice[] {
+export function buildChain(objects: readonly LogObject[], avoided?: { has(path: string): boolean }): LogObjectSlice[] {
   const waiting = withoutAbandonedEntries(objects);
-  const rank = ({ object, last }: Slice): number[] => [
+  const rank = ({ object, last }: LogObjectSlice): number[] => [
     avoided?.has(object.path) === true ? 0 : 1,
     object.kind === 'merged' ? 2 : Number(!object.isLate),
     last,
     -object.first,
     object.kind === 'merged' ? object.writtenMs : 0,
   ];
-  const chain: Slice[] = [];
-  let open: Slice[] = [];
+  const chain: LogObjectSlice[] = [];
+  let open: LogObjectSlice[] = [];
   for (let next = 0, first = 0; next < waiting.length || open.length > 0;) {
     if (open.length === 0) first = Math.max(first, waiting[next]!.first);
     while ((waiting[next]?.first ?? Infinity) <= first) open.push(waiting[next++]!);
@@ -54,7 +54,7 @@ function outranks(a: readonly number[], b: readonly number[]): boolean {
  * Returns the objects sorted by first entry, excluding entries of abandoned histories. Version 0.3.0 had no timelines,
  * so one directory can hold two histories. If object names conflict, the later commit wins.
  */
-function withoutAbandonedEntries(objects: readonly LogObject[]): Slice[] {
+function withoutAbandonedEntries(objects: readonly LogObject[]): LogObjectSlice[] {
   const sorted = objects.toSorted((a, b) => a.first - b.first || b.toMs - a.toMs);
   // Several objects can hold the same range. Compare each distinct range only once.
   const ranges = new Map<string, LogRange>();
@@ -99,15 +99,15 @@ export function termByName({ first, last, previousTerm, term }: LogRange, index:
   return index === last || (index >= first && index < last && previousTerm === term) ? term : undefined;
 }
 
-export function clipChain(chain: readonly Slice[], first: Index, last: Index): Slice[] {
+export function clipChain(chain: readonly LogObjectSlice[], first: Index, last: Index): LogObjectSlice[] {
   return chain
     .map(slice => ({ ...slice, first: Math.max(slice.first, first), last: Math.min(slice.last, last) }))
     .filter(slice => slice.first <= slice.last);
 }
 
 /** Returns the ranges between `first` and `last` that are missing from a chain. */
-export function gapsIn(chain: readonly Slice[], first: Index, last: Index): Gap[] {
-  const gaps: Gap[] = [];
+export function gapsIn(chain: readonly LogObjectSlice[], first: Index, last: Index): LogGap[] {
+  const gaps: LogGap[] = [];
   let next = first;
   for (const slice of clipChain(chain, first, last)) {
     if (slice.first > next) gaps.push({ first: next, last: slice.first - 1 });

@@ -3,13 +3,13 @@
 import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { Queue } from '../../../base/lib/queue.ts';
-import { statedSize } from '../../../core/pages/index.ts';
+import { headerPageCount } from '../../../core/pages/index.ts';
 import type { Index } from '../../../core/raft/index.ts';
-import { commitTimes, type Chunk } from '../format/chunk.ts';
+import { commitTimeLookup, type Chunk } from '../format/chunk.ts';
 import { tryDecodeFrames } from '../format/merged-builder.ts';
 import { commandsOf, type CommitTable, type MergedIndex } from '../format/merged-index.ts';
 import type { ChunkName } from '../format/names.ts';
-import { clipChain, type Slice } from './chain.ts';
+import { clipChain, type LogObjectSlice } from './chain.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 import type { StoredObject } from './sorted-listing.ts';
@@ -118,7 +118,7 @@ async function* commandsBetween(
   while (end > after) {
     try {
       const listed = clipChain(
-        await reader.chain(timeline, Math.max(after + 1, end - reach), end),
+        await reader.listChain(timeline, Math.max(after + 1, end - reach), end),
         after + 1,
         end,
       ).toReversed();
@@ -129,7 +129,7 @@ async function* commandsBetween(
         (end + 1 - slices.at(-1)!.first) * Math.min(LISTING_GROWTH, MAX_LISTED_OBJECTS / slices.length),
       );
       const indexes = await reader.chunkIndexes(timeline, slices);
-      const read = (slice: Slice): Promise<Command[]> =>
+      const read = (slice: LogObjectSlice): Promise<Command[]> =>
         commandsIn(reader, slice, indexes.get(slice.object.path), isWanted);
       for (const [slice, commands] of prefetched(slices, reader.parallel, estimateMemory, read)) {
         yield* (await commands).toReversed();
@@ -141,40 +141,42 @@ async function* commandsBetween(
   }
 }
 
-const estimateMemory = ({ object }: Slice): number =>
+const estimateMemory = ({ object }: LogObjectSlice): number =>
   object.kind === 'chunk' ? object.size : 200 * (object.last - object.first);
 
 async function commandsIn(
   reader: ArchiveReader,
-  slice: Slice,
+  slice: LogObjectSlice,
   chunkIndex: StoredObject<ChunkName> | undefined,
   isWanted: NamePredicate,
 ): Promise<Command[]> {
   const { object } = slice;
   if (object.kind === 'merged') {
-    const index = await reader.index(object);
+    const index = await reader.readMergedIndex(object);
     const positions = findDatabasePositions(index, isWanted);
-    return positions.length === 0 ? [] : commandsInTable(index, await reader.commits(object, index), positions, slice);
+    return positions.length === 0
+      ? []
+      : commandsInTable(index, await reader.readCommitTable(object, index), positions, slice);
   }
   if (chunkIndex !== undefined) {
-    const { index, commits } = await reader.chunkIndex(chunkIndex);
+    const { index, commits } = await reader.readChunkIndex(chunkIndex);
     const positions = findDatabasePositions(index, isWanted);
     if (positions.length === 0) return [];
     if (commits !== undefined) return commandsInTable(index, commits, positions, slice);
   }
-  return commandsInChunk(await reader.chunk(object), isWanted, slice);
+  return commandsInChunk(await reader.readChunk(object), isWanted, slice);
 }
 
-function commandsInChunk(chunk: Chunk, isWanted: NamePredicate, { first, last }: Slice): Command[] {
+function commandsInChunk(chunk: Chunk, isWanted: NamePredicate, { first, last }: LogObjectSlice): Command[] {
   const commands: Command[] = [];
-  const timeOf = commitTimes(chunk.times);
+  const timeOf = commitTimeLookup(chunk.times);
   for (let entry = first; entry <= last; entry++) {
     const command = tryDecodeFrames(chunk.entries[entry - chunk.first]!);
     if (command === undefined || !isWanted(command.name)) continue;
     const pageNumbers =
       command.source === undefined
         ? Array.from({ length: command.count }, (_, i) => command.pageNumber(i))
-        : allPages(statedSize(command.pageData(0)));
+        : allPageNumbers(headerPageCount(command.pageData(0)));
     const { pagesBefore = 0, isLast = true } = command.part ?? {};
     // Copy the name, because a view would keep the whole chunk in memory.
     commands.push({
@@ -189,16 +191,21 @@ function commandsInChunk(chunk: Chunk, isWanted: NamePredicate, { first, last }:
   return commands;
 }
 
-function commandsInTable(index: MergedIndex, commits: CommitTable, positions: number[], slice: Slice): Command[] {
+function commandsInTable(
+  index: MergedIndex,
+  commits: CommitTable,
+  positions: number[],
+  slice: LogObjectSlice,
+): Command[] {
   const boundaries = new Map(positions.flatMap(i => index.databases[i]!.boundaries).map(one => [one.entry, one]));
-  const timeOf = commitTimes(commits.times);
+  const timeOf = commitTimeLookup(commits.times);
   return Array.from(commandsOf(index, commits, new Set(positions), slice), ([entry, pages, position]) => {
     const { isFirst = true, isLast = true, source, size } = boundaries.get(entry) ?? {};
     return {
       name: index.databases[position]!.name,
       entry,
       timeMs: timeOf(entry),
-      pageNumbers: source === undefined ? pages : allPages(size),
+      pageNumbers: source === undefined ? pages : allPageNumbers(size),
       isFirst,
       isLast,
     };
@@ -210,7 +217,7 @@ export const findDatabasePositions = ({ databases }: MergedIndex, isWanted: Name
   [...databases.keys()].filter(position => isWanted(databases[position]!.name));
 
 /** A fork counts as a write of all its pages. */
-const allPages = (size = 1): number[] => Array.from({ length: size }, (_, i) => i + 1);
+const allPageNumbers = (size = 1): number[] => Array.from({ length: size }, (_, i) => i + 1);
 
 export function isSameName(a: Uint8Array, b: Uint8Array): boolean {
   return a.length === b.length && a.every((byte, i) => byte === b[i]);

@@ -1,8 +1,8 @@
 /** Lists the clusters that have an archive in one location. It needs no secret, and reads no log or snapshot data. */
 
-import type { Objects } from '../../../base/host/types.ts';
+import type { ObjectStore } from '../../../base/host/types.ts';
 import type { Index } from '../../../core/raft/index.ts';
-import { readRecord, type Origin } from '../cluster-record.ts';
+import { readClusterRecord, type Origin } from '../cluster-record.ts';
 import type { LogRange } from '../format/names.ts';
 import type { SortedListing } from './sorted-listing.ts';
 import { readExtent, type Extent } from './spans.ts';
@@ -25,19 +25,19 @@ export interface ArchivedCluster {
 }
 
 /** Returns the cluster IDs. Makes one request per 1,000 clusters. */
-export async function clustersIn(objects: Objects): Promise<string[]> {
+export async function listClusterIds(objects: ObjectStore): Promise<string[]> {
   return (await objects.list('')).flatMap(({ name }) => /^([\da-f]{32})\/$/.exec(name)?.[1] ?? []);
 }
 
 /** Returns the clusters, most recently written first. Takes about 15 requests per cluster, or up to 45 with millions of chunks. */
-export async function listClusters(objects: Objects): Promise<ArchivedCluster[]> {
+export async function listClusters(objects: ObjectStore): Promise<ArchivedCluster[]> {
   const clusters: ArchivedCluster[] = [];
-  for (const cluster of await clustersIn(objects)) clusters.push(await describe(objects, cluster));
+  for (const cluster of await listClusterIds(objects)) clusters.push(await describeCluster(objects, cluster));
   return clusters.toSorted((a, b) => (b.extent?.toMs ?? 0) - (a.extent?.toMs ?? 0));
 }
 
 /** Returns the extent of a cluster's last timeline that has entries. */
-export async function newestExtent(objects: Objects, cluster: string): Promise<Extent | undefined> {
+export async function newestExtent(objects: ObjectStore, cluster: string): Promise<Extent | undefined> {
   for (const timeline of (await readTimelines(objects, cluster)).toReversed()) {
     const extent = await readExtent(timeline);
     if (extent !== undefined) return extent;
@@ -45,8 +45,8 @@ export async function newestExtent(objects: Objects, cluster: string): Promise<E
   return undefined;
 }
 
-async function describe(objects: Objects, cluster: string): Promise<ArchivedCluster> {
-  const [record, timelines] = await Promise.all([readRecord(objects, cluster), readTimelines(objects, cluster)]);
+async function describeCluster(objects: ObjectStore, cluster: string): Promise<ArchivedCluster> {
+  const [record, timelines] = await Promise.all([readClusterRecord(objects, cluster), readTimelines(objects, cluster)]);
   let extent: Extent | undefined;
   let approximateBytes = 0;
   for (const timeline of timelines) {

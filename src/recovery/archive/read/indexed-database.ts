@@ -13,49 +13,53 @@ interface Truncation {
 
 export class IndexedDatabase {
   /** The name, as a byte string. */
-  readonly key: string;
+  readonly databaseKey: string;
   /** For each page, its newest record in the `PageIndex`, or 0. */
-  readonly newest: IntTable;
+  readonly newestRecords: IntTable;
   /** The live database: this object or, if this is the copy taken for a fork, the database that it was copied from. */
   readonly live: IndexedDatabase;
   /** The last entry that applies to this state of the database. Later entries are ignored. */
-  readonly until: Index;
+  readonly untilIndex: Index;
   /** The entry of the last fork that copied this database, or 0. */
-  copiedAt: Index = 0;
+  lastForkIndex: Index = 0;
   /** If this database is a fork, the state of its source when it was forked. */
-  #origin: IndexedDatabase | undefined = undefined;
+  #forkSource: IndexedDatabase | undefined = undefined;
   /** The size in the base snapshot, if the database is in it. */
   baseSize: number | undefined = undefined;
   /** The location of the pages in the base snapshot. Set only if the snapshot has format 2. */
-  slots: DatabaseSlots | undefined = undefined;
+  snapshotSlots: DatabaseSlots | undefined = undefined;
   /** The entry that created the database, or 0 if it is from the snapshot. */
-  createdAt: Index = 0;
+  createdAtIndex: Index = 0;
   /** Ascending in entry and size. A new truncation replaces earlier truncations to the same or a larger size. */
   #truncations: Truncation[] = [];
-  #parts: Boundary[] = [];
+  #transactionParts: Boundary[] = [];
   /** The entries that hold parts of uncommitted transactions. */
-  #unfinished: Set<Index> | undefined = undefined;
+  #uncommittedEntries: Set<Index> | undefined = undefined;
 
-  constructor(key: string, live?: IndexedDatabase, until: Index = Infinity) {
-    this.key = key;
+  constructor(databaseKey: string, live?: IndexedDatabase, untilIndex: Index = Infinity) {
+    this.databaseKey = databaseKey;
     this.live = live ?? this;
-    this.newest = live?.newest ?? new IntTable();
-    this.until = until;
+    this.newestRecords = live?.newestRecords ?? new IntTable();
+    this.untilIndex = untilIndex;
   }
 
   /** Returns a copy of this state for a fork at `entry`, which must come after all boundaries added so far. */
-  copyAt(entry: Index): IndexedDatabase {
-    const copy = new IndexedDatabase(this.key, this, entry);
-    [copy.slots, copy.#origin, copy.#truncations] = [this.slots, this.#origin, [...this.#truncations]];
-    copy.#unfinished = new Set(this.#unfinished);
-    this.copiedAt = entry;
+  copyForFork(entry: Index): IndexedDatabase {
+    const copy = new IndexedDatabase(this.databaseKey, this, entry);
+    [copy.snapshotSlots, copy.#forkSource, copy.#truncations] = [
+      this.snapshotSlots,
+      this.#forkSource,
+      [...this.#truncations],
+    ];
+    copy.#uncommittedEntries = new Set(this.#uncommittedEntries);
+    this.lastForkIndex = entry;
     return copy;
   }
 
   /** If a page is inherited from the source of a fork, returns that source. Call it for pages that this database has not written. */
-  originOf(page: number): IndexedDatabase | undefined {
-    const origin = this.#origin;
-    return origin !== undefined && this.droppedAt(page) < origin.until ? origin : undefined;
+  forkSourceOf(page: number): IndexedDatabase | undefined {
+    const origin = this.#forkSource;
+    return origin !== undefined && this.droppedAt(page) < origin.untilIndex ? origin : undefined;
   }
 
   /** The size in pages set by the last boundary, or by the snapshot if there is none. Undefined if the database never existed. */
@@ -68,21 +72,21 @@ export class IndexedDatabase {
     return this.#truncations.at(-1)?.size === 1;
   }
 
-  /** Boundaries must be added in the order of the log. A fork has an `origin`, the result of `copyAt`. */
+  /** Boundaries must be added in the order of the log. A fork has an `origin`, the result of `copyForFork`. */
   addBoundary(boundary: Boundary, origin?: IndexedDatabase): void {
-    if (boundary.isFirst) this.#parts = [];
-    this.#parts.push(boundary);
+    if (boundary.isFirst) this.#transactionParts = [];
+    this.#transactionParts.push(boundary);
     if (!boundary.isLast) {
-      (this.#unfinished ??= new Set()).add(boundary.entry);
+      (this.#uncommittedEntries ??= new Set()).add(boundary.entry);
       return;
     }
-    const parts = this.#parts.splice(0);
-    for (const { entry } of parts) this.#unfinished?.delete(entry);
+    const parts = this.#transactionParts.splice(0);
+    for (const { entry } of parts) this.#uncommittedEntries?.delete(entry);
     const size = parts.findLast(part => part.size > 0)?.size;
     if (size === undefined) return;
-    if (this.lastSize === undefined || this.mayBeDeleted) this.createdAt = boundary.entry;
+    if (this.lastSize === undefined || this.mayBeDeleted) this.createdAtIndex = boundary.entry;
     if (origin !== undefined) {
-      this.#origin = origin;
+      this.#forkSource = origin;
       // A fork drops all earlier pages. Date that one entry earlier, so that the page 1 written by the fork survives.
       this.#truncations = [{ entry: boundary.entry - 1, size: 0 }];
     }
@@ -101,8 +105,8 @@ export class IndexedDatabase {
     return low === 0 ? 0 : this.#truncations[low - 1]!.entry;
   }
 
-  /** Whether an entry's pages count: false after `until`, and for part of a transaction that was uncommitted at the restore point. */
+  /** Whether an entry's pages count: false after `untilIndex`, and for part of a transaction that was uncommitted at the restore point. */
   hasTakenEffect(entry: Index): boolean {
-    return entry <= this.until && this.#unfinished?.has(entry) !== true;
+    return entry <= this.untilIndex && this.#uncommittedEntries?.has(entry) !== true;
   }
 }

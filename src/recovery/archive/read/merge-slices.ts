@@ -1,14 +1,14 @@
 /** Builds merged objects from slices of the log. It holds one unfinished object and a bounded number of sources. */
 
 import type { BuiltObject } from '../format/merged-builder.ts';
-import type { Slice } from './chain.ts';
+import type { LogObjectSlice } from './chain.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 
 /** Merging is slower than fetching, so prefetching more than this would only use memory. */
 const PREFETCH_BYTES = 8 * 1024 * 1024;
 
-const sizeOf = ({ object }: Slice): number => object.size;
+const sizeOf = ({ object }: LogObjectSlice): number => object.size;
 
 /**
  * Starts a new object when the current one is full, and after a gap. An error ends the merge unless `maySkip` accepts
@@ -17,22 +17,23 @@ const sizeOf = ({ object }: Slice): number => object.size;
  */
 export async function* mergeSlices(
   reader: ArchiveReader,
-  slices: readonly Slice[],
+  slices: readonly LogObjectSlice[],
   key: Uint8Array | undefined,
-  maySkip: (slice: Slice, error: unknown) => boolean = () => false,
+  maySkip: (slice: LogObjectSlice, error: unknown) => boolean = () => false,
 ): AsyncGenerator<BuiltObject> {
   if (slices.length === 0) return;
   // Discard any leftovers from an interrupted merge.
   await reader.run('finishMerge', undefined);
   let failure: { error: unknown } | undefined;
-  const fetch = ({ object }: Slice): ReturnType<ArchiveReader['fetch']> => reader.fetch(object.path);
+  const fetch = ({ object }: LogObjectSlice): ReturnType<ArchiveReader['fetch']> => reader.fetch(object.path);
   for (const [slice, prefetch] of prefetched(slices, reader.parallel, sizeOf, fetch, PREFETCH_BYTES)) {
     try {
       // A job may take ownership of the bytes, so the rest of a slice is fetched again.
       for (let { first } = slice, fetched = prefetch; ; fetched = fetch(slice)) {
         const wanted = { ...slice, first };
         first =
-          1 + (await reader.trackingDamage(slice.object.path, async () => reader.run('merge', await fetched, wanted)));
+          1 +
+          (await reader.withDamageTracking(slice.object.path, async () => reader.run('merge', await fetched, wanted)));
         if (first > slice.last) break;
         yield (await reader.run('finishMerge', key))!;
       }

@@ -2,29 +2,32 @@
 
 import { MergedContent } from '../format/merged-content.ts';
 import { commandsOf, type MergedIndex } from '../format/merged-index.ts';
-import type { MergedName } from '../format/names.ts';
+import type { MergedObjectName } from '../format/names.ts';
 import { decodeBlock, type PageVersions } from '../format/page-block.ts';
-import { reportingDamage } from '../jobs.ts';
+import { withDamageErrors } from '../jobs.ts';
 import { readBlocks } from './blocks.ts';
-import type { Slice } from './chain.ts';
+import type { LogObjectSlice } from './chain.ts';
 import type { ArchiveReader } from './reader.ts';
 import type { StoredObject } from './sorted-listing.ts';
 
 /** An object with fewer blocks is not worth the additional requests. */
-const MIN_BLOCKS = 4;
+const MIN_BLOCKS_FOR_PARTIAL_READ = 4;
 
 /** Reads the blocks that `slice` needs for the database at index position `database`. Returns undefined if a full read is cheaper. */
-export async function readExcerpt(
+export async function readNeededBlocks(
   reader: ArchiveReader,
-  object: StoredObject<MergedName>,
+  object: StoredObject<MergedObjectName>,
   index: MergedIndex,
   database: number,
-  slice: Slice,
+  slice: LogObjectSlice,
 ): Promise<MergedContent | undefined> {
   const { path } = object;
-  if (index.blockSizes.length < MIN_BLOCKS || (slice.first === object.first && slice.last === object.last))
+  if (
+    index.blockSizes.length < MIN_BLOCKS_FOR_PARTIAL_READ ||
+    (slice.first === object.first && slice.last === object.last)
+  )
     return undefined;
-  const commits = await reader.commits(object, index);
+  const commits = await reader.readCommitTable(object, index);
   const written = new Set<number>();
   for (const [, pages] of commandsOf(index, commits, new Set([database]), slice))
     for (const page of pages) written.add(page);
@@ -40,7 +43,7 @@ export async function readExcerpt(
     ({ number }, content) => void (decoded[number] = decodeBlock(content)),
   );
   const source = `${reader.objects.name}/${path}`;
-  return reader.trackingDamage(path, async () =>
-    reportingDamage(source, () => new MergedContent(index, commits, decoded, database)),
+  return reader.withDamageTracking(path, async () =>
+    withDamageErrors(source, () => new MergedContent(index, commits, decoded, database)),
   );
 }

@@ -2,7 +2,7 @@
 
 import { assert } from '../../../base/lib/assert.ts';
 import { IntTable } from '../../../base/lib/int-table.ts';
-import { PAGE_SIZE, setValidSize, statedSize } from '../../../core/pages/index.ts';
+import { PAGE_SIZE, setValidSize, headerPageCount } from '../../../core/pages/index.ts';
 import type { PageRun, PageSink } from './page-lookup.ts';
 import type { ArchivedVersionPages } from './page-overlay.ts';
 import type { PageReader } from './page-reader.ts';
@@ -11,7 +11,7 @@ import { PageSpool } from './page-spool.ts';
 /** One read of the archive fetches at most this many pages (16 MiB). It is also the limit of read-ahead. */
 const WINDOW_PAGES = 4096;
 /** A stream yields at most this many pages at a time. */
-const RANGE_PAGES = 256;
+const MAX_RANGE_PAGES = 256;
 
 /** The state of a page. Values from `FIRST_SLOT` on stand for the slots of the spool. */
 const [ABSENT, ZEROS, CONSUMED, FIRST_SLOT] = [0, 1, 2, 3];
@@ -26,7 +26,7 @@ export interface PageRange {
 interface CachedDatabase {
   /** The database size in pages. */
   readonly size: number;
-  readonly states: IntTable;
+  readonly pageStates: IntTable;
 }
 
 /** Methods throw or reject with DqliteError or `FileError`. */
@@ -34,14 +34,14 @@ export class ArchivePageCache {
   readonly #reader: PageReader;
   readonly #spool: PageSpool;
   readonly #databases = new Map<string, CachedDatabase>();
-  #existing: ReadonlySet<string> | undefined = undefined;
+  #existingKeys: ReadonlySet<string> | undefined = undefined;
   readonly #sink: PageSink = {
     wants: (key, page) => {
       const database = this.#databases.get(key);
-      return database !== undefined && page <= database.size && database.states.get(page) === ABSENT;
+      return database !== undefined && page <= database.size && database.pageStates.get(page) === ABSENT;
     },
     put: (key, page, bytes) =>
-      this.#databases.get(key)!.states.set(page, bytes === undefined ? ZEROS : FIRST_SLOT + this.#spool.add(bytes)),
+      this.#databases.get(key)!.pageStates.set(page, bytes === undefined ? ZEROS : FIRST_SLOT + this.#spool.add(bytes)),
   };
 
   constructor(reader: PageReader) {
@@ -74,17 +74,17 @@ export class ArchivePageCache {
   async open(keys: readonly string[]): Promise<number[]> {
     const sizes = await this.#reader.sizesOf(keys);
     for (const [position, key] of keys.entries()) {
-      if (!this.#databases.has(key)) this.#databases.set(key, { size: sizes[position]!, states: new IntTable() });
+      if (!this.#databases.has(key)) this.#databases.set(key, { size: sizes[position]!, pageStates: new IntTable() });
     }
     return sizes;
   }
 
   exists(key: string): boolean {
-    return (this.#existing ??= new Set(this.#reader.keys)).has(key);
+    return (this.#existingKeys ??= new Set(this.#reader.keys)).has(key);
   }
 
   /** Opens a database. If it did not exist, the result has no pages. */
-  async version(key: string): Promise<ArchivedVersionPages> {
+  async openVersion(key: string): Promise<ArchivedVersionPages> {
     const [size = 0] = await this.open(this.exists(key) ? [key] : []);
     return {
       size,
@@ -92,22 +92,22 @@ export class ArchivePageCache {
         const bytes = new Uint8Array(PAGE_SIZE);
         return this.read(key, page, bytes) ? bytes : undefined;
       },
-      fetch: (page, minPages) => this.fetchAround(key, page, minPages),
+      fetch: (page, minPages) => this.fetchWithReadAhead(key, page, minPages),
     };
   }
 
   has(key: string, page: number): boolean {
-    return (this.#databases.get(key)?.states.get(page) ?? ABSENT) !== ABSENT;
+    return (this.#databases.get(key)?.pageStates.get(page) ?? ABSENT) !== ABSENT;
   }
 
   /** Copies a page into `target`, or returns false if it has not been fetched. Page 1 states the correct size. */
   read(key: string, page: number, target: Uint8Array): boolean {
     if (!this.has(key, page)) return false;
-    const { size, states } = this.#databases.get(key)!;
-    const state = states.get(page);
+    const { size, pageStates } = this.#databases.get(key)!;
+    const state = pageStates.get(page);
     if (state === ZEROS) target.fill(0);
     else this.#spool.read(state - FIRST_SLOT, target);
-    if (page === 1 && statedSize(target) !== size) setValidSize(target, size);
+    if (page === 1 && headerPageCount(target) !== size) setValidSize(target, size);
     return true;
   }
 
@@ -115,7 +115,7 @@ export class ArchivePageCache {
    * Fetches a page with read-ahead. The read-ahead is as long as the run of cached pages next to the page, and at least
    * `minPages`. It therefore doubles during a scan in either direction, and does not slow down scattered reads.
    */
-  fetchAround(key: string, page: number, minPages = 1): Promise<void> {
+  fetchWithReadAhead(key: string, page: number, minPages = 1): Promise<void> {
     const cachedRun = (step: number): number => {
       let count = 0;
       while (count < WINDOW_PAGES && this.has(key, page + step * (count + 1))) count++;
@@ -140,7 +140,7 @@ export class ArchivePageCache {
   }
 
   /** Fetches a whole database. */
-  fill(key: string, onProgress: (share: number) => void = () => {}): Promise<void> {
+  fetchDatabase(key: string, onProgress: (share: number) => void = () => {}): Promise<void> {
     return this.#fetch(key, 1, Infinity, onProgress);
   }
 
@@ -148,7 +148,7 @@ export class ArchivePageCache {
   trim(maxBytes: number): void {
     if (this.#spool.bytes <= maxBytes && !this.#spool.isShortOfDisk) return;
     this.#spool.clear();
-    for (const { states } of this.#databases.values()) states.truncate(0);
+    for (const { pageStates } of this.#databases.values()) pageStates.truncate(0);
   }
 
   close(): void {
@@ -165,14 +165,14 @@ export class ArchivePageCache {
   }
 
   *#consume({ key, first, count }: PageRun): Generator<PageRange> {
-    const { states } = this.#databases.get(key)!;
-    for (let start = first; start < first + count; start += RANGE_PAGES) {
-      const bytes = new Uint8Array(Math.min(RANGE_PAGES, first + count - start) * PAGE_SIZE);
+    const { pageStates } = this.#databases.get(key)!;
+    for (let start = first; start < first + count; start += MAX_RANGE_PAGES) {
+      const bytes = new Uint8Array(Math.min(MAX_RANGE_PAGES, first + count - start) * PAGE_SIZE);
       for (let page = start, offset = 0; offset < bytes.length; page++, offset += PAGE_SIZE) {
         const isFetched = this.read(key, page, bytes.subarray(offset, offset + PAGE_SIZE));
         assert(isFetched, 'a lookup delivers every page of its runs');
-        if (states.get(page) >= FIRST_SLOT) this.#spool.free(states.get(page) - FIRST_SLOT);
-        states.set(page, CONSUMED);
+        if (pageStates.get(page) >= FIRST_SLOT) this.#spool.free(pageStates.get(page) - FIRST_SLOT);
+        pageStates.set(page, CONSUMED);
       }
       yield { key, first: start, bytes };
     }

@@ -18,11 +18,11 @@ import { decodeAndCheckIndex } from '../format/merged-content.ts';
 import { termIn, type Boundary, type MergedIndex } from '../format/merged-index.ts';
 import type { ChunkName } from '../format/names.ts';
 import { decodeSnapshotIndex, slotCount } from '../format/snapshot.ts';
-import { decodeAndCheckChunk, reportingDamage } from '../jobs.ts';
+import { decodeAndCheckChunk, withDamageErrors } from '../jobs.ts';
 import type { ArchivedLog, ReadProgress } from './archived-log.ts';
 import { readSnapshot } from './base-snapshot.ts';
 import type { BlockRange } from './blocks.ts';
-import type { LogObject, Slice } from './chain.ts';
+import type { LogObject, LogObjectSlice } from './chain.ts';
 import { IndexedDatabase } from './indexed-database.ts';
 import { PageSpool, type SpoolOptions } from './page-spool.ts';
 import { prefetched } from './prefetch.ts';
@@ -59,7 +59,7 @@ export class PageIndex {
   /** For each record, the number of its block, or the bitwise complement of its slot in the spool. */
   readonly #locations = new IntTable();
   /** The boundary finder of each database, for the current run of unindexed chunks. */
-  readonly #finders = new Map<IndexedDatabase, BoundaryFinder>();
+  readonly #boundaryFinders = new Map<IndexedDatabase, BoundaryFinder>();
 
   private constructor(spool: SpoolOptions) {
     this.#spool = new PageSpool(spool);
@@ -75,10 +75,10 @@ export class PageIndex {
     const { reader, snapshot } = logs[0]!;
     const snapshotBytes = snapshot !== undefined && snapshot.indexPath === undefined ? snapshot.size : 0;
     const chunkIndexes = await chunkIndexesOf(logs);
-    const bytesToRead = ({ object }: Slice): number => indexRange(object, chunkIndexes)?.size ?? object.size;
+    const bytesToRead = ({ object }: LogObjectSlice): number => indexRange(object, chunkIndexes)?.size ?? object.size;
     const total = logs.flatMap(({ chain }) => chain).reduce((sum, slice) => sum + bytesToRead(slice), snapshotBytes);
     const report = (entry: Index, bytes: number): void =>
-      onProgress({ entry, share: bytes >= total ? 1 : bytes / total });
+      onProgress({ entry, fraction: bytes >= total ? 1 : bytes / total });
     try {
       if (snapshot !== undefined) await index.#addSnapshot(reader, snapshot, bytes => report(snapshot.index, bytes));
       let done = snapshotBytes;
@@ -96,14 +96,14 @@ export class PageIndex {
    * records older than that record. A spooled record always holds the page, but a block may hold only versions that were not in
    * effect at the restore point.
    */
-  find(database: IndexedDatabase, page: number, after = 0): number {
-    let record = after === 0 ? database.newest.get(page) : this.#olderRecords.get(after);
+  findRecord(database: IndexedDatabase, page: number, after = 0): number {
+    let record = after === 0 ? database.newestRecords.get(page) : this.#olderRecords.get(after);
     const droppedAt = record === 0 ? 0 : database.droppedAt(page);
     for (; record !== 0; record = this.#olderRecords.get(record)) {
       const location = this.#locations.get(record);
       const entry = location < 0 ? this.#spooledEntries[~location]! : this.#blocks[location]!.slice.last;
       if (entry <= droppedAt) return 0;
-      if (location < 0 ? database.hasTakenEffect(entry) : this.#blocks[location]!.slice.first <= database.until)
+      if (location < 0 ? database.hasTakenEffect(entry) : this.#blocks[location]!.slice.first <= database.untilIndex)
         return record;
     }
     return 0;
@@ -127,11 +127,11 @@ export class PageIndex {
     const { path, indexPath, index } = snapshot;
     if (indexPath === undefined) return readSnapshot(reader, snapshot, this.#spoolingSink(index), onRead);
     let firstSlot = 0;
-    for (const stored of await reader.trackingDamage(path, () =>
+    for (const stored of await reader.withDamageTracking(path, () =>
       reader.readDecoded(indexPath, undefined, decodeSnapshotIndex),
     )) {
       const database = this.#getDatabase(stored.name);
-      [database.baseSize, database.slots] = [stored.pageCount, new DatabaseSlots(stored, firstSlot)];
+      [database.baseSize, database.snapshotSlots] = [stored.pageCount, new DatabaseSlots(stored, firstSlot)];
       firstSlot += slotCount(stored);
     }
     this.snapshot = new SnapshotPages(reader, snapshot);
@@ -145,7 +145,7 @@ export class PageIndex {
       page: (page, bytes) => this.#addSpooled(database, page, bytes, entry, true),
       endDatabase: pageCount => {
         database.baseSize = pageCount;
-        database.newest.truncate(pageCount + 1);
+        database.newestRecords.truncate(pageCount + 1);
       },
     };
   }
@@ -153,11 +153,11 @@ export class PageIndex {
   async #addLog(
     { reader, snapshot, chain }: ArchivedLog,
     chunkIndexes: ChunkIndexes,
-    onRead: (slice: Slice) => void,
+    onRead: (slice: LogObjectSlice) => void,
   ): Promise<void> {
     let term: Term | undefined = snapshot?.term;
-    const placeOf = ({ object }: Slice): BlockRange | undefined => indexRange(object, chunkIndexes);
-    const fetch = (slice: Slice): ReturnType<ArchiveReader['fetch']> =>
+    const placeOf = ({ object }: LogObjectSlice): BlockRange | undefined => indexRange(object, chunkIndexes);
+    const fetch = (slice: LogObjectSlice): ReturnType<ArchiveReader['fetch']> =>
       reader.fetch((placeOf(slice) ?? slice.object).path, placeOf(slice));
     for (const [slice, fetched] of prefetched(
       chain,
@@ -167,7 +167,7 @@ export class PageIndex {
     )) {
       const { object, first, last } = slice;
       const location = placeOf(slice);
-      await reader.trackingDamage((location ?? object).path, async () => {
+      await reader.withDamageTracking((location ?? object).path, async () => {
         const packed = await fetched;
         const content = await reader.run('unpack', packed);
         const checkTerms = (termAt: (index: Index) => Term | undefined): void => {
@@ -176,7 +176,7 @@ export class PageIndex {
           }
           term = termAt(last);
         };
-        reportingDamage(packed.source, () => {
+        withDamageErrors(packed.source, () => {
           if (object.kind === 'merged' || location !== undefined) {
             const index = decodeAndCheckIndex(object, content);
             checkTerms(entry => termIn(index.terms, entry));
@@ -192,8 +192,13 @@ export class PageIndex {
     }
   }
 
-  #addMerged(reader: ArchiveReader, { object, first, last }: Slice, index: MergedIndex, indexSize: number): void {
-    this.#finders.clear();
+  #addMerged(
+    reader: ArchiveReader,
+    { object, first, last }: LogObjectSlice,
+    index: MergedIndex,
+    indexSize: number,
+  ): void {
+    this.#boundaryFinders.clear();
     const slice = {
       reader,
       object,
@@ -223,14 +228,14 @@ export class PageIndex {
     }
   }
 
-  #addChunk({ first, last }: Slice, chunk: Chunk): void {
+  #addChunk({ first, last }: LogObjectSlice, chunk: Chunk): void {
     for (let entry = first; entry <= last; entry++) {
       const { type, data } = chunk.entries[entry - chunk.first]!;
       const command = type === 'command' ? decodeFrames(entry, data) : undefined;
       if (command === undefined) continue;
       const database = this.#getDatabase(command.name);
-      if (!this.#finders.has(database)) this.#finders.set(database, new BoundaryFinder());
-      const boundary = this.#finders.get(database)!.next(entry, command);
+      if (!this.#boundaryFinders.has(database)) this.#boundaryFinders.set(database, new BoundaryFinder());
+      const boundary = this.#boundaryFinders.get(database)!.boundaryOf(entry, command);
       if (boundary !== undefined) this.#addBoundary(database, boundary);
       for (let i = 0; i < command.count; i++) {
         this.#addSpooled(database, command.pageNumber(i), command.pageData(i), entry, command.part === undefined);
@@ -243,13 +248,13 @@ export class PageIndex {
     if (source !== undefined && source.lastSize === undefined) {
       throw new DecodeError(`the source of the fork in entry ${boundary.entry} is missing`, 0);
     }
-    database.addBoundary(boundary, source?.copyAt(boundary.entry));
+    database.addBoundary(boundary, source?.copyForFork(boundary.entry));
   }
 
   /** Spools a page version. If `isFinal` (committed), it overwrites the previous spooled version, unless a fork needs that version. */
   #addSpooled(database: IndexedDatabase, page: number, bytes: Uint8Array, entry: Index, isFinal: boolean): void {
-    let slot = ~this.#locations.get(database.newest.get(page));
-    if (isFinal && slot >= 0 && this.#spooledEntries[slot]! > database.copiedAt) this.#spool.write(slot, bytes);
+    let slot = ~this.#locations.get(database.newestRecords.get(page));
+    if (isFinal && slot >= 0 && this.#spooledEntries[slot]! > database.lastForkIndex) this.#spool.write(slot, bytes);
     else {
       slot = this.#spool.add(bytes);
       this.#addRecord(database, page, ~slot);
@@ -260,8 +265,8 @@ export class PageIndex {
   #addRecord(database: IndexedDatabase, page: number, location: number): void {
     const record = Math.max(1, this.#locations.length);
     this.#locations.set(record, location);
-    this.#olderRecords.set(record, database.newest.get(page));
-    database.newest.set(page, record);
+    this.#olderRecords.set(record, database.newestRecords.get(page));
+    database.newestRecords.set(page, record);
   }
 
   #getDatabase(name: Uint8Array): IndexedDatabase {

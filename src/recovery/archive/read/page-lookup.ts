@@ -25,7 +25,7 @@ export interface PageSink {
 }
 
 /** The versions of one page in a block. `database` is its position in the object's index. */
-interface Versions {
+interface BlockPageVersions {
   readonly database: number;
   readonly page: number;
   readonly entries: readonly Index[];
@@ -62,10 +62,10 @@ export async function lookUpPages(index: PageIndex, runs: readonly PageRun[], si
         if (inBlocks.get(block)?.push(wanted) === undefined) inBlocks.set(block, [wanted]);
       } else if (record !== 0) {
         index.readSpooled(record, image);
-        sink.put(target.key, page, image);
+        sink.put(target.databaseKey, page, image);
       } else {
         const slot = snapshotSlot(database, page);
-        if (slot === undefined) sink.put(target.key, page, undefined);
+        if (slot === undefined) sink.put(target.databaseKey, page, undefined);
         else inSnapshot.push({ ...wanted, slot });
       }
     }
@@ -77,15 +77,15 @@ export async function lookUpPages(index: PageIndex, runs: readonly PageRun[], si
 /** Returns the next record to try: the newest one, or the one before `tried`. Follows forks to their sources. */
 function locate(index: PageIndex, target: IndexedDatabase, page: number, tried?: PageRequest): PageRequest {
   let database = tried?.database ?? target;
-  let record = index.find(database, page, tried?.record);
-  for (let origin; record === 0 && (origin = database.originOf(page)) !== undefined; database = origin) {
-    record = index.find(origin, page);
+  let record = index.findRecord(database, page, tried?.record);
+  for (let origin; record === 0 && (origin = database.forkSourceOf(page)) !== undefined; database = origin) {
+    record = index.findRecord(origin, page);
   }
   return { target, database, page, record };
 }
 
 const snapshotSlot = (database: IndexedDatabase, page: number): number | undefined =>
-  database.droppedAt(page) > 0 ? undefined : database.slots?.slotOf(page);
+  database.droppedAt(page) > 0 ? undefined : database.snapshotSlots?.slotOf(page);
 
 /** Reads pages from log blocks. Returns the pages whose block had no version in effect, each with its next older record. */
 async function readFromLogBlocks(
@@ -95,26 +95,27 @@ async function readFromLogBlocks(
 ): Promise<PageRequest[]> {
   const older: PageRequest[] = [];
   const use = (block: MergedBlock, content: Uint8Array): void => {
-    const stored = new Map<IndexedDatabase | undefined, Map<number, Versions>>();
+    const stored = new Map<IndexedDatabase | undefined, Map<number, BlockPageVersions>>();
     for (const versions of versionsIn(block, content)) {
       const database = block.slice.databases[versions.database];
-      stored.set(database, (stored.get(database) ?? new Map<number, Versions>()).set(versions.page, versions));
+      stored.set(database, (stored.get(database) ?? new Map<number, BlockPageVersions>()).set(versions.page, versions));
     }
     for (const wanted of inBlocks.get(block)!) {
       const { target, database, page } = wanted;
       const versions = stored.get(database.live)?.get(page);
       if (versions === undefined) throw new DecodeError(`page ${page} is missing from its block`, 0);
       const image = newestImage(block, database, versions);
-      if (image !== undefined) sink.put(target.key, page, image);
+      if (image !== undefined) sink.put(target.databaseKey, page, image);
       else older.push(locate(index, target, page, wanted));
     }
     for (const { database, page } of inBlocks.get(block)!) stored.get(database)?.delete(page);
     for (const [database, pages] of stored) {
       if (database === undefined) continue;
       for (const [page, versions] of pages) {
-        if (page === LOCK_BYTE_PAGE || !sink.wants(database.key, page)) continue;
-        const image = index.blockOf(index.find(database, page)) === block && newestImage(block, database, versions);
-        if (image) sink.put(database.key, page, image);
+        if (page === LOCK_BYTE_PAGE || !sink.wants(database.databaseKey, page)) continue;
+        const image =
+          index.blockOf(index.findRecord(database, page)) === block && newestImage(block, database, versions);
+        if (image) sink.put(database.databaseKey, page, image);
       }
     }
   };
@@ -131,7 +132,7 @@ async function readFromLogBlocks(
 }
 
 /** Decodes the page versions in a block. This function and the returned `image` methods throw DecodeError. */
-function versionsIn({ slice: { object } }: MergedBlock, content: Uint8Array): Versions[] {
+function versionsIn({ slice: { object } }: MergedBlock, content: Uint8Array): BlockPageVersions[] {
   if (object.kind === 'merged') {
     return decodeBlock(content).map(versions => ({
       ...versions,
@@ -162,7 +163,11 @@ function versionsIn({ slice: { object } }: MergedBlock, content: Uint8Array): Ve
 }
 
 /** Returns the newest version in a block that was in effect at the restore point, if any. Throws DecodeError. */
-function newestImage({ slice }: MergedBlock, database: IndexedDatabase, versions: Versions): Uint8Array | undefined {
+function newestImage(
+  { slice }: MergedBlock,
+  database: IndexedDatabase,
+  versions: BlockPageVersions,
+): Uint8Array | undefined {
   const first = Math.max(slice.first, database.droppedAt(versions.page) + 1);
   const { entries } = versions;
   const newest = entries.findLastIndex(
@@ -178,14 +183,15 @@ function readFromSnapshot(
   sink: PageSink,
 ): Promise<void> {
   return index.snapshot!.read(wanted, (items, pageIn) => {
-    for (const { target, page, slot } of items) sink.put(target.key, page, pageIn(slot));
+    for (const { target, page, slot } of items) sink.put(target.databaseKey, page, pageIn(slot));
     const { target, database, page: known, slot: knownSlot } = items[0]!;
     for (const step of [-1, 1]) {
       for (let distance = step; pageIn(knownSlot + distance) !== undefined; distance += step) {
         const [page, slot] = [known + distance, knownSlot + distance];
-        if (page === LOCK_BYTE_PAGE || snapshotSlot(database, page) !== slot || !sink.wants(target.key, page)) continue;
+        if (page === LOCK_BYTE_PAGE || snapshotSlot(database, page) !== slot || !sink.wants(target.databaseKey, page))
+          continue;
         const found = locate(index, target, page);
-        if (found.record === 0 && found.database === database) sink.put(target.key, page, pageIn(slot));
+        if (found.record === 0 && found.database === database) sink.put(target.databaseKey, page, pageIn(slot));
       }
     }
   });

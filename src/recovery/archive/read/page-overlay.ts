@@ -2,7 +2,7 @@
 
 import { assert } from '../../../base/lib/assert.ts';
 import { IntTable } from '../../../base/lib/int-table.ts';
-import { PAGE_SIZE, sizeField, statedSize } from '../../../core/pages/index.ts';
+import { PAGE_SIZE, sizeField, headerPageCount } from '../../../core/pages/index.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';
 import { PageSpool, type SpoolOptions } from './page-spool.ts';
 
@@ -27,7 +27,7 @@ export interface VersionPair {
   readonly after: ArchivedVersionPages;
   readonly changed: OverlayPages;
   /** Fetches the page that `before` or `after` could not return. Rejects with DqliteError. */
-  fetch(): Promise<void>;
+  fetchMissingPage(): Promise<void>;
 }
 
 /** Returns a pair of unrelated versions, in which every page counts as changed. */
@@ -49,7 +49,7 @@ export function fullyChangedPair(before: ArchivedVersionPages, after: ArchivedVe
       for (let page = 1; page <= size; page++) yield page;
     },
   };
-  return { before: watched(before), after: watched(after), changed, fetch: () => fetch() };
+  return { before: watched(before), after: watched(after), changed, fetchMissingPage: () => fetch() };
 }
 
 /** Maps page numbers to slots of the spool, in 8 bytes per page. */
@@ -100,29 +100,29 @@ export class PageOverlay {
   }
 
   /** The base version and the last committed one. */
-  get total(): VersionPair {
+  get cumulativeVersions(): VersionPair {
     return this.#pair(this.#view(this.#base.size), this.#view(this.#size, this.#committed), this.#committed);
   }
 
   /** The versions before and after the staged transaction. */
-  get step(): VersionPair {
+  get stagedVersions(): VersionPair {
     const after = this.#view(this.#stagedSize, this.#staged, this.#committed);
     return this.#pair(this.#view(this.#size, this.#committed), after, this.#staged);
   }
 
   /** Whether a page of the last committed version comes from a commit instead of the base. */
-  covers(page: number): boolean {
+  hasCommittedPage(page: number): boolean {
     return this.#committed.has(page);
   }
 
   /** Returns false for a fork, and for a later part of a transaction whose earlier parts are not staged. */
-  accepts({ part, source }: FramesCommand): boolean {
+  canStage({ part, source }: FramesCommand): boolean {
     if (source !== undefined) return false;
     return part === undefined || part.pagesBefore === 0 || this.#staged.size > 0;
   }
 
   /** Stages a command, following the rules of `ReplicatedDatabase.apply`. Returns whether it completes its transaction. */
-  add(command: FramesCommand): boolean {
+  stageCommand(command: FramesCommand): boolean {
     const { part, count, lastPage, firstPageIndex } = command;
     assert(command.source === undefined, 'a fork does not contain its pages');
     if ((part?.pagesBefore ?? 0) === 0) this.discard();
@@ -132,7 +132,7 @@ export class PageOverlay {
     const first = firstPageIndex >= 0 ? command.pageData(firstPageIndex) : this.#read(1, [this.#staged]);
     if (first === undefined) return true;
     const isDeletion = sizeField(first) === 0 && this.#staged.size === 1;
-    this.resize(isDeletion ? 0 : (statedSize(first) ?? this.#stagedSize));
+    this.resize(isDeletion ? 0 : (headerPageCount(first) ?? this.#stagedSize));
     return true;
   }
 
@@ -168,7 +168,7 @@ export class PageOverlay {
   }
 
   #pair(before: ArchivedVersionPages, after: ArchivedVersionPages, changed: OverlayPages): VersionPair {
-    return { before, after, changed, fetch: () => this.#base.fetch(this.#lastMissingPage) };
+    return { before, after, changed, fetchMissingPage: () => this.#base.fetch(this.#lastMissingPage) };
   }
 
   #view(size: number, ...layers: PageSlots[]): ArchivedVersionPages {

@@ -4,7 +4,7 @@
  */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import { sizeField, statedSize } from '../../../core/pages/index.ts';
+import { sizeField, headerPageCount } from '../../../core/pages/index.ts';
 import type { ArchivedLog, ReadProgress } from './archived-log.ts';
 import type { IndexedDatabase } from './indexed-database.ts';
 import { PageIndex } from './page-index.ts';
@@ -38,9 +38,13 @@ export class PageReader {
     const reader = new PageReader(logs, spool);
     try {
       const all = await reader.#withIndex(async index => [...index.databases.values()], onProgress);
-      await reader.sizesOf(all.filter(({ mayBeDeleted }) => mayBeDeleted).map(({ key }) => key));
-      const existing = all.filter(({ key, lastSize }) => lastSize !== undefined && reader.#sizes.get(key) !== 0);
-      reader.keys = existing.toSorted((a, b) => a.createdAt - b.createdAt).map(({ key }) => key);
+      await reader.sizesOf(all.filter(({ mayBeDeleted }) => mayBeDeleted).map(({ databaseKey }) => databaseKey));
+      const existing = all.filter(
+        ({ databaseKey, lastSize }) => lastSize !== undefined && reader.#sizes.get(databaseKey) !== 0,
+      );
+      reader.keys = existing
+        .toSorted((a, b) => a.createdAtIndex - b.createdAtIndex)
+        .map(({ databaseKey }) => databaseKey);
       return reader;
     } catch (error) {
       reader.close();
@@ -61,7 +65,7 @@ export class PageReader {
       for (const key of unknown) {
         const database = index.databases.get(key)!;
         // Every size change writes page 1, so without a logged page 1 the size is that of the base snapshot.
-        if (index.find(database, 1) === 0) sizes.set(key, database.baseSize ?? 0);
+        if (index.findRecord(database, 1) === 0) sizes.set(key, database.baseSize ?? 0);
       }
       const runs = [...unknown].map(key => ({ key, first: 1, count: 1 }));
       await lookUpPages(index, runs, {
@@ -119,11 +123,11 @@ export class PageReader {
 
 function sizeOf(index: PageIndex, database: IndexedDatabase, first: Uint8Array | undefined): number {
   if (first === undefined || (sizeField(first) === 0 && database.mayBeDeleted)) return 0;
-  const stated = statedSize(first);
+  const stated = headerPageCount(first);
   if (stated !== undefined) return stated;
   // Without a valid size in page 1, the database ends with the last page that was written.
   const known = database.lastSize ?? 1;
-  let page = database.newest.length - 1;
-  while (page > known && index.find(database, page) === 0) page--;
+  let page = database.newestRecords.length - 1;
+  while (page > known && index.findRecord(database, page) === 0) page--;
   return Math.max(page, known);
 }

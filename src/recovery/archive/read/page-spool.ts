@@ -21,7 +21,7 @@ export class PageSpool {
   readonly #options: SpoolOptions;
   /** Groups of `SLAB_PAGES` slots. An element is undefined if that slab is stored in the file. */
   #slabs: (Uint8Array | undefined)[] = [];
-  #free: number[] = [];
+  #freeSlots: number[] = [];
   #slotCount = 0;
   #memoryBytes = 0;
   #file: TemporaryFile | undefined = undefined;
@@ -32,7 +32,7 @@ export class PageSpool {
   }
 
   get bytes(): number {
-    return (this.#slotCount - this.#free.length) * PAGE_SIZE;
+    return (this.#slotCount - this.#freeSlots.length) * PAGE_SIZE;
   }
 
   /** Whether pages are in memory because the file could not take them. */
@@ -43,8 +43,8 @@ export class PageSpool {
   /** Stores a copy of a page, and returns its slot. */
   add(page: Uint8Array): number {
     this.#checkOpen();
-    if (this.#free.length === 0 && this.#slotCount === this.#slabs.length * SLAB_PAGES) this.#grow();
-    const slot = this.#free.pop() ?? this.#slotCount++;
+    if (this.#freeSlots.length === 0 && this.#slotCount === this.#slabs.length * SLAB_PAGES) this.#grow();
+    const slot = this.#freeSlots.pop() ?? this.#slotCount++;
     this.write(slot, page);
     return slot;
   }
@@ -66,12 +66,12 @@ export class PageSpool {
   }
 
   free(slot: number): void {
-    this.#free.push(slot);
+    this.#freeSlots.push(slot);
   }
 
   clear(): void {
     this.#file?.close();
-    [this.#file, this.#slabs, this.#free, this.#slotCount, this.#memoryBytes] = [undefined, [], [], 0, 0];
+    [this.#file, this.#slabs, this.#freeSlots, this.#slotCount, this.#memoryBytes] = [undefined, [], [], 0, 0];
   }
 
   close(): void {

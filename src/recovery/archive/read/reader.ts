@@ -1,15 +1,15 @@
 /** Reads individual archive objects and remembers which ones are unreadable. Methods reject with DqliteError. */
 
-import type { ByteRange, Clock, Objects } from '../../../base/host/types.ts';
+import type { ByteRange, Clock, ObjectStore } from '../../../base/host/types.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index, Term } from '../../../core/raft/index.ts';
 import { decodeChunkIndex, type ChunkIndex } from '../format/chunk-index.ts';
 import { termInChunk, type Chunk, type CommitTime } from '../format/chunk.ts';
 import { decodeAndCheckIndex } from '../format/merged-content.ts';
 import { decodeCommits, termIn, type CommitTable, type MergedIndex } from '../format/merged-index.ts';
-import type { ChunkName, MergedName } from '../format/names.ts';
-import { decodeAndCheckChunk, reportingDamage, type PackedObject, type RunJob } from '../jobs.ts';
-import { buildChain, termByName, type LogObject, type Slice } from './chain.ts';
+import type { ChunkName, MergedObjectName } from '../format/names.ts';
+import { decodeAndCheckChunk, withDamageErrors, type PackedObject, type RunJob } from '../jobs.ts';
+import { buildChain, termByName, type LogObject, type LogObjectSlice } from './chain.ts';
 import type { StoredObject } from './sorted-listing.ts';
 import type { Timeline } from './timeline.ts';
 
@@ -18,7 +18,7 @@ const RELIST_PAUSES_MS = [0, 250, 500, 1000, 2000, 4000];
 const MAX_UNREADABLE = 10_000;
 
 export interface ReaderOptions {
-  readonly objects: Objects;
+  readonly objects: ObjectStore;
   readonly clock: Clock;
   readonly keys: readonly Uint8Array[];
   readonly run: RunJob;
@@ -29,16 +29,17 @@ export interface ReaderOptions {
 }
 
 /** A missing object or a gap between objects. Listing the objects again may resolve it. */
-export class MissingError extends DqliteError {
+export class MissingObjectError extends DqliteError {
   readonly mayAppear = true;
 }
 
-export const isDamage = (error: unknown): error is DqliteError =>
+export const isDamageError = (error: unknown): error is DqliteError =>
   error instanceof DqliteError && error.code === 'DAMAGED';
-export const isMissing = (error: unknown): error is MissingError => isDamage(error) && 'mayAppear' in error;
+export const isMissingObjectError = (error: unknown): error is MissingObjectError =>
+  isDamageError(error) && 'mayAppear' in error;
 
 export class ArchiveReader {
-  readonly objects: Objects;
+  readonly objects: ObjectStore;
   readonly run: RunJob;
   readonly parallel: number;
   readonly unreadable: Set<string>;
@@ -56,7 +57,7 @@ export class ArchiveReader {
   }
 
   /** Returns a chain that covers the entries from `first` to `last`, and possibly some neighboring entries. */
-  async chain(timeline: Timeline, first: Index, last: Index): Promise<Slice[]> {
+  async listChain(timeline: Timeline, first: Index, last: Index): Promise<LogObjectSlice[]> {
     return buildChain(await timeline.logBetween(first, last), this.unreadable);
   }
 
@@ -64,17 +65,17 @@ export class ArchiveReader {
     const source = `${this.objects.name}/${path}`;
     const bytes = await this.objects.read(path, range);
     if (bytes !== undefined) return { source, bytes, keys: this.#keys };
-    throw new MissingError('DAMAGED', `${source} is missing`, {
+    throw new MissingObjectError('DAMAGED', `${source} is missing`, {
       hint: 'choose another restore point: restore --list shows them',
     });
   }
 
   /** Runs `work`, which reads the object at `path`. If the object is missing or damaged, later chains avoid it. */
-  async trackingDamage<Result>(path: string, work: () => Promise<Result>): Promise<Result> {
+  async withDamageTracking<Result>(path: string, work: () => Promise<Result>): Promise<Result> {
     try {
       return await work();
     } catch (error) {
-      if (!isDamage(error)) throw error;
+      if (!isDamageError(error)) throw error;
       this.markUnreadable(path);
       if (error.hint !== undefined) throw error;
       const hint =
@@ -101,9 +102,9 @@ export class ArchiveReader {
       if (position() !== failedAt) [pauses, failedAt] = [0, position()];
       const hasLearned = this.#failures > failures && this.unreadable.size < MAX_UNREADABLE;
       failures = this.#failures;
-      if (isDamage(error) && hasLearned) return;
+      if (isDamageError(error) && hasLearned) return;
       const pauseMs = RELIST_PAUSES_MS[pauses++];
-      if (!isMissing(error) || pauseMs === undefined) throw error;
+      if (!isMissingObjectError(error) || pauseMs === undefined) throw error;
       await new Promise<void>(resolve => this.#clock.setTimer(pauseMs, resolve, true));
     };
   }
@@ -125,40 +126,46 @@ export class ArchiveReader {
     range: ByteRange | undefined,
     decode: (content: Uint8Array) => Result,
   ): Promise<Result> {
-    return this.trackingDamage(path, async () => {
+    return this.withDamageTracking(path, async () => {
       const packed = await this.fetch(path, range);
       const content = await this.run('unpack', packed);
-      return reportingDamage(packed.source, () => decode(content));
+      return withDamageErrors(packed.source, () => decode(content));
     });
   }
 
-  chunk(object: StoredObject<ChunkName>): Promise<Chunk> {
+  readChunk(object: StoredObject<ChunkName>): Promise<Chunk> {
     return this.readDecoded(object.path, undefined, content => decodeAndCheckChunk(object, content));
   }
 
   /** Returns the readable indexes of the chunks among `slices`, by chunk path. */
-  async chunkIndexes(timeline: Timeline, slices: readonly Slice[]): Promise<Map<string, StoredObject<ChunkName>>> {
+  async chunkIndexes(
+    timeline: Timeline,
+    slices: readonly LogObjectSlice[],
+  ): Promise<Map<string, StoredObject<ChunkName>>> {
     const listed = await timeline.indexesOf(slices.map(({ object }) => object));
     return new Map([...listed].filter(([, index]) => !this.unreadable.has(index.path)));
   }
 
-  chunkIndex(index: StoredObject<ChunkName>): Promise<ChunkIndex> {
+  readChunkIndex(index: StoredObject<ChunkName>): Promise<ChunkIndex> {
     return this.readDecoded(index.path, undefined, content => decodeChunkIndex(index, content));
   }
 
-  index(object: StoredObject<MergedName>): Promise<MergedIndex> {
+  readMergedIndex(object: StoredObject<MergedObjectName>): Promise<MergedIndex> {
     return this.readDecoded(object.path, { offset: 0, size: object.indexSize }, content =>
       decodeAndCheckIndex(object, content),
     );
   }
 
-  commits(object: StoredObject<MergedName>, { commitsSize }: MergedIndex): Promise<CommitTable> {
+  readCommitTable(object: StoredObject<MergedObjectName>, { commitsSize }: MergedIndex): Promise<CommitTable> {
     return this.readDecoded(object.path, { offset: object.indexSize, size: commitsSize }, decodeCommits);
   }
 
   async readCommitTimes(object: LogObject): Promise<readonly CommitTime[]> {
-    return (object.kind === 'chunk' ? await this.chunk(object) : await this.commits(object, await this.index(object)))
-      .times;
+    return (
+      object.kind === 'chunk'
+        ? await this.readChunk(object)
+        : await this.readCommitTable(object, await this.readMergedIndex(object))
+    ).times;
   }
 
   /** Returns the term of an entry in the object, or of the entry just before the object. */
@@ -166,7 +173,7 @@ export class ArchiveReader {
     const term = termByName(object, index);
     if (term !== undefined) return term;
     return object.kind === 'chunk'
-      ? termInChunk(await this.chunk(object), index)
-      : termIn((await this.index(object)).terms, index);
+      ? termInChunk(await this.readChunk(object), index)
+      : termIn((await this.readMergedIndex(object)).terms, index);
   }
 }

@@ -4,7 +4,7 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import { MINUTE_MS } from '../archived-node.ts';
 import { missingEntriesError } from './archived-log.ts';
-import { buildChain, type Slice } from './chain.ts';
+import { buildChain, type LogObjectSlice } from './chain.ts';
 import type { ArchiveReader } from './reader.ts';
 import { readExtent, oldestObjects } from './spans.ts';
 import type { Timeline } from './timeline.ts';
@@ -32,11 +32,11 @@ export const MAX_CLOCK_SKEW_MS: number = MINUTE_MS;
  * ambiguous because a clock was set back. The search examines several hundred objects on each side, so it does not
  * detect a clock change outside that window.
  */
-export function entryAt(reader: ArchiveReader, timeline: Timeline, timeMs: number, nowMs: number): Promise<Index> {
+export function entryAtTime(reader: ArchiveReader, timeline: Timeline, timeMs: number, nowMs: number): Promise<Index> {
   const time = new Date(timeMs).toISOString();
   return reader.withRetries(async () => {
     const isBefore = ({ toMs }: { toMs: number }): boolean => toMs <= timeMs;
-    const objects = [...(await timeline.chunks.around(isBefore)), ...(await timeline.merged.around(isBefore))];
+    const objects = [...(await timeline.chunks.listAround(isBefore)), ...(await timeline.merged.listAround(isBefore))];
     let segments: TimeSegment[] = [];
     for (const slice of buildChain(objects, reader.unreadable))
       segments = segments.concat(await timeSegmentsOf(reader, slice, timeMs));
@@ -57,7 +57,7 @@ export function entryAt(reader: ArchiveReader, timeline: Timeline, timeMs: numbe
     const { entry, next } = crossings[0] ?? { entry: undefined, next: segments[0]?.first };
     if (entry !== undefined && next === entry + 1) return entry;
     // A snapshot may cover a time for which the log has no entries.
-    const taken = (await timeline.snapshots.around(name => name.timeMs <= timeMs)).findLast(
+    const taken = (await timeline.snapshots.listAround(name => name.timeMs <= timeMs)).findLast(
       name => name.timeMs <= timeMs,
     );
     const newest = Math.max(entry ?? 0, taken?.index ?? 0);
@@ -89,7 +89,7 @@ async function dropImpossibleCrossings(
 
 async function timeSegmentsOf(
   reader: ArchiveReader,
-  { object, first, last }: Slice,
+  { object, first, last }: LogObjectSlice,
   timeMs: number,
 ): Promise<TimeSegment[]> {
   if (object.toMs <= timeMs) return [{ first, last, isBefore: true, ms: object.toMs }];

@@ -5,7 +5,7 @@ import { LOCK_BYTE_PAGE } from '../../../core/pages/index.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import type { Archive } from './archive.ts';
 import { ArchivedLog } from './archived-log.ts';
-import type { Slice } from './chain.ts';
+import type { LogObjectSlice } from './chain.ts';
 import { commitsBetween, isSameName, type Commit } from './changes.ts';
 import type { ArchivedVersionPages } from './page-overlay.ts';
 import type { SpoolOptions } from './page-spool.ts';
@@ -13,9 +13,9 @@ import { prefetched } from './prefetch.ts';
 import { openVersion, type DatabaseLog } from './versions.ts';
 
 /** Replaying a commit with fewer pages than this (4 MiB) is cheaper than opening a restore point. */
-const MIN_PAGES = 1024;
+const MIN_REWRITE_PAGES = 1024;
 
-export interface Rewrite {
+export interface DatabaseRewrite {
   readonly entry: Index;
   /** The database after that entry. Its pages are fetched on demand. */
   readonly version: ArchivedVersionPages;
@@ -27,12 +27,12 @@ export async function openLastRewrite(
   archive: Archive,
   log: DatabaseLog,
   spool: SpoolOptions,
-): Promise<Rewrite | undefined> {
+): Promise<DatabaseRewrite | undefined> {
   const { reader, timeline, after, last, database } = log;
   if (!(await reader.withRetries(() => hasLargeTransaction(log)))) return undefined;
   for await (const commit of commitsBetween(reader, timeline, after, last, database)) {
-    const written = writtenPrefix(commit);
-    if (written < MIN_PAGES) continue;
+    const written = leadingPagesWritten(commit);
+    if (written < MIN_REWRITE_PAGES) continue;
     const { version, close } = await openVersion(await archive.logsAt(commit.entry), database, spool);
     if (written >= version.size) return { entry: commit.entry, version, close };
     // Try only the newest candidate, because each attempt reads the indexes of the whole log.
@@ -43,7 +43,7 @@ export async function openLastRewrite(
 }
 
 /** Returns the greatest N for which a commit wrote all of the pages 1 to N. */
-function writtenPrefix({ pageNumbers }: Commit): number {
+function leadingPagesWritten({ pageNumbers }: Commit): number {
   const isWritten = new Uint8Array(pageNumbers.length + 2);
   for (const page of pageNumbers) isWritten[page] = 1;
   let count = 0;
@@ -53,12 +53,14 @@ function writtenPrefix({ pageNumbers }: Commit): number {
 
 /** Reads only indexes, so that an ordinary log is not read twice. */
 async function hasLargeTransaction({ reader, timeline, after, last, database }: DatabaseLog): Promise<boolean> {
-  const { chain } = await ArchivedLog.after(reader, timeline, after, last);
+  const { chain } = await ArchivedLog.openAfter(reader, timeline, after, last);
   const [chunkIndexes, name] = [await reader.chunkIndexes(timeline, chain), encodeUtf8(database)];
-  const hasPart = async ({ object }: Slice): Promise<boolean> => {
+  const hasPart = async ({ object }: LogObjectSlice): Promise<boolean> => {
     const listed = chunkIndexes.get(object.path);
     const index =
-      object.kind === 'merged' ? await reader.index(object) : listed && (await reader.chunkIndex(listed)).index;
+      object.kind === 'merged'
+        ? await reader.readMergedIndex(object)
+        : listed && (await reader.readChunkIndex(listed)).index;
     const { boundaries = [] } = index?.databases.find(database => isSameName(database.name, name)) ?? {};
     return boundaries.some(({ entry, isLast }) => !isLast && entry > after && entry <= last);
   };

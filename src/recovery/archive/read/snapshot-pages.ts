@@ -3,14 +3,14 @@
 import { DecodeError } from '../../../base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import {
-  BLOCK_SLOTS,
+  SLOTS_PER_BLOCK,
   BLOCK_TABLE_SIZE,
   blockRanges,
   pagesOfBlock,
-  PART_SLOTS,
+  SLOTS_PER_PART,
   type SnapshotDatabase,
 } from '../format/snapshot.ts';
-import { reportingDamage } from '../jobs.ts';
+import { withDamageErrors } from '../jobs.ts';
 import { readBlocks, type BlockRange } from './blocks.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
@@ -41,7 +41,7 @@ export class SnapshotPages {
   readonly #reader: ArchiveReader;
   readonly #snapshot: BaseSnapshot;
   /** The block tables that were read, by the position of their part. */
-  readonly #tables = new Map<number, Uint8Array>();
+  readonly #blockTables = new Map<number, Uint8Array>();
 
   constructor(reader: ArchiveReader, snapshot: BaseSnapshot) {
     this.#reader = reader;
@@ -55,10 +55,10 @@ export class SnapshotPages {
   ): Promise<void> {
     const itemsByBlock = new Map<number, Item[]>();
     for (const item of wanted) {
-      const firstSlot = item.slot - (item.slot % BLOCK_SLOTS);
+      const firstSlot = item.slot - (item.slot % SLOTS_PER_BLOCK);
       if (itemsByBlock.get(firstSlot)?.push(item) === undefined) itemsByBlock.set(firstSlot, [item]);
     }
-    return this.#reader.trackingDamage(this.#snapshot.path, async () => {
+    return this.#reader.withDamageTracking(this.#snapshot.path, async () => {
       const blocks = await this.#locate([...itemsByBlock.keys()].toSorted((a, b) => a - b));
       await readBlocks(this.#reader, blocks, ({ firstSlot }, content) => {
         const pages = pagesOfBlock(content, firstSlot);
@@ -76,15 +76,15 @@ export class SnapshotPages {
   /** Returns the byte range of each block. Block tables have no checksum, but a wrong range fails the block's checksum or slot check. */
   async #locate(firstSlots: readonly number[]): Promise<(BlockRange & { readonly firstSlot: number })[]> {
     const [reader, { parts, path }] = [this.#reader, this.#snapshot];
-    const partOf = (slot: number): number => Math.floor(slot / PART_SLOTS);
+    const partOf = (slot: number): number => Math.floor(slot / SLOTS_PER_PART);
     const readRanges = async (part: number): Promise<ReturnType<typeof blockRanges>> => {
       const object = parts[part];
       if (object === undefined) return [];
       const table =
-        this.#tables.get(part) ?? (await reader.fetch(object.path, { offset: 0, size: BLOCK_TABLE_SIZE })).bytes;
-      const found = reportingDamage(`${reader.objects.name}/${object.path}`, () => blockRanges(table));
+        this.#blockTables.get(part) ?? (await reader.fetch(object.path, { offset: 0, size: BLOCK_TABLE_SIZE })).bytes;
+      const found = withDamageErrors(`${reader.objects.name}/${object.path}`, () => blockRanges(table));
       // Copy the table, because it may be a view of a much larger buffer.
-      this.#tables.set(part, new Uint8Array(table));
+      this.#blockTables.set(part, new Uint8Array(table));
       return found;
     };
     const ranges = new Map<number, ReturnType<typeof blockRanges>>();
@@ -92,9 +92,9 @@ export class SnapshotPages {
     for (const [part, read] of prefetched(needed, reader.parallel, () => BLOCK_TABLE_SIZE, readRanges)) {
       ranges.set(part, await read);
     }
-    return reportingDamage(`${reader.objects.name}/${path}`, () =>
+    return withDamageErrors(`${reader.objects.name}/${path}`, () =>
       firstSlots.map(firstSlot => {
-        const range = ranges.get(partOf(firstSlot))![(firstSlot % PART_SLOTS) / BLOCK_SLOTS];
+        const range = ranges.get(partOf(firstSlot))![(firstSlot % SLOTS_PER_PART) / SLOTS_PER_BLOCK];
         if (range === undefined) throw new DecodeError('a block is missing', 0);
         return { ...range, path: parts[partOf(firstSlot)]!.path, firstSlot };
       }),

@@ -4,12 +4,12 @@
  * most two pages in memory.
  */
 
-import type { Objects } from '../../../base/host/types.ts';
+import type { ObjectStore } from '../../../base/host/types.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import { sortKey } from '../format/names.ts';
 
 /** The maximum number of names that S3 returns per request. */
-const PAGE_NAMES = 1000;
+const NAMES_PER_PAGE = 1000;
 
 export type StoredObject<Name> = Name & { readonly path: string; readonly size: number };
 
@@ -22,17 +22,17 @@ export interface Page<Name> {
 
 export class SortedListing<Name> {
   readonly path: string;
-  readonly #objects: Objects;
+  readonly #objects: ObjectStore;
   readonly #parse: (name: string) => Name | undefined;
 
-  constructor(objects: Objects, path: string, parse: (name: string) => Name | undefined) {
+  constructor(objects: ObjectStore, path: string, parse: (name: string) => Name | undefined) {
     this.path = path;
     this.#objects = objects;
     this.#parse = parse;
   }
 
   /** Lists one page of names. `start` is the lowest index to list, or the `next` of the previous page. */
-  async page(start: Index | string = 0, limit: number = PAGE_NAMES): Promise<Page<Name>> {
+  async page(start: Index | string = 0, limit: number = NAMES_PER_PAGE): Promise<Page<Name>> {
     const after = typeof start === 'string' ? start : sortKey(Math.max(0, start));
     const listed = await this.#objects.list(this.path, { after, limit });
     const items = listed.flatMap(({ name, size }) => {
@@ -51,7 +51,7 @@ export class SortedListing<Name> {
   }
 
   /** Returns the items of whole pages from `start` onward. Stops after a page whose last item fails `isWanted`. */
-  async from(start: Index, isWanted: (item: Name) => boolean = () => true): Promise<StoredObject<Name>[]> {
+  async listFrom(start: Index, isWanted: (item: Name) => boolean = () => true): Promise<StoredObject<Name>[]> {
     const found: StoredObject<Name>[] = [];
     for await (const items of this.pages(start)) {
       found.push(...items);
@@ -61,7 +61,7 @@ export class SortedListing<Name> {
   }
 
   /** Returns the items around the point where `isBefore` becomes false, including the nearest item on each side. */
-  async around(isBefore: (item: Name) => boolean, start: Index = 0): Promise<StoredObject<Name>[]> {
+  async listAround(isBefore: (item: Name) => boolean, start: Index = 0): Promise<StoredObject<Name>[]> {
     const continues = (page: Page<Name>): page is Page<Name> & { next: string } =>
       page.next !== undefined && (page.items.length === 0 || isBefore(page.items.at(-1)!));
     let page = await this.page(start);

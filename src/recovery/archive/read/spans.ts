@@ -26,13 +26,13 @@ export interface Extent {
   readonly toMs: number;
 }
 
-type Run = { -readonly [Field in keyof Extent]: Extent[Field] } & { isLate: boolean };
+type EntryRun = { -readonly [Field in keyof Extent]: Extent[Field] } & { isLate: boolean };
 
 /** How many names to list to find the oldest object: enough to skip the format marker and any stray files. */
-const OLDEST_NAMES = 20;
+const OLDEST_LISTING_LIMIT = 20;
 
 export async function oldestObjects({ chunks, merged }: Timeline): Promise<LogObject[]> {
-  const pages = await Promise.all([chunks.page(0, OLDEST_NAMES), merged.page(0, OLDEST_NAMES)]);
+  const pages = await Promise.all([chunks.page(0, OLDEST_LISTING_LIMIT), merged.page(0, OLDEST_LISTING_LIMIT)]);
   return [...pages[0].items, ...pages[1].items].toSorted((a, b) => a.first - b.first);
 }
 
@@ -40,9 +40,9 @@ export async function oldestObjects({ chunks, merged }: Timeline): Promise<LogOb
 export async function readExtent(timeline: Timeline): Promise<Extent | undefined> {
   const [[oldest], head, { items: early }, late] = await Promise.all([
     oldestObjects(timeline),
-    timeline.head(),
-    timeline.snapshots.page(0, OLDEST_NAMES),
-    timeline.snapshots.around(() => true),
+    timeline.newestLogObject(),
+    timeline.snapshots.page(0, OLDEST_LISTING_LIMIT),
+    timeline.snapshots.listAround(() => true),
   ]);
   // The first restore point of a log that does not start at 1 is a snapshot.
   const start = oldest?.first === 1 || early[0] === undefined ? oldest : extentOfSnapshot(early[0]);
@@ -59,7 +59,7 @@ function extentOfSnapshot({ index, timeMs }: BaseSnapshotName): Extent {
 
 /** Lists the whole timeline to find every gap, but keeps only one page of names in memory at a time. */
 export async function listSpans(timeline: Timeline): Promise<Span[]> {
-  let runs: Run[] = [];
+  let runs: EntryRun[] = [];
   for (const directory of [timeline.chunks, timeline.merged]) {
     for await (const objects of directory.pages()) {
       const slices = buildChain(objects).map(({ object: { fromMs, toMs, isLate }, first, last }) => ({
@@ -72,7 +72,7 @@ export async function listSpans(timeline: Timeline): Promise<Span[]> {
       runs = mergeRuns([...runs, ...slices]);
     }
   }
-  const snapshots = await timeline.snapshots.from(0);
+  const snapshots = await timeline.snapshots.listFrom(0);
   const spans: Span[] = [];
   for (const run of runs) {
     // Entry 0 is the empty cluster, so a log that starts at 1 needs no snapshot.
@@ -80,7 +80,7 @@ export async function listSpans(timeline: Timeline): Promise<Span[]> {
       spans.push(run);
       continue;
     }
-    const base = await firstComplete(
+    const base = await firstCompleteSnapshot(
       timeline,
       snapshots.filter(({ index }) => index >= run.first - 1 && index <= run.last),
     );
@@ -95,7 +95,7 @@ export async function listSpans(timeline: Timeline): Promise<Span[]> {
   return spans.toSorted((a, b) => a.first - b.first);
 }
 
-async function firstComplete(
+async function firstCompleteSnapshot(
   timeline: Timeline,
   names: readonly StoredObject<BaseSnapshotName>[],
 ): Promise<BaseSnapshot | undefined> {
@@ -106,8 +106,8 @@ async function firstComplete(
   return undefined;
 }
 
-function mergeRuns(ranges: readonly Run[]): Run[] {
-  const runs: Run[] = [];
+function mergeRuns(ranges: readonly EntryRun[]): EntryRun[] {
+  const runs: EntryRun[] = [];
   for (const range of ranges.toSorted((a, b) => a.first - b.first)) {
     const run = runs.at(-1);
     if (run === undefined || range.first > run.last + 1) runs.push({ ...range });

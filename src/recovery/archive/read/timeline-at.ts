@@ -56,7 +56,7 @@ async function hasReplaced(
 async function lastCommitBy(reader: ArchiveReader, { chunks, merged }: Timeline, timeMs: number): Promise<number> {
   const isBefore = ({ toMs }: { toMs: number }): boolean => toMs <= timeMs;
   let latestMs = -Infinity;
-  for (const object of [...(await chunks.around(isBefore)), ...(await merged.around(isBefore))]) {
+  for (const object of [...(await chunks.listAround(isBefore)), ...(await merged.listAround(isBefore))]) {
     if (object.fromMs > timeMs) continue;
     const times = isBefore(object) ? [{ ms: object.toMs }] : await reader.readCommitTimes(object);
     for (const { ms } of times) if (ms <= timeMs) latestMs = Math.max(latestMs, ms);

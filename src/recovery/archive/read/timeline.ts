@@ -5,24 +5,24 @@
  * Listings can lag, so a listing never proves that an object is missing.
  */
 
-import type { Objects } from '../../../base/host/types.ts';
+import type { ObjectStore } from '../../../base/host/types.ts';
 import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import { MIN_INDEXED_BYTES } from '../format/chunk-index.ts';
 import { MAX_CHUNK_ENTRIES } from '../format/chunk.ts';
 import {
-  formatPart,
+  formatPartName,
   padNumber,
-  parseChunk,
-  parseMerged,
-  parseSnapshot,
+  parseChunkName,
+  parseMergedName,
+  parseBaseSnapshotName,
   type ChunkName,
-  type MergedName,
+  type MergedObjectName,
   type PartKind,
   type BaseSnapshotName,
 } from '../format/names.ts';
-import { buildChain, type LogObject, type Slice } from './chain.ts';
+import { buildChain, type LogObject, type LogObjectSlice } from './chain.ts';
 import { SortedListing, type StoredObject } from './sorted-listing.ts';
 
 export interface TimelineStart {
@@ -46,26 +46,26 @@ export interface BaseSnapshot extends StoredObject<BaseSnapshotName> {
 }
 
 export class Timeline {
-  readonly objects: Objects;
+  readonly objects: ObjectStore;
   readonly cluster: string;
   readonly number: number;
   readonly start: TimelineStart;
   readonly chunks: SortedListing<ChunkName>;
   /** The indexes of large chunks. Each index has the same name as its chunk. */
   readonly chunkIndexes: SortedListing<ChunkName>;
-  readonly merged: SortedListing<MergedName>;
+  readonly merged: SortedListing<MergedObjectName>;
   readonly snapshots: SortedListing<BaseSnapshotName>;
 
-  constructor(objects: Objects, cluster: string, number = 0, start: TimelineStart = { beganMs: 0, firstEntry: 0 }) {
+  constructor(objects: ObjectStore, cluster: string, number = 0, start: TimelineStart = { beganMs: 0, firstEntry: 0 }) {
     this.objects = objects;
     this.cluster = cluster;
     this.number = number;
     this.start = start;
     const directory = number === 0 ? `${cluster}/` : `${cluster}/timelines/${padNumber(number)}/`;
-    this.chunks = new SortedListing(objects, `${directory}log/`, parseChunk);
-    this.chunkIndexes = new SortedListing(objects, `${directory}log-index/`, parseChunk);
-    this.merged = new SortedListing(objects, `${directory}merged/`, parseMerged);
-    this.snapshots = new SortedListing(objects, `${directory}state/`, parseSnapshot);
+    this.chunks = new SortedListing(objects, `${directory}log/`, parseChunkName);
+    this.chunkIndexes = new SortedListing(objects, `${directory}log-index/`, parseChunkName);
+    this.merged = new SortedListing(objects, `${directory}merged/`, parseMergedName);
+    this.snapshots = new SortedListing(objects, `${directory}state/`, parseBaseSnapshotName);
   }
 
   get recordPath(): string {
@@ -102,8 +102,8 @@ export class Timeline {
   /** Returns the objects with entries from `first` to `last`, and some of their neighbors. */
   async logBetween(first: Index, last: Index): Promise<LogObject[]> {
     // List chunks first: a merge writes its object before it removes chunks, so no entry is missed by both listings.
-    const chunks = await this.chunks.from(first - MAX_CHUNK_ENTRIES, chunk => chunk.first <= last);
-    return [...chunks, ...(await this.merged.from(first, object => object.first <= last))];
+    const chunks = await this.chunks.listFrom(first - MAX_CHUNK_ENTRIES, chunk => chunk.first <= last);
+    return [...chunks, ...(await this.merged.listFrom(first, object => object.first <= last))];
   }
 
   /** Returns the existing indexes of these objects, by chunk path. */
@@ -111,27 +111,30 @@ export class Timeline {
     const large = objects.filter(({ kind, size }) => kind === 'chunk' && size >= MIN_INDEXED_BYTES);
     if (large.length === 0) return new Map();
     const firsts = large.map(({ first }) => first).sort((a, b) => a - b);
-    const listed = await this.chunkIndexes.from(firsts[0]!, ({ first }) => first <= firsts.at(-1)!);
+    const listed = await this.chunkIndexes.listFrom(firsts[0]!, ({ first }) => first <= firsts.at(-1)!);
     return new Map(listed.map(index => [this.chunks.path + index.path.slice(this.chunkIndexes.path.length), index]));
   }
 
   /** Returns the last slices of the log. `hint` is an index that is probably just before the newest entry. */
-  async tail(hint: Index = 0): Promise<Slice[]> {
-    const newest = await Promise.all([this.chunks.around(() => true, hint), this.merged.around(() => true, hint)]);
+  async lastSlices(hint: Index = 0): Promise<LogObjectSlice[]> {
+    const newest = await Promise.all([
+      this.chunks.listAround(() => true, hint),
+      this.merged.listAround(() => true, hint),
+    ]);
     const chain = buildChain(newest.flat());
-    return chain.length === 0 && hint > 0 ? this.tail() : chain;
+    return chain.length === 0 && hint > 0 ? this.lastSlices() : chain;
   }
 
   /** Returns the object with the newest entry. */
-  async head(hint: Index = 0): Promise<LogObject | undefined> {
-    return (await this.tail(hint)).at(-1)?.object;
+  async newestLogObject(hint: Index = 0): Promise<LogObject | undefined> {
+    return (await this.lastSlices(hint)).at(-1)?.object;
   }
 
   /** Yields the complete snapshots taken at or before `last`, newest first. */
   async *snapshotsUpTo(last: Index): AsyncGenerator<BaseSnapshot> {
     for (let limit = last; ;) {
       const isEarly = ({ index }: BaseSnapshotName): boolean => index <= limit;
-      const names = (await this.snapshots.around(isEarly)).filter(isEarly);
+      const names = (await this.snapshots.listAround(isEarly)).filter(isEarly);
       if (names.length === 0) return;
       for (const name of names.toReversed()) {
         const snapshot = await this.completeSnapshot(name);
@@ -149,7 +152,7 @@ export class Timeline {
       const count = Number.parseInt(final ?? '', 10);
       if (final === undefined || count > sizes.size) continue;
       const kindOf = (number: number): PartKind => (ending === 'index' ? 'pages' : number === count ? 'last' : 'part');
-      const names = Array.from({ length: count }, (_, i) => formatPart(i + 1, kindOf(i + 1)));
+      const names = Array.from({ length: count }, (_, i) => formatPartName(i + 1, kindOf(i + 1)));
       if (!names.every(part => sizes.has(part))) continue;
       const parts = names.map((part, i) => ({ number: i + 1, path: name.path + part, size: sizes.get(part)! }));
       const size = parts.reduce((sum, part) => sum + part.size, 0);
@@ -160,7 +163,7 @@ export class Timeline {
 }
 
 /** Returns all timelines of a cluster, oldest first. */
-export async function readTimelines(objects: Objects, cluster: string): Promise<Timeline[]> {
+export async function readTimelines(objects: ObjectStore, cluster: string): Promise<Timeline[]> {
   const first = new Timeline(objects, cluster);
   return [first, ...(await first.laterTimelines())];
 }

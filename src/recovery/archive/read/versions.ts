@@ -4,13 +4,13 @@ import { unpack } from '../../../base/host/index.ts';
 import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';
 import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
-import { commitTimes, type CommitTime } from '../format/chunk.ts';
+import { commitTimeLookup, type CommitTime } from '../format/chunk.ts';
 import { tryDecodeFrames } from '../format/merged-builder.ts';
 import { MergedContent } from '../format/merged-content.ts';
 import type { ChunkName } from '../format/names.ts';
-import { decodeAndCheckChunk, reportingDamage, type PackedObject } from '../jobs.ts';
+import { decodeAndCheckChunk, withDamageErrors, type PackedObject } from '../jobs.ts';
 import { ArchivedLog } from './archived-log.ts';
-import type { Slice } from './chain.ts';
+import type { LogObjectSlice } from './chain.ts';
 import {
   isSameName,
   databaseKey,
@@ -20,7 +20,7 @@ import {
   type NamePredicate,
   type DatabaseSelector,
 } from './changes.ts';
-import { readExcerpt } from './merged-excerpt.ts';
+import { readNeededBlocks } from './merged-excerpt.ts';
 import { ArchivePageCache } from './page-cache.ts';
 import { PageOverlay, fullyChangedPair, type ArchivedVersionPages, type VersionPair } from './page-overlay.ts';
 import { PageReader } from './page-reader.ts';
@@ -31,7 +31,7 @@ import type { StoredObject } from './sorted-listing.ts';
 import type { Timeline } from './timeline.ts';
 
 /** One commit. Its versions are valid until the next step is requested. */
-export interface VersionStep extends VersionPair {
+export interface CommitVersions extends VersionPair {
   readonly entry: Index;
   readonly term: Term;
   /** The commit time, in milliseconds since the Unix epoch. */
@@ -70,31 +70,40 @@ export async function* walkCommits(
   log: DatabaseLog<DatabaseSelector>,
   spool: SpoolOptions,
   onPages: (count: number) => void = () => {},
-): AsyncGenerator<VersionStep & { readonly database: string }> {
+): AsyncGenerator<CommitVersions & { readonly database: string }> {
   const walk = new VersionCursor(await openCache(base, spool), spool);
   try {
     for await (const batch of batchesOf(log, false)) {
       const small = batch.flatMap(({ command }) => (isLarge(command) ? [] : [command]));
-      await walk.prepare(small);
+      await walk.prefetchPages(small);
       onPages(small.reduce((sum, { count }) => sum + count, 0));
       for (const { command, ...commit } of batch) {
         const [key, about] = [databaseKey(command.name), { ...commit, database: decodeUtf8(command.name) }];
         const state = await walk.stateOf(key);
         const { overlay } = state;
         onPages(command.count);
-        state.isIncomplete = command.source === undefined && !overlay.add(command);
+        state.isIncomplete = command.source === undefined && !overlay.stageCommand(command);
         if (command.source !== undefined) {
           // A fork does not contain its pages, so continue from the restore point after it.
-          const later = await ArchivedLog.after(log.reader, log.timeline, log.after, commit.entry);
+          const later = await ArchivedLog.openAfter(log.reader, log.timeline, log.after, commit.entry);
           walk.continueFrom(await openCache([...base, later], spool));
-          yield { ...fullyChangedPair(overlay.total.after, (await walk.stateOf(key)).overlay.total.after), ...about };
+          yield {
+            ...fullyChangedPair(
+              overlay.cumulativeVersions.after,
+              (await walk.stateOf(key)).overlay.cumulativeVersions.after,
+            ),
+            ...about,
+          };
           walk.closeUnused();
         } else if (!state.isIncomplete) {
           const fetchEarlier = async (pages: readonly number[]): Promise<void> => {
-            await state.base.cache.fetchPages(key, new Set(pages.filter(page => !overlay.covers(page))));
+            await state.base.cache.fetchPages(key, new Set(pages.filter(page => !overlay.hasCommittedPage(page))));
             onPages(pages.length);
           };
-          yield { ...(isLarge(command) ? withBulkFetch(overlay.step, fetchEarlier) : overlay.step), ...about };
+          yield {
+            ...(isLarge(command) ? withBulkFetch(overlay.stagedVersions, fetchEarlier) : overlay.stagedVersions),
+            ...about,
+          };
           overlay.commit();
         }
       }
@@ -106,7 +115,7 @@ export async function* walkCommits(
 
 /** A restore point, and the spool for the pages that later commits have written. */
 interface BaseVersion extends OpenCache {
-  readonly written: PageSpool;
+  readonly writtenPages: PageSpool;
 }
 
 interface DatabaseState {
@@ -130,7 +139,7 @@ class VersionCursor {
 
   /** Moves the databases to a later restore point, except for those inside a transaction. */
   continueFrom(next: OpenCache): void {
-    this.#bases.push({ ...next, written: new PageSpool(this.#spool) });
+    this.#bases.push({ ...next, writtenPages: new PageSpool(this.#spool) });
     for (const [key, { isIncomplete }] of this.#states) if (!isIncomplete) this.#states.delete(key);
   }
 
@@ -138,14 +147,18 @@ class VersionCursor {
     let state = this.#states.get(key);
     if (state === undefined) {
       const base = this.#bases.at(-1)!;
-      state = { base, overlay: new PageOverlay(await base.cache.version(key), base.written), isIncomplete: false };
+      state = {
+        base,
+        overlay: new PageOverlay(await base.cache.openVersion(key), base.writtenPages),
+        isIncomplete: false,
+      };
       this.#states.set(key, state);
     }
     return state;
   }
 
   /** Fetches the earlier versions of the pages that these commands write, in one pass over the archive. */
-  async prepare(commands: readonly FramesCommand[]): Promise<void> {
+  async prefetchPages(commands: readonly FramesCommand[]): Promise<void> {
     const base = this.#bases.at(-1)!;
     base.cache.trim(MAX_CACHE_BYTES);
     const wanted = new Map(commands.map(({ name }) => [databaseKey(name), new Set<number>()]));
@@ -153,7 +166,7 @@ class VersionCursor {
     for (const command of commands) {
       const key = databaseKey(command.name);
       const { overlay } = await this.stateOf(key);
-      for (const page of pageNumbersOf(command)) if (!overlay.covers(page)) wanted.get(key)!.add(page);
+      for (const page of pageNumbersOf(command)) if (!overlay.hasCommittedPage(page)) wanted.get(key)!.add(page);
     }
     await base.cache.fetchAll(wanted);
   }
@@ -169,20 +182,20 @@ class VersionCursor {
   }
 }
 
-const closeBase = (base: BaseVersion): void => [base.written, base].forEach(part => part.close());
+const closeBase = (base: BaseVersion): void => [base.writtenPages, base].forEach(part => part.close());
 
 const isLarge = ({ part, count }: FramesCommand): boolean => part !== undefined || count > BATCH_PAGES;
 
 function withBulkFetch(pair: VersionPair, fetchEarlier: (pages: readonly number[]) => Promise<void>): VersionPair {
   let fetches = 0;
-  const fetch = async (): Promise<void> => {
-    await pair.fetch();
+  const fetchMissingPage = async (): Promise<void> => {
+    await pair.fetchMissingPage();
     if (++fetches !== MAX_SINGLE_FETCHES) return;
     const pages: number[] = [];
     for (const page of pair.changed) if (pages.push(page) === BATCH_PAGES) await fetchEarlier(pages.splice(0));
     await fetchEarlier(pages);
   };
-  return { ...pair, fetch };
+  return { ...pair, fetchMissingPage };
 }
 
 interface OpenCache {
@@ -204,7 +217,7 @@ export async function openVersion(
 ): Promise<OpenCache & { readonly version: ArchivedVersionPages }> {
   const opened = await openCache(logs, spool);
   try {
-    return { ...opened, version: await opened.cache.version(databaseKey(encodeUtf8(database))) };
+    return { ...opened, version: await opened.cache.openVersion(databaseKey(encodeUtf8(database))) };
   } catch (error) {
     opened.close();
     throw error;
@@ -252,16 +265,16 @@ async function* readBatches(
   const retry = reader.createRetrier(() => done);
   while (done < last) {
     try {
-      const { chain } = await ArchivedLog.after(reader, timeline, done, last);
+      const { chain } = await ArchivedLog.openAfter(reader, timeline, done, last);
       const indexes = await reader.chunkIndexes(timeline, chain);
-      const fetch = (slice: Slice): Promise<FetchedObject | undefined> =>
+      const fetch = (slice: LogObjectSlice): Promise<FetchedObject | undefined> =>
         fetchSlice(reader, slice, indexes.get(slice.object.path), isWanted);
       for (const [slice, pending] of prefetched(chain, reader.parallel, ({ object }) => object.size, fetch)) {
         const fetched = await pending;
         const batches = fetched && batchesIn(fetched, slice, isWanted, isCombined);
         while (batches !== undefined) {
-          const next = await reader.trackingDamage(slice.object.path, async () =>
-            reportingDamage(`${reader.objects.name}/${slice.object.path}`, () => batches.next()),
+          const next = await reader.withDamageTracking(slice.object.path, async () =>
+            withDamageErrors(`${reader.objects.name}/${slice.object.path}`, () => batches.next()),
           );
           if (next.done === true) break;
           yield next.value;
@@ -280,31 +293,34 @@ type FetchedObject = PackedObject | MergedContent;
 /** Returns undefined if an index shows that the object has no commands of the wanted databases. */
 async function fetchSlice(
   reader: ArchiveReader,
-  slice: Slice,
+  slice: LogObjectSlice,
   chunkIndex: StoredObject<ChunkName> | undefined,
   isWanted: NamePredicate,
 ): Promise<FetchedObject | undefined> {
   const { object } = slice;
   if (object.kind === 'merged') {
-    const index = await reader.index(object);
+    const index = await reader.readMergedIndex(object);
     const [database, ...others] = findDatabasePositions(index, isWanted);
     if (database === undefined) return undefined;
-    const excerpt = others.length > 0 ? undefined : await readExcerpt(reader, object, index, database, slice);
+    const excerpt = others.length > 0 ? undefined : await readNeededBlocks(reader, object, index, database, slice);
     if (excerpt !== undefined) return excerpt;
-  } else if (chunkIndex && findDatabasePositions((await reader.chunkIndex(chunkIndex)).index, isWanted).length === 0)
+  } else if (
+    chunkIndex &&
+    findDatabasePositions((await reader.readChunkIndex(chunkIndex)).index, isWanted).length === 0
+  )
     return undefined;
-  return reader.trackingDamage(object.path, () => reader.fetch(object.path));
+  return reader.withDamageTracking(object.path, () => reader.fetch(object.path));
 }
 
 /** Combined commands have no meaningful `entry`, `term` and `timeMs`. Throws DecodeError or DqliteError. */
 function* batchesIn(
   fetched: FetchedObject,
-  slice: Slice,
+  slice: LogObjectSlice,
   isWanted: NamePredicate,
   isCombined: boolean,
 ): Generator<LoggedCommand[]> {
   const { times, entries } = entriesIn(fetched, slice, isCombined);
-  const timeOf = commitTimes(times);
+  const timeOf = commitTimeLookup(times);
   let [entry, batch, pages] = [slice.first - 1, [] as LoggedCommand[], 0];
   for (const next of entries) {
     const command = tryDecodeFrames(next);
@@ -320,7 +336,7 @@ function* batchesIn(
 
 function entriesIn(
   fetched: FetchedObject,
-  { object, first, last }: Slice,
+  { object, first, last }: LogObjectSlice,
   isCombined: boolean,
 ): { times: readonly CommitTime[]; entries: Iterable<RaftEntry> } {
   const decode = (content: MergedContent): ReturnType<typeof entriesIn> => ({

@@ -7,66 +7,66 @@
  */
 
 import type { ArchiveReport } from '../../../client/cluster/index.ts';
-import { secretName } from '../../../base/host/index.ts';
+import { wrappingKeyId } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index, Term } from '../../../core/raft/index.ts';
-import { BACKGROUND_REQUESTS, type ArchiverOptions } from '../archived-node.ts';
+import { MAX_BACKGROUND_REQUESTS, type ArchiverOptions } from '../archived-node.ts';
 import { encodeChunkIndex } from '../format/chunk-index.ts';
 import { encodeChunk, MAX_CHUNK_ENTRIES } from '../format/chunk.ts';
 import { writeFormatMarker } from '../format/format-marker.ts';
-import { formatChunk, type ChunkName } from '../format/names.ts';
+import { formatChunkName, type ChunkName } from '../format/names.ts';
 import type { RunJob } from '../jobs.ts';
-import { ensureKeys, type Keys } from '../keys.ts';
+import { ensureKeys, type ArchiveKeys } from '../keys.ts';
 import { ArchiveReader } from '../read/reader.ts';
 import { Timeline } from '../read/timeline.ts';
 import { lastEntryRef, relationByTerm, relationByContent, type EntryRef } from './history-check.ts';
 import type { CommitTimestamps } from './timestamps.ts';
 
 const CHUNK_BYTES = 4 * 1024 * 1024;
-/** Brotli quality levels. `QUICK_QUALITY` applies while the backlog exceeds `BEHIND_BYTES`. */
-const QUALITY = 3;
-const QUICK_QUALITY = 1;
-const BEHIND_BYTES = 4 * CHUNK_BYTES;
+/** Brotli quality levels. `FAST_BROTLI_QUALITY` applies while the backlog exceeds `LARGE_BACKLOG_BYTES`. */
+const BROTLI_QUALITY = 3;
+const FAST_BROTLI_QUALITY = 1;
+const LARGE_BACKLOG_BYTES = 4 * CHUNK_BYTES;
 /** After startup, the search for the end of the archive begins this many entries before the applied index. */
-const HINT_ENTRIES = 500;
+const END_SEARCH_LOOKBACK_ENTRIES = 500;
 
 export class ChunkWriter {
   readonly cluster: string;
   /** All timelines of the cluster, oldest first. The last element is the current timeline. */
   readonly timelines: Timeline[];
   /** The last archived entry; undefined until the first `findEnd`. */
-  end: Index | undefined = undefined;
-  /** A wall-clock time at or before the commits of all entries after `end`, if one is known. */
-  floorMs: number | undefined = undefined;
+  lastArchivedIndex: Index | undefined = undefined;
+  /** A wall-clock time at or before the commits of all entries after `lastArchivedIndex`, if one is known. */
+  commitTimeFloorMs: number | undefined = undefined;
   /** Whether `findEnd` must run before the next `write`. */
-  isStale = true;
+  isEndStale = true;
   gap: ArchiveReport['gap'] = undefined;
   readonly #options: ArchiverOptions;
   readonly #timestamps: CommitTimestamps;
-  readonly #run: RunJob;
-  readonly #needsSnapshot: (index: Index) => void;
+  readonly #runJob: RunJob;
+  readonly #requestSnapshot: (index: Index) => void;
   #endTerm: Term = 0;
   #endSearchHint: Index | undefined = undefined;
   /** Archived entries that must be compared with the log before the next chunk is written. */
   #uncheckedEntries: EntryRef[] = [];
   #suspectEntry: EntryRef | undefined = undefined;
   #hasBranched = false;
-  #keys: (Keys & { readonly secrets: string }) | undefined = undefined;
+  #keys: (ArchiveKeys & { readonly secrets: string }) | undefined = undefined;
 
   /** `needsSnapshot` is called with the index after which the archived log resumes following a gap. */
   constructor(
     options: ArchiverOptions,
     cluster: string,
     timestamps: CommitTimestamps,
-    run: RunJob,
-    needsSnapshot: (index: Index) => void,
+    runJob: RunJob,
+    requestSnapshot: (index: Index) => void,
   ) {
     this.cluster = cluster;
     this.timelines = [new Timeline(options.objects, cluster)];
     this.#options = options;
     this.#timestamps = timestamps;
-    this.#run = run;
-    this.#needsSnapshot = needsSnapshot;
+    this.#runJob = runJob;
+    this.#requestSnapshot = requestSnapshot;
   }
 
   get timeline(): Timeline {
@@ -76,20 +76,23 @@ export class ChunkWriter {
   /** Whether the current timeline matches this node's history, as far as the node has checked. */
   get isOnTimeline(): boolean {
     const { node } = this.#options;
-    return this.end !== undefined && this.#uncheckedEntries.every(entryRef => relationByTerm(node, entryRef) === 'own');
+    return (
+      this.lastArchivedIndex !== undefined &&
+      this.#uncheckedEntries.every(entryRef => relationByTerm(node, entryRef) === 'own')
+    );
   }
 
   /** Forces `findEnd` to run before the next write. `suspect` is an entry that may belong to another history. */
   invalidateEnd(suspect?: EntryRef): void {
-    this.isStale = true;
+    this.isEndStale = true;
     this.#suspectEntry ??= suspect;
   }
 
   /** Returns the keys, and stores them under any new secret. With `isFresh`, also checks that they are still stored. */
-  async keys(isFresh = false): Promise<Keys> {
+  async keys(isFresh = false): Promise<ArchiveKeys> {
     const { objects, random } = this.#options;
     const secrets = this.#options.secrets();
-    const names = secrets.map(secretName).join();
+    const names = secrets.map(wrappingKeyId).join();
     if (isFresh || this.#keys?.secrets !== names) {
       this.#keys = { ...(await ensureKeys(objects, this.cluster, secrets, random, this.#keys)), secrets: names };
     }
@@ -99,10 +102,14 @@ export class ChunkWriter {
   /** Finds the index at which to resume archiving. Takes a few requests to list the newest objects. */
   async findEnd(): Promise<void> {
     const { node } = this.#options;
-    const hint = this.#endSearchHint ?? Math.max(0, node.appliedIndex - HINT_ENTRIES);
-    const [later, known] = await Promise.all([this.timeline.laterTimelines(), this.timeline.tail(hint), this.keys()]);
+    const hint = this.#endSearchHint ?? Math.max(0, node.appliedIndex - END_SEARCH_LOOKBACK_ENTRIES);
+    const [later, known] = await Promise.all([
+      this.timeline.laterTimelines(),
+      this.timeline.lastSlices(hint),
+      this.keys(),
+    ]);
     const timeline = later.at(-1) ?? this.timeline;
-    const tail = later.length === 0 ? known : await timeline.tail(hint);
+    const tail = later.length === 0 ? known : await timeline.lastSlices(hint);
     const isInLog = (index: Index): boolean => index >= node.log.firstIndex - 1;
     // A node that caught up from a snapshot leaves a gap in the archive. Resume there if this log can fill it.
     const continued = tail.find(({ last }, i) => tail[i + 1]?.first !== last + 1 && isInLog(last))?.object;
@@ -113,11 +120,17 @@ export class ChunkWriter {
     const end = continued ?? ((snapshot?.last ?? 0) > (head?.last ?? 0) ? snapshot : head);
     const suspect = later.length === 0 ? this.#suspectEntry : undefined;
     this.timelines.push(...later);
-    this.floorMs = tail.findLast(({ object }) => !object.isLate && object.last <= (end?.last ?? 0))?.object.toMs;
+    this.commitTimeFloorMs = tail.findLast(
+      ({ object }) => !object.isLate && object.last <= (end?.last ?? 0),
+    )?.object.toMs;
     this.#uncheckedEntries = [head && lastEntryRef(head), snapshot, suspect].filter(entryRef => entryRef !== undefined);
-    [this.end, this.#endTerm, this.#endSearchHint] = [end?.last ?? 0, end?.term ?? 0, (continued ?? head)?.first ?? 0];
-    [this.isStale, this.#suspectEntry] = [false, undefined];
-    if (!node.isLeading) this.#timestamps.forget(Math.min(this.end, node.appliedIndex));
+    [this.lastArchivedIndex, this.#endTerm, this.#endSearchHint] = [
+      end?.last ?? 0,
+      end?.term ?? 0,
+      (continued ?? head)?.first ?? 0,
+    ];
+    [this.isEndStale, this.#suspectEntry] = [false, undefined];
+    if (!node.isLeading) this.#timestamps.forgetUpTo(Math.min(this.lastArchivedIndex, node.appliedIndex));
   }
 
   /** Archives the entries applied so far. Returns false if the archive is ahead of this node. */
@@ -125,11 +138,11 @@ export class ChunkWriter {
     const { node } = this.#options;
     if (!(await this.#checkHistory())) return false;
     // Store the keys under a new secret before writing anything else, so that this secret can decrypt the archive.
-    if (this.end! < node.appliedIndex) await this.keys();
+    if (this.lastArchivedIndex! < node.appliedIndex) await this.keys();
     // Use a fixed target. Otherwise a steady write load would cause one chunk per round trip and an endless loop.
-    for (const target = node.appliedIndex; this.end! < target;) {
-      if (this.end! < node.log.firstIndex - 1) this.#skipGap();
-      else await this.#writeChunk(this.end! + 1);
+    for (const target = node.appliedIndex; this.lastArchivedIndex! < target;) {
+      if (this.lastArchivedIndex! < node.log.firstIndex - 1) this.#skipGap();
+      else await this.#writeChunk(this.lastArchivedIndex! + 1);
     }
     return true;
   }
@@ -138,18 +151,18 @@ export class ChunkWriter {
     if (this.#uncheckedEntries.length === 0) return true;
     const { objects, clock, node } = this.#options;
     const { all: keys } = await this.keys();
-    const reader = new ArchiveReader({ objects, clock, keys, run: this.#run, parallel: BACKGROUND_REQUESTS });
+    const reader = new ArchiveReader({ objects, clock, keys, run: this.#runJob, parallel: MAX_BACKGROUND_REQUESTS });
     for (const entryRef of this.#uncheckedEntries) {
       const relation = await relationByContent(node, reader, entryRef);
       if (relation === 'ahead') return false;
-      if (relation === 'foreign') return this.#branch(entryRef);
+      if (relation === 'foreign') return this.#startNewTimeline(entryRef);
     }
     this.#uncheckedEntries = [];
     return true;
   }
 
   /** Starts a new timeline. Only a confirmed leader may do so, because a follower may itself belong to the abandoned history. */
-  async #branch(foreign: EntryRef): Promise<true> {
+  async #startNewTimeline(foreign: EntryRef): Promise<true> {
     const { objects, node, clock, logger } = this.#options;
     if (this.#hasBranched || !node.isLeading || !(await node.confirmLeadership())) {
       this.invalidateEnd(foreign);
@@ -169,7 +182,13 @@ export class ChunkWriter {
     this.timelines.push(
       await this.timeline.branch({ firstEntry, beganMs: this.#timestamps.firstMs ?? Math.floor(clock.wallMs()) }),
     );
-    [this.end, this.#endTerm, this.#endSearchHint, this.#uncheckedEntries, this.#hasBranched] = [0, 0, 0, [], true];
+    [this.lastArchivedIndex, this.#endTerm, this.#endSearchHint, this.#uncheckedEntries, this.#hasBranched] = [
+      0,
+      0,
+      0,
+      [],
+      true,
+    ];
     logger.warn(
       { entry: foreign.last, timeline: this.timeline.number },
       'the archive has entries that this cluster does not have: starting a new timeline. To restore from the abandoned timeline, specify a time',
@@ -181,19 +200,23 @@ export class ChunkWriter {
   #skipGap(): void {
     const { node, logger } = this.#options;
     const { index, term } = node.log.snapshot!;
-    if (this.end! > 0) {
-      this.gap = { first: this.end! + 1, last: index };
+    if (this.lastArchivedIndex! > 0) {
+      this.gap = { first: this.lastArchivedIndex! + 1, last: index };
       logger.warn(this.gap, 'log entries were compacted before they were archived: writing a new base snapshot');
     }
-    this.#needsSnapshot(index);
-    [this.end, this.#endTerm] = [index, term];
+    this.#requestSnapshot(index);
+    [this.lastArchivedIndex, this.#endTerm] = [index, term];
   }
 
   async #writeChunk(first: Index): Promise<void> {
     const { objects, node, clock } = this.#options;
     const timestamps = this.#timestamps;
-    const isLate = first < timestamps.first;
-    const limit = Math.min(node.appliedIndex, first + MAX_CHUNK_ENTRIES - 1, isLate ? timestamps.first - 1 : Infinity);
+    const isLate = first < timestamps.firstIndex;
+    const limit = Math.min(
+      node.appliedIndex,
+      first + MAX_CHUNK_ENTRIES - 1,
+      isLate ? timestamps.firstIndex - 1 : Infinity,
+    );
     const all = await node.log.readEntries(first, limit, CHUNK_BYTES);
     const seen = isLate
       ? [{ index: first, ms: timestamps.firstMs ?? Math.floor(clock.wallMs()) }]
@@ -207,16 +230,16 @@ export class ChunkWriter {
       ...{ kind: 'chunk', first, last, previousTerm, term: entries.at(-1)!.term, isLate },
       ...{ fromMs: times[0]!.ms, toMs: times.at(-1)!.ms, node: node.id },
     };
-    const quality = node.log.bytesAfter(last) > BEHIND_BYTES ? QUICK_QUALITY : QUALITY;
+    const quality = node.log.bytesAfter(last) > LARGE_BACKLOG_BYTES ? FAST_BROTLI_QUALITY : BROTLI_QUALITY;
     const chunk = { first, previousTerm, times, entries };
-    const packed = await this.#run('pack', encodeChunk(chunk), quality, this.#keys!.current);
+    const packed = await this.#runJob('pack', encodeChunk(chunk), quality, this.#keys!.current);
     const index = encodeChunkIndex(chunk, packed.length);
     if (index !== undefined) {
-      const bytes = await this.#run('pack', index, QUALITY, this.#keys!.current);
-      await objects.write(this.timeline.chunkIndexes.path + formatChunk(name), bytes);
+      const bytes = await this.#runJob('pack', index, BROTLI_QUALITY, this.#keys!.current);
+      await objects.write(this.timeline.chunkIndexes.path + formatChunkName(name), bytes);
     }
-    await objects.write(this.timeline.chunks.path + formatChunk(name), packed);
-    [this.end, this.#endTerm, this.#endSearchHint] = [last, name.term, first];
-    timestamps.forget(last);
+    await objects.write(this.timeline.chunks.path + formatChunkName(name), packed);
+    [this.lastArchivedIndex, this.#endTerm, this.#endSearchHint] = [last, name.term, first];
+    timestamps.forgetUpTo(last);
   }
 }

@@ -3,7 +3,7 @@
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index, Term } from '../../../core/raft/index.ts';
 import type { ArchivedNode } from '../archived-node.ts';
-import { entrySum } from '../format/merged-index.ts';
+import { entryChecksum } from '../format/merged-index.ts';
 import type { LogObject } from '../read/chain.ts';
 import type { ArchiveReader } from '../read/reader.ts';
 
@@ -55,9 +55,9 @@ async function contentDiffers(
   try {
     const archived =
       object.kind === 'merged'
-        ? (await reader.index(object)).lastSum
-        : entrySum((await reader.chunk(object)).entries.at(-1)!);
-    return archived !== entrySum(entry);
+        ? (await reader.readMergedIndex(object)).lastSum
+        : entryChecksum((await reader.readChunk(object)).entries.at(-1)!);
+    return archived !== entryChecksum(entry);
   } catch (error) {
     // A damaged object or a missing key does not prove that the entries differ.
     if (error instanceof DqliteError && (error.code === 'DAMAGED' || error.code === 'CONFIGURATION')) return false;

@@ -4,7 +4,7 @@ import type { Index } from '../../../core/raft/index.ts';
 import type { ArchiverOptions } from '../archived-node.ts';
 import { CommitTimestamps } from './timestamps.ts';
 
-export interface Age {
+export interface EntryAge {
   readonly ms: number;
   /** If false, the entry may be older than `ms` by any amount. */
   readonly isKnown: boolean;
@@ -29,7 +29,7 @@ export class ArchiveLag {
   }
 
   onArchived(index: Index): void {
-    this.#appliedTimes.forget(index);
+    this.#appliedTimes.forgetUpTo(index);
   }
 
   onBecameWriter(): void {
@@ -37,10 +37,10 @@ export class ArchiveLag {
   }
 
   /** Returns the time since an entry's commit. If this node did not observe it, `floorMs` is a wall-clock lower bound for the commit. */
-  ageOf(index: Index, floorMs: number | undefined): Age {
+  ageOf(index: Index, floorMs: number | undefined): EntryAge {
     const { node, clock } = this.#options;
     if (index > node.appliedIndex) return { ms: 0, isKnown: true };
-    const [seen] = index < this.#appliedTimes.first ? [] : this.#appliedTimes.between(index, index);
+    const [seen] = index < this.#appliedTimes.firstIndex ? [] : this.#appliedTimes.between(index, index);
     const ms = Math.floor(clock.monotonicMs() - (seen?.ms ?? this.#startMs));
     const isWitnessed = index > this.#lastInheritedIndex || (node.isLeading && node.termAt(index) === node.term);
     if (seen !== undefined && isWitnessed) return { ms, isKnown: true };

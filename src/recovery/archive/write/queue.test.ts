@@ -11,25 +11,25 @@ async function queueOf(lastIndex: number, freeMib: number): Promise<ArchiveQueue
   const log = { firstIndex: 1, lastIndex, bytesAfter: (index: number) => Math.max(0, lastIndex - index) * MIB };
   const clock = { monotonicMs: () => 0 } as Clock;
   const queue = new ArchiveQueue({ node: { log }, clock, freeBytes: async () => freeMib * MIB });
-  queue.measure();
+  queue.measureFreeSpace();
   await setImmediate();
   return queue;
 }
 
 test('the archive backlog holds up to 1 GiB of entries, even if the last archived entry is unknown', async () => {
   const queue = await queueOf(1100, 500);
-  assert.equal(queue.firstKept(1000), 1001);
-  assert.equal(queue.firstKept(76), 77);
-  assert.equal(queue.firstKept(0), 77);
+  assert.equal(queue.firstIndexToKeep(1000), 1001);
+  assert.equal(queue.firstIndexToKeep(76), 77);
+  assert.equal(queue.firstIndexToKeep(0), 77);
   assert.deepEqual(queue.outageFindings, []);
 });
 
 test('the backlog leaves 256 MiB of disk space free and reports its reduced limit', async () => {
   const queue = await queueOf(500, 200);
-  assert.equal(queue.firstKept(0), 57);
+  assert.equal(queue.firstIndexToKeep(0), 57);
   assert.match(queue.outageFindings[0]!.message, /^only 444 MiB/);
 });
 
 test('a small archive backlog is kept even on a full disk', async () => {
-  assert.equal((await queueOf(100, 0)).firstKept(20), 21);
+  assert.equal((await queueOf(100, 0)).firstIndexToKeep(20), 21);
 });

@@ -19,7 +19,7 @@ type ArchiveQueueOptions = Pick<ArchiverOptions, 'clock' | 'freeBytes'> & {
 export class ArchiveQueue {
   readonly #options: ArchiveQueueOptions;
   /** The log's size plus the free space. Appends do not change this sum, so it stays valid under any write load. */
-  #spaceBytes = Infinity;
+  #logCapacityBytes = Infinity;
   #nextMeasureMs = -Infinity;
 
   constructor(options: ArchiveQueueOptions) {
@@ -27,10 +27,10 @@ export class ArchiveQueue {
   }
 
   /** Returns the first entry to keep, given the last archived entry `end` (possibly outdated or 0). Over the limit, keeps the newest. */
-  firstKept(end: Index): Index {
+  firstIndexToKeep(end: Index): Index {
     const { log } = this.#options.node;
     const limit = this.#limitBytes;
-    this.measure();
+    this.measureFreeSpace();
     if (log.bytesAfter(end) <= limit) return end + 1;
     let [dropped, kept] = [Math.max(end, log.firstIndex - 1), log.lastIndex + 1];
     while (kept - dropped > 1) {
@@ -49,14 +49,14 @@ export class ArchiveQueue {
   }
 
   /** Measures the free space in the background, unless that was done a moment ago. */
-  measure(): void {
+  measureFreeSpace(): void {
     const { clock, node, freeBytes } = this.#options;
     if (freeBytes === undefined || clock.monotonicMs() < this.#nextMeasureMs) return;
     this.#nextMeasureMs = Infinity;
     const logBytes = node.log.bytesAfter(0);
     void freeBytes()
       .then(
-        free => (this.#spaceBytes = free + Math.min(logBytes, node.log.bytesAfter(0))),
+        free => (this.#logCapacityBytes = free + Math.min(logBytes, node.log.bytesAfter(0))),
         // Keep the previous measurement. The Raft log reports a failing disk itself.
         () => {},
       )
@@ -64,6 +64,6 @@ export class ArchiveQueue {
   }
 
   get #limitBytes(): number {
-    return Math.max(MIN_BYTES, Math.min(MAX_BYTES, this.#spaceBytes - RESERVE_BYTES));
+    return Math.max(MIN_BYTES, Math.min(MAX_BYTES, this.#logCapacityBytes - RESERVE_BYTES));
   }
 }

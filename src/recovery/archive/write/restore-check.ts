@@ -10,44 +10,43 @@
 import type { Timer } from '../../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type { Index, Term } from '../../../core/raft/index.ts';
-import { BACKGROUND_REQUESTS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
+import { MAX_BACKGROUND_REQUESTS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import { decodeSnapshotIndex } from '../format/snapshot.ts';
 import type { RunJob } from '../jobs.ts';
 import { findRestoreBasis, type RestoreBasis } from '../read/archived-log.ts';
-import { gapsIn, type Gap } from '../read/chain.ts';
-import { ArchiveReader, isDamage, isMissing } from '../read/reader.ts';
+import { gapsIn, type LogGap } from '../read/chain.ts';
+import { ArchiveReader, isDamageError, isMissingObjectError } from '../read/reader.ts';
 import type { ChunkWriter } from './chunk-writer.ts';
 import { lastEntryRef, relationByTerm, type EntryRef } from './history-check.ts';
 
 const INTERVAL_MS = MINUTE_MS;
 /** Without new entries, a passing result is extended for up to this long without a request. */
-const IDLE_MS = 5 * MINUTE_MS;
+const MAX_IDLE_EXTENSION_MS = 5 * MINUTE_MS;
 /** A result is valid for this long after its check or its last extension. */
-const VALID_MS = 90_000;
+const RESULT_TTL_MS = 90_000;
 /** Objects must be missing for this long before a base snapshot replaces them, because a listing can lag. */
-const CONFIRM_MS = 10_000;
+const GAP_CONFIRMATION_MS = 10_000;
 const RETRY_MS = 2000;
 
 export interface RestoreCheckDependencies {
   readonly run: RunJob;
   readonly isSnapshotWanted: () => boolean;
-  readonly wantSnapshot: (index: Index) => void;
+  readonly requestSnapshot: (index: Index) => void;
   /** Called when the writer must find the end of the archive again. */
   readonly invalidateEnd: (suspect?: EntryRef) => void;
-  /** Called when objects have disappeared. */
-  readonly onLoss: () => void;
+  readonly onObjectsLost: () => void;
 }
 
 export class RestoreCheck {
   /** Unavailable entries that a restore needs. If `first` is 1, the archive has no usable base snapshot. */
-  missingRange: Gap | undefined = undefined;
+  missingRange: LogGap | undefined = undefined;
   readonly #options: ArchiverOptions;
   readonly #writer: ChunkWriter;
   readonly #deps: RestoreCheckDependencies;
   /** The term in which this node is responsible for archiving. */
   #term: Term | undefined = undefined;
   /** Changes whenever the result of a running check becomes outdated. */
-  #version = 0;
+  #generation = 0;
   #checkedMs = -Infinity;
   /** The last check, if it found nothing wrong. */
   #lastSuccess: { readonly end: Index; readonly startMs: number } | undefined = undefined;
@@ -59,7 +58,7 @@ export class RestoreCheck {
   #decryptedBasePath: string | undefined = undefined;
   #timer: Timer | undefined = undefined;
   #isRunning = false;
-  #pauseMs = 0;
+  #retryDelayMs = 0;
 
   constructor(options: ArchiverOptions, writer: ChunkWriter, dependencies: RestoreCheckDependencies) {
     this.#options = options;
@@ -69,7 +68,7 @@ export class RestoreCheck {
 
   /** Returns why the archive is not known to be restorable in this term, or undefined if a recent check is still valid. */
   uncheckedReason(term: Term): string | undefined {
-    const isValid = term === this.#term && this.#options.clock.monotonicMs() - this.#checkedMs <= VALID_MS;
+    const isValid = term === this.#term && this.#options.clock.monotonicMs() - this.#checkedMs <= RESULT_TTL_MS;
     return isValid ? undefined : (this.#failure ?? 'the check has not finished yet');
   }
 
@@ -81,7 +80,7 @@ export class RestoreCheck {
     this.#invalidate();
   }
 
-  recordSkipped(missingRange: Gap): void {
+  recordSkipped(missingRange: LogGap): void {
     this.missingRange ??= missingRange;
     this.#invalidate();
   }
@@ -97,11 +96,11 @@ export class RestoreCheck {
   tick(): void {
     const writer = this.#writer;
     if (this.#term === undefined || this.#timer !== undefined || this.#isRunning) return;
-    if (!writer.isStale && writer.isOnTimeline) void this.#run();
+    if (!writer.isEndStale && writer.isOnTimeline) void this.#run();
   }
 
   #invalidate(): void {
-    this.#version++;
+    this.#generation++;
     this.#lastSuccess = undefined;
     this.#timer?.cancel();
     this.#timer = undefined;
@@ -109,8 +108,8 @@ export class RestoreCheck {
 
   async #run(): Promise<void> {
     const { clock } = this.#options;
-    const [version, startMs, end] = [this.#version, clock.monotonicMs(), this.#writer.end!];
-    if (end === this.#lastSuccess?.end && startMs - this.#lastSuccess.startMs < IDLE_MS) {
+    const [version, startMs, end] = [this.#generation, clock.monotonicMs(), this.#writer.lastArchivedIndex!];
+    if (end === this.#lastSuccess?.end && startMs - this.#lastSuccess.startMs < MAX_IDLE_EXTENSION_MS) {
       this.#checkedMs = startMs;
       return this.#schedule(INTERVAL_MS);
     }
@@ -118,14 +117,14 @@ export class RestoreCheck {
     let delayMs = 0;
     try {
       const basis = await this.#usableBasis();
-      if (version === this.#version) delayMs = this.#evaluate(basis, end, startMs);
-      [this.#failure, this.#pauseMs] = [undefined, 0];
+      if (version === this.#generation) delayMs = this.#evaluate(basis, end, startMs);
+      [this.#failure, this.#retryDelayMs] = [undefined, 0];
     } catch (error) {
       this.#failure = messageOf(error);
-      delayMs = this.#pauseMs = Math.min(INTERVAL_MS, this.#pauseMs + RETRY_MS);
+      delayMs = this.#retryDelayMs = Math.min(INTERVAL_MS, this.#retryDelayMs + RETRY_MS);
     }
     this.#isRunning = false;
-    if (this.#term !== undefined) this.#schedule(version === this.#version ? delayMs : 0);
+    if (this.#term !== undefined) this.#schedule(version === this.#generation ? delayMs : 0);
   }
 
   #schedule(delayMs: number): void {
@@ -150,7 +149,7 @@ export class RestoreCheck {
       clock,
       keys,
       run: this.#deps.run,
-      parallel: BACKGROUND_REQUESTS,
+      parallel: MAX_BACKGROUND_REQUESTS,
     });
     const basis = await findRestoreBasis(reader, timeline, Infinity);
     const { snapshot, chain } = basis;
@@ -183,8 +182,8 @@ export class RestoreCheck {
       else await reader.readDecoded(indexPath, undefined, decodeSnapshotIndex);
     } catch (error) {
       // A merge may have replaced the object since it was listed. The next listing shows whether it is really missing.
-      if (isMissing(error)) throw error;
-      if (isDamage(error) || (error instanceof DqliteError && error.code === 'CONFIGURATION')) return false;
+      if (isMissingObjectError(error)) throw error;
+      if (isDamageError(error) || (error instanceof DqliteError && error.code === 'CONFIGURATION')) return false;
       throw error;
     }
     this.#decryptedBasePath = path;
@@ -208,20 +207,20 @@ export class RestoreCheck {
       return INTERVAL_MS;
     }
     if (this.#suspectedGap?.first !== gap.first) this.#suspectedGap = { first: gap.first, sinceMs: startMs };
-    const isConfirmed = startMs - this.#suspectedGap.sinceMs >= CONFIRM_MS;
+    const isConfirmed = startMs - this.#suspectedGap.sinceMs >= GAP_CONFIRMATION_MS;
     const isLoss = gap.first <= this.#listedIndex;
     // The previous result stays valid for a while, so a listing that merely lags causes no report.
-    if (!isConfirmed && !isLoss && this.#listedIndex > 0 && this.missingRange === undefined) return CONFIRM_MS;
+    if (!isConfirmed && !isLoss && this.#listedIndex > 0 && this.missingRange === undefined) return GAP_CONFIRMATION_MS;
     if (isLoss && this.missingRange === undefined) {
       logger.error(gap, 'objects have disappeared from the archive: repairing it');
-      this.#deps.onLoss();
+      this.#deps.onObjectsLost();
     }
     [this.#checkedMs, this.missingRange] = [startMs, gap];
     if (this.#deps.isSnapshotWanted()) return INTERVAL_MS;
     // Let the writer refill the gap from the log first, because that is cheaper than a base snapshot.
     this.#deps.invalidateEnd();
-    if (isConfirmed && this.#suspectedGap.isRewriteTried) this.#deps.wantSnapshot(node.appliedIndex);
+    if (isConfirmed && this.#suspectedGap.isRewriteTried) this.#deps.requestSnapshot(node.appliedIndex);
     this.#suspectedGap.isRewriteTried = true;
-    return CONFIRM_MS;
+    return GAP_CONFIRMATION_MS;
   }
 }

@@ -9,19 +9,19 @@ const MAX_COMMIT_TIMES = 100_000;
 export class CommitTimestamps {
   #commitTimes: CommitTime[] = [];
   /** The newest entry whose commit was observed. */
-  #last: Index;
+  #lastIndex: Index;
   /** Commits in one interval all get its latest time, so a restore may omit a just-earlier commit but never includes a later one. */
   #intervalMs = 1;
 
   /** `known` is the end of the log when this node started. The commit times up to there are unknown. */
   constructor(known: Index) {
-    this.#last = known;
+    this.#lastIndex = known;
   }
 
   record(index: Index, wallMs: number): void {
-    if (index <= this.#last) return;
-    this.#append({ index: this.#last + 1, ms: Math.floor(wallMs) });
-    this.#last = index;
+    if (index <= this.#lastIndex) return;
+    this.#append({ index: this.#lastIndex + 1, ms: Math.floor(wallMs) });
+    this.#lastIndex = index;
     while (this.#commitTimes.length > MAX_COMMIT_TIMES) {
       this.#intervalMs *= 2;
       for (const moment of this.#commitTimes.splice(0)) this.#append(moment);
@@ -39,11 +39,11 @@ export class CommitTimestamps {
   }
 
   /** The first entry whose time is known. */
-  get first(): Index {
-    return this.#commitTimes[0]?.index ?? this.#last + 1;
+  get firstIndex(): Index {
+    return this.#commitTimes[0]?.index ?? this.#lastIndex + 1;
   }
 
-  /** The commit time of the entry at `first`, if it has been committed. */
+  /** The commit time of the entry at `firstIndex`, if it has been committed. */
   get firstMs(): number | undefined {
     return this.#commitTimes[0]?.ms;
   }
@@ -60,11 +60,11 @@ export class CommitTimestamps {
   /** Returns the last entry committed at or before a time, or 0 if no such entry is recorded. */
   lastCommittedBy(wallMs: number): Index {
     const next = this.#commitTimes.findIndex(({ ms }) => ms > wallMs);
-    return next === -1 ? this.#last : this.#commitTimes[next]!.index - 1;
+    return next === -1 ? this.#lastIndex : this.#commitTimes[next]!.index - 1;
   }
 
   /** Forgets the entries up to `index`, which are archived. */
-  forget(index: Index): void {
+  forgetUpTo(index: Index): void {
     const kept = this.#commitTimes.findLastIndex(moment => moment.index <= index);
     if (kept > 0) this.#commitTimes = this.#commitTimes.slice(kept);
     if (this.#commitTimes.length < MAX_COMMIT_TIMES / 4) this.#intervalMs = 1;

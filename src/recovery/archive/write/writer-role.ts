@@ -30,10 +30,10 @@ export class WriterRole {
   #term: Term | undefined = undefined;
   #isDeputy = false;
   #lastAskedLeader: ServerId | undefined = undefined;
-  #nextMs = 0;
+  #nextQueryMs = 0;
   /** No provisional identity is created before this time. */
   #earliestCreateIdMs = 0;
-  #isAsking = false;
+  #isQuerying = false;
 
   constructor(options: ArchiverOptions, formats: MemberFormats, changed: () => void) {
     this.#options = options;
@@ -47,7 +47,7 @@ export class WriterRole {
   }
 
   /** Whether this node has queried the members since the current leader was elected. */
-  get hasAsked(): boolean {
+  get hasQueriedMembers(): boolean {
     return this.#lastAskedLeader !== undefined && this.#lastAskedLeader === this.#options.node.leaderId;
   }
 
@@ -58,37 +58,38 @@ export class WriterRole {
     const hasId = (node.clusterId ?? node.provisionalId) !== undefined;
     if (node.leaderId !== this.#leaderId) {
       [this.#leaderId, this.#isDeputy] = [node.leaderId, false];
-      [this.#nextMs, this.#earliestCreateIdMs] = [nowMs, nowMs + IDENTITY_WAIT_MS];
+      [this.#nextQueryMs, this.#earliestCreateIdMs] = [nowMs, nowMs + IDENTITY_WAIT_MS];
     }
     // Query again in a new term, because the same leader may have restarted with different options.
-    if (node.term !== this.#term) [this.#term, this.#nextMs] = [node.term, nowMs];
+    if (node.term !== this.#term) [this.#term, this.#nextQueryMs] = [node.term, nowMs];
     if (node.leaderId === undefined) return nowMs + (hasId ? INTERVAL_MS : IDENTITY_WAIT_MS);
     if (node.leaderId === node.id && hasId) return Infinity;
-    if (nowMs >= this.#nextMs && !this.#isAsking) {
-      this.#nextMs = nowMs + (hasId ? INTERVAL_MS : IDENTITY_WAIT_MS);
+    if (nowMs >= this.#nextQueryMs && !this.#isQuerying) {
+      this.#nextQueryMs = nowMs + (hasId ? INTERVAL_MS : IDENTITY_WAIT_MS);
       void this.#queryMembers();
     }
-    return this.#nextMs;
+    return this.#nextQueryMs;
   }
 
   async #queryMembers(): Promise<void> {
     const { node, logger, clock } = this.#options;
     const leaderId = this.#leaderId;
-    this.#isAsking = true;
+    this.#isQuerying = true;
     try {
-      const { members } = await this.#formats.ask();
+      const { members } = await this.#formats.queryMembers();
       const capable = members.filter(({ format, canArchive }) => canArchive && format === ARCHIVE_FORMAT);
       const isFirst = capable.every(({ id }) => id >= node.id) && capable.some(({ id }) => id === node.id);
       const leader = members.find(({ id }) => id === leaderId);
       const isReplaced = leader !== undefined && leader.format !== 'unknown' && !leader.canArchive;
       if (leaderId === this.#leaderId) this.#isDeputy = isFirst && isReplaced;
-      if (leader?.canArchive !== true) this.#nextMs = Math.min(this.#nextMs, clock.monotonicMs() + DEPUTY_INTERVAL_MS);
+      if (leader?.canArchive !== true)
+        this.#nextQueryMs = Math.min(this.#nextQueryMs, clock.monotonicMs() + DEPUTY_INTERVAL_MS);
       if (node.clusterId === undefined)
         await this.#agreeOnId(members, isFirst && clock.monotonicMs() >= this.#earliestCreateIdMs);
     } catch (error) {
       logger.warn({ error: messageOf(error) }, 'could not determine which node is writing the archive');
     } finally {
-      [this.#isAsking, this.#lastAskedLeader] = [false, leaderId];
+      [this.#isQuerying, this.#lastAskedLeader] = [false, leaderId];
       this.#onChange();
     }
   }
@@ -103,6 +104,6 @@ export class WriterRole {
       random.fill(bytes);
       id = encodeHex(bytes);
     }
-    if (id !== undefined && id !== node.provisionalId) await node.keepProvisionalId(id);
+    if (id !== undefined && id !== node.provisionalId) await node.saveProvisionalId(id);
   }
 }

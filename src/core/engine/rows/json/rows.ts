@@ -13,16 +13,16 @@ export interface ResultColumn {
 }
 
 /** The text before and after a value. */
-type Frame = readonly [before: Uint8Array, after: Uint8Array];
+type Delimiters = readonly [before: Uint8Array, after: Uint8Array];
 
 /** The JSON for each type of value. */
 export interface ValueStyle {
-  readonly integer: Frame;
+  readonly integer: Delimiters;
   /** The text around integers that a double cannot represent exactly. */
-  readonly largeInteger: Frame;
-  readonly float: Frame;
-  readonly text: Frame;
-  readonly blob: Frame;
+  readonly largeInteger: Delimiters;
+  readonly float: Delimiters;
+  readonly text: Delimiters;
+  readonly blob: Delimiters;
   readonly null: Uint8Array;
   /** Whether the base64 of a BLOB has no padding. */
   readonly isUnpadded?: boolean;
@@ -30,7 +30,7 @@ export interface ValueStyle {
   readonly infinite?: Uint8Array;
 }
 
-export const frame = (before: string, after: string): Frame => [encodeUtf8(before), encodeUtf8(after)];
+export const delimiters = (before: string, after: string): Delimiters => [encodeUtf8(before), encodeUtf8(after)];
 
 /** A list with one item per column: either its full description or a single field. */
 export interface ColumnList {
@@ -70,7 +70,7 @@ export function headOf({ head }: Pick<RowStyle, 'head'>, columns: readonly Resul
     .join('');
 }
 
-export class JsonRows implements RowWriter {
+export class JsonRowWriter implements RowWriter {
   columnCount = 0;
   readonly #statement: SqlStatement;
   readonly #sqlite: Sqlite;

@@ -9,16 +9,16 @@ import type { NamedParameters, Parameter } from '../types.ts';
 import { buildFragment, Fragment, type TemplateValue } from '../values/fragment.ts';
 import { orderedByName } from '../values/parameters.ts';
 import type { RowShape } from '../values/row-decoder.ts';
-import { connectionUse, type ConnectionUse } from './connection-state.ts';
+import { analyzeConnectionStateUse, type ConnectionStateUse } from './connection-state.ts';
 
-export interface PlanOptions {
+export interface ParsedSqlOptions {
   readonly prepared?: boolean;
   readonly isAtomic?: boolean;
   /** Whether to send comments after the last statement. SQLite stores them with the table or view that the statement creates. */
   readonly keepsComments?: boolean;
 }
 
-export class Plan {
+export class ParsedSql {
   readonly sql: string;
   /** The SQL to send. It ends at the last statement, because old servers lose the result if anything follows. */
   readonly bytes: Uint8Array;
@@ -29,20 +29,20 @@ export class Plan {
   readonly prepared: boolean;
   /** Whether a statement may change connection state, such as settings. False only for reads, row changes and transaction control. */
   readonly altersConnection: boolean;
-  readonly connectionUse: ConnectionUse;
+  readonly stateUse: ConnectionStateUse;
   /** Whether a statement may insert, update or delete rows. */
   readonly changesRows: boolean;
   readonly insertsRows: boolean;
   /** The kind of the last statement that controls a transaction, if any. */
-  readonly lastControl: StatementKind | undefined;
+  readonly lastTransactionControl: StatementKind | undefined;
   /** Set if the SQL looks like a read but cannot run on the local replica. */
   needsLeader = false;
   /** Whether this is a read that was fast last time, and so may share a connection. */
   isFastRead = false;
   /** Columns of the last result. */
-  shape: RowShape | undefined = undefined;
+  lastRowShape: RowShape | undefined = undefined;
 
-  constructor(sql: string, { prepared = false, isAtomic = false, keepsComments = false }: PlanOptions = {}) {
+  constructor(sql: string, { prepared = false, isAtomic = false, keepsComments = false }: ParsedSqlOptions = {}) {
     if (sql.includes('\0')) throw new DqliteError('USAGE', 'SQL must not contain a NUL character', { sql });
     const { statements, end } = scanSql(sql);
     this.sql = sql;
@@ -51,14 +51,14 @@ export class Plan {
     this.prepared = prepared;
     this.#isOneTransaction = isAtomic;
     this.altersConnection = statements.some(altersConnection);
-    this.connectionUse = connectionUse(sql, statements);
+    this.stateUse = analyzeConnectionStateUse(sql, statements);
     this.changesRows = statements.some(({ kind }) => kind === 'change');
     this.insertsRows = statements.some(({ verb }) => verb === 'INSERT' || verb === 'REPLACE');
-    this.lastControl = statements.findLast(isTransactionControl)?.kind;
+    this.lastTransactionControl = statements.findLast(isTransactionControl)?.kind;
     if (statements.length === 0) throw new DqliteError('USAGE', 'the SQL string contains no statement', { sql });
   }
 
-  get first(): StatementText {
+  get firstStatement(): StatementText {
     return this.statements[0]!;
   }
 
@@ -69,13 +69,13 @@ export class Plan {
 
   /** Whether the SQL is read-only, and so always safe to retry. */
   get isRead(): boolean {
-    return this.statements.length === 1 && this.first.isRead;
+    return this.statements.length === 1 && this.firstStatement.isRead;
   }
 
   /** Whether to send the SQL as a query. False for a multi-statement script that begins with a PRAGMA. */
   get returnsRows(): boolean {
-    const { first, statements } = this;
-    return first.returnsRows && (statements.length === 1 || first.kind !== 'pragma');
+    const { firstStatement, statements } = this;
+    return firstStatement.returnsRows && (statements.length === 1 || firstStatement.kind !== 'pragma');
   }
 
   /** Returns the values in parameter index order. Throws DqliteError USAGE if they do not match the SQL. */
@@ -95,7 +95,7 @@ export class Plan {
       this.#checkCount(Object.keys(parameters).length);
       return [];
     }
-    return orderedByName(parameters as NamedParameters, this.first, this.sql);
+    return orderedByName(parameters as NamedParameters, this.firstStatement, this.sql);
   }
 
   #checkCount(count: number): void {
@@ -106,7 +106,7 @@ export class Plan {
         sql: this.sql,
       });
     }
-    const { parameterCount } = this.first;
+    const { parameterCount } = this.firstStatement;
     if (count === parameterCount) return;
     throw new DqliteError('USAGE', `the statement has ${parameterCount} parameters, but ${count} values were given`, {
       sql: this.sql,
@@ -122,7 +122,7 @@ function altersConnection(statement: StatementText): boolean {
 
 /** A plan with its parameter values. */
 export interface BoundSql {
-  readonly plan: Plan;
+  readonly plan: ParsedSql;
   readonly parameters: readonly Parameter[];
   /** The call's trace, if there are subscribers. */
   readonly trace?: CallTrace | undefined;
@@ -130,24 +130,23 @@ export interface BoundSql {
   readonly beginsTransaction?: boolean;
 }
 
-/** How many plans are cached. */
-const MAX_PLANS = 500;
+const MAX_CACHE_ENTRIES = 500;
 /** Longer SQL strings are not cached, because they are rarely sent twice. */
 const MAX_CACHED_SQL_LENGTH = 10_000;
 
-export class PlanCache {
-  readonly #bySql = new Map<string, Plan>();
+export class ParsedSqlCache {
+  readonly #bySql = new Map<string, ParsedSql>();
   /** The plans of templates without fragments, which always produce the same SQL. */
-  #byTemplate = new WeakMap<readonly string[], Plan>();
+  #byTemplate = new WeakMap<readonly string[], ParsedSql>();
 
-  of(sql: string): Plan {
+  of(sql: string): ParsedSql {
     const cached = this.#bySql.get(sql);
     if (cached !== undefined) return cached;
-    const plan = new Plan(sql);
+    const plan = new ParsedSql(sql);
     if (sql.length > MAX_CACHED_SQL_LENGTH) return plan;
-    if (this.#bySql.size >= MAX_PLANS) {
+    if (this.#bySql.size >= MAX_CACHE_ENTRIES) {
       // Evict the oldest half. A Map iterates in insertion order.
-      for (const key of [...this.#bySql.keys()].slice(0, MAX_PLANS / 2)) this.#bySql.delete(key);
+      for (const key of [...this.#bySql.keys()].slice(0, MAX_CACHE_ENTRIES / 2)) this.#bySql.delete(key);
     }
     this.#bySql.set(sql, plan);
     return plan;
@@ -191,12 +190,13 @@ const STATUS_AFTER_SUCCESS: Readonly<Partial<Record<StatementKind, TransactionSt
 };
 
 /** Returns the transaction status after `plan` has run, or undefined if only the server knows it. */
-export function impliedStatus(
-  { lastControl }: Plan,
+export function impliedTransactionStatus(
+  { lastTransactionControl }: ParsedSql,
   before: TransactionStatus | undefined,
   hasSucceeded: boolean,
 ): TransactionStatus | undefined {
-  if (lastControl !== undefined) return hasSucceeded ? STATUS_AFTER_SUCCESS[lastControl] : undefined;
+  if (lastTransactionControl !== undefined)
+    return hasSucceeded ? STATUS_AFTER_SUCCESS[lastTransactionControl] : undefined;
   // An error can end a transaction, but cannot begin one.
   return hasSucceeded || before === 'idle' ? before : undefined;
 }

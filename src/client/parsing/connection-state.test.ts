@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { scanSql } from '../../base/sql/statements.ts';
-import { connectionUse } from './connection-state.ts';
+import { analyzeConnectionStateUse } from './connection-state.ts';
 
-const isRefused = (sql: string): boolean => connectionUse(sql, scanSql(sql).statements).hazard !== undefined;
+const isRefused = (sql: string): boolean =>
+  analyzeConnectionStateUse(sql, scanSql(sql).statements).hazard !== undefined;
 
 test('rejects SQL that depends on the state of a single connection', () => {
   const refused = [

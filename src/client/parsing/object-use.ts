@@ -23,7 +23,7 @@ export interface ObjectUse {
   /** The table that INSERT, UPDATE or DELETE changes, in any schema. */
   readonly writtenTable: string | undefined;
   /** The last token. In SAVEPOINT, RELEASE and ROLLBACK TO, this is the savepoint name. */
-  readonly lastName: string;
+  readonly lastToken: string;
 }
 
 const OBJECT_TYPES: ReadonlySet<string> = new Set(['table', 'view', 'index', 'trigger']);
@@ -80,7 +80,7 @@ function analyzeStatement(words: readonly Word[], offset: number): ObjectUse {
     renamedTo,
     tables: tables.map(({ name }) => name),
     writtenTable,
-    lastName: words.at(-1)!.name,
+    lastToken: words.at(-1)!.name,
   };
 }
 

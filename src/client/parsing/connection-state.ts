@@ -1,7 +1,7 @@
 /** Detects SQL that is unsafe in a pool because it uses connection state: settings, temporary tables, `last_insert_rowid()`, `changes()`. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import { appliedPragma, isOn } from '../../base/sql/pragma.ts';
+import { appliedPragma, parsePragmaBoolean } from '../../base/sql/pragma.ts';
 import { isTransactionControl, type StatementText } from '../../base/sql/statements.ts';
 import { findCounterFunction, splitStatements } from '../../base/sql/words.ts';
 import { objectUses, type ObjectName } from './object-use.ts';
@@ -13,7 +13,7 @@ export interface PoolHazard {
   readonly hint: string;
 }
 
-export interface ConnectionUse {
+export interface ConnectionStateUse {
   /** Undefined if the SQL can run on any connection. */
   readonly hazard: PoolHazard | undefined;
   /** The temporary objects that the SQL creates. */
@@ -32,15 +32,15 @@ const CONNECTION_PRAGMAS: ReadonlySet<string> = new Set([
 /** A quick filter: most SQL contains none of these words and needs no further analysis. */
 const MAY_USE_STATE = /\b(?:last_insert_rowid|changes|total_changes|temp|temporary)\b/i;
 
-const NO_CONNECTION_USE: ConnectionUse = { hazard: undefined, created: [] };
+const NO_STATE_USE: ConnectionStateUse = { hazard: undefined, created: [] };
 const RESERVE_HINT = 'reserve() for a dedicated connection';
 export const TEMPORARY_HINT: string = `use ${RESERVE_HINT}, or transaction()`;
 
-export function connectionUse(sql: string, statements: readonly StatementText[]): ConnectionUse {
+export function analyzeConnectionStateUse(sql: string, statements: readonly StatementText[]): ConnectionStateUse {
   const setting = statements.some(({ verb }) => verb === 'PRAGMA' || verb === 'EXPLAIN')
     ? changedSetting(sql)
     : undefined;
-  if (setting === undefined && !MAY_USE_STATE.test(sql)) return NO_CONNECTION_USE;
+  if (setting === undefined && !MAY_USE_STATE.test(sql)) return NO_STATE_USE;
   const uses = objectUses(sql);
   const created = uses.flatMap(use => use.created ?? []);
   if (setting !== undefined)
@@ -62,7 +62,7 @@ export function connectionUse(sql: string, statements: readonly StatementText[])
     hasChanged ||= statement.kind === 'change';
     hasInserted ||= statement.verb === 'INSERT' || statement.verb === 'REPLACE';
   }
-  if (!endsWithTemporaryObject) return { ...NO_CONNECTION_USE, created };
+  if (!endsWithTemporaryObject) return { ...NO_STATE_USE, created };
   return { created, hazard: createHazard('temporary', 'temporary objects belong to', TEMPORARY_HINT) };
 }
 
@@ -75,7 +75,8 @@ export function transactionLeftOpenError(
   const hint = `use transaction() or batch(), or ${RESERVE_HINT}`;
   if (!hasRun) return new DqliteError('USAGE', message, { hint, sql });
   // Statements before the open transaction may have committed.
-  const isOneTransaction = statements[0]!.kind === 'begin' && !statements.some(({ kind }) => ENDING_KINDS.has(kind));
+  const isOneTransaction =
+    statements[0]!.kind === 'begin' && !statements.some(({ kind }) => TRANSACTION_END_KINDS.has(kind));
   return new DqliteError('USAGE', `${message}. The SQL left a transaction open, so it was rolled back`, {
     hint: `add COMMIT, or ${hint}`,
     sql,
@@ -83,7 +84,7 @@ export function transactionLeftOpenError(
   });
 }
 
-const ENDING_KINDS: ReadonlySet<string> = new Set(['commit', 'rollback']);
+const TRANSACTION_END_KINDS: ReadonlySet<string> = new Set(['commit', 'rollback']);
 
 export const poolHazardError = ({ message, hint }: Pick<PoolHazard, 'message' | 'hint'>, sql: string): DqliteError =>
   new DqliteError('USAGE', message, { hint, sql });
@@ -96,7 +97,8 @@ function createHazard(state: PoolHazard['state'], what: string, hint: string): P
 function changedSetting(sql: string): string | undefined {
   for (const { text } of splitStatements(sql)) {
     const { name = '', value } = appliedPragma(text) ?? {};
-    if (CONNECTION_PRAGMAS.has(name) && value !== undefined && !(name === 'foreign_keys' && isOn(value))) return name;
+    if (CONNECTION_PRAGMAS.has(name) && value !== undefined && !(name === 'foreign_keys' && parsePragmaBoolean(value)))
+      return name;
   }
   return undefined;
 }
