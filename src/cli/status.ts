@@ -33,8 +33,7 @@ export async function run(args: string[]): Promise<number> {
   const { servers, host } = connectionOf(values, () => allowsPlaintext);
   let status = await clusterStatus(host, servers);
   if (!status.isHealthy && status.members.some(({ encryption }) => encryption?.plainTextUntil !== undefined)) {
-    // The cluster is switching to encryption. Retry with plaintext allowed, for the members that have not restarted
-    // yet.
+    // The cluster is switching to encryption. Retry with plaintext allowed, for the members that have not restarted yet.
     allowsPlaintext = true;
     status = await clusterStatus(host, servers);
   }

@@ -171,8 +171,7 @@ async function revert(
 
 function showNotes(notes: readonly string[], shown: Set<string>): void {
   for (const note of notes) {
-    // Deduplicate this warning without its row list, which can differ between the preview and the undo on a busy
-    // database.
+    // Deduplicate this warning without its row list, which can differ between the preview and the undo on a busy database.
     const identity = / would refer to (.*? may have been reused)/.exec(note)?.[1] ?? note;
     if (!shown.has(identity)) console.log(`note: ${withFlagNames(note)}`);
     shown.add(identity);

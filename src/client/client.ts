@@ -398,8 +398,7 @@ export class Client extends Executor implements AsyncDisposable {
   /**
    * Commits a transaction exactly once per idempotency key, across retries and failovers. A later call with the same
    * key, from any instance, returns the stored result without running the function. The function may run more than
-   * once, but only one run commits. Keys are kept for a day. The result always passes through JSON, so a Date becomes a
-   * string.
+   * once, but only one run commits. Keys are kept for a day. The result always passes through JSON, so a Date becomes a string.
    *
    *     const order = await db.once(request.headers['idempotency-key'], tx => placeOrder(tx, cart));
    */
@@ -466,8 +465,7 @@ export class Client extends Executor implements AsyncDisposable {
   /** Throws DqliteError USAGE for a statement that cannot work on pooled connections, even if calls never overlap. */
   #checkPoolSafety(plan: ParsedSql): void {
     const { hazard } = plan.stateUse;
-    // With a shared connection limit, a setting can be lost even on a pool of one: another database can evict the
-    // connection.
+    // With a shared connection limit, a setting can be lost even on a pool of one: another database can evict the connection.
     if (hazard?.state === 'setting' && this.#shared !== undefined) throw poolHazardError(hazard, plan.sql);
     if (hazard === undefined || this.#singleCallerGuard === undefined) return;
     // Reads on the local replica would not see a temporary table.
@@ -480,16 +478,14 @@ export class Client extends Executor implements AsyncDisposable {
   protected override checkPlan(plan: ParsedSql, isInBatch = false): void {
     if (!isInBatch) this.#checkPoolSafety(plan);
     if (plan.lastTransactionControl === undefined) return;
-    // Reject SQL that is certain to leave a transaction open before any of it runs. Other scripts are checked
-    // afterwards.
+    // Reject SQL that is certain to leave a transaction open before any of it runs. Other scripts are checked afterwards.
     if (plan.firstStatement.verb !== 'BEGIN' || impliedTransactionStatus(plan, 'idle', true) === 'open')
       throw transactionLeftOpenError(plan, false);
   }
 
   /**
    * Closes the client: aborts the signals of held locks, rejects new calls, waits for running calls (up to `timeoutMs`,
-   * default 10 s), and closes all connections. A client from `Databases.get` only closes its idle connections, and stays
-   * usable.
+   * default 10 s), and closes all connections. A client from `Databases.get` only closes its idle connections, and stays usable.
    */
   async close({ timeoutMs = DEFAULT_CLOSE_MS }: { readonly timeoutMs?: number } = {}): Promise<void> {
     if (!this.#isShared) return this.end({ timeoutMs });

@@ -54,8 +54,7 @@ export function gatewayNode(
     commitIndex: () => raft.commitIndex,
     readLog: ({ index, term }, last, maxBytes) => {
       if (index < log.firstIndex - 1 || raft.log.termAt(index) !== term) return undefined;
-      // While a disk write is pending, the log files can still hold stale entries of another term. Stop at the first
-      // one.
+      // While a disk write is pending, the log files can still hold stale entries of another term. Stop at the first one.
       return log.readEntries(index + 1, Math.min(last, log.lastIndex), maxBytes).then(entries => {
         const end = entries.findIndex((entry, i) => entry.term !== raft.log.termAt(index + 1 + i));
         return end === -1 ? entries : entries.slice(0, end);

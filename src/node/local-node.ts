@@ -200,8 +200,7 @@ export class LocalNode implements RunningNode {
 
   hold(database: string): ReturnType<RunningNode['hold']> {
     const held = this.#parts.engine.pinForReader(bytesKey(encodeUtf8(database)));
-    // Keep the spread last: on Node.js 20, a key after a leading spread is 30 times slower, and this runs per
-    // transaction.
+    // Keep the spread last: on Node.js 20, a key after a leading spread is 30 times slower, and this runs per transaction.
     return held && { index: this.#services.replica.appliedIndex, ...held };
   }
 
@@ -243,8 +242,7 @@ export class LocalNode implements RunningNode {
       await this.#parts.log.checkDirectory();
       await this.#parts.idFile.write(this.self, { [LEASES_KEY]: value });
     } catch (error) {
-      // The disk is full, or the directory was replaced. A missing line only delays the node's first vote after a
-      // restart.
+      // The disk is full, or the directory was replaced. A missing line only delays the node's first vote after a restart.
       this.#parts.logger.debug({ error: messageOf(error) }, 'the node could not update its id file');
     }
   }

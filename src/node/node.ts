@@ -190,8 +190,7 @@ export class Node {
   /**
    * Stops the node gracefully. Clients from `connect` reject new calls and get up to 5 s to finish running ones. The
    * node then transfers leadership to another voter, and its vote to a standby if there is one. Other clients see a
-   * short pause but no error. When this resolves, all acknowledged writes are on disk, and the directory and address
-   * are released.
+   * short pause but no error. When this resolves, all acknowledged writes are on disk, and the directory and address are released.
    */
   async close(): Promise<void> {
     await this.#clients.close();

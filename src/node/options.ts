@@ -128,8 +128,7 @@ export interface NodeOptions extends Protection {
   readonly thread?: boolean | undefined;
   /**
    * Whether no other code runs in the node's thread. Defaults to the value of `thread`; `dqlite-node serve` enables it.
-   * If all clients and members are waiting for the same write, the node then syncs with a blocking call, which is
-   * faster.
+   * If all clients and members are waiting for the same write, the node then syncs with a blocking call, which is faster.
    */
   readonly dedicatedThread?: boolean | undefined;
 

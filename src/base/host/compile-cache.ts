@@ -24,8 +24,7 @@ export function enableCompileCache(): void {
   // Avoid `new URL` here, because bundlers resolve it at build time.
   const dist = path.resolve(fileURLToPath(import.meta.url), '../../../..');
   try {
-    // Skip the cache if another user owns the package. Otherwise a run with sudo would leave files the owner cannot
-    // remove.
+    // Skip the cache if another user owns the package. Otherwise a run with sudo would leave files the owner cannot remove.
     if (process.geteuid !== undefined && statSync(dist).uid !== process.geteuid()) return;
     compileCacheApi.enableCompileCache(path.join(dist, '.compile-cache'));
   } catch {

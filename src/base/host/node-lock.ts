@@ -1,7 +1,6 @@
 /**
  * Locks a data directory for one process (design rules, "Directory lock"). The lock is the same as C dqlite's, an `flock` on
- * `dqlite-lock`. The kernel keeps it while the process is stopped, even in another container, and releases it when the process
- * ends.
+ * `dqlite-lock`. The kernel keeps it while the process is stopped, even in another container, and releases it when the process ends.
  *
  * The file `dqlite-node-lock` identifies the owner. The owner holds an `flock` on this file too, in case `dqlite-lock` is
  * removed. Kernel locks are inconclusive if the owner is an earlier version that took none, if it ran under another kernel (a
@@ -263,8 +262,7 @@ async function isFlocked(file: string): Promise<boolean> {
 }
 
 async function isOwnerAlive(owner: LockOwner, self: LockOwner, lockPath: string): Promise<boolean> {
-  // This process has locked `dqlite-lock`. If somebody has replaced that file, the owner still has its lock on
-  // `dqlite-node-lock`.
+  // This process has locked `dqlite-lock`. If somebody has replaced that file, the owner still has its lock on `dqlite-node-lock`.
   if (owner.flock && self.flock && owner.boot === self.boot) return isFlocked(lockPath);
   // A container or machine can get a new host name at each start. No other machine writes to a local disk.
   if (owner.boot !== self.boot && (await isOnLocalDisk(lockPath))) return false;

@@ -2,8 +2,7 @@
  * Lends byte streams to another thread. Sockets cannot move to another thread, so messages carry their bytes.
  *
  * Each side knows how many bytes the other has not consumed yet. The owner of the stream stops reading while these
- * exceed a limit, and the borrower sees them in `writableLength`, as it does with a socket. This bounds the memory on
- * both sides.
+ * exceed a limit, and the borrower sees them in `writableLength`, as it does with a socket. This bounds the memory on both sides.
  */
 
 import { EventEmitter } from 'node:events';

@@ -27,8 +27,7 @@ export interface ThreadStartData {
 
 /**
  * Node.js reserves 512 MiB of address space for each thread's compiled JavaScript. In newer releases this counts toward
- * `ulimit -d`, so a process with that limit would crash when starting a thread. SQLite's code is not stored in this
- * range.
+ * `ulimit -d`, so a process with that limit would crash when starting a thread. SQLite's code is not stored in this range.
  */
 const CODE_RANGE_MIB = 64;
 /** By default, V8 lets the young generation of a busy thread grow to 48 MiB or more. */

@@ -1,7 +1,6 @@
 /**
  * A simulated network: the machines, the processes that listen on them, latencies, and partitions. A TCP address
- * belongs to the machine that listens there, whatever its host name is. Abstract names are visible on their own machine
- * only.
+ * belongs to the machine that listens there, whatever its host name is. Abstract names are visible on their own machine only.
  */
 
 import { assert } from '../lib/assert.ts';

@@ -9,8 +9,7 @@ import { tokenAt, type Token } from './tokens.ts';
 
 /**
  * The state of the scanner that finds the end of a statement, as in SQLite's `sqlite3_complete` (complete.c). The first semicolon
- * ends a statement, except in a trigger, whose body contains semicolons. A trigger ends with a semicolon, END and another
- * semicolon.
+ * ends a statement, except in a trigger, whose body contains semicolons. A trigger ends with a semicolon, END and another semicolon.
  */
 export type ScanState = 'none' | 'explain' | 'create' | 'trigger' | 'trigger;' | 'trigger;end' | 'other';
 

@@ -38,8 +38,7 @@ export async function importFile(shell: Shell, args: readonly string[]): Promise
     const text = fileText(file, encoding ?? shell.options.encoding);
     rows = await importRecords(await shell.session(), table, text, settings);
   };
-  // Only a single-transaction import from a regular file can be rerun: a pipe cannot be reread, and batches stay
-  // committed.
+  // Only a single-transaction import from a regular file can be rerun: a pipe cannot be reread, and batches stay committed.
   const isFile = await stat(file).then(
     stats => stats.isFile(),
     () => false,

@@ -126,8 +126,7 @@ export class ApplicationProcess implements ApplicationInstance {
     // If the port is taken, the supervisor would forward connections to an unrelated process.
     if (to !== undefined && (await probe(to))) throw new Error(`another process listens on ${addressText(to)}`);
     mkdirSync(directory);
-    // The application may run as another user, so its directory is world-writable. The random name keeps other users
-    // out.
+    // The application may run as another user, so its directory is world-writable. The random name keeps other users out.
     chmodSync(instancesDirectory, 0o711);
     chmodSync(directory, 0o1777);
     const canceled = new Promise<undefined>(resolve => (this.#cancelStart = () => resolve(undefined)));
@@ -141,8 +140,7 @@ export class ApplicationProcess implements ApplicationInstance {
     if (this.#stopDeadlineMs !== undefined) return { code: 0, text: 'was not started' };
     monitor?.onStart();
     const exit = await this.#spawn(monitor);
-    // Wait for the whole group: npm and shells exit immediately on a signal, while the application is still shutting
-    // down.
+    // Wait for the whole group: npm and shells exit immediately on a signal, while the application is still shutting down.
     while (performance.now() < (this.#stopDeadlineMs ?? 0) && this.#signalGroup(0)) await sleep(POLL_MS);
     // Signal the processes that have left the group, which the group signal did not reach.
     if (performance.now() < (this.#stopDeadlineMs ?? 0))

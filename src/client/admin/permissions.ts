@@ -4,8 +4,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 
 /**
  * A permission level. `read` allows reading a database. `write` also allows changing rows. `owner` also allows changing
- * the schema, and creating and deleting the database. `admin` gives full access to all databases, membership and
- * permissions.
+ * the schema, and creating and deleting the database. `admin` gives full access to all databases, membership and permissions.
  */
 export type Permission = 'read' | 'write' | 'owner' | 'admin';
 

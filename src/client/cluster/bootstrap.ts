@@ -1,6 +1,5 @@
 /**
- * Makes a waiting node the first member of a cluster, which is either empty or restored from the archive (design rules,
- * "Bootstrap").
+ * Makes a waiting node the first member of a cluster, which is either empty or restored from the archive (design rules, "Bootstrap").
  *
  * Several nodes may try at the same time. Each leaves the `idle` state before it asks the others, and consents only
  * while idle, so at most one node gets everyone's consent.
@@ -84,8 +83,7 @@ export class Bootstrap {
       this.#checkIdle();
       if (question === 0) return await this.#attempt(true);
       if (question !== CONSENT_REQUEST || archive === undefined) return;
-      // Check the archive for the requesting node: it has none, runs version 0.3.0, or wants this node to report the
-      // error too.
+      // Check the archive for the requesting node: it has none, runs version 0.3.0, or wants this node to report the error too.
       if ((await this.#checkArchiveForPeer(archive, await resolveServers(host, servers))) === undefined) return;
       throw rejectionError('it will restore the cluster from the archive');
     } catch (error) {
@@ -135,8 +133,7 @@ export class Bootstrap {
       const isListed = await this.#requireConsent(servers);
       this.#archiveReads++;
       restorePlan = await archive?.check(servers).catch(async (error: unknown) => {
-        // Make the other nodes check the archive, so that they stop advising a bootstrap. With `autoRestore` they
-        // already do.
+        // Make the other nodes check the archive, so that they stop advising a bootstrap. With `autoRestore` they already do.
         if (isBootstrapForbidden(error) && !archive.autoRestore)
           await Promise.all(servers.map(candidate => this.#requestConsent(candidate, CONSENT_REQUEST)));
         throw error;

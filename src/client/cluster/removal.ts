@@ -22,8 +22,7 @@ export interface DamagedNode {
 
 /**
  * Resolves when the other members have committed the removal. Rejects with DqliteError if they have no majority, or if
- * the member may be another server. This node must not be listening, so that any server at its address is known to be a
- * different one.
+ * the member may be another server. This node must not be listening, so that any server at its address is known to be a different one.
  */
 export async function removeMember(host: ClientHost, servers: readonly string[], node: DamagedNode): Promise<void> {
   const { id, address } = node;

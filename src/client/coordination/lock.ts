@@ -153,8 +153,7 @@ class LockAcquisition {
   async #acquireOrRenew(state: LockState | undefined, isOwner: boolean): Promise<boolean> {
     const { row } = this.#watch;
     const options = { signal: this.#signal };
-    // Use a new owner id for each attempt. If the row returned to an earlier state, waiters would think its owner was
-    // silent.
+    // Use a new owner id for each attempt. If the row returned to an earlier state, waiters would think its owner was silent.
     const owner = isOwner ? this.#owner! : ownerId(uniqueId(this.#host), this.#leaseMs);
     this.#owner = owner;
     try {

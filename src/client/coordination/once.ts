@@ -191,8 +191,7 @@ type IsUnchanged<T> = [Parsed<T>] extends [T] ? true : false;
 
 /**
  * The result of `once` for a function that returns `T`. This is `T` unless JSON serialization changes it: a Date
- * becomes a string, `lastInsertId` becomes a number or a string, and a Map or Set becomes an empty object. Methods are
- * omitted.
+ * becomes a string, `lastInsertId` becomes a number or a string, and a Map or Set becomes an empty object. Methods are omitted.
  */
 export type OnceResult<T> = IsUnchanged<T> extends true ? T : Parsed<T>;
 

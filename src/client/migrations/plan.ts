@@ -142,8 +142,7 @@ function recordedSteps(
     .sort(([a], [b]) => compare(a, b))
     .flatMap(([name, checksum]): MigrationStep | [] => {
       if (checksum === '') return []; // a non-SQL migration that another tool has run
-      // A newer migration is not an error, because the previous version of the application may restart during a rolling
-      // upgrade.
+      // A newer migration is not an error, because the previous version of the application may restart during a rolling upgrade.
       if (last === undefined || compare(name, last) > 0) return { name, state: 'newer' };
       return { name, state: 'missing', reason: `is missing from ${path}`, hint: RESTORE_HINT };
     });

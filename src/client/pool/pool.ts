@@ -132,8 +132,7 @@ export class Pool implements LimitedPool {
 
   /**
    * Waits for a connection. Call this inside `run`, after `takeIdle` returns undefined. Rejects with DqliteError
-   * CLOSED, ABORTED or TIMEOUT, or with the error of the last attempt to open a connection, such as NO_LEADER or
-   * SQLITE.
+   * CLOSED, ABORTED or TIMEOUT, or with the error of the last attempt to open a connection, such as NO_LEADER or SQLITE.
    */
   acquire(
     cancellation?: Cancellation,
@@ -489,8 +488,7 @@ export class Pool implements LimitedPool {
     const { host, connectTimeoutMs, checkIntervalMs } = this.#settings;
     const { address } = connection;
     const timer = host.clock.setTimer(connectTimeoutMs, () => {
-      // If a call has taken the connection, do not close it: the server may just be busy. `#checkSilentConnections` handles that
-      // case.
+      // If a call has taken the connection, do not close it: the server may just be busy. `#checkSilentConnections` handles that case.
       if (this.#idle.includes(session)) connection.close(new DqliteError('CONNECTION', `${address} is not responding`));
     });
     try {

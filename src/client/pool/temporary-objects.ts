@@ -1,8 +1,7 @@
 /**
  * Tracks a client's temporary objects, and rejects statements that need one on a connection that does not have it.
  * Without this check, SQLite would silently use a permanent table of the same name, or skip a trigger. An object that
- * was lost with its connection is tracked until the application recreates or drops it. When in doubt, the object stays
- * tracked.
+ * was lost with its connection is tracked until the application recreates or drops it. When in doubt, the object stays tracked.
  */
 
 import { quoteName } from '../../base/sql/quote.ts';
@@ -107,8 +106,7 @@ export class TemporaryObjects {
     }
     const uses = this.#objectUseCache.get(plan) ?? objectUses(plan.sql);
     this.#objectUseCache.set(plan, uses);
-    // Record the changes before the statement runs, because the next statement may be sent before this one has
-    // finished.
+    // Record the changes before the statement runs, because the next statement may be sent before this one has finished.
     const objects = plan.altersConnection ? new Map(this.#objects) : this.#objects;
     let sql = '';
     let copied = 0;
@@ -152,8 +150,7 @@ export class TemporaryObjects {
         const message = `the temporary object ${name} belongs to a single connection, but calls share a connection pool`;
         throw poolHazardError({ message, hint: TEMPORARY_HINT }, plan.sql);
       }
-      // Any write might reach the trigger's table through a cascade, so the first write always reports that the trigger
-      // was lost.
+      // Any write might reach the trigger's table through a cascade, so the first write always reports that the trigger was lost.
       if (isTrigger && isReported === true && use.writtenTable !== table) continue;
       if (!isTrigger && use.created?.name === name) continue;
       // A setup script may write before it creates a trigger, and may create views and triggers before their tables.

@@ -236,8 +236,7 @@ export class Transaction extends Executor {
 
   /**
    * Runs and tracks a statement, so that the transaction waits for it even if the callback does not. It tracks a
-   * separate promise, because V8's async stack traces reach the caller only if nothing else awaits the returned
-   * promise.
+   * separate promise, because V8's async stack traces reach the caller only if nothing else awaits the returned promise.
    */
   async #track<T>(work: () => Promise<T>): Promise<T> {
     let succeed!: () => void;

@@ -144,8 +144,7 @@ export abstract class StatementCall implements ResponseReceiver {
         const view = viewOf(body);
         const counters = { lastInsertId: view.getBigInt64(0, true), changes: Number(view.getBigUint64(8, true)) };
         this.counters = counters;
-        // Ignore the count unless the statement changes rows, because it may be left over from another caller's
-        // statement.
+        // Ignore the count unless the statement changes rows, because it may be left over from another caller's statement.
         if (this.plan.changesRows) this.rowsAffected = counters.changes;
         this.#lastInsertId = counters.lastInsertId;
         if (body.length > 16) {

@@ -1,7 +1,6 @@
 /**
  * Streams rows for `for await`. Messages are decoded only when the loop requests their rows. If too many are buffered,
- * the client stops reading and the server stops producing rows. A slow loop therefore needs memory for only a few
- * messages.
+ * the client stops reading and the server stops producing rows. A slow loop therefore needs memory for only a few messages.
  */
 
 import { DqliteError } from '../../base/lib/errors.ts';

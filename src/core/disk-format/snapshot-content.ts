@@ -199,8 +199,7 @@ export class SnapshotContentReader {
       isInTransaction = commitPages === 0;
       if (!isInTransaction) pageCount = commitPages;
     }
-    // Reject uncommitted frames, which SQLite would ignore: C nodes write only whole transactions, so frames must be
-    // missing.
+    // Reject uncommitted frames, which SQLite would ignore: C nodes write only whole transactions, so frames must be missing.
     if (isInTransaction) throw new DecodeError('WAL ends with an incomplete transaction', this.#offset);
     return pageCount;
   }

@@ -1,7 +1,6 @@
 /**
  * SQLite's write-ahead log, which C nodes before 1.17 include in snapshots (raft and disk spec sections 4.4 and 5.9;
- * "WAL File Format" in SQLite's documentation). All fields are big-endian. The reader checks everything that SQLite
- * checks.
+ * "WAL File Format" in SQLite's documentation). All fields are big-endian. The reader checks everything that SQLite checks.
  */
 
 import { DecodeError, viewOf } from '../../base/lib/bytes.ts';

@@ -349,8 +349,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   // --- Clients --------------------------------------------------------------------------------------------------
 
-  // In this section, `key` is a database name as a byte string and `user` identifies the client. A denied permission
-  // throws SqlError.
+  // In this section, `key` is a database name as a byte string and `user` identifies the client. A denied permission throws SqlError.
 
   /** Opens a database for a client, and creates it if necessary. `peer` is the client's address, for messages. */
   open(key: string, dialect: HandshakeOptions, user: string, peer?: string): Session {
@@ -538,10 +537,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   // --- Failures of SQLite ---------------------------------------------------------------------------------------
 
-  /**
-   * Replaces a broken SQLite instance. Its connections are lost, but the pages survive (design rules, "Broken WASM
-   * instances").
-   */
+  /** Replaces a broken SQLite instance. Its connections are lost, but the pages survive (design rules, "Broken WASM instances"). */
   instanceBroken(error: InstanceBroken): void {
     if (this.#isRestarting || this.sqlite.broken === undefined) return;
     this.#isRestarting = true;

@@ -9,8 +9,7 @@ export interface EngineOptions {
   /** How long a client may leave a write transaction idle before it is rolled back; 0: no limit. */
   readonly transactionIdleTimeoutMs: number;
   /**
-   * How long one step of a statement may block other clients; 0: no limit. Applies to statements that cannot move to
-   * another thread.
+   * How long one step of a statement may block other clients; 0: no limit. Applies to statements that cannot move to another thread.
    */
   readonly maxStepMs: number;
   /** A read that runs longer than this restarts on another thread; 0: all reads run there. */

@@ -233,16 +233,13 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     let heldBytes = 0;
     for (const version of heldByListeners) heldBytes += version.bytes;
     if (heldBytes <= maxBytes) return;
-    // `heldBytes` is only an upper bound, because new pages and pages in the page file use no memory. Measure the
-    // actual use.
+    // `heldBytes` is only an upper bound, because new pages and pages in the page file use no memory. Measure the actual use.
     let usedBytes = 0;
     for (const { history } of this.#databases.values()) usedBytes += history.database.store.retainedImages * PAGE_SIZE;
     const { clock, engine } = this.node;
-    // Near `maxOldVersionBytes` the engine would cancel other clients' reads, so release the versions of active
-    // listeners too.
+    // Near `maxOldVersionBytes` the engine would cancel other clients' reads, so release the versions of active listeners too.
     const isUrgent = usedBytes > 0.75 * engine.options.maxOldVersionBytes;
-    // Wait longer if only disk space is affected. Each old version can still keep a full copy of its database in the
-    // page file.
+    // Wait longer if only disk space is affected. Each old version can still keep a full copy of its database in the page file.
     const stallLimitMs = usedBytes > maxBytes ? STALL_MS : Math.max(STALL_MS, engine.options.changeHistoryMs);
     const stalledMs = isUrgent ? Infinity : clock.monotonicMs() - stallLimitMs;
     const candidates = [...this.#subscriptions].filter(({ stalledSinceMs }) => stalledSinceMs <= stalledMs);

@@ -22,8 +22,7 @@ export class KnownTerms {
   /** Must be called when entries were applied. */
   onApplied(index: number): void {
     const term = this.#node.termAt(index);
-    // On a term change, scan the skipped entries: a leader's last entries are often applied together with its
-    // successor's first.
+    // On a term change, scan the skipped entries: a leader's last entries are often applied together with its successor's first.
     if (this.#last !== undefined && this.#last.term !== term) {
       for (let earlier = Math.max(this.#last.index + 1, index - MAX_SCANNED_ENTRIES); earlier < index; earlier++)
         this.#record(earlier, this.#node.termAt(earlier));

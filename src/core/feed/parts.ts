@@ -109,8 +109,7 @@ function* resumeDiff({ taken, rest }: PausedDiff): Generator<RowDelta | undefine
 
 /**
  * Yields the changes with the deletions of moved keys first. The row diff identifies rows by rowid, so a non-rowid primary key
- * can move to another rowid, and thus to another part. Its deletion must arrive before its insertion, which takes a separate
- * pass.
+ * can move to another rowid, and thus to another part. Its deletion must arrive before its insertion, which takes a separate pass.
  */
 function* deletionsFirst(
   { before, after, filter }: FeedStep,

@@ -70,8 +70,7 @@ export class StepReader {
     const { from, to, filter } = this.#key;
     const isInitial = from === undefined;
     const inside = { isInitial, to: to.index, parts: this.#partNumber + 1, filter: filter.hash };
-    // Use the last index at which the old version was current, because another node is most likely to still retain that
-    // index.
+    // Use the last index at which the old version was current, because another node is most likely to still retain that index.
     const start = isInitial ? to.index : from.endIndex - 1;
     return {
       position: isLast ? positionAt(node, to.index) : positionAt(node, start, inside),

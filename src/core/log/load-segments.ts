@@ -357,8 +357,7 @@ export class SegmentLoader {
     } else {
       const file = await this.#files.open(path, { mode: 'write' });
       try {
-        // Rewrite the last batch, which may never have been synced: the process may have exited first, or the sync may
-        // have failed.
+        // Rewrite the last batch, which may never have been synced: the process may have exited first, or the sync may have failed.
         const { offset, end } = segment.batchOf(segment.lastIndex);
         for (let start = offset; start < end; start += COPY_SIZE) {
           await file.write([await readExactly(file, start, Math.min(COPY_SIZE, end - start))], start);
@@ -406,8 +405,7 @@ function tornWriteEnd(verdict: SegmentScanResult): number | undefined {
     case 'invalid':
       return verdict.resumeOffset;
     case 'wrongFormat':
-      // The first write to a segment includes the format header, so a zero format may be the missing sector of a torn
-      // write.
+      // The first write to a segment includes the format header, so a zero format may be the missing sector of a torn write.
       return verdict.format === 0n ? SEGMENT_HEADER_SIZE : undefined;
     case 'unused':
     case 'malformed':

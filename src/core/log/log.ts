@@ -479,8 +479,7 @@ export class Log {
 
   async #truncate(from: Index): Promise<void> {
     await this.#closeAll();
-    // Discard the prepared segment, because its name says that it follows the entries being removed
-    // (`next-segment.ts`).
+    // Discard the prepared segment, because its name says that it follows the entries being removed (`next-segment.ts`).
     await this.#nextSegment.discard();
     const { directory } = this.#options;
     const cut = this.#segments.filter(({ lastIndex }) => lastIndex >= from);
@@ -694,8 +693,7 @@ export class Log {
   /** Makes the prepared segment the active one. Creates it if there is none. */
   async #activateNextSegment(): Promise<WrittenSegment> {
     // An open segment does not record its indexes: startup numbers its entries from the end of the last closed segment.
-    // If all closed segments end before the snapshot, those indexes would be wrong, so remove the closed segments
-    // first.
+    // If all closed segments end before the snapshot, those indexes would be wrong, so remove the closed segments first.
     const { lastIndex } = this.#obsoleteSegments;
     const isAlone = this.#segments.length === 0 && lastIndex > 0;
     if (isAlone && lastIndex < (this.#snapshot?.index ?? 0)) await this.#obsoleteSegments.remove();

@@ -110,8 +110,7 @@ export class MetadataStore {
       if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
       return this.#restore(next);
     }
-    // Rewrite both files if this file was removed or replaced. Otherwise a restart would miss the vote and could vote
-    // twice.
+    // Rewrite both files if this file was removed or replaced. Otherwise a restart would miss the vote and could vote twice.
     if (await this.#openFiles.get(metadataFile(next.version))!.isInPlace()) await this.#createSecondFile();
     else await this.#restore();
   }

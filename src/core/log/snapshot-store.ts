@@ -183,8 +183,7 @@ export class SnapshotStore {
         found.push({ ...name, files: [metaFileOf(name), dataFileOf(name)], error });
       }
     }
-    // No snapshot is readable, so the log must have all entries. Call `restore` again to discard partly restored
-    // content.
+    // No snapshot is readable, so the log must have all entries. Call `restore` again to discard partly restored content.
     if (found.length > 0) await restore?.(this.pages);
     return { snapshot: undefined, damaged: found, leftovers, unfinishedIndex };
   }
@@ -511,8 +510,7 @@ export class SnapshotStore {
 
   async #remove(snapshots: readonly SnapshotFileName[]): Promise<void> {
     for (const snapshot of snapshots) {
-      // Remove the data file first. Without the `.meta` file its removal would never be retried, and its slots would
-      // stay protected.
+      // Remove the data file first. Without the `.meta` file its removal would never be retried, and its slots would stay protected.
       const isRemoved = await this.#removeQuietly(this.#path(dataFileOf(snapshot)));
       if (isRemoved) await this.#removeQuietly(this.#path(metaFileOf(snapshot)));
     }

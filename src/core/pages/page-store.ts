@@ -162,8 +162,7 @@ export class PageStore implements SqlitePages {
   }
 
   unchangedSince(page: number, version: number): number {
-    // A cold page is known to be unchanged only since its base, because a spilled transaction's base may differ in any
-    // page.
+    // A cold page is known to be unchanged only since its base, because a spilled transaction's base may differ in any page.
     return this.#images.writeVersionOf(page, version) ?? this.#bases.at(version).from;
   }
 
@@ -379,8 +378,7 @@ export class PageStore implements SqlitePages {
     assert(this.#newest === this.committed, 'a copy cannot follow uncommitted versions');
     const { pool } = this;
     const shrinks = size < this.size;
-    // Give the base its own version number: it omits the in-memory pages, so it is not a complete copy of the new
-    // version.
+    // Give the base its own version number: it omits the in-memory pages, so it is not a complete copy of the new version.
     this.#bases.add(++this.#lastIssuedVersion, stored);
     const version = this.#issueVersion(size);
     this.#images.retireImages(version, page => page !== 1);

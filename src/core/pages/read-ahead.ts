@@ -82,8 +82,7 @@ export class ReadAhead {
       this.#file.read(this.#buffer.subarray(0, count * PAGE_SIZE), slot * PAGE_SIZE);
       this.#slotCount = count;
     } catch {
-      // Ignore the error: the bad sector may be in a page that the scan does not need. Single-page reads report needed
-      // pages.
+      // Ignore the error: the bad sector may be in a page that the scan does not need. Single-page reads report needed pages.
     }
   }
 }

@@ -99,8 +99,7 @@ export class SharedPages implements SqlitePages {
   handleNotice(notice: TableNotice): void {
     switch (notice.kind) {
       case 'table':
-        // A new table means that another writer has committed, which an open transaction could not detect from its page
-        // versions.
+        // A new table means that another writer has committed, which an open transaction could not detect from its page versions.
         if (this.#inTransaction) this.#isInvalidated = true;
         this.#cells = notice.cells;
         this.#tableNumber = notice.number;

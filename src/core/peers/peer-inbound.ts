@@ -1,7 +1,6 @@
 /**
  * Receives raft messages on a connection that a peer has opened (raft and disk spec section 1.2). After CONNECT the
- * peer sends messages, and this node never sends anything back on it. If a peer sends invalid bytes, only its
- * connection ends.
+ * peer sends messages, and this node never sends anything back on it. If a peer sends invalid bytes, only its connection ends.
  */
 
 import type { Connection } from '../../base/host/types.ts';

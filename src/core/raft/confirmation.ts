@@ -83,8 +83,7 @@ export class LeadershipConfirmation {
 
   /**
    * Whether all voters run dqlite-node, including those of the committed configuration while a change is uncommitted. A
-   * C node that was once asked to take over keeps the disrupt flag in later terms, so it can be elected in spite of a
-   * lease.
+   * C node that was once asked to take over keeps the disrupt flag in later terms, so it can be elected in spite of a lease.
    */
   get #canUseLeases(): boolean {
     const { current, committed, isChanging } = this.#core.configurations;

@@ -257,8 +257,7 @@ export class Election {
     if (!message.disruptLeader && this.#hasLeader(message)) return false;
     if (!message.preVote && message.term > core.term) this.#transitions.becomeFollower(message.term, undefined);
     // Do not check whether the candidate or this node is a voter. This node may lack the entry that made them voters,
-    // and without its vote there might never be a leader (dissertation, section 4.1). A C node that is not a voter
-    // refuses.
+    // and without its vote there might never be a leader (dissertation, section 4.1). A C node that is not a voter refuses.
     if (this.isInstalling || message.term < core.term) return false;
     if (!message.preVote && core.votedFor !== undefined && core.votedFor !== message.candidate) return false;
     const { lastTerm, lastIndex } = core.log;

@@ -207,8 +207,7 @@ export class Follower {
     const core = this.#core;
     if (this.#incomingSnapshot?.from.id !== from.id) return;
     this.#incomingSnapshot.progressMs = core.nowMs;
-    // A C leader's heartbeats wait behind its snapshot on the same connection, so the snapshot's data counts as a
-    // heartbeat.
+    // A C leader's heartbeats wait behind its snapshot on the same connection, so the snapshot's data counts as a heartbeat.
     if (core.leader?.id === from.id) this.#election.restartTimer();
   }
 

@@ -1,6 +1,5 @@
 /**
- * Replication, commitment, membership changes and transfers of one leadership. A `Leader` exists while this node leads
- * a term.
+ * Replication, commitment, membership changes and transfers of one leadership. A `Leader` exists while this node leads a term.
  *
  * Invariants
  * 1. The leader commits an entry by counting replicas only if the entry belongs to the current term (Raft paper,

@@ -416,13 +416,11 @@ export class Raft {
    * Returns whether to handle a message. Any process that can connect can claim to be a member. A sender that this
    * node's configurations do not name may still be a new member, added by an entry that this node lacks. Its message is
    * ignored if this node leads, is the only voter, or has heard from another leader within an election timeout.
-   * Otherwise the messages in `LEADER_MESSAGE_KINDS` are handled, and others only if the sender may be a member
-   * (`mayBeMember`).
+   * Otherwise the messages in `LEADER_MESSAGE_KINDS` are handled, and others only if the sender may be a member (`mayBeMember`).
    */
   #isAccepted(from: PeerSender, message: RaftMessage): boolean {
     const core = this.#core;
-    // After winning the witness's decision, this node waits for the peer's lease to expire. Any response could extend
-    // it.
+    // After winning the witness's decision, this node waits for the peer's lease to expire. Any response could extend it.
     if (core.witness.hasWon) return false;
     const reason = messageError(from, message, core.term);
     if (reason !== undefined) {

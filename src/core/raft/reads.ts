@@ -95,8 +95,7 @@ export class ReadRounds {
   startRound(nowMs: number): number {
     const number = ++this.#lastNumber;
     if (this.#rounds.length >= MAX_REPEATED_ROUNDS) {
-      // A response to a later probe confirms earlier rounds too, so the next round can take over the reads of the
-      // oldest.
+      // A response to a later probe confirms earlier rounds too, so the next round can take over the reads of the oldest.
       const oldest = this.#rounds.shift()!;
       this.#rounds.peek()!.requests.push(...oldest.requests);
     }

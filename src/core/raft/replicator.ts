@@ -74,8 +74,7 @@ export class LogReplicator {
       // While the responses of a C member are ambiguous, send one message at a time.
       if (!progress.mayOverstateMatch(this.#barrierIndex)) progress.enterPipelineState();
       else if (hasAdvanced) progress.enterProbeState(progress.match + 1);
-      // The member reported a higher index than this response can prove. Send the next message immediately to verify
-      // it.
+      // The member reported a higher index than this response can prove. Send the next message immediately to verify it.
       else if (lastIndex > index) progress.isProbePaused = false;
     }
     this.replicate(progress);

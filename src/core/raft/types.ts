@@ -218,8 +218,7 @@ export type RaftOutput =
 
   /**
    * Create the arming record of the configuration at `index`, or its decision: this node for 'claim', 'closed' for
-   * 'close'. Then read both, and answer `witnessAnswered`. Only a 'close' needs a response if that fails:
-   * `closeFailed`.
+   * 'close'. Then read both, and answer `witnessAnswered`. Only a 'close' needs a response if that fails: `closeFailed`.
    */
   | { readonly kind: 'witnessRequest'; readonly action: 'arm' | 'claim' | 'close'; readonly index: Index }
 

@@ -118,8 +118,7 @@ export class ClusterIdentity {
     }
     // One proposal per term is enough: this node learns the identity when the entry is committed.
     if (!isLeading || !raft.canPropose || this.#proposedInTerm === term) return undefined;
-    // Trust only voters that have acknowledged this term's barrier: a member of another cluster may answer at a voter's
-    // address.
+    // Trust only voters that have acknowledged this term's barrier: a member of another cluster may answer at a voter's address.
     const follows = ({ id }: RaftPeer): boolean => (raft.progress?.get(id)?.match ?? 0) >= raft.barrierIndex!;
     const others = voters
       .filter(({ id }) => id !== raft.id)

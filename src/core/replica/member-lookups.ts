@@ -1,7 +1,6 @@
 /**
  * Asks a peer that is not in this node's configuration for the members of its cluster (design rules, "Unknown leaders
- * and candidates"). A peer of another cluster may repeat its messages for days, so each address is asked at most once a
- * second.
+ * and candidates"). A peer of another cluster may repeat its messages for days, so each address is asked at most once a second.
  */
 
 import type { RaftPeer } from '../raft/index.ts';

@@ -575,8 +575,7 @@ export class Replica implements Replicator, CoreLoop {
 
   #onEntriesStored(entries: readonly RaftEntry[], last: Index): void {
     this.#snapshots.entriesStored(entries);
-    // Notify the engine only when the writer is idle: this write may have been just a barrier, with the engine's append
-    // to follow.
+    // Notify the engine only when the writer is idle: this write may have been just a barrier, with the engine's append to follow.
     if (!this.#isStopped && !this.#writer.isBusy) this.engine.appendStored();
     this.step({ kind: 'stored', index: last });
   }

@@ -301,8 +301,7 @@ export class SnapshotManager {
   async #removeIncompatibleEntries(): Promise<void> {
     const { engine, log, logger, raft } = this.#loop;
     try {
-      // A killed process or an older version may have left an obstacle in the part of the log that this process did not
-      // apply.
+      // A killed process or an older version may have left an obstacle in the part of the log that this process did not apply.
       if (!this.hasIncompatibleEntry)
         this.#incompatibleEntryIndex = await findLastIncompatibleEntry(log, log.firstIndex, this.#startIndex);
     } catch (error) {

@@ -75,8 +75,7 @@ export class WriteRecovery {
   /** Handles a failed append, none of whose entries is in the log. Rejects new writes and answers the waiting clients. */
   appendFailed(error: unknown): void {
     const { engine, log, logger, raft } = this.#loop;
-    // Any error but a FileError means that the directory was deleted or replaced: nothing written there could be
-    // acknowledged.
+    // Any error but a FileError means that the directory was deleted or replaced: nothing written there could be acknowledged.
     if (!(error instanceof FileError)) return this.#loop.fail(error);
     if (this.#isStartPending && !isOutOfResources(error)) return this.#loop.fail(error);
     // If there are other voters, they may have the entries. Then the core steps down, which undoes everything that was

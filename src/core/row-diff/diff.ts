@@ -141,8 +141,7 @@ export function* diffRows(
         yield* merge(new TableSide(oldFile!, old), new TableSide(newFile!, now), affected);
       continue;
     }
-    // SQLite cannot write to a table with an unknown collation. Only an import can change it, which rewrites its root
-    // page.
+    // SQLite cannot write to a table with an unknown collation. Only an import can change it, which rewrites its root page.
     if (old?.sql === now.sql && old.root === now.root && !changed.has(now.root)) continue;
     if (old !== undefined) yield* remainingRows(new TableSide(oldFile!, old), 'before');
     yield* remainingRows(new TableSide(newFile!, now), 'after');

@@ -119,8 +119,7 @@ function handle(
     case 'transfer':
       return node.transfer(request.id, finished);
     case 'cluster':
-      // A new leader must first learn which of the configurations in its log are committed (design rules, "Committed
-      // configurations").
+      // A new leader must first learn which of the configurations in its log are committed (design rules, "Committed configurations").
       return node.engine.whenReady(() => {
         const { servers } = node.configuration();
         if (request.format === 0) {

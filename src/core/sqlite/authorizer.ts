@@ -201,8 +201,7 @@ export function authorize(heap: Heap, action: number, first: Pointer, second: Po
     case ACTION_READ:
       return authorizeTable(heap, first, schema, LEAVES_STATE);
     case ACTION_INSERT:
-      // For `CREATE TRIGGER temp.name` on a main table, only the insert into the temp schema reveals a temporary
-      // trigger.
+      // For `CREATE TRIGGER temp.name` on a main table, only the insert into the temp schema reveals a temporary trigger.
       return isTemp(heap, schema) && readLowercase(heap, first) === 'sqlite_temp_master'
         ? TEMPORARY
         : authorizeTable(heap, first, schema, TEMPORARY);

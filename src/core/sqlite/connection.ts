@@ -457,8 +457,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
       this.#isCompilingEdit && isRowChange(action)
         ? authorizeSchemaEdit(heap, action, first, second)
         : authorize(heap, action, first, second, schema);
-    // Tables such as `pragma_user_version` read page 1, but go unflagged if only USING or NATURAL JOIN names their
-    // columns.
+    // Tables such as `pragma_user_version` read page 1, but go unflagged if only USING or NATURAL JOIN names their columns.
     if (action === ACTION_PRAGMA && !this.#compiling) this.file.recordFullRead();
     // SQLite compiles its internal statements (FTS5, VACUUM) while another statement is running. They never change a
     // connection setting, so deny any attempt to do so.
@@ -476,8 +475,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   error(code: number): SqlError {
     const { exports, heap, vfs } = this.sqlite;
     const primary = code & 0xff;
-    // Use the recorded cause only for codes that a callback can produce. Otherwise SQLite has already recovered from
-    // it.
+    // Use the recorded cause only for codes that a callback can produce. Otherwise SQLite has already recovered from it.
     const isFromCallback = primary === SQLITE_IOERR || primary === SQLITE_FULL || primary === SQLITE_INTERRUPT;
     const isLate = vfs.failureCause === STEP_TIMEOUT_MESSAGE;
     const cause = isFromCallback ? vfs.failureCause : undefined;

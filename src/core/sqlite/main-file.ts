@@ -106,8 +106,7 @@ export class MainFile {
   publish(set: WriteSet, pin: Pin): string | undefined {
     const { store } = this;
     if (set.pageCount === 0) {
-      // Only the change counters differ. Skip a version number, because SQLite has already tagged its page cache with
-      // it.
+      // Only the change counters differ. Skip a version number, because SQLite has already tagged its page cache with it.
       store.skipVersion();
     } else {
       const { firstPage } = set;

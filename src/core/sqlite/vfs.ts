@@ -219,8 +219,7 @@ export class Vfs {
       if (fault !== undefined) return fault;
       let file: MainFile | TempFile;
       if (isMain) {
-        // `SqlConnection` sets `pendingMainFile` before it opens its database. If it is unset, a client tried to ATTACH a named
-        // file.
+        // `SqlConnection` sets `pendingMainFile` before it opens its database. If it is unset, a client tried to ATTACH a named file.
         if (this.pendingMainFile === undefined || name === 0) return SQLITE_CANTOPEN;
         file = this.pendingMainFile;
         this.pendingMainFile = undefined;

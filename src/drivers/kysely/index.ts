@@ -115,8 +115,7 @@ class DqliteDriver implements Driver {
 
 /**
  * A Kysely connection. Statements run on any of the client's connections, and are retried if they had no effect. After
- * a statement that may change connection state, such as PRAGMA or CREATE, all further statements run on a reserved
- * connection.
+ * a statement that may change connection state, such as PRAGMA or CREATE, all further statements run on a reserved connection.
  */
 class KyselyConnection implements DatabaseConnection {
   /** The lock under which the migrations on this connection run. */
@@ -216,8 +215,7 @@ class KyselyConnection implements DatabaseConnection {
     const mode = isReadOnly ? 'deferred' : isPlain ? preferred : 'immediate';
     this.#isOptimistic = mode === 'concurrent';
     if (reserved !== undefined) {
-      // Run the transaction on the reserved connection, to keep its settings: migrations turn foreign keys off before
-      // BEGIN.
+      // Run the transaction on the reserved connection, to keep its settings: migrations turn foreign keys off before BEGIN.
       await reserved.exec(`BEGIN ${mode}`);
       const end = async (verb: string): Promise<void> => void (await reserved.exec(verb));
       // Ignore errors, because SQLite may have rolled back already.

@@ -105,8 +105,7 @@ class InProcessCluster implements TestCluster {
   async killLeader(): Promise<string> {
     const address = await this.leader();
     await this.#machines.get(address)!.kill();
-    // Give the clients time to notice the closed connections. A write on a dead connection would have an unknown
-    // outcome.
+    // Give the clients time to notice the closed connections. A write on a dead connection would have an unknown outcome.
     await sleep(realClock, DISCONNECT_DELAY_MS, true);
     await nextTurn();
     return address;

@@ -1,7 +1,6 @@
 /**
  * Messages in a stream of bytes (wire spec sections 1.2 and 1.4): a header of 8 bytes with body size, type and schema,
- * and the body. `FrameParser` splits a stream into messages. `beginMessage` and `endMessage` write the header of a
- * message.
+ * and the body. `FrameParser` splits a stream into messages. `beginMessage` and `endMessage` write the header of a message.
  */
 
 import { assert } from '../../base/lib/assert.ts';

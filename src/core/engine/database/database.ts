@@ -334,8 +334,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   /**
    * Commits a slice of the oldest proposed batch. The last slice commits the batch in the page store and releases the
    * responses to its writes in the same event loop turn (design rules, "Order of a commit"). Other responses that
-   * waited for the batch also need a leadership check. Returns why some members could not apply the slice, or
-   * undefined.
+   * waited for the batch also need a leadership check. Returns why some members could not apply the slice, or undefined.
    */
   commitSlice(slice: BatchSlice): IncompatibilityKind | undefined {
     if (!isLastSlice(slice)) {
@@ -485,8 +484,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   /**
    * Drops all uncommitted versions and the connections that could have seen them. Shared read connections stay open,
    * because they see only committed versions. Pending responses fail with `proposed` if their version was proposed to
-   * raft, and otherwise with `executed`. `keepsParts` is true if a partly committed split transaction may still
-   * complete.
+   * raft, and otherwise with `executed`. `keepsParts` is true if a partly committed split transaction may still complete.
    */
   undo(proposed: () => SqlError, executed: () => SqlError, keepsParts: boolean): void {
     this.undoCount++;

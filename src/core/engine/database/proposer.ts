@@ -1,7 +1,6 @@
 /**
  * Turns executed transactions into log entries. One append runs at a time. It has one FRAMES command for each database
- * with an open batch (design rules, "One append for all databases"). A part of a large transaction gets a separate
- * append.
+ * with an open batch (design rules, "One append for all databases"). A part of a large transaction gets a separate append.
  *
  * Remembers which entries this leader has executed itself: they need no work when they are committed. All others are
  * applied as pages (design rules, "When a leader may execute").

@@ -4,8 +4,7 @@
  * can read cached pages without calling the VFS. All clients share the statements, which are cached by their text.
  *
  * A reader produces one result at a time. Most results are complete at once. A reader whose client still reads rows
- * keeps its version and serves no other client, so that an error of one client, such as out of memory, ends no other
- * result.
+ * keeps its version and serves no other client, so that an error of one client, such as out of memory, ends no other result.
  */
 
 import { SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';

@@ -13,10 +13,7 @@ import { SqlError } from '../../sqlite/index.ts';
 import type { LongStepPause } from './pause.ts';
 
 export interface LockOwner {
-  /**
-   * The monotonic time when the owner began waiting for its client to send a request or read rows. Undefined while it
-   * is working.
-   */
+  /** The monotonic time when the owner began waiting for its client to send a request or read rows. Undefined while it is working. */
   readonly idleSince: number | undefined;
   /** Whether the owner is a client transaction or similarly short-lived. C dqlite has only such owners. */
   readonly isShortLived: boolean;

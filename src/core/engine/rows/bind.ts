@@ -1,7 +1,4 @@
-/**
- * Binds the parameters of a request (wire spec section 2.6). Their bytes go from the message straight into SQLite's
- * heap.
- */
+/** Binds the parameters of a request (wire spec section 2.6). Their bytes go from the message straight into SQLite's heap. */
 
 import { DecodeError } from '../../../base/lib/bytes.ts';
 import { SQLITE_ERROR, SQLITE_OK, SQLITE_RANGE } from '../../../base/lib/sqlite-codes.ts';

@@ -50,8 +50,7 @@ export function tryFastRead(
   };
   const isComplete = attempt(maxValueBytes);
   if (isComplete !== undefined) return isComplete;
-  // A short program, such as a point read of a large value, may touch larger values if SQLite checks the clock more
-  // often.
+  // A short program, such as a point read of a large value, may touch larger values if SQLite checks the clock more often.
   cursor.restart();
   const { programSize } = statement;
   connection.checkClockEvery(programSize);

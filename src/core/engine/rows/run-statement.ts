@@ -93,8 +93,7 @@ export function runStatement<T>(
 
 /**
  * Runs one statement of a request, and returns its encoded rows, if any. `parameters` holds the values that earlier
- * statements did not consume. The statement fails if its rows would exceed the memory limit for unread responses
- * (`unread`).
+ * statements did not consume. The statement fails if its rows would exceed the memory limit for unread responses (`unread`).
  */
 export function runRequest(
   statement: SqlStatement,
@@ -159,8 +158,7 @@ function inSavepoint<T>(
 ): T {
   const { connection } = statement;
   connection.savepoint('begin');
-  // Full-text tables write internal rows when a savepoint begins or ends. Exclude those rows from the client's
-  // counters.
+  // Full-text tables write internal rows when a savepoint begins or ends. Exclude those rows from the client's counters.
   connection.loadCounters(before);
   let result: T | undefined;
   let failure: SqlError | undefined;

@@ -136,8 +136,7 @@ export class HostedTransaction {
       case 'run':
         return this.#run(action, (this.#job = action.job ?? this.#job!), reply);
       case 'more':
-        // A query that uses random() is not repeatable past its first chunk, because other connections share the
-        // generator.
+        // A query that uses random() is not repeatable past its first chunk, because other connections share the generator.
         return this.#fill(reply, (this.#query!.rows.cursor.statement.sqlFlags & STMT_RANDOM) === 0);
       case 'close':
         this.#isDoomed = true;

@@ -51,8 +51,7 @@ export class InProcessReader {
   }
 
   /**
-   * Returns a statement's rows as messages, which are valid until the next call. Returns undefined if the node must run
-   * the statement.
+   * Returns a statement's rows as messages, which are valid until the next call. Returns undefined if the node must run the statement.
    */
   query(sql: Uint8Array, strictNames: boolean, parameters: ParameterTuple): Uint8Array | undefined {
     const text = sqlText(sql, strictNames);

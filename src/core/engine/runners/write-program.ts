@@ -173,8 +173,7 @@ class WriteProgram {
       this.#deadlineMs = Infinity;
       this.#clock.liftTimeLimit();
     }
-    // VACUUM needs no journal, which would be another full copy: if it fails, nothing is published and the connection
-    // closes.
+    // VACUUM needs no journal, which would be another full copy: if it fails, nothing is published and the connection closes.
     if (kind === 'vacuum' && connection.autocommit) connection.disableJournal();
     const { result, error } = runRequest(
       statement,

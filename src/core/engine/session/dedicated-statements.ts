@@ -1,7 +1,6 @@
 /**
  * Runs the statements of a request in order on the client's dedicated connection. Autocommit reads see the committed
- * version of the database, unless the lock barrier is up. All other statements see the newest version, which may not be
- * committed yet.
+ * version of the database, unless the lock barrier is up. All other statements see the newest version, which may not be committed yet.
  *
  * This file compiles each statement and decides what it requires: nothing, the write lock (`lock-wait.ts`), or the
  * rules of an optimistic transaction (`optimistic-statements.ts`). `statement-step.ts` then runs it.

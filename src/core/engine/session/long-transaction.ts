@@ -216,8 +216,7 @@ export class LongTransaction implements RunnerTransaction {
     this.#currentStep = undefined;
     if (this.#isClosed) return this.#sendNext();
     if (kind === 'replay' && failure?.code === SQLITE_BUSY_SNAPSHOT) this.hasDiverged = true;
-    // Retry on the main thread, which has a larger heap and the ANALYZE statistics that the statements were first
-    // planned with.
+    // Retry on the main thread, which has a larger heap and the ANALYZE statistics that the statements were first planned with.
     if (failure?.code === SQLITE_NOMEM || this.hasDiverged) this.#tryMoveBack(kind === 'replay' ? undefined : step);
     const isAnswered = step.callback !== undefined && (isOpen || kind === 'run');
     if (isAnswered) this.#reply(step, result.isRefused ? 'return' : result);

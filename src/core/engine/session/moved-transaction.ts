@@ -231,8 +231,7 @@ export class MovedTransaction {
     const { traits, tail, counters, changed, isOpen, hasRun } = result;
     let error = result.failure && errorOf(result.failure);
     if (traits !== undefined && (traits.sqlFlags & STMT_SETTING) !== 0) {
-      // Compile the PRAGMA on the client's connection too. That applies the setting and keeps the connection from being
-      // closed.
+      // Compile the PRAGMA on the client's connection too. That applies the setting and keeps the connection from being closed.
       client.finish(key, client.compile(this.#request, statement.offset)!);
     }
     const record = client.record!;
@@ -261,8 +260,7 @@ export class MovedTransaction {
           client.transaction.wantsForeignKeysOff,
         );
       }
-      // If the rows exceed the memory limit, roll back the whole transaction: the runner can no longer undo just this
-      // statement.
+      // If the rows exceed the memory limit, roll back the whole transaction: the runner can no longer undo just this statement.
       const refusal = isOpen ? unreadLimitError(client, result.rows) : undefined;
       error = refusal ?? error;
       if (refusal !== undefined) connection.rollBack();
@@ -314,8 +312,7 @@ export class MovedTransaction {
     client.longTransaction = undefined;
     long.close();
     record!.drop();
-    // Replay with the ANALYZE statistics that produced the recorded results. Outdated statistics are reloaded after the
-    // transaction.
+    // Replay with the ANALYZE statistics that produced the recorded results. Outdated statistics are reloaded after the transaction.
     client.transaction.hasNewSchema ||= long.hasDiverged;
     this.#resetTransaction(connection, kind, record!.needsBegin, !long.hasDiverged);
     const replaySlice = (): void => {

@@ -149,8 +149,7 @@ export class MovedWrite {
     if (version > 0) response.published(version, outcome.tail);
     if (!isTransaction && computedMs < maxFastWriteMs / 2) database.slowWrites.delete(this.#request.key);
     if (error === undefined) return this.#continueAfterWrite(outcome);
-    // The transaction was rolled back before it moved, and the connection may be closed by now. Still require a
-    // ROLLBACK.
+    // The transaction was rolled back before it moved, and the connection may be closed by now. Still require a ROLLBACK.
     if (outcome.isOpen) client.rejectUntilRollback(error.message);
     // "Not leader" makes the client retry the request, so `failNow` checks that none of it took effect.
     if (error.code === SQLITE_IOERR_NOT_LEADER) response.failNow(error);

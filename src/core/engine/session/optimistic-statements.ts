@@ -29,8 +29,7 @@ export class OptimisticStatements {
 
   /**
    * Runs a statement without the lock. Returns `as usual` if the caller must run it like any other statement. Returns
-   * `needs lock` if the statement was discarded, and the caller must take the lock and call `convertToLocked`. Throws
-   * SqlError.
+   * `needs lock` if the statement was discarded, and the caller must take the lock and call `convertToLocked`. Throws SqlError.
    */
   run(
     transaction: OptimisticTransaction,
@@ -84,8 +83,7 @@ export class OptimisticStatements {
     }
     response.newRowids = optimistic.newRowids;
     client.record = new TransactionRecord(client, true);
-    // Drop the record at COMMIT. It would be needed only if the COMMIT failed and the transaction continued, which is
-    // rare.
+    // Drop the record at COMMIT. It would be needed only if the COMMIT failed and the transaction continued, which is rare.
     if (kind === 'commit') client.record.drop();
     else optimistic.copyTo(client.record);
     client.endOptimistic();

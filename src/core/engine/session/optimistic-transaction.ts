@@ -3,8 +3,7 @@
  *
  * Its statements run on the committed version without the write lock, and change only private pages. Each statement is
  * recorded with its result. At COMMIT the private pages are dropped and the record is replayed on the newest version,
- * under the write lock. If every result is the same, the transaction takes effect at that point. Otherwise it
- * conflicts.
+ * under the write lock. If every result is the same, the transaction takes effect at that point. Otherwise it conflicts.
  *
  * A statement that cannot be recorded triggers the same replay early. The transaction then continues with the lock, as if
  * it had begun with BEGIN IMMEDIATE.
@@ -200,8 +199,7 @@ export class OptimisticTransaction {
 
   /**
    * Converts this to a locked transaction on the newest version. The client must hold the write lock. Returns false if
-   * it yielded to other clients and must be called again. Throws SqlError if a replayed statement returns a
-   * different result.
+   * it yielded to other clients and must be called again. Throws SqlError if a replayed statement returns a different result.
    */
   convertToLocked(connection: SqlConnection): boolean {
     const { engine, database } = this.#client;

@@ -38,8 +38,7 @@ export function moveAfterMs({ client, request }: StatementContext, kind: Stateme
   if (!client.transaction.mayHaveWritten || !mayMoveTransaction(client)) return undefined;
   if (kind !== 'change' && kind !== 'other' && kind !== 'pragma') return undefined;
   const { maxFastWriteMs, maxStepMs } = client.engine.options;
-  // A statement with huge parameters gets the full time limit: it is slow because of its size, and a move would copy it
-  // twice.
+  // A statement with huge parameters gets the full time limit: it is slow because of its size, and a move would copy it twice.
   if ((request.parameters?.bytes.length ?? 0) > MAX_TRANSACTION_RECORD_BYTES / 2) return maxStepMs || undefined;
   return Math.min(TRANSACTION_TIME_FACTOR * maxFastWriteMs, maxStepMs || Infinity);
 }

@@ -69,8 +69,7 @@ export function readBeforeBarrier(
       rows = readForComparison(statement, request, client);
     }
   } catch (error) {
-    // Ignore SQL errors here, because they may not occur on the barrier's version. The read is retried after the
-    // barrier.
+    // Ignore SQL errors here, because they may not occur on the barrier's version. The read is retried after the barrier.
     if (!(error instanceof SqlError)) throw error;
   }
   finishRead(read, response, rows === undefined);
@@ -94,8 +93,7 @@ function runOnRunner(read: ReadStatement, request: ExecutionRequest, client: Cli
     client.meter,
   );
   read.isLong = true;
-  // Compare with half of each limit. Otherwise a statement near a limit would often run twice: on this thread, then on
-  // a runner.
+  // Compare with half of each limit. Otherwise a statement near a limit would often run twice: on this thread, then on a runner.
   result.onCompleted = () => {
     read.isLong =
       read.isAlwaysLong || result.computedMs >= engine.options.maxFastMs / 2 || result.bytes >= FAST_READ_BYTES / 2;

@@ -186,8 +186,7 @@ class Advisor {
         if (longer.score > best.score) best = longer;
       }
     }
-    // Put a selective term first, so that the planner does not pick this index for other statements that it would slow
-    // down.
+    // Put a selective term first, so that the planner does not pick this index for other statements that it would slow down.
     const first =
       best.terms.length > 1 && best.terms.find(term => this.#isSelective({ ...candidate, terms: [term] }, 1));
     const reordered = first ? [first, ...best.terms.filter(term => term !== first)] : best.terms;

@@ -86,8 +86,7 @@ export function writeEntryDelta(writer: Writer, { type, data }: RaftEntry, bases
       writer.reserve(BITMAP_SIZE + PAGE_SIZE);
       writer.offset = encodePageDelta(writer.view, writer.offset, view, pagesOffset + index * PAGE_SIZE, base.view);
     } else {
-      // The slot holds a different page, so send this page in full: a comparison would save few bytes and is several
-      // times slower.
+      // The slot holds a different page, so send this page in full: a comparison would save few bytes and is several times slower.
       base.key = key;
       base.bytes.set(frames.pageData(index));
       writer.raw(ALL_BLOCKS);

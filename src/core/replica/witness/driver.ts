@@ -230,8 +230,7 @@ export class WitnessDriver {
     if (leader === undefined || this.#context.setting === undefined) return;
     this.#exchange.syncWith([leader]);
     const { key } = this.#arming;
-    // A leader on an older version changes the membership without closing, so close now to keep this node from
-    // claiming.
+    // A leader on an older version changes the membership without closing, so close now to keep this node from claiming.
     const isDowngraded = this.#exchange.latestResponse(leader.id) === 'unsupported';
     if (isDowngraded && key !== undefined && witness.decision === undefined)
       this.#demotion.run(() => key.decide('closed'));

@@ -80,8 +80,7 @@ export class WitnessExchange {
       contact.task.run(async () => {
         const { obstacle } = await this.send(member, { kind: 'greet' }).catch(
           (error: unknown): Partial<WitnessResponse> => {
-            // Do not retry a member without witness support: its upgrade will break the connection, which triggers a
-            // new greeting.
+            // Do not retry a member without witness support: its upgrade will break the connection, which triggers a new greeting.
             if (contact.answer === 'unsupported' && (error as DqliteError).code === 'UNSUPPORTED') return {};
             throw error;
           },

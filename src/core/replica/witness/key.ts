@@ -156,8 +156,7 @@ export class WitnessKey {
     const { node } = this.#context;
     const { term } = node.raft;
     await this.arming;
-    // Closing disables failover, so first confirm that the peer is up. If it is down, this waits until a claim is
-    // decided.
+    // Closing disables failover, so first confirm that the peer is up. If it is down, this waits until a claim is decided.
     const leads = await this.#context.confirmLeadership();
     const isWaiting = (): boolean =>
       node.raft.term === term && node.raft.witness.isBound && node.raft.witness.index === this.binding.index;

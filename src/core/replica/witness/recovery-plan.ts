@@ -38,8 +38,7 @@ export async function describeWitness(
   try {
     const newest = await store.newestCommitted(version);
     if (newest === undefined) return `${unknown}: the witness ${location} has no record of this cluster.`;
-    // Check the decision too, because the winner of a claim records its configuration only after it has begun to
-    // commit.
+    // Check the decision too, because the winner of a claim records its configuration only after it has begun to commit.
     const reading = binding?.index === newest.index ? await store.decide(binding, undefined, 0) : undefined;
     const decision = reading?.kind === 'armed' ? reading.decision : 'closed';
     const hasLost = typeof decision === 'bigint' && decision !== self.id;

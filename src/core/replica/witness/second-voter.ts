@@ -86,8 +86,7 @@ export class SecondVoterPromoter {
   #isPromotionDue(id: ServerId): boolean {
     const { nowMs, options } = this.#context;
     const answer = this.#exchange.latestResponse(id);
-    // A member that restarted since the last takeover was really down, so the takeover does not indicate a flapping
-    // link.
+    // A member that restarted since the last takeover was really down, so the takeover does not indicate a flapping link.
     const hasRestarted = typeof answer === 'object' && answer.startedMs > this.#takeoverMs;
     const isSuspect = this.#recentTakeovers > 1 && !hasRestarted;
     const timeouts = isSuspect ? Math.min(2 ** this.#recentTakeovers, MAX_STEADY_TIMEOUTS) : STEADY_TIMEOUTS;

@@ -113,8 +113,7 @@ export class WitnessSetup {
       !(await context.confirmLeadership())
     )
       return;
-    // Retire the previous setting, which old copies of a directory still have. Do not wait, because that store may be
-    // gone.
+    // Retire the previous setting, which old copies of a directory still have. Do not wait, because that store may be gone.
     const previous = context.storeAt(setting.location);
     previous.retire(setting.version).catch(() => {});
   }

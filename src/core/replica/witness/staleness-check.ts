@@ -83,8 +83,7 @@ export class StalenessCheck {
     if (this.isOldCopy)
       throw new DqliteError('CONFIGURATION', 'its directory is an old copy: the cluster has committed later entries');
     if (version !== this.#settingVersion) return this.#check();
-    // Do not wait after `recover`, without other members, or without a setting (probably the first start with the
-    // option).
+    // Do not wait after `recover`, without other members, or without a setting (probably the first start with the option).
     const mustWait =
       version > 0 && otherMembers.length > 0 && options.file.note(RECOVERED_KEY) !== String(raft.configurationIndex);
     if (mustWait && !verdicts.includes('current')) {

@@ -91,8 +91,7 @@ export class StatementSync {
       const usesBigInts = this.#options.readBigInts === true;
       if (usesBigInts) return { changes: BigInt(changes), lastInsertRowid };
       const rowid = Number(lastInsertRowid);
-      // Return a rowid outside the safe range as a bigint: the write already took effect, and rounding would change the
-      // id.
+      // Return a rowid outside the safe range as a bigint: the write already took effect, and rounding would change the id.
       return { changes, lastInsertRowid: Number.isSafeInteger(rowid) ? rowid : lastInsertRowid };
     });
   }

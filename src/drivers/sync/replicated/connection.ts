@@ -390,8 +390,7 @@ export class ReplicatedConnection implements SyncConnection {
     this.#handle.call('ensureReplica');
     if (this.#localConnection.hasReplica) return;
     this.#localConnection.reopen();
-    // `reopen` sends a new message port to the node's thread. Wait for one round trip to be sure that the port has
-    // arrived.
+    // `reopen` sends a new message port to the node's thread. Wait for one round trip to be sure that the port has arrived.
     this.#handle.call('ensureReplica');
   }
 

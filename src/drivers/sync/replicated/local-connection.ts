@@ -106,8 +106,7 @@ export class LocalConnection {
 
   /**
    * Runs a read on the local replica. Returns undefined if there is no replica or the read failed. The leader must then
-   * run the read, and reports the authoritative error. If a user function throws, returns the rows so far together with
-   * the exception.
+   * run the read, and reports the authoritative error. If a user function throws, returns the rows so far together with the exception.
    */
   rows(
     sql: string,

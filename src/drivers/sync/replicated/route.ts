@@ -40,8 +40,7 @@ export function route(
 ): Route {
   if (transaction === 'local') return { steps: ['transaction'] };
   if (transaction === 'leader' || place === 'leader') return { steps: place === 'local' ? [] : ['leader'] };
-  // Run DROP locally if possible: rows that it deletes through foreign keys are counted only on the connection that
-  // runs it.
+  // Run DROP locally if possible: rows that it deletes through foreign keys are counted only on the connection that runs it.
   const steps: RouteStep[] = place === 'any' && !isDrop ? ['leader', 'autocommit'] : ['autocommit', 'leader'];
   if (place === 'local') steps.pop();
   if (!isQuery) return { steps };

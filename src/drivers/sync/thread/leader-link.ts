@@ -1,7 +1,6 @@
 /**
  * An open database's connection to the leader. The connection is replaced when the leader changes. If the response to a
- * write is lost, the next leader reports whether the write was committed (wire spec sections 3.27 to 3.29; design
- * rules, "Receipts").
+ * write is lost, the next leader reports whether the write was committed (wire spec sections 3.27 to 3.29; design rules, "Receipts").
  */
 
 import { sleep, type ThreadHost } from '../../../base/host/index.ts';

@@ -1,7 +1,6 @@
 /**
  * Chooses the replica that the application reads: the node's replica if the node runs in this process, and otherwise a
- * mirror. A database is mirrored only if it is used often or in transactions, because for a few reads it is faster to
- * send requests.
+ * mirror. A database is mirrored only if it is used often or in transactions, because for a few reads it is faster to send requests.
  */
 
 import type { Client } from '../../../client/index.ts';

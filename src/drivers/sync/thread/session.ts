@@ -35,8 +35,7 @@ import {
 
 /**
  * `lost`: the cluster has rolled the transaction back, but the application has not ended it yet. Further statements
- * must fail, or each would commit on its own. `commit failed`: the transaction has ended, but the application may still
- * send ROLLBACK.
+ * must fail, or each would commit on its own. `commit failed`: the transaction has ended, but the application may still send ROLLBACK.
  */
 type TransactionPhase = 'none' | 'open' | 'lost' | 'commit failed';
 
@@ -519,8 +518,7 @@ export class DriverSession {
     for (const pragma of this.#settings) await connection.exec(pragma);
     session.replacesLostConnection = true;
     if (session.supports(feature.receipts)) {
-      // Restore the counters. `keepsIdleLock` lets an idle transaction keep the write lock until another writer needs
-      // it.
+      // Restore the counters. `keepsIdleLock` lets an idle transaction keep the write lock until another writer needs it.
       const counters = { lastInsertId: this.#lastInsertRowid, changes: this.#latestChanges };
       await session.connection.call({ kind: 'session', options: sessionOption.keepsIdleLock, ...counters });
     }

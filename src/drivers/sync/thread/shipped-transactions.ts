@@ -66,8 +66,7 @@ async function awaitAll<T extends readonly unknown[]>(calls: { readonly [I in ke
 
 /**
  * Acquires the write lock. `member` is the node whose replica the application reads, if any. Resolves with undefined if
- * the transaction must run on the leader instead: the leader is C dqlite or an older version, or does not replicate to
- * `member`.
+ * the transaction must run on the leader instead: the leader is C dqlite or an older version, or does not replicate to `member`.
  */
 export async function beginShipped(
   session: LeaderSession,

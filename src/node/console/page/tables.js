@@ -124,8 +124,7 @@ function syncQuery(table, page) {
 }
 
 function feedPath({ type }) {
-  // Virtual tables have no feed. Watch all tables for a view, or for a name with a comma, which `tables` cannot
-  // express.
+  // Virtual tables have no feed. Watch all tables for a view, or for a name with a comma, which `tables` cannot express.
   if (type === 'virtual') return undefined;
   const isNamed = type === 'table' && !selection.name.includes(',');
   return databasePath(isNamed ? `changes?tables=${encodeURIComponent(selection.name)}` : 'changes');

@@ -91,8 +91,7 @@ export class CursorBuffer {
     this.#buffered.push(...decodeUtf8(writer.written()).trimEnd().split('\n'));
     writer.clear();
     this.#updateUnreadBytes();
-    // Wake the reader in a later turn of the event loop. By then a short result is complete, and one fetch returns all
-    // of it.
+    // Wake the reader in a later turn of the event loop. By then a short result is complete, and one fetch returns all of it.
     this.#clock.defer(() => this.#wakeReader());
   }
 

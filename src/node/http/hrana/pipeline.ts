@@ -104,8 +104,7 @@ export async function serveCursor(
     // Do not keep the stream for a client that has disconnected and will never receive the baton.
     if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
     hasBegun = true;
-    // Issue the baton before the batch ends, so the client can already send its next request. Remaining steps may add
-    // state.
+    // Issue the baton before the batch ends, so the client can already send its next request. Remaining steps may add state.
     const state = isComplete || listField(batch, 'steps').length <= 1 ? stream.state : 'settings';
     const baton = stream.isFinished ? null : holder.keep(state, () => response.destroy());
     response.once('close', onClose);

@@ -1,7 +1,6 @@
 /**
  * A format 2 base snapshot (docs/internals/archive-format.md, "Base snapshots"). The pages of all databases occupy
- * consecutive slots. Each part holds a fixed number of slots, in blocks that can be read independently. Decoders throw
- * DecodeError.
+ * consecutive slots. Each part holds a fixed number of slots, in blocks that can be read independently. Decoders throw DecodeError.
  */
 
 import { freeBuffers, largeBuffers, pack } from '../../../base/host/index.ts';

@@ -1,7 +1,6 @@
 /**
  * Decides whether a follower archives on behalf of the leader. If the leader runs C dqlite, has no archive or cannot
- * reach it, the capable member with the lowest ID becomes its deputy. If two members both act as deputy, they only
- * duplicate work.
+ * reach it, the capable member with the lowest ID becomes its deputy. If two members both act as deputy, they only duplicate work.
  *
  * A cluster bootstrapped by C dqlite has no identity until a dqlite-node member becomes leader. Until then, the members
  * agree on a provisional identity, which names the archive. The first dqlite-node leader proposes it as the real one.
