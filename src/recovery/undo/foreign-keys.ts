@@ -66,12 +66,8 @@ export async function checkReferences(
 
         const moved = broken.filter(({ parentStatus }) => parentStatus === 'different');
         if (moved.length === 0) continue;
-        const warning = {
-          side,
-          child,
-          broken: moved,
-          parentsText: `changed rows of ${parent}, whose keys may have been reused`,
-        };
+        const parentsText = `changed rows of ${parent}, whose keys may have been reused`;
+        const warning = { side, child, broken: moved, parentsText };
         const isLikely = isChildRestored
           ? moved.some(({ isNew }) => isNew)
           : await hasLostAllChildren(comparison, references, moved);
