@@ -2,7 +2,7 @@
 
 import { countWithNoun } from '../base/lib/counted.ts';
 import {
-  MAX_EXPLAINED,
+  MAX_EXPLAINED_STATEMENTS,
   MAX_STATEMENTS,
   type StatementStatistics,
   type StatementTotals,
@@ -37,7 +37,9 @@ const OPTIONS = {
     Object.keys(SORT_ORDERS) as (keyof typeof SORT_ORDERS)[],
   )`time (default), total (time and both waits), mean,
     p99, max, lock, commit, calls, errors, rows, changed or scanned`,
-  limit: text('N')`the number of statements (default 10). Above ${MAX_EXPLAINED}, there are no plans and no advice`,
+  limit: text(
+    'N',
+  )`the number of statements (default 10). Above ${MAX_EXPLAINED_STATEMENTS}, there are no plans and no advice`,
   plans: flag`print the full text and the query plan of each statement`,
   databases: flag`list the totals of each database instead`,
   node: text('ADDRESS')`ask this member instead of the leader. Each node counts what it has run since it started`,
@@ -65,7 +67,7 @@ export async function run(args: string[]): Promise<number> {
   const [database] = positionals.length === 0 ? [] : positionalArguments(positionals, ['database']);
   const sort = SORT_ORDERS[values.sort ?? 'time'];
   const limit =
-    numberOption('limit', values.limit, [1, values.plans ? MAX_EXPLAINED : MAX_STATEMENTS]) ?? DEFAULT_LIMIT;
+    numberOption('limit', values.limit, [1, values.plans ? MAX_EXPLAINED_STATEMENTS : MAX_STATEMENTS]) ?? DEFAULT_LIMIT;
   const address = values.node === undefined ? undefined : addressOption(values.node, '--node');
   if (values.reset && database !== undefined) throw new UsageError('--reset applies to all databases: remove the name');
   if (values.databases && (sort === 'p99Ms' || sort === 'maxMs')) {
@@ -79,7 +81,7 @@ export async function run(args: string[]): Promise<number> {
     await output.write(values.json ? '{"reset":true}\n' : `Reset the statistics of ${address ?? 'the leader'}.\n`);
     return 0;
   }
-  const wanted = values.databases ? { limit: 0 } : { limit, explain: limit <= MAX_EXPLAINED };
+  const wanted = values.databases ? { limit: 0 } : { limit, explain: limit <= MAX_EXPLAINED_STATEMENTS };
   const report = await cluster.statementStatistics({ database, sort, address, ...wanted });
   if (database !== undefined && report.databases.length === 0) {
     const absent = await checkDatabaseExists(cluster, database);

@@ -323,7 +323,7 @@ test('a 64-bit rowid is not rounded', async () => {
   }
 });
 
-test('a prepared read that has become a write runs as a write', async () => {
+test('a cached no-op CREATE TABLE IF NOT EXISTS runs as a write after the table is dropped', async () => {
   const [client, other] = (await server.connectMany('kinds', 2)) as [Connection, Connection];
   // Connection state forces all of its statements onto a dedicated connection.
   await client.query('PRAGMA case_sensitive_like=1');

@@ -101,7 +101,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     SNAPSHOTS,
     'if (removed.length > 0)',
     'if (false)',
-    'until its removal is durable',
+    'deletion of its root file is durable',
   ],
   ["a removed root file's slots are never released", SNAPSHOTS, 'await this.#releaseRemoved();', '', MODEL],
   [
@@ -142,7 +142,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'node/directory/open-directory',
     'restorer?.abandon();',
     '',
-    'converted from a damaged',
+    'conversion that fails on corrupt data',
   ],
   [
     'a transaction that cannot spill stays in memory',

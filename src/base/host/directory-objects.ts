@@ -207,7 +207,7 @@ export class DirectoryObjectStore implements ObjectStore {
   }
 }
 
-/** Returns false if the name is taken. Unlike `Files.renameToNew`, this never falls back to a rename, which overwrites. */
+/** Returns false if the name is taken. Unlike `Files.renameNoReplace`, this never falls back to a rename, which overwrites. */
 async function linkIfAbsent(from: string, to: string): Promise<boolean> {
   try {
     await link(from, to);

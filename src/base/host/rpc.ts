@@ -50,7 +50,7 @@ export class Rpc<Remote = object> {
   #inbox: SyncChannel | undefined = undefined;
   #outbox: SyncChannel | undefined = undefined;
 
-  /** `buffersIn` selects the buffers in arguments and results to transfer. `MessagePort` arguments are always transferred. */
+  /** `findTransferables` selects the buffers in arguments and results to transfer. `MessagePort` arguments are always transferred. */
   constructor(port: ThreadPort, findTransferables?: (value: unknown) => readonly ArrayBuffer[]) {
     this.#port = port;
     this.#findTransferables = findTransferables;

@@ -35,7 +35,7 @@ const WASM_MEMORY_PAGES = Math.ceil((FOLDED_OFFSET + FOLDED_SIZE) / 65536);
 
 interface FoldModule {
   readonly memory: { readonly buffer: ArrayBuffer };
-  /** Folds `size + REST_SIZE` bytes from `DATA_OFFSET` to `FOLDED_OFFSET`. */
+  /** Folds `size + REMAINDER_SIZE` bytes from `DATA_OFFSET` to `FOLDED_OFFSET`. */
   fold(size: number): void;
 }
 

@@ -91,7 +91,7 @@ export interface StatisticsReport {
 
 export const DEFAULT_STATEMENT_LIMIT = 50;
 export const MAX_STATEMENTS = 1000;
-export const MAX_EXPLAINED = 50;
+export const MAX_EXPLAINED_STATEMENTS = 50;
 
 const SORT_ORDERS: readonly StatisticsOrder[] = [
   ...(['executionMs', 'totalMs', 'meanMs', 'p99Ms', 'maxMs', 'lockWaitMs', 'commitWaitMs'] as const),
@@ -110,7 +110,7 @@ export function filterError({
   if (id !== undefined && typeof id !== 'string') return 'id must be a string';
   if (!SORT_ORDERS.some(order => order === sort)) return `sort must be one of ${SORT_ORDERS.join(', ')}`;
   if (typeof explain !== 'boolean') return 'explain must be true or false';
-  const max = explain ? MAX_EXPLAINED : MAX_STATEMENTS;
+  const max = explain ? MAX_EXPLAINED_STATEMENTS : MAX_STATEMENTS;
   if (typeof limit === 'number' && Number.isInteger(limit) && limit >= 0 && limit <= max) return undefined;
   return `limit must be an integer from 0 to ${max}${explain ? ' with explain' : ''}`;
 }

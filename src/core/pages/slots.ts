@@ -54,7 +54,7 @@ export class SlotAllocator {
   /** The tables that the last sweep could not read, each with the size of the file when that first happened. */
   #unreadableTables = new Map<number, number>();
   /** The number of slots in use after the last sweep. */
-  #sweptSlots = 0;
+  #usedSlotsAfterSweep = 0;
   /** Whether a version or claim was released since the last sweep began, so that another sweep may free more slots. */
   hasGarbage = true;
 
@@ -83,7 +83,7 @@ export class SlotAllocator {
 
   /** The number of slots taken since the last sweep. Before the first sweep, all slots count. */
   get takenCount(): number {
-    return this.count - 1 - this.freeCount - this.#sweptSlots;
+    return this.count - 1 - this.freeCount - this.#usedSlotsAfterSweep;
   }
 
   /** Returns the number of free slots below `limit`. They are taken first. */
@@ -220,7 +220,7 @@ export class SlotAllocator {
     const slots = sharedWords(firstNew - used.size);
     for (let slot = 1, i = 0; i < slots.length; slot++) if (!used.has(slot)) slots[i++] = slot;
     this.#free = { slots, next: sharedWords(1) };
-    this.#sweptSlots = count - 1 - slots.length;
+    this.#usedSlotsAfterSweep = count - 1 - slots.length;
     // Slots that were left out because of a claim may be garbage.
     if (claims.length > 1 || this.#claims.size > 0) this.hasGarbage = true;
   }

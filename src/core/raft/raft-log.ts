@@ -4,7 +4,7 @@
  *
  * 1. Entries firstIndex .. lastIndex are in the log. Terms may decrease (raft and disk spec section 4.1: recovery
  *    appends an entry of term 1).
- * 2. The entries dataIndex .. lastIndex have their data in memory.
+ * 2. The entries firstCachedIndex .. lastIndex have their data in memory.
  */
 
 import { assert } from '../../base/lib/assert.ts';

@@ -23,7 +23,7 @@ interface FollowerRecord {
   loggedState: State;
 }
 
-/** A change is logged once it has lasted this long. */
+/** A follower's new state is reported to the logger once it has lasted this long. */
 const LOG_AFTER_MS = 5000;
 /** Above this count the samples are thinned out. An entry's age then has a relative error of at most 1 / `PRECISION`. */
 const MAX_SAMPLES = 2000;

@@ -362,7 +362,7 @@ describe('write', () => {
     });
   }
 
-  test("a write may grow but not shrink the database while a member's version cannot replicate shrinking", () => {
+  test('a database can grow but not shrink while a member does not support shrinking', () => {
     const { store } = fresh();
     const connection = world.connect();
     run(connection, `CREATE TABLE t(a, b); INSERT INTO t SELECT value, zeroblob(2000) FROM ${numbers(50)}`);

@@ -26,7 +26,7 @@ interface Field {
 export class MessageCodec {
   readonly kind: string;
   readonly type: number;
-  /** The message exists in the schemas from 0 to this one. */
+  /** The highest schema version of this message. Versions start at 0. */
   readonly maxSchema: number;
   readonly #fields: readonly Field[];
   readonly #schemaField: Field | undefined;

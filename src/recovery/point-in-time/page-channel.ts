@@ -61,7 +61,7 @@ export class PageChannel {
   readonly #cacheLines = new Uint8Array(CACHE_LINES * PAGE_SIZE);
   readonly #tags = new Float64Array(CACHE_LINES);
 
-  /** `aroundWait` wraps each blocking wait, so that the caller can measure it. */
+  /** `wrapWait` wraps each blocking wait, so that the caller can measure it. */
   constructor(send: (request: PageRequest) => void, wrapWait: (wait: () => void) => void = wait => wait()) {
     this.#send = send;
     this.#wrapWait = wrapWait;

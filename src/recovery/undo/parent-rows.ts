@@ -43,7 +43,7 @@ export class ParentRows {
   readonly #newestSurvivors = new Map<ParentKey, ParentRow[]>();
   #hasChangedRow = false;
 
-  /** The rows that `reversals` update count as reverted. */
+  /** If one of the `reversals` updates a parent row, the reverted values are compared. */
   constructor(
     comparison: DatabaseComparison,
     state: 'historical' | 'live',

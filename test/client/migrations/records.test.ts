@@ -33,7 +33,7 @@ test('instances that start together apply each migration once, in order', async 
   }
 });
 
-test("a migration with an earlier timestamp in Drizzle's journal is applied after a restart too", async () => {
+test('a new Drizzle migration is applied even if its timestamp precedes the last applied one', async () => {
   const db = await database();
   await db.migrate(directory({ ...journal({ a: 9 }), 'a.sql': ONE }));
   assert.deepEqual(await db.migrate(directory({ ...journal({ a: 9, b: 5 }), 'a.sql': ONE, 'b.sql': TWO })), ['b']);

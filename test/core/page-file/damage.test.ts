@@ -408,7 +408,7 @@ test('startup falls back to the older root file and the log if the newer root fi
     { snapshotTrailing: 1000 },
   ));
 
-test('the pages converted from a damaged snapshot do not stay in the page file', () =>
+test('a snapshot conversion that fails on corrupt data leaks no space in the page file', () =>
   PagedWorld.run(
     1,
     async (world, node) => {

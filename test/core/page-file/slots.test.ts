@@ -204,7 +204,7 @@ test('the slots of a root file are freed if the file could be neither published 
   assert.deepEqual(pages.file.slots.retained, [stored]);
 });
 
-test('a root file keeps its slots until its removal is durable', async () => {
+test('the slots of an old snapshot are retained until the deletion of its root file is durable', async () => {
   const files = new SimulatedFiles();
   const [pages, take] = await openSnapshots(files);
   const oldest = await take(1);

@@ -9,7 +9,7 @@ import { turns, until } from '../../support/wait.ts';
 
 const options = { http: { address: '127.0.0.1:0' } };
 
-test('every node serves HTTP requests, including those of a single transaction', async t => {
+test('every node serves HTTP, and the requests of one transaction can go to different nodes', async t => {
   const cluster = await TestCluster.start(t, 3, options);
   const leader = await cluster.leader();
   const addresses = cluster.members.map(({ node }) => node.httpAddress!);

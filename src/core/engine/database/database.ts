@@ -108,7 +108,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   respondsEarly = false;
   /** The newest version whose commit is awaited by a request that did not create it. */
   #awaitedVersion = 0;
-  /** The number of open images and uploads. */
+  /** The number of users other than sessions, such as images, uploads, forks and feeds (`addUse`). */
   #useCount = 0;
 
   constructor(key: string, engine: DatabaseEngine<ReplicatedDatabase>) {

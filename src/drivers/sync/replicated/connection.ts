@@ -146,14 +146,16 @@ export class ReplicatedConnection implements SyncConnection {
     const statement = compiled as ReplicatedStatement;
     const { sql, text, pragma } = statement;
     if (pragma === undefined) return this.#run(sql, text, values);
-    const result = this.#pragmas.run(statement, this.#writeExecution(sql, values), () => this.#run(sql, text, values));
+    const result = this.#pragmas.run(statement, this.#callbacksForWrite(sql, values), () =>
+      this.#run(sql, text, values),
+    );
     if (pragma.name === 'foreign_keys' && pragma.value !== undefined && this.#transaction.isActive) {
       this.#localConnection.wantsForeignKeysOff = !parsePragmaBoolean(pragma.value);
     }
     return result;
   }
 
-  #writeExecution(sql: string, values: readonly RawValue[]): ExecutionCallbacks<Changes> {
+  #callbacksForWrite(sql: string, values: readonly RawValue[]): ExecutionCallbacks<Changes> {
     return {
       local: () => this.#transaction.run(sql, values),
       onLeader: () => this.#handle.call('run', sql, values),
@@ -161,7 +163,7 @@ export class ReplicatedConnection implements SyncConnection {
     };
   }
 
-  #readExecution(
+  #callbacksForRead(
     sql: string,
     values: readonly RawValue[],
     bigints: boolean,
@@ -188,7 +190,7 @@ export class ReplicatedConnection implements SyncConnection {
     const changes = this.#runChecked(sql, text, () =>
       isTransactionControl(text)
         ? this.#runTransactionControl(sql, text)
-        : this.#runRoute(this.#route(sql, text).steps, sql, text, this.#writeExecution(sql, values)),
+        : this.#runRoute(this.#route(sql, text).steps, sql, text, this.#callbacksForWrite(sql, values)),
     );
     this.#latestChanges = changes ?? this.#noChanges;
     return this.#latestChanges;
@@ -335,7 +337,7 @@ export class ReplicatedConnection implements SyncConnection {
       this.#run(sql, text, values);
       return NO_ROWS;
     }
-    const execution = this.#readExecution(sql, values, bigints, limit);
+    const execution = this.#callbacksForRead(sql, values, bigints, limit);
     const run = (): RowSet => this.#runRoute(this.#route(sql, text).steps, sql, text, execution);
     return this.#pragmas.run(statement, execution, () => this.#runChecked(sql, text, run) ?? NO_ROWS);
   }
@@ -349,7 +351,7 @@ export class ReplicatedConnection implements SyncConnection {
     const { read, steps } = this.#route(sql, text, !needsCounters(sql));
     const found = read && this.#readReplica(read, sql, values, bigints, limit);
     if (found !== undefined) return found;
-    const execution = this.#readExecution(sql, values, bigints, limit);
+    const execution = this.#callbacksForRead(sql, values, bigints, limit);
     return this.#runChecked(sql, text, () => this.#runRoute(steps, sql, text, execution)) ?? NO_ROWS;
   }
 

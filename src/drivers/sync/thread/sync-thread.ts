@@ -60,7 +60,7 @@ class SyncThread implements NodeAccess {
   #starting: Promise<boolean> | undefined = undefined;
   /** The ids of the handles that have run statements in a transaction since the last keepalive. */
   readonly #activeHandles = new Set<number>();
-  #lastActivity = 0;
+  #lastActivityCount = 0;
   #lastKeepAliveMs = 0;
 
   constructor(
@@ -82,9 +82,9 @@ class SyncThread implements NodeAccess {
     Atomics.add(this.#threadStatus, HEARTBEAT_SLOT, 1);
     this.clock.setTimer(HEARTBEAT_MS, () => this.#heartbeat());
     const activity = Atomics.load(this.#threadStatus, ACTIVITY_SLOT);
-    if (activity !== this.#lastActivity || activity % 2 === 1)
+    if (activity !== this.#lastActivityCount || activity % 2 === 1)
       this.#activeHandles.add(Atomics.load(this.#threadStatus, HANDLE_ID_SLOT));
-    this.#lastActivity = activity;
+    this.#lastActivityCount = activity;
     const nowMs = this.clock.monotonicMs();
     if (nowMs - this.#lastKeepAliveMs < KEEP_ALIVE_MS) return;
     this.#lastKeepAliveMs = nowMs;

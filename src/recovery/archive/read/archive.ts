@@ -288,7 +288,7 @@ export class Archive {
     return this.#timelines.slice(0, lastTimeline + 1).findLast(({ start }) => start.firstEntry <= index)!;
   }
 
-  /** Returns the predecessor cluster if this timeline starts directly after the entry that was restored from it. */
+  /** Returns the cluster that this one was restored from, if `timeline` starts directly after the restore point. */
   async #predecessorContinuedBy(timeline: Timeline): Promise<Predecessor | undefined> {
     const from = await this.#loadPredecessor();
     if (from?.timeline === undefined) return undefined;

@@ -30,7 +30,7 @@ import type { ArchiveReader } from './reader.ts';
 import type { StoredObject } from './sorted-listing.ts';
 import type { Timeline } from './timeline.ts';
 
-/** One commit. Its versions are valid until the next step is requested. */
+/** The database before and after one commit. Both versions are valid until the next commit is requested. */
 export interface CommitVersions extends VersionPair {
   readonly entry: Index;
   readonly term: Term;
