@@ -17,13 +17,16 @@ const OPTIONS = { dir: text('PATH')`data directory of "dqlite-node run" (or DQLI
 export const USAGE: string = `dqlite-node exec [--dir <path>] -- <command...>
 
 Runs a command, such as an application's administration tool, with the databases and settings of the "dqlite-node run"
-on this machine. That can be any machine, and the application can keep running. The exit code is the command's.
+on this machine. The application can keep running. The exit code is the command's.
+
+Databases work on any machine. Run a tool that uses files of --replicate-files on the active machine: on a standby, it
+cannot change them or read outdated ones.
 
     dqlite-node exec -- npm run reset-password
 
 ${optionsHelp(OPTIONS)}
 
-If the supervisor has its secret in DQLITE_SECRET, set that variable here too.`;
+Set the application's environment variables here too, and DQLITE_SECRET if the supervisor has its secret there.`;
 
 interface ExecSettings {
   /** The supervisor's DQLITE_* variables for the application, without the secret. */

@@ -18,6 +18,7 @@ import { skipReason, hashOf, listFiles } from './disk.ts';
 import { advanceImport, retireOtherGlobs, type ImportOptions } from './first-import.ts';
 import type { FileGlobs, GlobSettings } from './globs.ts';
 import { FileSession, skipConcerns } from './session.ts';
+import { findStalePath, type ReadKind } from './staleness.ts';
 import { databaseOf } from './store.ts';
 import type { FileChange, PendingChange } from './uploader.ts';
 
@@ -40,7 +41,8 @@ export interface ServiceSettings extends GlobSettings {
 /** A request from the hook. `begin` announces a change, and `commit` completes it. `begun` is the id of the `begin` message. */
 export interface HookRequest extends FileChange {
   readonly id: number;
-  readonly step: 'begin' | 'commit';
+  /** A `ReadKind` changes nothing, and asks whether the path is current. */
+  readonly step: 'begin' | 'commit' | ReadKind;
   readonly begun?: number | undefined;
 }
 
@@ -66,6 +68,7 @@ export class FileService {
   readonly #server = net.createServer({ noDelay: true }, socket => this.#authenticate(socket));
   readonly #closing = new AbortController();
   #options: ServiceOptions | undefined = undefined;
+  #client: Client | undefined = undefined;
   #waitReason: string | undefined = 'the import of the files';
   /** Defined while the application runs on this machine. */
   #session: FileSession | undefined = undefined;
@@ -106,13 +109,12 @@ export class FileService {
     const [database, globs] = [databaseOf(options.application), this.#globs];
     const { signal } = this.#closing;
     const reportMs = performance.now() + REPORT_AFTER_MS;
-    let client: Client | undefined;
     let wasWaiting = true;
     for (let reported = this.#waitReason; !signal.aborted;) {
       const { active } = performance.eventLoopUtilization();
       const woken = new Promise<void>(resolve => (this.#wake = resolve));
       try {
-        client ??= await options.connect(database);
+        const client = (this.#client ??= await options.connect(database));
         const waitsFor = await advanceImport({ database, client, globs, record, wasWaiting }, options);
         wasWaiting = waitsFor !== undefined;
         if (waitsFor === undefined) {
@@ -136,7 +138,7 @@ export class FileService {
       await woken;
       clearInterval(timer);
     }
-    await client?.close({ timeoutMs: 0 });
+    await this.#client?.close({ timeoutMs: 0 });
   }
 
   /** Puts the files in place for an instance. Their changes are committed under its epoch until `signal` aborts. */
@@ -183,9 +185,22 @@ export class FileService {
     socket.on('readable', readToken);
   }
 
+  async #checkRead(file: string, kind: ReadKind): Promise<Omit<HookReply, 'id'>> {
+    if (this.#session !== undefined) return {};
+    try {
+      if (this.#client === undefined) throw new Error('the supervisor is not connected to the cluster yet');
+      const stale = await findStalePath(this.#client, this.#globs, file, kind);
+      const message = `${stale === file ? 'it' : stale} is out of date on this standby. Run the command on the active machine`;
+      return stale === undefined ? {} : { error: { code: 'ESTALE', message } };
+    } catch (error) {
+      return { error: { code: 'EIO', message: messageOf(error) } };
+    }
+  }
+
   #serve(socket: net.Socket): void {
     const holds = new Map<number, { readonly session: FileSession; readonly hold: PendingChange }>();
     const answer = async ({ id, step, begun = 0, paths, kind }: HookRequest): Promise<HookReply> => {
+      if (step !== 'begin' && step !== 'commit') return { id, ...(await this.#checkRead(paths[0]!, step)) };
       const held = holds.get(begun);
       holds.delete(begun);
       held?.session.uploader.release(held.hold);

@@ -52,8 +52,12 @@ export async function databaseIdOf(client: Client): Promise<string | undefined> 
   return (await unlessNoTables(client.query<{ id: string }>('SELECT id FROM identity').first()))?.id;
 }
 
-export async function readEntries(client: Client): Promise<Map<string, FileEntry>> {
-  const entries = await client.query<FileEntry>('SELECT name, mode, modified_ms AS modifiedMs, size, hash FROM file');
+/** Returns all entries, or only the one called `name`. */
+export async function readEntries(client: Client, name?: string): Promise<Map<string, FileEntry>> {
+  const sql = 'SELECT name, mode, modified_ms AS modifiedMs, size, hash FROM file';
+  const entries = await (name === undefined
+    ? client.query<FileEntry>(sql)
+    : client.query<FileEntry>(`${sql} WHERE name = ?`, [name]));
   return new Map(entries.map(entry => [entry.name, entry]));
 }
 

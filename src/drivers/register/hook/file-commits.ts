@@ -7,11 +7,13 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { FileGlobs } from '../files/globs.ts';
 import type { HookReply, ServiceSettings } from '../files/service.ts';
+import type { ReadKind } from '../files/staleness.ts';
 import type { FileChange } from '../files/uploader.ts';
 import { canonicalPath } from '../patterns.ts';
 import { SupervisorLink } from './commit-link.ts';
 import { pathOf, truncates } from './file-guard.ts';
 import type { FileManager } from './file-manager.ts';
+import { print } from './print.ts';
 
 /** How a path argument is resolved. `target` follows a final symbolic link and may be a descriptor. `link` does not follow it. */
 type PathArgument = 'target' | 'link' | undefined;
@@ -38,6 +40,12 @@ const CHANGES_BY_FUNCTION: Readonly<Record<string, readonly [FileChange['kind'],
     ]),
   ),
 };
+const READ_FUNCTIONS: readonly (readonly [ReadKind, ...string[]])[] = [
+  ['presence', 'access', 'stat', 'lstat'],
+  ['content', 'open', 'readFile', 'copyFile'],
+  ['names', 'readdir', 'opendir'],
+  ['tree', 'cp'],
+];
 const WRITE_FUNCTIONS = ['write', 'writev'];
 const HANDLE_METHODS = ['writeFile', 'appendFile', 'truncate', 'chmod', 'utimes', 'sync', 'datasync'];
 
@@ -81,8 +89,8 @@ function descriptorOf(value: unknown): number | undefined {
   return typeof descriptor === 'number' ? descriptor : undefined;
 }
 
-function errorOf({ error }: HookReply, name: string, { paths }: FileChange): Error | undefined {
-  const message = `${error?.code}: ${name} cannot replicate ${paths.join(' and ')}: ${error?.message}`;
+function errorOf({ error }: HookReply, name: string, { paths }: FileChange, verb = 'replicate'): Error | undefined {
+  const message = `${error?.code}: ${name} cannot ${verb} ${paths.join(' and ')}: ${error?.message}`;
   return error && Object.assign(new Error(message), { code: error.code, syscall: name, path: paths[0] });
 }
 
@@ -104,10 +112,10 @@ class FileCommitter {
   }
 
   install(): void {
-    const patch = (name: string, plan: (values: unknown[]) => CommitPlan | undefined): void => {
-      this.#patch(fs, name, 'callback', plan);
-      this.#patch(fs, `${name}Sync`, 'sync', plan);
-      this.#patch(fs.promises, name, 'promise', plan);
+    const patch = (name: string, plan: (values: unknown[]) => CommitPlan | undefined, isRead = false): void => {
+      this.#patch(fs, name, 'callback', plan, isRead);
+      this.#patch(fs, `${name}Sync`, 'sync', plan, isRead);
+      this.#patch(fs.promises, name, 'promise', plan, isRead);
     };
     for (const [name, [kind, ...types]] of Object.entries(CHANGES_BY_FUNCTION))
       patch(name, values =>
@@ -122,6 +130,13 @@ class FileCommitter {
     patch('mkstemp', () => ({ onSuccess: (result, isSync) => this.#trackTemporary(result, isSync) }));
     for (const name of WRITE_FUNCTIONS) patch(name, ([descriptor]) => this.#planWrite(descriptor));
     patch('close', ([descriptor]) => this.#planClose(descriptor));
+    // The application's own files are always current, but a tool under `exec` may run on a standby.
+    if (process.env['DQLITE_INSTANCE'] === undefined) {
+      for (const [kind, ...names] of READ_FUNCTIONS)
+        for (const name of names) patch(name, values => this.#checkRead(name, kind, values), true);
+      this.#patch(fs, 'existsSync', 'sync', values => this.#checkRead('exists', 'presence', values), true);
+      this.#patch(fs, 'openAsBlob', 'promise', values => this.#checkRead('openAsBlob', 'content', values), true);
+    }
     // Commit before the "finish" event, which applications treat as the end of a write although the file is still open.
     const stream = Object.assign(fs.WriteStream.prototype, {
       _final: fs.WriteStream.prototype._final ?? ((done: () => void): void => done()),
@@ -169,6 +184,17 @@ class FileCommitter {
   #replicatedChange(kind: FileChange['kind'], files: readonly (string | undefined)[]): FileChange | undefined {
     const paths = files.filter((file): file is string => file !== undefined && this.#globs.isAffectedBy(file));
     return paths.length === 0 ? undefined : { kind, paths };
+  }
+
+  /** Throws if the call would read a stale file. Also prints the error, because tools often treat any error as a missing file. */
+  #checkRead(name: string, kind: ReadKind, [value, options]: unknown[]): undefined {
+    if (descriptorOf(value) !== undefined || (name === 'open' && isWriting(options))) return;
+    const read = this.#replicatedChange('entry', [this.#resolve(value)]);
+    const step = (options as fs.OpenDirOptions | undefined)?.recursive === true ? 'tree' : kind;
+    const error = read && errorOf(this.#supervisorLink.call({ ...read, step }), name, read, 'read');
+    if (error === undefined) return;
+    print(`dqlite-node: ${error.message}`);
+    throw error;
   }
 
   /** Announces a change to the supervisor and returns the message id. Throws if this machine must not change the files. */
@@ -253,12 +279,13 @@ class FileCommitter {
     key: string,
     style: CallStyle,
     planOf: (values: unknown[], self: unknown) => CommitPlan | undefined,
+    isRead = false,
   ): void {
     const original: unknown = Reflect.get(api, key);
     if (typeof original !== 'function') return;
     const name = key.replace(/Sync$/, '');
     const apply = (target: FileFunction, self: unknown, values: unknown[]): unknown => {
-      if (this.#isNested) return Reflect.apply(target, self, values);
+      if (this.#isNested || (isRead && this.#manager.isUnguarded)) return Reflect.apply(target, self, values);
       let plan: CommitPlan | undefined;
       try {
         plan = this.#manager.unguarded(() => planOf(values, self));

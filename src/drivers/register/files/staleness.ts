@@ -1,0 +1,34 @@
+/** Compares what a tool reads on a standby with the cluster's files. A standby's files are updated only when it takes over. */
+
+import path from 'node:path';
+import type { Client } from '../../../client/index.ts';
+import { findLocalFile, listFiles, readEntry, skipReason } from './disk.ts';
+import { isWithin, type FileGlobs } from './globs.ts';
+import { readEntries, unlessNoTables } from './store.ts';
+
+/** What a call reads: whether the path exists, its content, the names in the directory, or everything below it. */
+export type ReadKind = 'presence' | 'content' | 'names' | 'tree';
+
+/** Returns a path whose local state would make the read differ from one on the active machine. */
+export async function findStalePath(
+  client: Client,
+  globs: FileGlobs,
+  top: string,
+  kind: ReadKind,
+): Promise<string | undefined> {
+  const isListing = kind === 'names' || kind === 'tree';
+  const name = globs.nameOf(top, false) ?? globs.nameOf(top, true);
+  if (name === undefined && kind !== 'tree') return undefined;
+  const entries = (await unlessNoTables(readEntries(client, isListing ? undefined : name)))?.values() ?? [];
+  const hashes = new Map([...entries].map(entry => [globs.pathOf(entry.name, entry.hash === null), entry.hash]));
+  const files = new Set([top, ...hashes.keys(), ...(isListing ? (await listFiles(globs, top)).keys() : [])]);
+  return [...files].find(file => {
+    if (file === undefined || !isWithin(file, top)) return false;
+    if (kind === 'names' && file !== top && path.dirname(file) !== top) return false;
+    const [local, hash] = [findLocalFile(globs, file), hashes.get(file)];
+    if (local === undefined) return hash !== undefined;
+    if (local.stats.isDirectory()) return typeof hash === 'string';
+    if (kind === 'presence' || kind === 'names') return typeof hash !== 'string';
+    return skipReason(local.stats) !== undefined || readEntry(local)?.entry.hash !== hash;
+  });
+}
