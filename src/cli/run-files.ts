@@ -180,6 +180,7 @@ export class FileReplication {
       connect: database => node.connect(database),
       report: text => logger.warn({}, text),
       isMember,
+      mustKeepNode: () => machine.mayHaveRun,
       findApplication: async () =>
         to && (await probe(to)) ? `another process listens on ${addressText(to)}` : undefined,
     });
@@ -212,7 +213,7 @@ export class FileReplication {
       },
       mayServe: peer => {
         session?.throwIfDiverged();
-        const mayServe = peer === undefined || check.mayServe(peer);
+        const mayServe = peer === undefined ? check.hasHook || !machine.servesHealth : check.mayServe(peer);
         if (check.hasHook || this.#clock.monotonicMs() > reportMs) machine.reportConcerns('instance', check.concerns);
         const { usesListedPaths } = check;
         if (mayServe && usesListedPaths !== undefined) this.setup.setVerified(usesListedPaths);

@@ -63,6 +63,16 @@ export class Machine {
     return this.#stopping.signal;
   }
 
+  /** False only if a leader has reported that the application has never started in this cluster. */
+  get mayHaveRun(): boolean {
+    return this.#supervisor?.lease?.epoch !== 0;
+  }
+
+  /** Whether a load balancer may send traffic as soon as the state is `running`. */
+  get servesHealth(): boolean {
+    return this.#options.health !== undefined;
+  }
+
   /** Opens the ports and begins to handle signals. Rejects with DqliteError CONFIGURATION. */
   async open(): Promise<void> {
     const { listen, health } = this.#options;

@@ -8,6 +8,7 @@ import { findProcessWithOpenFile } from '../../base/host/processes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { Catalog, type ReportedFile } from './catalog.ts';
 import { CopyRecord } from './copy-record.ts';
+import { signatureOf, statsOf } from './files/disk.ts';
 import { fingerprintOf } from './fingerprint.ts';
 import type { FilesOptions } from './options.ts';
 import type { ReplicatedFile } from './patterns.ts';
@@ -32,6 +33,8 @@ export interface ImportFilesOptions extends FilesOptions {
   readonly onWait?: (what: string) => void;
   /** Called if the cluster has already completed the first start for these files. */
   readonly onLaterStart?: () => void;
+  /** Whether the cluster may depend on this node's vote. If so, a conflict between machines waits for the operator. */
+  readonly mustKeepNode?: () => boolean;
 }
 
 /** Rejects if the machines have different files, or if a local file differs from the cluster's database. */
@@ -128,18 +131,33 @@ async function runFirstStart(
 ): Promise<void> {
   const { address, join = [address] } = options.node;
   const isNew = ({ file }: ReplicatedFile): boolean => entries.includes(options.files.entryOf(file)!);
-  const ownFiles: ReportedFile[] = [];
-  await waitUntilClosed(options, options.files.nonEmptyFiles().filter(isNew), onWait);
-  for (const dbFile of options.files.nonEmptyFiles().filter(isNew)) {
-    // Skip databases that already exist, because their copies on different machines can legitimately differ in age.
-    if (!(await catalog.exists(dbFile.database)))
-      ownFiles.push({ ...dbFile, fingerprint: await fingerprintOf(dbFile.file) });
-  }
-  await catalog.reportFiles(ownFiles);
+  const signature = (): string =>
+    options.files
+      .nonEmptyFiles()
+      .filter(isNew)
+      .map(({ file }) => signatureOf(statsOf(file)))
+      .join();
+  let ownFiles: ReportedFile[] = [];
+  let reportedSignature = '';
+  let hasConflict = false;
+  const report = async (): Promise<void> => {
+    await waitUntilClosed(options, options.files.nonEmptyFiles().filter(isNew), onWait);
+    ownFiles = [];
+    reportedSignature = signature();
+    for (const dbFile of options.files.nonEmptyFiles().filter(isNew)) {
+      // Skip databases that already exist, because their copies on different machines can legitimately differ in age.
+      if (!(await catalog.exists(dbFile.database)))
+        ownFiles.push({ ...dbFile, fingerprint: await fingerprintOf(dbFile.file) });
+    }
+    await catalog.reportFiles(ownFiles);
+  };
+  await report();
   /** Advances the import. Returns a description of what it is waiting for, or undefined if it is complete. */
   const step = async (): Promise<string | undefined> => {
     if ((await catalog.entriesAwaitingFirstStart()).length === 0 || (await hasManualImport(catalog, isNew)))
       return undefined;
+    // The operator resolves a conflict by moving or replacing files.
+    if (hasConflict && signature() !== reportedSignature) await report();
     const reports = await catalog.filesByMachine();
     if (!reports.has(address)) await catalog.reportFiles(ownFiles);
     const machines = await machinesIn(options.connect, join);
@@ -149,7 +167,10 @@ async function runFirstStart(
       return `${silent.join(', ')} to report their database files. If the application is not starting there already, start it with the same list of files. Leave a machine that only votes out of the join list`;
     }
     const difference = findContentConflict(reports);
+    hasConflict = difference !== undefined;
     if (difference !== undefined) {
+      if (options.mustKeepNode?.() === true)
+        return `a choice: ${difference.message}. Keep the file on the machine with the correct data, and move it elsewhere on the others, with its -wal file`;
       await catalog.refuseToStart();
       throw difference;
     }

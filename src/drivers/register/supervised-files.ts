@@ -42,7 +42,7 @@ export class SupervisedFiles {
   #machineTable: MachineTable | undefined = undefined;
   #isFirstStart = true;
   #peers: readonly MachineRow[] = [];
-  #waitReason = 'the check of its files';
+  #waitReason = 'its database files to be imported or compared with the cluster';
   #externalChange: FileChanged | undefined = undefined;
   /** Whether the application may have written since the files were last checked. */
   #hasRun = false;
@@ -120,7 +120,11 @@ export class SupervisedFiles {
       } catch (error) {
         if (error instanceof FileChanged) this.#onFileChanged(error);
         // Exit only during the first import. Later, the cluster may depend on this node's vote.
-        else if ((this.awaitsFirstImport && this.#isFirstStart) || this.#closing.signal.aborted) throw error;
+        else if (
+          (this.awaitsFirstImport && this.#isFirstStart && !this.#options.mustKeepNode?.()) ||
+          this.#closing.signal.aborted
+        )
+          throw error;
         else this.#waitReason = `the database files: ${messageOf(error)}`;
         nextMs = startMs + PAUSE_FACTOR * (performance.now() - startMs);
       }
