@@ -98,3 +98,8 @@ test('status text translates the raw --json values into readable wording', () =>
     '',
   ]);
 });
+
+test('the first line of the restart check warns about an unhealthy application', () => {
+  const problems = ['the application "app" on b:1: these variables point to replicated data on another machine'];
+  assert.match(restartCheckText({ ...status([{}]), problems }), /^ready .*before you restart its active machine\n/);
+});

@@ -112,8 +112,14 @@ function storageRows({ address, storage }: MemberStatus): string[][] {
 }
 
 export function restartCheckText({ problems, restartBlockers, warnings, writes }: ClusterStatus): string {
+  // These problems do not block a restart, because restarting a supervisor is how most of them are fixed.
+  const caveat = problems.some(problem => problem.includes('the application "'))
+    ? ', but the application is not healthy: fix the problems below before you restart its active machine'
+    : '';
   return joinLines([
-    restartBlockers.length === 0 ? `ready for the next restart (${reword(writes)})` : 'not ready for the next restart:',
+    restartBlockers.length === 0
+      ? `ready for the next restart (${reword(writes)})${caveat}`
+      : 'not ready for the next restart:',
     ...restartBlockers.map(problem => `- ${reword(problem)}`),
     ...problems.filter(problem => !restartBlockers.includes(problem)).map(problem => `warning: ${reword(problem)}`),
     ...warnings.map(warning => `warning: ${warning}`),

@@ -9,8 +9,9 @@ import { restartCheckText, statusText } from './status-text.ts';
 
 const OPTIONS = {
   json: flag`print JSON, with ids as strings`,
-  'restart-check': flag`for rolling restarts: exit with 0 if it is safe to restart the next node. Archive and permission
-    problems are printed as warnings and do not affect the exit code`,
+  'restart-check': flag`for rolling restarts: exit with 0 if it is safe to restart the next node. Archive, permission and
+    application problems are printed as warnings and do not affect the exit code. Before you restart an application's
+    active machine, use plain status`,
   ...CONNECTION_OPTIONS,
 };
 

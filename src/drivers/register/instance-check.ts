@@ -16,7 +16,7 @@ import { HookReports } from './evidence.ts';
 import { headerOf } from './fingerprint.ts';
 import type { ReplicatedFiles } from './patterns.ts';
 
-const HOOK_ADVICE =
+export const HOOK_ADVICE =
   'If a start script sets NODE_OPTIONS, keep the inherited value: NODE_OPTIONS="$NODE_OPTIONS --more"';
 const WILDCARD_HOSTS = ['0.0.0.0', '::'];
 const MAX_LISTED = 3;
@@ -151,7 +151,7 @@ export class ReplicationCheck {
     if (unlistedDatabases.length === 0) return [];
     const message = hasOpenedReplicated
       ? `a failover loses the data in ${formatList(unlistedDatabases)}: add it to --replicate, or declare it with --local`
-      : `the application uses ${formatList(unlistedDatabases)}, which is not replicated, and does not use ${formatList(String(this.#files).split(',')) || 'a replicated database'}: correct --replicate, or declare the file with --local`;
+      : `the application uses ${formatList(unlistedDatabases)}, which is not replicated, and does not use ${formatList(String(this.#files).split(',')) || 'a replicated database'}: correct the application's database path (check its environment variables), or declare the file with --local. If --replicate is wrong, stop the standbys, then this machine, and start all with the correct path`;
     return [{ severity: hasOpenedReplicated ? 'warning' : 'problem', message }];
   }
 

@@ -6,6 +6,7 @@ import { CommitWatch } from './commit-watch.ts';
 import { CopyRecord } from './copy-record.ts';
 import { headerOf } from './fingerprint.ts';
 import { importOrVerify, isTransient, requireClosed } from './first-start.ts';
+import { HOOK_ADVICE } from './instance-check.ts';
 import type { FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
 import { FileChanged, PublishedFile } from './published-file.ts';
@@ -266,7 +267,7 @@ export class FilePublisher {
     throw new FileChanged(
       file,
       `${file} is being written without replication: the application does not open it with a supported driver, or ` +
-        'that process does not load dqlite-node/register (see docs/guides/register.md).\n' +
+        `that process does not load dqlite-node/register (see docs/guides/register.md). ${HOOK_ADVICE}.\n` +
         'Correct that and restart, which imports the file, or declare the file as local',
     );
   }

@@ -107,7 +107,7 @@ export class SetupVerifier {
     }
     // Do not warn while an instance runs here, because it shows directly which files it opens.
     if (names.length === 0 || this.#hasRunVerified || isRunning) return [];
-    const message = `these variables point to replicated data on another machine, but are different or unset here, so a failover may bypass replication: ${names.join(', ')}. Correct them and restart the supervisor. If the difference is intended, verify it once: declare any local databases with --local, and run "dqlite-node move"`;
+    const message = `these variables point to replicated data on another machine, but are different or unset here, so a failover may bypass replication: ${names.join(', ')}. Set them as on that machine, and restart this supervisor. A move sends live traffic here, so use it only to verify an intended difference: declare any local databases with --local, and run "dqlite-node move"`;
     // An unset variable is only a warning, because the application may get the same path from its own settings.
     const isLikely = pointers.some(
       ([name = '', target]) =>

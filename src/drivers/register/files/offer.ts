@@ -179,10 +179,12 @@ export class ImportOffers {
     );
     const other = contents.find(({ hash }) => hash !== contents[0]!.hash);
     if (other !== undefined) {
-      // Do not advise moving a changed file away, because that would count as deleting it.
+      // Do not advise moving a changed file or a copy away, because that would count as deleting it.
       const advice = changed
         ? 'Copy the correct file over the other one'
-        : 'Keep the correct file, and move the other one away';
+        : copy
+          ? 'Copy the correct file to all other machines'
+          : 'Keep the correct file, and move the other one away';
       return `differs between ${contents[0]!.address} and ${other.address}. ${advice}`;
     }
     const deletion = all.find(({ kind, hash }) => kind === 'changed' && hash === DELETED_HASH);

@@ -20,8 +20,8 @@ const SCAN_INTERVAL_MS = 1000;
 /** The pause between scans is at least this multiple of the time that a scan keeps the event loop busy. */
 const PAUSE_FACTOR = 5;
 
-const concernFor = (severity: Concern['severity'], items: readonly string[], text: string): Concern[] =>
-  items.length === 0 ? [] : [{ severity, message: `${text}: ${formatList(items)}` }];
+const concernFor = (severity: Concern['severity'], items: readonly string[], text: string, advice = ''): Concern[] =>
+  items.length === 0 ? [] : [{ severity, message: `${text}: ${formatList(items)}${advice}` }];
 
 const SKIP_MESSAGES: Readonly<Record<SkipReason, string>> = {
   size: `files over ${MAX_FILE_BYTES / 2 ** 20} MiB are not replicated. Move these away, or declare them with --local`,
@@ -82,7 +82,12 @@ export class FileSession {
         'files cannot be replicated',
       ),
       ...skipConcerns(skippedPaths),
-      ...concernFor('warning', unmatchedGlobs, 'no file matches these entries of --replicate-files'),
+      ...concernFor(
+        'warning',
+        unmatchedGlobs,
+        'no file matches these entries of --replicate-files',
+        `. If the application has written these files, a failover loses them: correct the glob, which is relative to ${process.cwd()}`,
+      ),
       ...concernFor(
         'warning',
         this.#movedAside,
