@@ -9,9 +9,11 @@ import { nodeHost } from '../../../src/base/host/index.ts';
 import { DELETED_HASH, ImportOffers } from '../../../src/drivers/register/files/offer.ts';
 import { Child, completeLines, run } from '../../support/child.ts';
 import { MAIN } from '../../support/paths.ts';
+import { freePort } from '../../support/ports.ts';
 import { isAlive } from '../../support/supervision/machine.ts';
 import { until } from '../../support/wait.ts';
 import { IDLE, Machine } from './files-machine.ts';
+import { fileWith, valuesIn } from './machine.ts';
 
 const ALL = ['--replicate-files', 'data/**'];
 /** Each request queries all members. */
@@ -243,4 +245,76 @@ test('status exits with 1 while a standby has another database path in its envir
   // The application ignores the variable, which only a start can show.
   await until(async () => (await command('move', standby.address)).code === 0, 'the move', START_MS);
   await active.shows(/^(?![^]*DATABASE_PATH)/);
+});
+
+test('the advice for different copies of a file resolves the conflict', () => {
+  const conflictOf = (...hashes: string[]): string | undefined => {
+    const offers = new ImportOffers();
+    for (const [i, hash] of hashes.entries()) offers.add(`m${i}`, [['key', hash, 'copy']]);
+    return offers.conflict;
+  };
+  assert.match(conflictOf('right', 'wrong')!, /Copy the correct file to all other machines/);
+  assert.equal(conflictOf('right', 'right'), undefined);
+});
+
+test('two machines with diverged local files', async t => {
+  const machines = [await Machine.create(t), await Machine.create(t)] as const;
+  const options = ['--join', machines.map(({ address }) => address).join(), ...ALL, '--replicate'];
+  const start = (databases: string): void => {
+    for (const machine of machines) machine.start(['-e', `console.log('ready'); ${IDLE}`], [...options, databases]);
+  };
+  const started = (): Promise<unknown> =>
+    until(() => machines.some(({ supervisor }) => supervisor.stdout !== ''), 'the start', START_MS);
+  for (const machine of machines) for (const name of ['same', 'key', 'old']) machine.write(`data/${name}`, name);
+  start('data/*.db');
+  await started();
+  const [active, standby] = machines[0].supervisor.stdout === '' ? [machines[1], machines[0]] : machines;
+
+  await t.test('exec on a standby rejects reads of stale files, and allows current files and databases', async () => {
+    const open = "new (require('better-sqlite3'))('data/a.db')";
+    const rotate = `fs.writeFileSync('data/key', 'rotated'); fs.renameSync('data/old', 'data/new');
+      fs.readFileSync('data/key'); ${open}.exec('CREATE TABLE t (a)')`;
+    assert.equal((await active.exec(rotate)).code, 0);
+    const { code, stderr } = await standby.exec(`(async () => {
+      ${open}.exec('INSERT INTO t VALUES (1)');
+      assert.equal(fs.readFileSync('data/same', 'utf8'), 'same');
+      assert.deepEqual(['data', 'data/key', 'data/none'].map(fs.existsSync), [true, true, false]);
+      console.error('current');
+      const stale = { code: 'ESTALE' };
+      for (const file of ['data/key', 'data/old', 'data/new']) {
+        assert.throws(() => fs.readFileSync(file, 'utf8'), stale);
+        assert.throws(() => fs.copyFileSync(file, 'copy'), stale);
+        await assert.rejects(fs.promises.readFile(file), stale);
+        await assert.rejects(fs.createReadStream(file).toArray(), stale);
+      }
+      assert.throws(() => fs.existsSync('data/new'), stale);
+      assert.throws(() => fs.readdirSync('data'), stale);
+    })()`);
+    assert.equal(code, 0, stderr);
+    assert.match(stderr, /^current\n.*data\/key.*active machine/);
+  });
+
+  await t.test('a corrected --replicate keeps the nodes running until one database is chosen', async () => {
+    await Promise.all(machines.map(machine => machine.kill()));
+    for (const machine of machines) machine.write('real.db', Buffer.from(fileWith(machine.address)));
+    start('real.db');
+    for (const { supervisor } of machines) await supervisor.line(/a choice: .* different contents/, START_MS);
+    await active.shows(/have different contents.*move it elsewhere/);
+    fs.rmSync(standby.at('real.db'));
+    await started();
+    await until(() => fs.existsSync(standby.at('real.db')), 'the copy', START_MS);
+    assert.deepEqual(valuesIn(standby.at('real.db')), [active.address]);
+  });
+});
+
+test('without --to, /active returns 503 until the application has loaded the hook', async t => {
+  const [machine, health] = [await Machine.create(t), `127.0.0.1:${await freePort()}`];
+  const script = `until [ -e go ]; do sleep 0.05; done; exec node -e '${IDLE}'`;
+  const args = [MAIN, 'run', '--address', machine.address, ...ALL, '--health', health, '--', 'sh', '-c', script];
+  const supervisor = new Child(t, process.execPath, args, { cwd: machine.directory });
+  await supervisor.line(/has loaded dqlite-node's hook yet/, START_MS);
+  assert.equal((await fetch(`http://${health}/active`)).status, 503);
+  machine.write('go', '');
+  await supervisor.line(/the application is running/, START_MS);
+  assert.equal((await fetch(`http://${health}/active`)).status, 200);
 });
