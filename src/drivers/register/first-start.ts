@@ -123,6 +123,27 @@ export async function importOrVerify(
   await new PublishedFile(options, dbFile).verify(catalog);
 }
 
+const signaturesOf = (files: readonly ReplicatedFile[]): string =>
+  files.map(({ file }) => signatureOf(statsOf(file))).join();
+
+async function reportLocalFiles(
+  options: ImportFilesOptions,
+  catalog: Catalog,
+  localFiles: () => ReplicatedFile[],
+  onWait: (what: string) => void,
+): Promise<{ readonly files: ReportedFile[]; readonly signatures: string }> {
+  await waitUntilClosed(options, localFiles(), onWait);
+  const signatures = signaturesOf(localFiles());
+  const files: ReportedFile[] = [];
+  for (const dbFile of localFiles()) {
+    // Skip databases that already exist, because their copies on different machines can legitimately differ in age.
+    if (!(await catalog.exists(dbFile.database)))
+      files.push({ ...dbFile, fingerprint: await fingerprintOf(dbFile.file) });
+  }
+  await catalog.reportFiles(files);
+  return { files, signatures };
+}
+
 async function runFirstStart(
   options: ImportFilesOptions,
   catalog: Catalog,
@@ -131,35 +152,18 @@ async function runFirstStart(
 ): Promise<void> {
   const { address, join = [address] } = options.node;
   const isNew = ({ file }: ReplicatedFile): boolean => entries.includes(options.files.entryOf(file)!);
-  const signature = (): string =>
-    options.files
-      .nonEmptyFiles()
-      .filter(isNew)
-      .map(({ file }) => signatureOf(statsOf(file)))
-      .join();
-  let ownFiles: ReportedFile[] = [];
-  let reportedSignature = '';
+  const localFiles = (): ReplicatedFile[] => options.files.nonEmptyFiles().filter(isNew);
+  let own = await reportLocalFiles(options, catalog, localFiles, onWait);
   let hasConflict = false;
-  const report = async (): Promise<void> => {
-    await waitUntilClosed(options, options.files.nonEmptyFiles().filter(isNew), onWait);
-    ownFiles = [];
-    reportedSignature = signature();
-    for (const dbFile of options.files.nonEmptyFiles().filter(isNew)) {
-      // Skip databases that already exist, because their copies on different machines can legitimately differ in age.
-      if (!(await catalog.exists(dbFile.database)))
-        ownFiles.push({ ...dbFile, fingerprint: await fingerprintOf(dbFile.file) });
-    }
-    await catalog.reportFiles(ownFiles);
-  };
-  await report();
   /** Advances the import. Returns a description of what it is waiting for, or undefined if it is complete. */
   const step = async (): Promise<string | undefined> => {
     if ((await catalog.entriesAwaitingFirstStart()).length === 0 || (await hasManualImport(catalog, isNew)))
       return undefined;
     // The operator resolves a conflict by moving or replacing files.
-    if (hasConflict && signature() !== reportedSignature) await report();
+    if (hasConflict && signaturesOf(localFiles()) !== own.signatures)
+      own = await reportLocalFiles(options, catalog, localFiles, onWait);
     const reports = await catalog.filesByMachine();
-    if (!reports.has(address)) await catalog.reportFiles(ownFiles);
+    if (!reports.has(address)) await catalog.reportFiles(own.files);
     const machines = await machinesIn(options.connect, join);
     // Compare counts rather than addresses, because the join list may spell the addresses differently.
     if (reports.size < machines.length) {
@@ -174,8 +178,8 @@ async function runFirstStart(
       await catalog.refuseToStart();
       throw difference;
     }
-    await waitUntilClosed(options, ownFiles, onWait);
-    for (const dbFile of ownFiles) await catalog.import(dbFile, options.signal);
+    await waitUntilClosed(options, own.files, onWait);
+    for (const dbFile of own.files) await catalog.import(dbFile, options.signal);
     for (const [other, files] of reports) {
       for (const { database, file } of files)
         if (!(await catalog.exists(database))) return `${other} to import ${file}`;
