@@ -76,6 +76,10 @@ export async function importFiles(options: ImportFilesOptions): Promise<void> {
   }
 }
 
+/** Returns a string that changes when one of the files is written, replaced or removed. */
+export const signatureOfFiles = (files: readonly ReplicatedFile[]): string =>
+  files.map(({ file }) => signatureOf(statsOf(file))).join();
+
 function describeOpenFile(files: readonly ReplicatedFile[]): string | undefined {
   const open = findProcessWithOpenFile(files.map(({ file }) => file));
   return open && `${open.file} is still open in another process (${open.pid})`;
@@ -123,9 +127,6 @@ export async function importOrVerify(
   await new PublishedFile(options, dbFile).verify(catalog);
 }
 
-const signaturesOf = (files: readonly ReplicatedFile[]): string =>
-  files.map(({ file }) => signatureOf(statsOf(file))).join();
-
 async function reportLocalFiles(
   options: ImportFilesOptions,
   catalog: Catalog,
@@ -133,7 +134,7 @@ async function reportLocalFiles(
   onWait: (what: string) => void,
 ): Promise<{ readonly files: ReportedFile[]; readonly signatures: string }> {
   await waitUntilClosed(options, localFiles(), onWait);
-  const signatures = signaturesOf(localFiles());
+  const signatures = signatureOfFiles(localFiles());
   const files: ReportedFile[] = [];
   for (const dbFile of localFiles()) {
     // Skip databases that already exist, because their copies on different machines can legitimately differ in age.
@@ -160,7 +161,7 @@ async function runFirstStart(
     if ((await catalog.entriesAwaitingFirstStart()).length === 0 || (await hasManualImport(catalog, isNew)))
       return undefined;
     // The operator resolves a conflict by moving or replacing files.
-    if (hasConflict && signaturesOf(localFiles()) !== own.signatures)
+    if (hasConflict && signatureOfFiles(localFiles()) !== own.signatures)
       own = await reportLocalFiles(options, catalog, localFiles, onWait);
     const reports = await catalog.filesByMachine();
     if (!reports.has(address)) await catalog.reportFiles(own.files);

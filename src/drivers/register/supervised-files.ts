@@ -5,10 +5,11 @@
 
 import { existsSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import type { Concern } from '../../protocol/lease/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { Catalog } from './catalog.ts';
-import { importFiles, isTransient, type ImportFilesOptions } from './first-start.ts';
+import { importFiles, isTransient, signatureOfFiles, type ImportFilesOptions } from './first-start.ts';
 import { formatList } from './instance-check.ts';
 import { MachineTable, type MachineRow } from './machines.ts';
 import { ReplicatedFiles } from './patterns.ts';
@@ -21,6 +22,7 @@ const POLL_MS = 1000;
 const SHARING_CHECK_MS = 10_000;
 /** Attempts are spaced by this multiple of their duration, because comparing a changed file exports the whole database. */
 const PAUSE_FACTOR = 20;
+const MAX_BACKOFF_FACTOR = 128;
 
 export interface SupervisedOptions extends Omit<ImportFilesOptions, 'signal' | 'onWait' | 'onLaterStart'> {
   readonly application: string;
@@ -112,24 +114,43 @@ export class SupervisedFiles {
   }
 
   async #keepPublishing(): Promise<never> {
+    let failures = 0;
+    let failedSignature = '';
     for (let nextMs = 0; ; await this.#sleep(POLL_MS)) {
       const startMs = performance.now();
-      if (this.publisher !== undefined || (startMs < nextMs && existsSync(this.#externalChange?.file ?? ''))) continue;
+      if (this.publisher !== undefined) continue;
+      const isUnresolved =
+        failures > 0 ? this.#signature() === failedSignature : existsSync(this.#externalChange?.file ?? '');
+      if (startMs < nextMs && isUnresolved) continue;
       try {
         await this.#withRetries(() => this.#open());
+        failures = 0;
       } catch (error) {
-        if (error instanceof FileChanged) this.#onFileChanged(error);
-        // Exit only during the first import. Later, the cluster may depend on this node's vote.
-        else if (
-          (this.awaitsFirstImport && this.#isFirstStart && !this.#options.mustKeepNode?.()) ||
-          this.#closing.signal.aborted
-        )
-          throw error;
-        else this.#waitReason = `the database files: ${messageOf(error)}`;
-        nextMs = startMs + PAUSE_FACTOR * (performance.now() - startMs);
+        const pauseMs = PAUSE_FACTOR * (performance.now() - startMs);
+        if (error instanceof FileChanged) {
+          this.#onFileChanged(error);
+          failures = 0;
+          nextMs = startMs + pauseMs;
+        } else {
+          // Exit only during the first import. Later, the cluster may depend on this node's vote.
+          const mayExit = this.awaitsFirstImport && this.#isFirstStart && !this.#options.mustKeepNode?.();
+          if (mayExit || this.#closing.signal.aborted) throw error;
+          this.#waitReason = `the database files: ${messageOf(error)}`;
+          // Back off until the files change, because each failed import can write a whole database to the log.
+          failedSignature = this.#signature();
+          nextMs = startMs + backoffDelayMs({ firstMs: pauseMs, maxMs: MAX_BACKOFF_FACTOR * pauseMs }, failures++);
+        }
       }
       this.awaitsFirstImport = false;
       this.#options.changed();
+    }
+  }
+
+  #signature(): string {
+    try {
+      return signatureOfFiles(this.#options.files.nonEmptyFiles());
+    } catch (error) {
+      return messageOf(error);
     }
   }
 

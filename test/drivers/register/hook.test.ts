@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import { test } from 'node:test';
+import { temporaryDirectory } from '../../support/temporary.ts';
 import { freePort } from '../../support/ports.ts';
 import { fileWith, Machine, outputOf, valuesIn } from './machine.ts';
 
@@ -167,6 +168,16 @@ test('the application cannot delete a database file that has grown outside the c
   fs.writeFileSync(machine.file, fileWith('x'.repeat(50_000)));
   assert.match(await outputOf(machine.start(`fs.unlinkSync('data/app.db');`), 1), /app\.db differs from the database/);
   assert.deepEqual(valuesIn(machine.file), ['x'.repeat(50_000)]);
+});
+
+test('a new release can delete the development database in its directory', async t => {
+  const address = await freeAddress();
+  const env = { DQLITE_DIRECTORY: temporaryDirectory(t) };
+  await outputOf(new Machine(t, address, env).start(`new Database('data/app.db');`));
+  const release = new Machine(t, address, env);
+  fs.writeFileSync(release.file, fileWith('development'));
+  await outputOf(release.start(`fs.rmSync('data/app.db');`));
+  assert.equal(fs.existsSync(release.file), false);
 });
 
 test('the driver hook rejects the outdated local file that is left behind if the replicated path is mistyped', async t => {

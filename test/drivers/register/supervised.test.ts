@@ -4,6 +4,8 @@ import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
+import { MachineTable } from '../../../src/drivers/register/machines.ts';
+import { PublishedFile } from '../../../src/drivers/register/published-file.ts';
 import { Node } from '../../../src/node/index.ts';
 import { HookReports } from '../../../src/drivers/register/evidence.ts';
 import {
@@ -118,6 +120,22 @@ test('a file that cannot be imported at a later start withdraws the machine unti
   await reports(restarted, /^obstacle: waiting for the database files: .*app\.db/);
   fs.rmSync(cluster.fileOf(0));
   await reports(restarted, /^$/);
+});
+
+test('a slow import that has failed is not repeated at once, unless the file changes', async t => {
+  await using cluster = await start(t);
+  await importFiles(cluster.optionsOf(0));
+  const now = performance.now.bind(performance);
+  const attempts = t.mock.method(PublishedFile.prototype, 'verify', async () => assert.fail('damaged')).mock;
+  t.mock.method(performance, 'now', () => now() + 10_000 * attempts.callCount());
+  fs.writeFileSync(cluster.fileOf(0), fileWith('other'));
+  const restarted = cluster.supervise(0);
+  await reports(restarted, /damaged/);
+  const polls = t.mock.method(MachineTable.prototype, 'rows').mock;
+  await until(() => polls.callCount() >= 3, 'three polls', WAIT_MS);
+  assert.equal(attempts.callCount(), 1);
+  fs.writeFileSync(cluster.fileOf(0), fileWith('repaired'));
+  await until(() => attempts.callCount() === 2, 'another attempt', WAIT_MS);
 });
 
 const skip = process.platform !== 'linux';

@@ -87,7 +87,8 @@ export class FileManager {
     const record = new CopyRecord(this.#options.directory, dbFile);
     return this.unguarded(() => {
       const { state } = record;
-      if (state !== 'unknown' || record.read() === undefined) return state;
+      const published = state === 'unknown' ? record.read() : undefined;
+      if (published === undefined || (published.file ?? dbFile.file) !== dbFile.file) return state;
       this.#callPublisher('prepare', dbFile, false);
       return record.state;
     });
