@@ -36,7 +36,7 @@ import { transactionLeftOpenError, poolHazardError } from './parsing/connection-
 import { Executor } from './query/executor.ts';
 import { ParsedSql, ParsedSqlCache, impliedTransactionStatus, type BoundSql } from './parsing/parsed-sql.ts';
 import type { OpenedStream } from './query/row-iterator.ts';
-import { requestToken, StatementDispatcher } from './query/statement-runner.ts';
+import { requestToken, StatementDispatcher } from './query/statement-dispatcher.ts';
 import { clientDiagnosticsChannels, type DiagnosticsChannels } from './tracing/events.ts';
 import { runTransaction, type TransactionContext } from './transactions/transaction-runner.ts';
 import { Reserved, type Transaction } from './transactions/transaction.ts';

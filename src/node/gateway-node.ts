@@ -11,7 +11,7 @@ import { findServer, type Raft } from '../core/raft/index.ts';
 import type { GatewayNode } from '../core/server/index.ts';
 import { PeerWarnings } from '../core/peers/index.ts';
 import type { NodeParts } from './directory/open-directory.ts';
-import type { HttpEndpoint } from './http-access.ts';
+import type { HttpEndpoint } from './http-endpoint.ts';
 import type { Replica } from '../core/replica/index.ts';
 import type { Reporter } from './report/reporter.ts';
 

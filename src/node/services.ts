@@ -23,7 +23,7 @@ import type { NodeParts } from './directory/open-directory.ts';
 import { restoredFrom } from '../recovery/directory/restored-identity.ts';
 import { feedNode } from './feed-node.ts';
 import { gatewayNode, receivesLog } from './gateway-node.ts';
-import { HttpEndpoint } from './http-access.ts';
+import { HttpEndpoint } from './http-endpoint.ts';
 import { makeLeases } from './leases.ts';
 import { archiveOf, timingOf } from './options.ts';
 import { HistoryThread } from './history-thread.ts';

@@ -23,7 +23,7 @@ export {
 export { entryRows, openCommit, type EntryRow, type OpenedCommit } from './history/entry-rows.ts';
 export { readHistory, type HistoryEntry, type HistoryFilter, type TableCounts } from './history/history.ts';
 export { firstRows, toJsonValue } from './restore/first-rows.ts';
-export { CommitDiffer } from './history/step-differ.ts';
+export { CommitDiffer } from './history/commit-differ.ts';
 export { checkForkTarget, fork, forkInstantly } from './restore/fork.ts';
 export { checkOutput } from './output-file.ts';
 export { inspectRecoverable, forceConfiguration, type RecoverableState } from './directory/recover.ts';

@@ -11,7 +11,7 @@ import {
   statementTail,
 } from '../../src/core/engine/failure.ts';
 import { accessDenied } from '../../src/core/engine/index.ts';
-import { certificateErrorText } from '../../src/base/host/tls/defects.ts';
+import { certificateErrorText } from '../../src/base/host/tls/handshake-errors.ts';
 import { STEP_TIMEOUT_MESSAGE } from '../../src/base/lib/errors.ts';
 import { decodeRequest } from '../../src/protocol/wire/requests.ts';
 import { membershipFailure } from '../../src/core/server/node-requests.ts';

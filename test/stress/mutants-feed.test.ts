@@ -9,7 +9,7 @@ import { run } from '../support/child.ts';
 const MUTANTS = [
   {
     what: 'the other members do not retain versions',
-    patch: { file: 'client/cluster/retain-notices', find: 'JSON.stringify(keys)', replace: "'[]'" },
+    patch: { file: 'client/cluster/retain-notifier', find: 'JSON.stringify(keys)', replace: "'[]'" },
     foundBy: ['simulation/feed', 'leaves a node that is cut off'],
   },
   {

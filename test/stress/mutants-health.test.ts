@@ -36,7 +36,7 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     patches: [
       { file: 'client/client', find: " || impliedTransactionStatus(plan, 'idle', true) === 'open'", replace: '' },
       { file: 'client/pool/pool', find: 'if (!session.isIdle)', replace: 'if (false)' },
-      { file: 'client/query/statement-runner', find: 'if (!session.isIdle &&', replace: 'if (false &&' },
+      { file: 'client/query/statement-dispatcher', find: 'if (!session.isIdle &&', replace: 'if (false &&' },
     ],
     accident: 'a script leaves its transaction open',
     violation: LOST_DATA,

@@ -22,7 +22,7 @@ import {
   findViolations,
   type Violations,
 } from './key-violations.ts';
-import { lastRowid, DeferredForeignKeyCheck, setLastRowidSql, type SqlRunner } from './postponed-check.ts';
+import { lastRowid, DeferredForeignKeyCheck, setLastRowidSql, type SqlRunner } from './deferred-foreign-keys.ts';
 import { parseTableDdl, type TableDdl } from './statement.ts';
 
 interface ScriptRunner extends SqlRunner {

@@ -18,7 +18,7 @@ import {
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_AUTH, SQLITE_MISUSE, SQLITE_PERM } from '../../base/lib/sqlite-codes.ts';
-import { LeaseClient } from './lease-link.ts';
+import { LeaseClient } from './lease-client.ts';
 
 export interface ProcessExit {
   /** The exit code, as a shell reports it. */

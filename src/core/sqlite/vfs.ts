@@ -55,7 +55,7 @@ import { readSource, type PageSource } from './page-source.ts';
 import type { ReadSet } from './read-set.ts';
 import { databasesFullText, pageFileError, transactionSizeError } from './size-limits.ts';
 import { MemoryBudget, isFileError, TempFile, type SpillTarget } from './temp-file.ts';
-import { countIo, IO_COUNTER_SLOT } from './traffic.ts';
+import { countIo, IO_COUNTER_SLOT } from './io-counters.ts';
 import type { Heap } from './internals/heap.ts';
 import type { WasmInstance } from './internals/instance.ts';
 import type { Pointer } from './internals/wasm.ts';

@@ -5,7 +5,7 @@ export { CoverageHistory } from './files/coverage.ts';
 export { FileGlobs, findGlobChange, parseGlobs } from './files/globs.ts';
 export { beginWithoutFiles, FileService, type WithoutFilesOptions } from './files/service.ts';
 export { importFiles } from './first-start.ts';
-export { ReplicationCheck, pathWithShim } from './instance-check.ts';
+export { ReplicationCheck, pathWithShim } from './replication-check.ts';
 export type { FilesOptions } from './options.ts';
 export { ReplicatedFiles } from './patterns.ts';
 export { publishFiles } from './publisher.ts';

@@ -6,7 +6,7 @@ import { CommitWatch } from './commit-watch.ts';
 import { CopyRecord } from './copy-record.ts';
 import { headerOf } from './fingerprint.ts';
 import { importOrVerify, isTransient, requireClosed } from './first-start.ts';
-import { HOOK_ADVICE } from './instance-check.ts';
+import { HOOK_ADVICE } from './replication-check.ts';
 import type { FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
 import { FileChanged, PublishedFile } from './published-file.ts';

@@ -10,7 +10,7 @@ import type { Concern } from '../../protocol/lease/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { Catalog } from './catalog.ts';
 import { importFiles, isTransient, signatureOfFiles, type ImportFilesOptions } from './first-start.ts';
-import { formatList } from './instance-check.ts';
+import { formatList } from './replication-check.ts';
 import { MachineTable, type MachineRow } from './machines.ts';
 import { ReplicatedFiles } from './patterns.ts';
 import { FileChanged } from './published-file.ts';

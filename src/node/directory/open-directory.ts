@@ -17,7 +17,7 @@ import { Raft, type Configuration, type LoadedState } from '../../core/raft/inde
 import { readBinding, newClusterId } from '../../core/replica/index.ts';
 import { restoreSingleNode } from '../bootstrap/auto-restore.ts';
 import type { Encryption } from '../encryption.ts';
-import { checkHttpStart } from '../http-access.ts';
+import { checkHttpStart } from '../http-endpoint.ts';
 import { BOOTSTRAP_IDS, ID_FILE, IdFile, RESTORING_STATE } from '../../core/replica/id-file.ts';
 import { startModeOf, storedIdentity, newId, warnOfSecondCluster, type StartMode } from './identity.ts';
 import { readInfoYaml, type InfoYaml } from './info-file.ts';

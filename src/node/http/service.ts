@@ -32,7 +32,7 @@ import { processMetrics, type ProcessMetrics } from './admin/process.ts';
 import { allowsChanges, streamRows } from './plain/rows.ts';
 import { stringField, type JsonFields } from './shape.ts';
 import { HranaSocketServer } from './hrana/sockets.ts';
-import { coalesceCalls } from './shared-call.ts';
+import { coalesceCalls } from './coalesce-calls.ts';
 import { batonNodeId, remoteLoss, StreamRegistry, type StreamLease } from './hrana/streams.ts';
 import { TimeSlicer } from './time-slicer.ts';
 

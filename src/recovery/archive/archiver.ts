@@ -19,7 +19,7 @@ import { Packer } from './packer.ts';
 import { KeyCheck } from './maintenance/key-check.ts';
 import { Verifier } from './maintenance/verifier.ts';
 import { ArchiveMaintenance } from './maintenance/maintenance.ts';
-import { TimeLimitedObjectStore } from './watched-objects.ts';
+import { TimeLimitedObjectStore } from './time-limited-object-store.ts';
 import { ChunkWriter } from './write/chunk-writer.ts';
 import { WriterRole } from './write/writer-role.ts';
 import { ArchiveLag, type EntryAge } from './write/lag.ts';

@@ -5,7 +5,7 @@ import type { Value } from '../../client/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { byPrimaryKey, valuesOf, type DiffRow } from '../../core/row-diff/index.ts';
 import { tableFilter, type HistorySource } from './history.ts';
-import { CommitDiffer } from './step-differ.ts';
+import { CommitDiffer } from './commit-differ.ts';
 
 export interface EntryRow {
   readonly table: string;

@@ -12,7 +12,7 @@ import type {
 import { DqliteError } from '../../base/lib/errors.ts';
 import { foldCase } from '../../base/sql/quote.ts';
 import { byPrimaryKey } from '../../core/row-diff/index.ts';
-import { shadowOwner, CommitDiffer, tableOf } from './step-differ.ts';
+import { shadowOwner, CommitDiffer, tableOf } from './commit-differ.ts';
 
 export interface TableCounts {
   readonly table: string;

@@ -9,7 +9,7 @@ import {
   type RowDelta,
   type DiffTable as StoredTable,
 } from '../../core/row-diff/index.ts';
-import { shadowOwner } from '../history/step-differ.ts';
+import { shadowOwner } from '../history/commit-differ.ts';
 import { SourceText, type SourceValue } from '../transfer/source-database.ts';
 import type { RowId } from './row-ids.ts';
 import { toRowId } from './rows.ts';

@@ -3,7 +3,7 @@
 import type { VersionPair } from '../archive/index.ts';
 import { foldCase } from '../../base/sql/quote.ts';
 import { hasSameValues, valuesOf, type DiffTable as StoredTable } from '../../core/row-diff/index.ts';
-import { CommitDiffer, tableOf, type VersionDiff } from '../history/step-differ.ts';
+import { CommitDiffer, tableOf, type VersionDiff } from '../history/commit-differ.ts';
 import { affectedIds, owningTableName, rowIdOf } from './changed-rows.ts';
 import type { KeyReuseEvidence, KeyHistory } from './key-history.ts';
 import type { LivePages } from './live-pages.ts';

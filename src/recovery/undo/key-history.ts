@@ -6,7 +6,7 @@
 import type { VersionPair } from '../archive/index.ts';
 import { foldCase } from '../../base/sql/quote.ts';
 import { valuesOf, type DiffRow, type RowDelta } from '../../core/row-diff/index.ts';
-import { CommitDiffer, tableOf, type VersionDiff } from '../history/step-differ.ts';
+import { CommitDiffer, tableOf, type VersionDiff } from '../history/commit-differ.ts';
 import { keyValues } from './changed-rows.ts';
 import { readCounters } from './counters.ts';
 import type { LivePages } from './live-pages.ts';

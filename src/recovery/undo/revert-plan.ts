@@ -6,7 +6,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { HELPER_TABLES, LOCK_TABLE, MESSAGE_TABLE } from '../../base/lib/helper-tables.ts';
 import { foldCase } from '../../base/sql/quote.ts';
 import { tableFilter } from '../history/history.ts';
-import { CommitDiffer, tableOf } from '../history/step-differ.ts';
+import { CommitDiffer, tableOf } from '../history/commit-differ.ts';
 import { affectedIds, keyValues, owningTableName } from './changed-rows.ts';
 import type { DatabaseComparison } from './comparison.ts';
 import type { UndoFindings } from './foreign-keys.ts';

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { LeaseClient } from '../../../src/cli/supervisor/lease-link.ts';
+import { LeaseClient } from '../../../src/cli/supervisor/lease-client.ts';
 import type { SupervisorOptions } from '../../../src/cli/supervisor/supervisor.ts';
 import type { Member } from '../cluster-world.ts';
 import { IdleInstance, SupervisedWorld } from './world.ts';

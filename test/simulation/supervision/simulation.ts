@@ -9,7 +9,7 @@ import { DqliteError } from '../../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import { randomStreamFor } from '../../../src/base/simulation/index.ts';
 import { KEEP_ALIVE_TIMEOUT_MS } from '../../../src/base/simulation/net.ts';
-import { LeaseClient } from '../../../src/cli/supervisor/lease-link.ts';
+import { LeaseClient } from '../../../src/cli/supervisor/lease-client.ts';
 import type { Member } from '../cluster-world.ts';
 import { Violation } from '../history.ts';
 import type { SimulationOptions, SimulationReport } from '../simulation.ts';

@@ -13,7 +13,7 @@ import { DqliteError, messageOf } from '../../lib/errors.ts';
 import type { CertificateFiles, Connection, Credentials, PeerKind } from '../types.ts';
 import { clientIdOfKey, publicKeyBytes } from './certificate.ts';
 import { CLIENT_CERTIFICATE_OPTIONS } from './client-certificates.ts';
-import { certificateErrorText } from './defects.ts';
+import { certificateErrorText } from './handshake-errors.ts';
 import { nodeTls } from './node-tls.ts';
 import { pemBlocks, normalizePem } from './pem.ts';
 import type { SecretKeys } from './secret.ts';

@@ -18,7 +18,7 @@ import type {
   EncryptionOptions,
   Listener,
 } from '../types.ts';
-import { handshakeHint, handshakeErrorText } from './defects.ts';
+import { handshakeHint, handshakeErrorText } from './handshake-errors.ts';
 import { nodeTls } from './node-tls.ts';
 
 /** The first byte of a TLS connection. No version of dqlite's protocol begins with it. */

@@ -7,7 +7,7 @@ import type { Client } from '../../../client/index.ts';
 import type { Concern } from '../../../protocol/lease/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import { isTransient } from '../first-start.ts';
-import { formatList } from '../instance-check.ts';
+import { formatList } from '../replication-check.ts';
 import { MAX_FILE_BYTES, unlessMissing, type SkipReason } from './disk.ts';
 import { isImported, retireOtherGlobs } from './first-import.ts';
 import type { FileGlobs } from './globs.ts';
