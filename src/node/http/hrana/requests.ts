@@ -178,7 +178,7 @@ export class HranaStream {
       const style = wantsRows(statement) ? cursorStyle(step) : { ...cursorStyle(step), isWithoutRows: true };
       let hasFailed = false;
       try {
-        const { hasRows, affectedRows, lastInsertId } = await this.#runStatement(statement, style, output);
+        const { hasRows, affectedRows, lastInsertId } = await this.#executeStatement(statement, style, output);
         if (!hasRows) writeAscii(writer, headOf(style, []));
         const counters = { affected_row_count: affectedRows, last_insert_rowid: String(lastInsertId) };
         writeJson(writer, { type: 'step_end', ...counters });
@@ -215,7 +215,7 @@ export class HranaStream {
     const { writer } = output;
     writeAscii(writer, '{');
     const style = wantsRows(statement) ? this.#style : RESULT_WITHOUT_ROWS;
-    const { hasRows, affectedRows, lastInsertId } = await this.#runStatement(statement, style, output);
+    const { hasRows, affectedRows, lastInsertId } = await this.#executeStatement(statement, style, output);
     if (!hasRows) writeAscii(writer, NO_COLUMNS);
     writeAscii(writer, `,"affected_row_count":${affectedRows},"last_insert_rowid":"${lastInsertId}"}`);
   }
@@ -309,7 +309,7 @@ export class HranaStream {
     writeJson(output.writer, { type: 'describe', result });
   }
 
-  #runStatement(statement: JsonFields, style: RowStyle, output: JsonOutput): Promise<StatementEffect> {
+  #executeStatement(statement: JsonFields, style: RowStyle, output: JsonOutput): Promise<StatementEffect> {
     const parameters = parametersOf(statement);
     return this.#run({ mode: 'query', sql: this.#sqlOf(statement), parameters, style }, output);
   }
