@@ -9,7 +9,7 @@ import { run } from '../support/child.ts';
 const MUTANTS = [
   {
     what: 'a session keeps its write permission',
-    patch: { file: 'core/engine/permissions', find: 'this.isFrozen(key) && client !== NODE', replace: 'false' },
+    patch: { file: 'core/engine/permissions', find: 'this.isFrozen(key) && client !== NODE_IDENTITY', replace: 'false' },
     file: 'simulation/freeze',
     failure: /the frozen database has changed/,
   },
