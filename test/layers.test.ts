@@ -4,8 +4,6 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { MUTANTS } from './stress/mutants.ts';
-import { patched } from './support/builds/patched-build.ts';
 import { ROOT } from './support/paths.ts';
 
 const SOURCE = path.join(ROOT, 'src');
@@ -151,10 +149,6 @@ test('no exported type shares its name with another, except in the APIs that imi
     names.filter((name, i) => names.indexOf(name) !== i),
     [],
   );
-});
-
-test('each mutant of test/stress/mutants.ts applies to the compiled Raft core', () => {
-  for (const mutant of MUTANTS) patched({ ...mutant, file: `core/raft/${mutant.file}` });
 });
 
 test('the architecture page names every directory of a layer, and the files of the Raft core', () => {

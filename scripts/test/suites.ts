@@ -22,6 +22,7 @@ const QUICK = [
   'test/client/migrations/records',
   'test/core/page-file/model',
   'test/core/page-file/slots',
+  'test/patches.',
   'test/protocol/golden',
   'test/core/raft/scenarios',
   'test/sample.',

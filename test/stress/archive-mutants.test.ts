@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { patchedBuild } from '../support/builds/patched-build.ts';
+import { assertPatchesApply, patchedBuild } from '../support/builds/patched-build.ts';
 import { run } from '../support/child.ts';
 
 /** The bug, its file in `src/recovery/archive`, the compiled code to replace, and the test that must fail. */
@@ -160,6 +160,8 @@ const MUTANTS: readonly Mutant[] = [
     'stays in format 1',
   ],
 ];
+
+assertPatchesApply(MUTANTS.map(([, file, find, replace]) => ({ file: `recovery/archive/${file}`, find, replace })));
 
 for (const [what, file, find, replace, name] of MUTANTS) {
   test(`detects the injected bug: ${what}`, async t => {

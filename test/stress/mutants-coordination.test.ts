@@ -6,7 +6,7 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { promisify } from 'node:util';
-import { patchedBuild } from '../support/builds/patched-build.ts';
+import { assertPatchesApply, patchedBuild } from '../support/builds/patched-build.ts';
 import { COORDINATION_MUTANTS } from './mutants-coordination.ts';
 
 const SEEDS = 150;
@@ -19,6 +19,8 @@ const search = (simulate: string): string => `
     console.log('seed ' + seed + ': ' + failure.message);
     break;
   }`;
+
+assertPatchesApply(COORDINATION_MUTANTS);
 
 for (const { what, violation, simulate = 'simulateCoordination', ...patch } of COORDINATION_MUTANTS) {
   test(`detects the injected bug: ${what}`, async t => {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { runRoute } from '../differential/run-route.ts';
-import type { Patch } from '../support/builds/patched-build.ts';
+import { assertPatchesApply, type Patch } from '../support/builds/patched-build.ts';
 import { IGNORES_PAGES, IGNORES_ROWS, SKIPS_BARRIER } from './mutants-shipping.ts';
 
 const SEEDS = 200;
@@ -13,8 +13,8 @@ const OPTIMISTIC = 'core/engine/session/optimistic-transaction';
 /** Like a client of 0.6.0, which asks for the transaction status by sending BEGIN. */
 const PROBING_CLIENT: Patch = {
   file: 'client/transport/session',
-  find: 'this.#status ?? (await this.#probe',
-  replace: '(await this.#probe',
+  find: 'this.#status ?? (await this.#probeTransaction',
+  replace: '(await this.#probeTransaction',
 };
 
 const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonly client?: Patch }>> = {
@@ -102,6 +102,8 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
       "this.#local.runControl('BEGIN'); const result = work(); this.#local.runControl('COMMIT'); return result; } finally { this.#isAutocommit = false;",
   },
 };
+
+assertPatchesApply(Object.values(MUTANTS).flatMap(mutant => (mutant.client ? [mutant, mutant.client] : [mutant])));
 
 for (const [what, { route, client, ...patch }] of Object.entries(MUTANTS)) {
   test(`detects the injected bug: ${what}`, async t => {

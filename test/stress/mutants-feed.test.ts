@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
 import { test } from 'node:test';
-import { patchedBuild } from '../support/builds/patched-build.ts';
+import { assertPatchesApply, patchedBuild } from '../support/builds/patched-build.ts';
 import { run } from '../support/child.ts';
 
 const MUTANTS = [
@@ -37,6 +37,8 @@ const MUTANTS = [
     foundBy: ['client/databases', 'deleted while a write waits'],
   },
 ] as const;
+
+assertPatchesApply(MUTANTS.map(({ patch }) => patch));
 
 for (const { what, patch, foundBy } of MUTANTS) {
   test(`detects the injected bug: ${what}`, async t => {

@@ -3,13 +3,17 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
 import { test } from 'node:test';
-import { patchedBuild } from '../support/builds/patched-build.ts';
+import { assertPatchesApply, patchedBuild } from '../support/builds/patched-build.ts';
 import { run } from '../support/child.ts';
 
 const MUTANTS = [
   {
     what: 'a session keeps its write permission',
-    patch: { file: 'core/engine/permissions', find: 'this.isFrozen(key) && client !== NODE_IDENTITY', replace: 'false' },
+    patch: {
+      file: 'core/engine/permissions',
+      find: 'this.isFrozen(key) && client !== NODE_IDENTITY',
+      replace: 'false',
+    },
     file: 'simulation/freeze',
     failure: /the frozen database has changed/,
   },
@@ -24,6 +28,8 @@ const MUTANTS = [
     failure: /one answer/,
   },
 ];
+
+assertPatchesApply(MUTANTS.map(({ patch }) => patch));
 
 for (const { what, patch, file, failure } of MUTANTS) {
   test(`detects the injected bug: ${what}`, async t => {

@@ -6,7 +6,7 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, test } from 'node:test';
 import { promisify } from 'node:util';
-import { patchedBuild, type Patch } from '../support/builds/patched-build.ts';
+import { assertPatchesApply, patchedBuild, type Patch } from '../support/builds/patched-build.ts';
 
 const SEEDS = 200;
 /** Prints the first seed that fails, and its violation. */
@@ -149,6 +149,8 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     seed: 2,
   },
 };
+
+assertPatchesApply(Object.values(MUTANTS).flatMap(({ patches }) => patches));
 
 describe('the health simulation detects injected bugs', { concurrency: 2 }, () => {
   for (const [what, mutant] of Object.entries(MUTANTS)) {

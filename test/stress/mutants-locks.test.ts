@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
 import { test } from 'node:test';
-import { patchedBuild, type Patch } from '../support/builds/patched-build.ts';
+import { assertPatchesApply, patchedBuild, type Patch } from '../support/builds/patched-build.ts';
 import { run } from '../support/child.ts';
 
 const CONFIRMATION = 'core/engine/session/client-state';
@@ -47,6 +47,8 @@ const MUTANTS: readonly (Patch & { readonly what: string; readonly scenario: str
     scenario: 'does not show the uncommitted write',
   },
 ];
+
+assertPatchesApply(MUTANTS);
 
 for (const { what, scenario, ...patch } of MUTANTS) {
   test(`detects the injected bug: ${what}`, async t => {

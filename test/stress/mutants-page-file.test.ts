@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { patched, patchedBuild } from '../support/builds/patched-build.ts';
+import { assertPatchesApply, patched, patchedBuild } from '../support/builds/patched-build.ts';
 import { run } from '../support/child.ts';
 import { ROOT } from '../support/paths.ts';
 import { PAGE_FILE_MUTANTS, SLOW_MUTANTS } from './mutants-page-file.ts';
@@ -29,6 +29,8 @@ function fileWith(name: string): string {
   const has = (tested: string): boolean => readFileSync(testFile(ROOT, tested), 'utf8').includes(name);
   return Object.keys(TESTS).find(tested => TESTS[tested]!.includes(name) || has(tested))!;
 }
+
+assertPatchesApply([...PAGE_FILE_MUTANTS, ...SLOW_MUTANTS].map(([, file, find, replace]) => ({ file, find, replace })));
 
 test('removing any page file safeguard makes a test fail', async t => {
   // One copy serves all mutants, because copying takes longer than most of the tests.

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
 import { test } from 'node:test';
-import { patchedBuild } from '../support/builds/patched-build.ts';
+import { assertPatchesApply, patchedBuild } from '../support/builds/patched-build.ts';
 import { run } from '../support/child.ts';
 import { SHIPPING_MUTANTS } from './mutants-shipping.ts';
 
@@ -11,6 +11,8 @@ const STEPS = 10;
 /** Any code change alters the schedule of a seed. */
 const MAX_RUNS = 100;
 const RUN_MS = 3_600_000;
+
+assertPatchesApply(SHIPPING_MUTANTS.flatMap(({ edits }) => edits));
 
 for (const { what, edits, seed, failure, isDefault, onRunners } of SHIPPING_MUTANTS) {
   const skip = isDefault !== true && process.env['ALL_MUTANTS'] === undefined;

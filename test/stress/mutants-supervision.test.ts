@@ -6,7 +6,7 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { promisify } from 'node:util';
-import { patchedBuild, type Patch } from '../support/builds/patched-build.ts';
+import { assertPatchesApply, patchedBuild, type Patch } from '../support/builds/patched-build.ts';
 
 const SEEDS = 100;
 /** Prints the first seed that fails, and its violation. */
@@ -31,6 +31,8 @@ const MUTANTS: Readonly<Record<string, Patch>> = {
     replace: ';',
   },
 };
+
+assertPatchesApply(Object.values(MUTANTS));
 
 for (const [what, patch] of Object.entries(MUTANTS)) {
   test(`detects the injected bug: ${what}`, async t => {

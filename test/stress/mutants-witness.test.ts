@@ -6,7 +6,7 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { promisify } from 'node:util';
-import { patchedBuild, type Patch } from '../support/builds/patched-build.ts';
+import { assertPatchesApply, patchedBuild, type Patch } from '../support/builds/patched-build.ts';
 
 const SEEDS = 300;
 /** Prints the first seed that breaks safety, and its violation. A cluster that is only slow or stuck does not count. */
@@ -65,6 +65,8 @@ const MUTANTS: Readonly<Record<string, readonly [string, ...Patch[]]>> = {
     { file: 'core/replica/witness/retire', find: 'if (location !== undefined) {', replace: 'if (false) {' },
   ],
 };
+
+assertPatchesApply(Object.values(MUTANTS).flatMap(([, ...patches]) => patches));
 
 for (const [what, [fault, ...patches]] of Object.entries(MUTANTS)) {
   test(`detects the injected bug: ${what}`, async t => {

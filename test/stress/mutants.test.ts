@@ -5,7 +5,7 @@ import { spawn } from 'node:child_process';
 import { cpSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { patched } from '../support/builds/patched-build.ts';
+import { assertPatchesApply, patched } from '../support/builds/patched-build.ts';
 import { ROOT } from '../support/paths.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { MUTANTS, type Mutant } from './mutants.ts';
@@ -30,6 +30,8 @@ const HARMLESS: Mutant = {
   find: 'export class Raft {',
   replace: 'export class Raft {',
 };
+
+assertPatchesApply(MUTANTS.map(mutant => ({ ...mutant, file: `core/raft/${mutant.file}` })));
 
 for (const mutant of [HARMLESS, ...MUTANTS]) {
   test(mutant === HARMLESS ? mutant.what : `detects the injected bug: ${mutant.what}`, async t => {

@@ -20,7 +20,17 @@ const fileOf = (root: string, { file }: Patch): string => path.join(root, 'dist/
 export function patched(patch: Patch, root: string = ROOT): string {
   const parts = readFileSync(fileOf(root, patch), 'utf8').split(patch.find);
   assert.equal(parts.length, 2, `${patch.file}: "${patch.find}" must occur once`);
+  const splitsWord = (left: string, right: string): boolean => /\w$/.test(left) && /^\w/.test(right);
+  assert.ok(
+    !splitsWord(parts[0]!, patch.find) && !splitsWord(patch.find, parts[1]!),
+    `${patch.file}: "${patch.find}" must not begin or end inside a word`,
+  );
   return parts.join(patch.replace);
+}
+
+/** Mutation files call this when they load, so that test/patches.test.ts finds an outdated patch without running them. */
+export function assertPatchesApply(patches: readonly Patch[]): void {
+  for (const patch of patches) patched(patch);
 }
 
 /** Returns the root of the copy, or the project's root if there are no patches. */
