@@ -1,5 +1,4 @@
 export * from './types.ts';
-export { DEFAULT_PORT } from '../lib/address-text.ts';
 export {
   hostOf,
   isLoopback,
@@ -21,7 +20,7 @@ export { KEEP_ALIVE_MS } from './node-net.ts';
 export { nodeHost, sameBytes } from './node.ts';
 export { loadCredentials, withoutKeySource } from './s3-credentials.ts';
 export { parseS3Url } from './s3-address.ts';
-export { selectKeySource, s3LocationOf, type S3Options } from './s3-keys.ts';
+export { s3LocationOf, type S3Options } from './s3-keys.ts';
 export { decrypt, encrypt, freeBuffers, largeBuffers, pack, unpack } from './packing.ts';
 export { ChannelNet, prepareStream, streamPair } from './channel-net.ts';
 export { BorrowedStream, LentStream, type StreamMessage } from './shared-stream.ts';

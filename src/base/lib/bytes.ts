@@ -108,10 +108,6 @@ export class Reader {
     return this.#readWord(what).getBigInt64(0, true);
   }
 
-  double(what: string): number {
-    return this.#readWord(what).getFloat64(0, true);
-  }
-
   /** Reads a 64-bit count, index or size, which must be a safe integer. */
   safeUint64(what: string): number {
     const start = this.skip(8, what);
@@ -247,10 +243,6 @@ export class Writer {
     this.offset += padded;
   }
 
-  text(text: string): void {
-    this.textBytes(encodeUtf8(text));
-  }
-
   /** Returns the written bytes as a view, which is valid until the next write or `clear`. */
   written(): Uint8Array {
     return this.bytes.subarray(0, this.offset);
@@ -265,8 +257,8 @@ export class Writer {
   }
 
   /** Switches to a new buffer, because views of the old one are still in use. */
-  replaceBuffer(size: number = 64 * 1024): void {
-    this.bytes = new Uint8Array(size);
+  replaceBuffer(): void {
+    this.bytes = new Uint8Array(64 * 1024);
     this.view = new DataView(this.bytes.buffer);
     this.offset = 0;
   }

@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { AssertionError } from '../../base/lib/assert.ts';
 import { DecodeError } from '../../base/lib/bytes.ts';
-import { isLz4Frame, Lz4FrameDecoder, storedFrameSize, StoredFrameWriter } from './lz4.ts';
+import { isLz4Frame, Lz4FrameDecoder, StoredFrameWriter } from './lz4.ts';
 import { SeededRandom } from '../../base/lib/random.ts';
 import { xxhash32 } from './xxhash32.ts';
 
@@ -80,7 +80,8 @@ test('an uncompressed LZ4 frame has the predicted size and round-trips, however 
   for (const size of [0, 1, 65_535, 65_536, 65_537, 131_072, 200_000]) {
     const content = Uint8Array.from({ length: size }, (_, i) => i ^ (i >>> 8));
     const frame = store(content);
-    assert.equal(frame.length, storedFrameSize(size));
+    // The header has 15 bytes. Each block's size, the end mark and the checksum have 4 bytes.
+    assert.equal(frame.length, 15 + size + 4 * (Math.ceil(size / 65_536) + 2));
     for (const chunkSize of [1000, 65_536, 65_540]) {
       assert.deepEqual(store(content, chunkSize), frame);
       assert.deepEqual(decode(frame, chunkSize), Buffer.from(content));

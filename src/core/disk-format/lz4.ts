@@ -247,12 +247,6 @@ function copyMatch(window: Uint8Array, to: number, distance: number, size: numbe
   }
 }
 
-/** Returns the exact size of the frame that `StoredFrameWriter` writes. */
-export function storedFrameSize(contentSize: number): number {
-  const blockCount = Math.ceil(contentSize / STORED_BLOCK_SIZE);
-  return HEADER_SIZE + contentSize + WORD_SIZE * (blockCount + 2);
-}
-
 /** Writes an LZ4 frame of uncompressed blocks. Call `header`, then `push` for each chunk, then `finish`. */
 export class StoredFrameWriter {
   readonly #contentSize: number;

@@ -1,7 +1,7 @@
 export { ActivityMonitor } from './activity.ts';
 export type { ChangeListener, CommittedChange } from './database/changes.ts';
 export { ReplicatedDatabase } from './database/database.ts';
-export { nameError } from './database/catalog.ts';
+export { commandError, nameError } from './database/catalog.ts';
 export { advanceEpoch } from './epoch-change.ts';
 export { Engine } from './engine.ts';
 export type { LeadershipCallback, ProposedCommand, IncompatibilityKind, Replicator } from './interfaces.ts';
@@ -10,7 +10,6 @@ export type { Parameters, BoundValue } from './rows/json/parameters.ts';
 export type { StatementDescription } from './rows/form.ts';
 export { delimiters, headOf, type RowStyle, type ValueStyle } from './rows/json/rows.ts';
 export * from './failure.ts';
-export { commandError } from './database/catalog.ts';
 export type { LiveSubscriber, LiveSubscription } from './live/live-queries.ts';
 export { LongWrite } from './session/long-write.ts';
 export { bufferBytesOf, defaultEngineOptions, type EngineOptions } from './options.ts';

@@ -1,14 +1,7 @@
 /** The change feed: turns the committed versions of a database into row changes (design rules, "The change feed"). */
 
 export { DatabaseWatch, type DatabaseWatchSink } from './database-watch.ts';
-export {
-  memoize,
-  slicesOfValue,
-  type FeedChange,
-  type FeedEvent,
-  type FeedValue,
-  type TableChanges,
-} from './events.ts';
+export { memoize, slicesOfValue, type FeedEvent, type FeedValue, type TableChanges } from './events.ts';
 export { Feeds } from './feeds.ts';
 export type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
 export type { FeedSubscription } from './subscription.ts';

@@ -2,7 +2,7 @@ export { isSharedContent } from '../disk-format/index.ts';
 export { addDamagedPage, readSkippingDamage, readRootFile, type DamagedPages } from './damaged-pages.ts';
 export { FrozenFiles, isSnapshotReplaced } from './frozen-files.ts';
 export { describeScanResult } from './load-segments.ts';
-export { type ExistingLog, Log, type LogOptions } from './log.ts';
+export { type ExistingLog, Log } from './log.ts';
 export { isDirectoryFile, PAGE_FILE, PAGES_SUSPECT_FILE, UNFINISHED_FILE } from './file-names.ts';
 export { runScan } from './read.ts';
 export { ReadOnlyLog, type LogContent } from './read-only-log.ts';

@@ -119,7 +119,6 @@ export class Log {
   #retireWanted = false;
   /** The step that is in progress or has failed. After a failure, `recover` runs it again. */
   #unfinishedStep: (() => Promise<void>) | undefined = undefined;
-  #bytesWritten = 0;
   #snapshot: Snapshot | undefined;
 
   private constructor(
@@ -289,11 +288,6 @@ export class Log {
   /** The index of the oldest entry on disk; `lastIndex + 1` if there is none. */
   get firstIndex(): Index {
     return this.#firstIndex;
-  }
-
-  /** Bytes of entries appended since this log was opened. */
-  get bytesWritten(): number {
-    return this.#bytesWritten;
   }
 
   get term(): Term {
@@ -657,7 +651,6 @@ export class Log {
       }
       index.end = writer.usedBytes;
       this.#lastIndex += entries.length;
-      this.#bytesWritten += size;
       if (writer.usedBytes > this.#segmentSize * PREPARE_FRACTION) this.#nextSegment.prepare(true);
     } catch (error) {
       this.#isFailedBatchRemoved = isOutOfResources(error) && (await this.#removeFailedBatch());

@@ -77,11 +77,6 @@ export class ReadOnlyLog implements LogContent {
     return this.#segments[this.#segments.length - 1]?.lastIndex ?? this.firstIndex - 1;
   }
 
-  /** The segments that hold the entries, in order. */
-  get segments(): readonly SegmentIndex[] {
-    return this.#segments;
-  }
-
   /** The error message of a damaged snapshot that startup could rebuild from the log; undefined if there is none. */
   get damagedSnapshot(): string | undefined {
     return this.#loaded.damaged[0]?.error.message;

@@ -46,9 +46,9 @@ export function writeUint32(bytes: Uint8Array, offset: number, value: number): v
 }
 
 /** Returns the size in pages from the header; undefined if it is 0 or stale (change counter and version-valid-for differ). */
-export function headerPageCount(bytes: Uint8Array, offset = 0): number | undefined {
-  const size = readUint32(bytes, offset + SIZE_OFFSET);
-  const valid = readUint32(bytes, offset + CHANGE_COUNTER_OFFSET) === readUint32(bytes, offset + VALID_FOR_OFFSET);
+export function headerPageCount(bytes: Uint8Array): number | undefined {
+  const size = sizeField(bytes);
+  const valid = readUint32(bytes, CHANGE_COUNTER_OFFSET) === readUint32(bytes, VALID_FOR_OFFSET);
   return size !== 0 && valid ? size : undefined;
 }
 
@@ -115,8 +115,8 @@ export function schemaCookie(bytes: Uint8Array, offset = 0): number {
 }
 
 /** Whether text is encoded in UTF-16, little-endian (2) or big-endian (3). */
-export function isUtf16(bytes: Uint8Array, offset = 0): boolean {
-  return readUint32(bytes, offset + ENCODING_OFFSET) > 1;
+export function isUtf16(bytes: Uint8Array): boolean {
+  return readUint32(bytes, ENCODING_OFFSET) > 1;
 }
 
 /** Returns why these bytes cannot be page 1 of a replicated database; undefined if they can. */

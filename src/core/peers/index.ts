@@ -1,3 +1,3 @@
 export { PeerWarnings } from './peer-warnings.ts';
-export { Peers, type PeerEvents } from './peers.ts';
+export { Peers } from './peers.ts';
 export type { PeerInbound, SnapshotReceiver } from './peer-inbound.ts';

@@ -1,17 +1,8 @@
 export { diffRows } from './diff.ts';
 export { PageHints } from './hints.ts';
 export { LargeValue } from './large-values.ts';
-export type { StoredColumn } from './layout.ts';
 export type { FieldValue } from './record.ts';
-export {
-  byPrimaryKey,
-  fieldsOf,
-  hasSameValues,
-  valuesOf,
-  type KeyedChange,
-  type DiffRow,
-  type RowDelta,
-} from './rows.ts';
+export { byPrimaryKey, fieldsOf, hasSameValues, valuesOf, type DiffRow, type RowDelta } from './rows.ts';
 export {
   changedTables,
   EMPTY_VERSION,

@@ -48,8 +48,8 @@ function shadowNames(name: string, sql: string): string[] {
   return suffixes.map(suffix => `${foldCase(name)}_${suffix}`);
 }
 
-/** Reads the schema, and reuses the layouts of unchanged tables from `earlier`. Throws DqliteError for a UTF-16 database. */
-export function* readSchema(view: PageView, earlier?: DiffSchema): Pausable<DiffSchema> {
+/** Reads the tables and their layouts. Throws DqliteError for a UTF-16 database. */
+export function* readSchema(view: PageView): Pausable<DiffSchema> {
   if (view.size === 0) return EMPTY_VERSION.schema;
   const file = yield* BtreeFile.open(view);
   // Only C dqlite creates UTF-16 databases.
@@ -68,8 +68,7 @@ export function* readSchema(view: PageView, earlier?: DiffSchema): Pausable<Diff
   const shadows = new Set(rows.flatMap(({ name, root, sql }) => (root === 0 ? shadowNames(name, sql) : [])));
   const tables = new Map<string, DiffTable>();
   for (const row of rows.filter(({ root }) => root !== 0)) {
-    const known = earlier?.tables.get(row.name);
-    const layout = known?.sql === row.sql ? known : layoutOf(row.sql, readUint32(file.header, 44) >= 4);
+    const layout = layoutOf(row.sql, readUint32(file.header, 44) >= 4);
     const kind = shadows.has(foldCase(row.name)) ? 'shadow' : 'ordinary';
     tables.set(row.name, { ...layout, ...row, kind: foldCase(row.name).startsWith('sqlite_') ? 'internal' : kind });
   }

@@ -1,7 +1,6 @@
-export { Acceptor, type AcceptorOptions } from './acceptor.ts';
+export { Acceptor } from './acceptor.ts';
 export { Gateway } from './gateway.ts';
-export type { GatewayNode, Requester } from './gateway-node.ts';
-export type { ClientHandler, Inbound } from './inbound.ts';
+export type { GatewayNode } from './gateway-node.ts';
 export { membershipFailure } from './node-requests.ts';
 export { RejectingHandler } from './rejecting-handler.ts';
 export { GUARANTEED_SHARES, RequestMemory, SMALL_REQUEST_BYTES, type RequestSender } from './request-memory.ts';

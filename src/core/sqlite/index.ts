@@ -13,6 +13,6 @@ export type { StatementWork } from './statement.ts';
 export { withStubFunctions } from './stub-functions.ts';
 export { SharedMemoryBudget } from './temp-file.ts';
 export { IO_COUNTER_SLOT } from './io-counters.ts';
-export type { CallbackName, SqliteEnvironment, TimeAndSeed } from './vfs.ts';
+export type { SqliteEnvironment, TimeAndSeed } from './vfs.ts';
 export { WasmInstance } from './internals/instance.ts';
 export type { Exports, Pointer } from './internals/wasm.ts';

@@ -118,7 +118,6 @@ export class Vfs {
   #lastPointer: Pointer = 0;
   #lastFile: MainFile | TempFile | undefined = undefined;
   readonly #methods: Pointer;
-  readonly pointer: Pointer;
   /** The file for the next xOpen of a main database. */
   pendingMainFile: MainFile | undefined = undefined;
   /** Limits the memory of temporary files that SQLite opens from now on. */
@@ -160,7 +159,7 @@ export class Vfs {
       xSectorSize: (_file: Pointer) => PAGE_SIZE,
       xDeviceCharacteristics: (_file: Pointer) => DEVICE_CHARACTERISTICS,
     });
-    this.pointer = instance.registerVfs(VFS_NAME, {
+    instance.registerVfs(VFS_NAME, {
       iVersion: 2,
       xOpen: (_vfs: Pointer, name: Pointer, file: Pointer, flags: number, out: Pointer) =>
         this.#open(name, file, flags, out),

@@ -240,5 +240,3 @@ export const rowsMarker = {
 
 /** The role numbers of the client protocol. They differ from the role numbers in the Raft configuration. */
 export const clientRole = { voter: 0, standby: 1, spare: 2 } as const;
-
-export type ClientRole = (typeof clientRole)[keyof typeof clientRole];

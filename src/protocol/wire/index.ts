@@ -1,7 +1,7 @@
 /** Encodes and decodes the protocol between clients and servers (docs/internals/wire-protocol.md). */
 
 export * from './codes.ts';
-export type { DumpedFile, ServerAddress, ServerInfo } from './fields.ts';
+export type { DumpedFile } from './fields.ts';
 export { type WireFailure, decodeFailure } from './failure.ts';
 export {
   type Frame,
@@ -11,9 +11,10 @@ export {
   MessageTooLargeError,
   beginMessage,
   endMessage,
+  setTransactionStatus,
+  type TransactionStatus,
   writeHeader,
 } from './framing.ts';
-export { liveAction, MAX_LIVE_BYTES } from './codes.ts';
 export { ParameterCursor, ParameterTuple, type ParameterValue } from './parameters.ts';
 export { type WireRequest, UnsupportedRequestError, decodeRequest, encodeRequest } from './requests.ts';
 export {
@@ -39,5 +40,4 @@ export {
   writeRowsEnd,
 } from './rows.ts';
 export { RowsReader } from './rows-reader.ts';
-export { setTransactionStatus, type TransactionStatus } from './framing.ts';
 export { type WireValue, writeBlob, writeValue } from './values.ts';

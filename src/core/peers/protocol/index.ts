@@ -3,4 +3,4 @@
 export { ENTRY_SIZE_MAX, HEADER_SIZE_MAX } from './codes.ts';
 export { BasePages, DeltaMismatch, shouldUseDeltas } from './deltas.ts';
 export { encodeDeltas, encodeInstallSnapshot, encodeMessage } from './encode.ts';
-export { PeerParser, type PeerEvent, type PeerParserOptions } from './parser.ts';
+export { PeerParser, type PeerEvent } from './parser.ts';

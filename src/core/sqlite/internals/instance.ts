@@ -126,7 +126,7 @@ export class WasmInstance {
   }
 
   /** Registers a VFS as the default, so that SQLite never uses its built-in one, not even to seed its random numbers. */
-  registerVfs(name: string, members: StructMembers): Pointer {
+  registerVfs(name: string, members: StructMembers): void {
     const szOsFile = this.#layout('sqlite3_file').sizeof;
     const pointer = this.allocateStruct('sqlite3_vfs', {
       szOsFile,
@@ -135,7 +135,6 @@ export class WasmInstance {
       ...members,
     });
     this.exports.sqlite3_vfs_register(pointer, 1);
-    return pointer;
   }
 
   #layout(name: string): StructLayout {
