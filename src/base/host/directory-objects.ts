@@ -7,7 +7,7 @@ import { fileError } from './file-error.ts';
 import { realClock } from './real-clock.ts';
 import { errorCodeOf } from './system-text.ts';
 import {
-  FileError,
+  ignoreMissingFile,
   type ByteRange,
   type Files,
   type ListedObject,
@@ -16,6 +16,7 @@ import {
   type Random,
   type WriteOptions,
 } from './types.ts';
+import { removeIfExists, writeAndClose } from './file-operations.ts';
 
 const MIN_RESERVED_INODES = 1000;
 const TEMPORARY_MARKER = '.part-';
@@ -88,27 +89,22 @@ export class DirectoryObjectStore implements ObjectStore {
   }
 
   async read(name: string, range?: ByteRange): Promise<Uint8Array | undefined> {
-    const bytes = await this.#read(name, range);
+    const bytes = await this.#read(name, range).catch(ignoreMissingFile);
     if (bytes !== undefined) return bytes;
     // An NFS client remembers for up to a minute that a name is missing. Opening the directory makes it ask the server.
     const directory = await opendir(this.#path(directoryOf(name))).catch(() => undefined);
     await directory?.close();
-    return this.#read(name, range);
+    return this.#read(name, range).catch(ignoreMissingFile);
   }
 
-  async #read(name: string, range: ByteRange | undefined): Promise<Uint8Array | undefined> {
+  async #read(name: string, range: ByteRange | undefined): Promise<Uint8Array> {
     const { offset = 0, size = Infinity } = range ?? {};
+    const file = await this.#files.open(this.#path(name), { mode: 'read' });
     try {
-      const file = await this.#files.open(this.#path(name), { mode: 'read' });
-      try {
-        const bytes = new Uint8Array(Math.max(0, Math.min(size, (await file.size()) - offset)));
-        return bytes.subarray(0, await file.read(bytes, offset));
-      } finally {
-        await file.close();
-      }
-    } catch (error) {
-      if (error instanceof FileError && error.code === 'ENOENT') return undefined;
-      throw error;
+      const bytes = new Uint8Array(Math.max(0, Math.min(size, (await file.size()) - offset)));
+      return bytes.subarray(0, await file.read(bytes, offset));
+    } finally {
+      await file.close();
     }
   }
 
@@ -138,12 +134,7 @@ export class DirectoryObjectStore implements ObjectStore {
     const temporary = `${path}${TEMPORARY_MARKER}${this.#random.uint32().toString(16)}`;
     const file = await this.#files.open(temporary, { mode: 'create' });
     try {
-      try {
-        await file.write([bytes], 0);
-        await file.sync();
-      } finally {
-        await file.close();
-      }
+      await writeAndClose(file, bytes);
       await move(temporary, path);
     } catch (error) {
       await this.#files.remove(temporary).catch(() => {});
@@ -180,11 +171,7 @@ export class DirectoryObjectStore implements ObjectStore {
     const all = [...names, ...(await this.#abandonedTemporaries())];
     for (const name of all) {
       this.#onProgress();
-      try {
-        await this.#files.remove(this.#path(name));
-      } catch (error) {
-        if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
-      }
+      await removeIfExists(this.#files, this.#path(name));
     }
     // Remove empty directories, which use an inode and appear in listings. rmdir fails harmlessly on the rest.
     for (const directory of new Set(all.map(directoryOf)))

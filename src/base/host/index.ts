@@ -15,7 +15,7 @@ export { nextTick, nextTurn, realClock, sharedNanoseconds } from './real-clock.t
 export { repeatEvery, sleep, waitAtMost } from './timers.ts';
 export { retryWhileBusySync } from './busy-files.ts';
 export { absolutePath } from './node-files.ts';
-export { readExactly, readSmallFile, type ReadableFile } from './read-file.ts';
+export { readExactly, readSmallFile, removeIfExists, writeAndClose, type ReadableFile } from './file-operations.ts';
 export { KEEP_ALIVE_MS } from './node-net.ts';
 export { nodeHost, sameBytes } from './node.ts';
 export { loadCredentials, withoutKeySource } from './s3-credentials.ts';

@@ -9,7 +9,16 @@ import { diskSpace } from './disk-space.ts';
 import { fileError } from './file-error.ts';
 import { lockDirectory } from './node-lock.ts';
 import { realClock } from './real-clock.ts';
-import { FileError, type DirectoryLock, type File, type Files, type FileStamp, type OpenOptions } from './types.ts';
+import {
+  FileError,
+  ignoreMissingFile,
+  isMissingFile,
+  type DirectoryLock,
+  type File,
+  type Files,
+  type FileStamp,
+  type OpenOptions,
+} from './types.ts';
 
 /** Limit of buffers in one vectored write. Operating systems accept 1024. */
 const MAX_WRITEV_BUFFERS = 512;
@@ -34,6 +43,10 @@ function callFsWithBusyRetry(target: string, start: (done: (error: Error | null)
   const attempt = (): Promise<void> =>
     new Promise((resolve, reject) => start(error => (error ? reject(error) : resolve())));
   return retryWhileBusy(attempt).catch((error: Error) => Promise.reject(fileError(error, target)));
+}
+
+function statIfExists(target: string): Promise<fs.BigIntStats | undefined> {
+  return callFs<fs.BigIntStats>(target, done => fs.stat(target, { bigint: true }, done)).catch(ignoreMissingFile);
 }
 
 /** Returns a path that stays valid if the process changes its working directory. */
@@ -128,15 +141,9 @@ class NodeFile implements File {
   }
 
   async isInPlace(): Promise<boolean> {
-    const options = { bigint: true } as const;
-    const open = await callFs<fs.BigIntStats>(this.path, done => fs.fstat(this.#descriptor, options, done));
-    try {
-      const named = await callFs<fs.BigIntStats>(this.path, done => fs.stat(this.path, options, done));
-      return named.ino === open.ino && named.dev === open.dev;
-    } catch (error) {
-      if (error instanceof FileError && error.code === 'ENOENT') return false;
-      throw error;
-    }
+    const open = await callFs<fs.BigIntStats>(this.path, done => fs.fstat(this.#descriptor, { bigint: true }, done));
+    const named = await statIfExists(this.path);
+    return named?.ino === open.ino && named.dev === open.dev;
   }
 
   blocking(): NodeBlockingFile {
@@ -198,7 +205,7 @@ export class NodeFiles implements Files {
       if (stats?.isDirectory() === true) return;
       if (stats !== undefined) throw new FileError('EEXIST', directory, `${directory}: not a directory`, error);
       const parent = path.dirname(directory);
-      if (!(error instanceof FileError) || error.code !== 'ENOENT' || parent === directory) throw error;
+      if (!isMissingFile(error) || parent === directory) throw error;
       await this.makeDirectory(parent);
       // Another call or machine may be creating the same path.
       await make().catch(async (again: unknown) => {
@@ -223,13 +230,8 @@ export class NodeFiles implements Files {
   }
 
   async kindOf(target: string): Promise<'file' | 'directory' | 'other' | undefined> {
-    try {
-      const stats = await callFs<fs.Stats>(target, done => fs.lstat(target, done));
-      return stats.isFile() ? 'file' : stats.isDirectory() ? 'directory' : 'other';
-    } catch (error) {
-      if (error instanceof FileError && error.code === 'ENOENT') return undefined;
-      throw error;
-    }
+    const stats = await callFs<fs.Stats>(target, done => fs.lstat(target, done)).catch(ignoreMissingFile);
+    return stats && (stats.isFile() ? 'file' : stats.isDirectory() ? 'directory' : 'other');
   }
 
   async stamps(
@@ -239,13 +241,9 @@ export class NodeFiles implements Files {
     const stamps = new Map<string, FileStamp>();
     // Stat the files sequentially, so that log writes still find a free thread in the pool.
     for (const name of typeof wanted === 'function' ? (await this.list(directory)).filter(wanted) : wanted) {
-      const target = path.join(directory, name);
-      try {
-        const stats = await callFs<fs.BigIntStats>(target, done => fs.stat(target, { bigint: true }, done));
-        stamps.set(name, { identity: `${stats.dev}:${stats.ino}`, version: `${stats.size}:${stats.mtimeNs}` });
-      } catch (error) {
-        if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
-      }
+      const stats = await statIfExists(path.join(directory, name));
+      if (stats === undefined) continue;
+      stamps.set(name, { identity: `${stats.dev}:${stats.ino}`, version: `${stats.size}:${stats.mtimeNs}` });
     }
     return stamps;
   }

@@ -43,6 +43,15 @@ export class FileError extends Error {
   }
 }
 
+export function isMissingFile(error: unknown): error is FileError {
+  return error instanceof FileError && error.code === 'ENOENT';
+}
+
+/** A rejection handler that turns a missing file into undefined, and rethrows any other error. */
+export function ignoreMissingFile(error: unknown): undefined {
+  if (!isMissingFile(error)) throw error;
+}
+
 /** Returns whether the disk is full or too many files are open. The operation may succeed later. */
 export function isOutOfResources(error: unknown): error is FileError {
   return error instanceof FileError && (error.code === 'ENOSPC' || error.code === 'EMFILE');

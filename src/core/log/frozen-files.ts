@@ -8,7 +8,14 @@ import { assert } from '../../base/lib/assert.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { SnapshotFileName } from '../disk-format/index.ts';
 import { dataFileOf } from './snapshot-inventory.ts';
-import { FileError, type DirectoryLock, type File, type Files, type OpenOptions } from '../../base/host/types.ts';
+import {
+  FileError,
+  isMissingFile,
+  type DirectoryLock,
+  type File,
+  type Files,
+  type OpenOptions,
+} from '../../base/host/types.ts';
 
 /** Maximum attempts to open a consistent set of files. Enough, because a node renames or removes one only every few ms. */
 const MAX_ATTEMPTS = 100;
@@ -47,7 +54,7 @@ export class FrozenFiles implements Files {
       try {
         this.#openFiles.set(name, await this.#files.open(this.#files.join(this.directory, name), { mode: 'read' }));
       } catch (error) {
-        if (error instanceof FileError && error.code === 'ENOENT') return error;
+        if (isMissingFile(error)) return error;
         await this.release();
         throw error;
       }

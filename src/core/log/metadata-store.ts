@@ -11,7 +11,7 @@ import {
   type Metadata,
   type MetadataFile,
 } from '../disk-format/index.ts';
-import { FileError, isOutOfResources, readSmallFile, type File, type Files } from '../../base/host/index.ts';
+import { isOutOfResources, readSmallFile, isMissingFile, type File, type Files } from '../../base/host/index.ts';
 import type { ServerId, Term } from '../raft/index.ts';
 import { damageError } from './damage.ts';
 import { replaceFile } from './replace.ts';
@@ -107,7 +107,7 @@ export class MetadataStore {
     try {
       await this.#write(next);
     } catch (error) {
-      if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
+      if (!isMissingFile(error)) throw error;
       return this.#restore(next);
     }
     // Rewrite both files if this file was removed or replaced. Otherwise a restart would miss the vote and could vote twice.

@@ -4,7 +4,7 @@ import { messageOf } from '../../base/lib/errors.ts';
 import type { Index } from '../raft/index.ts';
 import { formatFileName } from '../disk-format/index.ts';
 import type { Files, Logger } from '../../base/host/types.ts';
-import { removeIfExists } from './remove.ts';
+import { removeIfExists } from '../../base/host/index.ts';
 import { SegmentWriter } from './segment-writer.ts';
 
 export interface NextSegmentOptions {

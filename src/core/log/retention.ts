@@ -3,7 +3,7 @@
 import type { Files } from '../../base/host/types.ts';
 import type { Index } from '../raft/index.ts';
 import type { ClosedSegmentName } from './load-segments.ts';
-import { removeIfExists } from './remove.ts';
+import { removeIfExists } from '../../base/host/index.ts';
 
 /** Limits on the entries retained before a snapshot. The log keeps as many as fit both limits, rounded to whole segments. */
 export interface LogRetention {

@@ -6,9 +6,9 @@
  */
 
 import { formatFileName } from '../disk-format/index.ts';
-import { FileError, isOutOfResources, type Files, type Logger } from '../../base/host/types.ts';
+import { isOutOfResources, ignoreMissingFile, type Files, type Logger } from '../../base/host/types.ts';
 import { messageOf } from '../../base/lib/errors.ts';
-import { removeIfExists } from './remove.ts';
+import { removeIfExists } from '../../base/host/index.ts';
 import { replaceFile } from './replace.ts';
 import type { SegmentIndex } from './segment-index.ts';
 import type { SegmentWriter } from './segment-writer.ts';
@@ -102,9 +102,7 @@ export class SegmentCloser {
       const name = formatFileName({ kind: 'closed', first: index.firstIndex, last: index.lastIndex });
       while (index.name !== name) {
         if (!(await writer.isInPlace())) await replaceFile(files, directory, writer.name, copy => writer.copyTo(copy));
-        await this.#rename(index, name).catch((error: unknown) => {
-          if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
-        });
+        await this.#rename(index, name).catch(ignoreMissingFile);
       }
       await writer.abandon();
     }

@@ -4,7 +4,7 @@
  * needs the segment, so it can be removed.
  */
 
-import { FileError, readExactly, type File, type Files, type ReadableFile } from '../../base/host/index.ts';
+import { readExactly, isMissingFile, type File, type Files, type ReadableFile } from '../../base/host/index.ts';
 import { findLaterBatch } from '../disk-format/index.ts';
 import type { Index, RaftEntry } from '../raft/index.ts';
 import { damageError } from './damage.ts';
@@ -84,7 +84,7 @@ export class SegmentReader {
       try {
         return await this.#files.open(this.#files.join(this.#directory, name), { mode: 'read' });
       } catch (error) {
-        if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
+        if (!isMissingFile(error)) throw error;
         await segment.pendingRename;
         if (segment.name === name)
           throw this.#damageError(segment, 0, segment.firstIndex, 'the file is missing', error);

@@ -4,7 +4,7 @@
  * reject with DecodeError, `DamagedSlot` or `FileError`.
  */
 
-import { FileError, readExactly, type File, type Files } from '../../base/host/index.ts';
+import { readExactly, isMissingFile, type File, type Files } from '../../base/host/index.ts';
 import { DecodeError } from '../../base/lib/bytes.ts';
 import type { StoredDatabase } from '../pages/index.ts';
 import { decodeRootFile, isLz4Frame, isRootFile, lz4ContentSize, Lz4FrameDecoder } from '../disk-format/index.ts';
@@ -97,7 +97,7 @@ export async function openRootFileContent(
 
 export function openPageFile(files: Files, directory: string): Promise<File> {
   return files.open(files.join(directory, PAGE_FILE), { mode: 'read' }).catch((error: unknown) => {
-    const isMissing = error instanceof FileError && error.code === 'ENOENT';
+    const isMissing = isMissingFile(error);
     throw isMissing ? missingPageFileError() : error;
   });
 }

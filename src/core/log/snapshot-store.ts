@@ -14,7 +14,7 @@ import {
   type SnapshotFileName,
   type SnapshotSink,
 } from '../disk-format/index.ts';
-import { FileError, readSmallFile } from '../../base/host/index.ts';
+import { FileError, readSmallFile, removeIfExists, writeAndClose } from '../../base/host/index.ts';
 import type { Clock, Files, Logger } from '../../base/host/types.ts';
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
@@ -24,7 +24,6 @@ import { FrozenFiles } from './frozen-files.ts';
 import { DAMAGED_PREFIX, PAGE_FILE, PAGES_SUSPECT_FILE } from './file-names.ts';
 import { PageStorage, type PageStorageOptions } from './page-storage.ts';
 import { ReceivedPages } from './received-pages.ts';
-import { removeIfExists } from './remove.ts';
 import {
   isFullSnapshot,
   missingPageFileError,
@@ -337,13 +336,7 @@ export class SnapshotStore {
   }
 
   async #writeTemporary(name: string, bytes: Uint8Array): Promise<void> {
-    const file = await this.#files.open(this.#temporaryPath(name), { mode: 'create', durable: true });
-    try {
-      await file.write([bytes], 0);
-      await file.sync();
-    } finally {
-      await file.close();
-    }
+    await writeAndClose(await this.#files.open(this.#temporaryPath(name), { mode: 'create', durable: true }), bytes);
   }
 
   /** Starts to receive a snapshot of `size` bytes. */

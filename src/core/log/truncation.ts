@@ -13,7 +13,7 @@
 import { encodeBatchHeader, encodeSegmentHeader, formatFileName, crc32 } from '../disk-format/index.ts';
 import type { Files } from '../../base/host/types.ts';
 import type { RaftEntry, Index } from '../raft/index.ts';
-import { removeIfExists } from './remove.ts';
+import { removeIfExists } from '../../base/host/index.ts';
 import { replaceFile } from './replace.ts';
 import { SegmentIndex } from './segment-index.ts';
 

@@ -3,8 +3,14 @@
  * file (design rules, "Lost files"). The node must make all its changes through this class.
  */
 
-import { FileError, type DirectoryLock, type File, type Files, type FileStamp } from '../../base/host/types.ts';
-import type { OpenOptions } from '../../base/host/types.ts';
+import {
+  isMissingFile,
+  type DirectoryLock,
+  type File,
+  type Files,
+  type FileStamp,
+  type OpenOptions,
+} from '../../base/host/types.ts';
 import { isLogFile, isNodeFile, METADATA_FILES } from './file-names.ts';
 
 interface ExpectedFile {
@@ -171,7 +177,7 @@ export class WatchedFiles implements Files {
       try {
         await this.#files.remove(path);
       } catch (error) {
-        if (error instanceof FileError && error.code === 'ENOENT') this.#forget(name);
+        if (isMissingFile(error)) this.#forget(name);
         throw error;
       }
       this.#forget(name);

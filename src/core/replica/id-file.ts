@@ -4,7 +4,7 @@
  * unknown keys are kept, because a later version may have written them.
  */
 
-import { readSmallFile, type Files } from '../../base/host/index.ts';
+import { readSmallFile, writeAndClose, type Files } from '../../base/host/index.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { decodeAscii } from '../../base/lib/user-text.ts';
@@ -121,13 +121,7 @@ export class IdFile {
     const path = files.join(this.#directory, ID_FILE);
     const temporary = `${path}.new`;
     if ((await files.list(this.#directory)).includes(`${ID_FILE}.new`)) await files.remove(temporary);
-    const file = await files.open(temporary, { mode: 'create' });
-    try {
-      await file.write([encodeUtf8(text)], 0);
-      await file.sync();
-    } finally {
-      await file.close();
-    }
+    await writeAndClose(await files.open(temporary, { mode: 'create' }), encodeUtf8(text));
     await files.rename(temporary, path);
     await files.syncDirectory(this.#directory);
   }

@@ -1,19 +1,14 @@
-/** Reads a small file as a whole, or an exact range of a large one. */
+/** Common sequences of file operations. */
 
-import { FileError, type File, type Files } from './types.ts';
+import { FileError, ignoreMissingFile, type File, type Files } from './types.ts';
 
 /** The part of `File` that reading needs. */
 export type ReadableFile = Pick<File, 'path' | 'read' | 'size'>;
 
 /** Returns a small file's bytes; undefined if it does not exist. */
 export async function readSmallFile(files: Files, path: string): Promise<Uint8Array | undefined> {
-  let file: File;
-  try {
-    file = await files.open(path, { mode: 'read' });
-  } catch (error) {
-    if (error instanceof FileError && error.code === 'ENOENT') return undefined;
-    throw error;
-  }
+  const file = await files.open(path, { mode: 'read' }).catch(ignoreMissingFile);
+  if (file === undefined) return undefined;
   try {
     return await readExactly(file, 0, await file.size());
   } finally {
@@ -31,4 +26,19 @@ export async function readExactly(file: ReadableFile, offset: number, size: numb
     done += count;
   }
   return bytes;
+}
+
+/** Writes an open file's content, syncs the file, and closes it. The file is also closed if a step fails. */
+export async function writeAndClose(file: File, content: Uint8Array | ((file: File) => Promise<void>)): Promise<void> {
+  try {
+    await (typeof content === 'function' ? content(file) : file.write([content], 0));
+    await file.sync();
+  } finally {
+    await file.close();
+  }
+}
+
+/** Removes a file. A missing file is not an error, because an earlier attempt may have removed it before it failed. */
+export async function removeIfExists(files: Files, path: string): Promise<void> {
+  await files.remove(path).catch(ignoreMissingFile);
 }
