@@ -151,6 +151,17 @@ export function decodeCommand(bytes: Uint8Array): LogCommand {
   }
 }
 
+/** Decodes a FRAMES command. Returns undefined for any other command, or if this version cannot decode it. */
+export function tryDecodeFrames(bytes: Uint8Array): FramesCommand | undefined {
+  try {
+    const command = decodeCommand(bytes);
+    return command.kind === 'frames' ? command : undefined;
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+    return undefined;
+  }
+}
+
 /** Returns whether a command is a part of a large transaction. C dqlite cannot apply it. */
 export function isPart(command: Uint8Array): boolean {
   return command[0] === FORMAT && command[1] === commandType.part;

@@ -18,11 +18,9 @@ import { encodeBatchHeader, OPEN_SEGMENT_SIZE, parseFileName, type SnapshotFileN
 import {
   FileError,
   isOutOfResources,
-  type Clock,
   type DirectoryLock,
   type FileErrorCode,
   type Files,
-  type Logger,
 } from '../../base/host/types.ts';
 import {
   encodeConfiguration,
@@ -35,21 +33,28 @@ import {
 } from '../raft/index.ts';
 import type { StoredDatabase } from '../pages/index.ts';
 import { dataChecksum, CHECKSUM_SLICE_BYTES } from './segment-writer.ts';
-import { loadDirectory, type LoadedDirectory } from './load-directory.ts';
+import { loadDirectory, type LoadedDirectory, type LoadOptions } from './load-directory.ts';
 import { isReadableAs, type SegmentLoader } from './load-segments.ts';
 import { loadState } from './load-state.ts';
 import type { MetadataStore } from './metadata-store.ts';
 import { NextSegment } from './next-segment.ts';
 import { LockedFiles } from './locked-files.ts';
 import { isSetAside, METADATA_FILES, PAGE_FILE, PAGES_SUSPECT_FILE, UNEXPECTED_PREFIX } from './file-names.ts';
-import type { PageStorage, PageStorageOptions } from './page-storage.ts';
+import type { PageStorage } from './page-storage.ts';
 import { firstRetainedIndex, ObsoleteSegments, type LogRetention } from './retention.ts';
 import { SegmentCloser, type WrittenSegment } from './segment-closer.ts';
-import { SegmentIndex } from './segment-index.ts';
-import { SegmentReader, type WantedEntry } from './segment-reader.ts';
+import { SegmentIndex, findSegment } from './segment-index.ts';
+import { SegmentReader } from './segment-reader.ts';
 import { dataFileOf, metaFileOf } from './snapshot-inventory.ts';
-import { discardingSink, type ReceivedSnapshot, type RestoreSinkFactory, type Snapshot } from './snapshot-store.ts';
-import type { ReceiveOptions, SnapshotContent, SnapshotStore, StoredSink } from './snapshot-store.ts';
+import {
+  discardingSink,
+  type ReceivedSnapshot,
+  type Snapshot,
+  type ReceiveOptions,
+  type SnapshotContent,
+  type SnapshotStore,
+  type StoredSink,
+} from './snapshot-store.ts';
 import type { SnapshotStream } from './snapshot-data.ts';
 import { removeFromEnd, writeClosedSegment } from './truncation.ts';
 import { WatchedFiles } from './watched-files.ts';
@@ -57,19 +62,10 @@ import { WatchedFiles } from './watched-files.ts';
 /** The next segment is prepared when this fraction of the current segment is full. */
 const PREPARE_FRACTION = 0.25;
 
-export interface LogOptions {
-  readonly files: Files;
-  readonly clock: Clock;
-  readonly directory: string;
-  readonly logger: Logger;
+/** Without `restore`, the caller must call `readSnapshot` later. Without `pages`, all new snapshots are in C dqlite's format. */
+export interface LogOptions extends LoadOptions {
   /** Size of a full segment. Only tests change it. */
   readonly segmentSize?: number | undefined;
-  /** Receives the content of the newest snapshot. Without this option, the caller must call `readSnapshot` later. */
-  readonly restore?: RestoreSinkFactory | undefined;
-  /** Opens the page file. Without this option, all new snapshots are in C dqlite's format. */
-  readonly pages?: PageStorageOptions | undefined;
-  /** See `LoadOptions`. */
-  readonly mustHaveData?: boolean | undefined;
   /** Called before any file is changed. If it rejects, so does `open`, and the directory stays as it was. */
   readonly approve?: ((found: ExistingLog) => Promise<void>) | undefined;
 }
@@ -513,15 +509,7 @@ export class Log {
    * DAMAGED if a file is missing or was changed, with `FileError` if it cannot be read.
    */
   readEntries(first: Index, last: Index, maxBytes: number): Promise<RaftEntry[]> {
-    const wanted: WantedEntry[] = [];
-    let bytes = 0;
-    for (let index = first; index <= last; index++) {
-      const segment = this.#segmentOf(index);
-      bytes += segment.locate(index).size;
-      if (wanted.length > 0 && bytes > maxBytes) break;
-      wanted.push({ segment, index });
-    }
-    return this.#reader.read(wanted);
+    return this.#reader.readRange(index => this.#segmentOf(index), first, last, maxBytes);
   }
 
   /**
@@ -673,14 +661,7 @@ export class Log {
 
   #segmentOf(index: Index): SegmentIndex {
     assert(index >= this.#firstIndex && index <= this.#lastIndex, `entry ${index} is not in the log`);
-    let low = 0;
-    let high = this.#segments.length - 1;
-    while (low < high) {
-      const middle = (low + high + 1) >> 1;
-      if (this.#segments[middle]!.firstIndex <= index) low = middle;
-      else high = middle - 1;
-    }
-    return this.#segments[low]!;
+    return findSegment(this.#segments, index);
   }
 
   /** Makes the prepared segment the active one. Creates it if there is none. */
@@ -775,7 +756,7 @@ async function summarizeDirectory(files: Files, directory: string, loaded: Loade
   const { firstIndex, segments } = loaded.segments;
   const reader = new SegmentReader(files, directory);
   const readEntry = async (index: Index): Promise<RaftEntry> =>
-    (await reader.read([{ segment: segments.find(({ lastIndex }) => lastIndex >= index)!, index }]))[0]!;
+    (await reader.read([{ segment: findSegment(segments, index), index }]))[0]!;
   try {
     const { term, vote } = metadata;
     const state = await loadState({ directory, term, vote, snapshot, firstIndex, segments, readEntry });

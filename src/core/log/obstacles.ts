@@ -7,13 +7,12 @@
  * - fork: C dqlite and earlier versions of dqlite-node cannot apply it (section 4.7).
  */
 
-import { DecodeError, decodeUtf8 } from '../../base/lib/bytes.ts';
-import { decodeCommand, type FramesCommand } from '../disk-format/index.ts';
+import { decodeUtf8 } from '../../base/lib/bytes.ts';
+import { tryDecodeFrames, type FramesCommand } from '../disk-format/index.ts';
 import type { RaftEntry, Index } from '../raft/index.ts';
 import type { LogContent } from './read-only-log.ts';
+import { sizeField } from '../pages/index.ts';
 
-/** The offset in page 1 of the number of pages, big-endian. */
-const SIZE_OFFSET = 28;
 const READ_BYTES = 4 * 1024 * 1024;
 
 export interface EntryIncompatibility {
@@ -31,11 +30,11 @@ export class DatabaseSizes {
 
   /** Updates the sizes with the next log entry. Returns a description if the entry is an obstacle, otherwise undefined. */
   apply({ type, data }: Pick<RaftEntry, 'type' | 'data'>): EntryIncompatibility | undefined {
-    const command = type === 'command' ? framesOf(data) : undefined;
+    const command = type === 'command' ? tryDecodeFrames(data) : undefined;
     if (command === undefined) return undefined;
     const database = decodeUtf8(command.name);
     const before = this.#pageCounts.get(database) ?? 0;
-    const size = headerPageCount(command);
+    const size = databaseSizeOf(command);
     if (size !== undefined) this.#pageCounts.set(database, size);
     if (command.source !== undefined) return { kind: 'fork', database };
     if (size !== undefined && (size < before || size === 0)) return { kind: 'shrink', database };
@@ -43,22 +42,10 @@ export class DatabaseSizes {
   }
 }
 
-function framesOf(data: Uint8Array): FramesCommand | undefined {
-  try {
-    const command = decodeCommand(data);
-    return command.kind === 'frames' ? command : undefined;
-  } catch (error) {
-    if (error instanceof DecodeError) return undefined;
-    throw error;
-  }
-}
-
 /** Returns the database size in the command's last image of page 1. Undefined if it has no page 1, and so cannot shrink. */
-function headerPageCount(command: FramesCommand): number | undefined {
+function databaseSizeOf(command: FramesCommand): number | undefined {
   for (let page = command.count - 1; page >= 0; page--) {
-    if (command.pageNumber(page) !== 1) continue;
-    const data = command.pageData(page);
-    return new DataView(data.buffer, data.byteOffset).getUint32(SIZE_OFFSET);
+    if (command.pageNumber(page) === 1) return sizeField(command.pageData(page));
   }
   return undefined;
 }

@@ -9,8 +9,8 @@ import { decodeConfiguration, type Configuration, type RaftEntry, type Index, ty
 import { FrozenFiles } from './frozen-files.ts';
 import { loadDirectory, type LoadedDirectory, type LoadOptions } from './load-directory.ts';
 import { isDirectoryFile } from './file-names.ts';
-import type { SegmentIndex } from './segment-index.ts';
-import { SegmentReader, type WantedEntry } from './segment-reader.ts';
+import { findSegment, type SegmentIndex } from './segment-index.ts';
+import { SegmentReader } from './segment-reader.ts';
 import { discardingSink, type Snapshot } from './snapshot-store.ts';
 
 /** The newest snapshot and all entries on disk, even those that the snapshot covers. `Log` has these members too. */
@@ -92,8 +92,7 @@ export class ReadOnlyLog implements LogContent {
     const lastSegment = this.#segments[this.#segments.length - 1];
     const lastTerm = lastSegment?.locate(lastIndex).term ?? snapshot?.term ?? 0;
     for (let index = lastIndex; index > (snapshot?.configurationIndex ?? 0) && index >= this.firstIndex; index--) {
-      const segment = this.#segments.find(({ lastIndex: last }) => last >= index)!;
-      if (segment.locate(index).type !== 'change') continue;
+      if (findSegment(this.#segments, index).locate(index).type !== 'change') continue;
       const [entry] = await this.readEntries(index, index, 1);
       return { lastTerm, configuration: decodeConfiguration(entry!.data) };
     }
@@ -105,17 +104,7 @@ export class ReadOnlyLog implements LogContent {
   }
 
   readEntries(first: Index, last: Index, maxBytes: number): Promise<RaftEntry[]> {
-    const wanted: WantedEntry[] = [];
-    let bytes = 0;
-    let position = this.#segments.findIndex(({ lastIndex }) => lastIndex >= first);
-    for (let index = first; index <= last; index++) {
-      if (this.#segments[position]!.lastIndex < index) position++;
-      const segment = this.#segments[position]!;
-      bytes += segment.locate(index).size;
-      if (wanted.length > 0 && bytes > maxBytes) break;
-      wanted.push({ segment, index });
-    }
-    return this.#reader.read(wanted);
+    return this.#reader.readRange(index => findSegment(this.#segments, index), first, last, maxBytes);
   }
 
   bytesAfter(index: Index): number {

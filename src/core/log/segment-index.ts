@@ -101,3 +101,15 @@ export class SegmentIndex {
     return position;
   }
 }
+
+/** Returns the segment that holds an entry. The segments must be in order, and one of them must hold it. */
+export function findSegment(segments: readonly SegmentIndex[], index: Index): SegmentIndex {
+  let low = 0;
+  let high = segments.length - 1;
+  while (low < high) {
+    const middle = (low + high + 1) >> 1;
+    if (segments[middle]!.firstIndex <= index) low = middle;
+    else high = middle - 1;
+  }
+  return segments[low]!;
+}

@@ -11,7 +11,7 @@ import { damageError } from './damage.ts';
 import { runScan } from './read.ts';
 import type { SegmentIndex } from './segment-index.ts';
 
-export interface WantedEntry {
+interface WantedEntry {
   readonly segment: SegmentIndex;
   readonly index: Index;
 }
@@ -51,6 +51,24 @@ export class SegmentReader {
       }
       return entries;
     });
+  }
+
+  /** Like `read`, for consecutive entries: reads at least one, then as many as fit in `maxBytes` of data. */
+  readRange(
+    segmentOf: (index: Index) => SegmentIndex,
+    first: Index,
+    last: Index,
+    maxBytes: number,
+  ): Promise<RaftEntry[]> {
+    const wanted: WantedEntry[] = [];
+    let bytes = 0;
+    for (let index = first; index <= last; index++) {
+      const segment = segmentOf(index);
+      bytes += segment.locate(index).size;
+      if (wanted.length > 0 && bytes > maxBytes) break;
+      wanted.push({ segment, index });
+    }
+    return this.read(wanted);
   }
 
   /** Closes the segment's file, if it is open. Call this before the file is removed. */

@@ -21,16 +21,11 @@ export class SnapshotFile {
     this.#bufferedBytes += piece.length;
   };
 
-  private constructor(file: File, size: number) {
+  /** `file` must be empty and opened as durable. `size` is the number of content bytes. */
+  constructor(file: File, size: number) {
     this.#file = file;
     this.#frame = new StoredFrameWriter(size);
-  }
-
-  /** `file` must be empty and opened as durable. `size` is the number of content bytes. */
-  static create(file: File, size: number): SnapshotFile {
-    const snapshot = new SnapshotFile(file, size);
-    snapshot.#emit(snapshot.#frame.header());
-    return snapshot;
+    this.#emit(this.#frame.header());
   }
 
   /** Writes the next part of the content. The caller can reuse `bytes` when it resolves. */

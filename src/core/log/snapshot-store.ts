@@ -459,7 +459,7 @@ export class SnapshotStore {
 
   async #createTemporary(snapshot: Snapshot, size: number): Promise<SnapshotFile> {
     const path = this.#temporaryPath(dataFileOf(snapshot));
-    return SnapshotFile.create(await this.#files.open(path, { mode: 'create', durable: true }), size);
+    return new SnapshotFile(await this.#files.open(path, { mode: 'create', durable: true }), size);
   }
 
   /** Writes the `.meta` file and then renames the data file, which is complete in its temporary file. */

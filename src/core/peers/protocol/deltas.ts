@@ -10,7 +10,7 @@
 import { PAGE_SIZE, DecodeError, uint32At, type Reader, type Writer, viewOf } from '../../../base/lib/bytes.ts';
 import { crc32 } from '../../../base/lib/crc32.ts';
 import type { RaftEntry } from '../../raft/index.ts';
-import { decodeCommand, type FramesCommand } from '../../disk-format/index.ts';
+import { tryDecodeFrames } from '../../disk-format/index.ts';
 import { DELTA_DATA_MAX, ENTRY_HEADER_SIZE } from './codes.ts';
 
 const BASE_PAGE_SLOTS = 1024;
@@ -67,7 +67,7 @@ export function shouldUseDeltas(entries: readonly RaftEntry[]): boolean {
 
 /** Writes the data of an entry, and updates `bases`. The receiver must get everything that this function writes. */
 export function writeEntryDelta(writer: Writer, { type, data }: RaftEntry, bases: BasePages): void {
-  const frames = type === 'command' ? framesOf(data) : undefined;
+  const frames = type === 'command' ? tryDecodeFrames(data) : undefined;
   const count = frames?.count ?? 0;
   const pagesOffset = frames?.pagesOffset ?? data.length;
   const pagesEnd = pagesOffset + count * PAGE_SIZE;
@@ -114,17 +114,6 @@ export function readEntryDelta(reader: Reader, data: Uint8Array, bases: BasePage
   }
   if (pagesEnd < data.length) data.set(reader.slice(data.length - pagesEnd, 'bytes after the pages'), pagesEnd);
   if (crc32(data) !== checksum) throw new DeltaMismatch('a rebuilt entry has the wrong checksum', start);
-}
-
-/** Decodes a FRAMES command. Returns undefined for any other command, or if this version cannot decode it. */
-function framesOf(data: Uint8Array): FramesCommand | undefined {
-  try {
-    const command = decodeCommand(data);
-    return command.kind === 'frames' ? command : undefined;
-  } catch (error) {
-    if (!(error instanceof DecodeError)) throw error;
-    return undefined;
-  }
 }
 
 /** Hashes a database name. Similar names get distant hashes, so that small databases rarely share slots. */
