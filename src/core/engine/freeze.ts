@@ -4,7 +4,7 @@ import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { quoteText } from '../../base/sql/quote.ts';
 import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
-import { SqlError } from '../sqlite/index.ts';
+import { SqlError, catchSqlError } from '../sqlite/index.ts';
 import type { Engine } from './engine.ts';
 import type { DoneCallback } from './interfaces.ts';
 import { PERMISSION_TABLES_SQL } from './permission-change.ts';
@@ -64,14 +64,8 @@ function drainWrites(engine: Engine, key: string, finished: DoneCallback): void 
 /** Writes in a later event loop turn, because the caller may be in a commit callback, which must not start a transaction. */
 function writeLater(engine: Engine, key: string, sql: string, finished: DoneCallback): void {
   const start = (): void => {
-    try {
-      const refusal = engine.writeRejection();
-      if (refusal !== undefined) throw refusal;
-      writeAsNode(engine, key, sql, finished);
-    } catch (error) {
-      if (!(error instanceof SqlError)) throw error;
-      finished(error);
-    }
+    const error = engine.writeRejection() ?? catchSqlError(() => writeAsNode(engine, key, sql, finished));
+    if (error instanceof SqlError) finished(error);
   };
   engine.clock.defer(() => engine.whenReady(start));
 }

@@ -26,4 +26,4 @@ export { UPLOAD_CHUNK_BYTES, type Upload } from './database/upload.ts';
 export { UnreadResponse, UnreadResponses } from './unread.ts';
 export { warmUp } from './warm-up.ts';
 export { isFork, isPart } from '../disk-format/index.ts';
-export { SqlError } from '../sqlite/index.ts';
+export { catchSqlError, SqlError } from '../sqlite/index.ts';

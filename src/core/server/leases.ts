@@ -2,7 +2,7 @@
  * Handles LEASE: runs the arbiter of each application, and commits its decisions (design rules, "Application leases").
  */
 
-import { advanceEpoch, notLeader, SqlError, type Engine } from '../engine/index.ts';
+import { advanceEpoch, notLeader, SqlError, catchSqlError, type Engine } from '../engine/index.ts';
 import type { Clock, Logger } from '../../base/host/types.ts';
 import {
   LeaseArbiter,
@@ -66,14 +66,11 @@ export class Leases {
   /** Handles a LEASE request from an administrator. Calls `respond` once, possibly later. */
   handleRequest(request: LeaseRequest, respond: (result: LeaseResponse | SqlError) => void): void {
     const { engine } = this.#node;
-    let answer: LeaseResponse;
-    try {
-      if (!engine.isReady) throw notLeader();
-      answer = request.kind === 'renew' ? this.#renew(request) : this.#move(request.application, request.address);
-    } catch (error) {
-      if (!(error instanceof SqlError)) throw error;
-      return respond(error);
-    }
+    if (!engine.isReady) return respond(notLeader());
+    const answer = catchSqlError(() =>
+      request.kind === 'renew' ? this.#renew(request) : this.#move(request.application, request.address),
+    );
+    if (answer instanceof SqlError) return respond(answer);
     // A deposed leader must not extend a lease. An outdated response to a standby is harmless.
     if (request.kind === 'renew' && !answer.isHolder) return respond(answer);
     return engine.whenSendable(error => respond(error ?? answer));

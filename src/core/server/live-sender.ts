@@ -1,7 +1,15 @@
 /** Serves all live queries of a client on one connection (wire spec section 3.33). */
 
-import { bytesKey, nameError, notLeader, SqlError } from '../engine/index.ts';
-import type { LiveSubscriber, LiveSubscription, Session } from '../engine/index.ts';
+import {
+  bytesKey,
+  nameError,
+  notLeader,
+  SqlError,
+  catchSqlError,
+  type LiveSubscriber,
+  type LiveSubscription,
+  type Session,
+} from '../engine/index.ts';
 import type { Connection } from '../../base/host/types.ts';
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { formatToken, isFromOtherCluster, parseToken } from '../../protocol/read-token.ts';
@@ -115,17 +123,12 @@ export class LiveSender implements ProtocolHandler {
       failed: error => this.#sendFailure(id, error),
     };
     const text = { sql, strictNames: this.#strictNames };
-    try {
-      query.subscription = this.#node.engine.liveQueries.subscribe(
-        this.#session.client.database,
-        text,
-        parameters,
-        query,
-      );
-    } catch (error) {
-      if (!(error instanceof SqlError)) throw error;
-      return this.#sendFailure(id, error);
-    }
+    const { database } = this.#session.client;
+    const subscription = catchSqlError(() =>
+      this.#node.engine.liveQueries.subscribe(database, text, parameters, query),
+    );
+    if (subscription instanceof SqlError) return this.#sendFailure(id, subscription);
+    query.subscription = subscription;
     this.#queries.set(id, query);
     this.#next(query);
   }
@@ -147,12 +150,8 @@ export class LiveSender implements ProtocolHandler {
   #sendResult(id: number, query: Query, rows: Uint8Array, digest: string): void {
     if (!this.#isPermitted()) return;
     if (this.#out.isFull) return void this.#deferredQueries.add(query);
-    try {
-      this.#node.engine.unread.admit(rows.length);
-    } catch (error) {
-      if (!(error instanceof SqlError)) throw error;
-      return this.#sendFailure(id, error);
-    }
+    const error = catchSqlError(() => this.#node.engine.unread.admit(rows.length));
+    if (error instanceof SqlError) return this.#sendFailure(id, error);
     query.digest = digest;
     this.#respond(id, 0, digest, rows);
   }

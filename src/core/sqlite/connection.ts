@@ -56,7 +56,7 @@ import {
 } from './constants.ts';
 import { findCounters, readCounter, writeCounter } from './internals/counters.ts';
 import { allowQuotedStrings, findQuoteFlags } from './internals/double-quotes.ts';
-import { SqlError } from './error.ts';
+import { SqlError, catchSqlError } from './error.ts';
 import { StatementAnalysis, VIRTUAL_TABLES_SQL, VirtualTables } from './statement-analysis.ts';
 import { MainFile, type VersionSelector } from './main-file.ts';
 import { MAX_PATTERN_LENGTH, PROGRESS_OPCODES, type OpenConnection, type Sqlite } from './sqlite.ts';
@@ -440,11 +440,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
 
   /** Rolls back the open transaction. If SQLite refuses, the transaction stays open. */
   rollBack(): void {
-    try {
-      this.execute('ROLLBACK');
-    } catch (error) {
-      if (!(error instanceof SqlError)) throw error;
-    }
+    catchSqlError(() => this.execute('ROLLBACK'));
   }
 
   /** Returns the authorizer's decision. `trigger` is the name of the trigger that is being compiled, or 0. */
@@ -572,13 +568,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
    * integrity check, which would then report corruption.
    */
   #resetFullTextCaches(): void {
-    for (const sql of this.#virtualTables.fullTextProbes) {
-      try {
-        this.execute(sql);
-      } catch (error) {
-        // Ignore the error: the integrity check will report what is wrong with the table.
-        if (!(error instanceof SqlError)) throw error;
-      }
-    }
+    // Ignore errors: the integrity check will report what is wrong with the table.
+    for (const sql of this.#virtualTables.fullTextProbes) catchSqlError(() => this.execute(sql));
   }
 }

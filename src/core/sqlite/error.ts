@@ -14,6 +14,16 @@ export class SqlError extends Error {
   }
 }
 
+/** Runs `work`, and returns its result or the SqlError that it throws. Any other error is rethrown. */
+export function catchSqlError<T>(work: () => T): T | SqlError {
+  try {
+    return work();
+  } catch (error) {
+    if (!(error instanceof SqlError)) throw error;
+    return error;
+  }
+}
+
 /**
  * Thrown after a trap or stack overflow in WASM, which leaves the instance in an unknown state. Its connections are lost, but the
  * pages survive, because they are stored outside the instance (design rules, "Broken WASM instances").

@@ -1,7 +1,7 @@
 export * from './constants.ts';
 export * from './authorizer.ts';
 export { SqlConnection, type ClientCounters, type ConnectionRole, type SqlStatement } from './connection.ts';
-export { InstanceBroken, SqlError } from './error.ts';
+export { catchSqlError, InstanceBroken, SqlError } from './error.ts';
 export type { PageSource } from './page-source.ts';
 export { ReadSet, type ReadDependencies } from './read-set.ts';
 export { Heap } from './internals/heap.ts';

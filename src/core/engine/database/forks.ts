@@ -8,7 +8,7 @@ import { SQLITE_CANTOPEN, SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts'
 import { Flush, isSchemaEmpty, PAGE_SIZE, setValidSize, setSchemaCookie, headerPageCount } from '../../pages/index.ts';
 import type { PageMapping } from '../../pages/index.ts';
 import { encodeFork, type FramesCommand } from '../../disk-format/index.ts';
-import { databasesFullText, pageFileError, SqlError } from '../../sqlite/index.ts';
+import { databasesFullText, pageFileError, SqlError, catchSqlError } from '../../sqlite/index.ts';
 import { databaseLocked, notLeader } from '../failure.ts';
 import type { EngineBase, DoneCallback, ProposedCommand, IncompatibilityKind } from '../interfaces.ts';
 import type { Permissions } from '../permissions.ts';
@@ -88,14 +88,10 @@ export class Forks {
 
   #propose(fork: Fork): void {
     const replicator = this.#engine.proposer.replicator!;
-    let outcome: ProposedCommand | SqlError | undefined;
-    try {
+    const outcome = catchSqlError(() => {
       this.#checkAllowed(fork);
-      outcome = replicator.canPropose ? this.#commandFor(fork) : notLeader();
-    } catch (error) {
-      if (!(error instanceof SqlError)) throw error;
-      outcome = error;
-    }
+      return replicator.canPropose ? this.#commandFor(fork) : notLeader();
+    });
     if (outcome === undefined || outcome instanceof SqlError) {
       this.#engine.whenSendable(error => this.#finish(fork, error ?? outcome ?? 0));
     } else this.#proposedForks.set(replicator.propose([outcome]), fork);

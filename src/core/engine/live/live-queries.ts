@@ -7,7 +7,7 @@ import { MIB } from '../../../base/lib/bytes.ts';
 import type { Clock } from '../../../base/host/types.ts';
 import { SQLITE_ERROR, SQLITE_NOMEM, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import type { ParameterTuple } from '../../../protocol/wire/index.ts';
-import { SqlError } from '../../sqlite/index.ts';
+import { SqlError, catchSqlError } from '../../sqlite/index.ts';
 import type { ChangeListener, CommittedChange } from '../database/changes.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';
@@ -242,12 +242,7 @@ export class LiveQueries {
     this.#dueQueries.delete(query);
     let outcome = new SqlError(SQLITE_ERROR, 'the SQL engine failed in a live query') as LiveOutcome | undefined;
     engine.guard(() => {
-      try {
-        outcome = runOnMainThread(engine, database, query.request, query.isLong);
-      } catch (error) {
-        if (!(error instanceof SqlError)) throw error;
-        outcome = error;
-      }
+      outcome = catchSqlError(() => runOnMainThread(engine, database, query.request, query.isLong));
     });
     if (outcome !== undefined) return this.#finish(query, outcome, version, []);
     query.isLong = true;

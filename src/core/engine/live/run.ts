@@ -10,6 +10,7 @@ import {
   STMT_RANDOM,
   ReadSet,
   SqlError,
+  catchSqlError,
   type ReadDependencies,
   type Sqlite,
 } from '../../sqlite/index.ts';
@@ -153,13 +154,7 @@ export function runOnRunner(
   };
   const filled = (): void => {
     if (read.isClosed) return;
-    let outcome: LiveResult | SqlError | undefined;
-    try {
-      outcome = take();
-    } catch (error) {
-      if (!(error instanceof SqlError)) throw error;
-      outcome = error;
-    }
+    const outcome = catchSqlError(take);
     if (outcome === undefined) return read.whenFilled(filled);
     read.close();
     if (outcome instanceof SqlError) meter.fail();
