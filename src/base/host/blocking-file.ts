@@ -4,7 +4,7 @@ import fs from 'node:fs';
 import path from 'node:path';
 import type { BlockingFile, FileHandle } from '../lib/blocking-file.ts';
 import { diskSpaceSync } from './disk-space.ts';
-import { fileError } from './file-error.ts';
+import { fileError } from './system-text.ts';
 
 export class NodeBlockingFile implements BlockingFile {
   readonly handle: FileHandle;

@@ -3,9 +3,8 @@
 import { link, opendir, rmdir, stat } from 'node:fs/promises';
 import { DqliteError } from '../lib/errors.ts';
 import { RESERVED_SHARE, reservedBytes, type DiskCapacity } from './disk-space.ts';
-import { fileError } from './file-error.ts';
+import { fileError, errorCodeOf } from './system-text.ts';
 import { realClock } from './real-clock.ts';
-import { errorCodeOf } from './system-text.ts';
 import {
   ignoreMissingFile,
   type ByteRange,

@@ -6,7 +6,7 @@ import { DqliteError } from '../lib/errors.ts';
 import { NodeBlockingFile } from './blocking-file.ts';
 import { retryWhileBusy } from './busy-files.ts';
 import { diskSpace } from './disk-space.ts';
-import { fileError } from './file-error.ts';
+import { fileError } from './system-text.ts';
 import { lockDirectory } from './node-lock.ts';
 import { realClock } from './real-clock.ts';
 import {

@@ -2,7 +2,7 @@
 
 import net from 'node:net';
 import { DqliteError } from '../lib/errors.ts';
-import { parseAddress, parseServerAddress } from './address.ts';
+import { parseAddress, parseServerAddress, isSrvName } from './address.ts';
 import { NodeConnection } from './node-connection.ts';
 import { Outbox } from './outbox.ts';
 import { nextTurn } from './real-clock.ts';
@@ -11,6 +11,7 @@ import { sharedBufferReader, type SocketReader } from './socket-reader.ts';
 import { directWriteTo } from './socket-writer.ts';
 import { systemErrorText } from './system-text.ts';
 import type { Connection, ConnectionHandlers, Listener, Net } from './types.ts';
+import { promises as dns } from 'node:dns';
 
 /**
  * The listen backlog. C dqlite uses 128. When all clients reconnect at once, those beyond the limit lose seconds to
@@ -88,4 +89,27 @@ export class NodeNet implements Net {
   flush(): void {
     this.#outbox.flush();
   }
+}
+
+/** Resolves an SRV record, or a host name with several IP addresses, to the servers behind it. See `Host.serversAt`. */
+export function serversAt(address: string): Promise<readonly string[]> | undefined {
+  const parsed = parseAddress(address);
+  if (parsed.kind !== 'tcp' || net.isIP(parsed.host) !== 0 || parsed.host === 'localhost') return undefined;
+  const found = isSrvName(address) ? resolveSrvTargets(address) : resolveHostName(address, parsed);
+  // If DNS fails, return the address as is. Connecting to it then reports what is wrong with the name.
+  return found.catch(() => [address]);
+}
+
+async function resolveSrvTargets(service: string): Promise<string[]> {
+  const records = await dns.resolveSrv(service);
+  return records.length === 0 ? [service] : records.map(({ name, port }) => `${name}:${port}`).toSorted();
+}
+
+/** Returns the address, then its IP addresses if it has several. The name is first because certificates list host names. */
+async function resolveHostName(address: string, { host, port }: { host: string; port: number }): Promise<string[]> {
+  const all = await dns.lookup(host, { all: true });
+  // Use one address family only, because a single machine usually has both an IPv4 and an IPv6 address.
+  const families = [4, 6].map(family => all.filter(one => one.family === family).map(one => one.address));
+  const several = families.find(({ length }) => length > 1) ?? [];
+  return [address, ...several.toSorted().map(ip => (net.isIPv6(ip) ? `[${ip}]:${port}` : `${ip}:${port}`))];
 }

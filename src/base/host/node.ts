@@ -2,10 +2,8 @@
 
 import { randomFillSync } from 'node:crypto';
 import { accepts } from './acceptance.ts';
-import { NodeMemory } from './memory.ts';
-import { serversAt } from './names.ts';
+import { serversAt, NodeNet } from './node-net.ts';
 import { NodeFiles } from './node-files.ts';
-import { NodeNet } from './node-net.ts';
 import { currentOsThreadId, cpuTimeMs } from './cpu-time.ts';
 import { objectsAt } from './objects.ts';
 import { NodeBlockingFile } from './blocking-file.ts';
@@ -14,6 +12,8 @@ import { NodeTemporaryFile } from './temporary-file.ts';
 import { NodeThreads } from './threads.ts';
 import { TlsNet } from './tls/tls-net.ts';
 import type { Host, Random, SameBytes } from './types.ts';
+import { totalmem } from 'node:os';
+import { memoryLimit } from './memory-limit.ts';
 
 class NodeRandom implements Random {
   fill(bytes: Uint8Array): void {
@@ -43,7 +43,16 @@ export function nodeHost(): Host {
     blockingFile: handle => new NodeBlockingFile(handle),
     net: new NodeNet(),
     threads: new NodeThreads(directory => objectsAt(own.clock, directory)),
-    memory: new NodeMemory(),
+    memory: { residentBytes: () => process.memoryUsage.rss(), usableBytes: usableMemory },
     computedMs: () => cpuTimeMs(currentOsThreadId()),
   };
+}
+
+/** The lower bound for `usableMemory`. A smaller value would mean that the process is already at its limit. */
+const MIN_USABLE_BYTES = 64 * 2 ** 20;
+
+/** Returns the bytes that the machine has, or that the container, the service or the process may use. */
+function usableMemory(): number {
+  // Node returns 0 or a huge number if there is no limit.
+  return Math.max(MIN_USABLE_BYTES, Math.min(totalmem(), process.constrainedMemory() || Infinity, memoryLimit()));
 }

@@ -7,7 +7,7 @@ import path from 'node:path';
 import { MIB } from '../lib/bytes.ts';
 import { NodeBlockingFile } from './blocking-file.ts';
 import { reservedBytes, diskSpaceSync } from './disk-space.ts';
-import { fileError } from './file-error.ts';
+import { fileError } from './system-text.ts';
 import { FileError, type TemporaryFile } from './types.ts';
 
 /** Caps the disk reserve. Temporary files are short-lived, so they may use more of a large disk than an archive may. */

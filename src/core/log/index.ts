@@ -4,7 +4,7 @@ export { FrozenFiles, isSnapshotReplaced } from './frozen-files.ts';
 export { describeScanResult } from './load-segments.ts';
 export { type ExistingLog, Log } from './log.ts';
 export { isDirectoryFile, PAGE_FILE, PAGES_SUSPECT_FILE, UNFINISHED_FILE } from './file-names.ts';
-export { runScan } from './read.ts';
+export { runScan } from './segment-reader.ts';
 export { ReadOnlyLog, type LogContent } from './read-only-log.ts';
 export type { LogRetention } from './retention.ts';
 export { SegmentIndex } from './segment-index.ts';

@@ -21,7 +21,7 @@ import type { Index, Term } from '../raft/index.ts';
 import { damageError } from './damage.ts';
 import { lowestFirstIndex } from './next-segment.ts';
 import { DAMAGED_PREFIX } from './file-names.ts';
-import { runScan } from './read.ts';
+import { runScan } from './segment-reader.ts';
 import { SegmentIndex } from './segment-index.ts';
 import { removeFromEnd } from './truncation.ts';
 

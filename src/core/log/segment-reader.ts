@@ -5,10 +5,9 @@
  */
 
 import { readExactly, isMissingFile, type File, type Files, type ReadableFile } from '../../base/host/index.ts';
-import { findLaterBatch } from '../disk-format/index.ts';
+import { findLaterBatch, type FileScan } from '../disk-format/index.ts';
 import type { Index, RaftEntry } from '../raft/index.ts';
 import { damageError } from './damage.ts';
-import { runScan } from './read.ts';
 import type { SegmentIndex } from './segment-index.ts';
 
 interface WantedEntry {
@@ -177,4 +176,11 @@ class BufferedReader implements ReadableFile {
     target.set(found);
     return found.length;
   }
+}
+
+/** Runs a scan in bounded memory: the scan asks for the parts of the file that it needs. */
+export async function runScan<Result>(file: ReadableFile, scan: FileScan<Result>): Promise<Result> {
+  let step = scan.next();
+  while (step.done !== true) step = scan.next(await readExactly(file, step.value.offset, step.value.size));
+  return step.value;
 }

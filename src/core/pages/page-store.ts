@@ -29,7 +29,6 @@ import { COLD, type PageLimits, type PageMapping, type PagePool } from './page-p
 import { PageSet } from './page-set.ts';
 import { shareVersion, type SharedVersion } from './shared-version.ts';
 import type { Pin, SqlitePages } from './sqlite-pages.ts';
-import { StoredBases } from './stored-bases.ts';
 import { NOTHING_STORED, type StoredVersion } from './stored-version.ts';
 import { WriteSet, type StoredChange } from './write-set.ts';
 import { packPages, type WrittenPages } from './written-pages.ts';
@@ -482,5 +481,50 @@ class SizeHistory {
     let kept = 0;
     while (kept + 1 < changes.length && changes[kept + 1]!.version <= oldest) kept++;
     if (kept > 0) changes.splice(0, kept);
+  }
+}
+
+interface Base {
+  /** The version that `stored` is a complete copy of, or 0. `stored` also serves later versions, up to the next base. */
+  readonly from: number;
+  readonly stored: StoredVersion;
+}
+
+/** Maps each version of a database to its base: the stored version that holds its cold pages. Retains the bases' slots. */
+class StoredBases {
+  readonly #pool: PagePool;
+  /** The bases in ascending order of `from`. */
+  #bases: Base[] = [];
+
+  constructor(pool: PagePool, first: StoredVersion) {
+    this.#pool = pool;
+    this.add(0, first);
+  }
+
+  get count(): number {
+    return this.#bases.length;
+  }
+
+  at(version: number): Base {
+    const bases = this.#bases;
+    let position = bases.length - 1;
+    while (bases[position]!.from > version) position--;
+    return bases[position]!;
+  }
+
+  /** Adds the complete copy of a version. It replaces an earlier copy of the same version. */
+  add(version: number, stored: StoredVersion): void {
+    if (stored.size > 0) this.#pool.file!.slots.retain(stored);
+    this.keepOnly(from => from !== version);
+    this.#bases.splice(this.#bases.findLastIndex(({ from }) => from < version) + 1, 0, { from: version, stored });
+  }
+
+  /** Releases the bases for which `isNeeded` returns false. A base serves the versions from `from` to before `end`. */
+  keepOnly(isNeeded: (from: number, end: number) => boolean): void {
+    this.#bases = this.#bases.filter(({ from, stored }, i, all) => {
+      if (isNeeded(from, all[i + 1]?.from ?? Infinity)) return true;
+      if (stored.size > 0) this.#pool.file!.slots.release(stored);
+      return false;
+    });
   }
 }

@@ -3,7 +3,7 @@
 import { readLeaseRequest, type LeaseRequest } from '../../protocol/lease/index.ts';
 import { unreachable } from '../../base/lib/assert.ts';
 import { decodeUtf8, Writer } from '../../base/lib/bytes.ts';
-import { messageOf } from '../../base/lib/errors.ts';
+import { messageOf, DqliteError } from '../../base/lib/errors.ts';
 import {
   DQLITE_PARSE,
   SQLITE_BUSY,
@@ -14,15 +14,16 @@ import {
   SQLITE_MISUSE,
   SQLITE_NOTFOUND,
   SQLITE_PROTOCOL,
+  SQLITE_PERM,
 } from '../../base/lib/sqlite-codes.ts';
 import { filterError, type StatisticsFilter } from '../../base/lib/statement-statistics.ts';
 import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
-import { accessDenied, bytesKey, reportStatistics, SqlError } from '../engine/index.ts';
+import { accessDenied, bytesKey, reportStatistics, SqlError, MEMBER_IDENTITY } from '../engine/index.ts';
 import type { RaftEntry, RaftErrorCode } from '../raft/index.ts';
 import { decodeCommand, framesSize } from '../disk-format/index.ts';
 import type { GatewayNode, Requester, RequestFailure, Respond } from './gateway-node.ts';
 import { handlePermissions } from './permission-requests.ts';
-import { handleWitnessSync, setWitness } from './witness-requests.ts';
+import { witnessLocationError } from '../../base/lib/witness-location.ts';
 
 /** The roles, in the order of their numbers in the client protocol. */
 const ROLES = ['voter', 'standby', 'spare'] as const;
@@ -308,3 +309,44 @@ const FAILURES: Readonly<Record<RaftErrorCode, RequestFailure>> = {
 
 /** Errors for membership requests, with C raft's messages where they exist (wire spec section 4.6). */
 export const membershipFailure = (error: RaftErrorCode): RequestFailure => FAILURES[error];
+
+/** The members of the node that the witness requests use. `witness` is undefined if the node serves a restore point. */
+export interface WitnessNode extends Pick<GatewayNode, 'engine'> {
+  readonly witness?: {
+    /** Sets or moves the witness, or turns it off. Rejects with the reason. */
+    set(location: string | undefined): Promise<void>;
+    /** Responds to another member's WITNESSSYNC request. Never rejects. */
+    answer(json: string): Promise<string>;
+  };
+}
+
+const NO_WITNESS_SUPPORT: RequestFailure = { code: SQLITE_ERROR, message: 'this server does not support a witness' };
+
+/** Handles WITNESS (wire spec section 3.50): sets or moves the witness. An empty location turns it off. The client must be an administrator. */
+export function setWitness(
+  { engine, witness }: WitnessNode,
+  location: string,
+  finished: (error?: RequestFailure) => void,
+): void {
+  if (witness === undefined) return finished(NO_WITNESS_SUPPORT);
+  const invalid = location === '' ? undefined : witnessLocationError(location);
+  if (invalid !== undefined) return finished({ code: SQLITE_ERROR, message: invalid });
+  // Confirm leadership first, so that a follower responds with "not leader" and the client retries on the leader.
+  return engine.whenSendable(refusal => {
+    if (refusal !== undefined) return finished(refusal);
+    witness.set(location || undefined).then(
+      () => finished(),
+      (error: unknown) => {
+        const hint = error instanceof DqliteError && error.hint !== undefined ? `: ${error.hint}` : '';
+        finished({ code: SQLITE_ERROR, message: messageOf(error) + hint });
+      },
+    );
+  });
+}
+
+/** Handles WITNESSSYNC (wire spec section 3.51). */
+function handleWitnessSync({ witness }: WitnessNode, json: string, { user }: Requester, respond: Respond): void {
+  if (user !== MEMBER_IDENTITY) return respond({ code: SQLITE_PERM, message: 'only members can send WITNESSSYNC' });
+  if (witness === undefined) return respond(NO_WITNESS_SUPPORT);
+  void witness.answer(json).then(answer => respond({ kind: 'report', json: answer }));
+}

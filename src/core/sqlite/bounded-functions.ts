@@ -10,7 +10,6 @@ import { limitFullText, replaceBuiltIn, readWildcards, type SqlFunction } from '
 import { TYPE_BLOB, TYPE_TEXT } from './constants.ts';
 import type { Heap } from './internals/heap.ts';
 import { matches, MatchInterrupted, type PatternRules } from './pattern.ts';
-import { failCall } from './refuse-call.ts';
 import { characterEnd, codePoint } from './string-search.ts';
 import type { WasmInstance } from './internals/instance.ts';
 import type { Exports, Pointer } from './internals/wasm.ts';
@@ -125,8 +124,7 @@ export class BoundedFunctions {
     return (context, count, values) => {
       const paths = (count - 1) / argumentsPerPath;
       if (paths > ALWAYS_ALLOWED_PATHS && this.#sizeOf(count, values) * paths > MAX_PATH_BYTES) {
-        return failCall(
-          this.#instance,
+        return this.#instance.failCall(
           context,
           'too many paths for a JSON value of this size: evaluating them would take too long',
         );
@@ -153,7 +151,7 @@ export class BoundedFunctions {
       const { sqlite3_value_bytes: size } = this.#exports;
       const isLarge = size(target) * size(patch) > MAX_MEMBER_PAIRS;
       if (isLarge && this.#maxMemberCount(target) * this.#maxMemberCount(patch) > MAX_MEMBER_PAIRS) {
-        return failCall(this.#instance, context, 'too many JSON members: merging them would take too long');
+        return this.#instance.failCall(context, 'too many JSON members: merging them would take too long');
       }
       return original(context, count, values);
     };

@@ -12,7 +12,6 @@ export * from './internals/value-layout.ts';
 export type { StatementWork } from './statement.ts';
 export { withStubFunctions } from './stub-functions.ts';
 export { SharedMemoryBudget } from './temp-file.ts';
-export { IO_COUNTER_SLOT } from './io-counters.ts';
-export type { SqliteEnvironment, TimeAndSeed } from './vfs.ts';
+export { IO_COUNTER_SLOT, type SqliteEnvironment, type TimeAndSeed } from './vfs.ts';
 export { WasmInstance } from './internals/instance.ts';
 export type { Exports, Pointer } from './internals/wasm.ts';

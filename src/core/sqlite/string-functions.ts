@@ -7,7 +7,6 @@
 
 import { SQLITE_INTERRUPT } from '../../base/lib/sqlite-codes.ts';
 import type { Heap } from './internals/heap.ts';
-import { failCall } from './refuse-call.ts';
 import { characterEnd, codePoint, isContinuationByte, indexOf, replaceAll } from './string-search.ts';
 import { FUNCTION_FLAGS, TRANSIENT, TYPE_BLOB, TYPE_NULL } from './constants.ts';
 import type { SqliteEnvironment } from './vfs.ts';
@@ -188,8 +187,7 @@ export class StringFunctions {
           nextCheck = comparisons + COMPARISONS_PER_CHECK;
         }
         if (comparisons > MAX_TRIM_COMPARISONS) {
-          return failCall(
-            this.#instance,
+          return this.#instance.failCall(
             context,
             'too many characters to trim from a string of this size: it would take too long',
           );

@@ -55,7 +55,6 @@ import { readSource, type PageSource } from './page-source.ts';
 import type { ReadSet } from './read-set.ts';
 import { databasesFullText, pageFileError, transactionSizeError } from './size-limits.ts';
 import { MemoryBudget, isFileError, TempFile, type SpillTarget } from './temp-file.ts';
-import { countIo, IO_COUNTER_SLOT } from './io-counters.ts';
 import type { Heap } from './internals/heap.ts';
 import type { WasmInstance } from './internals/instance.ts';
 import type { Pointer } from './internals/wasm.ts';
@@ -495,4 +494,20 @@ export class Vfs {
       return this.#fail(error, SQLITE_IOERR);
     }
   }
+}
+
+/** The slots of `Vfs.ioCounters`, from which another thread reports the progress of a statement. All values are in KiB. */
+export const IO_COUNTER_SLOT = {
+  /** KiB read from the database. */
+  read: 0,
+  /** KiB written to the database. */
+  written: 1,
+  /** Written to temporary files: sort runs, journals and the copy that VACUUM makes. */
+  temporary: 2,
+  size: 3,
+} as const;
+
+/** Only the statement's thread writes the counters, so the addition does not have to be atomic. */
+function countIo(counters: Uint32Array | undefined, slot: number, bytes: number): void {
+  if (counters !== undefined) counters[slot]! += bytes >>> 10;
 }

@@ -9,6 +9,7 @@ import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import { Heap } from './heap.ts';
 import { MAX_PAGES, systemCalls } from './system-calls.ts';
 import { wasm, type Exports, type Pointer } from './wasm.ts';
+import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 
 /** This project depends on private details of the build, such as the order of callbacks and the layout of the heap. */
 const EXPECTED_VERSION = '3.54.1';
@@ -112,6 +113,17 @@ export class WasmInstance {
     const pointer = table.grow(1);
     table.set(pointer, (exports as { readonly f: unknown }).f);
     return pointer;
+  }
+
+  /** Makes the running call of an SQL function that is implemented in JavaScript fail with this message. */
+  failCall(context: Pointer, message: string): void {
+    const { exports, heap } = this;
+    const bytes = encodeUtf8(message);
+    const pointer = exports.sqlite3_malloc(bytes.length);
+    if (pointer === 0) return exports.sqlite3_result_error_nomem(context);
+    heap.bytes.set(bytes, pointer);
+    exports.sqlite3_result_error(context, pointer, bytes.length);
+    exports.sqlite3_free(pointer);
   }
 
   /** Allocates one of SQLite's public structs. Omitted members are set to 0. */
