@@ -41,7 +41,7 @@ import type { Finding } from '../../base/lib/finding.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { CommitAnnouncer } from './announcements.ts';
 import { Applier } from './applier.ts';
-import { CatchUp } from './catch-up.ts';
+import { readOldEntries, sendSnapshot } from './catch-up.ts';
 import type { ClusterIdentity } from './cluster-identity.ts';
 import type { CoreLoop } from './core-loop.ts';
 import { CoreRequests, type FinishCallback } from './core-requests.ts';
@@ -106,7 +106,6 @@ export class Replica implements Replicator, CoreLoop {
   readonly #peers: Peers;
   readonly #writer: LogWriter;
   readonly #incomingSnapshots: IncomingSnapshots;
-  readonly #catchUp: CatchUp;
   readonly #memberLookups: MemberLookups;
   readonly #applier: Applier;
   readonly #snapshots: SnapshotManager;
@@ -183,7 +182,6 @@ export class Replica implements Replicator, CoreLoop {
       });
     this.#fileWatch = new FileWatch(this);
     this.#incomingSnapshots = new IncomingSnapshots(this, this.#warnings);
-    this.#catchUp = new CatchUp(this, this.#peers);
     this.#memberLookups = new MemberLookups(this, options.readMembers);
   }
 
@@ -503,13 +501,13 @@ export class Replica implements Replicator, CoreLoop {
         void this.#memberLookups.lookUp(output.from);
         return;
       case 'readEntries':
-        void this.#catchUp.readEntries(output.peer, output.firstIndex, output.lastIndex, output.maxBytes);
+        void readOldEntries(this, output);
         return;
       case 'takeSnapshot':
         this.#snapshots.requestSnapshot(output.index);
         return;
       case 'sendSnapshot':
-        void this.#catchUp.sendSnapshot(output.to, output.message);
+        void sendSnapshot(this, this.#peers, output.to, output.message);
         return;
       case 'receiveSnapshot':
         this.#incomingSnapshots.accept();

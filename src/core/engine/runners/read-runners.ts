@@ -95,7 +95,7 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
         this.#releaseResult(result);
         break;
     }
-    this.#owner.runnerFree();
+    this.#owner.dispatch();
   }
 
   /** Releases the version of a result, because the runner no longer reads its pages. */
@@ -110,14 +110,12 @@ const MAX_RUNNERS = 2;
 
 export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecutor, ResultScheduler {
   readonly unread: UnreadResponses;
-  readonly #threads: Threads;
   /** Results that are waiting for their next chunk, in request order. */
   readonly #queuedResults = new Set<RemoteRead>();
 
   constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger, unread: UnreadResponses) {
-    super(clock, options, logger);
+    super(threads, clock, options, logger);
     this.unread = unread;
-    this.#threads = threads;
   }
 
   start(job: ReadJob, version: PinnedVersion, meter?: StatementMeter): RemoteRead {
@@ -129,7 +127,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
 
   scheduleChunk(result: RemoteRead): void {
     this.#queuedResults.add(result);
-    this.#dispatch();
+    this.dispatch();
   }
 
   drop(result: RemoteRead): void {
@@ -137,11 +135,6 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     const runner = this.#runnerOf(result);
     if (runner === undefined) result.version.release();
     else runner.drop(result);
-  }
-
-  /** Called when a runner has replied and can take more work. */
-  runnerFree(): void {
-    this.#dispatch();
   }
 
   /** Handles the exit of a runner's thread. `error` is undefined if the node terminated the thread. */
@@ -161,7 +154,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
       }
       // The other results restart on another runner when they need their next chunk, and skip the rows already sent.
     }
-    this.#dispatch();
+    this.dispatch();
   }
 
   #runnerOf(result: RemoteRead): ReadRunner | undefined {
@@ -169,7 +162,8 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     return undefined;
   }
 
-  #dispatch(): void {
+  /** Assigns the queued results to idle runners. */
+  dispatch(): void {
     if (this.isClosed) return;
     for (const result of this.#queuedResults) {
       const runner = this.#runnerOf(result) ?? this.#findIdleRunner();
@@ -194,7 +188,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
 
   #startRunner(): ReadRunner | undefined {
     try {
-      const started = new ReadRunner(this.#threads, this);
+      const started = new ReadRunner(this.threads, this);
       this.runners.add(started);
       return started;
     } catch (error) {

@@ -33,7 +33,7 @@ import type { ReadJob } from './read-messages.ts';
 import type { ReadDigest, RecordedStatement, TransactionStatement } from './write-messages.ts';
 
 export type ReplayLimits = Pick<EngineOptions, 'maxStepMs' | 'maxSpoolBytes' | 'maxRowBytes'>;
-export type RowsOutcome = StepOutcome<Writer | undefined>;
+export type EncodedRowsOutcome = StepOutcome<Writer | undefined>;
 
 /** The recorded result of a write that a replay skips (`settleFailedWrite`). */
 export const NO_EFFECT = 'no effect';
@@ -44,7 +44,7 @@ const REPEATABLE_CODES: ReadonlySet<number> = new Set([SQLITE_ERROR, SQLITE_CONS
 export const isRepeatableError = ({ code }: { readonly code: number }): boolean => REPEATABLE_CODES.has(code & 0xff);
 
 /** Returns a digest of the client-visible result (error, change count and rows), without the last insert rowid. */
-export function digestOf({ result: rows, error }: RowsOutcome, { changes }: ClientCounters): string {
+export function digestOf({ result: rows, error }: EncodedRowsOutcome, { changes }: ClientCounters): string {
   if (error !== undefined) return `${error.code} ${error.message}`;
   return rows === undefined ? `${changes}` : `${changes} ${fingerprint(rows.written())}`;
 }
@@ -151,7 +151,7 @@ export function runInTransaction(
   statement: SqlStatement,
   from: TransactionStatement,
   limits: ReplayLimits,
-): RowsOutcome {
+): EncodedRowsOutcome {
   const { job, mode, offset, usedParameters, timeAndSeed, guardsForeignKeys } = from;
   const { connection } = statement;
   const request = requestOf(job, mode);

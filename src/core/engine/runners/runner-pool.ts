@@ -1,6 +1,6 @@
 /** The base class of the read and write runner pools. Stops idle threads, and disables the pool if a thread cannot start. */
 
-import type { Clock, Logger, Timer } from '../../../base/host/types.ts';
+import type { Clock, Logger, Timer, Threads } from '../../../base/host/types.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
 import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError } from '../../sqlite/index.ts';
@@ -14,6 +14,7 @@ export class RunnerPool<Runner extends { stop(): void }> {
   readonly clock: Clock;
   readonly options: EngineOptions;
   spill: SpillOptions | undefined = undefined;
+  protected readonly threads: Threads;
   protected readonly logger: Logger;
   protected readonly runners: Set<Runner> = new Set();
   protected isClosed = false;
@@ -21,7 +22,8 @@ export class RunnerPool<Runner extends { stop(): void }> {
   #lastJobNumber = 0;
   #idleTimer: Timer | undefined = undefined;
 
-  constructor(clock: Clock, options: EngineOptions, logger: Logger) {
+  constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger) {
+    this.threads = threads;
     this.clock = clock;
     this.options = options;
     this.logger = logger;

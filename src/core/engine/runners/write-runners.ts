@@ -90,14 +90,12 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteEx
   readonly limits: SqliteLimits;
   /** The size of each thread's temporary files (`SharedMemoryBudget`). */
   readonly tempUsed: Int32Array = new Int32Array(new SharedArrayBuffer(4 * THREAD_SLOTS));
-  readonly #threads: Threads;
   readonly #queuedWrites = new Queue<RemoteWrite>();
   #lastSlot = 0;
   readonly #closeWaiters: (() => void)[] = [];
 
   constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger) {
-    super(clock, options, logger);
-    this.#threads = threads;
+    super(threads, clock, options, logger);
     const { sqlite } = options;
     const heapBytes = sqlite.heapBytes / MAX_BUSY_THREADS;
     const cacheBytes = Math.min(heapBytes / 4, Math.max(bufferBytesOf(options), options.cacheBytes / MAX_BUSY_THREADS));
@@ -206,7 +204,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteEx
       // There are more slots than threads, because a stopped thread keeps its slot until it exits. Slot 0 belongs to
       // the main thread.
       this.#lastSlot = (this.#lastSlot % (THREAD_SLOTS - 1)) + 1;
-      const started = new WriteRunner(this.#threads, this, this.#lastSlot);
+      const started = new WriteRunner(this.threads, this, this.#lastSlot);
       this.runners.add(started);
       return started;
     } catch (error) {

@@ -76,7 +76,7 @@ export class DedicatedStatements implements LockedWork {
   }
 
   get #optimistic(): OptimisticStatements {
-    return (this.#optimisticStatements ??= new OptimisticStatements(this.#running, () => this.run()));
+    return (this.#optimisticStatements ??= new OptimisticStatements(this.#running));
   }
 
   /** Whether a script has run its first statement. */

@@ -17,14 +17,11 @@ import type { PendingResponse } from './response.ts';
 
 export class OptimisticStatements {
   readonly #running: RunningRequest;
-  /** Resumes the request at its current statement. */
-  readonly #resume: () => void;
   /** The COMMIT has already been attempted in a write group. */
   #commitsAlone = false;
 
-  constructor(running: RunningRequest, resume: () => void) {
+  constructor(running: RunningRequest) {
     this.#running = running;
-    this.#resume = resume;
   }
 
   /**
@@ -69,7 +66,7 @@ export class OptimisticStatements {
       if (refusal !== undefined) throw refusal;
       if (!optimistic.convertToLocked(client.connection())) {
         const proceed = (): void => {
-          if (this.convertToLocked(kind) === 'next') this.#resume();
+          if (this.convertToLocked(kind) === 'next') this.#running.resume();
         };
         client.engine.clock.defer(() => response.whenReady(() => response.guard(proceed)));
         return 'stop';
@@ -133,7 +130,7 @@ export class OptimisticStatements {
     if (!isOnlyStatement || isNewest || this.#commitsAlone) return false;
     return new OptimisticCommit(client, transaction, response, () => {
       this.#commitsAlone = true;
-      this.#resume();
+      this.#running.resume();
     }).join();
   }
 

@@ -28,10 +28,10 @@ import type { SessionEngine } from '../interfaces.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
 import { bindParameters, leadingIntegersOf, parametersAfter } from '../rows/bind.ts';
 import { RowCursor, rowWriter } from '../rows/cursor.ts';
-import { countersOf, runRequest, runStatement, type StepOutcome, type RequestClient } from '../rows/run-statement.ts';
+import { countersOf, runRequest, runStatement, type RequestClient } from '../rows/run-statement.ts';
 import { MAX_OPTIMISTIC_BYTES, SLICE_MS } from '../options.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';
-import { digestOf, isRepeatableError } from '../runners/replay.ts';
+import { digestOf, isRepeatableError, type EncodedRowsOutcome } from '../runners/replay.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import type { TransactionRecord } from './transaction-record.ts';
 
@@ -71,8 +71,6 @@ interface RecordEntry {
   readonly rowid: bigint;
   replayedRowid: bigint;
 }
-
-type Outcome = StepOutcome<Writer | undefined>;
 
 /** Statements with any other flag are not recorded. */
 const RECORDABLE_FLAGS = STMT_SESSION | STMT_INTROSPECTS | STMT_RANDOM | STMT_FOREIGN_KEY_ACTION;
@@ -125,7 +123,7 @@ export class OptimisticTransaction {
   }
 
   /** Runs a statement on the private version and records it. Returns undefined if it cannot be recorded. */
-  run(statement: SqlStatement, part: RequestStatement): Outcome | undefined {
+  run(statement: SqlStatement, part: RequestStatement): EncodedRowsOutcome | undefined {
     const { connection, sqlFlags, isReadOnly } = statement;
     if ((sqlFlags & STMT_SESSION) !== 0) this.#needsConnection = true;
     if (this.#tornVersion !== undefined || !RECORDABLE_KINDS.has(part.kind)) return undefined;
@@ -328,7 +326,7 @@ export class OptimisticTransaction {
     timeAndSeed: TimeAndSeed,
     grantedMs: number,
     isAtomic: boolean,
-  ): Outcome | undefined {
+  ): EncodedRowsOutcome | undefined {
     const { request, usedParameters, kind } = part;
     const { sqlite, options } = this.#client.engine;
     const { maxStepMs, maxRowBytes, maxSpoolBytes } = options;
@@ -350,7 +348,7 @@ export class OptimisticTransaction {
     return isRecordable ? outcome : undefined;
   }
 
-  #record(part: RequestStatement, timeAndSeed: TimeAndSeed, outcome: Outcome): void {
+  #record(part: RequestStatement, timeAndSeed: TimeAndSeed, outcome: EncodedRowsOutcome): void {
     const { offset, usedParameters, kind } = part;
     const rowid = this.#client.lastInsertId;
     this.#addBytes(STATEMENT_OVERHEAD_BYTES);

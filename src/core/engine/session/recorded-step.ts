@@ -16,7 +16,7 @@ import {
   NO_EFFECT,
   settleFailedWrite,
   VerifiableQuery,
-  type RowsOutcome,
+  type EncodedRowsOutcome,
 } from '../runners/replay.ts';
 import type { RecordedStatement } from '../runners/write-messages.ts';
 import type { ClientState } from './client-state.ts';
@@ -80,8 +80,8 @@ export function runRecorded(
   statement: SqlStatement,
   kind: StatementKind,
   mayMove: boolean,
-  run: () => RowsOutcome,
-): RowsOutcome {
+  run: () => EncodedRowsOutcome,
+): EncodedRowsOutcome {
   const { client } = running;
   const isOpening = kind === 'savepoint' && !client.inTransaction;
   if (!isOpening && (kind === 'commit' || !isRecorded(client))) return run();
@@ -119,7 +119,7 @@ export function readRecorded(
   running: StatementContext,
   statement: SqlStatement,
   kind: StatementKind,
-): RowsOutcome | 'long' | undefined {
+): EncodedRowsOutcome | 'long' | undefined {
   const { client, request, position } = running;
   const maxMs = moveAfterMs(running, kind);
   if (maxMs === undefined) return undefined;
@@ -130,7 +130,7 @@ export function readRecorded(
   const rows = new Writer(512);
   const bind = (): void => bindParameters(statement, request, position.parameters);
   const read = (): Writer | undefined => (query.cursor.tryFillAll(rows, maxMs, false) ? rows : undefined);
-  const run = (): RowsOutcome => runStatement(statement, client, { maxStepMs }, bind, read);
+  const run = (): EncodedRowsOutcome => runStatement(statement, client, { maxStepMs }, bind, read);
   const record = (client.record ??= new TransactionRecord(client, true));
   const startMs = clock.monotonicMs();
   const outcome = runAndRecord(running, record, statement, run, ({ result }) =>
@@ -160,9 +160,9 @@ function runAndRecord(
   { client, request, position: { offset, usedParameters } }: StatementContext,
   record: TransactionRecord,
   { connection }: SqlStatement,
-  run: () => RowsOutcome,
-  checkFor: (outcome: RowsOutcome) => ReplayCheck | undefined,
-): RowsOutcome {
+  run: () => EncodedRowsOutcome,
+  checkFor: (outcome: EncodedRowsOutcome) => ReplayCheck | undefined,
+): EncodedRowsOutcome {
   if (record.statements === undefined) return run();
   const { sqlite } = client.engine;
   const timeAndSeed = sqlite.timeAndSeed();
