@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { AssertionError } from '../../base/lib/assert.ts';
-import { DecodeError, decodeUtf8, encodeUtf8, Writer } from '../../base/lib/bytes.ts';
+import { DecodeError, decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { assertTotal, damaged, textBytes } from '../../protocol/wire/arbitraries.test.helpers.ts';
 import {
   type LogCommand,
@@ -11,6 +11,7 @@ import {
   PartialFramesError,
   type PageImages,
   decodeCommand,
+  encodeCheckpoint,
   framesSize,
   isPart,
   writeFrames,
@@ -227,11 +228,3 @@ test('decodes FRAMES commands written by C dqlite 1.11.1', () => {
   const inOneMessage = Array.from({ length: 6 }, () => 'test.db 1');
   assert.deepEqual(found, ['demo 3', 'demo 2', 'demo 6', ...inOneMessage]);
 });
-
-/** Encodes a CHECKPOINT command (format 1, type 4), which only C dqlite writes. */
-function encodeCheckpoint(name: Uint8Array): Uint8Array {
-  const writer = new Writer();
-  writer.raw(Uint8Array.of(1, 4, 0, 0, 0, 0, 0, 0));
-  writer.textBytes(name);
-  return writer.written();
-}

@@ -6,7 +6,7 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import { PAGE_SIZE, DecodeError, Reader, WORD_SIZE, pad8, viewOf } from '../../base/lib/bytes.ts';
+import { PAGE_SIZE, DecodeError, Reader, WORD_SIZE, pad8, viewOf, Writer } from '../../base/lib/bytes.ts';
 import { decodeReceipts, type LoggedReceipt } from './receipts.ts';
 
 const FORMAT = 1;
@@ -222,4 +222,13 @@ export function encodeFork(name: Uint8Array, source: Uint8Array, firstPage: Uint
   command[1] = commandType.fork;
   command.set(source, size);
   return command;
+}
+
+export function encodeCheckpoint(name: Uint8Array): Uint8Array {
+  const writer = new Writer(WORD_SIZE + pad8(name.length + 1));
+  writer.uint8(FORMAT);
+  writer.uint8(commandType.checkpoint);
+  writer.zeros(6);
+  writer.textBytes(name);
+  return writer.written();
 }
