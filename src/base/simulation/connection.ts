@@ -19,10 +19,12 @@ import type { SeededRandom } from '../lib/random.ts';
 import type { Connection, ConnectionHandlers, PeerKind } from '../host/types.ts';
 import type { Wire } from './wire.ts';
 
+/** How many bytes the system accepts before the peer has read them. */
+const WINDOW_BYTES = 256 * 1024;
+
 /** The process that owns this end. */
 export interface ConnectionOwner {
   readonly random: SeededRandom;
-  readonly windowBytes: number;
   /** Runs a callback as the next event, unless the process has ended. */
   runSoon(run: () => void): void;
   /** Returns whether the machine has power. Works even after the process has ended. */
@@ -97,7 +99,7 @@ export class SimulatedConnection implements Connection {
     if (this.#isClosed) return true;
     assert(!this.#ending, 'bytes were sent after the end');
     if (bytes.length === 0) return this.#pendingWrites.length === 0;
-    const fits = this.#unreadBytes + bytes.length <= this.#owner.windowBytes;
+    const fits = this.#unreadBytes + bytes.length <= WINDOW_BYTES;
     if (this.#pendingWrites.length === 0 && fits && !this.#owner.random.chance(STALL_CHANCE)) {
       this.#transmit(bytes);
       return true;
@@ -184,7 +186,7 @@ export class SimulatedConnection implements Connection {
       const next = this.#pendingWrites[0];
       if (next === undefined) break;
       const { bytes, copy, acceptedBytes } = next;
-      const piece = bytes.subarray(acceptedBytes, acceptedBytes + this.#owner.windowBytes - this.#unreadBytes);
+      const piece = bytes.subarray(acceptedBytes, acceptedBytes + WINDOW_BYTES - this.#unreadBytes);
       if (piece.length === 0) return;
       const same = piece.every((byte, position) => byte === copy[acceptedBytes + position]);
       assert(same, 'bytes were changed while the connection held them');

@@ -31,7 +31,6 @@ export interface NetworkView extends SimulatedRoutes {
   /** Whether connections that other machines have opened to this one are blocked. */
   isIncomingBlocked(machine: string): boolean;
   readonly random: SeededRandom;
-  readonly windowBytes: number;
   isUp(machine: string): boolean;
   /** Cuts the power of a machine. */
   powerOff(machine: string): void;
@@ -47,7 +46,6 @@ export interface NetworkView extends SimulatedRoutes {
 export class SimulatedNet implements Net, ConnectionOwner {
   readonly machine: string;
   readonly random: SeededRandom;
-  readonly windowBytes: number;
   readonly #network: NetworkView;
   readonly #cpu: SimulatedCpu;
   readonly #connections = new Set<SimulatedConnection>();
@@ -60,7 +58,6 @@ export class SimulatedNet implements Net, ConnectionOwner {
     this.#cpu = processor;
     this.machine = machine;
     this.random = network.random;
-    this.windowBytes = network.windowBytes;
   }
 
   async listen(address: string, accept: (connection: Connection) => ConnectionHandlers): Promise<Listener> {

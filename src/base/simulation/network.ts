@@ -14,17 +14,13 @@ export interface NetworkOptions {
   readonly random: SeededRandom;
   /** Returns the one-way latency. Called for each message. */
   readonly latencyMs?: (from: string, to: string) => number;
-  /** How many bytes the system accepts before the peer has read them. */
-  readonly windowBytes?: number;
 }
 
-const DEFAULT_WINDOW_BYTES = 256 * 1024;
 const FIRST_FREE_PORT = 49_152;
 
 export class SimulatedNetwork implements NetworkView {
   readonly scheduler: Scheduler;
   readonly random: SeededRandom;
-  readonly windowBytes: number;
   readonly #options: NetworkOptions;
   /** Listening processes by address. Keys of abstract addresses include the machine. */
   readonly #listeners = new Map<string, ListeningProcess>();
@@ -39,7 +35,6 @@ export class SimulatedNetwork implements NetworkView {
     this.#options = options;
     this.scheduler = options.scheduler;
     this.random = options.random;
-    this.windowBytes = options.windowBytes ?? DEFAULT_WINDOW_BYTES;
   }
 
   /** Returns the network for a new process on a machine, and switches the machine on. */

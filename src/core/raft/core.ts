@@ -322,3 +322,10 @@ export class RaftState {
     this.#configurationChanged();
   }
 }
+
+/** The changes of role that `Election`, `Follower` and `Leader` can ask `Raft` for. */
+export interface RoleTransitions {
+  /** `term` must not be lower than the current term. */
+  becomeFollower(term: Term, leader: RaftPeer | undefined): void;
+  becomeLeader(): void;
+}

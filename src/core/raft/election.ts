@@ -12,10 +12,9 @@
  */
 
 import { SeededRandom } from '../../base/lib/random.ts';
-import type { RaftState } from './core.ts';
+import type { RaftState, RoleTransitions } from './core.ts';
 import type { RequestVote, RequestVoteResult, TimeoutNow } from './messages.ts';
 import { majorityOf } from './quorum.ts';
-import type { RoleTransitions } from './roles.ts';
 import type { RaftPeer, ServerId, Term } from './types.ts';
 
 /** After a node has granted a vote, it ignores `campaign` for this long, so that the other candidate can win. */

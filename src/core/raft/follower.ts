@@ -7,10 +7,9 @@
 
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { decodeConfiguration, findServer, voters, type Configuration } from './configuration.ts';
-import type { RaftState } from './core.ts';
+import type { RaftState, RoleTransitions } from './core.ts';
 import type { Election } from './election.ts';
 import type { AppendEntries, InstallSnapshot, ReadProbe } from './messages.ts';
-import type { RoleTransitions } from './roles.ts';
 import type { RaftEntry, Index, RaftPeer, PeerSender, SnapshotInfo, Term } from './types.ts';
 
 /** A snapshot whose data is arriving. */

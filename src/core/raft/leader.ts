@@ -12,7 +12,7 @@
 import { capabilitiesOf, NO_CAPABILITIES, type Capabilities } from './capabilities.ts';
 import { encodeConfiguration, findServer, withRole, type Configuration, type RaftServer } from './configuration.ts';
 import { LeadershipConfirmation } from './confirmation.ts';
-import type { RaftState } from './core.ts';
+import type { RaftState, RoleTransitions } from './core.ts';
 import { changedConfiguration, changeError } from './membership.ts';
 import type { AppendEntriesResult, ReadProbeResult } from './messages.ts';
 import { PeerProgress } from './progress.ts';
@@ -21,7 +21,6 @@ import { majorityOf, reachedByMajority } from './quorum.ts';
 import { abandonStalledRepairs, beginRepair } from './repair.ts';
 import { LogReplicator } from './replicator.ts';
 import { encodeDemotion, nextVoterRestoreChange } from './restoration.ts';
-import type { RoleTransitions } from './roles.ts';
 import type {
   MembershipChange,
   RaftEntry,

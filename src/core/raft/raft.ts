@@ -7,7 +7,7 @@
 import { assert } from '../../base/lib/assert.ts';
 import { NO_CAPABILITIES, type Capabilities } from './capabilities.ts';
 import { encodeConfiguration, type Configuration } from './configuration.ts';
-import { RaftState } from './core.ts';
+import { RaftState, type RoleTransitions } from './core.ts';
 import { Election } from './election.ts';
 import { Follower } from './follower.ts';
 import { Leader } from './leader.ts';
@@ -15,7 +15,6 @@ import type { InstallSnapshot, RaftMessage } from './messages.ts';
 import { messageError } from './message-validation.ts';
 import type { LoadedState, RaftOptions } from './options.ts';
 import type { RaftLog } from './raft-log.ts';
-import type { RoleTransitions } from './roles.ts';
 import type {
   WitnessDecision,
   RaftEntry,

@@ -13,14 +13,6 @@ import { rowsMarker } from './codes.ts';
 import { rowHeaderSize } from './rows.ts';
 import { ValueCursor, type WireValue } from './values.ts';
 
-interface Preamble {
-  readonly names: readonly Uint8Array[];
-  readonly done: boolean;
-  /** The offset of the first row, or of the marker. */
-  readonly rowsOffset: number;
-  readonly markerOffset: number;
-}
-
 function readMarker(body: Uint8Array, offset: number): boolean {
   const marker = body[offset];
   const isUniform = body.subarray(offset).every(byte => byte === marker);
@@ -28,15 +20,6 @@ function readMarker(body: Uint8Array, offset: number): boolean {
     throw new DecodeError('the rows have no end marker', offset);
   }
   return marker === rowsMarker.done;
-}
-
-function readPreamble(body: Uint8Array): Preamble {
-  const markerOffset = body.length - WORD_SIZE;
-  const reader = new Reader(body, 0, Math.max(0, markerOffset));
-  const columnCount = reader.safeUint64('column count');
-  const names: Uint8Array[] = [];
-  for (let column = 0; column < columnCount; column++) names.push(reader.textBytes('column name'));
-  return { names, done: readMarker(body, markerOffset), rowsOffset: reader.offset, markerOffset };
 }
 
 export class RowsReader extends ValueCursor {
@@ -49,12 +32,16 @@ export class RowsReader extends ValueCursor {
   #column: number;
 
   constructor(body: Uint8Array) {
-    const { names, done, rowsOffset, markerOffset } = readPreamble(body);
-    super(body, rowsOffset, markerOffset);
+    const markerOffset = body.length - WORD_SIZE;
+    const reader = new Reader(body, 0, Math.max(0, markerOffset));
+    const columnCount = reader.safeUint64('column count');
+    const names: Uint8Array[] = [];
+    for (let column = 0; column < columnCount; column++) names.push(reader.textBytes('column name'));
+    super(body, reader.offset, markerOffset);
     this.#names = names;
     this.columnCount = names.length;
     this.#column = names.length;
-    this.done = done;
+    this.done = readMarker(body, markerOffset);
   }
 
   /** Decodes the column names on every call. All messages of a result repeat the names, so one call per result is enough. */

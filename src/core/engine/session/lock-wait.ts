@@ -7,6 +7,7 @@ import type { ExecutionRequest } from '../request.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import type { ClientState } from './client-state.ts';
 import type { PendingResponse } from './response.ts';
+import type { Timer } from '../../../base/host/types.ts';
 
 export interface LockedWrite {
   /** Undefined if another thread compiles the write, or it is recompiled later. */
@@ -38,7 +39,7 @@ export class LockWait implements LockWaiter {
   /** The monotonic time and the lock's grant count when the write joined the queue. */
   #enqueuedAtMs = 0;
   #grantCountAtEnqueue = 0;
-  #timer: { cancel(): void } | undefined = undefined;
+  #timer: Timer | undefined = undefined;
 
   constructor(client: ClientState, request: ExecutionRequest, response: PendingResponse, work: LockedWork) {
     this.owner = client.holder;

@@ -25,6 +25,7 @@ import { RemoteRows } from './moving-rows.ts';
 import type { PendingResponse } from './response.ts';
 import type { SqlPosition } from './sql-position.ts';
 import { hasEffect, TransactionRecord } from './transaction-record.ts';
+import type { Timer } from '../../../base/host/types.ts';
 
 const errorOf = ({ code, message, offset }: RunnerFailure): SqlError => new SqlError(code, message, offset);
 
@@ -41,7 +42,7 @@ export class MovedTransaction {
   #step: RunnerStep | undefined = undefined;
   /** The client has sent an INTERRUPT, which could not stop the request at once. */
   #isInterrupted = false;
-  #interruptTimer: { cancel(): void } | undefined = undefined;
+  #interruptTimer: Timer | undefined = undefined;
 
   constructor(
     client: ClientState,

@@ -2,7 +2,7 @@
 
 import { SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts';
 import { freePageCount, unpackPages, type SlotClaim, type WriteSet, type WrittenPages } from '../../pages/index.ts';
-import { databasesFullText, SqlError } from '../../sqlite/index.ts';
+import { databasesFullText, SqlError, catchSqlError } from '../../sqlite/index.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { cannotShrink } from '../failure.ts';
@@ -104,11 +104,6 @@ export class RunnerPages {
 
 /** Returns an error if the rows of a write would exceed the memory limit for unread responses. */
 export function unreadLimitError({ engine }: RunnerClient, rows: Uint8Array | undefined): SqlError | undefined {
-  try {
-    if (rows !== undefined) engine.unread.admit(rows.length);
-    return undefined;
-  } catch (error) {
-    if (error instanceof SqlError) return error;
-    throw error;
-  }
+  const error = rows && catchSqlError(() => engine.unread.admit(rows.length));
+  return error instanceof SqlError ? error : undefined;
 }
