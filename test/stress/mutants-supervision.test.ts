@@ -22,7 +22,7 @@ const SEARCH = `
 const MUTANTS: Readonly<Record<string, Patch>> = {
   'the leader lets an old epoch open a database': {
     file: 'core/engine/engine',
-    find: 'this.epochs.refusal(dialect.epoch)',
+    find: 'this.epochs.fencingError(dialect.epoch)',
     replace: 'undefined',
   },
   'a new epoch leaves the sessions of the old one open': {

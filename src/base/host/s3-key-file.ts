@@ -37,7 +37,7 @@ export function readKeyFile(file: string, profile: string | undefined): S3Keys {
   }
   if (found.id !== undefined && found.secret !== undefined) return validateCredentials(found, file);
   const [id = '', secret = ''] = lines.map(withoutQuotes);
-  // A setting that is not understood must not be taken for an access key.
+  // Accept the two-line format (key id, then secret) only if the first line does not look like a setting.
   const isBare =
     /^[^\s=,;[{`]+=*$/.test(id) && !id.endsWith(':') && !settings.some(([name]) => fieldOf(name) !== undefined);
   if (isBare && /^\S+$/.test(secret)) {

@@ -99,11 +99,11 @@ export class S3ObjectStore implements ObjectStore {
     });
     if (result !== 'denied') return result ?? undefined;
     // If a policy restricts listing to a prefix, some servers report a missing object as access denied.
-    if (await this.#isUnlisted(request.key)) return undefined;
+    if (await this.#listingConfirmsAbsent(request.key)) return undefined;
     return (await this.#client.run({ ...request, parse })) ?? undefined;
   }
 
-  async #isUnlisted(key: string): Promise<boolean> {
+  async #listingConfirmsAbsent(key: string): Promise<boolean> {
     const query = { 'list-type': '2', prefix: key, 'max-keys': '1' };
     const { objects, isTruncated } = await this.#client.run({
       method: 'GET',

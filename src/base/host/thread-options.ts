@@ -35,9 +35,9 @@ export function threadOptions({ execArgv, env }: NodeProcessOptions): string[] |
 }
 
 /** Removes the process-wide option that made a worker fail to start. Returns undefined if the error has another cause. */
-export function withoutRejectedOption(options: readonly string[], refusal: unknown): string[] | undefined {
-  if (errorCodeOf(refusal) !== 'ERR_WORKER_INVALID_EXEC_ARGV') return undefined;
-  const named = new Set(messageOf(refusal).match(/--?[\w-]+/g));
+export function withoutRejectedOption(options: readonly string[], error: unknown): string[] | undefined {
+  if (errorCodeOf(error) !== 'ERR_WORKER_INVALID_EXEC_ARGV') return undefined;
+  const named = new Set(messageOf(error).match(/--?[\w-]+/g));
   const others = options.filter(option => !named.has(/^[\w-]+/.exec(option)![0]));
   return others.length < options.length ? others : undefined;
 }

@@ -125,8 +125,8 @@ export class SimulatedNet implements Net, ConnectionOwner {
         if (!network.isUp(target)) return;
         const process = network.listener(key);
         if (process === undefined || process.net.machine !== target) return refuse('connection refused');
-        const defect = this.#handshakeError(process.net);
-        if (defect !== undefined) return refuse(defect);
+        const problem = this.#handshakeError(process.net);
+        if (problem !== undefined) return refuse(problem);
         const [mine, theirs] = this.#pair(address, process, outbound, inbound);
         inbound.send(() => {
           timer.cancel();

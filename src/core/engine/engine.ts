@@ -281,10 +281,10 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /** Rejects writes from now on, because the log cannot be written. Undoes all uncommitted changes. Reads continue. */
-  writeFailed(refusal: () => SqlError): void {
-    this.#diskRejection = refusal;
-    this.#undo(refusal, refusal, false);
-    this.forks.failAll(refusal);
+  writeFailed(rejection: () => SqlError): void {
+    this.#diskRejection = rejection;
+    this.#undo(rejection, rejection, false);
+    this.forks.failAll(rejection);
   }
 
   /** Accepts writes again, because the log can be written. */
@@ -354,7 +354,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Opens a database for a client, and creates it if necessary. `peer` is the client's address, for messages. */
   open(key: string, dialect: HandshakeOptions, user: string, peer?: string): Session {
     this.permissions.check(user, key, 'read');
-    const fenced = this.epochs.refusal(dialect.epoch);
+    const fenced = this.epochs.fencingError(dialect.epoch);
     if (fenced !== undefined) throw fenced;
     return new Session(this, this.catalog.open(key), dialect, user, peer);
   }
@@ -390,8 +390,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       pool: this.pool,
       runners: this.readRunners,
       clock: this.clock,
-      refusal: () => this.writeRejection(),
-      permissionError: () => this.epochs.refusal(epoch) ?? this.permissions.replacementRejection(user, key),
+      writeRejection: () => this.writeRejection(),
+      permissionError: () => this.epochs.fencingError(epoch) ?? this.permissions.replacementRejection(user, key),
       maxBytes: Math.min(
         this.options.sqlite.maxTransactionBytes,
         Math.min(maxUnsplitPages, maxResidentPages) * PAGE_SIZE,

@@ -24,8 +24,8 @@ export function advanceEpoch(engine: Engine, application: string, next: LeaseAss
   };
   const write = (): void => {
     const isOutdated = epochs.assignmentOf(application)?.epoch !== next.epoch - 1;
-    const refusal = engine.writeRejection() ?? (isOutdated ? notLeader() : undefined);
-    if (refusal !== undefined) return done(refusal);
+    const rejection = engine.writeRejection() ?? (isOutdated ? notLeader() : undefined);
+    if (rejection !== undefined) return done(rejection);
     const values = [quoteText(application), next.epoch, quoteText(next.address), quoteText(next.supervisor)].join(', ');
     writeAsNode(engine, EPOCHS_DATABASE, `${EPOCHS_TABLE_SQL}; REPLACE INTO applications VALUES (${values})`, done);
   };

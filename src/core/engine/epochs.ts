@@ -30,7 +30,7 @@ export class Epochs {
   }
 
   /** Returns the error for a client of this epoch, or undefined if the epoch is current or the client has none. */
-  refusal(epoch: Epoch | undefined): SqlError | undefined {
+  fencingError(epoch: Epoch | undefined): SqlError | undefined {
     if (epoch === undefined) return undefined;
     const current = this.assignmentOf(epoch.application);
     if (current !== undefined && current.epoch !== epoch.number) {

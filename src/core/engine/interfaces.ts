@@ -200,7 +200,7 @@ export interface SessionEngine extends EngineBase, StreamEngine {
     isFrozen(key: string): boolean;
     denial(key: string, right: 'write' | 'owner'): SqlError;
   };
-  readonly epochs: { refusal(epoch: Epoch | undefined): SqlError | undefined };
+  readonly epochs: { fencingError(epoch: Epoch | undefined): SqlError | undefined };
   readonly statistics: StatisticsStore;
   readonly unread: UnreadResponses;
   /** Whether all members have a page file. */

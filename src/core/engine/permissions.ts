@@ -133,8 +133,8 @@ export class Permissions {
 
   /** Throws SqlError if the client lacks a permission on a database. */
   check(client: string, key: string, right: PermissionLevel): void {
-    const refusal = this.refusal(client, key, right);
-    if (refusal !== undefined) throw refusal;
+    const rejection = this.refusal(client, key, right);
+    if (rejection !== undefined) throw rejection;
   }
 
   /**

@@ -101,8 +101,8 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   subscribe(request: FeedRequest, sink: FeedSink): FeedSubscription {
     const problem = feedOptionsError(request);
     if (problem !== undefined) throw new SqlError(SQLITE_MISUSE, problem);
-    const refusal = this.admissionError();
-    if (refusal !== undefined) throw refusal;
+    const rejection = this.admissionError();
+    if (rejection !== undefined) throw rejection;
     const database = this.#watch(request.key, request.user);
     const subscription = new FeedSubscription(this, database, request, sink);
     this.#subscriptions.add(subscription);
@@ -204,11 +204,11 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
 
   #tick(): void {
     this.#trackProgress();
-    const refusal =
+    const rejection =
       this.#progress.stuckTicks < STUCK_TICKS && this.node.receivesLog() ? undefined : this.unavailableError();
     for (const subscription of [...this.#subscriptions, ...this.#heartbeatStreams]) {
-      if (refusal === undefined) subscription.heartbeat();
-      else subscription.end(refusal);
+      if (rejection === undefined) subscription.heartbeat();
+      else subscription.end(rejection);
     }
     this.comparisons.clear();
     this.recentVersions.expire();

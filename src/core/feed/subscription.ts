@@ -115,8 +115,8 @@ export class FeedSubscription implements FeedListener {
   }
 
   #isPermitted(): boolean {
-    const refusal = this.#owner.node.engine.permissions.refusal(this.#request.user, this.#request.key, 'read');
-    if (refusal !== undefined) this.end(refusal);
+    const rejection = this.#owner.node.engine.permissions.refusal(this.#request.user, this.#request.key, 'read');
+    if (rejection !== undefined) this.end(rejection);
     return !this.#isClosed;
   }
 

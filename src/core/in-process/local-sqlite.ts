@@ -175,7 +175,7 @@ export class InProcessReplica {
     const maxStepMs = this.#maxMs === Infinity ? 0 : this.#maxMs;
     const connection = sqlite.run(() => sqlite.withTimeLimits(NO_LIMIT, () => this.#connectionOf(sqlite)));
     return sqlite.run(() =>
-      sqlite.withTimeLimits({ maxStepMs, refusal: 'pages' }, () => {
+      sqlite.withTimeLimits({ maxStepMs, timeoutScope: 'pages' }, () => {
         try {
           return work(connection);
         } finally {

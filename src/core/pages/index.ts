@@ -1,3 +1,11 @@
+/**
+ * The multi-version page store. Three things keep its data alive:
+ *
+ * - A *pin* keeps a version readable on this thread.
+ * - A *hold* is a pin that also keeps the version's memory and slots in place, so that another thread can read them.
+ * - A *claim* lets another thread allocate slots in the page file, and protects those slots until it is closed.
+ */
+
 export * from './header.ts';
 export { Flush, pagesToRelocate } from './flush.ts';
 export { PageFile } from './page-file.ts';

@@ -408,8 +408,8 @@ export class PageStore implements SqlitePages {
   // --- Memory -----------------------------------------------------------------------------------------------------
 
   /**
-   * Makes `stored`, the result of a `Flush`, the base of a pinned, committed version. That version's images are retired as if a
-   * transaction had replaced them, so that only older readers keep them. Returns the pages that have become cold.
+   * Switches a pinned, committed version to its flushed copy in the page file (`stored`). Its in-memory pages are freed
+   * once no older reader needs them. Returns the pages that are now read from disk.
    */
   evict(version: number, stored: StoredVersion): number[] {
     // A hold of this or a later version may be using these images. A pin just before the version keeps them.

@@ -154,7 +154,10 @@ export class SlotAllocator {
     return claim;
   }
 
-  /** No thread may use the claim afterwards. Its slots become garbage, unless a retained version refers to them. */
+  /**
+   * Ends another thread's right to allocate slots. Call it after that thread has stopped allocating. The slots that no
+   * retained version uses become garbage.
+   */
   closeClaim(claim: SlotClaim): void {
     this.#claims.delete(claim);
     if (Atomics.load(claim.free.next, 0) > claim.firstFree || this.count > claim.firstNew) this.hasGarbage = true;

@@ -412,10 +412,11 @@ export class Raft {
   }
 
   /**
-   * Returns whether to handle a message. Any process that can connect can claim to be a member. A sender that this
-   * node's configurations do not name may still be a new member, added by an entry that this node lacks. Its message is
-   * ignored if this node leads, is the only voter, or has heard from another leader within an election timeout.
-   * Otherwise the messages in `LEADER_MESSAGE_KINDS` are handled, and others only if the sender may be a member (`mayBeMember`).
+   * Returns whether to handle a message. Any process that can connect can claim to be a member, but an unknown sender may
+   * also be a new member that this node's log does not list yet. For an unknown sender:
+   * 1. Ignore it if this node is the leader or the only voter, or has heard from another leader within an election timeout.
+   * 2. Otherwise accept `LEADER_MESSAGE_KINDS`.
+   * 3. Accept other kinds only if `mayBeMember` returns true.
    */
   #isAccepted(from: PeerSender, message: RaftMessage): boolean {
     const core = this.#core;

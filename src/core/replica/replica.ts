@@ -329,9 +329,9 @@ export class Replica implements Replicator, CoreLoop {
 
   /** Drops the first entry that this node could not apply, and all entries after it. The node never acknowledges them. */
   #dropUnsupported(from: RaftPeer, message: AppendEntries): AppendEntries {
-    const refusal = this.#applier.findInapplicableEntry(message, this.#snapshots.logBytes);
-    if (refusal === undefined) return message;
-    const { position, reason } = refusal;
+    const rejection = this.#applier.findInapplicableEntry(message, this.#snapshots.logBytes);
+    if (rejection === undefined) return message;
+    const { position, reason } = rejection;
     const index = message.previousIndex + 1 + position;
     this.#warnings.warn(String(from.id), `its entry ${index} cannot be applied: ${reason}`);
     return { ...message, entries: message.entries.slice(0, position) };

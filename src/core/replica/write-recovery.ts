@@ -87,8 +87,8 @@ export class WriteRecovery {
         ? 'the disk is full: writes are refused until there is space'
         : 'too many files and connections are open: writes are refused until there are fewer';
       logger.error({ error: messageOf(error) }, message);
-      const refusal = isFull ? diskFullError : tooManyFilesError;
-      if (isAlone) engine.writeFailed(log.isFailedBatchRemoved ? refusal : outcomeUnknownError);
+      const rejection = isFull ? diskFullError : tooManyFilesError;
+      if (isAlone) engine.writeFailed(log.isFailedBatchRemoved ? rejection : outcomeUnknownError);
       this.#loop.step({ kind: 'storeFailed' });
       this.#retryLater();
       return;

@@ -110,10 +110,10 @@ export class Acceptor {
   /** Sets up a new connection. For a channel of a multiplexed socket, `siblings` counts that socket's channels. */
   #accept(connection: Connection, siblings?: ChannelCount): ConnectionHandlers {
     const { clock, maxRequestBytes, handler, rejectingHandler, logProtocolError } = this.#options;
-    const refusal = this.#rejectionOf(connection, siblings?.accepted === 0);
-    const counted = refusal === undefined ? siblings : undefined;
+    const rejection = this.#rejectionOf(connection, siblings?.accepted === 0);
+    const counted = rejection === undefined ? siblings : undefined;
     if (counted !== undefined && counted.accepted++ === 0) this.#muxSockets++;
-    let isRefused = refusal !== undefined;
+    let isRefused = rejection !== undefined;
     let isPeer = false;
     const inbound = new Inbound(connection, {
       clock,
@@ -121,7 +121,7 @@ export class Acceptor {
       memory: this.#memory,
       isRefused,
       unknownProtocol: reason => logProtocolError(connection.peer, reason),
-      handler: refusal === undefined ? handler : (refused): ClientHandler => rejectingHandler(refused, refusal),
+      handler: rejection === undefined ? handler : (refused): ClientHandler => rejectingHandler(refused, rejection),
       takenOver: () => {
         isPeer = true;
         this.#peerCount++;

@@ -220,9 +220,9 @@ export class Dispatcher implements ResponseSink {
   #dump(name: Uint8Array): void {
     const { engine, archived } = this.#node;
     const key = bytesKey(name);
-    const send = (refusal?: SqlError): void => {
+    const send = (rejection?: SqlError): void => {
       if (this.#responder.isDisconnected) return;
-      if (refusal !== undefined) return this.failed(refusal);
+      if (rejection !== undefined) return this.failed(rejection);
       this.#runOrFail(() =>
         this.#responder.stream(DumpStream.of(archived?.image(key) ?? engine.pinImage(key, this.#requester.user))),
       );
@@ -255,9 +255,9 @@ export class Dispatcher implements ResponseSink {
     if (engine.isReady) return work();
     engine.whenReady(() => {
       if (this.#responder.isDisconnected) return;
-      const refusal = engine.refusal();
-      if (refusal === undefined) work();
-      else this.failed(refusal);
+      const rejection = engine.refusal();
+      if (rejection === undefined) work();
+      else this.failed(rejection);
     });
   }
 
@@ -357,8 +357,8 @@ export class Dispatcher implements ResponseSink {
         return session.execute(executionRequest(session.text(sql), mode, parameters), this);
       }
       case 'prepare': {
-        const refusal = prepareRejection(this.#node.engine, session, request.sql.length);
-        if (refusal !== undefined) return this.fail(SQLITE_ERROR, refusal);
+        const rejection = prepareRejection(this.#node.engine, session, request.sql.length);
+        if (rejection !== undefined) return this.fail(SQLITE_ERROR, rejection);
         const text = session.text(request.sql);
         const mayHaveTail = request.schema === 1;
         return session.execute(executionRequest(text, 'prepare', undefined, { mayHaveTail }), this);
@@ -407,7 +407,7 @@ export class Dispatcher implements ResponseSink {
       source: bytesKey(source),
       target: bytesKey(name),
       user: this.#requester.user,
-      fencingError: () => this.#node.engine.epochs.refusal(this.#epoch),
+      fencingError: () => this.#node.engine.epochs.fencingError(this.#epoch),
       finished: outcome => this.#respond(typeof outcome === 'number' ? { kind: 'readIndex', index: outcome } : outcome),
     });
   }

@@ -47,8 +47,8 @@ function handleOutcome(
   engine.guard(() => database.commitGroup());
   database.whenSendable(database.store.newest, false, error => {
     // An entry may survive a restart even though its disk write failed.
-    const refusal = error ?? engine.writeRejection();
-    if (refusal !== undefined) return respond(refusal);
+    const rejection = error ?? engine.writeRejection();
+    if (rejection !== undefined) return respond(rejection);
     const found = engine.receipts.find(database.key, request, request.since);
     const response = { kind: 'outcome', index: node.commitIndex() } as const;
     if (typeof found === 'string')

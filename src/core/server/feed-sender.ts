@@ -151,8 +151,8 @@ export class DatabaseWatchSender implements ProtocolHandler, DatabaseWatchSink {
     const problem = databaseWatchError(options);
     if (problem !== undefined) throw new SqlError(SQLITE_MISUSE, `WATCH without a database name: ${problem}`);
     const feeds = feedsOf(node);
-    const refusal = feeds.admissionError();
-    if (refusal !== undefined) throw refusal;
+    const rejection = feeds.admissionError();
+    if (rejection !== undefined) throw rejection;
     return connection => new DatabaseWatchSender(connection, feeds, user, options);
   }
 

@@ -86,7 +86,7 @@ export interface GatewayNode {
   /** Registers a client that uses local reads. The returned function must be called once, when the client disconnects. */
   addLocalReader(): () => void;
   /** Handles FOUND, the request that bootstraps a cluster (wire spec section 3.17). */
-  handleBootstrap(question: number, finished: (refusal?: RequestFailure) => void): void;
+  handleBootstrap(question: number, finished: (rejection?: RequestFailure) => void): void;
   /** Returns the state of this node, and what it knows of its cluster, as JSON. */
   report(): string;
   /** Verifies the archive against the databases. Calls back with the result as JSON, or with an error message. */

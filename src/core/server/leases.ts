@@ -93,8 +93,8 @@ export class Leases {
       };
       this.#applications.set(name, application);
     }
-    const refusal = application.arbiter.recordReport(renewal, nowMs);
-    if (refusal !== undefined) throw new SqlError(SQLITE_MISUSE, refusal);
+    const rejection = application.arbiter.recordReport(renewal, nowMs);
+    if (rejection !== undefined) throw new SqlError(SQLITE_MISUSE, rejection);
     const isHolder = assignment.supervisor === supervisor;
     const answer = { ...this.#statusOf(application)!, isHolder };
     this.#decide(application);
@@ -113,8 +113,9 @@ export class Leases {
     }
     const application = this.#applications.get(status.name)!;
     const nowMs = this.#node.clock.monotonicMs();
-    const refusal = status.obstacle ?? application.arbiter.requestMove(address, this.#assignmentOf(status.name), nowMs);
-    if (refusal !== undefined) throw new SqlError(SQLITE_ERROR, refusal);
+    const rejection =
+      status.obstacle ?? application.arbiter.requestMove(address, this.#assignmentOf(status.name), nowMs);
+    if (rejection !== undefined) throw new SqlError(SQLITE_ERROR, rejection);
     return { ...(this.#statusOf(application) ?? status), isHolder: false };
   }
 

@@ -60,8 +60,8 @@ export class LiveSender implements ProtocolHandler {
     if (node.feeds === undefined) throw new SqlError(SQLITE_READONLY, 'a restore point has no live queries');
     const problem = nameError(name);
     if (problem !== undefined) throw new SqlError(SQLITE_CANTOPEN, problem);
-    const refusal = node.feeds.admissionError();
-    if (refusal !== undefined) throw refusal;
+    const rejection = node.feeds.admissionError();
+    if (rejection !== undefined) throw rejection;
     const session = node.engine.open(bytesKey(name), HANDSHAKE_OPTIONS, user, peer);
     return connection => new LiveSender(connection, node, user, session, strictNames);
   }
@@ -177,8 +177,8 @@ export class LiveSender implements ProtocolHandler {
 
   /** Returns whether the client may still read the database. If not, ends the connection. */
   #isPermitted(): boolean {
-    const refusal = this.#node.engine.permissions.refusal(this.#user, this.#databaseKey, 'read');
-    if (refusal !== undefined || this.#session.isClosed) this.#end(refusal ?? notLeader());
+    const rejection = this.#node.engine.permissions.refusal(this.#user, this.#databaseKey, 'read');
+    if (rejection !== undefined || this.#session.isClosed) this.#end(rejection ?? notLeader());
     return !this.#isClosed;
   }
 

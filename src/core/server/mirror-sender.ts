@@ -156,7 +156,7 @@ export class MirrorSender implements ProtocolHandler {
     const index = this.#node.appliedIndex();
     const isReached = this.#awaitedIndex > 0 && this.#awaitedIndex <= index;
     if (!this.#hasUpdates && !isReached) return;
-    // `drained` resumes sending.
+    // If the output buffer is full, `drained()` resumes sending when it empties.
     if (this.#isPartial && this.#out.isFull) return;
     if (isReached) this.#awaitedIndex = 0;
     const image = new DatabaseImage(this.#database, this.#node.engine);
@@ -204,7 +204,7 @@ export class MirrorSender implements ProtocolHandler {
 
   #send(): void {
     for (let chunks = 0; this.#currentUpdate !== undefined && chunks < CHUNKS_PER_TURN; chunks++) {
-      // `drained` resumes sending.
+      // If the output buffer is full, `drained()` resumes sending when it empties.
       if (this.#out.isFull) return;
       try {
         this.#sendChunk(this.#currentUpdate);

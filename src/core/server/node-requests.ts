@@ -139,8 +139,8 @@ function handle(
       node.weight = request.weight;
       return respond({ kind: 'empty' });
     case 'found':
-      return node.handleBootstrap(request.isQuestion, refusal => {
-        if (refusal !== undefined) return respond(refusal);
+      return node.handleBootstrap(request.isQuestion, rejection => {
+        if (rejection !== undefined) return respond(rejection);
         if (request.isQuestion === 0) node.logAdminRequest(requester, request, false);
         respond({ kind: 'empty' });
       });
@@ -161,8 +161,8 @@ function handle(
       return node.engine.whenCurrent(() => handleReadIndex(node, request.id, respond));
     case 'rights':
       // A deposed leader would list outdated grants, and validate a change against them.
-      return node.engine.whenSendable(refusal => {
-        if (refusal !== undefined) return respond(refusal);
+      return node.engine.whenSendable(rejection => {
+        if (rejection !== undefined) return respond(rejection);
         return handlePermissions(request.change, node, requester.user, result => {
           if (typeof result === 'string') respond({ kind: 'report', json: result });
           else respond(result);
@@ -248,8 +248,8 @@ function handleLog(
 ): void {
   const key = bytesKey(name);
   // Require the owner permission, because the log still contains deleted rows.
-  const refusal = node.engine.permissions.refusal(user, key, 'owner');
-  if (refusal !== undefined) return respond(refusal);
+  const rejection = node.engine.permissions.refusal(user, key, 'owner');
+  if (rejection !== undefined) return respond(rejection);
   const committed = node.commitIndex();
   const isSameHistory = index <= committed && (node.clusterId() ?? cluster) === cluster;
   const reading = isSameHistory ? node.readLog?.({ index, term }, committed, MAX_LOG_BYTES) : undefined;
@@ -332,8 +332,8 @@ export function setWitness(
   const invalid = location === '' ? undefined : witnessLocationError(location);
   if (invalid !== undefined) return finished({ code: SQLITE_ERROR, message: invalid });
   // Confirm leadership first, so that a follower responds with "not leader" and the client retries on the leader.
-  return engine.whenSendable(refusal => {
-    if (refusal !== undefined) return finished(refusal);
+  return engine.whenSendable(rejection => {
+    if (rejection !== undefined) return finished(rejection);
     witness.set(location || undefined).then(
       () => finished(),
       (error: unknown) => {

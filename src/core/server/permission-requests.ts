@@ -11,9 +11,12 @@ import {
   FREEZE_KINDS,
   MEMBER_IDENTITY,
   nameError,
+  PERMISSIONS,
+  type FreezeChange,
+  type PermissionGrant,
+  type PermissionChange,
+  type PermissionState,
 } from '../engine/index.ts';
-import { PERMISSIONS } from '../engine/index.ts';
-import type { FreezeChange, PermissionGrant, PermissionChange, PermissionState } from '../engine/index.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_ERROR, SQLITE_PERM } from '../../base/lib/sqlite-codes.ts';
@@ -49,8 +52,8 @@ export function handlePermissions(
   if ('frozen' in parsed) return changeFreeze(engine, parsed, node.freezeObstacle?.(), changed);
   const change = parsed;
   const apply = (): void => {
-    const refusal = rejectionOf(change, permissions.state, user);
-    if (refusal !== undefined) return finished(refusal);
+    const rejection = rejectionOf(change, permissions.state, user);
+    if (rejection !== undefined) return finished(rejection);
     return changePermissions(engine, withExistingName(change, permissions.state), changed);
   };
   if (change.kind !== 'enforce' || !change.isOn || permissions.state.isOn) return apply();

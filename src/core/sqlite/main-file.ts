@@ -93,8 +93,8 @@ export class MainFile {
    * when it still has its journal and can roll back. Clients can cause both errors, so neither is an assertion.
    */
   validateHeader(heap: Uint8Array, page: number): string | undefined {
-    const defect = headerError(heap, page);
-    if (defect !== undefined) return `${defect}: this statement would make the database unreadable`;
+    const problem = headerError(heap, page);
+    if (problem !== undefined) return `${problem}: this statement would make the database unreadable`;
     const shrinks = sizeField(heap, page) < this.store.sizeAt(this.version);
     return shrinks && !this.store.mayShrink ? CANNOT_SHRINK_MESSAGE : undefined;
   }

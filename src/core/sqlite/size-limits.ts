@@ -33,19 +33,19 @@ export function transactionSizeError(
   const { maxUnsplitPages, maxResidentPages, spillPages } = limits;
   if (pageCount < Math.min(maxPages, maxUnsplitPages, maxResidentPages, UNSPILLED_RATIO * spillPages)) return undefined;
   const bytes = pageCount * PAGE_SIZE;
-  const refusal = (reason: string): string => `the transaction changes more than ${bytes} bytes of pages${reason}`;
-  if (pageCount >= maxPages) return refusal(' (maxTransactionBytes)');
+  const tooLarge = (reason: string): string => `the transaction changes more than ${bytes} bytes of pages${reason}`;
+  if (pageCount >= maxPages) return tooLarge(' (maxTransactionBytes)');
   if (pageCount >= maxUnsplitPages) {
     const cause = 'a member of the cluster runs a dqlite version that cannot receive larger transactions in parts';
-    return refusal(` (maxEntryBytes), and ${cause}`);
+    return tooLarge(` (maxEntryBytes), and ${cause}`);
   }
-  if (pageCount >= maxResidentPages) return refusal(` (maxTransactionBytes), and ${OLD_MEMBER_TEXT}`);
+  if (pageCount >= maxResidentPages) return tooLarge(` (maxTransactionBytes), and ${OLD_MEMBER_TEXT}`);
   if (spillFailure !== undefined && set.residentCount >= UNSPILLED_RATIO * spillPages) {
-    return refusal(`, and they cannot be written to disk: ${spillFailure.message}`);
+    return tooLarge(`, and they cannot be written to disk: ${spillFailure.message}`);
   }
   // Check the free disk space periodically, because all changed pages must also fit in the log.
   if (pageCount % PAGES_PER_SPACE_CHECK !== 0 || set.freeDiskBytes() >= bytes + RESERVED_BYTES) return undefined;
-  return refusal(', and the disk has no room for them in the log: free some space, or change fewer rows at once');
+  return tooLarge(', and the disk has no room for them in the log: free some space, or change fewer rows at once');
 }
 
 /** Converts an error of the page file to the error for a client. Returns other errors unchanged. */

@@ -76,7 +76,7 @@ export interface TimeLimits {
   /** A shorter time limit for the first step. Defaults to `maxStepMs`. */
   readonly grantedMs?: number | undefined;
   /** Which operations fail after the time limit. If undefined, the setting of the enclosing `withTimeLimits` call applies. */
-  readonly refusal?: TimeoutScope | undefined;
+  readonly timeoutScope?: TimeoutScope | undefined;
 }
 
 /** The size of the scratch memory, which is never freed. It is enough for most parameters and SQL texts. */
@@ -266,16 +266,16 @@ export class Sqlite {
    * Afterwards, `timedOut` shows whether a limit was hit. The elapsed time is added to `timed`.
    */
   withTimeLimits<T>(
-    { maxStepMs, grantedMs = maxStepMs, refusal }: TimeLimits,
+    { maxStepMs, grantedMs = maxStepMs, timeoutScope }: TimeLimits,
     work: (startMs: number) => T,
     timed?: { computedMs: number },
   ): T {
     const { vfs } = this;
-    const refusedMemory = this.#failsAllocations;
-    const refusedPages = vfs.failsReadsAfterDeadline;
-    if (refusal !== undefined) {
-      this.#failsAllocations = refusal !== 'nothing';
-      vfs.failsReadsAfterDeadline = refusal === 'pages';
+    const failedAllocations = this.#failsAllocations;
+    const failedReads = vfs.failsReadsAfterDeadline;
+    if (timeoutScope !== undefined) {
+      this.#failsAllocations = timeoutScope !== 'nothing';
+      vfs.failsReadsAfterDeadline = timeoutScope === 'pages';
     }
     this.#maxStepMs = maxStepMs;
     vfs.failureCause = undefined;
@@ -287,8 +287,8 @@ export class Sqlite {
       return work(startMs);
     } finally {
       if (timed !== undefined) timed.computedMs = beforeMs + this.elapsedMs(startMs);
-      this.#failsAllocations = refusedMemory;
-      vfs.failsReadsAfterDeadline = refusedPages;
+      this.#failsAllocations = failedAllocations;
+      vfs.failsReadsAfterDeadline = failedReads;
     }
   }
 

@@ -331,8 +331,8 @@ export class Vfs {
       if (file.doomed) return SQLITE_OK;
       const page = offset / PAGE_SIZE + 1;
       if (page === 1) {
-        const refusal = file.validateHeader(heap, source);
-        if (refusal !== undefined) return this.#rejectWrite(file, refusal, SQLITE_IOERR_WRITE);
+        const rejection = file.validateHeader(heap, source);
+        if (rejection !== undefined) return this.#rejectWrite(file, rejection, SQLITE_IOERR_WRITE);
         if (!store.allowsSize(sizeField(heap, source)))
           return this.#rejectWrite(file, databasesFullText(store), SQLITE_FULL);
         if (this.#isFirstPageSame(file, writeSet, source)) {
@@ -340,10 +340,10 @@ export class Vfs {
           return SQLITE_OK;
         }
       }
-      const refusal = writeSet.has(page)
+      const rejection = writeSet.has(page)
         ? undefined
         : transactionSizeError(writeSet, store.limits, this.maxTransactionPages);
-      if (refusal !== undefined) return this.#rejectWrite(file, refusal, SQLITE_FULL);
+      if (rejection !== undefined) return this.#rejectWrite(file, rejection, SQLITE_FULL);
       writeSet.write(page, heap, source);
       if (page === 1) toStoredForm(writeSet.firstPage!, 0);
       return SQLITE_OK;
@@ -451,9 +451,9 @@ export class Vfs {
     if (file.writeSet === undefined || file.pin === undefined) return SQLITE_NOTFOUND;
     if (!file.hasWritePermit) throw new Error('a transaction was committed without the write permit');
     this.hasPublished = true;
-    const defect = file.publish(file.writeSet, file.pin);
-    if (defect === undefined) return SQLITE_NOTFOUND;
-    this.failureCause = defect;
+    const problem = file.publish(file.writeSet, file.pin);
+    if (problem === undefined) return SQLITE_NOTFOUND;
+    this.failureCause = problem;
     return SQLITE_IOERR;
   }
 

@@ -20,14 +20,14 @@ export class DatabaseImage implements VersionHolder {
   #terminationError: SqlError | undefined = undefined;
   readonly #permissionError: () => SqlError | undefined;
 
-  /** Holds the committed version, or an older pinned version. `refusal` returns an error once the reader has lost its permission. */
+  /** Holds the committed version, or an older pinned version. `permissionError` returns an error once the reader has lost its permission. */
   constructor(
     database: ReplicatedDatabase,
     engine?: StreamEngine,
     version: number = database.store.committed,
-    refusal: () => SqlError | undefined = () => undefined,
+    permissionError: () => SqlError | undefined = () => undefined,
   ) {
-    this.#permissionError = refusal;
+    this.#permissionError = permissionError;
     this.#database = database;
     this.#engine = engine;
     this.readStartMs = engine?.clock.monotonicMs();

@@ -79,8 +79,8 @@ export class Forks {
 
   #checkAllowed({ source, target, user, fencingError }: ForkRequest): void {
     const { permissions } = this.#engine;
-    const refusal = this.#engine.writeRejection() ?? fencingError();
-    if (refusal !== undefined) throw refusal;
+    const rejection = this.#engine.writeRejection() ?? fencingError();
+    if (rejection !== undefined) throw rejection;
     permissions.check(user, source, 'read');
     const denial = permissions.replacementRejection(user, target);
     if (denial !== undefined) throw denial;

@@ -83,7 +83,7 @@ export class GroupStatements {
       maxSpoolBytes,
       maxStepMs,
       grantedMs: mayMove ? maxFastWriteMs : maxStepMs,
-      refusal: mayMove ? 'pages' : undefined,
+      timeoutScope: mayMove ? 'pages' : undefined,
     });
     const { lastInsertId, changes, totalChanges } = connection;
     meter.recordRun(statement, request.key);

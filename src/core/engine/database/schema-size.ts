@@ -15,7 +15,7 @@ export class SchemaSize {
   #bytesUntilCheck = 0;
 
   /** Returns an error if the schema is too large for a new object. `length` is the size of the object's definition. */
-  refusal(connection: SqlConnection, length: number, maxBytes: number): SqlError | undefined {
+  limitError(connection: SqlConnection, length: number, maxBytes: number): SqlError | undefined {
     this.#bytesUntilCheck -= length;
     if (this.#bytesUntilCheck <= 0) {
       this.#bytes = connection.schemaBytes;

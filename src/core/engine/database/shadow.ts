@@ -105,7 +105,7 @@ export class ShadowConnection {
       maxSpoolBytes,
       maxStepMs,
       grantedMs: MAX_COMPARISON_MS,
-      refusal: 'pages',
+      timeoutScope: 'pages',
     } as const;
     const written = this.#run(request, client, statement => {
       const { connection } = statement;

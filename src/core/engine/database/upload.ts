@@ -61,7 +61,7 @@ export interface FileUploadOptions {
   readonly runners: LongReadExecutor | undefined;
   readonly clock: Clock;
   /** Returns why nothing can be written now, or undefined. */
-  readonly refusal: () => SqlError | undefined;
+  readonly writeRejection: () => SqlError | undefined;
   /** Returns the error if the client has lost its permission to write the file, or undefined. */
   readonly permissionError: () => SqlError | undefined;
   /** The maximum size of one transaction, in bytes. */
@@ -110,9 +110,9 @@ export class Upload implements LockOwner {
     let next = (): void => done(undefined);
     try {
       const database = this.#options.database();
-      const refusal =
+      const rejection =
         this.#validate(chunk, isLast) ?? this.#writeRejection(database, this.#receivedPages + chunk.length / PAGE_SIZE);
-      if (refusal !== undefined) throw refusal;
+      if (rejection !== undefined) throw rejection;
       if (isLast || this.#options.replacesContent) this.#stage(database, chunk);
       const file = isLast ? this.#finishFile() : undefined;
       if (file !== undefined) next = () => this.#checkAndPublish(file, done);
@@ -139,7 +139,7 @@ export class Upload implements LockOwner {
     this.#lastWritten = undefined;
     if (this.#isComplete) return database.removeUse();
     const remove = (): void => {
-      if (version === store.newest && store.mayShrink && this.#options.refusal() === undefined) {
+      if (version === store.newest && store.mayShrink && this.#options.writeRejection() === undefined) {
         database.deleteContent();
       }
       lock.release(this);
@@ -195,8 +195,8 @@ export class Upload implements LockOwner {
     const { store } = database;
     const { replacesContent } = this.#options;
     if (this.#isClosed) return clientClosed();
-    const refusal = this.#options.refusal() ?? this.#options.permissionError();
-    if (refusal !== undefined) return refusal;
+    const rejection = this.#options.writeRejection() ?? this.#options.permissionError();
+    if (rejection !== undefined) return rejection;
     if (!store.allowsSize(this.#headerPageCount)) return new SqlError(SQLITE_FULL, databasesFullText(store));
     if ((replacesContent ? this.#headerPageCount : size) < store.size && !store.mayShrink) return cannotShrink();
     if (replacesContent) return undefined;
@@ -219,8 +219,8 @@ export class Upload implements LockOwner {
     if (this.#lastWritten !== undefined) this.#baseImage = new DatabaseImage(database);
     const set = (this.#stagedPages ??= this.#baseImage === undefined ? new WriteSet(pool) : database.store.begin());
     for (const [page, content] of [...this.#heldBackPages, ...this.#pagesOf(chunk)]) {
-      const refusal = transactionSizeError(set, pool.limits, Infinity);
-      if (refusal !== undefined) throw new SqlError(SQLITE_FULL, refusal);
+      const rejection = transactionSizeError(set, pool.limits, Infinity);
+      if (rejection !== undefined) throw new SqlError(SQLITE_FULL, rejection);
       set.write(page, content);
     }
     this.#receivedPages += chunk.length / PAGE_SIZE;
@@ -264,8 +264,8 @@ export class Upload implements LockOwner {
     const { lock } = database;
     const granted = (): void => {
       try {
-        const refusal = this.#writeRejection(database, size);
-        if (refusal !== undefined) throw refusal;
+        const rejection = this.#writeRejection(database, size);
+        if (rejection !== undefined) throw rejection;
         write(database);
       } catch (error) {
         lock.release(this);

@@ -36,7 +36,7 @@ export interface GroupMember {
   groupLost(error: SqlError): void;
 }
 
-interface MemberResult {
+interface GroupedWrite {
   readonly member: GroupMember;
   readonly outcome: GroupOutcome;
 }
@@ -55,7 +55,7 @@ export class WriteGroup implements LockOwner {
   readonly #commit: SqlStatement;
   readonly #rollback: SqlStatement;
   readonly #statements: GroupStatements;
-  #results: MemberResult[] = [];
+  #results: GroupedWrite[] = [];
   /** Newest version when the group began. */
   #baseVersion = 0;
   isOpen = false;
@@ -155,7 +155,7 @@ export class WriteGroup implements LockOwner {
     for (const { member } of results) member.groupRolledBack();
   }
 
-  #end(): MemberResult[] {
+  #end(): GroupedWrite[] {
     const results = this.#results;
     this.#results = [];
     this.isOpen = false;

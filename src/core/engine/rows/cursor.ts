@@ -71,8 +71,8 @@ export class RowCursor {
   tryFillAll(writer: Writer, maxMs: number, keepsTransaction: boolean): boolean {
     const { sqlite } = this.statement.connection;
     const start = writer.offset;
-    const refusal = keepsTransaction ? 'nothing' : 'pages';
-    const limits = { maxStepMs: this.#maxStepMs, grantedMs: maxMs, refusal } as const;
+    const timeoutScope = keepsTransaction ? 'nothing' : 'pages';
+    const limits = { maxStepMs: this.#maxStepMs, grantedMs: maxMs, timeoutScope } as const;
     const readAll = (): boolean => {
       try {
         // Apply the size limit only from the second message on, because a single row may have any size.

@@ -24,7 +24,7 @@ import { bindParameters } from '../rows/bind.ts';
 import { describeStatement } from '../rows/form.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import { compile } from '../text/compile.ts';
-import { permissionError } from '../text/refusal.ts';
+import { permissionError } from '../text/rejections.ts';
 import { mayActWhenCompiled, statementKind, statementName } from '../text/sql-text.ts';
 import { CHUNK_SIZE, type ReadJob } from './read-messages.ts';
 import {
@@ -101,7 +101,7 @@ export class HostedTransaction {
     if (this.#isUnlimited) this.#liftTimeLimit();
     if (action.kind !== 'more') this.#endQuery();
     try {
-      sqlite.withTimeLimits({ maxStepMs: this.#maxMs, refusal: 'pages' }, () => this.#perform(action, reply));
+      sqlite.withTimeLimits({ maxStepMs: this.#maxMs, timeoutScope: 'pages' }, () => this.#perform(action, reply));
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
       reply.failure = failureOf(error);
@@ -218,23 +218,23 @@ export class HostedTransaction {
 
   #execute(statement: SqlStatement, action: RunAction, job: ReadJob, kind: StatementKind, reply: Reply): void {
     const { connection, needsLock, sqlFlags } = statement;
-    const { offset, refusal } = action;
-    if (refusal !== undefined && (needsLock || kind === 'commit' || kind === 'release')) {
-      throw new SqlError(refusal.code, refusal.message);
+    const { offset, rejection } = action;
+    if (rejection !== undefined && (needsLock || kind === 'commit' || kind === 'release')) {
+      throw new SqlError(rejection.code, rejection.message);
     }
     let denial = needsLock ? permissionError(action, statement, kind) : undefined;
     if ((sqlFlags & STMT_DEFINES_SCHEMA) !== 0) {
-      denial ??= this.#schemaSize.refusal(connection, reply.tail! - offset, this.#host.settings.maxSchemaBytes);
+      denial ??= this.#schemaSize.limitError(connection, reply.tail! - offset, this.#host.settings.maxSchemaBytes);
     }
     if (denial !== undefined) throw denial;
     if (needsLock) this.#exemptMaintenance(job.sql, offset);
     // A failed allocation or page read would roll back the transaction, which only a write may do.
-    const limits = { ...this.#limits, refusal: needsLock || !statement.isReadOnly ? 'pages' : 'nothing' } as const;
+    const limits = { ...this.#limits, timeoutScope: needsLock || !statement.isReadOnly ? 'pages' : 'nothing' } as const;
     const { result, error } = runInTransaction(statement, { ...action, job }, limits);
     reply.hasRun = true;
     reply.rows = result?.copy();
     // SQLite may have continued after the time limit made an allocation or a page read fail.
-    this.#isDoomed = connection.sqlite.timedOut && (limits.refusal === 'pages' || kind !== 'pragma');
+    this.#isDoomed = connection.sqlite.timedOut && (limits.timeoutScope === 'pages' || kind !== 'pragma');
     if (this.#isDoomed) throw new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE);
     reply.hasNoEffect = settleFailedWrite(statement, error);
     if (error !== undefined) throw error;
@@ -273,7 +273,7 @@ export class HostedTransaction {
     clock.wallMs = query.wallMs;
     try {
       // Stop only by interrupt, because a failed allocation or page read would roll back the transaction.
-      const limits = { maxStepMs: query.maxMs, refusal: 'nothing' } as const;
+      const limits = { maxStepMs: query.maxMs, timeoutScope: 'nothing' } as const;
       reply.hasMore = !sqlite.withTimeLimits(limits, () => cursor.fill(chunk, CHUNK_SIZE));
     } finally {
       reply.rows = chunk.copy();

@@ -91,7 +91,7 @@ class ReadProgram {
     const startMs = this.#clock.begin(number);
     if (start !== undefined) {
       this.#clock.wallMs = start.wallMs;
-      const limits = { maxStepMs: maxMs, refusal: 'pages' } as const;
+      const limits = { maxStepMs: maxMs, timeoutScope: 'pages' } as const;
       this.#sqlite.run(() => this.#sqlite.withTimeLimits(limits, () => this.#startJob(number, start, maxMs)));
     }
     const running = this.#jobs.get(number);
@@ -101,7 +101,7 @@ class ReadProgram {
     this.#clock.wallMs = job.wallMs;
     const writer = this.#writer;
     writer.clear();
-    const limits = { maxStepMs: maxMs, refusal: timeoutScopeOf(cursor.statement) };
+    const limits = { maxStepMs: maxMs, timeoutScope: timeoutScopeOf(cursor.statement) };
     const isLast = this.#sqlite.withTimeLimits(limits, () => cursor.fill(writer, CHUNK_SIZE, maxMs));
     const { rows } = cursor;
     const work = cursor.statement.takeWork();
@@ -132,7 +132,7 @@ class ReadProgram {
       const cursor = new RowCursor(statement, rowWriter(statement, this.#maxRowBytes, form), maxMs, storedValues);
       const isRepeatable = (statement.sqlFlags & STMT_RANDOM) === 0;
       this.#jobs.set(number, { job: start, cursor, connection, isRepeatable, readSet });
-      this.#sqlite.withTimeLimits({ maxStepMs: maxMs, refusal: timeoutScopeOf(statement) }, () =>
+      this.#sqlite.withTimeLimits({ maxStepMs: maxMs, timeoutScope: timeoutScopeOf(statement) }, () =>
         cursor.skip(skippedRows, maxMs),
       );
     } catch (error) {
@@ -152,7 +152,9 @@ class ReadProgram {
       connection.close();
       return JSON.stringify(explanation);
     };
-    const bytes = encodeUtf8(sqlite.run(() => sqlite.withTimeLimits({ maxStepMs: maxMs, refusal: 'pages' }, work)));
+    const bytes = encodeUtf8(
+      sqlite.run(() => sqlite.withTimeLimits({ maxStepMs: maxMs, timeoutScope: 'pages' }, work)),
+    );
     this.#send({
       kind: 'piece',
       bytes,

@@ -17,7 +17,7 @@ export interface WriteJob extends ReadJob {
   /** `ExecutionMode` of the request. */
   readonly mode: 'prepare' | 'exec' | 'script' | 'query';
   readonly counters: ClientCounters;
-  /** The client's permission level (`LEVEL`), which the runner checks for each statement that it compiles (`refusal.ts`). */
+  /** The client's permission level (`LEVEL`), which the runner checks for each statement that it compiles (`rejections.ts`). */
   readonly level: number;
   readonly database: { readonly key: string };
   /** The settings of the client's connection (`SqlConnection.flags`). */
@@ -101,11 +101,11 @@ export interface RunAction extends Omit<TransactionStatement, 'job'> {
   readonly job: ReadJob | undefined;
   readonly counters: ClientCounters;
   readonly mayHaveTail: boolean;
-  /** The client's permission level (`LEVEL`), which the runner checks (`refusal.ts`). */
+  /** The client's permission level (`LEVEL`), which the runner checks (`rejections.ts`). */
   readonly level: number;
   readonly database: { readonly key: string };
   /** The error for writes, if the node currently rejects them. */
-  readonly refusal: RunnerFailure | undefined;
+  readonly rejection: RunnerFailure | undefined;
   /** Whether the transaction can move back to the client's dedicated connection if the statement needs it. */
   readonly mayMoveBack: boolean;
 }

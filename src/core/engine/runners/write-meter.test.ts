@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { IO_COUNTER_SLOT } from '../../sqlite/index.ts';
-import { beginStatement, newMeter, readMeter } from './write-meter.ts';
+import { beginStatement, newMeter, decodeWriteProgress } from './write-meter.ts';
 
 test('progress is estimated for both passes of a VACUUM, but not for other statements', () => {
   const sql = encodeUtf8('VACUUM; CREATE UNIQUE INDEX i ON t (a)');
@@ -10,7 +10,7 @@ test('progress is estimated for both passes of a VACUUM, but not for other state
   const fractionAt = (readKib: number, writtenKib: number): number | undefined => {
     meter[IO_COUNTER_SLOT.read] = readKib;
     meter[IO_COUNTER_SLOT.written] = writtenKib;
-    return readMeter(meter, sql, 100).fraction;
+    return decodeWriteProgress(meter, sql, 100).fraction;
   };
   // The second pass reads the pages again before it overwrites them.
   assert.deepEqual(
@@ -18,6 +18,6 @@ test('progress is estimated for both passes of a VACUUM, but not for other state
     [0, 0.25, 0.75, 1],
   );
   beginStatement(meter, 'VACUUM;'.length);
-  const { statement, fraction } = readMeter(meter, sql, 100);
+  const { statement, fraction } = decodeWriteProgress(meter, sql, 100);
   assert.deepEqual([statement, fraction], ['CREATE INDEX', undefined]);
 });

@@ -37,7 +37,7 @@ export function setQuerying(meter: Uint32Array, isOn: boolean): void {
 export const isQuerying = (meter: Uint32Array): boolean => Atomics.load(meter, QUERYING_SLOT) === 1;
 
 /** Returns the progress of a write. `usedPages` is the size of the database without its free pages. */
-export function readMeter(meter: Uint32Array, sql: Uint8Array, usedPages: number): WriteReport {
+export function decodeWriteProgress(meter: Uint32Array, sql: Uint8Array, usedPages: number): WriteReport {
   const bytes = (slot: number): number => 1024 * Atomics.load(meter, slot);
   const statement = statementName(sql, Atomics.load(meter, OFFSET_SLOT));
   const [readBytes, writtenBytes] = [bytes(IO_COUNTER_SLOT.read), bytes(IO_COUNTER_SLOT.written)];

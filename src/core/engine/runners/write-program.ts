@@ -25,7 +25,7 @@ import {
 import { parametersAfter } from '../rows/bind.ts';
 import { ScriptRecorder } from '../statistics/meter.ts';
 import { compile } from '../text/compile.ts';
-import { permissionError } from '../text/refusal.ts';
+import { permissionError } from '../text/rejections.ts';
 import { rejectTail, type ExecutionRequest } from '../request.ts';
 import { countersOf, runRequest } from '../rows/run-statement.ts';
 import { SchemaSize } from '../database/schema-size.ts';
@@ -86,7 +86,9 @@ class WriteProgram {
     try {
       const result = this.#sqlite.run(() => {
         if ('action' in start) return this.#step(start, maxMs);
-        const done = this.#sqlite.withTimeLimits({ maxStepMs: maxMs, refusal: 'pages' }, () => this.#run(start, maxMs));
+        const done = this.#sqlite.withTimeLimits({ maxStepMs: maxMs, timeoutScope: 'pages' }, () =>
+          this.#run(start, maxMs),
+        );
         return { ...done, computedMs: this.#clock.monotonicMs() - startMs };
       });
       const transferred = result.changed === undefined ? [] : [result.changed.pages.buffer as ArrayBuffer];
@@ -167,8 +169,8 @@ class WriteProgram {
     const { statement, tail } = compiled;
     if (statement === undefined || (isTransaction && needsMainThread(statement))) return false;
     if (mode !== 'script') rejectTail(start, tail);
-    const refusal = this.#writeRejection(start, statement, kind, tail - offset);
-    if (refusal !== undefined) throw refusal;
+    const rejection = this.#writeRejection(start, statement, kind, tail - offset);
+    if (rejection !== undefined) throw rejection;
     if (this.#settings.exemptsMaintenance && isMaintenance(sql, offset)) {
       this.#deadlineMs = Infinity;
       this.#clock.liftTimeLimit();
@@ -213,9 +215,9 @@ class WriteProgram {
     length: number,
   ): SqlError | undefined {
     const { connection, sqlFlags, needsLock } = statement;
-    const refusal = needsLock ? permissionError(start, statement, kind) : undefined;
-    if (refusal !== undefined || (sqlFlags & STMT_DEFINES_SCHEMA) === 0) return refusal;
-    return new SchemaSize().refusal(connection, length, this.#settings.maxSchemaBytes);
+    const rejection = needsLock ? permissionError(start, statement, kind) : undefined;
+    if (rejection !== undefined || (sqlFlags & STMT_DEFINES_SCHEMA) === 0) return rejection;
+    return new SchemaSize().limitError(connection, length, this.#settings.maxSchemaBytes);
   }
 
   #send(message: FromWriteRunner | BrokenMessage, transferred?: readonly ArrayBuffer[]): void {

@@ -23,7 +23,7 @@ import { LEVEL } from '../permissions.ts';
 import { noRows } from '../rows/cursor.ts';
 import { describeStatement } from '../rows/form.ts';
 import type { CompiledSql } from '../text/compile.ts';
-import { commitRejection, deletionRejection, permissionError, writeRejection } from '../text/refusal.ts';
+import { commitRejection, deletionRejection, permissionError, writeRejection } from '../text/rejections.ts';
 import {
   parseBeginConcurrent,
   hasStatement,
@@ -234,9 +234,9 @@ export class DedicatedStatements implements LockedWork {
     // version, so a write that had to wait for the lock would fail.
     if (!client.inTransaction && (kind === 'begin' || kind === 'savepoint')) connection.readSchema();
     const mayCommit = kind === 'commit' || kind === 'release';
-    const refusal = mayCommit && client.ownsWriteLock ? commitRejection(client) : undefined;
+    const rejection = mayCommit && client.ownsWriteLock ? commitRejection(client) : undefined;
     // A rejected COMMIT leaves the transaction open.
-    if (refusal !== undefined) this.#reject(compiled, refusal);
+    if (rejection !== undefined) this.#reject(compiled, rejection);
     return stepStatement(this.#running, compiled, kind);
   }
 
@@ -250,17 +250,17 @@ export class DedicatedStatements implements LockedWork {
       // A transaction that has read an old version can never write, so the client must roll back.
       this.#reject(compiled, new SqlError(SQLITE_BUSY_SNAPSHOT, 'database is locked'));
     }
-    const refusal = client.engine.writeRejection() ?? permissionError(client, compiled.statement, kind);
-    if (refusal !== undefined) this.#reject(compiled, refusal);
+    const rejection = client.engine.writeRejection() ?? permissionError(client, compiled.statement, kind);
+    if (rejection !== undefined) this.#reject(compiled, rejection);
     return this.#takeLock({ compiled, kind });
   }
 
   /** Hands a long SQL string to another thread, which compiles and runs it. Throws SqlError. */
   #runUncompiled(kind: StatementKind): NextAction {
     const { database, engine, level } = this.#client;
-    const refusal =
+    const rejection =
       engine.writeRejection() ?? (level < LEVEL.write ? engine.permissions.denial(database.key, 'write') : undefined);
-    if (refusal !== undefined) throw refusal;
+    if (rejection !== undefined) throw rejection;
     return this.#takeLock({ compiled: undefined, kind });
   }
 
@@ -296,11 +296,11 @@ export class DedicatedStatements implements LockedWork {
       this.restart();
       return 'stop';
     }
-    const refusal = writeRejection(client, compiled.statement, kind, compiled.tail - this.#position.offset);
-    if (refusal !== undefined) {
+    const rejection = writeRejection(client, compiled.statement, kind, compiled.tail - this.#position.offset);
+    if (rejection !== undefined) {
       this.#finish(compiled);
       client.statementEnded(kind, undefined);
-      throw refusal;
+      throw rejection;
     }
     if (connection.autocommit) connection.selectView('newest');
     connection.file.hasWritePermit = true;
@@ -331,8 +331,8 @@ export class DedicatedStatements implements LockedWork {
 
   /** Handles `PRAGMA delete_database` (wire spec section 5.12), which takes effect at COMMIT. */
   #deleteDatabase(connection: SqlConnection, tail: number): NextAction {
-    const refusal = deletionRejection(this.#client, connection.isWriting);
-    if (refusal !== undefined) throw refusal;
+    const rejection = deletionRejection(this.#client, connection.isWriting);
+    if (rejection !== undefined) throw rejection;
     this.#client.transaction.deleteOnCommit = true;
     if (this.#position.advance(tail)) return 'next';
     this.#succeedWithoutRows(false);

@@ -150,16 +150,16 @@ export class LongWrite implements RemoteWrite, LockOwner {
   done(result: WriteResult): void {
     const { changed } = result;
     const isWanted = !this.#isOver && changed !== undefined;
-    const refusal = isWanted ? this.#pages.publish(changed, result.rows) : undefined;
+    const rejection = isWanted ? this.#pages.publish(changed, result.rows) : undefined;
     this.#pages.release();
-    const version = isWanted && refusal === undefined ? this.#client.database.store.newest : 0;
-    if (!this.#isOver) this.#finish(result, refusal, version);
+    const version = isWanted && rejection === undefined ? this.#client.database.store.newest : 0;
+    if (!this.#isOver) this.#finish(result, rejection, version);
   }
 
   /** Responds before releasing the lock, so that responses follow the order of their versions. */
-  #finish({ failure, ...result }: WriteResult, refusal: SqlError | undefined, version: number): void {
+  #finish({ failure, ...result }: WriteResult, rejection: SqlError | undefined, version: number): void {
     this.#isOver = true;
-    let error = refusal;
+    let error = rejection;
     if (error === undefined && failure !== undefined) {
       error = new SqlError(failure.code, failure.message, failure.offset);
       error.keptRows = version > 0;
@@ -167,7 +167,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
     // If the pages were rejected, reset the change counters, as SQLite does when a commit fails.
     const { totalChanges } = this.#job.counters;
     const { counters } = result;
-    const after = refusal === undefined ? counters : { ...counters, changes: 0, totalChanges };
+    const after = rejection === undefined ? counters : { ...counters, changes: 0, totalChanges };
     this.#onEnded({ ...result, counters: after, error, version });
     this.#client.database.lock.release(this);
   }

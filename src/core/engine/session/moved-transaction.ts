@@ -123,8 +123,8 @@ export class MovedTransaction {
       guardsForeignKeys: client.transaction.wantsForeignKeysOff,
     };
     const error = engine.writeRejection();
-    const refusal = error && { code: error.code, message: error.message, offset: -1 };
-    const permissions = { level, database: { key: database.key }, refusal };
+    const rejection = error && { code: error.code, message: error.message, offset: -1 };
+    const permissions = { level, database: { key: database.key }, rejection };
     this.#response.transitionTo('inLongWrite');
     this.#response.meter.runnerStarted();
     const step = long.send(
@@ -262,9 +262,9 @@ export class MovedTransaction {
         );
       }
       // If the rows exceed the memory limit, roll back the whole transaction: the runner can no longer undo just this statement.
-      const refusal = isOpen ? unreadLimitError(client, result.rows) : undefined;
-      error = refusal ?? error;
-      if (refusal !== undefined) connection.rollBack();
+      const rejection = isOpen ? unreadLimitError(client, result.rows) : undefined;
+      error = rejection ?? error;
+      if (rejection !== undefined) connection.rollBack();
     }
     if (isOpen && !connection.autocommit) connection.flags = result.flags;
     else connection.rollBack();

@@ -5,7 +5,7 @@ import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { nestedBegin } from '../failure.ts';
 import { needsRows } from '../request.ts';
 import type { CompiledSql } from '../text/compile.ts';
-import { commitRejection, permissionError } from '../text/refusal.ts';
+import { commitRejection, permissionError } from '../text/rejections.ts';
 import { hasStatement } from '../text/sql-text.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
 import type { OptimisticTransaction, RequestStatement } from './optimistic-transaction.ts';
@@ -37,11 +37,11 @@ export class OptimisticStatements {
     if (kind === 'rollback' || (kind === 'commit' && !transaction.hasWritten)) return 'as usual';
     const { statement, tail } = compiled;
     // Clients send BEGIN after an error to find out whether their transaction is still open. That needs no lock.
-    const refusal =
+    const rejection =
       kind === 'begin' ? nestedBegin() : statement.needsLock ? permissionError(client, statement, kind) : undefined;
-    if (refusal === undefined && kind !== 'commit') return this.#record(transaction, compiled, kind);
+    if (rejection === undefined && kind !== 'commit') return this.#record(transaction, compiled, kind);
     client.finish(request.key, compiled);
-    if (refusal !== undefined) throw refusal;
+    if (rejection !== undefined) throw rejection;
     transaction.allowNewRowids(request);
     return this.#commitInGroup(transaction, tail) ? 'stop' : 'needs lock';
   }
@@ -62,8 +62,8 @@ export class OptimisticStatements {
     }
     response.dependOnNewest();
     try {
-      const refusal = commitRejection(client);
-      if (refusal !== undefined) throw refusal;
+      const rejection = commitRejection(client);
+      if (rejection !== undefined) throw rejection;
       if (!optimistic.convertToLocked(client.connection())) {
         const proceed = (): void => {
           if (this.convertToLocked(kind) === 'next') this.#running.resume();

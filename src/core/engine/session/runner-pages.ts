@@ -8,7 +8,7 @@ import type { ReplicatedDatabase } from '../database/database.ts';
 import { cannotShrink } from '../failure.ts';
 import type { SessionEngine } from '../interfaces.ts';
 import type { WriteBase, WriteResult } from '../runners/write-messages.ts';
-import { isQuerying, newMeter, readMeter, setQuerying, type WriteReport } from '../runners/write-meter.ts';
+import { isQuerying, newMeter, decodeWriteProgress, setQuerying, type WriteReport } from '../runners/write-meter.ts';
 
 /** The client that a runner writes for. */
 export interface RunnerClient {
@@ -54,7 +54,7 @@ export class RunnerPages {
   report(sql: Uint8Array): WriteReport | undefined {
     if (this.#meter === undefined) return undefined;
     const { store } = this.#client.database;
-    return readMeter(this.#meter, sql, store.size - freePageCount(store.firstPage(store.newest)));
+    return decodeWriteProgress(this.#meter, sql, store.size - freePageCount(store.firstPage(store.newest)));
   }
 
   stepStarts(): void {
@@ -67,10 +67,10 @@ export class RunnerPages {
 
   /** Makes the runner's changes the newest version, or returns why that is not possible. Needs the write lock. */
   publish(changed: NonNullable<WriteResult['changed']>, rows: Uint8Array | undefined): SqlError | undefined {
-    const refusal = this.#publishRejection('stored' in changed ? changed.stored.size : changed.size, rows);
-    if (refusal === undefined)
+    const rejection = this.#publishRejection('stored' in changed ? changed.stored.size : changed.size, rows);
+    if (rejection === undefined)
       this.#client.database.changes.publish('stored' in changed ? changed : this.#toWriteSet(changed));
-    return refusal;
+    return rejection;
   }
 
   #toWriteSet({ pages, size }: WrittenPages): WriteSet {
@@ -85,8 +85,8 @@ export class RunnerPages {
   #publishRejection(size: number, rows: Uint8Array | undefined): SqlError | undefined {
     const { database, engine, level } = this.#client;
     const { store } = database;
-    const refusal = engine.writeRejection();
-    if (refusal !== undefined) return refusal;
+    const rejection = engine.writeRejection();
+    if (rejection !== undefined) return rejection;
     if (level < this.#permissionLevel) return engine.permissions.denial(database.key, 'write');
     if (size < store.size && !store.mayShrink) return cannotShrink();
     if (!store.allowsSize(size)) return new SqlError(SQLITE_FULL, databasesFullText(store));

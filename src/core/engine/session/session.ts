@@ -320,7 +320,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   }
 
   epochChanged(): void {
-    const error = this.#engine.epochs.refusal(this.#epoch);
+    const error = this.#engine.epochs.fencingError(this.#epoch);
     if (error === undefined) return;
     // Revoke all permissions. Every write path checks the level, so this client's scheduled work cannot commit.
     this.client.level = LEVEL.none;

@@ -26,9 +26,9 @@ export function shipPages(
   commitIndex: number,
 ): void {
   const { database, engine, level } = client;
-  const refusal =
+  const rejection =
     engine.writeRejection() ?? (level < LEVEL.owner ? engine.permissions.denial(database.key, 'owner') : undefined);
-  if (refusal !== undefined) throw refusal;
+  if (rejection !== undefined) throw rejection;
   if (client.abortCause !== undefined) throw transactionAborted(client.abortCause);
   const file = client.openConnection?.file;
   const hasLock = client.ownsWriteLock && client.optimistic === undefined;
@@ -70,8 +70,8 @@ function writePages(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: 
     const page = reader.safeUint64('page number');
     const content = reader.slice(PAGE_SIZE, 'page');
     if (page === 0 || page === LOCK_BYTE_PAGE) throw new SqlError(SQLITE_NOTADB, `invalid page number ${page}`);
-    const refusal = page === 1 ? file.validateHeader(content, 0) : undefined;
-    if (refusal !== undefined) throw new SqlError(SQLITE_IOERR_WRITE, refusal);
+    const rejection = page === 1 ? file.validateHeader(content, 0) : undefined;
+    if (rejection !== undefined) throw new SqlError(SQLITE_IOERR_WRITE, rejection);
     const sizeError = set.has(page) ? undefined : transactionSizeError(set, file.store.limits, maxPages);
     if (sizeError !== undefined) throw new SqlError(SQLITE_FULL, sizeError);
     set.write(page, content);

@@ -203,7 +203,7 @@ function runUnlessLong(
     maxSpoolBytes,
     maxStepMs,
     grantedMs: fastMs ?? maxStepMs,
-    refusal: mayMove ? 'pages' : undefined,
+    timeoutScope: mayMove ? 'pages' : undefined,
   } as const;
   const startMs = clock.monotonicMs();
   const outcome = runRecorded(running, statement, kind, mayMove, () =>

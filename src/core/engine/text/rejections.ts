@@ -25,14 +25,14 @@ export function writeRejection(
   const { database, engine, transaction } = client;
   const { connection, sqlFlags } = statement;
   // The disk may have failed, or the client may have lost its permission, while the statement waited for the lock.
-  const refusal = engine.writeRejection() ?? permissionError(client, statement, kind);
-  if (refusal !== undefined) return refusal;
+  const rejection = engine.writeRejection() ?? permissionError(client, statement, kind);
+  if (rejection !== undefined) return rejection;
   if (transaction.deleteOnCommit) return onlyStatementError();
   // SQLite has not read the shipped pages and would overwrite them from its cache.
   if (transaction.hasShippedPages)
     return new SqlError(SQLITE_MISUSE, 'only COMMIT or ROLLBACK is allowed after pages have been shipped');
   const { maxSchemaBytes } = engine.options;
-  if ((sqlFlags & STMT_DEFINES_SCHEMA) !== 0) return database.schemaSize.refusal(connection, length, maxSchemaBytes);
+  if ((sqlFlags & STMT_DEFINES_SCHEMA) !== 0) return database.schemaSize.limitError(connection, length, maxSchemaBytes);
   return kind === 'vacuum' ? vacuumRejection(client) : undefined;
 }
 
