@@ -1,5 +1,6 @@
 /** `Net` over TCP and, on Linux, abstract Unix sockets. */
 
+import { promises as dns } from 'node:dns';
 import net from 'node:net';
 import { DqliteError } from '../lib/errors.ts';
 import { parseAddress, parseServerAddress, isSrvName } from './address.ts';
@@ -11,7 +12,6 @@ import { sharedBufferReader, type SocketReader } from './socket-reader.ts';
 import { directWriteTo } from './socket-writer.ts';
 import { systemErrorText } from './system-text.ts';
 import type { Connection, ConnectionHandlers, Listener, Net } from './types.ts';
-import { promises as dns } from 'node:dns';
 
 /**
  * The listen backlog. C dqlite uses 128. When all clients reconnect at once, those beyond the limit lose seconds to

@@ -1,6 +1,7 @@
 /** The real host: this process and its operating system. */
 
 import { randomFillSync } from 'node:crypto';
+import { totalmem } from 'node:os';
 import { accepts } from './acceptance.ts';
 import { serversAt, NodeNet } from './node-net.ts';
 import { NodeFiles } from './node-files.ts';
@@ -12,7 +13,6 @@ import { NodeTemporaryFile } from './temporary-file.ts';
 import { NodeThreads } from './threads.ts';
 import { TlsNet } from './tls/tls-net.ts';
 import type { Host, Random, SameBytes } from './types.ts';
-import { totalmem } from 'node:os';
 import { memoryLimit } from './memory-limit.ts';
 
 class NodeRandom implements Random {

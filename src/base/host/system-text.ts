@@ -1,4 +1,4 @@
-/** Formats operating system errors for users. */
+/** Formats operating system errors for users, and converts them to `FileError`. */
 
 import { getSystemErrorMap } from 'node:util';
 import { isError } from '../lib/errors.ts';

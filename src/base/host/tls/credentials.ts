@@ -14,6 +14,7 @@ import type { CertificateFiles, Connection, Credentials, PeerKind } from '../typ
 import { clientIdOfKey, publicKeyBytes } from './certificate.ts';
 import { CLIENT_CERTIFICATE_OPTIONS } from './client-certificates.ts';
 import { certificateErrorText } from './handshake-errors.ts';
+import { nodeTls } from './node-tls.ts';
 import { pemBlocks, normalizePem } from './pem.ts';
 import type { SecretKeys } from './secret.ts';
 
@@ -206,9 +207,4 @@ function parseCertificates(text: string, what: string): X509Certificate[] {
       hint: 'certificates must be in PEM format (-----BEGIN CERTIFICATE-----). To convert from DER: openssl x509 -inform der -in FILE',
     });
   }
-}
-
-/** Loads `node:tls` at the first call. Most clients do not need it, and loading takes 9 ms of CPU time. */
-export function nodeTls(): typeof tls {
-  return process.getBuiltinModule('node:tls');
 }

@@ -19,7 +19,7 @@ import type {
   Listener,
 } from '../types.ts';
 import { handshakeHint, handshakeErrorText } from './handshake-errors.ts';
-import { nodeTls } from './credentials.ts';
+import { nodeTls } from './node-tls.ts';
 
 /** The first byte of a TLS connection. No version of dqlite's protocol begins with it. */
 const TLS_HANDSHAKE = 0x16;

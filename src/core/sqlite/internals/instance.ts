@@ -5,11 +5,11 @@
 
 import { existsSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
+import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import { Heap } from './heap.ts';
 import { MAX_PAGES, systemCalls } from './system-calls.ts';
 import { wasm, type Exports, type Pointer } from './wasm.ts';
-import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 
 /** This project depends on private details of the build, such as the order of callbacks and the layout of the heap. */
 const EXPECTED_VERSION = '3.54.1';
