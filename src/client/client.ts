@@ -285,9 +285,9 @@ export class Client extends Executor implements AsyncDisposable {
   /** @internal */
   override live(bound: BoundSql, options: QueryOptions): AsyncGenerator<unknown[], void> {
     checkCallOptions(options);
-    const { database, dateParameters, doubleQuotedStrings } = this.#settings;
     this.#liveQueries ??= new ClientLiveQueries({
-      ...{ context: this.#streamContext, database, dateParameters, doubleQuotedStrings },
+      ...this.#settings,
+      context: this.#streamContext,
       token: signal => this.token({ signal }),
       isClosed: () => this.#isClosing,
     });

@@ -137,6 +137,20 @@ test('create: false rejects a missing database, and one that is deleted while a 
   assert.deepEqual(await tenants.get('tenant-1').sql`SELECT * FROM t`, []);
 });
 
+test('create: false ends the live queries of a deleted database with SQLITE_CANTOPEN', async t => {
+  const { servers, tenants } = await start(t, 1);
+  await using creating = await connect({ servers, database: 'tenant-0' });
+  const db = tenants.get('tenant-0');
+  const rows = db.sql`SELECT * FROM t`.live();
+  const tables = db.sql`SELECT name FROM sqlite_schema`.live();
+  const rowsWithCreate = creating.sql`SELECT * FROM t`.live();
+  for (const results of [rows, tables, rowsWithCreate]) await within(results.next(), 'the first result');
+  await db.exec(DELETE);
+  await assert.rejects(within(rows.next(), 'the error'), MISSING);
+  await assert.rejects(within(tables.next(), 'the error'), MISSING);
+  await assert.rejects(within(rowsWithCreate.next(), 'the error'), /no such table/);
+});
+
 test('create: false fails on a server that cannot check whether the database exists', async t => {
   const server = await FakeServer.start();
   t.after(() => server.stop());

@@ -28,6 +28,7 @@ const EMPTY_REQUEST = {
 export interface LiveQuerySource extends Pick<FeedSource, 'context' | 'database' | 'token' | 'isClosed'> {
   readonly dateParameters: DateParameters;
   readonly doubleQuotedStrings: boolean;
+  readonly create: boolean;
 }
 
 interface LiveQuery {
@@ -175,12 +176,12 @@ export class ClientLiveQueries {
 
   #connect(): void {
     if (this.#stream !== undefined) return;
-    const { context, database, doubleQuotedStrings } = this.#source;
+    const { context, database, doubleQuotedStrings, create } = this.#source;
     const request = (): WireRequest => {
       this.#acceptsQueries = false;
       return { ...EMPTY_REQUEST, action: liveAction.open, name: encodeUtf8(database) };
     };
-    const optionalFeatures = doubleQuotedStrings ? 0 : feature.strictNames;
+    const optionalFeatures = (doubleQuotedStrings ? 0 : feature.strictNames) | (create ? 0 : feature.mustExist);
     const stream = new NodeStream(context, {
       feature: feature.live,
       optionalFeatures,

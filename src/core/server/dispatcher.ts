@@ -392,8 +392,7 @@ export class Dispatcher implements ResponseSink {
   }
 
   #serveLive(request: Extract<WireRequest, { kind: 'live' }>): void {
-    const { strictNames } = this.#negotiated.dialect;
-    this.#inbound.takeOver(LiveSender.prepare(this.#node, this.#requester, request, strictNames));
+    this.#inbound.takeOver(LiveSender.prepare(this.#node, this.#requester, request, this.#negotiated.dialect));
   }
 
   #receiveUpload(chunk: Extract<WireRequest, { kind: 'upload' }>): void {

@@ -1,9 +1,9 @@
 /** Serves all live queries of a client on one connection (wire spec section 3.33). */
 
-import { bytesKey, nameError, notLeader, SqlError } from '../engine/index.ts';
-import type { LiveSubscriber, LiveSubscription, Session } from '../engine/index.ts';
+import { bytesKey, missingDatabase, nameError, notLeader, SqlError } from '../engine/index.ts';
+import type { HandshakeOptions, LiveSubscriber, LiveSubscription, Session } from '../engine/index.ts';
 import type { Connection } from '../../base/host/types.ts';
-import { DecodeError } from '../../base/lib/bytes.ts';
+import { DecodeError, decodeUtf8 } from '../../base/lib/bytes.ts';
 import { formatToken, isFromOtherCluster, parseToken } from '../../protocol/read-token.ts';
 import { SQLITE_CANTOPEN, SQLITE_MISUSE, SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
 import { decodeRequest, FrameParser, liveAction, MAX_LIVE_BYTES } from '../../protocol/wire/index.ts';
@@ -31,7 +31,7 @@ export class LiveSender implements ProtocolHandler {
   readonly #node: GatewayNode;
   readonly #user: string;
   readonly #databaseKey: string;
-  readonly #strictNames: boolean;
+  readonly #handshake: HandshakeOptions;
   /** A session that only keeps the database open. */
   readonly #session: Session;
   readonly #parser = new FrameParser(MAX_LIVE_BYTES);
@@ -46,7 +46,7 @@ export class LiveSender implements ProtocolHandler {
     node: GatewayNode,
     { user, peer }: Requester,
     { action, name }: LiveRequest,
-    strictNames: boolean,
+    handshake: HandshakeOptions,
   ): (connection: Connection) => LiveSender {
     if (action !== liveAction.open) throw new SqlError(SQLITE_MISUSE, 'the first LIVE request must open a database');
     if (node.feeds === undefined) throw new SqlError(SQLITE_READONLY, 'a restore point has no live queries');
@@ -55,16 +55,22 @@ export class LiveSender implements ProtocolHandler {
     const refusal = node.feeds.admissionError();
     if (refusal !== undefined) throw refusal;
     const session = node.engine.open(bytesKey(name), HANDSHAKE_OPTIONS, user, peer);
-    return connection => new LiveSender(connection, node, user, session, strictNames);
+    return connection => new LiveSender(connection, node, user, session, handshake);
   }
 
-  private constructor(connection: Connection, node: GatewayNode, user: string, session: Session, strictNames: boolean) {
+  private constructor(
+    connection: Connection,
+    node: GatewayNode,
+    user: string,
+    session: Session,
+    handshake: HandshakeOptions,
+  ) {
     this.#out = new Outbound(connection, node.engine, () => this.close());
     this.#node = node;
     this.#user = user;
     this.#databaseKey = session.client.database.key;
     this.#session = session;
-    this.#strictNames = strictNames;
+    this.#handshake = handshake;
     const removeHeartbeat = node.feeds!.addHeartbeatStream({
       heartbeat: () => this.#sendHeartbeat(),
       end: error => this.#end(error),
@@ -112,9 +118,9 @@ export class LiveSender implements ProtocolHandler {
       sinceMs: this.#node.engine.clock.monotonicMs(),
       subscription: undefined,
       changed: (rows, changed) => this.#sendResult(id, query, rows, changed),
-      failed: error => this.#sendFailure(id, error),
+      failed: error => this.#sendFailure(id, this.#missingDatabaseError() ?? error),
     };
-    const text = { sql, strictNames: this.#strictNames };
+    const text = { sql, strictNames: this.#handshake.strictNames };
     try {
       query.subscription = this.#node.engine.liveQueries.subscribe(
         this.#session.client.database,
@@ -146,6 +152,8 @@ export class LiveSender implements ProtocolHandler {
 
   #sendResult(id: number, query: Query, rows: Uint8Array, digest: string): void {
     if (!this.#isPermitted()) return;
+    const missing = this.#missingDatabaseError();
+    if (missing !== undefined) return this.#sendFailure(id, missing);
     if (this.#out.isFull) return void this.#deferredQueries.add(query);
     try {
       this.#node.engine.unread.admit(rows.length);
@@ -155,6 +163,13 @@ export class LiveSender implements ProtocolHandler {
     }
     query.digest = digest;
     this.#respond(id, 0, digest, rows);
+  }
+
+  /** A deleted database is empty, so its queries would otherwise fail with "no such table". */
+  #missingDatabaseError(): SqlError | undefined {
+    const { database } = this.#session.client;
+    const isMissing = this.#handshake.mustExist === true && database.committedBytes === 0;
+    return isMissing ? missingDatabase(decodeUtf8(database.name)) : undefined;
   }
 
   #sendFailure(id: number, { code, message }: SqlError): void {

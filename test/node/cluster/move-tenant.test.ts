@@ -10,7 +10,7 @@ import { CommandLine } from '../../support/cli/command-line.ts';
 import { ServedCluster, TestCluster, type AnyCluster } from '../../support/cluster/cluster.ts';
 import { ROOT } from '../../support/paths.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
-import { until } from '../../support/wait.ts';
+import { until, within } from '../../support/wait.ts';
 
 const GUIDE = readFileSync(path.join(ROOT, 'docs/guides/tenants.md'), 'utf8');
 const TENANT = 'tenant-42';
@@ -85,6 +85,11 @@ test('moving a tenant loses no write, while the old leader is killed and writers
   // This instance is idle during the move, and learns of it only after the deletion.
   const sleeper = await routerOf(directory, clusters);
   await sleeper(TENANT, db => db.sql`SELECT * FROM written`);
+  const watcher = await routerOf(directory, clusters);
+  const watched = watcher(TENANT, async db => {
+    for await (const rows of db.sql`SELECT id FROM written WHERE id = 'last'`.live()) if (rows.length > 0) return rows;
+    return undefined;
+  });
   const [stale, routed]: [Writer[], Writer[]] = [[], []];
   for (const [name, write] of Object.entries(WRITES)) {
     const withTenant = await routerOf(directory, clusters);
@@ -130,6 +135,8 @@ test('moving a tenant loses no write, while the old leader is killed and writers
     { count: stored.length },
   ]);
   assert.equal(new Set(stored).size, stored.length);
+  await moved.exec("INSERT INTO written (id) VALUES ('last')");
+  assert.deepEqual(await within(watched, 'the live query follows the tenant'), [{ id: 'last' }]);
   assert.deepEqual(await from.admin.frozen(), [TENANT]);
   assert.ok((await from.admin.databases()).every(({ name }) => name !== TENANT));
   await assert.rejects(old.exec(TABLE), { sqliteName: 'SQLITE_READONLY_FROZEN', committed: false, hint: /unfreeze/ });
