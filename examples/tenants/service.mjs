@@ -57,6 +57,8 @@ async function addTicket(db, request, response) {
     await enqueue(tx, { id: row.id, title });
     return row;
   });
+  if (created.title !== title)
+    return void response.writeHead(422).write('this Idempotency-Key belongs to another ticket');
   response.writeHead(201, { 'content-type': 'application/json' }).write(JSON.stringify(created));
 }
 

@@ -103,7 +103,7 @@ function requestHint({ code, message }: WireFailure): string | undefined {
       : 'connect with the cluster secret: --secret-file FILE, or connect({ secret })';
   }
   if (code === SQLITE_CANTOPEN && /^the database ".*" does not exist$/.test(message))
-    return 'check the name, which is case-sensitive. To create the database, open it with create: true or without --no-create';
+    return 'check the name, which is case-sensitive. Only a write without create: false or --no-create creates a database';
   if (message.startsWith('no connection to remote server')) {
     return 'check that the server is running and that the leader can reach it at its address in the cluster configuration';
   }

@@ -174,6 +174,7 @@ test("the multi-tenant example runs each support ticket's job once, despite retr
       }
     }),
   );
+  await send('/a/tickets', { method: 'POST', headers: { 'idempotency-key': 'a0' }, body: '{"title":"other"}' }, 422);
   const jobs = (name: string): Promise<{ run_at: number | null; attempts: number }[]> =>
     tenants.get(`tenant-${name}`).sql`SELECT run_at, attempts FROM job`;
   await until(async () => (await Promise.all(names.map(jobs))).flat().length === 0, 'all jobs are done', DEADLINE_MS);

@@ -40,7 +40,10 @@ const FORMATTERS = {
     role === 'leader' ? `${address} became the leader in term ${term}` : undefined,
   'the leader is gone: another one is elected': ({ leader }) => `The leader ${leader} is down`,
   'snapshot taken': ({ bytes: size, ms }) => `A snapshot of ${bytes(size)} was taken in ${duration(ms)}`,
-  'a slow statement': ({ ms, sql }) => [`A statement took ${duration(ms)}: `, h('code', {}, sql)],
+  'a slow statement': ({ ms, database, sql }) => [
+    `A statement in ${database ?? 'a database'} took ${duration(ms)}: `,
+    h('code', {}, sql),
+  ],
   'a client changes the cluster': (fields, _, nameOf) => `A client at ${fields.peer} ${describeChange(fields, nameOf)}`,
   'configuration changed': ({ servers }) =>
     `The members are ${servers.map(server => server.replace(/^\d+ /, '')).join(', ')}`,

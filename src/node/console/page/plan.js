@@ -9,7 +9,12 @@ export function planTree(rows, { hasLegend = true } = {}) {
     'div.plan',
     {},
     branch(rows, 0),
-    hasLegend && h('p.quiet', {}, 'SEARCH uses an index. SCAN reads all rows of a table or an index.'),
+    hasLegend &&
+      h(
+        'p.quiet',
+        {},
+        'SEARCH … USING looks rows up by a key or an index. SCAN reads all rows of a table or an index.',
+      ),
   );
 }
 
