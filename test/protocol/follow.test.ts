@@ -30,7 +30,7 @@ class Copy {
   hasEnded = false;
   isRefused = false;
 
-  readonly onRefused = (): void => {
+  readonly onRejected = (): void => {
     this.isRefused = true;
   };
 
@@ -102,7 +102,7 @@ test('a partial mirror receives the page numbers of all changes, but the content
   const wanted = { database: 'big', maxBytes: 4096, acceptsPartial: true };
   const stream = await MirrorStream.open(nodeHost().net, node.address, wanted, {
     onUpdate: copied,
-    onRefused: copy.onRefused,
+    onRejected: copy.onRejected,
     onEnd: copy.onEnd,
   });
   const next = async (cause: () => unknown): Promise<[MirrorUpdate['changed'], number[]]> => {

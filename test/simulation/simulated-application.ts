@@ -11,7 +11,6 @@ import type { Node } from '../../src/node/index.ts';
 import type { SimulatedHost } from '../../src/base/simulation/index.ts';
 import type { Arguments, CallReply, Method, MethodResult } from '../../src/drivers/sync/replicated/messages.ts';
 import { LocalConnection, INVALIDATED } from '../../src/drivers/sync/replicated/local-connection.ts';
-import type { NodeThread } from '../../src/drivers/sync/replicated/node-thread.ts';
 import { SqlFailure } from '../../src/drivers/sync/connection.ts';
 import { OpenDatabases } from '../../src/drivers/sync/thread/databases.ts';
 import type { SyncAnswer, SyncOrder, SyncStatement } from '../support/sync/client.ts';
@@ -61,8 +60,7 @@ class Process {
       report: () => {},
     });
     this.#databases.markStarted();
-    const share = (name: string, port: MessagePort): void => this.#databases.share(name, port);
-    this.#near = new LocalConnection({ share } as NodeThread, database, host.blockingFile);
+    this.#near = new LocalConnection(port => this.#databases.share(database, port as MessagePort), host.blockingFile);
   }
 
   kill(): void {

@@ -4,7 +4,6 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { mailboxSender, type MessagePort } from '../../../src/base/host/mailbox.ts';
 import { LocalConnection, INVALIDATED } from '../../../src/drivers/sync/replicated/local-connection.ts';
-import type { NodeThread } from '../../../src/drivers/sync/replicated/node-thread.ts';
 import { registerDefinition } from '../../../src/drivers/sync/memory/connection.ts';
 import type { WasmInstance } from '../../../src/core/sqlite/index.ts';
 import { EngineWorld } from '../../support/engine/engine-world.ts';
@@ -27,12 +26,12 @@ test('a local read that concurrent commits invalidate leaks no prepared statemen
   t.after(() => world.close());
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a); INSERT INTO t VALUES (1)');
-  const share = (name: string, port: object): void => {
-    const readers = world.engine.sharedReaders(name);
+  const share = (port: object): void => {
+    const readers = world.engine.sharedReaders('x');
     const end = mailboxSender(port as MessagePort, () => readers.remove(end));
     readers.add(end);
   };
-  const reads = new LocalConnection({ share } as unknown as NodeThread, 'x');
+  const reads = new LocalConnection(share);
   t.after(() => reads.close());
   const counts: number[] = [];
   reads.define((sqlite, db, thrown) => {

@@ -135,7 +135,7 @@ export class DatabaseSync {
   prepare(sql: string, options: StatementOptions = {}): StatementSync {
     const connection = this.#requireConnection();
     if (typeof sql !== 'string') throw invalidTypeError('the SQL must be a string');
-    const first = splitScript(sql)[0]?.text;
+    const first = splitScript(sql)[0]?.sql;
     if (first === undefined) throw codedError(TypeError, 'ERR_INVALID_ARG_VALUE', NO_STATEMENT_MESSAGE);
     const compiled = withApiErrors(() => connection.compile(first));
     const getConnection = (): SyncConnection => {

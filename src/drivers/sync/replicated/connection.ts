@@ -4,7 +4,7 @@
  */
 
 import path from 'node:path';
-import { MessageChannel } from 'node:worker_threads';
+import { MessageChannel, type MessagePort } from 'node:worker_threads';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { isTransactionControl, scanSql, type StatementText } from '../../../base/sql/statements.ts';
 import { parsePragmaBoolean } from '../../../base/sql/pragma.ts';
@@ -85,7 +85,7 @@ export class ReplicatedConnection implements SyncConnection {
     this.openRequest = { database, timeoutMs, isReadOnly };
     this.#settings = new PragmaState(timeoutMs, isReadOnly);
     this.#handle = DatabaseHandle.open(thread, this.openRequest);
-    this.#localConnection = new LocalConnection(thread, database);
+    this.#localConnection = new LocalConnection(port => thread.rpc.send('share', database, port as MessagePort));
     this.#transaction = new LocalTransaction(this.#handle, this.#localConnection);
     this.#schema = new SchemaCopy(isNewest => this.#readSchema(!isNewest), this.#readMode === 'local');
     const parts = { handle: this.#handle, settings: this.#settings, schema: this.#schema };
@@ -117,17 +117,15 @@ export class ReplicatedConnection implements SyncConnection {
 
   /** Reads the schema through this thread's connection, without the leader. Returns undefined if the leader must be asked. */
   #readLocalSchema(allowsStale: boolean): RowSet | undefined {
-    const { temporaryObjectLocation: home } = this.#placement;
-    if (this.#transaction.hasEnded()) {
-      if (home === 'local') throw transactionEndedError();
+    const { temporaryObjectLocation: location } = this.#placement;
+    if (this.#transaction.isInOrphanedStatement()) {
+      if (location === 'local') throw transactionEndedError();
       return undefined;
     }
-    const read = (): ReturnType<LocalConnection['rows']> =>
-      this.#localConnection.rows(SCHEMA_QUERY, [], false, Infinity);
     if (this.#transaction.isActive) return this.#transaction.rows(SCHEMA_QUERY, [], false, Infinity);
-    if (home !== 'local') return allowsStale && home === undefined ? this.#readLocally(read, false) : undefined;
-    if (!allowsStale && this.#readMode === 'leader') return this.#readWithWritersBlocked(read);
-    return this.#readLocally(read, true);
+    const read = (kind: ReplicaRead): RowSet | undefined => this.#readReplica(kind, SCHEMA_QUERY, [], false, Infinity);
+    if (location !== 'local') return allowsStale && location === undefined ? read('replica') : undefined;
+    return read(!allowsStale && this.#readMode === 'leader' ? 'locked replica' : 'replica only');
   }
 
   compile(sql: string): ReplicatedStatement {
@@ -144,10 +142,10 @@ export class ReplicatedConnection implements SyncConnection {
 
   run(compiled: DriverStatement, values: readonly RawValue[]): Changes {
     const statement = compiled as ReplicatedStatement;
-    const { sql, text, pragma } = statement;
-    if (pragma === undefined) return this.#run(sql, text, values);
+    const { sql, info, pragma } = statement;
+    if (pragma === undefined) return this.#run(sql, info, values);
     const result = this.#pragmas.run(statement, this.#callbacksForWrite(sql, values), () =>
-      this.#run(sql, text, values),
+      this.#run(sql, info, values),
     );
     if (pragma.name === 'foreign_keys' && pragma.value !== undefined && this.#transaction.isActive) {
       this.#localConnection.wantsForeignKeysOff = !parsePragmaBoolean(pragma.value);
@@ -184,13 +182,13 @@ export class ReplicatedConnection implements SyncConnection {
     return { ...this.#latestChanges, changes: 0 };
   }
 
-  #run(sql: string, text: StatementText, values: readonly RawValue[]): Changes {
-    const query = text.verb === 'VACUUM' ? targetQueryOf(sql) : undefined;
+  #run(sql: string, info: StatementText, values: readonly RawValue[]): Changes {
+    const query = info.verb === 'VACUUM' ? targetQueryOf(sql) : undefined;
     if (query !== undefined) return this.#vacuumInto(query, values);
-    const changes = this.#runChecked(sql, text, () =>
-      isTransactionControl(text)
-        ? this.#runTransactionControl(sql, text)
-        : this.#runRoute(this.#route(sql, text).steps, sql, text, this.#callbacksForWrite(sql, values)),
+    const changes = this.#runChecked(sql, info, () =>
+      isTransactionControl(info)
+        ? this.#runTransactionControl(sql, info)
+        : this.#runRoute(this.#route(sql, info).steps, sql, info, this.#callbacksForWrite(sql, values)),
     );
     this.#latestChanges = changes ?? this.#noChanges;
     return this.#latestChanges;
@@ -204,62 +202,62 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   /** Runs `work` with the checks and cleanup that all statements except lock-free local reads need. Returns undefined for a no-op. */
-  #runChecked<T>(sql: string, text: StatementText, work: () => T): T | undefined {
-    if (!this.#mustRun(sql, text)) return undefined;
+  #runChecked<T>(sql: string, info: StatementText, work: () => T): T | undefined {
+    if (this.#checkAllowed(sql, info) === 'skip') return undefined;
     this.#pragmas.flush();
     try {
       return work();
     } finally {
-      this.#afterStatement(text);
+      this.#afterStatement(info);
     }
   }
 
   /** Runs a transaction control statement, including savepoint statements. */
-  #runTransactionControl(sql: string, text: StatementText): Changes {
-    const { kind } = text;
-    const hasEnded = this.#transaction.hasEnded();
+  #runTransactionControl(sql: string, info: StatementText): Changes {
+    const { kind } = info;
+    const isOrphaned = this.#transaction.isInOrphanedStatement();
     const begins = (kind === 'begin' || kind === 'savepoint') && !this.inTransaction;
     // The leader receives a rewritten BEGIN, so check the syntax of the original here.
     const isConcurrent = kind === 'begin' && beginMode(sql) === 'concurrent';
     if (kind === 'begin' && !isConcurrent && !PLAIN_BEGIN.test(sql)) this.#schema.compileSchemaless(sql);
     if (begins) this.#beganWithStaleReplica = false;
-    if (begins && !this.#settings.isReadOnly && !isConcurrent) {
-      if (this.#placement.temporaryObjectLocation !== 'leader' && !hasEnded && !this.#tryBeginLocally()) {
-        // The transaction is now open on the leader. If the statement is a SAVEPOINT, roll back and let the SAVEPOINT
-        // open the transaction, so that its RELEASE commits.
-        if (kind === 'begin') return this.#noChanges;
-        this.#handle.call('run', 'ROLLBACK', []);
-      }
+    const takesLock = begins && !this.#settings.isReadOnly && !isConcurrent;
+    const mayRunLocally = takesLock && this.#placement.temporaryObjectLocation !== 'leader' && !isOrphaned;
+    if (mayRunLocally && this.#begin() === 'leader') {
+      // If the statement is a SAVEPOINT, roll back and let the SAVEPOINT open the transaction, so that its RELEASE commits.
+      if (kind === 'begin') return this.#noChanges;
+      this.#handle.call('run', 'ROLLBACK', []);
     }
-    if (this.#transaction.isActive) return this.#transaction.runControl(sql, text);
+    if (this.#transaction.isActive) return this.#transaction.runControl(sql, info);
     return this.#handle.call('run', sql, []);
   }
 
-  /** Takes the write lock. Returns false if the transaction was opened on the leader and must run there. */
-  #tryBeginLocally(): boolean {
-    const { hasUserDefinitions, temporaryObjectLocation: home } = this.#placement;
-    const isLocal = this.#transaction.begin(hasUserDefinitions || home === 'local');
-    this.#beganWithStaleReplica = !isLocal && this.#localConnection.hasReplica;
-    return isLocal;
+  /** Takes the write lock. Returns where the transaction, which is now open, must run its statements. */
+  #begin(): 'local' | 'leader' {
+    const { hasUserDefinitions, temporaryObjectLocation } = this.#placement;
+    const location = this.#transaction.begin(hasUserDefinitions || temporaryObjectLocation === 'local');
+    this.#beganWithStaleReplica = location === 'leader' && this.#localConnection.hasReplica;
+    return location;
   }
 
-  #route(sql: string, text: StatementText, isQuery = false): Route {
+  #route(sql: string, info: StatementText, isQuery = false): Route {
     const transaction = this.#transaction.isActive ? 'local' : this.inTransaction ? 'leader' : 'none';
-    const place = transaction === 'local' ? 'local' : this.#placement.locationOf(sql, text);
-    if (this.#transaction.hasEnded()) return { steps: place === 'any' || place === 'leader' ? ['leader'] : [] };
-    return route({ isQuery, isDrop: text.verb === 'DROP', place }, transaction, this.#readMode);
+    const location = transaction === 'local' ? 'local' : this.#placement.locationOf(sql, info);
+    if (this.#transaction.isInOrphanedStatement())
+      return { steps: location === 'any' || location === 'leader' ? ['leader'] : [] };
+    return route({ isQuery, isDrop: info.verb === 'DROP', location }, transaction, this.#readMode);
   }
 
   /** Tries the steps of a route until one can run the statement. */
   #runRoute<T>(
     steps: readonly RouteStep[],
     sql: string,
-    text: StatementText,
+    info: StatementText,
     { local, onLeader }: ExecutionCallbacks<T>,
   ): T {
-    const runAt = (where: 'local' | 'leader', work: () => T): T => {
+    const runAt = (location: 'local' | 'leader', work: () => T): T => {
       const result = work();
-      if (mayChangeSchema(text)) this.#placement.recordSchemaChange(sql, where);
+      if (mayChangeSchema(info)) this.#placement.recordSchemaChange(sql, location);
       return result;
     };
     let rejection: SqlFailure | undefined;
@@ -268,11 +266,11 @@ export class ReplicatedConnection implements SyncConnection {
         case 'transaction':
           return runAt('local', local);
         case 'autocommit':
-          if (this.#tryBeginLocally()) return this.#transaction.autocommit(() => runAt('local', local));
+          if (this.#begin() === 'local') return this.#transaction.autocommit(() => runAt('local', local));
           this.#handle.call('run', 'ROLLBACK', []);
           break;
         case 'leader':
-          this.#checkFirstTemporaryObject(sql, text);
+          this.#checkFirstTemporaryObject(sql, info);
           try {
             return runAt('leader', onLeader);
           } catch (error) {
@@ -281,7 +279,7 @@ export class ReplicatedConnection implements SyncConnection {
           }
       }
     }
-    if (this.#transaction.hasEnded()) throw transactionEndedError();
+    if (this.#transaction.isInOrphanedStatement()) throw transactionEndedError();
     throw rejection === undefined || this.#beganWithStaleReplica
       ? this.#cannotRunLocallyError()
       : withFallbackReason(rejection, this.#localConnection.hasReplica);
@@ -291,21 +289,21 @@ export class ReplicatedConnection implements SyncConnection {
    * Refuses to create the first temporary object while the replica is behind. Creating the object on the leader would
    * force all later transactions to run on the leader, which cannot call user functions.
    */
-  #checkFirstTemporaryObject(sql: string, text: StatementText): void {
+  #checkFirstTemporaryObject(sql: string, info: StatementText): void {
     const isTemporarilyBehind =
-      this.#beganWithStaleReplica && !this.#handle.isLeaderOld && this.#placement.hasUserDefinitions;
-    if (isTemporarilyBehind && createsTemporary(sql) && this.#placement.locationOf(sql, text) === 'prefer local')
+      this.#beganWithStaleReplica && !this.#handle.leaderRunsOldVersion && this.#placement.hasUserDefinitions;
+    if (isTemporarilyBehind && createsTemporary(sql) && this.#placement.locationOf(sql, info) === 'prefer local')
       throw replicaBehindError(false);
   }
 
   #cannotRunLocallyError(): SqlFailure {
     return this.#beganWithStaleReplica
-      ? replicaBehindError(this.#handle.isLeaderOld)
+      ? replicaBehindError(this.#handle.leaderRunsOldVersion)
       : localStateRequiredError(this.#localConnection.hasReplica);
   }
 
-  /** Returns false if the statement is a no-op on a read-only connection. Throws if it is not allowed to run now. */
-  #mustRun(sql: string, text: StatementText): boolean {
+  /** Throws if the statement is not allowed to run now. Returns `skip` for a no-op on a read-only connection. */
+  #checkAllowed(sql: string, info: StatementText): 'run' | 'skip' {
     if (this.#localConnection.isReading) {
       this.#localConnection.abandonRead();
       throw busyError(
@@ -313,12 +311,12 @@ export class ReplicatedConnection implements SyncConnection {
       );
     }
     const { mayWrite, isQueryOnly } = this.#settings;
-    if (mayWrite || text.isRead || text.kind === 'pragma') return true;
-    if (isQueryOnly && text.kind === 'begin' && /\b(?:IMMEDIATE|EXCLUSIVE)\b/i.test(sql)) throw readOnlyError();
-    if (isTransactionControl(text)) return true;
-    if (text.verb === 'CREATE' || text.verb === 'DROP') {
+    if (mayWrite || info.isRead || info.kind === 'pragma') return 'run';
+    if (isQueryOnly && info.kind === 'begin' && /\b(?:IMMEDIATE|EXCLUSIVE)\b/i.test(sql)) throw readOnlyError();
+    if (isTransactionControl(info)) return 'run';
+    if (info.verb === 'CREATE' || info.verb === 'DROP') {
       this.#schema.checkIsNoOp(sql);
-      return false;
+      return 'skip';
     }
     // A compile error takes precedence over SQLITE_READONLY.
     this.#schema.compile(sql, false);
@@ -327,32 +325,32 @@ export class ReplicatedConnection implements SyncConnection {
 
   rows(compiled: DriverStatement, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
     const statement = compiled as ReplicatedStatement;
-    const { sql, text } = statement;
-    if (text.isRead) {
-      const found = this.#query(statement, values, bigints, limit);
-      if (found.thrown !== undefined) throw found.thrown.error;
-      return found;
+    const { sql, info } = statement;
+    if (info.isRead) {
+      const result = this.#query(statement, values, bigints, limit);
+      if (result.thrown !== undefined) throw result.thrown.error;
+      return result;
     }
-    if (!text.returnsRows) {
-      this.#run(sql, text, values);
+    if (!info.returnsRows) {
+      this.#run(sql, info, values);
       return NO_ROWS;
     }
     const execution = this.#callbacksForRead(sql, values, bigints, limit);
-    const run = (): RowSet => this.#runRoute(this.#route(sql, text).steps, sql, text, execution);
-    return this.#pragmas.run(statement, execution, () => this.#runChecked(sql, text, run) ?? NO_ROWS);
+    const run = (): RowSet => this.#runRoute(this.#route(sql, info).steps, sql, info, execution);
+    return this.#pragmas.run(statement, execution, () => this.#runChecked(sql, info, run) ?? NO_ROWS);
   }
 
   #query(
-    { sql, text }: ReplicatedStatement,
+    { sql, info }: ReplicatedStatement,
     values: readonly RawValue[],
     bigints: boolean,
     limit: number,
   ): PartialRows {
-    const { read, steps } = this.#route(sql, text, !needsCounters(sql));
-    const found = read && this.#readReplica(read, sql, values, bigints, limit);
-    if (found !== undefined) return found;
+    const { read, steps } = this.#route(sql, info, !needsCounters(sql));
+    const localRows = read && this.#readReplica(read, sql, values, bigints, limit);
+    if (localRows !== undefined) return localRows;
     const execution = this.#callbacksForRead(sql, values, bigints, limit);
-    return this.#runChecked(sql, text, () => this.#runRoute(steps, sql, text, execution)) ?? NO_ROWS;
+    return this.#runChecked(sql, info, () => this.#runRoute(steps, sql, info, execution)) ?? NO_ROWS;
   }
 
   /** Runs a read on the local replica. Returns undefined if the read needs the leader or a transaction. */
@@ -408,7 +406,7 @@ export class ReplicatedConnection implements SyncConnection {
         if (result !== INVALIDATED) return result;
       }
       throw this.#handle.isBehind
-        ? replicaBehindError(this.#handle.isLeaderOld)
+        ? replicaBehindError(this.#handle.leaderRunsOldVersion)
         : busyError('this read was repeatedly invalidated by concurrent writes: try again');
     } finally {
       this.#handle.call('unblockWriters');
@@ -417,14 +415,14 @@ export class ReplicatedConnection implements SyncConnection {
 
   cursor(compiled: DriverStatement, values: readonly RawValue[], bigints: boolean): Cursor {
     const statement = compiled as ReplicatedStatement;
-    if (!statement.text.isRead) return bufferedCursor(this.rows(compiled, values, bigints, Infinity));
-    const { sql, text } = statement;
+    if (!statement.info.isRead) return bufferedCursor(this.rows(compiled, values, bigints, Infinity));
+    const { sql, info } = statement;
     if (this.#transaction.isActive) return this.#transaction.cursor(sql, values, bigints);
-    const { read } = this.#route(sql, text, !needsCounters(sql));
+    const { read } = this.#route(sql, info, !needsCounters(sql));
     const firstRows = read && this.#readReplica(read, sql, values, bigints, MAX_LOCAL_CURSOR_ROWS);
     if (firstRows !== undefined && firstRows.rows.length < MAX_LOCAL_CURSOR_ROWS) return bufferedCursor(firstRows);
-    const place = this.#placement.locationOf(sql, text);
-    if (place === 'any' || place === 'leader') {
+    const location = this.#placement.locationOf(sql, info);
+    if (location === 'any' || location === 'leader') {
       try {
         this.#pragmas.flush();
         const names = statement.columns().map(({ name }) => name);
@@ -447,7 +445,7 @@ export class ReplicatedConnection implements SyncConnection {
       hasCommitted ||= !this.inTransaction && statements.some(({ isRead, kind }) => !isRead && kind !== 'rollback');
     };
     for (const [i, part] of parts.entries()) {
-      log?.(part.text);
+      log?.(part.sql);
       try {
         this.#execute(part, onExecuted);
       } catch (error) {
@@ -460,17 +458,17 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   #execute(part: SqlPart, onExecuted: (part: SqlPart) => void = () => {}): void {
-    const { text, statements } = part;
+    const { sql, statements } = part;
     const first = statements[0]!;
     const { mayWrite } = this.#settings;
-    if (statements.length > 1 && mayWrite && !this.#transaction.isActive && this.#placement.allowsBatch(text)) {
+    if (statements.length > 1 && mayWrite && !this.#transaction.isActive && this.#placement.allowsBatch(sql)) {
       const definition = statements.find(mayChangeSchema) ?? first;
-      this.#runChecked(text, definition, () => this.#handle.call('script', text));
-    } else if (statements.length > 1) for (const single of splitScript(text)) this.#execute(single, onExecuted);
+      this.#runChecked(sql, definition, () => this.#handle.call('script', sql));
+    } else if (statements.length > 1) for (const single of splitScript(sql)) this.#execute(single, onExecuted);
     // Run reads even though their rows are discarded, because they may call user functions.
-    else if (first.isRead) this.rows(this.compile(text), [], false, Infinity);
-    else if (first.kind === 'pragma') this.run(this.compile(text), []);
-    else this.#run(text, first, []);
+    else if (first.isRead) this.rows(this.compile(sql), [], false, Infinity);
+    else if (first.kind === 'pragma') this.run(this.compile(sql), []);
+    else this.#run(sql, first, []);
     onExecuted(part);
   }
 
@@ -484,11 +482,11 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   /** Must be called after every statement except local reads, even if the statement failed. */
-  #afterStatement(text: StatementText): void {
-    if (text.kind !== 'pragma') this.#localConnection.defersForeignKeys = false;
+  #afterStatement(info: StatementText): void {
+    if (info.kind !== 'pragma') this.#localConnection.defersForeignKeys = false;
     // Like ROLLBACK, an error can end the transaction and undo a schema change.
-    const mayBeUndone = this.#hasUncommittedSchema && (text.kind === 'rollbackTo' || !this.inTransaction);
-    if (!mayChangeSchema(text) && !mayBeUndone && !this.#schema.isSchemaWritable) return;
+    const mayBeUndone = this.#hasUncommittedSchema && (info.kind === 'rollbackTo' || !this.inTransaction);
+    if (!mayChangeSchema(info) && !mayBeUndone && !this.#schema.isSchemaWritable) return;
     this.#schema.invalidate();
     this.#hasUncommittedSchema = this.inTransaction;
   }
@@ -527,7 +525,7 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   serialize(schema: string): Uint8Array {
-    if (this.#transaction.hasEnded()) throw transactionEndedError();
+    if (this.#transaction.isInOrphanedStatement()) throw transactionEndedError();
     if (schema !== 'main') throw sqliteFailure(SQLITE_ERROR, `only the main database can be copied, not ${schema}`);
     const bytes = this.#readLocally(() => this.#localConnection.serialize(), true);
     if (bytes !== undefined) return bytes;

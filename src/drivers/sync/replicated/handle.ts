@@ -9,26 +9,26 @@ import {
   type OpenRequest,
   type MethodResult,
 } from './messages.ts';
-import { unwrapReply, type NodeThread } from './node-thread.ts';
+import { unwrapReply, type NodeThreadProxy } from './node.ts';
 
 export class DatabaseHandle {
   /** Whether the last reply reported an open transaction. A local transaction has one too, which holds the write lock. */
   inTransaction = false;
   /** Whether the leader that served the last call runs C dqlite or a version before 0.3.0. */
-  isLeaderOld = false;
+  leaderRunsOldVersion = false;
   isClosed = false;
-  readonly #thread: NodeThread;
+  readonly #thread: NodeThreadProxy;
   readonly #id: number;
   readonly #database: string;
 
-  static open(thread: NodeThread, request: OpenRequest): DatabaseHandle {
+  static open(thread: NodeThreadProxy, request: OpenRequest): DatabaseHandle {
     const handle = new DatabaseHandle(thread, request, thread.rpc.callSync(thread.livenessCheck(), 'open', request));
     thread.isBehindByDatabase.set(request.database, true);
     return handle;
   }
 
   /** `opened` is the reply to `open`. Throws SqlFailure if that call failed. */
-  constructor(thread: NodeThread, { database }: OpenRequest, opened: CallReply) {
+  constructor(thread: NodeThreadProxy, { database }: OpenRequest, opened: CallReply) {
     this.#thread = thread;
     this.#database = database;
     this.#id = unwrapReply(opened) as number;
@@ -58,9 +58,9 @@ export class DatabaseHandle {
 
   #receive(reply: CallReply): unknown {
     this.inTransaction = reply.inTransaction;
-    this.isLeaderOld = reply.isLeaderOld;
+    this.leaderRunsOldVersion = reply.leaderRunsOldVersion;
     this.#thread.isBehindByDatabase.set(this.#database, reply.isBehind);
-    if (reply.hasCommitted === true) this.#thread.siblings?.recordCommit(this.#database);
+    if (reply.mayHaveCommitted === true) this.#thread.siblings?.recordCommit(this.#database);
     return unwrapReply(reply);
   }
 

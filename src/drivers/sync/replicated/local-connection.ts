@@ -35,7 +35,6 @@ import {
 import type { OnError } from '../memory/functions.ts';
 import { withSetting } from './settings.ts';
 import { LocalCursor, readRows, runToEnd, type LocalRows, type LocalStatement } from './local-statements.ts';
-import type { NodeThread } from './node-thread.ts';
 
 /** Returned by a read that concurrent commits invalidated. A retry may succeed. */
 export const INVALIDATED: unique symbol = Symbol('invalidated');
@@ -62,7 +61,7 @@ export class LocalConnection {
   /** The values of `changes()`, `total_changes()` and `last_insert_rowid()` in a transaction. */
   #counters: ClientCounters = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
   /** The connection that is up to date with all user functions, virtual tables and settings. */
-  #preparedConnection: SqlConnection | undefined = undefined;
+  #configuredConnection: SqlConnection | undefined = undefined;
   /** The exception that a user function threw during the current call. */
   #userException: UserException | undefined = undefined;
   readonly #statementCache: LocalStatementCache<LocalStatement>;
@@ -79,15 +78,11 @@ export class LocalConnection {
   /** Whether to apply `PRAGMA defer_foreign_keys` to the next transaction. */
   defersForeignKeys = false;
 
-  /** `openFile` is for simulated nodes, whose page file is not a real file. */
-  constructor(thread: NodeThread, database: string, openFile?: OpenBlockingFile) {
+  /** `share` sends a port to the node's thread. `openFile` is for simulated nodes, whose page file is not a real file. */
+  constructor(share: Parameters<LocalSqlite['open']>[0], openFile?: OpenBlockingFile) {
     sqlite ??= new LocalSqlite(nodeHost(), LIMITS);
     // No time limit: a synchronous application expects to block until its read finishes.
-    this.#replica = sqlite.open(port => thread.share(database, port), {
-      maxMs: Infinity,
-      ownsConnection: true,
-      openFile,
-    });
+    this.#replica = sqlite.open(share, { maxMs: Infinity, ownsConnection: true, openFile });
     this.#statementCache = new LocalStatementCache(this.#replica);
   }
 
@@ -137,14 +132,19 @@ export class LocalConnection {
   }
 
   #read(sql: string, read: (compiled: LocalStatement) => LocalRows): LocalRows | undefined {
-    const compiled = this.#compile(sql);
+    const compiled =
+      this.#statementCache.get(sql) ??
+      this.#statementCache.compile(sql, connection => {
+        this.#ensureConfigured(connection);
+        return newStatement(connection, sql);
+      });
     if (compiled === undefined) return undefined;
     const result = this.#replica.read(connection => {
       // The replica may run this callback twice, so discard any exception from the first run.
       this.#userException = undefined;
       // A restart of SQLite replaces the connection and discards its statements.
       if (connection !== compiled.connection) return undefined;
-      if (connection !== this.#preparedConnection) this.#configureConnection(connection);
+      this.#ensureConfigured(connection);
       this.#readConnection = connection;
       try {
         return read(compiled);
@@ -195,7 +195,7 @@ export class LocalConnection {
 
   define(registration: Registration): void {
     this.#registrations.push(registration);
-    this.#preparedConnection = undefined;
+    this.#configuredConnection = undefined;
     // Clear the cache, because its statements may have been compiled with an earlier function of the same name.
     this.#statementCache.clear();
   }
@@ -204,10 +204,11 @@ export class LocalConnection {
   applySetting(pragma: string): void {
     this.#settings = withSetting(this.#settings, pragma);
     this.#unappliedSettings = withSetting(this.#unappliedSettings, pragma);
-    this.#preparedConnection = undefined;
+    this.#configuredConnection = undefined;
   }
 
-  #configureConnection(connection: SqlConnection): void {
+  #ensureConfigured(connection: SqlConnection): void {
+    if (connection === this.#configuredConnection) return;
     const registeredCount = this.#registeredCounts.get(connection);
     for (const register of this.#registrations.slice(registeredCount)) {
       register(connection.sqlite.instance, connection.pointer, error => (this.#userException ??= { error }));
@@ -216,7 +217,7 @@ export class LocalConnection {
     if (registeredCount === undefined) for (const pragma of this.#settings) connection.execute(pragma);
     for (const pragma of this.#unappliedSettings) connection.execute(pragma);
     this.#unappliedSettings = [];
-    this.#preparedConnection = connection;
+    this.#configuredConnection = connection;
   }
 
   // --- Transactions ---------------------------------------------------------------------------------------------
@@ -238,7 +239,7 @@ export class LocalConnection {
   }
 
   /** Whether SQLite has committed locally, and the changed pages have yet to be shipped to the leader. */
-  get hasCommitted(): boolean {
+  get hasUnshippedCommit(): boolean {
     return this.#replica.hasCommitted;
   }
 
@@ -248,7 +249,7 @@ export class LocalConnection {
   }
 
   /** Whether SQLite has an open transaction. SQLite can roll back automatically after an error. */
-  get isOpen(): boolean {
+  get inTransaction(): boolean {
     try {
       return this.#replica.runInTransaction(connection => !connection.autocommit);
     } catch {
@@ -304,7 +305,7 @@ export class LocalConnection {
     this.#nestingDepth++;
     try {
       return this.#replica.runInTransaction(connection => {
-        if (connection !== this.#preparedConnection) this.#configureConnection(connection);
+        this.#ensureConfigured(connection);
         if (this.#hasNewCounters) {
           connection.loadCounters(this.#counters);
           if (this.defersForeignKeys) connection.execute('PRAGMA defer_foreign_keys = ON');
@@ -321,18 +322,6 @@ export class LocalConnection {
       this.#userException = undefined;
       this.#nestingDepth--;
     }
-  }
-
-  // --- Compiled statements --------------------------------------------------------------------------------------
-
-  #compile(sql: string): LocalStatement | undefined {
-    return (
-      this.#statementCache.get(sql) ??
-      this.#statementCache.compile(sql, connection => {
-        if (connection !== this.#preparedConnection) this.#configureConnection(connection);
-        return newStatement(connection, sql);
-      })
-    );
   }
 
   #withStatement<T>(connection: SqlConnection, sql: string, work: (compiled: LocalStatement) => T): T {

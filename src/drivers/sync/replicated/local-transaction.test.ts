@@ -31,7 +31,7 @@ test('a COMMIT that detects a lost write lock ends the transaction', () => {
   const local = {
     hasReplica: true,
     hasLostLock: false,
-    isOpen: true,
+    inTransaction: true,
     begin: () => true,
     end: () => ({ written: undefined, counters: {} }),
     runControl(sql: string) {
@@ -55,7 +55,7 @@ test('a COMMIT that detects a lost write lock ends the transaction', () => {
 test('after the write lock is lost, the outermost RELEASE fails, even if the savepoints share a name', () => {
   const calls: string[] = [];
   const handle = { markActivity() {}, call: (method: string) => calls.push(method) };
-  const local = { hasLostLock: false, isOpen: true, runControl() {}, end: () => ({}) };
+  const local = { hasLostLock: false, inTransaction: true, runControl() {}, end: () => ({}) };
   const transaction = new LocalTransaction(handle as unknown as DatabaseHandle, local as unknown as LocalConnection);
   const run = (sql: string): unknown => transaction.runControl(sql, scanSql(sql).statements[0]!);
   run('SAVEPOINT s');

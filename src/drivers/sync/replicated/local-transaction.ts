@@ -39,8 +39,8 @@ export class LocalTransaction {
     return this.#isActive && !this.#handle.isClosed;
   }
 
-  /** Takes the write lock. Returns false if the transaction was opened on the leader and must run there. */
-  begin(needsReplica: boolean): boolean {
+  /** Takes the write lock. Returns where the transaction, which is now open, must run its statements. */
+  begin(needsReplica: boolean): 'local' | 'leader' {
     try {
       if (!this.#local.hasReplica) {
         // In a secondary process, this call starts the mirror.
@@ -49,7 +49,7 @@ export class LocalTransaction {
       }
       const start = this.#handle.call('begin', needsReplica);
       this.#isActive = start !== undefined && this.#local.begin(start, start.counters);
-      return this.#isActive;
+      return this.#isActive ? 'local' : 'leader';
     } catch (error) {
       // Roll back, or later writes would join a transaction that the application never commits.
       if (this.#handle.inTransaction) this.#handle.call('run', 'ROLLBACK', []);
@@ -82,7 +82,7 @@ export class LocalTransaction {
       throw error;
     }
     this.#savepoints.record(sql, text);
-    if (!this.#local.isOpen) this.#commitOrRollBack();
+    if (!this.#local.inTransaction) this.#commitOrRollBack();
     return result;
   }
 
@@ -106,12 +106,12 @@ export class LocalTransaction {
   }
 
   #endAutocommit(): void {
-    const { isOpen, hasCommitted } = this.#local;
+    const { inTransaction, hasUnshippedCommit } = this.#local;
     // A user function may leave a transaction open. But if the function committed earlier, the committed pages must be
     // shipped now, which rolls back the open transaction.
-    if (isOpen && !hasCommitted) return;
+    if (inTransaction && !hasUnshippedCommit) return;
     this.#commitOrRollBack();
-    if (isOpen) throw transactionLeftOpenError();
+    if (inTransaction) throw transactionLeftOpenError();
   }
 
   /**
@@ -119,7 +119,7 @@ export class LocalTransaction {
    * statement still reads the old database version locally, so any nested statement must run on the leader. Throws if
    * the transaction is in the process of ending.
    */
-  hasEnded(): boolean {
+  isInOrphanedStatement(): boolean {
     if (this.#isClosing) throw transactionEndedError();
     return this.#local.isRunning && !this.isActive;
   }
@@ -133,7 +133,7 @@ export class LocalTransaction {
       if (!this.isActive) throw this.#local.hasLostLock ? outdatedQueryError() : error;
       if (this.#local.hasLostLock) throw lockLostError();
       // SQLite may have rolled back automatically, for example because of OR ROLLBACK.
-      if (!this.#local.isOpen) this.#commitOrRollBack();
+      if (!this.#local.inTransaction) this.#commitOrRollBack();
       throw error;
     } finally {
       this.#handle.markActivity();

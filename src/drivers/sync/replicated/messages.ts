@@ -3,9 +3,10 @@
 import type { MessagePort } from 'node:worker_threads';
 import type { ChangeEvent } from '../../../client/index.ts';
 import type { HeldVersion } from '../../../core/in-process/index.ts';
+import type { ClientCounters } from '../../../core/sqlite/index.ts';
 import type { Changes, RowSet, RawValue } from '../connection.ts';
 import type { SharedExpiry } from '../lock-signal.ts';
-import type { ShippedTransactionStart, ShippedPages } from '../thread/shipped-transactions.ts';
+import type { ShippedPages } from '../thread/shipped-transactions.ts';
 import type { WatchOptions } from '../types.ts';
 import type { ThreadNodeOptions } from './options.ts';
 
@@ -26,7 +27,7 @@ export interface OpenRequest {
 }
 
 export interface BeginResult extends HeldVersion {
-  readonly counters: ShippedTransactionStart['counters'];
+  readonly counters: ClientCounters;
 }
 
 export interface RowBatch {
@@ -62,7 +63,7 @@ interface DriverCalls {
   /** Commits a transaction that ran in the application's thread. */
   commit(shipped: ShippedPages): void;
   /** Rolls back the transaction. `isFailedCommit` means that COMMIT failed, so the application may still send ROLLBACK. */
-  rollBack(counters: Omit<ShippedPages, 'size' | 'pages'>, isFailedCommit?: boolean): void;
+  rollBack(counters: ClientCounters, isFailedCommit?: boolean): void;
   /** Blocks other writers and waits until the local replica has caught up. */
   blockWriters(): void;
   unblockWriters(): void;
@@ -116,9 +117,8 @@ export interface CallReply {
   /** Whether the local replica may be missing the application's writes. If so, reads must go to the leader. */
   readonly isBehind: boolean;
   /** Whether the leader runs C dqlite or a version before 0.3.0. If so, statements cannot run on the application's replica. */
-  readonly isLeaderOld: boolean;
-  /** Whether the call may have committed something. */
-  readonly hasCommitted?: boolean;
+  readonly leaderRunsOldVersion: boolean;
+  readonly mayHaveCommitted?: boolean;
 }
 
 export type FeedMessage = { readonly event: ChangeEvent } | { readonly failed: CallError };

@@ -1,12 +1,108 @@
-/** The node that this thread embeds. It starts when the first database is opened. */
+/**
+ * The application's side of the node's thread. The thread starts when the first database is opened, and each
+ * `DatabaseHandle` sends its calls through it.
+ */
 
 import { existsSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
-import { nextTick } from '../../../base/host/index.ts';
-import { NodeThread } from './node-thread.ts';
+import {
+  nextTick,
+  repeatEvery,
+  NodeThreads,
+  realClock,
+  Rpc,
+  type Thread,
+  type Timer,
+} from '../../../base/host/index.ts';
+import { SqlFailure } from '../connection.ts';
+import { HEARTBEAT_SLOT, type CallReply, type ThreadMethods, type ThreadCallbacks } from './messages.ts';
 import { withEnvironmentDefaults, directoryOf, type ThreadNodeOptions } from './options.ts';
+import { SiblingProcesses } from './siblings.ts';
 
-let runningNode: { readonly options: ThreadNodeOptions; readonly thread: NodeThread } | undefined;
+const POLL_MS = 1000;
+/** The node's thread is considered dead after this long without a heartbeat (`HEARTBEAT_SLOT`). */
+const HEARTBEAT_TIMEOUT_MS = 60_000;
+/** How long an exiting process waits for its node to stop. After that, the other members continue without it. */
+const STOP_TIMEOUT_MS = 10_000;
+
+/** Returns the value of a reply. Throws SqlFailure if the call failed. */
+export function unwrapReply({ value, failed }: CallReply): unknown {
+  if (failed === undefined) return value;
+  throw new SqlFailure(failed.message, failed.code, failed.sqliteCode, failed.committed);
+}
+
+const threadExitedError = (): SqlFailure =>
+  new SqlFailure("the node's thread has exited", 'DQLITE_OUTCOME_UNKNOWN', undefined, 'unknown');
+
+export class NodeThreadProxy {
+  readonly threadStatus: Int32Array = new Int32Array(new SharedArrayBuffer(12));
+  readonly rpc: Rpc<ThreadMethods>;
+  #hasExited = false;
+  /** Keeps the process alive while requests are pending. */
+  #timer: Timer | undefined = undefined;
+  /** For each open database, whether the local replica may be missing the application's writes. See `DatabaseHandle.isBehind`. */
+  readonly isBehindByDatabase: Map<string, boolean> = new Map();
+  /** Tracks commits by this machine's other processes. Set only for unmodified applications, which expect to see every commit. */
+  readonly siblings: SiblingProcesses | undefined;
+
+  /** Starts the node and blocks until it is ready. Throws SqlFailure. */
+  constructor(options: ThreadNodeOptions) {
+    this.rpc = new Rpc({ post: (...message) => thread.post(...message) });
+    const thread: Thread = new NodeThreads().start(
+      { module: new URL('../thread/sync-thread.js', import.meta.url).href },
+      {
+        received: this.rpc.serve<ThreadCallbacks>({ print: notice => console.error(notice) }),
+        ended: () => {
+          this.#hasExited = true;
+          this.rpc.rejectAll(threadExitedError());
+        },
+      },
+    );
+    unwrapReply(this.rpc.callSync(this.livenessCheck(), 'start', options, this.threadStatus));
+    const isUnmodified = Boolean(process.env['DQLITE_REPLICATE']) || process.env['DQLITE_SUPERVISED'] === '1';
+    this.siblings = isUnmodified ? SiblingProcesses.join(options.directory) : undefined;
+  }
+
+  /** Makes a call that does not block. Rejects with SqlFailure if the thread has exited. */
+  async request(call: (rpc: Rpc<ThreadMethods>) => Promise<CallReply>): Promise<CallReply> {
+    if (this.#hasExited) throw threadExitedError();
+    this.#timer ??= repeatEvery(realClock, POLL_MS, () => this.rpc.poll());
+    try {
+      return await call(this.rpc);
+    } finally {
+      if (this.rpc.pendingCount === 0) {
+        this.#timer?.cancel();
+        this.#timer = undefined;
+      }
+    }
+  }
+
+  /** Transfers leadership, then stops the node. */
+  end(): void {
+    const checkTimeout = (waitedMs: number, hasExited: boolean): void => {
+      if (hasExited || waitedMs >= STOP_TIMEOUT_MS) throw threadExitedError();
+    };
+    try {
+      this.rpc.callSync(checkTimeout, 'end');
+    } catch {
+      // The process exits anyway, and the other members continue without this node.
+    }
+  }
+
+  /** Returns a callback that throws if the node's thread has died. It watches `HEARTBEAT_SLOT`, because a blocked thread gets no exit event. */
+  livenessCheck(): (waitedMs: number, hasExited: boolean) => void {
+    let lastPulse = 0;
+    let lastPulseMs = 0;
+    return (waitedMs, hasExited) => {
+      const pulse = Atomics.load(this.threadStatus, HEARTBEAT_SLOT);
+      if (pulse !== lastPulse) lastPulseMs = waitedMs;
+      lastPulse = pulse;
+      if (hasExited || waitedMs - lastPulseMs >= HEARTBEAT_TIMEOUT_MS) throw threadExitedError();
+    };
+  }
+}
+
+let runningNode: { readonly options: ThreadNodeOptions; readonly thread: NodeThreadProxy } | undefined;
 
 /** Runs `work` after all 'exit' handlers, even those added later, because they may still write. Node.js has no event for this. */
 function afterExitHandlers(work: () => void): void {
@@ -32,10 +128,10 @@ export const mayHaveData = (explicit: Partial<ThreadNodeOptions>): boolean =>
  * Returns the node's thread, which starts on the first call. Throws SqlFailure if the node does not start, and TypeError if the
  * options conflict with those of the running node.
  */
-export function ensureNodeThread(explicit: Partial<ThreadNodeOptions>): NodeThread {
+export function ensureNodeThread(explicit: Partial<ThreadNodeOptions>): NodeThreadProxy {
   if (runningNode === undefined) {
     const options = withEnvironmentDefaults(explicit, process.env);
-    const thread = new NodeThread(options);
+    const thread = new NodeThreadProxy(options);
     runningNode = { options, thread };
     // Long waits are acceptable during startup, because the application is not serving requests yet. Startup ends with
     // the first turn of the event loop.

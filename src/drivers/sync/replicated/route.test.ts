@@ -30,13 +30,13 @@ const ROWS = TABLE.trim()
 
 test('routes every kind of statement in every state', () => {
   for (const kind of ['query', 'write', 'drop']) {
-    for (const place of ['any', 'prefer local', 'local', 'leader'] satisfies RunLocation[]) {
+    for (const location of ['any', 'prefer local', 'local', 'leader'] satisfies RunLocation[]) {
       for (const transaction of ['none', 'local', 'leader'] satisfies TransactionLocation[]) {
         for (const reads of ['local', 'leader'] as const) {
-          const state = [kind, place, transaction, reads];
+          const state = [kind, location, transaction, reads];
           const expected = ROWS.filter(row => state.every((value, i) => row[i] === '*' || row[i] === value));
           const { read, steps } = route(
-            { isQuery: kind === 'query', isDrop: kind === 'drop', place },
+            { isQuery: kind === 'query', isDrop: kind === 'drop', location },
             transaction,
             reads,
           );

@@ -30,20 +30,20 @@ export interface StatementTraits {
   /** Whether the statement is a read whose rows the caller wants, and does not use `changes()` or `last_insert_rowid()`. */
   readonly isQuery: boolean;
   readonly isDrop: boolean;
-  readonly place: RunLocation;
+  readonly location: RunLocation;
 }
 
 export function route(
-  { isQuery, isDrop, place }: StatementTraits,
+  { isQuery, isDrop, location }: StatementTraits,
   transaction: TransactionLocation,
   reads: 'local' | 'leader',
 ): Route {
   if (transaction === 'local') return { steps: ['transaction'] };
-  if (transaction === 'leader' || place === 'leader') return { steps: place === 'local' ? [] : ['leader'] };
+  if (transaction === 'leader' || location === 'leader') return { steps: location === 'local' ? [] : ['leader'] };
   // Run DROP locally if possible: rows that it deletes through foreign keys are counted only on the connection that runs it.
-  const steps: RouteStep[] = place === 'any' && !isDrop ? ['leader', 'autocommit'] : ['autocommit', 'leader'];
-  if (place === 'local') steps.pop();
+  const steps: RouteStep[] = location === 'any' && !isDrop ? ['leader', 'autocommit'] : ['autocommit', 'leader'];
+  if (location === 'local') steps.pop();
   if (!isQuery) return { steps };
-  if (reads === 'local') return { read: place === 'any' ? 'replica' : 'replica only', steps };
-  return place === 'any' ? { steps } : { read: 'locked replica', steps };
+  if (reads === 'local') return { read: location === 'any' ? 'replica' : 'replica only', steps };
+  return location === 'any' ? { steps } : { read: 'locked replica', steps };
 }

@@ -4,11 +4,11 @@ import { isTransactionControl, scanSql, type StatementText } from '../../../base
 import { splitStatements } from '../../../base/sql/words.ts';
 
 export interface SqlPart {
-  readonly text: string;
+  readonly sql: string;
   readonly statements: readonly StatementText[];
 }
 
-export const toSqlPart = (text: string): SqlPart => ({ text, statements: scanSql(text).statements });
+export const toSqlPart = (sql: string): SqlPart => ({ sql, statements: scanSql(sql).statements });
 
 /** Caches short scripts, because applications pass BEGIN, COMMIT and savepoint statements to `exec` for each transaction. */
 const shortScriptCache = new Map<string, readonly SqlPart[]>();
@@ -47,7 +47,7 @@ export function joinBatchable(parts: readonly SqlPart[]): readonly SqlPart[] {
     else groups.push([part]);
   }
   return groups.map(group => ({
-    text: group.map(({ text }) => text).join('\n'),
+    sql: group.map(({ sql }) => sql).join('\n'),
     statements: group.flatMap(({ statements }) => statements),
   }));
 }

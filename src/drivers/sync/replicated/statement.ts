@@ -15,7 +15,7 @@ import { emulatedColumnsOf, changesConnection } from './settings.ts';
 
 export class ReplicatedStatement implements DriverStatement {
   readonly sql: string;
-  readonly text: StatementText;
+  readonly info: StatementText;
   readonly pragma: Pragma | undefined;
   /** The result columns, if this is a PRAGMA that the driver emulates. */
   readonly emulatedColumns: readonly string[] | undefined;
@@ -29,15 +29,15 @@ export class ReplicatedStatement implements DriverStatement {
     const { statements } = scanSql(sql);
     if (statements.length === 0) throw new RangeError(NO_STATEMENT_MESSAGE);
     if (statements.length > 1) throw new RangeError(SEVERAL_STATEMENTS_MESSAGE);
-    const text = statements[0]!;
+    const info = statements[0]!;
     this.sql = sql;
-    this.text = text;
+    this.info = info;
     this.#schema = schema;
-    this.pragma = text.kind === 'pragma' ? pragmaOf(sql) : undefined;
+    this.pragma = info.kind === 'pragma' ? pragmaOf(sql) : undefined;
     this.emulatedColumns = this.pragma && emulatedColumnsOf(this.pragma);
     const compiled = this.#compile();
-    this.isReadOnly = compiled?.isReadOnly ?? (text.isRead || text.kind === 'pragma');
-    this.returnsRows = compiled?.returnsRows ?? (text.returnsRows && this.emulatedColumns?.length !== 0);
+    this.isReadOnly = compiled?.isReadOnly ?? (info.isRead || info.kind === 'pragma');
+    this.returnsRows = compiled?.returnsRows ?? (info.returnsRows && this.emulatedColumns?.length !== 0);
     this.parameters = compiled?.parameters ?? parametersOf(sql);
   }
 
@@ -45,8 +45,8 @@ export class ReplicatedStatement implements DriverStatement {
     if (this.emulatedColumns !== undefined) return undefined;
     // ROLLBACK must work without a leader, when the schema may be unknown. PRAGMAs that change a setting bypass the
     // schema copy too, because SQLite applies them at compile time.
-    const needsNoSchema = isTransactionControl(this.text) || changesConnection(this.pragma, false);
-    return needsNoSchema ? this.#schema.compileSchemaless(this.sql) : this.#schema.compile(this.sql, this.text.isRead);
+    const needsNoSchema = isTransactionControl(this.info) || changesConnection(this.pragma, false);
+    return needsNoSchema ? this.#schema.compileSchemaless(this.sql) : this.#schema.compile(this.sql, this.info.isRead);
   }
 
   columns(): readonly ColumnOrigin[] {

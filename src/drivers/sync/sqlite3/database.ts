@@ -155,7 +155,7 @@ export class Database extends EventEmitter {
     if (typeof sql !== 'string') throw new TypeError('Argument 0 must be a string');
     return this.#submitExclusive('exec', callback, async connection => {
       const isObserved = this.listenerCount('trace') + this.listenerCount('profile') > 0;
-      for (const { text } of isObserved ? splitScript(sql) : [{ text: sql }]) {
+      for (const { sql: text } of isObserved ? splitScript(sql) : [{ sql }]) {
         runIsolated(() => this.emit('trace', text));
         const startMs = realClock.monotonicMs();
         await connection.exec(text);

@@ -16,9 +16,9 @@ export class AsyncMemoryConnection implements AsyncConnection {
     this.#connection = connection;
   }
 
-  #withStatement<T>({ text }: SqlPart, work: (statement: DriverStatement) => T): Promise<T> {
+  #withStatement<T>({ sql }: SqlPart, work: (statement: DriverStatement) => T): Promise<T> {
     return nextTurn().then(() => {
-      const statement = this.#connection.compile(text);
+      const statement = this.#connection.compile(sql);
       try {
         return work(statement);
       } finally {
@@ -39,9 +39,9 @@ export class AsyncMemoryConnection implements AsyncConnection {
     return this.#withStatement(statement, compiled => this.#connection.rows(compiled, values, false, Infinity));
   }
 
-  async cursor({ text }: SqlPart, values: readonly RawValue[]): Promise<AsyncCursor> {
+  async cursor({ sql }: SqlPart, values: readonly RawValue[]): Promise<AsyncCursor> {
     await nextTurn();
-    const statement = this.#connection.compile(text);
+    const statement = this.#connection.compile(sql);
     const cursor = this.#connection.cursor(statement, values, false);
     let count = 0;
     return {

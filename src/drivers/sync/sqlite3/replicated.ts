@@ -9,8 +9,8 @@ import { isTransactionControl } from '../../../base/sql/statements.ts';
 import { pragmaOf } from '../../../base/sql/pragma.ts';
 import { DatabaseHandle } from '../replicated/handle.ts';
 import type { Arguments, Method, OpenRequest, MethodResult } from '../replicated/messages.ts';
-import type { NodeThread } from '../replicated/node-thread.ts';
-import { enablesAutoVacuum, ignoreShrinkError, IS_NEW_DATABASE } from '../replicated/pragmas.ts';
+import type { NodeThreadProxy } from '../replicated/node.ts';
+import { enablesAutoVacuum, ignoreShrinkError, IS_NEW_DATABASE, NO_ROWS } from '../replicated/pragmas.ts';
 import { joinBatchable, splitScript, type SqlPart } from '../replicated/script.ts';
 import { emulatedColumnsOf, PragmaState, withSchemaEdits } from '../replicated/settings.ts';
 import { SqlFailure, type Changes, type RowSet, type RawValue } from '../connection.ts';
@@ -27,7 +27,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
   #isClosed = false;
   #latestChanges: Changes = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
 
-  static async open(thread: NodeThread, request: OpenRequest): Promise<AsyncReplicatedConnection> {
+  static async open(thread: NodeThreadProxy, request: OpenRequest): Promise<AsyncReplicatedConnection> {
     const opened = await thread.request(rpc => rpc.call('open', { ...request, isAsync: true }));
     const connection = new AsyncReplicatedConnection(new DatabaseHandle(thread, request, opened), request);
     try {
@@ -57,14 +57,14 @@ export class AsyncReplicatedConnection implements AsyncConnection {
   }
 
   /** Returns the result of a PRAGMA that the driver emulates, or undefined if the leader must run the statement. */
-  async #emulatePragma({ text, statements }: SqlPart): Promise<RowSet | undefined> {
+  async #emulatePragma({ sql, statements }: SqlPart): Promise<RowSet | undefined> {
     const settings = this.#settings;
-    const pragma = statements[0]!.kind === 'pragma' ? pragmaOf(text) : undefined;
+    const pragma = statements[0]!.kind === 'pragma' ? pragmaOf(sql) : undefined;
     if (pragma === undefined || (pragma.name === 'query_only' && !settings.isReadOnly)) return undefined;
-    const edits = withSchemaEdits(text, process.env);
-    if (edits !== text) return this.#call('rows', edits, [], Infinity);
+    const edits = withSchemaEdits(sql, process.env);
+    if (edits !== sql) return this.#call('rows', edits, [], Infinity);
     if (enablesAutoVacuum(pragma) && !this.#handle.inTransaction && !settings.isReadOnly)
-      return this.#enableAutoVacuum(text);
+      return this.#enableAutoVacuum(sql);
     const names = emulatedColumnsOf(pragma);
     if (names === undefined) return undefined;
     const { timeoutMs } = settings;
@@ -78,7 +78,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
     const isNew = Number((await this.#call('rows', IS_NEW_DATABASE, [], 1)).rows[0]![0]) === 1;
     await this.#call('run', pragma, []);
     if (isNew) await this.#call('run', 'VACUUM', []).catch(ignoreShrinkError);
-    return { names: [], rows: [] };
+    return NO_ROWS;
   }
 
   async #vacuumInto(query: string, values: readonly RawValue[]): Promise<void> {
@@ -89,28 +89,28 @@ export class AsyncReplicatedConnection implements AsyncConnection {
   }
 
   async #run(statement: SqlPart, values: readonly RawValue[]): Promise<Changes> {
-    const query = statement.statements[0]!.verb === 'VACUUM' ? targetQueryOf(statement.text) : undefined;
+    const query = statement.statements[0]!.verb === 'VACUUM' ? targetQueryOf(statement.sql) : undefined;
     if (query !== undefined) await this.#vacuumInto(query, values);
     else if ((await this.#emulatePragma(statement)) === undefined)
-      this.#latestChanges = await this.#call('run', statement.text, values);
+      this.#latestChanges = await this.#call('run', statement.sql, values);
     return this.#latestChanges;
   }
 
   async #rows(statement: SqlPart, values: readonly RawValue[]): Promise<RowSet> {
     if (statement.statements[0]!.returnsRows)
-      return (await this.#emulatePragma(statement)) ?? this.#call('rows', statement.text, values, Infinity);
+      return (await this.#emulatePragma(statement)) ?? this.#call('rows', statement.sql, values, Infinity);
     await this.#run(statement, values);
-    return { names: [], rows: [] };
+    return NO_ROWS;
   }
 
-  check({ text, statements: [statement] }: SqlPart): Promise<void> {
+  check({ sql, statements: [statement] }: SqlPart): Promise<void> {
     const { kind, verb, parameterCount } = statement!;
     // Skip PRAGMAs, which SQLite applies at compile time, and transaction control, which must work after a failover.
     const isCompiled = kind !== 'pragma' && verb !== 'EXPLAIN' && !isTransactionControl(statement!);
     const values = Array.from({ length: parameterCount }, () => null);
     return this.#enqueue(async () => {
       try {
-        if (isCompiled) await this.#call('rows', `EXPLAIN QUERY PLAN ${targetQueryOf(text) ?? text}`, values, 0);
+        if (isCompiled) await this.#call('rows', `EXPLAIN QUERY PLAN ${targetQueryOf(sql) ?? sql}`, values, 0);
       } catch (error) {
         // Ignore failover errors here, because a statement that fails to prepare never runs. Running it reports them.
         if (!(error instanceof SqlFailure) || !TRANSIENT_CODES.includes(error.sqliteCode)) throw error;
@@ -129,7 +129,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
   async cursor(statement: SqlPart, values: readonly RawValue[]): Promise<AsyncCursor> {
     const first = await this.#enqueue(async () =>
       statement.statements[0]!.isRead
-        ? this.#call('iterate', statement.text, values)
+        ? this.#call('iterate', statement.sql, values)
         : { ...(await this.#rows(statement, values)), isLast: true, cursor: 0 },
     );
     let { rows, isLast } = first;
@@ -156,7 +156,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
       const parts = joinBatchable(splitScript(sql));
       for (const [i, part] of parts.entries()) {
         try {
-          await (part.statements.length > 1 ? this.#call('script', part.text) : this.#run(part, []));
+          await (part.statements.length > 1 ? this.#call('script', part.sql) : this.#run(part, []));
         } catch (error) {
           // If a failover aborted a transaction that this script would have committed, roll back for the application.
           const isLost = error instanceof SqlFailure && error.sqliteCode === SQLITE_ABORT_ROLLBACK;

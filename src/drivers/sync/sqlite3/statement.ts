@@ -46,7 +46,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     this.#database = database;
     this.#databaseMethod = shortcut;
     [this.#statement] = splitScript(sql);
-    this.#parameters = parametersOf(this.#statement?.text ?? '');
+    this.#parameters = parametersOf(this.#statement?.sql ?? '');
     this.#values = bind(this.#parameters, []);
     const reply = this.#createReply(callback, () => `Database#prepare(${inspect(sql)})`);
     const { scheduler } = database[INTERNALS];
@@ -134,10 +134,10 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     const [database, part] = [this.#database, this.#statement];
     if (part === undefined) return undefined;
     if (database.listenerCount('trace') > 0)
-      runIsolated(() => database.emit('trace', expandParameters(part.text, this.#parameters, this.#values, literalOf)));
+      runIsolated(() => database.emit('trace', expandParameters(part.sql, this.#parameters, this.#values, literalOf)));
     const startMs = realClock.monotonicMs();
     const result = await work(part, this.#values);
-    runIsolated(() => database.emit('profile', part.text, Math.round(realClock.monotonicMs() - startMs)));
+    runIsolated(() => database.emit('profile', part.sql, Math.round(realClock.monotonicMs() - startMs)));
     return result;
   }
 

@@ -5,7 +5,7 @@
 
 import { sleep } from '../../../base/host/index.ts';
 import type { MessagePort } from '../../../base/host/mailbox.ts';
-import type { Client, ConnectOptions } from '../../../client/index.ts';
+import type { Client } from '../../../client/index.ts';
 import type { Node } from '../../../node/index.ts';
 import type {
   CallReply,
@@ -20,9 +20,8 @@ import type { WatchOptions } from '../types.ts';
 import { Replicas, type ReplicasAccess } from './replicas.ts';
 import { toCallError } from './failures.ts';
 import { startFeed } from './feed.ts';
-import type { LinkHost } from './leader-link.ts';
 import type { ReplicaPin, DriverReplica } from './driver-replica.ts';
-import { DriverSession, type CallEffects } from './session.ts';
+import { DriverSession, type CallEffects, type SessionHost } from './session.ts';
 import { STARTUP_TIMEOUT_MS } from './start.ts';
 
 const PAUSE_MS = 50;
@@ -36,18 +35,13 @@ const MIN_CATCH_UP_WAIT_MS = 1000;
 const FEED_LEADER_WAIT_MS = 30_000;
 
 /** Access to this machine's node, from a primary or a secondary process. */
-export interface NodeAccess extends LinkHost, Pick<ReplicasAccess, 'follow' | 'cacheBytes'> {
+export interface NodeAccess extends SessionHost, ReplicasAccess {
   /** Returns undefined if the node runs in another process or thread. */
   node(): Node | undefined;
-  /** Starts the node in this thread unless it runs elsewhere. Resolves with true if it runs here. Never rejects. */
-  takeOver(): Promise<boolean>;
   /** Keeps calling `takeOver` while no leader responds. Returns a function that stops the attempts. */
   takeOverIfLost(): () => void;
-  connect(database: string, options: Omit<ConnectOptions, 'servers' | 'database'>): Promise<Client>;
   /** Streams a database from the leader to a new file. Simulated processes have no files. */
   export?(database: string, path: string): Promise<void>;
-  /** Prints why a call is waiting. */
-  report(text: string): void;
 }
 
 interface OpenDatabase {
@@ -72,7 +66,7 @@ export class OpenDatabases {
   constructor(access: NodeAccess) {
     this.#access = access;
     this.#clock = access.clock;
-    this.#replicas = new Replicas(access, () => void access.takeOver());
+    this.#replicas = new Replicas(access);
   }
 
   /** Replaces the long startup timeouts with the normal ones, because the application may now be serving requests. */
@@ -156,14 +150,22 @@ export class OpenDatabases {
     } finally {
       stop?.();
     }
-    if (opened === undefined) return { value, failed, inTransaction: false, isBehind: true, isLeaderOld: false };
-    const { inTransaction, isLeaderOld } = opened.session;
+    if (opened === undefined)
+      return { value, failed, inTransaction: false, isBehind: true, leaderRunsOldVersion: false };
+    const { inTransaction, leaderRunsOldVersion } = opened.session;
     effects ??= opened.session.takeEffects();
-    const hasCommitted = effects.needsCatchUp === true && !inTransaction;
+    const mayHaveCommitted = effects.needsCatchUp === true && !inTransaction;
     if (!inTransaction) this.#unpin(opened);
     const replica = this.#replicaOf(opened.database);
     if (replica !== undefined && !inTransaction) await this.#catchUp(opened.session, replica, effects, startMs);
-    return { value, failed, inTransaction, isBehind: replica?.isBehind ?? true, isLeaderOld, hasCommitted };
+    return {
+      value,
+      failed,
+      inTransaction,
+      isBehind: replica?.isBehind ?? true,
+      leaderRunsOldVersion,
+      mayHaveCommitted,
+    };
   }
 
   async #refresh(database: string): Promise<void> {
@@ -238,8 +240,8 @@ export class OpenDatabases {
   async open({ database, timeoutMs, isReadOnly, isAsync = false }: OpenRequest): Promise<number> {
     const client = await this.#newClient({ database, isAsync }, timeoutMs);
     // Keep BEGIN deferred for an asynchronous application, whose open transactions could wait for each other's locks.
-    const keepsBegin = isReadOnly || isAsync;
-    const session = new DriverSession(client, this.#access, timeoutMs, keepsBegin, text => this.#access.report(text));
+    const keepsBeginDeferred = isReadOnly || isAsync;
+    const session = new DriverSession(client, this.#access, timeoutMs, keepsBeginDeferred);
     session.minLeaderWaitMs = MIN_LEADER_WAIT_MS;
     if (this.#isStarting && timeoutMs >= STARTUP_WAIT_THRESHOLD_MS) session.minWaitMs = STARTUP_TIMEOUT_MS;
     const id = ++this.#lastId;

@@ -8,6 +8,7 @@ import { decodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Client, Reserved } from '../../../client/index.ts';
 import { withOutcome, expectKind, isBusy, CollectingCall, ParsedSql, STORED_FORMAT } from '../../../client/internal.ts';
+import type { ClientCounters } from '../../../core/sqlite/index.ts';
 import { feature, FrameParser, outcomeState } from '../../../protocol/wire/index.ts';
 
 /** Older tags are renewed before a write. A new leader needs all receipts since the tag's index, and snapshots drop old ones. */
@@ -30,10 +31,7 @@ export interface LinkOwner {
 }
 
 /** The values of `last_insert_rowid()` and `changes()`. */
-export interface Counters {
-  readonly lastInsertId: bigint;
-  readonly changes: number;
-}
+export type Counters = Omit<ClientCounters, 'totalChanges'>;
 
 interface CommitProgress extends Counters {
   /** A committed log index, at or after every write acknowledged on this connection. */
@@ -69,9 +67,9 @@ export const isConnectionLoss = (error: unknown): boolean =>
 
 export class LeaderLink {
   client: Client;
+  connection: Reserved | undefined = undefined;
   readonly #host: LinkHost;
   readonly #owner: LinkOwner;
-  #connection: Reserved | undefined = undefined;
   /** The tag of the next write, or undefined if the leader does not support receipts. */
   #tag: WriteTag | undefined = undefined;
   /** How many times the link had to ask a leader for the outcome of a write whose response was lost. */
@@ -83,27 +81,24 @@ export class LeaderLink {
     this.#owner = owner;
   }
 
-  get connection(): Reserved | undefined {
-    return this.#connection;
-  }
-
   /**
    * Runs `work` on the connection, opening one if necessary. After `maxWaitMs`, closes the connection if its server no
    * longer responds as the leader, for example because the network drops all packets. A merely slow call is not aborted.
    */
   async call<T>(work: (connection: Reserved) => Promise<T>): Promise<T> {
-    const connection = this.#connection ?? (await this.#connect());
+    const connection = this.connection ?? (await this.#connect());
     const { clock } = this.#host;
     let isDone = false;
     const checkLeader = async (): Promise<void> => {
       const leader = await this.client.cluster.leader({ timeoutMs: CHECK_TIMEOUT_MS }).catch(() => undefined);
       if (isDone) return;
+      const { connection: socket } = connection.session;
       if (leader === undefined) abortConnection(connection, 'the leader stopped responding');
-      else if (leader.address !== connection.session.connection.memberAddress)
+      else if (leader.address !== socket.memberAddress)
         abortConnection(connection, `the server did not respond, and ${leader.address} is now the leader`);
       else {
         // Send a probe. If the server has rebooted, it answers with a TCP reset; otherwise the call would hang forever.
-        connection.session.connection.call({ kind: 'leader' }).catch(() => {});
+        socket.call({ kind: 'leader' }).catch(() => {});
         timer = clock.setTimer(CHECK_INTERVAL_MS, checkLeader);
       }
     };
@@ -118,7 +113,7 @@ export class LeaderLink {
 
   async #connect(): Promise<Reserved> {
     try {
-      const connection = (this.#connection = await this.client.reserve());
+      const connection = (this.connection = await this.client.reserve());
       await this.call(async () => {
         await this.#owner.prepare(connection);
         if (connection.session.supports(feature.receipts)) await this.#retag(connection);
@@ -131,8 +126,8 @@ export class LeaderLink {
   }
 
   async disconnect(): Promise<void> {
-    const connection = this.#connection;
-    this.#connection = undefined;
+    const connection = this.connection;
+    this.connection = undefined;
     this.#tag = undefined;
     this.#owner.onDisconnect();
     await connection?.release().catch(() => {});
@@ -155,13 +150,13 @@ export class LeaderLink {
   /**
    * Like `call`, for work that sends `sql` and may commit. If the response is lost, resolves with the result of
    * `recover`, or rejects with `committed: false`. The outcome stays unknown only if no leader can report it.
-   * `lacksCounters` means that the response contains rows instead of counters.
+   * `returnsRows` means that the response contains rows instead of counters.
    */
   async write<T>(
     sql: string,
     work: (connection: Reserved) => Promise<T>,
     recover: (receipt: Receipt) => T,
-    lacksCounters = false,
+    returnsRows = false,
   ): Promise<T> {
     const tag = await this.#ensureFreshTag();
     if (tag === undefined) return this.call(work);
@@ -189,7 +184,7 @@ export class LeaderLink {
       throw error;
     }
     await this.#advanceTag(next);
-    if (lacksCounters && this.#connection === undefined) {
+    if (returnsRows && this.connection === undefined) {
       // The lost response to the next tag request carried the counters. Recover them from the write's receipt.
       const lost = new DqliteError('CONNECTION', 'the connection was lost');
       await this.#recoverReceipt(tag, sql, lost).catch(() => this.disconnect());
@@ -213,7 +208,7 @@ export class LeaderLink {
   }
 
   async #ensureFreshTag(): Promise<WriteTag | undefined> {
-    if (this.#connection === undefined) await this.#connect();
+    if (this.connection === undefined) await this.#connect();
     else if (this.#tag !== undefined && this.#host.clock.monotonicMs() - this.#tag.sinceMs > MAX_TAG_AGE_MS) {
       await this.call(connection => this.#retag(connection)).catch((error: unknown) => Promise.reject(asUnsent(error)));
     }
@@ -239,7 +234,7 @@ export class LeaderLink {
     let outcome: Awaited<ReturnType<typeof ask>> | undefined;
     this.recoveryCount++;
     do {
-      if (this.#connection !== undefined) abortConnection(this.#connection, 'the response to a write was lost');
+      if (this.connection !== undefined) abortConnection(this.connection, 'the response to a write was lost');
       await this.disconnect();
       outcome = await this.call(ask).catch(() => sleep(clock, PAUSE_MS, true).then(() => undefined));
     } while (outcome === undefined && clock.monotonicMs() < endMs);

@@ -39,7 +39,7 @@ function partialUpdateOf(bytes: Uint8Array): Pick<MirrorUpdate, 'changed' | 'pag
 
 export interface MirrorReceiver {
   onUpdate(pages: MirrorUpdate): void;
-  onRefused(): void;
+  onRejected(): void;
   /** Called when the stream ends or fails to start. */
   onEnd(): void;
 }
@@ -68,7 +68,7 @@ export class MirrorStream {
       message: ({ type, schema, body }) => {
         const response = decodeResponse(type, schema, body);
         if (response.kind !== 'copy') {
-          receiver.onRefused();
+          receiver.onRejected();
           connection.close();
           return true;
         }

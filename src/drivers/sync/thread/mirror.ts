@@ -20,7 +20,7 @@ export interface MirrorSource {
   /** The memory for the pages of one mirror. A multiple of the page size. */
   readonly maxBytes: number;
   /** Subscribes to the database at the node on this machine. Rejects if that node is unreachable. */
-  follow(wanted: MirrorRequest, receiver: MirrorReceiver): Promise<MirrorStream>;
+  follow(request: MirrorRequest, receiver: MirrorReceiver): Promise<MirrorStream>;
   /** Returns a client for requests to the leader. */
   client(): Promise<Client>;
 }
@@ -41,8 +41,8 @@ export class Mirror implements DriverReplica {
   isCatchingUp = false;
   /** The log index that a timed-out wait needed. The mirror counts as stalled until it has applied this index. */
   #timedOutIndex = 0;
-  /** Whether the node refused to send the database: the client has no read permission, or an old node finds it too large. */
-  isRefused = false;
+  /** Whether the node rejected the request: the client has no read permission, or an old node finds it too large. */
+  isRejected = false;
   readonly #onEnded: () => void;
   #isClosed = false;
 
@@ -61,14 +61,14 @@ export class Mirror implements DriverReplica {
   }
 
   async subscribe(database: string): Promise<void> {
-    const wanted = { database, maxBytes: this.#source.maxBytes, acceptsPartial: true };
+    const request = { database, maxBytes: this.#source.maxBytes, acceptsPartial: true };
     const receiver = {
       onUpdate: (pages: MirrorUpdate) => this.#applyUpdate(pages),
-      onRefused: () => (this.isRefused = true),
+      onRejected: () => (this.isRejected = true),
       onEnd: () => void this.close(),
     };
     try {
-      this.#stream = await this.#source.follow(wanted, receiver);
+      this.#stream = await this.#source.follow(request, receiver);
     } catch {
       return this.close();
     }

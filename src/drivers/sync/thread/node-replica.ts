@@ -55,7 +55,7 @@ export class NodeReplica implements DriverReplica {
 
   async isStalled(): Promise<boolean> {
     const missed = this.#timedOutIndex;
-    if (missed !== undefined && (await runningNodeOf(this.#node).reach(missed, 0)).index < missed) return true;
+    if (missed !== undefined && !(await this.waitForIndex(missed, 0))) return true;
     this.#timedOutIndex = undefined;
     return false;
   }

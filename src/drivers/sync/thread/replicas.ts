@@ -3,7 +3,7 @@
  * mirror. A database is mirrored only if it is used often or in transactions, because for a few reads it is faster to send requests.
  */
 
-import type { Client } from '../../../client/index.ts';
+import type { Client, ConnectOptions } from '../../../client/index.ts';
 import type { Timer } from '../../../base/host/index.ts';
 import type { Node } from '../../../node/index.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
@@ -14,7 +14,7 @@ import type { DriverReplica } from './driver-replica.ts';
 const CALLS_BEFORE_MIRRORING = 20;
 /** Each process has its own mirror, so larger databases are mirrored partially. */
 const MAX_MIRROR_BYTES = 128 * 2 ** 20;
-/** How long to wait before requesting a database again after the node has refused to send it. */
+/** How long to wait before requesting a database again after the node has rejected the request. */
 const REJECTION_BACKOFF_MS = 2000;
 /** How long a mirror is kept after its database is closed. Some applications reopen the database for each request. */
 const UNUSED_MIRROR_MS = 60_000;
@@ -22,7 +22,9 @@ const UNUSED_MIRROR_MS = 60_000;
 export interface ReplicasAccess extends Omit<MirrorSource, 'client' | 'maxBytes'> {
   /** The option `engine.cacheBytes`, which also limits each mirror. */
   readonly cacheBytes?: number | undefined;
-  connect(database: string, options: { readonly maxConnections: number }): Promise<Client>;
+  /** Starts the node in this thread unless it runs elsewhere. Resolves with true if it runs here. Never rejects. */
+  takeOver(): Promise<boolean>;
+  connect(database: string, options: Omit<ConnectOptions, 'servers' | 'database'>): Promise<Client>;
 }
 
 export class Replicas {
@@ -36,14 +38,11 @@ export class Replicas {
   readonly #expiryTimers = new Map<string, Timer>();
   /** All mirrors share this client, because they outlive the open databases and their clients. */
   #client: Promise<Client> | undefined = undefined;
-  readonly #onMirrorLost: () => void;
   #isClosed = false;
 
-  /** `onMirrorLost` is called when a mirror fails to start or closes: the process that runs the node may have exited. */
-  constructor(access: ReplicasAccess, onMirrorLost: () => void) {
+  constructor(access: ReplicasAccess) {
     this.#access = access;
     this.#clock = access.clock;
-    this.#onMirrorLost = onMirrorLost;
   }
 
   /** Must be called when the node runs in this process. `database` can be any open database. */
@@ -84,7 +83,7 @@ export class Replicas {
 
   /**
    * Waits until the mirror is ready or has failed. After `endMs` on the monotonic clock, also gives up if the node
-   * stops sending. Resolves with true if the node refused to send the database.
+   * stops sending. Resolves with true if the node rejected the request.
    */
   async waitForMirror(database: string, endMs: number): Promise<boolean> {
     this.#startMirror(database);
@@ -99,13 +98,14 @@ export class Replicas {
     const source: MirrorSource = {
       clock: this.#clock,
       maxBytes: Math.max(1, maxPages) * PAGE_SIZE,
-      follow: (wanted, receiver) => access.follow(wanted, receiver),
+      follow: (request, receiver) => access.follow(request, receiver),
       client: () => this.#clientFor(database),
     };
     const mirror = new Mirror(source, () => {
       this.#mirrors.delete(database);
-      if (!this.#isClosed) this.#onMirrorLost();
-      if (!mirror.isRefused) return;
+      // The mirror failed to start or has closed, so the process that runs the node may have exited.
+      if (!this.#isClosed) void access.takeOver();
+      if (!mirror.isRejected) return;
       this.#rejectedDatabases.add(database);
       this.#clock.setTimer(REJECTION_BACKOFF_MS, () => this.#rejectedDatabases.delete(database), true);
     });

@@ -16,6 +16,7 @@ import { beginMode } from '../../../base/sql/words.ts';
 import { real, type Client, type Parameter, type Value, type Reserved } from '../../../client/index.ts';
 import { holdLock, STORED_ROWS, withOutcome, isBusy, type RowIterator } from '../../../client/internal.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
+import type { ClientCounters } from '../../../core/sqlite/index.ts';
 import { sessionOption, feature } from '../../../protocol/wire/index.ts';
 import type { RowBatch, FirstRowBatch } from '../replicated/messages.ts';
 import { createsTemporary } from '../replicated/placement.ts';
@@ -28,7 +29,7 @@ import {
   beginShipped,
   commitShipped,
   recommitShipped,
-  abortShipped,
+  endWithoutPages,
   type ShippedTransactionStart,
   type ShippedPages,
 } from './shipped-transactions.ts';
@@ -49,6 +50,11 @@ export interface CallEffects {
   outcome?: 'rolled back';
 }
 
+export interface SessionHost extends LinkHost {
+  /** Prints why a call is waiting. */
+  report?(notice: string): void;
+}
+
 interface Result {
   readonly columns: readonly { readonly name: string }[];
   readonly rows: readonly unknown[];
@@ -61,7 +67,7 @@ const BACKOFF = { firstMs: 2, maxMs: 200 };
 const BATCH_ROWS = 1000;
 /** If a call blocks for longer than this, the driver prints the reason. */
 const REPORT_AFTER_MS = 3000;
-/** How many times a statement's timeout may restart because the leader was lost. */
+/** How many lost leaders one call survives: it limits the restarts of a statement's timeout, and the resends of pages. */
 const MAX_RECOVERIES = 3;
 const NO_SQL = toSqlPart('');
 const BEGIN = toSqlPart('BEGIN IMMEDIATE');
@@ -69,11 +75,10 @@ const COUNTERS_QUERY = toSqlPart('SELECT last_insert_rowid(), changes()');
 
 export class DriverSession {
   readonly #link: LeaderLink;
-  readonly #clock: LinkHost['clock'];
+  readonly #host: SessionHost;
   timeoutMs: number;
   /** Whether a plain BEGIN stays deferred instead of being rewritten to BEGIN IMMEDIATE. */
   readonly #keepsBeginDeferred: boolean;
-  readonly #report: (text: string) => void;
   /** The minimum time that a statement waits for a lock or a leader. */
   minWaitMs = 0;
   minLeaderWaitMs = 0;
@@ -96,22 +101,15 @@ export class DriverSession {
   readonly #savepoints = new SavepointStack();
   /** Settings that the application has changed. They are reapplied to each new connection. */
   #settings: string[] = [];
-  #isBlockingWriters = false;
+  /** Whether other writers are blocked for a local read. */
+  isBlockingWriters = false;
   #hasTemporaryTables = false;
   #effects: CallEffects = {};
   /** Whether the last known leader is too old to accept shipped pages. */
-  isLeaderOld = false;
+  leaderRunsOldVersion = false;
 
-  /** `report` is called with the reason when a statement has been waiting for a long time. */
-  constructor(
-    client: Client,
-    host: LinkHost,
-    timeoutMs: number,
-    keepsBegin: boolean,
-    report: (text: string) => void = () => {},
-  ) {
-    this.#report = report;
-    this.#clock = host.clock;
+  constructor(client: Client, host: SessionHost, timeoutMs: number, keepsBeginDeferred: boolean) {
+    this.#host = host;
     this.#link = new LeaderLink(client, host, {
       maxWaitMs: () => this.#maxWaitMs,
       prepare: connection => this.#restoreConnectionState(connection),
@@ -123,20 +121,15 @@ export class DriverSession {
       },
     });
     this.timeoutMs = timeoutMs;
-    this.#keepsBeginDeferred = keepsBegin;
+    this.#keepsBeginDeferred = keepsBeginDeferred;
   }
 
   get #maxWaitMs(): number {
     return Math.max(this.timeoutMs, this.minLeaderWaitMs);
   }
 
-  /** Whether other writers are blocked for a local read. */
-  get isBlockingWriters(): boolean {
-    return this.#isBlockingWriters;
-  }
-
   get inTransaction(): boolean {
-    return this.#hasTransaction && !this.#isBlockingWriters;
+    return this.#hasTransaction && !this.isBlockingWriters;
   }
 
   get #hasTransaction(): boolean {
@@ -162,8 +155,8 @@ export class DriverSession {
       await this.#rollBackOrRelease(part);
       return this.#changesResult(0);
     }
-    const text = this.#asImmediate(sql, statement!);
-    const { rowsAffected } = await this.#execute(part, connection => this.#exec(connection, text, values));
+    const rewritten = this.#asImmediate(sql, statement!);
+    const { rowsAffected } = await this.#execute(part, connection => this.#exec(connection, rewritten, values));
     return this.#changesResult(statement!.kind === 'change' ? rowsAffected : 0);
   }
 
@@ -178,7 +171,7 @@ export class DriverSession {
   async #fetchCounters({ returning, verb }: StatementText, rowCount: number): Promise<void> {
     const link = this.#link;
     const fetch = (connection: Reserved): Promise<Result> =>
-      connection.query(COUNTERS_QUERY.text, [], STORED_ROWS).result();
+      connection.query(COUNTERS_QUERY.sql, [], STORED_ROWS).result();
     let result: Result | void = undefined;
     if (this.#hasTransaction) result = await this.#execute(COUNTERS_QUERY, fetch);
     // Fetch the counters now, because they are lost if the connection closes.
@@ -206,7 +199,7 @@ export class DriverSession {
 
   async #query(part: SqlPart, values: readonly RawValue[]): Promise<Result> {
     const result = await this.#execute(part, connection =>
-      connection.query(part.text, values.map(toClientParameter), STORED_ROWS).result(),
+      connection.query(part.sql, values.map(toClientParameter), STORED_ROWS).result(),
     );
     // `index` is set only if the counters have arrived, because the same response carries both.
     this.#areCountersStale ||= this.#effects.index === undefined && part.statements[0]!.returning;
@@ -266,7 +259,7 @@ export class DriverSession {
   /** Runs one statement that returns no rows, or a batch of such statements without transaction control. */
   async script(sql: string): Promise<void> {
     const run = async (part: SqlPart): Promise<SqlPart> =>
-      toSqlPart((await this.#execute(part, connection => this.#exec(connection, part.text))).rest ?? '');
+      toSqlPart((await this.#execute(part, connection => this.#exec(connection, part.sql))).rest ?? '');
     let rest = await run(toSqlPart(sql));
     try {
       while (rest.statements.length > 0) rest = await run(rest);
@@ -282,6 +275,7 @@ export class DriverSession {
    * statements. `member` is the node whose replica the application reads.
    */
   begin(member: bigint | undefined): Promise<ShippedTransactionStart | undefined> {
+    // `BEGIN` is passed so that its success is recorded, which opens the transaction. `beginShipped` sends the SQL.
     return this.#runWithRetries(BEGIN, () => this.#link.call(({ session }) => beginShipped(session, member)));
   }
 
@@ -332,10 +326,10 @@ export class DriverSession {
   }
 
   /** Ends a transaction that changed nothing. This must not fail, because the application considers it ended. */
-  async rollBack(counters: Omit<ShippedPages, 'size' | 'pages'>, isFailedCommit = false): Promise<void> {
+  async rollBack(counters: ClientCounters, isFailedCommit = false): Promise<void> {
     this.#setCounters(counters);
     this.#endTransaction(isFailedCommit ? 'commit failed' : 'none');
-    await this.#endOnLeader(({ session }) => abortShipped(session, counters));
+    await this.#endOnLeader(({ session }) => endWithoutPages(session, counters));
   }
 
   #endTransaction(phase: 'none' | 'commit failed'): void {
@@ -343,16 +337,25 @@ export class DriverSession {
     this.#savepoints.clear();
   }
 
-  /** Must be called after each successful statement. */
-  #recordStatement(sql: string, statement: StatementText): void {
+  /** Tracks the connection state that SQL has changed: the transaction, settings and temporary tables. */
+  #recordSuccess({ sql, statements }: SqlPart): void {
+    if (statements.length === 1) this.#trackTransaction(sql, statements[0]!);
+    const pragma = statements[0]?.kind === 'pragma' ? pragmaOf(sql) : undefined;
+    const isQueryOnly = pragma?.name === 'query_only' && pragma.value !== undefined;
+    if (isQueryOnly || changesConnection(pragma, this.#hasTransaction))
+      this.#settings = withSetting(this.#settings, sql);
+    this.#hasTemporaryTables ||= createsTemporary(sql);
+  }
+
+  #trackTransaction(sql: string, statement: StatementText): void {
     const { kind } = statement;
     if (kind === 'rollback' || this.#savepoints.commitsTransaction(sql, statement)) return this.#endTransaction('none');
     if (kind === 'begin' || kind === 'savepoint') this.#phase = 'open';
     this.#savepoints.record(sql, statement);
   }
 
-  #commitsTransaction({ text, statements }: SqlPart): boolean {
-    return statements.some(statement => this.#savepoints.commitsTransaction(text, statement));
+  #commitsTransaction({ sql, statements }: SqlPart): boolean {
+    return statements.some(statement => this.#savepoints.commitsTransaction(sql, statement));
   }
 
   #setCounters({ lastInsertId, changes }: Counters): void {
@@ -369,20 +372,20 @@ export class DriverSession {
 
   /** Blocks other writers. The application does not see this as a transaction. */
   async blockWriters(): Promise<void> {
-    await this.run(BEGIN.text, []);
-    this.#isBlockingWriters = true;
+    await this.run(BEGIN.sql, []);
+    this.isBlockingWriters = true;
   }
 
   async unblockWriters(): Promise<void> {
-    this.#isBlockingWriters = false;
+    this.isBlockingWriters = false;
     await this.run('ROLLBACK', []);
     this.#effects.needsCatchUp = false;
   }
 
   async lock(name: string, expiry: SharedExpiry): Promise<void> {
     if (this.#locks.has(name)) throw new DqliteError('USAGE', `this application already holds the lock ${name}`);
-    const timer = this.#clock.setTimer(REPORT_AFTER_MS, () =>
-      this.#report(`dqlite-node is waiting for the lock ${name}, which another instance holds`),
+    const timer = this.#host.clock.setTimer(REPORT_AFTER_MS, () =>
+      this.#host.report?.(`dqlite-node is waiting for the lock ${name}, which another instance holds`),
     );
     try {
       const { release } = await holdLock(this.#link.client, name, leftMs => setExpiry(expiry, leftMs));
@@ -425,12 +428,12 @@ export class DriverSession {
    */
   #asImmediate(sql: string, { kind }: StatementText): string {
     if (kind !== 'begin' || this.#keepsBeginDeferred) return sql;
-    return ['immediate', 'exclusive', 'concurrent'].includes(beginMode(sql)) ? sql : BEGIN.text;
+    return ['immediate', 'exclusive', 'concurrent'].includes(beginMode(sql)) ? sql : BEGIN.sql;
   }
 
   /** Runs ROLLBACK, ROLLBACK TO or RELEASE. A lost transaction has nothing to undo, but stays open until the application ends it. */
   async #rollBackOrRelease(part: SqlPart): Promise<void> {
-    const [sql, statement] = [part.text, part.statements[0]!];
+    const [sql, statement] = [part.sql, part.statements[0]!];
     const { kind } = statement;
     const isDone = this.#phase === 'lost' || (this.#phase === 'commit failed' && kind === 'rollback');
     try {
@@ -442,12 +445,12 @@ export class DriverSession {
       if (kind === 'release' || this.#phase !== 'lost') throw error;
     }
     // Keep tracking savepoints: nested ones may share a name, and only the RELEASE of the outermost one commits.
-    this.#recordStatement(sql, statement);
+    this.#trackTransaction(sql, statement);
   }
 
   /** Runs `work`, which sends the SQL of `part` to the leader. Retries are safe: the SQL takes effect at most once. */
   #execute(part: SqlPart, work: (connection: Reserved) => Promise<Result>): Promise<Result> {
-    const { text: sql, statements } = part;
+    const { sql, statements } = part;
     const mayCommit = this.#hasTransaction
       ? this.#commitsTransaction(part)
       : statements.some(({ isRead, kind }) => !isRead && !NON_COMMITTING_KINDS.has(kind));
@@ -456,13 +459,13 @@ export class DriverSession {
     );
   }
 
-  /** Runs `work`. Retries failed attempts that definitely had no effect, until the timeout expires. */
+  /** Runs `work`, and records its success. Retries failed attempts that definitely had no effect, until the timeout expires. */
   async #runWithRetries<T>(part: SqlPart, work: () => Promise<T>): Promise<T> {
-    const { text: sql, statements } = part;
+    const { statements } = part;
     const link = this.#link;
     const lockMs = Math.max(this.timeoutMs, this.minWaitMs);
     const lastRecovery = link.recoveryCount + MAX_RECOVERIES;
-    let startMs = this.#clock.monotonicMs();
+    let startMs = this.#host.clock.monotonicMs();
     let isReported = false;
     // A script can take several requests, and the index of an earlier one does not cover this one.
     this.#effects = {};
@@ -474,12 +477,7 @@ export class DriverSession {
         if (isWrite && this.#isStreaming) await this.#bufferCursors();
         const result = await work();
         this.#effects.needsCatchUp = isWrite;
-        if (statements.length === 1) this.#recordStatement(sql, statements[0]!);
-        const pragma = statements[0]?.kind === 'pragma' ? pragmaOf(sql) : undefined;
-        const isQueryOnly = pragma?.name === 'query_only' && pragma.value !== undefined;
-        if (isQueryOnly || changesConnection(pragma, this.#hasTransaction))
-          this.#settings = withSetting(this.#settings, sql);
-        this.#hasTemporaryTables ||= createsTemporary(sql);
+        this.#recordSuccess(part);
         return result;
       } catch (error) {
         this.#areCountersStale = true;
@@ -490,18 +488,18 @@ export class DriverSession {
           throw error;
         }
         if (isConnectionLoss(error)) await link.disconnect();
-        const nowMs = this.#clock.monotonicMs();
+        const nowMs = this.#host.clock.monotonicMs();
         // Restart the timeout after a failover, because detecting a hung leader can use up all of it.
         if (link.recoveryCount > recoveryCount && link.recoveryCount <= lastRecovery) startMs = nowMs;
         if (!isRetryable(error, statements)) throw error;
         const limitMs = isBusy(error as DqliteError) ? lockMs : Math.max(lockMs, this.minLeaderWaitMs);
         if (nowMs - startMs >= limitMs) throw asUncommitted(error as DqliteError, statements);
         if (!isReported && nowMs - startMs >= REPORT_AFTER_MS) {
-          this.#report(`dqlite-node is waiting up to ${limitMs / 1000} s: ${messageOf(error)}`);
+          this.#host.report?.(`dqlite-node is waiting up to ${limitMs / 1000} s: ${messageOf(error)}`);
           isReported = true;
         }
       }
-      await sleep(this.#clock, backoffDelayMs(BACKOFF, attempt), true);
+      await sleep(this.#host.clock, backoffDelayMs(BACKOFF, attempt), true);
     }
   }
 
@@ -514,7 +512,7 @@ export class DriverSession {
   async #restoreConnectionState(connection: Reserved): Promise<void> {
     const { session } = connection;
     this.#isNewConnection = true;
-    this.isLeaderOld = !session.supports(feature.changes);
+    this.leaderRunsOldVersion = !session.supports(feature.changes);
     for (const pragma of this.#settings) await connection.exec(pragma);
     session.replacesLostConnection = true;
     if (session.supports(feature.receipts)) {
@@ -596,7 +594,7 @@ const RETRYABLE_CODES: ReadonlySet<ErrorCode> = new Set(['NOT_LEADER', 'NO_LEADE
 const beginsTransaction = (statements: readonly StatementText[]): boolean =>
   statements.every(({ kind }) => kind === 'begin' || kind === 'savepoint');
 
-export function asUncommitted(error: DqliteError, statements: readonly StatementText[]): DqliteError {
+function asUncommitted(error: DqliteError, statements: readonly StatementText[]): DqliteError {
   if (error.committed !== 'unknown' || !beginsTransaction(statements)) return error;
   return new DqliteError(error.code, error.message, { cause: error, committed: false });
 }

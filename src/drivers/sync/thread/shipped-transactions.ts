@@ -16,32 +16,30 @@ import {
   type LeaderSession,
 } from '../../../client/internal.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
+import type { ClientCounters } from '../../../core/sqlite/index.ts';
 import { feature } from '../../../protocol/wire/index.ts';
 
 /** The state that the replica must start from. */
 export interface ShippedTransactionStart {
   /** The connection's counters at the start of the transaction. */
-  readonly counters: Pick<ShippedPages, 'lastInsertId' | 'changes' | 'totalChanges'>;
+  readonly counters: ClientCounters;
   /** The commit index at the start of the transaction. */
   readonly index: number;
 }
 
-export interface ShippedPages {
+/** At the end of a transaction, `totalChanges` counts only the rows that the transaction changed. */
+export interface ShippedPages extends ClientCounters {
   /** The database size in pages. */
   readonly size: number;
   /** Each page's 64-bit number, followed by its content. */
   readonly pages: Uint8Array;
-  readonly lastInsertId: bigint;
-  readonly changes: number;
-  /** The total number of rows that the transaction changed. */
-  readonly totalChanges: number;
 }
 
 /** About 1 MiB, so that the server can serve other clients between requests. */
 const PAGES_PER_REQUEST = 256;
 
 /** Reads the connection's counters. The server responds to this query only after all earlier writes are committed. */
-const COUNTERS_QUERY = plainSql('SELECT last_insert_rowid(), changes(), total_changes()');
+const ALL_COUNTERS_QUERY = plainSql('SELECT last_insert_rowid(), changes(), total_changes()');
 
 /** Returns the index that a member must apply to be up to date, or undefined if it does not replicate data. */
 async function readIndex({ connection }: LeaderSession, member: bigint): Promise<number | undefined> {
@@ -80,7 +78,7 @@ export async function beginShipped(
   try {
     const [, { rows }, index] = await awaitAll([
       locked,
-      session.execute(COUNTERS_QUERY, STORED_FORMAT),
+      session.execute(ALL_COUNTERS_QUERY, STORED_FORMAT),
       readIndex(session, member),
     ]);
     if (index === undefined) return undefined;
@@ -94,10 +92,7 @@ export async function beginShipped(
 }
 
 /** Ends the transaction without changes, and sends the local connection's counters to the server. */
-export async function abortShipped(
-  session: LeaderSession,
-  counters: Omit<ShippedPages, 'size' | 'pages'>,
-): Promise<void> {
+export async function endWithoutPages(session: LeaderSession, counters: ClientCounters): Promise<void> {
   const sent = sendPages(session, { ...counters, size: 0, pages: new Uint8Array() }, undefined);
   await awaitAll([sent, session.execute(ROLLBACK, STORED_FORMAT)]);
 }
@@ -134,7 +129,10 @@ export async function recommitShipped(session: LeaderSession, shipped: ShippedPa
   try {
     if (!session.supports(feature.changesBase))
       throw new DqliteError('UNSUPPORTED', 'the new leader cannot validate shipped pages');
-    await awaitAll([session.execute(BEGIN_IMMEDIATE, STORED_FORMAT), session.execute(COUNTERS_QUERY, STORED_FORMAT)]);
+    await awaitAll([
+      session.execute(BEGIN_IMMEDIATE, STORED_FORMAT),
+      session.execute(ALL_COUNTERS_QUERY, STORED_FORMAT),
+    ]);
   } catch (error) {
     throw withOutcome(error as DqliteError, { committed: false });
   }

@@ -21,7 +21,7 @@ import {
 } from '../replicated/messages.ts';
 import type { ThreadNodeOptions } from '../replicated/options.ts';
 import { OpenDatabases, type NodeAccess } from './databases.ts';
-import { MirrorStream } from './mirror-stream.ts';
+import { MirrorStream, type MirrorReceiver, type MirrorRequest } from './mirror-stream.ts';
 import { waitForLeader, nodeLogger } from './start.ts';
 
 const HEARTBEAT_MS = 500;
@@ -130,13 +130,11 @@ class SyncThread implements NodeAccess {
   /** If the primary process exits, a secondary process must start the node, or its calls might never find a leader. */
   takeOverIfLost(): () => void {
     if (this.#isSupervised) return () => {};
-    const { address, join = [], secret, secretFile, tls } = this.#options;
     let isDone = false;
     let attempt = 0;
     const checkForLeader = async (): Promise<boolean> => {
       try {
-        const host = createClientHost(nodeHost(), { secret, secretFile, tls });
-        await new LeaderAccess(host, [address, ...join]).cluster.leader();
+        await new LeaderAccess(this.#createClientHost(), this.#servers).cluster.leader();
         return true;
       } catch {
         return false;
@@ -180,28 +178,27 @@ class SyncThread implements NodeAccess {
 
   connect(...[database, options]: Parameters<NodeAccess['connect']>): Promise<Client> {
     if (this.#node !== undefined) return this.#node.connect(database, options);
-    const { address, join = [], secret, secretFile, tls } = this.#options;
-    const servers = [address, ...join];
+    const { secret, secretFile, tls } = this.#options;
+    const servers = this.#servers;
     return connect({ ...options, ...fencingOptions(process.env), database, servers, secret, secretFile, tls });
   }
 
   async export(database: string, path: string): Promise<void> {
     const { exportDatabase } = await import('../../../recovery/index.ts');
-    const { address, join = [], ...protection } = this.#options;
-    const host = createClientHost(nodeHost(), protection);
-    await exportDatabase({
-      host,
-      servers: [address, ...join],
-      database,
-      path,
-      force: false,
-      onProgress: () => {},
-      stallMs: EXPORT_STALL_MS,
-    });
+    const source = { host: this.#createClientHost(), servers: this.#servers, database };
+    await exportDatabase({ ...source, path, force: false, onProgress: () => {}, stallMs: EXPORT_STALL_MS });
   }
 
-  follow(...[wanted, receiver]: Parameters<NodeAccess['follow']>): Promise<MirrorStream> {
-    const { address, ...protection } = this.#options;
-    return MirrorStream.open(createClientHost(nodeHost(), protection).net, address, wanted, receiver);
+  follow(request: MirrorRequest, receiver: MirrorReceiver): Promise<MirrorStream> {
+    return MirrorStream.open(this.#createClientHost().net, this.#options.address, request, receiver);
+  }
+
+  get #servers(): string[] {
+    const { address, join = [] } = this.#options;
+    return [address, ...join];
+  }
+
+  #createClientHost(): ReturnType<typeof createClientHost> {
+    return createClientHost(nodeHost(), this.#options);
   }
 }
