@@ -2,7 +2,7 @@
 
 import { DqliteError } from '../base/lib/errors.ts';
 import { Cluster } from './admin/cluster.ts';
-import { openChangeFeed } from './changes/feed.ts';
+import { openChangeFeed, type FeedSource } from './changes/feed.ts';
 import type { StreamContext } from './changes/node-stream.ts';
 import {
   LockManager,
@@ -19,7 +19,7 @@ import {
   type KeyFor,
   type OnceResult,
 } from './coordination/index.ts';
-import type { NodeSockets } from './databases/node-sockets.ts';
+import type { PerNodeSockets } from './databases/node-sockets.ts';
 import type { ClientHost } from './host.ts';
 import { ClientLiveQueries } from './live/live-queries.ts';
 import { MessageFeed } from './live/message-feed.ts';
@@ -37,7 +37,7 @@ import { Executor } from './query/executor.ts';
 import { ParsedSql, ParsedSqlCache, impliedTransactionStatus, type BoundSql } from './parsing/parsed-sql.ts';
 import type { OpenedStream } from './query/row-iterator.ts';
 import { requestToken, StatementDispatcher } from './query/statement-dispatcher.ts';
-import { clientDiagnosticsChannels, type DiagnosticsChannels } from './tracing/events.ts';
+import { eventChannels } from './tracing/events.ts';
 import { runTransaction, type TransactionContext } from './transactions/transaction-runner.ts';
 import { Reserved, type Transaction } from './transactions/transaction.ts';
 import type { CollectingCall } from './transport/call.ts';
@@ -67,13 +67,13 @@ export interface SharedResources {
   readonly finder: LeaderFinder;
   readonly sqlCache: ParsedSqlCache;
   /** Undefined without multiplexing. */
-  readonly sockets: NodeSockets | undefined;
+  readonly sockets: PerNodeSockets | undefined;
   readonly limit: ConnectionLimit;
   /** The separate limit for the connections of distributed locks. */
   readonly lockLimit: ConnectionLimit;
 }
 
-interface ClientContext {
+interface ClientLinks {
   readonly closed?: (() => void) | undefined;
   readonly embedded?: EmbeddedNode | undefined;
   readonly shared?: SharedResources | undefined;
@@ -86,7 +86,6 @@ export class Client extends Executor implements AsyncDisposable {
   readonly cluster: Cluster;
   readonly #settings: ClientSettings;
   readonly #host: ClientHost;
-  readonly #diagnostics: DiagnosticsChannels;
   readonly #pool: Pool;
   /** Guards connection state on pooled connections. Undefined if `maxConnections` is 1. */
   readonly #singleCallerGuard: SingleCallerGuard | undefined;
@@ -123,19 +122,13 @@ export class Client extends Executor implements AsyncDisposable {
     return client;
   }
 
-  private constructor(
-    settings: ClientSettings,
-    host: ClientHost,
-    { closed, embedded, shared, owner }: ClientContext = {},
-  ) {
+  private constructor(settings: ClientSettings, host: ClientHost, { closed, embedded, shared, owner }: ClientLinks) {
     const sqlCache = shared?.sqlCache ?? new ParsedSqlCache();
     super(sqlCache, settings);
-    const diagnostics = clientDiagnosticsChannels();
     const { servers, connectTimeoutMs } = settings;
-    const finder = shared?.finder ?? new LeaderFinder(host, servers, connectTimeoutMs, diagnostics);
+    const finder = shared?.finder ?? new LeaderFinder(host, servers, connectTimeoutMs);
     this.#settings = settings;
     this.#host = host;
-    this.#diagnostics = diagnostics;
     this.#onClosed = closed;
     this.#shared = shared;
     const temporaryObjects = new TemporaryObjects(settings.maxConnections);
@@ -149,13 +142,12 @@ export class Client extends Executor implements AsyncDisposable {
       limit,
       owner: owner ?? this,
     };
-    this.#pool = new Pool({ ...settings, ...parts }, finder, diagnostics);
-    this.#replica = embedded && new LocalReplica(settings, embedded, host, finder, diagnostics);
-    const retries = new RetryRunner(settings, host, diagnostics, this.#pool, this.#replica);
+    this.#pool = new Pool({ ...settings, ...parts }, finder);
+    this.#replica = embedded && new LocalReplica(settings, embedded, host, finder);
+    const retries = new RetryRunner(settings, host, this.#pool, this.#replica);
     this.#dispatcher = new StatementDispatcher({
       settings,
       clock: host.clock,
-      diagnostics,
       retries,
       pool: this.#pool,
       singleCaller: this.#singleCallerGuard,
@@ -185,7 +177,7 @@ export class Client extends Executor implements AsyncDisposable {
 
   /** Rejects with DqliteError USAGE, NO_LEADER, or SQLITE if the database cannot be opened. @internal */
   static async connect(options: ConnectOptions, host: ClientHost): Promise<Client> {
-    const client = new Client(resolveSettings(options, true), host);
+    const client = new Client(resolveSettings(options, true), host, {});
     try {
       await client.#pool.run(async () => client.#pool.release(await client.#pool.acquire()));
     } catch (error) {
@@ -197,7 +189,7 @@ export class Client extends Executor implements AsyncDisposable {
 
   /** The last known address of the leader. */
   get server(): string | undefined {
-    return this.#pool.leader;
+    return this.#streamContext.finder.leader;
   }
 
   /** The current state of the connection pool. */
@@ -242,14 +234,21 @@ export class Client extends Executor implements AsyncDisposable {
    *     for await (const { changes } of db.changes({ tables: ['item'] })) console.log(changes);
    */
   changes<T = Row>(options: ChangesOptions = {}): AsyncGenerator<ChangeEvent<T>, void> {
-    const source = {
+    return openChangeFeed(this.#feedSource(), options) as AsyncGenerator<ChangeEvent<T>, void>;
+  }
+
+  #feedSource(): FeedSource {
+    return {
       context: this.#streamContext,
       database: this.#settings.database,
-      format: (overrides: ChangesOptions) => this.format(overrides),
-      token: (signal: AbortSignal) => this.token({ signal }),
-      isClosed: () => this.#isClosing,
+      format: overrides => this.format(overrides),
+      token: signal => this.token({ signal }),
+      checkOpen: () => this.#checkOpen(),
     };
-    return openChangeFeed(source, options) as AsyncGenerator<ChangeEvent<T>, void>;
+  }
+
+  #checkOpen(): void {
+    if (this.#isClosing) throw new DqliteError('CLOSED', 'the client was closed');
   }
 
   /**
@@ -261,7 +260,7 @@ export class Client extends Executor implements AsyncDisposable {
    *     for await (const { missed, message } of orders) console.log(missed ? 'reload' : message.id);
    */
   listen<T = unknown>(channel: string, options: ListenOptions = {}): Subscription<T> {
-    if (this.#isClosing) throw new DqliteError('CLOSED', 'the client was closed');
+    this.#checkOpen();
     checkCallOptions(options);
     return new Subscription<T>(channel, options, () => {
       if (this.#messageFeed === undefined || this.#messageFeed.endReason !== undefined)
@@ -285,12 +284,7 @@ export class Client extends Executor implements AsyncDisposable {
   /** @internal */
   override live(bound: BoundSql, options: QueryOptions): AsyncGenerator<unknown[], void> {
     checkCallOptions(options);
-    this.#liveQueries ??= new ClientLiveQueries({
-      ...this.#settings,
-      context: this.#streamContext,
-      token: signal => this.token({ signal }),
-      isClosed: () => this.#isClosing,
-    });
+    this.#liveQueries ??= new ClientLiveQueries({ ...this.#settings, ...this.#feedSource() });
     return this.#liveQueries.open(bound, this.format(options), options.signal);
   }
 
@@ -351,7 +345,7 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   #publishTransaction(startMs: number, error: unknown): void {
-    const { transaction } = this.#diagnostics;
+    const { transaction } = eventChannels;
     if (!transaction.hasSubscribers) return;
     const isUnknown = error instanceof DqliteError && error.committed === 'unknown';
     const outcome = error === undefined ? 'committed' : isUnknown ? 'unknown' : 'rolled back';
@@ -421,7 +415,7 @@ export class Client extends Executor implements AsyncDisposable {
    *     await db.lock('invoices', async signal => { ... });
    */
   async lock<T>(name: string, work: (signal: AbortSignal) => Promise<T>, options?: LockOptions): Promise<T> {
-    if (this.#isClosing) throw new DqliteError('CLOSED', 'the client was closed');
+    this.#checkOpen();
     this.#locks ??= new LockManager(this.#host, { reads: this.#addLockClient(), writes: this.#addLockClient() });
     return this.#locks.run(name, work, options);
   }

@@ -11,7 +11,6 @@ import { Cluster } from './admin/cluster.ts';
 import { Client } from './client.ts';
 import { Databases, type ConnectManyOptions } from './databases/databases.ts';
 import { checkServers, throwUsage } from './options.ts';
-import { clientDiagnosticsChannels } from './tracing/events.ts';
 import { LeaderFinder } from './transport/leader.ts';
 import type { ConnectOptions } from './types.ts';
 
@@ -136,7 +135,7 @@ export function administer({
 }): Cluster {
   const addresses = checkServers(servers, protection.dial === undefined);
   const host = createClientHost(nodeHost(), protection);
-  const finder = new LeaderFinder(host, addresses, connectTimeoutMs, clientDiagnosticsChannels());
+  const finder = new LeaderFinder(host, addresses, connectTimeoutMs);
   return new Cluster(host, finder, { connectTimeoutMs, acquireTimeoutMs });
 }
 export type { ArchiveVerification, Server, ServerRole } from '../protocol/report.ts';

@@ -15,6 +15,7 @@ export { Cancellation } from './transport/cancellation.ts';
 export { expectKind, WireConnection } from './transport/connection.ts';
 export { isBusy, withOutcome } from './transport/failure.ts';
 export { fencingOptions, requireFencing, sendEpoch } from './transport/fencing.ts';
+export { ROLES } from './transport/leader.ts';
 export { LeaderAccess } from './admin/leader-access.ts';
 export { plainSql, BEGIN_IMMEDIATE, COMMIT, ROLLBACK, STORED_FORMAT, type LeaderSession } from './transport/session.ts';
 export { isDate } from './values/dates.ts';

@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { clientDiagnosticsChannels } from '../../src/client/tracing/events.ts';
 import { LeaderFinder, searchLeader } from '../../src/client/transport/leader.ts';
 import { nodeHost } from '../../src/base/host/node.ts';
 import { rejects } from '../support/client/suite.ts';
@@ -37,12 +36,7 @@ test('leader discovery queries at most 100 of the members that a server lists', 
       return address === server.address ? net.connect(address, timeoutMs) : Promise.reject(new Error('refused'));
     },
   };
-  const finder = new LeaderFinder(
-    { clock, random, serversAt, net: counting },
-    [server.address],
-    1000,
-    clientDiagnosticsChannels(),
-  );
+  const finder = new LeaderFinder({ clock, random, serversAt, net: counting }, [server.address], 1000);
   const connection = await finder.connect();
   await until(() => server.requests.some(({ kind }) => kind === 'cluster'), 'members named');
   await connection.call({ kind: 'leader' });

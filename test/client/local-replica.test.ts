@@ -2,7 +2,6 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LocalReplica, type EmbeddedNode } from '../../src/client/local/local-replica.ts';
 import { resolveSettings } from '../../src/client/options.ts';
-import { clientDiagnosticsChannels } from '../../src/client/tracing/events.ts';
 import type { LeaderFinder } from '../../src/client/transport/leader.ts';
 import { formatToken } from '../../src/protocol/read-token.ts';
 import { Scheduler, simulatedHost } from '../../src/base/simulation/index.ts';
@@ -28,7 +27,7 @@ test("a local read with a read token goes to the leader if the node's thread is 
   };
   const finder = { connect: () => Promise.resolve(leader) } as unknown as LeaderFinder;
   const settings = resolveSettings({ servers: [address], database: 'app.db' });
-  const replica = new LocalReplica(settings, node, host, finder, clientDiagnosticsChannels());
+  const replica = new LocalReplica(settings, node, host, finder);
   await scheduler.run(new Promise<void>(resolve => host.clock.setTimer(10, resolve)), 1000);
   assert.equal(replica.isFresh, true);
 

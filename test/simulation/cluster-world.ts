@@ -1,7 +1,6 @@
 /** Several nodes on simulated machines, which form a cluster. */
 
 import { Cluster } from '../../src/client/admin/cluster.ts';
-import { clientDiagnosticsChannels } from '../../src/client/tracing/events.ts';
 import { LeaderFinder } from '../../src/client/transport/leader.ts';
 import { AssertionError } from '../../src/base/lib/assert.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
@@ -248,7 +247,7 @@ export class ClusterWorld extends World {
     this.#hasRoles = options.roles !== undefined;
     this.#free = this.#hasRoles ? [...SPARE_ADDRESSES] : [];
     this.servers = [...this.addresses, ...this.#free];
-    const finder = new LeaderFinder(this.clientHost, this.servers, CONNECT_MS, clientDiagnosticsChannels());
+    const finder = new LeaderFinder(this.clientHost, this.servers, CONNECT_MS);
     const settings = { connectTimeoutMs: CONNECT_MS, acquireTimeoutMs: ELECTION_MS };
     this.cluster = new Cluster(this.clientHost, finder, settings);
     this.#impatient = new Cluster(this.clientHost, finder, { connectTimeoutMs: CONNECT_MS, acquireTimeoutMs: 0 });

@@ -123,7 +123,7 @@ export class SqlSession {
       try {
         await this.exec('ROLLBACK TO dqlite_shell; RELEASE dqlite_shell');
       } catch {
-        // The savepoint is gone, so the original error rolled back the whole transaction.
+        // The savepoint no longer exists, so the original error rolled back the whole transaction.
         throw error;
       }
       return false;
@@ -204,7 +204,7 @@ export class SqlSession {
 
   #setTransaction(isOpen: boolean): void {
     if (!this.inTransaction) this.#hasRead = this.#hasChanged = false;
-    this.#session.trackTransaction(isOpen);
+    this.#session.inTransaction = isOpen;
   }
 
   /** Compiles SQL without running it, and returns the server's error, if any. */

@@ -153,7 +153,7 @@ export class Cluster {
     { id, address, role = 'spare' }: { readonly id: bigint; readonly address: string; readonly role?: ServerRole },
     options?: CallOptions,
   ): Promise<void> {
-    await this.#changeMembership({ kind: 'add', id, address }, options);
+    await this.#request(undefined, { kind: 'add', id, address }, 'empty', options);
     if (role === 'spare') return;
     try {
       await this.assign(id, role, options);
@@ -172,16 +172,16 @@ export class Cluster {
   async assign(id: bigint, role: ServerRole, options?: CallOptions): Promise<void> {
     if (!ROLES.includes(role))
       throw new DqliteError('USAGE', `role must be one of ${ROLES.join(', ')}, not ${role as string}`);
-    await this.#changeMembership({ kind: 'assign', id, role: clientRole[role] }, options);
+    await this.#request(undefined, { kind: 'assign', id, role: clientRole[role] }, 'empty', options);
   }
 
   async remove(id: bigint, options?: CallOptions): Promise<void> {
-    await this.#changeMembership({ kind: 'remove', id }, options);
+    await this.#request(undefined, { kind: 'remove', id }, 'empty', options);
   }
 
   /** Transfers leadership to a voter. Without `id` the leader chooses one. */
   async transfer(id: bigint = 0n, options?: CallOptions): Promise<void> {
-    await this.#changeMembership({ kind: 'transfer', id }, options);
+    await this.#request(undefined, { kind: 'transfer', id }, 'empty', options);
     this.#finder.forgetLeader();
   }
 
@@ -386,10 +386,6 @@ export class Cluster {
       if (!(error instanceof DqliteError) || !error.message.startsWith('unrecognized request')) throw error;
       throw unsupported(error);
     }
-  }
-
-  async #changeMembership(request: WireRequest, options: CallOptions | undefined): Promise<void> {
-    await this.#request(undefined, request, 'empty', options);
   }
 
   /** Sends one request and checks the kind of its response. */

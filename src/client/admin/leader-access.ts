@@ -2,9 +2,8 @@
 
 import type { ClientHost } from '../host.ts';
 import { Cluster, type ClusterSettings } from './cluster.ts';
-import { NodeSockets } from '../databases/node-sockets.ts';
+import { PerNodeSockets } from '../databases/node-sockets.ts';
 import type { WireConnection } from '../transport/connection.ts';
-import { clientDiagnosticsChannels } from '../tracing/events.ts';
 import { LeaderFinder } from '../transport/leader.ts';
 import { checkServers } from '../options.ts';
 import { LeaderSession } from '../transport/session.ts';
@@ -18,7 +17,7 @@ export class LeaderAccess {
   readonly #host: ClientHost;
   readonly #finder: LeaderFinder;
   readonly #doubleQuotedStrings: boolean;
-  #sockets: NodeSockets | undefined = undefined;
+  #sockets: PerNodeSockets | undefined = undefined;
   /** Whether sessions may create their database. See `ConnectOptions`. */
   create = true;
 
@@ -36,7 +35,7 @@ export class LeaderAccess {
     checkServers(servers);
     this.#host = host;
     this.#doubleQuotedStrings = doubleQuotedStrings;
-    this.#finder = new LeaderFinder(host, servers, TIMEOUT_MS, clientDiagnosticsChannels(), clusterId);
+    this.#finder = new LeaderFinder(host, servers, TIMEOUT_MS, clusterId);
     this.cluster = new Cluster(host, this.#finder, { connectTimeoutMs: TIMEOUT_MS, ...LEADER_WAIT, ...settings });
   }
 
@@ -62,7 +61,7 @@ export class LeaderAccess {
 
   /** Like `connect`, but connections that are open at the same time share a socket. */
   openChannel(): Promise<WireConnection> {
-    const sockets = (this.#sockets ??= new NodeSockets(this.#finder, this.#host, TIMEOUT_MS));
+    const sockets = (this.#sockets ??= new PerNodeSockets(this.#finder, this.#host, TIMEOUT_MS));
     return this.#finder.retry(LEADER_WAIT, () => sockets.connect());
   }
 

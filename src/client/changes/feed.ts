@@ -28,7 +28,8 @@ export interface FeedSource {
   readonly format: (options: ChangesOptions) => RowFormat;
   /** Resolves with a read token. Rejects with DqliteError. */
   readonly token: (signal: AbortSignal) => Promise<string>;
-  readonly isClosed: () => boolean;
+  /** Throws DqliteError CLOSED if the client was closed. */
+  readonly checkOpen: () => void;
 }
 
 /** Returns the iterator of a change feed. Throws DqliteError USAGE for invalid options. */
@@ -69,7 +70,7 @@ async function* streamEvents(
   options: ChangesOptions,
   controller: AbortController,
 ): AsyncGenerator<ChangeEvent, void> {
-  if (source.isClosed()) throw new DqliteError('CLOSED', 'the client was closed');
+  source.checkOpen();
   const { tables, initial, signal } = options;
   const { clock } = source.context.host;
   const format = source.format(options);

@@ -1,10 +1,11 @@
 /** Requests to a specific server, which need not be the leader. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import { feature } from '../../protocol/wire/index.ts';
 import { supportsReports } from '../admin/requests.ts';
 import { resolveServers, type ClientHost } from '../host.ts';
 import type { Server } from '../index.ts';
-import { supportsChangeFeeds, WireConnection } from '../transport/connection.ts';
+import { WireConnection, negotiateFeature } from '../transport/connection.ts';
 import { requestLeaderAddress, requestMembers } from '../transport/leader.ts';
 import type { RoleMember } from './roles.ts';
 
@@ -50,7 +51,7 @@ export function fetchCommitIndex(
 ): Promise<number | 'unsupported' | undefined> {
   return tryWithConnection(host, address, async connection => {
     // C dqlite never responds to READINDEX. Only versions that support change feeds are known to respond.
-    if (!(await supportsChangeFeeds(connection))) return 'unsupported';
+    if (!(await negotiateFeature(connection, feature.watch))) return 'unsupported';
     const reply = await connection.call({ kind: 'readIndex', id });
     return reply.kind === 'readIndex' ? reply.index : undefined;
   });

@@ -14,7 +14,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { parseNodeReport } from '../../protocol/report.ts';
 import { requestReport } from '../admin/requests.ts';
 import { resolveServers, sleep, type ClientHost } from '../host.ts';
-import type { Cluster, Server } from '../index.ts';
+import type { Server } from '../index.ts';
 import type { WireConnection } from '../transport/connection.ts';
 import { LeaderAccess } from '../admin/leader-access.ts';
 import { fetchClusterId } from '../transport/leader.ts';
@@ -67,7 +67,6 @@ const REPORT_INTERVAL_MS = 10_000;
 export class Joiner {
   readonly #options: JoinerOptions;
   readonly #leader: LeaderAccess;
-  readonly #cluster: Cluster;
   readonly #bootstrap: Bootstrap;
   /** Maps each random number sent by `#isSelf` to whether this node has received it. */
   readonly #nonces = new Map<bigint, boolean>();
@@ -90,7 +89,6 @@ export class Joiner {
     this.#options = options;
     const { host, logger, servers, node, archive } = options;
     this.#leader = new LeaderAccess(host, servers, false, node.clusterId);
-    this.#cluster = this.#leader.cluster;
     this.#bootstrap = new Bootstrap({
       ...{ host, logger, servers, archive, address: node.address },
       ineligibleReason: () => {
@@ -160,7 +158,7 @@ export class Joiner {
   async #makeNextChange(signal: AbortSignal): Promise<string | undefined> {
     const { node } = this.#options;
     const options = { signal, timeoutMs: CHANGE_TIMEOUT_MS };
-    const members = await this.#cluster.servers({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
+    const members = await this.#leader.cluster.servers({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
     const self = members.find(({ id, address }) => id === node.id && address === node.address);
     const former = members.find(
       ({ id, address }) => id === node.formerMembership?.id && address === node.formerMembership.address,
@@ -177,13 +175,13 @@ export class Joiner {
     if (self === undefined) {
       if (this.#bootstrap.isActive) throw new DqliteError('SQLITE', 'this node is bootstrapping a cluster');
       this.#isAdding = true;
-      await this.#cluster.add({ id: node.id, address: node.address }, options);
+      await this.#leader.cluster.add({ id: node.id, address: node.address }, options);
       if (node.isNew) await node.onAdmitted(this.#leader.clusterId);
       return undefined;
     }
     const next = await this.#nextChange(members);
     if (next?.role === undefined) return self.role;
-    await this.#cluster.assign(next.id, next.role, options);
+    await this.#leader.cluster.assign(next.id, next.role, options);
     return undefined;
   }
 
@@ -201,7 +199,7 @@ export class Joiner {
     if (!(await withConnection(host, node.address, connection => this.#isSelf(connection)))) {
       throw new DqliteError('CONFIGURATION', `another server is responding at this node's address, ${node.address}`);
     }
-    const leader = await this.#cluster.leader({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
+    const leader = await this.#leader.cluster.leader({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
     const report = await withConnection(host, leader.address, requestReport);
     const members = report === undefined ? [] : parseNodeReport(report).members;
     const following = members.find(member => member.id === id)?.following;
@@ -217,7 +215,7 @@ export class Joiner {
     if (this.#lastRemovedId !== id)
       logger.info({ id: String(id), address }, 'removing the member that this node was at its former address');
     this.#lastRemovedId = id;
-    await this.#cluster.remove(id, { signal, timeoutMs: CHANGE_TIMEOUT_MS });
+    await this.#leader.cluster.remove(id, { signal, timeoutMs: CHANGE_TIMEOUT_MS });
   }
 
   /** Removes the member with this node's address or id, if it is this node's old entry from before it lost its data. */
@@ -239,7 +237,7 @@ export class Joiner {
       logger.warn({ id: String(id), address }, 'removing the member that this node was before it lost its data');
     }
     this.#lastRemovedId = id;
-    await this.#cluster.remove(id, { signal, timeoutMs: CHANGE_TIMEOUT_MS });
+    await this.#leader.cluster.remove(id, { signal, timeoutMs: CHANGE_TIMEOUT_MS });
   }
 
   /** Whether a connection reaches this process. */
@@ -276,7 +274,7 @@ export class Joiner {
     const { node } = this.#options;
     if (node.isVoterWithLeader) return false;
     try {
-      const members = await this.#cluster.servers({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
+      const members = await this.#leader.cluster.servers({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
       return !members.some(({ id, address }) => id === node.id && address === node.address);
     } catch {
       return false; // no server leads

@@ -1,8 +1,9 @@
 /** Asks the other members to retain the versions of databases that have listeners here (wire spec section 3.31). */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import { feature } from '../../protocol/wire/index.ts';
 import { waitAtMost, type ClientHost } from '../host.ts';
-import { supportsChangeFeeds, WireConnection } from '../transport/connection.ts';
+import { WireConnection, negotiateFeature } from '../transport/connection.ts';
 
 const RESPONSE_TIMEOUT_MS = 3000;
 /** A new listener waits no longer than this for the other members. */
@@ -52,7 +53,7 @@ export class RetainNotifier {
     const opened = WireConnection.open(net, address, RESPONSE_TIMEOUT_MS);
     const ready = opened.then(async connection => {
       const timer = connection.closeAfter(clock, RESPONSE_TIMEOUT_MS);
-      return (await supportsChangeFeeds(connection).finally(() => timer.cancel())) ? connection : undefined;
+      return (await negotiateFeature(connection, feature.watch).finally(() => timer.cancel())) ? connection : undefined;
     });
     const link = { opened, ready };
     this.#connections.set(address, link);

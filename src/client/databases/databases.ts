@@ -12,12 +12,11 @@ import type { ClientHost } from '../host.ts';
 import { isDatabaseName, throwUsage, resolveSettings, type ClientSettings } from '../options.ts';
 import { ConnectionLimit } from '../pool/connection-limit.ts';
 import { ParsedSqlCache } from '../parsing/parsed-sql.ts';
-import { clientDiagnosticsChannels } from '../tracing/events.ts';
 import { expectKind } from '../transport/connection.ts';
 import { LeaderFinder } from '../transport/leader.ts';
 import type { CallOptions, ConnectOptions } from '../types.ts';
 import { eachDatabase, listMatching, type EachOptions } from './each.ts';
-import { NodeSockets } from './node-sockets.ts';
+import { PerNodeSockets } from './node-sockets.ts';
 
 /** The options of `connect`, which apply to each database, and a limit for all of them. */
 export interface ConnectManyOptions extends Omit<ConnectOptions, 'database' | 'minConnections'> {
@@ -61,8 +60,8 @@ export class Databases implements AsyncDisposable {
     for (const name of ['database', 'minConnections', 'reads', 'maxStalenessMs'])
       if (name in options) throwUsage(`connectMany() does not accept the option "${name}"`, 'use connect() for that');
     const settings = resolveSettings({ ...others, database: '*' }, isDirect);
-    const finder = new LeaderFinder(host, settings.servers, settings.connectTimeoutMs, clientDiagnosticsChannels());
-    const sockets = settings.multiplex ? new NodeSockets(finder, host, settings.connectTimeoutMs) : undefined;
+    const finder = new LeaderFinder(host, settings.servers, settings.connectTimeoutMs);
+    const sockets = settings.multiplex ? new PerNodeSockets(finder, host, settings.connectTimeoutMs) : undefined;
     const [limit, lockLimit] = [new ConnectionLimit(max), new ConnectionLimit(max)];
     this.#settings = settings;
     this.#host = host;
@@ -125,7 +124,7 @@ export class Databases implements AsyncDisposable {
     this.#checkOpen();
     const { match, signal } = { ...options };
     const names = (await listMatching(this.cluster, match, { signal })).map(({ name }) => name);
-    return eachDatabase(names, options, (name, own) => work(this.get(name, { create: false }), name, own));
+    return eachDatabase(names, options, (name, signal) => work(this.get(name, { create: false }), name, signal));
   }
 
   /**

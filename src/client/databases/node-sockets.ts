@@ -23,7 +23,7 @@ interface VerifiedChannel {
   readonly leader: string;
 }
 
-export class NodeSockets implements Connector {
+export class PerNodeSockets implements Connector {
   readonly #finder: LeaderFinder;
   readonly #host: ClientHost;
   readonly #timeoutMs: number;

@@ -25,7 +25,7 @@ const EMPTY_REQUEST = {
   parameters: ParameterTuple.of([]),
 };
 
-export interface LiveQuerySource extends Pick<FeedSource, 'context' | 'database' | 'token' | 'isClosed'> {
+export interface LiveQuerySource extends FeedSource {
   readonly dateParameters: DateParameters;
   readonly doubleQuotedStrings: boolean;
   readonly create: boolean;
@@ -68,7 +68,7 @@ export class ClientLiveQueries {
     signal: AbortSignal | undefined,
     controller: AbortController,
   ): AsyncGenerator<unknown[], void> {
-    if (this.#source.isClosed()) throw new DqliteError('CLOSED', 'the client was closed');
+    this.#source.checkOpen();
     const query = this.#createQuery(bound, controller);
     const aborted = (): void => controller.abort(abortError(signal!));
     signal?.addEventListener('abort', aborted);
@@ -116,11 +116,11 @@ export class ClientLiveQueries {
 
   /** Fetches the leader's read token, so that the first result includes every write acknowledged before this call. */
   async #syncWithLeader(signal: AbortSignal): Promise<void> {
-    const known = this.#position;
+    const earlier = this.#position;
     try {
       const token = await this.#source.token(signal);
       // Take the leader's token even if it is older than the known position: a recovery has then lost log entries.
-      if (this.#position === known) this.#position = token;
+      if (this.#position === earlier) this.#position = token;
       else this.#advancePosition(token);
     } catch (error) {
       // A C leader does not report its commit index.
@@ -129,9 +129,13 @@ export class ClientLiveQueries {
   }
 
   #advancePosition(position: string): void {
-    const [known, token] = [parseToken(this.#position), parseToken(position)];
+    const [current, token] = [parseToken(this.#position), parseToken(position)];
     if (token === undefined) return;
-    if (known === undefined || token.index > known.index || isFromOtherCluster(known, token.clusterId || undefined)) {
+    if (
+      current === undefined ||
+      token.index > current.index ||
+      isFromOtherCluster(current, token.clusterId || undefined)
+    ) {
       this.#position = position;
     }
   }

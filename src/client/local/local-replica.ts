@@ -17,7 +17,6 @@ import type { ClientHost } from '../host.ts';
 import type { ClientSettings } from '../options.ts';
 import { Pool } from '../pool/pool.ts';
 import type { ParsedSql } from '../parsing/parsed-sql.ts';
-import type { DiagnosticsChannels } from '../tracing/events.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { WireConnection } from '../transport/connection.ts';
 import type { ServerFinder, LeaderFinder } from '../transport/leader.ts';
@@ -94,13 +93,7 @@ export class LocalReplica {
   #timer: Timer | undefined = undefined;
   #isClosed = false;
 
-  constructor(
-    settings: ClientSettings,
-    node: EmbeddedNode,
-    host: ClientHost,
-    finder: LeaderFinder,
-    channels: DiagnosticsChannels,
-  ) {
+  constructor(settings: ClientSettings, node: EmbeddedNode, host: ClientHost, finder: LeaderFinder) {
     this.#host = host;
     this.#node = node;
     this.#finder = finder;
@@ -112,7 +105,7 @@ export class LocalReplica {
       readsLocally: true,
       directReads: this.#directReads,
     };
-    this.pool = new Pool({ ...settings, ...local, host }, embeddedNodeFinder(host, node.address), channels);
+    this.pool = new Pool({ ...settings, ...local, host }, embeddedNodeFinder(host, node.address));
     void this.#poll();
   }
 

@@ -9,7 +9,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import type { ClientSettings } from '../options.ts';
 import type { ParsedSql } from '../parsing/parsed-sql.ts';
-import type { DiagnosticsChannels } from '../tracing/events.ts';
+import { eventChannels } from '../tracing/events.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import { CallTracer } from '../tracing/traces.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
@@ -61,7 +61,6 @@ export class Pool implements LimitedPool {
   #settings: PoolSettings;
   readonly #finder: ServerFinder;
   readonly #connector: Connector;
-  readonly #diagnostics: DiagnosticsChannels;
   /** Traces all calls on these connections. */
   readonly tracer: CallTracer;
   readonly #sessions = new Set<PooledSession>();
@@ -84,23 +83,18 @@ export class Pool implements LimitedPool {
   /** Why the last attempt to open a connection failed; undefined if it succeeded. */
   #lastOpenError: unknown = undefined;
 
-  constructor(settings: PoolSettings, finder: ServerFinder, diagnostics: DiagnosticsChannels) {
+  constructor(settings: PoolSettings, finder: ServerFinder) {
     this.#settings = settings;
     this.#readSharing = new ReadSharing(settings.host.clock);
     this.#finder = finder;
     const multiplexes = settings.multiplex && settings.maxConnections > 1;
     this.#connector = settings.connector ?? (multiplexes ? new SharedSocket(finder, settings.host) : finder);
-    this.#diagnostics = diagnostics;
     this.tracer = new CallTracer(settings.database, () => finder.leader);
   }
 
   get state(): PoolState {
     const idle = this.#idle.length;
     return { busy: this.#sessions.size - idle, idle, opening: this.#openingCount, waiting: this.#waiters.length };
-  }
-
-  get leader(): string | undefined {
-    return this.#finder.leader;
   }
 
   /** Runs a call. `close` waits for it. Rejects with DqliteError CLOSED once `close` was called. */
@@ -384,7 +378,7 @@ export class Pool implements LimitedPool {
   }
 
   #publishConnectEvent(server: string | undefined, startMs: number, error: unknown): void {
-    const { connect } = this.#diagnostics;
+    const { connect } = eventChannels;
     if (!connect.hasSubscribers) return;
     const { host, database } = this.#settings;
     const durationMs = host.clock.monotonicMs() - startMs;
@@ -449,12 +443,12 @@ export class Pool implements LimitedPool {
     const { address, memberAddress } = silent;
     this.#unresponsiveServers.add(memberAddress);
     try {
-      const found = await this.#finder.search();
-      found.close();
-      const isStillLeader = found.memberAddress === memberAddress;
+      const leader = await this.#finder.search();
+      leader.close();
+      const isStillLeader = leader.memberAddress === memberAddress;
       const reason = isStillLeader
         ? 'was temporarily unreachable'
-        : `is not responding, and ${found.address} is now the leader`;
+        : `is not responding, and ${leader.address} is now the leader`;
       const error = new DqliteError('CONNECTION', `${address} ${reason}`);
       const silentSockets = new Set<WireConnection>();
       for (const session of this.#sessions) {

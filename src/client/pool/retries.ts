@@ -8,7 +8,7 @@ import type { ClientHost } from '../host.ts';
 import type { LocalReplica } from '../local/local-replica.ts';
 import type { ClientSettings } from '../options.ts';
 import type { ParsedSql } from '../parsing/parsed-sql.ts';
-import type { DiagnosticsChannels } from '../tracing/events.ts';
+import { eventChannels } from '../tracing/events.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { isBusy, canRetryOnAnotherServer, notSentError, RetryElsewhere } from '../transport/failure.ts';
 import type { Pool } from './pool.ts';
@@ -53,21 +53,13 @@ type SessionWork<T> = (session: PooledSession, pool: Pool) => Promise<T>;
 export class RetryRunner {
   readonly #settings: ClientSettings;
   readonly #host: ClientHost;
-  readonly #diagnostics: DiagnosticsChannels;
   readonly #pool: Pool;
   readonly #replica: LocalReplica | undefined;
 
   /** `replica` is the local replica, if reads may use it. */
-  constructor(
-    settings: ClientSettings,
-    host: ClientHost,
-    diagnostics: DiagnosticsChannels,
-    pool: Pool,
-    replica: LocalReplica | undefined,
-  ) {
+  constructor(settings: ClientSettings, host: ClientHost, pool: Pool, replica: LocalReplica | undefined) {
     this.#settings = settings;
     this.#host = host;
-    this.#diagnostics = diagnostics;
     this.#pool = pool;
     this.#replica = replica;
   }
@@ -111,7 +103,8 @@ export class RetryRunner {
       const canShare = plan.isFastRead && cancellation === undefined;
       const session =
         (attempt === 1 ? acquired : undefined) ??
-        this.#takeAvailable(canShare) ??
+        (canShare ? this.#pool.takeShared() : undefined) ??
+        this.#pool.takeIdle() ??
         (await this.#acquire(plan, cancellation, budget, canShare, after));
       if (session === undefined) return this.run(plan, cancellation, work, budget, after);
       budget.stop();
@@ -142,11 +135,6 @@ export class RetryRunner {
     }
   }
 
-  /** Returns a connection if one is available now. */
-  #takeAvailable(canShare: boolean): PooledSession | undefined {
-    return (canShare ? this.#pool.takeShared() : undefined) ?? this.#pool.takeIdle();
-  }
-
   /** Waits for a connection. Returns undefined if the read should use the local replica instead. */
   async #acquire(
     plan: ParsedSql,
@@ -169,7 +157,7 @@ export class RetryRunner {
   /** Waits before a retry, and publishes the retry event. */
   async backOff(attempt: number, error: unknown): Promise<void> {
     const delayMs = backoffDelayMs(BACKOFF, attempt) * (0.5 + this.#host.random.uint32() / 2 ** 33);
-    const { retry } = this.#diagnostics;
+    const { retry } = eventChannels;
     if (retry.hasSubscribers) retry.publish({ database: this.#settings.database, attempt, delayMs, error });
     await sleep(this.#host.clock, delayMs, true);
   }

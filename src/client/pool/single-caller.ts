@@ -26,7 +26,7 @@ export class SingleCallerGuard {
     if (this.#hasOverlappingCalls) this.#lastWriter = 'unknown';
   }
 
-  /** Returns whether this is the home connection, which holds the client's temporary objects. */
+  /** Returns whether this is the connection that holds the client's temporary objects. */
   holdsTempObjects(connection: TempObjectOwner): boolean {
     return connection === this.#temporaryObjects.ownerConnection;
   }

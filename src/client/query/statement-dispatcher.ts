@@ -9,7 +9,7 @@ import type { Pool } from '../pool/pool.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
 import type { RetryRunner } from '../pool/retries.ts';
 import type { SingleCallerGuard } from '../pool/single-caller.ts';
-import type { DiagnosticsChannels } from '../tracing/events.ts';
+import { eventChannels } from '../tracing/events.ts';
 import type { StatementObserver } from '../transactions/transaction.ts';
 import type { CollectingCall } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
@@ -29,7 +29,6 @@ const FAST_READ_ROWS = 100;
 interface DispatcherDependencies {
   readonly settings: ClientSettings;
   readonly clock: Clock;
-  readonly diagnostics: DiagnosticsChannels;
   readonly pool: Pool;
   readonly retries: RetryRunner;
   readonly singleCaller: SingleCallerGuard | undefined;
@@ -67,9 +66,9 @@ export class StatementDispatcher {
     cancellation: Cancellation | undefined,
   ): Promise<CollectingCall> {
     const { plan } = bound;
-    const { clock, diagnostics, singleCaller, replica, format } = this.#deps;
+    const { clock, singleCaller, replica, format } = this.#deps;
     const isTimed = plan.isRead && session.sharedCallCount === 0;
-    const startMs = isTimed || diagnostics.query.hasSubscribers ? clock.monotonicMs() : 0;
+    const startMs = isTimed || eventChannels.query.hasSubscribers ? clock.monotonicMs() : 0;
     singleCaller?.checkStatement(session, plan);
     let collected: CollectingCall;
     try {
@@ -97,7 +96,7 @@ export class StatementDispatcher {
   }
 
   readonly onStatementEnd: StatementObserver = (session, { sql }, startMs, rowCount, error) => {
-    const { query } = this.#deps.diagnostics;
+    const { query } = eventChannels;
     if (!query.hasSubscribers) return;
     const durationMs = this.#deps.clock.monotonicMs() - startMs;
     const { database } = this.#deps.settings;

@@ -50,17 +50,12 @@ export interface FailoverEvent {
   readonly to: string;
 }
 
-export type DiagnosticsChannels = Readonly<
+export const eventChannels: Readonly<
   Record<'connect' | 'query' | 'transaction' | 'retry' | 'failover', DiagnosticsChannel>
->;
-
-export function clientDiagnosticsChannels(): DiagnosticsChannels {
-  const channel = (name: string): DiagnosticsChannel => diagnosticsChannel(`dqlite-node:client:${name}`);
-  return {
-    connect: channel('connect'),
-    query: channel('query'),
-    transaction: channel('transaction'),
-    retry: channel('retry'),
-    failover: channel('failover'),
-  };
-}
+> = {
+  connect: diagnosticsChannel('dqlite-node:client:connect'),
+  query: diagnosticsChannel('dqlite-node:client:query'),
+  transaction: diagnosticsChannel('dqlite-node:client:transaction'),
+  retry: diagnosticsChannel('dqlite-node:client:retry'),
+  failover: diagnosticsChannel('dqlite-node:client:failover'),
+};

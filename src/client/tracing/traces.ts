@@ -5,12 +5,13 @@ import type { BoundSql } from '../parsing/parsed-sql.ts';
 import type { OpenedStream } from '../query/row-iterator.ts';
 import { CallTrace, type TraceSubject } from './trace.ts';
 
+const queryChannel = tracingChannel('dqlite-node:query');
+const transactionChannel = tracingChannel('dqlite-node:transaction');
+const connectChannel = tracingChannel('dqlite-node:connect');
+
 export class CallTracer {
   readonly #database: string;
   readonly #leader: () => string | undefined;
-  readonly #query: TracingChannel = tracingChannel('dqlite-node:query');
-  readonly #transaction: TracingChannel = tracingChannel('dqlite-node:transaction');
-  readonly #connect: TracingChannel = tracingChannel('dqlite-node:connect');
 
   /** `leader` returns the leader's address, if it is known. */
   constructor(database: string, leader: () => string | undefined) {
@@ -20,13 +21,13 @@ export class CallTracer {
 
   /** Traces a statement or script. `run` receives the statement with the trace attached. */
   query<T>(bound: BoundSql, run: (bound: BoundSql) => Promise<T>): Promise<T> {
-    if (!this.#query.hasSubscribers) return run(bound);
-    return traced(this.#query, this.#createTrace(bound.plan), trace => run({ ...bound, trace }));
+    if (!queryChannel.hasSubscribers) return run(bound);
+    return traced(queryChannel, this.#createTrace(bound.plan), trace => run({ ...bound, trace }));
   }
 
   /** Opens a stream. The trace ends when the stream does. */
   stream(bound: BoundSql, open: (bound: BoundSql) => Promise<OpenedStream>): Promise<OpenedStream> {
-    return this.#query.hasSubscribers ? this.#tracedStream(bound, open) : open(bound);
+    return queryChannel.hasSubscribers ? this.#tracedStream(bound, open) : open(bound);
   }
 
   async #tracedStream(bound: BoundSql, open: (bound: BoundSql) => Promise<OpenedStream>): Promise<OpenedStream> {
@@ -42,7 +43,7 @@ export class CallTracer {
       opening = open({ ...bound, trace });
       return completion;
     };
-    this.#query.tracePromise(begin, trace).catch(() => {});
+    queryChannel.tracePromise(begin, trace).catch(() => {});
     try {
       const { stream, end } = await opening;
       const endTraced = async (): Promise<void> => {
@@ -62,11 +63,13 @@ export class CallTracer {
   }
 
   transaction<T>(run: (trace?: CallTrace) => Promise<T>): Promise<T> {
-    return this.#transaction.hasSubscribers ? traced(this.#transaction, this.#createTrace('TRANSACTION'), run) : run();
+    return transactionChannel.hasSubscribers
+      ? traced(transactionChannel, this.#createTrace('TRANSACTION'), run)
+      : run();
   }
 
   connect<T>(run: (trace?: CallTrace) => Promise<T>): Promise<T> {
-    return this.#connect.hasSubscribers ? traced(this.#connect, this.#createTrace('CONNECT'), run) : run();
+    return connectChannel.hasSubscribers ? traced(connectChannel, this.#createTrace('CONNECT'), run) : run();
   }
 
   #createTrace(subject: TraceSubject): CallTrace {

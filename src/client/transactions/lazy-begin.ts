@@ -33,7 +33,7 @@ export class LazyBegin {
         const error = asUncommitted(thrown);
         const needsAnotherServer = error instanceof DqliteError && canRetryOnAnotherServer(error);
         if (!needsAnotherServer && (await session.transactionStatus(cancellation)) === 'open') return { error };
-        session.trackTransaction(false);
+        session.inTransaction = false;
         throw error;
       }
     };

@@ -26,17 +26,17 @@ type Attempt<T> =
   | { readonly isCommitted: false; readonly failure: unknown; readonly mayRetry: boolean; readonly needsLock: boolean };
 
 export async function runTransaction<T>(
-  owner: TransactionContext,
+  client: TransactionContext,
   work: (transaction: Transaction) => Promise<T>,
   options: TransactionOptions,
   trace: CallTrace | undefined,
 ): Promise<T> {
-  const { retries = 0, signal, timeoutMs = owner.defaults.timeoutMs } = options;
+  const { retries = 0, signal, timeoutMs = client.defaults.timeoutMs } = options;
   let { mode = retries > 0 ? 'concurrent' : 'immediate' } = options;
   if (!MODES.includes(mode)) throw new DqliteError('USAGE', `mode must be one of ${MODES.join(', ')}, not ${mode}`);
-  const { clock } = owner.host;
+  const { clock } = client.host;
   const cancellation = Cancellation.of(clock, signal, timeoutMs);
-  const budget = owner.retries.createWaitBudget();
+  const budget = client.retries.createWaitBudget();
   const begin = async (session: PooledSession): Promise<PooledSession> => {
     if (mode !== 'lazy') await session.begin(mode, cancellation);
     return session;
@@ -45,13 +45,18 @@ export async function runTransaction<T>(
     for (let count = 1; ; count++) {
       const startMs = clock.monotonicMs();
       // BEGIN is always retried, because the function has not run yet.
-      const session = await owner.retries.run(BEGIN.plan, cancellation, begin, budget);
+      const session = await client.retries.run(BEGIN.plan, cancellation, begin, budget);
       trace?.sentTo(session.address);
-      const lazy = mode === 'lazy' ? new LazyBegin(session, owner.retries, budget) : undefined;
-      const attempt = await runAttempt(new Transaction(owner, lazy ?? session, cancellation), lazy, work, cancellation);
+      const lazy = mode === 'lazy' ? new LazyBegin(session, client.retries, budget) : undefined;
+      const attempt = await runAttempt(
+        new Transaction(client, lazy ?? session, cancellation),
+        lazy,
+        work,
+        cancellation,
+      );
       const last = lazy?.session ?? session;
       if (last !== session) trace?.sentTo(last.address);
-      owner.onAttemptEnd(
+      client.onAttemptEnd(
         lazy?.state === 'failed' ? undefined : last,
         startMs,
         attempt.isCommitted ? undefined : attempt.failure,
@@ -60,7 +65,7 @@ export async function runTransaction<T>(
       if (count > retries || cancellation?.error !== undefined || !attempt.mayRetry) throw attempt.failure;
       // The last attempt takes the lock, so that it cannot conflict.
       if (mode === 'concurrent' && (attempt.needsLock || count >= retries)) mode = 'immediate';
-      await owner.retries.backOff(count, attempt.failure);
+      await client.retries.backOff(count, attempt.failure);
     }
   } finally {
     cancellation?.end();

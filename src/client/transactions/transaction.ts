@@ -286,14 +286,11 @@ export class Transaction extends Executor {
           const ended = await stream.ended;
           unwatch?.();
           this.#queue.endStream();
+          error = stream.overflowError;
           if (ended.kind !== 'done') {
             const wasDropped = ended.kind === 'stopped' && cancellation?.error === undefined;
-            error = wasDropped
-              ? stream.overflowError
-              : (stream.overflowError ?? session.errorOf(bound.plan, ended, cancellation));
+            if (!wasDropped) error ??= session.errorOf(bound.plan, ended, cancellation);
             await this.detectRollback(wasDropped ? ABANDONED_STREAM_ERROR : error);
-          } else {
-            error = stream.overflowError;
           }
           onStatementEnd(session, bound.plan, startMs, stream.rowCount, error);
         } finally {

@@ -22,11 +22,11 @@ export type CallEnd =
   /** The response contains a value that JavaScript cannot represent in the requested format. */
   | { readonly kind: 'unreadable'; readonly error: RangeError }
   /** An earlier call on the shared connection is slow. The response to this one will be discarded. */
-  | { readonly kind: 'overtaken' }
+  | { readonly kind: 'abandoned' }
   /** The connection broke. */
   | { readonly kind: 'broken'; readonly error: DqliteError };
 
-const BYPASSED: CallEnd = { kind: 'overtaken' };
+const ABANDONED: CallEnd = { kind: 'abandoned' };
 const DONE: CallEnd = { kind: 'done' };
 const STOPPED: CallEnd = { kind: 'stopped', tookEffect: false };
 const ROWS_DROPPED: CallEnd = { kind: 'stopped', tookEffect: true };
@@ -120,8 +120,8 @@ export abstract class StatementCall implements ResponseReceiver {
   /** Ends the call so that the caller can retry on another connection. The response will be discarded. */
   abandon(): void {
     if (this.#end !== undefined) return;
-    this.#end = BYPASSED;
-    this.onFinished(BYPASSED);
+    this.#end = ABANDONED;
+    this.onFinished(ABANDONED);
   }
 
   message(frame: Frame): boolean {

@@ -286,24 +286,20 @@ export class WireConnection implements ConnectionHandlers {
 }
 
 /** Whether the server grants a feature. Ask first, because C dqlite 1.11.1 never answers an unknown request (wire spec section 1.5). */
-export async function hasFeature(connection: WireConnection, wanted: number): Promise<boolean> {
-  const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features: wanted });
-  return welcome.kind === 'welcome' && ((welcome.features ?? 0) & wanted) !== 0;
+export async function hasFeature(connection: WireConnection, required: number): Promise<boolean> {
+  const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features: required });
+  return welcome.kind === 'welcome' && ((welcome.features ?? 0) & required) !== 0;
 }
 
 /** Like `hasFeature`, but also requests optional features and records the server's cluster id. */
 export async function negotiateFeature(
   connection: WireConnection,
-  wanted: number,
+  required: number,
   optionalFeatures = 0,
 ): Promise<boolean> {
-  const features = wanted | optionalFeatures | feature.clusterId;
+  const features = required | optionalFeatures | feature.clusterId;
   const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features });
   if (welcome.kind !== 'welcome') return false;
   connection.clusterId = welcome.cluster;
-  return ((welcome.features ?? 0) & wanted) !== 0;
+  return ((welcome.features ?? 0) & required) !== 0;
 }
-
-/** Resolves with whether the server has change feeds. */
-export const supportsChangeFeeds = (connection: WireConnection): Promise<boolean> =>
-  negotiateFeature(connection, feature.watch);

@@ -14,7 +14,7 @@ import { SQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
 import type { Server, ServerRole } from '../../protocol/report.ts';
 import { EXTENSION_ID, feature, ParameterTuple } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
-import type { DiagnosticsChannels } from '../tracing/events.ts';
+import { eventChannels } from '../tracing/events.ts';
 import { WireConnection } from './connection.ts';
 
 /** How long to wait for the last known leader before also asking the other servers. */
@@ -82,14 +82,13 @@ export class LeaderFinder implements ServerFinder {
   readonly servers: readonly string[];
   readonly #host: ClientHost;
   readonly #timeoutMs: number;
-  readonly #diagnostics: DiagnosticsChannels;
   /** The addresses of the members, as the leader returned them. */
   #knownMembers: readonly string[] = [];
   /** When `#knownMembers` was last requested. */
   #membersRequestedMs = -Infinity;
   #leader: Leader | undefined = undefined;
   /** The id of the cluster that the client has been using. Leaders of other clusters are rejected. */
-  #clusterId: string | undefined = undefined;
+  clusterId: string | undefined;
   /** The leader that was found last, even after `forget`. */
   #previousLeader: Leader | undefined = undefined;
   #search: Promise<WireConnection> | undefined = undefined;
@@ -99,18 +98,11 @@ export class LeaderFinder implements ServerFinder {
   readonly #lastUnreachableMs = new Map<string, number>();
 
   /** With `clusterId`, only that cluster's leader is accepted. */
-  constructor(
-    host: ClientHost,
-    servers: readonly string[],
-    timeoutMs: number,
-    diagnostics: DiagnosticsChannels,
-    clusterId?: string,
-  ) {
-    this.#clusterId = clusterId;
+  constructor(host: ClientHost, servers: readonly string[], timeoutMs: number, clusterId?: string) {
+    this.clusterId = clusterId;
     this.#host = host;
     this.servers = servers;
     this.#timeoutMs = timeoutMs;
-    this.#diagnostics = diagnostics;
   }
 
   /** The address at which the leader was reached, if one is known. */
@@ -170,7 +162,7 @@ export class LeaderFinder implements ServerFinder {
       if (reply === undefined) pending = request;
       else if (reply?.connection !== undefined) {
         // A C dqlite cluster has no id until all its servers are upgraded.
-        this.#clusterId ??= reply.connection.clusterId;
+        this.clusterId ??= reply.connection.clusterId;
         return reply.connection;
       }
       this.forget(leader);
@@ -180,10 +172,10 @@ export class LeaderFinder implements ServerFinder {
       // that fails, for example at the server's connection limit, the search below reports the error as NO_LEADER.
       discardResponse(pending);
       pending = undefined;
-      const found = await this.#search;
-      const reply = await this.#askForLeader(found.address).catch(() => undefined);
+      const searched = await this.#search;
+      const reply = await this.#askForLeader(searched.address).catch(() => undefined);
       if (reply?.connection !== undefined) return reply.connection;
-      this.forget(found);
+      this.forget(searched);
     }
     try {
       return await this.search(address => {
@@ -254,10 +246,13 @@ export class LeaderFinder implements ServerFinder {
     const connection = await this.#dial(address);
     const timer = connection.closeAfter(this.#host.clock, this.#timeoutMs);
     try {
-      const [named, clusterId] = await Promise.all([requestLeaderAddress(connection), fetchClusterId(connection)]);
+      const [reportedLeader, clusterId] = await Promise.all([
+        requestLeaderAddress(connection),
+        fetchClusterId(connection),
+      ]);
       connection.clusterId = clusterId;
       this.checkCluster(connection);
-      let leader = named;
+      let leader = reportedLeader;
       this.#hasResponse = true;
       let isLeader = leader === address;
       if (!isLeader && leader !== '' && (await probeLeadership(connection))) {
@@ -281,20 +276,14 @@ export class LeaderFinder implements ServerFinder {
     }
   }
 
-  /** The id of the leader's cluster, if its servers report one. */
-  get clusterId(): string | undefined {
-    return this.#clusterId;
-  }
-
   /** Closes the connection and throws DqliteError CONFIGURATION if the server belongs to a different cluster. */
   checkCluster(connection: WireConnection): void {
     const { clusterId } = connection;
-    const known = this.#clusterId;
-    if (clusterId === undefined || known === undefined || clusterId === known) return;
+    if (clusterId === undefined || this.clusterId === undefined || clusterId === this.clusterId) return;
     connection.close();
     throw new DqliteError(
       'CONFIGURATION',
-      `belongs to cluster ${clusterId}, but this client has been using cluster ${known}`,
+      `belongs to cluster ${clusterId}, but this client has been using cluster ${this.clusterId}`,
       {
         hint: 'make sure that all listed servers belong to the same cluster. If the cluster was replaced on purpose, restart the client',
       },
@@ -303,15 +292,11 @@ export class LeaderFinder implements ServerFinder {
 
   #setLeader(connection: WireConnection): void {
     const { address, memberAddress } = connection;
-    this.#clusterId ??= connection.clusterId;
+    this.clusterId ??= connection.clusterId;
     const previous = this.#previousLeader;
     this.#leader = this.#previousLeader = { address, memberAddress };
-    if (
-      previous !== undefined &&
-      previous.memberAddress !== memberAddress &&
-      this.#diagnostics.failover.hasSubscribers
-    ) {
-      this.#diagnostics.failover.publish({ from: previous.address, to: address });
+    if (previous !== undefined && previous.memberAddress !== memberAddress && eventChannels.failover.hasSubscribers) {
+      eventChannels.failover.publish({ from: previous.address, to: address });
     }
     this.refreshMembers(connection);
   }
@@ -341,7 +326,7 @@ export function searchLeader(
       pending.add(address);
       for (let attempt = 0; !isDone; attempt++) {
         const reply = await ask(address)
-          .then(found => checkClusterId(found, listedBy))
+          .then(reply => checkClusterId(reply, listedBy))
           .catch((error: unknown) => (error instanceof Error ? error : new Error(String(error))));
         replies.set(address, reply);
         if (!(reply instanceof Error)) {
@@ -453,8 +438,8 @@ export async function requestMembers(connection: WireConnection): Promise<Server
  * Returns the members to ask next, voters first. Returns none for a voter without a cluster id, which will name the leader
  * itself: its members could not be distinguished from another cluster's servers at the same addresses.
  */
-function membersToAsk({ address: own, clusterId }: WireConnection, members: readonly Server[]): string[] {
-  const self = members.find(({ address }) => isSameAddress(address, own));
+function membersToAsk({ address: dialed, clusterId }: WireConnection, members: readonly Server[]): string[] {
+  const self = members.find(({ address }) => isSameAddress(address, dialed));
   if (clusterId === undefined && (self ? [self] : members).every(({ role }) => role === 'voter')) return [];
   return members.toSorted((a, b) => ROLES.indexOf(a.role) - ROLES.indexOf(b.role)).map(({ address }) => address);
 }

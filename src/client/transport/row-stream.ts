@@ -22,11 +22,13 @@ export class RowStream extends StatementCall {
   readonly #messages = new Queue<Frame>();
   #bufferedBytes = 0;
   #hasMessage = false;
-  #end: CallEnd | undefined = undefined;
+  /** How the stream ended; undefined while more rows may come. */
+  end: CallEnd | undefined = undefined;
   #wake: (() => void) | undefined = undefined;
   #isBuffering = false;
-  #isStopped = false;
-  #overflowError: DqliteError | undefined = undefined;
+  isStopped = false;
+  /** Set if the remaining rows exceeded the buffer limit and were dropped. */
+  overflowError: DqliteError | undefined = undefined;
 
   constructor(plan: ParsedSql, format: RowFormat, connection: WireConnection) {
     super(plan, format);
@@ -55,14 +57,14 @@ export class RowStream extends StatementCall {
   }
 
   protected override onFinished(end: CallEnd): void {
-    this.#end = end;
+    this.end = end;
     this.#connection.resume();
     this.#wake?.();
     super.onFinished(end);
   }
 
   #failOverflow(): void {
-    this.#overflowError = new DqliteError(
+    this.overflowError = new DqliteError(
       'LIMIT',
       `cannot run another statement in this transaction: an open query has more than ${MAX_BUFFERED_BYTES} bytes of unread rows`,
       { hint: 'read all rows first, or fetch them in smaller batches' },
@@ -103,16 +105,6 @@ export class RowStream extends StatementCall {
     }
   }
 
-  /** How the stream ended; undefined while more rows may come. */
-  get end(): CallEnd | undefined {
-    return this.#end;
-  }
-
-  /** Set if the remaining rows exceeded the buffer limit and were dropped. */
-  get overflowError(): DqliteError | undefined {
-    return this.#overflowError;
-  }
-
   /** Resolves when `takeRow` has more rows, or the stream has ended. */
   waitForRows(): Promise<void> {
     return new Promise(resolve => {
@@ -122,7 +114,7 @@ export class RowStream extends StatementCall {
 
   /** Resolves when the first rows have arrived, or the stream has ended without any. */
   async waitForFirstRows(): Promise<void> {
-    if (!this.hasRows && this.#end === undefined) await this.waitForRows();
+    if (!this.hasRows && this.end === undefined) await this.waitForRows();
   }
 
   /** Whether a received message may have unread rows. After the last row, it stays true until the next `takeRow`. */
@@ -130,13 +122,9 @@ export class RowStream extends StatementCall {
     return this.#hasMessage || this.#messages.length > 0;
   }
 
-  get isStopped(): boolean {
-    return this.#isStopped;
-  }
-
   /** Stops the stream because the caller broke out of the loop. */
   stop(): void {
-    this.#isStopped = true;
+    this.isStopped = true;
     this.#dropBufferedRows();
     this.interrupt(this.#connection);
   }

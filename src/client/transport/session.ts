@@ -87,13 +87,17 @@ export class LeaderSession {
   #isModernServer: Promise<boolean> | undefined = undefined;
   /** The transaction status after the last statement that has ended, or undefined if it takes a probe to find out. */
   #status: TransactionStatus | undefined = 'idle';
-  /** Whether statements run in a transaction, so that a later COMMIT decides whether they take effect. */
-  #inTransaction = false;
+  /**
+   * Whether statements run in a transaction, so that a later COMMIT decides whether they take effect. A caller that
+   * begins or ends a transaction other than through `begin`, `commit` and `rollback` must set it.
+   */
+  inTransaction = false;
   /** The response to the last BEGIN CONCURRENT. */
   #beginResponse: Promise<unknown> = Promise.resolve();
   /** The rowids of the open transaction, if it is optimistic. */
-  #provisionalIds: ProvisionalIds | undefined = undefined;
-  #counters: StatementCall['counters'] = undefined;
+  provisionalIds: ProvisionalIds | undefined = undefined;
+  /** The last reported values of `last_insert_rowid()` and `changes()`. */
+  counters: StatementCall['counters'] = undefined;
   #onSent: ((plan: ParsedSql) => void) | undefined = undefined;
 
   /** Use `open` instead. */
@@ -154,19 +158,6 @@ export class LeaderSession {
   /** The address that was dialed. */
   get address(): string {
     return this.connection.address;
-  }
-
-  get inTransaction(): boolean {
-    return this.#inTransaction;
-  }
-
-  get provisionalIds(): ProvisionalIds | undefined {
-    return this.#provisionalIds;
-  }
-
-  /** The last reported values of `last_insert_rowid()` and `changes()`. */
-  get counters(): StatementCall['counters'] {
-    return this.#counters;
   }
 
   /** Whether the running statements are shared reads, which are never interrupted. */
@@ -262,13 +253,13 @@ export class LeaderSession {
   /** Returns the error for a statement or a stream that did not succeed. */
   errorOf(plan: ParsedSql, end: Exclude<CallEnd, { kind: 'done' }>, cancellation: Cancellation | undefined): Error {
     if (end.kind === 'unreadable') return end.error;
-    if (end.kind === 'overtaken') return new RetryElsewhere();
+    if (end.kind === 'abandoned') return new RetryElsewhere();
     const sent: SentStatement = {
       sql: plan.sql,
       isRead: plan.isRead,
       isAtomic: plan.isAtomic,
       // A COMMIT whose response was lost may have taken effect.
-      inTransaction: this.#inTransaction && plan.firstStatement.kind !== 'commit',
+      inTransaction: this.inTransaction && plan.firstStatement.kind !== 'commit',
       reportsKeptRows: this.supports(feature.keptRows),
     };
     const cause = cancellation?.error;
@@ -376,8 +367,8 @@ export class LeaderSession {
     const isReported = this.supports(feature.transactionStatus);
     const reported = isReported ? this.connection.transactionStatus : undefined;
     this.#status = reported ?? impliedTransactionStatus(plan, this.#status, end.kind === 'done');
-    if (counters !== undefined) this.#counters = counters;
-    const ids = this.#provisionalIds;
+    if (counters !== undefined) this.counters = counters;
+    const ids = this.provisionalIds;
     if (ids !== undefined && plan !== BEGIN_CONCURRENT.plan) {
       if (counters !== undefined) call.provisionalId = ids.add(counters.lastInsertId);
       else ids.wasRead ||= plan.insertsRows && plan.firstStatement.returning;
@@ -392,7 +383,7 @@ export class LeaderSession {
     return (
       (plan.prepared && !this.#prepared.has(plan)) ||
       parameters.length > MAX_SCHEMA_0_PARAMETERS ||
-      (plan.firstStatement.returning && !this.#inTransaction)
+      (plan.firstStatement.returning && !this.inTransaction)
     );
   }
 
@@ -416,7 +407,7 @@ export class LeaderSession {
         await (bound.beginsTransaction === true ? this.#prepare(plan).catch(() => {}) : this.#prepare(plan));
       }
       const hasManyParameters = parameters.length > MAX_SCHEMA_0_PARAMETERS;
-      const isReturning = plan.firstStatement.returning && !this.#inTransaction;
+      const isReturning = plan.firstStatement.returning && !this.inTransaction;
       if ((!hasManyParameters && !isReturning) || (await this.isModernServer())) return undefined;
       if (hasManyParameters) {
         throw new DqliteError(
@@ -448,7 +439,7 @@ export class LeaderSession {
     cancellation?: Cancellation,
   ): Promise<CollectingCall> {
     await this.execute(BEGIN_IMMEDIATE, STORED_FORMAT, cancellation);
-    this.#inTransaction = true;
+    this.inTransaction = true;
     let collected: CollectingCall;
     try {
       collected = await this.execute(bound, format, cancellation);
@@ -508,11 +499,11 @@ export class LeaderSession {
     if (mode === 'concurrent' && this.supports(feature.provisionalIds)) {
       this.#beginResponse = this.execute(BEGIN_CONCURRENT, STORED_FORMAT, cancellation);
       this.#beginResponse.catch(() => {});
-      this.#provisionalIds = new ProvisionalIds();
+      this.provisionalIds = new ProvisionalIds();
     } else {
       await this.execute(mode === 'deferred' ? BEGIN : BEGIN_IMMEDIATE, STORED_FORMAT, cancellation);
     }
-    this.#inTransaction = true;
+    this.inTransaction = true;
   }
 
   /** Takes the write lock and runs a statement, in one request if the server supports that. */
@@ -522,7 +513,7 @@ export class LeaderSession {
     cancellation: Cancellation | undefined,
   ): Promise<CollectingCall> {
     const beginsTransaction = this.supports(feature.lazyBegin);
-    if (beginsTransaction) this.#inTransaction = true;
+    if (beginsTransaction) this.inTransaction = true;
     else await this.begin('immediate', cancellation);
     return this.execute({ ...bound, beginsTransaction }, format, cancellation);
   }
@@ -538,9 +529,9 @@ export class LeaderSession {
 
   /** Commits the transaction. Rejects with a DqliteError that reports the outcome. Never leaves the transaction open. */
   async commit(cancellation?: Cancellation): Promise<void> {
-    this.#inTransaction = false;
-    const ids = this.#provisionalIds;
-    this.#provisionalIds = undefined;
+    this.inTransaction = false;
+    const ids = this.provisionalIds;
+    this.provisionalIds = undefined;
     const commit = ids === undefined ? COMMIT : { plan: COMMIT.plan, parameters: ids.startCommit() };
     try {
       const { newRowids } = await this.execute(commit, STORED_FORMAT, cancellation);
@@ -556,8 +547,8 @@ export class LeaderSession {
 
   /** Rolls the transaction back. If that fails, closes the connection, which also rolls it back. Never rejects. */
   rollback(): Promise<void> {
-    this.#inTransaction = false;
-    this.#provisionalIds = undefined;
+    this.inTransaction = false;
+    this.provisionalIds = undefined;
     return this.#sendRollback();
   }
 
@@ -573,11 +564,6 @@ export class LeaderSession {
     }
     this.#status ??= 'idle';
     if (this.#status !== 'idle') this.close();
-  }
-
-  /** Records that a transaction has begun or ended other than through `begin`, `commit` and `rollback`. */
-  trackTransaction(isOpen: boolean): void {
-    this.#inTransaction = isOpen;
   }
 
   /** Whether the connection is known to be outside a transaction. */
@@ -624,7 +610,7 @@ function committedWhenStopped(sent: SentStatement, tookEffect: boolean): boolean
 
 const NO_TIMER = { cancel(): void {} };
 
-/** Returns whether an old server has refused to run a statement as a query because it has no columns. */
+/** Returns whether an old server has rejected a statement that was sent as a query, because it has no columns. */
 function isRejectedAsQuery(end: CallEnd): boolean {
   return end.kind === 'failed' && end.failure.code === SQLITE_ERROR && end.failure.message === 'not an error';
 }

@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict';
 import { Cluster } from '../../../src/client/admin/cluster.ts';
-import { clientDiagnosticsChannels } from '../../../src/client/tracing/events.ts';
 import { LeaderFinder } from '../../../src/client/transport/leader.ts';
 import type { Logger } from '../../../src/base/host/types.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
@@ -171,7 +170,7 @@ export class PagedWorld extends World {
     super(1, () => {});
     this.nodes = Array.from({ length: count }, (_, i) => new PagedNode(this, `n${i + 1}`));
     const addresses = this.nodes.map(({ address }) => address);
-    const finder = new LeaderFinder(this.clientHost, addresses, CONNECT_MS, clientDiagnosticsChannels());
+    const finder = new LeaderFinder(this.clientHost, addresses, CONNECT_MS);
     this.cluster = new Cluster(this.clientHost, finder, { connectTimeoutMs: CONNECT_MS, acquireTimeoutMs: 30_000 });
   }
 
