@@ -1,9 +1,13 @@
 /** `dqlite-node cluster`: shows or changes the cluster configuration, one operation per invocation. */
 
+import { sleep } from '../base/host/index.ts';
 import { bytesText } from '../base/lib/bytes-text.ts';
+import { DqliteError } from '../base/lib/errors.ts';
 import { toJson } from '../base/lib/json.ts';
-import type { ClusterPermissions } from '../client/index.ts';
-import { LeaderAccess } from '../client/internal.ts';
+import { witnessLocationError } from '../base/lib/witness-location.ts';
+import { clusterStatus, type ClusterStatus } from '../client/cluster/index.ts';
+import type { ClusterPermissions, Cluster } from '../client/index.ts';
+import { LeaderAccess, type ClientHost } from '../client/internal.ts';
 import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { flag, optionsHelp, parseArguments } from './options.ts';
 import { resolveClient, parsePermission, permissionsTable, enforcementText } from './permissions.ts';
@@ -19,8 +23,8 @@ import {
 } from './shell/cluster-admin.ts';
 import { ShellOutput } from './shell/io.ts';
 import { formatter, type OutputMode } from './shell/modes.ts';
+import { witnessText } from './status-text.ts';
 import { withUsageErrors, didYouMean, UsageError } from './usage.ts';
-import { runWitness } from './witness.ts';
 
 const OPTIONS = { json: flag`print JSON`, ...CONNECTION_OPTIONS };
 
@@ -100,7 +104,7 @@ function commandArguments([given, ...rest]: readonly string[]): string[] {
 // oxlint-disable-next-line max-lines-per-function -- a list: one case for each command
 async function runSubcommand(
   [command, first, second, third]: string[],
-  cluster: LeaderAccess['cluster'],
+  cluster: Cluster,
   mode: OutputMode,
 ): Promise<void> {
   switch (command) {
@@ -178,10 +182,7 @@ async function runSubcommand(
 }
 
 async function printPermissions(mode: OutputMode, permissions: ClusterPermissions): Promise<void> {
-  if (mode === 'json') {
-    console.log(toJson(permissions));
-    return;
-  }
+  if (mode === 'json') return console.log(toJson(permissions));
   if (permissions.grants.length > 0) await printTable(mode, permissionsTable(permissions));
   console.log(enforcementText(permissions));
 }
@@ -189,4 +190,43 @@ async function printPermissions(mode: OutputMode, permissions: ClusterPermission
 async function printTable(mode: OutputMode, { columns, rows }: TextTable): Promise<void> {
   const format = formatter(columns, { mode, headers: undefined, nullText: undefined });
   await new ShellOutput(process.stdout).write(format.rows(rows) + format.end());
+}
+
+/** How long to wait for the witness to take effect. An up-to-date standby becomes a voter within this time. */
+const PROMOTION_TIMEOUT_MS = 15_000;
+const POLL_MS = 200;
+
+interface ClusterTarget {
+  readonly cluster: Cluster;
+  readonly host: ClientHost;
+  readonly servers: readonly string[];
+}
+
+/** Runs the command. `argument` is a location, `off`, or undefined to only show the witness. */
+async function runWitness(argument: string | undefined, target: ClusterTarget, isJson: boolean): Promise<void> {
+  if (argument !== undefined) {
+    const error = argument === 'off' ? undefined : witnessLocationError(argument);
+    if (error !== undefined) throw new UsageError(error);
+    await target.cluster.setWitness(argument === 'off' ? undefined : argument);
+  }
+  const { witness, members, problems } = await (argument === undefined
+    ? clusterStatus(target.host, target.servers)
+    : statusAfterPromotion(target));
+  if (members.length === 0) throw new DqliteError('CONNECTION', problems.join('; '));
+  if (isJson) return console.log(toJson(witness ?? null));
+  console.log(witness === undefined ? 'the cluster has no witness' : witnessText(witness));
+  if (witness?.reason !== undefined) console.log(witness.reason);
+  if (witness?.state === 'waiting') console.log(problems.join('\n'));
+}
+
+/** Returns the status after the promotion that a new witness triggers, so that the command shows the final state. */
+async function statusAfterPromotion({ host, servers }: ClusterTarget): Promise<ClusterStatus> {
+  const { clock } = host;
+  for (const endMs = clock.monotonicMs() + PROMOTION_TIMEOUT_MS; ; await sleep(clock, POLL_MS, true)) {
+    const current = await clusterStatus(host, servers);
+    const { witness, members } = current;
+    const isChanging = witness !== undefined && witness.state !== 'protected' && witness.state !== 'majority';
+    const hasPair = members.filter(({ hasAnswered }) => hasAnswered).length > 1;
+    if (!isChanging || !hasPair || clock.monotonicMs() > endMs) return current;
+  }
 }

@@ -1,7 +1,6 @@
 /** `dqlite-node convert`: makes a data directory usable by C dqlite and by versions before 0.5.0. */
 
 import { nodeHost, silentLogger } from '../base/host/index.ts';
-import { bytesText } from '../base/lib/bytes-text.ts';
 import { convertToFullSnapshot, surveyDirectory } from '../recovery/index.ts';
 import { compatibilitySections } from './inspect-text.ts';
 import { parseArguments } from './options.ts';
@@ -19,21 +18,14 @@ or repeat. If you start this version on the directory again, it returns to the p
 export async function run(args: string[]): Promise<number> {
   const [directory] = positionalArguments(parseArguments(args, {}).positionals, ['dir']);
   const host = nodeHost();
-  const isConverted = await withProgress('converting', update =>
-    convertToFullSnapshot(host, directory, (done, total) => update(done, total, bytesText(done))),
-  );
+  const isConverted = await withProgress('converting', update => convertToFullSnapshot(host, directory, update));
   console.log(
     isConverted
       ? `Converted ${directory} to the snapshot format of C dqlite.`
       : `Nothing to convert: ${directory} does not use the page file.`,
   );
-  const report = await withProgress('checking the log', update =>
-    surveyDirectory({
-      ...host,
-      directory,
-      logger: silentLogger,
-      onProgress: (done, total) => update(done, total, bytesText(done)),
-    }),
+  const report = await withProgress('checking the log', onProgress =>
+    surveyDirectory({ ...host, directory, logger: silentLogger, onProgress }),
   );
   const sections = compatibilitySections(report);
   for (const lines of sections) console.log(`\n${lines.join('\n')}`);

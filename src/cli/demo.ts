@@ -101,18 +101,13 @@ class DemoNode {
     if (failure !== undefined) throw failure;
   }
 
-  /** Kills the process with SIGKILL, as if the machine had failed. */
-  async kill(): Promise<void> {
-    await this.#terminate('SIGKILL');
-  }
-
   /** Stops the node permanently. */
   async stop(): Promise<void> {
     this.#isStopped = true;
-    await this.#terminate('SIGTERM');
+    await this.kill('SIGTERM');
   }
 
-  async #terminate(signal: NodeJS.Signals): Promise<void> {
+  async kill(signal: NodeJS.Signals): Promise<void> {
     const child = this.#child;
     this.#child = undefined;
     if (child === undefined || child.exitCode !== null || child.signalCode !== null) return;
@@ -194,29 +189,29 @@ async function waitForVoters(client: Client, count: number): Promise<void> {
 /** Kills the leader while a client writes, and prints what the client observed. For `pauseMs`, see `VIEWING_PAUSE_MS`. */
 async function demonstrateFailover(client: Client, nodes: readonly DemoNode[], pauseMs: number): Promise<void> {
   const byAddress = (address: string): DemoNode => nodes.find(node => node.address === address)!;
-  const watch = await FailoverWriter.start(client);
-  await watch.waitForWrites(200);
+  const writer = await FailoverWriter.start(client);
+  await writer.waitForWrites(200);
   const victim = byAddress((await client.cluster.leader()).address);
   if (pauseMs > 0) console.log(`The leader, node ${victim.number}, will be killed in ${pauseMs / 1000}s ...`);
   await pause(pauseMs);
   console.log(`A client is inserting rows continuously. Killing node ${victim.number}, the leader, with SIGKILL ...`);
-  const before = watch.acknowledged;
-  await victim.kill();
-  await watch.waitForWrites(before + 200);
+  const before = writer.acknowledged;
+  await victim.kill('SIGKILL');
+  await writer.waitForWrites(before + 200);
   const successor = byAddress((await client.cluster.leader()).address);
   console.log(
-    `Node ${successor.number} is the new leader. Longest pause between acknowledged writes: ${watch.longestGapMs}ms.`,
+    `Node ${successor.number} is the new leader. Longest pause between acknowledged writes: ${writer.longestGapMs}ms.`,
   );
   await pause(pauseMs);
   await victim.start();
   console.log(`Node ${victim.number} restarted and rejoined as a follower.`);
-  await watch.waitForWrites(watch.acknowledged + 100);
-  const { acknowledged, unconfirmed: doubtful, found, lost } = await watch.end();
+  await writer.waitForWrites(writer.acknowledged + 100);
+  const { acknowledged, unconfirmed, found, lost } = await writer.end();
   console.log(
     `Rows acknowledged: ${acknowledged}; found: ${found}; lost: ${lost}.` +
-      (doubtful === 0
+      (unconfirmed === 0
         ? ''
-        : ` Writes in flight when the leader died (may or may not have been committed): ${doubtful}.`),
+        : ` Writes in flight when the leader died (may or may not have been committed): ${unconfirmed}.`),
   );
   console.log('');
 }

@@ -1,6 +1,5 @@
 /** `dqlite-node export`: saves a database from a running server as a plain SQLite file. */
 
-import { bytesText } from '../base/lib/bytes-text.ts';
 import { countWithNoun } from '../base/lib/counted.ts';
 import { exportDatabase, exportMatching, type ExportedDatabase } from '../recovery/index.ts';
 import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
@@ -45,10 +44,9 @@ export async function run(args: string[]): Promise<number> {
   }
   checkDependentOptions(values, 'match', ['resume']);
   const [database, path] = positionalArguments(positionals, ['database', 'file']);
-  const pages = await withProgress('exporting', update => {
-    const onProgress = (written: number, total: number): void => update(written, total, bytesText(written));
-    return exportDatabase({ host, servers, database, path, force, onProgress });
-  });
+  const pages = await withProgress('exporting', onProgress =>
+    exportDatabase({ host, servers, database, path, force, onProgress }),
+  );
   console.log(`${database}: ${pages} pages written to ${path}`);
   return 0;
 }

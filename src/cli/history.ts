@@ -19,8 +19,8 @@ import { CONNECTION_OPTIONS } from './connection-options.ts';
 import { matchOption } from './match.ts';
 import { restorePointOption } from './restore-point.ts';
 import { flag, integer, repeated, text, optionsHelp, parseArguments } from './options.ts';
-import { writeLine } from './printed.ts';
 import { withProgress } from './progress.ts';
+import { writeLine } from './shell/io.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {

@@ -103,7 +103,7 @@ async function importFile(files: SourceFiles, options: Omit<DatabaseImportOption
         isStopped: () => isStopped,
         checkSource: () => files.checkUnchanged(),
         onProgress: ({ bytes, table, rows }) => {
-          if (table === undefined) update(bytes, source.size, bytesText(bytes));
+          if (table === undefined) update(bytes, source.size);
           else update(read, source.size, `${bytesText(read)}, ${rows} rows, ${table}`);
         },
       }),

@@ -55,7 +55,7 @@ async function printReport(directory: string, withEntries: boolean, asJson: bool
       directory,
       logger: silentLogger,
       onEntry: withEntries ? entry => entries.push(entry) : undefined,
-      onProgress: (done, total) => update(done, total, bytesText(done)),
+      onProgress: update,
     });
     return { report, state: await assessDirectory(host, report) };
   });

@@ -72,8 +72,8 @@ function isMoveComplete(
   address: string,
   firstEpoch: number,
 ): boolean {
-  const stateOf = (wanted: string | undefined): string | undefined =>
-    machines.find(machine => machine.address === wanted)?.state;
+  const stateOf = (machineAddress: string | undefined): string | undefined =>
+    machines.find(machine => machine.address === machineAddress)?.state;
   if (active === address) return stateOf(address) === 'running';
   const isSettled = epoch > firstEpoch ? active !== undefined : stateOf(active) === 'running';
   if (movingTo !== undefined || !isSettled) return false;

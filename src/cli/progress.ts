@@ -1,10 +1,12 @@
 /** Draws a progress bar on stderr if stderr is a terminal. */
 
+import { bytesText } from '../base/lib/bytes-text.ts';
+
 const INTERVAL_MS = 100;
 const BAR_WIDTH = 24;
 
-/** Updates the progress bar. `done` and `total` have the same unit, and `detail` is shown after the bar. */
-type ProgressCallback = (done: number, total: number, detail: string) => void;
+/** Updates the progress bar. `detail` is shown after the bar. Without it, `done` and `total` must be bytes. */
+type ProgressCallback = (done: number, total: number, detail?: string) => void;
 
 /** Shows a progress bar while `work` runs, and erases it afterwards. */
 export async function withProgress<T>(title: string, work: (update: ProgressCallback) => Promise<T>): Promise<T> {
@@ -20,7 +22,7 @@ export async function withProgress<T>(title: string, work: (update: ProgressCall
     const filled = Math.round(part * BAR_WIDTH);
     const bar = '#'.repeat(filled) + '.'.repeat(BAR_WIDTH - filled);
     const percent = String(Math.floor(part * 100)).padStart(3);
-    const line = `${title} [${bar}] ${percent}% ${detail}`;
+    const line = `${title} [${bar}] ${percent}% ${detail ?? bytesText(done)}`;
     process.stderr.write(`\r${line.slice(0, (process.stderr.columns ?? 80) - 1)}\u001B[K`);
   };
   try {

@@ -5,6 +5,7 @@ import path from 'node:path';
 import { nodeHost } from '../base/host/index.ts';
 import { isSameAddress } from '../base/lib/address-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
+import { ROLES } from '../client/internal.ts';
 import type { Configuration, RaftServer } from '../core/raft/index.ts';
 import { IdFile } from '../core/replica/id-file.ts';
 import { planWitnessRecovery } from '../node/witness.ts';
@@ -39,7 +40,6 @@ the former members must not take over. The S3 options are for that.
 
 ${optionsHelp(OPTIONS)}`;
 
-const ROLES = ['voter', 'standby', 'spare'] as const;
 /** go-dqlite files that also list members. */
 const GO_DQLITE_FILES = ['cluster.yaml', 'info.yaml'];
 

@@ -13,16 +13,16 @@ export function restorePointOption(text: string | undefined, nowMs: number, opti
 }
 
 /** Returns a line that shows how a restore point was interpreted; undefined if it is unambiguous. */
-export function interpretationText(moment: RestoreTarget): string | undefined {
-  if (moment instanceof Date) return `restore point: ${timeText(moment)} (${moment.toISOString()})`;
-  if (moment === undefined || moment < UNIX_TIME_THRESHOLD) return undefined;
-  return `restore point: log entry ${moment} (for a Unix time, write @${moment})`;
+export function interpretationText(target: RestoreTarget): string | undefined {
+  if (target instanceof Date) return `restore point: ${timeText(target)} (${target.toISOString()})`;
+  if (target === undefined || target < UNIX_TIME_THRESHOLD) return undefined;
+  return `restore point: log entry ${target} (for a Unix time, write @${target})`;
 }
 
 /** Parses `--at` and prints its interpretation to stderr, because stdout may carry data. Throws UsageError. */
 export function atOption(text: string | undefined): RestoreTarget {
-  const moment = restorePointOption(text, Date.now());
-  const line = interpretationText(moment);
+  const target = restorePointOption(text, Date.now());
+  const line = interpretationText(target);
   if (line !== undefined) console.error(line);
-  return moment;
+  return target;
 }

@@ -14,7 +14,7 @@ import {
 } from '../recovery/point-in-time/index.ts';
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
 import { openRestorePoint, withRestoreProgress } from './archive-reader.ts';
-import { showChanges } from './changes.ts';
+import { showChanges, isoTime } from './changes.ts';
 import { commandText } from './command-text.ts';
 import { addressOption, clientProtectionOf } from './connection-options.ts';
 import { nonEmptyVariable } from './environment.ts';
@@ -148,5 +148,5 @@ function showSpans(spans: readonly Span[], indent: string): void {
 }
 
 function timeText(ms: number | undefined): string {
-  return ms === undefined ? 'the beginning' : new Date(ms).toISOString();
+  return ms === undefined ? 'the beginning' : isoTime(ms);
 }

@@ -106,22 +106,19 @@ const withFlagNames = (text: string): string =>
 /** Previews and runs an undo. `command`, the same command line with `--yes`, is set if the user must confirm. */
 async function undo(past: Past, database: string, options: UndoOptions, command: string | undefined): Promise<number> {
   const { tables, missing = false } = options;
-  const { differences, notes, refusal } = await past.preview(database, options);
+  const preview = await past.preview(database, options);
+  const { differences, notes } = preview;
   const shown = new Set<string>();
-  const show = (all: readonly string[]): void => showNotes(all, shown);
   console.log(`Undo ${database} to entry ${past.entry}:`);
-  for (const difference of differences) console.log(`  ${differenceText(difference, missing)}`);
-  if (refusal !== undefined) {
-    throw new DqliteError('CONFIGURATION', `${refusal.message}; nothing was changed`, { hint: refusal.hint });
-  }
+  showPreview(preview, missing);
   const name = tables?.join(', ') ?? database;
   if (differences.length === 0) {
     const verdict = missing ? 'is missing' : notes.length > 0 ? 'can be restored' : 'has changed';
     console.log(`  nothing ${verdict} in ${name}`);
-    show(notes);
+    showNotes(notes, shown);
     return 0;
   }
-  show(notes);
+  showNotes(notes, shown);
   if (missing && differences.every(({ state, removed }) => state === 'same' && removed === 0)) {
     console.log(`${name}: no rows can be restored; nothing was changed.`);
     return 0;
@@ -136,7 +133,7 @@ async function undo(past: Past, database: string, options: UndoOptions, command:
       console.log('To revert one commit and keep later writes, use --entry.');
   }
   if (!(await isConfirmed(command))) return 1;
-  show(await withRestoreProgress(past, () => past.undo(database, options)));
+  showNotes(await withRestoreProgress(past, () => past.undo(database, options)), shown);
   const except = shown.size > 0 ? ', except as noted' : '';
   if (missing) console.log(`Restored missing data in ${name} from entry ${past.entry}${except}.`);
   else console.log(`Restored ${name} to entry ${past.entry}${except}.`);
@@ -150,13 +147,11 @@ async function revert(
   options: RevertOptions,
   command: string | undefined,
 ): Promise<number> {
-  const { differences, notes, refusal } = await commit.preview(options);
+  const preview = await commit.preview(options);
+  const { differences, notes } = preview;
   const shown = new Set<string>();
   console.log(`Revert entry ${commit.entry} of ${database}:`);
-  for (const difference of differences) console.log(`  ${differenceText(difference, false)}`);
-  if (refusal !== undefined) {
-    throw new DqliteError('CONFIGURATION', `${refusal.message}; nothing was changed`, { hint: refusal.hint });
-  }
+  showPreview(preview, false);
   if (differences.length === 0) console.log('  no rows are left to revert');
   showNotes(notes, shown);
   if (differences.every(({ added, removed, changed }) => added + removed + changed === 0)) {
@@ -167,6 +162,13 @@ async function revert(
   showNotes(await commit.revert(options), shown);
   console.log(`Reverted entry ${commit.entry}${shown.size > 0 ? ', except as noted' : ''}.`);
   return 0;
+}
+
+/** Prints what would change. Throws DqliteError CONFIGURATION if the change is not allowed. */
+function showPreview({ differences, refusal }: Awaited<ReturnType<Past['preview']>>, missing: boolean): void {
+  for (const difference of differences) console.log(`  ${differenceText(difference, missing)}`);
+  if (refusal === undefined) return;
+  throw new DqliteError('CONFIGURATION', `${refusal.message}; nothing was changed`, { hint: refusal.hint });
 }
 
 function showNotes(notes: readonly string[], shown: Set<string>): void {

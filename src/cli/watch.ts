@@ -5,7 +5,7 @@ import { checkDatabaseExists, AS_STORED } from '../client/internal.ts';
 import { feedOptionsError } from '../protocol/feed-position.ts';
 import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
 import { flag, repeated, text, optionsHelp, parseArguments } from './options.ts';
-import { writeLine } from './printed.ts';
+import { writeLine } from './shell/io.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
@@ -27,8 +27,8 @@ export async function run(args: string[]): Promise<number> {
   const [database] = positionalArguments(positionals, ['database']);
   const { table: tables, after, initial } = values;
   if (tables?.includes('') === true) throw new UsageError('--table requires a name');
-  const defect = feedOptionsError({ tables, after });
-  if (defect !== undefined) throw new UsageError(defect.replace('"after"', '--after'));
+  const problem = feedOptionsError({ tables, after });
+  if (problem !== undefined) throw new UsageError(problem.replace('"after"', '--after'));
   const { servers, host } = connectionOf(values);
   const db = await Client.connect({ servers, database }, host);
   try {

@@ -4,6 +4,7 @@ import type { Cluster, Server, ServerRole } from '../../client/index.ts';
 import { validateServerAddresses } from '../../base/host/index.ts';
 import { knownSpelling } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { ROLES } from '../../client/internal.ts';
 import type { ShellValue } from './session.ts';
 
 export interface TextTable {
@@ -11,14 +12,11 @@ export interface TextTable {
   readonly rows: ShellValue[][];
 }
 
-const ROLES: readonly string[] = ['voter', 'standby', 'spare'] satisfies ServerRole[];
-
 /** Parses a role name. Throws DqliteError USAGE. */
 export function parseServerRole(name: string): ServerRole {
-  const role = name === 'stand-by' ? 'standby' : name;
-  if (!ROLES.includes(role))
-    throw new DqliteError('USAGE', `invalid role "${name}": expected one of ${ROLES.join(', ')}`);
-  return role as ServerRole;
+  const role = ROLES.find(role => role === (name === 'stand-by' ? 'standby' : name));
+  if (role !== undefined) return role;
+  throw new DqliteError('USAGE', `invalid role "${name}": expected one of ${ROLES.join(', ')}`);
 }
 
 /** Parses a decimal or hexadecimal server id. Throws DqliteError USAGE. */
@@ -39,8 +37,8 @@ export async function resolveServer(cluster: Cluster, name: string, signal?: Abo
   const servers = await cluster.servers({ signal });
   const isId = /^(\d+|0x[0-9a-fA-F]+)$/.test(name);
   const spelling = knownSpelling(name, servers);
-  const found = servers.find(({ id, address }) => address === spelling || (isId && id === BigInt(name)));
-  if (found !== undefined) return found;
+  const server = servers.find(({ id, address }) => address === spelling || (isId && id === BigInt(name)));
+  if (server !== undefined) return server;
   throw new DqliteError('USAGE', `no server has the address or id "${name}"`, {
     hint: `the members are ${servers.map(({ id, address }) => `${id} ${address}`).join(', ')}`,
   });

@@ -54,9 +54,9 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     usage: 'SERVER ROLE',
     help: 'set the role of a server (address or id): voter, standby or spare',
     argumentCount: [2, 2],
-    run: async ({ cluster, signal }, [server, role]) => {
-      const wanted = parseServerRole(role!);
-      await cluster.assign((await resolveServer(cluster, server!, signal)).id, wanted, { signal });
+    run: async ({ cluster, signal }, [server, roleName]) => {
+      const role = parseServerRole(roleName!);
+      await cluster.assign((await resolveServer(cluster, server!, signal)).id, role, { signal });
     },
   },
   bail: {

@@ -100,3 +100,8 @@ export async function* fileText(path: string, encoding?: string): AsyncGenerator
     throw new DqliteError('IO', `cannot read ${path}: ${systemErrorText(error)}`, { cause: error });
   }
 }
+
+/** Resolves once the line is written, or with false if the pipe is closed, as after `| head`. */
+export function writeLine(line: string): Promise<boolean> {
+  return new Promise(resolve => process.stdout.write(`${line}\n`, error => resolve(!error)));
+}

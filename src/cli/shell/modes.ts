@@ -65,7 +65,7 @@ export function formatter(columns: readonly string[], settings: FormatSettings):
     case 'csv':
       return csvFormatter(columns, settings);
     case 'json':
-      return new JsonFormatter(columns);
+      return jsonFormatter(columns);
     case 'line':
       return lineFormatter(columns, settings);
     case 'list':
@@ -125,12 +125,10 @@ const COLUMN: GridStyle = {
   cell: splitLines,
 };
 const MARKDOWN: GridStyle = {
+  ...ASCII,
   top: undefined,
   middle: ['|', '-', '|', '|'],
   bottom: undefined,
-  left: '| ',
-  between: ' | ',
-  right: ' |',
   cell: text => [splitLines(text.replaceAll('\\', '\\\\').replaceAll('|', '\\|')).join('<br>')],
 };
 
@@ -139,9 +137,9 @@ interface Cell {
   readonly isNumber: boolean;
 }
 
-/** Narrows the widest columns until all fit into `room`. Returns undefined if they would become too narrow. */
-function fitWidths(widths: readonly number[], room: number): readonly number[] | undefined {
-  let left = room;
+/** Narrows the widest columns until all fit into `availableWidth`. Returns undefined if they would become too narrow. */
+function fitWidths(widths: readonly number[], availableWidth: number): readonly number[] | undefined {
+  let left = availableWidth;
   for (const [position, width] of widths.toSorted((a, b) => a - b).entries()) {
     const share = Math.floor(left / (widths.length - position));
     if (width > share) return share < MIN_WIDTH ? undefined : widths.map(natural => Math.min(natural, share));
@@ -302,28 +300,12 @@ function lineFormatter(columns: readonly string[], { nullText = 'NULL' }: Format
   });
 }
 
-class JsonFormatter implements Formatter {
-  readonly #names: readonly string[];
-  #count = 0;
-
-  constructor(columns: readonly string[]) {
-    this.#names = columns.map(name => JSON.stringify(name));
-  }
-
-  rows(rows: readonly (readonly ShellValue[])[]): string {
-    return rows
-      .map(row => {
-        const fields = row.map((value, column) => `${this.#names[column]}:${valueJson(value)}`);
-        return `${this.#count++ === 0 ? '[' : ',\n'}{${fields.join(',')}}`;
-      })
-      .join('');
-  }
-
-  flush(): string {
-    return '';
-  }
-
-  end(): string {
-    return this.#count === 0 ? '[]\n' : ']\n';
-  }
+function jsonFormatter(columns: readonly string[]): Formatter {
+  const names = columns.map(name => JSON.stringify(name));
+  let count = 0;
+  const formatRow = (row: readonly ShellValue[]): string => {
+    const fields = row.map((value, column) => `${names[column]}:${valueJson(value)}`);
+    return `${count++ === 0 ? '[' : ',\n'}{${fields.join(',')}}`;
+  };
+  return { ...unbufferedFormatter('', formatRow), end: () => (count === 0 ? '[]\n' : ']\n') };
 }

@@ -12,8 +12,9 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import { isTransactionControl, scanSql } from '../../base/sql/statements.ts';
 import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
-import { quoteName } from '../../base/sql/quote.ts';
+import { quoteName, foldUpper, unquoted } from '../../base/sql/quote.ts';
 import { foreignKeysSetting } from '../../base/sql/pragma.ts';
+import { firstWords } from '../../base/sql/words.ts';
 import {
   childAffectedByDrop,
   isForeignKeyError,
@@ -23,7 +24,6 @@ import {
   type Violations,
 } from './key-violations.ts';
 import { lastRowid, DeferredForeignKeyCheck, setLastRowidSql, type SqlRunner } from './deferred-foreign-keys.ts';
-import { parseTableDdl, type TableDdl } from './statement.ts';
 
 interface ScriptRunner extends SqlRunner {
   readonly options: { readonly foreignKeys: boolean | undefined };
@@ -265,4 +265,29 @@ export class ScriptForeignKeys {
       details,
     );
   }
+}
+
+interface TableDdl {
+  readonly verb: 'CREATE' | 'DROP' | 'RENAME';
+  readonly table: string;
+}
+
+const DDL_PATTERNS = [
+  ['CREATE', /^CREATE (?:VIRTUAL )?TABLE (?:IF NOT EXISTS )?/],
+  ['DROP', /^DROP TABLE (?:IF EXISTS )?/],
+  ['RENAME', /^ALTER TABLE (?=.* RENAME TO\b)/],
+] as const;
+
+/** Returns undefined unless the statement creates, drops or renames a table that is not temporary. */
+function parseTableDdl(sql: string): TableDdl | undefined {
+  const words = firstWords(sql, 9);
+  const text = foldUpper(words.map(({ keyword }) => keyword || '?').join(' '));
+  for (const [verb, pattern] of DDL_PATTERNS) {
+    const prefix = pattern.exec(text)?.[0];
+    if (prefix === undefined) continue;
+    const [first, dot, second] = words.slice(prefix.split(' ').length - 1);
+    if (dot?.keyword !== '.') return { verb, table: unquoted(first?.text ?? '') };
+    return first!.name === 'temp' ? undefined : { verb, table: unquoted(second?.text ?? '') };
+  }
+  return undefined;
 }

@@ -96,7 +96,7 @@ export class Shell {
   #foreignKeys: boolean | undefined;
   #session: SqlSession | undefined = undefined;
   #lastAddress: string | undefined = undefined;
-  #isRunning = false;
+  isRunning = false;
   #interrupts = 0;
   /** Aborts the running command. */
   #abortController = new AbortController();
@@ -111,10 +111,6 @@ export class Shell {
     this.#access = new LeaderAccess(options.host, options.servers, options.doubleQuotedStrings);
     this.#access.create = options.create ?? true;
     this.format = { mode: options.mode, headers: options.headers, nullText: undefined };
-  }
-
-  get isRunning(): boolean {
-    return this.#isRunning;
   }
 
   get inTransaction(): boolean {
@@ -200,7 +196,7 @@ export class Shell {
 
   /** Interrupts the running command; a second call closes the connection. Returns false if nothing is running. */
   interrupt(): boolean {
-    if (!this.#isRunning) return false;
+    if (!this.isRunning) return false;
     this.#interrupts++;
     if (this.#interrupts > 1) {
       this.#session?.close();
@@ -255,8 +251,8 @@ export class Shell {
     const { output } = this;
     const { isInteractive } = this.options;
     const format = formatter(columns, { ...this.format, screenWidth: output.columns });
-    const show = (): void => void output.write(format.flush()).catch(() => {});
-    const timer = output.isTerminal ? setInterval(show, FLUSH_INTERVAL_MS) : undefined;
+    const flush = (): void => void output.write(format.flush()).catch(() => {});
+    const timer = output.isTerminal ? setInterval(flush, FLUSH_INTERVAL_MS) : undefined;
     let count = 0;
     try {
       for await (const rows of batches) {
@@ -278,8 +274,8 @@ export class Shell {
     context: { readonly sql?: string; readonly where: string },
   ): Promise<boolean> {
     // `.read` calls this method again, for each command in its file.
-    const isNested = this.#isRunning;
-    this.#isRunning = true;
+    const isNested = this.isRunning;
+    this.isRunning = true;
     if (!isNested) {
       this.#interrupts = 0;
       this.#abortController = new AbortController();
@@ -296,7 +292,7 @@ export class Shell {
       else if (!(error instanceof AlreadyReported)) await this.#reportError(error, context);
       return false;
     } finally {
-      this.#isRunning = isNested;
+      this.isRunning = isNested;
       clearTimeout(this.#interruptTimer);
       if (isTimed && this.isTimed) this.notify(`Run Time: real ${((performance.now() - startMs) / 1000).toFixed(3)}\n`);
     }
