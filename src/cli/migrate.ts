@@ -8,9 +8,9 @@ import {
   type Databases,
   type MigrateOptions,
   type ConnectOptions,
-  type MigrationState,
   type MigrationStatus,
 } from '../client/index.ts';
+import { isProblem } from '../client/internal.ts';
 import { clientProtectionOf, CONNECTION_OPTIONS, serversOf } from './connection-options.ts';
 import { MATCH_OPTIONS, matchOption, printLine, runOnMatchingDatabases } from './match.ts';
 import { flag, repeated, text, optionsHelp, parseArguments, type OptionValues } from './options.ts';
@@ -37,8 +37,6 @@ Drizzle, dbmate, goose, golang-migrate, sqlx, sql-migrate, wrangler, Diesel, Fly
 With --match, it continues after a failure and lists the databases that failed. To resume, run it again.
 
 ${optionsHelp(OPTIONS)}`;
-
-const PROBLEM_STATES: readonly MigrationState[] = ['changed', 'missing', 'failed', 'blocked'];
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
@@ -91,8 +89,6 @@ async function printStatus(db: Client, directory: string, options: MigrateOption
   for (const line of entries.flatMap(statusLines)) console.log(line);
   return entries.some(isProblem) ? 1 : 0;
 }
-
-const isProblem = ({ state }: MigrationStatus): boolean => PROBLEM_STATES.includes(state);
 
 const statusLines = ({ state, name, reason, hint }: MigrationStatus): string[] => [
   `${state.padEnd(8)} ${name}${reason === undefined ? '' : ` ${reason}`}`,

@@ -81,8 +81,8 @@ export async function run(args: string[]): Promise<number> {
     await output.write(values.json ? '{"reset":true}\n' : `Reset the statistics of ${address ?? 'the leader'}.\n`);
     return 0;
   }
-  const wanted = values.databases ? { limit: 0 } : { limit, explain: limit <= MAX_EXPLAINED_STATEMENTS };
-  const report = await cluster.statementStatistics({ database, sort, address, ...wanted });
+  const detail = values.databases ? { limit: 0 } : { limit, explain: limit <= MAX_EXPLAINED_STATEMENTS };
+  const report = await cluster.statementStatistics({ database, sort, address, ...detail });
   if (database !== undefined && report.databases.length === 0) {
     const absent = await checkDatabaseExists(cluster, database);
     if (absent !== undefined) throw absent;
@@ -150,9 +150,9 @@ function table(headers: string[], rows: readonly string[][], textColumns: number
     const cells = widths
       .map((width, i) => `${(i < headers.length - textColumns ? padStart : padEnd)(row[i]!, width)}  `)
       .join('');
-    const room = Math.max(MIN_SQL_WIDTH, screenWidth - displayWidth(cells));
+    const sqlWidth = Math.max(MIN_SQL_WIDTH, screenWidth - displayWidth(cells));
     const last = row.at(-1)!;
-    return cells + (last.length > room ? `${last.slice(0, room - 1)}…` : last);
+    return cells + (last.length > sqlWidth ? `${last.slice(0, sqlWidth - 1)}…` : last);
   });
 }
 

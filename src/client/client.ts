@@ -6,15 +6,8 @@ import { openChangeFeed, type FeedSource } from './changes/feed.ts';
 import type { StreamContext } from './changes/node-stream.ts';
 import {
   LockManager,
-  migrate,
-  migrationStatus,
   once,
-  readMigrations,
-  type MigrationDirectory,
   type LockOptions,
-  type MigrateOptions,
-  type MigrationStatus,
-  type MigrationStatusOptions,
   type OnceOptions,
   type KeyFor,
   type OnceResult,
@@ -25,6 +18,9 @@ import { ClientLiveQueries } from './live/live-queries.ts';
 import { MessageFeed } from './live/message-feed.ts';
 import { Subscription, type ListenOptions } from './live/subscription.ts';
 import { LocalReplica, type EmbeddedNode } from './local/local-replica.ts';
+import { readMigrationDirectory, type MigrationDirectory } from './migrations/directory.ts';
+import { type MigrateOptions, migrate, migrationStatus, type MigrationStatusOptions } from './migrations/migrate.ts';
+import type { MigrationStatus } from './migrations/plan.ts';
 import { checkCallOptions, resolveSettings, type ClientSettings } from './options.ts';
 import type { ConnectionLimit } from './pool/connection-limit.ts';
 import { Pool, type PoolState } from './pool/pool.ts';
@@ -435,7 +431,7 @@ export class Client extends Executor implements AsyncDisposable {
    *     await db.migrate('migrations');
    */
   async migrate(folder: string, options?: MigrateOptions): Promise<string[]> {
-    return this.migrateFrom(await readMigrations(folder), options);
+    return this.migrateFrom(await readMigrationDirectory(folder), options);
   }
 
   /** @internal */

@@ -15,15 +15,11 @@ import { LeaderFinder } from './transport/leader.ts';
 import type { ConnectOptions } from './types.ts';
 
 export type { ByteStream, CertificateFiles, Dial, KeyPair, Protection } from '../base/host/index.ts';
-export type {
-  LockOptions,
-  MigrateOptions,
-  MigrationState,
-  MigrationStatus,
-  MigrationStatusOptions,
-  OnceOptions,
-  OnceResult,
-} from './coordination/index.ts';
+export type { LockOptions } from './coordination/index.ts';
+export type { MigrateOptions } from './migrations/migrate.ts';
+export type { MigrationState, MigrationStatus } from './migrations/plan.ts';
+export type { MigrationStatusOptions } from './migrations/migrate.ts';
+export type { OnceOptions, OnceResult } from './coordination/index.ts';
 export { DqliteError, type ErrorCode } from '../base/lib/errors.ts';
 export type {
   DatabaseStatistics,

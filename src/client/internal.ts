@@ -6,6 +6,7 @@ export { checkDatabaseExists } from './admin/cluster.ts';
 export { abortableGenerator } from './changes/feed.ts';
 export { eachDatabase, listMatching } from './databases/each.ts';
 export type { ClientHost } from './host.ts';
+export { isProblem } from './migrations/plan.ts';
 export { ParsedSql, ParsedSqlCache } from './parsing/parsed-sql.ts';
 export { openBatches } from './query/row-batches.ts';
 export type { RowIterator } from './query/row-iterator.ts';

@@ -5,7 +5,6 @@
  */
 
 import { Client } from '../../src/client/client.ts';
-import type { MessagePort } from '../../src/base/host/mailbox.ts';
 import { scanSql } from '../../src/base/sql/statements.ts';
 import type { Node } from '../../src/node/index.ts';
 import type { SimulatedHost } from '../../src/base/simulation/index.ts';
@@ -60,7 +59,7 @@ class Process {
       report: () => {},
     });
     this.#databases.markStarted();
-    this.#near = new LocalConnection(port => this.#databases.share(database, port as MessagePort), host.blockingFile);
+    this.#near = new LocalConnection(port => this.#databases.share(database, port), host.blockingFile);
   }
 
   kill(): void {

@@ -5,7 +5,6 @@ import { writeFile } from 'node:fs/promises';
 import path from 'node:path';
 import { systemErrorText } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { isIgnoredCommand } from './unsupported-commands.ts';
 import {
   RESPONSE_TIMEOUT_MS,
   describeServers,
@@ -24,7 +23,6 @@ import { OUTPUT_MODES, type OutputMode } from './modes.ts';
 import { asyncItems } from './session.ts';
 import { ShellScript } from './script.ts';
 import { AlreadyReported, type Shell } from './shell.ts';
-import { splitWords } from './words.ts';
 import { displayWidth, onOneLine, padEnd } from './width.ts';
 
 interface Command {
@@ -288,6 +286,41 @@ const ALIASES: Readonly<Record<string, string>> = { exit: 'quit', indices: 'inde
 
 export const COMMAND_NAMES: readonly string[] = Object.keys(COMMANDS);
 
+/** Commands that are ignored, because they only affect sqlite3's timeouts and diagnostic output. */
+const IGNORED_COMMANDS: ReadonlySet<string> = new Set(
+  'auth binary changes crlf dbconfig echo eqp explain limit log progress prompt scanstats stats timeout trace width'.split(
+    ' ',
+  ),
+);
+
+const EXPORT_HINT = 'use "dqlite-node export -s SERVER DATABASE FILE" to save a database to a file';
+const IMPORT_HINT = 'use "dqlite-node import -s SERVER DATABASE FILE" to load a database file';
+const USE_SYSTEM_SHELL = 'use your system shell instead';
+
+/** The sqlite3 commands that are not supported, each with its hint. */
+const ALTERNATIVES: Readonly<Record<string, string>> = {
+  backup: EXPORT_HINT,
+  clone: EXPORT_HINT,
+  save: EXPORT_HINT,
+  restore: IMPORT_HINT,
+  connection: 'use .open to switch to another database',
+  cd: USE_SYSTEM_SHELL,
+  shell: USE_SYSTEM_SHELL,
+  system: USE_SYSTEM_SHELL,
+  fullschema: 'use .schema for the schema, and .dump for the ANALYZE statistics',
+  show: 'use PRAGMA statements to show the database settings',
+  load: 'loadable extensions are not supported',
+  parameter: 'write the parameter values directly in the SQL',
+};
+
+/** Returns whether an sqlite3 command is ignored here. Throws DqliteError if it is unsupported. */
+function isIgnoredCommand(command: string): boolean {
+  if (Object.hasOwn(ALTERNATIVES, command)) {
+    throw new DqliteError('USAGE', `.${command} is not supported`, { hint: ALTERNATIVES[command] });
+  }
+  return IGNORED_COMMANDS.has(command);
+}
+
 /** Runs a dot-command, which can be abbreviated to any unique prefix. Rejects with DqliteError. */
 export async function runCommand(shell: Shell, line: string): Promise<void> {
   const [word = '', ...rest] = splitWords(line.slice(1).replace(/(?<=\S);$/, ''));
@@ -408,4 +441,26 @@ async function dumpFiles(shell: Shell, address: string, database = shell.databas
     }
     await shell.print(`${file}: ${content.length} bytes\n`);
   }
+}
+
+/** The C escape sequences that sqlite3 accepts inside double quotes. */
+const ESCAPES: Readonly<Record<string, string>> = { a: '\x07', b: '\b', t: '\t', n: '\n', v: '\v', f: '\f', r: '\r' };
+
+/** Returns the words of a command. They are separated by spaces, and can be quoted. */
+export function splitWords(line: string): string[] {
+  return [...line.matchAll(/'((?:[^']|'')*)'|"((?:[^"\\]|\\.)*)"|(\S+)/g)].map(
+    ([, single, double, bare]) =>
+      single?.replaceAll("''", "'") ?? (double === undefined ? bare! : decodeEscapes(double)),
+  );
+}
+
+function decodeEscapes(text: string): string {
+  return text.replaceAll(
+    /\\(?:x([\da-f]{1,2})|([0-7]{1,3})|(.))/gi,
+    (_all, hex?: string, octal?: string, letter = '') => {
+      if (hex !== undefined) return String.fromCodePoint(Number.parseInt(hex, 16));
+      if (octal !== undefined) return String.fromCodePoint(Number.parseInt(octal, 8) & 0xff);
+      return ESCAPES[letter] ?? letter;
+    },
+  );
 }

@@ -29,15 +29,15 @@ const normalizeName = (text: string): string => foldCase(unquoted(text));
 /** Returns all occurrences of `name`, which may be qualified with dots. */
 function findOccurrences(sql: string, name: string): SqlSpan[] {
   const tokens = [...tokensOf(sql)];
-  const wanted = normalizeName(name);
+  const normalized = normalizeName(name);
   const spans: SqlSpan[] = [];
   for (const [position, { start, end }] of tokens.entries()) {
     const text = sql.slice(start, end);
-    if (normalizeName(text) === wanted) spans.push({ start, end });
-    else if (wanted.includes('.')) {
-      const chain = tokens.slice(position, position + wanted.split('.').length * 2 - 1);
+    if (normalizeName(text) === normalized) spans.push({ start, end });
+    else if (normalized.includes('.')) {
+      const chain = tokens.slice(position, position + normalized.split('.').length * 2 - 1);
       const last = chain.at(-1)!;
-      if (chain.map(token => normalizeName(sql.slice(token.start, token.end))).join('') === wanted) {
+      if (chain.map(token => normalizeName(sql.slice(token.start, token.end))).join('') === normalized) {
         spans.push({ start, end: last.end });
       }
     }

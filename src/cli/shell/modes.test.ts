@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ShellValue } from './session.ts';
-import { formatter, type OutputMode } from './modes.ts';
-import { valueJson, valueText } from './values.ts';
+import { formatter, type OutputMode, valueJson, valueText } from './modes.ts';
 import { displayWidth, onOneLine, padEnd, withoutControls } from './width.ts';
 
 const settings = (mode: OutputMode) => ({ mode, headers: undefined, nullText: undefined });

@@ -85,11 +85,12 @@ function demoteOfflineVoter(members: readonly RoleMember[]): RoleChange | undefi
 function promoteMissingVoter(members: readonly RoleMember[], targets: RoleTargets): RoleChange | undefined {
   const voters = withRole(members, 'voter');
   const present = voters.filter(({ isOffline }) => !isOffline);
-  const wanted = targets.voters ?? Math.max(MIN_VOTERS, roundDownToOdd(voters.length));
-  if (present.length >= wanted) return undefined;
+  const targetCount = targets.voters ?? Math.max(MIN_VOTERS, roundDownToOdd(voters.length));
+  if (present.length >= targetCount) return undefined;
   const candidates = candidatesFor('voter', members, present);
   const isOffline = present.length < voters.length;
-  const isUseful = isOffline || roundDownToOdd(Math.min(wanted, present.length + candidates.length)) > present.length;
+  const isUseful =
+    isOffline || roundDownToOdd(Math.min(targetCount, present.length + candidates.length)) > present.length;
   if (candidates[0] === undefined || !isUseful) return undefined;
   return { id: candidates[0].id, role: 'voter', reason: isOffline ? 'a voter is offline' : 'there are too few voters' };
 }

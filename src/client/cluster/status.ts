@@ -8,13 +8,13 @@ import { surveyCluster, reportOf, type SurveyReply } from './survey.ts';
 
 const PROTECTED_WRITES = { canWrite: true, mayFail: 1, summary: 'one more node may fail' };
 
-/** Queries the servers of a cluster. `own` is the caller's report, if it is a node. Does not reject if servers are down. */
+/** Queries the servers of a cluster. `localReport` is the caller's report, if it is a node. Does not reject if servers are down. */
 export async function clusterStatus(
   host: ClientHost,
   servers: readonly string[],
-  own?: NodeReport,
+  localReport?: NodeReport,
 ): Promise<ClusterStatus> {
-  return deriveStatus(await surveyCluster(host, servers, own));
+  return deriveStatus(await surveyCluster(host, servers, localReport));
 }
 
 /** Derives the cluster's status from the replies of a survey. Exported for tests. */
@@ -181,7 +181,7 @@ function nonMemberStatus(reply: SurveyReply, source: SurveyReply | undefined): S
   const known = source?.members ?? [];
   const other = (reason: string): ServerStatus[] => [{ address, reason }];
   if (report !== undefined) {
-    if (known.some(({ id, address: own }) => id === report.id && own === report.address)) return [];
+    if (known.some(member => member.id === report.id && member.address === report.address)) return [];
     if (report.waits !== undefined) return other(report.waits);
     if (isDiscovered) return [];
     const isSameCluster = report.cluster === source?.report?.cluster;
@@ -239,10 +239,12 @@ function witnessStatusOf(
   // Each voter must be able to take over, and only that voter knows whether it can.
   const reasons = voters.flatMap(voter => {
     const { address, hasAnswered, state } = voter;
-    const own = reportOf(replies, voter)?.witness;
+    const reported = reportOf(replies, voter)?.witness;
     if (!hasAnswered || state === 'gone') return `${address} is not responding`;
-    if (own?.location !== location) return `${address} does not use this witness`;
-    return own.protection === 'protected' ? [] : `${address}: ${own.problem ?? 'it is not ready to take over yet'}`;
+    if (reported?.location !== location) return `${address} does not use this witness`;
+    return reported.protection === 'protected'
+      ? []
+      : `${address}: ${reported.problem ?? 'it is not ready to take over yet'}`;
   });
   return reasons.length === 0
     ? { location, state: 'protected' }

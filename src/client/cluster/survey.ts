@@ -30,11 +30,11 @@ const RESPONSE_TIMEOUT_MS = 2000;
 /** The maximum number of servers to query, in case one keeps reporting new ones. */
 const MAX_SERVERS = 100;
 
-/** Queries `servers` and every server that they mention. With `own`, the calling node's report, `servers` count as discovered too. */
+/** Queries `servers` and every server that they mention. With `localReport`, the calling node's report, `servers` count as discovered too. */
 export async function surveyCluster(
   host: ClientHost,
   servers: readonly string[],
-  own: NodeReport | undefined,
+  localReport: NodeReport | undefined,
 ): Promise<readonly SurveyReply[]> {
   const replies = new Map<string, SurveyReply | undefined>();
   const ask = async (address: string, isDiscovered: boolean): Promise<void> => {
@@ -43,14 +43,15 @@ export async function surveyCluster(
     const servers = await host.serversAt(address);
     // The name of an SRV record is not itself a server.
     if (servers?.includes(address) === false) return void (await Promise.all(servers.map(to => ask(to, isDiscovered))));
-    const reply = address === own?.address ? replyFromReport(address, own) : await queryServer(host, address);
+    const reply =
+      address === localReport?.address ? replyFromReport(address, localReport) : await queryServer(host, address);
     replies.set(address, { ...reply, isDiscovered });
     // A node that lost its directory is briefly not a member, but the others still list it in `join`.
     const named = [...(reply.members ?? []).map(member => member.address), ...(reply.report?.servers ?? [])];
     await Promise.all(named.map(other => ask(other, true)));
   };
-  const first = own === undefined ? servers : [own.address, ...servers];
-  await Promise.all(first.map(address => ask(address, own !== undefined)));
+  const first = localReport === undefined ? servers : [localReport.address, ...servers];
+  await Promise.all(first.map(address => ask(address, localReport !== undefined)));
   return [...replies.values()].filter(reply => reply !== undefined);
 }
 

@@ -1,10 +1,7 @@
-/** Coordinates the instances of an application: idempotent transactions, locks, notifications and migrations. */
+/** Coordinates the instances of an application: idempotent transactions, locks and notifications. */
 export { LockManager, type LockOptions } from './lock.ts';
 export { watchLease } from './lock-lease.ts';
-export { migrate, migrationStatus, type MigrateOptions, type MigrationStatusOptions } from '../migrations/migrate.ts';
-export type { MigrationState, MigrationStatus } from '../migrations/plan.ts';
 export { isTransient, missingPermissionError } from './helper-table.ts';
 export { checkChannel, notify } from './message-table.ts';
 export { once, type KeyFor, type OnceOptions, type OnceResult } from './once.ts';
 export { DEFAULT_KEY_RETENTION_SECONDS, ONCE_SQL } from './once-table.ts';
-export { readMigrationDirectory as readMigrations, type MigrationDirectory } from '../migrations/directory.ts';

@@ -34,39 +34,40 @@ export class LockWatch {
 
   /** Reads the lock, and stores the owner's silent time when due. `leaseMs` applies if the owner id contains no lease duration. */
   async poll(leaseMs: number, options: CallOptions): Promise<LockState | undefined> {
-    const seen = await this.#read(leaseMs, options);
-    if (seen === undefined || this.hasExpired(seen)) return seen;
-    const silentMs = this.#silentMs(seen);
+    const observed = await this.#read(leaseMs, options);
+    if (observed === undefined || this.hasExpired(observed)) return observed;
+    const silentMs = this.#silentMs(observed);
     const isDue =
-      silentMs === claimAfterMs(seen.leaseMs) || silentMs - seen.silentMs >= LEASE_FRACTIONS.step * seen.leaseMs;
+      silentMs === claimAfterMs(observed.leaseMs) ||
+      silentMs - observed.silentMs >= LEASE_FRACTIONS.step * observed.leaseMs;
     try {
-      return isDue && (await this.#recordSilence(seen, options)) ? await this.#read(leaseMs, options) : seen;
+      return isDue && (await this.#recordSilence(observed, options)) ? await this.#read(leaseMs, options) : observed;
     } catch (error) {
       // The owner may still release the lock, so ignore write failures until the lease has expired.
-      const isOverdue = this.#clock.monotonicMs() - seen.silentSinceMs >= seen.leaseMs;
+      const isOverdue = this.#clock.monotonicMs() - observed.silentSinceMs >= observed.leaseMs;
       if (!(error instanceof DqliteError) || (isOverdue && !isTransient(error))) throw error;
-      return seen;
+      return observed;
     }
   }
 
   /** Returns whether the lease described by `state` has expired. */
   hasExpired(state: LockState): boolean {
-    const seen = this.#observed;
-    return seen !== undefined && isSameRenewal(seen, state) && this.#silentMs(seen) >= seen.leaseMs;
+    const observed = this.#observed;
+    return observed !== undefined && isSameRenewal(observed, state) && this.#silentMs(observed) >= observed.leaseMs;
   }
 
   /** Stores the owner's silent time and schedules the claim, so the next call succeeds once the lease has expired. Never rejects. */
   async stopWaiting(): Promise<void> {
-    const seen = this.#observed;
-    if (seen === undefined) return;
-    const { leaseMs, silentSinceMs, silentMs } = seen;
+    const observed = this.#observed;
+    if (observed === undefined) return;
+    const { leaseMs, silentSinceMs, silentMs } = observed;
     const options = { timeoutMs: leaseMs };
     this.stop();
     if (silentMs < claimAfterMs(leaseMs)) {
       const delayMs = Math.max(0, silentSinceMs + claimAfterMs(leaseMs) - this.#clock.monotonicMs()) + TIMER_SLACK_MS;
       this.#timer = this.#clock.setTimer(delayMs, () => void this.poll(leaseMs, options).catch(() => {}));
     }
-    await this.#recordSilence(seen, options).catch(() => {});
+    await this.#recordSilence(observed, options).catch(() => {});
   }
 
   stop(): void {
@@ -97,12 +98,12 @@ export class LockWatch {
   }
 
   /** Stores how long the owner has been silent. Returns false if there was nothing new to store. */
-  async #recordSilence(seen: ObservedLock, options: CallOptions): Promise<boolean> {
-    const silentMs = this.#silentMs(seen);
-    if (this.#isRecording || silentMs <= seen.silentMs) return false;
+  async #recordSilence(observed: ObservedLock, options: CallOptions): Promise<boolean> {
+    const silentMs = this.#silentMs(observed);
+    if (this.#isRecording || silentMs <= observed.silentMs) return false;
     this.#isRecording = true;
     try {
-      await this.row.recordSilence({ ...seen, silentMs }, options);
+      await this.row.recordSilence({ ...observed, silentMs }, options);
       return true;
     } finally {
       this.#isRecording = false;

@@ -7,8 +7,9 @@ import { Cluster, type DatabaseSummary } from '../admin/cluster.ts';
 import { abortableGenerator } from '../changes/feed.ts';
 import { NodeStream, type StreamContext } from '../changes/node-stream.ts';
 import { Client, type SharedResources } from '../client.ts';
-import { readMigrations, type MigrateOptions } from '../coordination/index.ts';
 import type { ClientHost } from '../host.ts';
+import { readMigrationDirectory } from '../migrations/directory.ts';
+import { type MigrateOptions, emitMigrationWarning } from '../migrations/migrate.ts';
 import { isDatabaseName, throwUsage, resolveSettings, type ClientSettings } from '../options.ts';
 import { ConnectionLimit } from '../pool/connection-limit.ts';
 import { ParsedSqlCache } from '../parsing/parsed-sql.ts';
@@ -134,10 +135,8 @@ export class Databases implements AsyncDisposable {
    *     await tenants.migrate('migrations', { match: 'tenant-*' });
    */
   async migrate(folder: string, options: MigrateManyOptions): Promise<Map<string, string[]>> {
-    const directory = await readMigrations(folder);
-    const { applying, warning = (message: string) => process.emitWarning(message, 'DqliteMigrationWarning') } = {
-      ...options,
-    };
+    const directory = await readMigrationDirectory(folder);
+    const { applying, warning = emitMigrationWarning } = { ...options };
     const warned = new Set<string>();
     return this.#each(options, (db, database, signal) =>
       db.migrateFrom(directory, {

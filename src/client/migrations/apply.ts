@@ -91,12 +91,12 @@ async function runWithForeignKeys(
   try {
     return await run(first);
   } catch (error) {
-    const found = check?.parseFinding(error);
-    if (found === undefined) {
+    const finding = check?.parseFinding(error);
+    if (finding === undefined) {
       if (second === undefined || !isForeignKeyError(error)) throw error;
       return run(second, second === 'on' ? `${warningPrefix} leave orphaned rows` : undefined);
     }
-    const { reuse, table } = found;
+    const { reuse, table } = finding;
     if (reuse === 'chosen')
       return run(
         'off',

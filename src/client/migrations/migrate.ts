@@ -28,14 +28,16 @@ export interface MigrateOptions extends MigrationStatusOptions {
   readonly dryRun?: boolean | undefined;
 }
 
+export const emitMigrationWarning = (message: string): void => process.emitWarning(message, 'DqliteMigrationWarning');
+
 /** Returns the state of each migration, and of every other entry of the directory. Writes nothing. */
 export async function migrationStatus(
   db: StatementExecutor,
-  folder: string,
+  directory: string,
   { ignoreHistory = [], signal, timeoutMs }: MigrationStatusOptions = {},
 ): Promise<MigrationStatus[]> {
   const { steps } = buildPlan(
-    await readMigrationDirectory(folder),
+    await readMigrationDirectory(directory),
     await readHistory(db, ignoreHistory, { signal, timeoutMs }),
   );
   return steps.map(({ name, state, migration, reason = migration?.warning, hint }) => ({
@@ -54,7 +56,7 @@ export async function migrate(
   options: MigrateOptions = {},
 ): Promise<string[]> {
   const { applying, baseline = false, dryRun = false, ignoreHistory = [], signal, timeoutMs } = options;
-  const { warning: warn = message => process.emitWarning(message, 'DqliteMigrationWarning') } = options;
+  const { warning: warn = emitMigrationWarning } = options;
   const { db } = clients;
   const call = { signal, timeoutMs };
   const context = { ...clients, host, call, warn };
@@ -122,19 +124,19 @@ function baselineSteps(steps: readonly MigrationStep[], last: true | string): Mi
   });
 }
 
-function findStepIndex(steps: readonly MigrationStep[], wanted: string): number {
-  const isVersion = /^\d+(?:\.\d+)*$/.test(wanted);
+function findStepIndex(steps: readonly MigrationStep[], nameOrVersion: string): number {
+  const isVersion = /^\d+(?:\.\d+)*$/.test(nameOrVersion);
   const matches = steps.filter(({ name, migration }) => {
     const version = flywayVersion(name) ?? /^\d+/.exec(name)?.[0];
     return (
-      name === wanted ||
-      migration!.file === wanted ||
-      (isVersion && version !== undefined && compareVersions(version, wanted) === 0)
+      name === nameOrVersion ||
+      migration!.file === nameOrVersion ||
+      (isVersion && version !== undefined && compareVersions(version, nameOrVersion) === 0)
     );
   });
   if (matches.length === 1) return steps.indexOf(matches[0]!);
   const what = matches.length === 0 ? 'no migration has' : `${matches.length} migrations have`;
-  throw new DqliteError('USAGE', `${what} the name or version "${wanted}"`, {
+  throw new DqliteError('USAGE', `${what} the name or version "${nameOrVersion}"`, {
     hint: 'use the full name, as listed by --status',
     committed: false,
   });

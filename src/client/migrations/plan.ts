@@ -66,12 +66,12 @@ const RESTORE_HINT = 'restore the original file, and put the changes in a new mi
 
 export function buildPlan(directory: MigrationDirectory, history: AppliedHistory): MigrationPlan {
   const { migrations, ignored } = directory;
-  const { own, withoutFile } = recordedSteps(directory, history.records);
-  const recorded = new Set(own.keys());
+  const { withFile, withoutFile } = recordedSteps(directory, history.records);
+  const recorded = new Set(withFile.keys());
   const names = new Set(history.records.keys());
   const all = history.tools.map(tool => ({ ...tool, ...matchHistory(tool, migrations, recorded, names) }));
   const related = all.filter(({ isRelated }) => isRelated);
-  const known = migrations.map(migration => own.get(migration) ?? stepFromToolHistory(migration, related));
+  const known = migrations.map(migration => withFile.get(migration) ?? stepFromToolHistory(migration, related));
   const steps = checkPending(withFlywayBaseline(known));
   const unrelated = [
     ...all.filter(({ isRelated, rows }) => !isRelated && rows.length > 0).map(({ table }) => table.name),
@@ -113,8 +113,8 @@ export function buildPlan(directory: MigrationDirectory, history: AppliedHistory
 function recordedSteps(
   { migrations, ignored, compare, path }: MigrationDirectory,
   records: AppliedHistory['records'],
-): { own: Map<Migration, MigrationStep>; withoutFile: MigrationStep[] } {
-  const own = new Map<Migration, MigrationStep>();
+): { withFile: Map<Migration, MigrationStep>; withoutFile: MigrationStep[] } {
+  const withFile = new Map<Migration, MigrationStep>();
   const unmatched = new Map(records);
   for (const { name } of [...migrations, ...ignored]) unmatched.delete(name);
   for (const migration of migrations) {
@@ -125,16 +125,17 @@ function recordedSteps(
       const [before] = isExternal ? [] : ([...unmatched].find(([, other]) => other === checksum) ?? []);
       if (before === undefined) continue;
       unmatched.delete(before);
-      own.set(migration, { ...step, state: 'applied', reason: `was applied as ${before}` });
+      withFile.set(migration, { ...step, state: 'applied', reason: `was applied as ${before}` });
     } else if (recorded === checksum) {
-      own.set(migration, { ...step, state: 'applied' });
+      withFile.set(migration, { ...step, state: 'applied' });
     } else {
       const changed = {
         state: 'changed',
         reason: `has changed since it was applied (directory: ${path})`,
         hint: RESTORE_HINT,
       } as const;
-      own.set(migration, isRepeatable(migration) ? { name, migration, state: 'pending' } : { ...step, ...changed });
+      const repeated: MigrationStep = { name, migration, state: 'pending' };
+      withFile.set(migration, isRepeatable(migration) ? repeated : { ...step, ...changed });
     }
   }
   const last = migrations.findLast(migration => !isRepeatable(migration) && !migration.isExternal)?.name;
@@ -146,7 +147,7 @@ function recordedSteps(
       if (last === undefined || compare(name, last) > 0) return { name, state: 'newer' };
       return { name, state: 'missing', reason: `is missing from ${path}`, hint: RESTORE_HINT };
     });
-  return { own, withoutFile };
+  return { withFile, withoutFile };
 }
 
 function stepFromToolHistory(migration: Migration, histories: readonly (ToolHistory & ToolMatches)[]): MigrationStep {

@@ -68,8 +68,8 @@ export class MigrationRecorder {
 
   /** Returns SQL that marks migrations as applied without running them. It fails if another instance has recorded one of them. */
   baselineSql(steps: readonly MigrationStep[]): string {
-    const own = steps.map(({ migration }) => recordSql(migration!, isRepeatable(migration!) ? 'OR REPLACE' : ''));
-    const foreign = this.#targets.flatMap(target =>
+    const records = steps.map(({ migration }) => recordSql(migration!, isRepeatable(migration!) ? 'OR REPLACE' : ''));
+    const toolRecords = this.#targets.flatMap(target =>
       steps
         .filter(
           ({ state, table }) =>
@@ -77,7 +77,7 @@ export class MigrationRecorder {
         )
         .map(({ migration }) => toolRecordSql(target, migration!)),
     );
-    return [...own, ...this.#setupStatements, ...foreign].join('\n');
+    return [...records, ...this.#setupStatements, ...toolRecords].join('\n');
   }
 }
 

@@ -23,8 +23,8 @@ export class ParsedSql {
   /** The SQL to send. It ends at the last statement, because old servers lose the result if anything follows. */
   readonly bytes: Uint8Array;
   readonly statements: readonly StatementText[];
-  /** Whether the script is a single transaction. */
-  readonly #isOneTransaction: boolean;
+  /** Whether the SQL takes effect atomically: it is one statement, or a script that is one transaction. */
+  readonly isAtomic: boolean;
   /** Whether each connection prepares the statement, instead of sending its text each time. */
   readonly prepared: boolean;
   /** Whether a statement may change connection state, such as settings. False only for reads, row changes and transaction control. */
@@ -49,7 +49,7 @@ export class ParsedSql {
     this.bytes = encodeUtf8(keepsComments ? sql : sql.slice(0, end));
     this.statements = statements;
     this.prepared = prepared;
-    this.#isOneTransaction = isAtomic;
+    this.isAtomic = isAtomic || statements.length === 1;
     this.altersConnection = statements.some(altersConnection);
     this.stateUse = analyzeConnectionStateUse(sql, statements);
     this.changesRows = statements.some(({ kind }) => kind === 'change');
@@ -60,11 +60,6 @@ export class ParsedSql {
 
   get firstStatement(): StatementText {
     return this.statements[0]!;
-  }
-
-  /** Whether the SQL takes effect atomically. */
-  get isAtomic(): boolean {
-    return this.statements.length === 1 || this.#isOneTransaction;
   }
 
   /** Whether the SQL is read-only, and so always safe to retry. */

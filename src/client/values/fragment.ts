@@ -5,7 +5,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Parameter } from '../types.ts';
-import { enableCrossBundleInstanceof as brandClass } from './real.ts';
+import { enableCrossBundleInstanceof } from './real.ts';
 
 /** A value or a SQL fragment that can appear in `${}`. */
 export type TemplateValue = Parameter | Fragment;
@@ -20,7 +20,7 @@ export class Fragment {
     this.parameters = parameters;
   }
 }
-brandClass(Fragment, 'Fragment');
+enableCrossBundleInstanceof(Fragment, 'Fragment');
 
 export interface SqlHelpers {
   /** Quotes a table or column name. Several parts form a qualified name: `identifier('main', 'user')`. */

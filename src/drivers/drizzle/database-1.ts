@@ -23,7 +23,7 @@ interface Drizzle1 {
   readonly SQLiteRemoteSession: new (...parts: unknown[]) => { prepareQuery(...parts: unknown[]): PreparedQuery };
   readonly SQLiteAsyncTransaction: BaseConstructor;
   readonly SqliteRemoteDatabase: BaseConstructor;
-  readonly jitCompatCheck: (wanted: boolean | undefined) => boolean;
+  readonly jitCompatCheck: (jit: boolean | undefined) => boolean;
   readonly refineSqliteCodecs: (codecs: Record<string, { normalize: Normalize }>) => unknown;
   readonly booleanFromInteger: Normalize;
   readonly dateFromStoredSeconds: Normalize;
@@ -126,19 +126,9 @@ class Drizzle1Session extends drizzle.SQLiteRemoteSession {
 
   transaction<T>(work: (transaction: object) => Promise<T>, config?: TransactionConfig): Promise<T> {
     const { dialect, relations } = this.#settings;
-    return runInTransaction(
-      this.#executor,
-      transaction =>
-        work(
-          new drizzle.SQLiteAsyncTransaction(
-            'async',
-            dialect,
-            new Drizzle1Session(transaction, this.#settings),
-            relations,
-          ),
-        ),
-      config,
-    );
+    const wrap = (executor: DbClient): object =>
+      new drizzle.SQLiteAsyncTransaction('async', dialect, new Drizzle1Session(executor, this.#settings), relations);
+    return runInTransaction(this.#executor, transaction => work(wrap(transaction)), config);
   }
 }
 

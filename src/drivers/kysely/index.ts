@@ -80,32 +80,32 @@ class DqliteDriver implements Driver {
     return new KyselyConnection(this.#client, this.#plans);
   }
 
-  async beginTransaction(connection: DatabaseConnection, { accessMode }: TransactionSettings): Promise<void> {
-    await (connection as KyselyConnection).begin(accessMode === 'read only', this.#mode);
+  async beginTransaction(connection: KyselyConnection, { accessMode }: TransactionSettings): Promise<void> {
+    await connection.begin(accessMode === 'read only', this.#mode);
   }
 
-  async commitTransaction(connection: DatabaseConnection): Promise<void> {
-    await (connection as KyselyConnection).commit();
+  async commitTransaction(connection: KyselyConnection): Promise<void> {
+    await connection.commit();
   }
 
-  async rollbackTransaction(connection: DatabaseConnection): Promise<void> {
-    await (connection as KyselyConnection).rollBack();
+  async rollbackTransaction(connection: KyselyConnection): Promise<void> {
+    await connection.rollBack();
   }
 
-  async savepoint(connection: DatabaseConnection, name: string): Promise<void> {
-    await (connection as KyselyConnection).scopes.savepoint(name);
+  async savepoint(connection: KyselyConnection, name: string): Promise<void> {
+    await connection.scopes.savepoint(name);
   }
 
-  async rollbackToSavepoint(connection: DatabaseConnection, name: string): Promise<void> {
-    await (connection as KyselyConnection).scopes.rollBackTo(name);
+  async rollbackToSavepoint(connection: KyselyConnection, name: string): Promise<void> {
+    await connection.scopes.rollBackTo(name);
   }
 
-  async releaseSavepoint(connection: DatabaseConnection, name: string): Promise<void> {
-    await (connection as KyselyConnection).scopes.releaseSavepoint(name);
+  async releaseSavepoint(connection: KyselyConnection, name: string): Promise<void> {
+    await connection.scopes.releaseSavepoint(name);
   }
 
-  async releaseConnection(connection: DatabaseConnection): Promise<void> {
-    await (connection as KyselyConnection).release();
+  async releaseConnection(connection: KyselyConnection): Promise<void> {
+    await connection.release();
   }
 
   async destroy(): Promise<void> {

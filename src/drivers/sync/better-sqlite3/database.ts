@@ -78,12 +78,12 @@ export class Database {
   /** `name` is a path whose base name is the database name in the cluster, `:memory:`, or a SQLite file's contents. */
   constructor(name?: string | Uint8Array | null, options?: DatabaseOptions | null) {
     const content = name instanceof Uint8Array ? name : undefined;
-    const args = content === undefined ? (name ?? '') : ':memory:';
-    if (typeof args !== 'string') throw new TypeError('the first argument must be a database name');
+    const givenName = content === undefined ? (name ?? '') : ':memory:';
+    if (typeof givenName !== 'string') throw new TypeError('the first argument must be a database name');
     const checked = checkedOptions(options);
     if ('readOnly' in checked) throw new TypeError('the option is spelled "readonly"');
     if ('memory' in checked) throw new TypeError('the "memory" option is not supported: use the name ":memory:"');
-    const file = args.trim();
+    const file = givenName.trim();
     const memory = isMemory(file);
     const readonly = booleanOption(checked, 'readonly');
     const mustExist = booleanOption(checked, 'fileMustExist');
@@ -107,7 +107,7 @@ export class Database {
     this.#state = state;
     const read = (get: () => unknown): PropertyDescriptor => ({ get, enumerable: true });
     Object.defineProperties(this, {
-      name: read(() => args),
+      name: read(() => givenName),
       open: read(() => state.isOpen),
       inTransaction: read(() => state.isOpen && connection.inTransaction),
       readonly: read(() => readonly),
@@ -125,9 +125,9 @@ export class Database {
     return this.#prepare(source, 'run');
   }
 
-  #prepare(source: string, use: StatementPurpose): StatementOf<unknown[], unknown> {
+  #prepare(source: string, purpose: StatementPurpose): StatementOf<unknown[], unknown> {
     if (typeof source !== 'string') throw new TypeError('the SQL must be a string');
-    return new Statement(CONSTRUCTOR_KEY, this.#state, this, source, use);
+    return new Statement(CONSTRUCTOR_KEY, this.#state, this, source, purpose);
   }
 
   /** Runs all statements in a SQL string. */

@@ -294,12 +294,12 @@ function formatValue(value: RawValue): string {
   if (typeof value === 'number') return formatReal(value);
   if (typeof value === 'bigint') return String(value);
   const bytes = Buffer.from(value as string);
-  let finish = Math.min(MAX_LOGGED_BYTES, bytes.length);
+  let end = Math.min(MAX_LOGGED_BYTES, bytes.length);
   // Do not split a UTF-8 character.
-  while (typeof value === 'string' && (bytes[finish]! & 0xc0) === 0x80) finish++;
-  const short = bytes.subarray(0, finish);
+  while (typeof value === 'string' && (bytes[end]! & 0xc0) === 0x80) end++;
+  const short = bytes.subarray(0, end);
   const text = typeof value === 'string' ? quoteText(short.toString()) : `x'${short.toString('hex')}'`;
-  return finish === bytes.length ? text : `${text}/*+${bytes.length - finish} bytes*/`;
+  return end === bytes.length ? text : `${text}/*+${bytes.length - end} bytes*/`;
 }
 
 /** Formats a REAL as SQLite does: always with a decimal point, so that it does not look like an integer. */

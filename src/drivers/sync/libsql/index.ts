@@ -1,6 +1,6 @@
 /** The API of the `libsql` package for replicated paths. `@libsql/client` uses it for `file:` URLs. */
 
-import { SQLITE_ERROR, SQLITE_READONLY } from '../../../base/lib/sqlite-codes.ts';
+import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { wrapInTransaction } from '../better-sqlite3/transaction.ts';
 import {
   SqlFailure,
@@ -12,6 +12,7 @@ import {
   type SyncConnection,
 } from '../connection.ts';
 import { openConnection } from '../open.ts';
+import { readOnlyError } from '../replicated/errors.ts';
 
 /** A libSQL-only statement. The driver emulates it with an optimistic transaction, which also has a snapshot and takes no lock. */
 const BEGIN_READONLY = /^\s*BEGIN\s+(?:TRANSACTION\s+)?READONLY(?:\s+TRANSACTION)?\s*;?\s*$/i;
@@ -123,8 +124,7 @@ class Statement {
       toSqliteValue(isNamed ? name && Object.getOwnPropertyDescriptor(first, name.slice(1))?.value : list[i]),
     );
     return state.call(() => {
-      if (state.isReadOnly && !this.#compiled.isReadOnly)
-        throw sqliteFailure(SQLITE_READONLY, 'attempt to write a readonly database');
+      if (state.isReadOnly && !this.#compiled.isReadOnly) throw readOnlyError();
       return work(values);
     });
   }
@@ -187,8 +187,8 @@ export class Database {
     if (encryptionKey) throw unsupportedError('encryptionKey');
     const translate = (error: unknown): unknown =>
       error instanceof SqlFailure ? new SqliteError(error.message, error.code, error.sqliteCode) : error;
-    const opening = { database, isPublished: true, isReadOnly: false, mustExist: false, timeoutMs: timeout };
-    const connection = runTranslatingErrors(() => openConnection(file, {}, opening), translate);
+    const settings = { database, isPublished: true, isReadOnly: false, mustExist: false, timeoutMs: timeout };
+    const connection = runTranslatingErrors(() => openConnection(file, {}, settings), translate);
     const call = <T>(work: () => T): T => {
       if (!this.open) throw new TypeError('The database connection is not open');
       this.#state.isReadOnly &&= connection.inTransaction;

@@ -130,7 +130,7 @@ export class ReplicatedConnection implements SyncConnection {
 
   compile(sql: string): ReplicatedStatement {
     try {
-      return new ReplicatedStatement(withSchemaEdits(sql, process.env), this.#schema);
+      return new ReplicatedStatement(withSchemaEdits(sql), this.#schema);
     } catch (error) {
       // A transaction on the leader cannot see local temporary objects.
       const isOnLeader = error instanceof SqlFailure && this.inTransaction && !this.#transaction.isActive;
@@ -361,16 +361,18 @@ export class ReplicatedConnection implements SyncConnection {
     bigints: boolean,
     limit: number,
   ): PartialRows | undefined {
-    const read = (): ReturnType<LocalConnection['rows']> => this.#localConnection.rows(sql, values, bigints, limit);
-    return readKind === 'locked replica'
-      ? this.#readWithWritersBlocked(read)
-      : this.#readLocally(read, readKind === 'replica only');
+    return this.#readLocally(readKind, () => this.#localConnection.rows(sql, values, bigints, limit));
   }
 
-  /** Runs a read in this thread. Returns undefined if the leader must run it. `mustBeLocal` means that the leader cannot. */
-  #readLocally<T>(read: () => T | typeof INVALIDATED | undefined, mustBeLocal: boolean): T | undefined {
+  /** Runs a read in this thread. Returns undefined if the leader must run it. */
+  #readLocally<T>(readKind: ReplicaRead, read: () => T | typeof INVALIDATED | undefined): T | undefined {
     if (this.inTransaction) return undefined;
-    if (this.#localConnection.isReading) return unlessInvalidated(read());
+    if (this.#localConnection.isReading) {
+      const nested = read();
+      return nested === INVALIDATED ? undefined : nested;
+    }
+    if (readKind === 'locked replica') return this.#readWithWritersBlocked(read);
+    const mustBeLocal = readKind === 'replica only';
     this.#handle.catchUpWithSiblings();
     if (mustBeLocal && (this.#handle.isBehind || !this.#localConnection.hasReplica)) this.#ensureReplica();
     if (this.#handle.isBehind && !mustBeLocal) return undefined;
@@ -396,8 +398,6 @@ export class ReplicatedConnection implements SyncConnection {
 
   /** Blocks writers during a read that cannot run on the leader, so that concurrent commits cannot invalidate it. */
   #readWithWritersBlocked<T>(read: () => T | typeof INVALIDATED | undefined): T | undefined {
-    if (this.inTransaction) return undefined;
-    if (this.#localConnection.isReading) return unlessInvalidated(read());
     this.#handle.call('blockWriters');
     try {
       // Commits that were already in flight can still invalidate the read.
@@ -527,7 +527,7 @@ export class ReplicatedConnection implements SyncConnection {
   serialize(schema: string): Uint8Array {
     if (this.#transaction.isInOrphanedStatement()) throw transactionEndedError();
     if (schema !== 'main') throw sqliteFailure(SQLITE_ERROR, `only the main database can be copied, not ${schema}`);
-    const bytes = this.#readLocally(() => this.#localConnection.serialize(), true);
+    const bytes = this.#readLocally('replica only', () => this.#localConnection.serialize());
     if (bytes !== undefined) return bytes;
     if (this.inTransaction) {
       throw busyError('only committed data can be copied: end the transaction first');
@@ -567,9 +567,6 @@ const MAX_LOCAL_CURSOR_ROWS = 10_000;
 /** The row limit for an iterator whose statement cannot run on the leader. */
 const MAX_BUFFERED_ROWS = 1_000_000;
 const MAX_BLOCKED_READ_ATTEMPTS = 10;
-
-const unlessInvalidated = <T>(result: T | typeof INVALIDATED): T | undefined =>
-  result === INVALIDATED ? undefined : result;
 
 /** Whether `sql` calls a counter such as `changes()`. Outside a transaction, only the leader connection has current values. */
 const needsCounters = (sql: string): boolean => findCounterFunction(sql) !== undefined;

@@ -47,8 +47,8 @@ class FilePathRegistry {
     const paths = this.#pathsOf(absolute);
     if (!this.#recordedPaths(database).includes(paths[0]!)) {
       this.#metadata.run(INSERT_PATHS, database, JSON.stringify(paths), isNamed ? 1n : 0n);
-      const found = this.#recordedPaths(database);
-      if (!found.includes(paths[0]!)) throw pathConflictError(database, file, found[0]!);
+      const recorded = this.#recordedPaths(database);
+      if (!recorded.includes(paths[0]!)) throw pathConflictError(database, file, recorded[0]!);
     }
     this.#checkedPairs.add(key);
   }
@@ -65,7 +65,7 @@ class FilePathRegistry {
   }
 
   #recordedPaths(database: string): string[] {
-    return this.#metadata.rows(SELECT_PATHS, database).map(([found]) => found as string);
+    return this.#metadata.rows(SELECT_PATHS, database).map(([recorded]) => recorded as string);
   }
 
   /** Returns the absolute path, which may differ between machines, and the path relative to the data directory. */

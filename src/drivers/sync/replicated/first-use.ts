@@ -1,7 +1,7 @@
 /**
  * Creates a database on first use. The application may have an existing SQLite file, possibly on only one machine,
  * which must be imported first. To prevent any instance from starting with an empty database, an instance that has the
- * file records its path in the cluster and refuses to start. The other instances wait for the import.
+ * file records its path in the cluster and fails to start. The other instances wait for the import.
  */
 
 import { existsSync, statSync } from 'node:fs';

@@ -71,17 +71,17 @@ export class LocalTransaction {
   }
 
   /** Runs a transaction control statement, including savepoint statements. COMMIT runs locally before its pages are shipped. */
-  runControl(sql: string, text: StatementText): Changes {
-    if (this.#local.hasLostLock) return this.#controlAfterLockLoss(sql, text);
+  runControl(sql: string, info: StatementText): Changes {
+    if (this.#local.hasLostLock) return this.#controlAfterLockLoss(sql, info);
     let result: Changes;
     try {
       result = this.#runTracked(() => this.#local.runControl(sql));
     } catch (error) {
       // This statement may be the first to notice that the lock was lost.
-      if (this.#local.hasLostLock) return this.#controlAfterLockLoss(sql, text);
+      if (this.#local.hasLostLock) return this.#controlAfterLockLoss(sql, info);
       throw error;
     }
-    this.#savepoints.record(sql, text);
+    this.#savepoints.record(sql, info);
     if (!this.#local.inTransaction) this.#commitOrRollBack();
     return result;
   }
@@ -144,14 +144,14 @@ export class LocalTransaction {
    * Handles transaction control after the write lock was lost. The transaction cannot continue, but ROLLBACK TO
    * succeeds, because applications unwind their savepoints before they send ROLLBACK.
    */
-  #controlAfterLockLoss(sql: string, text: StatementText): Changes {
-    const isCommit = this.#savepoints.commitsTransaction(sql, text);
-    if (isCommit || text.kind === 'rollback') this.#commitOrRollBack(isCommit);
-    if (isCommit || text.kind === 'savepoint' || text.kind === 'begin') {
+  #controlAfterLockLoss(sql: string, info: StatementText): Changes {
+    const isCommit = this.#savepoints.commitsTransaction(sql, info);
+    if (isCommit || info.kind === 'rollback') this.#commitOrRollBack(isCommit);
+    if (isCommit || info.kind === 'savepoint' || info.kind === 'begin') {
       throw lockLostError();
     }
     // Keep tracking savepoints: nested ones may share a name, and only the RELEASE of the outermost one commits.
-    this.#savepoints.record(sql, text);
+    this.#savepoints.record(sql, info);
     return { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
   }
 

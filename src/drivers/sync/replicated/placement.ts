@@ -105,17 +105,17 @@ export class StatementPlacement {
     return this.temporaryObjectLocation === undefined && !this.hasUserDefinitions && !mayCreateTemporary(sql);
   }
 
-  locationOf(sql: string, text: StatementText): RunLocation {
+  locationOf(sql: string, info: StatementText): RunLocation {
     if (this.allowsBatch(sql)) return 'any';
-    const words = wordsByStatement.get(text) ?? tokenNamesOf(sql);
-    wordsByStatement.set(text, words);
-    if (this.temporaryObjectLocation !== undefined && this.#usesTemporary(words, text))
+    const words = wordsByStatement.get(info) ?? tokenNamesOf(sql);
+    wordsByStatement.set(info, words);
+    if (this.temporaryObjectLocation !== undefined && this.#usesTemporary(words, info))
       return this.temporaryObjectLocation;
     if (this.#overriddenBuiltIns.size > 0) {
       if (this.#callsOverridden(words)) return 'local';
-      if (this.#isOverriddenInSchema()) return text.isRead || text.kind === 'pragma' ? 'prefer local' : 'local';
+      if (this.#isOverriddenInSchema()) return info.isRead || info.kind === 'pragma' ? 'prefer local' : 'local';
       // Another instance may have just created an index that calls an overridden function.
-      if (text.kind === 'change') return 'prefer local';
+      if (info.kind === 'change') return 'prefer local';
     }
     const isPreferred =
       createdObjectOf(words)?.isTemporary === true || words.some(word => this.#userDefinedNames.has(word));
@@ -148,7 +148,7 @@ export class StatementPlacement {
   }
 
   /** Tracks the temporary objects that a statement creates or renames. Must be called after each successful CREATE or ALTER. */
-  recordSchemaChange(sql: string, where: 'local' | 'leader'): void {
+  recordSchemaChange(sql: string, location: 'local' | 'leader'): void {
     if (this.temporaryObjectLocation === undefined && !mayCreateTemporary(sql)) return;
     const words = tokenNamesOf(sql);
     const created = createdObjectOf(words);
@@ -160,7 +160,7 @@ export class StatementPlacement {
     }
     const isOnTemporary = created.type !== 'table' && words.some(word => this.#temporaryNames.has(word));
     if (!created.isTemporary && !isOnTemporary) return;
-    this.temporaryObjectLocation ??= where;
+    this.temporaryObjectLocation ??= location;
     this.#temporaryNames.add(created.name);
     // A virtual table stores its content in shadow tables.
     if (words[1] === 'virtual')

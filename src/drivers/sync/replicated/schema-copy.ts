@@ -48,7 +48,7 @@ export class SchemaCopy {
   /** Whether the schema came from the leader. The local replica may be missing recent schema changes. */
   #isFromLeader = false;
 
-  /** `load(true)` must return the latest schema. */
+  /** `loadDefinitions(true)` must return the latest schema. */
   constructor(loadDefinitions: (isNewest: boolean) => SchemaDefinition[], readsMayBeStale: boolean) {
     this.#loadDefinitions = loadDefinitions;
     this.#readsMayBeStale = readsMayBeStale;

@@ -150,14 +150,14 @@ let hasWarned = false;
  * The server ignores `PRAGMA writable_schema`. If the operator has opted in, returns the statement with the server's
  * checked pragma in its place (design rules, "Schema edits").
  */
-export function withSchemaEdits(sql: string, env: Readonly<Record<string, string | undefined>>): string {
+export function withSchemaEdits(sql: string): string {
   if (!/writable_schema/i.test(sql)) return sql;
   const { name, value } = pragmaOf(sql) ?? {};
   if (name !== 'writable_schema' || value === undefined) return sql;
-  if (env['DQLITE_WRITABLE_SCHEMA'] === '1')
+  if (process.env['DQLITE_WRITABLE_SCHEMA'] === '1')
     return `PRAGMA dqlite_writable_schema = ${parsePragmaBoolean(value) ? 'ON' : 'OFF'}`;
   // Warn, because an operator who runs a third-party application would otherwise see only a failed migration.
-  if (parsePragmaBoolean(value) && env['DQLITE_REPLICATE'] !== undefined && !hasWarned) {
+  if (parsePragmaBoolean(value) && process.env['DQLITE_REPLICATE'] !== undefined && !hasWarned) {
     hasWarned = true;
     console.error(
       'dqlite-node ignores PRAGMA writable_schema, so changes to sqlite_master will fail. To allow them, set DQLITE_WRITABLE_SCHEMA=1',

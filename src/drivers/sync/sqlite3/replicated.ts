@@ -61,7 +61,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
     const settings = this.#settings;
     const pragma = statements[0]!.kind === 'pragma' ? pragmaOf(sql) : undefined;
     if (pragma === undefined || (pragma.name === 'query_only' && !settings.isReadOnly)) return undefined;
-    const edits = withSchemaEdits(sql, process.env);
+    const edits = withSchemaEdits(sql);
     if (edits !== sql) return this.#call('rows', edits, [], Infinity);
     if (enablesAutoVacuum(pragma) && !this.#handle.inTransaction && !settings.isReadOnly)
       return this.#enableAutoVacuum(sql);

@@ -55,7 +55,7 @@ export interface SessionHost extends LinkHost {
   report?(notice: string): void;
 }
 
-interface Result {
+interface StatementResult {
   readonly columns: readonly { readonly name: string }[];
   readonly rows: readonly unknown[];
   readonly rowsAffected: number;
@@ -160,7 +160,7 @@ export class DriverSession {
     return this.#changesResult(statement!.kind === 'change' ? rowsAffected : 0);
   }
 
-  async #exec(connection: Reserved, sql: string, values: readonly RawValue[] = []): Promise<Result> {
+  async #exec(connection: Reserved, sql: string, values: readonly RawValue[] = []): Promise<StatementResult> {
     const { rowsAffected } = await connection.exec(sql, values.map(toClientParameter));
     const { counters } = connection.session;
     if (counters !== undefined && !(this.#isNewConnection && counters.lastInsertId === 0n)) this.#setCounters(counters);
@@ -170,9 +170,9 @@ export class DriverSession {
   /** Fetches the counters after a statement that returned rows. In autocommit mode, the statement has already committed. */
   async #fetchCounters({ returning, verb }: StatementText, rowCount: number): Promise<void> {
     const link = this.#link;
-    const fetch = (connection: Reserved): Promise<Result> =>
+    const fetch = (connection: Reserved): Promise<StatementResult> =>
       connection.query(COUNTERS_QUERY.sql, [], STORED_ROWS).result();
-    let result: Result | void = undefined;
+    let result: StatementResult | void = undefined;
     if (this.#hasTransaction) result = await this.#execute(COUNTERS_QUERY, fetch);
     // Fetch the counters now, because they are lost if the connection closes.
     else if (link.connection !== undefined) result = await link.call(fetch).catch(() => link.disconnect());
@@ -197,7 +197,7 @@ export class DriverSession {
     return { names: columns.map(({ name }) => name), rows: rows.slice(0, limit) as RawValue[][] };
   }
 
-  async #query(part: SqlPart, values: readonly RawValue[]): Promise<Result> {
+  async #query(part: SqlPart, values: readonly RawValue[]): Promise<StatementResult> {
     const result = await this.#execute(part, connection =>
       connection.query(part.sql, values.map(toClientParameter), STORED_ROWS).result(),
     );
@@ -449,7 +449,7 @@ export class DriverSession {
   }
 
   /** Runs `work`, which sends the SQL of `part` to the leader. Retries are safe: the SQL takes effect at most once. */
-  #execute(part: SqlPart, work: (connection: Reserved) => Promise<Result>): Promise<Result> {
+  #execute(part: SqlPart, work: (connection: Reserved) => Promise<StatementResult>): Promise<StatementResult> {
     const { sql, statements } = part;
     const mayCommit = this.#hasTransaction
       ? this.#commitsTransaction(part)
@@ -577,7 +577,7 @@ const ROLLBACK_KINDS: ReadonlySet<string> = new Set(['rollback', 'rollbackTo', '
 /** Outside a transaction these statements commit nothing. */
 const NON_COMMITTING_KINDS: ReadonlySet<string> = new Set(['begin', 'savepoint', 'commit', ...ROLLBACK_KINDS]);
 
-function resultOf({ collected: { columns, rows, rowsAffected }, error, rest }: Receipt): Result {
+function resultOf({ collected: { columns, rows, rowsAffected }, error, rest }: Receipt): StatementResult {
   if (error !== undefined) throw error;
   return { columns, rows, rowsAffected, rest };
 }
