@@ -11,20 +11,15 @@ import { Cluster } from './admin/cluster.ts';
 import { Client } from './client.ts';
 import { Databases, type ConnectManyOptions } from './databases/databases.ts';
 import { checkServers, throwUsage } from './options.ts';
-import { clientDiagnosticsChannels } from './tracing/events.ts';
 import { LeaderFinder } from './transport/leader.ts';
 import type { ConnectOptions } from './types.ts';
 
 export type { ByteStream, CertificateFiles, Dial, KeyPair, Protection } from '../base/host/index.ts';
-export type {
-  LockOptions,
-  MigrateOptions,
-  MigrationState,
-  MigrationStatus,
-  MigrationStatusOptions,
-  OnceOptions,
-  OnceResult,
-} from './coordination/index.ts';
+export type { LockOptions } from './coordination/index.ts';
+export type { MigrateOptions } from './migrations/migrate.ts';
+export type { MigrationState, MigrationStatus } from './migrations/plan.ts';
+export type { MigrationStatusOptions } from './migrations/migrate.ts';
+export type { OnceOptions, OnceResult } from './coordination/index.ts';
 export { DqliteError, type ErrorCode } from '../base/lib/errors.ts';
 export type {
   DatabaseStatistics,
@@ -136,7 +131,7 @@ export function administer({
 }): Cluster {
   const addresses = checkServers(servers, protection.dial === undefined);
   const host = createClientHost(nodeHost(), protection);
-  const finder = new LeaderFinder(host, addresses, connectTimeoutMs, clientDiagnosticsChannels());
+  const finder = new LeaderFinder(host, addresses, connectTimeoutMs);
   return new Cluster(host, finder, { connectTimeoutMs, acquireTimeoutMs });
 }
 export type { ArchiveVerification, Server, ServerRole } from '../protocol/report.ts';

@@ -6,9 +6,8 @@
 
 import type { ShellValue } from './session.ts';
 import { displayWidth, onOneLine, padEnd, padStart, wrapText } from './width.ts';
-import { valueJson, valueSql, valueText } from './values.ts';
 import { isBareIdentifier } from '../../base/sql/keywords.ts';
-import { quoteName } from '../../base/sql/quote.ts';
+import { quoteName, quoteText } from '../../base/sql/quote.ts';
 
 export const OUTPUT_MODES = [
   'box',
@@ -65,7 +64,7 @@ export function formatter(columns: readonly string[], settings: FormatSettings):
     case 'csv':
       return csvFormatter(columns, settings);
     case 'json':
-      return new JsonFormatter(columns);
+      return jsonFormatter(columns);
     case 'line':
       return lineFormatter(columns, settings);
     case 'list':
@@ -125,12 +124,10 @@ const COLUMN: GridStyle = {
   cell: splitLines,
 };
 const MARKDOWN: GridStyle = {
+  ...ASCII,
   top: undefined,
   middle: ['|', '-', '|', '|'],
   bottom: undefined,
-  left: '| ',
-  between: ' | ',
-  right: ' |',
   cell: text => [splitLines(text.replaceAll('\\', '\\\\').replaceAll('|', '\\|')).join('<br>')],
 };
 
@@ -139,9 +136,9 @@ interface Cell {
   readonly isNumber: boolean;
 }
 
-/** Narrows the widest columns until all fit into `room`. Returns undefined if they would become too narrow. */
-function fitWidths(widths: readonly number[], room: number): readonly number[] | undefined {
-  let left = room;
+/** Narrows the widest columns until all fit into `availableWidth`. Returns undefined if they would become too narrow. */
+function fitWidths(widths: readonly number[], availableWidth: number): readonly number[] | undefined {
+  let left = availableWidth;
   for (const [position, width] of widths.toSorted((a, b) => a - b).entries()) {
     const share = Math.floor(left / (widths.length - position));
     if (width > share) return share < MIN_WIDTH ? undefined : widths.map(natural => Math.min(natural, share));
@@ -302,28 +299,47 @@ function lineFormatter(columns: readonly string[], { nullText = 'NULL' }: Format
   });
 }
 
-class JsonFormatter implements Formatter {
-  readonly #names: readonly string[];
-  #count = 0;
+function jsonFormatter(columns: readonly string[]): Formatter {
+  const names = columns.map(name => JSON.stringify(name));
+  let count = 0;
+  const formatRow = (row: readonly ShellValue[]): string => {
+    const fields = row.map((value, column) => `${names[column]}:${valueJson(value)}`);
+    return `${count++ === 0 ? '[' : ',\n'}{${fields.join(',')}}`;
+  };
+  return { ...unbufferedFormatter('', formatRow), end: () => (count === 0 ? '[]\n' : ']\n') };
+}
 
-  constructor(columns: readonly string[]) {
-    this.#names = columns.map(name => JSON.stringify(name));
-  }
+function hex(bytes: Uint8Array): string {
+  return `x'${Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('hex')}'`;
+}
 
-  rows(rows: readonly (readonly ShellValue[])[]): string {
-    return rows
-      .map(row => {
-        const fields = row.map((value, column) => `${this.#names[column]}:${valueJson(value)}`);
-        return `${this.#count++ === 0 ? '[' : ',\n'}{${fields.join(',')}}`;
-      })
-      .join('');
-  }
+/** Formats a REAL so that it does not look like an INTEGER and round-trips exactly. */
+function realText(value: number): string {
+  if (value === Infinity) return 'Inf';
+  if (value === -Infinity) return '-Inf';
+  const text = Object.is(value, -0) ? '-0' : String(value);
+  if (/^-?\d+$/.test(text)) return `${text}.0`;
+  return text.includes('.') ? text : text.replace('e', '.0e');
+}
 
-  flush(): string {
-    return '';
-  }
+/** Formats a value for display or CSV. Blobs are written as SQL literals. */
+export function valueText(value: ShellValue, nullText: string): string {
+  if (value === null) return nullText;
+  if (typeof value === 'string') return value;
+  if (typeof value === 'number') return realText(value);
+  return typeof value === 'bigint' ? String(value) : hex(value);
+}
 
-  end(): string {
-    return this.#count === 0 ? '[]\n' : ']\n';
-  }
+/** Returns a value as JSON. Integers keep all digits. An infinite REAL becomes a number that is too large for a double. */
+export function valueJson(value: ShellValue): string {
+  if (value === null) return 'null';
+  if (typeof value === 'string') return JSON.stringify(value);
+  if (typeof value === 'number') return Number.isFinite(value) ? realText(value) : value > 0 ? '1e999' : '-1e999';
+  return typeof value === 'bigint' ? String(value) : `"${hex(value)}"`;
+}
+
+export function valueSql(value: ShellValue): string {
+  if (typeof value === 'string') return quoteText(value);
+  if (typeof value === 'number' && !Number.isFinite(value)) return value > 0 ? '9e999' : '-9e999';
+  return valueText(value, 'NULL');
 }

@@ -7,17 +7,17 @@ import { Cluster, type DatabaseSummary } from '../admin/cluster.ts';
 import { abortableGenerator } from '../changes/feed.ts';
 import { NodeStream, type StreamContext } from '../changes/node-stream.ts';
 import { Client, type SharedResources } from '../client.ts';
-import { readMigrations, type MigrateOptions } from '../coordination/index.ts';
 import type { ClientHost } from '../host.ts';
+import { readMigrationDirectory } from '../migrations/directory.ts';
+import { type MigrateOptions, emitMigrationWarning } from '../migrations/migrate.ts';
 import { isDatabaseName, throwUsage, resolveSettings, type ClientSettings } from '../options.ts';
 import { ConnectionLimit } from '../pool/connection-limit.ts';
 import { ParsedSqlCache } from '../parsing/parsed-sql.ts';
-import { clientDiagnosticsChannels } from '../tracing/events.ts';
 import { expectKind } from '../transport/connection.ts';
 import { LeaderFinder } from '../transport/leader.ts';
 import type { CallOptions, ConnectOptions } from '../types.ts';
 import { eachDatabase, listMatching, type EachOptions } from './each.ts';
-import { NodeSockets } from './node-sockets.ts';
+import { PerNodeSockets } from './node-sockets.ts';
 
 /** The options of `connect`, which apply to each database, and a limit for all of them. */
 export interface ConnectManyOptions extends Omit<ConnectOptions, 'database' | 'minConnections'> {
@@ -61,8 +61,8 @@ export class Databases implements AsyncDisposable {
     for (const name of ['database', 'minConnections', 'reads', 'maxStalenessMs'])
       if (name in options) throwUsage(`connectMany() does not accept the option "${name}"`, 'use connect() for that');
     const settings = resolveSettings({ ...others, database: '*' }, isDirect);
-    const finder = new LeaderFinder(host, settings.servers, settings.connectTimeoutMs, clientDiagnosticsChannels());
-    const sockets = settings.multiplex ? new NodeSockets(finder, host, settings.connectTimeoutMs) : undefined;
+    const finder = new LeaderFinder(host, settings.servers, settings.connectTimeoutMs);
+    const sockets = settings.multiplex ? new PerNodeSockets(finder, host, settings.connectTimeoutMs) : undefined;
     const [limit, lockLimit] = [new ConnectionLimit(max), new ConnectionLimit(max)];
     this.#settings = settings;
     this.#host = host;
@@ -125,7 +125,7 @@ export class Databases implements AsyncDisposable {
     this.#checkOpen();
     const { match, signal } = { ...options };
     const names = (await listMatching(this.cluster, match, { signal })).map(({ name }) => name);
-    return eachDatabase(names, options, (name, own) => work(this.get(name, { create: false }), name, own));
+    return eachDatabase(names, options, (name, signal) => work(this.get(name, { create: false }), name, signal));
   }
 
   /**
@@ -135,10 +135,8 @@ export class Databases implements AsyncDisposable {
    *     await tenants.migrate('migrations', { match: 'tenant-*' });
    */
   async migrate(folder: string, options: MigrateManyOptions): Promise<Map<string, string[]>> {
-    const directory = await readMigrations(folder);
-    const { applying, warning = (message: string) => process.emitWarning(message, 'DqliteMigrationWarning') } = {
-      ...options,
-    };
+    const directory = await readMigrationDirectory(folder);
+    const { applying, warning = emitMigrationWarning } = { ...options };
     const warned = new Set<string>();
     return this.#each(options, (db, database, signal) =>
       db.migrateFrom(directory, {
