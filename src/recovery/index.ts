@@ -1,9 +1,8 @@
 /** Administrative operations on data directories and databases. */
 
-export type { RestoreTarget } from './archive/index.ts';
+export { clusterListText, shortId, type RestoreTarget } from './archive/index.ts';
 export type { DamagedPages } from '../core/log/index.ts';
 export { assessDirectory, type DirectoryState } from './directory/assess.ts';
-export { clusterListText, shortId } from './restore/cluster-list.ts';
 export { convertToFullSnapshot } from './directory/convert.ts';
 export { dumpDatabase, type DirectoryDumpOptions } from './directory/dump.ts';
 export {

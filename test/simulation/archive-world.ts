@@ -26,6 +26,8 @@ import { SimulatedClock } from '../../src/base/simulation/clock.ts';
 import { Scheduler, SimulatedObjectStore, randomStreamFor } from '../../src/base/simulation/index.ts';
 import { simulatedTemporaryFile } from '../../src/base/simulation/temporary-file.ts';
 import { SimulatedThreads } from '../../src/base/simulation/threads.ts';
+import { decodeRange, withDamageErrors } from '../../src/recovery/archive/jobs.ts';
+import { readSnapshot } from '../../src/recovery/archive/read/base-snapshot.ts';
 import { Model, Workload } from '../support/archive/model.ts';
 
 export const CLUSTER = '0123456789abcdef0123456789abcdef';
@@ -335,11 +337,19 @@ export class ArchiveWorld {
   async replay(moment: RestoreTarget, pauseMs = 0): Promise<Omit<Checkpoint, 'timeMs'>> {
     const log = await (await this.open()).logAt(moment);
     const model = new Model();
-    await log.replay(
-      () => model,
-      entry => model.apply(entry),
-      () => (pauseMs === 0 ? undefined : this.sleep(pauseMs)),
+    const { reader, snapshot } = log;
+    const pause = (): Promise<void> | undefined => (pauseMs === 0 ? undefined : this.sleep(pauseMs));
+    if (snapshot !== undefined) await readSnapshot(reader, snapshot, model, pause);
+    const objects = log.decodeObjects(async (packed, slice) =>
+      withDamageErrors(packed.source, () => {
+        const range = decodeRange(packed, slice, 'combined');
+        return { ...range, entries: [...range.entries] };
+      }),
     );
+    for await (const [, entries] of objects) {
+      for (const entry of entries) model.apply(entry);
+      await pause();
+    }
     return { index: log.lastIndex, digest: model.digest() };
   }
 

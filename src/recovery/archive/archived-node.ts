@@ -78,9 +78,12 @@ export interface ArchiverOptions {
   /** This node's retention period, in days. The longest among the members applies. */
   readonly days: number;
 }
-
-/** Background reads share the archive with the chunk writer, so few may run concurrently. */
-export const MAX_BACKGROUND_REQUESTS = 8;
 export const MINUTE_MS = 60_000;
 export const HOUR_MS: number = 60 * MINUTE_MS;
 export const DAY_MS: number = 24 * HOUR_MS;
+
+export function randomBytes(random: Random, size: number): Uint8Array {
+  const bytes = new Uint8Array(size);
+  random.fill(bytes);
+  return bytes;
+}

@@ -7,6 +7,7 @@
  * retains them. Client writes never wait for the archive.
  */
 
+import { waitAtMost } from '../../base/host/index.ts';
 import type { ArchiveVerification } from '../../client/index.ts';
 import type { ArchiveReport } from '../../client/cluster/index.ts';
 import type { Timer } from '../../base/host/types.ts';
@@ -222,9 +223,9 @@ export class Archiver {
           : `entries ${first} to ${last} are missing from the archive: later commits cannot be restored until it is repaired`;
       return { kind: 'archive-incomplete', message };
     }
-    const doubt = check.uncheckedReason(this.#options.node.term);
-    if (doubt !== undefined) {
-      return { kind: 'archive-unchecked', message: `the archive is not known to be restorable: ${doubt}` };
+    const reason = check.uncheckedReason(this.#options.node.term);
+    if (reason !== undefined) {
+      return { kind: 'archive-unchecked', message: `the archive is not known to be restorable: ${reason}` };
     }
     const { ms, isKnown } = this.#unarchivedAge;
     if (isKnown && ms <= MAX_LAG_MS) return undefined;
@@ -239,12 +240,8 @@ export class Archiver {
     this.#timer?.cancel();
     this.#clusterTasks?.check.setTerm(undefined);
     const written = this.#running.then(() => this.#archiveRemaining()).catch(() => {});
-    let limit: Timer | undefined;
-    await Promise.race([
-      Promise.all([written, this.#clusterTasks?.maintenance.stop(), this.#verifier.stop()]),
-      new Promise<void>(resolve => (limit = clock.setTimer(SHUTDOWN_DRAIN_MS, resolve, true))),
-    ]);
-    limit?.cancel();
+    const stopped = Promise.all([written, this.#clusterTasks?.maintenance.stop(), this.#verifier.stop()]);
+    await waitAtMost(clock, SHUTDOWN_DRAIN_MS, stopped);
     this.#writerStore.abandon();
     this.#maintenanceStore.abandon();
     this.#packer.close();
@@ -256,10 +253,10 @@ export class Archiver {
     const { node } = this.#options;
     const writer = this.#ensureWriter(node.clusterId ?? node.provisionalId);
     if (writer === undefined || this.#problem !== undefined) return;
-    const wasOnDuty = this.#writerTerm !== undefined;
-    if (writer.isEndStale || (!wasOnDuty && writer.lastArchivedIndex! < node.appliedIndex)) await writer.findEnd();
+    const wasWriter = this.#writerTerm !== undefined;
+    if (writer.isEndStale || (!wasWriter && writer.lastArchivedIndex! < node.appliedIndex)) await writer.findEnd();
     // A follower's log no longer has the next entry. Writing would leave a gap that the leader may be about to fill.
-    if (!wasOnDuty && !this.#isWriter && writer.lastArchivedIndex! < node.log.firstIndex - 1) return;
+    if (!wasWriter && !this.#isWriter && writer.lastArchivedIndex! < node.log.firstIndex - 1) return;
     this.#isDrained = (writer.isOnTimeline && writer.lastArchivedIndex! >= node.appliedIndex) || (await writer.write());
   }
 

@@ -30,7 +30,7 @@ export interface WantedRange {
   readonly last: Index;
 }
 
-export interface ReplayResult<Entries = RaftEntry[]> {
+export interface ReplayResult<Entries> {
   /** The term of the entry before the requested range. `term` is the term of the last entry in the range. */
   readonly previousTerm: Term | undefined;
   readonly term: Term | undefined;
@@ -44,8 +44,8 @@ export class PackerJobs {
     return pack(content, quality, key);
   }
 
-  unpack({ source, bytes, keys }: PackedObject): Uint8Array {
-    return unpack(bytes, source, keys);
+  unpack(packed: PackedObject): Uint8Array {
+    return unpackObject(packed);
   }
 
   packPart(number: number, pages: Uint8Array, quality: number, key: Uint8Array | undefined): Uint8Array {
@@ -53,14 +53,14 @@ export class PackerJobs {
   }
 
   unpackPart(packed: PackedObject, number: number): Uint8Array {
-    return withDamageErrors(packed.source, () => concatParts([...this.#unpackBlocks(packed, number)]));
+    return withDamageErrors(packed.source, () => concatParts([...unpackBlocks(packed, number)]));
   }
 
   /** Returns whether an object is readable and equals `content`. Pass `part`, the part number, for a format 2 snapshot part. */
   hasContent(packed: PackedObject, content: Uint8Array, part: number | undefined): boolean {
     let offset = 0;
     try {
-      for (const piece of part === undefined ? [this.unpack(packed)] : this.#unpackBlocks(packed, part)) {
+      for (const piece of part === undefined ? [this.unpack(packed)] : unpackBlocks(packed, part)) {
         for (let i = 0; i < piece.length; i++) if (piece[i] !== content[offset++]) return false;
       }
     } catch (error) {
@@ -74,7 +74,7 @@ export class PackerJobs {
   sumPart(packed: PackedObject, number: number, pages: readonly number[]): number[] {
     return withDamageErrors(packed.source, () => {
       const sums: number[] = [];
-      for (const block of this.#unpackBlocks(packed, number)) {
+      for (const block of unpackBlocks(packed, number)) {
         for (let offset = 0; offset < block.length; offset += PAGE_SIZE)
           sums.push(pageChecksum(pages[sums.length] ?? 0, block.subarray(offset, offset + PAGE_SIZE)));
       }
@@ -83,24 +83,16 @@ export class PackerJobs {
     });
   }
 
-  /** Returns entries that have the same effect on the databases as the requested range. */
-  replay(packed: PackedObject, wanted: WantedRange): ReplayResult {
-    return withDamageErrors(packed.source, () => {
-      const { entries, ...terms } = this.#replay(packed, wanted);
-      return { ...terms, entries: [...entries] };
-    });
-  }
-
-  /** Like `replay`, but returns checksums instead of pages, which can be thousands of times the size of the object. */
+  /** Returns the page checksums of a range's commands. The pages themselves can be thousands of times the size of the object. */
   sumLog(packed: PackedObject, wanted: WantedRange): ReplayResult<CommandChecksums[]> {
     return withDamageErrors(packed.source, () => {
-      const { entries, ...terms } = this.#replay(packed, wanted);
+      const { previousTerm, term, entries } = decodeRange(packed, wanted, 'combined');
       const commands: CommandChecksums[] = [];
       for (const { type, term, data } of entries) {
         const command = type === 'command' ? commandChecksums(term, data) : undefined;
         if (command !== undefined) commands.push(command);
       }
-      return { ...terms, entries: commands };
+      return { previousTerm, term, entries: commands };
     });
   }
 
@@ -108,7 +100,7 @@ export class PackerJobs {
   verify(packed: PackedObject, object: MergedObjectName): TermRanges {
     return withDamageErrors(packed.source, () => {
       const blocks: Uint8Array[] = [];
-      const content = this.#decodeMerged(packed, object, blocks);
+      const content = decodeMerged(packed, object, blocks);
       content.verify();
       freeBuffers(largeBuffers(blocks));
       return content.index.terms;
@@ -122,10 +114,11 @@ export class PackerJobs {
   merge(packed: PackedObject, wanted: WantedRange): Index {
     const { object, first } = wanted;
     const unpacked: Uint8Array[] = [];
+    // Verify the source first, or the new object's checksum could make incorrectly decoded entries look valid.
     const { previousTerm, timeOf, entries } = withDamageErrors(packed.source, () =>
-      this.#exactEntries(packed, wanted, unpacked),
+      decodeRange(packed, wanted, 'verified', unpacked),
     );
-    const builder = (this.#builder ??= new MergedBuilder(first, previousTerm));
+    const builder = (this.#builder ??= new MergedBuilder(first, previousTerm!));
     if (builder.lastIndex !== first - 1 || builder.term !== previousTerm) return first - 1;
     for (const entry of entries) {
       if (builder.isFull || (object.kind === 'chunk' && builder.isHalfFull)) break;
@@ -141,51 +134,63 @@ export class PackerJobs {
     this.#builder = undefined;
     return builder?.finish(key);
   }
+}
 
-  *#unpackBlocks(packed: PackedObject, number: number): Generator<Uint8Array> {
-    for (const [block, { offset, size }] of blockRanges(packed.bytes).entries()) {
-      const content = this.unpack({ ...packed, bytes: packed.bytes.subarray(offset, offset + size) });
-      yield pagesOfBlock(content, (number - 1) * SLOTS_PER_PART + block * SLOTS_PER_BLOCK);
-    }
-  }
+const unpackObject = ({ source, bytes, keys }: PackedObject): Uint8Array => unpack(bytes, source, keys);
 
-  #replay(packed: PackedObject, { object, first, last }: WantedRange): ReplayResult<Iterable<RaftEntry>> {
-    if (object.kind === 'merged') {
-      const content = this.#decodeMerged(packed, object);
-      const { terms } = content.index;
-      const entries = content.combined(first, last);
-      return { previousTerm: termIn(terms, first - 1), term: termIn(terms, last), entries };
-    }
-    const chunk = decodeAndCheckChunk(object, this.unpack(packed));
-    const entries = chunk.entries.slice(first - chunk.first, last + 1 - chunk.first);
-    return { previousTerm: termInChunk(chunk, first - 1), term: termInChunk(chunk, last), entries };
+function* unpackBlocks(packed: PackedObject, number: number): Generator<Uint8Array> {
+  for (const [block, { offset, size }] of blockRanges(packed.bytes).entries()) {
+    const content = unpackObject({ ...packed, bytes: packed.bytes.subarray(offset, offset + size) });
+    yield pagesOfBlock(content, (number - 1) * SLOTS_PER_PART + block * SLOTS_PER_BLOCK);
   }
+}
 
-  #exactEntries(
-    packed: PackedObject,
-    { object, first, last }: WantedRange,
-    unpacked: Uint8Array[],
-  ): { previousTerm: Term; timeOf: (index: Index) => number; entries: Iterable<RaftEntry> } {
-    if (object.kind === 'chunk') {
-      unpacked.push(this.unpack(packed));
-      const chunk = decodeAndCheckChunk(object, unpacked[0]!);
-      const entries = chunk.entries.slice(first - chunk.first, last + 1 - chunk.first);
-      return { previousTerm: termInChunk(chunk, first - 1)!, timeOf: commitTimeLookup(chunk.times), entries };
-    }
-    const content = this.#decodeMerged(packed, object, unpacked);
-    // Verify the source first, or the new object's checksum could make incorrectly decoded entries look valid.
-    content.verify();
-    const [previousTerm, timeOf] = [termIn(content.index.terms, first - 1)!, commitTimeLookup(content.commits.times)];
-    return { previousTerm, timeOf, entries: content.entries(first, last) };
-  }
+/** The entries of a range. `timeOf` returns the commit time of an entry, given its index. */
+interface DecodedRange extends ReplayResult<Iterable<RaftEntry>> {
+  readonly timeOf: (index: Index) => number;
+}
 
-  /** `unpacked` receives the buffers that the result uses. */
-  #decodeMerged(packed: PackedObject, name: MergedObjectName, unpacked: Uint8Array[] = []): MergedContent {
-    return MergedContent.decode(name, packed.bytes, bytes => {
-      unpacked.push(this.unpack({ ...packed, bytes }));
-      return unpacked.at(-1)!;
-    });
-  }
+/**
+ * Decodes a range of a log object. `combined` yields fewer entries with the same effect on the databases. `verified` checks a
+ * merged object against its checksum first. `unpacked` receives the buffers that the result uses. Throws DecodeError.
+ */
+export function decodeRange(
+  packed: PackedObject,
+  { object, first, last }: WantedRange,
+  mode: 'exact' | 'verified' | 'combined',
+  unpacked: Uint8Array[] = [],
+): DecodedRange {
+  if (object.kind === 'merged') return decodeMergedRange(decodeMerged(packed, object, unpacked), { first, last }, mode);
+  unpacked.push(unpackObject(packed));
+  const chunk = decodeAndCheckChunk(object, unpacked.at(-1)!);
+  return {
+    previousTerm: termInChunk(chunk, first - 1),
+    term: termInChunk(chunk, last),
+    entries: chunk.entries.slice(first - chunk.first, last + 1 - chunk.first),
+    timeOf: commitTimeLookup(chunk.times),
+  };
+}
+
+/** Like `decodeRange`, for a merged object that is already unpacked. */
+export function decodeMergedRange(
+  content: MergedContent,
+  { first, last }: Omit<WantedRange, 'object'>,
+  mode: 'exact' | 'verified' | 'combined',
+): DecodedRange {
+  if (mode === 'verified') content.verify();
+  return {
+    previousTerm: termIn(content.index.terms, first - 1),
+    term: termIn(content.index.terms, last),
+    entries: mode === 'combined' ? content.combined(first, last) : content.entries(first, last),
+    timeOf: commitTimeLookup(content.commits.times),
+  };
+}
+
+function decodeMerged(packed: PackedObject, name: MergedObjectName, unpacked: Uint8Array[]): MergedContent {
+  return MergedContent.decode(name, packed.bytes, bytes => {
+    unpacked.push(unpackObject({ ...packed, bytes }));
+    return unpacked.at(-1)!;
+  });
 }
 
 /** Runs a job. Byte arrays of 64 KiB or more in the arguments may be transferred, so the caller must not reuse them. */

@@ -3,6 +3,7 @@
 import { decrypt, encrypt, wrappingKeyId, type ObjectStore, type Random } from '../../base/host/index.ts';
 import { encodeHex } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { randomBytes } from './archived-node.ts';
 
 const KEY_BYTES = 32;
 const ID_BYTES = 8;
@@ -88,11 +89,8 @@ export async function storeKeys(
   const { ids, byId, intactNames } = await readKeys(objects, cluster, secrets);
   for (const [id, key] of known?.byId ?? []) byId.set(id, key);
   if (byId.size === 0 && random !== undefined) {
-    const key = new Uint8Array(KEY_BYTES);
-    const id = new Uint8Array(ID_BYTES);
-    random.fill(key);
-    random.fill(id);
-    byId.set(encodeHex(id), key);
+    const key = randomBytes(random, KEY_BYTES);
+    byId.set(encodeHex(randomBytes(random, ID_BYTES)), key);
   }
   for (const [id, key] of byId) {
     for (const secret of secrets) {

@@ -8,6 +8,7 @@ import { IntTable } from '../../base/lib/int-table.ts';
 import { crc32, decodeCommand, type FramesCommand, type SnapshotSink } from '../../core/disk-format/index.ts';
 import type { Term } from '../../core/raft/index.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, sizeField, headerPageCount } from '../../core/pages/index.ts';
+import { databaseKey } from './format/chunk.ts';
 
 /** Bytes of page 1 that differ between nodes: file format, change counter and size, version-valid-for and SQLite version numbers. */
 const NODE_LOCAL_RANGES: readonly (readonly [start: number, end: number])[] = [
@@ -96,13 +97,7 @@ export class PageChecksums implements SnapshotSink {
     this.#currentDatabase.resize(pageCount);
   }
 
-  /** Applies the data of a command, as `Database.apply` does. Throws DecodeError. */
-  apply(term: Term, data: Uint8Array): void {
-    const command = commandChecksums(term, data);
-    if (command !== undefined) this.applyChecksums(command);
-  }
-
-  /** Throws DecodeError. */
+  /** Applies a command by the rules of `ReplicatedDatabase.apply`. Throws DecodeError. */
   applyChecksums(command: CommandChecksums): void {
     const { term, databaseKey, sourceKey } = command;
     // A new leader does not finish its predecessor's transactions.
@@ -197,9 +192,4 @@ function addToTransaction(pages: UnfinishedTransaction, { pageNumbers, checksums
     pages.highestPage = Math.max(pages.highestPage, page);
   }
   Object.assign(pages, header);
-}
-
-/** Returns a database name as a byte string, because a name need not be valid UTF-8. */
-function databaseKey(name: Uint8Array): string {
-  return String.fromCharCode(...name);
 }

@@ -1,11 +1,12 @@
 /** Leaves the other databases out of a log, so that replaying it needs no space for them. */
 
-import { DecodeError, decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { bytesKey } from '../../core/engine/index.ts';
 import type { LogContent, Snapshot } from '../../core/log/index.ts';
 import { sizeField } from '../../core/pages/index.ts';
-import { decodeCommand, isFork, type FramesCommand, type SnapshotSink } from '../../core/disk-format/index.ts';
+import { isFork, type SnapshotSink } from '../../core/disk-format/index.ts';
 import type { RaftEntry, Index } from '../../core/raft/index.ts';
+import { tryDecodeFrames } from '../archive/format/chunk.ts';
 
 const READ_BYTES = 4 * 1024 * 1024;
 
@@ -68,20 +69,10 @@ export class SingleDatabaseLog implements LogContent {
 
   #isUnneeded(entry: RaftEntry): boolean {
     const command = tryDecodeFrames(entry);
+    // An undecodable entry is kept, so that the replay reports it.
     if (command === undefined || bytesKey(command.name) === this.#databaseKey) return false;
     const isDeletion = command.count === 1 && command.pageNumber(0) === 1 && sizeField(command.pageData(0)) === 0;
     this.otherDatabases[isDeletion ? 'delete' : 'add'](decodeUtf8(command.name));
     return !this.#neededDatabases.has(bytesKey(command.name));
-  }
-}
-
-function tryDecodeFrames({ type, data }: RaftEntry): FramesCommand | undefined {
-  try {
-    const command = type === 'command' ? decodeCommand(data) : undefined;
-    return command?.kind === 'frames' ? command : undefined;
-  } catch (error) {
-    // Keep an undecodable entry, so that the replay reports it.
-    if (error instanceof DecodeError) return undefined;
-    throw error;
   }
 }

@@ -7,6 +7,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import type { LogContent } from '../../core/log/index.ts';
 import { PageFile } from '../../core/pages/index.ts';
 import type { RaftEntry } from '../../core/raft/index.ts';
+import type { SqliteEnvironment } from '../../core/sqlite/index.ts';
 
 const READ_BYTES = 1024 * 1024;
 const CACHE_BYTES = 16 * 1024 * 1024;
@@ -16,13 +17,14 @@ const CACHE_BYTES = 16 * 1024 * 1024;
  * applied and total byte counts. Large databases go to the empty file `scratch`, or stay in memory without one. Rejects
  * with DqliteError DAMAGED, or with `FileError`.
  */
-export function replay(
+export async function replay(
   host: Host,
   log: LogContent,
   onProgress: (done: number, total: number) => void = () => {},
   scratch?: TemporaryFile,
 ): Promise<Engine> {
-  return createFilledEngine(host, async engine => {
+  const engine = await Engine.create(defaultEngineOptions, host.clock, sqliteEnvironmentOf(host), silentLogger);
+  try {
     if (scratch !== undefined) engine.usePageFile(pageFileOn(scratch), () => Promise.resolve());
     let applied = log.snapshot?.index ?? 0;
     if (log.snapshot !== undefined) await log.readSnapshot(engine.createRestorer());
@@ -31,24 +33,10 @@ export function replay(
     while (applied < log.lastIndex) {
       for (const entry of await log.readEntries(applied + 1, log.lastIndex, READ_BYTES)) {
         done += entry.data.length;
-        apply(engine, ++applied, entry, `entry ${applied}`);
+        apply(engine, ++applied, entry);
       }
       onProgress(done, total);
     }
-  });
-}
-
-async function createFilledEngine(host: Host, fill: (engine: Engine) => Promise<void>): Promise<Engine> {
-  const { clock, random, sameBytes } = host;
-  const environment = {
-    wallMs: () => clock.wallMs(),
-    monotonicMs: () => clock.monotonicMs(),
-    fillRandom: (bytes: Uint8Array) => random.fill(bytes),
-    sameBytes,
-  };
-  const engine = await Engine.create(defaultEngineOptions, clock, environment, silentLogger);
-  try {
-    await fill(engine);
     // Discard any large transaction whose last part is missing, by entering term 0, which no entry has.
     engine.splitTransactions.enterTerm(0);
     return engine;
@@ -58,13 +46,23 @@ async function createFilledEngine(host: Host, fill: (engine: Engine) => Promise<
   }
 }
 
-function apply(engine: Engine, index: number, { term, type, data }: RaftEntry, name: string): void {
+/** Returns the clock, randomness and byte comparison that SQLite gets from a host. */
+export function sqliteEnvironmentOf({ clock, random, sameBytes }: Host): SqliteEnvironment {
+  return {
+    wallMs: () => clock.wallMs(),
+    monotonicMs: () => clock.monotonicMs(),
+    fillRandom: bytes => random.fill(bytes),
+    sameBytes,
+  };
+}
+
+function apply(engine: Engine, index: number, { term, type, data }: RaftEntry): void {
   engine.splitTransactions.enterTerm(term);
   try {
     if (type === 'command') engine.apply(index, data);
   } catch (error) {
     if (!(error instanceof DecodeError)) throw error;
-    throw new DqliteError('DAMAGED', `${name} cannot be applied: ${error.message}`, {
+    throw new DqliteError('DAMAGED', `entry ${index} cannot be applied: ${error.message}`, {
       cause: error,
       hint: 'a newer version of dqlite may have written it',
     });

@@ -118,16 +118,10 @@ function segmentsAfter(snapshotIndex: Index, surveyed: readonly SurveyedSegment[
   return segments;
 }
 
-function snapshotOf(report: SnapshotReport): Snapshot | undefined {
-  if (report.configuration === undefined || report.configurationIndex === undefined) return undefined;
-  const name = parseFileName(report.file);
+function snapshotOf({ file, configuration, configurationIndex }: SnapshotReport): Snapshot | undefined {
+  if (configuration === undefined || configurationIndex === undefined) return undefined;
+  const name = parseFileName(file);
   if (name?.kind !== 'snapshot') return undefined;
   const { term, index, timestampMs } = name;
-  return {
-    term,
-    index,
-    timestampMs,
-    configuration: report.configuration,
-    configurationIndex: report.configurationIndex,
-  };
+  return { term, index, timestampMs, configuration, configurationIndex };
 }

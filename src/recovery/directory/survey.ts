@@ -26,6 +26,7 @@ import {
 import { isSnapshotReplaced, SnapshotStore, type DamagedPages } from '../../core/log/index.ts';
 import { PAGE_SIZE, type StoredDatabase } from '../../core/pages/index.ts';
 import { decodeConfiguration, type Configuration, type RaftEntryType } from '../../core/raft/index.ts';
+import { pageNumbersOf } from '../archive/format/chunk.ts';
 
 export interface MetadataReport {
   readonly file: string;
@@ -160,11 +161,7 @@ class DirectoryInspector {
   readonly #configurations: { index: number; configuration: Configuration }[] = [];
   readonly #databases = new Map<string, { transactions: number; pageImages: number }>();
   readonly #sizes = new DatabaseSizes();
-  readonly #incompatible: {
-    shrink?: IncompatibleEntry;
-    part?: IncompatibleEntry;
-    fork?: IncompatibleEntry;
-  } = {};
+  readonly #incompatible: Partial<Record<'shrink' | 'part' | 'fork', IncompatibleEntry>> = {};
   #totalBytes = 0;
   #doneBytes = 0;
 
@@ -224,11 +221,7 @@ class DirectoryInspector {
   }
 
   async #inspectSnapshots(names: readonly string[]): Promise<SnapshotReport[]> {
-    const found: SnapshotFileName[] = [];
-    for (const name of names) {
-      const parsed = parseFileName(name);
-      if (parsed?.kind === 'snapshot') found.push(parsed);
-    }
+    const found = names.map(parseFileName).filter(parsed => parsed?.kind === 'snapshot');
     found.sort((a, b) => a.term - b.term || a.index - b.index || a.timestampMs - b.timestampMs);
     const roots = await Promise.all(
       found.map(snapshot => readRootFile(this.#frozenFiles, snapshot).catch(() => undefined)),
@@ -348,17 +341,15 @@ export async function surveySegments(
   closed.sort((a, b) => a.first - b.first || a.last - b.last);
   open.sort((a, b) => a.counter - b.counter);
   const surveyed: SurveyedSegment[] = [];
-  for (const { name, first, last } of closed) {
-    surveyed.push(await surveySegment(files, directory, name, first, last));
-    onRead(surveyed.at(-1)!.report.size);
-  }
-  let next = Math.max(snapshotIndex, closed.at(-1)?.last ?? 0) + 1;
-  for (const { name } of open) {
-    const one = await surveySegment(files, directory, name, next, undefined);
-    surveyed.push(one);
-    onRead(one.report.size);
-    next = one.index.lastIndex + 1;
-  }
+  const add = async (name: string, first: number, last: number | undefined): Promise<number> => {
+    const segment = await surveySegment(files, directory, name, first, last);
+    surveyed.push(segment);
+    onRead(segment.report.size);
+    return segment.index.lastIndex;
+  };
+  for (const { name, first, last } of closed) await add(name, first, last);
+  let lastIndex = Math.max(snapshotIndex, closed.at(-1)?.last ?? 0);
+  for (const { name } of open) lastIndex = await add(name, lastIndex + 1, undefined);
   return surveyed;
 }
 
@@ -415,7 +406,7 @@ function describeEntryData(
     const command = decodeCommand(data);
     switch (command.kind) {
       case 'frames': {
-        const pageNumbers = Array.from({ length: command.count }, (_, page) => command.pageNumber(page));
+        const pageNumbers = pageNumbersOf(command);
         const part = command.part === undefined ? {} : { part: command.part };
         const source = command.source && { source: decodeUtf8(command.source) };
         return { command: 'frames', database: decodeUtf8(command.name), pageNumbers, ...part, ...source };

@@ -27,7 +27,7 @@ export interface OpenedCommit {
 
 /** Rejects with DqliteError CONFIGURATION if the archive has no such commit. The caller must close the result. */
 export async function openCommit({ archive, database, spool }: HistorySource, entry: number): Promise<OpenedCommit> {
-  for await (const [timeline, change] of archive.locatedChangesUpTo(entry, database)) {
+  for await (const [timeline, change] of archive.changesUpTo(entry, database)) {
     if (change.entry !== entry)
       throw notChangedError(entry, database, `the last change before it is entry ${change.entry}`);
     const point = { timeline, lastIndex: entry - 1 };

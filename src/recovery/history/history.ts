@@ -85,7 +85,7 @@ export async function* readHistory(
   }
   let [changes, pages, limit] = [[] as Change[], 0, FIRST_WINDOW_COMMITS];
   let current: RestorePoint['timeline'] | undefined;
-  for await (const [timeline, change] of source.archive.locatedChangesUpTo(until, source.database)) {
+  for await (const [timeline, change] of source.archive.changesUpTo(until, source.database)) {
     if (since instanceof Date ? change.timeMs < since.getTime() : change.entry < (since ?? 0)) break;
     const isFull = changes.length === limit || pages + change.pages > limit * PAGES_PER_COMMIT;
     const isLarge = change.pages > LARGE_COMMIT_PAGES;

@@ -2,9 +2,8 @@
 
 import { openArchive, type UndoTarget } from '../index.ts';
 import {
-  commandsOf,
-  combinedCommands,
   openLastRewrite,
+  readCommands,
   type Archive,
   type RestoreTarget,
   type PlaceOptions,
@@ -104,11 +103,11 @@ export async function checkArchived(options: PastOptions): Promise<void> {
 }
 
 function statusWhenArchived(
-  moment: RestoreTarget,
+  target: RestoreTarget,
   { host, servers }: ArchiveAccess,
   onLag?: PastOptions['onLag'],
 ): Promise<ClusterStatus> {
-  return whenArchived(host.clock, moment, () => clusterStatus(host, servers), onLag);
+  return whenArchived(host.clock, target, () => clusterStatus(host, servers), onLag);
 }
 
 /** Like `locateArchive`. Without a restore point, it waits until the latest change has been archived. */
@@ -132,9 +131,9 @@ export function undoTarget(
     const log = cluster === archive.cluster ? await archive.laterLog(point, database) : undefined;
     if (log === undefined) return undefined;
     const end = { cluster: archive.cluster, index: log.last, term: log.term };
-    if (everyCommit) return { commands: commandsOf(log), end };
+    if (everyCommit) return { commands: readCommands(log, false), end };
     const rewrite = await openLastRewrite(archive, log, spool);
-    const commands = combinedCommands({ ...log, after: rewrite?.entry ?? log.after });
+    const commands = readCommands({ ...log, after: rewrite?.entry ?? log.after }, true);
     return { rewrite, commands, end };
   };
   return { host, servers, database, spool, laterLog };

@@ -16,6 +16,7 @@ import {
   type Threads,
 } from '../../base/host/index.ts';
 import { Writer } from '../../base/lib/bytes.ts';
+import { sqliteEnvironmentOf } from '../directory/replay.ts';
 import type { RestorePointText } from './restore-point-tasks.ts';
 import { SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, setValidSize, setSchemaCookie } from '../../core/pages/index.ts';
@@ -69,19 +70,14 @@ export class QueryEngine {
   readonly #net: ChannelNet;
   readonly #acceptor: Acceptor;
 
-  static async start(
-    { clock, random, sameBytes }: Host,
-    setup: QuerySetup,
-    sourceOf: PageSourceLookup,
-  ): Promise<QueryEngine> {
-    const environment = {
-      wallMs: () => clock.wallMs(),
-      monotonicMs: () => clock.monotonicMs(),
-      fillRandom: (bytes: Uint8Array) => random.fill(bytes),
-      ...{ sameBytes, sourceOf },
-    };
+  static async start(host: Host, setup: QuerySetup, sourceOf: PageSourceLookup): Promise<QueryEngine> {
+    const environment = { ...sqliteEnvironmentOf(host), sourceOf };
     const options = { ...defaultEngineOptions, maxStepMs: MAX_STEP_MS };
-    const started = new QueryEngine(await Engine.create(options, clock, environment, silentLogger), setup, sourceOf);
+    const started = new QueryEngine(
+      await Engine.create(options, host.clock, environment, silentLogger),
+      setup,
+      sourceOf,
+    );
     await started.#acceptor.listen(PLACEHOLDER_ADDRESS);
     return started;
   }

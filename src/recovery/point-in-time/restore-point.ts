@@ -13,12 +13,10 @@ import {
 import { Client, type ConnectOptions } from '../../client/index.ts';
 import { nodeHost, parseAddress, temporaryDirectory, type Protection } from '../../base/host/index.ts';
 import { restorePointText } from './restore-point-tasks.ts';
-import { writeIdentity } from '../directory/restored-identity.ts';
 import {
   databaseNames,
   fork,
   requireDatabaseKey,
-  originOf,
   previewUndo,
   openRestoredState,
   RestoredSource,
@@ -98,7 +96,7 @@ export async function listMoments(
 /** Yields the log entries that changed a database, newest first from `at`. The state before a change is at its `entry` minus 1. */
 export async function* listChanges(options: PastOptions, database: string): AsyncGenerator<Change> {
   const { archive } = await locateCurrentArchive(options);
-  yield* archive.changesUpTo(restoreTargetOf(options), database);
+  for await (const [, change] of archive.changesUpTo(restoreTargetOf(options), database)) yield change;
 }
 
 /** All databases of a cluster as of a restore point. Call `close` to free its threads and temporary files. */
@@ -157,9 +155,7 @@ export class Past implements AsyncDisposable {
   /** Reports what `undo` would change, what would still differ, and whether it would fail. Takes no write lock. */
   async preview(database: string, options: UndoOptions = {}): Promise<UndoPreview> {
     const target = this.#undoTargetFor(database);
-    return this.#withSource(database, restored =>
-      withOpenSource(restored, source => previewUndo(source, target, options)),
-    );
+    return this.#withSource(database, false, source => previewUndo(source, target, options));
   }
 
   /** Returns the `differences` of `preview`. */
@@ -184,20 +180,14 @@ export class Past implements AsyncDisposable {
    */
   async undo(database: string, options: UndoOptions = {}): Promise<readonly string[]> {
     const target = this.#undoTargetFor(database);
-    return this.#withSource(database, async restored => {
-      // Undoing a whole database uploads it, so fetch all its pages first.
-      if (options.tables === undefined) await restored.fetchAllPages(this.onProgress);
-      return withOpenSource(restored, source => undo(source, target, options));
-    });
+    // Undoing a whole database uploads it, so fetch all its pages first.
+    return this.#withSource(database, options.tables === undefined, source => undo(source, target, options));
   }
 
   /** Copies a database to a new name in the running cluster. */
   async fork(database: string, name: string): Promise<void> {
     const target = { ...requireRunningCluster(this.#access), database: name };
-    return this.#withSource(database, async restored => {
-      await restored.fetchAllPages(this.onProgress);
-      await withOpenSource(restored, source => fork(source, `${database} ${this.at.valueOf()}`, target));
-    });
+    return this.#withSource(database, true, source => fork(source, `${database} ${this.at.valueOf()}`, target));
   }
 
   /** Writes a database to a SQLite file. Overwrites an existing file only with `force`. */
@@ -223,11 +213,7 @@ export class Past implements AsyncDisposable {
   /** Writes a data directory with all databases. A node started on it at `address` bootstraps a new cluster. */
   async saveDirectory(directory: string, address: string): Promise<void> {
     parseAddress(address);
-    const host = nodeHost();
-    const self = { id: RESTORED_NODE_ID, address };
-    await writeDirectory(host, this.#restored, { directory, self, onProgress: this.onProgress }, () =>
-      writeIdentity(host, directory, self, originOf(this.#restored.point)),
-    );
+    await writeDirectory(nodeHost(), this.#restored, directory, { id: RESTORED_NODE_ID, address }, this.onProgress);
   }
 
   /** Frees the threads, memory and temporary files. First close any clients returned by `connect`. */
@@ -247,7 +233,7 @@ export class Past implements AsyncDisposable {
   }
 
   /** Keeps the fetched pages of the last database, because an undo usually follows its preview. */
-  async #withSource<T>(database: string, use: (source: RestoredSource) => Promise<T>): Promise<T> {
+  async #withSource<T>(database: string, fetchesAll: boolean, use: (source: SourceDatabase) => Promise<T>): Promise<T> {
     const { pages } = this.#restored;
     const key = requireDatabaseKey(pages, database);
     if (this.#cachedSource?.source.databaseKey !== key) {
@@ -257,18 +243,11 @@ export class Past implements AsyncDisposable {
     const current = this.#cachedSource;
     current.users++;
     try {
-      return await use(current.source);
+      if (fetchesAll) await current.source.fetchAllPages(this.onProgress);
+      const source = await current.source.open();
+      return await use(source).finally(() => source.close());
     } finally {
       if (--current.users === 0 && current !== this.#cachedSource) current.source.close();
     }
-  }
-}
-
-async function withOpenSource<T>(restored: RestoredSource, use: (source: SourceDatabase) => Promise<T>): Promise<T> {
-  const source = await restored.open();
-  try {
-    return await use(source);
-  } finally {
-    source.close();
   }
 }

@@ -6,6 +6,8 @@ import {
   listClusters,
   openArchiveLocation,
   PageReader,
+  clusterListText,
+  shortId,
   type RestoreTarget,
   type PlaceOptions,
   type RestoredFrom,
@@ -16,7 +18,6 @@ import { bytesKey, keyBytes } from '../../core/engine/index.ts';
 import type { Host } from '../../base/host/index.ts';
 import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { clusterListText, shortId } from './cluster-list.ts';
 
 export interface OpenArchiveOptions {
   readonly host: Host;
@@ -88,10 +89,10 @@ export function createSpoolOptions(
 export async function openRestoredState(
   host: Host,
   archive: Archive,
-  moment: RestoreTarget,
+  target: RestoreTarget,
   { onProgress, ...scratch }: RestoreOptions,
 ): Promise<RestoredState> {
-  const logs = await archive.logsAt(moment);
+  const logs = await archive.logsAt(target);
   const { timeline, lastIndex } = logs.at(-1)!;
   const spool = createSpoolOptions(host, scratch);
   const pages = await PageReader.open(logs, spool, ({ entry, fraction }) => onProgress?.(entry, lastIndex, fraction));

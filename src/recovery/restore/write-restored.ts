@@ -1,5 +1,7 @@
 /** Writes restored databases to SQLite files or to a data directory. */
 
+import { IdFile } from '../../core/replica/id-file.ts';
+import { newClusterId } from '../../core/replica/index.ts';
 import { ArchivePageCache, type PageRange, type PageReader } from '../archive/index.ts';
 import { keyBytes } from '../../core/engine/index.ts';
 import { silentLogger, type Host } from '../../base/host/index.ts';
@@ -14,9 +16,10 @@ import {
   snapshotContentSize,
 } from '../../core/disk-format/index.ts';
 import type { RaftPeer } from '../../core/raft/index.ts';
+import { restoredIdFileFields } from '../directory/restored-identity.ts';
 import { fileNamesFor } from './file-names.ts';
 import { checkOutput, createOutput } from '../output-file.ts';
-import { requireDatabaseKey, type RestoredState } from './restore.ts';
+import { requireDatabaseKey, originOf, type RestoredState } from './restore.ts';
 
 export interface SavedDatabase {
   readonly database: string;
@@ -113,19 +116,16 @@ const directoryNotEmptyError = (directory: string): DqliteError =>
 
 /**
  * Writes a data directory whose node is the only member of a new cluster. No node can start from it until
- * `writeIdentity` has resolved. Rejects with DqliteError or `FileError` if the directory is in use or has data.
+ * it is complete. Rejects with DqliteError or `FileError` if the directory is in use or has data.
  */
 export async function writeDirectory(
   host: Host,
   restored: RestoredState,
-  {
-    directory,
-    self,
-    onProgress,
-  }: { readonly directory: string; readonly self: RaftPeer; readonly onProgress: OnProgress },
-  writeIdentity: () => Promise<void>,
+  directory: string,
+  self: RaftPeer,
+  onProgress: OnProgress,
 ): Promise<void> {
-  const { files } = host;
+  const { files, random } = host;
   await checkDirectory(host, directory);
   const log = await Log.open({ ...host, directory, logger: silentLogger });
   try {
@@ -135,7 +135,8 @@ export async function writeDirectory(
       await (await files.open(marker, { mode: 'create' })).close();
     await files.syncDirectory(directory);
     await log.installSnapshot(await stageSnapshot(log, restored, self, onProgress));
-    await writeIdentity();
+    const idFile = await IdFile.open(files, directory);
+    await idFile.write(self, restoredIdFileFields(newClusterId(random), originOf(restored.point)));
     await files.remove(marker);
     await files.syncDirectory(directory);
   } finally {

@@ -10,11 +10,11 @@
  * `restart` starts by removing everything.
  */
 
+import { sleep } from '../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import { CANNOT_SHRINK_MESSAGE } from '../../core/sqlite/index.ts';
-import { convertPages } from './convert-pages.ts';
 import { fts5CopyProblem } from './fts5-rows.ts';
 import {
   hasAutoVacuum,
@@ -28,7 +28,7 @@ import {
 import { buildInserts } from './insert.ts';
 import { connectServer, type DatabaseAddress, type TransferConnection } from './server-connection.ts';
 import type { SourceDatabase } from './source-database.ts';
-import { acceptsUploads, isUploadable, upload } from './upload.ts';
+import { acceptsUploads, isUploadable, upload, convertPages } from './upload.ts';
 
 export interface DatabaseImportOptions {
   readonly source: SourceDatabase;
@@ -159,7 +159,7 @@ class ImportRun {
     const { source, target, isStopped } = this.#options;
     const exec = async (sql: string): Promise<void> => {
       // Let signal handlers and lease renewals run between the batches.
-      await new Promise<void>(resolve => target.host.clock.setTimer(0, resolve, true));
+      await sleep(target.host.clock, 0, true);
       if (isStopped?.() === true) throw new DqliteError('CLOSED', `interrupted; ${NOTHING_CHANGED}`);
       source.exec(sql);
     };
@@ -361,7 +361,7 @@ class ImportRun {
         const isRetryable = error instanceof DqliteError && (onlyCode === undefined || error.sqliteCode === onlyCode);
         if (!isRetryable || clock.monotonicMs() > endMs) throw error;
       }
-      await new Promise<void>(resolve => clock.setTimer(pauseMs, resolve, true));
+      await sleep(clock, pauseMs, true);
     }
   }
 
@@ -422,16 +422,10 @@ class ImportRun {
     // A transaction with an unknown outcome may have created more objects.
     if (this.#committing) await this.#drop([...this.#plan.viewsAndTriggers.toReversed(), ...this.#plan.tables]);
     await this.#commit();
-    await this.#shrink();
-  }
-
-  /** Releases the freed pages. If the server refuses, the next import reuses them. */
-  async #shrink(): Promise<void> {
-    try {
-      await this.server.shrink();
-    } catch (error) {
+    // If the server refuses to release the freed pages, the next import reuses them.
+    await this.server.shrink().catch((error: unknown) => {
       if (!(error instanceof DqliteError)) throw error;
-    }
+    });
   }
 
   /** Removes everything if the marker shows an unfinished import. */

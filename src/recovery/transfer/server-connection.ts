@@ -14,6 +14,8 @@ import { encodeUtf8, Reader } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { decodeCommand, type FramesCommand } from '../../core/disk-format/index.ts';
 import { feature } from '../../protocol/wire/index.ts';
+import { buildInserts } from './insert.ts';
+import type { SourceValue } from './source-database.ts';
 
 /** An entry in the log of a cluster. */
 export interface LogPosition {
@@ -57,6 +59,11 @@ export class TransferConnection {
   async exec(sql: string, parameters: readonly Parameter[] = []): Promise<void> {
     const plan = parameters.length === 0 ? new ParsedSql(sql, { keepsComments: true }) : this.#sqlCache.of(sql);
     await this.#session.execute({ plan, parameters }, STORED_FORMAT);
+  }
+
+  /** Inserts rows with as few statements as possible. `insert` is the statement up to VALUES. */
+  async insert(insert: string, columnCount: number, rows: Iterable<SourceValue[]>): Promise<void> {
+    for (const { sql, parameters } of buildInserts({ insert, columnCount }, rows)) await this.exec(sql, parameters);
   }
 
   async rows(sql: string): Promise<Value[][]> {

@@ -8,7 +8,7 @@ import type { TemporaryFile } from '../../base/host/index.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
 import { WasmInstance, SqlError, withStubFunctions } from '../../core/sqlite/index.ts';
 import { DBCONFIG_DQS_DDL, DBCONFIG_DQS_DML, OPEN_MAIN_DB, OPEN_READWRITE_CREATE } from '../../core/sqlite/index.ts';
-import type { Exports, Heap, Pointer } from '../../core/sqlite/index.ts';
+import type { Pointer } from '../../core/sqlite/index.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import {
@@ -74,27 +74,21 @@ export class SourceDatabase {
   readonly #fetchMissed: SourceOptions['fetchMissed'];
   readonly #onClose: SourceOptions['onClose'];
   readonly #instance: WasmInstance;
-  readonly #exports: Exports;
-  readonly #heap: Heap;
   readonly #dbPointer: Pointer;
-  readonly #outPointer: Pointer;
 
   private constructor(file: VirtualFile, { fetchMissed, onClose, isScratch, output }: ConnectionOptions) {
     const instance = new WasmInstance();
-    const { exports } = instance;
+    const { exports, heap, out } = instance;
     this.size = file.size;
     this.#file = file;
     this.#fetchMissed = fetchMissed;
     this.#onClose = onClose;
     this.#instance = instance;
-    this.#exports = exports;
-    this.#heap = instance.heap;
-    this.#outPointer = instance.out;
     installVfs(instance, file, output);
     const [path, flags] =
       isScratch === true ? [':memory:', OPEN_READWRITE_CREATE] : ['source', OPEN_READONLY | OPEN_URI];
-    const code = exports.sqlite3_open_v2(instance.allocateText(path), this.#outPointer, flags, 0);
-    this.#dbPointer = this.#heap.uint32(this.#outPointer);
+    const code = exports.sqlite3_open_v2(instance.allocateText(path), out, flags, 0);
+    this.#dbPointer = heap.uint32(out);
     if (code !== SQLITE_OK) throw this.#error('the database');
     for (const option of [DBCONFIG_DQS_DML, DBCONFIG_DQS_DDL]) {
       exports.sqlite3__wasm_db_config_ip(this.#dbPointer, option, 1, 0);
@@ -179,14 +173,14 @@ export class SourceDatabase {
 
   /** Returns each row of a query as an array. Throws DqliteError SQLITE. */
   *query(sql: string): Generator<SourceValue[]> {
-    const exports = this.#exports;
+    const { exports, heap, out } = this.#instance;
     const text = encodeUtf8(`${sql}\0`);
     const pointer = exports.sqlite3_malloc(text.length);
-    this.#heap.bytes.set(text, pointer);
-    const prepared = exports.sqlite3_prepare_v3(this.#dbPointer, pointer, text.length, 0, this.#outPointer, 0);
+    heap.bytes.set(text, pointer);
+    const prepared = exports.sqlite3_prepare_v3(this.#dbPointer, pointer, text.length, 0, out, 0);
     exports.sqlite3_free(pointer);
     if (prepared !== SQLITE_OK) throw this.#error(sql);
-    const statement = this.#heap.uint32(this.#outPointer);
+    const statement = heap.uint32(out);
     try {
       for (;;) {
         const code = exports.sqlite3_step(statement);
@@ -211,12 +205,12 @@ export class SourceDatabase {
   }
 
   close(): void {
-    this.#exports.sqlite3_close_v2(this.#dbPointer);
+    this.#instance.exports.sqlite3_close_v2(this.#dbPointer);
     this.#onClose?.();
   }
 
   #value(statement: Pointer, column: number): SourceValue {
-    const exports = this.#exports;
+    const { exports, heap } = this.#instance;
     switch (exports.sqlite3_column_type(statement, column)) {
       case 1:
         return exports.sqlite3_column_int64(statement, column);
@@ -225,12 +219,12 @@ export class SourceDatabase {
       case 3: {
         const start = exports.sqlite3_column_text(statement, column);
         const size = exports.sqlite3_column_bytes(statement, column);
-        return new SourceText(this.#heap.bytes.slice(start, start + size));
+        return new SourceText(heap.bytes.slice(start, start + size));
       }
       case 4: {
         const start = exports.sqlite3_column_blob(statement, column);
         const size = exports.sqlite3_column_bytes(statement, column);
-        return this.#heap.bytes.slice(start, start + size);
+        return heap.bytes.slice(start, start + size);
       }
       default:
         return null;
@@ -238,8 +232,9 @@ export class SourceDatabase {
   }
 
   #error(what: string): DqliteError {
-    const message = this.#heap.string(this.#exports.sqlite3_errmsg(this.#dbPointer)) ?? 'unknown error';
-    const sqliteCode = this.#exports.sqlite3_extended_errcode(this.#dbPointer);
+    const { exports, heap } = this.#instance;
+    const message = heap.string(exports.sqlite3_errmsg(this.#dbPointer)) ?? 'unknown error';
+    const sqliteCode = exports.sqlite3_extended_errcode(this.#dbPointer);
     // SQLITE_ERROR does not mean damage: a valid file can need an application-defined function, collation or tokenizer.
     if ((sqliteCode & 0xff) === SQLITE_ERROR) {
       const cause = new SqlError(sqliteCode, message);

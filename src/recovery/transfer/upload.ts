@@ -1,11 +1,12 @@
 /** Uploads an SQLite file to a dqlite-node leader page by page (wire spec section 3.23), which is many times faster than SQL. */
 
+import { FileError, type Host } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import { supportsUpload, LeaderAccess, uploadChunk, sendEpoch, type WireConnection } from '../../client/internal.ts';
 import { UPLOAD_CHUNK_BYTES } from '../../core/engine/index.ts';
-import { DqliteError } from '../../base/lib/errors.ts';
 import { headerError, PAGE_SIZE } from '../../core/pages/index.ts';
 import type { DatabaseAddress } from './server-connection.ts';
-import type { SourceDatabase } from './source-database.ts';
+import { SourceDatabase } from './source-database.ts';
 
 export interface PageUploadOptions {
   readonly source: SourceDatabase;
@@ -86,5 +87,35 @@ async function sendChunks(
     if (!(error instanceof DqliteError) || !['LEADERSHIP_LOST', 'CONNECTION'].includes(error.code)) throw error;
     const { code, message, hint } = error;
     throw new DqliteError(code, message, { cause: error, hint, committed: 'unknown' });
+  }
+}
+
+/**
+ * Copies a file into a temporary one that can be uploaded: with 4096-byte pages, and without `auto_vacuum`. Blocks while copying.
+ * Closing the copy deletes it. Resolves with undefined without temporary files. Rejects with DqliteError.
+ */
+export async function convertPages(
+  source: SourceDatabase,
+  { temporaryFile }: Host,
+  directory: string,
+): Promise<SourceDatabase | undefined> {
+  if (temporaryFile === undefined) return undefined;
+  let close = (): void => {};
+  try {
+    const file = temporaryFile(directory);
+    close = () => file.close();
+    const size = source.vacuumInto(file);
+    const read = (target: Uint8Array, offset: number): number => {
+      file.read(target, offset);
+      return Math.max(0, Math.min(target.length, size - offset));
+    };
+    return await SourceDatabase.open({ main: { size, read }, onClose: close });
+  } catch (error) {
+    close();
+    if (!(error instanceof FileError)) throw error;
+    throw new DqliteError('IO', `cannot write a converted copy of the file: ${error.message}`, {
+      cause: error,
+      hint: `the copy needs up to ${source.size} bytes in ${directory}`,
+    });
   }
 }

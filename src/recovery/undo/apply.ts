@@ -2,12 +2,11 @@
 
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
-import { buildInserts } from '../transfer/insert.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
 import { isUnchanged } from './comparison.ts';
-import { hasInternalTable } from './counters.ts';
 import { clearIndex, fillFromContent, isSameIndex } from './fts5.ts';
 import type { UndoPlan } from './plan.ts';
+import { hasInternalTable } from './reader.ts';
 import { RowIds } from './row-ids.ts';
 import type { UndoSchema, UndoSchemaObject, UndoTable, Trigger } from './schema.ts';
 import { SchemaCheck } from './schema-check.ts';
@@ -64,13 +63,8 @@ export async function applyPlan(server: TransferConnection, plan: UndoPlan, opti
   await check.checkAfterChange(plan);
 }
 
-async function tablesWithWrites({
-  exactTables,
-  missingRowTables,
-  reverted,
-  comparison,
-  missingRows,
-}: UndoPlan): Promise<string[]> {
+async function tablesWithWrites(plan: UndoPlan): Promise<string[]> {
+  const { exactTables, missingRowTables, reverted, comparison, missingRows } = plan;
   const names = missingRowTables.filter(table => missingRows.restorable(table).length > 0).map(({ owner }) => owner);
   for (const { owner } of exactTables) if (!isUnchanged(await comparison.changes(owner))) names.push(owner);
   return [...names, ...reverted.map(({ table }) => table.owner)];
@@ -117,9 +111,7 @@ async function writeStatistics(
   const from = `FROM sqlite_stat1 WHERE tbl IN (${names}) OR idx IN (${names})`;
   await server.exec(`DELETE ${from}`);
   const rows = await historical.reader.select(['tbl', 'idx', 'stat'], from);
-  for (const { sql, parameters } of buildInserts({ insert: 'INSERT INTO sqlite_stat1', columnCount: 3 }, rows)) {
-    await server.exec(sql, parameters);
-  }
+  await server.insert('INSERT INTO sqlite_stat1', 3, rows);
 }
 
 function createTriggerReplays(

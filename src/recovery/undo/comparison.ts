@@ -9,7 +9,7 @@ import type { KeyReuseEvidence, KeyHistory } from './key-history.ts';
 import type { LivePages } from './live-pages.ts';
 import type { RowReader } from './reader.ts';
 import { addToGroup, RowIds, type RowId } from './row-ids.ts';
-import { allIds, batches, isSameRow, rowsById } from './rows.ts';
+import { allIds, batches, rowsById, isSameOptionalRow } from './rows.ts';
 import { hasColumn, hasRows, readSchema, type UndoSchema, type DatabaseState, type UndoTable } from './schema.ts';
 
 /** How the rows of a table have changed since the restore point. */
@@ -183,7 +183,7 @@ export class DatabaseComparison {
       for (const id of batch) {
         for (const set of [changes.inserted, changes.deleted, changes.updated]) set.delete(id);
         const [a, b] = [then.get(id), now.get(id)];
-        if (a === undefined || b === undefined ? a === b : isSameRow(a, b)) continue;
+        if (isSameOptionalRow(a, b)) continue;
         changes[a === undefined ? 'inserted' : b === undefined ? 'deleted' : 'updated'].add(id);
       }
     }

@@ -13,6 +13,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { DQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
 import type { FramesCommand } from '../../core/disk-format/index.ts';
+import { isDamageError } from '../archive/read/reader.ts';
 import { readDumpedPages } from '../transfer/dumped-pages.ts';
 import type { DatabaseAddress, LogPosition, TransferConnection } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
@@ -33,6 +34,8 @@ export interface UndoTarget extends DatabaseAddress {
   /** Where to store changed pages. By default, they stay in memory. */
   readonly spool?: SpoolOptions | undefined;
 }
+
+type OnCommit = (versions: VersionPair) => Promise<void>;
 
 const IN_MEMORY: SpoolOptions = { open: undefined, memoryBytes: Infinity, maxMemoryBytes: Infinity };
 /** Followers can commit an entry before the leader has stored it. The leader gets this long to catch up. */
@@ -79,7 +82,7 @@ export class LivePages {
   }
 
   /** Applies all commits made so far, and passes each to `onCommit`. Returns false if it had to read a dump instead. */
-  async update(onCommit: (step: VersionPair) => Promise<void>): Promise<boolean> {
+  async update(onCommit: OnCommit): Promise<boolean> {
     try {
       if (this.#position !== undefined && (await this.#readLeaderLog(onCommit))) return true;
     } catch (error) {
@@ -92,7 +95,7 @@ export class LivePages {
   }
 
   /** Passes each commit since the restore point or the last call to `onCommit`. Returns false if the log has a gap. */
-  async walkCommits(onCommit: (step: VersionPair) => Promise<void>): Promise<boolean> {
+  async walkCommits(onCommit: OnCommit): Promise<boolean> {
     try {
       if (!this.#hasWalked) {
         this.#hasWalked = true;
@@ -125,29 +128,27 @@ export class LivePages {
   }
 
   /** Applies the archived log. Returns the entry after which the leader's log continues it, if there is one. */
-  async #replayArchivedLog(onCommit?: (step: VersionPair) => Promise<void>): Promise<LogPosition | undefined> {
+  async #replayArchivedLog(onCommit?: OnCommit): Promise<LogPosition | undefined> {
     const later = this.#server.canReadLog ? await this.#target.laterLog?.(onCommit !== undefined) : undefined;
     if (later?.rewrite !== undefined) this.#rebase(later.rewrite);
-    for await (const command of later?.commands ?? []) {
-      if (!this.#overlay.canStage(command)) return undefined;
+    return (await this.#applyCommands(later?.commands ?? [], onCommit)) ? later?.end : undefined;
+  }
+
+  /** Returns false if a command cannot be applied to the overlay, such as a fork. */
+  async #applyCommands(commands: LogAfterRestorePoint['commands'], onCommit: OnCommit | undefined): Promise<boolean> {
+    for await (const command of commands) {
+      if (!this.#overlay.canStage(command)) return false;
       if (!this.#overlay.stageCommand(command)) continue;
       await onCommit?.(this.#overlay.stagedVersions);
       this.#overlay.commit();
     }
-    return later?.end;
+    return true;
   }
 
-  async #readLeaderLog(onCommit: (step: VersionPair) => Promise<void>): Promise<boolean> {
-    const overlay = this.#overlay;
+  async #readLeaderLog(onCommit: OnCommit): Promise<boolean> {
     for (let [goal, pauses] = [Infinity, 0]; this.#position!.index < goal;) {
       const piece = await this.#server.readLog(this.#target.database, this.#position!);
-      if (piece === undefined) return false;
-      for (const command of piece.commands) {
-        if (!overlay.canStage(command)) return false;
-        if (!overlay.stageCommand(command)) continue;
-        await onCommit(overlay.stagedVersions);
-        overlay.commit();
-      }
+      if (piece === undefined || !(await this.#applyCommands(piece.commands, onCommit))) return false;
       goal = Math.min(goal, piece.commitIndex);
       if (piece.end.index === this.#position!.index && piece.end.index < goal) {
         if (++pauses > MAX_STORE_PAUSES) return false;
@@ -182,8 +183,6 @@ export class LivePages {
     }
   }
 }
-
-const isDamageError = (error: unknown): boolean => error instanceof DqliteError && error.code === 'DAMAGED';
 
 function pagesOf(source: SourceDatabase): ArchivedVersionPages {
   const read = (page: number): Uint8Array => {

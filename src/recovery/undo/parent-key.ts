@@ -3,13 +3,19 @@
 import { foldCase, quoteName } from '../../base/sql/quote.ts';
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
 import type { DatabaseComparison } from './comparison.ts';
-import { readCounters } from './counters.ts';
 import { hasRowid, type RowidHistory } from './key-history.ts';
-import type { UndoRow } from './reader.ts';
+import { readCounters, type UndoRow } from './reader.ts';
 import type { TableReversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
 import { toRowId, isSameValue, lookUpByKey, type StoredRow } from './rows.ts';
-import { hasColumn, type ForeignKey, type KeyColumn, type UndoTable, type DatabaseState } from './schema.ts';
+import {
+  hasColumn,
+  referencedKey,
+  type ForeignKey,
+  type KeyColumn,
+  type UndoTable,
+  type DatabaseState,
+} from './schema.ts';
 
 /**
  * - `same`: a UUID or another unique value identifies the row, or neither state has one with this key.
@@ -192,12 +198,10 @@ function commonColumns(own: UndoTable, other: UndoTable): [string, string][] {
 }
 
 /** Returns undefined if the parent table or one of the referenced columns is missing. */
-function parentIn(side: DatabaseState, { parent, parentColumns, columns }: ForeignKey): Parent | undefined {
-  const table = side.schema.table(parent);
-  if (table === undefined) return undefined;
-  const key = parentColumns.length > 0 ? parentColumns.map(name => ({ name })) : table.primaryKey;
-  const isValid = key.length === columns.length && key.every(({ name }) => hasColumn(table, name));
-  return isValid ? { side, table, key } : undefined;
+function parentIn(side: DatabaseState, foreignKey: ForeignKey): Parent | undefined {
+  const table = side.schema.table(foreignKey.parent);
+  const key = table && referencedKey(table, foreignKey);
+  return table && key && { side, table, key };
 }
 
 async function rowsIn(

@@ -2,9 +2,9 @@
 
 import { quoteName } from '../../base/sql/quote.ts';
 import { isUnchanged, type DatabaseComparison } from './comparison.ts';
-import { PRAGMAS, readCounters } from './counters.ts';
 import { cascadeNotes, checkReferences, type UndoFindings } from './foreign-keys.ts';
 import { MissingRows } from './missing-rows.ts';
+import { PRAGMAS, readCounters } from './reader.ts';
 import type { TableReversal } from './reversal.ts';
 import type { UndoTable } from './schema.ts';
 import { scopeOf, type UndoScope, type UndoOptions } from './scope.ts';

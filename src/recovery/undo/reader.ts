@@ -1,5 +1,6 @@
 /** A common interface for reading exact values from the restore point and from the live database. */
 
+import { foldCase, quoteText } from '../../base/sql/quote.ts';
 import type { Value } from '../../client/index.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
 import { SourceText, textOf, type SourceDatabase, type SourceValue } from '../transfer/source-database.ts';
@@ -53,4 +54,26 @@ export async function selectStrings(
 
 export async function countRows(reader: RowReader, from: string): Promise<number> {
   return Number((await reader.select(['n'], `FROM (SELECT count(*) AS n FROM ${from})`))[0]![0]);
+}
+
+export const PRAGMAS = ['user_version', 'application_id'] as const;
+
+export interface AutoincrementCounters {
+  /** The AUTOINCREMENT counters, keyed by case-folded table name. */
+  readonly sequences: ReadonlyMap<string, bigint>;
+  readonly pragmas: Readonly<Record<string, number>>;
+}
+
+export const hasInternalTable = async (reader: RowReader, name: string): Promise<boolean> =>
+  (await countRows(reader, `sqlite_schema WHERE name = ${quoteText(name)}`)) > 0;
+
+export async function readCounters(reader: RowReader): Promise<AutoincrementCounters> {
+  const sequences = (await hasInternalTable(reader, 'sqlite_sequence'))
+    ? await reader.select(['name', 'CAST(seq AS INTEGER)'], 'FROM sqlite_sequence WHERE seq IS NOT NULL')
+    : [];
+  const [values] = await reader.select(PRAGMAS, `FROM ${PRAGMAS.map(name => `pragma_${name}`).join(', ')}`);
+  return {
+    sequences: new Map(sequences.map(([name, value]) => [foldCase(textOf(name!)), value as bigint])),
+    pragmas: Object.fromEntries(PRAGMAS.map((name, position) => [name, Number(values![position])])),
+  };
 }

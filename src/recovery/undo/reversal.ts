@@ -1,10 +1,20 @@
 /** The rows that one log entry changed in one table, and which of them can be reverted. */
 
-import { foldCase, quoteName } from '../../base/sql/quote.ts';
+import { foldCase } from '../../base/sql/quote.ts';
 import type { DatabaseComparison } from './comparison.ts';
 import type { RowReader, UndoRow } from './reader.ts';
 import { addToGroup, RowIds, type RowId } from './row-ids.ts';
-import { batches, toRowId, isSameRow, isSameValue, describeRows, readRows, rowsById } from './rows.ts';
+import {
+  batches,
+  toRowId,
+  isSameRow,
+  isSameValue,
+  describeRows,
+  readRows,
+  rowsById,
+  highestRowid,
+  isSameOptionalRow,
+} from './rows.ts';
 import { columnsOf, type UndoTable } from './schema.ts';
 
 /** How reverting a row changes some of its columns. `from` or `to` is undefined if the row does not exist or a value is NULL. */
@@ -268,18 +278,11 @@ export class TableReversal {
   }
 
   async #highestRowid(): Promise<bigint> {
-    const { name, key } = this.#storedTable;
     let highest = 0n;
     for (const { reader } of [this.#comparison.historical, this.#comparison.live]) {
-      const [row] = await reader.select(
-        [key[0]!.name],
-        `FROM ${quoteName(name)} ORDER BY ${key[0]!.name} DESC LIMIT 1`,
-      );
-      if (row !== undefined && (row[0] as bigint) > highest) highest = row[0] as bigint;
+      const rowid = (await highestRowid(reader, this.#storedTable)) ?? 0n;
+      if (rowid > highest) highest = rowid;
     }
     return highest;
   }
 }
-
-const isSameOptionalRow = (a: UndoRow | undefined, b: UndoRow | undefined): boolean =>
-  a === undefined || b === undefined ? a === b : isSameRow(a, b);

@@ -14,7 +14,7 @@ import { unverifiedParentsText } from './references.ts';
 import { KEY_IN_USE_REASON, type ValueChange, type TableReversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
 import { toRowId, isSameRow, lookUpByKey, describeRows, readRows, rowsById, rowsByIdSql } from './rows.ts';
-import { hasColumn, type ForeignKey, type KeyColumn, type UndoTable, type DatabaseState } from './schema.ts';
+import { referencedKey, type ForeignKey, type KeyColumn, type UndoTable, type DatabaseState } from './schema.ts';
 
 type SkippedRow = readonly [reversal: TableReversal, id: RowId, reason: string];
 
@@ -284,9 +284,3 @@ export class RevertConstraints {
 
 const namesOf = (key: readonly KeyColumn[]): string[] => key.map(({ name }) => name);
 const targetValuesOf = (moves: readonly ValueChange[]): UndoRow[] => moves.map(({ to }) => to!);
-
-/** Returns undefined if the foreign key does not match its parent table. */
-function referencedKey(parent: UndoTable, { columns, parentColumns }: ForeignKey): readonly KeyColumn[] | undefined {
-  const key = parentColumns.length > 0 ? parentColumns.map(name => ({ name })) : parent.primaryKey;
-  return key.length === columns.length && key.every(({ name }) => hasColumn(parent, name)) ? key : undefined;
-}

@@ -144,7 +144,7 @@ function reversalOf(name: string, entry: RevertedEntry, options: ReversalOptions
 /** Examines the tables that are not reverted for rows which the entry deleted or overwrote, and which are still missing. */
 async function findUnrestored(
   entry: RevertedEntry,
-  subjects: readonly string[],
+  revertedTables: readonly string[],
   options: ReversalOptions,
 ): Promise<UnrestoredData> {
   const { historical, live } = options.comparison;
@@ -154,7 +154,7 @@ async function findUnrestored(
     const { name, owner } = table;
     const isDerived =
       table.kind !== 'ordinary' && historical.schema.sourceTablesOf(table).some(source => entry.tables.has(source));
-    if (subjects.includes(owner) || HELPER_TABLES.has(owner) || isDerived) continue;
+    if (revertedTables.includes(owner) || HELPER_TABLES.has(owner) || isDerived) continue;
     const isIn = ({ schema }: DatabaseState): boolean => {
       const other = schema.table(owner);
       return other !== undefined && isSameDefinition(table, other);
@@ -197,13 +197,13 @@ function selectTables(
     const hint = `${remedy}. The "force" option reverts the rest of the entry`;
     findings.blockers.push(new DqliteError('CONFIGURATION', message, { hint }));
   };
-  const restoreWay = `restore the table to the state before the entry, which is entry ${entry.index - 1}`;
+  const restoreRemedy = `restore the table to the state before the entry, which is entry ${entry.index - 1}`;
   for (const { type, name } of redefined.filter(({ owner }) => isWanted(owner))) {
     const message = `entry ${entry.index} created, altered or dropped the ${type} ${name}, and only rows can be reverted`;
-    if (type === 'table') addBlocker(message, restoreWay);
+    if (type === 'table') addBlocker(message, restoreRemedy);
     else findings.notes.push(message);
   }
-  const subjects: string[] = [];
+  const revertedTables: string[] = [];
   for (const name of entry.tables.keys()) {
     const [table, now] = [after.table(name)!, live.schema.table(name)];
     // Skip a search index whose source tables changed too, because it is updated along with them.
@@ -213,22 +213,22 @@ function selectTables(
       if (!UNREVERTED_TABLES.has(name))
         findings.notes.push(`the entry also changed ${table.name}, which is not reverted`);
     } else if (!hasRows(table) || table.key.length === 0)
-      addBlocker(`the rows of ${table.name} cannot be read by key`, restoreWay);
+      addBlocker(`the rows of ${table.name} cannot be read by key`, restoreRemedy);
     else if (now === undefined || !isSameDefinition(table, now)) {
       const remedy = `run "dqlite-node history --entry ${entry.index}" to see the old values, and write them back with SQL`;
       addBlocker(`${table.name} was altered or dropped after entry ${entry.index}`, remedy);
-    } else subjects.push(name);
+    } else revertedTables.push(name);
   }
-  return subjects;
+  return revertedTables;
 }
 
 function redefinedObjects(before: UndoSchema, after: UndoSchema): UndoSchemaObject[] {
-  const isKept = (addBlocker: UndoSchemaObject): boolean => {
-    const other = after.counterpart(addBlocker);
-    return other !== undefined && isSameDefinition(addBlocker, other);
+  const isKept = (object: UndoSchemaObject): boolean => {
+    const other = after.counterpart(object);
+    return other !== undefined && isSameDefinition(object, other);
   };
   return [
-    ...before.objects.filter(addBlocker => !isKept(addBlocker)),
-    ...after.objects.filter(addBlocker => !before.counterpart(addBlocker)),
+    ...before.objects.filter(object => !isKept(object)),
+    ...after.objects.filter(object => !before.counterpart(object)),
   ];
 }

@@ -116,6 +116,11 @@ export async function allIds(reader: RowReader, table: UndoTable): Promise<RowId
   return ids;
 }
 
+export async function highestRowid(reader: RowReader, { name, key }: UndoTable): Promise<bigint | undefined> {
+  const [row] = await reader.select([key[0]!.name], `FROM ${quoteName(name)} ORDER BY ${key[0]!.name} DESC LIMIT 1`);
+  return row?.[0] as bigint | undefined;
+}
+
 /** For each tuple in a batch, returns the rows whose `key` columns match it under SQL comparison rules. */
 export async function lookUpByKey(
   reader: RowReader,
@@ -150,6 +155,9 @@ export function isSameValue(a: SourceValue, b: SourceValue): boolean {
 
 export const isSameRow = (a: UndoRow, b: UndoRow): boolean =>
   a.every((value, position) => isSameValue(value, b[position]!));
+
+export const isSameOptionalRow = (a: UndoRow | undefined, b: UndoRow | undefined): boolean =>
+  a === undefined || b === undefined ? a === b : isSameRow(a, b);
 
 const MAX_LISTED_ROWS = 20;
 const MAX_DISPLAYED_CHARACTERS = 60;

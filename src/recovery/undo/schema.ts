@@ -79,6 +79,15 @@ export function hasColumn({ columns, generatedColumns, key, hasHiddenKey }: Undo
   return isRowid || [...columns, ...generatedColumns].some(column => foldCase(column) === foldCase(name));
 }
 
+/** Returns the parent columns of a foreign key, or undefined if the foreign key does not match its parent table. */
+export function referencedKey(
+  parent: UndoTable,
+  { columns, parentColumns }: ForeignKey,
+): readonly KeyColumn[] | undefined {
+  const key = parentColumns.length > 0 ? parentColumns.map(name => ({ name })) : parent.primaryKey;
+  return key.length === columns.length && key.every(({ name }) => hasColumn(parent, name)) ? key : undefined;
+}
+
 /** Returns the columns that reproduce a row. They include the rowid unless a column aliases it. */
 export function columnsOf({ columns, key, primaryKey, hasHiddenKey }: UndoTable): string[] {
   const needsRowid = hasHiddenKey || primaryKey.some(({ name }) => !columns.includes(name));

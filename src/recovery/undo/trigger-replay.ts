@@ -5,7 +5,6 @@
 
 import { foldCase, quoteName } from '../../base/sql/quote.ts';
 import type { Word } from '../../base/sql/words.ts';
-import { buildInserts } from '../transfer/insert.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { SourceValue } from '../transfer/source-database.ts';
 import type { RowReader } from './reader.ts';
@@ -171,9 +170,7 @@ export class TriggerReplay {
       await this.#server.exec(`CREATE TRIGGER ${REPLAY_VIEW} INSTEAD OF INSERT ON ${REPLAY_VIEW} ${program}`);
       const insert = `INSERT ${this.index.kind === 'stored' ? 'OR REPLACE ' : ''}INTO ${REPLAY_VIEW}`;
       const rows = changes.map(change => [0n, ...references.map(([row, column]) => change[row]?.get(column) ?? null)]);
-      for (const { sql, parameters } of buildInserts({ insert, columnCount: columns.length }, rows)) {
-        await this.#server.exec(sql, parameters);
-      }
+      await this.#server.insert(insert, columns.length, rows);
       await this.#server.exec(`DROP VIEW ${REPLAY_VIEW}`);
     }
   }

@@ -153,7 +153,7 @@ async function commitUndo(server: TransferConnection, planner: UndoPlanner, opti
 function rejectionOf({ blockers }: UndoPlan, { force }: UndoOptions): DqliteError | undefined {
   const [first] = blockers;
   if (first === undefined || force === true) return undefined;
-  const message = blockers.map(objection => objection.message).join('; also, ');
+  const message = blockers.map(blocker => blocker.message).join('; also, ');
   return new DqliteError(first.code, message, { hint: first.hint });
 }
 

@@ -1,12 +1,11 @@
 /** Writes the rows of a plan, with triggers and foreign keys disabled. */
 
 import { quoteName } from '../../base/sql/quote.ts';
-import { buildInserts } from '../transfer/insert.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { UndoPlan } from './plan.ts';
 import type { UndoRow } from './reader.ts';
 import { RowIds, type RowId } from './row-ids.ts';
-import { batches, readRows, rowsById, rowsByIdSql, scanRows } from './rows.ts';
+import { batches, readRows, rowsById, rowsByIdSql, scanRows, highestRowid } from './rows.ts';
 import { columnsOf, type UndoTable } from './schema.ts';
 
 /** The current ids of the written rows, keyed by case-folded table name. */
@@ -70,12 +69,8 @@ async function rowidsFor({ comparison }: UndoPlan, table: UndoTable, ids: RowIds
   const { updated: taken } = await comparison.changes(table.owner);
   const all = table.hasHiddenKey && taken.length > 0 ? [...ids] : [];
   if (!all.some(id => taken.has(id))) return id => id;
-  const rowid = table.key[0]!.name;
-  const [last] = await comparison.live.reader.select(
-    [rowid],
-    `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT 1`,
-  );
-  const rowids = new Map(all.map((id, position) => [id, String((last![0] as bigint) + BigInt(position + 1))]));
+  const last = (await highestRowid(comparison.live.reader, table))!;
+  const rowids = new Map(all.map((id, position) => [id, String(last + BigInt(position + 1))]));
   return id => rowids.get(id)!;
 }
 
@@ -88,9 +83,7 @@ async function insertRows(
 ): Promise<void> {
   // An explicit conflict clause overrides ON CONFLICT REPLACE in the table's definition, which would delete rows.
   const insert = `INSERT OR ${onConflict} INTO ${quoteName(table.name)} (${columns.map(quoteName).join(', ')})`;
-  for (const { sql, parameters } of buildInserts({ insert, columnCount: columns.length }, rows)) {
-    await server.exec(sql, parameters);
-  }
+  await server.insert(insert, columns.length, rows);
 }
 
 async function copyRows(

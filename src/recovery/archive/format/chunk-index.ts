@@ -7,8 +7,8 @@ import { Reader } from '../../../base/lib/bytes.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import { BoundaryFinder } from './boundaries.ts';
-import { ENTRY_TYPES, type Chunk } from './chunk.ts';
-import { tryDecodeFrames, concatParts } from './merged-builder.ts';
+import { ENTRY_TYPES, tryDecodeFrames, databaseKey, pageNumbersOf, type Chunk } from './chunk.ts';
+import { concatParts } from './merged-builder.ts';
 import { checkCommits, checkRange } from './merged-content.ts';
 import {
   decodeCommits,
@@ -38,7 +38,7 @@ export function groupByDatabase({ first, entries }: Chunk): ChunkDatabase[] {
   for (const [position, entry] of entries.entries()) {
     const command = tryDecodeFrames(entry);
     if (command === undefined) continue;
-    const key = String.fromCharCode(...command.name);
+    const key = databaseKey(command.name);
     if (!databases.has(key)) databases.set(key, { name: command.name, commands: [] });
     databases.get(key)!.commands.push([first + position, command]);
   }
@@ -77,7 +77,7 @@ function buildCommitTable({ first, times, entries }: Chunk, databases: readonly 
     for (const [entry] of commands) kinds[entry - first] = FIRST_DATABASE_KIND + number;
   }
   const all = databases.flatMap(({ commands }) => commands).sort(([a], [b]) => a - b);
-  const pages = all.flatMap(([, command]) => Array.from({ length: command.count }, (_, i) => command.pageNumber(i)));
+  const pages = all.flatMap(([, command]) => pageNumbersOf(command));
   return { times, kinds, counts: all.map(([, { count }]) => count), pages, rest: new Uint8Array() };
 }
 

@@ -1,7 +1,7 @@
 /** A log chunk: consecutive committed entries and their commit times. It is packed as a whole (`base/host/packing.ts`). */
 
 import { DecodeError, Reader, Writer } from '../../../base/lib/bytes.ts';
-import { isFork } from '../../../core/disk-format/index.ts';
+import { isFork, decodeCommand, type FramesCommand } from '../../../core/disk-format/index.ts';
 import type { RaftEntry, RaftEntryType, Index, Term } from '../../../core/raft/index.ts';
 
 const FORMAT = 1;
@@ -52,10 +52,10 @@ export function decodeChunk(bytes: Uint8Array): Chunk {
     throw new DecodeError(`log chunk format ${format} requires a newer version of dqlite-node`, 0);
   const first = reader.safeUint64('first entry');
   const previousTerm = reader.safeUint64('term');
-  const momentCount = readCount(reader, 16, 'commit times');
+  const timeCount = readCount(reader, 16, 'commit times');
   const entryCount = readCount(reader, 24, 'entries');
   const times: CommitTime[] = [];
-  for (let i = 0; i < momentCount; i++) {
+  for (let i = 0; i < timeCount; i++) {
     times.push({ index: reader.safeUint64('commit time index'), ms: reader.safeUint64('time') });
   }
   const entries: RaftEntry[] = [];
@@ -91,3 +91,21 @@ export function commitTimeLookup(times: readonly CommitTime[]): (index: Index) =
     return times[position]?.ms ?? 0;
   };
 }
+
+/** Returns undefined if the entry is not a FRAMES command, or if this version cannot decode it. */
+export function tryDecodeFrames({ type, data }: RaftEntry): FramesCommand | undefined {
+  if (type !== 'command') return undefined;
+  try {
+    const command = decodeCommand(data);
+    return command.kind === 'frames' ? command : undefined;
+  } catch (error) {
+    if (error instanceof DecodeError) return undefined;
+    throw error;
+  }
+}
+
+export const pageNumbersOf = (command: FramesCommand): number[] =>
+  Array.from({ length: command.count }, (_, i) => command.pageNumber(i));
+
+/** Returns a database name as a byte string, because a name need not be valid UTF-8. */
+export const databaseKey = (name: Uint8Array): string => String.fromCharCode(...name);

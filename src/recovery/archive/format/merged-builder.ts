@@ -1,12 +1,12 @@
 /** Builds one merged object from consecutive entries, losslessly and in bounded memory. */
 
 import { freeBuffers, largeBuffers, pack } from '../../../base/host/index.ts';
-import { DecodeError, Reader, Writer } from '../../../base/lib/bytes.ts';
+import { Reader, Writer } from '../../../base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
-import { decodeCommand, framesSize, type FramesCommand } from '../../../core/disk-format/index.ts';
+import { framesSize, type FramesCommand } from '../../../core/disk-format/index.ts';
 import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
 import { BoundaryFinder } from './boundaries.ts';
-import { ENTRY_TYPES, type CommitTime } from './chunk.ts';
+import { ENTRY_TYPES, databaseKey, tryDecodeFrames, type CommitTime } from './chunk.ts';
 import { applyDelta, writeDelta } from './delta.ts';
 import {
   encodeCommits,
@@ -125,7 +125,7 @@ export class MergedBuilder {
 
   #addFrames(index: Index, command: FramesCommand, data: Uint8Array): void {
     const { name, count } = command;
-    const key = String.fromCharCode(...name);
+    const key = databaseKey(name);
     const database = this.#databases.get(key) ?? new DatabaseHistory(this.#databases.size, name);
     this.#databases.set(key, database);
     const boundary = database.boundaryFinder.boundaryOf(index, command);
@@ -215,18 +215,6 @@ export class MergedBuilder {
     });
     endBlock();
     return { databases, blocks };
-  }
-}
-
-/** Returns undefined if the entry is not a FRAMES command, or if this version cannot decode it. */
-export function tryDecodeFrames({ type, data }: RaftEntry): FramesCommand | undefined {
-  if (type !== 'command') return undefined;
-  try {
-    const command = decodeCommand(data);
-    return command.kind === 'frames' ? command : undefined;
-  } catch (error) {
-    if (error instanceof DecodeError) return undefined;
-    throw error;
   }
 }
 

@@ -9,7 +9,7 @@ import type { ArchiveReport } from '../../../client/cluster/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
 import type { Index } from '../../../core/raft/index.ts';
-import { MAX_BACKGROUND_REQUESTS, DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import { updateClusterRecord, type Origin } from '../cluster-record.ts';
 import { hasFormatMarker, writeFormatMarker } from '../format/format-marker.ts';
 import { ARCHIVE_FORMAT } from '../format/names.ts';
@@ -27,8 +27,7 @@ import { CloneDetector } from './clone-detector.ts';
 import { MERGE_DELAY_MS, SHORTEST_PERIOD_MS } from './merge-plan.ts';
 import { REMOVAL_GRACE_MS, Merger } from './merger.ts';
 import { ArchiveRetention } from './retention.ts';
-import { isSnapshotDue } from './snapshot-policy.ts';
-import { SnapshotWriter } from './snapshot-writer.ts';
+import { SnapshotWriter, isSnapshotDue } from './snapshot-writer.ts';
 
 /** With a long backlog of chunks, merging yields to the other steps after this long. */
 const MERGE_BUDGET_MS = 5 * MINUTE_MS;
@@ -211,14 +210,7 @@ export class ArchiveMaintenance {
       this.#unreadablePaths.clear();
       this.#retryUnreadableMs = clock.monotonicMs() + DAY_MS;
     }
-    const reader = new ArchiveReader({
-      objects,
-      clock,
-      keys,
-      run,
-      parallel: MAX_BACKGROUND_REQUESTS,
-      unreadable: this.#unreadablePaths,
-    });
+    const reader = new ArchiveReader({ objects, clock, keys, run, unreadable: this.#unreadablePaths });
     const cycle = { timeline, reader, key };
     const isHourly = clock.monotonicMs() >= this.#nextHourlyMs;
     const errors: unknown[] = [];

@@ -7,14 +7,14 @@
  */
 
 import { freeBuffers, largeBuffers } from '../../../base/host/index.ts';
-import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import { messageOf } from '../../../base/lib/errors.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import { DAY_MS, type ArchiverOptions } from '../archived-node.ts';
 import { termIn, type TermRanges } from '../format/merged-index.ts';
 import { formatMergedName, type MergedObjectName } from '../format/names.ts';
 import { buildChain, type LogObject, type LogObjectSlice } from '../read/chain.ts';
 import { mergeSlices } from '../read/merge-slices.ts';
-import { isDamageError, isMissingObjectError, type ArchiveReader } from '../read/reader.ts';
+import { isDamageError, isMissingObjectError, isUnreadableError, type ArchiveReader } from '../read/reader.ts';
 import type { StoredObject } from '../read/sorted-listing.ts';
 import type { Timeline } from '../read/timeline.ts';
 import { planMerges, findReplacedObjects } from './merge-plan.ts';
@@ -132,8 +132,7 @@ export class Merger {
 
   /** Returns true if the error is specific to this object. An unreadable object stays until retention removes it. */
   #skipUnreadable(reader: ArchiveReader, { path }: LogObject, error: unknown): boolean {
-    const hasNoKey = error instanceof DqliteError && error.code === 'CONFIGURATION';
-    if (!isDamageError(error) && !hasNoKey) return false;
+    if (!isUnreadableError(error)) return false;
     reader.markUnreadable(path);
     // If the object is missing, another node may have merged and removed it.
     if (!isMissingObjectError(error))

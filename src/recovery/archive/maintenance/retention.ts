@@ -5,14 +5,14 @@
  */
 
 import { encodeHex } from '../../../base/lib/bytes.ts';
-import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import { messageOf } from '../../../base/lib/errors.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
 import type { Index } from '../../../core/raft/index.ts';
-import { DAY_MS, HOUR_MS, type ArchiverOptions, type MemberResponse } from '../archived-node.ts';
+import { DAY_MS, HOUR_MS, randomBytes, type ArchiverOptions, type MemberResponse } from '../archived-node.ts';
 import type { BaseSnapshotName } from '../format/names.ts';
 import { chainAfterSnapshot } from '../read/archived-log.ts';
 import { checkSnapshot } from '../read/base-snapshot.ts';
-import { isDamageError, type ArchiveReader } from '../read/reader.ts';
+import { isUnreadableError, type ArchiveReader } from '../read/reader.ts';
 import type { StoredObject } from '../read/sorted-listing.ts';
 import { oldestObjects } from '../read/spans.ts';
 import type { BaseSnapshot, Timeline } from '../read/timeline.ts';
@@ -92,12 +92,7 @@ export class ArchiveRetention {
 
   async #updateRecord(timeline: Timeline, members: readonly MemberResponse[]): Promise<RetentionRecord> {
     const { objects, node, clock, random, days: own } = this.#options;
-    if (this.#processId === undefined) {
-      const bytes = new Uint8Array(8);
-      random.fill(bytes);
-      this.#processId = encodeHex(bytes);
-    }
-    const process = this.#processId;
+    const process = (this.#processId ??= encodeHex(randomBytes(random, 8)));
     const newest = (await timeline.snapshots.listAround(() => true)).at(-1)?.index ?? 0;
     return retentionRecords(objects, timeline.cluster).update(record => {
       const now = { process, monotonicMs: Math.floor(clock.monotonicMs()), wallMs: Math.floor(clock.wallMs()) };
@@ -139,7 +134,7 @@ export class ArchiveRetention {
         await checkSnapshot(reader, snapshot);
         return snapshot;
       } catch (error) {
-        if (!isDamageError(error) && !(error instanceof DqliteError && error.code === 'CONFIGURATION')) throw error;
+        if (!isUnreadableError(error)) throw error;
         reader.markUnreadable(name.path);
         logger.error({ error: messageOf(error) }, 'an object in the archive is unreadable');
       }

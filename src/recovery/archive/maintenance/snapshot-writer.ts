@@ -1,4 +1,4 @@
-/** Uploads the node's local snapshot as a base snapshot. This does not involve the engine and uses little memory. */
+/** Decides when a base snapshot is due, and uploads the node's local snapshot as one. This does not involve the engine and uses little memory. */
 
 import { freeBuffers, largeBuffers } from '../../../base/host/index.ts';
 import type { Timer } from '../../../base/host/types.ts';
@@ -7,10 +7,11 @@ import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type { SnapshotStream } from '../../../core/log/index.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { SnapshotContentReader, type SnapshotSink } from '../../../core/disk-format/index.ts';
-import { DAY_MS, HOUR_MS, type ArchiverOptions } from '../archived-node.ts';
+import { HOUR_MS, DAY_MS, type ArchiverOptions } from '../archived-node.ts';
 import { formatPartName, formatBaseSnapshotName, type PartKind, type BaseSnapshotName } from '../format/names.ts';
 import { encodeSnapshotIndex, SLOTS_PER_PART, type SnapshotDatabase } from '../format/snapshot.ts';
 import type { RunJob } from '../jobs.ts';
+import type { RestoreBasis } from '../read/archived-log.ts';
 import type { StoredObject } from '../read/sorted-listing.ts';
 import type { Timeline } from '../read/timeline.ts';
 import { RESERVE_BYTES } from '../write/queue.ts';
@@ -284,4 +285,31 @@ class SlotWriter implements SnapshotSink {
   endDatabase(pageCount: number): void {
     this.databases.push({ ...this.#current, pageCount });
   }
+}
+
+/** A log of this size restores quickly, however small the databases are. */
+const MIN_LOG_BYTES = 32 * 1024 * 1024;
+/** Limits the number of objects that a restore must list and fetch if chunks are not being merged. */
+const MAX_LOG_OBJECTS = 20_000;
+/** A snapshot of this size is cheap enough to write daily for any change. */
+const SMALL_SNAPSHOT_BYTES = 4 * 1024 * 1024;
+/** A larger snapshot is written daily only if the log has grown to this fraction of its size. */
+const DAILY_SNAPSHOT_LOG_RATIO = 1 / 8;
+
+/**
+ * A snapshot is due when the log since the last snapshot is larger than that snapshot, as stored in the archive. This
+ * bounds restore time. Retention can remove only objects that precede a snapshot, so one is also due daily if that is
+ * cheap, and otherwise once per retention period. Daily snapshots can take eight times the space of the log.
+ */
+export function isSnapshotDue({ snapshot, chain }: RestoreBasis, nowMs: number, days: number): boolean {
+  if (chain.length === 0) return false;
+  const size = snapshot?.size ?? 0;
+  const logBytes = chain.reduce(
+    (sum, { object, first, last }) => sum + (object.size * (last - first + 1)) / (object.last - object.first + 1),
+    0,
+  );
+  if (logBytes >= Math.max(MIN_LOG_BYTES, size) || chain.length >= MAX_LOG_OBJECTS) return true;
+  // A future timestamp comes from a wrong clock, and must not postpone the next snapshot indefinitely.
+  const ageMs = Math.abs(nowMs - (snapshot?.timeMs ?? chain[0]!.object.fromMs));
+  return ageMs >= (size <= SMALL_SNAPSHOT_BYTES || logBytes >= DAILY_SNAPSHOT_LOG_RATIO * size ? 1 : days) * DAY_MS;
 }

@@ -6,6 +6,7 @@
  * a sample of that snapshot. It keeps no state, so a restart does not make it more expensive.
  */
 
+import { sleep } from '../../../base/host/index.ts';
 import type { Clock } from '../../../base/host/types.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { SnapshotContentReader } from '../../../core/disk-format/index.ts';
@@ -16,7 +17,7 @@ import { withDamageErrors } from '../jobs.ts';
 import { PageChecksums } from '../page-sums.ts';
 import { ArchivedLog } from '../read/archived-log.ts';
 import { checksumSnapshot } from '../read/base-snapshot.ts';
-import type { ArchiveReader } from '../read/reader.ts';
+import { isConfigurationError, type ArchiveReader } from '../read/reader.ts';
 import { oldestObjects } from '../read/spans.ts';
 import { readTimelines, type BaseSnapshot, type SnapshotPart, type Timeline } from '../read/timeline.ts';
 
@@ -44,7 +45,6 @@ export interface VerificationOptions {
 }
 
 export interface VerificationResult {
-  readonly index: Index;
   readonly pages: number;
   /** A description of the first difference, or undefined if the archive matches the databases. */
   readonly difference: string | undefined;
@@ -74,7 +74,7 @@ export async function verifyRestore(
     pinned.release();
   }
   const archived = await checksumArchive(options, index);
-  return { index, pages: own.pageCount, difference: own.firstDifference(archived) };
+  return { pages: own.pageCount, difference: own.firstDifference(archived) };
 }
 
 /** Computes the archive's page checksums. The worker gets one object at a time, so pages do not pile up if it is short of CPU. */
@@ -103,7 +103,7 @@ function sampleFilter({ size, parts }: BaseSnapshot, sample: number | undefined)
 
 function pause({ clock, isStopped }: VerificationOptions, ms: number): Promise<void> {
   if (isStopped()) throw new DqliteError('CLOSED', 'the node is shutting down');
-  return new Promise(resolve => clock.setTimer(ms, resolve));
+  return sleep(clock, ms);
 }
 
 /** Waits until the current timeline has the entry. */
@@ -124,7 +124,7 @@ async function waitForEntry(options: VerificationOptions, index: Index): Promise
 
 /** Whether the first base snapshot is still being uploaded. A restored cluster already archives entries during that upload. */
 async function awaitsSnapshot(timeline: Timeline): Promise<boolean> {
-  if (await hasSnapshot(timeline)) return false;
+  if ((await timeline.newestSnapshot()) !== undefined) return false;
   const [[oldest], record] = await Promise.all([
     oldestObjects(timeline),
     readClusterRecord(timeline.objects, timeline.cluster),
@@ -133,14 +133,9 @@ async function awaitsSnapshot(timeline: Timeline): Promise<boolean> {
   return oldest?.first !== 1 && (record === undefined || record.origin?.kind === 'restored');
 }
 
-async function hasSnapshot(timeline: Timeline): Promise<boolean> {
-  return (await timeline.snapshotsUpTo(Infinity).next()).done !== true;
-}
-
 async function hasEntry(timeline: Timeline, index: Index): Promise<boolean> {
   if (((await timeline.newestLogObject(index))?.last ?? 0) >= index) return true;
-  const { value: snapshot } = await timeline.snapshotsUpTo(index).next();
-  return snapshot?.index === index;
+  return (await timeline.newestSnapshot(index))?.index === index;
 }
 
 /** The entry is in the archive, so a missing base snapshot means that the archive is damaged. */
@@ -148,7 +143,7 @@ async function openLog(reader: ArchiveReader, timeline: Timeline, index: Index):
   try {
     return await ArchivedLog.open(reader, timeline, index);
   } catch (error) {
-    if (!(error instanceof DqliteError) || error.code !== 'CONFIGURATION') throw error;
+    if (!isConfigurationError(error)) throw error;
     const [oldest] = (await timeline.snapshots.page(0, 1)).items;
     if (oldest !== undefined && oldest.index > index) {
       throw new DqliteError('IO', `the first base snapshot was taken after entry ${index}: try again`);

@@ -5,11 +5,11 @@ import type { Timer } from '../../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
 import type { Index } from '../../../core/raft/index.ts';
-import { MAX_BACKGROUND_REQUESTS, DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import type { RunJob } from '../jobs.ts';
 import { decryptionKeys } from '../keys.ts';
 import { Packer } from '../packer.ts';
-import { ArchiveReader, isDamageError } from '../read/reader.ts';
+import { ArchiveReader, isDamageError, isConfigurationError } from '../read/reader.ts';
 import { readTimelines } from '../read/timeline.ts';
 import { verifyRestore, type VerificationResult } from './verification.ts';
 
@@ -139,7 +139,7 @@ export class Verifier {
   async #newestBasePath(): Promise<string | undefined> {
     const { objects, node } = this.#options;
     const timeline = (await readTimelines(objects, (node.clusterId ?? node.provisionalId)!)).at(-1)!;
-    return (await timeline.snapshotsUpTo(Infinity).next()).value?.path;
+    return (await timeline.newestSnapshot())?.path;
   }
 
   async #verifyArchive(sampleNumber: number | undefined): Promise<ArchiveVerification> {
@@ -160,13 +160,7 @@ export class Verifier {
     try {
       this.#lastBasePath = await this.#newestBasePath();
       const keys = await decryptionKeys(objects, cluster, secrets());
-      const reader = new ArchiveReader({
-        objects,
-        clock,
-        keys,
-        run: treatMissingKeyAsDamage(packer.run),
-        parallel: MAX_BACKGROUND_REQUESTS,
-      });
+      const reader = new ArchiveReader({ objects, clock, keys, run: treatMissingKeyAsDamage(packer.run) });
       verification = await verifyRestore(
         { reader, cluster, clock, sampleNumber, isOnTimeline, onEntryMissing, isStopped: () => this.#isStopped },
         pinned,
@@ -198,7 +192,7 @@ export class Verifier {
 function treatMissingKeyAsDamage(run: RunJob): RunJob {
   return (name, ...parameters) =>
     run(name, ...parameters).catch((error: unknown) => {
-      if (!(error instanceof DqliteError) || error.code !== 'CONFIGURATION') throw error;
+      if (!isConfigurationError(error)) throw error;
       throw new DqliteError('DAMAGED', error.message, { cause: error, hint: error.hint });
     });
 }

@@ -15,7 +15,7 @@ import { changesBetween, type Change, type DatabaseSelector } from './changes.ts
 import { newestExtent } from './clusters.ts';
 import { entryAtTime, MAX_CLOCK_SKEW_MS } from './restore-points.ts';
 import type { SpoolOptions } from './page-spool.ts';
-import { ArchiveReader } from './reader.ts';
+import { ArchiveReader, isConfigurationError } from './reader.ts';
 import { oldestObjects, listSpans, type Span } from './spans.ts';
 import { timelineAt } from './timeline-at.ts';
 import { readTimelines, type Timeline } from './timeline.ts';
@@ -116,13 +116,8 @@ export class Archive {
     return (await this.#openPredecessor(from)).isAddressableByIndex(point, from.timeline);
   }
 
-  /** Yields the changes to a database up to a restore point, newest first. */
-  async *changesUpTo(target: RestoreTarget, database: string): AsyncGenerator<Change> {
-    for await (const [, change] of this.locatedChangesUpTo(target, database)) yield change;
-  }
-
-  /** Like `changesUpTo`, with the timeline of each change. */
-  async *locatedChangesUpTo(target: RestoreTarget, database: DatabaseSelector): AsyncGenerator<[Timeline, Change]> {
+  /** Yields the changes up to a restore point, newest first, each with its timeline. */
+  async *changesUpTo(target: RestoreTarget, database: DatabaseSelector): AsyncGenerator<[Timeline, Change]> {
     const [archive, timeline] = await this.#locate(target);
     const { lastIndex } = (await archive.#logsIn(timeline, target)).at(-1)!;
     for await (const [point, change] of archive.#changesUpTo({ timeline, lastIndex }, database)) {
@@ -181,7 +176,7 @@ export class Archive {
     const head = await timeline.newestLogObject(after);
     const end = head !== undefined && head.last >= after ? head : undefined;
     // If the log ends before the restore point, the restore point is a base snapshot, which supplies the term.
-    const term = end?.term ?? (await timeline.snapshotsUpTo(after).next()).value?.term ?? 0;
+    const term = end?.term ?? (await timeline.newestSnapshot(after))?.term ?? 0;
     return { reader: this.reader, timeline, database, after, last: end?.last ?? after, term };
   }
 
@@ -315,9 +310,6 @@ export class Archive {
     }));
   }
 }
-
-const isConfigurationError = (error: unknown): boolean =>
-  error instanceof DqliteError && error.code === 'CONFIGURATION';
 
 async function readPredecessor(first: Timeline, reported: RestoredFrom | undefined): Promise<Predecessor | undefined> {
   const record = await readClusterRecord(first.objects, first.cluster);

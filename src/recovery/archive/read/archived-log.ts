@@ -5,10 +5,8 @@
  */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import type { SnapshotSink } from '../../../core/disk-format/index.ts';
-import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
+import type { Index, Term } from '../../../core/raft/index.ts';
 import type { PackedObject, ReplayResult } from '../jobs.ts';
-import { readSnapshot } from './base-snapshot.ts';
 import { buildChain, clipChain, gapsIn, type LogGap, type LogObjectSlice } from './chain.ts';
 import { prefetched } from './prefetch.ts';
 import { isDamageError, MissingObjectError, type ArchiveReader } from './reader.ts';
@@ -20,9 +18,6 @@ export interface ReadProgress {
   /** The fraction of the stored bytes read so far, from 0 to 1. */
   readonly fraction: number;
 }
-
-/** The callback can return a promise to pause reading. */
-export type OnProgress = (progress: ReadProgress) => Promise<void> | void;
 
 /** The newest usable snapshot up to an entry, and the log after it. Without a snapshot, the log must start at 1. */
 export interface RestoreBasis {
@@ -130,33 +125,11 @@ export class ArchivedLog {
     return new ArchivedLog(reader, timeline, { snapshot, chain }, lastIndex);
   }
 
-  /** Passes the snapshot to `sink`, if there is one, and then the entries to `apply`. Rejects with DqliteError. */
-  async replay(
-    sink: () => SnapshotSink,
-    apply: (entry: RaftEntry) => Promise<void> | void,
-    onProgress: OnProgress,
-  ): Promise<void> {
-    const { snapshot, lastIndex } = this;
-    const base = snapshot?.index ?? 0;
-    const sizeOf = ({ object }: LogObjectSlice): number => object.size;
-    const total = this.chain.reduce((sum, slice) => sum + sizeOf(slice), snapshot?.size ?? 0);
-    const report = (entry: Index, bytes: number): Promise<void> | void =>
-      onProgress({ entry, fraction: bytes >= total ? 1 : bytes / total });
-    if (snapshot !== undefined) await readSnapshot(this.reader, snapshot, sink(), bytes => report(base, bytes));
-    let done = snapshot?.size ?? 0;
-    for await (const [slice, entries] of this.decodeObjects((packed, range) =>
-      this.reader.run('replay', packed, range),
-    )) {
-      for (const entry of entries) await apply(entry);
-      await report(slice.last, slice.last === lastIndex ? total : (done += sizeOf(slice)));
-    }
-  }
-
   /** Yields what `decode` returns for each object after the snapshot. It decodes one object at a time, on demand. */
   async *decodeObjects<Entries>(
     decode: (packed: PackedObject, slice: LogObjectSlice) => Promise<ReplayResult<Entries>>,
   ): AsyncGenerator<[LogObjectSlice, Entries]> {
-    const reader = this.reader;
+    const { reader } = this;
     let next = this.chain[0]?.first ?? this.lastIndex + 1;
     let term: Term | undefined = this.snapshot?.term;
     let chain: readonly LogObjectSlice[] | undefined = this.chain;

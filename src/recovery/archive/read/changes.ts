@@ -5,8 +5,7 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { headerPageCount } from '../../../core/pages/index.ts';
 import type { Index } from '../../../core/raft/index.ts';
-import { commitTimeLookup, type Chunk } from '../format/chunk.ts';
-import { tryDecodeFrames } from '../format/merged-builder.ts';
+import { commitTimeLookup, databaseKey, pageNumbersOf, tryDecodeFrames, type Chunk } from '../format/chunk.ts';
 import { commandsOf, type CommitTable, type MergedIndex } from '../format/merged-index.ts';
 import type { ChunkName } from '../format/names.ts';
 import { clipChain, type LogObjectSlice } from './chain.ts';
@@ -25,8 +24,6 @@ export function toNamePredicate(selection: DatabaseSelector): NamePredicate {
   const wanted = encodeUtf8(selection);
   return name => isSameName(name, wanted);
 }
-
-export const databaseKey = (name: Uint8Array): string => String.fromCharCode(...name);
 
 export interface Change {
   /** Set if the databases were selected by a pattern. */
@@ -174,9 +171,7 @@ function commandsInChunk(chunk: Chunk, isWanted: NamePredicate, { first, last }:
     const command = tryDecodeFrames(chunk.entries[entry - chunk.first]!);
     if (command === undefined || !isWanted(command.name)) continue;
     const pageNumbers =
-      command.source === undefined
-        ? Array.from({ length: command.count }, (_, i) => command.pageNumber(i))
-        : allPageNumbers(headerPageCount(command.pageData(0)));
+      command.source === undefined ? pageNumbersOf(command) : allPageNumbers(headerPageCount(command.pageData(0)));
     const { pagesBefore = 0, isLast = true } = command.part ?? {};
     // Copy the name, because a view would keep the whole chunk in memory.
     commands.push({

@@ -1,6 +1,7 @@
 /** Lists the clusters that have an archive in one location. It needs no secret, and reads no log or snapshot data. */
 
 import type { ObjectStore } from '../../../base/host/types.ts';
+import { bytesText } from '../../../base/lib/bytes-text.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import { readClusterRecord, type Origin } from '../cluster-record.ts';
 import type { LogRange } from '../format/names.ts';
@@ -77,6 +78,30 @@ async function logBytes(directory: SortedListing<LogRange>, last: Index): Promis
 }
 
 async function snapshotBytes(timeline: Timeline): Promise<number> {
-  const [{ items }, newest] = await Promise.all([timeline.snapshots.page(), timeline.snapshotsUpTo(Infinity).next()]);
-  return newest.done === true ? 0 : items.length * newest.value.size;
+  const [{ items }, newest] = await Promise.all([timeline.snapshots.page(), timeline.newestSnapshot()]);
+  return items.length * (newest?.size ?? 0);
+}
+
+/** Abbreviates a cluster ID for use in suggested commands. */
+export const shortId = (cluster: string): string => cluster.slice(0, 8);
+
+/** Describes each cluster in a few lines. The most recently written cluster must come first. */
+export function clusterListText(clusters: readonly ArchivedCluster[]): string {
+  return clusters.flatMap((cluster, position) => clusterLines(cluster, position === 0)).join('\n');
+}
+
+function clusterLines(
+  { cluster, extent, approximateBytes, addresses, origin }: ArchivedCluster,
+  isFirst: boolean,
+): string[] {
+  const [from, to] = [extent?.fromMs, extent?.toMs].map(ms => new Date(ms ?? 0).toISOString());
+  const source =
+    origin?.kind === 'restored' ? `restored from ${shortId(origin.cluster)} at entry ${origin.entry}` : origin?.kind;
+  return [
+    `cluster ${cluster}${isFirst && extent !== undefined ? ' (most recent)' : ''}`,
+    extent === undefined
+      ? '  no entries'
+      : `  entries ${extent.first} to ${extent.last}, from ${from} to ${to}, about ${bytesText(approximateBytes)}`,
+    `  ${source ?? 'origin unknown'}; members ${addresses?.join(', ') ?? 'unknown'}`,
+  ];
 }

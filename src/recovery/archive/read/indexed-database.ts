@@ -46,11 +46,9 @@ export class IndexedDatabase {
   /** Returns a copy of this state for a fork at `entry`, which must come after all boundaries added so far. */
   copyForFork(entry: Index): IndexedDatabase {
     const copy = new IndexedDatabase(this.databaseKey, this, entry);
-    [copy.snapshotSlots, copy.#forkSource, copy.#truncations] = [
-      this.snapshotSlots,
-      this.#forkSource,
-      [...this.#truncations],
-    ];
+    copy.snapshotSlots = this.snapshotSlots;
+    copy.#forkSource = this.#forkSource;
+    copy.#truncations = [...this.#truncations];
     copy.#uncommittedEntries = new Set(this.#uncommittedEntries);
     this.lastForkIndex = entry;
     return copy;

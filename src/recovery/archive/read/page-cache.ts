@@ -126,13 +126,8 @@ export class ArchivePageCache {
     return this.#fetch(key, first, page - 1 + Math.max(before, minPages));
   }
 
-  /** Fetches scattered pages with as few requests as possible. */
-  fetchPages(key: string, pages: Iterable<number>): Promise<void> {
-    return this.fetchAll([[key, pages]]);
-  }
-
-  /** Like `fetchPages`, for several databases. */
-  async fetchAll(wanted: Iterable<readonly [key: string, pages: Iterable<number>]>): Promise<void> {
+  /** Fetches scattered pages of several databases with as few requests as possible. */
+  async fetchPages(wanted: Iterable<readonly [key: string, pages: Iterable<number>]>): Promise<void> {
     const runs = [...wanted].flatMap(([key, pages]) =>
       [...pages].filter(page => this.#sink.wants(key, page)).map(first => ({ key, first, count: 1 })),
     );
@@ -140,7 +135,7 @@ export class ArchivePageCache {
   }
 
   /** Fetches a whole database. */
-  fetchDatabase(key: string, onProgress: (share: number) => void = () => {}): Promise<void> {
+  fetchDatabase(key: string, onProgress?: (share: number) => void): Promise<void> {
     return this.#fetch(key, 1, Infinity, onProgress);
   }
 

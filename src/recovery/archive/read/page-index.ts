@@ -13,7 +13,7 @@ import { IntTable } from '../../../base/lib/int-table.ts';
 import { decodeCommand, type FramesCommand, type SnapshotSink } from '../../../core/disk-format/index.ts';
 import type { Index, Term } from '../../../core/raft/index.ts';
 import { BoundaryFinder } from '../format/boundaries.ts';
-import { termInChunk, type Chunk } from '../format/chunk.ts';
+import { termInChunk, databaseKey, type Chunk } from '../format/chunk.ts';
 import { decodeAndCheckIndex } from '../format/merged-content.ts';
 import { termIn, type Boundary, type MergedIndex } from '../format/merged-index.ts';
 import type { ChunkName } from '../format/names.ts';
@@ -156,17 +156,17 @@ export class PageIndex {
     onRead: (slice: LogObjectSlice) => void,
   ): Promise<void> {
     let term: Term | undefined = snapshot?.term;
-    const placeOf = ({ object }: LogObjectSlice): BlockRange | undefined => indexRange(object, chunkIndexes);
+    const indexRangeOf = ({ object }: LogObjectSlice): BlockRange | undefined => indexRange(object, chunkIndexes);
     const fetch = (slice: LogObjectSlice): ReturnType<ArchiveReader['fetch']> =>
-      reader.fetch((placeOf(slice) ?? slice.object).path, placeOf(slice));
+      reader.fetch((indexRangeOf(slice) ?? slice.object).path, indexRangeOf(slice));
     for (const [slice, fetched] of prefetched(
       chain,
       reader.parallel,
-      one => (placeOf(one) ?? one.object).size,
+      one => (indexRangeOf(one) ?? one.object).size,
       fetch,
     )) {
       const { object, first, last } = slice;
-      const location = placeOf(slice);
+      const location = indexRangeOf(slice);
       await reader.withDamageTracking((location ?? object).path, async () => {
         const packed = await fetched;
         const content = await reader.run('unpack', packed);
@@ -270,7 +270,7 @@ export class PageIndex {
   }
 
   #getDatabase(name: Uint8Array): IndexedDatabase {
-    const key = String.fromCharCode(...name);
+    const key = databaseKey(name);
     if (!this.databases.has(key)) this.databases.set(key, new IndexedDatabase(key));
     return this.databases.get(key)!;
   }

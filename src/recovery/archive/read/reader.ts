@@ -1,5 +1,6 @@
 /** Reads individual archive objects and remembers which ones are unreadable. Methods reject with DqliteError. */
 
+import { sleep } from '../../../base/host/index.ts';
 import type { ByteRange, Clock, ObjectStore } from '../../../base/host/types.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index, Term } from '../../../core/raft/index.ts';
@@ -16,14 +17,16 @@ import type { Timeline } from './timeline.ts';
 /** Pauses between listings while an object or an entry is missing. A listing may lag, or race with a merge. */
 const RELIST_PAUSES_MS = [0, 250, 500, 1000, 2000, 4000];
 const MAX_UNREADABLE = 10_000;
+/** Background reads share the archive with the chunk writer, so few may run concurrently. */
+const MAX_BACKGROUND_REQUESTS = 8;
 
 export interface ReaderOptions {
   readonly objects: ObjectStore;
   readonly clock: Clock;
   readonly keys: readonly Uint8Array[];
   readonly run: RunJob;
-  /** The maximum number of concurrent requests. */
-  readonly parallel: number;
+  /** The maximum number of concurrent requests. The default suits background work on a node. */
+  readonly parallel?: number;
   /** Paths of objects that were missing or damaged. Readers can share the set. */
   readonly unreadable?: Set<string>;
 }
@@ -35,6 +38,13 @@ export class MissingObjectError extends DqliteError {
 
 export const isDamageError = (error: unknown): error is DqliteError =>
   error instanceof DqliteError && error.code === 'DAMAGED';
+/** Reading an object fails with CONFIGURATION if no key decrypts it. So does a restore point that the archive does not cover. */
+export const isConfigurationError = (error: unknown): error is DqliteError =>
+  error instanceof DqliteError && error.code === 'CONFIGURATION';
+
+/** Whether an object is missing, damaged or encrypted with an unknown key. */
+export const isUnreadableError = (error: unknown): boolean => isDamageError(error) || isConfigurationError(error);
+
 export const isMissingObjectError = (error: unknown): error is MissingObjectError =>
   isDamageError(error) && 'mayAppear' in error;
 
@@ -47,7 +57,14 @@ export class ArchiveReader {
   readonly #keys: readonly Uint8Array[];
   #failures = 0;
 
-  constructor({ objects, clock, keys, run, parallel, unreadable = new Set() }: ReaderOptions) {
+  constructor({
+    objects,
+    clock,
+    keys,
+    run,
+    parallel = MAX_BACKGROUND_REQUESTS,
+    unreadable = new Set(),
+  }: ReaderOptions) {
     this.objects = objects;
     this.run = run;
     this.parallel = parallel;
@@ -105,7 +122,7 @@ export class ArchiveReader {
       if (isDamageError(error) && hasLearned) return;
       const pauseMs = RELIST_PAUSES_MS[pauses++];
       if (!isMissingObjectError(error) || pauseMs === undefined) throw error;
-      await new Promise<void>(resolve => this.#clock.setTimer(pauseMs, resolve, true));
+      await sleep(this.#clock, pauseMs, true);
     };
   }
 

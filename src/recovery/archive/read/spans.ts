@@ -3,7 +3,6 @@
 import type { Index } from '../../../core/raft/index.ts';
 import type { BaseSnapshotName } from '../format/names.ts';
 import { buildChain, type LogObject } from './chain.ts';
-import type { StoredObject } from './sorted-listing.ts';
 import type { BaseSnapshot, Timeline } from './timeline.ts';
 
 /** A contiguous range of log entries that can be restored. */
@@ -80,10 +79,10 @@ export async function listSpans(timeline: Timeline): Promise<Span[]> {
       spans.push(run);
       continue;
     }
-    const base = await firstCompleteSnapshot(
-      timeline,
-      snapshots.filter(({ index }) => index >= run.first - 1 && index <= run.last),
-    );
+    let base: BaseSnapshot | undefined;
+    for (const name of snapshots.filter(({ index }) => index >= run.first - 1 && index <= run.last)) {
+      base ??= await timeline.completeSnapshot(name);
+    }
     if (base === undefined) continue;
     const fromMs = Math.min(base.timeMs, base.index < run.first ? run.fromMs : run.toMs);
     spans.push({ ...run, first: base.index, fromMs });
@@ -93,17 +92,6 @@ export async function listSpans(timeline: Timeline): Promise<Span[]> {
     if ((await timeline.completeSnapshot(name)) !== undefined) spans.push({ ...extentOfSnapshot(name), isLate: false });
   }
   return spans.toSorted((a, b) => a.first - b.first);
-}
-
-async function firstCompleteSnapshot(
-  timeline: Timeline,
-  names: readonly StoredObject<BaseSnapshotName>[],
-): Promise<BaseSnapshot | undefined> {
-  for (const name of names) {
-    const snapshot = await timeline.completeSnapshot(name);
-    if (snapshot !== undefined) return snapshot;
-  }
-  return undefined;
 }
 
 function mergeRuns(ranges: readonly EntryRun[]): EntryRun[] {

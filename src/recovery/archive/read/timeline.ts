@@ -144,6 +144,10 @@ export class Timeline {
     }
   }
 
+  async newestSnapshot(last: Index = Infinity): Promise<BaseSnapshot | undefined> {
+    return (await this.snapshotsUpTo(last).next()).value;
+  }
+
   /** Returns undefined if the snapshot's upload has not finished, or if retention has begun to remove it. */
   async completeSnapshot(name: StoredObject<BaseSnapshotName>): Promise<BaseSnapshot | undefined> {
     const sizes = new Map((await this.objects.list(name.path)).map(listed => [listed.name, listed.size]));

@@ -1,19 +1,16 @@
 /** Walks the commits of some databases, oldest first, with the versions before and after each. */
 
-import { unpack } from '../../../base/host/index.ts';
 import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';
-import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
-import { commitTimeLookup, type CommitTime } from '../format/chunk.ts';
-import { tryDecodeFrames } from '../format/merged-builder.ts';
+import type { Index, Term } from '../../../core/raft/index.ts';
+import { pageNumbersOf, tryDecodeFrames, databaseKey } from '../format/chunk.ts';
 import { MergedContent } from '../format/merged-content.ts';
 import type { ChunkName } from '../format/names.ts';
-import { decodeAndCheckChunk, withDamageErrors, type PackedObject } from '../jobs.ts';
+import { withDamageErrors, decodeMergedRange, decodeRange, type PackedObject } from '../jobs.ts';
 import { ArchivedLog } from './archived-log.ts';
 import type { LogObjectSlice } from './chain.ts';
 import {
   isSameName,
-  databaseKey,
   toNamePredicate,
   findDatabasePositions,
   startOfTransaction,
@@ -97,7 +94,7 @@ export async function* walkCommits(
           walk.closeUnused();
         } else if (!state.isIncomplete) {
           const fetchEarlier = async (pages: readonly number[]): Promise<void> => {
-            await state.base.cache.fetchPages(key, new Set(pages.filter(page => !overlay.hasCommittedPage(page))));
+            await state.base.cache.fetchPages([[key, new Set(pages.filter(page => !overlay.hasCommittedPage(page)))]]);
             onPages(pages.length);
           };
           yield {
@@ -168,7 +165,7 @@ class VersionCursor {
       const { overlay } = await this.stateOf(key);
       for (const page of pageNumbersOf(command)) if (!overlay.hasCommittedPage(page)) wanted.get(key)!.add(page);
     }
-    await base.cache.fetchAll(wanted);
+    await base.cache.fetchPages(wanted);
   }
 
   closeUnused(): void {
@@ -224,17 +221,10 @@ export async function openVersion(
   }
 }
 
-/** Yields commands with the same effect as the log. They may skip page versions that were overwritten later. */
-export async function* combinedCommands(log: DatabaseLog): AsyncGenerator<FramesCommand> {
-  for await (const batch of batchesOf(log, true)) for (const { command } of batch) yield command;
+/** Yields the commands of a log. With `isCombined`, they may skip page versions that were overwritten later. */
+export async function* readCommands(log: DatabaseLog, isCombined: boolean): AsyncGenerator<FramesCommand> {
+  for await (const batch of batchesOf(log, isCombined)) for (const { command } of batch) yield command;
 }
-
-export async function* commandsOf(log: DatabaseLog): AsyncGenerator<FramesCommand> {
-  for await (const batch of batchesOf(log, false)) for (const { command } of batch) yield command;
-}
-
-const pageNumbersOf = (command: FramesCommand): number[] =>
-  Array.from({ length: command.count }, (_, i) => command.pageNumber(i));
 
 /** If the log begins inside a large transaction, the batches begin with its first part. */
 async function* batchesOf(log: DatabaseLog<DatabaseSelector>, isCombined: boolean): AsyncGenerator<LoggedCommand[]> {
@@ -319,8 +309,9 @@ function* batchesIn(
   isWanted: NamePredicate,
   isCombined: boolean,
 ): Generator<LoggedCommand[]> {
-  const { times, entries } = entriesIn(fetched, slice, isCombined);
-  const timeOf = commitTimeLookup(times);
+  const mode = isCombined ? 'combined' : 'exact';
+  const { entries, timeOf } =
+    fetched instanceof MergedContent ? decodeMergedRange(fetched, slice, mode) : decodeRange(fetched, slice, mode);
   let [entry, batch, pages] = [slice.first - 1, [] as LoggedCommand[], 0];
   for (const next of entries) {
     const command = tryDecodeFrames(next);
@@ -332,20 +323,4 @@ function* batchesIn(
     [batch, pages] = [[], 0];
   }
   if (batch.length > 0) yield batch;
-}
-
-function entriesIn(
-  fetched: FetchedObject,
-  { object, first, last }: LogObjectSlice,
-  isCombined: boolean,
-): { times: readonly CommitTime[]; entries: Iterable<RaftEntry> } {
-  const decode = (content: MergedContent): ReturnType<typeof entriesIn> => ({
-    times: content.commits.times,
-    entries: content[isCombined ? 'combined' : 'entries'](first, last),
-  });
-  if (fetched instanceof MergedContent) return decode(fetched);
-  const { source, bytes, keys } = fetched;
-  if (object.kind === 'merged') return decode(MergedContent.decode(object, bytes, part => unpack(part, source, keys)));
-  const { times, entries } = decodeAndCheckChunk(object, unpack(bytes, source, keys));
-  return { times, entries: entries.slice(first - object.first, last + 1 - object.first) };
 }

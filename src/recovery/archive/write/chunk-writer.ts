@@ -10,7 +10,7 @@ import type { ArchiveReport } from '../../../client/cluster/index.ts';
 import { wrappingKeyId } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index, Term } from '../../../core/raft/index.ts';
-import { MAX_BACKGROUND_REQUESTS, type ArchiverOptions } from '../archived-node.ts';
+import type { ArchiverOptions } from '../archived-node.ts';
 import { encodeChunkIndex } from '../format/chunk-index.ts';
 import { encodeChunk, MAX_CHUNK_ENTRIES } from '../format/chunk.ts';
 import { writeFormatMarker } from '../format/format-marker.ts';
@@ -53,7 +53,7 @@ export class ChunkWriter {
   #hasBranched = false;
   #keys: (ArchiveKeys & { readonly secrets: string }) | undefined = undefined;
 
-  /** `needsSnapshot` is called with the index after which the archived log resumes following a gap. */
+  /** `requestSnapshot` is called with the index after which the archived log resumes following a gap. */
   constructor(
     options: ArchiverOptions,
     cluster: string,
@@ -115,7 +115,7 @@ export class ChunkWriter {
     const continued = tail.find(({ last }, i) => tail[i + 1]?.first !== last + 1 && isInLog(last))?.object;
     const head = tail.at(-1)?.object;
     const isRoutine = continued !== undefined && this.#endSearchHint !== undefined && later.length === 0;
-    const base = isRoutine ? undefined : (await timeline.snapshotsUpTo(Infinity).next()).value;
+    const base = isRoutine ? undefined : await timeline.newestSnapshot();
     const snapshot: EntryRef | undefined = base && { last: base.index, term: base.term };
     const end = continued ?? ((snapshot?.last ?? 0) > (head?.last ?? 0) ? snapshot : head);
     const suspect = later.length === 0 ? this.#suspectEntry : undefined;
@@ -124,11 +124,9 @@ export class ChunkWriter {
       ({ object }) => !object.isLate && object.last <= (end?.last ?? 0),
     )?.object.toMs;
     this.#uncheckedEntries = [head && lastEntryRef(head), snapshot, suspect].filter(entryRef => entryRef !== undefined);
-    [this.lastArchivedIndex, this.#endTerm, this.#endSearchHint] = [
-      end?.last ?? 0,
-      end?.term ?? 0,
-      (continued ?? head)?.first ?? 0,
-    ];
+    this.lastArchivedIndex = end?.last ?? 0;
+    this.#endTerm = end?.term ?? 0;
+    this.#endSearchHint = (continued ?? head)?.first ?? 0;
     [this.isEndStale, this.#suspectEntry] = [false, undefined];
     if (!node.isLeading) this.#timestamps.forgetUpTo(Math.min(this.lastArchivedIndex, node.appliedIndex));
   }
@@ -151,7 +149,7 @@ export class ChunkWriter {
     if (this.#uncheckedEntries.length === 0) return true;
     const { objects, clock, node } = this.#options;
     const { all: keys } = await this.keys();
-    const reader = new ArchiveReader({ objects, clock, keys, run: this.#runJob, parallel: MAX_BACKGROUND_REQUESTS });
+    const reader = new ArchiveReader({ objects, clock, keys, run: this.#runJob });
     for (const entryRef of this.#uncheckedEntries) {
       const relation = await relationByContent(node, reader, entryRef);
       if (relation === 'ahead') return false;
@@ -182,13 +180,9 @@ export class ChunkWriter {
     this.timelines.push(
       await this.timeline.branch({ firstEntry, beganMs: this.#timestamps.firstMs ?? Math.floor(clock.wallMs()) }),
     );
-    [this.lastArchivedIndex, this.#endTerm, this.#endSearchHint, this.#uncheckedEntries, this.#hasBranched] = [
-      0,
-      0,
-      0,
-      [],
-      true,
-    ];
+    this.lastArchivedIndex = this.#endTerm = this.#endSearchHint = 0;
+    this.#uncheckedEntries = [];
+    this.#hasBranched = true;
     logger.warn(
       { entry: foreign.last, timeline: this.timeline.number },
       'the archive has entries that this cluster does not have: starting a new timeline. To restore from the abandoned timeline, specify a time',

@@ -1,11 +1,10 @@
 /** Decides whether the newest entry of an archive belongs to this node's history. */
 
-import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index, Term } from '../../../core/raft/index.ts';
 import type { ArchivedNode } from '../archived-node.ts';
 import { entryChecksum } from '../format/merged-index.ts';
 import type { LogObject } from '../read/chain.ts';
-import type { ArchiveReader } from '../read/reader.ts';
+import { isUnreadableError, type ArchiveReader } from '../read/reader.ts';
 
 /** An archived entry to compare with the node's log: the last entry of `object`, or of a base snapshot if `object` is undefined. */
 export interface EntryRef {
@@ -60,7 +59,7 @@ async function contentDiffers(
     return archived !== entryChecksum(entry);
   } catch (error) {
     // A damaged object or a missing key does not prove that the entries differ.
-    if (error instanceof DqliteError && (error.code === 'DAMAGED' || error.code === 'CONFIGURATION')) return false;
+    if (isUnreadableError(error)) return false;
     throw error;
   }
 }

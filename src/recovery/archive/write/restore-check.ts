@@ -10,12 +10,12 @@
 import type { Timer } from '../../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type { Index, Term } from '../../../core/raft/index.ts';
-import { MAX_BACKGROUND_REQUESTS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
+import { MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import { decodeSnapshotIndex } from '../format/snapshot.ts';
 import type { RunJob } from '../jobs.ts';
 import { findRestoreBasis, type RestoreBasis } from '../read/archived-log.ts';
 import { gapsIn, type LogGap } from '../read/chain.ts';
-import { ArchiveReader, isDamageError, isMissingObjectError } from '../read/reader.ts';
+import { ArchiveReader, isMissingObjectError, isUnreadableError } from '../read/reader.ts';
 import type { ChunkWriter } from './chunk-writer.ts';
 import { lastEntryRef, relationByTerm, type EntryRef } from './history-check.ts';
 
@@ -108,7 +108,7 @@ export class RestoreCheck {
 
   async #run(): Promise<void> {
     const { clock } = this.#options;
-    const [version, startMs, end] = [this.#generation, clock.monotonicMs(), this.#writer.lastArchivedIndex!];
+    const [generation, startMs, end] = [this.#generation, clock.monotonicMs(), this.#writer.lastArchivedIndex!];
     if (end === this.#lastSuccess?.end && startMs - this.#lastSuccess.startMs < MAX_IDLE_EXTENSION_MS) {
       this.#checkedMs = startMs;
       return this.#schedule(INTERVAL_MS);
@@ -117,14 +117,14 @@ export class RestoreCheck {
     let delayMs = 0;
     try {
       const basis = await this.#usableBasis();
-      if (version === this.#generation) delayMs = this.#evaluate(basis, end, startMs);
+      if (generation === this.#generation) delayMs = this.#evaluate(basis, end, startMs);
       [this.#failure, this.#retryDelayMs] = [undefined, 0];
     } catch (error) {
       this.#failure = messageOf(error);
       delayMs = this.#retryDelayMs = Math.min(INTERVAL_MS, this.#retryDelayMs + RETRY_MS);
     }
     this.#isRunning = false;
-    if (this.#term !== undefined) this.#schedule(version === this.#generation ? delayMs : 0);
+    if (this.#term !== undefined) this.#schedule(generation === this.#generation ? delayMs : 0);
   }
 
   #schedule(delayMs: number): void {
@@ -144,13 +144,7 @@ export class RestoreCheck {
       Promise.all(timelines.slice(1).map(each => each.ensureRecord())),
       timeline.laterTimelines(),
     ]);
-    const reader = new ArchiveReader({
-      objects,
-      clock,
-      keys,
-      run: this.#deps.run,
-      parallel: MAX_BACKGROUND_REQUESTS,
-    });
+    const reader = new ArchiveReader({ objects, clock, keys, run: this.#deps.run });
     const basis = await findRestoreBasis(reader, timeline, Infinity);
     const { snapshot, chain } = basis;
     const entryRefs = chain.map(({ object }) => lastEntryRef(object));
@@ -183,7 +177,7 @@ export class RestoreCheck {
     } catch (error) {
       // A merge may have replaced the object since it was listed. The next listing shows whether it is really missing.
       if (isMissingObjectError(error)) throw error;
-      if (isDamageError(error) || (error instanceof DqliteError && error.code === 'CONFIGURATION')) return false;
+      if (isUnreadableError(error)) return false;
       throw error;
     }
     this.#decryptedBasePath = path;
@@ -197,12 +191,9 @@ export class RestoreCheck {
     const last = Math.max(end, chain.at(-1)?.last ?? base);
     const [gap] = gapsIn(chain, base + 1, last);
     if (gap === undefined) {
-      [this.#checkedMs, this.#listedIndex, this.#suspectedGap, this.missingRange] = [
-        startMs,
-        last,
-        undefined,
-        undefined,
-      ];
+      this.#checkedMs = startMs;
+      this.#listedIndex = last;
+      this.#suspectedGap = this.missingRange = undefined;
       this.#lastSuccess = { end, startMs };
       return INTERVAL_MS;
     }

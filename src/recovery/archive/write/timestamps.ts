@@ -24,17 +24,17 @@ export class CommitTimestamps {
     this.#lastIndex = index;
     while (this.#commitTimes.length > MAX_COMMIT_TIMES) {
       this.#intervalMs *= 2;
-      for (const moment of this.#commitTimes.splice(0)) this.#append(moment);
+      for (const commitTime of this.#commitTimes.splice(0)) this.#append(commitTime);
     }
   }
 
-  #append(moment: CommitTime): void {
+  #append(commitTime: CommitTime): void {
     const newest = this.#commitTimes.at(-1);
     const intervalMs = this.#intervalMs;
-    if (newest === undefined || Math.floor(newest.ms / intervalMs) !== Math.floor(moment.ms / intervalMs)) {
-      this.#commitTimes.push(moment);
-    } else if (moment.ms > newest.ms) {
-      this.#commitTimes[this.#commitTimes.length - 1] = { index: newest.index, ms: moment.ms };
+    if (newest === undefined || Math.floor(newest.ms / intervalMs) !== Math.floor(commitTime.ms / intervalMs)) {
+      this.#commitTimes.push(commitTime);
+    } else if (commitTime.ms > newest.ms) {
+      this.#commitTimes[this.#commitTimes.length - 1] = { index: newest.index, ms: commitTime.ms };
     }
   }
 
@@ -65,7 +65,7 @@ export class CommitTimestamps {
 
   /** Forgets the entries up to `index`, which are archived. */
   forgetUpTo(index: Index): void {
-    const kept = this.#commitTimes.findLastIndex(moment => moment.index <= index);
+    const kept = this.#commitTimes.findLastIndex(commitTime => commitTime.index <= index);
     if (kept > 0) this.#commitTimes = this.#commitTimes.slice(kept);
     if (this.#commitTimes.length < MAX_COMMIT_TIMES / 4) this.#intervalMs = 1;
   }

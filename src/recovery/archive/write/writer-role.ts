@@ -9,7 +9,7 @@
 import { encodeHex } from '../../../base/lib/bytes.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
 import type { ServerId, Term } from '../../../core/raft/index.ts';
-import { MINUTE_MS, type ArchiverOptions, type MemberResponse } from '../archived-node.ts';
+import { MINUTE_MS, randomBytes, type ArchiverOptions, type MemberResponse } from '../archived-node.ts';
 import { ARCHIVE_FORMAT } from '../format/names.ts';
 import type { MemberFormats } from '../member-formats.ts';
 
@@ -98,11 +98,7 @@ export class WriterRole {
     const { node, random } = this.#options;
     const real = members.find(({ clusterId }) => clusterId !== undefined)?.clusterId;
     let id = real ?? members.flatMap(({ provisionalId }) => provisionalId ?? []).toSorted()[0];
-    if (id === undefined && mayCreate) {
-      const bytes = new Uint8Array(ID_BYTES);
-      random.fill(bytes);
-      id = encodeHex(bytes);
-    }
+    if (mayCreate) id ??= encodeHex(randomBytes(random, ID_BYTES));
     if (id !== undefined && id !== node.provisionalId) await node.saveProvisionalId(id);
   }
 }
