@@ -1,16 +1,34 @@
-/** Implements the node's side of joining or bootstrapping a cluster: updates `dqlite-node-id` and activates the replica. */
+/** Connects the node to the parts of `client/cluster` that change membership: joining, bootstrapping and role management. */
 
-import type { BootstrapArchive, JoiningNode } from '../client/cluster/index.ts';
+import type {
+  BootstrapArchive,
+  JoiningNode,
+  Joiner,
+  LeaderNode,
+  FollowerState,
+  RoleManager,
+} from '../client/cluster/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import { findServer } from '../core/raft/index.ts';
+import { findServer, type MembershipChange, type ServerRole, type ServerId } from '../core/raft/index.ts';
 import { checkArchive } from './bootstrap/archive-check.ts';
-import { stageRestore, type StagedRestore } from './bootstrap/auto-restore.ts';
+import { stageRestore, restoreContextOf, type StagedRestore } from './bootstrap/auto-restore.ts';
 import { formerIdentity } from './directory/moved-directory.ts';
 import type { NodeParts } from './directory/open-directory.ts';
-import { archiveOf } from './options.ts';
-import type { Replica } from '../core/replica/index.ts';
+import { rolesOf } from './options.ts';
+import type { FollowerMonitor, Replica } from '../core/replica/index.ts';
 
-export function joiningNode({ raft, idFile, engine }: NodeParts, replica: Replica): JoiningNode {
+/** Creates the joiner, loading the client on demand. Returns undefined if the node has no `join` list. */
+export async function makeJoiner(parts: NodeParts, replica: Replica): Promise<Joiner | undefined> {
+  const { options, host, logger } = parts;
+  const { join: servers } = options;
+  if (servers === undefined) return undefined;
+  const cluster = await import('../client/cluster/index.ts');
+  const node = joiningNode(parts, replica);
+  return new cluster.Joiner({ host, logger, servers, node, archive: bootstrapArchive(parts, replica) });
+}
+
+/** Implements the node's side of joining or bootstrapping a cluster: updates `dqlite-node-id` and activates the replica. */
+function joiningNode({ raft, idFile, engine }: NodeParts, replica: Replica): JoiningNode {
   const self = { id: raft.id, address: raft.address };
   return {
     ...self,
@@ -42,21 +60,11 @@ export function joiningNode({ raft, idFile, engine }: NodeParts, replica: Replic
 }
 
 /** Returns the archive operations that a bootstrap needs, or undefined for a node without an archive. */
-export function bootstrapArchive(parts: NodeParts, replica: Replica): BootstrapArchive | undefined {
-  const { options, host, logger, log, idFile, raft, encryption } = parts;
-  const archive = archiveOf(options);
-  if (archive === undefined) return undefined;
+function bootstrapArchive(parts: NodeParts, replica: Replica): BootstrapArchive | undefined {
+  const { options, idFile, raft } = parts;
   const self = { id: raft.id, address: raft.address };
-  const context = {
-    host,
-    logger,
-    archive,
-    log,
-    directory: options.directory,
-    idFile,
-    self,
-    secrets: () => encryption.archiveSecrets,
-  };
+  const context = restoreContextOf(parts, self);
+  if (context === undefined) return undefined;
   const commit = async ({ snapshot, cluster, writeIdentity }: StagedRestore): Promise<void> => {
     await writeIdentity();
     replica.identity.learn(cluster);
@@ -68,7 +76,7 @@ export function bootstrapArchive(parts: NodeParts, replica: Replica): BootstrapA
     });
   };
   return {
-    autoRestore: archive.autoRestore === true,
+    autoRestore: context.archive.autoRestore === true,
     check: async (servers, reachMs) => {
       const source = await checkArchive(context, [self.address, ...servers], reachMs);
       if (source !== undefined && replica.identity.id !== undefined) {
@@ -88,6 +96,38 @@ export function bootstrapArchive(parts: NodeParts, replica: Replica): BootstrapA
           },
         }
       );
+    },
+  };
+}
+
+/** Creates the role manager, loading the client on demand. Returns undefined if this node does not manage roles. */
+export async function makeRoleManager(
+  { options, host, logger }: NodeParts,
+  replica: Replica,
+  followers: FollowerMonitor,
+): Promise<RoleManager | undefined> {
+  const roles = rolesOf(options);
+  if (roles === undefined) return undefined;
+  const cluster = await import('../client/cluster/index.ts');
+  return new cluster.RoleManager({ host, logger, node: leaderNode(replica, followers), roles });
+}
+
+function leaderNode(replica: Replica, followers: FollowerMonitor): LeaderNode {
+  const { raft, engine, clock } = replica;
+  return {
+    id: raft.id,
+    get members(): readonly FollowerState[] | undefined {
+      const { progress, configuration } = raft;
+      if (progress === undefined || !engine.isLeading) return undefined;
+      return configuration.servers.map(server => {
+        const member = progress.get(server.id);
+        const isSilent = member && followers.stateOf(member, clock.monotonicMs()) === 'gone';
+        return { ...server, isSilent };
+      });
+    },
+    changeRole(id: ServerId, role: ServerRole | undefined): Promise<string | undefined> {
+      const change: MembershipChange = role === undefined ? { kind: 'remove', id } : { kind: 'assign', id, role };
+      return new Promise(resolve => replica.changeMembership(change, resolve));
     },
   };
 }

@@ -13,7 +13,7 @@ import {
 import type { InProcessReader } from '../core/engine/local.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import type { LocalSqlite } from '../core/in-process/index.ts';
-import type { NodeOptions } from './options.ts';
+import { throwUsageError, type NodeOptions } from './options.ts';
 import type { RunningNode } from './running-node.ts';
 
 /** The options of `node.connect`: the `connect` options that the node does not set itself, plus read consistency. */
@@ -35,7 +35,8 @@ export interface OwnClientOptions extends Omit<ConnectOptions, 'servers' | 'data
 /** The options of `node.connectMany`: the `connectMany` options that the node does not set itself. */
 export type OwnDatabasesOptions = Omit<ConnectManyOptions, 'servers' | 'dial' | keyof Protection>;
 
-const RESERVED_OPTIONS: readonly string[] = [
+/** The `connect` options that a node sets itself. */
+export const RESERVED_OPTIONS: readonly string[] = [
   'servers',
   'database',
   'dial',
@@ -44,14 +45,10 @@ const RESERVED_OPTIONS: readonly string[] = [
   'tls',
 ] satisfies Exclude<keyof ConnectOptions, keyof OwnClientOptions>[];
 
-const throwUsageError = (message: string): never => {
-  throw new DqliteError('USAGE', message);
-};
-
-function checkOptions(method: string, options: object): void {
-  const known = RESERVED_OPTIONS.find(name => name in options);
-  if (known !== undefined)
-    throwUsageError(`node.${method} does not accept the option "${known}", because the node sets it automatically`);
+function rejectReservedOptions(method: string, options: object): void {
+  const reserved = RESERVED_OPTIONS.find(name => name in options);
+  if (reserved !== undefined)
+    throwUsageError(`node.${method} does not accept the option "${reserved}", because the node sets it automatically`);
 }
 
 /** When the node stops, running calls get this long to finish. */
@@ -88,7 +85,7 @@ export class NodeClients {
 
   /** Implements `Node.connect`. Rejects with DqliteError USAGE or CLOSED. */
   async connect(database: string, { reads = 'leader', maxStalenessMs, ...options }: OwnClientOptions): Promise<Client> {
-    checkOptions('connect', options);
+    rejectReservedOptions('connect', options);
     if (reads !== 'leader' && reads !== 'local')
       throwUsageError(`the "reads" option must be "leader" or "local", not ${String(reads)}`);
     if (maxStalenessMs !== undefined) {
@@ -99,7 +96,6 @@ export class NodeClients {
     const { Client } = await import('../client/index.ts');
     const { servers, host } = this.#clientTarget();
     const { self } = this.#node;
-    const limit = { maxStalenessMs: maxStalenessMs ?? Infinity };
     const client: Client = Client.create(
       { ...options, servers, database },
       host,
@@ -108,7 +104,7 @@ export class NodeClients {
         ? {
             id: self.id,
             address: self.address,
-            ...limit,
+            maxStalenessMs: maxStalenessMs ?? Infinity,
             replica: this.#node,
             localReader: await this.#localReader(database),
           }
@@ -120,7 +116,7 @@ export class NodeClients {
 
   /** Implements `Node.connectMany`. Rejects with DqliteError USAGE or CLOSED. */
   async connectMany(options: OwnDatabasesOptions): Promise<Databases> {
-    checkOptions('connectMany', options);
+    rejectReservedOptions('connectMany', options);
     const { Databases } = await import('../client/index.ts');
     const { servers, host } = this.#clientTarget();
     const databases: Databases = new Databases({ ...options, servers }, host, false, () =>

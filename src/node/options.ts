@@ -185,7 +185,7 @@ const MAX_INTEGER = Number.MAX_SAFE_INTEGER;
 
 type OptionCheck = (name: string, value: unknown) => void;
 
-function throwUsageError(message: string, hint?: string): never {
+export function throwUsageError(message: string, hint?: string): never {
   throw new DqliteError('USAGE', message, { hint });
 }
 

@@ -1,6 +1,7 @@
 /** Closes unencrypted connections when the `plainTextUntil` deadline passes. */
 
 import type { Clock, Connection, ConnectionHandlers, Listener, Logger, Net, Timer } from '../base/host/index.ts';
+import { withCloseListener } from './connection-set.ts';
 
 /** How often to recheck the deadline. The system clock can change, and Node.js timers are limited to 24 days. */
 const CHECK_INTERVAL_MS = 3_600_000;
@@ -24,14 +25,16 @@ export class PlaintextDeadlineNet implements Net {
   listen(address: string, accept: (connection: Connection) => ConnectionHandlers): Promise<Listener> {
     return this.#net.listen(address, connection => {
       this.#track(connection);
-      return this.#untrackOnClose(accept(connection), () => connection);
+      return withCloseListener(accept(connection), () => this.#plaintextConnections.delete(connection));
     });
   }
 
   async connect(address: string, timeoutMs: number): Promise<(handlers: ConnectionHandlers) => Connection> {
     const attach = await this.#net.connect(address, timeoutMs);
     return handlers => {
-      const connection = attach(this.#untrackOnClose(handlers, () => connection));
+      const connection: Connection = attach(
+        withCloseListener(handlers, () => this.#plaintextConnections.delete(connection)),
+      );
       this.#track(connection);
       return connection;
     };
@@ -47,18 +50,6 @@ export class PlaintextDeadlineNet implements Net {
 
   #track(connection: Connection): void {
     if (connection.kind === undefined && connection.defect === undefined) this.#plaintextConnections.add(connection);
-  }
-
-  #untrackOnClose(handlers: ConnectionHandlers, connection: () => Connection): ConnectionHandlers {
-    return {
-      received: bytes => handlers.received(bytes),
-      drained: () => handlers.drained(),
-      ended: () => handlers.ended(),
-      closed: error => {
-        this.#plaintextConnections.delete(connection());
-        handlers.closed(error);
-      },
-    };
   }
 
   #checkDeadline(): void {

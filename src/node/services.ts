@@ -17,7 +17,7 @@ import {
   type ReplicaOptions,
 } from '../core/replica/index.ts';
 import { Acceptor, Gateway, RejectingHandler, type GatewayNode } from '../core/server/index.ts';
-import { bootstrapArchive, joiningNode } from './admission.ts';
+import { makeJoiner } from './admission.ts';
 import { startArchiver } from './archive.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import { restoredFrom } from '../recovery/directory/restored-identity.ts';
@@ -69,7 +69,7 @@ export interface Services {
   /** Recent metrics for the console. Undefined without HTTP. */
   readonly history: MetricHistory | undefined;
   /** Runs historical queries. Undefined without an archive. */
-  readonly past: HistoryThread | undefined;
+  readonly historyThread: HistoryThread | undefined;
 }
 
 type ReplicaDeps = Pick<ReplicaOptions, 'identity' | 'followers' | 'onEvent' | 'failed'> & {
@@ -84,8 +84,8 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
   const events = new EventStream<ReplicaEvent>();
   const identity = new ClusterIdentity({ id: raft.id, address: raft.address }, idFile, host.clock, logger);
   const journal = logger instanceof EventJournal ? logger : undefined;
-  const observations = new DurationRecorder(logger, options.slowStatementMs ?? Infinity, journal);
-  if (options.http !== undefined || options.slowStatementMs !== undefined) engine.observer = observations;
+  const durations = new DurationRecorder(logger, options.slowStatementMs ?? Infinity);
+  if (options.http !== undefined || options.slowStatementMs !== undefined) engine.observer = durations;
   const silenceMs = Math.max(PEER_SILENCE_MS, timingOf(options).electionTimeoutMs);
   const followers = new FollowerMonitor(logger, silenceMs);
   const onEvent = (event: ReplicaEvent): void => {
@@ -99,8 +99,8 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
   const joiner = await makeJoiner(parts, replica);
   const archive = archiveOf(options);
   const archiver = archive && (await startArchiver(archive, parts, replica, () => reporter.report()));
-  const history = options.http && new MetricHistory(parts, observations, storage);
-  const past = archive && new HistoryThread(parts, identity, archive);
+  const history = options.http && new MetricHistory(parts, durations, storage);
+  const historyThread = archive && new HistoryThread(parts, identity, archive);
   const feeds = new Feeds(feedNode(parts, replica));
   const http = new HttpEndpoint(
     {
@@ -110,13 +110,13 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
       metrics: async process => {
         const report = reporter.report();
         const isHealthy = report.state === 'leader' ? (await reporter.status()).isHealthy : undefined;
-        return formatMetrics(report, isHealthy, observations, process);
+        return formatMetrics(report, isHealthy, durations, process);
       },
       status: async () => toJson(await reporter.status()),
       history: after => history?.rowsAfter(after) ?? '{"columns":[],"rows":[]}',
       events: after => journal?.eventsAfter(after) ?? '[]',
       administration: () => gateway,
-      historyReader: past,
+      historyReader: historyThread,
       replica: replicaState(replica, httpReads),
     },
     options.http,
@@ -135,7 +135,7 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
   const gateway = Object.assign(gatewayNode(parts, replica, joiner, reporter, http, archiver), { feeds, leases });
   const acceptor = makeAcceptor(parts, gateway);
   const services = { replica, httpReads, feeds, acceptor, events, followers, joiner, reporter, storage, http };
-  return { ...services, archiver, history, past };
+  return { ...services, archiver, history, historyThread };
 }
 
 export function appliedIndexOf(replica: Replica): AppliedIndexWaiters {
@@ -169,12 +169,12 @@ function replicaState(replica: Replica, applied: AppliedIndexWaiters): ReplicaSt
 /** Closes the services of a node that failed to start. */
 export async function closeUnstarted(
   { engine }: NodeParts,
-  { http, acceptor, archiver, replica, storage, history, past, feeds }: Services,
+  { http, acceptor, archiver, replica, storage, history, historyThread, feeds }: Services,
 ): Promise<void> {
   feeds.close();
   storage.close();
   history?.close();
-  past?.close();
+  historyThread?.close();
   await http.close();
   engine.close();
   await acceptor.close();
@@ -228,16 +228,6 @@ function makeAcceptor({ options, host, encryption }: NodeParts, node: GatewayNod
     logProtocolError: (peer, reason) => encryption.logRejection(peer, reason),
     rejectingHandler: (inbound, reason) => new RejectingHandler(inbound, node, reason),
   });
-}
-
-/** Creates the joiner, loading the client on demand. Returns undefined if the node has no `join` list. */
-async function makeJoiner(parts: NodeParts, replica: Replica): Promise<Joiner | undefined> {
-  const { options, host, logger } = parts;
-  const { join: servers } = options;
-  if (servers === undefined) return undefined;
-  const cluster = await import('../client/cluster/index.ts');
-  const node = joiningNode(parts, replica);
-  return new cluster.Joiner({ host, logger, servers, node, archive: bootstrapArchive(parts, replica) });
 }
 
 /** Creates the connections to the other members. `handler` gets their messages. */

@@ -37,20 +37,20 @@ export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
   {
     what: 'a key that is reused with a different request gets the first answer',
     file: 'node/http/plain/once',
-    find: 'request !== null &&',
+    find: 'fingerprint !== null &&',
     replace: 'false &&',
     violation: /request . got/,
   },
   {
     what: 'requests are compared byte by byte',
-    file: 'node/http/plain/fingerprint',
+    file: 'node/http/plain/once',
     find: '.update(endpoint)',
     replace: '.update(json)',
     violation: /rejected as different/,
   },
   {
     what: 'an HTTP request reports the error of its retry after an unknown outcome',
-    file: 'node/http/plain/doubt',
+    file: 'node/http/forwarding/leadership',
     find: 'this.#mayHaveCommitted ||= isUnknown;',
     replace: '',
     violation: TOOK_EFFECT,

@@ -4,6 +4,7 @@ import {
   listClusterIds,
   listClusters,
   openArchiveLocation,
+  shortId,
   type ArchivedCluster,
   type ArchiveOptions,
 } from '../../recovery/archive/index.ts';
@@ -141,11 +142,9 @@ function hasOutlived({ extent, copies }: ArchivedCluster, { cluster, origin, ori
     : extent!.last !== originEnd;
 }
 
-const shortId = ({ cluster }: ArchivedCluster): string => cluster.slice(0, 8);
-
 function describeCluster(cluster: ArchivedCluster): string {
   const time = new Date(cluster.extent!.toMs).toISOString();
-  return `cluster ${shortId(cluster)} (members ${cluster.addresses?.join(', ') ?? 'unknown'}, last written ${time})`;
+  return `cluster ${shortId(cluster.cluster)} (members ${cluster.addresses?.join(', ') ?? 'unknown'}, last written ${time})`;
 }
 
 function remedyHint(
@@ -154,10 +153,10 @@ function remedyHint(
   obstacles: readonly ArchivedCluster[],
   isAutomatic: boolean,
 ): string {
-  const command = `"dqlite-node restore --from ${location} --cluster ${shortId(likely)} --dir DIRECTORY --address ADDRESS"`;
+  const command = `"dqlite-node restore --from ${location} --cluster ${shortId(likely.cluster)} --dir DIRECTORY --address ADDRESS"`;
   const automatic = isAutomatic ? '' : 'start the nodes with --auto-restore (archive.autoRestore), or ';
   return (
     `to restore the data, ${automatic}run ${command} on one stopped node. To start empty, use another archive ` +
-    `location, or add --archive-ignore ${obstacles.map(shortId).join(',')} (archive.ignore)`
+    `location, or add --archive-ignore ${obstacles.map(({ cluster }) => shortId(cluster)).join(',')} (archive.ignore)`
   );
 }

@@ -6,6 +6,8 @@ import type { Log, ReceivedSnapshot } from '../../core/log/index.ts';
 import { newClusterId } from '../../core/replica/index.ts';
 import { RESTORING_STATE, type IdFile, type Identity } from '../../core/replica/id-file.ts';
 import { restoredIdFileFields } from '../../recovery/directory/restored-identity.ts';
+import type { Encryption } from '../encryption.ts';
+import { archiveOf, type NodeOptions } from '../options.ts';
 import { checkArchive, type ArchiveCheckContext } from './archive-check.ts';
 
 export interface RestoreContext extends ArchiveCheckContext {
@@ -14,7 +16,16 @@ export interface RestoreContext extends ArchiveCheckContext {
   readonly directory: string;
   readonly idFile: IdFile;
   readonly self: Identity;
-  readonly secrets: () => readonly Uint8Array[];
+  readonly encryption: Encryption;
+}
+
+/** Returns undefined for a node without an archive. */
+export function restoreContextOf(
+  node: Pick<RestoreContext, 'host' | 'logger' | 'log' | 'idFile' | 'encryption'> & { readonly options: NodeOptions },
+  self: Identity,
+): RestoreContext | undefined {
+  const archive = archiveOf(node.options);
+  return archive && { ...node, archive, directory: node.options.directory, self };
 }
 
 export interface StagedRestore {
@@ -35,25 +46,26 @@ export async function stageRestore(
 ): Promise<StagedRestore> {
   const { host, logger, archive, log, directory, idFile, self } = context;
   const { clock } = host;
-  const tools = await import('../../recovery/index.ts');
+  const recovery = await import('../../recovery/index.ts');
   logger.warn(
     { cluster: source.cluster, bytes: source.approximateBytes },
     'all nodes are empty: restoring the cluster from the archive',
   );
   let loggedMs = clock.monotonicMs();
-  const opened = await tools.openArchive({ host, place: archive, cluster: source.cluster, secrets: context.secrets() });
+  const secrets = context.encryption.archiveSecrets;
+  const opened = await recovery.openArchive({ host, place: archive, cluster: source.cluster, secrets });
   const onProgress = (entry: number, last: number, share: number): void => {
     signal?.throwIfAborted();
     if (clock.monotonicMs() - loggedMs < PROGRESS_LOG_MS) return;
     loggedMs = clock.monotonicMs();
     logger.info({ entry, last, percent: Math.floor(share * 100) }, 'the archive is being restored');
   };
-  const restored = await tools.openRestoredState(host, opened, undefined, { directory, onProgress });
+  const restored = await recovery.openRestoredState(host, opened, undefined, { directory, onProgress });
   const { lastIndex } = restored.point;
-  const snapshot = await tools
+  const snapshot = await recovery
     .stageSnapshot(log, restored, self, share => onProgress(lastIndex, lastIndex, share))
     .finally(() => restored.pages.close());
-  const [cluster, from] = [newClusterId(host.random), tools.originOf(restored.point)];
+  const [cluster, from] = [newClusterId(host.random), recovery.originOf(restored.point)];
   try {
     // Without this record, a cluster that is lost again before its first base snapshot could not be restored.
     await updateClusterRecord(await openArchiveLocation(host, archive), cluster, async () => ({

@@ -15,7 +15,8 @@ import {
 } from '../../core/log/index.ts';
 import { Raft, type Configuration, type LoadedState } from '../../core/raft/index.ts';
 import { readBinding, newClusterId } from '../../core/replica/index.ts';
-import { restoreSingleNode } from '../bootstrap/auto-restore.ts';
+import { sqliteEnvironmentOf } from '../../recovery/directory/replay.ts';
+import { restoreSingleNode, restoreContextOf } from '../bootstrap/auto-restore.ts';
 import type { Encryption } from '../encryption.ts';
 import { checkHttpStart } from '../http-endpoint.ts';
 import { BOOTSTRAP_IDS, ID_FILE, IdFile, RESTORING_STATE } from '../../core/replica/id-file.ts';
@@ -117,7 +118,7 @@ async function checkStart(
   await checkHttpStart(options.http, options.insecure === true);
   const archive = archiveOf(options);
   if (archive !== undefined) await openArchiveLocation(host, archive);
-  return { info, idFile, startMode: startMode };
+  return { info, idFile, startMode };
 }
 
 function configurationOf(state: LoadedState): Configuration {
@@ -150,12 +151,9 @@ async function newEngine(
   { host, logger, directory }: Pick<NodeParts, 'host' | 'logger'> & { readonly directory: string },
   pages: PageStorage,
 ): Promise<Engine> {
-  const { clock, random, sameBytes, threads, temporaryFile } = host;
+  const { clock, threads, temporaryFile } = host;
   const environment = {
-    wallMs: () => clock.wallMs(),
-    monotonicMs: () => clock.monotonicMs(),
-    fillRandom: (bytes: Uint8Array) => random.fill(bytes),
-    sameBytes,
+    ...sqliteEnvironmentOf(host),
     computedMs: () => host.computedMs(),
     spill: temporaryFile && {
       afterBytes: limits.tempSpillBytes,
@@ -172,24 +170,17 @@ async function newEngine(
 }
 
 /** Writes a new node's id and address and, if it bootstraps a cluster, the first log entry or the restored snapshot. */
-async function initializeDirectory(
-  startMode: Exclude<StartMode, 'continue'>,
-  { options, host, logger, log, idFile, info, encryption }: OpenedFiles,
-): Promise<void> {
+async function initializeDirectory(startMode: Exclude<StartMode, 'continue'>, opened: OpenedFiles): Promise<void> {
+  const { options, host, log, idFile, info } = opened;
   const { random } = host;
-  const { address, directory } = options;
+  const { address } = options;
   const recordedId = idFile.self?.address === address ? idFile.self.id : info?.id;
   const self = { id: newId(options, startMode, recordedId, random), address };
   // An interrupted restore leaves behind the identity of a cluster that was never created.
   const stale = idFile.note('state') === RESTORING_STATE && { cluster: undefined, origin: undefined, state: undefined };
   if (startMode === 'found') {
-    const archive = archiveOf(options);
-    const secrets = (): readonly Uint8Array[] => encryption.archiveSecrets;
-    if (
-      archive !== undefined &&
-      (await restoreSingleNode({ host, logger, archive, log, directory, idFile, self, secrets }))
-    )
-      return;
+    const context = restoreContextOf(opened, self);
+    if (context !== undefined && (await restoreSingleNode(context))) return;
     await log.bootstrap({ servers: [{ ...self, role: 'voter' }] });
     await idFile.write(self, { ...stale, cluster: newClusterId(random) });
   } else {

@@ -1,17 +1,32 @@
 /** Reads request bodies within a memory limit. */
 
+import type { Clock } from '../../base/host/types.ts';
 import { MIB } from '../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { decodeText } from '../../base/lib/user-text.ts';
-import { SMALL_REQUEST_BYTES, type RequestSender } from '../../core/server/index.ts';
+import { SMALL_REQUEST_BYTES, RequestMemory, type RequestSender } from '../../core/server/index.ts';
 import type { HttpExchange } from './exchange.ts';
-import { Failure } from './failure.ts';
-import type { HttpMemory } from './memory.ts';
+import { Failure, invalidRequest } from './failure.ts';
 import { requireObject, type JsonFields } from './shape.ts';
 import { TimeSlicer } from './time-slicer.ts';
 
 /** Limit for one body that is read into memory. */
 export const MAX_BODY_BYTES: number = 64 * MIB;
+
+/** The total memory limit for requests in progress, over both HTTP and WebSockets. */
+const MAX_REQUEST_BYTES = 256 * MIB;
+
+/** Tracks the memory used by all HTTP clients of a node. */
+export class HttpMemory {
+  readonly clock: Clock;
+  readonly requests: RequestMemory = new RequestMemory(MAX_REQUEST_BYTES);
+  /** The total length of the SQL strings that Hrana clients have stored. */
+  storedSqlLength = 0;
+
+  constructor(clock: Clock) {
+    this.clock = clock;
+  }
+}
 
 /** The memory used by one request. `release` must be called. */
 export class RequestReservation implements RequestSender {
@@ -136,7 +151,7 @@ function decodeBody(body: Buffer): string {
     return decodeText(body, { name: 'the body', hint: 'send the JSON as UTF-8' });
   } catch (error) {
     if (!(error instanceof DqliteError)) throw error;
-    throw new Failure('REQUEST_INVALID', `${error.message}: ${error.hint}`);
+    throw invalidRequest(`${error.message}: ${error.hint}`);
   }
 }
 
@@ -150,7 +165,7 @@ export function parseBody(body: Buffer): JsonBody {
   try {
     value = JSON.parse(json);
   } catch (error) {
-    throw new Failure('REQUEST_INVALID', `the request body is not valid JSON: ${messageOf(error)}`);
+    throw invalidRequest(`the request body is not valid JSON: ${messageOf(error)}`);
   }
   return { fields: requireObject(value, 'body'), json, body };
 }

@@ -4,7 +4,7 @@ import { Writer, MIB } from '../../base/lib/bytes.ts';
 import { SQLITE_TOOBIG } from '../../base/lib/sqlite-codes.ts';
 import { SqlError, UnreadResponse, type UnreadResponses } from '../../core/engine/index.ts';
 import type { HttpExchange } from './exchange.ts';
-import { Failure } from './failure.ts';
+import { clientDisconnected } from './failure.ts';
 import type { JsonOutput } from './statement.ts';
 
 const MAX_BYTES = 64 * MIB;
@@ -41,7 +41,7 @@ export class BufferedOutput implements JsonOutput {
   /** Returns a buffer that counts as unread until the response is sent or the client has disconnected. */
   static for({ response }: HttpExchange, unread: UnreadResponses): BufferedOutput {
     const buffered = new BufferedOutput(unread, () => response.destroy());
-    if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
+    if (response.destroyed) throw clientDisconnected();
     response.once('finish', () => buffered.recycle());
     response.once('close', () => buffered.release());
     return buffered;

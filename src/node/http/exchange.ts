@@ -5,7 +5,7 @@ import type { Duplex } from 'node:stream';
 import { realClock } from '../../base/host/index.ts';
 import type { Writer } from '../../base/lib/bytes.ts';
 import type { UnreadResponse } from '../../core/engine/index.ts';
-import { Failure } from './failure.ts';
+import { Failure, clientDisconnected } from './failure.ts';
 
 /** How long a client may keep sending its request after an error. */
 const LINGER_MS = 1000;
@@ -106,7 +106,7 @@ export async function sendChunk(response: ServerResponse, writer: Writer, unread
 /** Resolves when the operating system has accepted what was written. Rejects with Failure if the client disconnects. */
 function whenFlushed(response: ServerResponse): Promise<void> {
   return new Promise((resolve, reject) => {
-    const onClose = (): void => reject(new Failure('CLOSED', 'the client disconnected'));
+    const onClose = (): void => reject(clientDisconnected());
     if (response.destroyed) return onClose();
     response.once('close', onClose);
     response.once('drain', () => {

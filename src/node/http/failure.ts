@@ -49,6 +49,10 @@ export class MisdirectedRequest extends Failure {
 export const needsLeader = (error: unknown, isLocal: boolean): boolean =>
   error instanceof SqlError && (error.code === SQLITE_IOERR_NOT_LEADER || (isLocal && error.code === SQLITE_READONLY));
 
+export const invalidRequest = (message: string): Failure => new Failure('REQUEST_INVALID', message);
+
+export const clientDisconnected = (): Failure => new Failure('CLOSED', 'the client disconnected');
+
 /** Returns the error for a write that may or may not have been committed. */
 export const outcomeUnknown = (reason: string): Failure =>
   new Failure('OUTCOME_UNKNOWN', `${reason}: the write may or may not have been committed`, 502);

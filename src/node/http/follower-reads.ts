@@ -8,7 +8,7 @@ import type { Clock, Timer } from '../../base/host/types.ts';
 import type { AppliedIndexWaiters } from '../../base/lib/applied-index.ts';
 import { formatToken, isFromOtherCluster, parseToken } from '../../protocol/read-token.ts';
 import { READ_TOKEN_HEADER } from './exchange.ts';
-import { Failure } from './failure.ts';
+import { invalidRequest } from './failure.ts';
 
 export interface ReplicaState {
   readonly clusterId: string | undefined;
@@ -73,5 +73,5 @@ export class FollowerReads {
 export function wantsLocalRead({ headers }: IncomingMessage): boolean {
   const { [READS_HEADER]: reads = 'leader' } = headers;
   if (reads === 'local' || reads === 'leader') return reads === 'local';
-  throw new Failure('REQUEST_INVALID', `${READS_HEADER} must be local or leader, not ${JSON.stringify(reads)}`);
+  throw invalidRequest(`${READS_HEADER} must be local or leader, not ${JSON.stringify(reads)}`);
 }

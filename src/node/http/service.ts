@@ -1,6 +1,7 @@
 /** Serves direct and forwarded HTTP requests. The first path segment names the database, and the rest selects the protocol. */
 
 import http, { type IncomingMessage } from 'node:http';
+import { performance } from 'node:perf_hooks';
 import type { Duplex } from 'node:stream';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
@@ -9,26 +10,23 @@ import type { Feeds } from '../../core/feed/index.ts';
 import type { Connection, Logger } from '../../base/host/types.ts';
 import type { ProtocolHandler } from '../../core/server/index.ts';
 import { forwardedUser, peerOf, type HttpAuthenticator } from './access.ts';
-import { withJsonBody } from './body.ts';
+import { withJsonBody, HttpMemory } from './body.ts';
 import { BufferedOutput } from './buffered.ts';
 import { ConnectionStream } from './forwarding/connection-stream.ts';
 import { rejectUpgrade, sendFailure, sendJson, sendText, type HttpExchange } from './exchange.ts';
-import { Failure, failureOf, LeaderLost, MisdirectedRequest, HttpUnsupported } from './failure.ts';
+import { Failure, failureOf, LeaderLost, MisdirectedRequest, HttpUnsupported, invalidRequest } from './failure.ts';
 import { receiveFile, sendFile } from './admin/files.ts';
-import { fingerprintOf, type SqlRoute } from './plain/fingerprint.ts';
 import { serveCursor, servePipeline, singleRequestHandler, type StreamHolder } from './hrana/pipeline.ts';
 import { HranaStream, databaseKey } from './hrana/requests.ts';
 import type { StreamLoss } from './hrana/loss.ts';
 import { LeaderRouter, NO_BODY } from './forwarding/leadership.ts';
-import { HttpMemory } from './memory.ts';
 import { streamChanges } from './plain/changes.ts';
-import { idempotencyKeyOf, runOnce } from './plain/once.ts';
+import { idempotencyKeyOf, runOnce, type SqlRoute } from './plain/once.ts';
 import { FollowerReads, wantsLocalRead, type ReplicaState } from './follower-reads.ts';
 import { AdminRoutes, type AdminNode } from './admin/routes.ts';
 import { handleHistory, type HistoryReader } from './admin/point-in-time.ts';
 import { JsonSqlRunner } from './plain/requests.ts';
 import { mayReadLocally, isReadOnlyRequest, runsSql } from './forwarding/repeatable.ts';
-import { processMetrics, type ProcessMetrics } from './admin/process.ts';
 import { allowsChanges, streamRows } from './plain/rows.ts';
 import { stringField, type JsonFields } from './shape.ts';
 import { HranaSocketServer } from './hrana/sockets.ts';
@@ -81,14 +79,12 @@ export class HttpService {
       void this.serve({ request, response, user: forwardedUser(request), isForwarded: true });
     });
     this.#forwardedServer.on('upgrade', (request, socket, head) => this.upgrade(request, socket, head));
-    const defect = (error: unknown): void =>
-      node.logger.error({ error: messageOf(error) }, 'a WebSocket request failed');
     this.sockets = new HranaSocketServer({
       engine: node.engine,
       clock: node.clock,
       memory: this.#memory,
       net: node.net,
-      logInternalError: defect,
+      logInternalError: error => node.logger.error({ error: messageOf(error) }, 'a WebSocket request failed'),
     });
   }
 
@@ -259,20 +255,10 @@ export class HttpService {
     await withJsonBody(exchange, this.#memory, async ({ fields, body }) => {
       const serveOn = (stream: HranaStream): Promise<void> =>
         this.#withStream(exchange, stream, database, streamHolder => serve(exchange, stream, fields, streamHolder));
-      const serveOnNew = (loss?: StreamLoss, isLocal = false): Promise<void> => {
-        const stream = new HranaStream({
-          engine,
-          clock,
-          memory: this.#memory,
-          user,
-          database: databaseKey(database),
-          version,
-          isLocal,
-          peer: peerOf(exchange.request, isForwarded),
-        });
-        if (loss !== undefined) stream.replaceLostStream(loss);
-        return serveOn(stream);
-      };
+      const peer = peerOf(exchange.request, isForwarded);
+      const options = { engine, clock, memory: this.#memory, user, database: databaseKey(database), version, peer };
+      const serveOnNew = (loss?: StreamLoss, isLocal = false): Promise<void> =>
+        serveOn(new HranaStream({ isLocal, loss, ...options }));
       const atLeader = (loss?: StreamLoss): Promise<void> => {
         // If the lost stream had no state, a new stream can replace it without an error.
         const runLocally = (): Promise<void> => serveOnNew(loss?.state === 'none' ? undefined : loss);
@@ -387,9 +373,8 @@ export class HttpService {
         try {
           const output = BufferedOutput.for(exchange, engine.unread);
           const sql = new JsonSqlRunner(session, clock, json);
-          const serve = (): Promise<void> => sql[endpoint](fields, output);
-          const fingerprint = (): Promise<string> => fingerprintOf(endpoint, fields, json, new TimeSlicer(clock));
-          await (key === undefined ? serve() : runOnce(sql, { key, fingerprint, run: serve }, output));
+          if (key === undefined) await sql[endpoint](fields, output);
+          else await runOnce(sql, { key, endpoint, fields, json, clock }, output);
           sendJson(exchange, output.writer);
         } finally {
           response.off('close', onClose);
@@ -413,7 +398,7 @@ function pathSegments(url: string): string[] {
       .filter(part => part !== '')
       .map(decodeURIComponent);
   } catch {
-    throw new Failure('REQUEST_INVALID', `the path ${path} has invalid percent-encoding`);
+    throw invalidRequest(`the path ${path} has invalid percent-encoding`);
   }
 }
 
@@ -424,6 +409,22 @@ function checkDatabase(name: string): void {
     const message = `the URL has no database name: start the path with the name and a trailing slash, as in ${example}`;
     throw new Failure('NO_DATABASE', message, 404);
   }
-  const defect = nameError(encodeUtf8(name));
-  if (defect !== undefined) throw new Failure('NO_DATABASE', defect, 404);
+  const error = nameError(encodeUtf8(name));
+  if (error !== undefined) throw new Failure('NO_DATABASE', error, 404);
+}
+
+export interface ProcessMetrics {
+  readonly residentBytes: number;
+  readonly cpuSeconds: number;
+  /** When the process started, in seconds since 1970. */
+  readonly startSeconds: number;
+}
+
+function processMetrics(): ProcessMetrics {
+  const { user, system } = process.cpuUsage();
+  return {
+    residentBytes: process.memoryUsage.rss(),
+    cpuSeconds: (user + system) / 1e6,
+    startSeconds: performance.timeOrigin / 1000,
+  };
 }

@@ -1,6 +1,6 @@
 /** Reads fields of a client's JSON. Each function throws Failure if the field has the wrong type. */
 
-import { Failure } from './failure.ts';
+import { Failure, invalidRequest } from './failure.ts';
 
 /** The maximum array length. Even an empty item costs memory, because it adds an error to the response. */
 const MAX_ITEMS = 1_000_000;
@@ -8,7 +8,7 @@ const MAX_ITEMS = 1_000_000;
 export type JsonFields = Readonly<Record<string, unknown>>;
 
 function invalidField(name: string, wanted: string): Failure {
-  return new Failure('REQUEST_INVALID', `"${name}" in the request must be ${wanted}`);
+  return invalidRequest(`"${name}" in the request must be ${wanted}`);
 }
 
 export function requireObject(value: unknown, name: string): JsonFields {
@@ -34,7 +34,7 @@ export function stringField(fields: JsonFields, name: string): string {
 export function requireWellFormed(value: string): string {
   // The type definitions for Node.js 20 omit `isWellFormed`.
   if ((value as unknown as { isWellFormed(): boolean }).isWellFormed()) return value;
-  throw new Failure('REQUEST_INVALID', 'a string in the request contains an unpaired surrogate, such as "\\ud83d"');
+  throw invalidRequest('a string in the request contains an unpaired surrogate, such as "\\ud83d"');
 }
 
 /** Returns a boolean field that defaults to true. */

@@ -4,10 +4,10 @@ import { UnreadResponses, type Engine, type Session } from '../../core/engine/in
 import { nodeHost, silentLogger } from '../../base/host/index.ts';
 import type { Clock } from '../../base/host/types.ts';
 import { Writer } from '../../base/lib/bytes.ts';
+import { HttpMemory } from './body.ts';
 import type { HttpExchange } from './exchange.ts';
 import { servePipeline } from './hrana/pipeline.ts';
 import { HranaStream } from './hrana/requests.ts';
-import { HttpMemory } from './memory.ts';
 import { JsonSqlRunner } from './plain/requests.ts';
 import { TimeSlicer } from './time-slicer.ts';
 

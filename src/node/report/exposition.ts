@@ -21,8 +21,13 @@ class MetricsWriter {
     for (const [value, labels = {}] of samples) this.#writeSample(name, labels, value);
   }
 
-  gauge(name: string, help: string, value: number): void {
-    this.metric(name, 'gauge', help, [[value]]);
+  /** A boolean is written as 1 or 0. Writes nothing if the value is undefined. */
+  gauge(name: string, help: string, value: number | boolean | undefined): void {
+    if (value !== undefined) this.metric(name, 'gauge', help, [[Number(value)]]);
+  }
+
+  counter(name: string, help: string, value: number): void {
+    this.metric(name, 'counter', help, [[value]]);
   }
 
   /** Writes a histogram of durations. `name` must end in `_seconds`. */
@@ -60,8 +65,8 @@ export function formatMetrics(
   to.metric('dqlite_node_info', 'gauge', 'The version, id and address of this node.', [
     [1, { version, id: String(id), address }],
   ]);
-  to.gauge('dqlite_leader', 'Whether this node is the leader.', report.state === 'leader' ? 1 : 0);
-  to.gauge('dqlite_leader_known', 'Whether this node knows the current leader.', report.leader === undefined ? 0 : 1);
+  to.gauge('dqlite_leader', 'Whether this node is the leader.', report.state === 'leader');
+  to.gauge('dqlite_leader_known', 'Whether this node knows the current leader.', report.leader !== undefined);
   to.gauge('dqlite_term', 'The current Raft term.', metrics.term);
   to.gauge('dqlite_log_last_index', "Index of the last entry in this node's log.", metrics.lastIndex);
   to.gauge('dqlite_commit_index', 'Index of the last committed entry known to this node.', metrics.commitIndex);
@@ -112,36 +117,36 @@ function writeProcess(to: MetricsWriter, process: ProcessMetrics): void {
     'Start time of the process since the Unix epoch in seconds.',
     process.startSeconds,
   );
-  to.metric('process_cpu_seconds_total', 'counter', 'Total user and system CPU time spent in seconds.', [
-    [process.cpuSeconds],
-  ]);
+  to.counter('process_cpu_seconds_total', 'Total user and system CPU time spent in seconds.', process.cpuSeconds);
 }
 
 function writeHealth(to: MetricsWriter, { findings = [] }: NodeReport, isHealthy: boolean | undefined): void {
-  if (isHealthy !== undefined) to.gauge('dqlite_cluster_healthy', 'Whether the cluster is healthy.', isHealthy ? 1 : 0);
+  to.gauge('dqlite_cluster_healthy', 'Whether the cluster is healthy.', isHealthy);
   const distinct = new Map(findings.map(({ kind, severity }) => [`${kind} ${severity}`, { kind, severity }]));
   const samples = [...distinct.values()].map(labels => [1, labels] as const);
   to.metric('dqlite_finding', 'gauge', 'What this node has found to be wrong.', samples);
 }
 
 function writeStorage(to: MetricsWriter, { metrics, pageDamage }: NodeReport): void {
-  to.metric('dqlite_page_cache_hits_total', 'counter', 'Page file reads that the cache served.', [[metrics.cacheHits]]);
-  to.metric('dqlite_page_cache_misses_total', 'counter', 'Page file reads that went to the file system.', [
-    [metrics.cacheMisses],
-  ]);
+  to.counter('dqlite_page_cache_hits_total', 'Page file reads that the cache served.', metrics.cacheHits);
+  to.counter('dqlite_page_cache_misses_total', 'Page file reads that went to the file system.', metrics.cacheMisses);
   to.gauge('dqlite_page_file_bytes', 'Size of the page file, including free slots.', metrics.pageFileBytes);
-  to.gauge('dqlite_page_file_damaged', 'Whether this node has found a damaged page.', pageDamage === undefined ? 0 : 1);
+  to.gauge('dqlite_page_file_damaged', 'Whether this node has found a damaged page.', pageDamage !== undefined);
   to.gauge('dqlite_disk_used_bytes', 'Size of the files in the data directory.', metrics.diskBytes);
   to.gauge('dqlite_disk_free_bytes', 'Free space on the file system of the data directory.', metrics.diskFreeBytes);
 }
 
 function writeDeltas(to: MetricsWriter, { metrics }: NodeReport): void {
-  to.metric('dqlite_delta_saved_bytes_total', 'counter', 'Replication traffic to this node that page deltas saved.', [
-    [metrics.deltaSavedBytes],
-  ]);
-  to.metric('dqlite_delta_mismatches_total', 'counter', 'Page deltas that failed verification on this node.', [
-    [metrics.deltaMismatches],
-  ]);
+  to.counter(
+    'dqlite_delta_saved_bytes_total',
+    'Replication traffic to this node that page deltas saved.',
+    metrics.deltaSavedBytes,
+  );
+  to.counter(
+    'dqlite_delta_mismatches_total',
+    'Page deltas that failed verification on this node.',
+    metrics.deltaMismatches,
+  );
 }
 
 const PROTECTION_STATES = ['protected', 'no-failover', 'one-copy', 'waiting', 'majority'] as const;
@@ -150,9 +155,11 @@ function writeWitness(to: MetricsWriter, witness: NodeReport['witness']): void {
   if (witness === undefined) return;
   const states = PROTECTION_STATES.map(state => [state === witness.protection ? 1 : 0, { state }] as const);
   to.metric('dqlite_witness_state', 'gauge', 'The protection that the witness gives, as this node sees it.', states);
-  to.metric('dqlite_witness_takeovers_total', 'counter', 'Times that this node continued without the other voter.', [
-    [witness.takeovers],
-  ]);
+  to.counter(
+    'dqlite_witness_takeovers_total',
+    'Times that this node continued without the other voter.',
+    witness.takeovers,
+  );
 }
 
 /** Writes the archive metrics. `dqlite_archive_proved` is omitted until this node has verified the archive. */
@@ -162,16 +169,15 @@ function writeArchive(to: MetricsWriter, archive: NodeReport['archive']): void {
   to.gauge(
     'dqlite_archive_writable',
     'Whether the last attempt to write to the archive succeeded.',
-    problem === undefined ? 1 : 0,
+    problem === undefined,
   );
-  if (entry !== undefined)
-    to.gauge('dqlite_archive_entry', 'Index of the last archived entry known to this node.', entry);
+  to.gauge('dqlite_archive_entry', 'Index of the last archived entry known to this node.', entry);
   to.gauge('dqlite_archive_lag_seconds', 'Age of the oldest entry waiting to be archived.', lagMs / 1000);
   if (proof === undefined) return;
   to.gauge(
     'dqlite_archive_proved',
     'Whether the archive matched the databases at the last verification.',
-    proof.defect === undefined ? 1 : 0,
+    proof.defect === undefined,
   );
   to.gauge(
     'dqlite_archive_proved_time_seconds',

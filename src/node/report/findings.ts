@@ -14,14 +14,14 @@ interface InspectedNode extends NodeParts {
 
 /** Returns the node's findings. It runs for every status request, so it reads only cached state. */
 export function findingsOf(node: InspectedNode): Finding[] {
-  const findings: Finding[] = [];
-  findings.push(...node.replica.storageFindings);
-  findings.push(...(node.archiver?.findings ?? []));
-  findings.push(...witnessFindings(node.replica.witness, initialWitness(node.options)));
-  findings.push(...freezeFindings(node));
   const { heldSpace } = node.engine;
-  if (heldSpace !== undefined) findings.push(heldSpaceFinding(heldSpace));
-  return findings;
+  return [
+    ...node.replica.storageFindings,
+    ...(node.archiver?.findings ?? []),
+    ...witnessFindings(node.replica.witness, initialWitness(node.options)),
+    ...freezeFindings(node),
+    ...(heldSpace === undefined ? [] : [heldSpaceFinding(heldSpace)]),
+  ];
 }
 
 /** Returns the local witness findings. Whether the pair is protected takes both voters' reports: see `client/cluster/status.ts`. */

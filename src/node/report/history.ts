@@ -33,7 +33,7 @@ export class MetricHistory {
   readonly #parts: NodeParts;
   readonly #durations: DurationRecorder;
   readonly #storage: StorageMeter;
-  /** A ring buffer of rows. The next row is written at position `#count % ROWS`. */
+  /** A ring buffer of rows. The next row is written at position `#count % MAX_ROWS`. */
   readonly #values = new Float64Array(MAX_ROWS * COLUMNS.length);
   #count = 0;
   #previousCounts: readonly (readonly number[])[] = [];

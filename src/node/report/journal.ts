@@ -34,24 +34,16 @@ export class EventJournal implements Logger {
     this.#logger.debug(fields, message);
   }
 
-  info(fields: object, message: string): void {
-    this.record('info', fields, message);
-    this.#logger.info(fields, message);
-  }
+  readonly info: Logger['info'] = this.#recording('info');
+  readonly warn: Logger['warn'] = this.#recording('warn');
+  readonly error: Logger['error'] = this.#recording('error');
+  readonly fatal: Logger['fatal'] = this.#recording('fatal');
 
-  warn(fields: object, message: string): void {
-    this.record('warn', fields, message);
-    this.#logger.warn(fields, message);
-  }
-
-  error(fields: object, message: string): void {
-    this.record('error', fields, message);
-    this.#logger.error(fields, message);
-  }
-
-  fatal(fields: object, message: string): void {
-    this.record('fatal', fields, message);
-    this.#logger.fatal(fields, message);
+  #recording(level: Level): Logger[Level] {
+    return (fields, message) => {
+      this.record(level, fields, message);
+      this.#logger[level](fields, message);
+    };
   }
 
   /** Keeps a message without logging it. */

@@ -4,7 +4,7 @@ import type { Logger } from '../../base/host/types.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import { Histogram } from '../../base/lib/histogram.ts';
 import type { DurationObserver } from '../../base/lib/observer.ts';
-import type { EventJournal } from './journal.ts';
+import { EventJournal } from './journal.ts';
 
 /** Limit of a logged statement's text, in bytes. */
 const MAX_SQL_SIZE = 1000;
@@ -23,10 +23,10 @@ export class DurationRecorder implements DurationObserver {
   readonly #journal: EventJournal | undefined;
 
   /** Statements that take at least `slowMs` are logged. */
-  constructor(logger: Logger, slowMs: number, journal?: EventJournal) {
+  constructor(logger: Logger, slowMs: number) {
     this.#logger = logger;
     this.#slowMs = slowMs;
-    this.#journal = journal;
+    this.#journal = logger instanceof EventJournal ? logger : undefined;
   }
 
   statementEnded(sql: Uint8Array, ms: number, isChange: boolean, database: Uint8Array): void {

@@ -9,7 +9,8 @@ import {
   type ConnectionHandlers,
   type Timer,
 } from '../../base/host/index.ts';
-import { Connections, TestMachine } from './machine.ts';
+import { ConnectionSet, withCloseListener } from '../connection-set.ts';
+import { TestMachine } from './machine.ts';
 
 /** How often to check whether any client still has a request pending. */
 const POLL_MS = 20;
@@ -22,9 +23,9 @@ export interface Port {
 
 /** Listens on a free loopback port, without keeping the process alive. */
 export async function openPort(accept: (connection: Connection) => ConnectionHandlers): Promise<Port> {
-  const connections = new Connections();
+  const connections = new ConnectionSet();
   const listener = await nodeHost().net.listen('127.0.0.1:0', connection =>
-    connections.add(connection, accept(connection)),
+    connections.track(connection, accept(connection)),
   );
   listener.unref?.();
   const close = (): Promise<void> => {
@@ -55,15 +56,10 @@ export function clientHost(find: (address: string) => TestMachine | undefined): 
     };
     return handlers =>
       connection.start({
+        ...withCloseListener(handlers, () => waiting.delete(connection)),
         received: bytes => {
           waiting.delete(connection);
           handlers.received(bytes);
-        },
-        drained: () => handlers.drained(),
-        ended: () => handlers.ended(),
-        closed: error => {
-          waiting.delete(connection);
-          handlers.closed(error);
         },
       });
   };

@@ -7,7 +7,8 @@ import { LeaderAccess, requestFork } from '../../client/internal.ts';
 import { checkRuntime } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_CANTOPEN, SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes.ts';
-import type { OwnClientOptions } from '../clients.ts';
+import { RESERVED_OPTIONS, type OwnClientOptions } from '../clients.ts';
+import { throwUsageError } from '../options.ts';
 import { clientHost, openPort } from './clients.ts';
 import { splitArguments, CLOSE_TIMEOUT_MS, closeAfterTest, withKeepAlive, type TestContext } from './lifetime.ts';
 import { TestMachine } from './machine.ts';
@@ -94,12 +95,9 @@ function checkSource({ migrations, template }: TestDatabaseOptions): void {
 
 /** Rejects the options that a test client sets itself. The client validates the rest. Throws DqliteError USAGE. */
 export function checkClientOptions(options: object): void {
-  const name = ['servers', 'database', 'dial', 'secret', 'secretFile', 'tls'].find(known => known in options);
+  const name = RESERVED_OPTIONS.find(reserved => reserved in options);
   if (name !== undefined)
-    throw new DqliteError(
-      'USAGE',
-      `a test client does not accept the option "${name}", because it is set automatically`,
-    );
+    throwUsageError(`a test client does not accept the option "${name}", because it is set automatically`);
 }
 
 function createClient(database: string, options: TestClientOptions): Client {

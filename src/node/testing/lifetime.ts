@@ -8,14 +8,11 @@ export type TestContext =
   | { after(callback: () => Promise<void>): unknown }
   | { onTestFinished(callback: () => Promise<void>): unknown };
 
-interface Closable {
-  close(): Promise<void>;
-}
-
 /** When a test has ended, its running calls get this long to finish. */
 export const CLOSE_TIMEOUT_MS = 500;
 
-const openResources = new Set<Closable>();
+/** The function that closes each open database or cluster. */
+const openResources = new Set<() => Promise<void>>();
 
 const isContext = (value: unknown): value is TestContext =>
   Object(value) === value && ('onTestFinished' in (value as object) || 'after' in (value as object));
@@ -37,16 +34,17 @@ export function splitArguments<Options extends object>(
 /** Returns a function that calls `close` once. The end of the test and `closeTestDatabases` call it too. */
 export function closeAfterTest(test: TestContext | undefined, close: () => Promise<void>): () => Promise<void> {
   let closing: Promise<void> | undefined;
-  const entry = { close: () => (closing ??= withKeepAlive(close()).finally(() => openResources.delete(entry))) };
-  openResources.add(entry);
-  if (test !== undefined && 'onTestFinished' in test) test.onTestFinished(entry.close);
-  else test?.after(entry.close);
-  return entry.close;
+  const closeOnce = (): Promise<void> =>
+    (closing ??= withKeepAlive(close()).finally(() => openResources.delete(closeOnce)));
+  openResources.add(closeOnce);
+  if (test !== undefined && 'onTestFinished' in test) test.onTestFinished(closeOnce);
+  else test?.after(closeOnce);
+  return closeOnce;
 }
 
 /** Closes all test databases and test clusters that are still open. In Jest, pass it to `afterEach`. */
 export async function closeTestDatabases(): Promise<void> {
-  await Promise.all([...openResources].map(entry => entry.close()));
+  await Promise.all([...openResources].map(close => close()));
 }
 
 /** Keeps the process alive until `work` settles. A test node's own timers and threads do not. */

@@ -13,6 +13,7 @@ import {
   type Thread,
 } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { ConnectionSet } from '../connection-set.ts';
 import { LocalNode } from '../local-node.ts';
 import type { NodeOptions } from '../options.ts';
 
@@ -23,32 +24,9 @@ const NOOP_HANDLERS: ConnectionHandlers = { received() {}, drained() {}, ended()
 const LATENCY_MS = 100;
 const never = (): Promise<never> => new Promise(() => {});
 
-/** Connections that can all be cut at once. */
-export class Connections {
-  readonly #open = new Set<Connection>();
-
-  /** Tracks a connection, and returns the handlers to use in place of `handlers`. */
-  add(connection: Connection, handlers: ConnectionHandlers): ConnectionHandlers {
-    this.#open.add(connection);
-    return {
-      received: bytes => handlers.received(bytes),
-      drained: () => handlers.drained(),
-      ended: () => handlers.ended(),
-      closed: error => {
-        this.#open.delete(connection);
-        handlers.closed(error);
-      },
-    };
-  }
-
-  destroy(): void {
-    for (const connection of this.#open) connection.destroy();
-  }
-}
-
 /** One run of a node, from its start until it is killed. */
 class NodeRun {
-  readonly connections: Connections = new Connections();
+  readonly connections: ConnectionSet = new ConnectionSet();
   readonly threads: Map<Thread, Promise<void>> = new Map();
   accept: Accept | undefined = undefined;
   isKilled = false;
@@ -90,7 +68,7 @@ export class TestMachine {
   /** Serves a connection, or closes it if the node is down. */
   accept(connection: Connection): ConnectionHandlers {
     const run = this.#run;
-    if (run?.accept !== undefined) return run.connections.add(connection, run.accept(connection));
+    if (run?.accept !== undefined) return run.connections.track(connection, run.accept(connection));
     connection.destroy();
     return NOOP_HANDLERS;
   }
@@ -168,7 +146,7 @@ export class TestMachine {
         const ours = TestMachine.dial(this.#findMachine(address), address);
         return handlers => {
           if (run.isKilled) ours.destroy();
-          return ours.start(run.connections.add(ours, handlers));
+          return ours.start(run.connections.track(ours, handlers));
         };
       },
       flush() {},

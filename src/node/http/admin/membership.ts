@@ -6,7 +6,7 @@ import { clientRole, type WireRequest } from '../../../protocol/wire/index.ts';
 import { membershipFailure, setWitness, type GatewayNode } from '../../../core/server/index.ts';
 import { peerOf } from '../access.ts';
 import { sendText, type HttpExchange } from '../exchange.ts';
-import { Failure } from '../failure.ts';
+import { invalidRequest } from '../failure.ts';
 import { stringField, type JsonFields } from '../shape.ts';
 
 /** The dqlite protocol requests that these routes correspond to. */
@@ -54,24 +54,17 @@ function parseChange(fields: JsonFields): MemberChange {
     const location = stringField(fields, 'witness');
     // Validate the location before the request is logged, because an invalid one may contain credentials.
     const invalid = location === '' ? undefined : witnessLocationError(location);
-    if (invalid !== undefined) throw new Failure('REQUEST_INVALID', invalid);
+    if (invalid !== undefined) throw invalidRequest(invalid);
     return { kind: 'witness', location };
   }
   const kind = (['assign', 'remove', 'transfer'] as const).find(name => fields[name] !== undefined);
   if (kind === undefined)
-    throw new Failure(
-      'REQUEST_INVALID',
-      'the request must contain "transfer", "assign" or "remove" with a member id, or "witness"',
-    );
+    throw invalidRequest('the request must contain "transfer", "assign" or "remove" with a member id, or "witness"');
   const id = stringField(fields, kind);
-  if (!/^\d{1,20}$/.test(id))
-    throw new Failure('REQUEST_INVALID', `"${kind}" must be a member id, as a string of digits`);
+  if (!/^\d{1,20}$/.test(id)) throw invalidRequest(`"${kind}" must be a member id, as a string of digits`);
   if (kind !== 'assign') return { kind, id: BigInt(id) };
   const role = stringField(fields, 'role');
   if (!Object.hasOwn(clientRole, role))
-    throw new Failure(
-      'REQUEST_INVALID',
-      `"role" must be one of ${Object.keys(clientRole).join(', ')}, not ${JSON.stringify(role)}`,
-    );
+    throw invalidRequest(`"role" must be one of ${Object.keys(clientRole).join(', ')}, not ${JSON.stringify(role)}`);
   return { kind, id: BigInt(id), role: clientRole[role as keyof typeof clientRole] };
 }

@@ -9,7 +9,7 @@ import type {
   RestorePointTask,
 } from '../../../recovery/point-in-time/restore-point-tasks.ts';
 import type { HttpExchange } from '../exchange.ts';
-import { Failure } from '../failure.ts';
+import { Failure, invalidRequest } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
 import { integerField, flagOrTrue, listField, stringField, type JsonFields } from '../shape.ts';
 
@@ -31,20 +31,20 @@ export interface HistoryReader {
 export async function handleHistory(
   { user, response }: HttpExchange,
   { permissions }: Engine,
-  past: HistoryReader | undefined,
+  reader: HistoryReader | undefined,
   database: string,
   fields: JsonFields,
 ): Promise<void> {
   const task = parseTask(database, fields);
   permissions.check(user, databaseKey(database), ['read', 'changes', 'compare'].includes(task.kind) ? 'read' : 'owner');
-  if (past === undefined) {
+  if (reader === undefined) {
     throw new Failure('NO_ARCHIVE', 'this node has no archive: start it with --archive', 404);
   }
   const at = ['read', 'compare', 'undo'].includes(task.kind) ? restorePointField(fields, 'at') : undefined;
   const resolvedTime = typeof at === 'string' ? `,"at":"${timeText(new Date(at))}"` : '';
   response.writeHead(200, { 'content-type': 'application/x-ndjson' });
   try {
-    const answer = await past.runTask(at, task, ({ entry, last }) =>
+    const answer = await reader.runTask(at, task, ({ entry, last }) =>
       response.write(`{"restored":${entry},"of":${last}}\n`),
     );
     response.end(`{"result":${answer}${resolvedTime}}\n`);
@@ -64,7 +64,7 @@ function parseTask(database: string, fields: JsonFields): RestorePointTask {
   const count = (name: string, min: number, max = Number.MAX_SAFE_INTEGER): number | undefined => {
     const value = (fields[name] ?? undefined) === undefined ? undefined : integerField(fields, name);
     if (value === undefined || (value >= min && value <= max)) return value;
-    throw new Failure('REQUEST_INVALID', `"${name}" must be ${value < min ? `at least ${min}` : `at most ${max}`}`);
+    throw invalidRequest(`"${name}" must be ${value < min ? `at least ${min}` : `at most ${max}`}`);
   };
   if (kind === 'history') {
     const since = fields['since'] === undefined ? undefined : restorePointField(fields, 'since');
@@ -76,11 +76,11 @@ function parseTask(database: string, fields: JsonFields): RestorePointTask {
     return { database, kind, tables, entry, limit, offset: count('offset', 0) ?? 0 };
   }
   if (kind !== 'compare' && kind !== 'undo')
-    throw new Failure('REQUEST_INVALID', '"do" must be "history", "rows", "compare", "changes" or "undo"');
+    throw invalidRequest('"do" must be "history", "rows", "compare", "changes" or "undo"');
   const flag = (name: string): boolean => fields[name] !== undefined && flagOrTrue(fields, name);
   if (fields['entry'] !== undefined) {
     if (fields['at'] !== undefined || flag('missing')) {
-      throw new Failure('REQUEST_INVALID', '"entry" cannot be combined with "at" or "missing"');
+      throw invalidRequest('"entry" cannot be combined with "at" or "missing"');
     }
     const flags = {
       isPreview: kind === 'compare',
@@ -90,8 +90,8 @@ function parseTask(database: string, fields: JsonFields): RestorePointTask {
     };
     return { database, kind: 'revert', entry: integerField(fields, 'entry'), tables, ...flags };
   }
-  if (flag('merge')) throw new Failure('REQUEST_INVALID', '"merge" requires "entry"');
-  if (flag('missing') && tables === undefined) throw new Failure('REQUEST_INVALID', '"missing" requires "tables"');
+  if (flag('merge')) throw invalidRequest('"merge" requires "entry"');
+  if (flag('missing') && tables === undefined) throw invalidRequest('"missing" requires "tables"');
   return { database, kind, tables, missing: flag('missing'), trustKeys: flag('trustKeys'), force: flag('force') };
 }
 
@@ -100,12 +100,12 @@ function restorePointField(fields: JsonFields, name: string): RestorePointText {
   const at = fields[name];
   if (typeof at === 'number' && Number.isSafeInteger(at) && at >= 0) return at;
   if (typeof at !== 'string') {
-    throw new Failure('REQUEST_INVALID', `"${name}" must be a time such as "2026-12-24T09:30:00Z", or a log index`);
+    throw invalidRequest(`"${name}" must be a time such as "2026-12-24T09:30:00Z", or a log index`);
   }
   try {
-    const moment = parseRestorePoint(at, `"${name}"`, realClock.wallMs(), CLOCK_SKEW_MS);
-    return typeof moment === 'number' ? moment : moment.toISOString();
+    const point = parseRestorePoint(at, `"${name}"`, realClock.wallMs(), CLOCK_SKEW_MS);
+    return typeof point === 'number' ? point : point.toISOString();
   } catch (error) {
-    throw new Failure('REQUEST_INVALID', messageOf(error));
+    throw invalidRequest(messageOf(error));
   }
 }

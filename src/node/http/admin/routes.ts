@@ -1,17 +1,14 @@
-/** Routes the administrative requests of the console and of scripts. */
+/** Serves the administrative requests of the console and of scripts. */
 
 import { decodeUtf8 } from '../../../base/lib/bytes.ts';
-import { ActivityMonitor, type Engine } from '../../../core/engine/index.ts';
-import { changeMembers, type AdministeredNode } from './membership.ts';
-import { handleApplications, moveApplication } from './applications.ts';
-import { withJsonBody } from '../body.ts';
+import { filterError, type StatisticsFilter } from '../../../base/lib/statement-statistics.ts';
+import { SqlError, ActivityMonitor, reportStatistics, type Engine } from '../../../core/engine/index.ts';
+import { Failure, invalidRequest } from '../failure.ts';
+import { changeMembers, authorize, type AdministeredNode } from './membership.ts';
+import { withJsonBody, type HttpMemory } from '../body.ts';
 import { parametersOf, sendText, type HttpExchange } from '../exchange.ts';
-import { Failure } from '../failure.ts';
 import { NO_BODY, type LeaderRouter, type LeadershipNode } from '../forwarding/leadership.ts';
-import type { HttpMemory } from '../memory.ts';
-import { handleRunning, cancelRunning } from './running.ts';
-import { handleStatements, resetStatements } from './statements.ts';
-import type { JsonFields } from '../shape.ts';
+import { stringField, type JsonFields } from '../shape.ts';
 import { waitUntilSendable } from '../statement.ts';
 
 /** What the administrative routes need from the node. */
@@ -121,4 +118,75 @@ async function handleDatabases(exchange: HttpExchange, engine: Engine): Promise<
     .map(({ name, bytes }) => ({ name: decodeUtf8(name), bytes }));
   await waitUntilSendable(engine);
   sendText(exchange, 200, JSON.stringify(readable), 'application/json');
+}
+
+/** Lists the applications that `dqlite-node run` supervises. */
+function handleApplications(exchange: HttpExchange, { leases }: AdministeredNode): void {
+  sendText(exchange, 200, JSON.stringify(leases!.status() ?? []), 'application/json');
+}
+
+/** Starts moving an application, and responds without waiting for the move to finish. Rejects with Failure or SqlError. */
+async function moveApplication(exchange: HttpExchange, node: AdministeredNode, fields: JsonFields): Promise<void> {
+  const application = fields['name'] === undefined ? undefined : stringField(fields, 'name');
+  const move = { kind: 'move', application, address: stringField(fields, 'move') } as const;
+  authorize(exchange, node, { kind: 'lease', json: JSON.stringify(move) });
+  await new Promise<void>((resolve, reject) => {
+    node.leases!.handleRequest(move, result => (result instanceof SqlError ? reject(result) : resolve()));
+  });
+  sendText(exchange, 202, '{"moving":true}', 'application/json');
+}
+
+const CANCEL_REASON = 'an operator canceled it';
+
+/** Lists client activity on the leader. Restricted to administrators, because SQL can contain data. */
+function handleRunning(exchange: HttpExchange, { permissions }: Engine, activities: ActivityMonitor): void {
+  permissions.check(exchange.user, '', 'admin');
+  sendText(exchange, 200, JSON.stringify(activities.list()), 'application/json');
+}
+
+function cancelRunning(
+  exchange: HttpExchange,
+  { permissions }: Engine,
+  activities: ActivityMonitor,
+  fields: JsonFields,
+): void {
+  permissions.check(exchange.user, '', 'admin');
+  const outcome = activities.cancel(stringField(fields, 'end'), CANCEL_REASON);
+  if (outcome === 'finished') throw new Failure('NOT_FOUND', 'the statement or transaction has already finished', 404);
+  if (outcome === 'committing') {
+    throw new Failure('COMMITTING', 'the write is already being committed, so it cannot be canceled', 409);
+  }
+  sendText(exchange, 200, '{"ended":true}', 'application/json');
+}
+
+const BOOLEAN_VALUES: ReadonlyMap<string, boolean> = new Map([
+  ['', true],
+  ['1', true],
+  ['true', true],
+  ['0', false],
+  ['false', false],
+]);
+
+async function handleStatements(exchange: HttpExchange, engine: Engine, address: string): Promise<void> {
+  const { database, id, sort, limit, explain } = Object.fromEntries(parametersOf(exchange));
+  const filter = {
+    database,
+    id,
+    sort,
+    limit: /^\d+$/.test(limit ?? '') ? Number(limit) : limit,
+    explain: BOOLEAN_VALUES.get(explain ?? '0') ?? explain,
+  };
+  const error = filterError(filter);
+  if (error !== undefined) throw invalidRequest(error);
+  const report = await reportStatistics(engine, exchange.user, filter as StatisticsFilter, address);
+  sendText(exchange, 200, JSON.stringify(report), 'application/json');
+}
+
+async function resetStatements(exchange: HttpExchange, { permissions, statistics }: Engine): Promise<void> {
+  permissions.check(exchange.user, '', 'admin');
+  if (parametersOf(exchange).has('database')) {
+    throw invalidRequest('a reset applies to all databases: remove "database"');
+  }
+  statistics.reset();
+  sendText(exchange, 200, '{"reset":true}', 'application/json');
 }

@@ -1,17 +1,11 @@
 /** Runs requests on the leader, locally or by forwarding them. Retries requests that had no effect. */
 
 import { sleep, type Clock, type Net, type Timer } from '../../../base/host/index.ts';
-import type { Engine } from '../../../core/engine/index.ts';
-import { OutcomeTracker } from '../plain/doubt.ts';
+import { SqlError, type Engine } from '../../../core/engine/index.ts';
+import type { RaftPeer } from '../../../core/raft/index.ts';
 import { endResponse, sendHead, type HttpExchange } from '../exchange.ts';
-import { Failure, uploadInterrupted, LeaderLost, MisdirectedRequest } from '../failure.ts';
-import { sendToMember, type Body } from './forwarder.ts';
-import { MemberAgent } from './member-agent.ts';
-
-export interface LeaderInfo {
-  readonly id: bigint;
-  readonly address: string;
-}
+import { uploadInterrupted, LeaderLost, MisdirectedRequest, Failure, failureOf, outcomeUnknown } from '../failure.ts';
+import { MemberAgent, sendToMember, type Body } from './member-agent.ts';
 
 export interface LeadershipNode {
   readonly id: bigint;
@@ -19,14 +13,14 @@ export interface LeadershipNode {
   readonly clock: Clock;
   readonly net: Net;
   /** Returns the leader, if this node knows one. */
-  leader(): LeaderInfo | undefined;
+  leader(): RaftPeer | undefined;
 }
 
 /** Work that only the leader can do. */
 export interface LeaderTask {
   /** The body of the request, to forward it to the leader. A stream can be forwarded only once. */
   readonly body: Body;
-  /** Does the work locally. Rejects with Misdirected if this node is not the leader and nothing was executed. */
+  /** Does the work locally. Rejects with MisdirectedRequest if this node is not the leader and nothing was executed. */
   readonly runLocally: () => Promise<void>;
   /** Whether the request may be retried if the leader fails while running it. */
   readonly isRetryable: () => boolean;
@@ -58,10 +52,10 @@ export class LeaderRouter {
 
   /**
    * Resolves with 'here' if this node is the leader and is ready, otherwise with the leader. Waits up to `limitMs` for
-   * a leader. Rejects with Misdirected if the request was forwarded and this node is not the leader, so that the
+   * a leader. Rejects with MisdirectedRequest if the request was forwarded and this node is not the leader, so that the
    * forwarding member looks up the leader itself.
    */
-  async find(isForwarded: boolean, limitMs: number = LEADER_WAIT_MS): Promise<'here' | LeaderInfo> {
+  async find(isForwarded: boolean, limitMs: number = LEADER_WAIT_MS): Promise<'here' | RaftPeer> {
     const { clock, engine, id } = this.#node;
     const endMs = clock.monotonicMs() + limitMs;
     for (;;) {
@@ -166,3 +160,42 @@ export class LeaderRouter {
     return { cancel: () => timer.cancel() };
   }
 }
+
+const OUTCOME_UNKNOWN_ERROR = outcomeUnknown('the leader changed');
+/** The statuses that settle the outcome: the key is stored for this request (200) or for a different one (422). */
+const SETTLED_STATUSES = [200, 422];
+
+/**
+ * Remembers that an attempt with an idempotency key may have taken effect. If the retry then fails, the client must get
+ * OUTCOME_UNKNOWN, because any other error implies that nothing was written.
+ */
+class OutcomeTracker {
+  #mayHaveCommitted = false;
+
+  /** Records the error of an attempt. Returns whether that error leaves the outcome unknown. */
+  recordError(error: unknown): boolean {
+    const isUnknown = isExpected(error) && failureOf(error).code === OUTCOME_UNKNOWN_ERROR.code;
+    this.#mayHaveCommitted ||= isUnknown;
+    return isUnknown;
+  }
+
+  /** Returns the error that replaces a leader's response with this status, or undefined to pass the response on. */
+  errorForStatus(status: number): Failure | undefined {
+    if (status === OUTCOME_UNKNOWN_ERROR.status) return OUTCOME_UNKNOWN_ERROR;
+    // `finalError` converts this to OUTCOME_UNKNOWN. Returning that code here would trigger another retry.
+    return this.#hidesOutcome(status) ? new Failure('RETRY_FAILED', `status ${status}`, status) : undefined;
+  }
+
+  /** Returns the error that the client gets after the last attempt. */
+  finalError(error: unknown): unknown {
+    if (!isExpected(error)) return error;
+    const { status, message } = failureOf(error);
+    return this.#hidesOutcome(status) ? outcomeUnknown(`the leader changed, and the retry failed (${message})`) : error;
+  }
+
+  #hidesOutcome(status: number): boolean {
+    return this.#mayHaveCommitted && status !== OUTCOME_UNKNOWN_ERROR.status && !SETTLED_STATUSES.includes(status);
+  }
+}
+
+const isExpected = (error: unknown): boolean => error instanceof Failure || error instanceof SqlError;

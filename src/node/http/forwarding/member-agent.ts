@@ -1,4 +1,4 @@
-/** Opens HTTP connections to other members, on their usual addresses (wire spec section 3.19). */
+/** Forwards HTTP requests over member connections, which use the cluster's encryption and addresses (wire spec section 3.19). */
 
 import http from 'node:http';
 import type { Duplex } from 'node:stream';
@@ -14,8 +14,10 @@ import {
   protocolVersion,
   type WireRequest,
 } from '../../../protocol/wire/index.ts';
+import { CLIENT_HEADER, PEER_HEADER, peerOf } from '../access.ts';
+import type { HttpExchange } from '../exchange.ts';
 import { ConnectionStream } from './connection-stream.ts';
-import { HttpUnsupported } from '../failure.ts';
+import { LeaderLost, HttpUnsupported } from '../failure.ts';
 
 export interface AgentHost {
   readonly net: Net;
@@ -23,7 +25,7 @@ export interface AgentHost {
 }
 
 /** The member could not be reached, so no request was sent. */
-export class MemberUnreachable extends Error {}
+class MemberUnreachable extends Error {}
 
 const CONNECT_TIMEOUT_MS = 3000;
 const MAX_FREE_CONNECTIONS = 64;
@@ -43,7 +45,7 @@ export class MemberAgent extends http.Agent {
     this.#address = address;
   }
 
-  /** Connects to a member. Passes Unreachable or HttpUnsupported to the callback on failure. */
+  /** Connects to a member. Passes MemberUnreachable or HttpUnsupported to the callback on failure. */
   override createConnection(
     { host }: http.ClientRequestArgs,
     created: (error: Error | null, stream: Duplex) => void = () => {},
@@ -133,4 +135,57 @@ class Handshake implements ConnectionHandlers {
     this.#settle('none');
     this.nextHandlers?.closed(error);
   }
+}
+
+/** Headers that apply only to one connection, or to the member that the client contacted. */
+const HOP_HEADERS = [
+  'connection',
+  'keep-alive',
+  'transfer-encoding',
+  'content-length',
+  'authorization',
+  'expect',
+  'trailer',
+  CLIENT_HEADER,
+  PEER_HEADER,
+];
+
+export type Body = Uint8Array | http.IncomingMessage;
+
+/**
+ * Sends a client's request to a member, and resolves with the response. Resolves with undefined if the request had no effect
+ * because the member is unreachable or is not the leader. Rejects with LeaderLost if the connection breaks or the signal aborts,
+ * and with another Failure otherwise.
+ */
+export function sendToMember(
+  agent: MemberAgent,
+  address: string,
+  { request, user }: HttpExchange,
+  body: Body,
+  signal: AbortSignal,
+): Promise<http.IncomingMessage | undefined> {
+  const { method, url, headers } = request;
+  const forwardedHeaders: http.OutgoingHttpHeaders = Object.fromEntries(
+    Object.entries(headers).filter(([name]) => !HOP_HEADERS.includes(name)),
+  );
+  forwardedHeaders[CLIENT_HEADER] = user;
+  const peer = peerOf(request, false);
+  if (peer !== undefined) forwardedHeaders[PEER_HEADER] = peer;
+  if (body instanceof Uint8Array) forwardedHeaders['content-length'] = body.length;
+  return new Promise((resolve, reject) => {
+    const sent = http.request({ agent, host: address, method, path: url, headers: forwardedHeaders, signal });
+    sent.on('response', response => {
+      if (response.statusCode !== 421) return resolve(response);
+      response.resume();
+      resolve(undefined);
+    });
+    sent.on('error', error => {
+      if (error instanceof MemberUnreachable) resolve(undefined);
+      else if (error instanceof HttpUnsupported) reject(error);
+      else reject(new LeaderLost(address));
+    });
+    if (body instanceof Uint8Array) sent.end(body);
+    // Do not consume the body until the connection is established, because a retry needs the whole body.
+    else sent.once('socket', () => body.pipe(sent));
+  });
 }

@@ -2,7 +2,7 @@
 
 import { Writer } from '../../../base/lib/bytes.ts';
 import { UnreadResponse, type UnreadResponses } from '../../../core/engine/index.ts';
-import { Failure } from '../failure.ts';
+import { Failure, clientDisconnected } from '../failure.ts';
 import { toErrorBody, type HranaStream } from './requests.ts';
 import { writeAscii, writeJson } from '../../../base/lib/json-text.ts';
 import type { StreamState } from './loss.ts';
@@ -102,7 +102,7 @@ export async function serveCursor(
   const onClose = (): void => stream.endResult();
   const begin = (): void => {
     // Do not keep the stream for a client that has disconnected and will never receive the baton.
-    if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
+    if (response.destroyed) throw clientDisconnected();
     hasBegun = true;
     // Issue the baton before the batch ends, so the client can already send its next request. Remaining steps may add state.
     const state = isComplete || listField(batch, 'steps').length <= 1 ? stream.state : 'settings';
@@ -127,7 +127,7 @@ export async function serveCursor(
     }
   };
   const flush = async (): Promise<void> => {
-    if (hasBegun && response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
+    if (hasBegun && response.destroyed) throw clientDisconnected();
     if (writer.offset >= CHUNK_SIZE) await send();
   };
   try {

@@ -13,14 +13,14 @@ import {
 } from '../../../core/engine/index.ts';
 import { scanSql } from '../../../base/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
-import { Failure, failureOf, MisdirectedRequest, needsLeader, type ErrorBody } from '../failure.ts';
+import type { HttpMemory } from '../body.ts';
+import { Failure, failureOf, MisdirectedRequest, needsLeader, invalidRequest, type ErrorBody } from '../failure.ts';
 import { StreamLost, lostStreamAction, type StreamLoss, type StreamState } from './loss.ts';
 import { cursorStyle, NO_COLUMNS, RESULT_WITHOUT_ROWS, resultStyle } from './style.ts';
 import { decodeBase64 } from '../base64.ts';
 import { writeAscii, writeJson } from '../../../base/lib/json-text.ts';
 import { integerField, flagOrTrue, listField, requireObject, stringField, type JsonFields } from '../shape.ts';
 import { NO_PARAMETERS, runSql, type StatementEffect, type JsonOutput, type StatementRequest } from '../statement.ts';
-import type { HttpMemory } from '../memory.ts';
 import { StoredSql } from './stored-texts.ts';
 import { TimeSlicer } from '../time-slicer.ts';
 
@@ -45,6 +45,8 @@ export interface HranaStreamOptions {
   readonly isLocal?: boolean;
   /** The address of the client, for operators. */
   readonly peer?: string | undefined;
+  /** How the previous stream was lost, if this stream replaces one. */
+  readonly loss?: StreamLoss | undefined;
 }
 
 export class HranaStream {
@@ -58,19 +60,20 @@ export class HranaStream {
   #isLocal: boolean;
   #isDisconnected = false;
   /** Set if this stream replaces a lost one that the client thinks it still has. */
-  #loss: StreamLoss | undefined = undefined;
+  #loss: StreamLoss | undefined;
   /** Whether this request has reported the loss to the client. */
   #hasReportedLoss = false;
 
-  /** `texts` is stored SQL shared with other streams. By default, stored SQL is private to the stream. */
-  constructor(options: HranaStreamOptions, texts?: StoredSql) {
-    const { memory, user, version, isLocal = false } = options;
+  /** `sharedSql` is stored SQL shared with other streams. By default, stored SQL is private to the stream. */
+  constructor(options: HranaStreamOptions, sharedSql?: StoredSql) {
+    const { memory, user, version, isLocal = false, loss } = options;
+    this.#loss = loss;
     this.#options = options;
     this.#isLocal = isLocal;
     this.user = user;
     this.#style = resultStyle(version);
-    this.#storedSql = texts ?? new StoredSql(memory);
-    this.#ownsStoredSql = texts === undefined;
+    this.#storedSql = sharedSql ?? new StoredSql(memory);
+    this.#ownsStoredSql = sharedSql === undefined;
   }
 
   /**
@@ -79,10 +82,6 @@ export class HranaStream {
    */
   get hasRun(): boolean {
     return this.#hasRun;
-  }
-
-  replaceLostStream(loss: StreamLoss): void {
-    this.#loss = loss;
   }
 
   /** Must be called between HTTP requests. Resets the stream if the node has lost leadership. */
@@ -139,7 +138,7 @@ export class HranaStream {
     this.#session?.endResult();
   }
 
-  /** Runs a request and writes its response. Rejects with Misdirected if it must be retried on the leader. */
+  /** Runs a request and writes its response. Rejects with MisdirectedRequest if it must be retried on the leader. */
   async serve(request: JsonFields, output: JsonOutput): Promise<void> {
     const { writer } = output;
     const { type } = request;
@@ -166,7 +165,7 @@ export class HranaStream {
       case 'get_autocommit':
         return writeJson(writer, { type, is_autocommit: this.#isAutocommit });
       default:
-        throw new Failure('REQUEST_INVALID', `unknown request type ${describeName(type)}`);
+        throw invalidRequest(`unknown request type ${describeName(type)}`);
     }
     return writeJson(writer, { type });
   }
@@ -282,7 +281,7 @@ export class HranaStream {
       case 'error': {
         const step = integerField(condition, 'step');
         if (step < 0 || step >= succeeded.length) {
-          throw new Failure('REQUEST_INVALID', `a condition refers to step ${step}, which is not an earlier step`);
+          throw invalidRequest(`a condition refers to step ${step}, which is not an earlier step`);
         }
         return succeeded[step] === (condition['type'] === 'ok');
       }
@@ -295,7 +294,7 @@ export class HranaStream {
       case 'is_autocommit':
         return this.#isAutocommit;
       default:
-        throw new Failure('REQUEST_INVALID', `unknown condition type ${describeName(condition['type'])}`);
+        throw invalidRequest(`unknown condition type ${describeName(condition['type'])}`);
     }
   }
 
@@ -406,7 +405,7 @@ function parametersOf(statement: JsonFields): Parameters {
     return [stringField(fields, 'name'), parseValue(requireObject(fields['value'], 'value'))] as const;
   });
   const values = new Map(named);
-  if (values.size < named.length) throw new Failure('REQUEST_INVALID', '"named_args" contains a duplicate name');
+  if (values.size < named.length) throw invalidRequest('"named_args" contains a duplicate name');
   const positional = listField(statement, 'args').map(argument => parseValue(requireObject(argument, 'args')));
   return { positional, named: values };
 }
@@ -418,7 +417,7 @@ function parseValue(value: JsonFields): BoundValue {
     case 'integer': {
       if (typeof value['value'] === 'number' && Math.abs(value['value']) > Number.MAX_SAFE_INTEGER) {
         // `JSON.parse` may already have rounded the number.
-        throw new Failure('REQUEST_INVALID', 'an integer beyond 2^53 must be sent as a JSON string, not a number');
+        throw invalidRequest('an integer beyond 2^53 must be sent as a JSON string, not a number');
       }
       const digits = value['value'];
       if (Number.isInteger(digits)) return BigInt(digits as number);
@@ -433,11 +432,11 @@ function parseValue(value: JsonFields): BoundValue {
     case 'blob': {
       const bytes = decodeBase64(stringField(value, 'base64'));
       if (bytes !== undefined) return bytes;
-      throw new Failure('REQUEST_INVALID', 'a blob argument is not valid base64');
+      throw invalidRequest('a blob argument is not valid base64');
     }
     default:
   }
-  throw new Failure('REQUEST_INVALID', `an argument of type ${describeName(value['type'])} is not a valid SQL value`);
+  throw invalidRequest(`an argument of type ${describeName(value['type'])} is not a valid SQL value`);
 }
 
 /** Returns the byte string by which the engine knows a database. */

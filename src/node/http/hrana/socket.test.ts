@@ -3,8 +3,8 @@ import { test } from 'node:test';
 import type { WebSocket } from 'ws';
 import { noDatabase, UnreadResponses, type ResponseSink, type Engine } from '../../../core/engine/index.ts';
 import { nodeHost, silentLogger } from '../../../base/host/index.ts';
+import { HttpMemory } from '../body.ts';
 import { HranaSocket } from './socket.ts';
-import { HttpMemory } from '../memory.ts';
 
 const MIB = 1024 * 1024;
 

@@ -5,7 +5,7 @@ import { UnreadResponse } from '../../../core/engine/index.ts';
 import { RequestReservation, MAX_BODY_BYTES } from '../body.ts';
 import { BufferedOutput } from '../buffered.ts';
 import { CursorBuffer } from './entries.ts';
-import { Failure, failureOf, MisdirectedRequest } from '../failure.ts';
+import { Failure, failureOf, MisdirectedRequest, invalidRequest } from '../failure.ts';
 import { HranaStream, type HranaStreamOptions } from './requests.ts';
 import { writeAscii, writeJson } from '../../../base/lib/json-text.ts';
 import { integerField, requireObject, type JsonFields } from '../shape.ts';
@@ -110,7 +110,9 @@ export class HranaSocket {
     this.#runningCount++;
     this.#runningBytes += size;
     if (this.#isFull) this.#socket.pause();
-    void this.#handleRequest(id, request).finally(() => {
+    const output = new BufferedOutput(this.#host.engine.unread, () => this.#socket.terminate());
+    void this.#respond(id, request, output).finally(() => {
+      output.release();
       // `open_cursor` is answered before its batch has run, so keep counting the request's memory until the batch ends.
       void (this.#batches.get(request) ?? Promise.resolve()).then(() => reservation.release());
       this.#runningCount--;
@@ -123,15 +125,6 @@ export class HranaSocket {
 
   get #isFull(): boolean {
     return this.#runningCount >= MAX_REQUESTS || this.#runningBytes >= MAX_REQUEST_BYTES;
-  }
-
-  async #handleRequest(id: number, request: JsonFields): Promise<void> {
-    const output = new BufferedOutput(this.#host.engine.unread, () => this.#socket.terminate());
-    try {
-      await this.#respond(id, request, output);
-    } finally {
-      output.release();
-    }
   }
 
   async #respond(id: number, request: JsonFields, output: BufferedOutput): Promise<void> {
@@ -190,7 +183,7 @@ export class HranaSocket {
         return writeJson(writer, { type });
       case 'fetch_cursor': {
         const cursor = this.#cursors.get(integerField(request, 'cursor_id'));
-        if (cursor === undefined) throw new Failure('REQUEST_INVALID', 'no such cursor');
+        if (cursor === undefined) throw invalidRequest('no such cursor');
         const { entries, isDone } = await cursor.entries.fetch(integerField(request, 'max_count'));
         return writer.raw(Buffer.from(`{"type":"fetch_cursor","entries":[${entries.join(',')}],"done":${isDone}}`));
       }
@@ -213,7 +206,7 @@ export class HranaSocket {
   }
 
   #openStream(id: number): void {
-    if (this.#streams.has(id)) throw new Failure('REQUEST_INVALID', `stream ${id} is already open`);
+    if (this.#streams.has(id)) throw invalidRequest(`stream ${id} is already open`);
     if (this.#streams.size >= MAX_STREAMS)
       throw new Failure('LIMIT', `too many open streams: the limit is ${MAX_STREAMS}`);
     const hrana = new HranaStream(this.#host, this.#storedSql);
@@ -231,7 +224,7 @@ export class HranaSocket {
 
   #openCursor(request: JsonFields): void {
     const id = integerField(request, 'cursor_id');
-    if (this.#cursors.has(id)) throw new Failure('REQUEST_INVALID', `cursor ${id} is already open`);
+    if (this.#cursors.has(id)) throw invalidRequest(`cursor ${id} is already open`);
     if (this.#cursors.size >= MAX_CURSORS)
       throw new Failure('LIMIT', `too many open cursors: the limit is ${MAX_CURSORS}`);
     const stream = this.#streamOf(request);
@@ -267,7 +260,7 @@ export class HranaSocket {
   #streamOf(request: JsonFields): Stream {
     const id = integerField(request, 'stream_id');
     const stream = this.#streams.get(id);
-    if (stream === undefined) throw new Failure('REQUEST_INVALID', `no such stream: ${id}`);
+    if (stream === undefined) throw invalidRequest(`no such stream: ${id}`);
     return stream;
   }
 

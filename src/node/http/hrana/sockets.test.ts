@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { WebSocket } from 'ws';
 import { UnreadResponses, type Engine } from '../../../core/engine/index.ts';
 import { nodeHost, silentLogger, type Net } from '../../../base/host/index.ts';
-import { HttpMemory } from '../memory.ts';
+import { HttpMemory } from '../body.ts';
 import { HranaSocketServer } from './sockets.ts';
 
 test('an unsolicited pong is harmless while the leader is unresponsive', async t => {

@@ -5,8 +5,9 @@ import type { Duplex } from 'node:stream';
 import { WebSocket, WebSocketServer } from 'ws';
 import { UnreadResponse } from '../../../core/engine/index.ts';
 import type { Net } from '../../../base/host/types.ts';
+import type { RaftPeer } from '../../../core/raft/index.ts';
 import { CLIENT_HEADER, PEER_HEADER, peerOf, forwardedUser, type HttpAuthenticator } from '../access.ts';
-import { RequestReservation, MAX_BODY_BYTES } from '../body.ts';
+import { RequestReservation, MAX_BODY_BYTES, type HttpMemory } from '../body.ts';
 import { Failure, failureOf, HttpUnsupported } from '../failure.ts';
 import {
   HranaSocket,
@@ -15,9 +16,7 @@ import {
   CLOSE_TRY_AGAIN_LATER,
   type SocketHost,
 } from './socket.ts';
-import type { LeaderInfo } from '../forwarding/leadership.ts';
 import { MemberAgent } from '../forwarding/member-agent.ts';
-import type { HttpMemory } from '../memory.ts';
 import { requireObject, type JsonFields } from '../shape.ts';
 
 export interface SocketServerNode extends Omit<SocketHost, 'database' | 'user' | 'version'> {
@@ -39,6 +38,14 @@ const MAX_REASON_BYTES = 120;
 
 const CLOSE_POLICY_VIOLATION = 1008;
 const SHUTDOWN_REASON = 'this node is shutting down';
+
+interface UpgradeOptions {
+  readonly database: string;
+  /** Checks the token in the first message. Undefined if another member has checked the client. */
+  readonly access: HttpAuthenticator | undefined;
+  /** Finds the node that serves the database. */
+  readonly target: () => Promise<'here' | RaftPeer>;
+}
 
 interface SocketState {
   readonly inbox: Inbox;
@@ -63,20 +70,8 @@ export class HranaSocketServer {
     this.#node = node;
   }
 
-  /**
-   * Answers the opening handshake. `access` checks the token in the first message. It is undefined if another member
-   * has checked the client. `target` finds the node that serves the database.
-   */
-  upgrade(
-    request: IncomingMessage,
-    socket: Duplex,
-    head: Buffer,
-    {
-      database,
-      access,
-      target,
-    }: { database: string; access: HttpAuthenticator | undefined; target: () => Promise<'here' | LeaderInfo> },
-  ): void {
+  /** Answers the opening handshake. */
+  upgrade(request: IncomingMessage, socket: Duplex, head: Buffer, { database, access, target }: UpgradeOptions): void {
     this.#server.handleUpgrade(request, socket, head, client => {
       trackPartialMessages(client, socket, this.#node.memory);
       const inbox = new Inbox(client);

@@ -1,8 +1,8 @@
 /** The SQL strings that a Hrana client stores by id, so that it need not resend them. */
 
 import { GUARANTEED_SHARES } from '../../../core/server/index.ts';
-import { Failure } from '../failure.ts';
-import type { HttpMemory } from '../memory.ts';
+import type { HttpMemory } from '../body.ts';
+import { Failure, invalidRequest } from '../failure.ts';
 import { integerField, stringField, type JsonFields } from '../shape.ts';
 
 /** Limits per client: the number of strings, and their total length in characters. */
@@ -27,7 +27,7 @@ export class StoredSql {
   store(request: JsonFields): void {
     const id = integerField(request, 'sql_id');
     const sql = stringField(request, 'sql');
-    if (this.#sqlById.has(id)) throw new Failure('REQUEST_INVALID', `SQL id ${id} is already in use`);
+    if (this.#sqlById.has(id)) throw invalidRequest(`SQL id ${id} is already in use`);
     if (this.#sqlById.size >= MAX_SQL_COUNT || this.#length + sql.length > MAX_LENGTH_PER_CLIENT) {
       throw new Failure(
         'LIMIT',
@@ -67,7 +67,7 @@ export class StoredSql {
     if ((request['sql'] ?? undefined) !== undefined) return toStandardSql(stringField(request, 'sql'));
     const id = integerField(request, 'sql_id');
     const sql = this.#sqlById.get(id);
-    if (sql === undefined) throw new Failure('REQUEST_INVALID', `no stored SQL with id ${id}`);
+    if (sql === undefined) throw invalidRequest(`no stored SQL with id ${id}`);
     return sql;
   }
 }

@@ -6,7 +6,7 @@ import { realClock } from '../../../base/host/index.ts';
 import { feedOptionsError, type FeedOptions } from '../../../protocol/feed-position.ts';
 import { SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
 import type { HttpExchange } from '../exchange.ts';
-import { Failure, failureOf } from '../failure.ts';
+import { failureOf, invalidRequest } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
 import { encodeEvent, expandChunks } from './event-text.ts';
 
@@ -102,10 +102,9 @@ function parseFeedOptions({ request }: HttpExchange): FeedOptions {
   const query = new URLSearchParams(/\?(.*)$/s.exec(request.url ?? '')?.[1]);
   const unknown = [...query.keys()].find(name => !PARAMETERS.includes(name));
   if (unknown !== undefined)
-    throw new Failure('REQUEST_INVALID', `unknown parameter "${unknown}": valid ones are ${PARAMETERS.join(', ')}`);
+    throw invalidRequest(`unknown parameter "${unknown}": valid ones are ${PARAMETERS.join(', ')}`);
   const repeated = ['after', 'initial'].find(name => new Set(query.getAll(name)).size > 1);
-  if (repeated !== undefined)
-    throw new Failure('REQUEST_INVALID', `the parameter "${repeated}" has conflicting values`);
+  if (repeated !== undefined) throw invalidRequest(`the parameter "${repeated}" has conflicting values`);
   const initial = query.get('initial') ?? 'false';
   const options = {
     tables: query.has('tables') ? query.getAll('tables').flatMap(list => list.split(',')) : undefined,
@@ -113,6 +112,6 @@ function parseFeedOptions({ request }: HttpExchange): FeedOptions {
     initial: initial === 'true' || initial === 'false' ? initial === 'true' : initial,
   };
   const problem = feedOptionsError(options) ?? feedOptionsError({ after: query.get('after') ?? undefined });
-  if (problem !== undefined) throw new Failure('REQUEST_INVALID', problem);
+  if (problem !== undefined) throw invalidRequest(problem);
   return options as FeedOptions;
 }

@@ -3,15 +3,19 @@
  * table that the client's `once()` also uses (`client/coordination/once-table.ts`).
  */
 
+import { createHash } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
-import { SqlError } from '../../../core/engine/index.ts';
+import type { Clock } from '../../../base/host/index.ts';
+import { SqlError, type BoundValue } from '../../../core/engine/index.ts';
 import { DEFAULT_KEY_RETENTION_SECONDS, missingPermissionError, ONCE_SQL } from '../../../client/coordination/index.ts';
 import { decodeUtf8, encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_PERM } from '../../../base/lib/sqlite-codes.ts';
-import { Failure, failureOf, MisdirectedRequest } from '../failure.ts';
-import type { JsonSqlRunner } from './requests.ts';
+import type { JsonBody } from '../body.ts';
+import { Failure, failureOf, MisdirectedRequest, invalidRequest } from '../failure.ts';
+import { TimeSlicer } from '../time-slicer.ts';
+import { parametersOf, statementOf, type JsonSqlRunner } from './requests.ts';
 import { endsTransaction, isReadOnlyRequest } from '../forwarding/repeatable.ts';
-import type { JsonFields } from '../shape.ts';
+import { listField, stringField, type JsonFields } from '../shape.ts';
 import type { JsonOutput } from '../statement.ts';
 
 /** Returns the request's `Idempotency-Key`, or undefined if it has none or is read-only. Throws Failure. */
@@ -19,24 +23,24 @@ export function idempotencyKeyOf({ headers }: IncomingMessage, fields: JsonField
   const { 'idempotency-key': key } = headers;
   if (key === undefined || isReadOnlyRequest(fields)) return undefined;
   if (typeof key !== 'string' || !/^[\x20-\x7e]+$/.test(key)) {
-    throw new Failure('REQUEST_INVALID', 'the Idempotency-Key must be an ASCII string');
+    throw invalidRequest('the Idempotency-Key must be an ASCII string');
   }
   if (!endsTransaction(fields)) return key;
   const message = 'a request with an Idempotency-Key runs as one transaction: remove BEGIN, COMMIT and ROLLBACK';
-  throw new Failure('REQUEST_INVALID', message);
+  throw invalidRequest(message);
 }
 
+export type SqlRoute = 'query' | 'execute' | 'batch';
+
 /** A plain JSON write with an idempotency key. */
-export interface IdempotentRequest {
+export interface IdempotentRequest extends Pick<JsonBody, 'fields' | 'json'> {
   readonly key: string;
-  /** Resolves with a hash of what the request does. Rejects with Failure if it is malformed. */
-  readonly fingerprint: () => Promise<string>;
-  /** Runs the statements and writes the response. */
-  readonly run: () => Promise<void>;
+  readonly endpoint: SqlRoute;
+  readonly clock: Clock;
 }
 
 /**
- * Runs a request and stores its key in one transaction. A retry gets the original response. Rejects with Misdirected if
+ * Runs a request and stores its key in one transaction. A retry gets the original response. Rejects with MisdirectedRequest if
  * this node lost leadership and the request definitely had no effect.
  */
 export async function runOnce(sql: JsonSqlRunner, request: IdempotentRequest, output: JsonOutput): Promise<void> {
@@ -52,28 +56,26 @@ export async function runOnce(sql: JsonSqlRunner, request: IdempotentRequest, ou
   }
 }
 
-async function runOrReplay(
-  sql: JsonSqlRunner,
-  { key, fingerprint, run }: IdempotentRequest,
-  { writer }: JsonOutput,
-): Promise<void> {
+async function runOrReplay(sql: JsonSqlRunner, request: IdempotentRequest, output: JsonOutput): Promise<void> {
+  const { key, endpoint, fields } = request;
+  const { writer } = output;
   const [taken] = await withKeyTable(sql, () => queryRows(sql, ONCE_SQL.take, key, DEFAULT_KEY_RETENTION_SECONDS, 0));
   if (taken === undefined) {
-    const [stored, request] = (await queryRows(sql, ONCE_SQL.readRequest, key))[0]!;
+    const [response, fingerprint] = (await queryRows(sql, ONCE_SQL.readRequest, key))[0]!;
     // The fingerprint is NULL if the key was stored by the client's `once` or by a node of version 0.3.0.
-    if (request !== null && request !== (await fingerprint())) {
+    if (fingerprint !== null && fingerprint !== (await fingerprintOf(request))) {
       const message =
         'this Idempotency-Key was already used with a different request, so nothing was executed: use a new key';
       throw new Failure('IDEMPOTENCY_KEY_REUSED', message, 422);
     }
-    writer.raw(encodeUtf8(String(stored)));
+    writer.raw(encodeUtf8(String(response)));
     return;
   }
   const start = writer.offset;
   await queryRows(sql, ONCE_SQL.forget);
-  await run();
+  await sql[endpoint](fields, output);
   await queryRows(sql, ONCE_SQL.keep, key, decodeUtf8(writer.bytes.subarray(start, writer.offset)));
-  await queryRows(sql, ONCE_SQL.keepRequest, key, await fingerprint());
+  await queryRows(sql, ONCE_SQL.keepRequest, key, await fingerprintOf(request));
 }
 
 async function queryRows(sql: JsonSqlRunner, text: string, ...args: (string | number)[]): Promise<unknown[][]> {
@@ -97,4 +99,30 @@ async function withKeyTable<T>(sql: JsonSqlRunner, work: () => Promise<T>): Prom
     throw new Failure('SQLITE_PERM', `${message}: ${hint}`, 403);
   }
   return work();
+}
+
+/**
+ * Hashes a request's endpoint, SQL and argument values, to detect a reused key. The formatting of the JSON makes no difference.
+ * Fingerprints are stored, so their encoding must never change. Rejects with Failure if the request is malformed.
+ */
+async function fingerprintOf({ endpoint, fields, json, clock }: IdempotentRequest): Promise<string> {
+  const slicer = new TimeSlicer(clock);
+  const hash = createHash('sha256').update(endpoint);
+  const add = (value: BoundValue): void => {
+    const bytes = value instanceof Uint8Array ? value : Buffer.from(String(value));
+    hash.update(` ${value === null ? 'null' : typeof value} ${bytes.length} `).update(bytes);
+  };
+  for (const item of endpoint === 'batch' ? listField(fields, 'statements') : [fields]) {
+    await slicer.yieldIfDue();
+    const statement = statementOf(item);
+    const { positional, named } = parametersOf(statement, json);
+    hash.update(` statement ${positional.length} ${named.size}`);
+    add(stringField(statement, 'sql'));
+    for (const value of positional) add(value);
+    for (const name of [...named.keys()].sort()) {
+      add(name);
+      add(named.get(name)!);
+    }
+  }
+  return hash.digest('hex');
 }

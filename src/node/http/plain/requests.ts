@@ -11,7 +11,7 @@ import {
   type Session,
   type BoundValue,
 } from '../../../core/engine/index.ts';
-import { Failure, failureOf, MisdirectedRequest, needsLeader } from '../failure.ts';
+import { Failure, failureOf, MisdirectedRequest, needsLeader, invalidRequest } from '../failure.ts';
 import { writeAscii } from '../../../base/lib/json-text.ts';
 import { listField, requireObject, stringField, requireWellFormed, type JsonFields } from '../shape.ts';
 import { NO_PARAMETERS, runSql, type JsonOutput } from '../statement.ts';
@@ -64,7 +64,7 @@ export class JsonSqlRunner {
     const other = Object.keys(fields).find(name => name !== 'sql' && !(name === 'args' && isEmpty(fields[name])));
     if (other !== undefined) {
       const message = `"execute" accepts only "sql", not ${JSON.stringify(other)}: use "query" or "batch" to pass "args"`;
-      throw new Failure('REQUEST_INVALID', message);
+      throw invalidRequest(message);
     }
     await this.#requireCommitted(() => this.#run(stringField(fields, 'sql'), 'script', NO_PARAMETERS, output));
   }
@@ -72,7 +72,7 @@ export class JsonSqlRunner {
   /** Runs statements in one transaction and writes the results of all. */
   async batch(fields: JsonFields, output: JsonOutput): Promise<void> {
     // `listField` treats a missing field as an empty array, so a misspelled name would silently do nothing.
-    if (fields['statements'] === undefined) throw new Failure('REQUEST_INVALID', 'the request is missing "statements"');
+    if (fields['statements'] === undefined) throw invalidRequest('the request is missing "statements"');
     if (this.#session.inTransaction) return this.#runStatements(fields, output);
     const { writer } = output;
     const ignored = writer.offset;
@@ -99,7 +99,7 @@ export class JsonSqlRunner {
       }
       if (!this.#session.inTransaction) {
         const message = `statement ${position + 1} ended the batch's transaction, so the remaining statements were not executed`;
-        throw new Failure('REQUEST_INVALID', message);
+        throw invalidRequest(message);
       }
     }
     writeAscii(writer, ']}');
@@ -112,7 +112,7 @@ export class JsonSqlRunner {
     if (inTransaction || !this.#session.inTransaction) return;
     const message =
       'the SQL left a transaction open, so it was rolled back: add COMMIT, or send the statements to /batch';
-    throw new Failure('REQUEST_INVALID', message);
+    throw invalidRequest(message);
   }
 
   async #run(sql: string, mode: ExecutionMode, parameters: Parameters, output: JsonOutput): Promise<void> {
@@ -162,7 +162,7 @@ function parseValue(value: unknown, json: string): BoundValue {
     if (!Number.isInteger(value) || !hasIntegerLiteral(json, value)) return value;
     // `JSON.parse` may already have rounded the number.
     const message = `an integer beyond 2^53 in args must be sent as {"integer":"<digits>"} or {"real":${value}}`;
-    throw new Failure('REQUEST_INVALID', message);
+    throw invalidRequest(message);
   }
   const fields = requireObject(value, 'args');
   const { integer, real, base64 } = fields;
@@ -172,11 +172,11 @@ function parseValue(value: unknown, json: string): BoundValue {
     if (typeof base64 === 'string') {
       const bytes = decodeBase64(base64);
       if (bytes !== undefined) return bytes;
-      throw new Failure('REQUEST_INVALID', 'a BLOB in args is not valid base64');
+      throw invalidRequest('a BLOB in args is not valid base64');
     }
   }
   const known = '{"integer":"9007199254740993"}, {"real":1} and {"base64":"..."}';
-  throw new Failure('REQUEST_INVALID', `an object in args is not a valid value: it must be one of ${known}`);
+  throw invalidRequest(`an object in args is not a valid value: it must be one of ${known}`);
 }
 
 /** Returns whether the JSON contains `value` as an integer literal, rather than as a REAL such as `1e300` or `1.0`. */

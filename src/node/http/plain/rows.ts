@@ -5,7 +5,7 @@ import { encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
 import { noDatabase, UnreadResponse, type Engine, type RowStyle } from '../../../core/engine/index.ts';
 import { peerOf } from '../access.ts';
 import { sendChunk, type HttpExchange } from '../exchange.ts';
-import { Failure, failureOf, MisdirectedRequest, needsLeader } from '../failure.ts';
+import { failureOf, MisdirectedRequest, needsLeader, invalidRequest, clientDisconnected } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
 import { idempotencyKeyOf } from './once.ts';
 import { parametersOf, VALUE_STYLE } from './requests.ts';
@@ -40,7 +40,7 @@ export async function streamRows(
   if (allowsChanges(fields) && idempotencyKeyOf(exchange.request, fields) !== undefined) {
     const message =
       '/rows does not support Idempotency-Key, because streamed responses are not stored: send the write to /query';
-    throw new Failure('REQUEST_INVALID', message);
+    throw invalidRequest(message);
   }
   const dialect = { storedValues: true, strictNames: true, isReader: !allowsChanges(fields) };
   const request = { sql: stringField(fields, 'sql'), mode: 'query', style: JSON_LINES_STYLE } as const;
@@ -51,7 +51,7 @@ export async function streamRows(
   const writer = new Writer(1024);
   const unread = new UnreadResponse(engine.unread, () => response.destroy());
   const flush = async (): Promise<void> => {
-    if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
+    if (response.destroyed) throw clientDisconnected();
     if (!response.headersSent) response.writeHead(200, { 'content-type': 'application/x-ndjson' });
     if (writer.offset > 0) await sendChunk(response, writer, unread);
   };

@@ -1,0 +1,28 @@
+/** Tracks open connections, so that they can all be cut at once. */
+
+import type { Connection, ConnectionHandlers } from '../base/host/index.ts';
+
+export class ConnectionSet extends Set<Connection> {
+  /** Adds a connection until it closes. Returns the handlers to use in place of `handlers`. */
+  track(connection: Connection, handlers: ConnectionHandlers): ConnectionHandlers {
+    this.add(connection);
+    return withCloseListener(handlers, () => this.delete(connection));
+  }
+
+  destroy(): void {
+    for (const connection of this) connection.destroy();
+  }
+}
+
+/** Returns handlers that call `onClose` before they report that the connection has closed. */
+export function withCloseListener(handlers: ConnectionHandlers, onClose: () => void): ConnectionHandlers {
+  return {
+    received: bytes => handlers.received(bytes),
+    drained: () => handlers.drained(),
+    ended: () => handlers.ended(),
+    closed: error => {
+      onClose();
+      handlers.closed(error);
+    },
+  };
+}
