@@ -26,3 +26,9 @@ export function withCloseListener(handlers: ConnectionHandlers, onClose: () => v
     },
   };
 }
+
+/** Closes a connection that was just accepted, and returns handlers that ignore it. */
+export function rejectConnection(connection: Connection): ConnectionHandlers {
+  connection.destroy();
+  return { received() {}, drained() {}, ended() {}, closed() {} };
+}

@@ -18,7 +18,7 @@ import { encodeUtf8 } from '../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { ClusterStatus, Joiner, NodeMetrics, RoleManager } from '../client/cluster/index.ts';
 import { findServer, type RaftPeer } from '../core/raft/index.ts';
-import { makeRoleManager } from './admission.ts';
+import { makeRoleManager } from './membership.ts';
 import { Encryption } from './encryption.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
 import { timingOf, type NodeOptions } from './options.ts';

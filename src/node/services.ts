@@ -1,8 +1,9 @@
 /** Creates and connects the services that handle clients and other members. */
 
 import { MIB } from '../base/lib/bytes.ts';
-import type { ReplicaState } from './http/index.ts';
-import { findServer, type Raft } from '../core/raft/index.ts';
+import { leaseTimeouts } from '../protocol/lease/index.ts';
+import type { NodeParts } from './directory/open-directory.ts';
+import { findServer, type Raft, type RaftServer } from '../core/raft/index.ts';
 import type { Joiner } from '../client/cluster/index.ts';
 import type { Archiver } from '../recovery/archive/index.ts';
 import { Feeds } from '../core/feed/index.ts';
@@ -16,19 +17,17 @@ import {
   type ReplicaEvent,
   type ReplicaOptions,
 } from '../core/replica/index.ts';
-import { Acceptor, Gateway, RejectingHandler, type GatewayNode } from '../core/server/index.ts';
-import { makeJoiner } from './admission.ts';
+import { Acceptor, Gateway, RejectingHandler, Leases, type GatewayNode } from '../core/server/index.ts';
+import { makeJoiner } from './membership.ts';
 import { startArchiver } from './archive.ts';
-import type { NodeParts } from './directory/open-directory.ts';
 import { restoredFrom } from '../recovery/directory/restored-identity.ts';
 import { feedNode } from './feed-node.ts';
 import { gatewayNode, receivesLog } from './gateway-node.ts';
 import { HttpEndpoint } from './http-endpoint.ts';
-import { makeLeases } from './leases.ts';
 import { archiveOf, timingOf } from './options.ts';
 import { HistoryThread } from './history-thread.ts';
 import { EventStream } from './report/event-stream.ts';
-import { formatMetrics } from './report/exposition.ts';
+import { formatMetrics } from './report/prometheus.ts';
 import { MetricHistory } from './report/history.ts';
 import { EventJournal } from './report/journal.ts';
 import { DurationRecorder } from './report/observations.ts';
@@ -117,7 +116,9 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
       events: after => journal?.eventsAfter(after) ?? '[]',
       administration: () => gateway,
       historyReader: historyThread,
-      replica: replicaState(replica, httpReads),
+      replica,
+      applied: httpReads,
+      leaderCommit: () => (isFollowing(raft) ? raft.leaderCommit : undefined),
     },
     options.http,
   );
@@ -147,23 +148,6 @@ export function appliedIndexOf(replica: Replica): AppliedIndexWaiters {
 /** Whether this node receives entries from a known leader. */
 function isFollowing(raft: Raft): boolean {
   return raft.leader !== undefined && raft.leader.id !== raft.id && receivesLog(raft, raft.id);
-}
-
-function replicaState(replica: Replica, applied: AppliedIndexWaiters): ReplicaState {
-  const { raft, identity } = replica;
-  return {
-    get clusterId() {
-      return identity.id;
-    },
-    get commitIndex() {
-      return raft.commitIndex;
-    },
-    applied,
-    get leaderCommit() {
-      return isFollowing(raft) ? raft.leaderCommit : undefined;
-    },
-    addLocalReader: () => replica.addLocalReader(),
-  };
 }
 
 /** Closes the services of a node that failed to start. */
@@ -256,4 +240,35 @@ function makePeers(
       isRefused: (peer, cluster) => identity.isRefused(peer, cluster),
     },
   );
+}
+
+/** Connects the leases of supervised applications (`core/server/leases.ts`) with this node. */
+function makeLeases(
+  { options, host, logger, raft, engine }: NodeParts,
+  replica: Replica,
+  followers: FollowerMonitor,
+): Leases {
+  const { clock } = host;
+  const memberAt = (address: string): RaftServer | undefined =>
+    raft.configuration.servers.find(server => server.address === address);
+  return new Leases({
+    ...{ address: raft.address, engine, clock, logger },
+    times: leaseTimeouts(timingOf(options).electionTimeoutMs),
+    term: () => raft.term,
+    isMember: address => memberAt(address) !== undefined,
+    isFollowing: address =>
+      address === raft.address || (raft.progress?.get(memberAt(address)?.id ?? 0n)?.match ?? 0) > 0,
+    voterWithoutFencing: () =>
+      raft.configuration.servers.find(
+        ({ id, role }) => role === 'voter' && raft.progress?.get(id)?.supportsFencing === false,
+      )?.address,
+    accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),
+    transferTo(address) {
+      const member = memberAt(address);
+      const progress = member?.role === 'voter' ? raft.progress?.get(member.id) : undefined;
+      if (progress === undefined || followers.stateOf(progress, clock.monotonicMs()) !== 'upToDate') return false;
+      replica.transferLeadership(member!.id, () => {});
+      return true;
+    },
+  });
 }

@@ -23,26 +23,27 @@ export interface OutputOptions {
 
 /** Rejects with DqliteError CONFIGURATION if the file must not be written. */
 export async function checkOutput({ files, path, force }: Omit<OutputOptions, 'random'>): Promise<void> {
-  const refusal = (message: string, hint?: string): DqliteError => new DqliteError('CONFIGURATION', message, { hint });
+  const rejection = (message: string, hint?: string): DqliteError =>
+    new DqliteError('CONFIGURATION', message, { hint });
   const directory = directoryOf(files, path);
   // The trailing dot makes the OS follow a symbolic link and reject a regular file.
   if ((await kindOf(files, `${directory}/.`).catch(() => 'file')) === undefined) {
-    throw refusal(`${path} cannot be written: ${directory} does not exist`);
+    throw rejection(`${path} cannot be written: ${directory} does not exist`);
   }
   const kind = await kindOf(files, path);
   if (kind !== undefined && kind !== 'file') {
-    throw refusal(`${path} exists and is not a regular file`, 'choose another name');
+    throw rejection(`${path} exists and is not a regular file`, 'choose another name');
   }
-  if (kind !== undefined && !force) throw refusal(`${path} already exists`, 'choose another name, or add --force');
+  if (kind !== undefined && !force) throw rejection(`${path} already exists`, 'choose another name, or add --force');
   for (const suffix of JOURNAL_SUFFIXES) {
     // If the name is too long, no such file can exist.
     if ((await kindOf(files, path + suffix).catch(() => undefined)) === undefined) continue;
     const hint = 'that file was left by another database with the same name: remove the file, or choose another name';
-    throw refusal(`${path}${suffix} exists: SQLite would treat it as part of ${path}`, hint);
+    throw rejection(`${path}${suffix} exists: SQLite would treat it as part of ${path}`, hint);
   }
   const owner = path.replace(SIDECAR_SUFFIX, '');
   if (owner !== path && (await kindOf(files, owner)) === 'file') {
-    throw refusal(`SQLite would treat ${path} as part of ${owner} and overwrite it`, 'choose another name');
+    throw rejection(`SQLite would treat ${path} as part of ${owner} and overwrite it`, 'choose another name');
   }
 }
 

@@ -401,5 +401,5 @@ test('an import with an outdated epoch is rejected', async t => {
   const target = { host: nodeHost(), servers: [address], database: 'app.db', epoch: 'app:1' };
   const options = { source, target, sourceName: 'template.db', add: false, restart: false, replace: false };
   await assert.rejects(importDatabase(options), /is fenced/);
-  await assert.rejects(upload(target, { source, replaces: true }), /is fenced/);
+  await assert.rejects(upload(target, { source, replacesDatabase: true }), /is fenced/);
 });

@@ -28,7 +28,7 @@ test('the documented log messages exist in the code', () => {
   for (const message of messages) assert.ok(sources.includes(message), message);
 });
 
-const exposition = readFileSync(path.join(ROOT, 'src/node/report/exposition.ts'), 'utf8');
+const exposition = readFileSync(path.join(ROOT, 'src/node/report/prometheus.ts'), 'utf8');
 const exposed = [...exposition.matchAll(/'((?:dqlite|process)_\w+)'/g)].map(([, name]) => name!);
 
 test('the documented metrics match the code', () => {

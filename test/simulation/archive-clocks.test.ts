@@ -89,7 +89,7 @@ test('a cluster restored under a clock that is behind rejects restore times that
     const [first, last] = await writeFor(world, 0.5);
     const origin = { kind: 'restored', cluster: CLUSTER, entry: last!.index, timeline: 0 } as const;
     await updateClusterRecord(objects, 'c'.repeat(32), async () => ({ addresses: ['n1'], beganMs: 0, origin }));
-    const restored = await Archive.open(objects, 'c'.repeat(32), [], world.clock);
+    const restored = await Archive.open(objects, 'c'.repeat(32), { secrets: [], clock: world.clock });
     await assert.rejects(restored.logsAt(new Date(first!.timeMs)), /is ambiguous, because a clock was wrong/);
   });
 });

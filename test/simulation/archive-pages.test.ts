@@ -208,7 +208,7 @@ test('a large database with scattered changes is read correctly from the archive
     work: (pages: PageReader) => Promise<unknown>,
   ): Promise<{ reads: number; bytes: number }> =>
     world.run(async () => {
-      const archive = await Archive.open(objects, SYNTHETIC_CLUSTER, [], world.clock);
+      const archive = await Archive.open(objects, SYNTHETIC_CLUSTER, { secrets: [], clock: world.clock });
       const pages = await PageReader.open(await archive.logsAt(undefined), spool);
       const counts = { reads: 0, bytes: 0 };
       world.objects.onServed = (_request, size) =>

@@ -58,7 +58,7 @@ const CASES: readonly (readonly [string, ArchivedCluster[], string, string])[] =
 ];
 
 for (const [name, clusters, ...expected] of CASES) {
-  test(`decides whether to allow a bootstrap for ${name}`, () => {
+  test(`${name}: the choice is "${expected[0]}" without autoRestore, and "${expected[1]}" with it`, () => {
     const outcomes = [false, true].map(autoRestore => {
       try {
         return chooseCluster(clusters, ['n1:1', 'n2:1'], 'backup', autoRestore)?.cluster[0] ?? 'bootstrap';

@@ -83,17 +83,17 @@ export function chooseCluster(
     cluster => cluster.addresses?.some(address => localAddresses.has(address.toLowerCase())) ?? true,
   );
   const [newest] = candidates;
-  const refusal = (reason: string, named: readonly ArchivedCluster[]): DqliteError =>
+  const rejection = (reason: string, named: readonly ArchivedCluster[]): DqliteError =>
     new DqliteError('CONFIGURATION', `cannot bootstrap an empty cluster, because ${location} ${reason}`, {
       hint: remedyHint(location, named[0]!, autoRestore ? clusters : candidates, autoRestore),
     });
   if (!autoRestore) {
     if (newest === undefined) return undefined;
-    throw refusal(`contains data from ${describeCluster(newest)}`, candidates);
+    throw rejection(`contains data from ${describeCluster(newest)}`, candidates);
   }
   if (clusters.length === 0) return undefined;
   if (newest === undefined) {
-    throw refusal(
+    throw rejection(
       `has data only for clusters with other addresses: ${clusters.map(describeCluster).join('; ')}`,
       clusters,
     );
@@ -111,7 +111,7 @@ export function chooseCluster(
   const unrelated = candidates.find(cluster => cluster !== newest && !replaced.has(cluster));
   const rival = successor ?? unrelated;
   if (rival === undefined) return newest;
-  throw refusal(
+  throw rejection(
     `has two clusters that could be restored: ${describeCluster(newest)}; ${describeCluster(rival)}. ` +
       'To choose one, pass the ID of the other to --archive-ignore',
     [newest],

@@ -99,7 +99,7 @@ export function storedIdentity(
   const hasWitness = witnessLocationOf(idFile) !== undefined;
   const { directory, id: asked } = options;
   const address = knownSpelling(options.address, [noted, ...servers]);
-  const refusal = (problem: string, hint: string): DqliteError =>
+  const rejection = (problem: string, hint: string): DqliteError =>
     new DqliteError('CONFIGURATION', `${directory}: ${problem}`, { hint });
   const id = asked ?? noted?.id ?? info?.id ?? servers.find(server => server.address === address)?.id;
   const members = servers.map(server => `${server.id} at ${server.address}`).join(', ');
@@ -107,8 +107,8 @@ export function storedIdentity(
     const problem = `no member of the cluster in this directory has the address ${address}; the members are ${members}`;
     const [only, ...others] = servers;
     if (only !== undefined && others.length === 0)
-      throw refusal(problem, addressChangeHint(options, only, servers, hasWitness));
-    throw refusal(problem, 'start the node with the --id (id) and address of the member that owns this directory');
+      throw rejection(problem, addressChangeHint(options, only, servers, hasWitness));
+    throw rejection(problem, 'start the node with the --id (id) and address of the member that owns this directory');
   }
   const self = { id, address };
   const byId = servers.find(server => server.id === id);
@@ -123,16 +123,16 @@ export function storedIdentity(
       owner === undefined
         ? ''
         : `. If you copied the directory to this node after "dqlite-node recover", add --id ${owner.id} for the first start`;
-    throw refusal(`it belongs to node ${noted.id} ${noted.address}, not ${id} ${address}`, `${hint}${copied}`);
+    throw rejection(`it belongs to node ${noted.id} ${noted.address}, not ${id} ${address}`, `${hint}${copied}`);
   }
   if (servers.length === 0 || (byId === undefined && noted !== undefined)) return self;
   if (byId === undefined) {
-    throw refusal(
+    throw rejection(
       `id ${id} is not a member of the cluster in this directory; the members are ${members}`,
       'start the node with the --id (id) and address of the member that owns this directory',
     );
   }
-  throw refusal(
+  throw rejection(
     `node ${id} has the address ${byId.address} in this directory, not ${address}`,
     addressChangeHint(options, byId, servers, hasWitness),
   );

@@ -1,7 +1,7 @@
 /** Opens a node's data directory: determines which node owns it, and loads the log, the databases and the Raft state. */
 
 import { openArchiveLocation } from '../../recovery/archive/index.ts';
-import { FileError, type Connection, type ConnectionHandlers, type Host, type Logger } from '../../base/host/index.ts';
+import { FileError, type Host, type Logger } from '../../base/host/index.ts';
 import { uint32At } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { bufferBytesOf, Engine, isFork, isPart, warmUp, type EngineOptions } from '../../core/engine/index.ts';
@@ -17,6 +17,7 @@ import { Raft, type Configuration, type LoadedState } from '../../core/raft/inde
 import { readBinding, newClusterId } from '../../core/replica/index.ts';
 import { sqliteEnvironmentOf } from '../../recovery/directory/replay.ts';
 import { restoreSingleNode, restoreContextOf } from '../bootstrap/auto-restore.ts';
+import { rejectConnection } from '../connection-set.ts';
 import type { Encryption } from '../encryption.ts';
 import { checkHttpStart } from '../http-endpoint.ts';
 import { BOOTSTRAP_IDS, ID_FILE, IdFile, RESTORING_STATE } from '../../core/replica/id-file.ts';
@@ -218,10 +219,6 @@ function randomSeed({ random }: Host): number {
 
 /** Rejects with DqliteError if this process cannot listen on an address. */
 async function checkCanListen({ net }: Host, address: string): Promise<void> {
-  const refuse = (connection: Connection): ConnectionHandlers => {
-    connection.destroy();
-    return { received() {}, drained() {}, ended() {}, closed() {} };
-  };
-  const listener = await net.listen(address, refuse);
+  const listener = await net.listen(address, rejectConnection);
   await listener.close();
 }

@@ -6,18 +6,18 @@
 import type { IncomingMessage } from 'node:http';
 import type { Clock, Timer } from '../../base/host/types.ts';
 import type { AppliedIndexWaiters } from '../../base/lib/applied-index.ts';
+import type { Replica } from '../../core/replica/index.ts';
 import { formatToken, isFromOtherCluster, parseToken } from '../../protocol/read-token.ts';
 import { READ_TOKEN_HEADER } from './exchange.ts';
 import { invalidRequest } from './failure.ts';
 
-export interface ReplicaState {
-  readonly clusterId: string | undefined;
-  readonly commitIndex: number;
+/** What local reads need from the node. */
+export interface FollowerNode {
+  readonly clock: Clock;
+  readonly replica: Replica;
   readonly applied: AppliedIndexWaiters;
   /** The commit index in the leader's last message, or 0 before the first. Undefined on a leader, on a spare, or without a leader. */
-  readonly leaderCommit: number | undefined;
-  /** Asks the leader to announce each commit immediately, until the returned function is called. */
-  addLocalReader(): () => void;
+  leaderCommit(): number | undefined;
 }
 
 const READS_HEADER = 'dqlite-reads';
@@ -27,19 +27,18 @@ const MAX_WAIT_MS = 1000;
 const IDLE_MS = 10_000;
 
 export class FollowerReads {
-  readonly #state: ReplicaState;
-  readonly #clock: Clock;
+  readonly #node: FollowerNode;
   #removeReader: (() => void) | undefined = undefined;
   #timer: Timer | undefined = undefined;
 
-  constructor(state: ReplicaState, clock: Clock) {
-    this.#state = state;
-    this.#clock = clock;
+  constructor(node: FollowerNode) {
+    this.#node = node;
   }
 
   /** A read token that covers every write committed so far. */
   get token(): string {
-    return formatToken(this.#state.clusterId, this.#state.commitIndex);
+    const { identity, raft } = this.#node.replica;
+    return formatToken(identity.id, raft.commitIndex);
   }
 
   /** Resolves with true if the replica is recent enough to serve a read that starts now. */
@@ -47,19 +46,19 @@ export class FollowerReads {
     this.#recordLocalRead();
     const { [READ_TOKEN_HEADER]: seen } = headers;
     const token = typeof seen === 'string' ? parseToken(seen) : undefined;
-    const written = token === undefined || isFromOtherCluster(token, this.#state.clusterId) ? 0 : token.index;
-    const { leaderCommit = 0, applied } = this.#state;
+    const written = token === undefined || isFromOtherCluster(token, this.#node.replica.identity.id) ? 0 : token.index;
+    const leaderCommit = this.#node.leaderCommit() ?? 0;
     if (leaderCommit === 0) return false;
     const isApplied = await new Promise<boolean>(done =>
-      applied.wait(Math.max(leaderCommit, written), MAX_WAIT_MS, done),
+      this.#node.applied.wait(Math.max(leaderCommit, written), MAX_WAIT_MS, done),
     );
-    return isApplied && this.#state.leaderCommit !== undefined;
+    return isApplied && this.#node.leaderCommit() !== undefined;
   }
 
   #recordLocalRead(): void {
-    this.#removeReader ??= this.#state.addLocalReader();
+    this.#removeReader ??= this.#node.replica.addLocalReader();
     this.#timer?.cancel();
-    this.#timer = this.#clock.setTimer(IDLE_MS, () => this.close());
+    this.#timer = this.#node.clock.setTimer(IDLE_MS, () => this.close());
   }
 
   close(): void {

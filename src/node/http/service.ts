@@ -22,7 +22,7 @@ import type { StreamLoss } from './hrana/loss.ts';
 import { LeaderRouter, NO_BODY } from './forwarding/leadership.ts';
 import { streamChanges } from './plain/changes.ts';
 import { idempotencyKeyOf, runOnce, type SqlRoute } from './plain/once.ts';
-import { FollowerReads, wantsLocalRead, type ReplicaState } from './follower-reads.ts';
+import { FollowerReads, wantsLocalRead, type FollowerNode } from './follower-reads.ts';
 import { AdminRoutes, type AdminNode } from './admin/routes.ts';
 import { handleHistory, type HistoryReader } from './admin/point-in-time.ts';
 import { JsonSqlRunner } from './plain/requests.ts';
@@ -30,12 +30,11 @@ import { mayReadLocally, isReadOnlyRequest, runsSql } from './forwarding/repeata
 import { allowsChanges, streamRows } from './plain/rows.ts';
 import { stringField, type JsonFields } from './shape.ts';
 import { HranaSocketServer } from './hrana/sockets.ts';
-import { coalesceCalls } from './coalesce-calls.ts';
 import { batonNodeId, remoteLoss, StreamRegistry, type StreamLease } from './hrana/streams.ts';
 import { TimeSlicer } from './time-slicer.ts';
 
 /** What the HTTP endpoint needs from the node. */
-export interface HttpNode extends AdminNode {
+export interface HttpNode extends AdminNode, FollowerNode {
   readonly logger: Logger;
   /** Runs historical queries. Undefined if the node has no archive. */
   readonly historyReader: HistoryReader | undefined;
@@ -43,7 +42,6 @@ export interface HttpNode extends AdminNode {
   metrics(process: ProcessMetrics): Promise<string>;
   /** Resolves with the state of the whole cluster as JSON. */
   status(): Promise<string>;
-  readonly replica: ReplicaState;
   readonly feeds: Feeds;
 }
 
@@ -74,7 +72,7 @@ export class HttpService {
     this.#router = new LeaderRouter(node);
     this.#adminRoutes = new AdminRoutes(node, this.#router, this.#memory);
     this.#status = coalesceCalls(() => node.status());
-    this.#followerReads = new FollowerReads(node.replica, node.clock);
+    this.#followerReads = new FollowerReads(node);
     this.#forwardedServer = http.createServer({ requestTimeout: 0 }, (request, response) => {
       void this.serve({ request, response, user: forwardedUser(request), isForwarded: true });
     });
@@ -227,8 +225,8 @@ export class HttpService {
   /** Reports whether a write would succeed now. */
   async #serveReady(exchange: HttpExchange): Promise<void> {
     const { engine, clock } = this.#node;
-    const refusal = engine.writeRejection();
-    if (refusal !== undefined) throw new Failure('NOT_READY', refusal.message, 503);
+    const rejection = engine.writeRejection();
+    if (rejection !== undefined) throw new Failure('NOT_READY', rejection.message, 503);
     await new Promise<void>((resolve, reject) => {
       const late = new Failure('NOT_READY', 'a majority of the voters is not responding', 503);
       const timer = clock.setTimer(READY_TIMEOUT_MS, () => reject(late));
@@ -255,10 +253,12 @@ export class HttpService {
     await withJsonBody(exchange, this.#memory, async ({ fields, body }) => {
       const serveOn = (stream: HranaStream): Promise<void> =>
         this.#withStream(exchange, stream, database, streamHolder => serve(exchange, stream, fields, streamHolder));
-      const peer = peerOf(exchange.request, isForwarded);
-      const options = { engine, clock, memory: this.#memory, user, database: databaseKey(database), version, peer };
-      const serveOnNew = (loss?: StreamLoss, isLocal = false): Promise<void> =>
-        serveOn(new HranaStream({ isLocal, loss, ...options }));
+      const serveOnNew = (loss?: StreamLoss, isLocal = false): Promise<void> => {
+        const [key, peer] = [databaseKey(database), peerOf(exchange.request, isForwarded)];
+        return serveOn(
+          new HranaStream({ engine, clock, memory: this.#memory, user, database: key, version, isLocal, loss, peer }),
+        );
+      };
       const atLeader = (loss?: StreamLoss): Promise<void> => {
         // If the lost stream had no state, a new stream can replace it without an error.
         const runLocally = (): Promise<void> => serveOnNew(loss?.state === 'none' ? undefined : loss);
@@ -426,5 +426,23 @@ function processMetrics(): ProcessMetrics {
     residentBytes: process.memoryUsage.rss(),
     cpuSeconds: (user + system) / 1e6,
     startSeconds: performance.timeOrigin / 1000,
+  };
+}
+
+/**
+ * Returns a function that coalesces calls to `call`. A caller never gets the result of a call that started before it asked, so
+ * all callers that arrive during one call share the next one.
+ */
+export function coalesceCalls<T>(call: () => Promise<T>): () => Promise<T> {
+  let running: Promise<unknown> = Promise.resolve();
+  let waiting: Promise<T> | undefined;
+  return () => {
+    waiting ??= running.then(() => {
+      const result = call();
+      waiting = undefined;
+      running = result.catch(() => {});
+      return result;
+    });
+    return waiting;
   };
 }

@@ -13,13 +13,11 @@ import {
   type Thread,
 } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { ConnectionSet } from '../connection-set.ts';
+import { ConnectionSet, rejectConnection } from '../connection-set.ts';
 import { LocalNode } from '../local-node.ts';
 import type { NodeOptions } from '../options.ts';
 
 type Accept = (connection: Connection) => ConnectionHandlers;
-
-const NOOP_HANDLERS: ConnectionHandlers = { received() {}, drained() {}, ended() {}, closed() {} };
 /** This latency gives an election timeout of 1.5 s, so that a failover fits within the default timeouts of test runners. */
 const LATENCY_MS = 100;
 const never = (): Promise<never> => new Promise(() => {});
@@ -69,8 +67,7 @@ export class TestMachine {
   accept(connection: Connection): ConnectionHandlers {
     const run = this.#run;
     if (run?.accept !== undefined) return run.connections.track(connection, run.accept(connection));
-    connection.destroy();
-    return NOOP_HANDLERS;
+    return rejectConnection(connection);
   }
 
   /** Returns the caller's end of a new connection without a socket. Throws DqliteError CONNECTION. */

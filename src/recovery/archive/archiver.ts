@@ -1,5 +1,5 @@
 /**
- * Keeps a cluster's archive up to date. The leader, or its deputy (`writer-role.ts`), archives committed entries within
+ * Keeps a cluster's archive up to date. The leader, or its deputy (`deputy.ts`), archives committed entries within
  * a second. Any other node archives entries that are still missing after a minute. Maintenance (`maintenance.ts`) runs
  * concurrently on another thread and never delays these writes.
  *
@@ -22,11 +22,10 @@ import { Verifier } from './maintenance/verifier.ts';
 import { ArchiveMaintenance } from './maintenance/maintenance.ts';
 import { TimeLimitedObjectStore } from './time-limited-object-store.ts';
 import { ChunkWriter } from './write/chunk-writer.ts';
-import { WriterRole } from './write/writer-role.ts';
-import { ArchiveLag, type EntryAge } from './write/lag.ts';
+import { ArchiveDeputy } from './write/deputy.ts';
 import { ArchiveQueue } from './write/queue.ts';
 import { RestoreCheck } from './write/restore-check.ts';
-import { CommitTimestamps } from './write/timestamps.ts';
+import { CommitTimestamps, ArchiveLag, type EntryAge } from './write/timestamps.ts';
 
 /** A chunk is written at most this often, which limits the number of requests. */
 const MIN_CHUNK_INTERVAL_MS = 700;
@@ -64,7 +63,7 @@ export class Archiver {
   readonly #packer: Packer;
   readonly #timestamps: CommitTimestamps;
   readonly #formats: MemberFormats;
-  readonly #role: WriterRole;
+  readonly #deputy: ArchiveDeputy;
   readonly #verifier: Verifier;
   /** Undefined until the cluster has an identity. */
   #clusterTasks: Readonly<{ writer: ChunkWriter; maintenance: ArchiveMaintenance; check: RestoreCheck }> | undefined =
@@ -99,7 +98,7 @@ export class Archiver {
     this.#packer = new Packer(options.threads);
     this.#timestamps = new CommitTimestamps(options.node.log.lastIndex);
     this.#formats = new MemberFormats(options.node);
-    this.#role = new WriterRole(options, this.#formats, () => this.#wake());
+    this.#deputy = new ArchiveDeputy(options, this.#formats, () => this.#wake());
     this.#verifier = new Verifier(
       { ...options, objects: this.#maintenanceStore },
       {
@@ -125,9 +124,9 @@ export class Archiver {
       : this.#queue.firstIndexToKeep(this.#clusterTasks?.writer.lastArchivedIndex ?? 0);
   }
 
-  /** See `WriterRole.hasQueriedMembers`. */
+  /** See `ArchiveDeputy.hasQueriedMembers`. */
   get hasQueriedMembers(): boolean {
-    return this.#role.hasQueriedMembers;
+    return this.#deputy.hasQueriedMembers;
   }
 
   /** Compares the archive with the databases now. Rejects with DqliteError if the archive cannot be read. */
@@ -150,8 +149,8 @@ export class Archiver {
     this.#timestamps.record(index, clock.wallMs());
     this.#lag.onApplied(index);
     this.#queue.measureFreeSpace();
-    // A leader proposes a cluster identity only after `WriterRole` has queried the members.
-    if (node.isLeading && node.clusterId === undefined && !this.#isStopped) this.#role.tick();
+    // A leader proposes a cluster identity only after `ArchiveDeputy` has queried the members.
+    if (node.isLeading && node.clusterId === undefined && !this.#isStopped) this.#deputy.tick();
     if (this.#isNewLeader && this.#wakesOn !== 'nothing') this.#schedule(0, 'nothing');
     else this.#wake();
   }
@@ -173,7 +172,7 @@ export class Archiver {
       problem: this.#writeProblem,
       gap: writer?.gap,
       proof: this.#verifier.lastResult,
-      isDeputy: this.#role.isDeputy || undefined,
+      isDeputy: this.#deputy.isDeputy || undefined,
       ...(this.#writerTerm === undefined ? {} : maintenance?.report),
     };
   }
@@ -295,7 +294,7 @@ export class Archiver {
     // Maintenance continues while writes fail, because it frees space on a full disk.
     const dueMs = Math.min(
       keysMs,
-      this.#role.tick(),
+      this.#deputy.tick(),
       this.#clusterTasks?.maintenance.tick() ?? Infinity,
       this.#nextWorkMs,
     );
@@ -312,7 +311,7 @@ export class Archiver {
   }
 
   get #isWriter(): boolean {
-    return this.#options.node.isLeading || this.#role.isDeputy;
+    return this.#options.node.isLeading || this.#deputy.isDeputy;
   }
 
   /** The monotonic time at which `#archivePending` is next due, unless more entries are applied first. */

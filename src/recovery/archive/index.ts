@@ -2,7 +2,7 @@
 
 export type { ArchivedNode, MemberResponse, RestoredFrom } from './archived-node.ts';
 export { Archiver } from './archiver.ts';
-export { updateClusterRecord, type Origin } from './cluster-record.ts';
+export { updateClusterRecord } from './cluster-record.ts';
 export { ARCHIVE_FORMAT } from './format/names.ts';
 export { main as packerMain } from './pack-program.ts';
 export { openArchiveLocation, type ArchiveOptions, type PlaceOptions } from './location.ts';

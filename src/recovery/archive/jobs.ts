@@ -152,7 +152,8 @@ interface DecodedRange extends ReplayResult<Iterable<RaftEntry>> {
 
 /**
  * Decodes a range of a log object. `combined` yields fewer entries with the same effect on the databases. `verified` checks a
- * merged object against its checksum first. `unpacked` receives the buffers that the result uses. Throws DecodeError.
+ * merged object against its checksum first. The result points into the buffers that are appended to `unpacked`, so
+ * the caller may free them only afterwards. Throws DecodeError.
  */
 export function decodeRange(
   packed: PackedObject,

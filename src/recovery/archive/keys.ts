@@ -35,7 +35,7 @@ interface StoredKeys {
 }
 
 /**
- * Returns the keys to decrypt with (for `secrets`, see `archiveSecrets`). If the secrets decrypt no key, returns a dummy key,
+ * Returns the keys to decrypt with (for `secrets`, see `archiveWrappingKeys`). If the secrets decrypt no key, returns a dummy key,
  * because an empty list makes `unpack` report that no secret was given. Unencrypted objects stay readable either way.
  */
 export async function decryptionKeys(

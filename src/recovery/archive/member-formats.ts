@@ -1,6 +1,6 @@
 /**
  * Remembers which members can read the current archive format, and their retention periods. Followers query the members
- * too (`writer-role.ts`), so a new leader knows the format of a predecessor that is down.
+ * too (`deputy.ts`), so a new leader knows the format of a predecessor that is down.
  */
 
 import type { Finding } from '../../base/lib/finding.ts';

@@ -159,8 +159,8 @@ function archivedDatabases(
   };
 }
 
-/** Answers requests about the node and its cluster. `refusal` is the error message for cluster changes. */
-function readOnlyNode(engine: Engine, clock: Clock, index: number, refusal: string): GatewayNode {
+/** Answers requests about the node and its cluster. `message` is the error for cluster changes. */
+function readOnlyNode(engine: Engine, clock: Clock, index: number, message: string): GatewayNode {
   const refuse = (connection: Connection): ProtocolHandler => {
     connection.destroy();
     return { received() {}, close() {} };
@@ -182,10 +182,10 @@ function readOnlyNode(engine: Engine, clock: Clock, index: number, refusal: stri
     peerConnected: refuse,
     httpConnected: refuse,
     logAdminRequest: () => {},
-    permissionObstacles: () => Promise.resolve([refusal]),
+    permissionObstacles: () => Promise.resolve([message]),
     clientIdentified: () => {},
     addLocalReader: () => () => {},
-    handleBootstrap: (_question, finished) => finished({ code: SQLITE_READONLY, message: refusal }),
-    verifyArchive: finished => finished(undefined, refusal),
+    handleBootstrap: (_question, finished) => finished({ code: SQLITE_READONLY, message }),
+    verifyArchive: finished => finished(undefined, message),
   };
 }

@@ -2,6 +2,7 @@
 
 import type { S3Keys } from '../../base/host/index.ts';
 import type { FeedTask, ReplayBatch } from '../../core/feed/index.ts';
+import type { RevertOptions, UndoOptions } from '../index.ts';
 
 /** An ISO 8601 time or a log index. */
 export type RestorePointText = string | number;
@@ -29,15 +30,11 @@ export interface RowsTask {
   readonly limit: number;
 }
 
-export interface RevertTask {
+export interface RevertTask extends RevertOptions {
   readonly database: string;
   readonly kind: 'revert';
   readonly isPreview: boolean;
   readonly entry: number;
-  readonly tables: readonly string[] | undefined;
-  readonly merge: boolean;
-  readonly trustKeys: boolean;
-  readonly force: boolean;
 }
 
 /** A point-in-time operation on a database. */
@@ -47,13 +44,7 @@ export type RestorePointTask = { readonly database: string } & (
   | RevertTask
   | { readonly kind: 'read'; readonly sql: string }
   | { readonly kind: 'changes' }
-  | {
-      readonly kind: 'compare' | 'undo';
-      readonly tables: readonly string[] | undefined;
-      readonly missing: boolean;
-      readonly trustKeys: boolean;
-      readonly force: boolean;
-    }
+  | ({ readonly kind: 'compare' | 'undo' } & UndoOptions)
 );
 
 /** Restore progress: the last restored entry and the target entry. */

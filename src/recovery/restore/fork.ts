@@ -46,6 +46,6 @@ export async function forkInstantly(source: string, target: DatabaseAddress): Pr
 export async function fork(source: SourceDatabase, sourceName: string, target: DatabaseAddress): Promise<void> {
   await checkForkTarget(target);
   // Prefer a plain upload, because `importDatabase` would also count the rows and reject unknown virtual table modules.
-  if (isUploadable(source) && (await upload(target, { source, replaces: false }))) return;
+  if (isUploadable(source) && (await upload(target, { source, replacesDatabase: false }))) return;
   await importDatabase({ source, target, sourceName, replace: false, add: false, restart: false });
 }

@@ -24,7 +24,7 @@ export interface OpenArchiveOptions {
   readonly place: PlaceOptions;
   /** The cluster ID or a prefix of it. Required only if the location has archives of several clusters. */
   readonly cluster: string | undefined;
-  /** See `archiveSecrets`. */
+  /** See `archiveWrappingKeys`. */
   readonly secrets: readonly Uint8Array[];
   /** Reported by the running cluster. If set, `cluster` is a full ID, and its archive may still be empty. */
   readonly restoredFrom?: RestoredFrom | undefined;
@@ -40,7 +40,7 @@ export async function openArchive({
 }: OpenArchiveOptions): Promise<Archive> {
   const objects = await openArchiveLocation(host, place);
   if (cluster !== undefined && restoredFrom !== undefined) {
-    return Archive.open(objects, cluster, secrets, host.clock, restoredFrom);
+    return Archive.open(objects, cluster, { secrets, clock: host.clock, restoredFrom });
   }
   const found = (await listClusterIds(objects)).filter(id => id.startsWith(cluster ?? ''));
   const [id, other] = found;
@@ -57,7 +57,7 @@ export async function openArchive({
       hint: `choose one with --cluster. For the most recent, use --cluster ${shortId(clusters[0]!.cluster)}`,
     });
   }
-  return Archive.open(objects, id, secrets, host.clock);
+  return Archive.open(objects, id, { secrets, clock: host.clock });
 }
 
 /** The databases as of a log entry. */

@@ -214,7 +214,7 @@ class ImportRun {
     try {
       return await upload(target, {
         source,
-        replaces: replace,
+        replacesDatabase: replace,
         isStopped,
         checkSource,
         onProgress: bytes => onProgress?.({ bytes }),

@@ -99,10 +99,8 @@ export class SourceDatabase {
   }
 
   /** Throws DqliteError UNSUPPORTED if the file is not an SQLite database, DAMAGED if SQLite cannot read it. */
-  static async open({ main, wal, onRead = () => {}, ...rest }: SourceOptions): Promise<SourceDatabase> {
-    const overlay = wal === undefined ? undefined : readWal(wal);
-    const file = new VirtualFile(main, wal, overlay, onRead);
-    const source = new SourceDatabase(file, rest);
+  static async open(options: SourceOptions): Promise<SourceDatabase> {
+    const source = new SourceDatabase(new VirtualFile(options), options);
     try {
       await source.withFetchRetry(() => source.queryStrings('SELECT count(*) FROM sqlite_schema'));
     } catch (error) {
@@ -114,8 +112,7 @@ export class SourceDatabase {
 
   /** Returns an empty database in memory, for trying out definitions with `exec`. */
   static openScratch(): SourceDatabase {
-    const empty = new VirtualFile(inMemoryFile(new Uint8Array(0)), undefined, undefined, () => {});
-    return new SourceDatabase(empty, { isScratch: true });
+    return new SourceDatabase(new VirtualFile({ main: inMemoryFile(new Uint8Array(0)) }), { isScratch: true });
   }
 
   /** Runs a statement that writes to temporary tables or to a scratch database. The source file is never written. */
@@ -261,12 +258,8 @@ class VirtualFile {
   readonly #overlay: WalOverlay | undefined;
   readonly #onRead: (size: number) => void;
 
-  constructor(
-    main: SyncFile,
-    wal: SyncFile | undefined,
-    overlay: WalOverlay | undefined,
-    onRead: (size: number) => void,
-  ) {
+  constructor({ main, wal, onRead = () => {} }: SourceOptions) {
+    const overlay = wal && readWal(wal);
     this.#main = main;
     this.#wal = wal;
     this.#onRead = onRead;

@@ -11,7 +11,7 @@ import { SourceDatabase } from './source-database.ts';
 export interface PageUploadOptions {
   readonly source: SourceDatabase;
   /** Whether the file replaces the contents of the database. */
-  readonly replaces: boolean;
+  readonly replacesDatabase: boolean;
   /** Returns true to cancel the upload. */
   readonly isStopped?: (() => boolean) | undefined;
   readonly onProgress?: (bytes: number) => void;
@@ -65,7 +65,7 @@ export async function upload(
 async function sendChunks(
   connection: WireConnection,
   database: string,
-  { source, replaces, isStopped, onProgress, checkSource }: PageUploadOptions,
+  { source, replacesDatabase, isStopped, onProgress, checkSource }: PageUploadOptions,
 ): Promise<void> {
   const size = Number(source.queryStrings('PRAGMA page_count')[0]![0]) * PAGE_SIZE;
   // Read the next chunk while the previous one is in flight.
@@ -77,7 +77,7 @@ async function sendChunks(
     if (isStopped?.() === true) throw new DqliteError('CLOSED', 'interrupted');
     const isLast = offset + content.length === size;
     if (isLast) checkSource?.();
-    sent = uploadChunk(connection, { database, content, isLast, replaces });
+    sent = uploadChunk(connection, { database, content, isLast, replaces: replacesDatabase });
     sent.catch(() => {}); // reported before the next chunk is sent
     onProgress?.(offset + content.length);
   }

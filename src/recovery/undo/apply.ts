@@ -9,7 +9,7 @@ import type { UndoPlan } from './plan.ts';
 import { hasInternalTable } from './reader.ts';
 import { RowIds } from './row-ids.ts';
 import type { UndoSchema, UndoSchemaObject, UndoTable, Trigger } from './schema.ts';
-import { SchemaCheck } from './schema-check.ts';
+import { prepareSchemaCheck } from './schema-check.ts';
 import { tablesRead, TriggerReplay } from './trigger-replay.ts';
 import { isFilledByTriggers, type SearchIndexStep } from './virtual-tables.ts';
 import { removeRows, writeRows, type WrittenRows } from './write-rows.ts';
@@ -26,7 +26,7 @@ export interface ApplyOptions {
 export async function applyPlan(server: TransferConnection, plan: UndoPlan, options: ApplyOptions): Promise<void> {
   const { comparison, scope } = plan;
   const { created, dropped, result } = scope;
-  const check = await SchemaCheck.beforeChange(server, scope);
+  const checkSchema = await prepareSchemaCheck(server, scope);
   const replays = await prepareTriggerReplays(server, plan);
 
   // Recreate all triggers of a table, because creation order determines firing order.
@@ -60,7 +60,7 @@ export async function applyPlan(server: TransferConnection, plan: UndoPlan, opti
     else if (step.method === 'copy' && !step.isExact) await reindexChangedRows(server, plan, step.table, written);
   }
   for (const { owner, sql } of triggers) if (result.table(owner) !== undefined) await server.exec(sql);
-  await check.checkAfterChange(plan);
+  await checkSchema(plan);
 }
 
 async function tablesWithWrites(plan: UndoPlan): Promise<string[]> {
@@ -119,13 +119,13 @@ function createTriggerReplays(
   { comparison, reverted, scope: { result } }: UndoPlan,
   index: UndoTable,
 ): [TriggerReplay, string][] {
-  const feeders = result.writingTriggers(index);
+  const triggers = result.writingTriggers(index);
   // If no foreign key orders the tables, replay first the table whose trigger creates index entries from its own rows.
   const createsEntries = (trigger: Trigger): boolean =>
     trigger.body.event === 'insert' &&
     tablesRead(result, index, trigger).every(name => name === trigger.owner) &&
     result.statementsFor(index, trigger).some(({ words }) => /^(?:insert|replace)$/.test(words[0]!.keyword ?? ''));
-  const owners = [...feeders.filter(createsEntries), ...feeders].map(({ owner }) => owner);
+  const owners = [...triggers.filter(createsEntries), ...triggers].map(({ owner }) => owner);
   const sources = parentsFirst(result, owners);
   const { reader } = comparison.live;
   const tableOf = (name: string): UndoTable =>

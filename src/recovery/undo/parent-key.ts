@@ -173,7 +173,7 @@ export class ParentKey {
     const { table, key } = this.#parent!;
     const isReference = ({ name }: KeyColumn): boolean =>
       table.foreignKeys.some(({ columns }) => columns.some(column => foldCase(column) === foldCase(name)));
-    // In a key such as (tenant, number), the UUID of the tenant does not prevent the reuse of the number.
+    // A UUID is never reused, so it identifies the row, unless it is a foreign key: in (tenant UUID, number), the number can be reused.
     if (tuple.every(isUuid) || tuple.some((value, i) => isUuid(value) && !isReference(key[i]!))) return 'same';
     const values = kept.filter(name => !keyIncludes(key, name));
     const uniques = table.uniqueKeys.filter(unique => unique.every(({ name }) => values.includes(foldCase(name))));

@@ -16,8 +16,8 @@ const CATCH_UP_ROUNDS = 3;
 
 /** Methods reject with DqliteError. The caller must call `close`. */
 export class UndoPlanner {
+  readonly server: TransferConnection;
   readonly #source: SourceDatabase;
-  readonly #server: TransferConnection;
   readonly #live: LivePages;
   readonly #history: KeyHistory;
   readonly #makePlan: MakePlan;
@@ -35,7 +35,7 @@ export class UndoPlanner {
     entry?: VersionPair,
   ) {
     this.#source = source;
-    this.#server = server;
+    this.server = server;
     this.#live = new LivePages(source, server, target);
     this.#history = new KeyHistory(new LivePages(source, server, target), entry);
     this.#makePlan = makePlan;
@@ -64,12 +64,7 @@ export class UndoPlanner {
     const comparison =
       last !== undefined && change !== 'obsolete'
         ? last.comparison
-        : await DatabaseComparison.of(
-            sourceReader(this.#source),
-            serverReader(this.#server),
-            this.#live,
-            this.#history,
-          );
+        : await DatabaseComparison.of(sourceReader(this.#source), serverReader(this.server), this.#live, this.#history);
     return (this.#plan = await this.#makePlan(comparison));
   }
 

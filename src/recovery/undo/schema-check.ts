@@ -15,51 +15,40 @@ interface Probe {
   readonly sql: string;
 }
 
-export class SchemaCheck {
-  readonly #server: TransferConnection;
-  readonly #scope: UndoScope;
-  /** The probes that compiled before the change, or whose object did not exist. */
-  readonly #probes: Probe[] = [];
-
-  private constructor(server: TransferConnection, scope: UndoScope) {
-    this.#server = server;
-    this.#scope = scope;
+/** Call this before the change. Returns a function that reports what the change has broken. */
+export async function prepareSchemaCheck(
+  server: TransferConnection,
+  scope: UndoScope,
+): Promise<(findings: UndoFindings) => Promise<void>> {
+  const { created, dropped } = scope;
+  // Keep the probes that compile before the change, or whose object does not exist yet.
+  const probes: Probe[] = [];
+  for (const probe of created.size + dropped.size === 0 ? [] : probesOf(scope)) {
+    if (created.has(probe.object) || (await compileError(server, probe)) === undefined) probes.push(probe);
   }
-
-  static async beforeChange(server: TransferConnection, scope: UndoScope): Promise<SchemaCheck> {
-    const check = new SchemaCheck(server, scope);
-    if (scope.created.size + scope.dropped.size === 0) return check;
-    for (const probe of probesOf(scope)) {
-      if (scope.created.has(probe.object) || (await check.#compileError(probe)) === undefined)
-        check.#probes.push(probe);
-    }
-    return check;
-  }
-
-  async checkAfterChange({ notes, blockers }: UndoFindings): Promise<void> {
-    const { created, dropped } = this.#scope;
+  return async ({ notes, blockers }) => {
     const broken = new Set<UndoSchemaObject>();
-    for (const probe of this.#probes) {
+    for (const probe of probes) {
       const { object, operation } = probe;
-      const failure = broken.has(object) ? undefined : await this.#compileError(probe);
+      const failure = broken.has(object) ? undefined : await compileError(server, probe);
       if (failure === undefined) continue;
       broken.add(object);
-      const isBack = created.has(object) && ![...dropped].some(({ owner }) => owner === object.owner);
+      const isRecreated = created.has(object) && ![...dropped].some(({ owner }) => owner === object.owner);
       const hint = 'also restore or drop the objects named in this error. The "force" option skips this check';
       // Restoring a dropped object is better than not restoring it, even if one of its dependencies is missing.
-      if (isBack) notes.push(`${operation} will fail: ${failure}`);
+      if (isRecreated) notes.push(`${operation} will fail: ${failure}`);
       else blockers.push(new DqliteError('CONFIGURATION', `${operation} would fail: ${failure}`, { hint }));
     }
-  }
+  };
+}
 
-  async #compileError({ sql }: Probe): Promise<string | undefined> {
-    try {
-      await this.#server.rows(`EXPLAIN ${sql}`);
-      return undefined;
-    } catch (error) {
-      if (error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR) return error.message;
-      throw error;
-    }
+async function compileError(server: TransferConnection, { sql }: Probe): Promise<string | undefined> {
+  try {
+    await server.rows(`EXPLAIN ${sql}`);
+    return undefined;
+  } catch (error) {
+    if (error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR) return error.message;
+    throw error;
   }
 }
 

@@ -121,7 +121,7 @@ function withDependents(
       if ((isVirtual || object.type === 'view') && inputs.some(isCovered) && inputs.every(willExist))
         covered.add(object);
       if (isVirtual && requested.has(object)) {
-        for (const feeder of historical.writingTriggers(object)) if (willExist(feeder.owner)) covered.add(feeder);
+        for (const trigger of historical.writingTriggers(object)) if (willExist(trigger.owner)) covered.add(trigger);
       }
     }
   }
@@ -177,8 +177,9 @@ function checkDependencies(
   }
   for (const table of result.tables.filter(({ kind }) => kind !== 'ordinary')) {
     if (requested.has(historical.counterpart(table)!) || created.has(table)) continue;
-    const isReplaced = (owner: string): boolean => result.writingTriggers(table).some(feeder => feeder.owner === owner);
-    const lost = live.writingTriggers(table).find(feeder => dropped.has(feeder) && !isReplaced(feeder.owner));
+    const isReplaced = (owner: string): boolean =>
+      result.writingTriggers(table).some(trigger => trigger.owner === owner);
+    const lost = live.writingTriggers(table).find(trigger => dropped.has(trigger) && !isReplaced(trigger.owner));
     if (lost === undefined) continue;
     const message = `restoring ${lost.owner} would remove the trigger ${lost.name}, which keeps ${table.name} up to date`;
     throw new DqliteError('CONFIGURATION', message, {

@@ -9,7 +9,7 @@ import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { SourceValue } from '../transfer/source-database.ts';
 import type { RowReader } from './reader.ts';
 import type { RowId, RowIds } from './row-ids.ts';
-import { batches, isSameValue, readRows, scanRows } from './rows.ts';
+import { batches, isSameValue, scanRows, rowsById } from './rows.ts';
 import { hasColumn, type UndoSchema, type UndoTable, type Trigger } from './schema.ts';
 import { namesRead, type TriggerBody } from './sql-text.ts';
 
@@ -145,11 +145,8 @@ export class TriggerReplay {
 
   async #read(reader: RowReader, table: UndoTable, ids: Iterable<RowId>): Promise<Map<RowId, Values>> {
     const columns = [...this.#columns].filter(name => hasColumn(table, name));
-    const found = new Map<RowId, Values>();
-    for await (const rows of readRows(reader, table, columns, ids)) {
-      for (const { id, values } of rows) found.set(id, new Map(columns.map((name, i) => [name, values[i]!])));
-    }
-    return found;
+    const rows = await rowsById(reader, table, columns, ids);
+    return new Map(Array.from(rows, ([id, values]) => [id, new Map(columns.map((name, i) => [name, values[i]!]))]));
   }
 
   async #fire(event: TriggerBody['event'], all: readonly Change[]): Promise<void> {

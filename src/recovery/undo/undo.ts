@@ -26,11 +26,7 @@ export interface UndoPreview {
   readonly refusal: { readonly message: string; readonly hint: string | undefined } | undefined;
 }
 
-type UndoOperation<Result> = (
-  server: TransferConnection,
-  planner: UndoPlanner,
-  options: UndoOptions,
-) => Promise<Result>;
+type UndoOperation<Result> = (planner: UndoPlanner, options: UndoOptions) => Promise<Result>;
 
 /** Takes no write lock. Rejects with DqliteError. */
 export async function previewUndo(
@@ -110,37 +106,32 @@ async function withPlanner<Result>(
   const server = await connectServer(target);
   const planner = new UndoPlanner(source, server, target, make, entry);
   try {
-    return await planner.withDumpFallback(() => work(server, planner, options));
+    return await planner.withDumpFallback(() => work(planner, options));
   } finally {
     planner.close();
     server.close();
   }
 }
 
-async function preview(_server: TransferConnection, planner: UndoPlanner, options: UndoOptions): Promise<UndoPreview> {
+async function preview(planner: UndoPlanner, options: UndoOptions): Promise<UndoPreview> {
   const plan = await planner.plan();
-  const refusal = rejectionOf(plan, options);
+  const rejection = rejectionOf(plan, options);
   return {
     differences: await differencesOf(plan),
     notes: await notesOf(plan, options),
-    refusal: refusal && { message: refusal.message, hint: refusal.hint },
+    refusal: rejection && { message: rejection.message, hint: rejection.hint },
   };
 }
 
-async function commitUndo(server: TransferConnection, planner: UndoPlanner, options: UndoOptions): Promise<string[]> {
+async function commitUndo(planner: UndoPlanner, options: UndoOptions): Promise<string[]> {
+  const { server } = planner;
   // Disable foreign keys, or deleting a row would cascade to other tables.
   await server.exec('PRAGMA foreign_keys = OFF');
   const deferred = new Map<string, string>();
   for (; ; planner.discardPlan()) {
     let building: UndoSchemaObject | undefined;
     try {
-      const notes = await runUndoTransaction(
-        server,
-        planner,
-        options,
-        new Set(deferred.keys()),
-        index => (building = index),
-      );
+      const notes = await runUndoTransaction(planner, options, new Set(deferred.keys()), index => (building = index));
       return [...notes, ...(await createDeferredIndexes(server, deferred))];
     } catch (error) {
       // If creating an index timed out, retry and create it after the commit, where the time limit is higher.
@@ -164,17 +155,17 @@ async function notesOf(plan: UndoPlan, { force }: UndoOptions): Promise<string[]
 
 /** All checks run before the commit, so a failed check leaves the database unchanged. */
 async function runUndoTransaction(
-  server: TransferConnection,
   planner: UndoPlanner,
   options: UndoOptions,
   deferredIndexes: ReadonlySet<string>,
   onIndex: (index: UndoSchemaObject | undefined) => void,
 ): Promise<string[]> {
+  const { server } = planner;
   let plan: UndoPlan | undefined;
   let notes: string[];
   const check = (): void => {
-    const refusal = rejectionOf(plan!, options);
-    if (refusal !== undefined) throw refusal;
+    const rejection = rejectionOf(plan!, options);
+    if (rejection !== undefined) throw rejection;
   };
   try {
     await planner.prepare();
@@ -240,7 +231,7 @@ async function createDeferredIndexes(
 async function replaceFile(source: SourceDatabase, target: DatabaseAddress): Promise<boolean> {
   if (!isUploadable(source)) return false;
   try {
-    return await upload(target, { source, replaces: true });
+    return await upload(target, { source, replacesDatabase: true });
   } catch (error) {
     const isUnknown = error instanceof DqliteError && error.committed === 'unknown';
     if (!isUnknown && error instanceof DqliteError && error.code === 'SQLITE') return false;

@@ -186,10 +186,10 @@ class SearchIndexPlanner {
   async #isReplayable(): Promise<boolean> {
     const { result } = this.#scope;
     const table = this.#table;
-    const feeders = result.writingTriggers(table);
-    const has = (event: string): boolean => feeders.some(({ body }) => body.event === event);
+    const triggers = result.writingTriggers(table);
+    const has = (event: string): boolean => triggers.some(({ body }) => body.event === event);
     if (!this.#hasTriggersIntact || !has('delete') || !isFilledByTriggers(result, table)) return false;
-    if (feeders.some(trigger => tablesRead(result, table, trigger).length > 0)) return false;
+    if (triggers.some(trigger => tablesRead(result, table, trigger).length > 0)) return false;
     // Without an update trigger, the indexed values of a row may differ from its current ones.
     const knowsValues = this.#isMissingOnly || (this.#isRevert && has('update'));
     return table.kind === 'contentless' || (knowsValues && !(await this.#isOutOfDate()));
@@ -206,7 +206,7 @@ class SearchIndexPlanner {
     const { result } = this.#scope;
     const trigger = result
       .writingTriggers(this.#table)
-      .find(feeder => needsOtherStatements(result, this.#table, feeder));
+      .find(writer => needsOtherStatements(result, this.#table, writer));
     if (trigger === undefined) return 'replay';
     return this.#rejectionError(`its trigger ${trigger.name} depends on other writes, which undo does not replay`);
   }

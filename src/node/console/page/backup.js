@@ -80,8 +80,7 @@ function headline(archive) {
 
 const archiveBanner = (level, title, text) => banner(level, title, text, { 'aria-label': 'Archive status' });
 
-// --- Comparison with a restore point
-// ----------------------------------------------------------------------------------
+// --- Comparison with a restore point ---------------------------------------------------------------------------------
 
 function recoveryPanel(databases, page) {
   const compareWith = chosen => {
@@ -238,8 +237,7 @@ function tableCard(table, page) {
   ];
 }
 
-// --- Downloads
-// --------------------------------------------------------------------------------------------------------
+// --- Downloads -------------------------------------------------------------------------------------------------------
 
 function downloadsPanel(databases, needsPicker, page) {
   const isLong = databases.length > MAX_DOWNLOADS;

@@ -1,10 +1,10 @@
 /** The databases page: a searchable list with the size and load of each database. */
 
-import { banner, h, smallButton } from './dom.js';
+import { banner, h, rowPager } from './dom.js';
 import { linkTo } from './link.js';
 import { fetchJson, ResponseError } from './node.js';
 import { compareNames, filterDatabases } from './picker.js';
-import { sortHeader } from './table.js';
+import { sortHeader, tableOf } from './table.js';
 import { bytes, counted, duration, number, percent, rate } from './words.js';
 
 export const databaseList = { name: 'Databases', load, everyMs: pollMs, view, open, link, leave };
@@ -88,6 +88,11 @@ function view({ databases, node }, page) {
   const total = databases.reduce((sum, entry) => sum + entry.bytes, 0);
   const header = (key, text) =>
     sortHeader(text, key !== 'name', key === sort, () => page.redraw(([sort, offset] = [key, 0])));
+  const head = [
+    header('name', 'Name'),
+    ...Object.entries(COLUMNS).map(([key, [text]]) => header(key, text)),
+    h('th', { scope: 'col' }, h('span.hidden', {}, 'Pages')),
+  ];
   return [
     h(
       'div.intro',
@@ -107,22 +112,7 @@ function view({ databases, node }, page) {
       h(
         'div.rows.grid.list',
         {},
-        h(
-          'table',
-          {},
-          h(
-            'thead',
-            {},
-            h(
-              'tr',
-              {},
-              header('name', 'Name'),
-              ...Object.entries(COLUMNS).map(([key, [text]]) => header(key, text)),
-              h('th', { scope: 'col' }, h('span.hidden', {}, 'Pages')),
-            ),
-          ),
-          h('tbody', {}, ...found.slice(offset, offset + PAGE_ROWS).map(row)),
-        ),
+        tableOf(head, found.slice(offset, offset + PAGE_ROWS).map(row)),
         found.length === 0 && h('p.quiet', {}, 'No database matches.'),
       ),
     ),
@@ -130,14 +120,9 @@ function view({ databases, node }, page) {
 }
 
 function toolbar(count, page) {
-  // Use `aria-disabled`, because a disabled button would lose the keyboard focus.
-  const pageButton = (text, to) => {
-    const isPossible = to >= 0 && to < count;
-    return smallButton(text, () => isPossible && page.redraw((offset = to)), {
-      'aria-disabled': !isPossible && 'true',
-    });
-  };
   const range = `${number(offset + 1)}–${number(Math.min(offset + PAGE_ROWS, count))} of ${number(count)}`;
+  const previous = offset >= PAGE_ROWS ? offset - PAGE_ROWS : undefined;
+  const next = offset + PAGE_ROWS < count ? offset + PAGE_ROWS : undefined;
   return h(
     'div.toolbar',
     {},
@@ -145,13 +130,7 @@ function toolbar(count, page) {
       ...{ id: 'search', type: 'search', value: search, placeholder: 'Search', 'aria-label': 'Search databases' },
       ...{ autocomplete: 'off', oninput: ({ target }) => page.redraw(([search, offset] = [target.value, 0])) },
     }),
-    h(
-      'div.pager',
-      {},
-      h('span.quiet', { role: 'status' }, count > 0 && range),
-      pageButton('Previous', offset - PAGE_ROWS),
-      pageButton('Next', offset + PAGE_ROWS),
-    ),
+    rowPager({ range: count > 0 && range, previous, next, go: to => page.redraw((offset = to)) }),
   );
 }
 

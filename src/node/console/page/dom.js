@@ -27,12 +27,37 @@ export function h(tag, attributes = {}, ...children) {
 export const smallButton = (text, onclick, attributes = {}) =>
   h('button.small', { type: 'button', onclick, ...attributes }, text);
 
+/** Returns a paging button. It uses `aria-disabled`, because a disabled button would lose the keyboard focus. */
+export const pageButton = (text, isPossible, onclick) =>
+  smallButton(text, () => isPossible && onclick(), { 'aria-disabled': !isPossible && 'true' });
+
+/** Returns the range of rows on a page, with buttons. `previous` and `next` are offsets, or undefined if there is no such page. */
+export const rowPager = ({ range, previous, next, go }, attributes = {}) =>
+  h(
+    'div.pager',
+    attributes,
+    h('span.quiet', { role: 'status' }, range),
+    pageButton('Previous', previous !== undefined, () => go(previous)),
+    pageButton('Next', next !== undefined, () => go(next)),
+  );
+
+/** Returns a label and its drop-down list. `options` are `[value, text]` pairs, and `choose` receives the new value as a string. */
+export const labeledSelect = (id, label, options, chosen, choose) => [
+  h('label', { for: id }, label),
+  h(
+    'select',
+    { id, onchange: ({ target }) => choose(target.value) },
+    ...options.map(([value, text]) => h('option', { value, selected: value === chosen }, text)),
+  ),
+];
+
 export const banner = (level, title, text, attributes = {}) =>
   h(`section.headline.${level}`, attributes, h('h1', {}, title), h('p.lead', {}, text));
 
+export const fact = (name, value) => h('div', {}, h('dt', {}, name), h('dd', {}, value));
+
 /** Returns a definition list for `[name, value]` pairs. */
-export const factList = rows =>
-  h('dl.facts', {}, ...rows.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value))));
+export const factList = rows => h('dl.facts', {}, ...rows.map(([name, value]) => fact(name, value)));
 
 const visibleChildren = children =>
   children.flat().filter(child => child !== undefined && child !== false && child !== '');

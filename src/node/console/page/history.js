@@ -1,11 +1,11 @@
 /** The history page: the log entries that changed a database, with their rows, newest first. */
 
 import { currentSchema, database, databasePicker, openDatabase, requireDatabase } from './database.js';
-import { diffTables } from './diff.js';
-import { banner, h, smallButton } from './dom.js';
+import { banner, h, labeledSelect, pageButton, rowPager, smallButton } from './dom.js';
 import { fetchJson } from './node.js';
 import { requestHistory } from './past.js';
 import { confirmRevert } from './revert.js';
+import { cell, isNumber } from './table.js';
 import { formatTime, counted, number, capitalize } from './words.js';
 
 export const historyPage = { name: 'History', load, view, leave, open: openLink, link };
@@ -37,7 +37,7 @@ function link() {
 }
 
 function leave() {
-  for (const startRequest of [listing, openEntry]) startRequest?.controller.abort();
+  for (const request of [listing, openEntry]) request?.controller.abort();
   [listing, openEntry, revertNotes] = [undefined, undefined, []];
 }
 
@@ -107,17 +107,10 @@ const withoutArchive = () =>
   ]);
 
 function controls(databases, page) {
-  const select = (id, label, options, chosen, changes) =>
-    h(
-      'span.field',
-      {},
-      h('label', { for: id }, label),
-      h(
-        'select',
-        { id, onchange: ({ target }) => page.redraw(leave(), Object.assign(filter, changes(target.value))) },
-        ...options.map(([value, text]) => h('option', { value, selected: value === chosen }, text)),
-      ),
-    );
+  const select = (id, label, options, chosen, changes) => {
+    const choose = value => page.redraw(leave(), Object.assign(filter, changes(value)));
+    return h('span.field', {}, labeledSelect(id, label, options, chosen, choose));
+  };
   const names = [...(currentSchema(page) ?? [])]
     .filter(([, { type }]) => type === 'table')
     .map(([name]) => [name, name]);
@@ -143,18 +136,14 @@ function pendingView({ result, error }) {
   return h('p.problem', { role: 'alert' }, `${capitalize(error.message)}${hint}.`);
 }
 
-/** Returns a paging button. It uses `aria-disabled`, because a disabled button would lose the keyboard focus. */
-const pageButton = (text, isPossible, action, page) =>
-  smallButton(text, () => isPossible && page.redraw(action()), { 'aria-disabled': !isPossible && 'true' });
-
 function pager(page) {
   const { trail, result } = listing;
   const next = result?.next ?? undefined;
   return h(
     'div.pager',
     { hidden: trail.length === 0 && next === undefined },
-    pageButton('Newer', trail.length > 0, () => loadEntries(trail.slice(0, -1), page), page),
-    pageButton('Older', next !== undefined, () => loadEntries([...trail, next], page), page),
+    pageButton('Newer', trail.length > 0, () => page.redraw(loadEntries(trail.slice(0, -1), page))),
+    pageButton('Older', next !== undefined, () => page.redraw(loadEntries([...trail, next], page))),
   );
 }
 
@@ -209,6 +198,9 @@ function details(item, page) {
   const { entry, offset, result } = openEntry;
   const next = result?.next ?? undefined;
   const rows = result?.rows ?? [];
+  const range = rows.length > 0 && `Rows ${number(offset + 1)}–${number(offset + rows.length)}`;
+  const previous = offset > 0 ? Math.max(0, offset - PAGE_ROWS) : undefined;
+  const go = to => page.redraw(loadEntryRows(entry, to, page));
   const onReverted = notes => {
     loadEntries([], page);
     page.redraw((revertNotes = notes));
@@ -221,18 +213,55 @@ function details(item, page) {
       {},
       (item.tables.length > 0 || item.virtualTables?.length > 0) &&
         smallButton('Revert …', () => confirmRevert(database, item, selectedTables()?.[0], onReverted)),
-      h(
-        'div.pager',
-        { hidden: offset === 0 && next === undefined },
-        h(
-          'span.quiet',
-          { role: 'status' },
-          rows.length > 0 && `Rows ${number(offset + 1)}–${number(offset + rows.length)}`,
-        ),
-        pageButton('Previous', offset > 0, () => loadEntryRows(entry, Math.max(0, offset - PAGE_ROWS), page), page),
-        pageButton('Next', next !== undefined, () => loadEntryRows(entry, next, page), page),
-      ),
+      rowPager({ range, previous, next, go }, { hidden: offset === 0 && next === undefined }),
     ),
     pendingView(openEntry) ?? (rows.length === 0 ? h('p.quiet', {}, 'This entry changed no rows.') : diffTables(rows)),
   );
+}
+
+// --- Changed rows, with one line for the old values and one for the new ones ------------------------------------------
+
+const differs = ({ before, after }, column) =>
+  before !== null && after !== null && JSON.stringify(before[column]) !== JSON.stringify(after[column]);
+
+/** Returns one diff per table. Each item of `rows` has `table`, `kind`, `key`, `before` and `after`. */
+function diffTables(rows) {
+  const names = [...new Set(rows.map(({ table }) => table))];
+  return names.map(name =>
+    diffTable(
+      name,
+      rows.filter(({ table }) => table === name),
+    ),
+  );
+}
+
+function diffTable(name, rows) {
+  const all = [...new Set(rows.flatMap(({ before, after }) => Object.keys({ ...before, ...after })))];
+  // Put the changed columns first, so that they are visible in a wide table.
+  const changed = all.filter(column => rows.some(row => differs(row, column)));
+  const columns = [...new Set([...Object.keys(rows[0].key), ...changed, ...all])];
+  const isNumeric = column => rows.some(({ key, before, after }) => isNumber({ ...key, ...(after ?? before) }[column]));
+  const head = columns.map(column => h(isNumeric(column) ? 'th.number' : 'th', { scope: 'col' }, column));
+  return h(
+    'div.rows.diff',
+    { tabindex: '0', role: 'group', 'aria-label': `Changed rows of ${name}` },
+    h(
+      'table',
+      {},
+      h('thead', {}, h('tr', {}, h('th.side', { scope: 'col' }, name), ...head)),
+      ...rows.map(row => h('tbody', {}, diffRow(row, 'before', columns), diffRow(row, 'after', columns))),
+    ),
+  );
+}
+
+function diffRow(row, side, columns) {
+  if (row[side] === null) return undefined;
+  const values = { ...row.key, ...row[side] };
+  const cells = columns.map(column => {
+    const element = Object.hasOwn(values, column) ? cell(values[column]) : h('td');
+    element.classList.toggle('differs', row.kind !== 'update' || differs(row, column));
+    return element;
+  });
+  const label = { insert: 'inserted', delete: 'deleted', update: side }[row.kind];
+  return h(`tr.${side}`, {}, h('th.side', { scope: 'row' }, label), ...cells);
 }

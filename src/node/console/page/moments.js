@@ -16,7 +16,7 @@ const customTimes = new Map();
 /**
  * A restore point: `at` is the value for the node, and `text` and `when` are labels for the user.
  *
- * @typedef {{ at: string | number, text: string, when: string }} Moment
+ * @typedef {{ at: string | number, text: string, when: string }} RestorePoint
  */
 
 /** Formats a time in the browser's time zone and names the zone, because the node's logs may use another one. */
@@ -35,7 +35,7 @@ const toInputValue = ms => new Date(ms - new Date(ms).getTimezoneOffset() * 60_0
  * Returns the restore point picker. `hasPresent` adds a "Now" option, whose value is undefined. `action` labels a button that
  * confirms a custom time. Without that button, every digit that the user types counts as a change.
  *
- * @param {{ id: string, label: string, chosen: Moment | undefined, hasPresent: boolean, action?: string, choose: (moment: Moment | undefined) => void }} options
+ * @param {{ id: string, label: string, chosen: RestorePoint | undefined, hasPresent: boolean, action?: string, choose: (point: RestorePoint | undefined) => void }} options
  */
 export function restorePointField({ id, label, chosen, hasPresent, action, choose }, page) {
   const pick = ({ target }) => {

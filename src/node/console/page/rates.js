@@ -1,10 +1,9 @@
 /** The metrics page: throughput, latency, memory and disk use over the last hour. */
 
-import { chart, closeCharts, loadCharts } from './chart.js';
-import { h } from './dom.js';
+import { fact, h, labeledSelect } from './dom.js';
 import { electionTimes, eventList } from './events.js';
 import { fetchJson } from './node.js';
-import { hitRate, busiestSeries, memberSeries, timeAxis, totalSeries } from './series.js';
+import { alignToAxis, hitRate, busiestSeries, memberSeries, timeAxis, totalSeries } from './series.js';
 import { recentActivity } from './watch.js';
 import { bytes, duration, percent, rate } from './words.js';
 
@@ -29,7 +28,8 @@ function open(values) {
 }
 
 async function load() {
-  const [status] = await Promise.all([fetchJson('status'), loadCharts()]);
+  const [status, module] = await Promise.all([fetchJson('status'), import('./plot.js')]);
+  ({ Plot } = module);
   return status;
 }
 
@@ -42,22 +42,18 @@ function timeRangeMinutes(histories) {
 
 const spanText = minutes => (minutes === 60 ? 'hour' : `${minutes} minutes`);
 
-const spanField = (span, page) =>
-  h(
-    'div.pager.field',
-    {},
-    h('label', { for: 'span' }, 'Time range'),
-    h(
-      'select',
-      { id: 'span', onchange: ({ target }) => page.redraw((chosenRange = Number(target.value))) },
-      ...RANGE_MINUTES.map(value => h('option', { value, selected: value === span }, `Last ${spanText(value)}`)),
-    ),
-  );
+function spanField(span, page) {
+  const options = RANGE_MINUTES.map(minutes => [minutes, `Last ${spanText(minutes)}`]);
+  const choose = minutes => page.redraw((chosenRange = Number(minutes)));
+  return h('div.pager.field', {}, labeledSelect('span', 'Time range', options, span, choose));
+}
 
 function view(status, page) {
   const { histories, events } = recentActivity(status, page);
   const marks = electionTimes(events);
   const lines = (...pairs) => pairs.map(([name, points]) => ({ name, points }));
+  const percentiles = (metric, rateName) =>
+    lines(...[50, 99].map(p => [`p${p}`, busiestSeries(histories, `${metric}${p}`, rateName)]));
   const each = name => histories.map(history => ({ name: history.address, points: memberSeries(history, name) }));
   const charts = [
     {
@@ -65,22 +61,8 @@ function view(status, page) {
       format: rate,
       lines: lines(['writes', totalSeries(histories, 'writes')], ['reads', totalSeries(histories, 'reads')]),
     },
-    {
-      title: 'Write latency',
-      format: duration,
-      lines: lines(
-        ['p50', busiestSeries(histories, 'writeMs50', 'writes')],
-        ['p99', busiestSeries(histories, 'writeMs99', 'writes')],
-      ),
-    },
-    {
-      title: 'Read latency',
-      format: duration,
-      lines: lines(
-        ['p50', busiestSeries(histories, 'readMs50', 'reads')],
-        ['p99', busiestSeries(histories, 'readMs99', 'reads')],
-      ),
-    },
+    { title: 'Write latency', format: duration, lines: percentiles('writeMs', 'writes') },
+    { title: 'Read latency', format: duration, lines: percentiles('readMs', 'reads') },
     { title: 'Disk write latency (p99)', format: duration, lines: each('logWriteMs99') },
     { title: 'Memory', format: bytes, lines: each('memoryBytes') },
     { title: 'Disk', format: bytes, lines: each('diskBytes'), note: freeSpace(histories) },
@@ -134,8 +116,56 @@ export function keyMetrics(status, page) {
   return h(
     'dl.figures',
     { 'aria-label': 'Load' },
-    ...items.map(([name, value, format]) =>
-      h('div', {}, h('dt', {}, name), h('dd', {}, value === undefined ? '–' : format(value))),
-    ),
+    ...items.map(([name, value, format]) => fact(name, value === undefined ? '–' : format(value))),
   );
 }
+
+// --- Charts, which stay alive across redraws -------------------------------------------------------------------------
+
+const DARK_MODE = matchMedia('(prefers-color-scheme: dark)');
+
+let Plot;
+/** The live charts as `{ plot, host, kind, spec }`, keyed by element id. */
+const plots = new Map();
+
+function closeCharts() {
+  for (const { plot } of plots.values()) plot.destroy();
+  plots.clear();
+}
+
+/**
+ * @param {{ title: string, note?: string, format: (value: number) => string, lines: { name: string, points: number[][] }[] }} chart
+ * @param {number[]} times the time axis, which all charts share
+ * @param {number[]} marks the times of elections
+ */
+function chart({ title, note, format, lines }, times, marks) {
+  const id = `chart-${title.replaceAll(/\W+/g, '-')}`;
+  const data = [times, ...lines.map(({ points }) => alignToAxis(points, times))];
+  // Draw later, because the element is added to the page only after this function returns.
+  queueMicrotask(() =>
+    draw(id, { names: lines.map(({ name }) => name), data, marks, format, isBinary: format === bytes }),
+  );
+  return h(
+    'figure.chart',
+    {},
+    h('figcaption', {}, title, note !== undefined && h('small', {}, note)),
+    h('div.plot', { id, 'data-own': true }),
+  );
+}
+
+function draw(id, spec) {
+  const host = document.getElementById(id);
+  if (host === null) return;
+  const kind = JSON.stringify([spec.names, DARK_MODE.matches]);
+  let plot = plots.get(id)?.plot;
+  if (plots.get(id)?.host === host && plots.get(id).kind === kind) plot.update(spec);
+  else {
+    plot?.destroy();
+    plot = new Plot(host, spec);
+  }
+  plots.set(id, { plot, host, kind, spec });
+}
+
+DARK_MODE.addEventListener('change', () => {
+  for (const [id, { spec }] of plots) draw(id, spec);
+});

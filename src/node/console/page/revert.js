@@ -4,7 +4,7 @@ import { checkbox, confirm } from './dialog.js';
 import { h, render } from './dom.js';
 import { zonedTime } from './moments.js';
 import { requestHistory } from './past.js';
-import { toConsoleWording, previewContent } from './undo.js';
+import { hiddenOption, previewContent, toConsoleWording, trustOption } from './undo.js';
 import { counted, number } from './words.js';
 
 /** Opens the dialog. `only` is the table that the user has filtered by, if any. `done` receives the notes of the revert. */
@@ -16,9 +16,8 @@ export function confirmRevert(database, { entry, at, tables }, only, done) {
     return { entry, tables: only !== undefined || chosen.length < names.length ? chosen : undefined, ...flags };
   };
   const preview = h('div.effects.preview', { role: 'status' });
-  const option = (name, text) => h('div', { hidden: true }, checkbox(name, 'yes', text));
-  const merge = option('merge', 'Merge: also revert rows in which later writes changed only other columns');
-  const trust = option('trust', 'Trust keys: the parent rows were edited, not replaced');
+  const merge = hiddenOption('merge', 'Merge: also revert rows in which later writes changed only other columns');
+  const trust = trustOption();
   let latest;
   const update = async () => {
     const form = preview.closest('form');

@@ -38,7 +38,7 @@ let linkedSql = '';
 let allowsChanges = false;
 /** The restore point that statements run against, or undefined for current data. */
 let restorePoint;
-/** The latest execution: `{ database, text, moment, status, outcome, work }`, plus a `controller` while it runs. */
+/** The latest execution: `{ database, text, restorePoint, status, outcome, work }`, plus a `controller` while it runs. */
 let lastRun;
 /** These elements survive redraws of the rest of the page. */
 const editorHost = h('div.editor', { id: 'sql' });
@@ -79,7 +79,7 @@ export function openInEditor(name, text, at) {
 /** Whether the latest result belongs to another statement, database or restore point than the page shows. */
 const isStale = () =>
   lastRun !== undefined &&
-  (lastRun.text !== draft.trim() || lastRun.database !== database || lastRun.moment !== restorePoint);
+  (lastRun.text !== draft.trim() || lastRun.database !== database || lastRun.restorePoint !== restorePoint);
 
 function startEditor(page) {
   const changed = text => {
@@ -119,7 +119,7 @@ function view(databases, page) {
   ];
 }
 
-const previousStatement = ({ text, database: name, moment: at }) => [
+const previousStatement = ({ text, database: name, restorePoint: at }) => [
   h('p.quiet', {}, `Result of the previous statement in ${name}${at === undefined ? '' : `, as it was ${at.when}`}:`),
   h('pre', { tabindex: '0' }, text),
 ];
@@ -195,8 +195,7 @@ const saveButton = () =>
     saveFile(new Blob([csvOf(lastRun.outcome.columns, lastRun.outcome.rows)], { type: 'text/csv' }), 'rows.csv'),
   );
 
-// --- Statement history
-// ------------------------------------------------------------------------------------------------
+// --- Statement history -----------------------------------------------------------------------------------------------
 
 /** The position in the statement history. 1 is the most recent statement, and 0 means none was recalled. */
 let historyPosition = 0;
@@ -240,7 +239,7 @@ async function run(page, isPlan = false) {
   if (lastRun?.controller !== undefined || text === '') return;
   const controller = new AbortController();
   const startMs = performance.now();
-  const execution = (lastRun = { database, text, moment: restorePoint, controller, isWrite: isWritable() && !isPlan });
+  const execution = (lastRun = { database, text, restorePoint, controller, isWrite: isWritable() && !isPlan });
   addToHistory(text);
   linkedSql = text;
   const setStatus = words => page.redraw((execution.status = words));
@@ -254,7 +253,7 @@ async function run(page, isPlan = false) {
     const effect = await (restorePoint === undefined
       ? streamResult(sent, isChange, isPlan, execution, setStatus)
       : runHistorical(sent, isPlan, execution, setStatus));
-    const when = execution.moment === undefined ? '' : `, as it was ${execution.moment.when}`;
+    const when = execution.restorePoint === undefined ? '' : `, as it was ${execution.restorePoint.when}`;
     execution.status = `${effect} in ${duration(performance.now() - startMs)}${when}.`;
   } catch (error) {
     execution.status = '';

@@ -1,11 +1,11 @@
 /** The statements page: totals per database and normalized statement, and the plan and index advice of one of them. */
 
-import { banner, h } from './dom.js';
+import { banner, fact, h } from './dom.js';
 import { linkTo } from './link.js';
 import { fetchJson } from './node.js';
 import { picker } from './picker.js';
 import { planTree } from './plan.js';
-import { sortHeader } from './table.js';
+import { sortHeader, tableOf } from './table.js';
 import { formatTime, counted, duration, number, percent, capitalize } from './words.js';
 
 export const statements = { name: 'Statements', load, everyMs: pollMs, view, open, link, leave };
@@ -84,6 +84,8 @@ const scope = ({ node, since }) => `for ${node}, the current leader, since ${for
 function listView(report, page) {
   const totalMs = report.databases.reduce((sum, totals) => sum + totals.executionMs, 0);
   const header = ([key, [text]]) => sortHeader(text, true, key === sort, () => page.refresh((sort = key)));
+  const head = [h('th', { scope: 'col' }, 'Statement'), ...Object.entries(COLUMNS).map(header)];
+  const rows = report.statements.map(statement => row(statement, totalMs));
   const choose = name => page.refresh((database = name));
   return [
     h(
@@ -104,12 +106,7 @@ function listView(report, page) {
       h(
         'div.rows.grid.list.statements',
         {},
-        h(
-          'table',
-          {},
-          h('thead', {}, h('tr', {}, h('th', { scope: 'col' }, 'Statement'), ...Object.entries(COLUMNS).map(header))),
-          h('tbody', {}, ...report.statements.map(statement => row(statement, totalMs))),
-        ),
+        tableOf(head, rows),
         report.statements.length === 0 && h('p.quiet', {}, 'No statements have run yet.'),
       ),
     ),
@@ -143,7 +140,7 @@ function detailsView(report) {
     return [back, banner('plain', 'No statistics for this statement', text)];
   }
   const { database: name, sql, explanation } = statement;
-  const metric = ([key, [text, format]]) => h('div', {}, h('dt', {}, text), h('dd', {}, format(statement[key])));
+  const metric = ([key, [text, format]]) => fact(text, format(statement[key]));
   return [
     h('div.intro', {}, back, h('h1', {}, `Statement in ${name}`), h('p.quiet', {}, `Totals ${scope(report)}.`)),
     h('section.panel', { 'aria-label': 'Statement' }, h('pre', { tabindex: '0' }, sql), editorLink(name, sql)),

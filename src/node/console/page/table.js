@@ -9,6 +9,9 @@ export const MAX_LENGTH = 1000;
 
 export const isNumber = value => typeof value === 'number' || value?.integer !== undefined;
 
+/** Returns a table with one header row. */
+export const tableOf = (head, rows) => h('table', {}, h('thead', {}, h('tr', {}, ...head)), h('tbody', {}, ...rows));
+
 /** Returns a result table and a function that appends rows. The row `first` determines which columns are right-aligned. */
 export function growingTable(columns, first = []) {
   const head = columns.map((name, i) => h(isNumber(first[i]) ? 'th.number' : 'th', { scope: 'col' }, name));

@@ -10,11 +10,11 @@ import {
   requireDatabase,
 } from './database.js';
 import { showDialog } from './dialog.js';
-import { h, smallButton } from './dom.js';
+import { h, rowPager, smallButton } from './dom.js';
 import { refreshOnChange } from './live.js';
 import { fetchJson, ResponseError } from './node.js';
 import { needsValue, OPERATORS, PAGE_ROWS, pageQuery, parseRow } from './select.js';
-import { cell, isNumber } from './table.js';
+import { cell, isNumber, tableOf } from './table.js';
 import { number, capitalize } from './words.js';
 
 export const tables = { name: 'Tables', load: () => fetchJson('databases'), view, leave, open: openLink, link };
@@ -174,11 +174,9 @@ function heading(page) {
     if (!isPaused || display.rows === undefined) startQuery(page);
     page.redraw();
   };
-  // Use `aria-disabled`, because a disabled button would lose the keyboard focus.
-  const pageButton = (text, isPossible, to) =>
-    smallButton(text, () => isPossible && updateSelection({ offset: to }, page), {
-      'aria-disabled': !isPossible && 'true',
-    });
+  const range = rows?.length > 0 && `Rows ${number(offset + 1)}–${number(offset + rows.length)}`;
+  const previous = offset > 0 ? offset - PAGE_ROWS : undefined;
+  const next = hasMore ? offset + PAGE_ROWS : undefined;
   const [level, state] = isPaused ? ['quiet', 'Paused'] : isLive ? ['good', 'Live'] : ['warn', 'Polling'];
   return h(
     'div.toolbar',
@@ -186,17 +184,7 @@ function heading(page) {
     h('h2', {}, name),
     h('span.mode', {}, (isPaused || isLive !== undefined) && [h(`span.light.${level}`), state]),
     smallButton(isPaused ? 'Resume' : 'Pause', toggle),
-    h(
-      'div.pager',
-      {},
-      h(
-        'span.quiet',
-        { role: 'status' },
-        rows?.length > 0 && `Rows ${number(offset + 1)}–${number(offset + rows.length)}`,
-      ),
-      pageButton('Previous', offset > 0, offset - PAGE_ROWS),
-      pageButton('Next', hasMore === true, offset + PAGE_ROWS),
-    ),
+    rowPager({ range, previous, next, go: to => updateSelection({ offset: to }, page) }),
   );
 }
 
@@ -280,6 +268,7 @@ function tableRow({ values, changed }, position, columns) {
 function grid({ columns }, page) {
   const { rows, error } = display;
   const head = columns.map((column, position) => header(column, position, page));
+  const body = (rows ?? []).map((row, position) => tableRow(row, position, columns));
   const problem =
     error instanceof ResponseError ? `${capitalize(error.message)}.` : 'The node is not responding. Retrying …';
   const empty = selection.offset > 0 ? 'No more rows.' : selection.filters.length > 0 ? 'No rows match.' : 'No rows.';
@@ -288,12 +277,7 @@ function grid({ columns }, page) {
     h(
       'div.rows.grid',
       { role: 'region', 'aria-label': 'Rows', 'aria-busy': String(rows === undefined && error === undefined) },
-      h(
-        'table',
-        {},
-        h('thead', {}, h('tr', {}, h('th.position', { scope: 'col' }, h('span.hidden', {}, 'Row')), ...head)),
-        h('tbody', {}, ...(rows ?? []).map((row, position) => tableRow(row, position, columns))),
-      ),
+      tableOf([h('th.position', { scope: 'col' }, h('span.hidden', {}, 'Row')), ...head], body),
       rows === undefined && error === undefined && h('p.quiet.late', {}, 'Loading …'),
       rows?.length === 0 && h('p.quiet', {}, empty),
     ),

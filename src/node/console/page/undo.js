@@ -11,6 +11,10 @@ const MAX_LISTED = 8;
 const reversibilityNote = () =>
   h('p.quiet', {}, 'The restore runs as one transaction and blocks other writes. You can undo it later.');
 
+/** Returns a checkbox that stays hidden until a preview shows that it would make a difference. */
+export const hiddenOption = (name, text) => h('div', { hidden: true }, checkbox(name, 'yes', text));
+export const trustOption = () => hiddenOption('trust', 'Trust keys: the parent rows were edited, not replaced');
+
 /** Runs the undo, passes its notes to `done`, and returns a summary. */
 async function undo(database, request, name, done) {
   const { notes } = await requestHistory(database, { do: 'undo', ...request });
@@ -82,11 +86,7 @@ export function confirmRestoreTable(database, { at, since, tables }, { table, ty
     ...{ missing: values.get('what') === 'missing', trustKeys: values.has('trust') },
   });
   const preview = h('div.effects', { role: 'status' });
-  const trust = h(
-    'div',
-    { hidden: true },
-    checkbox('trust', 'yes', 'Trust keys: the parent rows were edited, not replaced'),
-  );
+  const trust = trustOption();
   let latest;
   const update = async () => {
     const request = (latest = buildRequest(new FormData(preview.closest('form'))));

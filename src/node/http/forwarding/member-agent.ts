@@ -2,7 +2,8 @@
 
 import http from 'node:http';
 import type { Duplex } from 'node:stream';
-import type { Clock, Connection, ConnectionHandlers, Net } from '../../../base/host/types.ts';
+import type { Host } from '../../../base/host/index.ts';
+import type { Connection, ConnectionHandlers } from '../../../base/host/types.ts';
 import { DecodeError, Writer } from '../../../base/lib/bytes.ts';
 import {
   decodeResponse,
@@ -19,11 +20,6 @@ import type { HttpExchange } from '../exchange.ts';
 import { ConnectionStream } from './connection-stream.ts';
 import { LeaderLost, HttpUnsupported } from '../failure.ts';
 
-export interface AgentHost {
-  readonly net: Net;
-  readonly clock: Clock;
-}
-
 /** The member could not be reached, so no request was sent. */
 class MemberUnreachable extends Error {}
 
@@ -35,11 +31,11 @@ const HTTP_REQUEST: WireRequest = { kind: 'http' };
 
 /** An HTTP connection pool whose hosts are cluster members. */
 export class MemberAgent extends http.Agent {
-  readonly #host: AgentHost;
+  readonly #host: Pick<Host, 'net' | 'clock'>;
   readonly #address: string | undefined;
 
   /** If `address` is set, all requests go to that member. Otherwise each request's `host` is the member's address. */
-  constructor(host: AgentHost, address?: string) {
+  constructor(host: Pick<Host, 'net' | 'clock'>, address?: string) {
     super({ keepAlive: true, maxFreeSockets: MAX_FREE_CONNECTIONS });
     this.#host = host;
     this.#address = address;

@@ -50,6 +50,7 @@ export interface TermRanges {
 }
 
 export interface MergedIndex {
+  /** The log indexes of the object's first and last entry. */
   readonly first: Index;
   readonly last: Index;
   /** The running `entryChecksum` of all entries, computed from the source objects before encoding. */

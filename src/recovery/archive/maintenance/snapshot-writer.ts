@@ -31,7 +31,7 @@ export interface SnapshotUpload {
   readonly key: Uint8Array | undefined;
 }
 
-interface Part {
+interface UploadPart {
   readonly number: number;
   readonly kind: PartKind;
   readonly content: Uint8Array;
@@ -42,11 +42,11 @@ interface UploadProgress {
   readonly format: number;
   readonly name: BaseSnapshotName;
   readonly stream: SnapshotStream;
-  readonly parts: AsyncIterator<Part, void>;
+  readonly parts: AsyncIterator<UploadPart, void>;
   /** The parts that the archive had when the snapshot was opened. */
   readonly existingParts: ReadonlySet<string>;
   /** The part whose request has not succeeded yet. Its content is already packed, unless the part is listed in `existingParts`. */
-  unsentPart: Part | undefined;
+  unsentPart: UploadPart | undefined;
   /** The monotonic time of the last successful write. */
   lastWriteMs: number | undefined;
 }
@@ -169,7 +169,7 @@ export class SnapshotWriter {
   async #isStored(
     progress: UploadProgress,
     directory: string,
-    part: Part,
+    part: UploadPart,
     { run, key }: SnapshotUpload,
   ): Promise<boolean> {
     const { number, kind, content } = part;
@@ -214,7 +214,7 @@ async function closeUpload({ parts, stream }: UploadProgress): Promise<void> {
 }
 
 /** Splits a local snapshot into parts to upload. The final part has the kind `index` or `last`. */
-async function* splitIntoParts(stream: SnapshotStream, format: number): AsyncGenerator<Part, void> {
+async function* splitIntoParts(stream: SnapshotStream, format: number): AsyncGenerator<UploadPart, void> {
   const parts = new PartSplitter(stream.size);
   const slots = format === 1 ? undefined : new SlotWriter(parts);
   const reader = slots === undefined ? parts : new SnapshotContentReader(slots);

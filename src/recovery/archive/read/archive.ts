@@ -46,11 +46,13 @@ interface Predecessor extends RestoredFrom {
 }
 
 interface OpenOptions {
+  /** See `archiveWrappingKeys`. */
   readonly secrets: readonly Uint8Array[];
   readonly clock: Clock;
-  readonly restoredFrom: RestoredFrom | undefined;
+  /** Comes from a running node, in case it is not archived yet. */
+  readonly restoredFrom?: RestoredFrom | undefined;
   /** The restored clusters whose origins were followed to reach this cluster. Used to detect cycles. */
-  readonly successors: readonly string[];
+  readonly successors?: readonly string[];
 }
 
 /** Methods reject with DqliteError. They decode on the calling thread. */
@@ -74,18 +76,7 @@ export class Archive {
     this.#openOptions = openOptions;
   }
 
-  /** For `secrets`, see `archiveSecrets`. `restoredFrom` comes from a running node, in case it is not archived yet. */
-  static open(
-    objects: ObjectStore,
-    cluster: string,
-    secrets: readonly Uint8Array[],
-    clock: Clock,
-    restoredFrom?: RestoredFrom,
-  ): Promise<Archive> {
-    return Archive.#open(objects, cluster, { secrets, clock, restoredFrom, successors: [] });
-  }
-
-  static async #open(objects: ObjectStore, cluster: string, openOptions: OpenOptions): Promise<Archive> {
+  static async open(objects: ObjectStore, cluster: string, openOptions: OpenOptions): Promise<Archive> {
     const { secrets, clock } = openOptions;
     const [keys, timelines] = await Promise.all([
       decryptionKeys(objects, cluster, secrets),
@@ -93,12 +84,6 @@ export class Archive {
     ]);
     const options = { objects, clock, keys, run: localRunner(), parallel: PARALLEL_REQUESTS };
     return new Archive(cluster, new ArchiveReader(options), timelines, openOptions);
-  }
-
-  /** Returns the log up to a restore point, without consulting the cluster's predecessors. */
-  async logAt(target: RestoreTarget): Promise<ArchivedLog> {
-    const timeline = await this.#timelineAt(target);
-    return ArchivedLog.open(this.reader, timeline, await this.#resolveEntry(timeline, target));
   }
 
   /** Returns the logs to replay to reach a restore point: one log, preceded by the predecessor's if there is no base snapshot yet. */
@@ -209,14 +194,9 @@ export class Archive {
     return { spans: await listSpans(this.#timelines.at(-1)!), abandoned };
   }
 
-  async #resolveEntry(timeline: Timeline, target: RestoreTarget): Promise<Index | undefined> {
-    return target instanceof Date
-      ? entryAtTime(this.reader, timeline, target.getTime(), this.#openOptions.clock.wallMs())
-      : target;
-  }
-
   async #logsIn(timeline: Timeline, target: RestoreTarget): Promise<ArchivedLog[]> {
-    const entry = await this.#resolveEntry(timeline, target);
+    const nowMs = this.#openOptions.clock.wallMs();
+    const entry = target instanceof Date ? await entryAtTime(this.reader, timeline, target.getTime(), nowMs) : target;
     try {
       return [await ArchivedLog.open(this.reader, timeline, entry)];
     } catch (error) {
@@ -258,7 +238,9 @@ export class Archive {
     if (from?.timeline !== undefined && typeof target === 'number' && target < from.entry) {
       return (await this.#openPredecessor(from)).#locate(target, from.timeline);
     }
-    return [this, await this.#timelineAt(target, lastTimeline)];
+    // A log index refers to the current history. A time refers to the history that was current at that time.
+    if (!(target instanceof Date)) return [this, this.#timelineOf(target ?? Infinity, lastTimeline)];
+    return [this, await timelineAt(this.reader, this.#timelines, target.getTime(), this.#openOptions.clock.wallMs())];
   }
 
   /** Rejects a time that is after the restore but before the commit of the restored entry, which happens only if a clock was wrong. */
@@ -271,12 +253,6 @@ export class Archive {
     throw new DqliteError('CONFIGURATION', message, {
       hint: `to read the original cluster, add --from LOCATION --cluster ${from.cluster.slice(0, 8)}. Otherwise use an entry number`,
     });
-  }
-
-  /** A log index refers to the current history. A time refers to the history that was current at that time. */
-  async #timelineAt(target: RestoreTarget, lastTimeline?: number): Promise<Timeline> {
-    if (!(target instanceof Date)) return this.#timelineOf(target ?? Infinity, lastTimeline);
-    return timelineAt(this.reader, this.#timelines, target.getTime(), this.#openOptions.clock.wallMs());
   }
 
   #timelineOf(index: Index, lastTimeline = Infinity): Timeline {
@@ -298,10 +274,10 @@ export class Archive {
 
   #openPredecessor({ cluster }: Predecessor): Promise<Archive> {
     const { objects } = this.reader;
-    const successors = [...this.#openOptions.successors, this.cluster];
+    const successors = [...(this.#openOptions.successors ?? []), this.cluster];
     return (this.#predecessorArchive ??= objects.list(`${cluster}/`, { limit: 1 }).then(({ length }) => {
       if (length > 0 && !successors.includes(cluster)) {
-        return Archive.#open(objects, cluster, { ...this.#openOptions, restoredFrom: undefined, successors });
+        return Archive.open(objects, cluster, { ...this.#openOptions, restoredFrom: undefined, successors });
       }
       const message = `this restore point needs the archive of cluster ${cluster}, from which ${this.cluster} was restored`;
       throw new DqliteError('CONFIGURATION', `${message}, but ${objects.name} does not have it`, {

@@ -8,7 +8,6 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index, Term } from '../../../core/raft/index.ts';
 import type { PackedObject, ReplayResult } from '../jobs.ts';
 import { buildChain, clipChain, gapsIn, type LogGap, type LogObjectSlice } from './chain.ts';
-import { prefetched } from './prefetch.ts';
 import { isDamageError, MissingObjectError, type ArchiveReader } from './reader.ts';
 import { readExtent, oldestObjects } from './spans.ts';
 import type { BaseSnapshot, Timeline } from './timeline.ts';
@@ -138,7 +137,7 @@ export class ArchivedLog {
       try {
         chain ??= await listWithoutGaps(reader, this.timeline, next, this.lastIndex);
         const fetch = ({ object }: LogObjectSlice): ReturnType<ArchiveReader['fetch']> => reader.fetch(object.path);
-        for (const [slice, fetched] of prefetched(chain, reader.parallel, ({ object }) => object.size, fetch)) {
+        for (const [slice, fetched] of reader.prefetched(chain, ({ object }) => object.size, fetch)) {
           const replayed = await reader.withDamageTracking(slice.object.path, async () => {
             const packed = await fetched;
             const result = await decode(packed, slice);

@@ -6,7 +6,6 @@ import { SnapshotContentReader, type SnapshotSink } from '../../../core/disk-for
 import { decodeSnapshotIndex, SLOTS_PER_PART, slotCount, type SnapshotDatabase } from '../format/snapshot.ts';
 import { withDamageErrors } from '../jobs.ts';
 import { PageChecksums, UNREAD_PAGE_CHECKSUM } from '../page-sums.ts';
-import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 import type { BaseSnapshot, SnapshotPart } from './timeline.ts';
 
@@ -32,9 +31,8 @@ export function readSnapshot(
         ? new SnapshotContentReader(sink)
         : slotReader(new SlotIterator(await reader.readDecoded(indexPath, undefined, decodeSnapshotIndex)), sink);
     let done = 0;
-    for (const [part, fetched] of prefetched(
+    for (const [part, fetched] of reader.prefetched(
       parts,
-      reader.parallel,
       ({ size }) => size,
       ({ path }) => reader.fetch(path),
     )) {
@@ -71,9 +69,8 @@ export function checksumSnapshot(
     const slots = new SlotIterator(await reader.readDecoded(indexPath, undefined, decodeSnapshotIndex));
     // Always read an empty part: it costs nothing, and the read reports the part as damaged.
     const isRead = (part: SnapshotPart): boolean => part.size === 0 || isWanted(part);
-    for (const [part, fetched] of prefetched(
+    for (const [part, fetched] of reader.prefetched(
       parts,
-      reader.parallel,
       part => (isRead(part) ? part.size : 0),
       async part => (isRead(part) ? reader.fetch(part.path) : undefined),
     )) {

@@ -2,7 +2,6 @@
 
 import type { ByteRange } from '../../../base/host/index.ts';
 import { withDamageErrors } from '../jobs.ts';
-import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 
 export interface BlockRange extends ByteRange {
@@ -29,7 +28,7 @@ export async function readBlocks<Block extends BlockRange>(
   }
   const fetch = ({ path, offset, size }: BlockRange): ReturnType<ArchiveReader['fetch']> =>
     reader.fetch(path, { offset, size });
-  for (const [request, fetched] of prefetched(requests, reader.parallel, ({ size }) => size, fetch)) {
+  for (const [request, fetched] of reader.prefetched(requests, ({ size }) => size, fetch)) {
     await reader.withDamageTracking(request.path, async () => {
       const packed = await fetched;
       for (const block of request.blocks) {

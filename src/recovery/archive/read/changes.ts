@@ -9,7 +9,6 @@ import { commitTimeLookup, databaseKey, pageNumbersOf, tryDecodeFrames, type Chu
 import { commandsOf, type CommitTable, type MergedIndex } from '../format/merged-index.ts';
 import type { ChunkName } from '../format/names.ts';
 import { clipChain, type LogObjectSlice } from './chain.ts';
-import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 import type { StoredObject } from './sorted-listing.ts';
 import type { Timeline } from './timeline.ts';
@@ -128,7 +127,7 @@ async function* commandsBetween(
       const indexes = await reader.chunkIndexes(timeline, slices);
       const read = (slice: LogObjectSlice): Promise<Command[]> =>
         commandsIn(reader, slice, indexes.get(slice.object.path), isWanted);
-      for (const [slice, commands] of prefetched(slices, reader.parallel, estimateMemory, read)) {
+      for (const [slice, commands] of reader.prefetched(slices, estimateMemory, read)) {
         yield* (await commands).toReversed();
         end = slice.first - 1;
       }

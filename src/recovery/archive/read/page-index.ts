@@ -25,7 +25,6 @@ import type { BlockRange } from './blocks.ts';
 import type { LogObject, LogObjectSlice } from './chain.ts';
 import { IndexedDatabase } from './indexed-database.ts';
 import { PageSpool, type SpoolOptions } from './page-spool.ts';
-import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 import { DatabaseSlots, SnapshotPages } from './snapshot-pages.ts';
 import type { StoredObject } from './sorted-listing.ts';
@@ -159,12 +158,7 @@ export class PageIndex {
     const indexRangeOf = ({ object }: LogObjectSlice): BlockRange | undefined => indexRange(object, chunkIndexes);
     const fetch = (slice: LogObjectSlice): ReturnType<ArchiveReader['fetch']> =>
       reader.fetch((indexRangeOf(slice) ?? slice.object).path, indexRangeOf(slice));
-    for (const [slice, fetched] of prefetched(
-      chain,
-      reader.parallel,
-      one => (indexRangeOf(one) ?? one.object).size,
-      fetch,
-    )) {
+    for (const [slice, fetched] of reader.prefetched(chain, one => (indexRangeOf(one) ?? one.object).size, fetch)) {
       const { object, first, last } = slice;
       const location = indexRangeOf(slice);
       await reader.withDamageTracking((location ?? object).path, async () => {

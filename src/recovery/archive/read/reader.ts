@@ -17,6 +17,7 @@ import type { Timeline } from './timeline.ts';
 /** Pauses between listings while an object or an entry is missing. A listing may lag, or race with a merge. */
 const RELIST_PAUSES_MS = [0, 250, 500, 1000, 2000, 4000];
 const MAX_UNREADABLE = 10_000;
+const MAX_PREFETCH_BYTES = 32 * 1024 * 1024;
 /** Background reads share the archive with the chunk writer, so few may run concurrently. */
 const MAX_BACKGROUND_REQUESTS = 8;
 
@@ -51,8 +52,8 @@ export const isMissingObjectError = (error: unknown): error is MissingObjectErro
 export class ArchiveReader {
   readonly objects: ObjectStore;
   readonly run: RunJob;
-  readonly parallel: number;
   readonly unreadable: Set<string>;
+  readonly #parallel: number;
   readonly #clock: Clock;
   readonly #keys: readonly Uint8Array[];
   #failures = 0;
@@ -67,7 +68,7 @@ export class ArchiveReader {
   }: ReaderOptions) {
     this.objects = objects;
     this.run = run;
-    this.parallel = parallel;
+    this.#parallel = parallel;
     this.unreadable = unreadable;
     this.#clock = clock;
     this.#keys = keys;
@@ -85,6 +86,33 @@ export class ArchiveReader {
     throw new MissingObjectError('DAMAGED', `${source} is missing`, {
       hint: 'choose another restore point: restore --list shows them',
     });
+  }
+
+  /**
+   * Yields each item in order, with its result. Up to `parallel` fetches run at a time, and together they hold at most
+   * `maxBytes`, except for a single larger item. The consumer awaits each result, so it can continue after a failure.
+   */
+  *prefetched<Item, Result>(
+    items: readonly Item[],
+    sizeOf: (item: Item) => number,
+    fetch: (item: Item) => Promise<Result>,
+    maxBytes: number = MAX_PREFETCH_BYTES,
+  ): Generator<[Item, Promise<Result>]> {
+    const started: Promise<Result>[] = [];
+    let [next, bytes] = [0, 0];
+    for (const item of items) {
+      while (next < items.length && started.length < this.#parallel) {
+        const size = sizeOf(items[next]!);
+        if (started.length > 0 && bytes + size > maxBytes) break;
+        const result = fetch(items[next++]!);
+        // Avoid an unhandled rejection if the consumer stops before this item.
+        result.catch(() => {});
+        started.push(result);
+        bytes += size;
+      }
+      yield [item, started.shift()!];
+      bytes -= sizeOf(item);
+    }
   }
 
   /** Runs `work`, which reads the object at `path`. If the object is missing or damaged, later chains avoid it. */

@@ -9,7 +9,6 @@ import type { LogObjectSlice } from './chain.ts';
 import { commitsBetween, isSameName, type Commit } from './changes.ts';
 import type { ArchivedVersionPages } from './page-overlay.ts';
 import type { SpoolOptions } from './page-spool.ts';
-import { prefetched } from './prefetch.ts';
 import { openVersion, type DatabaseLog } from './versions.ts';
 
 /** Replaying a commit with fewer pages than this (4 MiB) is cheaper than opening a restore point. */
@@ -64,6 +63,6 @@ async function hasLargeTransaction({ reader, timeline, after, last, database }: 
     const { boundaries = [] } = index?.databases.find(database => isSameName(database.name, name)) ?? {};
     return boundaries.some(({ entry, isLast }) => !isLast && entry > after && entry <= last);
   };
-  for (const [, found] of prefetched(chain, reader.parallel, () => 0, hasPart)) if (await found) return true;
+  for (const [, found] of reader.prefetched(chain, () => 0, hasPart)) if (await found) return true;
   return false;
 }

@@ -12,7 +12,6 @@ import {
 } from '../format/snapshot.ts';
 import { withDamageErrors } from '../jobs.ts';
 import { readBlocks, type BlockRange } from './blocks.ts';
-import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 import type { BaseSnapshot } from './timeline.ts';
 
@@ -89,7 +88,7 @@ export class SnapshotPages {
     };
     const ranges = new Map<number, ReturnType<typeof blockRanges>>();
     const needed = [...new Set(firstSlots.map(partOf))];
-    for (const [part, read] of prefetched(needed, reader.parallel, () => BLOCK_TABLE_SIZE, readRanges)) {
+    for (const [part, read] of reader.prefetched(needed, () => BLOCK_TABLE_SIZE, readRanges)) {
       ranges.set(part, await read);
     }
     return withDamageErrors(`${reader.objects.name}/${path}`, () =>

@@ -5,9 +5,12 @@ import type { FramesCommand } from '../../../core/disk-format/index.ts';
 import type { Index, Term } from '../../../core/raft/index.ts';
 import { pageNumbersOf, tryDecodeFrames, databaseKey } from '../format/chunk.ts';
 import { MergedContent } from '../format/merged-content.ts';
-import type { ChunkName } from '../format/names.ts';
-import { withDamageErrors, decodeMergedRange, decodeRange, type PackedObject } from '../jobs.ts';
+import { commandsOf, type MergedIndex } from '../format/merged-index.ts';
+import type { ChunkName, MergedObjectName } from '../format/names.ts';
+import { decodeBlock, type PageVersions } from '../format/page-block.ts';
+import { decodeMergedRange, decodeRange, withDamageErrors, type PackedObject } from '../jobs.ts';
 import { ArchivedLog } from './archived-log.ts';
+import { readBlocks } from './blocks.ts';
 import type { LogObjectSlice } from './chain.ts';
 import {
   isSameName,
@@ -17,12 +20,10 @@ import {
   type NamePredicate,
   type DatabaseSelector,
 } from './changes.ts';
-import { readNeededBlocks } from './merged-excerpt.ts';
 import { ArchivePageCache } from './page-cache.ts';
 import { PageOverlay, fullyChangedPair, type ArchivedVersionPages, type VersionPair } from './page-overlay.ts';
 import { PageReader } from './page-reader.ts';
 import { PageSpool, type SpoolOptions } from './page-spool.ts';
-import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 import type { StoredObject } from './sorted-listing.ts';
 import type { Timeline } from './timeline.ts';
@@ -259,7 +260,7 @@ async function* readBatches(
       const indexes = await reader.chunkIndexes(timeline, chain);
       const fetch = (slice: LogObjectSlice): Promise<FetchedObject | undefined> =>
         fetchSlice(reader, slice, indexes.get(slice.object.path), isWanted);
-      for (const [slice, pending] of prefetched(chain, reader.parallel, ({ object }) => object.size, fetch)) {
+      for (const [slice, pending] of reader.prefetched(chain, ({ object }) => object.size, fetch)) {
         const fetched = await pending;
         const batches = fetched && batchesIn(fetched, slice, isWanted, isCombined);
         while (batches !== undefined) {
@@ -323,4 +324,42 @@ function* batchesIn(
     [batch, pages] = [[], 0];
   }
   if (batch.length > 0) yield batch;
+}
+
+/** An object with fewer blocks is not worth the additional requests. */
+const MIN_BLOCKS_FOR_PARTIAL_READ = 4;
+
+/** Reads the blocks that `slice` needs for the database at index position `database`. Returns undefined if a full read is cheaper. */
+async function readNeededBlocks(
+  reader: ArchiveReader,
+  object: StoredObject<MergedObjectName>,
+  index: MergedIndex,
+  database: number,
+  slice: LogObjectSlice,
+): Promise<MergedContent | undefined> {
+  const { path } = object;
+  if (
+    index.blockSizes.length < MIN_BLOCKS_FOR_PARTIAL_READ ||
+    (slice.first === object.first && slice.last === object.last)
+  )
+    return undefined;
+  const commits = await reader.readCommitTable(object, index);
+  const written = new Set<number>();
+  for (const [, pages] of commandsOf(index, commits, new Set([database]), slice))
+    for (const page of pages) written.add(page);
+  const { pages, blocks } = index.databases[database]!;
+  const needed = new Set(blocks.filter((_, position) => written.has(pages[position]!)));
+  if (2 * needed.size > index.blockSizes.length) return undefined;
+  let end = object.indexSize + index.commitsSize;
+  const ranges = index.blockSizes.map((size, number) => ({ number, path, size, offset: (end += size) - size }));
+  const decoded: PageVersions[][] = [];
+  await readBlocks(
+    reader,
+    ranges.filter(({ number }) => needed.has(number)),
+    ({ number }, content) => void (decoded[number] = decodeBlock(content)),
+  );
+  const source = `${reader.objects.name}/${path}`;
+  return reader.withDamageTracking(path, async () =>
+    withDamageErrors(source, () => new MergedContent(index, commits, decoded, database)),
+  );
 }

@@ -20,7 +20,7 @@ const DEPUTY_INTERVAL_MS = MINUTE_MS;
 const IDENTITY_WAIT_MS = 5000;
 const ID_BYTES = 16;
 
-export class WriterRole {
+export class ArchiveDeputy {
   readonly #options: ArchiverOptions;
   readonly #formats: MemberFormats;
   readonly #onChange: () => void;

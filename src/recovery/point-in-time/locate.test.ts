@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RestoreTarget } from '../archive/index.ts';
 import { Scheduler, SimulatedClock } from '../../base/simulation/index.ts';
-import { whenArchived } from './archive-wait.ts';
+import { whenArchived } from './locate.ts';
 
 type Report = (seconds: number) => { entry: number; lagMs: number };
 

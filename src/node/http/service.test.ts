@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { coalesceCalls } from './coalesce-calls.ts';
+import { coalesceCalls } from './service.ts';
 
 test('concurrent callers share one call, and none receives a result older than its request', async () => {
   const calls: ((result: number) => void)[] = [];
