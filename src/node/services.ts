@@ -82,7 +82,6 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
   await storage.start();
   const events = new EventStream<ReplicaEvent>();
   const identity = new ClusterIdentity({ id: raft.id, address: raft.address }, idFile, host.clock, logger);
-  const journal = logger instanceof EventJournal ? logger : undefined;
   const durations = new DurationRecorder(logger, options.slowStatementMs ?? Infinity);
   if (options.http !== undefined || options.slowStatementMs !== undefined) engine.observer = durations;
   const silenceMs = Math.max(PEER_SILENCE_MS, timingOf(options).electionTimeoutMs);
@@ -103,7 +102,7 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
   const feeds = new Feeds(feedNode(parts, replica));
   const http = new HttpEndpoint(
     {
-      ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger, feeds },
+      ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger, feeds, replica },
       leader: () => raft.leader,
       addressOf: id => findServer(raft.configuration, id)?.address,
       metrics: async process => {
@@ -113,10 +112,9 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
       },
       status: async () => toJson(await reporter.status()),
       history: after => history?.rowsAfter(after) ?? '{"columns":[],"rows":[]}',
-      events: after => journal?.eventsAfter(after) ?? '[]',
+      events: after => (logger instanceof EventJournal ? logger.eventsAfter(after) : '[]'),
       administration: () => gateway,
       historyReader: historyThread,
-      replica,
       applied: httpReads,
       leaderCommit: () => (isFollowing(raft) ? raft.leaderCommit : undefined),
     },

@@ -5,7 +5,7 @@ import type { Duplex } from 'node:stream';
 import { realClock } from '../../base/host/index.ts';
 import type { Writer } from '../../base/lib/bytes.ts';
 import type { UnreadResponse } from '../../core/engine/index.ts';
-import { Failure, clientDisconnected } from './failure.ts';
+import { type Failure, clientDisconnected } from './failure.ts';
 
 /** How long a client may keep sending its request after an error. */
 const LINGER_MS = 1000;

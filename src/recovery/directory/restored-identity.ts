@@ -1,7 +1,7 @@
 /** The `dqlite-node-id` lines that identify a restored directory as a new cluster and record the source of its data. */
 
 import type { RestoredFrom } from '../archive/index.ts';
-import { IdFile } from '../../core/replica/id-file.ts';
+import type { IdFile } from '../../core/replica/id-file.ts';
 
 /** Returns the lines for `IdFile.write`. They replace any lines left by a node that was waiting to join a cluster. */
 export function restoredIdFileFields(cluster: string, from: RestoredFrom): Record<string, string | undefined> {
