@@ -1,7 +1,9 @@
-/** Tracks open connections, so that they can all be cut at once. */
+/** Tracks and rejects connections. */
 
 import type { Connection, ConnectionHandlers } from '../base/host/index.ts';
+import type { ProtocolHandler } from '../core/server/index.ts';
 
+/** Open connections that can all be cut at once. */
 export class ConnectionSet extends Set<Connection> {
   /** Adds a connection until it closes. Returns the handlers to use in place of `handlers`. */
   track(connection: Connection, handlers: ConnectionHandlers): ConnectionHandlers {
@@ -28,7 +30,7 @@ export function withCloseListener(handlers: ConnectionHandlers, onClose: () => v
 }
 
 /** Closes a connection that was just accepted, and returns handlers that ignore it. */
-export function rejectConnection(connection: Connection): ConnectionHandlers {
+export function rejectConnection(connection: Connection): ConnectionHandlers & ProtocolHandler {
   connection.destroy();
-  return { received() {}, drained() {}, ended() {}, closed() {} };
+  return { received() {}, drained() {}, ended() {}, closed() {}, close() {} };
 }

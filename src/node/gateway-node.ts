@@ -2,7 +2,6 @@
 
 import type { Archiver } from '../recovery/archive/index.ts';
 import type { Joiner } from '../client/cluster/index.ts';
-import type { Connection } from '../base/host/index.ts';
 import { Writer } from '../base/lib/bytes.ts';
 import { messageOf, type DqliteError } from '../base/lib/errors.ts';
 import { toJson } from '../base/lib/json.ts';
@@ -10,6 +9,7 @@ import { SQLITE_ERROR } from '../base/lib/sqlite-codes.ts';
 import { findServer, type Raft } from '../core/raft/index.ts';
 import type { GatewayNode } from '../core/server/index.ts';
 import { PeerWarnings } from '../core/peers/index.ts';
+import { rejectConnection } from './connection-set.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import type { HttpEndpoint } from './http-endpoint.ts';
 import type { Replica } from '../core/replica/index.ts';
@@ -39,10 +39,6 @@ export function gatewayNode(
   http: HttpEndpoint,
   archiver: Archiver | undefined,
 ): GatewayNode & { readonly witness: Replica['witness'] } {
-  const refuse = (connection: Connection): { received(): void; close(): void } => {
-    connection.destroy();
-    return { received() {}, close() {} };
-  };
   const warnings = new PeerWarnings(host.clock, logger);
   return {
     id: raft.id,
@@ -70,12 +66,12 @@ export function gatewayNode(
     transfer: (target, finished) => replica.transferLeadership(target, finished),
     peerConnected: (connection, peer, cluster) => {
       const claim = `says that it is the member ${peer.address}`;
-      if (!encryption.acceptsMember(connection, claim)) return refuse(connection);
+      if (!encryption.acceptsMember(connection, claim)) return rejectConnection(connection);
       return replica.accept(connection, peer, cluster);
     },
     httpConnected: connection => {
       if (!encryption.acceptsMember(connection, 'tried to forward HTTP requests as a member'))
-        return refuse(connection);
+        return rejectConnection(connection);
       return http.acceptForwarded(connection);
     },
     logAdminRequest: ({ user, peer }, request, isRefused) => {

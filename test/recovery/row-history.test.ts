@@ -35,7 +35,7 @@ const lastEntry = async (db: Client): Promise<number> => Number((await db.token(
 
 /** Replaces all chunks by merged objects, as a node does after some minutes. */
 async function mergeAll(archive: Archive): Promise<void> {
-  const { reader, timeline, lastIndex } = (await archive.logsAt(undefined))[0]!;
+  const { reader, timeline, lastIndex } = await archive.logAt(undefined);
   const chain = await reader.listChain(timeline, 1, lastIndex);
   for await (const { name, bytes } of mergeSlices(reader, chain, undefined)) {
     await reader.objects.write(timeline.merged.path + formatMergedName({ ...name, node: 1n, writtenMs: 1 }), bytes);
@@ -243,7 +243,7 @@ test('opening a restore point does not read large log chunks, unless their index
   const sizes = await Promise.all(fetches.mock.calls.map(async ({ result }) => (await result!).bytes.length));
   const total = sizes.reduce((all, size) => all + size, 0);
   assert.ok(total < 5 * 1024 * 1024, `${total} of 24 million bytes were read`);
-  const indexes = await (await archive.logsAt(at))[0]!.timeline.chunkIndexes.listFrom(0);
+  const indexes = await (await archive.logAt(at)).timeline.chunkIndexes.listFrom(0);
   for (const { path, size } of indexes) writeFileSync(`${to}/${path}`, new Uint8Array(size));
   await check();
 });
@@ -368,7 +368,7 @@ test('history and undo of the commits around a VACUUM do not read its pages', as
   assert.ok(shares.length > 100 && shares.at(-1)! > 0.9, 'the comparison reports its progress');
 
   const archive = await openArchive({ host: nodeHost(), place: { to }, cluster: undefined, secrets: [] });
-  const indexes = await (await archive.logsAt(undefined))[0]!.timeline.chunkIndexes.listFrom(0);
+  const indexes = await (await archive.logAt(undefined)).timeline.chunkIndexes.listFrom(0);
   const chunk = `${to}/${indexes.at(-2)!.path.replace('log-index', 'log')}`;
   const intact = readFileSync(chunk);
   writeFileSync(chunk, new Uint8Array(intact.length));
@@ -393,7 +393,7 @@ test('damage to the archived VACUUM does not prevent history or undo', async t =
   await commit('VACUUM');
   await commit("UPDATE note SET title = 'lost' WHERE rowid = 7");
   const archive = await openArchive({ host: nodeHost(), place: { to }, cluster: undefined, secrets: [] });
-  const { timeline } = (await archive.logsAt(undefined))[0]!;
+  const { timeline } = await archive.logAt(undefined);
   const withDamage = async (path: string, check: () => Promise<void>): Promise<void> => {
     const intact = readFileSync(`${to}/${path}`);
     writeFileSync(`${to}/${path}`, new Uint8Array(intact.length));

@@ -12,7 +12,7 @@ import { decodeCommand } from '../../src/core/disk-format/index.ts';
 import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { DATABASES, framesEntry, headerPage, type Model, Workload, ZEROS } from '../support/archive/model.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
-import { ArchiveWorld, CLUSTER, SPOOL, logAt, type Checkpoint } from './archive-world.ts';
+import { ArchiveWorld, CLUSTER, SPOOL, type Checkpoint } from './archive-world.ts';
 
 /** Counts the requests of readers, and the bytes or names that they get. */
 function meter(world: ArchiveWorld): { requests: number; bytes: number; names: number } {
@@ -61,7 +61,7 @@ test('range reads return every page at every kind of commit, and list the commit
     const archive = await world.open();
     for (const [index, databases] of [...states].filter(([index]) => index % 7 === 0 || index === world.lastIndex)) {
       const name = world.random.pick(DATABASES);
-      const reader = await PageReader.open(await archive.logsAt(index), SPOOL);
+      const reader = await PageReader.open([await archive.logAt(index)], SPOOL);
       const pages = databases.get(name) ?? [];
       for (let page = 1; page <= 13; page++) {
         const expected = pages[page - 1] ?? ZEROS;
@@ -71,7 +71,7 @@ test('range reads return every page at every kind of commit, and list the commit
         );
       }
     }
-    const { timeline } = await logAt(archive, undefined);
+    const { timeline } = await archive.logAt(undefined);
     for (const selection of [...DATABASES, (name: string) => name !== DATABASES[0]]) {
       const found = [];
       for await (const commit of commitsBetween(archive.reader, timeline, 0, world.lastIndex, selection))
@@ -109,7 +109,7 @@ test('reading one page of a large archive takes a few small requests, even while
     await world.sleep(10 * MINUTE_MS);
     const counts = meter(world);
     const archive = await world.open();
-    const reader = await PageReader.open(await archive.logsAt(index), SPOOL);
+    const reader = await PageReader.open([await archive.logAt(index)], SPOOL);
     assert.deepEqual(await pageOf(reader, 'large', 4500), pages[4499]);
     assert.ok(counts.requests <= 15 && counts.bytes < 100_000, `from the snapshot: ${JSON.stringify(counts)}`);
     for (const page of [2, 700, 1999]) {
@@ -170,7 +170,7 @@ test('a restore time never selects a later commit, even after an outage with mor
     world.objects.faults = { failures: 0, listLagMs: 0 };
     await world.sleep(3 * MINUTE_MS);
     for (const { index, timeMs } of commits) {
-      const { lastIndex } = await logAt(await world.open(), new Date(timeMs));
+      const { lastIndex } = await (await world.open()).logAt(new Date(timeMs));
       assert.ok(lastIndex <= index && lastIndex > index - 10, `the time of entry ${index} selects entry ${lastIndex}`);
     }
     // Times are exact again.
@@ -181,7 +181,7 @@ test('a restore time never selects a later commit, even after an outage with mor
     }
     await world.sleep(2000);
     for (const { index, timeMs } of commits.slice(0, 8)) {
-      assert.equal((await logAt(await world.open(), new Date(timeMs))).lastIndex, index);
+      assert.equal((await (await world.open()).logAt(new Date(timeMs))).lastIndex, index);
     }
   });
 });

@@ -27,21 +27,12 @@ import { Scheduler, SimulatedObjectStore, randomStreamFor } from '../../src/base
 import { simulatedTemporaryFile } from '../../src/base/simulation/temporary-file.ts';
 import { SimulatedThreads } from '../../src/base/simulation/threads.ts';
 import { decodeRange, withDamageErrors } from '../../src/recovery/archive/jobs.ts';
-import type { ArchivedLog } from '../../src/recovery/archive/read/archived-log.ts';
 import { readSnapshot } from '../../src/recovery/archive/read/base-snapshot.ts';
 import { Model, Workload } from '../support/archive/model.ts';
 
 export const CLUSTER = '0123456789abcdef0123456789abcdef';
 const SNAPSHOT_ENTRIES = 1000;
 const TRAILING_ENTRIES = 50;
-
-/** Returns the log up to a restore point, for a cluster that was not restored from another. */
-export async function logAt(archive: Archive, target: RestoreTarget): Promise<ArchivedLog> {
-  const logs = await archive.logsAt(target);
-  assert.equal(logs.length, 1);
-  return logs[0]!;
-}
-
 /** Nearly all pages go to the file. */
 export const SPOOL: SpoolOptions = {
   open: () => simulatedTemporaryFile('tmp', () => undefined),
@@ -325,7 +316,7 @@ export class ArchiveWorld {
 
   /** Reads all pages as `restore` does. `pauseMs`: the time that passes between its steps. */
   async restore(moment: RestoreTarget, pauseMs = 0): Promise<Omit<Checkpoint, 'timeMs'>> {
-    const log = await logAt(await this.open(), moment);
+    const log = await (await this.open()).logAt(moment);
     const pages = await PageReader.open([log], SPOOL);
     const model = new Model();
     // With pauses, each database gets its own stream, so that objects can disappear between the reads.
@@ -344,7 +335,7 @@ export class ArchiveWorld {
 
   /** Applies every entry in order. `pauseMs`: the time that this takes for each object. */
   async replay(moment: RestoreTarget, pauseMs = 0): Promise<Omit<Checkpoint, 'timeMs'>> {
-    const log = await logAt(await this.open(), moment);
+    const log = await (await this.open()).logAt(moment);
     const model = new Model();
     const { reader, snapshot } = log;
     const pause = (): Promise<void> | undefined => (pauseMs === 0 ? undefined : this.sleep(pauseMs));

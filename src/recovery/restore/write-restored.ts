@@ -1,7 +1,7 @@
 /** Writes restored databases to SQLite files or to a data directory. */
 
+import { newClusterId } from '../../core/replica/cluster-identity.ts';
 import { IdFile } from '../../core/replica/id-file.ts';
-import { newClusterId } from '../../core/replica/index.ts';
 import { ArchivePageCache, type PageRange, type PageReader } from '../archive/index.ts';
 import { keyBytes } from '../../core/engine/index.ts';
 import { silentLogger, type Host } from '../../base/host/index.ts';

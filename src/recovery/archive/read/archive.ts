@@ -86,6 +86,12 @@ export class Archive {
     return new Archive(cluster, new ArchiveReader(options), timelines, openOptions);
   }
 
+  /** Returns the log up to a restore point, without consulting the cluster's predecessors. */
+  async logAt(target: RestoreTarget): Promise<ArchivedLog> {
+    const timeline = await this.#timelineAt(target);
+    return ArchivedLog.open(this.reader, timeline, await this.#resolveEntry(timeline, target));
+  }
+
   /** Returns the logs to replay to reach a restore point: one log, preceded by the predecessor's if there is no base snapshot yet. */
   async logsAt(target: RestoreTarget): Promise<ArchivedLog[]> {
     const [archive, timeline] = await this.#locate(target);
@@ -194,9 +200,14 @@ export class Archive {
     return { spans: await listSpans(this.#timelines.at(-1)!), abandoned };
   }
 
+  async #resolveEntry(timeline: Timeline, target: RestoreTarget): Promise<Index | undefined> {
+    return target instanceof Date
+      ? entryAtTime(this.reader, timeline, target.getTime(), this.#openOptions.clock.wallMs())
+      : target;
+  }
+
   async #logsIn(timeline: Timeline, target: RestoreTarget): Promise<ArchivedLog[]> {
-    const nowMs = this.#openOptions.clock.wallMs();
-    const entry = target instanceof Date ? await entryAtTime(this.reader, timeline, target.getTime(), nowMs) : target;
+    const entry = await this.#resolveEntry(timeline, target);
     try {
       return [await ArchivedLog.open(this.reader, timeline, entry)];
     } catch (error) {
@@ -238,9 +249,7 @@ export class Archive {
     if (from?.timeline !== undefined && typeof target === 'number' && target < from.entry) {
       return (await this.#openPredecessor(from)).#locate(target, from.timeline);
     }
-    // A log index refers to the current history. A time refers to the history that was current at that time.
-    if (!(target instanceof Date)) return [this, this.#timelineOf(target ?? Infinity, lastTimeline)];
-    return [this, await timelineAt(this.reader, this.#timelines, target.getTime(), this.#openOptions.clock.wallMs())];
+    return [this, await this.#timelineAt(target, lastTimeline)];
   }
 
   /** Rejects a time that is after the restore but before the commit of the restored entry, which happens only if a clock was wrong. */
@@ -253,6 +262,12 @@ export class Archive {
     throw new DqliteError('CONFIGURATION', message, {
       hint: `to read the original cluster, add --from LOCATION --cluster ${from.cluster.slice(0, 8)}. Otherwise use an entry number`,
     });
+  }
+
+  /** A log index refers to the current history. A time refers to the history that was current at that time. */
+  async #timelineAt(target: RestoreTarget, lastTimeline?: number): Promise<Timeline> {
+    if (!(target instanceof Date)) return this.#timelineOf(target ?? Infinity, lastTimeline);
+    return timelineAt(this.reader, this.#timelines, target.getTime(), this.#openOptions.clock.wallMs());
   }
 
   #timelineOf(index: Index, lastTimeline = Infinity): Timeline {
