@@ -1,8 +1,9 @@
 /** Creates and connects the services that handle clients and other members. */
 
 import { MIB } from '../base/lib/bytes.ts';
-import type { ReplicaState } from './http/index.ts';
-import { findServer, type Raft } from '../core/raft/index.ts';
+import { leaseTimeouts } from '../protocol/lease/index.ts';
+import type { NodeParts } from './directory/open-directory.ts';
+import { findServer, type Raft, type RaftServer } from '../core/raft/index.ts';
 import type { Joiner } from '../client/cluster/index.ts';
 import type { Archiver } from '../recovery/archive/index.ts';
 import { Feeds } from '../core/feed/index.ts';
@@ -16,19 +17,17 @@ import {
   type ReplicaEvent,
   type ReplicaOptions,
 } from '../core/replica/index.ts';
-import { Acceptor, Gateway, RejectingHandler, type GatewayNode } from '../core/server/index.ts';
-import { bootstrapArchive, joiningNode } from './admission.ts';
+import { Acceptor, Gateway, RejectingHandler, Leases, type GatewayNode } from '../core/server/index.ts';
+import { makeJoiner } from './membership.ts';
 import { startArchiver } from './archive.ts';
-import type { NodeParts } from './directory/open-directory.ts';
 import { restoredFrom } from '../recovery/directory/restored-identity.ts';
 import { feedNode } from './feed-node.ts';
 import { gatewayNode, receivesLog } from './gateway-node.ts';
 import { HttpEndpoint } from './http-endpoint.ts';
-import { makeLeases } from './leases.ts';
 import { archiveOf, timingOf } from './options.ts';
 import { HistoryThread } from './history-thread.ts';
 import { EventStream } from './report/event-stream.ts';
-import { formatMetrics } from './report/exposition.ts';
+import { formatMetrics } from './report/prometheus.ts';
 import { MetricHistory } from './report/history.ts';
 import { EventJournal } from './report/journal.ts';
 import { DurationRecorder } from './report/observations.ts';
@@ -69,7 +68,7 @@ export interface Services {
   /** Recent metrics for the console. Undefined without HTTP. */
   readonly history: MetricHistory | undefined;
   /** Runs historical queries. Undefined without an archive. */
-  readonly past: HistoryThread | undefined;
+  readonly historyThread: HistoryThread | undefined;
 }
 
 type ReplicaDeps = Pick<ReplicaOptions, 'identity' | 'followers' | 'onEvent' | 'failed'> & {
@@ -83,9 +82,8 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
   await storage.start();
   const events = new EventStream<ReplicaEvent>();
   const identity = new ClusterIdentity({ id: raft.id, address: raft.address }, idFile, host.clock, logger);
-  const journal = logger instanceof EventJournal ? logger : undefined;
-  const observations = new DurationRecorder(logger, options.slowStatementMs ?? Infinity, journal);
-  if (options.http !== undefined || options.slowStatementMs !== undefined) engine.observer = observations;
+  const durations = new DurationRecorder(logger, options.slowStatementMs ?? Infinity);
+  if (options.http !== undefined || options.slowStatementMs !== undefined) engine.observer = durations;
   const silenceMs = Math.max(PEER_SILENCE_MS, timingOf(options).electionTimeoutMs);
   const followers = new FollowerMonitor(logger, silenceMs);
   const onEvent = (event: ReplicaEvent): void => {
@@ -99,25 +97,26 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
   const joiner = await makeJoiner(parts, replica);
   const archive = archiveOf(options);
   const archiver = archive && (await startArchiver(archive, parts, replica, () => reporter.report()));
-  const history = options.http && new MetricHistory(parts, observations, storage);
-  const past = archive && new HistoryThread(parts, identity, archive);
+  const history = options.http && new MetricHistory(parts, durations, storage);
+  const historyThread = archive && new HistoryThread(parts, identity, archive);
   const feeds = new Feeds(feedNode(parts, replica));
   const http = new HttpEndpoint(
     {
-      ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger, feeds },
+      ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger, feeds, replica },
       leader: () => raft.leader,
       addressOf: id => findServer(raft.configuration, id)?.address,
       metrics: async process => {
         const report = reporter.report();
         const isHealthy = report.state === 'leader' ? (await reporter.status()).isHealthy : undefined;
-        return formatMetrics(report, isHealthy, observations, process);
+        return formatMetrics(report, isHealthy, durations, process);
       },
       status: async () => toJson(await reporter.status()),
       history: after => history?.rowsAfter(after) ?? '{"columns":[],"rows":[]}',
-      events: after => journal?.eventsAfter(after) ?? '[]',
+      events: after => (logger instanceof EventJournal ? logger.eventsAfter(after) : '[]'),
       administration: () => gateway,
-      historyReader: past,
-      replica: replicaState(replica, httpReads),
+      historyReader: historyThread,
+      applied: httpReads,
+      leaderCommit: () => (isFollowing(raft) ? raft.leaderCommit : undefined),
     },
     options.http,
   );
@@ -135,7 +134,7 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
   const gateway = Object.assign(gatewayNode(parts, replica, joiner, reporter, http, archiver), { feeds, leases });
   const acceptor = makeAcceptor(parts, gateway);
   const services = { replica, httpReads, feeds, acceptor, events, followers, joiner, reporter, storage, http };
-  return { ...services, archiver, history, past };
+  return { ...services, archiver, history, historyThread };
 }
 
 export function appliedIndexOf(replica: Replica): AppliedIndexWaiters {
@@ -149,32 +148,15 @@ function isFollowing(raft: Raft): boolean {
   return raft.leader !== undefined && raft.leader.id !== raft.id && receivesLog(raft, raft.id);
 }
 
-function replicaState(replica: Replica, applied: AppliedIndexWaiters): ReplicaState {
-  const { raft, identity } = replica;
-  return {
-    get clusterId() {
-      return identity.id;
-    },
-    get commitIndex() {
-      return raft.commitIndex;
-    },
-    applied,
-    get leaderCommit() {
-      return isFollowing(raft) ? raft.leaderCommit : undefined;
-    },
-    addLocalReader: () => replica.addLocalReader(),
-  };
-}
-
 /** Closes the services of a node that failed to start. */
 export async function closeUnstarted(
   { engine }: NodeParts,
-  { http, acceptor, archiver, replica, storage, history, past, feeds }: Services,
+  { http, acceptor, archiver, replica, storage, history, historyThread, feeds }: Services,
 ): Promise<void> {
   feeds.close();
   storage.close();
   history?.close();
-  past?.close();
+  historyThread?.close();
   await http.close();
   engine.close();
   await acceptor.close();
@@ -230,16 +212,6 @@ function makeAcceptor({ options, host, encryption }: NodeParts, node: GatewayNod
   });
 }
 
-/** Creates the joiner, loading the client on demand. Returns undefined if the node has no `join` list. */
-async function makeJoiner(parts: NodeParts, replica: Replica): Promise<Joiner | undefined> {
-  const { options, host, logger } = parts;
-  const { join: servers } = options;
-  if (servers === undefined) return undefined;
-  const cluster = await import('../client/cluster/index.ts');
-  const node = joiningNode(parts, replica);
-  return new cluster.Joiner({ host, logger, servers, node, archive: bootstrapArchive(parts, replica) });
-}
-
 /** Creates the connections to the other members. `handler` gets their messages. */
 function makePeers(
   { host, logger, raft, engine }: NodeParts,
@@ -266,4 +238,35 @@ function makePeers(
       isRefused: (peer, cluster) => identity.isRefused(peer, cluster),
     },
   );
+}
+
+/** Connects the leases of supervised applications (`core/server/leases.ts`) with this node. */
+function makeLeases(
+  { options, host, logger, raft, engine }: NodeParts,
+  replica: Replica,
+  followers: FollowerMonitor,
+): Leases {
+  const { clock } = host;
+  const memberAt = (address: string): RaftServer | undefined =>
+    raft.configuration.servers.find(server => server.address === address);
+  return new Leases({
+    ...{ address: raft.address, engine, clock, logger },
+    times: leaseTimeouts(timingOf(options).electionTimeoutMs),
+    term: () => raft.term,
+    isMember: address => memberAt(address) !== undefined,
+    isFollowing: address =>
+      address === raft.address || (raft.progress?.get(memberAt(address)?.id ?? 0n)?.match ?? 0) > 0,
+    voterWithoutFencing: () =>
+      raft.configuration.servers.find(
+        ({ id, role }) => role === 'voter' && raft.progress?.get(id)?.supportsFencing === false,
+      )?.address,
+    accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),
+    transferTo(address) {
+      const member = memberAt(address);
+      const progress = member?.role === 'voter' ? raft.progress?.get(member.id) : undefined;
+      if (progress === undefined || followers.stateOf(progress, clock.monotonicMs()) !== 'upToDate') return false;
+      replica.transferLeadership(member!.id, () => {});
+      return true;
+    },
+  });
 }

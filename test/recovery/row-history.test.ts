@@ -3,11 +3,11 @@
 import assert from 'node:assert/strict';
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { test, type TestContext } from 'node:test';
+import { mergeSlices } from '../../src/recovery/archive/maintenance/merger.ts';
 import { entryRows, openArchive, openRestoredState, createSpoolOptions } from '../../src/recovery/index.ts';
 import { decodeIndex, encodeIndex } from '../../src/recovery/archive/format/merged-index.ts';
 import { formatMergedName, parseChunkName } from '../../src/recovery/archive/format/names.ts';
 import type { Archive } from '../../src/recovery/archive/index.ts';
-import { mergeSlices } from '../../src/recovery/archive/read/merge-slices.ts';
 import { ArchiveReader } from '../../src/recovery/archive/read/reader.ts';
 import { MERGE_DELAY_MS, SHORTEST_PERIOD_MS } from '../../src/recovery/archive/maintenance/merge-plan.ts';
 import type { Client } from '../../src/client/index.ts';

@@ -4,6 +4,7 @@ import {
   listClusterIds,
   listClusters,
   openArchiveLocation,
+  shortId,
   type ArchivedCluster,
   type ArchiveOptions,
 } from '../../recovery/archive/index.ts';
@@ -82,17 +83,17 @@ export function chooseCluster(
     cluster => cluster.addresses?.some(address => localAddresses.has(address.toLowerCase())) ?? true,
   );
   const [newest] = candidates;
-  const refusal = (reason: string, named: readonly ArchivedCluster[]): DqliteError =>
+  const rejection = (reason: string, named: readonly ArchivedCluster[]): DqliteError =>
     new DqliteError('CONFIGURATION', `cannot bootstrap an empty cluster, because ${location} ${reason}`, {
       hint: remedyHint(location, named[0]!, autoRestore ? clusters : candidates, autoRestore),
     });
   if (!autoRestore) {
     if (newest === undefined) return undefined;
-    throw refusal(`contains data from ${describeCluster(newest)}`, candidates);
+    throw rejection(`contains data from ${describeCluster(newest)}`, candidates);
   }
   if (clusters.length === 0) return undefined;
   if (newest === undefined) {
-    throw refusal(
+    throw rejection(
       `has data only for clusters with other addresses: ${clusters.map(describeCluster).join('; ')}`,
       clusters,
     );
@@ -110,7 +111,7 @@ export function chooseCluster(
   const unrelated = candidates.find(cluster => cluster !== newest && !replaced.has(cluster));
   const rival = successor ?? unrelated;
   if (rival === undefined) return newest;
-  throw refusal(
+  throw rejection(
     `has two clusters that could be restored: ${describeCluster(newest)}; ${describeCluster(rival)}. ` +
       'To choose one, pass the ID of the other to --archive-ignore',
     [newest],
@@ -141,11 +142,9 @@ function hasOutlived({ extent, copies }: ArchivedCluster, { cluster, origin, ori
     : extent!.last !== originEnd;
 }
 
-const shortId = ({ cluster }: ArchivedCluster): string => cluster.slice(0, 8);
-
 function describeCluster(cluster: ArchivedCluster): string {
   const time = new Date(cluster.extent!.toMs).toISOString();
-  return `cluster ${shortId(cluster)} (members ${cluster.addresses?.join(', ') ?? 'unknown'}, last written ${time})`;
+  return `cluster ${shortId(cluster.cluster)} (members ${cluster.addresses?.join(', ') ?? 'unknown'}, last written ${time})`;
 }
 
 function remedyHint(
@@ -154,10 +153,10 @@ function remedyHint(
   obstacles: readonly ArchivedCluster[],
   isAutomatic: boolean,
 ): string {
-  const command = `"dqlite-node restore --from ${location} --cluster ${shortId(likely)} --dir DIRECTORY --address ADDRESS"`;
+  const command = `"dqlite-node restore --from ${location} --cluster ${shortId(likely.cluster)} --dir DIRECTORY --address ADDRESS"`;
   const automatic = isAutomatic ? '' : 'start the nodes with --auto-restore (archive.autoRestore), or ';
   return (
     `to restore the data, ${automatic}run ${command} on one stopped node. To start empty, use another archive ` +
-    `location, or add --archive-ignore ${obstacles.map(shortId).join(',')} (archive.ignore)`
+    `location, or add --archive-ignore ${obstacles.map(({ cluster }) => shortId(cluster)).join(',')} (archive.ignore)`
   );
 }

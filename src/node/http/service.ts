@@ -1,6 +1,7 @@
 /** Serves direct and forwarded HTTP requests. The first path segment names the database, and the rest selects the protocol. */
 
 import http, { type IncomingMessage } from 'node:http';
+import { performance } from 'node:perf_hooks';
 import type { Duplex } from 'node:stream';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
@@ -9,35 +10,31 @@ import type { Feeds } from '../../core/feed/index.ts';
 import type { Connection, Logger } from '../../base/host/types.ts';
 import type { ProtocolHandler } from '../../core/server/index.ts';
 import { forwardedUser, peerOf, type HttpAuthenticator } from './access.ts';
-import { withJsonBody } from './body.ts';
+import { withJsonBody, HttpMemory } from './body.ts';
 import { BufferedOutput } from './buffered.ts';
 import { ConnectionStream } from './forwarding/connection-stream.ts';
 import { rejectUpgrade, sendFailure, sendJson, sendText, type HttpExchange } from './exchange.ts';
-import { Failure, failureOf, LeaderLost, MisdirectedRequest, HttpUnsupported } from './failure.ts';
+import { Failure, failureOf, LeaderLost, MisdirectedRequest, HttpUnsupported, invalidRequest } from './failure.ts';
 import { receiveFile, sendFile } from './admin/files.ts';
-import { fingerprintOf, type SqlRoute } from './plain/fingerprint.ts';
 import { serveCursor, servePipeline, singleRequestHandler, type StreamHolder } from './hrana/pipeline.ts';
 import { HranaStream, databaseKey } from './hrana/requests.ts';
 import type { StreamLoss } from './hrana/loss.ts';
 import { LeaderRouter, NO_BODY } from './forwarding/leadership.ts';
-import { HttpMemory } from './memory.ts';
 import { streamChanges } from './plain/changes.ts';
-import { idempotencyKeyOf, runOnce } from './plain/once.ts';
-import { FollowerReads, wantsLocalRead, type ReplicaState } from './follower-reads.ts';
+import { idempotencyKeyOf, runOnce, type SqlRoute } from './plain/once.ts';
+import { FollowerReads, wantsLocalRead, type FollowerNode } from './follower-reads.ts';
 import { AdminRoutes, type AdminNode } from './admin/routes.ts';
 import { handleHistory, type HistoryReader } from './admin/point-in-time.ts';
 import { JsonSqlRunner } from './plain/requests.ts';
 import { mayReadLocally, isReadOnlyRequest, runsSql } from './forwarding/repeatable.ts';
-import { processMetrics, type ProcessMetrics } from './admin/process.ts';
 import { allowsChanges, streamRows } from './plain/rows.ts';
 import { stringField, type JsonFields } from './shape.ts';
 import { HranaSocketServer } from './hrana/sockets.ts';
-import { coalesceCalls } from './coalesce-calls.ts';
 import { batonNodeId, remoteLoss, StreamRegistry, type StreamLease } from './hrana/streams.ts';
 import { TimeSlicer } from './time-slicer.ts';
 
 /** What the HTTP endpoint needs from the node. */
-export interface HttpNode extends AdminNode {
+export interface HttpNode extends AdminNode, FollowerNode {
   readonly logger: Logger;
   /** Runs historical queries. Undefined if the node has no archive. */
   readonly historyReader: HistoryReader | undefined;
@@ -45,7 +42,6 @@ export interface HttpNode extends AdminNode {
   metrics(process: ProcessMetrics): Promise<string>;
   /** Resolves with the state of the whole cluster as JSON. */
   status(): Promise<string>;
-  readonly replica: ReplicaState;
   readonly feeds: Feeds;
 }
 
@@ -76,19 +72,17 @@ export class HttpService {
     this.#router = new LeaderRouter(node);
     this.#adminRoutes = new AdminRoutes(node, this.#router, this.#memory);
     this.#status = coalesceCalls(() => node.status());
-    this.#followerReads = new FollowerReads(node.replica, node.clock);
+    this.#followerReads = new FollowerReads(node);
     this.#forwardedServer = http.createServer({ requestTimeout: 0 }, (request, response) => {
       void this.serve({ request, response, user: forwardedUser(request), isForwarded: true });
     });
     this.#forwardedServer.on('upgrade', (request, socket, head) => this.upgrade(request, socket, head));
-    const defect = (error: unknown): void =>
-      node.logger.error({ error: messageOf(error) }, 'a WebSocket request failed');
     this.sockets = new HranaSocketServer({
       engine: node.engine,
       clock: node.clock,
       memory: this.#memory,
       net: node.net,
-      logInternalError: defect,
+      logInternalError: error => node.logger.error({ error: messageOf(error) }, 'a WebSocket request failed'),
     });
   }
 
@@ -231,8 +225,8 @@ export class HttpService {
   /** Reports whether a write would succeed now. */
   async #serveReady(exchange: HttpExchange): Promise<void> {
     const { engine, clock } = this.#node;
-    const refusal = engine.writeRejection();
-    if (refusal !== undefined) throw new Failure('NOT_READY', refusal.message, 503);
+    const rejection = engine.writeRejection();
+    if (rejection !== undefined) throw new Failure('NOT_READY', rejection.message, 503);
     await new Promise<void>((resolve, reject) => {
       const late = new Failure('NOT_READY', 'a majority of the voters is not responding', 503);
       const timer = clock.setTimer(READY_TIMEOUT_MS, () => reject(late));
@@ -260,18 +254,10 @@ export class HttpService {
       const serveOn = (stream: HranaStream): Promise<void> =>
         this.#withStream(exchange, stream, database, streamHolder => serve(exchange, stream, fields, streamHolder));
       const serveOnNew = (loss?: StreamLoss, isLocal = false): Promise<void> => {
-        const stream = new HranaStream({
-          engine,
-          clock,
-          memory: this.#memory,
-          user,
-          database: databaseKey(database),
-          version,
-          isLocal,
-          peer: peerOf(exchange.request, isForwarded),
-        });
-        if (loss !== undefined) stream.replaceLostStream(loss);
-        return serveOn(stream);
+        const [key, peer] = [databaseKey(database), peerOf(exchange.request, isForwarded)];
+        return serveOn(
+          new HranaStream({ engine, clock, memory: this.#memory, user, database: key, version, isLocal, loss, peer }),
+        );
       };
       const atLeader = (loss?: StreamLoss): Promise<void> => {
         // If the lost stream had no state, a new stream can replace it without an error.
@@ -387,9 +373,8 @@ export class HttpService {
         try {
           const output = BufferedOutput.for(exchange, engine.unread);
           const sql = new JsonSqlRunner(session, clock, json);
-          const serve = (): Promise<void> => sql[endpoint](fields, output);
-          const fingerprint = (): Promise<string> => fingerprintOf(endpoint, fields, json, new TimeSlicer(clock));
-          await (key === undefined ? serve() : runOnce(sql, { key, fingerprint, run: serve }, output));
+          if (key === undefined) await sql[endpoint](fields, output);
+          else await runOnce(sql, { key, endpoint, fields, json, clock }, output);
           sendJson(exchange, output.writer);
         } finally {
           response.off('close', onClose);
@@ -413,7 +398,7 @@ function pathSegments(url: string): string[] {
       .filter(part => part !== '')
       .map(decodeURIComponent);
   } catch {
-    throw new Failure('REQUEST_INVALID', `the path ${path} has invalid percent-encoding`);
+    throw invalidRequest(`the path ${path} has invalid percent-encoding`);
   }
 }
 
@@ -424,6 +409,40 @@ function checkDatabase(name: string): void {
     const message = `the URL has no database name: start the path with the name and a trailing slash, as in ${example}`;
     throw new Failure('NO_DATABASE', message, 404);
   }
-  const defect = nameError(encodeUtf8(name));
-  if (defect !== undefined) throw new Failure('NO_DATABASE', defect, 404);
+  const error = nameError(encodeUtf8(name));
+  if (error !== undefined) throw new Failure('NO_DATABASE', error, 404);
+}
+
+export interface ProcessMetrics {
+  readonly residentBytes: number;
+  readonly cpuSeconds: number;
+  /** When the process started, in seconds since 1970. */
+  readonly startSeconds: number;
+}
+
+function processMetrics(): ProcessMetrics {
+  const { user, system } = process.cpuUsage();
+  return {
+    residentBytes: process.memoryUsage.rss(),
+    cpuSeconds: (user + system) / 1e6,
+    startSeconds: performance.timeOrigin / 1000,
+  };
+}
+
+/**
+ * Returns a function that coalesces calls to `call`. A caller never gets the result of a call that started before it asked, so
+ * all callers that arrive during one call share the next one.
+ */
+export function coalesceCalls<T>(call: () => Promise<T>): () => Promise<T> {
+  let running: Promise<unknown> = Promise.resolve();
+  let waiting: Promise<T> | undefined;
+  return () => {
+    waiting ??= running.then(() => {
+      const result = call();
+      waiting = undefined;
+      running = result.catch(() => {});
+      return result;
+    });
+    return waiting;
+  };
 }

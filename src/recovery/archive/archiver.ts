@@ -1,5 +1,5 @@
 /**
- * Keeps a cluster's archive up to date. The leader, or its deputy (`writer-role.ts`), archives committed entries within
+ * Keeps a cluster's archive up to date. The leader, or its deputy (`deputy.ts`), archives committed entries within
  * a second. Any other node archives entries that are still missing after a minute. Maintenance (`maintenance.ts`) runs
  * concurrently on another thread and never delays these writes.
  *
@@ -7,6 +7,7 @@
  * retains them. Client writes never wait for the archive.
  */
 
+import { waitAtMost } from '../../base/host/index.ts';
 import type { ArchiveVerification } from '../../client/index.ts';
 import type { ArchiveReport } from '../../client/cluster/index.ts';
 import type { Timer } from '../../base/host/types.ts';
@@ -21,11 +22,10 @@ import { Verifier } from './maintenance/verifier.ts';
 import { ArchiveMaintenance } from './maintenance/maintenance.ts';
 import { TimeLimitedObjectStore } from './time-limited-object-store.ts';
 import { ChunkWriter } from './write/chunk-writer.ts';
-import { WriterRole } from './write/writer-role.ts';
-import { ArchiveLag, type EntryAge } from './write/lag.ts';
+import { ArchiveDeputy } from './write/deputy.ts';
 import { ArchiveQueue } from './write/queue.ts';
 import { RestoreCheck } from './write/restore-check.ts';
-import { CommitTimestamps } from './write/timestamps.ts';
+import { CommitTimestamps, ArchiveLag, type EntryAge } from './write/timestamps.ts';
 
 /** A chunk is written at most this often, which limits the number of requests. */
 const MIN_CHUNK_INTERVAL_MS = 700;
@@ -63,7 +63,7 @@ export class Archiver {
   readonly #packer: Packer;
   readonly #timestamps: CommitTimestamps;
   readonly #formats: MemberFormats;
-  readonly #role: WriterRole;
+  readonly #deputy: ArchiveDeputy;
   readonly #verifier: Verifier;
   /** Undefined until the cluster has an identity. */
   #clusterTasks: Readonly<{ writer: ChunkWriter; maintenance: ArchiveMaintenance; check: RestoreCheck }> | undefined =
@@ -98,7 +98,7 @@ export class Archiver {
     this.#packer = new Packer(options.threads);
     this.#timestamps = new CommitTimestamps(options.node.log.lastIndex);
     this.#formats = new MemberFormats(options.node);
-    this.#role = new WriterRole(options, this.#formats, () => this.#wake());
+    this.#deputy = new ArchiveDeputy(options, this.#formats, () => this.#wake());
     this.#verifier = new Verifier(
       { ...options, objects: this.#maintenanceStore },
       {
@@ -124,9 +124,9 @@ export class Archiver {
       : this.#queue.firstIndexToKeep(this.#clusterTasks?.writer.lastArchivedIndex ?? 0);
   }
 
-  /** See `WriterRole.hasQueriedMembers`. */
+  /** See `ArchiveDeputy.hasQueriedMembers`. */
   get hasQueriedMembers(): boolean {
-    return this.#role.hasQueriedMembers;
+    return this.#deputy.hasQueriedMembers;
   }
 
   /** Compares the archive with the databases now. Rejects with DqliteError if the archive cannot be read. */
@@ -149,8 +149,8 @@ export class Archiver {
     this.#timestamps.record(index, clock.wallMs());
     this.#lag.onApplied(index);
     this.#queue.measureFreeSpace();
-    // A leader proposes a cluster identity only after `WriterRole` has queried the members.
-    if (node.isLeading && node.clusterId === undefined && !this.#isStopped) this.#role.tick();
+    // A leader proposes a cluster identity only after `ArchiveDeputy` has queried the members.
+    if (node.isLeading && node.clusterId === undefined && !this.#isStopped) this.#deputy.tick();
     if (this.#isNewLeader && this.#wakesOn !== 'nothing') this.#schedule(0, 'nothing');
     else this.#wake();
   }
@@ -172,7 +172,7 @@ export class Archiver {
       problem: this.#writeProblem,
       gap: writer?.gap,
       proof: this.#verifier.lastResult,
-      isDeputy: this.#role.isDeputy || undefined,
+      isDeputy: this.#deputy.isDeputy || undefined,
       ...(this.#writerTerm === undefined ? {} : maintenance?.report),
     };
   }
@@ -222,9 +222,9 @@ export class Archiver {
           : `entries ${first} to ${last} are missing from the archive: later commits cannot be restored until it is repaired`;
       return { kind: 'archive-incomplete', message };
     }
-    const doubt = check.uncheckedReason(this.#options.node.term);
-    if (doubt !== undefined) {
-      return { kind: 'archive-unchecked', message: `the archive is not known to be restorable: ${doubt}` };
+    const reason = check.uncheckedReason(this.#options.node.term);
+    if (reason !== undefined) {
+      return { kind: 'archive-unchecked', message: `the archive is not known to be restorable: ${reason}` };
     }
     const { ms, isKnown } = this.#unarchivedAge;
     if (isKnown && ms <= MAX_LAG_MS) return undefined;
@@ -239,12 +239,8 @@ export class Archiver {
     this.#timer?.cancel();
     this.#clusterTasks?.check.setTerm(undefined);
     const written = this.#running.then(() => this.#archiveRemaining()).catch(() => {});
-    let limit: Timer | undefined;
-    await Promise.race([
-      Promise.all([written, this.#clusterTasks?.maintenance.stop(), this.#verifier.stop()]),
-      new Promise<void>(resolve => (limit = clock.setTimer(SHUTDOWN_DRAIN_MS, resolve, true))),
-    ]);
-    limit?.cancel();
+    const stopped = Promise.all([written, this.#clusterTasks?.maintenance.stop(), this.#verifier.stop()]);
+    await waitAtMost(clock, SHUTDOWN_DRAIN_MS, stopped);
     this.#writerStore.abandon();
     this.#maintenanceStore.abandon();
     this.#packer.close();
@@ -256,10 +252,10 @@ export class Archiver {
     const { node } = this.#options;
     const writer = this.#ensureWriter(node.clusterId ?? node.provisionalId);
     if (writer === undefined || this.#problem !== undefined) return;
-    const wasOnDuty = this.#writerTerm !== undefined;
-    if (writer.isEndStale || (!wasOnDuty && writer.lastArchivedIndex! < node.appliedIndex)) await writer.findEnd();
+    const wasWriter = this.#writerTerm !== undefined;
+    if (writer.isEndStale || (!wasWriter && writer.lastArchivedIndex! < node.appliedIndex)) await writer.findEnd();
     // A follower's log no longer has the next entry. Writing would leave a gap that the leader may be about to fill.
-    if (!wasOnDuty && !this.#isWriter && writer.lastArchivedIndex! < node.log.firstIndex - 1) return;
+    if (!wasWriter && !this.#isWriter && writer.lastArchivedIndex! < node.log.firstIndex - 1) return;
     this.#isDrained = (writer.isOnTimeline && writer.lastArchivedIndex! >= node.appliedIndex) || (await writer.write());
   }
 
@@ -298,7 +294,7 @@ export class Archiver {
     // Maintenance continues while writes fail, because it frees space on a full disk.
     const dueMs = Math.min(
       keysMs,
-      this.#role.tick(),
+      this.#deputy.tick(),
       this.#clusterTasks?.maintenance.tick() ?? Infinity,
       this.#nextWorkMs,
     );
@@ -315,7 +311,7 @@ export class Archiver {
   }
 
   get #isWriter(): boolean {
-    return this.#options.node.isLeading || this.#role.isDeputy;
+    return this.#options.node.isLeading || this.#deputy.isDeputy;
   }
 
   /** The monotonic time at which `#archivePending` is next due, unless more entries are applied first. */

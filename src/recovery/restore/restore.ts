@@ -6,6 +6,8 @@ import {
   listClusters,
   openArchiveLocation,
   PageReader,
+  clusterListText,
+  shortId,
   type RestoreTarget,
   type PlaceOptions,
   type RestoredFrom,
@@ -16,14 +18,13 @@ import { bytesKey, keyBytes } from '../../core/engine/index.ts';
 import type { Host } from '../../base/host/index.ts';
 import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { clusterListText, shortId } from './cluster-list.ts';
 
 export interface OpenArchiveOptions {
   readonly host: Host;
   readonly place: PlaceOptions;
   /** The cluster ID or a prefix of it. Required only if the location has archives of several clusters. */
   readonly cluster: string | undefined;
-  /** See `archiveSecrets`. */
+  /** See `archiveWrappingKeys`. */
   readonly secrets: readonly Uint8Array[];
   /** Reported by the running cluster. If set, `cluster` is a full ID, and its archive may still be empty. */
   readonly restoredFrom?: RestoredFrom | undefined;
@@ -39,7 +40,7 @@ export async function openArchive({
 }: OpenArchiveOptions): Promise<Archive> {
   const objects = await openArchiveLocation(host, place);
   if (cluster !== undefined && restoredFrom !== undefined) {
-    return Archive.open(objects, cluster, secrets, host.clock, restoredFrom);
+    return Archive.open(objects, cluster, { secrets, clock: host.clock, restoredFrom });
   }
   const found = (await listClusterIds(objects)).filter(id => id.startsWith(cluster ?? ''));
   const [id, other] = found;
@@ -56,7 +57,7 @@ export async function openArchive({
       hint: `choose one with --cluster. For the most recent, use --cluster ${shortId(clusters[0]!.cluster)}`,
     });
   }
-  return Archive.open(objects, id, secrets, host.clock);
+  return Archive.open(objects, id, { secrets, clock: host.clock });
 }
 
 /** The databases as of a log entry. */
@@ -88,10 +89,10 @@ export function createSpoolOptions(
 export async function openRestoredState(
   host: Host,
   archive: Archive,
-  moment: RestoreTarget,
+  target: RestoreTarget,
   { onProgress, ...scratch }: RestoreOptions,
 ): Promise<RestoredState> {
-  const logs = await archive.logsAt(moment);
+  const logs = await archive.logsAt(target);
   const { timeline, lastIndex } = logs.at(-1)!;
   const spool = createSpoolOptions(host, scratch);
   const pages = await PageReader.open(logs, spool, ({ entry, fraction }) => onProgress?.(entry, lastIndex, fraction));

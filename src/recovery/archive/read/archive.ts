@@ -15,7 +15,7 @@ import { changesBetween, type Change, type DatabaseSelector } from './changes.ts
 import { newestExtent } from './clusters.ts';
 import { entryAtTime, MAX_CLOCK_SKEW_MS } from './restore-points.ts';
 import type { SpoolOptions } from './page-spool.ts';
-import { ArchiveReader } from './reader.ts';
+import { ArchiveReader, isConfigurationError } from './reader.ts';
 import { oldestObjects, listSpans, type Span } from './spans.ts';
 import { timelineAt } from './timeline-at.ts';
 import { readTimelines, type Timeline } from './timeline.ts';
@@ -46,11 +46,13 @@ interface Predecessor extends RestoredFrom {
 }
 
 interface OpenOptions {
+  /** See `archiveWrappingKeys`. */
   readonly secrets: readonly Uint8Array[];
   readonly clock: Clock;
-  readonly restoredFrom: RestoredFrom | undefined;
+  /** Comes from a running node, in case it is not archived yet. */
+  readonly restoredFrom?: RestoredFrom | undefined;
   /** The restored clusters whose origins were followed to reach this cluster. Used to detect cycles. */
-  readonly successors: readonly string[];
+  readonly successors?: readonly string[];
 }
 
 /** Methods reject with DqliteError. They decode on the calling thread. */
@@ -74,18 +76,7 @@ export class Archive {
     this.#openOptions = openOptions;
   }
 
-  /** For `secrets`, see `archiveSecrets`. `restoredFrom` comes from a running node, in case it is not archived yet. */
-  static open(
-    objects: ObjectStore,
-    cluster: string,
-    secrets: readonly Uint8Array[],
-    clock: Clock,
-    restoredFrom?: RestoredFrom,
-  ): Promise<Archive> {
-    return Archive.#open(objects, cluster, { secrets, clock, restoredFrom, successors: [] });
-  }
-
-  static async #open(objects: ObjectStore, cluster: string, openOptions: OpenOptions): Promise<Archive> {
+  static async open(objects: ObjectStore, cluster: string, openOptions: OpenOptions): Promise<Archive> {
     const { secrets, clock } = openOptions;
     const [keys, timelines] = await Promise.all([
       decryptionKeys(objects, cluster, secrets),
@@ -116,13 +107,8 @@ export class Archive {
     return (await this.#openPredecessor(from)).isAddressableByIndex(point, from.timeline);
   }
 
-  /** Yields the changes to a database up to a restore point, newest first. */
-  async *changesUpTo(target: RestoreTarget, database: string): AsyncGenerator<Change> {
-    for await (const [, change] of this.locatedChangesUpTo(target, database)) yield change;
-  }
-
-  /** Like `changesUpTo`, with the timeline of each change. */
-  async *locatedChangesUpTo(target: RestoreTarget, database: DatabaseSelector): AsyncGenerator<[Timeline, Change]> {
+  /** Yields the changes up to a restore point, newest first, each with its timeline. */
+  async *changesUpTo(target: RestoreTarget, database: DatabaseSelector): AsyncGenerator<[Timeline, Change]> {
     const [archive, timeline] = await this.#locate(target);
     const { lastIndex } = (await archive.#logsIn(timeline, target)).at(-1)!;
     for await (const [point, change] of archive.#changesUpTo({ timeline, lastIndex }, database)) {
@@ -181,7 +167,7 @@ export class Archive {
     const head = await timeline.newestLogObject(after);
     const end = head !== undefined && head.last >= after ? head : undefined;
     // If the log ends before the restore point, the restore point is a base snapshot, which supplies the term.
-    const term = end?.term ?? (await timeline.snapshotsUpTo(after).next()).value?.term ?? 0;
+    const term = end?.term ?? (await timeline.newestSnapshot(after))?.term ?? 0;
     return { reader: this.reader, timeline, database, after, last: end?.last ?? after, term };
   }
 
@@ -303,10 +289,10 @@ export class Archive {
 
   #openPredecessor({ cluster }: Predecessor): Promise<Archive> {
     const { objects } = this.reader;
-    const successors = [...this.#openOptions.successors, this.cluster];
+    const successors = [...(this.#openOptions.successors ?? []), this.cluster];
     return (this.#predecessorArchive ??= objects.list(`${cluster}/`, { limit: 1 }).then(({ length }) => {
       if (length > 0 && !successors.includes(cluster)) {
-        return Archive.#open(objects, cluster, { ...this.#openOptions, restoredFrom: undefined, successors });
+        return Archive.open(objects, cluster, { ...this.#openOptions, restoredFrom: undefined, successors });
       }
       const message = `this restore point needs the archive of cluster ${cluster}, from which ${this.cluster} was restored`;
       throw new DqliteError('CONFIGURATION', `${message}, but ${objects.name} does not have it`, {
@@ -315,9 +301,6 @@ export class Archive {
     }));
   }
 }
-
-const isConfigurationError = (error: unknown): boolean =>
-  error instanceof DqliteError && error.code === 'CONFIGURATION';
 
 async function readPredecessor(first: Timeline, reported: RestoredFrom | undefined): Promise<Predecessor | undefined> {
   const record = await readClusterRecord(first.objects, first.cluster);

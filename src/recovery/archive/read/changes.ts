@@ -5,12 +5,10 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { headerPageCount } from '../../../core/pages/index.ts';
 import type { Index } from '../../../core/raft/index.ts';
-import { commitTimeLookup, type Chunk } from '../format/chunk.ts';
-import { tryDecodeFrames } from '../format/merged-builder.ts';
+import { commitTimeLookup, databaseKey, pageNumbersOf, tryDecodeFrames, type Chunk } from '../format/chunk.ts';
 import { commandsOf, type CommitTable, type MergedIndex } from '../format/merged-index.ts';
 import type { ChunkName } from '../format/names.ts';
 import { clipChain, type LogObjectSlice } from './chain.ts';
-import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 import type { StoredObject } from './sorted-listing.ts';
 import type { Timeline } from './timeline.ts';
@@ -25,8 +23,6 @@ export function toNamePredicate(selection: DatabaseSelector): NamePredicate {
   const wanted = encodeUtf8(selection);
   return name => isSameName(name, wanted);
 }
-
-export const databaseKey = (name: Uint8Array): string => String.fromCharCode(...name);
 
 export interface Change {
   /** Set if the databases were selected by a pattern. */
@@ -131,7 +127,7 @@ async function* commandsBetween(
       const indexes = await reader.chunkIndexes(timeline, slices);
       const read = (slice: LogObjectSlice): Promise<Command[]> =>
         commandsIn(reader, slice, indexes.get(slice.object.path), isWanted);
-      for (const [slice, commands] of prefetched(slices, reader.parallel, estimateMemory, read)) {
+      for (const [slice, commands] of reader.prefetched(slices, estimateMemory, read)) {
         yield* (await commands).toReversed();
         end = slice.first - 1;
       }
@@ -174,9 +170,7 @@ function commandsInChunk(chunk: Chunk, isWanted: NamePredicate, { first, last }:
     const command = tryDecodeFrames(chunk.entries[entry - chunk.first]!);
     if (command === undefined || !isWanted(command.name)) continue;
     const pageNumbers =
-      command.source === undefined
-        ? Array.from({ length: command.count }, (_, i) => command.pageNumber(i))
-        : allPageNumbers(headerPageCount(command.pageData(0)));
+      command.source === undefined ? pageNumbersOf(command) : allPageNumbers(headerPageCount(command.pageData(0)));
     const { pagesBefore = 0, isLast = true } = command.part ?? {};
     // Copy the name, because a view would keep the whole chunk in memory.
     commands.push({

@@ -1,5 +1,6 @@
 /** Reads individual archive objects and remembers which ones are unreadable. Methods reject with DqliteError. */
 
+import { sleep } from '../../../base/host/index.ts';
 import type { ByteRange, Clock, ObjectStore } from '../../../base/host/types.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index, Term } from '../../../core/raft/index.ts';
@@ -16,14 +17,17 @@ import type { Timeline } from './timeline.ts';
 /** Pauses between listings while an object or an entry is missing. A listing may lag, or race with a merge. */
 const RELIST_PAUSES_MS = [0, 250, 500, 1000, 2000, 4000];
 const MAX_UNREADABLE = 10_000;
+const MAX_PREFETCH_BYTES = 32 * 1024 * 1024;
+/** Background reads share the archive with the chunk writer, so few may run concurrently. */
+const MAX_BACKGROUND_REQUESTS = 8;
 
 export interface ReaderOptions {
   readonly objects: ObjectStore;
   readonly clock: Clock;
   readonly keys: readonly Uint8Array[];
   readonly run: RunJob;
-  /** The maximum number of concurrent requests. */
-  readonly parallel: number;
+  /** The maximum number of concurrent requests. The default suits background work on a node. */
+  readonly parallel?: number;
   /** Paths of objects that were missing or damaged. Readers can share the set. */
   readonly unreadable?: Set<string>;
 }
@@ -35,22 +39,36 @@ export class MissingObjectError extends DqliteError {
 
 export const isDamageError = (error: unknown): error is DqliteError =>
   error instanceof DqliteError && error.code === 'DAMAGED';
+/** Reading an object fails with CONFIGURATION if no key decrypts it. So does a restore point that the archive does not cover. */
+export const isConfigurationError = (error: unknown): error is DqliteError =>
+  error instanceof DqliteError && error.code === 'CONFIGURATION';
+
+/** Whether an object is missing, damaged or encrypted with an unknown key. */
+export const isUnreadableError = (error: unknown): boolean => isDamageError(error) || isConfigurationError(error);
+
 export const isMissingObjectError = (error: unknown): error is MissingObjectError =>
   isDamageError(error) && 'mayAppear' in error;
 
 export class ArchiveReader {
   readonly objects: ObjectStore;
   readonly run: RunJob;
-  readonly parallel: number;
   readonly unreadable: Set<string>;
+  readonly #parallel: number;
   readonly #clock: Clock;
   readonly #keys: readonly Uint8Array[];
   #failures = 0;
 
-  constructor({ objects, clock, keys, run, parallel, unreadable = new Set() }: ReaderOptions) {
+  constructor({
+    objects,
+    clock,
+    keys,
+    run,
+    parallel = MAX_BACKGROUND_REQUESTS,
+    unreadable = new Set(),
+  }: ReaderOptions) {
     this.objects = objects;
     this.run = run;
-    this.parallel = parallel;
+    this.#parallel = parallel;
     this.unreadable = unreadable;
     this.#clock = clock;
     this.#keys = keys;
@@ -68,6 +86,33 @@ export class ArchiveReader {
     throw new MissingObjectError('DAMAGED', `${source} is missing`, {
       hint: 'choose another restore point: restore --list shows them',
     });
+  }
+
+  /**
+   * Yields each item in order, with its result. Up to `parallel` fetches run at a time, and together they hold at most
+   * `maxBytes`, except for a single larger item. The consumer awaits each result, so it can continue after a failure.
+   */
+  *prefetched<Item, Result>(
+    items: readonly Item[],
+    sizeOf: (item: Item) => number,
+    fetch: (item: Item) => Promise<Result>,
+    maxBytes: number = MAX_PREFETCH_BYTES,
+  ): Generator<[Item, Promise<Result>]> {
+    const started: Promise<Result>[] = [];
+    let [next, bytes] = [0, 0];
+    for (const item of items) {
+      while (next < items.length && started.length < this.#parallel) {
+        const size = sizeOf(items[next]!);
+        if (started.length > 0 && bytes + size > maxBytes) break;
+        const result = fetch(items[next++]!);
+        // Avoid an unhandled rejection if the consumer stops before this item.
+        result.catch(() => {});
+        started.push(result);
+        bytes += size;
+      }
+      yield [item, started.shift()!];
+      bytes -= sizeOf(item);
+    }
   }
 
   /** Runs `work`, which reads the object at `path`. If the object is missing or damaged, later chains avoid it. */
@@ -105,7 +150,7 @@ export class ArchiveReader {
       if (isDamageError(error) && hasLearned) return;
       const pauseMs = RELIST_PAUSES_MS[pauses++];
       if (!isMissingObjectError(error) || pauseMs === undefined) throw error;
-      await new Promise<void>(resolve => this.#clock.setTimer(pauseMs, resolve, true));
+      await sleep(this.#clock, pauseMs, true);
     };
   }
 

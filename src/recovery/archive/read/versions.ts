@@ -1,31 +1,29 @@
 /** Walks the commits of some databases, oldest first, with the versions before and after each. */
 
-import { unpack } from '../../../base/host/index.ts';
 import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';
-import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
-import { commitTimeLookup, type CommitTime } from '../format/chunk.ts';
-import { tryDecodeFrames } from '../format/merged-builder.ts';
+import type { Index, Term } from '../../../core/raft/index.ts';
+import { pageNumbersOf, tryDecodeFrames, databaseKey } from '../format/chunk.ts';
 import { MergedContent } from '../format/merged-content.ts';
-import type { ChunkName } from '../format/names.ts';
-import { decodeAndCheckChunk, withDamageErrors, type PackedObject } from '../jobs.ts';
+import { commandsOf, type MergedIndex } from '../format/merged-index.ts';
+import type { ChunkName, MergedObjectName } from '../format/names.ts';
+import { decodeBlock, type PageVersions } from '../format/page-block.ts';
+import { decodeMergedRange, decodeRange, withDamageErrors, type PackedObject } from '../jobs.ts';
 import { ArchivedLog } from './archived-log.ts';
+import { readBlocks } from './blocks.ts';
 import type { LogObjectSlice } from './chain.ts';
 import {
   isSameName,
-  databaseKey,
   toNamePredicate,
   findDatabasePositions,
   startOfTransaction,
   type NamePredicate,
   type DatabaseSelector,
 } from './changes.ts';
-import { readNeededBlocks } from './merged-excerpt.ts';
 import { ArchivePageCache } from './page-cache.ts';
 import { PageOverlay, fullyChangedPair, type ArchivedVersionPages, type VersionPair } from './page-overlay.ts';
 import { PageReader } from './page-reader.ts';
 import { PageSpool, type SpoolOptions } from './page-spool.ts';
-import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 import type { StoredObject } from './sorted-listing.ts';
 import type { Timeline } from './timeline.ts';
@@ -97,7 +95,7 @@ export async function* walkCommits(
           walk.closeUnused();
         } else if (!state.isIncomplete) {
           const fetchEarlier = async (pages: readonly number[]): Promise<void> => {
-            await state.base.cache.fetchPages(key, new Set(pages.filter(page => !overlay.hasCommittedPage(page))));
+            await state.base.cache.fetchPages([[key, new Set(pages.filter(page => !overlay.hasCommittedPage(page)))]]);
             onPages(pages.length);
           };
           yield {
@@ -168,7 +166,7 @@ class VersionCursor {
       const { overlay } = await this.stateOf(key);
       for (const page of pageNumbersOf(command)) if (!overlay.hasCommittedPage(page)) wanted.get(key)!.add(page);
     }
-    await base.cache.fetchAll(wanted);
+    await base.cache.fetchPages(wanted);
   }
 
   closeUnused(): void {
@@ -224,17 +222,10 @@ export async function openVersion(
   }
 }
 
-/** Yields commands with the same effect as the log. They may skip page versions that were overwritten later. */
-export async function* combinedCommands(log: DatabaseLog): AsyncGenerator<FramesCommand> {
-  for await (const batch of batchesOf(log, true)) for (const { command } of batch) yield command;
+/** Yields the commands of a log. With `isCombined`, they may skip page versions that were overwritten later. */
+export async function* readCommands(log: DatabaseLog, isCombined: boolean): AsyncGenerator<FramesCommand> {
+  for await (const batch of batchesOf(log, isCombined)) for (const { command } of batch) yield command;
 }
-
-export async function* commandsOf(log: DatabaseLog): AsyncGenerator<FramesCommand> {
-  for await (const batch of batchesOf(log, false)) for (const { command } of batch) yield command;
-}
-
-const pageNumbersOf = (command: FramesCommand): number[] =>
-  Array.from({ length: command.count }, (_, i) => command.pageNumber(i));
 
 /** If the log begins inside a large transaction, the batches begin with its first part. */
 async function* batchesOf(log: DatabaseLog<DatabaseSelector>, isCombined: boolean): AsyncGenerator<LoggedCommand[]> {
@@ -269,7 +260,7 @@ async function* readBatches(
       const indexes = await reader.chunkIndexes(timeline, chain);
       const fetch = (slice: LogObjectSlice): Promise<FetchedObject | undefined> =>
         fetchSlice(reader, slice, indexes.get(slice.object.path), isWanted);
-      for (const [slice, pending] of prefetched(chain, reader.parallel, ({ object }) => object.size, fetch)) {
+      for (const [slice, pending] of reader.prefetched(chain, ({ object }) => object.size, fetch)) {
         const fetched = await pending;
         const batches = fetched && batchesIn(fetched, slice, isWanted, isCombined);
         while (batches !== undefined) {
@@ -319,8 +310,9 @@ function* batchesIn(
   isWanted: NamePredicate,
   isCombined: boolean,
 ): Generator<LoggedCommand[]> {
-  const { times, entries } = entriesIn(fetched, slice, isCombined);
-  const timeOf = commitTimeLookup(times);
+  const mode = isCombined ? 'combined' : 'exact';
+  const { entries, timeOf } =
+    fetched instanceof MergedContent ? decodeMergedRange(fetched, slice, mode) : decodeRange(fetched, slice, mode);
   let [entry, batch, pages] = [slice.first - 1, [] as LoggedCommand[], 0];
   for (const next of entries) {
     const command = tryDecodeFrames(next);
@@ -334,18 +326,40 @@ function* batchesIn(
   if (batch.length > 0) yield batch;
 }
 
-function entriesIn(
-  fetched: FetchedObject,
-  { object, first, last }: LogObjectSlice,
-  isCombined: boolean,
-): { times: readonly CommitTime[]; entries: Iterable<RaftEntry> } {
-  const decode = (content: MergedContent): ReturnType<typeof entriesIn> => ({
-    times: content.commits.times,
-    entries: content[isCombined ? 'combined' : 'entries'](first, last),
-  });
-  if (fetched instanceof MergedContent) return decode(fetched);
-  const { source, bytes, keys } = fetched;
-  if (object.kind === 'merged') return decode(MergedContent.decode(object, bytes, part => unpack(part, source, keys)));
-  const { times, entries } = decodeAndCheckChunk(object, unpack(bytes, source, keys));
-  return { times, entries: entries.slice(first - object.first, last + 1 - object.first) };
+/** An object with fewer blocks is not worth the additional requests. */
+const MIN_BLOCKS_FOR_PARTIAL_READ = 4;
+
+/** Reads the blocks that `slice` needs for the database at index position `database`. Returns undefined if a full read is cheaper. */
+async function readNeededBlocks(
+  reader: ArchiveReader,
+  object: StoredObject<MergedObjectName>,
+  index: MergedIndex,
+  database: number,
+  slice: LogObjectSlice,
+): Promise<MergedContent | undefined> {
+  const { path } = object;
+  if (
+    index.blockSizes.length < MIN_BLOCKS_FOR_PARTIAL_READ ||
+    (slice.first === object.first && slice.last === object.last)
+  )
+    return undefined;
+  const commits = await reader.readCommitTable(object, index);
+  const written = new Set<number>();
+  for (const [, pages] of commandsOf(index, commits, new Set([database]), slice))
+    for (const page of pages) written.add(page);
+  const { pages, blocks } = index.databases[database]!;
+  const needed = new Set(blocks.filter((_, position) => written.has(pages[position]!)));
+  if (2 * needed.size > index.blockSizes.length) return undefined;
+  let end = object.indexSize + index.commitsSize;
+  const ranges = index.blockSizes.map((size, number) => ({ number, path, size, offset: (end += size) - size }));
+  const decoded: PageVersions[][] = [];
+  await readBlocks(
+    reader,
+    ranges.filter(({ number }) => needed.has(number)),
+    ({ number }, content) => void (decoded[number] = decodeBlock(content)),
+  );
+  const source = `${reader.objects.name}/${path}`;
+  return reader.withDamageTracking(path, async () =>
+    withDamageErrors(source, () => new MergedContent(index, commits, decoded, database)),
+  );
 }

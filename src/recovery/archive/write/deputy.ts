@@ -9,7 +9,7 @@
 import { encodeHex } from '../../../base/lib/bytes.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
 import type { ServerId, Term } from '../../../core/raft/index.ts';
-import { MINUTE_MS, type ArchiverOptions, type MemberResponse } from '../archived-node.ts';
+import { MINUTE_MS, randomBytes, type ArchiverOptions, type MemberResponse } from '../archived-node.ts';
 import { ARCHIVE_FORMAT } from '../format/names.ts';
 import type { MemberFormats } from '../member-formats.ts';
 
@@ -20,7 +20,7 @@ const DEPUTY_INTERVAL_MS = MINUTE_MS;
 const IDENTITY_WAIT_MS = 5000;
 const ID_BYTES = 16;
 
-export class WriterRole {
+export class ArchiveDeputy {
   readonly #options: ArchiverOptions;
   readonly #formats: MemberFormats;
   readonly #onChange: () => void;
@@ -98,11 +98,7 @@ export class WriterRole {
     const { node, random } = this.#options;
     const real = members.find(({ clusterId }) => clusterId !== undefined)?.clusterId;
     let id = real ?? members.flatMap(({ provisionalId }) => provisionalId ?? []).toSorted()[0];
-    if (id === undefined && mayCreate) {
-      const bytes = new Uint8Array(ID_BYTES);
-      random.fill(bytes);
-      id = encodeHex(bytes);
-    }
+    if (mayCreate) id ??= encodeHex(randomBytes(random, ID_BYTES));
     if (id !== undefined && id !== node.provisionalId) await node.saveProvisionalId(id);
   }
 }
