@@ -225,6 +225,12 @@ test('run forwards signals, output and the exit code', async t => {
   assert.match(child.stderr, /^bye$/m);
 });
 
+test('run restarts the application after its working directory has been removed', async t => {
+  const script = 'rmdir "$PWD" && exit; echo restarted; exec sleep 1000';
+  const child = await single(t, '--dir', temporaryDirectory(t), '--', 'sh', '-c', script);
+  await child.line(/^restarted$/, START_MS);
+});
+
 test('run updates the original database file after the application stops', async t => {
   const file = path.join(temporaryDirectory(t), 'app.db');
   const program = `new (require('better-sqlite3'))(process.argv[1]).exec('CREATE TABLE t AS SELECT 1 AS a');

@@ -2,7 +2,7 @@
 
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { chmodSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
+import { chmodSync, existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { constants } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -39,6 +39,8 @@ export interface ProcessOptions {
   /** The parent directory of the per-instance directories. */
   readonly instancesDirectory: string;
   readonly command: readonly string[];
+  /** The path of the supervisor's working directory at its start. A deployment may have put another directory there. */
+  readonly cwd: string;
   readonly env: NodeJS.ProcessEnv;
   /** The address where the application listens, if any. */
   readonly to: Endpoint | undefined;
@@ -158,10 +160,12 @@ export class ApplicationProcess implements ApplicationInstance {
   }
 
   #spawn(monitor: InstanceMonitor | undefined): Promise<ProcessExit> {
-    const { command } = this.#options;
+    const { command, cwd } = this.#options;
     const env = { ...this.#options.env, ...monitor?.env, DQLITE_INSTANCE: this.#directory };
     const child = spawn(command[0]!, command.slice(1), {
       env,
+      // A directory that cannot be entered would look like a missing command, which ends the supervisor.
+      cwd: existsSync(`${cwd}/.`) ? cwd : undefined,
       detached: true,
       stdio: ['ignore', 'inherit', 'inherit'],
     });

@@ -146,8 +146,8 @@ export class Machine {
       version: isRunning => this.#readVersion(isRunning ? Infinity : VERSION_REFRESH_MS),
       start: epoch => {
         this.#readVersion(0);
-        this.#process = new ApplicationProcess({ ...options, env: { ...env, DQLITE_EPOCH: epoch }, guard, prepare });
-        return this.#process;
+        const launch = { cwd: this.#directory, env: { ...env, DQLITE_EPOCH: epoch } };
+        return (this.#process = new ApplicationProcess({ ...options, ...launch, guard, prepare }));
       },
       onChange: () => {
         routes?.update(supervisor.state, supervisor.lease, host.clock.monotonicMs());

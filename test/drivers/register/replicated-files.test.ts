@@ -221,6 +221,22 @@ test('status reports a glob that has become a directory, or whose symbolic link 
   await machine.shows(/"current\/\*\*" leads to another directory/);
 });
 
+test('a replaced working directory is reported, and the next instance starts in the new one', async t => {
+  const machine = await Machine.create(t);
+  const script = `fs.writeFileSync('data/release', fs.readFileSync('release')); console.log('pid', process.pid)`;
+  machine.write('release', 'old');
+  machine.write('data/release', '');
+  await machine.run(script, ['--dir', temporaryDirectory(t), '--replicate-files', 'data/*']);
+  const [old, next] = [path.join(temporaryDirectory(t), 'old'), path.join(temporaryDirectory(t), 'next')];
+  fs.cpSync(machine.directory, next, { recursive: true });
+  fs.writeFileSync(path.join(next, 'release'), 'new');
+  fs.renameSync(machine.directory, old);
+  fs.renameSync(next, machine.directory);
+  await machine.shows(/"data\/\*" leads to another directory/);
+  process.kill(Number(/^pid (\d+)$/m.exec(machine.supervisor.stdout)![1]));
+  await until(async () => (await machine.stored('data/release')) === 'new', 'the new release has written its file');
+});
+
 test('rejects invalid globs', async t => {
   const machine = await Machine.create(t);
   machine.write('data/a', '');

@@ -46,7 +46,8 @@ export const parseGlobs = (
 /** Returns why the globs do not mean what they meant when `parseGlobs` returned `settings`, or undefined if they still do. */
 export function findGlobChange(globs: readonly string[], settings: GlobSettings): string | undefined {
   try {
-    const moved = globs.find((glob, i) => parseGlob(glob, process.cwd()).root !== settings.globs[i]!.root);
+    // Do not use `process.cwd()`, which is cached and misses a rename of the working directory.
+    const moved = globs.find((glob, i) => parseGlob(glob, canonicalPath('.')).root !== settings.globs[i]!.root);
     return (
       moved &&
       `--replicate-files "${moved}" leads to another directory than at the start, and files there are not replicated: restart this machine's supervisor`
