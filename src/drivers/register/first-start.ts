@@ -30,6 +30,7 @@ export interface ImportFilesOptions extends FilesOptions {
   readonly signal?: AbortSignal;
   /** Describes any sign that the application is still running outside the cluster. Checking for open files is not enough. */
   readonly findApplication?: () => Promise<string | undefined>;
+  /** Called repeatedly during a wait. */
   readonly onWait?: (what: string) => void;
   /** Called if the cluster has already completed the first start for these files. */
   readonly onLaterStart?: () => void;
@@ -42,10 +43,10 @@ export async function importFiles(options: ImportFilesOptions): Promise<void> {
   let reported = '';
   const startMs = performance.now();
   const onWait = (what: string): void => {
-    if (what === reported || performance.now() - startMs < REPORT_AFTER_MS) return;
-    reported = what;
+    if (performance.now() - startMs < REPORT_AFTER_MS) return;
     options.onWait?.(what);
-    options.report(`dqlite-node is waiting for ${what}`);
+    if (what !== reported) options.report(`dqlite-node is waiting for ${what}`);
+    reported = what;
   };
   for (;;) {
     let catalog: Catalog | undefined;

@@ -43,6 +43,8 @@ export class SupervisedFiles {
   readonly #closing = new AbortController();
   #machineTable: MachineTable | undefined = undefined;
   #isFirstStart = true;
+  /** When the current attempt last finished waiting for a leader or another machine. A wait does not count toward its duration. */
+  #workStartMs = 0;
   #peers: readonly MachineRow[] = [];
   #waitReason = 'its database files to be imported or compared with the cluster';
   #externalChange: FileChanged | undefined = undefined;
@@ -117,20 +119,19 @@ export class SupervisedFiles {
     let failures = 0;
     let failedSignature = '';
     for (let nextMs = 0; ; await this.#sleep(POLL_MS)) {
-      const startMs = performance.now();
+      this.#workStartMs = performance.now();
       if (this.publisher !== undefined) continue;
       const isUnresolved =
         failures > 0 ? this.#signature() === failedSignature : existsSync(this.#externalChange?.file ?? '');
-      if (startMs < nextMs && isUnresolved) continue;
+      if (this.#workStartMs < nextMs && isUnresolved) continue;
       try {
         await this.#withRetries(() => this.#open());
         failures = 0;
       } catch (error) {
-        const pauseMs = PAUSE_FACTOR * (performance.now() - startMs);
+        let pauseMs = PAUSE_FACTOR * (performance.now() - this.#workStartMs);
         if (error instanceof FileChanged) {
           this.#onFileChanged(error);
           failures = 0;
-          nextMs = startMs + pauseMs;
         } else {
           // Exit only during the first import. Later, the cluster may depend on this node's vote.
           const mayExit = this.awaitsFirstImport && this.#isFirstStart && !this.#options.mustKeepNode?.();
@@ -138,8 +139,9 @@ export class SupervisedFiles {
           this.#waitReason = `the database files: ${messageOf(error)}`;
           // Back off until the files change, because each failed import can write a whole database to the log.
           failedSignature = this.#signature();
-          nextMs = startMs + backoffDelayMs({ firstMs: pauseMs, maxMs: MAX_BACKOFF_FACTOR * pauseMs }, failures++);
+          pauseMs = backoffDelayMs({ firstMs: pauseMs, maxMs: MAX_BACKOFF_FACTOR * pauseMs }, failures++);
         }
+        nextMs = this.#workStartMs + pauseMs;
       }
       this.awaitsFirstImport = false;
       this.#options.changed();
@@ -159,14 +161,18 @@ export class SupervisedFiles {
     const change = this.#externalChange;
     // Do not import a file that was written without the hook: that would resume the application that bypassed the hook.
     if (change !== undefined && existsSync(change.file)) {
-      const database = options.files.databaseOf(change.file)!;
-      if (!(await this.#withCatalog(catalog => catalog.exists(database)))) return;
+      const dbFile = options.files.find(change.file);
+      if (dbFile === undefined || !(await this.#withCatalog(catalog => catalog.exists(dbFile.database)))) return;
     }
     const onWait = (what: string): void => {
       this.#waitReason = what;
+      this.#workStartMs = performance.now();
       options.changed();
     };
-    const onLaterStart = (): void => void (this.#isFirstStart = false);
+    const onLaterStart = (): void => {
+      this.#isFirstStart = false;
+      this.#workStartMs = performance.now();
+    };
     await importFiles({ ...options, signal: this.#closing.signal, onWait, onLaterStart });
     options.onReady();
     const publisher = await publishFiles({ ...options, onChanged: error => this.#onFileChanged(error) });

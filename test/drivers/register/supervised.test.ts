@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
+import { Catalog } from '../../../src/drivers/register/catalog.ts';
 import { MachineTable } from '../../../src/drivers/register/machines.ts';
 import { PublishedFile } from '../../../src/drivers/register/published-file.ts';
 import { Node } from '../../../src/node/index.ts';
@@ -36,8 +37,17 @@ async function start(t: TestContext) {
     report: (_text: string): void => {},
   });
   const running: SupervisedFiles[] = [];
-  const supervise = (i: number, application = 'app'): SupervisedFiles => {
-    const hooks = { isMember: () => true, changed: () => {}, onReady: () => {} };
+  const supervise = (
+    i: number,
+    application = 'app',
+    findApplication?: () => Promise<string | undefined>,
+  ): SupervisedFiles => {
+    const hooks = {
+      isMember: () => true,
+      changed: () => {},
+      onReady: () => {},
+      ...(findApplication && { findApplication }),
+    };
     const files = new SupervisedFiles({ ...optionsOf(i), ...hooks, application, maxAgeMs: 3_600_000 });
     running.push(files);
     void files.run();
@@ -109,6 +119,16 @@ test('a changed file is detected after a symbolic link in its path gets a new ta
   fs.writeFileSync(cluster.fileOf(0), fileWith('bypassed'));
   await active.onEnded();
   assert.match(active.concerns[0]?.message ?? '', /^suspended on all machines/);
+
+  // The suspension ends as soon as the file is removed, even if the link leads elsewhere and attempts are slow.
+  deploy('c');
+  const now = performance.now.bind(performance);
+  const finds = t.mock.method(ReplicatedFiles.prototype, 'find').mock;
+  t.mock.method(performance, 'now', () => now() + (finds.callCount() > 0 ? 10_000 : 0));
+  await until(() => finds.callCount() > 0, 'an attempt', WAIT_MS);
+  assert.match(active.concerns[0]?.message ?? '', /^suspended on all machines/);
+  fs.rmSync(`${directory}b/app.db`);
+  await reports(active, /^$/);
 });
 
 test('a file that cannot be imported at a later start withdraws the machine until it is removed', async t => {
@@ -137,6 +157,24 @@ test('a slow import that has failed is not repeated at once, unless the file cha
   fs.writeFileSync(cluster.fileOf(0), fileWith('repaired'));
   await until(() => attempts.callCount() === 2, 'another attempt', WAIT_MS);
 });
+
+for (const awaited of ['a leader', 'the old application']) {
+  test(`the time that a failed import has waited for ${awaited} does not delay the next attempt`, async t => {
+    await using cluster = await start(t);
+    await importFiles(cluster.optionsOf(0));
+    const now = performance.now.bind(performance);
+    let waitedMs = 0;
+    t.mock.method(performance, 'now', () => now() + waitedMs);
+    const wait = async (): Promise<string | undefined> =>
+      waitedMs < 20_000 ? ((waitedMs += 10_000), 'busy') : undefined;
+    if (awaited === 'a leader') t.mock.method(Catalog.prototype, 'resetIfPathsChanged', wait);
+    const attempts = t.mock.method(PublishedFile.prototype, 'verify', async () => assert.fail('damaged')).mock;
+    fs.writeFileSync(cluster.fileOf(0), fileWith('other'));
+    cluster.supervise(0, 'app', awaited === 'a leader' ? undefined : wait);
+    await until(() => attempts.callCount() >= 1, 'an attempt', WAIT_MS);
+    await until(() => attempts.callCount() >= 2, 'another attempt', WAIT_MS);
+  });
+}
 
 const skip = process.platform !== 'linux';
 
