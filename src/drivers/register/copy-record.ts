@@ -71,21 +71,21 @@ function readRecord(file: string): PublishRecord | undefined {
 export class CopyRecord {
   readonly directory: string;
   readonly #database: string;
-  readonly #file: string;
+  readonly file: string;
   readonly #path: string;
 
   constructor(nodeDirectory: string, { database, file }: ReplicatedFile) {
     this.directory = path.resolve(nodeDirectory, 'published');
-    this.#file = file;
+    this.file = file;
     this.#database = database;
     this.#path = pathFor(this.directory, database);
   }
 
   read(): PublishRecord | undefined {
     const latest = readRecord(this.#path);
-    if (latest?.file === undefined || latest.file === this.#file) return latest;
+    if (latest?.file === undefined || latest.file === this.file) return latest;
     // The latest record is for another path. Prefer an earlier record for this path, if there is one.
-    return readRecord(this.#formerRecordOf(this.#file)) ?? latest;
+    return readRecord(this.#formerRecordOf(this.file)) ?? latest;
   }
 
   #formerRecordOf(file: string): string {
@@ -94,7 +94,7 @@ export class CopyRecord {
 
   /** Classifies the file at the path without reading it. An `unknown` file may be our copy with a new modification time. */
   get state(): 'absent' | 'ours' | 'unknown' {
-    const file = this.#file;
+    const file = this.file;
     if (hasContent(`${file}-wal`) || hasContent(`${file}-journal`)) return 'unknown';
     // Another process may replace the file meanwhile, so accept the record from before or after the `stat`.
     const before = this.read()?.copies ?? [];
@@ -106,7 +106,7 @@ export class CopyRecord {
 
   /** Replaces the record atomically. Must be called inside `withLock`. */
   write(published: PublishRecord): void {
-    fs.writeFileSync(`${this.#path}.new`, JSON.stringify({ ...published, file: this.#file }), { flush: true });
+    fs.writeFileSync(`${this.#path}.new`, JSON.stringify({ ...published, file: this.file }), { flush: true });
     fs.renameSync(`${this.#path}.new`, this.#path);
     syncDirectory(this.directory);
   }
@@ -114,7 +114,7 @@ export class CopyRecord {
   /** If the latest copy is at another path, records that an outdated copy remains there. Must be called inside `withLock`. */
   markFormerPath(): void {
     const latest = readRecord(this.#path);
-    if (latest?.file === undefined || latest.file === this.#file) return;
+    if (latest?.file === undefined || latest.file === this.file) return;
     fs.writeFileSync(`${pathFor(this.directory, latest.file)}.former`, this.#database);
     fs.writeFileSync(this.#formerRecordOf(latest.file), JSON.stringify(latest));
   }
@@ -137,7 +137,7 @@ export class CopyRecord {
   setAppWritten(isAppWritten: boolean): void {
     if (!isAppWritten) return fs.rmSync(`${this.#path}.placed`, { force: true });
     fs.mkdirSync(this.directory, { recursive: true, mode: 0o700 });
-    fs.writeFileSync(`${this.#path}.placed`, this.#file);
+    fs.writeFileSync(`${this.#path}.placed`, this.file);
   }
 
   /** Returns a sparse file that stands in for the database in `stat` and `access` if there is no copy. */
@@ -152,10 +152,10 @@ export class CopyRecord {
   /** Returns the path of a duplicate of our copy that SQLite cannot write to, even as root. */
   readOnlyCopy(): string {
     const file = `${this.#path}.readonly`;
-    const { mtime } = fs.statSync(this.#file);
+    const { mtime } = fs.statSync(this.file);
     if (fs.statSync(file, { throwIfNoEntry: false })?.mtime.getTime() === mtime.getTime()) return file;
     const temporary = path.join(this.directory, TEMP_PREFIX + randomUUID());
-    fs.copyFileSync(this.#file, temporary, fs.constants.COPYFILE_FICLONE);
+    fs.copyFileSync(this.file, temporary, fs.constants.COPYFILE_FICLONE);
     fs.chmodSync(temporary, 0o600);
     const descriptor = fs.openSync(temporary, 'r+');
     try {

@@ -17,10 +17,10 @@ test('maps file paths to database names and back', () => {
     ...{ 'app.db': 'app.db', 'old/app.db': 'main', 'users/ada': 'ada' },
     ...{ 'tenants/a.db': 't-a.db', 'tenants/x/50%/a.db': 't-x%2F50%25%2Fa.db' },
   };
-  for (const [file, database] of Object.entries(names)) assert.equal(files.databaseOf(at(file)), database);
+  for (const [file, database] of Object.entries(names)) assert.equal(files.find(at(file))?.database, database);
   for (const [file, database] of Object.entries(names)) assert.equal(files.fileOf(database), at(file));
   for (const file of ['other.db', 'users/a/b', 'users/.hidden', 'users/ada-wal', 'users/ada.imported-0123abcd']) {
-    assert.equal(files.databaseOf(at(file)), undefined, file);
+    assert.equal(files.find(at(file))?.database, undefined, file);
   }
   for (const database of ['..%2Fescape', 'dqlite-node-files']) assert.equal(files.fileOf(database), undefined);
 });
@@ -29,7 +29,7 @@ test('recognizes a file through a symbolic link', () => {
   fs.mkdirSync(at('real'));
   fs.symlinkSync(at('real'), at('link'));
   fs.writeFileSync(at('real/a.db'), 'content');
-  assert.equal(new ReplicatedFiles(['real/a.db'], root).databaseOf(at('link/a.db')), 'a.db');
+  assert.equal(new ReplicatedFiles(['real/a.db'], root).find(at('link/a.db'))?.database, 'a.db');
   assert.deepEqual(new ReplicatedFiles(['link/*.db'], root).nonEmptyFiles(), [
     { database: 'a.db', file: at('real/a.db') },
   ]);
@@ -39,6 +39,6 @@ test('rejects invalid file lists, and two files that map to the same database na
   const rejected = [['a/x.db', 'b/x.db'], ['data/'], ['data/**'], ['x?.db'], ['x.db-wal'], [':memory:'], ['.']];
   for (const patterns of rejected) assert.throws(() => new ReplicatedFiles(patterns, root), TypeError, patterns.join());
   const files = new ReplicatedFiles(['a/*.db', 'b/*.db'], root);
-  assert.throws(() => files.databaseOf(at('b/x.db')), /belongs to .*a.x\.db: give its entry/);
+  assert.throws(() => files.find(at('b/x.db')), /belongs to .*a.x\.db: give its entry/);
   for (const age of ['0', '1.5', '1m', 'none']) assert.throws(() => maxFileAgeOf({ DQLITE_FILE_AGE: age }), TypeError);
 });

@@ -173,7 +173,7 @@ export class ReplicatedFiles {
   /** Returns undefined if the file is not replicated. Throws TypeError if another file has its database name. */
   find(given: string): ReplicatedFile | undefined {
     const file = canonicalPath(path.resolve(given));
-    const database = this.#nameOf(file);
+    const database = this.nameOf(file);
     if (database === undefined) return undefined;
     const owner = this.fileOf(database);
     if (owner === file) return { database, file };
@@ -183,16 +183,12 @@ export class ReplicatedFiles {
     );
   }
 
-  #nameOf(file: string): string | undefined {
+  /** Returns the database name of a canonical path. Unlike `find`, this never throws. */
+  nameOf(file: string): string | undefined {
     const pattern = this.#patterns.find(item => databaseIn(item, file) !== undefined);
     return pattern === undefined || (pattern.glob !== undefined && this.#isLocal(file))
       ? undefined
       : databaseIn(pattern, file);
-  }
-
-  /** Whether a canonical path is replicated. Unlike `find`, this never throws. */
-  isReplicated(file: string): boolean {
-    return this.#nameOf(file) !== undefined;
   }
 
   #isLocal(file: string): boolean {
@@ -202,7 +198,7 @@ export class ReplicatedFiles {
   /** Whether a file is neither replicated nor declared as local. */
   isUnlisted(given: string): boolean {
     const file = canonicalPath(path.resolve(given));
-    return this.#nameOf(file) === undefined && !this.#isLocal(file);
+    return this.nameOf(file) === undefined && !this.#isLocal(file);
   }
 
   /** The entries for DQLITE_LOCAL, which are valid in any working directory. */
@@ -210,14 +206,10 @@ export class ReplicatedFiles {
     return this.#localPatterns.map(({ text }) => text);
   }
 
-  databaseOf(file: string): string | undefined {
-    return this.find(file)?.database;
-  }
-
   fileOf(database: string): string | undefined {
     if (database.startsWith(INTERNAL_PREFIX)) return undefined;
     // Mapping the path back to its database name also rejects names that would escape the root directory.
-    return this.#patterns.map(pattern => fileIn(pattern, database)).find(file => this.#nameOf(file) === database);
+    return this.#patterns.map(pattern => fileIn(pattern, database)).find(file => this.nameOf(file) === database);
   }
 
   mayContain(given: string): boolean {

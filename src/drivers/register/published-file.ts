@@ -188,10 +188,6 @@ export class PublishedFile {
     );
   }
 
-  isAt(file: string): boolean {
-    return file === this.#file;
-  }
-
   /** Whether the path has a copy with all commits up to a read token. */
   coversReadToken(token: string): boolean {
     return this.record.state === 'ours' && isSameOrLater(this.record.read()?.token ?? '', token);

@@ -204,17 +204,16 @@ export class FilePublisher {
       // Resolve the paths again, because a deployment may have changed a symbolic link.
       for (const [database, entry] of this.#entries) {
         const file = this.#options.files.fileOf(database);
-        if (file === undefined || entry.file.isAt(file)) continue;
+        if (file === undefined || file === entry.file.record.file) continue;
         await this.#unlessDeleted(database, () => entry.file.verify(this.#catalog));
         entry.file = new PublishedFile(this.#options, { database, file });
         entry.version = undefined;
       }
       for (const dbFile of this.#options.files.nonEmptyFiles()) {
         // Skip our own copies, so that only other files cost a request to the cluster.
-        const isOurs = new CopyRecord(this.#options.node.directory, dbFile).state === 'ours';
-        if (!isOurs && (await this.exists(dbFile))) await this.#entryOf(dbFile).file.verify(this.#catalog);
-        else if (!isOurs && hasContent(dbFile.file))
-          this.#checkStray(dbFile, this.#strayChangeCounters.get(dbFile.file));
+        if (new CopyRecord(this.#options.node.directory, dbFile).state === 'ours') continue;
+        if (await this.exists(dbFile)) await this.#entryOf(dbFile).file.verify(this.#catalog);
+        else if (hasContent(dbFile.file)) this.#checkStray(dbFile, this.#strayChangeCounters.get(dbFile.file));
       }
     } catch (error) {
       if (!(error instanceof FileChanged)) throw error;

@@ -34,7 +34,7 @@ function variableTarget(name: string, { files, globs, env }: SetupOptions): stri
   // Skip values that do not look like paths, because a word such as a host name may coincide with a directory name.
   if (!value || (!/[./]/.test(value) && !/DIR|FOLDER|PATH|FILE/i.test(name))) return undefined;
   const file = canonicalPath(path.resolve(value));
-  if (files.isReplicated(file)) return digestOf(files.entryOf(file));
+  if (files.nameOf(file) !== undefined) return digestOf(files.entryOf(file));
   const roots = [...files.paths.map(text => canonicalPath(text.replace(LABELED_ENTRY, '$2'))), ...(globs?.roots ?? [])];
   return roots.some(root => isWithin(root, file)) || globs?.nameOf(file, false) ? OTHER_DATA_TARGET : undefined;
 }

@@ -11,14 +11,12 @@ import type { ReadKind } from '../files/staleness.ts';
 import type { FileChange } from '../files/uploader.ts';
 import { canonicalPath } from '../patterns.ts';
 import { SupervisorLink } from './commit-link.ts';
-import { pathOf, truncates } from './file-guard.ts';
+import { pathOf, throwIfError, truncates, type CallStyle, type FileFunction } from './file-guard.ts';
 import type { FileManager } from './file-manager.ts';
 import { print } from './print.ts';
 
 /** How a path argument is resolved. `target` follows a final symbolic link and may be a descriptor. `link` does not follow it. */
 type PathArgument = 'target' | 'link' | undefined;
-type CallStyle = 'sync' | 'callback' | 'promise';
-type FileFunction = (...values: unknown[]) => unknown;
 
 /** The kind of each function's change, and the arguments that it changes. */
 const CHANGES_BY_FUNCTION: Readonly<Record<string, readonly [FileChange['kind'], ...PathArgument[]]>> = {
@@ -356,10 +354,6 @@ class FileCommitter {
       );
     });
   }
-}
-
-function throwIfError(error: unknown): void {
-  if (error) throw error as Error;
 }
 
 /** `settings` is the value of DQLITE_REPLICATE_SERVICE. */

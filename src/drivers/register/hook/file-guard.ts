@@ -3,7 +3,6 @@
  * because that would not affect the database. Deleting it fails too or, if allowed, deletes the database.
  */
 
-import assert from 'node:assert';
 import { randomUUID } from 'node:crypto';
 import fs from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -38,7 +37,7 @@ const PATH_USES: Readonly<Record<string, readonly PathUse[]>> = {
 
 const DIRECTORY_USES: ReadonlySet<PathUse> = new Set(['tree', 'remove', 'merge']);
 
-type FileFunction = (...values: unknown[]) => unknown;
+export type FileFunction = (...values: unknown[]) => unknown;
 
 export function pathOf(value: unknown): string | undefined {
   if (value instanceof URL) return value.protocol === 'file:' ? fileURLToPath(value) : undefined;
@@ -222,7 +221,12 @@ export function interceptPath(
   return undefined;
 }
 
-type CallStyle = 'sync' | 'callback' | 'promise';
+export type CallStyle = 'sync' | 'callback' | 'promise';
+
+/** The default callback of `fs.close`. */
+export function throwIfError(error: unknown): void {
+  if (error) throw error as Error;
+}
 
 /** Runs a call, and then `done` if it has succeeded. An error of `done` becomes the call's error. */
 function runWithSuccessHook(
@@ -269,7 +273,7 @@ function guardedClose(manager: FileManager, original: FileFunction, style: CallS
     apply(target, self, values: unknown[]) {
       const file = openWrittenFiles.get(values[0]);
       if (!openWrittenFiles.delete(values[0])) return Reflect.apply(target, self, values);
-      if (style === 'callback') values[1] ??= (error: unknown) => assert.ifError(error);
+      if (style === 'callback') values[1] ??= throwIfError;
       const call = (): unknown => Reflect.apply(target, self, values);
       return runWithSuccessHook(style, values, call, () => afterWrite(manager, file!));
     },
