@@ -183,7 +183,7 @@ test('the layer check rejects forbidden imports and accepts the others', () => {
     ['core/log/x.ts', "import init from '@sqlite.org/sqlite-wasm';", 1],
     ['core/pages/x.ts', 'const now = Date.now();', 1],
     ['core/pages/x.ts', '// Date is only in this comment', 0],
-    ['core/server/x.ts', "import { nodeHost } from '../../base/host/index.ts';", 1],
+    ['core/server/x.ts', "import { nodejsHost } from '../../base/host/index.ts';", 1],
     ['core/server/x.ts', "import type { Clock } from '../../base/host/index.ts';", 0],
     ['core/server/x.ts', "import type { Client } from '../../client/index.ts';", 1],
     ['client/x.ts', "import type { Engine } from '../core/engine/index.ts';", 1],

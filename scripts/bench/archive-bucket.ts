@@ -7,7 +7,7 @@ import { DAY_MS } from '../../src/recovery/archive/archived-node.ts';
 import { parseChunkName } from '../../src/recovery/archive/format/names.ts';
 import { connect } from '../../src/client/index.ts';
 import { clusterStatus } from '../../src/client/cluster/index.ts';
-import { nodeHost, silentLogger } from '../../src/base/host/index.ts';
+import { nodejsHost, silentLogger } from '../../src/base/host/index.ts';
 import { Log } from '../../src/core/log/index.ts';
 import { IdFile } from '../../src/core/replica/id-file.ts';
 import { openPast } from '../../src/recovery/point-in-time/index.ts';
@@ -45,7 +45,7 @@ async function continueIn(
   address: string,
   { workload, lastIndex: index, term }: ArchiveWorld,
 ): Promise<void> {
-  const host = nodeHost();
+  const host = nodejsHost();
   const configuration = { servers: [{ id: 1n, address, role: 'voter' as const }] };
   const log = await Log.open({ ...host, directory, logger: silentLogger });
   await log.bootstrap(configuration);
@@ -85,8 +85,8 @@ async function startNodes(folder: string, s3: FakeS3, world: ArchiveWorld): Prom
 async function measureNodes(s3: FakeS3, nodes: readonly NodeProcess[], idleMs: number): Promise<void> {
   const servers = nodes.map(({ address }) => address);
   const leader = async (): Promise<NodeProcess> => {
-    await until(async () => (await clusterStatus(nodeHost(), servers)).mayFail === 1, 'three voters');
-    const { leader: found } = await clusterStatus(nodeHost(), servers);
+    await until(async () => (await clusterStatus(nodejsHost(), servers)).mayFail === 1, 'three voters');
+    const { leader: found } = await clusterStatus(nodejsHost(), servers);
     return nodes.find(({ address }) => address === found?.address)!;
   };
   await leader();

@@ -3,7 +3,7 @@
 import { once } from 'node:events';
 import net from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { encodeUtf8, Writer } from '../../src/base/lib/bytes.ts';
+import { encodeUtf8, ByteWriter } from '../../src/base/lib/bytes.ts';
 import { connect } from '../../src/client/index.ts';
 import { encodeRequest, protocolVersion } from '../../src/protocol/wire/index.ts';
 import { startCluster } from './cluster.ts';
@@ -15,7 +15,7 @@ const PAUSE_MS = 3;
 
 /** A listener that discards its events, so that this process can keep up with many. */
 async function listen(address: string, table: string): Promise<net.Socket> {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   writer.uint64(protocolVersion.current);
   encodeRequest(writer, { kind: 'watch', name: encodeUtf8('bench'), notBefore: 0, json: `{"tables":["${table}"]}` });
   const socket = net.connect(Number(address.split(':')[1]), '127.0.0.1');

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import path from 'node:path';
-import { nodeHost } from '../../src/base/host/index.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
 import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { DATABASE, writeSyntheticArchive } from '../../test/support/archive/synthetic-archive.ts';
 import type { Outcome, Task } from './history-load.ts';
@@ -25,7 +25,7 @@ export const history: Benchmark = {
     const archive = path.join(directory, 'archive');
     const target = path.join(directory, 'output');
     const databaseBytes = size * 2 ** 20;
-    const { rowCount, yesterday, versionOf } = await writeSyntheticArchive(await nodeHost().objectsAt(archive), {
+    const { rowCount, yesterday, versionOf } = await writeSyntheticArchive(await nodejsHost().objectsAt(archive), {
       databaseBytes,
       logBytes: (databaseBytes * percent) / 100,
       nowMs: Date.now(),

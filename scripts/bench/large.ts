@@ -2,7 +2,7 @@
 
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
-import { nodeHost } from '../../src/base/host/index.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
 import { administer, type Client } from '../../src/client/index.ts';
 import { forkInstantly } from '../../src/recovery/index.ts';
 import { median } from '../../test/support/median.ts';
@@ -107,7 +107,7 @@ async function fork(base: string, { size: mib, rounds }: Plan): Promise<void> {
   const rows = await fill(db, mib);
   await db.close();
   for (let round = 1; round <= rounds; round++) {
-    const target = { host: nodeHost(), servers: [node.address], database: `copy-${round}.db` };
+    const target = { host: nodejsHost(), servers: [node.address], database: `copy-${round}.db` };
     const ms = await timed(() => forkInstantly('source.db', target));
     const copy = await open([node], target.database);
     await updateOne(copy, rows);

@@ -9,7 +9,7 @@ import { once } from 'node:events';
 import { setTimeout } from 'node:timers/promises';
 import { connect, DqliteError, type Client } from '../../src/client/index.ts';
 import { clusterStatus } from '../../src/client/cluster/index.ts';
-import { nodeHost } from '../../src/base/host/index.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
 import { startCluster, type NodeProcess } from './cluster.ts';
 import type { LoadResult } from './load.ts';
 import type { Benchmark, Plan } from './plan.ts';
@@ -130,7 +130,7 @@ async function persistent<T>(work: () => Promise<T>): Promise<T> {
 
 async function termOf(nodes: readonly NodeProcess[]): Promise<number> {
   const { term } = await clusterStatus(
-    nodeHost(),
+    nodejsHost(),
     nodes.map(({ address }) => address),
   );
   return term ?? 0;

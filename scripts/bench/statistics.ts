@@ -20,10 +20,10 @@ const SWITCH = `const meter = (globalThis.meter ??= (process.on('SIGUSR2', () =>
 const SKIPPED: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   'core/engine/statistics/meter.js': {
     ...Object.fromEntries(
-      ['recordRun', 'beginWait', 'endWait', 'waitUnlessSendable', 'advance', 'end'].map(name => [name, '']),
+      ['recordRun', 'beginWait', 'endWait', 'beginCommitWait', 'advance', 'end'].map(name => [name, '']),
     ),
     measure: 'work()',
-    untilSendable: 'callback',
+    wrapSendable: 'callback',
   },
   'core/sqlite/sqlite.js': { elapsedMs: '0' },
   'core/sqlite/statement.js': { '#collectCounts': '' },

@@ -1,6 +1,6 @@
 /** The benchmark workloads, as encoded requests. Each connection has one request in flight. */
 
-import { encodeUtf8, Writer } from '../../src/base/lib/bytes.ts';
+import { encodeUtf8, ByteWriter } from '../../src/base/lib/bytes.ts';
 import { encodeRequest, ParameterTuple, valueType, type WireRequest } from '../../src/protocol/wire/index.ts';
 
 export const DATABASE = 'bench.db';
@@ -54,7 +54,7 @@ export function statementText(name: StatementName): string {
 }
 
 export function bytesOf(request: WireRequest): Buffer {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   encodeRequest(writer, request);
   return Buffer.from(writer.copy());
 }

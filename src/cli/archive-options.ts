@@ -1,7 +1,7 @@
 /** The S3 options of the archive and the witness. */
 
 import type { S3Options } from '../base/host/index.ts';
-import { optionalVariable } from '../base/lib/environment.ts';
+import { readEnvOptional } from '../base/lib/environment.ts';
 import { nonEmptyVariable } from './environment.ts';
 import { section, text, type OptionTable } from './options.ts';
 
@@ -16,9 +16,9 @@ type S3OptionName =
   | 'sts-endpoint';
 type S3Values = { readonly [Name in `s3-${S3OptionName}`]?: string | undefined };
 
-const HEADING = 'S3 (also set by environment variables such as DQLITE_S3_ENDPOINT; see docs/operations/s3.md)';
+const S3_HEADING = 'S3 (also set by environment variables such as DQLITE_S3_ENDPOINT; see docs/operations/s3.md)';
 
-export const S3_OPTIONS: OptionTable<S3Values> = section(HEADING, {
+export const S3_OPTIONS: OptionTable<S3Values> = section(S3_HEADING, {
   's3-endpoint': text('URL')`URL of an S3-compatible server (or AWS_ENDPOINT_URL; default: Amazon S3)`,
   's3-region': text('NAME')`region of the bucket (or AWS_REGION; default: us-east-1)`,
   's3-addressing': text('STYLE')`path or virtual (default: virtual for Amazon S3, path for other endpoints)`,
@@ -31,22 +31,22 @@ export const S3_OPTIONS: OptionTable<S3Values> = section(HEADING, {
 });
 
 /** The options of the two authentication methods. A flag for one method disables the environment variables of the other. */
-const KEY_FLAGS = ['s3-keys-file', 's3-profile'] as const;
-const TOKEN_FLAGS = ['s3-token-file', 's3-role', 's3-sts-endpoint'] as const;
+const ACCESS_KEY_FLAGS = ['s3-keys-file', 's3-profile'] as const;
+const WEB_IDENTITY_FLAGS = ['s3-token-file', 's3-role', 's3-sts-endpoint'] as const;
 
 /** Each `--s3-*` option defaults to its `DQLITE_S3_*` variable. Throws DqliteError CONFIGURATION. */
 export function archiveLocationOf<To extends string | undefined>(to: To, values: S3Values): { to: To } & S3Options {
   const isGiven = (name: keyof S3Values): boolean => values[name] !== undefined;
-  const overridden: readonly string[] = KEY_FLAGS.some(isGiven)
-    ? TOKEN_FLAGS
-    : TOKEN_FLAGS.some(isGiven)
-      ? KEY_FLAGS
+  const overridden: readonly string[] = ACCESS_KEY_FLAGS.some(isGiven)
+    ? WEB_IDENTITY_FLAGS
+    : WEB_IDENTITY_FLAGS.some(isGiven)
+      ? ACCESS_KEY_FLAGS
       : [];
   const setting = (name: keyof S3Values): string | undefined =>
     values[name] ??
     (overridden.includes(name)
       ? undefined
-      : optionalVariable(process.env, `DQLITE_${name.toUpperCase().replaceAll('-', '_')}`));
+      : readEnvOptional(process.env, `DQLITE_${name.toUpperCase().replaceAll('-', '_')}`));
   return {
     to,
     endpoint: values['s3-endpoint'] ?? nonEmptyVariable('DQLITE_S3_ENDPOINT'),

@@ -2,7 +2,7 @@
 
 import { DqliteError } from '../base/lib/errors.ts';
 import { LeaderAccess } from '../client/internal.ts';
-import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
+import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { optionsHelp, parseOptions } from './options.ts';
 
 export const USAGE: string = `dqlite-node bootstrap -s <host:port,...>
@@ -24,15 +24,15 @@ const STARTUP_WAIT_MS = 60_000;
 /** How long to wait for the member list of an existing cluster, which may have no leader. */
 const MEMBER_LIST_TIMEOUT_MS = 3000;
 /** The delay before the reason for waiting is printed. Newly started nodes are normally ready sooner. */
-const NOTICE_DELAY_MS = 3000;
+const WAIT_NOTICE_DELAY_MS = 3000;
 
 export async function run(args: string[]): Promise<number> {
   const values = parseOptions(args, CONNECTION_OPTIONS);
-  const { servers, host } = connectionOf(values);
+  const { servers, host } = clusterTargetOf(values);
   const startMs = performance.now();
   let printed = '';
   const onWait = ({ message, sqliteName }: DqliteError): void => {
-    if (message === printed || performance.now() - startMs < NOTICE_DELAY_MS) return;
+    if (message === printed || performance.now() - startMs < WAIT_NOTICE_DELAY_MS) return;
     printed = message;
     console.error(`waiting${sqliteName === 'SQLITE_BUSY' ? '' : `, up to ${STARTUP_WAIT_MS / 1000}s`}: ${message}`);
   };

@@ -1,20 +1,20 @@
 /** `dqlite-node cluster`: shows or changes the cluster configuration, one operation per invocation. */
 
 import { sleep } from '../base/host/index.ts';
-import { bytesText } from '../base/lib/bytes-text.ts';
+import { formatBytes } from '../base/lib/bytes-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { toJson } from '../base/lib/json.ts';
 import { witnessLocationError } from '../base/lib/witness-location.ts';
 import { clusterStatus, type ClusterStatus } from '../client/cluster/index.ts';
 import type { ClusterPermissions, Cluster } from '../client/index.ts';
 import { LeaderAccess, type ClientHost } from '../client/internal.ts';
-import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
+import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { flag, optionsHelp, parseArguments } from './options.ts';
 import { resolveClient, parsePermission, permissionsTable, enforcementText } from './permissions.ts';
 import {
   describeServers,
   listDatabases,
-  serverAddress,
+  parseServerAddress,
   parseServerId,
   resolveServer,
   parseServerRole,
@@ -22,7 +22,7 @@ import {
   type TextTable,
 } from './shell/cluster-admin.ts';
 import { ShellOutput } from './shell/io.ts';
-import { formatter, type OutputMode } from './shell/modes.ts';
+import { createFormatter, type OutputMode } from './shell/modes.ts';
 import { witnessText } from './status-text.ts';
 import { withUsageErrors, didYouMean, UsageError } from './usage.ts';
 
@@ -77,7 +77,7 @@ const SUBCOMMAND_ARGUMENTS: Readonly<Record<string, string>> = {
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
   const words = commandArguments(positionals);
-  const { servers, host } = connectionOf(values);
+  const { servers, host } = clusterTargetOf(values);
   const { cluster } = new LeaderAccess(host, servers);
   if (words[0] === 'witness') await runWitness(words[1], { cluster, host, servers }, values.json === true);
   else await runSubcommand(words, cluster, values.json === true ? 'json' : process.stdout.isTTY ? 'box' : 'list');
@@ -123,7 +123,7 @@ async function runSubcommand(
     case 'add': {
       const id = withUsageErrors(() => parseServerId(first!));
       const role = third === undefined ? 'spare' : withUsageErrors(() => parseServerRole(third));
-      await cluster.add({ id, address: withUsageErrors(() => serverAddress(second!)), role });
+      await cluster.add({ id, address: withUsageErrors(() => parseServerAddress(second!)), role });
       break;
     }
     case 'assign': {
@@ -143,7 +143,7 @@ async function runSubcommand(
       break;
     case 'databases': {
       const table = await listDatabases(cluster);
-      const rows = table.rows.map(([name, bytes]) => [name!, bytesText(Number(bytes))]);
+      const rows = table.rows.map(([name, bytes]) => [name!, formatBytes(Number(bytes))]);
       await printTable(mode, mode === 'box' ? { columns: ['name', 'size'], rows } : table);
       break;
     }
@@ -188,7 +188,7 @@ async function printPermissions(mode: OutputMode, permissions: ClusterPermission
 }
 
 async function printTable(mode: OutputMode, { columns, rows }: TextTable): Promise<void> {
-  const format = formatter(columns, { mode, headers: undefined, nullText: undefined });
+  const format = createFormatter(columns, { mode, headers: undefined, nullText: undefined });
   await new ShellOutput(process.stdout).write(format.rows(rows) + format.end());
 }
 

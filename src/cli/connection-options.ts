@@ -4,7 +4,7 @@ import { statSync } from 'node:fs';
 import {
   readCredentialFile,
   createClientHost,
-  nodeHost,
+  nodejsHost,
   parseAddress,
   validateServerAddresses,
   type Host,
@@ -45,12 +45,12 @@ export const CONNECTION_OPTIONS: OptionTable<ClientValues> = section('Connection
  * Returns the servers and a host that connects with the given secret or certificates. It falls back to plaintext only
  * if `mayBePlain` returns true. Throws UsageError or DqliteError CONFIGURATION.
  */
-export function connectionOf(
+export function clusterTargetOf(
   values: ClientValues,
   mayBePlain?: () => boolean,
 ): { readonly servers: string[]; readonly host: Host } {
   const servers = serversOf(values);
-  return { servers, host: createClientHost(nodeHost(), clientProtectionOf(values), mayBePlain) };
+  return { servers, host: createClientHost(nodejsHost(), clientProtectionOf(values), mayBePlain) };
 }
 
 /** Reads the files specified in the options. Throws UsageError or DqliteError CONFIGURATION. */
@@ -112,7 +112,7 @@ export function addressOption(text: string, option: string): string {
   try {
     return validateServerAddresses([text])[0]!;
   } catch (error) {
-    throw invalidAddress(option, error);
+    throw invalidAddressError(option, error);
   }
 }
 
@@ -121,9 +121,9 @@ export function checkMemberAddress(address: string, option: string): void {
   try {
     parseAddress(address);
   } catch (error) {
-    throw invalidAddress(option, error);
+    throw invalidAddressError(option, error);
   }
 }
 
-const invalidAddress = (option: string, error: unknown): UsageError =>
+const invalidAddressError = (option: string, error: unknown): UsageError =>
   new UsageError(`${option}: ${messageOf(error)}: expected host:port, [ipv6]:port or @name`);

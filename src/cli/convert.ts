@@ -1,6 +1,6 @@
 /** `dqlite-node convert`: makes a data directory usable by C dqlite and by versions before 0.5.0. */
 
-import { nodeHost, silentLogger } from '../base/host/index.ts';
+import { nodejsHost, silentLogger } from '../base/host/index.ts';
 import { convertToFullSnapshot, surveyDirectory } from '../recovery/index.ts';
 import { compatibilitySections } from './inspect-text.ts';
 import { parseArguments } from './options.ts';
@@ -17,7 +17,7 @@ or repeat. If you start this version on the directory again, it returns to the p
 
 export async function run(args: string[]): Promise<number> {
   const [directory] = positionalArguments(parseArguments(args, {}).positionals, ['dir']);
-  const host = nodeHost();
+  const host = nodejsHost();
   const isConverted = await withProgress('converting', update => convertToFullSnapshot(host, directory, update));
   console.log(
     isConverted

@@ -1,11 +1,11 @@
 /** `dqlite-node delete`: deletes a database from a running cluster. */
 
-import { bytesText } from '../base/lib/bytes-text.ts';
+import { formatBytes } from '../base/lib/bytes-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { SQLITE_READONLY_FROZEN } from '../base/lib/sqlite-codes.ts';
 import { checkDatabaseExists, LeaderAccess } from '../client/internal.ts';
 import { askConfirmation } from './confirm.ts';
-import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
+import { CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
 import { flag, optionsHelp, parseArguments } from './options.ts';
 import { SqlSession } from './shell/session.ts';
 import { positionalArguments } from './usage.ts';
@@ -23,7 +23,7 @@ ${optionsHelp(OPTIONS)}`;
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
   const [database] = positionalArguments(positionals, ['database']);
-  const { servers, host } = connectionOf(values);
+  const { servers, host } = clusterTargetOf(values);
   const access = new LeaderAccess(host, servers);
   const { address } = await access.cluster.leader();
   const absent = await checkDatabaseExists(access.cluster, database);
@@ -31,7 +31,7 @@ export async function run(args: string[]): Promise<number> {
   // Ignore errors, because C dqlite cannot list its databases.
   const listed = (await access.cluster.databases().catch(() => [])).find(({ name }) => name === database);
   if (values.yes !== true) {
-    const size = listed === undefined ? '' : ` (${bytesText(listed.bytes)})`;
+    const size = listed === undefined ? '' : ` (${formatBytes(listed.bytes)})`;
     console.log(`The database ${database}${size} will be deleted from the cluster at ${address}.`);
     if (!(await askConfirmation())) {
       console.log('Nothing was changed.');

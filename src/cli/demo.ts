@@ -174,7 +174,7 @@ async function runDemo(
 }
 
 /** Sleeps without keeping the process alive. The child processes of the nodes keep it alive. */
-const pause = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms).unref());
+const sleepUnref = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms).unref());
 
 async function waitForVoters(client: Client, count: number): Promise<void> {
   const endMs = performance.now() + START_TIMEOUT_MS;
@@ -182,7 +182,7 @@ async function waitForVoters(client: Client, count: number): Promise<void> {
     const voters = (await client.cluster.servers()).filter(({ role }) => role === 'voter');
     if (voters.length === count) return;
     if (performance.now() > endMs) throw new DqliteError('TIMEOUT', `${voters.length} of ${count} nodes are voters`);
-    await pause(POLL_MS);
+    await sleepUnref(POLL_MS);
   }
 }
 
@@ -193,7 +193,7 @@ async function demonstrateFailover(client: Client, nodes: readonly DemoNode[], p
   await writer.waitForWrites(200);
   const victim = byAddress((await client.cluster.leader()).address);
   if (pauseMs > 0) console.log(`The leader, node ${victim.number}, will be killed in ${pauseMs / 1000}s ...`);
-  await pause(pauseMs);
+  await sleepUnref(pauseMs);
   console.log(`A client is inserting rows continuously. Killing node ${victim.number}, the leader, with SIGKILL ...`);
   const before = writer.acknowledged;
   await victim.kill('SIGKILL');
@@ -202,7 +202,7 @@ async function demonstrateFailover(client: Client, nodes: readonly DemoNode[], p
   console.log(
     `Node ${successor.number} is the new leader. Longest pause between acknowledged writes: ${writer.longestGapMs}ms.`,
   );
-  await pause(pauseMs);
+  await sleepUnref(pauseMs);
   await victim.start();
   console.log(`Node ${victim.number} restarted and rejoined as a follower.`);
   await writer.waitForWrites(writer.acknowledged + 100);
@@ -281,7 +281,7 @@ function openInBrowser(url: string): boolean {
   return true;
 }
 
-const PAUSE_MS = 100;
+const VISIT_INTERVAL_MS = 100;
 
 /** Writes and reads until the client is closed, so that the console has something to show. */
 async function simulateVisitors(client: Client): Promise<void> {
@@ -295,6 +295,6 @@ async function simulateVisitors(client: Client): Promise<void> {
       // Stop once the client is closed. Ignore other errors, which are expected while the cluster has no leader.
       if (error instanceof DqliteError && error.code === 'CLOSED') return;
     }
-    await new Promise(resolve => setTimeout(resolve, PAUSE_MS));
+    await new Promise(resolve => setTimeout(resolve, VISIT_INTERVAL_MS));
   }
 }

@@ -1,13 +1,13 @@
 /** Defaults for options from `DQLITE_*` variables. An option on the command line always takes precedence. */
 
-import { addressList, strictVariable, optionalVariable } from '../base/lib/environment.ts';
+import { readEnvAddresses, readEnvStrict, readEnvOptional } from '../base/lib/environment.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 
 /** The synchronous driver's address variables. Commands read them too, so that they work in an application's environment. */
 const DRIVER_SERVER_VARIABLES = ['DQLITE_JOIN', 'DQLITE_ADDRESS'];
 
 /** Calls `read`, and converts a TypeError to DqliteError CONFIGURATION. */
-function readVariable<T>(read: () => T): T {
+function withConfigErrors<T>(read: () => T): T {
   try {
     return read();
   } catch (error) {
@@ -17,12 +17,14 @@ function readVariable<T>(read: () => T): T {
 
 /** Reads a variable that selects the data to operate on. Throws DqliteError CONFIGURATION if it is empty. */
 export const nonEmptyVariable = (name: string): string | undefined =>
-  readVariable(() => strictVariable(process.env, name));
+  withConfigErrors(() => readEnvStrict(process.env, name));
 
 /** Returns the first variable that lists servers, with its addresses. Throws DqliteError CONFIGURATION. */
 export function serversVariable(): { readonly name: string; readonly servers: readonly string[] } | undefined {
   const name = ['DQLITE_SERVERS', ...DRIVER_SERVER_VARIABLES].find(one => process.env[one] !== undefined);
-  return name === undefined ? undefined : { name, servers: readVariable(() => addressList(process.env, name)!) };
+  return name === undefined
+    ? undefined
+    : { name, servers: withConfigErrors(() => readEnvAddresses(process.env, name)!) };
 }
 
 /**
@@ -32,11 +34,11 @@ export function serversVariable(): { readonly name: string; readonly servers: re
 export function secretFileVariable(servers: readonly string[] | undefined): string | undefined {
   // Parse without validation, because a malformed variable must not fail a command that does not need it.
   const listed = (name: string): string[] =>
-    optionalVariable(process.env, name)
+    readEnvOptional(process.env, name)
       ?.split(/[\s,"']+/)
       .filter(Boolean) ?? [];
   const application = DRIVER_SERVER_VARIABLES.flatMap(listed);
   const known = [...application, ...listed('DQLITE_SERVERS')];
   const isOther = application.length > 0 && servers?.some(server => known.includes(server)) === false;
-  return isOther ? undefined : optionalVariable(process.env, 'DQLITE_SECRET_FILE');
+  return isOther ? undefined : readEnvOptional(process.env, 'DQLITE_SECRET_FILE');
 }

@@ -5,7 +5,7 @@ import fs from 'node:fs';
 import { constants, tmpdir } from 'node:os';
 import path from 'node:path';
 import type { Logger } from '../base/host/index.ts';
-import { strictVariable, optionalVariable } from '../base/lib/environment.ts';
+import { readEnvStrict, readEnvOptional } from '../base/lib/environment.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { pathWithShim, withHook } from '../drivers/register/index.ts';
 import { text, optionsHelp, parseArguments } from './options.ts';
@@ -74,7 +74,7 @@ async function loadEnvironment(directory: string): Promise<NodeJS.ProcessEnv> {
   const address = settings.env['DQLITE_ADDRESS'] ?? '';
   const endpoint = parseEndpoint(address);
   if (endpoint !== undefined && !(await probe(endpoint))) throw fail(`its node ${address} is down`, notReady);
-  const secret = settings.needsSecret ? optionalVariable(process.env, 'DQLITE_SECRET') : undefined;
+  const secret = settings.needsSecret ? readEnvOptional(process.env, 'DQLITE_SECRET') : undefined;
   if (settings.needsSecret && secret === undefined)
     throw fail('DQLITE_SECRET is not set', 'set it to the value that "dqlite-node run" has');
   const own = Object.entries(process.env).filter(([name]) => !SUPERVISOR_VARIABLES.test(name));
@@ -89,7 +89,7 @@ export async function run(args: string[]): Promise<number> {
     throw new UsageError(`unexpected argument "${positionals[0]}": put -- before the command`);
   if (!program) throw new UsageError('missing the command, such as: -- npm run reset-password');
   const directory =
-    values.dir ?? withUsageErrors(() => strictVariable(process.env, 'DQLITE_DIRECTORY')) ?? 'dqlite-data';
+    values.dir ?? withUsageErrors(() => readEnvStrict(process.env, 'DQLITE_DIRECTORY')) ?? 'dqlite-data';
   const env = await loadEnvironment(path.resolve(directory));
   const shims = fs.mkdtempSync(path.join(tmpdir(), 'dqlite-node-exec-'));
   try {

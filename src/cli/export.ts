@@ -2,7 +2,7 @@
 
 import { countWithNoun } from '../base/lib/counted.ts';
 import { exportDatabase, exportMatching, type ExportedDatabase } from '../recovery/index.ts';
-import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
+import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { MATCH_OPTIONS, matchOption, runOnMatchingDatabases } from './match.ts';
 import { flag, optionsHelp, parseArguments, checkDependentOptions } from './options.ts';
 import { withProgress } from './progress.ts';
@@ -25,7 +25,7 @@ ${optionsHelp(OPTIONS)}`;
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
-  const { servers, host } = connectionOf(values);
+  const { servers, host } = clusterTargetOf(values);
   const { force = false, resume = false } = values;
   if (force && resume) throw new UsageError('--force cannot be combined with --resume');
   if (matchOption(values) !== undefined) {

@@ -7,7 +7,7 @@ import {
   ARCHIVE_READER_OPTIONS,
   withRestoreProgress,
 } from './archive-reader.ts';
-import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
+import { CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
 import { atOption } from './restore-point.ts';
 import { text, optionsHelp, parseArguments } from './options.ts';
 import { positionalArguments, UsageError } from './usage.ts';
@@ -34,7 +34,7 @@ export async function run(args: string[]): Promise<number> {
   const { as } = values;
   if (as === undefined || as === '') throw new UsageError('--as is required: the name of the copy');
   const at = atOption(values.at);
-  const target = { ...connectionOf(values), database: as };
+  const target = { ...clusterTargetOf(values), database: as };
   await checkForkTarget(target);
   const isCurrent = (values.at ?? values.from ?? values.cluster) === undefined;
   const entry = isCurrent ? await forkInstantly(database, target) : undefined;

@@ -66,7 +66,7 @@ export async function run(args: string[]): Promise<number> {
   const [since, until] = (['since', 'until'] as const).map(name => restorePointOption(values[name], Date.now(), name));
   const output = { limit: (values.limit ?? (isJson ? 0 : DEFAULT_COUNT)) || Infinity, isJson };
   if (tables?.includes('') === true) throw new UsageError('--table requires a name');
-  const options = { ...restorePointOptionsOf(values, until), onLag: warnOfLag };
+  const options = { ...restorePointOptionsOf(values, until), onLag: warnOfArchiveLag };
   if (entry === undefined) await showCommits(options, database, { tables, minRows, since }, output);
   else if (typeof database !== 'string') throw new UsageError('--entry requires a database name instead of --match');
   else if ((since ?? until ?? minRows) === undefined) await showRows(options, database, { entry, tables }, output);
@@ -74,7 +74,7 @@ export async function run(args: string[]): Promise<number> {
   return 0;
 }
 
-function warnOfLag(entry = 0): void {
+function warnOfArchiveLag(entry = 0): void {
   console.error(`the archive is behind, so commits after entry ${entry} are missing: "dqlite-node status" shows why`);
 }
 
@@ -90,7 +90,11 @@ async function showCommits(
     (isJson ? console.error : console.log)(
       `For earlier commits, add --until ${isAbandoned ? isoTime(timeMs) : entry}.`,
     );
-  for await (const { entries, absentTables, oldest, nextLarge } of windowsWithProgress(options, database, filter)) {
+  for await (const { entries, absentTables, oldestCommit, nextLarge } of windowsWithProgress(
+    options,
+    database,
+    filter,
+  )) {
     for (const name of isFirst && typeof database === 'string' ? absentTables : []) {
       console.error(`${subject} has no table "${name}" at this point: searching for a dropped table of that name`);
     }
@@ -104,7 +108,7 @@ async function showCommits(
       if (!(await writeLine(isJson ? JSON.stringify(entryJson(entry)) : text))) return;
     }
     if (count === limit && nextLarge !== undefined) return showNext(nextLarge);
-    if (process.stderr.isTTY && entries.length === 0) console.error(`searched back to ${isoTime(oldest.timeMs)}`);
+    if (process.stderr.isTTY && entries.length === 0) console.error(`searched back to ${isoTime(oldestCommit.timeMs)}`);
   }
   if (count === 0 && !isJson) console.log(`the archive has no ${isFirst ? '' : 'matching '}commits to ${subject}`);
 }

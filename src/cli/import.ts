@@ -2,7 +2,7 @@
 
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { bytesText } from '../base/lib/bytes-text.ts';
+import { formatBytes } from '../base/lib/bytes-text.ts';
 import { countWithNoun } from '../base/lib/counted.ts';
 import {
   importDatabase,
@@ -12,7 +12,7 @@ import {
   type DatabaseImportOptions,
 } from '../recovery/index.ts';
 import { openSource, type SourceFiles } from '../recovery/source/index.ts';
-import { addressOption, connectionOf, CONNECTION_OPTIONS, clientProtectionOf } from './connection-options.ts';
+import { addressOption, clusterTargetOf, CONNECTION_OPTIONS, clientProtectionOf } from './connection-options.ts';
 import { flag, text, optionsHelp, parseArguments } from './options.ts';
 import { startTemporaryNode } from './temporary-node.ts';
 import { withProgress } from './progress.ts';
@@ -56,7 +56,7 @@ Foreign keys and CHECK constraints are not checked.`;
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
-  const { servers, host } = connectionOf(values);
+  const { servers, host } = clusterTargetOf(values);
   const [database, file] = positionalArguments(positionals, ['database', 'file']);
   const modes = { add: values.add === true, restart: values.restart === true, replace: values.replace === true };
   if (Object.values(modes).filter(Boolean).length > 1) {
@@ -104,7 +104,7 @@ async function importFile(files: SourceFiles, options: Omit<DatabaseImportOption
         checkSource: () => files.checkUnchanged(),
         onProgress: ({ bytes, table, rows }) => {
           if (table === undefined) update(bytes, source.size);
-          else update(read, source.size, `${bytesText(read)}, ${rows} rows, ${table}`);
+          else update(read, source.size, `${formatBytes(read)}, ${rows} rows, ${table}`);
         },
       }),
     );

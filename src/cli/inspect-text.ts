@@ -52,7 +52,7 @@ export function inspectText(
       ? [olderSnapshotLines(state.damagedSnapshot)]
       : []),
     ...(hasUncheckedDamage(report) ? [uncheckedDamageLines(report)] : []),
-    ...(report.snapshots.some(({ isRootFile }) => isRootFile) ? [CONVERT_LINES] : []),
+    ...(report.snapshots.some(({ isRootFile }) => isRootFile) ? [CONVERT_HINT_LINES] : []),
     ...compatibilitySections(report),
     section('metadata', report.metadata.map(metadataText), 'none (this node has never stored a term or vote)'),
     section('configuration', configurationLines(report), 'none'),
@@ -93,7 +93,7 @@ function stateText(state: DirectoryState, report: DirectorySurvey): string {
   }
 }
 
-const CONVERT_LINES = [
+const CONVERT_HINT_LINES = [
   'This directory uses the page file. Run "dqlite-node convert" before you start C dqlite or a version before 0.5.0 on it.',
 ];
 

@@ -1,7 +1,7 @@
 /** `dqlite-node inspect`: shows the contents of a data directory, or extracts a database. Never writes to the directory. */
 
-import { nodeHost, silentLogger } from '../base/host/index.ts';
-import { bytesText } from '../base/lib/bytes-text.ts';
+import { nodejsHost, silentLogger } from '../base/host/index.ts';
+import { formatBytes } from '../base/lib/bytes-text.ts';
 import { toJson } from '../base/lib/json.ts';
 import {
   assessDirectory,
@@ -47,7 +47,7 @@ export async function run(args: string[]): Promise<number> {
 }
 
 async function printReport(directory: string, withEntries: boolean, asJson: boolean): Promise<number> {
-  const host = nodeHost();
+  const host = nodejsHost();
   const entries: EntryReport[] = [];
   const { report, state } = await withProgress('reading', async update => {
     const report = await surveyDirectory({
@@ -72,8 +72,8 @@ async function runDump(options: Omit<DirectoryDumpOptions, 'host' | 'onProgress'
   const { pages, index, zeroed } = await withProgress('dumping', update =>
     dumpDatabase({
       ...options,
-      host: nodeHost(),
-      onProgress: (work, done, total) => update(done, total, `${work} ${bytesText(done)}`),
+      host: nodejsHost(),
+      onProgress: (work, done, total) => update(done, total, `${work} ${formatBytes(done)}`),
     }),
   );
   console.log(`${options.database} as of entry ${index}: ${pages} pages written to ${options.path}`);

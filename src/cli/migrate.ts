@@ -54,7 +54,7 @@ export async function run(args: string[]): Promise<number> {
     return await (status ? printStatuses : migrateMatching)(databases, directory, values);
   }
   const [database, directory] = positionalArguments(positionals, ['database', 'directory']);
-  if (/[*?]/.test(database)) await rejectPattern(database, access());
+  if (/[*?]/.test(database)) await checkNotPattern(database, access());
   await using db = await connect({ ...access(), database, create: values['no-create'] !== true });
   if (status) return await printStatus(db, directory, { ignoreHistory });
   const names = await db.migrate(directory, {
@@ -75,7 +75,7 @@ export async function run(args: string[]): Promise<number> {
 }
 
 /** Throws if `name` looks like a pattern without --match. The command would otherwise create a database with that name. */
-async function rejectPattern(name: string, options: Omit<ConnectOptions, 'database'>): Promise<void> {
+async function checkNotPattern(name: string, options: Omit<ConnectOptions, 'database'>): Promise<void> {
   await using databases = await connectMany(options);
   const matching = await databases.list(name);
   if (matching.length === 0 || matching.some(database => database.name === name)) return;

@@ -5,7 +5,7 @@ import { DqliteError } from '../base/lib/errors.ts';
 import { parseNodeReport } from '../client/cluster/index.ts';
 import { requestReport, LeaderAccess, requireFencing, type WireConnection } from '../client/internal.ts';
 import type { ApplicationStatus } from '../protocol/lease/index.ts';
-import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
+import { CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
 import { duration, text, optionsHelp, parseArguments } from './options.ts';
 import { resolveServer } from './shell/cluster-admin.ts';
 import { requestLease } from './supervisor/index.ts';
@@ -31,7 +31,7 @@ export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
   const [server] = positionalArguments(positionals, ['server']);
   const seconds = values['timeout-seconds'] ?? 300;
-  const { servers, host } = connectionOf(values);
+  const { servers, host } = clusterTargetOf(values);
   const { clock } = host;
   const access = new LeaderAccess(host, servers);
   const withLeader = async <T>(work: (connection: WireConnection) => Promise<T>): Promise<T> => {

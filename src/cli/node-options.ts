@@ -9,7 +9,7 @@ import {
   type LogLevel,
 } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import { valueLines, withoutQuotes } from '../base/lib/user-text.ts';
+import { parseValueLines, withoutQuotes } from '../base/lib/user-text.ts';
 import type { NodeOptions } from '../node/index.ts';
 import { isClusterPrefix, isHttpToken, NODE_OPTION_RANGES } from '../node/options.ts';
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
@@ -26,7 +26,7 @@ import {
   duration,
   flag,
   integer,
-  custom,
+  customOption,
   repeated,
   section,
   size,
@@ -36,7 +36,7 @@ import {
 } from './options.ts';
 import { idOption, requiredOption, timeOption, UsageError } from './usage.ts';
 
-const uint64Option = (min: bigint) => custom('N', (name, value) => idOption(name, value, min));
+const uint64Option = (min: bigint) => customOption('N', (name, value) => idOption(name, value, min));
 const timeLimitOption = duration(0, 3_600_000);
 const downtimeOption = duration(1, 12_000 * 86_400);
 
@@ -59,7 +59,7 @@ const SECURITY_SECTION = section('Security (see docs/operations/security.md)', {
     and clients (or put the contents in DQLITE_SECRET)`,
   ...TLS_OPTIONS,
   'tls-member-ca': text('FILE')`CA that issues node certificates (default: any accepted certificate can act as a node)`,
-  'plain-text-until': custom('TIME', timeOption)`also accept unencrypted connections until this time
+  'plain-text-until': customOption('TIME', timeOption)`also accept unencrypted connections until this time
     (2026-12-31T12:00Z), to enable TLS on a running cluster`,
   insecure: flag`run without a secret, even on a non-loopback address or if the node previously used a secret. Anyone
     who can reach the node can read and write`,
@@ -245,7 +245,7 @@ export function httpOptionsOf(given: NodeValues): NodeOptions['http'] {
 
 /** Reads one token per line. Throws DqliteError CONFIGURATION with the line number, but never the token. */
 function readTokens(file: string): string[] {
-  const lines = valueLines(readCredentialFile(file));
+  const lines = parseValueLines(readCredentialFile(file));
   if (lines.length === 0) throw new DqliteError('CONFIGURATION', `${file} contains no tokens`);
   return lines.flatMap(({ text, line }) => {
     const token = withoutQuotes(text);

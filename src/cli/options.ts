@@ -38,7 +38,10 @@ function optionBuilder<Value>(option: Omit<Option<Value>, 'help'>): OptionBuilde
   return (help, ...inserted) => ({ ...option, help: String.raw(help, ...inserted) });
 }
 
-export function custom<Value>(placeholder: string, parse: (name: string, text: string) => Value): OptionBuilder<Value> {
+export function customOption<Value>(
+  placeholder: string,
+  parse: (name: string, text: string) => Value,
+): OptionBuilder<Value> {
   return optionBuilder({ type: 'string', placeholder, parse });
 }
 
@@ -50,16 +53,16 @@ export const repeated = (placeholder: string): OptionBuilder<string[]> =>
   optionBuilder({ type: 'string', placeholder, multiple: true });
 
 export const integer = (min: number, max: number = Number.MAX_SAFE_INTEGER): OptionBuilder<number> =>
-  custom('N', (name, value) => numberOption(name, value, [min, max])!);
+  customOption('N', (name, value) => numberOption(name, value, [min, max])!);
 
 /** A duration option. Its value, `min` and `max` use the unit in the option's name, such as seconds for `--hold-seconds`. */
 export const duration = (min: number, max: number): OptionBuilder<number> =>
-  custom('DURATION', (name, value) => durationOption(name as DurationName, value, [min, max])!);
+  customOption('DURATION', (name, value) => durationOption(name as DurationName, value, [min, max])!);
 
-export const size: OptionBuilder<number> = custom('SIZE', sizeOption);
+export const size: OptionBuilder<number> = customOption('SIZE', sizeOption);
 
 export const choice = <Word extends string>(placeholder: string, words: readonly Word[]): OptionBuilder<Word> =>
-  custom(placeholder, (name, value) => choiceOption(name, value, words));
+  customOption(placeholder, (name, value) => choiceOption(name, value, words));
 
 /** Lists the options under a heading in the help. */
 export function section<T extends AnyOptionTable>(heading: string, table: T): T {

@@ -5,7 +5,7 @@ import { statSync } from 'node:fs';
 import type { Cluster, ClusterPermissions, Permission } from '../client/index.ts';
 import { clientIdOfCertificate, readCredentialFile } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import { valueLines, withoutQuotes } from '../base/lib/user-text.ts';
+import { parseValueLines, withoutQuotes } from '../base/lib/user-text.ts';
 import type { TextTable } from './shell/cluster-admin.ts';
 
 const PERMISSIONS: readonly string[] = ['read', 'write', 'owner', 'admin'] satisfies Permission[];
@@ -63,7 +63,7 @@ function readClientFile(word: string): NamedClient {
 
 /** Returns the only token in a file. Throws DqliteError CONFIGURATION. */
 function parseSingleToken(text: string, file: string): string {
-  const [token = '', ...others] = valueLines(text).map(line => withoutQuotes(line.text));
+  const [token = '', ...others] = parseValueLines(text).map(line => withoutQuotes(line.text));
   if (token.startsWith('dqlite-secret-')) {
     throw new DqliteError('CONFIGURATION', `${file} is the cluster secret, which always gives full access`);
   }

@@ -1,6 +1,6 @@
 /** Draws a progress bar on stderr if stderr is a terminal. */
 
-import { bytesText } from '../base/lib/bytes-text.ts';
+import { formatBytes } from '../base/lib/bytes-text.ts';
 
 const INTERVAL_MS = 100;
 const BAR_WIDTH = 24;
@@ -22,7 +22,7 @@ export async function withProgress<T>(title: string, work: (update: ProgressCall
     const filled = Math.round(part * BAR_WIDTH);
     const bar = '#'.repeat(filled) + '.'.repeat(BAR_WIDTH - filled);
     const percent = String(Math.floor(part * 100)).padStart(3);
-    const line = `${title} [${bar}] ${percent}% ${detail ?? bytesText(done)}`;
+    const line = `${title} [${bar}] ${percent}% ${detail ?? formatBytes(done)}`;
     process.stderr.write(`\r${line.slice(0, (process.stderr.columns ?? 80) - 1)}\u001B[K`);
   };
   try {

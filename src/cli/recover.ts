@@ -2,7 +2,7 @@
 
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { nodeHost } from '../base/host/index.ts';
+import { nodejsHost } from '../base/host/index.ts';
 import { isSameAddress } from '../base/lib/address-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { ROLES } from '../client/internal.ts';
@@ -48,7 +48,7 @@ export async function run(args: string[]): Promise<number> {
   const dir = requiredOption('dir', values.dir);
   const configuration = parseMembers(values.member ?? []);
   const s3 = archiveLocationOf(undefined, values);
-  const host = nodeHost();
+  const host = nodejsHost();
   const present = await inspectRecoverable(host, dir);
   const idFile = await IdFile.open(host.files, dir);
   const { self } = idFile;

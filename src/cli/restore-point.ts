@@ -1,6 +1,6 @@
 /** The options that specify a restore point: a time, or the number of a log entry. */
 
-import { parseRestorePoint, timeText } from '../base/host/index.ts';
+import { parseRestorePoint, formatLocalTime } from '../base/host/index.ts';
 import type { RestoreTarget } from '../recovery/index.ts';
 import { withUsageErrors } from './usage.ts';
 
@@ -13,8 +13,8 @@ export function restorePointOption(text: string | undefined, nowMs: number, opti
 }
 
 /** Returns a line that shows how a restore point was interpreted; undefined if it is unambiguous. */
-export function interpretationText(target: RestoreTarget): string | undefined {
-  if (target instanceof Date) return `restore point: ${timeText(target)} (${target.toISOString()})`;
+export function parsedTargetText(target: RestoreTarget): string | undefined {
+  if (target instanceof Date) return `restore point: ${formatLocalTime(target)} (${target.toISOString()})`;
   if (target === undefined || target < UNIX_TIME_THRESHOLD) return undefined;
   return `restore point: log entry ${target} (for a Unix time, write @${target})`;
 }
@@ -22,7 +22,7 @@ export function interpretationText(target: RestoreTarget): string | undefined {
 /** Parses `--at` and prints its interpretation to stderr, because stdout may carry data. Throws UsageError. */
 export function atOption(text: string | undefined): RestoreTarget {
   const target = restorePointOption(text, Date.now());
-  const line = interpretationText(target);
+  const line = parsedTargetText(target);
   if (line !== undefined) console.error(line);
   return target;
 }

@@ -1,7 +1,7 @@
 /** `dqlite-node restore`: restores a cluster's databases from its archive to a point in time. */
 
 import { statSync } from 'node:fs';
-import { nodeHost } from '../base/host/index.ts';
+import { nodejsHost } from '../base/host/index.ts';
 import { countWithNoun } from '../base/lib/counted.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { checkDirectory, checkOutput, clusterListText, shortId } from '../recovery/index.ts';
@@ -58,9 +58,9 @@ export async function run(args: string[]): Promise<number> {
     return database === undefined ? listArchive(options) : showChanges({ ...options, at }, database, '--at');
   }
   const target = outputPath(dir, address, positionals);
-  if (dir !== undefined) await checkDirectory(nodeHost(), dir);
-  else if (database !== undefined) await checkOutput({ files: nodeHost().files, path: target, force });
-  else checkTarget(target);
+  if (dir !== undefined) await checkDirectory(nodejsHost(), dir);
+  else if (database !== undefined) await checkOutput({ files: nodejsHost().files, path: target, force });
+  else checkOutputDirectory(target);
   const past = await openRestorePoint({ ...options, at });
   try {
     const { databases, entry } = past;
@@ -111,7 +111,7 @@ function outputPath(dir: string | undefined, address: string | undefined, positi
   return dir;
 }
 
-function checkTarget(directory: string): void {
+function checkOutputDirectory(directory: string): void {
   if (statSync(directory, { throwIfNoEntry: false })?.isDirectory() === false) {
     throw new DqliteError('CONFIGURATION', `${directory} is a file, but restoring all databases requires a directory`, {
       hint: 'specify a directory, or restore one database with --database NAME FILE',
@@ -129,17 +129,17 @@ async function listArchive(options: PastOptions & { readonly archive: PlaceOptio
   const { cluster, spans, abandoned = [] } = await listMoments(options);
   console.log(`cluster ${cluster}`);
   if (spans.length === 0) console.log('nothing can be restored yet: a base snapshot is still being written');
-  showSpans(spans, '');
+  printRestorableRanges(spans, '');
   for (const { untilMs, spans: earlier } of abandoned.toReversed()) {
     console.log(
       `At ${timeText(untilMs)} the cluster was reverted to older data. To restore an abandoned state, specify a time:`,
     );
-    showSpans(earlier, '  ');
+    printRestorableRanges(earlier, '  ');
   }
   return spans.length === 0 ? 1 : 0;
 }
 
-function showSpans(spans: readonly Span[], indent: string): void {
+function printRestorableRanges(spans: readonly Span[], indent: string): void {
   for (const [position, { first, last, fromMs, toMs, isLate }] of spans.entries()) {
     if (position > 0) console.log(`${indent}entries ${spans[position - 1]!.last + 1} to ${first - 1} are missing`);
     const note = isLate ? ' (some times are estimates, because the entries were archived late)' : '';

@@ -1,7 +1,7 @@
 /** Implements `dqlite-node run --replicate`: loads the hook into the application, imports its files, and keeps local copies. */
 
-import { nodeHost, waitAtMost, type Logger } from '../base/host/index.ts';
-import { optionalVariable } from '../base/lib/environment.ts';
+import { nodejsHost, waitAtMost, type Logger } from '../base/host/index.ts';
+import { readEnvOptional } from '../base/lib/environment.ts';
 import { messageOf } from '../base/lib/errors.ts';
 import type { Cluster } from '../client/index.ts';
 import {
@@ -95,7 +95,7 @@ export class FileReplication {
   /** Replicates files that are not databases. Undefined without `--replicate-files`. */
   readonly #service: FileService | undefined;
   readonly #maxAgeMs: number | undefined;
-  readonly #clock = nodeHost().clock;
+  readonly #clock = nodejsHost().clock;
   #findGlobChange: (() => string | undefined) | undefined = undefined;
   #running:
     | { readonly supervised: SupervisedFiles; readonly machine: Machine; readonly store: WithoutFilesOptions }
@@ -107,13 +107,13 @@ export class FileReplication {
     { reserved, ...launch }: LaunchOptions,
   ): Promise<FileReplication | undefined> {
     const { env } = process;
-    const lists = values.replicate ?? [optionalVariable(env, 'DQLITE_REPLICATE') ?? []].flat();
-    const globLists = values['replicate-files'] ?? [optionalVariable(env, 'DQLITE_REPLICATE_FILES') ?? []].flat();
+    const lists = values.replicate ?? [readEnvOptional(env, 'DQLITE_REPLICATE') ?? []].flat();
+    const globLists = values['replicate-files'] ?? [readEnvOptional(env, 'DQLITE_REPLICATE_FILES') ?? []].flat();
     if (lists.length + globLists.length === 0) return undefined;
     const text = values['file-age-seconds'];
     const age = text === 'off' ? text : durationOption('file-age-seconds', text, [1, WEEK_SECONDS])?.toString();
     const patterns = splitLists(lists);
-    const local = splitLists(values.local ?? [optionalVariable(env, 'DQLITE_LOCAL') ?? '']);
+    const local = splitLists(values.local ?? [readEnvOptional(env, 'DQLITE_LOCAL') ?? '']);
     const globs = splitLists(globLists);
     if (lists.length > 0 && patterns.length === 0)
       throw new UsageError('--replicate requires the path of a database file');

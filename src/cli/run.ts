@@ -3,14 +3,14 @@
 import path from 'node:path';
 import {
   createClientHost,
-  nodeHost,
+  nodejsHost,
   sleep,
   stderrLogger,
   type Host,
   type Logger,
   type Protection,
 } from '../base/host/index.ts';
-import { addressList, strictVariable, optionalVariable } from '../base/lib/environment.ts';
+import { readEnvAddresses, readEnvStrict, readEnvOptional } from '../base/lib/environment.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { surveyCluster } from '../client/cluster/index.ts';
 import { LeaderAccess } from '../client/internal.ts';
@@ -77,7 +77,7 @@ export async function run(args: string[]): Promise<number> {
   const protection = protectionOf(values);
   const reserved = reservedPathsOf(options, protection);
   const files = await FileReplication.open(values, { command, directory: options.directory, reserved });
-  const host = createClientHost(nodeHost(), protection);
+  const host = createClientHost(nodejsHost(), protection);
   const times = leaseTimeouts(timingOf(options).electionTimeoutMs);
   const env = { ...environmentOf(options, protection), ...files?.env };
   if (files === undefined)
@@ -147,12 +147,12 @@ function parseCommandLine(args: string[]): { readonly values: RunValues; readonl
   }
   const { env } = process;
   try {
-    const hasSecret = optionalVariable(env, 'DQLITE_SECRET') !== undefined;
+    const hasSecret = readEnvOptional(env, 'DQLITE_SECRET') !== undefined;
     const filled = {
-      address: values.address ?? strictVariable(env, 'DQLITE_ADDRESS'),
-      join: values.join ?? addressList(env, 'DQLITE_JOIN'),
-      dir: values.dir ?? strictVariable(env, 'DQLITE_DIRECTORY') ?? 'dqlite-data',
-      'secret-file': values['secret-file'] ?? (hasSecret ? undefined : optionalVariable(env, 'DQLITE_SECRET_FILE')),
+      address: values.address ?? readEnvStrict(env, 'DQLITE_ADDRESS'),
+      join: values.join ?? readEnvAddresses(env, 'DQLITE_JOIN'),
+      dir: values.dir ?? readEnvStrict(env, 'DQLITE_DIRECTORY') ?? 'dqlite-data',
+      'secret-file': values['secret-file'] ?? (hasSecret ? undefined : readEnvOptional(env, 'DQLITE_SECRET_FILE')),
     };
     return { values: { ...values, ...filled }, command };
   } catch (error) {

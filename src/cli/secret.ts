@@ -3,9 +3,9 @@
 import { fchmodSync, fstatSync } from 'node:fs';
 import {
   readCredentialFile,
-  clientFile,
+  formatClientFile,
   createSecret,
-  individualClientFile,
+  issueClientFile,
   parseSecretFile,
   type SecretKeys,
 } from '../base/host/index.ts';
@@ -48,11 +48,11 @@ export async function run(args: string[]): Promise<number> {
   const keys = readFile(positionals[0]!);
   if (name === undefined) {
     if (former !== undefined) throw new UsageError('--former requires --name');
-    print(clientFile(keys));
+    print(formatClientFile(keys));
     return 0;
   }
   if (!CLIENT_NAME_PATTERN.test(name)) throw new UsageError('--name must be 1 to 60 letters, digits, ".", "_" or "-"');
-  const { text, client } = individualClientFile(keys, name, former === undefined ? undefined : readFile(former));
+  const { text, client } = issueClientFile(keys, name, former === undefined ? undefined : readFile(former));
   print(text);
   console.error(`${name} is ${client}`);
   return 0;

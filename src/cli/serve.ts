@@ -80,7 +80,7 @@ export async function startNode(values: NodeValues, options: NodeOptions, logger
   const failed = new Promise<unknown>(resolve => (failure = resolve));
   const node = await Node.start({ ...options, ...protection, onFailure: error => failure?.(error) });
   flushCompileCache();
-  warnOfAddress(options.address, node.boundAddress, protection, logger);
+  warnOfUnsafeAddress(options.address, node.boundAddress, protection, logger);
   const renewals = watchCredentials(values, node, protection, logger);
   const close = (): Promise<void> => {
     for (const renewal of renewals) clearInterval(renewal);
@@ -89,7 +89,7 @@ export async function startNode(values: NodeValues, options: NodeOptions, logger
   return { node, failed, close };
 }
 
-function warnOfAddress(address: string, boundAddress: string, protection: Protection, logger: Logger): void {
+function warnOfUnsafeAddress(address: string, boundAddress: string, protection: Protection, logger: Logger): void {
   if (isWildcard(address)) {
     logger.warn(
       { address },

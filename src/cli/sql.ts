@@ -1,12 +1,12 @@
 /** `dqlite-node sql`: an interactive SQL shell, which can also run a script. */
 
 import { openRestorePoint, restorePointOptionsOf, ARCHIVE_READER_OPTIONS } from './archive-reader.ts';
-import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
+import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { atOption } from './restore-point.ts';
 import {
   choice,
   flag,
-  custom,
+  customOption,
   text,
   optionsHelp,
   parseArguments,
@@ -14,8 +14,8 @@ import {
   type OptionValues,
 } from './options.ts';
 import { runCommand } from './shell/commands.ts';
-import { Completion } from './shell/completion.ts';
-import { Editor } from './shell/editor.ts';
+import { TabCompleter } from './shell/completion.ts';
+import { LineEditor } from './shell/editor.ts';
 import { ShellOutput, OutputClosed, decodeText } from './shell/io.ts';
 import { OUTPUT_MODES, type OutputMode } from './shell/modes.ts';
 import { ShellScript } from './shell/script.ts';
@@ -23,7 +23,7 @@ import { asyncItems } from './shell/session.ts';
 import { Shell } from './shell/shell.ts';
 import { UsageError } from './usage.ts';
 
-const onOrOff = custom('on|off', (name, value) => {
+const onOffOption = customOption('on|off', (name, value) => {
   if (value !== 'on' && value !== 'off') throw new UsageError(`--${name} must be on or off, not "${value}"`);
   return value === 'on';
 });
@@ -35,10 +35,10 @@ const OPTIONS = {
   )`output format: ${OUTPUT_MODES.join(', ')} (default: box on a terminal, otherwise list)`,
   json: flag`short for --mode json`,
   csv: flag`short for --mode csv`,
-  headers: onOrOff`print column names (default: on in csv mode, off in list mode)`,
+  headers: onOffOption`print column names (default: on in csv mode, off in list mode)`,
   'no-create': flag`fail if the database does not exist, instead of creating it with the first write`,
   'double-quoted-strings': flag`treat a double-quoted name that is not a column as a string (needed for old dumps)`,
-  'foreign-keys': onOrOff`enforce foreign keys (default: on, but a script that defines tables may load child rows first
+  'foreign-keys': onOffOption`enforce foreign keys (default: on, but a script that defines tables may load child rows first
     and rebuild tables)`,
   encoding: text('NAME')`encoding of scripts that are not UTF-8 or UTF-16, such as windows-1252`,
   at: text('TIME')`query the database as it was at a restore point: "10 minutes ago", 2026-12-24T09:30, or a log entry
@@ -67,7 +67,7 @@ export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
   const at = atOption(values.at);
   checkDependentOptions(values, 'at', Object.keys(ARCHIVE_READER_OPTIONS));
-  const access = connectionOf(values);
+  const access = clusterTargetOf(values);
   const [database, text, ...more] = positionals;
   if (database === undefined || database === '') throw new UsageError('missing <database>');
   if (text === undefined && LOOKS_LIKE_SQL.test(database)) {
@@ -145,7 +145,7 @@ async function runScript(shell: Shell, text: string | undefined): Promise<number
 
 async function runInteractive(shell: Shell, greeting: string): Promise<number> {
   const script = new ShellScript(shell, undefined);
-  const completion = new Completion(shell);
+  const completion = new TabCompleter(shell);
   const interrupted = (): void => {
     if (shell.interrupt()) return;
     process.stdout.write('^C\n');
@@ -153,7 +153,7 @@ async function runInteractive(shell: Shell, greeting: string): Promise<number> {
     script.reset();
     editor.cancelReadLine();
   };
-  const editor = new Editor(interrupted, (before, after) => completion.complete(script.pending, before, after));
+  const editor = new LineEditor(interrupted, (before, after) => completion.complete(script.pending, before, after));
   try {
     await shell.print(greeting);
     await shell.warnOfNewDatabase();

@@ -8,7 +8,7 @@ import {
   type WitnessStatus,
 } from '../client/cluster/index.ts';
 import type { ApplicationStatus } from '../protocol/lease/index.ts';
-import { bytesText } from '../base/lib/bytes-text.ts';
+import { formatBytes } from '../base/lib/bytes-text.ts';
 import { countWithNoun } from '../base/lib/counted.ts';
 import { alignColumns, onOneLine } from './shell/width.ts';
 import { durationText } from './units.ts';
@@ -108,7 +108,7 @@ function storageRows({ address, storage }: MemberStatus): string[][] {
   const { cacheHits, cacheMisses, pageFileBytes, diskBytes, diskFreeBytes } = storage;
   const reads = cacheHits + cacheMisses;
   const rate = reads === 0 ? 'no reads' : `${((100 * cacheHits) / reads).toFixed(1)}%`;
-  return [[address, ...[pageFileBytes, diskBytes, diskFreeBytes].map(bytes => bytesText(bytes)), rate]];
+  return [[address, ...[pageFileBytes, diskBytes, diskFreeBytes].map(bytes => formatBytes(bytes)), rate]];
 }
 
 export function restartCheckText({ problems, restartBlockers, warnings, writes }: ClusterStatus): string {
@@ -144,7 +144,7 @@ function stateText({ state, lag, silentMs, hasAnswered }: MemberStatus): string 
     const entries = countWithNoun(lag.entries, 'entry', 'entries');
     // Under load, even an up-to-date member always has some entries in flight.
     parts.push(
-      `${entries} ${state === 'upToDate' ? 'in flight' : 'behind'} (${bytesText(lag.bytes)}, ${durationText(lag.ms)})`,
+      `${entries} ${state === 'upToDate' ? 'in flight' : 'behind'} (${formatBytes(lag.bytes)}, ${durationText(lag.ms)})`,
     );
   }
   return parts.join(', ');

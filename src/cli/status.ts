@@ -2,7 +2,7 @@
 
 import { toJson } from '../base/lib/json.ts';
 import { clusterStatus } from '../client/cluster/index.ts';
-import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
+import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { flag, optionsHelp, parseOptions } from './options.ts';
 import { ShellOutput } from './shell/io.ts';
 import { restartCheckText, statusText } from './status-text.ts';
@@ -31,7 +31,7 @@ Exit codes:
 export async function run(args: string[]): Promise<number> {
   const values = parseOptions(args, OPTIONS);
   let allowsPlaintext = false;
-  const { servers, host } = connectionOf(values, () => allowsPlaintext);
+  const { servers, host } = clusterTargetOf(values, () => allowsPlaintext);
   let status = await clusterStatus(host, servers);
   if (!status.isHealthy && status.members.some(({ encryption }) => encryption?.plainTextUntil !== undefined)) {
     // The cluster is switching to encryption. Retry with plaintext allowed, for the members that have not restarted yet.

@@ -1,6 +1,6 @@
 /** Starts the embedded node of a stopped application, so that a command can use its databases. */
 
-import { nodeHost, sleep, type Protection } from '../base/host/index.ts';
+import { nodejsHost, sleep, type Protection } from '../base/host/index.ts';
 import { isSameAddress } from '../base/lib/address-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { Node } from '../node/index.ts';
@@ -41,7 +41,7 @@ export async function startTemporaryNode({ servers, ...options }: TemporaryNodeO
 
 /** Starts the node, retrying while its directory is locked. Returns undefined if another process keeps the lock. */
 async function startWhenUnlocked(directory: string, start: () => Promise<Node>): Promise<Node | undefined> {
-  const { clock } = nodeHost();
+  const { clock } = nodejsHost();
   const startMs = clock.monotonicMs();
   for (let attempt = 1; ; attempt++) {
     try {

@@ -9,7 +9,7 @@ import {
   type StatisticsReport,
 } from '../base/lib/statement-statistics.ts';
 import { checkDatabaseExists, LeaderAccess } from '../client/internal.ts';
-import { addressOption, CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
+import { addressOption, CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
 import { choice, flag, text, optionsHelp, parseArguments } from './options.ts';
 import { ShellOutput } from './shell/io.ts';
 import { planLines } from './shell/plan.ts';
@@ -73,7 +73,7 @@ export async function run(args: string[]): Promise<number> {
   if (values.databases && (sort === 'p99Ms' || sort === 'maxMs')) {
     throw new UsageError(`--sort ${values.sort} cannot be combined with --databases`);
   }
-  const { servers, host } = connectionOf(values);
+  const { servers, host } = clusterTargetOf(values);
   const { cluster } = new LeaderAccess(host, servers);
   const output = new ShellOutput(process.stdout);
   if (values.reset) {
@@ -97,18 +97,18 @@ export async function run(args: string[]): Promise<number> {
     const rows = databases.map(totals => [...totalCells(totals), onOneLine(totals.database)]);
     lines = values.json
       ? [JSON.stringify({ ...report, databases }, undefined, 2)]
-      : [...summary(report), ...table([...TOTAL_HEADERS, 'DATABASE'], rows, 1)];
+      : [...summaryLines(report), ...tableLines([...TOTAL_HEADERS, 'DATABASE'], rows, 1)];
   } else if (values.json) {
     lines = [JSON.stringify(report, undefined, 2)];
   } else {
     const details = report.statements.flatMap((statement, i) => detailLines(statement, i + 1, values.plans === true));
-    lines = [...summary(report), ...statementTable(report.statements, output.columns), ...details];
+    lines = [...summaryLines(report), ...statementTable(report.statements, output.columns), ...details];
   }
   await output.write(`${lines.join('\n').trimEnd()}\n`);
   return 0;
 }
 
-function summary({ node, since, databases, evicted }: StatisticsReport): string[] {
+function summaryLines({ node, since, databases, evicted }: StatisticsReport): string[] {
   const sum = (name: keyof StatementTotals): number => databases.reduce((total, each) => total + each[name], 0);
   const calls = `${countWithNoun(sum('calls'), 'call')} in ${countWithNoun(databases.length, 'database')}`;
   const dropped = evicted === 0 ? '' : ` ${countWithNoun(evicted, 'cheap statement')} had to be evicted from the list.`;
@@ -138,11 +138,16 @@ function statementTable(statements: readonly StatementStatistics[], screenWidth:
     onOneLine(statement.database),
     onOneLine(statement.sql),
   ]);
-  return table(['#', ...TOTAL_HEADERS.toSpliced(3, 0, 'P99'), 'DATABASE', 'STATEMENT'], rows, 2, screenWidth);
+  return tableLines(['#', ...TOTAL_HEADERS.toSpliced(3, 0, 'P99'), 'DATABASE', 'STATEMENT'], rows, 2, screenWidth);
 }
 
 /** Formats a table. The last `textColumns` columns are left-aligned, and the others are right-aligned. */
-function table(headers: string[], rows: readonly string[][], textColumns: number, screenWidth = Infinity): string[] {
+function tableLines(
+  headers: string[],
+  rows: readonly string[][],
+  textColumns: number,
+  screenWidth = Infinity,
+): string[] {
   if (rows.length === 0) return [];
   const all = [headers, ...rows];
   const widths = headers.slice(0, -1).map((_, i) => Math.max(...all.map(row => displayWidth(row[i]!))));

@@ -21,7 +21,7 @@ import { showChanges } from './changes.ts';
 import { commandText, withOptionValue } from './command-text.ts';
 import { askConfirmation } from './confirm.ts';
 import { CONNECTION_OPTIONS } from './connection-options.ts';
-import { restorePointOption, interpretationText } from './restore-point.ts';
+import { restorePointOption, parsedTargetText } from './restore-point.ts';
 import { flag, integer, repeated, text, optionsHelp, parseArguments, checkDependentOptions } from './options.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
@@ -71,7 +71,7 @@ export async function run(args: string[]): Promise<number> {
     if (missing === true && tables === undefined) throw new UsageError('--missing requires --table');
     if (tables?.includes('') === true) throw new UsageError('--table requires a name');
   }
-  const interpretation = interpretationText(to);
+  const interpretation = parsedTargetText(to);
   if (interpretation !== undefined) console.log(interpretation);
   try {
     if (values.find === true) return await showChanges(restorePointOptionsOf(values, to), database, '--to', tables);
@@ -132,7 +132,7 @@ async function undo(past: Past, database: string, options: UndoOptions, command:
     else if (differences.some(({ added }) => added > 0))
       console.log('To revert one commit and keep later writes, use --entry.');
   }
-  if (!(await isConfirmed(command))) return 1;
+  if (!(await confirmUndo(command))) return 1;
   showNotes(await withRestoreProgress(past, () => past.undo(database, options)), shown);
   const except = shown.size > 0 ? ', except as noted' : '';
   if (missing) console.log(`Restored missing data in ${name} from entry ${past.entry}${except}.`);
@@ -158,7 +158,7 @@ async function revert(
     if (differences.length > 0) console.log('No rows can be reverted; nothing was changed.');
     return 0;
   }
-  if (!(await isConfirmed(command))) return 1;
+  if (!(await confirmUndo(command))) return 1;
   showNotes(await commit.revert(options), shown);
   console.log(`Reverted entry ${commit.entry}${shown.size > 0 ? ', except as noted' : ''}.`);
   return 0;
@@ -180,7 +180,7 @@ function showNotes(notes: readonly string[], shown: Set<string>): void {
   }
 }
 
-async function isConfirmed(command: string | undefined): Promise<boolean> {
+async function confirmUndo(command: string | undefined): Promise<boolean> {
   if (command === undefined || (await askConfirmation(`to confirm, run: ${command}`))) return true;
   console.log(`Nothing was changed. To run this undo later: ${command}`);
   return false;

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { silentLogger } from '../base/host/index.ts';
-import { bytesText } from '../base/lib/bytes-text.ts';
+import { formatBytes } from '../base/lib/bytes-text.ts';
 import { NODE_OPTIONS, nodeOptionsOf } from './node-options.ts';
 import { parseOptions } from './options.ts';
 import { durationOption, durationText, sizeOption } from './units.ts';
@@ -44,7 +44,7 @@ test('serve passes parsed sizes and durations to the node', () => {
 });
 
 test('prints sizes and durations in the form that options accept', () => {
-  assert.deepEqual([0, 999, 4144, 999_600, 2e9].map(bytesText), ['0B', '999B', '4.1kB', '1MB', '2GB']);
+  assert.deepEqual([0, 999, 4144, 999_600, 2e9].map(formatBytes), ['0B', '999B', '4.1kB', '1MB', '2GB']);
   assert.deepEqual([8200, 30_000, 600_000, 10_800_000, 259_200_000].map(durationText), [
     '8.2s',
     '30s',

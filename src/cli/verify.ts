@@ -1,7 +1,7 @@
 /** `dqlite-node verify`: checks that the databases of a running cluster can be restored from its archive. */
 
 import { LeaderAccess } from '../client/internal.ts';
-import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
+import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { optionsHelp, parseOptions } from './options.ts';
 
 export const USAGE: string = `dqlite-node verify -s <host:port,...>
@@ -13,7 +13,7 @@ ${optionsHelp(CONNECTION_OPTIONS)}`;
 
 export async function run(args: string[]): Promise<number> {
   const values = parseOptions(args, CONNECTION_OPTIONS);
-  const { servers, host } = connectionOf(values);
+  const { servers, host } = clusterTargetOf(values);
   const { cluster } = new LeaderAccess(host, servers);
   const { entry, defect } = await cluster.verifyArchive();
   console.log(

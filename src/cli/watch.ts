@@ -3,7 +3,7 @@
 import { Client, type ChangeEvent, type ChangesOptions } from '../client/index.ts';
 import { checkDatabaseExists, AS_STORED } from '../client/internal.ts';
 import { feedOptionsError } from '../protocol/feed-position.ts';
-import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
+import { CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
 import { flag, repeated, text, optionsHelp, parseArguments } from './options.ts';
 import { writeLine } from './shell/io.ts';
 import { positionalArguments, UsageError } from './usage.ts';
@@ -29,7 +29,7 @@ export async function run(args: string[]): Promise<number> {
   if (tables?.includes('') === true) throw new UsageError('--table requires a name');
   const problem = feedOptionsError({ tables, after });
   if (problem !== undefined) throw new UsageError(problem.replace('"after"', '--after'));
-  const { servers, host } = connectionOf(values);
+  const { servers, host } = clusterTargetOf(values);
   const db = await Client.connect({ servers, database }, host);
   try {
     await warnOfMissingTables(db, database, tables ?? []);

@@ -32,7 +32,7 @@ import { transactionLeftOpenError, poolHazardError } from './parsing/connection-
 import { Executor } from './query/executor.ts';
 import { ParsedSql, ParsedSqlCache, impliedTransactionStatus, type BoundSql } from './parsing/parsed-sql.ts';
 import type { OpenedStream } from './query/row-iterator.ts';
-import { requestToken, StatementDispatcher } from './query/statement-dispatcher.ts';
+import { requestReadToken, StatementDispatcher } from './query/statement-dispatcher.ts';
 import { eventChannels } from './tracing/events.ts';
 import { runTransaction, type TransactionContext } from './transactions/transaction-runner.ts';
 import { Reserved, type Transaction } from './transactions/transaction.ts';
@@ -66,7 +66,7 @@ export interface SharedResources {
   readonly sockets: PerNodeSockets | undefined;
   readonly limit: ConnectionLimit;
   /** The separate limit for the connections of distributed locks. */
-  readonly lockLimit: ConnectionLimit;
+  readonly lockConnectionLimit: ConnectionLimit;
 }
 
 interface ClientLinks {
@@ -148,7 +148,7 @@ export class Client extends Executor implements AsyncDisposable {
       pool: this.#pool,
       singleCaller: this.#singleCallerGuard,
       replica: this.#replica,
-      format: options => this.format(options),
+      format: options => this.rowFormatOf(options),
     });
     this.#transactionContext = {
       host,
@@ -163,7 +163,7 @@ export class Client extends Executor implements AsyncDisposable {
           this.#replica?.recordWrite(session, failure === undefined);
           this.#pool.release(session, failure);
         }
-        this.#publishTransaction(startMs, failure);
+        this.#emitTransactionEvent(startMs, failure);
       },
     };
     this.#streamContext = { host, finder, settings, sockets, streams: new Set() };
@@ -219,7 +219,7 @@ export class Client extends Executor implements AsyncDisposable {
    *     const notes = await replica.sql`SELECT * FROM note`.with({ after: token });
    */
   token(options: CallOptions = {}): Promise<string> {
-    return this.#pool.run(() => this.#dispatcher.askLeader(requestToken, options));
+    return this.#pool.run(() => this.#dispatcher.askLeader(requestReadToken, options));
   }
 
   /**
@@ -237,7 +237,7 @@ export class Client extends Executor implements AsyncDisposable {
     return {
       context: this.#streamContext,
       database: this.#settings.database,
-      format: overrides => this.format(overrides),
+      format: overrides => this.rowFormatOf(overrides),
       token: signal => this.token({ signal }),
       checkOpen: () => this.#checkOpen(),
     };
@@ -273,7 +273,7 @@ export class Client extends Executor implements AsyncDisposable {
         const plan = Object.assign(new ParsedSql(sql), { needsLeader: true });
         return this.iterate({ plan, parameters }, { integers: 'number', timeoutMs: 0, signal });
       },
-      markSeen: token => replica?.markSeen(token),
+      requireReadsAfter: token => replica?.requireReadsAfter(token),
     });
   }
 
@@ -281,7 +281,7 @@ export class Client extends Executor implements AsyncDisposable {
   override live(bound: BoundSql, options: QueryOptions): AsyncGenerator<unknown[], void> {
     checkCallOptions(options);
     this.#liveQueries ??= new ClientLiveQueries({ ...this.#settings, ...this.#feedSource() });
-    return this.#liveQueries.open(bound, this.format(options), options.signal);
+    return this.#liveQueries.open(bound, this.rowFormatOf(options), options.signal);
   }
 
   // --- Statements -----------------------------------------------------------------------------------------------
@@ -340,7 +340,7 @@ export class Client extends Executor implements AsyncDisposable {
     );
   }
 
-  #publishTransaction(startMs: number, error: unknown): void {
+  #emitTransactionEvent(startMs: number, error: unknown): void {
     const { transaction } = eventChannels;
     if (!transaction.hasSubscribers) return;
     const isUnknown = error instanceof DqliteError && error.committed === 'unknown';
@@ -417,7 +417,7 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   #addLockClient(): Client {
-    const shared = this.#shared && { ...this.#shared, limit: this.#shared.lockLimit };
+    const shared = this.#shared && { ...this.#shared, limit: this.#shared.lockConnectionLimit };
     const lockClient = new Client({ ...this.#settings, ...LOCK_POOL_SETTINGS }, this.#host, { shared, owner: this });
     this.#lockClients.push(lockClient);
     return lockClient;
@@ -465,7 +465,7 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   /** @internal */
-  protected override checkPlan(plan: ParsedSql, isInBatch = false): void {
+  protected override checkAllowed(plan: ParsedSql, isInBatch = false): void {
     if (!isInBatch) this.#checkPoolSafety(plan);
     if (plan.lastTransactionControl === undefined) return;
     // Reject SQL that is certain to leave a transaction open before any of it runs. Other scripts are checked afterwards.

@@ -6,11 +6,11 @@
  *     const users = await db.sql<{ id: number; name: string }>`SELECT id, name FROM user WHERE id > ${10}`;
  */
 
-import { createClientHost, nodeHost, type Dial, type Protection } from '../base/host/index.ts';
+import { createClientHost, nodejsHost, type Dial, type Protection } from '../base/host/index.ts';
 import { Cluster } from './admin/cluster.ts';
 import { Client } from './client.ts';
 import { Databases, type ConnectManyOptions } from './databases/databases.ts';
-import { checkServers, throwUsage } from './options.ts';
+import { checkServers, throwUsageError } from './options.ts';
 import { LeaderFinder } from './transport/leader.ts';
 import type { ConnectOptions } from './types.ts';
 
@@ -93,7 +93,7 @@ export type {
  * no leader is found within `acquireTimeoutMs`. A NO_LEADER message lists each server's response.
  */
 export async function connect(options: ConnectOptions): Promise<Client> {
-  const client = await Client.connect(options, createClientHost(nodeHost(), options));
+  const client = await Client.connect(options, createClientHost(nodejsHost(), options));
   releaseHotReloadedClient(options, client);
   return client;
 }
@@ -107,8 +107,8 @@ export async function connect(options: ConnectOptions): Promise<Client> {
  */
 export async function connectMany(options: ConnectManyOptions): Promise<Databases> {
   if (typeof options !== 'object' || options === null)
-    throwUsage('connectMany() requires an options object', 'pass { servers }');
-  const databases = new Databases(options, createClientHost(nodeHost(), options), true);
+    throwUsageError('connectMany() requires an options object', 'pass { servers }');
+  const databases = new Databases(options, createClientHost(nodejsHost(), options), true);
   await databases.cluster.leader();
   releaseHotReloadedClient({ ...options, database: '' }, databases);
   return databases;
@@ -130,7 +130,7 @@ export function administer({
   readonly acquireTimeoutMs?: number;
 }): Cluster {
   const addresses = checkServers(servers, protection.dial === undefined);
-  const host = createClientHost(nodeHost(), protection);
+  const host = createClientHost(nodejsHost(), protection);
   const finder = new LeaderFinder(host, addresses, connectTimeoutMs);
   return new Cluster(host, finder, { connectTimeoutMs, acquireTimeoutMs });
 }
@@ -141,7 +141,7 @@ interface ReplaceableClient {
 }
 
 /** The key of the latest clients on `globalThis`. Module state would be lost, because a bundler reloads this package too. */
-const LATEST_CLIENTS = Symbol.for('dqlite-node.latestClients');
+const LATEST_CLIENTS_KEY = Symbol.for('dqlite-node.latestClients');
 
 /**
  * A development server evaluates a module again after each edit, and never closes the client that the old version
@@ -151,8 +151,9 @@ const LATEST_CLIENTS = Symbol.for('dqlite-node.latestClients');
 function releaseHotReloadedClient({ servers, database }: ConnectOptions, client: ReplaceableClient): void {
   if (process.env['NODE_ENV'] !== 'development') return;
   // Use weak references, so that closed clients can be garbage-collected.
-  const latest = ((globalThis as { [LATEST_CLIENTS]?: Map<string, WeakRef<ReplaceableClient>> })[LATEST_CLIENTS] ??=
-    new Map());
+  const latest = ((globalThis as { [LATEST_CLIENTS_KEY]?: Map<string, WeakRef<ReplaceableClient>> })[
+    LATEST_CLIENTS_KEY
+  ] ??= new Map());
   const key = JSON.stringify([servers, database]);
   latest.get(key)?.deref()?.releaseIdle();
   latest.set(key, new WeakRef(client));

@@ -20,4 +20,4 @@ export { ROLES } from './transport/leader.ts';
 export { LeaderAccess } from './admin/leader-access.ts';
 export { plainSql, BEGIN_IMMEDIATE, COMMIT, ROLLBACK, STORED_FORMAT, type LeaderSession } from './transport/session.ts';
 export { isDate } from './values/dates.ts';
-export { AS_STORED, STORED_ROWS } from './values/row-decoder.ts';
+export { AS_STORED, STORED_ROW_OPTIONS } from './values/row-decoder.ts';

@@ -33,21 +33,21 @@ const DEFAULTS: Omit<ClientSettings, 'servers' | 'database'> = {
   dateParameters: 'sqlite',
 };
 
-const MAX_TIME_MS = 2 ** 31 - 1;
+const MAX_TIMER_MS = 2 ** 31 - 1;
 const MAX_CONNECTIONS = 10_000;
 
 /** The minimum and maximum of each option. */
 const OPTION_RANGES: Readonly<Partial<Record<keyof ConnectOptions, readonly [number, number]>>> = {
   minConnections: [0, MAX_CONNECTIONS],
   maxConnections: [1, MAX_CONNECTIONS],
-  idleTimeoutMs: [0, MAX_TIME_MS],
-  acquireTimeoutMs: [1, MAX_TIME_MS],
-  checkIntervalMs: [1, MAX_TIME_MS],
-  connectTimeoutMs: [1, MAX_TIME_MS],
-  timeoutMs: [0, MAX_TIME_MS],
-  busyTimeoutMs: [0, MAX_TIME_MS],
-  lockTimeoutMs: [0, MAX_TIME_MS],
-  cancelGraceMs: [0, MAX_TIME_MS],
+  idleTimeoutMs: [0, MAX_TIMER_MS],
+  acquireTimeoutMs: [1, MAX_TIMER_MS],
+  checkIntervalMs: [1, MAX_TIMER_MS],
+  connectTimeoutMs: [1, MAX_TIMER_MS],
+  timeoutMs: [0, MAX_TIMER_MS],
+  busyTimeoutMs: [0, MAX_TIMER_MS],
+  lockTimeoutMs: [0, MAX_TIMER_MS],
+  cancelGraceMs: [0, MAX_TIMER_MS],
 };
 
 export const OPTION_CHOICES: Readonly<Partial<Record<keyof ConnectOptions, readonly unknown[]>>> = {
@@ -60,14 +60,14 @@ export const OPTION_CHOICES: Readonly<Partial<Record<keyof ConnectOptions, reado
   dateParameters: ['sqlite', 'iso'],
 };
 
-export function throwUsage(message: string, hint?: string): never {
+export function throwUsageError(message: string, hint?: string): never {
   throw new DqliteError('USAGE', message, { hint });
 }
 
 /** Validates the options and fills in defaults. See `checkServers` for `isDirect`. Throws DqliteError USAGE. */
 export function resolveSettings(options: ConnectOptions, isDirect = false): ClientSettings {
   if (typeof options !== 'object' || options === null)
-    throwUsage('connect() requires an options object', 'pass { servers, database }');
+    throwUsageError('connect() requires an options object', 'pass { servers, database }');
   const names = [
     'servers',
     'database',
@@ -81,28 +81,30 @@ export function resolveSettings(options: ConnectOptions, isDirect = false): Clie
     'onFenced',
   ];
   for (const [name, value] of Object.entries(options)) {
-    if (!names.includes(name)) throwUsage(`unknown option "${name}"`, `valid options are ${names.join(', ')}`);
+    if (!names.includes(name)) throwUsageError(`unknown option "${name}"`, `valid options are ${names.join(', ')}`);
     if (value === undefined) continue;
     const range = OPTION_RANGES[name as keyof ConnectOptions];
     if (range !== undefined) {
       const isValid = Number.isSafeInteger(value) && value >= range[0] && value <= range[1];
-      if (!isValid) throwUsage(`${name} must be an integer from ${range[0]} to ${range[1]}, not ${String(value)}`);
+      if (!isValid) throwUsageError(`${name} must be an integer from ${range[0]} to ${range[1]}, not ${String(value)}`);
     }
     const choices = OPTION_CHOICES[name as keyof ConnectOptions];
-    if (choices?.includes(value) === false) throwUsage(`${name} must be ${choices.join(' or ')}, not ${String(value)}`);
+    if (choices?.includes(value) === false)
+      throwUsageError(`${name} must be ${choices.join(' or ')}, not ${String(value)}`);
   }
   const { servers, database, dial, epoch, onFenced } = options;
   if (epoch !== undefined && (typeof epoch !== 'string' || parseEpoch(epoch) === undefined))
-    throwUsage(`invalid epoch "${epoch}"`, 'pass the value of DQLITE_EPOCH, which "dqlite-node run" sets');
-  if (onFenced !== undefined && typeof onFenced !== 'function') throwUsage('the "onFenced" option must be a function');
+    throwUsageError(`invalid epoch "${epoch}"`, 'pass the value of DQLITE_EPOCH, which "dqlite-node run" sets');
+  if (onFenced !== undefined && typeof onFenced !== 'function')
+    throwUsageError('the "onFenced" option must be a function');
   if (dial !== undefined && typeof dial !== 'function')
-    throwUsage('the "dial" option must be a function that connects to an address');
+    throwUsageError('the "dial" option must be a function that connects to an address');
   const addresses = checkServers(servers, isDirect && dial === undefined);
-  if (!isDatabaseName(database)) throwUsage('the "database" option must be a database name, such as "app.db"');
+  if (!isDatabaseName(database)) throwUsageError('the "database" option must be a database name, such as "app.db"');
   const explicit = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
   const settings = { ...DEFAULTS, ...explicit, servers: addresses } as ClientSettings;
   if (settings.minConnections > settings.maxConnections)
-    throwUsage('minConnections must not be greater than maxConnections');
+    throwUsageError('minConnections must not be greater than maxConnections');
   return settings;
 }
 
@@ -126,11 +128,11 @@ const TOLERATED_OPTIONS: readonly string[] = ['mode', 'retries', 'lockTimeoutMs'
 export function checkCallOptions(options: QueryOptions): void {
   for (const name in options) {
     const isKnown = CALL_OPTIONS.includes(name) || TOLERATED_OPTIONS.includes(name);
-    if (!isKnown) throwUsage(`unknown option "${name}"`, `valid options are ${CALL_OPTIONS.join(', ')}`);
+    if (!isKnown) throwUsageError(`unknown option "${name}"`, `valid options are ${CALL_OPTIONS.join(', ')}`);
   }
   const { after } = options;
   if (typeof (after ?? '') !== 'string')
-    throwUsage('the "after" option must be a read token (a string)', 'get a token with await db.token()');
+    throwUsageError('the "after" option must be a read token (a string)', 'get a token with await db.token()');
 }
 
 /**
@@ -139,13 +141,13 @@ export function checkCallOptions(options: QueryOptions): void {
  */
 export function checkServers(servers: readonly string[], isDirect = false): readonly string[] {
   if (!Array.isArray(servers) || servers.length === 0 || !servers.every(server => typeof server === 'string')) {
-    throwUsage('the "servers" option must be a non-empty array of addresses', "pass servers: ['host:port']");
+    throwUsageError('the "servers" option must be a non-empty array of addresses', "pass servers: ['host:port']");
   }
   try {
     if (isDirect) return validateServerAddresses(servers);
     for (const server of servers) parseAddress(server);
     return servers;
   } catch (error) {
-    throwUsage(`servers: ${messageOf(error)}`, 'use host:port, [ipv6]:port or @name');
+    throwUsageError(`servers: ${messageOf(error)}`, 'use host:port, [ipv6]:port or @name');
   }
 }

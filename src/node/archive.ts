@@ -5,14 +5,14 @@ import {
   openArchiveLocation,
   type ArchivedNode,
   type ArchiveOptions,
-  type MemberResponse,
+  type MemberArchiveInfo,
 } from '../recovery/archive/index.ts';
 import type { NodeReport } from '../client/cluster/index.ts';
 import type { Replica } from '../core/replica/index.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import { restoredFrom } from '../recovery/directory/restored-identity.ts';
 
-const DEFAULT_DAYS = 30;
+const DEFAULT_RETENTION_DAYS = 30;
 
 /** Starts the archiver, which calls `report` only after this resolves. Rejects with DqliteError CONFIGURATION for an invalid location. */
 export async function startArchiver(
@@ -26,19 +26,19 @@ export async function startArchiver(
     ...{ clock: host.clock, random: host.random, threads: host.threads, logger },
     freeBytes: host.files.freeBytes?.bind(host.files, parts.options.directory),
     objects: await openArchiveLocation(host, options),
-    days: options.days ?? DEFAULT_DAYS,
+    days: options.days ?? DEFAULT_RETENTION_DAYS,
     secrets: () => encryption.archiveSecrets,
-    node: archivedNode(parts, replica, report),
+    node: asArchivedNode(parts, replica, report),
   });
   replica.whenApplied(index => archiver.onApplied(index));
   replica.firstIndexForArchive = () => archiver.firstNeededIndex;
-  replica.identity.mayCreate = () => archiver.hasQueriedMembers;
+  replica.identity.mayCreateId = () => archiver.hasQueriedMembers;
   encryption.onRenewed = () => archiver.secretsChanged();
   archiver.start();
   return archiver;
 }
 
-function archivedNode(parts: NodeParts, replica: Replica, report: () => NodeReport): ArchivedNode {
+function asArchivedNode(parts: NodeParts, replica: Replica, report: () => NodeReport): ArchivedNode {
   const { raft, log, engine, idFile } = parts;
   const { identity } = replica;
   return {
@@ -72,14 +72,14 @@ function archivedNode(parts: NodeParts, replica: Replica, report: () => NodeRepo
     },
     saveProvisionalId: id => identity.saveProvisionalId(id),
     confirmLeadership: () => new Promise(resolve => replica.confirmLeadership(resolve)),
-    queryMembers: () => askMembers(parts, report()),
+    queryMembers: () => queryMemberArchives(parts, report()),
     termAt: index => raft.log.termAt(index),
     requestSnapshot: index => replica.requestSnapshot(index),
-    pin: () => pinSnapshot(parts, replica),
+    pinDatabases: () => pinSnapshot(parts, replica),
   };
 }
 
-function pinSnapshot({ engine }: NodeParts, { appliedIndex }: Replica): ReturnType<ArchivedNode['pin']> {
+function pinSnapshot({ engine }: NodeParts, { appliedIndex }: Replica): ReturnType<ArchivedNode['pinDatabases']> {
   if (engine.splitTransactions.size > 0 || appliedIndex === 0) return undefined;
   const content = engine.snapshot();
   let isReleased = false;
@@ -93,7 +93,7 @@ function pinSnapshot({ engine }: NodeParts, { appliedIndex }: Replica): ReturnTy
   };
 }
 
-async function askMembers({ encryption }: NodeParts, localReport: NodeReport): Promise<MemberResponse[]> {
+async function queryMemberArchives({ encryption }: NodeParts, localReport: NodeReport): Promise<MemberArchiveInfo[]> {
   const { reportOf, surveyCluster } = await import('../client/cluster/index.ts');
   const answers = await surveyCluster(encryption.host, [], localReport);
   return localReport.members.map(({ id, address, role }) => {

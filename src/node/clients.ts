@@ -3,8 +3,8 @@
 import type { Client, ConnectManyOptions, ConnectOptions, Databases } from '../client/index.ts';
 import {
   createClientHost,
-  nodeHost,
-  NodeThreads,
+  nodejsHost,
+  NodejsThreads,
   withNet,
   type Host,
   type Net,
@@ -71,7 +71,7 @@ export class NodeClients {
     this.#node = node;
     this.#options = options;
     this.#protection = options;
-    const host = options.host ?? nodeHost();
+    const host = options.host ?? nodejsHost();
     const remoteNet = (): Net => (this.#net ??= this.#createNet(host));
     const { address } = node.self;
     // Do not use in-process connections in simulations, where the simulator must be able to cut every connection.
@@ -142,7 +142,7 @@ export class NodeClients {
 
   /** Returns a reader that queries the replica from this thread. Undefined in the simulator, which has no shared memory. */
   async #localReader(database: string): Promise<InProcessReader | undefined> {
-    if (!(this.#host.threads instanceof NodeThreads)) return undefined;
+    if (!(this.#host.threads instanceof NodejsThreads)) return undefined;
     const [{ LocalSqlite }, { InProcessReader }] = await Promise.all([
       import('../core/in-process/index.ts'),
       import('../core/engine/local.ts'),

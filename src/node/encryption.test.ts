@@ -6,16 +6,16 @@ import { test } from 'node:test';
 import { LeapingClock } from '../../test/support/faults/host.ts';
 import { until } from '../../test/support/wait.ts';
 import {
-  clientFile,
+  formatClientFile,
   createSecret,
   createClientHost,
-  nodeHost,
+  nodejsHost,
   parseSecretFile,
   type ConnectionHandlers,
   type Host,
   type Logger,
 } from '../base/host/index.ts';
-import { Encryption } from './encryption.ts';
+import { ConnectionSecurity } from './encryption.ts';
 
 test('a node whose certificate expires soon warns once a day', () => {
   const lines: string[] = [];
@@ -37,7 +37,7 @@ test('a node whose certificate expires soon warns once a day', () => {
   };
   const cert = readFileSync(new URL('../../../test/fixtures/certificates/expired.pem', import.meta.url), 'utf8');
   const options = { address: '127.0.0.1:9001', directory: 'unused', tls: { cert, key: cert, ca: cert } };
-  const encryption = new Encryption(options, { ...nodeHost(), clock }, logger);
+  const encryption = new ConnectionSecurity(options, { ...nodejsHost(), clock }, logger);
   const linesOfDays = Array.from({ length: 33 }, () => {
     timer!();
     return lines.splice(0);
@@ -59,7 +59,7 @@ test("a certificate that omits the node's own address is an error", () => {
     };
     const cert = readFileSync(new URL(`../../../test/fixtures/certificates/${name}.pem`, import.meta.url), 'utf8');
     const options = { address, directory: 'unused', tls: { cert, key: cert, ca: cert } };
-    new Encryption(options, nodeHost(), logger).close();
+    new ConnectionSecurity(options, nodejsHost(), logger).close();
     return errors.filter(message => message.includes('does not name'));
   };
   const message = 'the certificate of this node does not name its address: others refuse it';
@@ -70,14 +70,14 @@ test("a certificate that omits the node's own address is an error", () => {
 });
 
 test('plaintext connections are closed at the deadline that the operator configured', async t => {
-  const plain = nodeHost();
+  const plain = nodejsHost();
   const clock = new LeapingClock(plain.clock);
   const days = 24 * 3_600_000;
   const plainTextUntil = new Date(clock.wallMs() + 40 * days);
   const options = { address: '127.0.0.1:0', directory: 'unused', secret: createSecret(), plainTextUntil };
   const logged: unknown[] = [];
   const logger: Logger = { debug() {}, info: fields => logged.push(fields), warn() {}, error() {}, fatal() {} };
-  const encryption = new Encryption(options, { ...plain, clock }, logger);
+  const encryption = new ConnectionSecurity(options, { ...plain, clock }, logger);
   t.after(() => encryption.close());
   assert.deepEqual(logged, [{ until: plainTextUntil.toISOString() }]);
   const closed: string[] = [];
@@ -114,16 +114,16 @@ test('a running node and client pick up a new secret when their secret files cha
   ];
   const replaceSecret = (): void => {
     writeFileSync(nodeFile, createSecret());
-    writeFileSync(forClients, clientFile(parseSecretFile(readFileSync(nodeFile, 'utf8'), nodeFile)));
+    writeFileSync(forClients, formatClientFile(parseSecretFile(readFileSync(nodeFile, 'utf8'), nodeFile)));
   };
   replaceSecret();
-  const plain = nodeHost();
+  const plain = nodejsHost();
   const clock = new LeapingClock(plain.clock);
   const lines: string[] = [];
   const keep = (_fields: object, message: string): void => void lines.push(message);
   const logger: Logger = { debug() {}, info: keep, warn: keep, error: keep, fatal: keep };
   const options = { address: '127.0.0.1:0', directory: 'unused', secretFile: nodeFile };
-  const encryption = new Encryption(options, { ...plain, clock }, logger);
+  const encryption = new ConnectionSecurity(options, { ...plain, clock }, logger);
   t.after(() => encryption.close());
   const ignored: ConnectionHandlers = { received() {}, drained() {}, ended() {}, closed() {} };
   const kinds: (string | undefined)[] = [];
@@ -154,8 +154,8 @@ test('an empty secret file is rejected instead of disabling encryption', t => {
   t.after(() => rmSync(directory, { recursive: true }));
   const secretFile = path.join(directory, 'cluster.secret');
   writeFileSync(secretFile, '');
-  assert.throws(() => createClientHost(nodeHost(), { secretFile }), { code: 'CONFIGURATION' });
+  assert.throws(() => createClientHost(nodejsHost(), { secretFile }), { code: 'CONFIGURATION' });
   const silent: Logger = { debug() {}, info() {}, warn() {}, error() {}, fatal() {} };
   const options = { address: '127.0.0.1:0', directory, secretFile };
-  assert.throws(() => new Encryption(options, nodeHost(), silent), { code: 'CONFIGURATION' });
+  assert.throws(() => new ConnectionSecurity(options, nodejsHost(), silent), { code: 'CONFIGURATION' });
 });

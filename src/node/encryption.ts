@@ -38,7 +38,7 @@ const ENCRYPTION_KEY = 'encryption';
 
 const rejectDial: Dial = () => Promise.reject(new Error('this transport accepts only incoming connections'));
 
-export class Encryption {
+export class ConnectionSecurity {
   /** The node's host. Its network is `channels` if the `dial` option is set, or an encrypted network if there are credentials. */
   readonly host: Host;
   /** Accepts streams from the application: those of in-process clients and, with the `dial` option, all connections. */
@@ -193,7 +193,7 @@ export class Encryption {
   }
 
   /** Rejects with DqliteError CONFIGURATION if a new node would be open to the network, unless it joins an unencrypted cluster. */
-  async checkExposure({ bind, address, insecure, join = [] }: NodeOptions): Promise<void> {
+  async checkNotExposed({ bind, address, insecure, join = [] }: NodeOptions): Promise<void> {
     const exposed = bind ?? address;
     if (this.isOn || insecure === true || isLoopback(exposed)) return;
     if (join.length > 0) {
@@ -225,7 +225,7 @@ export class Encryption {
   }
 
   /** Records in the directory whether the node is encrypted. Rejects with FileError. */
-  async recordState(self: Identity, idFile: IdFile): Promise<void> {
+  async recordEncryptionState(self: Identity, idFile: IdFile): Promise<void> {
     const note = this.isOn ? 'on' : undefined;
     if (idFile.note(ENCRYPTION_KEY) !== note) await idFile.write(self, { [ENCRYPTION_KEY]: note });
   }

@@ -1,7 +1,7 @@
 /** Exports many databases from an application. */
 
 import type { ExportedDatabase, ExportManyOptions } from '../recovery/index.ts';
-import { createClientHost, nodeHost, type Protection } from '../base/host/index.ts';
+import { createClientHost, nodejsHost, type Protection } from '../base/host/index.ts';
 
 /**
  * Saves each matching database of a running cluster as an SQLite file, and resolves with the files by database. Each file
@@ -11,5 +11,5 @@ import { createClientHost, nodeHost, type Protection } from '../base/host/index.
  */
 export async function exportDatabases(options: ExportManyOptions & Protection): Promise<Map<string, ExportedDatabase>> {
   const { exportMatching } = await import('../recovery/index.ts');
-  return exportMatching(createClientHost(nodeHost(), options), options);
+  return exportMatching(createClientHost(nodejsHost(), options), options);
 }

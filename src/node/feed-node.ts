@@ -1,6 +1,6 @@
 /** Implements what the change feed needs from the node (`FeedNode`). */
 
-import type { RetainNotifier } from '../client/cluster/index.ts';
+import type { FeedRetentionNotifier } from '../client/cluster/index.ts';
 import type { FeedNode } from '../core/feed/index.ts';
 import { messageOf } from '../base/lib/errors.ts';
 import type { Replica } from '../core/replica/index.ts';
@@ -12,13 +12,13 @@ import { HistoryThread } from './history-thread.ts';
 /** A replay fails if the archive's thread returns nothing for this long. */
 const REPLAY_TIMEOUT_MS = 30_000;
 
-export function feedNode(parts: NodeParts, replica: Replica): FeedNode {
+export function asFeedNode(parts: NodeParts, replica: Replica): FeedNode {
   const { options, host, raft, engine, logger } = parts;
   const archive = archiveOf(options);
   // Use a separate thread: the one for historical queries stops whenever a client asks for another restore point.
   const replayThread = archive && new HistoryThread(parts, replica.identity, archive);
   /** Asks other members to retain changes. Loaded on first use, because it imports the client. */
-  let notices: Promise<RetainNotifier> | undefined;
+  let notices: Promise<FeedRetentionNotifier> | undefined;
   return {
     engine,
     clock: host.clock,
@@ -47,7 +47,7 @@ export function feedNode(parts: NodeParts, replica: Replica): FeedNode {
       const { leader, commitIndex, reportedCommit } = raft;
       return leader === undefined || reportedCommit === undefined ? undefined : Math.max(commitIndex, reportedCommit);
     },
-    confirmCommit: async () => {
+    fetchCommitIndex: async () => {
       const { role, leader, commitIndex } = raft;
       if (role === 'leader')
         return new Promise(resolve =>
@@ -63,7 +63,7 @@ export function feedNode(parts: NodeParts, replica: Replica): FeedNode {
         .filter(({ id }) => isOther(id))
         .map(({ address }) => address);
       if (addresses.length > 0)
-        notices ??= import('../client/cluster/index.ts').then(cluster => new cluster.RetainNotifier(host));
+        notices ??= import('../client/cluster/index.ts').then(cluster => new cluster.FeedRetentionNotifier(host));
       await (await notices)?.send(addresses, keys);
     },
   };

@@ -2,7 +2,7 @@
 
 import type { Archiver } from '../recovery/archive/index.ts';
 import type { Joiner } from '../client/cluster/index.ts';
-import { Writer } from '../base/lib/bytes.ts';
+import { ByteWriter } from '../base/lib/bytes.ts';
 import { messageOf, type DqliteError } from '../base/lib/errors.ts';
 import { toJson } from '../base/lib/json.ts';
 import { SQLITE_ERROR } from '../base/lib/sqlite-codes.ts';
@@ -19,7 +19,7 @@ import type { Reporter } from './report/reporter.ts';
 export const receivesLog = ({ committedConfiguration }: Raft, id: bigint): boolean =>
   ['voter', 'standby'].includes(findServer(committedConfiguration, id)?.role ?? 'spare');
 
-function freezeObstacle(raft: Raft): string | undefined {
+function freezeBlocker(raft: Raft): string | undefined {
   for (const { id, address, role } of raft.configuration.servers) {
     const freezes = id === raft.id || role === 'spare' || raft.progress?.get(id)?.supportsFreezing;
     if (freezes === undefined) return `${address} has not responded to this leader: start it or remove it`;
@@ -31,7 +31,7 @@ function freezeObstacle(raft: Raft): string | undefined {
 const ADMIN_DENIED_MESSAGE = 'a client without the right to administer the cluster tried to change it';
 
 // oxlint-disable-next-line max-lines-per-function -- a list: one entry for each thing that clients need of the node
-export function gatewayNode(
+export function asGatewayNode(
   { options, host, raft, log, engine, encryption, logger }: NodeParts,
   replica: Replica,
   joiner: Joiner | undefined,
@@ -44,7 +44,7 @@ export function gatewayNode(
     id: raft.id,
     engine,
     clock: host.clock,
-    writer: new Writer(64 * 1024),
+    writer: new ByteWriter(64 * 1024),
     leader: () => (findServer(raft.configuration, raft.id)?.role === 'voter' ? raft.leader : undefined),
     configuration: () => raft.committedConfiguration,
     commitIndex: () => raft.commitIndex,
@@ -59,7 +59,7 @@ export function gatewayNode(
     appliedIndex: () => replica.appliedIndex,
     whenApplied: listener => replica.whenApplied(listener),
     receivesLog: id => receivesLog(raft, id),
-    knowsThisLeader: id => id === raft.id || (raft.progress?.get(id)?.match ?? 0) > 0,
+    hasAckedThisLeader: id => id === raft.id || (raft.progress?.get(id)?.match ?? 0) > 0,
     clusterId: () => replica.identity.id,
     report: () => toJson(reporter.report()),
     changeMembership: (change, finished) => replica.changeMembership(change, finished),
@@ -91,7 +91,7 @@ export function gatewayNode(
         ),
       ];
     },
-    freezeObstacle: () => freezeObstacle(raft),
+    freezeObstacle: () => freezeBlocker(raft),
     witness: replica.witness,
     clientIdentified: id => joiner?.onClientNonce(id),
     addLocalReader: () => replica.addLocalReader(),

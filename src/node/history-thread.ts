@@ -10,7 +10,7 @@ import {
   type Timer,
 } from '../base/host/index.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
-import type { ReplayBatch, FeedTask } from '../core/feed/index.ts';
+import type { ReplayBatch, FeedReplayTask } from '../core/feed/index.ts';
 import type { ClusterIdentity } from '../core/replica/index.ts';
 import type { PlaceOptions } from '../recovery/archive/index.ts';
 import type {
@@ -31,10 +31,10 @@ const WORKER_PROGRAM = {
 };
 
 const IDLE_TIMEOUT_MS = 60_000;
-const MAX_JOBS = 100;
-/** A query needs `MEMORY_FACTOR` times the size of the databases in free memory, but never more than this. */
+const MAX_PENDING_QUERIES = 100;
+/** A query needs `MEMORY_PER_DATABASE_BYTE` times the size of the databases in free memory, but never more than this. */
 const MAX_MEMORY_BYTES = 192 * 1024 * 1024;
-const MEMORY_FACTOR = 2.5;
+const MEMORY_PER_DATABASE_BYTE = 2.5;
 /** The maximum amount of memory to use instead of a temporary file when the disk is nearly full. */
 const MAX_SPOOL_BYTES = 64 * 1024 * 1024;
 
@@ -89,7 +89,7 @@ export class HistoryThread implements HistoryReader {
   }
 
   /** Replays a change feed from the archive. On timeout, stops the thread, which aborts all replays. Rejects with DqliteError. */
-  async replay(task: FeedTask, timeoutMs: number): Promise<ReplayBatch> {
+  async replay(task: FeedReplayTask, timeoutMs: number): Promise<ReplayBatch> {
     const { host, logger } = this.#parts;
     const timer = host.clock.setTimer(timeoutMs, () => {
       logger.warn({ database: task.database, timeoutMs }, 'the replay of a change feed from the archive has stalled');
@@ -107,8 +107,11 @@ export class HistoryThread implements HistoryReader {
     checksMemory: boolean,
     call: (rpc: WorkerRpc, source: HistorySource, hasKeyCallback: boolean) => Promise<T>,
   ): Promise<T> {
-    if ((this.#worker?.rpc.pendingCount ?? 0) >= MAX_JOBS) {
-      throw new DqliteError('CONFIGURATION', `${MAX_JOBS} historical queries are running or waiting: try again later`);
+    if ((this.#worker?.rpc.pendingCount ?? 0) >= MAX_PENDING_QUERIES) {
+      throw new DqliteError(
+        'CONFIGURATION',
+        `${MAX_PENDING_QUERIES} historical queries are running or waiting: try again later`,
+      );
     }
     if (this.#worker === undefined && checksMemory) this.#checkMemory();
     this.#idleTimer?.cancel();
@@ -130,7 +133,7 @@ export class HistoryThread implements HistoryReader {
     const { engine, host } = this.#parts;
     if (host.memory === undefined) return;
     const freeBytes = (engine.options.maxMemoryBytes || host.memory.usableBytes()) - host.memory.residentBytes();
-    if (freeBytes > Math.min(MAX_MEMORY_BYTES, engine.databaseBytes * MEMORY_FACTOR)) return;
+    if (freeBytes > Math.min(MAX_MEMORY_BYTES, engine.databaseBytes * MEMORY_PER_DATABASE_BYTE)) return;
     throw new DqliteError('CONFIGURATION', 'this node does not have enough free memory for a historical query', {
       hint: 'run the historical query on another machine: dqlite-node sql --at',
     });

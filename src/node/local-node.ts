@@ -1,7 +1,7 @@
 /** A dqlite node that runs in the current thread. It wires together storage, replication and the client services. */
 
 import {
-  nodeHost,
+  nodejsHost,
   silentLogger,
   waitAtMost,
   type ByteStream,
@@ -10,7 +10,7 @@ import {
   type Protection,
   type Timer,
 } from '../base/host/index.ts';
-import { bytesKey, nameError, SqlError, type Engine } from '../core/engine/index.ts';
+import { bytesToKey, nameError, SqlError, type Engine } from '../core/engine/index.ts';
 import { mailboxSender, type MessagePort } from '../base/host/mailbox.ts';
 import type { AppliedIndexWaiters } from '../base/lib/applied-index.ts';
 import type { ReplicaPosition } from '../protocol/read-token.ts';
@@ -18,8 +18,8 @@ import { encodeUtf8 } from '../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { ClusterStatus, Joiner, NodeMetrics, RoleManager } from '../client/cluster/index.ts';
 import { findServer, type RaftPeer } from '../core/raft/index.ts';
-import { makeRoleManager } from './membership.ts';
-import { Encryption } from './encryption.ts';
+import { createRoleManager } from './membership.ts';
+import { ConnectionSecurity } from './encryption.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
 import { timingOf, type NodeOptions } from './options.ts';
 import type { HttpOptions } from './http/options.ts';
@@ -27,32 +27,32 @@ import { finishDiscarding, discardData } from './directory/damaged-directory.ts'
 import { closeLogOnError, LEASES_KEY, NO_LEASES, openDirectory, type NodeParts } from './directory/open-directory.ts';
 import { EventJournal } from './report/journal.ts';
 import type { NodeIdAndAddresses, NodeState, RunningNode } from './running-node.ts';
-import { appliedIndexOf, closeUnstarted, makeServices, type Services } from './services.ts';
+import { createAppliedWaiters, closeAfterFailedStart, createServices, type Services } from './services.ts';
 
 /** A stopping leader hands over only if it has heard from another voter within this time. */
-const SUCCESSOR_SILENCE_MS = 1000;
+const MAX_SUCCESSOR_SILENCE_MS = 1000;
 /** How long a stopping leader waits for the handover. It then stops anyway, because the other voters may be stopping too. */
 const HANDOVER_TIMEOUT_MS = 2000;
 export class LocalNode implements RunningNode {
   readonly self: NodeIdAndAddresses;
   readonly #parts: NodeParts;
   readonly #services: Services;
-  readonly #applied: AppliedIndexWaiters;
+  readonly #appliedWaiters: AppliedIndexWaiters;
   /** Aborts the attempts to join a cluster. */
   readonly #joinController = new AbortController();
   #joined: Promise<void> = Promise.resolve();
   #roleManager: RoleManager | undefined = undefined;
-  #renounceTimer: Timer | undefined = undefined;
+  #leaseExpiryTimer: Timer | undefined = undefined;
   /** Set if the node is stopping because of an error, in which case it skips the handover. */
   #hasFailed = false;
   #closing: Promise<void> | undefined = undefined;
 
   /** Starts a node with already validated options. Rejects like `Node.start`. */
   static async start(options: NodeOptions): Promise<LocalNode> {
-    const system = options.host ?? nodeHost();
+    const system = options.host ?? nodejsHost();
     const given = options.logger ?? silentLogger;
     const logger = options.http === undefined ? given : new EventJournal(given, system.clock);
-    const encryption = new Encryption(options, system, logger);
+    const encryption = new ConnectionSecurity(options, system, logger);
     const { host } = encryption;
     const { join, directory } = options;
     await finishDiscarding(host.files, directory);
@@ -65,7 +65,7 @@ export class LocalNode implements RunningNode {
     return LocalNode.#start(options, encryption, logger);
   }
 
-  static async #start(options: NodeOptions, encryption: Encryption, logger: Logger): Promise<LocalNode> {
+  static async #start(options: NodeOptions, encryption: ConnectionSecurity, logger: Logger): Promise<LocalNode> {
     const parts = await openDirectory(options, encryption, logger);
     return closeLogOnError(parts.log, options.directory, () => LocalNode.#assemble(parts));
   }
@@ -87,7 +87,7 @@ export class LocalNode implements RunningNode {
         .close()
         .catch((reason: unknown) => logger.error({ error: messageOf(reason) }, 'the node did not shut down cleanly'));
     };
-    const services = await makeServices(parts, failed);
+    const services = await createServices(parts, failed);
     const { replica, acceptor, http, joiner, followers } = services;
     replica.start();
     try {
@@ -101,11 +101,11 @@ export class LocalNode implements RunningNode {
       await Promise.race([startRefused, Promise.resolve()]);
       node = new LocalNode(parts, services, { id: raft.id, address: raft.address, boundAddress, httpAddress });
       if (joiner !== undefined) node.#join(joiner, failed);
-      node.#roleManager = await makeRoleManager(parts, replica, followers);
-      if (options.leases !== true) node.#renounceLeases(timingOf(options).electionTimeoutMs);
+      node.#roleManager = await createRoleManager(parts, replica, followers);
+      if (options.leases !== true) node.#recordLeaseExpiry(timingOf(options).electionTimeoutMs);
       return node;
     } catch (error) {
-      await closeUnstarted(parts, services);
+      await closeAfterFailedStart(parts, services);
       throw error;
     }
   }
@@ -113,7 +113,7 @@ export class LocalNode implements RunningNode {
   private constructor(parts: NodeParts, services: Services, self: NodeIdAndAddresses) {
     this.#parts = parts;
     this.#services = services;
-    this.#applied = appliedIndexOf(services.replica);
+    this.#appliedWaiters = createAppliedWaiters(services.replica);
     this.self = self;
   }
 
@@ -173,9 +173,9 @@ export class LocalNode implements RunningNode {
   share(database: string, port: MessagePort): void {
     const name = encodeUtf8(database);
     if (nameError(name) !== undefined) return port.close();
-    let readers: ReturnType<Engine['sharedReaders']>;
+    let readers: ReturnType<Engine['inProcessReaders']>;
     try {
-      readers = this.#parts.engine.sharedReaders(bytesKey(name));
+      readers = this.#parts.engine.inProcessReaders(bytesToKey(name));
     } catch (error) {
       // The page file could not be read. The client falls back to requests, which report the error.
       if (error instanceof SqlError) return port.close();
@@ -188,18 +188,18 @@ export class LocalNode implements RunningNode {
   reach(index: number, timeoutMs: number): Promise<ReplicaPosition> {
     const { replica } = this.#services;
     return new Promise(resolve =>
-      this.#applied.wait(index, timeoutMs, () =>
+      this.#appliedWaiters.wait(index, timeoutMs, () =>
         resolve({ clusterId: replica.identity.id, index: replica.appliedIndex }),
       ),
     );
   }
 
-  addReader(): () => void {
+  addLocalReader(): () => void {
     return this.#services.replica.addLocalReader();
   }
 
-  hold(database: string): ReturnType<RunningNode['hold']> {
-    const held = this.#parts.engine.pinForReader(bytesKey(encodeUtf8(database)));
+  pinVersion(database: string): ReturnType<RunningNode['pinVersion']> {
+    const held = this.#parts.engine.pinForReader(bytesToKey(encodeUtf8(database)));
     // Keep the spread last: on Node.js 20, a key after a leading spread is 30 times slower, and this runs per transaction.
     return held && { index: this.#services.replica.appliedIndex, ...held };
   }
@@ -213,7 +213,7 @@ export class LocalNode implements RunningNode {
   async #handOverBeforeStop(): Promise<void> {
     const { clock } = this.#services.replica;
     const { progress, configuration } = this.#parts.raft;
-    const heardMs = clock.monotonicMs() - SUCCESSOR_SILENCE_MS;
+    const heardMs = clock.monotonicMs() - MAX_SUCCESSOR_SILENCE_MS;
     const isUp = ({ id }: RaftPeer): boolean => (progress?.get(id)?.lastReplyMs ?? -Infinity) > heardMs;
     const voters = configuration.servers.filter(({ role }) => role === 'voter');
     // A handover needs a majority of the voters, counting this node.
@@ -227,10 +227,10 @@ export class LocalNode implements RunningNode {
   }
 
   /** Writes "leases none" to `dqlite-node-id` after one election timeout, when any lease from the previous run has expired. */
-  #renounceLeases(electionTimeoutMs: number): void {
+  #recordLeaseExpiry(electionTimeoutMs: number): void {
     if (this.#parts.idFile.note(LEASES_KEY) === NO_LEASES) return;
     const { clock } = this.#services.replica;
-    this.#renounceTimer = clock.setTimer(electionTimeoutMs, () => void this.#recordLeases(NO_LEASES));
+    this.#leaseExpiryTimer = clock.setTimer(electionTimeoutMs, () => void this.#recordLeases(NO_LEASES));
   }
 
   /**
@@ -251,7 +251,7 @@ export class LocalNode implements RunningNode {
     this.#joinController.abort();
     this.#roleManager?.close();
     await this.#joined;
-    this.#services.httpReads.close();
+    this.#services.httpReadWaiters.close();
     this.#services.feeds.close();
     // Finish HTTP requests before the handover: a write that waits for the lock gets it only while this node leads.
     await this.#services.http.stopListening();
@@ -265,7 +265,7 @@ export class LocalNode implements RunningNode {
     this.#services.historyThread?.close();
     this.#parts.engine.close();
     await this.#services.acceptor.close();
-    this.#renounceTimer?.cancel();
+    this.#leaseExpiryTimer?.cancel();
     await this.#recordLeases(undefined);
     await this.#parts.engine.writeRunners?.close();
     await this.#parts.log.close();

@@ -23,12 +23,12 @@ export async function makeJoiner(parts: NodeParts, replica: Replica): Promise<Jo
   const { join: servers } = options;
   if (servers === undefined) return undefined;
   const cluster = await import('../client/cluster/index.ts');
-  const node = joiningNode(parts, replica);
-  return new cluster.Joiner({ host, logger, servers, node, archive: bootstrapArchive(parts, replica) });
+  const node = asJoiningNode(parts, replica);
+  return new cluster.Joiner({ host, logger, servers, node, archive: createBootstrapArchive(parts, replica) });
 }
 
 /** Implements the node's side of joining or bootstrapping a cluster: updates `dqlite-node-id` and activates the replica. */
-function joiningNode({ raft, idFile, engine }: NodeParts, replica: Replica): JoiningNode {
+function asJoiningNode({ raft, idFile, engine }: NodeParts, replica: Replica): JoiningNode {
   const self = { id: raft.id, address: raft.address };
   return {
     ...self,
@@ -60,7 +60,7 @@ function joiningNode({ raft, idFile, engine }: NodeParts, replica: Replica): Joi
 }
 
 /** Returns the archive operations that a bootstrap needs, or undefined for a node without an archive. */
-function bootstrapArchive(parts: NodeParts, replica: Replica): BootstrapArchive | undefined {
+function createBootstrapArchive(parts: NodeParts, replica: Replica): BootstrapArchive | undefined {
   const { options, idFile, raft } = parts;
   const self = { id: raft.id, address: raft.address };
   const context = restoreContextOf(parts, self);
@@ -101,7 +101,7 @@ function bootstrapArchive(parts: NodeParts, replica: Replica): BootstrapArchive 
 }
 
 /** Creates the role manager, loading the client on demand. Returns undefined if this node does not manage roles. */
-export async function makeRoleManager(
+export async function createRoleManager(
   { options, host, logger }: NodeParts,
   replica: Replica,
   followers: FollowerMonitor,

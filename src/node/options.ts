@@ -2,7 +2,7 @@
 
 import type { ArchiveOptions, PlaceOptions } from '../recovery/archive/index.ts';
 import type { RoleOptions } from '../client/cluster/index.ts';
-import { bufferBytesOf, defaultEngineOptions, type EngineOptions } from '../core/engine/options.ts';
+import { largeBufferBytes, defaultEngineOptions, type EngineOptions } from '../core/engine/options.ts';
 import {
   absolutePath,
   LOG_LEVELS,
@@ -203,7 +203,7 @@ function typeCheck(type: 'object' | 'function' | 'boolean' | 'string'): OptionCh
   };
 }
 
-function address(name: string, value: unknown): void {
+function checkAddressOption(name: string, value: unknown): void {
   if (typeof value !== 'string' || value === '')
     throwUsageError(`${name} must be an address, such as "127.0.0.1:9001"`);
   parseAddress(value);
@@ -218,14 +218,14 @@ function uint64Check(from: bigint): OptionCheck {
 }
 
 const OPTION_CHECKS: Readonly<Record<keyof NodeOptions, OptionCheck>> = {
-  address,
+  address: checkAddressOption,
   directory: (name, value) => {
     if (typeof value !== 'string' || value === '') throwUsageError(`${name} must be the path of the data directory`);
   },
   join: (name, value) => {
     if (!Array.isArray(value) || value.length === 0)
       throwUsageError(`${name} must be an array of addresses, such as ["10.0.0.1:9001"]`);
-    for (const server of value) address(name, typeof server === 'string' ? server.trim() : server);
+    for (const server of value) checkAddressOption(name, typeof server === 'string' ? server.trim() : server);
   },
   secret: typeCheck('string'),
   secretFile: typeCheck('string'),
@@ -243,7 +243,7 @@ const OPTION_CHECKS: Readonly<Record<keyof NodeOptions, OptionCheck>> = {
   roles: (_name, value) => checkRoles(value),
   failureDomain: uint64Check(0n),
   weight: uint64Check(0n),
-  bind: address,
+  bind: checkAddressOption,
   plainTextUntil: (name, value) => {
     if (!(value instanceof Date) || Number.isNaN(value.getTime())) throwUsageError(`${name} must be a Date`);
   },
@@ -406,7 +406,7 @@ function checkWitness(value: unknown): void {
 export function checkHttp(value: unknown): void {
   typeCheck('object')('http', value);
   const { address: listen, tokens, ...texts } = value as HttpOptions;
-  address('http.address', listen);
+  checkAddressOption('http.address', listen);
   checkNames(texts, ['cert', 'key', 'clientCa', 'url'], 'http.');
   for (const [name, text] of Object.entries(texts)) if (text !== undefined) typeCheck('string')(`http.${name}`, text);
   if (tokens !== undefined && !(Array.isArray(tokens) && tokens.length > 0 && tokens.every(isHttpToken))) {
@@ -444,13 +444,13 @@ function checkNames(given: object, names: readonly string[], where = ''): void {
 }
 
 /** The default memory budget, as a fraction of the machine's or container's memory. */
-const MEMORY_SHARE = 0.8;
+const MEMORY_BUDGET_FRACTION = 0.8;
 /** The memory that a busy node needs in addition to its page cache. */
 const BASE_MEMORY_BYTES = 512 * 2 ** 20;
 const MIN_CACHE_BYTES = 16 * 2 ** 20;
 
 function limitsForMemory(memoryBytes: number): Partial<EngineOptions> {
-  const bufferBytes = bufferBytesOf({ maxMemoryBytes: memoryBytes });
+  const bufferBytes = largeBufferBytes({ maxMemoryBytes: memoryBytes });
   return {
     spillBytes: bufferBytes,
     tempSpillBytes: bufferBytes,
@@ -462,15 +462,15 @@ function limitsForMemory(memoryBytes: number): Partial<EngineOptions> {
 /** Returns all limits of the engine: the given ones, and the defaults for a process with this much usable memory. */
 export function engineOptionsOf(given: PartialEngineOptions = {}, usableBytes?: number): EngineOptions {
   const { sqlite = {}, ...limits } = given;
-  const memoryBytes = limits.maxMemoryBytes || (usableBytes && usableBytes * MEMORY_SHARE);
+  const memoryBytes = limits.maxMemoryBytes || (usableBytes && usableBytes * MEMORY_BUDGET_FRACTION);
   const defaults = { ...defaultEngineOptions, ...(memoryBytes ? limitsForMemory(memoryBytes) : {}) };
   const maxMemoryBytes = Math.floor(memoryBytes ?? 0);
-  const all = withDefaults({ ...limits, maxMemoryBytes, maxStatementMs: statementLimit(limits) }, defaults);
+  const all = withDefaults({ ...limits, maxMemoryBytes, maxStatementMs: statementLimitMs(limits) }, defaults);
   return { ...all, sqlite: withDefaults(sqlite, defaultEngineOptions.sqlite) };
 }
 
 /** Returns the statement time limit. If unset, it is raised to `maxStepMs` when that exceeds the default. */
-function statementLimit({ maxStatementMs, maxStepMs }: PartialEngineOptions): number | undefined {
+function statementLimitMs({ maxStatementMs, maxStepMs }: PartialEngineOptions): number | undefined {
   if (maxStatementMs !== undefined || maxStepMs === undefined) return maxStatementMs;
   return maxStepMs === 0 || maxStepMs > defaultEngineOptions.maxStatementMs ? maxStepMs : undefined;
 }

@@ -43,11 +43,11 @@ export interface RunningNode {
   /** Resolves when this node has applied a log entry, or after `timeoutMs`. */
   reach(index: number, timeoutMs: number): Promise<ReplicaPosition>;
   /** Asks the leader to announce each commit immediately, until the returned function is called. */
-  addReader(): () => void;
+  addLocalReader(): () => void;
   /**
    * Pins the latest committed version of a database for a transaction in another thread, until `release` is called.
    * Returns undefined if the version cannot be pinned. `index` is this node's applied index.
    */
-  hold(database: string): (HeldVersion & { readonly index: number; readonly release: () => void }) | undefined;
+  pinVersion(database: string): (HeldVersion & { readonly index: number; readonly release: () => void }) | undefined;
   close(): Promise<void>;
 }

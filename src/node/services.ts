@@ -6,7 +6,7 @@ import type { NodeParts } from './directory/open-directory.ts';
 import { findServer, type Raft, type RaftServer } from '../core/raft/index.ts';
 import type { Joiner } from '../client/cluster/index.ts';
 import type { Archiver } from '../recovery/archive/index.ts';
-import { Feeds } from '../core/feed/index.ts';
+import { ChangeFeeds } from '../core/feed/index.ts';
 import { AppliedIndexWaiters } from '../base/lib/applied-index.ts';
 import { toJson } from '../base/lib/json.ts';
 import { Peers } from '../core/peers/index.ts';
@@ -21,8 +21,8 @@ import { Acceptor, Gateway, RejectingHandler, Leases, type GatewayNode } from '.
 import { makeJoiner } from './membership.ts';
 import { startArchiver } from './archive.ts';
 import { restoredFrom } from '../recovery/directory/restored-identity.ts';
-import { feedNode } from './feed-node.ts';
-import { gatewayNode, receivesLog } from './gateway-node.ts';
+import { asFeedNode } from './feed-node.ts';
+import { asGatewayNode, receivesLog } from './gateway-node.ts';
 import { HttpEndpoint } from './http-endpoint.ts';
 import { archiveOf, timingOf } from './options.ts';
 import { HistoryThread } from './history-thread.ts';
@@ -32,8 +32,8 @@ import { MetricHistory } from './report/history.ts';
 import { EventJournal } from './report/journal.ts';
 import { DurationRecorder } from './report/observations.ts';
 import { Reporter } from './report/reporter.ts';
-import { StorageMeter } from './report/storage.ts';
-import { initialWitness, openWitness } from './witness.ts';
+import { StorageMonitor } from './report/storage.ts';
+import { configuredWitness, openWitness } from './witness.ts';
 
 /** The timeout for connecting to a peer. TCP retransmits a lost SYN after 1 s and again after 3 s, so a new attempt after 2 s is faster. */
 const PEER_CONNECT_TIMEOUT_MS = 2000;
@@ -54,15 +54,15 @@ const DEFAULT_MAX_BUFFERED_BYTES = 512 * MIB;
 export interface Services {
   readonly replica: Replica;
   /** Lets local HTTP reads wait for a log index. Waits end early if the leader is lost or the node stops. */
-  readonly httpReads: AppliedIndexWaiters;
-  readonly feeds: Feeds;
+  readonly httpReadWaiters: AppliedIndexWaiters;
+  readonly feeds: ChangeFeeds;
   readonly acceptor: Acceptor;
   readonly events: EventStream<ReplicaEvent>;
   readonly followers: FollowerMonitor;
   /** Undefined if the node has no cluster to join. */
   readonly joiner: Joiner | undefined;
   readonly reporter: Reporter;
-  readonly storage: StorageMeter;
+  readonly storage: StorageMonitor;
   readonly http: HttpEndpoint;
   readonly archiver: Archiver | undefined;
   /** Recent metrics for the console. Undefined without HTTP. */
@@ -76,9 +76,9 @@ type ReplicaDeps = Pick<ReplicaOptions, 'identity' | 'followers' | 'onEvent' | '
 };
 
 /** Creates all services of a node. `failed` is called if the node cannot continue. */
-export async function makeServices(parts: NodeParts, failed: (error: unknown) => void): Promise<Services> {
+export async function createServices(parts: NodeParts, failed: (error: unknown) => void): Promise<Services> {
   const { options, host, logger, raft, engine, idFile } = parts;
-  const storage = new StorageMeter(parts);
+  const storage = new StorageMonitor(parts);
   await storage.start();
   const events = new EventStream<ReplicaEvent>();
   const identity = new ClusterIdentity({ id: raft.id, address: raft.address }, idFile, host.clock, logger);
@@ -89,17 +89,17 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
   const onEvent = (event: ReplicaEvent): void => {
     reporter.onEvent(event);
     events.emit(event);
-    if (!isFollowing(raft)) httpReads.close();
+    if (!isFollowing(raft)) httpReadWaiters.close();
   };
-  const replica = makeReplica(parts, { identity, followers, silenceMs, onEvent, failed });
-  const httpReads = appliedIndexOf(replica);
+  const replica = createReplica(parts, { identity, followers, silenceMs, onEvent, failed });
+  const httpReadWaiters = createAppliedWaiters(replica);
   engine.start(replica);
   const joiner = await makeJoiner(parts, replica);
   const archive = archiveOf(options);
   const archiver = archive && (await startArchiver(archive, parts, replica, () => reporter.report()));
   const history = options.http && new MetricHistory(parts, durations, storage);
   const historyThread = archive && new HistoryThread(parts, identity, archive);
-  const feeds = new Feeds(feedNode(parts, replica));
+  const feeds = new ChangeFeeds(asFeedNode(parts, replica));
   const http = new HttpEndpoint(
     {
       ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger, feeds, replica },
@@ -111,16 +111,16 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
         return formatMetrics(report, isHealthy, durations, process);
       },
       status: async () => toJson(await reporter.status()),
-      history: after => history?.rowsAfter(after) ?? '{"columns":[],"rows":[]}',
+      metricHistory: after => history?.rowsAfter(after) ?? '{"columns":[],"rows":[]}',
       events: after => (logger instanceof EventJournal ? logger.eventsAfter(after) : '[]'),
       administration: () => gateway,
       historyReader: historyThread,
-      applied: httpReads,
+      applied: httpReadWaiters,
       leaderCommit: () => (isFollowing(raft) ? raft.leaderCommit : undefined),
     },
     options.http,
   );
-  const leases = makeLeases(parts, replica, followers);
+  const leases = createLeases(parts, replica, followers);
   const reporter: Reporter = new Reporter({
     ...parts,
     leases,
@@ -131,13 +131,13 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
     storage,
     connectionCount: () => acceptor.connectionCount,
   });
-  const gateway = Object.assign(gatewayNode(parts, replica, joiner, reporter, http, archiver), { feeds, leases });
-  const acceptor = makeAcceptor(parts, gateway);
-  const services = { replica, httpReads, feeds, acceptor, events, followers, joiner, reporter, storage, http };
+  const gateway = Object.assign(asGatewayNode(parts, replica, joiner, reporter, http, archiver), { feeds, leases });
+  const acceptor = createAcceptor(parts, gateway);
+  const services = { replica, httpReadWaiters, feeds, acceptor, events, followers, joiner, reporter, storage, http };
   return { ...services, archiver, history, historyThread };
 }
 
-export function appliedIndexOf(replica: Replica): AppliedIndexWaiters {
+export function createAppliedWaiters(replica: Replica): AppliedIndexWaiters {
   const applied = new AppliedIndexWaiters(replica.clock, () => replica.appliedIndex);
   replica.whenApplied(() => applied.notifyAdvanced());
   return applied;
@@ -149,7 +149,7 @@ function isFollowing(raft: Raft): boolean {
 }
 
 /** Closes the services of a node that failed to start. */
-export async function closeUnstarted(
+export async function closeAfterFailedStart(
   { engine }: NodeParts,
   { http, acceptor, archiver, replica, storage, history, historyThread, feeds }: Services,
 ): Promise<void> {
@@ -164,20 +164,20 @@ export async function closeUnstarted(
   await replica.stop();
 }
 
-function makeReplica(parts: NodeParts, { identity, followers, silenceMs, onEvent, failed }: ReplicaDeps): Replica {
+function createReplica(parts: NodeParts, { identity, followers, silenceMs, onEvent, failed }: ReplicaDeps): Replica {
   const { options, host, logger, log, raft, engine } = parts;
   return new Replica(raft, log, engine, {
     clock: host.clock,
     logger,
     ...timingOf(options),
-    peers: handler => makePeers(parts, identity, silenceMs, handler),
+    peers: handler => createPeers(parts, identity, silenceMs, handler),
     identity,
     witness: {
       file: parts.idFile,
       open: location => openWitness(parts, location),
       sendSyncRequest: async (address, json) =>
         (await import('../client/cluster/index.ts')).sendWitnessSync(host, address, json),
-      configuredLocation: initialWitness(options),
+      configuredLocation: configuredWitness(options),
       promotesSecondVoter: options.roles !== false && options.roles?.voters !== 1,
       restoredFrom: () => restoredFrom(parts.idFile)?.cluster,
     },
@@ -195,7 +195,7 @@ function makeReplica(parts: NodeParts, { identity, followers, silenceMs, onEvent
   });
 }
 
-function makeAcceptor({ options, host, encryption }: NodeParts, node: GatewayNode): Acceptor {
+function createAcceptor({ options, host, encryption }: NodeParts, node: GatewayNode): Acceptor {
   return new Acceptor({
     net: host.net,
     clock: host.clock,
@@ -213,10 +213,10 @@ function makeAcceptor({ options, host, encryption }: NodeParts, node: GatewayNod
 }
 
 /** Creates the connections to the other members. `handler` gets their messages. */
-function makePeers(
+function createPeers(
   { host, logger, raft, engine }: NodeParts,
   identity: ClusterIdentity,
-  silenceMs: number,
+  maxSilenceMs: number,
   handler: Replica,
 ): Peers {
   return new Peers(
@@ -227,7 +227,7 @@ function makePeers(
       self: { id: raft.id, address: raft.address },
       cluster: () => identity.id,
       connectTimeoutMs: PEER_CONNECT_TIMEOUT_MS,
-      silenceMs,
+      maxSilenceMs,
       allocate: size => engine.entryBuffers.allocate(size),
     },
     {
@@ -241,7 +241,7 @@ function makePeers(
 }
 
 /** Connects the leases of supervised applications (`core/server/leases.ts`) with this node. */
-function makeLeases(
+function createLeases(
   { options, host, logger, raft, engine }: NodeParts,
   replica: Replica,
   followers: FollowerMonitor,

@@ -11,7 +11,7 @@ type StoreOptions = Pick<NodeOptions, 'archive' | 'witness'>;
 const isBucket = (location: string): boolean => location.startsWith('s3://');
 
 /** Returns the location in the `witness` option, with a directory path made absolute. */
-export function initialWitness(options: StoreOptions): string | undefined {
+export function configuredWitness(options: StoreOptions): string | undefined {
   const to = witnessOf(options)?.to;
   return to === undefined || isBucket(to) ? to : absolutePath(to);
 }

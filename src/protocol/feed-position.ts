@@ -25,11 +25,11 @@ export interface FeedPosition extends ReadToken {
   readonly term: number | undefined;
 }
 
-const POSITION = /^([^._]*)(?:\.([ci])([0-9]{1,15})\.([0-9]{1,15})\.([0-9]{1,10}))?(?:_([0-9]{1,16}))?$/;
+const POSITION_PATTERN = /^([^._]*)(?:\.([ci])([0-9]{1,15})\.([0-9]{1,15})\.([0-9]{1,10}))?(?:_([0-9]{1,16}))?$/;
 
 /** Returns undefined for an invalid position. */
 export function parsePosition(text: string): FeedPosition | undefined {
-  const [, start = '', kind, to, parts, filter, term] = POSITION.exec(text) ?? [];
+  const [, start = '', kind, to, parts, filter, term] = POSITION_PATTERN.exec(text) ?? [];
   const token = parseToken(start);
   const inside =
     kind === undefined

@@ -10,11 +10,11 @@ export interface ReadToken {
 }
 
 /** The position of a change event is a token with a suffix (`feed-position.ts`). */
-const TOKEN = /^([0-9a-f]{32})?-([0-9]{1,15})(?:_[0-9]{1,16})?$/;
+const TOKEN_PATTERN = /^([0-9a-f]{32})?-([0-9]{1,15})(?:_[0-9]{1,16})?$/;
 
 /** Returns undefined for an invalid token. */
 export function parseToken(text: string): ReadToken | undefined {
-  const match = TOKEN.exec(text);
+  const match = TOKEN_PATTERN.exec(text);
   return match === null ? undefined : { clusterId: match[1] ?? '', index: Number(match[2]) };
 }
 

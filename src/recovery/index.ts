@@ -37,7 +37,7 @@ export {
 } from './restore/restore.ts';
 export { RestoredSource } from './restore/restored-source.ts';
 export { replay } from './directory/replay.ts';
-export { connectServer } from './transfer/server-connection.ts';
+export { connectToLeader } from './transfer/server-connection.ts';
 export { SourceDatabase } from './transfer/source-database.ts';
 export type { TableDifference } from './undo/differences.ts';
 export type { UndoOptions } from './undo/scope.ts';

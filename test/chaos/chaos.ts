@@ -14,7 +14,7 @@ import path from 'node:path';
 import { clusterStatus, type ClusterStatus } from '../../src/client/cluster/index.ts';
 import { surveyCluster } from '../../src/client/cluster/survey.ts';
 import type { Client } from '../../src/client/index.ts';
-import { nodeHost } from '../../src/base/host/node.ts';
+import { nodejsHost } from '../../src/base/host/node.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
 import { checkReplica, History, SCHEMA, Violation } from '../simulation/history.ts';
 import { DELTA_MISMATCH } from '../simulation/page-deltas.ts';
@@ -192,7 +192,7 @@ export class Chaos extends AnyCluster {
 
   /** Counts the members that have received page deltas since they started. */
   async #countDeltas(): Promise<void> {
-    for (const { report } of await surveyCluster(nodeHost(), this.servers, undefined)) {
+    for (const { report } of await surveyCluster(nodejsHost(), this.servers, undefined)) {
       if ((report?.metrics.deltaSavedBytes ?? 0) > 0) this.#count(WITH_DELTAS);
     }
   }
@@ -258,7 +258,7 @@ export class Chaos extends AnyCluster {
     try {
       await until(
         async () => {
-          status = await clusterStatus(nodeHost(), this.servers);
+          status = await clusterStatus(nodejsHost(), this.servers);
           await sleep(POLL_MS);
           if ((await this.#cMachine?.follows(this.admin, status)) === false) return false;
           const voters = status.members.filter(({ role }) => role === 'voter').length;
@@ -290,7 +290,7 @@ export class Chaos extends AnyCluster {
     await this.same(history.name);
     for (const { address } of this.#machines) {
       await until(
-        () => checkReplica(nodeHost().net, address, history.name),
+        () => checkReplica(nodejsHost().net, address, history.name),
         `integrity_check on ${address}`,
         VERIFIED_MS,
       );
@@ -329,7 +329,7 @@ export class Chaos extends AnyCluster {
     const accidents = new Accidents({
       ...{ machines: this.#machines, folder, archive: this.#archive, random: this.#random },
       ...{ writer, database: WRITER_DATABASE },
-      status: () => clusterStatus(nodeHost(), this.servers),
+      status: () => clusterStatus(nodejsHost(), this.servers),
       whole: () => this.#whole(),
       count: what => {
         this.#note(what);

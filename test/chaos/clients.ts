@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import { DqliteError, type Cluster } from '../../src/client/index.ts';
-import { nodeHost } from '../../src/base/host/node.ts';
+import { nodejsHost } from '../../src/base/host/node.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
 import { SUMMARY, type History } from '../simulation/history.ts';
 import { SharedSockets } from '../simulation/shared-sockets.ts';
@@ -40,11 +40,11 @@ export class Clients {
 
   constructor(options: ClientsOptions) {
     const { count, seed, history, addresses, applications, trace, counted } = options;
-    const sharedNet = new CuttableNet(nodeHost().net);
-    const sockets = new SharedSockets(sharedNet, nodeHost().clock, () => counted('channels'));
+    const sharedNet = new CuttableNet(nodejsHost().net);
+    const sockets = new SharedSockets(sharedNet, nodejsHost().clock, () => counted('channels'));
     this.#workers = Array.from({ length: count }, (_, number) => {
       const usesChannels = number % 2 === 0;
-      const net = usesChannels ? sharedNet : new CuttableNet(nodeHost().net);
+      const net = usesChannels ? sharedNet : new CuttableNet(nodejsHost().net);
       const surroundings = {
         net,
         sockets: usesChannels ? sockets : undefined,
@@ -92,7 +92,7 @@ export async function withLeader(
 ): Promise<void> {
   for (const endMs = performance.now() + ANSWER_MS; ; await sleep(RETRY_MS)) {
     try {
-      const client = await SimulatedClient.open(nodeHost().net, (await admin.leader()).address, database);
+      const client = await SimulatedClient.open(nodejsHost().net, (await admin.leader()).address, database);
       await work(client).finally(() => client.close());
       return;
     } catch (error) {

@@ -8,7 +8,7 @@ import path from 'node:path';
 import type { Client } from '../../src/client/index.ts';
 import type { Engine } from '../../src/core/engine/index.ts';
 import { PageChecksums } from '../../src/recovery/archive/page-sums.ts';
-import { nodeHost } from '../../src/base/host/node.ts';
+import { nodejsHost } from '../../src/base/host/node.ts';
 import { silentLogger } from '../../src/base/host/types.ts';
 import { ReadOnlyLog, type LogContent } from '../../src/core/log/index.ts';
 import { openPast } from '../../src/recovery/point-in-time/index.ts';
@@ -83,7 +83,7 @@ export async function loseCluster(lost: LostCluster): Promise<string> {
  */
 async function differenceAt(entry: number, restored: string, lost: readonly string[]): Promise<string | undefined> {
   const open = (directory: string): Promise<ReadOnlyLog> =>
-    ReadOnlyLog.open({ ...nodeHost(), directory, logger: silentLogger });
+    ReadOnlyLog.open({ ...nodejsHost(), directory, logger: silentLogger });
   const sums = await open(restored).then(async log => sumsOf(log).finally(() => log.close()));
   let isCompacted = false;
   for (const directory of lost) {
@@ -107,7 +107,7 @@ async function differenceAt(entry: number, restored: string, lost: readonly stri
 }
 
 async function sumsOf(log: LogContent): Promise<PageChecksums> {
-  const engine: Engine = await replay(nodeHost(), log);
+  const engine: Engine = await replay(nodejsHost(), log);
   const content = engine.snapshot();
   try {
     const sums = new PageChecksums();

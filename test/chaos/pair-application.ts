@@ -6,7 +6,7 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { administer, connect } from '../../src/client/index.ts';
 import { clusterStatus } from '../../src/client/cluster/index.ts';
-import { nodeHost } from '../../src/base/host/index.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
 import { checkCounts, isAlive, SupervisedMachine } from '../support/supervision/machine.ts';
 import type { Scope } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
@@ -137,7 +137,7 @@ export class PairApplicationChaos {
   /** Waits until the pair is protected, and exactly one instance is alive. */
   async #settled(): Promise<{ active: SupervisedMachine; standby: SupervisedMachine; pid: number }> {
     for (const endMs = performance.now() + RECOVERY_MS; ; await sleep(200)) {
-      const { witness, problems, applications: [status] = [] } = await clusterStatus(nodeHost(), this.#servers);
+      const { witness, problems, applications: [status] = [] } = await clusterStatus(nodejsHost(), this.#servers);
       const states = status?.machines.map(({ state }) => state).toSorted();
       const alive = this.#machines.flatMap(({ starts }) => starts).filter(({ pid }) => isAlive(pid));
       const isOne = alive.length === 1 && alive[0]!.epoch === status?.epoch && states!.join() === 'running,standby';

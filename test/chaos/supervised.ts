@@ -9,7 +9,7 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect } from '../../src/client/index.ts';
 import { clusterStatus } from '../../src/client/cluster/index.ts';
-import { createSecret, createClientHost, nodeHost } from '../../src/base/host/index.ts';
+import { createSecret, createClientHost, nodejsHost } from '../../src/base/host/index.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
 import { Child } from '../support/child.ts';
 import { MAIN } from '../support/paths.ts';
@@ -206,7 +206,7 @@ export class SupervisedChaos {
       const file = path.join(machine.directory, 'app.db');
       writeFileSync(file, 'a write that bypassed the cluster');
       await until(() => !isAlive(application), 'the application is suspended', RECOVERY_MS);
-      const host = createClientHost(nodeHost(), { secretFile: this.#secretFile });
+      const host = createClientHost(nodejsHost(), { secretFile: this.#secretFile });
       const isShown = async (): Promise<boolean> => {
         const { problems, mayFail } = await clusterStatus(host, this.#servers);
         return mayFail === 1 && problems.some(problem => problem.includes('suspended on all machines'));
@@ -304,7 +304,7 @@ export class SupervisedChaos {
   }
 
   async #shows(text: string): Promise<void> {
-    const host = createClientHost(nodeHost(), { secretFile: this.#secretFile });
+    const host = createClientHost(nodejsHost(), { secretFile: this.#secretFile });
     const isShown = async (): Promise<boolean> => {
       await sleep(200);
       return (await clusterStatus(host, this.#servers)).problems.some(problem => problem.includes(text));
@@ -338,7 +338,7 @@ export class SupervisedChaos {
 
   /** Waits until the cluster is healthy, and exactly one instance is alive. */
   async #settled(): Promise<Active> {
-    const host = createClientHost(nodeHost(), { secretFile: this.#secretFile });
+    const host = createClientHost(nodejsHost(), { secretFile: this.#secretFile });
     for (const endMs = performance.now() + RECOVERY_MS; ; await sleep(200)) {
       const { mayFail, problems, applications: [status] = [] } = await clusterStatus(host, this.#servers);
       const states = status?.machines.map(({ state }) => state).toSorted();

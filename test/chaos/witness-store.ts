@@ -7,7 +7,7 @@ import http from 'node:http';
 import type { AddressInfo } from 'node:net';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { nodeHost, type ObjectStore } from '../../src/base/host/index.ts';
+import { nodejsHost, type ObjectStore } from '../../src/base/host/index.ts';
 import { BUCKET, startSeaweedFs } from '../support/archive/s3-servers.ts';
 import type { Scope } from '../support/temporary.ts';
 import { CLIENTS, type Lan } from './lan.ts';
@@ -40,7 +40,7 @@ export class Bucket {
     const server = await startSeaweedFs(scope);
     Object.assign(process.env, { AWS_ACCESS_KEY_ID: server.keys.id, AWS_SECRET_ACCESS_KEY: server.keys.secret });
     const url = `s3://${BUCKET}/witness`;
-    const bucket = new Bucket(await nodeHost().objectsAt({ ...server, url }));
+    const bucket = new Bucket(await nodejsHost().objectsAt({ ...server, url }));
     // The first write creates the bucket and its volumes, which takes seconds.
     await bucket.#objects.write('first.x', Buffer.from('x'));
     await bucket.empty();

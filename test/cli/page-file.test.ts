@@ -12,7 +12,7 @@ import {
   replay,
   surveyDirectory,
 } from '../../src/recovery/index.ts';
-import { FileError, nodeHost, silentLogger, type Files, type Host } from '../../src/base/host/index.ts';
+import { FileError, nodejsHost, silentLogger, type Files, type Host } from '../../src/base/host/index.ts';
 import { ReadOnlyLog } from '../../src/core/log/index.ts';
 import { Node } from '../../src/node/index.ts';
 import { PAGE_SIZE } from '../../src/core/pages/index.ts';
@@ -62,7 +62,7 @@ function copy(t: TestContext): string {
   return directory;
 }
 
-async function dumped(t: TestContext, directory: string, host: Host = nodeHost()): Promise<Buffer> {
+async function dumped(t: TestContext, directory: string, host: Host = nodejsHost()): Promise<Buffer> {
   const file = path.join(temporaryDirectory(t), 'app.db');
   await dumpDatabase({ host, directory, database: 'app', path: file, force: false, salvage: false, onProgress() {} });
   assert.deepEqual(readdirSync(path.dirname(file)), ['app.db']);
@@ -79,8 +79,8 @@ async function assertConverted(t: TestContext, directory: string): Promise<void>
 }
 
 function hostWith(replacements: (files: Files) => Partial<Files>): Host {
-  const host = nodeHost();
-  return { ...host, files: Object.assign(nodeHost().files, replacements(host.files)) };
+  const host = nodejsHost();
+  return { ...host, files: Object.assign(nodejsHost().files, replacements(host.files)) };
 }
 
 test('convert succeeds after a crash and is idempotent', async t => {
@@ -105,7 +105,7 @@ test('convert loses no data if it is interrupted at any change to the directory'
     }));
     isDone = (await convertToFullSnapshot(host, directory).catch(() => false)) && left >= 0;
     assert.ok((await dumped(t, directory)).equals(expected), `after ${steps} steps`);
-    await convertToFullSnapshot(nodeHost(), directory);
+    await convertToFullSnapshot(nodejsHost(), directory);
     await assertConverted(t, directory);
     assert.ok(isDone ? steps > 5 : steps < 30, `${steps} steps`);
   }
@@ -136,7 +136,7 @@ test('convert keeps the page file if a page is damaged', async t => {
   const directory = copy(t);
   const roots = rootFiles(directory);
   damagePage(directory, 'app', COLD_PAGE);
-  await assert.rejects(convertToFullSnapshot(nodeHost(), directory), { code: 'DAMAGED' });
+  await assert.rejects(convertToFullSnapshot(nodejsHost(), directory), { code: 'DAMAGED' });
   assert.deepEqual([rootFiles(directory), existsSync(path.join(directory, 'pages'))], [roots, true]);
 });
 
@@ -149,7 +149,7 @@ test('convert falls back to the older root file if the log can replace the newer
     other.close();
   });
   truncateSync(path.join(directory, rootFiles(directory).at(-1)!), 24);
-  assert.equal(await convertToFullSnapshot(nodeHost(), directory), true);
+  assert.equal(await convertToFullSnapshot(nodejsHost(), directory), true);
   assert.deepEqual(rootFiles(directory), []);
   assert.ok((await dumped(t, directory)).equals(expected));
 });
@@ -231,7 +231,7 @@ function replacingAt(directory: string, isDue: () => boolean): Host {
           // The open file now has other content, and only a new snapshot has the data.
           const stale = await files.open(name, { mode: 'write' });
           await files.rename(kept, name);
-          await convertToFullSnapshot(nodeHost(), directory);
+          await convertToFullSnapshot(nodejsHost(), directory);
           await stale.write([new Uint8Array(size).fill(7)], 0).finally(() => stale.close());
         }
         return read(target, offset);
@@ -269,7 +269,7 @@ test('inspect does not report page file slots as damaged if a running node reuse
 });
 
 test('replaying the log into a scratch file keeps a large database out of memory', async t => {
-  const host = nodeHost();
+  const host = nodejsHost();
   const log = await ReadOnlyLog.open({ ...host, directory: copy(t), logger: silentLogger });
   t.after(() => log.close());
   const pages = (80 * MIB) / PAGE_SIZE;
@@ -347,7 +347,7 @@ test('inspect --dump resolves a fork in the log by reading its source database',
       ['app', 'second'],
       ['second', 'third'],
     ] as const) {
-      await forkInstantly(source, { host: nodeHost(), servers: [address], database });
+      await forkInstantly(source, { host: nodejsHost(), servers: [address], database });
       await app.exec(insert(1));
     }
     const response = await app.call({ kind: 'dump', name: Buffer.from('third') });

@@ -9,7 +9,7 @@ import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { fork, previewUndo, SourceDatabase, undo } from '../../src/recovery/index.ts';
 import { inMemoryFile } from '../../src/recovery/transfer/wal-overlay.ts';
-import { nodeHost } from '../../src/base/host/index.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
 import { importFiles, ReplicatedFiles } from '../../src/drivers/register/index.ts';
 import { fileOf, openApplication, randomParts, resultsOf, type Part } from '../support/archive/random-databases.ts';
@@ -56,7 +56,7 @@ async function start(t: TestContext, archive?: string) {
       connect: database => cluster.client(database),
       report() {},
     });
-  const targetOf = (database: string) => ({ host: nodeHost(), servers: [address], database, laterLog: undefined });
+  const targetOf = (database: string) => ({ host: nodejsHost(), servers: [address], database, laterLog: undefined });
   return { run, ok, save, exported, archived, restored, firstStart, targetOf };
 }
 

@@ -11,7 +11,7 @@ import { importDatabase, SourceDatabase } from '../../src/recovery/index.ts';
 import { openSource } from '../../src/recovery/source/index.ts';
 import { upload } from '../../src/recovery/transfer/upload.ts';
 import { connect } from '../../src/client/index.ts';
-import { createSecret, nodeHost } from '../../src/base/host/index.ts';
+import { createSecret, nodejsHost } from '../../src/base/host/index.ts';
 import type { ClusterStatus } from '../../src/node/index.ts';
 import Database from '../../src/drivers/sync/index.ts';
 import { fileWith, valuesIn } from '../drivers/register/machine.ts';
@@ -404,7 +404,7 @@ test('an import with an outdated epoch is rejected', async t => {
   const files = openSource(file);
   const source = await SourceDatabase.open(files);
   t.after(() => (source.close(), files.close()));
-  const target = { host: nodeHost(), servers: [address], database: 'app.db', epoch: 'app:1' };
+  const target = { host: nodejsHost(), servers: [address], database: 'app.db', epoch: 'app:1' };
   const options = { source, target, sourceName: 'template.db', add: false, restart: false, replace: false };
   await assert.rejects(importDatabase(options), /is fenced/);
   await assert.rejects(upload(target, { source, replacesDatabase: true }), /is fenced/);

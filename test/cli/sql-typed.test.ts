@@ -7,7 +7,7 @@ import { runCommand } from '../../src/cli/shell/commands.ts';
 import { ShellOutput } from '../../src/cli/shell/io.ts';
 import { ShellScript } from '../../src/cli/shell/script.ts';
 import { Shell } from '../../src/cli/shell/shell.ts';
-import { nodeHost } from '../../src/base/host/index.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
 import { freePort } from '../support/ports.ts';
 import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -30,7 +30,7 @@ test('the interactive shell produces the expected transcript for typed statement
   await serve(t, { directory: temporaryDirectory(t), address });
   const terminal = new Terminal();
   const shell = new Shell({
-    host: nodeHost(),
+    host: nodejsHost(),
     servers: [address],
     database: 'typed.db',
     output: new ShellOutput(terminal),

@@ -10,7 +10,7 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { connect, connectMany, DatabasesError, type ConnectManyOptions } from '../../src/client/index.ts';
 import type { DatabaseChanges, Databases, DqliteError } from '../../src/client/index.ts';
-import { createSecret, individualClientFile, parseSecretFile } from '../../src/base/host/index.ts';
+import { createSecret, issueClientFile, parseSecretFile } from '../../src/base/host/index.ts';
 import { FakeServer } from '../support/client/fake-server.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { TestNode } from '../support/cluster/node.ts';
@@ -177,7 +177,7 @@ test('a subscription reports changed, new and deleted databases, and resumes at 
 test('a subscription reports only readable databases, and resets when its permissions change', async t => {
   const secret = createSecret();
   const { servers } = await TestCluster.start(t, 1, { secret });
-  const { text, client } = individualClientFile(parseSecretFile(secret, 'the test'), 'worker');
+  const { text, client } = issueClientFile(parseSecretFile(secret, 'the test'), 'worker');
   await using admin = await connectMany({ servers, secret });
   await using worker = await connectMany({ servers, secret: text, create: false });
   await createAll(admin, namesOf(2));

@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LeaderFinder, searchLeader } from '../../src/client/transport/leader.ts';
-import { nodeHost } from '../../src/base/host/node.ts';
+import { nodejsHost } from '../../src/base/host/node.ts';
 import { rejects } from '../support/client/suite.ts';
 import { FakeServer } from '../support/client/fake-server.ts';
 import { until } from '../support/wait.ts';
 
 test('leader discovery follows at most ten redirects', async () => {
-  const { clock } = nodeHost();
+  const { clock } = nodejsHost();
   const asked = new Set<string>();
   const search = searchLeader(clock, ['0'], address => {
     asked.add(address);
@@ -26,7 +26,7 @@ test('leader discovery queries at most 100 of the members that a server lists', 
   const server = await FakeServer.start();
   t.after(() => server.stop());
   server.members = Array.from({ length: 1000 }, (_, i) => `127.0.0.1:${i + 1}`);
-  const { clock, net, random, serversAt } = nodeHost();
+  const { clock, net, random, serversAt } = nodejsHost();
   const asked = new Set<string>();
   const counting: typeof net = {
     flush: () => net.flush(),

@@ -17,11 +17,11 @@ test("a local read with a read token goes to the leader if the node's thread is 
     maxStalenessMs: 60_000,
     replica: {
       reach: () => (isBlocked ? new Promise(() => {}) : Promise.resolve({ clusterId: undefined, index: 5 })),
-      addReader: () => () => {},
+      addLocalReader: () => () => {},
     },
   };
   const leader = {
-    callWithin: (_clock: unknown, _timeoutMs: number, { kind }: { readonly kind: string }) =>
+    callWithTimeout: (_clock: unknown, _timeoutMs: number, { kind }: { readonly kind: string }) =>
       Promise.resolve(kind === 'client' ? { kind: 'welcome', features: 1 } : { kind, index: isBlocked ? 6 : 5 }),
     close: () => {},
   };

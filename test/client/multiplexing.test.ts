@@ -5,7 +5,7 @@ import net from 'node:net';
 import { test, type TestContext } from 'node:test';
 import { Client, connect, type ConnectOptions } from '../../src/client/index.ts';
 import { WireConnection } from '../../src/client/transport/connection.ts';
-import { nodeHost } from '../../src/base/host/node.ts';
+import { nodejsHost } from '../../src/base/host/node.ts';
 import { SQLITE_BUSY, SQLITE_MISUSE } from '../../src/base/lib/sqlite-codes.ts';
 import type { WireRequest } from '../../src/protocol/wire/index.ts';
 import { fails, requests, words } from '../support/client/connection.ts';
@@ -38,7 +38,7 @@ async function start(t: TestContext, options?: StartOptions) {
     },
     /** Returns the first channel of a new socket. */
     channel: async (): Promise<WireConnection> => {
-      const { net: hostNet, clock } = nodeHost();
+      const { net: hostNet, clock } = nodejsHost();
       const socket = await WireConnection.open(hostNet, node.address, 60_000);
       clients.push(socket);
       return socket.multiplex(clock);
@@ -129,13 +129,13 @@ test('each channel counts toward maxConnections, as does a socket without channe
 
 test('calls wait for a pooled connection if the node rejects additional channels', async t => {
   const { node } = await start(t, { maxConnections: 2 });
-  await using db = Client.create({ servers: [node.address], database: 'app.db' }, nodeHost());
+  await using db = Client.create({ servers: [node.address], database: 'app.db' }, nodejsHost());
   await Promise.all(Array.from({ length: 8 }, (_, i) => db.exec(`CREATE TABLE t${i} (v)`)));
 });
 
 test('calls that share one leader discovery wait for a pooled connection if the node rejects additional sockets', async t => {
   const { node } = await start(t, { maxConnections: 1 });
-  await using db = Client.create({ servers: [node.address], database: 'app.db', multiplex: false }, nodeHost());
+  await using db = Client.create({ servers: [node.address], database: 'app.db', multiplex: false }, nodejsHost());
   await Promise.all(Array.from({ length: 4 }, (_, i) => db.exec(`CREATE TABLE t${i} (v)`)));
 });
 

@@ -40,7 +40,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'read over HTTP, on a runner': path('http-runners', 'core/engine/runners/read-program', '#startJob'),
 
   'write in a group': path('inline', 'core/engine/database/group-statements', 'run'),
-  'write on a dedicated connection': path('inline', 'core/engine/session/dedicated-statements', '#runGranted'),
+  'write on a dedicated connection': path('inline', 'core/engine/session/dedicated-statements', '#runAfterGrant'),
   'write on a runner': path('runners', 'core/engine/session/long-write', 'done'),
   'write that is stopped and moves to a runner': path('handover', 'core/engine/session/long-write', 'done'),
   'write in the thread of the synchronous driver': path(
@@ -57,7 +57,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'read of a lock holder on an uncommitted version': path(
     'early-responses',
     'core/engine/session/statement-step',
-    'readEarly',
+    'readAndRespondEarly',
   ),
   'write on a shadow connection': path('early-responses', 'core/engine/database/shadow', 'write'),
   'read at the lock barrier': path('early-responses', 'core/engine/session/shared-read', 'readBeforeBarrier'),
@@ -84,7 +84,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'read that is replayed on a runner': path(
     'moved-transactions',
     'core/engine/runners/replay',
-    'repeatQuery',
+    'replayQuery',
     'transaction on a runner',
   ),
   'optimistic transaction that is replayed on a runner': path(

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import path from 'node:path';
 import { administer, connect } from '../../src/client/index.ts';
 import { supportsUpload, LeaderAccess, uploadChunk } from '../../src/client/internal.ts';
-import { TRANSACTION_TIME_FACTOR } from '../../src/core/engine/options.ts';
-import { nodeHost } from '../../src/base/host/index.ts';
+import { TRANSACTION_MOVE_FACTOR } from '../../src/core/engine/options.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
 import { Node, type NodeOptions } from '../../src/node/index.ts';
 import { PAGE_SIZE } from '../../src/core/pages/index.ts';
 import Database from '../../src/drivers/sync/index.ts';
@@ -48,17 +48,17 @@ const snapshotsOf = ({ flushBytes }: Engine): Pick<NodeOptions, 'snapshotThresho
 /** Options take whole milliseconds. This makes a limit of 1 ms expire immediately, even where a transaction multiplies it. */
 const NO_TIME: Patch = {
   file: 'core/sqlite/sqlite',
-  find: 'this.#grantedMs = ms;',
-  replace: `if (ms === 1 || ms === ${TRANSACTION_TIME_FACTOR}) ms = 1e-6; this.#grantedMs = ms;`,
+  find: 'this.#currentLimitMs = ms;',
+  replace: `if (ms === 1 || ms === ${TRANSACTION_MOVE_FACTOR}) ms = 1e-6; this.#currentLimitMs = ms;`,
 };
 
 /** Transactions move to a runner at every third statement that could be slow, and return at every eighth there. */
 const MOVES: readonly Patch[] = [
   {
     file: 'core/engine/session/recorded-step',
-    find: 'return Math.min(TRANSACTION_TIME_FACTOR',
+    find: 'return Math.min(TRANSACTION_MOVE_FACTOR',
     replace:
-      'if ((moveAfterMs.calls = (moveAfterMs.calls ?? 0) + 1) % 3 === 0) return 0; return Math.min(TRANSACTION_TIME_FACTOR',
+      'if ((moveAfterMs.calls = (moveAfterMs.calls ?? 0) + 1) % 3 === 0) return 0; return Math.min(TRANSACTION_MOVE_FACTOR',
   },
   {
     file: 'core/engine/runners/hosted-transaction',
@@ -91,9 +91,9 @@ async function stageOf(address: string, database: string, subject: Subject, opti
 }
 
 async function upload(address: string, database: string, content: Uint8Array): Promise<void> {
-  const connection = await new LeaderAccess(nodeHost(), [address]).connect();
+  const connection = await new LeaderAccess(nodejsHost(), [address]).connect();
   await supportsUpload(connection);
-  await uploadChunk(connection, { database, content, isLast: true, replaces: true });
+  await uploadChunk(connection, { database, content, isLast: true, replacesDatabase: true });
   connection.close();
 }
 

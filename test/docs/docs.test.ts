@@ -16,7 +16,7 @@ import {
   encodeSnapshotMeta,
 } from '../../src/core/disk-format/index.ts';
 import { decodeConfiguration, encodeConfiguration } from '../../src/core/raft/configuration.ts';
-import { Reader, Writer, encodeUtf8 } from '../../src/base/lib/bytes.ts';
+import { ByteReader, ByteWriter, encodeUtf8 } from '../../src/base/lib/bytes.ts';
 import {
   FrameParser,
   ParameterCursor,
@@ -105,7 +105,7 @@ function framesOf(stream: Uint8Array, where: string): Frame[] {
   return frames;
 }
 
-function encodeRows(writer: Writer, body: Uint8Array): void {
+function encodeRows(writer: ByteWriter, body: Uint8Array): void {
   const reader = new RowsReader(body);
   const start = beginMessage(writer, responseType.rows);
   writeColumns(writer, reader.columnNames().map(encodeUtf8));
@@ -117,7 +117,7 @@ function encodeRows(writer: Writer, body: Uint8Array): void {
 /** Re-encodes a response in each variant, because only the request determines which one applies. One must produce the same bytes. */
 function encodedAgain({ type, schema, body }: Frame): string[] {
   return ([undefined, 'legacyServer', 'serversV0'] as const).map(variant => {
-    const writer = new Writer();
+    const writer = new ByteWriter();
     try {
       const response = decodeResponse(type, schema, body, variant);
       if (response.kind === 'rows') encodeRows(writer, response.body);
@@ -147,7 +147,7 @@ function again(tuple: ParameterTuple): ParameterTuple {
 
 function checkRequests(stream: Uint8Array, where: string): void {
   for (const frame of framesOf(stream, where)) {
-    const writer = new Writer();
+    const writer = new ByteWriter();
     const request = decodeRequest(frame.type, frame.schema, frame.body);
     encodeRequest(writer, 'parameters' in request ? { ...request, parameters: again(request.parameters) } : request);
     assert.equal(Buffer.from(writer.written()).toString('hex'), messageOf(frame), where);
@@ -196,7 +196,7 @@ test('the example files in docs/internals/raft-and-disk-format.md match the impl
       assert.deepEqual(Buffer.from(encodeMetadata(decodeMetadata(bytes))), bytes, where);
     } else if (kind === 'segment') {
       const dataOffset = 8 + batchHeaderSize(1);
-      const header = new Reader(bytes, 24);
+      const header = new ByteReader(bytes, 24);
       const term = header.safeUint64('term');
       const data = bytes.subarray(dataOffset);
       const again = Buffer.concat([encodeSegmentHeader(), encodeBatchHeader([{ term, type: 'change', data }]), data]);

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { connect } from '../../src/client/index.ts';
 import { clusterStatus } from '../../src/client/cluster/index.ts';
-import { nodeHost } from '../../src/base/host/index.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
 import { openPast } from '../../src/recovery/point-in-time/index.ts';
 import { MixedCluster } from '../support/cluster/mixed-cluster.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -29,12 +29,15 @@ test('followers of a C dqlite leader write a single archive, which continues whe
   await db.exec('CREATE TABLE t (a); INSERT INTO t VALUES (1)');
   // Sooner than any follower writes overdue entries.
   await cluster.eventually('the row is archived', () => isArchived(1), 45_000);
-  const before = await clusterStatus(nodeHost(), servers);
+  const before = await clusterStatus(nodejsHost(), servers);
   assert.deepEqual([before.cluster, before.leader?.address, before.archive?.isDeputy], [undefined, servers[0], true]);
 
   await db.cluster.transfer(before.members[2]!.id);
-  await cluster.eventually('an identity', async () => (await clusterStatus(nodeHost(), servers)).cluster !== undefined);
+  await cluster.eventually(
+    'an identity',
+    async () => (await clusterStatus(nodejsHost(), servers)).cluster !== undefined,
+  );
   await db.exec('INSERT INTO t VALUES (2)');
   await cluster.eventually('the second row is archived', () => isArchived(2));
-  assert.deepEqual(readdirSync(archive), [(await clusterStatus(nodeHost(), servers)).cluster]);
+  assert.deepEqual(readdirSync(archive), [(await clusterStatus(nodejsHost(), servers)).cluster]);
 });

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test, type TestContext } from 'node:test';
-import { nodeHost, type ObjectStore } from '../../src/base/host/index.ts';
+import { nodejsHost, type ObjectStore } from '../../src/base/host/index.ts';
 import { resolveS3Address } from '../../src/base/host/s3-address.ts';
 import { signedRequest, type S3Request } from '../../src/base/host/s3-client.ts';
 import { sendHttpRequest } from '../../src/base/host/s3-http.ts';
@@ -20,7 +20,7 @@ import {
 } from '../support/archive/s3-servers.ts';
 
 const open = (server: S3Server, path: string): Promise<ObjectStore> =>
-  nodeHost().objectsAt({ ...server, url: `s3://${path}` });
+  nodejsHost().objectsAt({ ...server, url: `s3://${path}` });
 const environmentOf = ({ keys }: S3Server): NodeJS.ProcessEnv => ({
   AWS_ACCESS_KEY_ID: keys.id,
   AWS_SECRET_ACCESS_KEY: keys.secret,

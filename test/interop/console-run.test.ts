@@ -1,7 +1,7 @@
 /** The console's panel for `dqlite-node run`, in Chromium. */
 
 import { test } from 'node:test';
-import { nodeHost, stderrLogger } from '../../src/base/host/index.ts';
+import { nodejsHost, stderrLogger } from '../../src/base/host/index.ts';
 import { leaseTimeouts } from '../../src/protocol/lease/index.ts';
 import { Supervisor, type ProcessExit, type ApplicationInstance } from '../../src/cli/supervisor/supervisor.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
@@ -17,7 +17,13 @@ test('the console shows where the application runs and can move it', { skip: wit
   const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' } });
   for (const { node, address } of cluster.members) {
     const supervisor = new Supervisor({
-      ...{ host: nodeHost(), logger: stderrLogger('error'), times: leaseTimeouts(3000), application: 'blog', address },
+      ...{
+        host: nodejsHost(),
+        logger: stderrLogger('error'),
+        times: leaseTimeouts(3000),
+        application: 'blog',
+        address,
+      },
       ...{ listen: undefined, isEverywhere: false, maxRestarts: Infinity, start: idleInstance, onChange() {} },
       leader: () => node.leader?.address,
     });

@@ -8,7 +8,7 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { setTimeout } from 'node:timers/promises';
 import { clusterStatus } from '../../src/client/cluster/index.ts';
-import { nodeHost } from '../../src/base/host/index.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
 import { CLIENTS } from '../support/builds/packages.ts';
 import { run } from '../support/child.ts';
 import { ServedCluster } from '../support/cluster/cluster.ts';
@@ -36,7 +36,7 @@ test('knex rebuilds a large table in one transaction without causing an election
   const term = async (): Promise<number> => {
     let found: number | undefined;
     const isKnown = async (): Promise<boolean> =>
-      (found = (await clusterStatus(nodeHost(), cluster.servers)).term) !== undefined;
+      (found = (await clusterStatus(nodejsHost(), cluster.servers)).term) !== undefined;
     await until(isKnown, 'a node reports its term');
     return found!;
   };

@@ -7,7 +7,7 @@ import path from 'node:path';
 import { before, test } from 'node:test';
 import { connect, type Client } from '../../src/client/index.ts';
 import { surveyCluster } from '../../src/client/cluster/survey.ts';
-import { nodeHost } from '../../src/base/host/index.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
 import type { WireRequest } from '../../src/protocol/wire/index.ts';
 import { Child, run } from '../support/child.ts';
 import { Connection } from '../support/client/connection.ts';
@@ -68,7 +68,7 @@ test('in a mixed cluster, only dqlite-node members get page deltas, and all memb
   const writeTo = async (follower: Member): Promise<void> => {
     for (let i = 0; i < 50; i++) await write(db, `row ${i}`);
     await cluster.sameEverywhere('x.db');
-    const answers = await surveyCluster(nodeHost(), [follower.address], undefined);
+    const answers = await surveyCluster(nodejsHost(), [follower.address], undefined);
     const { metrics } = answers.find(({ address }) => address === follower.address)!.report!;
     assert.ok(metrics.deltaSavedBytes > 0 && metrics.deltaMismatches === 0, JSON.stringify(metrics));
   };

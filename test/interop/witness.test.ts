@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
 import { test } from 'node:test';
-import { nodeHost } from '../../src/base/host/index.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
 import { FakeS3 } from '../support/archive/fake-s3.ts';
 import { checkCreate } from '../support/archive/object-store.ts';
 import { BUCKET, startGarage, startSeaweedFs, type S3Server } from '../support/archive/s3-servers.ts';
@@ -24,7 +24,7 @@ const withArchive = (server: S3Server): MemberOptions => ({ archive: { ...server
 
 test('SeaweedFS picks one winner in each write race, and can store a witness inside an archive', async t => {
   const server = await startSeaweedFs(t);
-  await checkCreate(await nodeHost().objectsAt({ ...server, url: `s3://${BUCKET}/races` }), 20);
+  await checkCreate(await nodejsHost().objectsAt({ ...server, url: `s3://${BUCKET}/races` }), 20);
   const cluster = await TestCluster.start(t, 2, withArchive(server));
   await cluster.admin.setWitness(LOCATION);
   await witnessIs(cluster.servers, 'protected');

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { nodeHost } from '../../src/base/host/index.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
 import { uint32At } from '../../src/base/lib/bytes.ts';
 import type { Connection } from '../support/client/connection.ts';
 import { TestNode } from '../support/cluster/node.ts';
@@ -58,7 +58,7 @@ class Copy {
 }
 
 const follow = (copy: Copy, maxBytes = 2 ** 30, database = 'app'): Promise<MirrorStream> =>
-  MirrorStream.open(nodeHost().net, node.address, { database, maxBytes }, copy);
+  MirrorStream.open(nodejsHost().net, node.address, { database, maxBytes }, copy);
 
 test('a mirror tracks every kind of change to its database and reports its position', async () => {
   const copy = new Copy();
@@ -70,7 +70,7 @@ test('a mirror tracks every kind of change to its database and reports its posit
   }
   const { states } = copy;
   const index = node.node.metrics().appliedIndex;
-  stream.requestIndex(index);
+  stream.requestUpdateAt(index);
   await until(() => copy.states > states && copy.index >= index, 'an answer without pages');
   stream.close();
   await until(() => copy.hasEnded, 'the end');
@@ -100,7 +100,7 @@ test('a partial mirror receives the page numbers of all changes, but the content
     copy.onUpdate(update);
   };
   const wanted = { database: 'big', maxBytes: 4096, acceptsPartial: true };
-  const stream = await MirrorStream.open(nodeHost().net, node.address, wanted, {
+  const stream = await MirrorStream.open(nodejsHost().net, node.address, wanted, {
     onUpdate: copied,
     onRejected: copy.onRejected,
     onEnd: copy.onEnd,

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DumpReader } from '../../src/client/admin/dump.ts';
-import { Writer } from '../../src/base/lib/bytes.ts';
+import { ByteWriter } from '../../src/base/lib/bytes.ts';
 import { DumpStream } from '../../src/core/server/dump.ts';
 
 test('a client accepts the size of a dump below, at and above 32 GiB', async () => {
   for (const size of [2 ** 35 - 4096, 2 ** 35, 2 ** 40]) {
-    const writer = new Writer();
+    const writer = new ByteWriter();
     const pages = function* (): Generator<Uint8Array> {
       for (;;) yield new Uint8Array(4096);
     };

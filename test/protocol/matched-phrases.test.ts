@@ -4,11 +4,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ORPHANS_MESSAGE } from '../../src/client/migrations/records.ts';
 import {
-  foreignKeysStayOn,
+  foreignKeyActionError,
   nestedBegin,
-  noDatabase,
-  noStatement,
-  statementTail,
+  noDatabaseError,
+  noStatementError,
+  statementTailError,
 } from '../../src/core/engine/failure.ts';
 import { accessDenied } from '../../src/core/engine/index.ts';
 import { certificateErrorText } from '../../src/base/host/tls/handshake-errors.ts';
@@ -22,10 +22,10 @@ const UNKNOWN_REQUEST_TYPE = 255;
 test('error messages keep the phrases that released versions match on', () => {
   assert.match(accessDenied('', 'admin').message, /administer the cluster/);
   assert.match(accessDenied('app', 'read').message, /right to read/);
-  assert.match(foreignKeysStayOn().message, /foreign_keys=OFF/);
-  assert.match(noDatabase().message, /^no database opened/);
-  assert.match(noStatement().message, /^no statement with/);
-  assert.equal(statementTail().message, 'nonempty statement tail');
+  assert.match(foreignKeyActionError().message, /foreign_keys=OFF/);
+  assert.match(noDatabaseError().message, /^no database opened/);
+  assert.match(noStatementError().message, /^no statement with/);
+  assert.equal(statementTailError().message, 'nonempty statement tail');
   assert.equal(nestedBegin().message, 'cannot start a transaction within a transaction');
   assert.equal(STEP_TIMEOUT_MESSAGE, 'the statement ran longer than one step may take (maxStepMs)');
   assert.match(membershipFailure('cannotChange').message, /^a configuration change/);

@@ -7,7 +7,7 @@ import { test, type TestContext } from 'node:test';
 import { listClusters } from '../../src/recovery/archive/index.ts';
 import { connect, type Client } from '../../src/client/index.ts';
 import { clusterStatus, type ClusterStatus } from '../../src/client/cluster/index.ts';
-import { createSecret, createClientHost, nodeHost } from '../../src/base/host/index.ts';
+import { createSecret, createClientHost, nodejsHost } from '../../src/base/host/index.ts';
 import { Node } from '../../src/node/index.ts';
 import { listMoments, openPast } from '../../src/recovery/point-in-time/index.ts';
 import { Child, run, type Finished } from '../support/child.ts';
@@ -82,7 +82,7 @@ class Cluster {
   }
 
   status(): Promise<ClusterStatus> {
-    return clusterStatus(createClientHost(nodeHost(), { secretFile: this.secretFile }), this.addresses);
+    return clusterStatus(createClientHost(nodejsHost(), { secretFile: this.secretFile }), this.addresses);
   }
 
   /** Waits until all members are voters, and one of them leads. */
@@ -243,7 +243,7 @@ test('the archive of a cluster that version 0.3.0 restored from a base snapshot 
     [old, cluster.rows],
   );
   assert.equal((await (await cluster.db).cluster.proveArchive()).defect, undefined);
-  const listed = await listClusters(await nodeHost().objectsAt(archive));
+  const listed = await listClusters(await nodejsHost().objectsAt(archive));
   assert.deepEqual(
     listed.map(found => [found.cluster, found.addresses, found.origin]),
     [

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { openArchive, openRestoredState, RestoredSource } from '../../src/recovery/index.ts';
 import { Client, connect } from '../../src/client/index.ts';
-import { nodeHost } from '../../src/base/host/index.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../src/core/pages/index.ts';
 import { openPast } from '../../src/recovery/point-in-time/index.ts';
@@ -85,7 +85,7 @@ test('historical queries, dumps and restored files match the past state of the l
 });
 
 test('historical queries work on a database larger than the caches', async t => {
-  const [folder, host] = [temporaryDirectory(t), nodeHost()];
+  const [folder, host] = [temporaryDirectory(t), nodejsHost()];
   const archive = path.join(folder, 'archive');
   const options = {
     databaseBytes: 40 * MIB,

@@ -11,7 +11,7 @@ import type { Archive } from '../../src/recovery/archive/index.ts';
 import { ArchiveReader } from '../../src/recovery/archive/read/reader.ts';
 import { MERGE_DELAY_MS, SHORTEST_PERIOD_MS } from '../../src/recovery/archive/maintenance/merge-plan.ts';
 import type { Client } from '../../src/client/index.ts';
-import { nodeHost, pack, unpack } from '../../src/base/host/index.ts';
+import { nodejsHost, pack, unpack } from '../../src/base/host/index.ts';
 import { Node } from '../../src/node/index.ts';
 import {
   listChanges,
@@ -75,7 +75,7 @@ test('the history for a database name pattern matches the history of each databa
   await cluster.members[0]!.node.close();
   for (const isMerged of [false, true]) {
     if (isMerged)
-      await mergeAll(await openArchive({ host: nodeHost(), place: { to }, cluster: undefined, secrets: [] }));
+      await mergeAll(await openArchive({ host: nodejsHost(), place: { to }, cluster: undefined, secrets: [] }));
     for (const since of [0, random.below(last), random.below(last)]) {
       const found: HistoryEntry[] = [];
       for await (const entry of listHistory({ archive: to, at: last }, { match: 'tenant-*' }, { since }))
@@ -113,8 +113,8 @@ test('replaying row changes from any entry reproduces the rows of each later com
   const [entries, history] = [[...states.keys()], [] as HistoryEntry[]];
   for await (const entry of listHistory({ servers: cluster.servers }, 'app')) history.unshift(entry);
   await cluster.members[0]!.node.close();
-  const archive = await openArchive({ host: nodeHost(), place: { to }, cluster: undefined, secrets: [] });
-  const spool = createSpoolOptions(nodeHost(), { directory: to });
+  const archive = await openArchive({ host: nodejsHost(), place: { to }, cluster: undefined, secrets: [] });
+  const spool = createSpoolOptions(nodejsHost(), { directory: to });
 
   const follow = async (after: number, beforeStep: () => Promise<void> = async () => {}): Promise<void> => {
     const rows = new Map(states.get(entries.findLast(entry => entry <= after)!));
@@ -237,9 +237,9 @@ test('opening a restore point does not read large log chunks, unless their index
     assert.deepEqual(await then.query(sum).finally(() => then.close().then(() => past.close())), expected);
   };
   await check();
-  const archive = await openArchive({ host: nodeHost(), place: { to }, cluster: undefined, secrets: [] });
+  const archive = await openArchive({ host: nodejsHost(), place: { to }, cluster: undefined, secrets: [] });
   const fetches = t.mock.method(archive.reader, 'fetch');
-  (await openRestoredState(nodeHost(), archive, at, { directory: to })).pages.close();
+  (await openRestoredState(nodejsHost(), archive, at, { directory: to })).pages.close();
   const sizes = await Promise.all(fetches.mock.calls.map(async ({ result }) => (await result!).bytes.length));
   const total = sizes.reduce((all, size) => all + size, 0);
   assert.ok(total < 5 * 1024 * 1024, `${total} of 24 million bytes were read`);
@@ -367,7 +367,7 @@ test('history and undo of the commits around a VACUUM do not read its pages', as
   ]);
   assert.ok(shares.length > 100 && shares.at(-1)! > 0.9, 'the comparison reports its progress');
 
-  const archive = await openArchive({ host: nodeHost(), place: { to }, cluster: undefined, secrets: [] });
+  const archive = await openArchive({ host: nodejsHost(), place: { to }, cluster: undefined, secrets: [] });
   const indexes = await (await archive.logAt(undefined)).timeline.chunkIndexes.listFrom(0);
   const chunk = `${to}/${indexes.at(-2)!.path.replace('log-index', 'log')}`;
   const intact = readFileSync(chunk);
@@ -392,7 +392,7 @@ test('damage to the archived VACUUM does not prevent history or undo', async t =
     INSERT INTO note WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 3500) SELECT 'kept', randomblob(3900) FROM n`);
   await commit('VACUUM');
   await commit("UPDATE note SET title = 'lost' WHERE rowid = 7");
-  const archive = await openArchive({ host: nodeHost(), place: { to }, cluster: undefined, secrets: [] });
+  const archive = await openArchive({ host: nodejsHost(), place: { to }, cluster: undefined, secrets: [] });
   const { timeline } = await archive.logAt(undefined);
   const withDamage = async (path: string, check: () => Promise<void>): Promise<void> => {
     const intact = readFileSync(`${to}/${path}`);

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
-import { nodeHost } from '../../src/base/host/index.ts';
-import { connectServer } from '../../src/recovery/index.ts';
+import { nodejsHost } from '../../src/base/host/index.ts';
+import { connectToLeader } from '../../src/recovery/index.ts';
 import { serverReader } from '../../src/recovery/undo/reader.ts';
 import { toRowId, rowsByIdSql } from '../../src/recovery/undo/rows.ts';
 import { readSchema } from '../../src/recovery/undo/schema.ts';
@@ -701,7 +701,7 @@ test('undo finds rows by their keys without scanning the table', async () => {
   for (const key of ['a', 'a COLLATE NOCASE', 'a, b', 'b DESC, a']) {
     const scene = await play(`CREATE TABLE w (a TEXT, b INT, c, PRIMARY KEY (${key})) WITHOUT ROWID`);
     const { database } = scene.target;
-    const server = await connectServer({ host: nodeHost(), servers: cluster.servers, database: database });
+    const server = await connectToLeader({ host: nodejsHost(), servers: cluster.servers, database: database });
     const table = (await readSchema(serverReader(server))).table('w')!;
     server.close();
     const ids = Array.from({ length: 250 }, (_, i) => toRowId(table.key.map(() => BigInt(i))));

@@ -64,7 +64,7 @@ scenario(
 scenario(
   'a secret rotation during an archive outage is reported as a problem until the archive is back',
   async world => {
-    world.objects.faults = { failures: 1, listLagMs: 0 };
+    world.objects.faults = { failureRate: 1, listLagMs: 0 };
     world.objects.delayMs = ({ kind }) => (kind === 'write' ? HOUR_MS : 0);
     await useSecrets(world, OLD, NEW);
     assert.deepEqual(findings(world), ['warning archive-key-pending']);
@@ -72,7 +72,7 @@ scenario(
     assert.deepEqual(findings(world), ['problem archive-key-pending']);
     await useSecrets(world, NEW);
     assert.deepEqual(findings(world), ['problem archive-key-pending']);
-    world.objects.faults = { failures: 0, listLagMs: 0 };
+    world.objects.faults = { failureRate: 0, listLagMs: 0 };
     world.objects.delayMs = () => 0;
     await world.sleep(3 * MINUTE_MS);
     assert.deepEqual(findings(world), []);

@@ -103,7 +103,7 @@ for (const seed of SEEDS) {
     const checker = new Checker(world);
     let isCalm = false;
     let removals = 0;
-    objects.faults = { failures: 0.005, listLagMs: 5000 };
+    objects.faults = { failureRate: 0.005, listLagMs: 5000 };
     objects.delayMs = ({ kind, caller }) => {
       const isStuck =
         !isCalm &&
@@ -137,7 +137,7 @@ for (const seed of SEEDS) {
         isCalm = true;
       })();
       const [counts] = await Promise.all([restoring, writing]);
-      objects.faults = { failures: 0, listLagMs: 0 };
+      objects.faults = { failureRate: 0, listLagMs: 0 };
       for (const node of nodes) node.kill();
       for (const node of nodes) node.start();
       world.elect(nodes[0]!);
@@ -326,12 +326,12 @@ test('persistent maintenance failures are reported, and cleared when maintenance
   const problem = (): string | undefined => world.leader!.archiver!.report.upkeepProblem;
   await world.run(async () => {
     await commitEach(world, 3, 1000);
-    world.objects.faults = { failures: 1, listLagMs: 0 };
+    world.objects.faults = { failureRate: 1, listLagMs: 0 };
     await world.sleep(10 * MINUTE_MS);
     assert.equal(problem(), undefined);
     await world.sleep(3 * HOUR_MS);
     assert.equal(problem(), 'n1: no answer');
-    world.objects.faults = { failures: 0, listLagMs: 0 };
+    world.objects.faults = { failureRate: 0, listLagMs: 0 };
     await world.sleep(6 * MINUTE_MS);
     assert.equal(problem(), undefined);
   });
@@ -355,7 +355,7 @@ test('a reader whose listings miss a merged object fails, and does not restore a
     await commitEach(world, 3, 1000);
     await world.sleep(10 * MINUTE_MS);
     const newest = world.paths('merged').at(-1)!;
-    world.objects.faults = { failures: 0, listLagMs: 1 };
+    world.objects.faults = { failureRate: 0, listLagMs: 1 };
     world.objects.stored.set(newest, { ...world.objects.stored.get(newest)!, listedAtMs: Infinity });
     await assert.rejects(world.restore(undefined), /entries 5 to 6 are missing/);
   });

@@ -152,8 +152,8 @@ export class MonthsRun {
     old.start();
     if (part % OUTAGE_EVERY !== 1) return;
     this.#calmFromMs = world.scheduler.nowMs + OUTAGE_MS + 2 * MINUTE_MS;
-    world.objects.faults = { failures: 1, listLagMs: 0 };
-    world.clock.setTimer(OUTAGE_MS, () => (world.objects.faults = { failures: 0, listLagMs: 0 }));
+    world.objects.faults = { failureRate: 1, listLagMs: 0 };
+    world.clock.setTimer(OUTAGE_MS, () => (world.objects.faults = { failureRate: 0, listLagMs: 0 }));
   }
 
   /** Retention can remove only what precedes a base snapshot, and those are a day apart. */

@@ -29,7 +29,7 @@ class Outage {
   }
 
   set isDown(isDown: boolean) {
-    this.objects.faults = { failures: isDown ? 1 : 0, listLagMs: 0 };
+    this.objects.faults = { failureRate: isDown ? 1 : 0, listLagMs: 0 };
   }
 
   /** Returns the index of the last entry. */

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
 import { Archive, ArchivePageCache, PageReader, type SpoolOptions } from '../../src/recovery/archive/index.ts';
 import { encodeChunk } from '../../src/recovery/archive/format/chunk.ts';
-import { MergedBuilder } from '../../src/recovery/archive/format/merged-builder.ts';
+import { MergedObjectBuilder } from '../../src/recovery/archive/format/merged-builder.ts';
 import { DatabaseSlots } from '../../src/recovery/archive/read/snapshot-pages.ts';
 import { unpack } from '../../src/base/host/index.ts';
 import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
@@ -173,7 +173,7 @@ test("a fork keeps its source's pages in the archive, and its objects use a form
         }
       }
     }
-    const builder = new MergedBuilder(1, 0);
+    const builder = new MergedObjectBuilder(1, 0);
     builder.add(chunk.entries[0]!, 0, false);
     const { bytes, name } = builder.finish(undefined);
     assert.equal(unpack(bytes.subarray(0, name.indexSize), 'merged', [])[0], 3);

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
 import { formatChunkName } from '../../src/recovery/archive/format/names.ts';
-import { commitsBetween, listClusters, PageReader, type Commit } from '../../src/recovery/archive/index.ts';
+import { commitsBetween, listClusters, PageReader, type ArchivedCommit } from '../../src/recovery/archive/index.ts';
 import { SortedListing } from '../../src/recovery/archive/read/sorted-listing.ts';
 import { readTimelines } from '../../src/recovery/archive/read/timeline.ts';
 import { decodeUtf8 } from '../../src/base/lib/bytes.ts';
@@ -40,7 +40,7 @@ test('range reads return every page at every kind of commit, and list the commit
   t.diagnostic(`seed ${seed}`);
   const world = new ArchiveWorld({ seed, nodes: 1, oddities: 0.3, secret: new Uint8Array(32) });
   const states = new Map<number, Model['databases']>();
-  const commits: (Omit<Commit, 'name'> & { name: string })[] = [];
+  const commits: (Omit<ArchivedCommit, 'name'> & { name: string })[] = [];
   await world.run(async () => {
     for (let i = 0; i < 600; i++) {
       if (world.random.chance(0.02)) world.elect(world.nodes[0]!);
@@ -160,14 +160,14 @@ test('a restore time selects the last commit before it, and a time that the cloc
 test('a restore time never selects a later commit, even after an outage with more commit times than a node retains', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0, hasInlineThreads: true });
   await world.run(async () => {
-    world.objects.faults = { failures: 1, listLagMs: 0 };
+    world.objects.faults = { failureRate: 1, listLagMs: 0 };
     const commits: { index: number; timeMs: number }[] = [];
     for (let i = 1; i <= 120_000; i++) {
       await world.sleep(2);
       world.commit({ term: world.term, type: 'barrier', data: new Uint8Array(8) });
       if (i % 11_001 === 0) commits.push(world.checkpoint());
     }
-    world.objects.faults = { failures: 0, listLagMs: 0 };
+    world.objects.faults = { failureRate: 0, listLagMs: 0 };
     await world.sleep(3 * MINUTE_MS);
     for (const { index, timeMs } of commits) {
       const { lastIndex } = await (await world.open()).logAt(new Date(timeMs));
@@ -199,7 +199,7 @@ test('a gap in the archived log triggers a base snapshot, and restore points in 
   await world.run(async () => {
     const before = await commit(4);
     await world.sleep(1000);
-    world.objects.faults = { failures: 1, listLagMs: 0 };
+    world.objects.faults = { failureRate: 1, listLagMs: 0 };
     const stored = new Map(world.objects.stored);
     const lost = await commit(5);
     await commit(5);
@@ -209,7 +209,7 @@ test('a gap in the archived log triggers a base snapshot, and restore points in 
     world.objects.onServed = ({ names: [path] }) =>
       void (path!.includes('/state/0') && world.objects.stored.delete(path!));
     for (const path of world.objects.stored.keys()) if (!stored.has(path)) world.objects.stored.delete(path);
-    world.objects.faults = { failures: 0, listLagMs: 0 };
+    world.objects.faults = { failureRate: 0, listLagMs: 0 };
     await world.sleep(MINUTE_MS);
     node.kill();
     await assert.rejects(world.restore(undefined), /entries 6 to 15 are missing from restore/);

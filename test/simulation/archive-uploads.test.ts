@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { DAY_MS, HOUR_MS, type ArchiverOptions } from '../../src/recovery/archive/archived-node.ts';
 import { formatBaseSnapshotName } from '../../src/recovery/archive/format/names.ts';
 import { SLOTS_PER_PART } from '../../src/recovery/archive/format/snapshot.ts';
-import { localRunner } from '../../src/recovery/archive/jobs.ts';
+import { inThreadRunner } from '../../src/recovery/archive/jobs.ts';
 import { readSnapshot } from '../../src/recovery/archive/read/base-snapshot.ts';
 import { ArchiveReader } from '../../src/recovery/archive/read/reader.ts';
 import { Timeline } from '../../src/recovery/archive/read/timeline.ts';
@@ -63,7 +63,8 @@ class Uploader {
 
   async upload(format: number): Promise<number | undefined> {
     try {
-      return (await this.#writer.upload({ timeline: this.#timeline, format, run: localRunner(), key: this.key })).index;
+      return (await this.#writer.upload({ timeline: this.#timeline, format, run: inThreadRunner(), key: this.key }))
+        .index;
     } catch (error) {
       assert.match(String(error), /slow down/);
       return undefined;
@@ -78,8 +79,8 @@ class Uploader {
   async archivedDigest(): Promise<string> {
     const { objects, snapshots } = this.#timeline;
     const keys = this.key === undefined ? [] : [this.key];
-    const reader = new ArchiveReader({ objects, clock: this.world.clock, keys, run: localRunner(), parallel: 1 });
-    const snapshot = await this.#timeline.completeSnapshot((await snapshots.page()).items.at(-1)!);
+    const reader = new ArchiveReader({ objects, clock: this.world.clock, keys, run: inThreadRunner(), parallel: 1 });
+    const snapshot = await this.#timeline.snapshotIfComplete((await snapshots.listPage()).items.at(-1)!);
     const model = new Model();
     await readSnapshot(reader, snapshot!, model, () => {});
     return model.digest();
@@ -194,7 +195,7 @@ test('cleanup keeps base snapshots that are complete or that another node may st
     world.commit();
     return folder;
   };
-  world.objects.faults = { failures: 0, listLagMs: 1 };
+  world.objects.faults = { failureRate: 0, listLagMs: 1 };
   await world.run(async () => {
     plant(2n, 2 * DAY_MS, '00001.pages');
     plant(1n, 0, '00001.part', '00002.part');

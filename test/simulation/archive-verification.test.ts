@@ -80,12 +80,12 @@ test('a verification that cannot run is reported as a warning, and as a problem 
   const node = world.nodes[0]!;
   await world.run(async () => {
     await world.sleep(MINUTE_MS);
-    world.objects.faults = { failures: 1, listLagMs: 0 };
+    world.objects.faults = { failureRate: 1, listLagMs: 0 };
     await world.sleep(HOUR_MS);
     assert.deepEqual(findings(node), ['warning archive-unverified']);
     await world.sleep(DAY_MS);
     assert.deepEqual(findings(node), ['problem archive-unverified']);
-    world.objects.faults = { failures: 0, listLagMs: 0 };
+    world.objects.faults = { failureRate: 0, listLagMs: 0 };
     await world.sleep(2 * HOUR_MS);
     assert.deepEqual(findings(node), []);
   });

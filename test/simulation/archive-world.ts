@@ -12,7 +12,7 @@ import {
   ArchivePageCache,
   PageReader,
   type ArchivedNode,
-  type MemberResponse,
+  type MemberArchiveInfo,
   type RestoreTarget,
   type SpoolOptions,
 } from '../../src/recovery/archive/index.ts';
@@ -21,7 +21,7 @@ import { DqliteError } from '../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../src/base/lib/random.ts';
 import type { Snapshot } from '../../src/core/log/index.ts';
 import { PAGE_SIZE } from '../../src/core/pages/index.ts';
-import type { RaftEntry, Index, Term } from '../../src/core/raft/index.ts';
+import type { RaftEntry, LogIndex, Term } from '../../src/core/raft/index.ts';
 import { SimulatedClock } from '../../src/base/simulation/clock.ts';
 import { Scheduler, SimulatedObjectStore, randomStreamFor } from '../../src/base/simulation/index.ts';
 import { simulatedTemporaryFile } from '../../src/base/simulation/temporary-file.ts';
@@ -55,7 +55,7 @@ export interface ArchiveWorldOptions {
 
 /** The state of the databases after an entry. */
 export interface Checkpoint {
-  readonly index: Index;
+  readonly index: LogIndex;
   readonly timeMs: number;
   readonly digest: string;
 }
@@ -69,7 +69,7 @@ export class ModelNode implements ArchivedNode {
   readonly log: ArchivedNode['log'];
   archiver: Archiver | undefined = undefined;
   clock: SimulatedClock;
-  format: MemberResponse['format'] = ARCHIVE_FORMAT;
+  format: MemberArchiveInfo['format'] = ARCHIVE_FORMAT;
   /** A node that is cut off applies nothing and learns nothing, but still reaches the archive. */
   isCutOff = false;
   /** Whether this node has yet to apply the entries of earlier terms if it is the leader. */
@@ -140,7 +140,7 @@ export class ModelNode implements ArchivedNode {
   }
 
   /** `keptFrom`: the first entry that stays in the log. */
-  takeSnapshot(keptFrom?: Index): void {
+  takeSnapshot(keptFrom?: LogIndex): void {
     const { model } = this.#world.workload;
     const index = this.appliedIndex;
     if (index !== this.#world.lastIndex || model.parts.size > 0) return;
@@ -150,12 +150,12 @@ export class ModelNode implements ArchivedNode {
     this.firstIndex = Math.max(this.firstIndex, first);
   }
 
-  requestSnapshot(index: Index): void {
+  requestSnapshot(index: LogIndex): void {
     this.#wanted = index;
     if (index > (this.snapshot?.index ?? 0)) this.takeSnapshot();
   }
 
-  termAt(index: Index): Term | undefined {
+  termAt(index: LogIndex): Term | undefined {
     return index < this.firstIndex - 1 || index > this.appliedIndex ? undefined : this.#world.entries.get(index)?.term;
   }
 
@@ -165,7 +165,7 @@ export class ModelNode implements ArchivedNode {
 
   async saveProvisionalId(): Promise<void> {}
 
-  async queryMembers(): Promise<MemberResponse[]> {
+  async queryMembers(): Promise<MemberArchiveInfo[]> {
     return this.#world.nodes.map(node => {
       const isReached = node === this || (node.archiver !== undefined && !node.isCutOff && !this.isCutOff);
       return {
@@ -177,7 +177,7 @@ export class ModelNode implements ArchivedNode {
     });
   }
 
-  pin(): ReturnType<ArchivedNode['pin']> {
+  pinDatabases(): ReturnType<ArchivedNode['pinDatabases']> {
     const { model } = this.#world.workload;
     if (this.appliedIndex !== this.#world.lastIndex || model.parts.size > 0) return undefined;
     const content = model.content();
@@ -233,7 +233,7 @@ export class ArchiveWorld {
   readonly objects: SimulatedObjectStore;
   readonly nodes: readonly ModelNode[];
   /** The committed entries that some node still has. */
-  readonly entries: Map<Index, RaftEntry> = new Map();
+  readonly entries: Map<LogIndex, RaftEntry> = new Map();
   /** The last fields of each warning and error. */
   readonly logged: Map<string, object> = new Map();
   secrets: readonly Uint8Array[];

@@ -36,7 +36,7 @@ interface Written {
 async function write(seed: number): Promise<Written> {
   const random = randomStreamFor(seed, 'archive');
   const objects = new SimulatedObjectStore(random);
-  objects.faults = { failures: 0.15, listLagMs: LIST_LAG_MS };
+  objects.faults = { failureRate: 0.15, listLagMs: LIST_LAG_MS };
   const world = new ClusterWorld(
     {
       ...{ seed, nodes: 3, snapshotThreshold: 30, snapshotTrailing: random.pick([0, 1000]) },
@@ -67,7 +67,7 @@ async function write(seed: number): Promise<Written> {
           await leader?.start();
         }
         await db.close();
-        objects.faults = { failures: 0, listLagMs: 0 };
+        objects.faults = { failureRate: 0, listLagMs: 0 };
         const endMs = world.scheduler.nowMs + ARCHIVED_MS;
         while (!(await isArchived(world))) {
           assert.ok(world.scheduler.nowMs < endMs, 'the archive did not get the last entry');

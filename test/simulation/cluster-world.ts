@@ -120,7 +120,7 @@ export class Member {
     this.hasFaults = false;
     this.failure = undefined;
     const { snapshotThreshold, snapshotTrailing, logCacheBytes, leases, roles = false, runnerHangs } = this.#options;
-    if (runnerHangs !== undefined) host.threads.hangs = runnerHangs;
+    if (runnerHangs !== undefined) host.threads.shouldHang = runnerHangs;
     const { divideBytes, thresholds } = this.#options;
     const onRunners =
       runnerHangs === undefined ? {} : { maxFastMs: 0, maxFastWriteMs: 0, maxStatementMs: 300, tempSpillBytes: 0 };

@@ -3,7 +3,7 @@
 import { DatabaseCatalog } from '../../src/core/engine/database/catalog.ts';
 import { Flusher } from '../../src/core/engine/database/flusher.ts';
 import { PageStorage } from '../../src/core/log/page-storage.ts';
-import { ReceivedPages } from '../../src/core/log/received-pages.ts';
+import { PageFileSink } from '../../src/core/log/received-pages.ts';
 import { SnapshotRoots } from '../../src/core/log/snapshot-roots.ts';
 import { Log } from '../../src/core/log/index.ts';
 import { Flush, PageStore, PinnedPages, SharedPages, WriteSet } from '../../src/core/pages/index.ts';
@@ -51,7 +51,7 @@ export function countPageEvents(count: Count): () => void {
       if (log.storedDatabases === undefined) return;
       count(new Error().stack!.includes('snapshot-writer') ? 'root files archived' : 'root files sent');
     }),
-    watch(ReceivedPages, 'endDatabase', () => count('databases received into the page file')),
+    watch(PageFileSink, 'endDatabase', () => count('databases received into the page file')),
     watch(PageStorage, 'sweep', swept => after(swept, () => count('sweeps'))),
     watch(PageStorage, 'trim', isTrimmed => isTrimmed && count('page file truncations')),
     watch(Flusher, 'relocate', moved => after(moved, pages => pages > 0 && count('relocations'))),

@@ -22,7 +22,7 @@ export class SharedSockets {
   async connect(address: string): Promise<WireConnection> {
     const channel = this.#sockets.get(address)?.openChannel() ?? (await this.#dial(address));
     try {
-      await channel.callWithin(this.#clock, ANSWER_MS, { kind: 'leader' });
+      await channel.callWithTimeout(this.#clock, ANSWER_MS, { kind: 'leader' });
     } catch (error) {
       channel.close();
       this.#sockets.delete(address);

@@ -8,7 +8,12 @@ import { Client } from '../../src/client/client.ts';
 import { scanSql } from '../../src/base/sql/statements.ts';
 import type { Node } from '../../src/node/index.ts';
 import type { SimulatedHost } from '../../src/base/simulation/index.ts';
-import type { Arguments, CallReply, Method, MethodResult } from '../../src/drivers/sync/replicated/messages.ts';
+import type {
+  DriverArguments,
+  CallReply,
+  DriverMethod,
+  MethodResult,
+} from '../../src/drivers/sync/replicated/messages.ts';
 import { LocalConnection, INVALIDATED } from '../../src/drivers/sync/replicated/local-connection.ts';
 import { SqlFailure } from '../../src/drivers/sync/connection.ts';
 import { OpenDatabases } from '../../src/drivers/sync/thread/databases.ts';
@@ -31,7 +36,7 @@ class Process {
   readonly #near: LocalConnection;
   readonly #count: (what: string) => void;
   #id: Promise<CallReply> | undefined = undefined;
-  #state: Pick<CallReply, 'isBehind' | 'inTransaction'> = { isBehind: true, inTransaction: false };
+  #state: Pick<CallReply, 'isReplicaBehind' | 'inTransaction'> = { isReplicaBehind: true, inTransaction: false };
   #isKilled = false;
 
   /** A primary process has `node`. A secondary one mirrors the member. */
@@ -51,8 +56,8 @@ class Process {
       clock: host.clock,
       random: { uint32: () => (host.random.uint32() ^ salt) >>> 0, fill: bytes => host.random.fill(bytes) },
       node: () => node,
-      takeOver: async () => node !== undefined,
-      takeOverIfLost: () => () => {},
+      tryStartNode: async () => node !== undefined,
+      startNodeIfLost: () => () => {},
       connect: async (name, options) =>
         node?.connect(name, options) ?? Client.create({ ...options, servers: world.servers, database: name }, host),
       follow: (wanted, receiver) => MirrorStream.open(host.net, member.address, wanted, receiver),
@@ -73,7 +78,7 @@ class Process {
     return this.#isKilled ? new Promise(() => {}) : result;
   }
 
-  async #call<M extends Method>(method: M, ...values: Arguments<M>): Promise<MethodResult<M>> {
+  async #call<M extends DriverMethod>(method: M, ...values: DriverArguments<M>): Promise<MethodResult<M>> {
     const opening = { database: this.#database, timeoutMs: TIMEOUT_MS, isReadOnly: false };
     const { value: id } = await this.#alive(
       (this.#id ??= this.#databases.respond(() => this.#databases.open(opening))),
@@ -107,7 +112,7 @@ class Process {
   }
 
   #readHere(sql: string): unknown {
-    const found = this.#state.isBehind ? undefined : this.#near.rows(sql, [], true, Infinity);
+    const found = this.#state.isReplicaBehind ? undefined : this.#near.rows(sql, [], true, Infinity);
     if (found === undefined || found === INVALIDATED) return undefined;
     this.#count('sync reads on a local replica');
     return found.rows;
@@ -134,14 +139,14 @@ class Process {
       return results;
     }
     try {
-      near.runControl('BEGIN');
+      near.runTransactionControl('BEGIN');
       for (const [i, [sql, ...values]] of statements.entries()) {
         if (i === 1) await pause();
         const isRead = scanSql(sql).statements[0]!.isRead;
         results.push(isRead ? near.rowsInTransaction(sql, values, true, Infinity).rows : near.run(sql, values));
       }
       if (near.hasLostLock) throw failure('SQLITE_ABORT_ROLLBACK');
-      near.runControl('COMMIT');
+      near.runTransactionControl('COMMIT');
     } catch (error) {
       const isLost = near.hasLostLock;
       await this.#call('rollBack', near.end().counters);

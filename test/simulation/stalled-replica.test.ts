@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/client.ts';
-import type { Arguments, CallReply, Method } from '../../src/drivers/sync/replicated/messages.ts';
+import type { DriverArguments, CallReply, DriverMethod } from '../../src/drivers/sync/replicated/messages.ts';
 import { OpenDatabases } from '../../src/drivers/sync/thread/databases.ts';
 import { ClusterWorld } from './cluster-world.ts';
 import { MirrorStream } from '../../src/drivers/sync/thread/mirror-stream.ts';
@@ -20,17 +20,17 @@ async function play(isPrimary: boolean): Promise<void> {
       clock: member.host.clock,
       random: member.host.random,
       node: () => (isPrimary ? member.node : undefined),
-      takeOver: async () => isPrimary,
-      takeOverIfLost: () => () => {},
+      tryStartNode: async () => isPrimary,
+      startNodeIfLost: () => () => {},
       connect: async (database, more) => Client.create({ ...more, servers: world.servers, database }, world.clientHost),
       follow: (wanted, receiver) => MirrorStream.open(member.host.net, member.address, wanted, receiver),
       report: () => {},
     });
     const opening = { database: 'app.db', timeoutMs: TIMEOUT_MS, isReadOnly: false };
     const id = await databases.open(opening);
-    const call = async <M extends Method>(
+    const call = async <M extends DriverMethod>(
       method: M,
-      ...values: Arguments<M>
+      ...values: DriverArguments<M>
     ): Promise<CallReply & { waits: number }> => {
       const startMs = world.scheduler.nowMs;
       const answer = await databases.call(id, method, ...values);
@@ -56,12 +56,12 @@ async function play(isPrimary: boolean): Promise<void> {
       [0, 'run', 'ROLLBACK', []],
     ] as const) {
       const answer = await call(method, ...values);
-      assert.deepEqual([answer.waits, answer.isBehind], [waits, true], `${method} ${values[0]}`);
+      assert.deepEqual([answer.waits, answer.isReplicaBehind], [waits, true], `${method} ${values[0]}`);
     }
     world.network.heal();
     await world.sleep(10_000);
-    if (isPrimary) assert.equal((await call(...insert)).isBehind, false);
-    assert.equal((await call('begin', false)).isBehind, false);
+    if (isPrimary) assert.equal((await call(...insert)).isReplicaBehind, false);
+    assert.equal((await call('begin', false)).isReplicaBehind, false);
   };
   await world.scheduler.run(Promise.race([live(), world.violation]));
 }

@@ -13,7 +13,7 @@ const OPTIMISTIC = 'core/engine/session/optimistic-transaction';
 /** Like a client of 0.6.0, which asks for the transaction status by sending BEGIN. */
 const PROBING_CLIENT: Patch = {
   file: 'client/transport/session',
-  find: 'this.#status ?? (await this.#probeTransaction',
+  find: 'this.#transactionStatus ?? (await this.#probeTransaction',
   replace: '(await this.#probeTransaction',
 };
 
@@ -27,7 +27,7 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
   'a transaction continues without its writes after a long write failed to get the lock': {
     route: 'optimistic-handover',
     file: OPTIMISTIC,
-    find: 'this.#tornVersion !== undefined || !RECORDABLE_KINDS',
+    find: 'this.#replayFromVersion !== undefined || !RECORDABLE_KINDS',
     replace: '!RECORDABLE_KINDS',
   },
   'the replay loses a temporary table': {
@@ -45,7 +45,7 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
   'a rowid that the application has read is not the one that commits': {
     route: 'optimistic',
     file: OPTIMISTIC,
-    find: 'position >= this.#seenStatements',
+    find: 'position >= this.#seenStatementCount',
     replace: 'true',
   },
   'the client does not learn a reassigned rowid': {
@@ -99,7 +99,7 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
     file: 'drivers/sync/replicated/local-transaction',
     find: 'return work();\n        }\n        finally {\n            this.#isAutocommit = false;',
     replace:
-      "this.#local.runControl('BEGIN'); const result = work(); this.#local.runControl('COMMIT'); return result; } finally { this.#isAutocommit = false;",
+      "this.#local.runTransactionControl('BEGIN'); const result = work(); this.#local.runTransactionControl('COMMIT'); return result; } finally { this.#isAutocommit = false;",
   },
 };
 

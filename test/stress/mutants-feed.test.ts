@@ -26,8 +26,8 @@ const MUTANTS = [
     what: 'a subscriber to many databases resumes too late',
     patch: {
       file: 'core/feed/database-watch',
-      find: 'changeIndex.changedSince(after.index)',
-      replace: 'changeIndex.changedSince(after.index + 2)',
+      find: 'changedDatabases.changedSince(after.index)',
+      replace: 'changedDatabases.changedSince(after.index + 2)',
     },
     foundBy: ['client/databases', 'resumes at a position'],
   },

@@ -103,7 +103,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'if (false)',
     'deletion of its root file is durable',
   ],
-  ["a removed root file's slots are never released", SNAPSHOTS, 'await this.#releaseRemoved();', '', MODEL],
+  ["a removed root file's slots are never released", SNAPSHOTS, 'await this.#releaseRemovedRoots();', '', MODEL],
   [
     'a snapshot is not protected while it is sent',
     SNAPSHOTS,
@@ -128,7 +128,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'false',
     'fails only the statements that need it',
   ],
-  ["startup does not check the page file's length", SNAPSHOTS, 'await pages.checkEnd(stored);', '', 'is cut short'],
+  ["startup does not check the page file's length", SNAPSHOTS, 'await pages.checkFileEnd(stored);', '', 'is cut short'],
   [
     'damage is not recorded when the node stops',
     UPKEEP,

@@ -39,7 +39,7 @@ const NEVER_SHIPS_AGAIN = {
 
 export const IGNORES_PAGES: Patch = {
   file: 'core/sqlite/main-file',
-  find: 'page === 1 || version <= this.newestSeen',
+  find: 'page === 1 || version <= this.newestSeenVersion',
   replace: 'true',
 };
 

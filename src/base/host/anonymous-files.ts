@@ -5,13 +5,13 @@
 
 import fs from 'node:fs';
 import path from 'node:path';
-import { NodeBlockingFile } from './blocking-file.ts';
-import { NodeTemporaryFile, temporaryDirectory } from './temporary-file.ts';
+import { NodejsBlockingFile } from './blocking-file.ts';
+import { NodejsTemporaryFile, temporaryDirectory } from './temporary-file.ts';
 import { FileError, type DirectoryLock, type File, type Files, type OpenOptions } from './types.ts';
 
 /** A reference-counted file. Its name and each open handle hold one reference, and the last release closes the file. */
 class RefCountedFile {
-  readonly file: NodeTemporaryFile = new NodeTemporaryFile(temporaryDirectory());
+  readonly file: NodejsTemporaryFile = new NodejsTemporaryFile(temporaryDirectory());
   references = 1;
 
   release(): void {
@@ -30,7 +30,7 @@ export class AnonymousFiles implements Files {
     }
     const content = this.#contentOf(target);
     const { descriptor, path: directory } = content.file.handle;
-    const file = new NodeBlockingFile({ descriptor, path: path.join(directory, path.basename(target)) });
+    const file = new NodejsBlockingFile({ descriptor, path: path.join(directory, path.basename(target)) });
     const close = (): void => {
       file.invalidate();
       if (this.#handleClosers.delete(close)) content.release();

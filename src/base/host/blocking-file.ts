@@ -6,7 +6,7 @@ import type { BlockingFile, FileHandle } from '../lib/blocking-file.ts';
 import { diskSpaceSync } from './disk-space.ts';
 import { fileError } from './system-text.ts';
 
-export class NodeBlockingFile implements BlockingFile {
+export class NodejsBlockingFile implements BlockingFile {
   readonly handle: FileHandle;
   #descriptor: number;
 

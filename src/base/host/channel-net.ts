@@ -1,28 +1,29 @@
 /**
  * `Net` over streams that the application opens: for a node behind the application's own HTTPS server, and for clients
- * that connect to such nodes. A node on a dedicated thread receives the application's streams as `BorrowedStream`s.
+ * that connect to such nodes. A node on a dedicated thread receives the application's streams as `StreamProxy`s.
  */
 
 import net from 'node:net';
 import { duplexPair } from 'node:stream';
 import { DqliteError } from '../lib/errors.ts';
 import { PairedConnection } from './connection-pair.ts';
-import { NodeConnection } from './node-connection.ts';
+import { NodejsConnection } from './node-connection.ts';
 import { KEEP_ALIVE_MS } from './node-net.ts';
 import { Outbox } from './outbox.ts';
 import { nextTick } from './real-clock.ts';
-import { BorrowedStream } from './shared-stream.ts';
+import { StreamProxy } from './shared-stream.ts';
 import { peerAddress } from './socket-address.ts';
 import { systemErrorText } from './system-text.ts';
 import type { ByteStream, Clock, Connection, ConnectionHandlers, Dial, Listener, Net, PeerKind } from './types.ts';
 
 /** The property in which an in-process stream stores its peer's address. */
-const PEER = Symbol('peer');
+const PEER_ADDRESS = Symbol('peer');
 
 /** Sets the socket options that a node needs. Returns the peer's address, for log messages. */
 export function prepareStream(stream: ByteStream): string {
-  if (stream instanceof BorrowedStream) return stream.peer;
-  if (!(stream instanceof net.Socket)) return (stream as { readonly [PEER]?: string })[PEER] ?? 'a byte stream';
+  if (stream instanceof StreamProxy) return stream.peer;
+  if (!(stream instanceof net.Socket))
+    return (stream as { readonly [PEER_ADDRESS]?: string })[PEER_ADDRESS] ?? 'a byte stream';
   stream.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS).setTimeout(0);
   return peerAddress(stream);
 }
@@ -33,7 +34,7 @@ export function prepareStream(stream: ByteStream): string {
  */
 export function streamPair(peer?: string): [ByteStream, ByteStream] {
   const [one, other] = duplexPair();
-  if (peer !== undefined) Object.assign(other, { [PEER]: peer });
+  if (peer !== undefined) Object.assign(other, { [PEER_ADDRESS]: peer });
   one.once('close', () => other.destroy());
   other.once('close', () => one.destroy());
   return [one, other];
@@ -91,10 +92,16 @@ export class ChannelNet implements Net {
     this.#outbox.flush();
   }
 
-  #createConnection(stream: ByteStream, peer: string, kind: PeerKind): NodeConnection {
+  #createConnection(stream: ByteStream, peer: string, kind: PeerKind): NodejsConnection {
     const isSocket = stream instanceof net.Socket;
     const isTls = isSocket && 'encrypted' in stream;
-    return new NodeConnection(stream, { peer, kind, outbox: this.#outbox, copiesData: isTls, retainsData: !isSocket });
+    return new NodejsConnection(stream, {
+      peer,
+      kind,
+      outbox: this.#outbox,
+      copiesData: isTls,
+      retainsData: !isSocket,
+    });
   }
 
   #dialWithTimeout(address: string, timeoutMs: number): Promise<ByteStream> {

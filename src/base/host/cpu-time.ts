@@ -4,11 +4,11 @@ import { readFileSync, readlinkSync } from 'node:fs';
 import { realClock } from './real-clock.ts';
 
 /** Stands for a thread whose CPU time is unavailable. */
-export const NO_THREAD = 0;
+export const UNKNOWN_THREAD = 0;
 
-/** Returns a thread's CPU time in milliseconds, or 0 if it has exited. For `NO_THREAD`, returns the elapsed time. */
+/** Returns a thread's CPU time in milliseconds, or 0 if it has exited. For `UNKNOWN_THREAD`, returns the elapsed time. */
 export function cpuTimeMs(thread: number): number {
-  if (thread === NO_THREAD) return realClock.monotonicMs();
+  if (thread === UNKNOWN_THREAD) return realClock.monotonicMs();
   try {
     // The first field of schedstat is the CPU time in nanoseconds.
     return Number.parseInt(readFileSync(`/proc/self/task/${thread}/schedstat`, 'latin1'), 10) / 1e6;
@@ -19,20 +19,20 @@ export function cpuTimeMs(thread: number): number {
 
 let cachedThreadId: number | undefined;
 
-/** Returns Linux's id of this thread; `NO_THREAD` on other systems, or if Linux does not provide CPU times. */
+/** Returns Linux's id of this thread; `UNKNOWN_THREAD` on other systems, or if Linux does not provide CPU times. */
 export function currentOsThreadId(): number {
   cachedThreadId ??= readOsThreadId();
   return cachedThreadId;
 }
 
 function readOsThreadId(): number {
-  if (process.platform !== 'linux') return NO_THREAD;
+  if (process.platform !== 'linux') return UNKNOWN_THREAD;
   try {
     // The link target has the form PID/task/TID.
     const own = Number(readlinkSync('/proc/thread-self').split('/').at(-1));
-    return cpuTimeMs(own) > 0 ? own : NO_THREAD;
+    return cpuTimeMs(own) > 0 ? own : UNKNOWN_THREAD;
   } catch {
     // /proc is not mounted or not accessible.
-    return NO_THREAD;
+    return UNKNOWN_THREAD;
   }
 }

@@ -4,7 +4,7 @@ import { randomInt } from 'node:crypto';
 import { diskSpace } from './disk-space.ts';
 import { DirectoryObjectStore } from './directory-objects.ts';
 import { frameReader, writeFrame } from './frames.ts';
-import { NodeFiles } from './node-files.ts';
+import { NodejsFiles } from './node-files.ts';
 import {
   toObjectFailure,
   performObjectRequest,
@@ -32,7 +32,7 @@ export interface HelperResponse {
 
 export function openDirectory(directory: string, progressed: () => void): DirectoryObjectStore {
   return new DirectoryObjectStore(
-    new NodeFiles(),
+    new NodejsFiles(),
     { uint32: () => randomInt(2 ** 32) },
     diskSpace,
     directory,

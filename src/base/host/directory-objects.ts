@@ -2,7 +2,7 @@
 
 import { link, opendir, rmdir, stat } from 'node:fs/promises';
 import { DqliteError } from '../lib/errors.ts';
-import { RESERVED_SHARE, reservedBytes, type DiskCapacity } from './disk-space.ts';
+import { RESERVED_FRACTION, reservedBytes, type DiskCapacity } from './disk-space.ts';
 import { fileError, errorCodeOf } from './system-text.ts';
 import { realClock } from './real-clock.ts';
 import {
@@ -54,7 +54,7 @@ export class DirectoryObjectStore implements ObjectStore {
 
   async list(directory: string, { after = '', limit = Infinity }: ListOptions = {}): Promise<ListedObject[]> {
     const listed: ListedObject[] = [];
-    for (const name of await this.#firstNames(directory, after, limit)) {
+    for (const name of await this.#listNamesAfter(directory, after, limit)) {
       const stats = name.endsWith('/') ? undefined : await stat(this.#path(directory + name)).catch(() => undefined);
       listed.push({ name, size: stats?.size ?? 0 });
       this.#onProgress();
@@ -63,7 +63,7 @@ export class DirectoryObjectStore implements ObjectStore {
   }
 
   /** Returns the first `limit` names after `after`, sorted. Scans the whole directory, but holds at most twice `limit` names. */
-  async #firstNames(directory: string, after: string, limit: number): Promise<string[]> {
+  async #listNamesAfter(directory: string, after: string, limit: number): Promise<string[]> {
     const path = this.#path(directory);
     let names: string[] = [];
     let bound: string | undefined;
@@ -158,7 +158,7 @@ export class DirectoryObjectStore implements ObjectStore {
         },
       );
     }
-    const inodes = Math.max(MIN_RESERVED_INODES, Math.ceil(RESERVED_SHARE * totalInodes));
+    const inodes = Math.max(MIN_RESERVED_INODES, Math.ceil(RESERVED_FRACTION * totalInodes));
     if (totalInodes > 0 && freeInodes <= share * inodes) {
       throw new DqliteError('LIMIT', `${this.name}: only ${freeInodes} inodes are free`, {
         hint: `the archive leaves 10% of the inodes free (${inodes}): delete files, or use another disk`,

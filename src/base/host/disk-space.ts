@@ -23,10 +23,11 @@ const STAT_TIMEOUT_MS = 1000;
 const blockSizes = new Map<string, number>();
 
 /** The share of a disk that temporary files and archives leave free, because the log may need it. */
-export const RESERVED_SHARE = 0.1;
+export const RESERVED_FRACTION = 0.1;
 const MIN_RESERVED_BYTES = 1024 ** 3;
 
-export const reservedBytes = (totalBytes: number): number => Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * totalBytes);
+export const reservedBytes = (totalBytes: number): number =>
+  Math.max(MIN_RESERVED_BYTES, RESERVED_FRACTION * totalBytes);
 
 export const diskSpaceSync = (path: string): DiskCapacity => capacityFromStatfs(path, fs.statfsSync(path));
 

@@ -8,7 +8,7 @@ import { describe, test, type TestContext } from 'node:test';
 import { DqliteError } from '../lib/errors.ts';
 import { SeededRandom } from '../lib/random.ts';
 import { SimulatedFiles } from '../simulation/index.ts';
-import { FileError, nodeHost, type Files, type FileErrorCode } from './index.ts';
+import { FileError, nodejsHost, type Files, type FileErrorCode } from './index.ts';
 
 interface Subject {
   readonly files: Files;
@@ -19,7 +19,7 @@ interface Subject {
 function real(context: TestContext): Subject {
   const directory = mkdtempSync(path.join(tmpdir(), 'dqlite-node-files-'));
   context.after(() => rmSync(directory, { recursive: true }));
-  return { files: nodeHost().files, directory };
+  return { files: nodejsHost().files, directory };
 }
 
 function simulated(): Subject {
@@ -275,7 +275,7 @@ describe('the real file system', () => conformance(real));
 
 /** In /proc, Node's recursive mkdir retries forever. */
 test('makeDirectory fails if the directory cannot be created', { skip: process.platform !== 'linux' }, async () => {
-  await assert.rejects(nodeHost().files.makeDirectory('/proc/a/b'), isFileError('ENOENT', '/proc/a'));
+  await assert.rejects(nodejsHost().files.makeDirectory('/proc/a/b'), isFileError('ENOENT', '/proc/a'));
 });
 
 describe('the simulated disk', () => conformance(simulated));

@@ -83,7 +83,7 @@ export async function openLocked(
 const PROGRAM_UNAVAILABLE_CODES: ReadonlySet<string> = new Set(['ENOENT', 'EACCES', 'EPERM', 'ERR_ACCESS_DENIED']);
 
 /** The time limit for the `flock` program. It does not wait for the lock, so only a slow network file system can exceed this. */
-const TIMEOUT_MS = 10_000;
+const FLOCK_TIMEOUT_MS = 10_000;
 
 /**
  * Takes an exclusive lock without waiting. The program `flock` inherits the open file, and the lock belongs to the open
@@ -109,7 +109,7 @@ function spawnFlock(descriptor: number): { status: number | null; stderr: string
     return spawnSync('flock', ['-n', '3'], {
       stdio: ['ignore', 'ignore', 'pipe', descriptor],
       encoding: 'utf8',
-      timeout: TIMEOUT_MS,
+      timeout: FLOCK_TIMEOUT_MS,
     });
   } catch (error) {
     // With Node's permission model, `spawnSync` throws.

@@ -8,7 +8,7 @@ export {
   validateServerAddresses,
   type ParsedAddress,
 } from './address.ts';
-export { parseRestorePoint, parseTime, timeText } from './time-text.ts';
+export { parseRestorePoint, parseTime, formatLocalTime } from './time-text.ts';
 export { LOG_LEVELS, stderrLogger, type LogLevel } from './stderr-logger.ts';
 export { systemErrorText } from './system-text.ts';
 export { nextTick, nextTurn, realClock, sharedNanoseconds } from './real-clock.ts';
@@ -17,17 +17,17 @@ export { retryWhileBusySync } from './busy-files.ts';
 export { absolutePath } from './node-files.ts';
 export { readExactly, readSmallFile, removeIfExists, writeAndClose, type ReadableFile } from './file-operations.ts';
 export { KEEP_ALIVE_MS } from './node-net.ts';
-export { nodeHost, sameBytes } from './node.ts';
+export { nodejsHost, sameBytes } from './node.ts';
 export { loadCredentials, withoutKeySource } from './s3-credentials.ts';
 export { parseS3Url } from './s3-address.ts';
 export { s3LocationOf, type S3Options } from './s3-keys.ts';
-export { decrypt, encrypt, freeBuffers, largeBuffers, pack, unpack } from './packing.ts';
+export { decrypt, encrypt, freeBuffers, findLargeBuffers, pack, unpack } from './packing.ts';
 export { ChannelNet, prepareStream, streamPair } from './channel-net.ts';
-export { BorrowedStream, LentStream, type StreamMessage } from './shared-stream.ts';
+export { StreamProxy, StreamForwarder, type StreamMessage } from './shared-stream.ts';
 export { temporaryDirectory } from './temporary-file.ts';
 export { Rpc, type RpcMessage } from './rpc.ts';
 export { runThread } from './run-thread.ts';
-export { NodeThreads } from './threads.ts';
+export { NodejsThreads } from './threads.ts';
 export { removeExitedThreadLock } from './node-lock.ts';
 export { flushCompileCache } from './compile-cache.ts';
 export { checkRuntime } from './runtime.ts';
@@ -35,10 +35,10 @@ export { CLIENT_CERTIFICATE_OPTIONS } from './tls/client-certificates.ts';
 export { credentialsOf, createClientHost, secretFileOf, withNet } from './tls/protection.ts';
 export { readCredentialFile, type SecretFile } from './tls/secret-file.ts';
 export {
-  clientFile,
+  formatClientFile,
   clientIdOfCertificate,
   createSecret,
-  individualClientFile,
+  issueClientFile,
   archiveWrappingKeys,
   parseSecretFile,
   wrappingKeyId,

@@ -8,7 +8,7 @@ import { promisify } from 'node:util';
 import { checkObjectStore } from '../../../test/support/archive/object-store.ts';
 import { temporaryDirectory } from '../../../test/support/temporary.ts';
 import { IsolatedDirectory } from './isolated-directory.ts';
-import { nodeHost } from './node.ts';
+import { nodejsHost } from './node.ts';
 import { FileError, type Clock } from './types.ts';
 
 const LINUX = { skip: process.platform !== 'linux', timeout: 60_000 };
@@ -21,7 +21,7 @@ function hangingFolder(t: TestContext): string {
   return folder;
 }
 
-function open(t: TestContext, folder: string, clock = nodeHost().clock): IsolatedDirectory {
+function open(t: TestContext, folder: string, clock = nodejsHost().clock): IsolatedDirectory {
   const objects = new IsolatedDirectory(folder, clock);
   t.after(() => objects.close());
   return objects;
@@ -32,8 +32,8 @@ const children = (): string[] =>
   readFileSync(`/proc/self/task/${process.pid}/children`, 'utf8').split(' ').filter(Boolean);
 
 async function runScript(folder: string, body: string): Promise<string> {
-  const script = `const { nodeHost } = await import(${JSON.stringify(import.meta.resolve('./node.js'))});
-    const objects = await nodeHost().objectsAt(process.argv[1]);
+  const script = `const { nodejsHost } = await import(${JSON.stringify(import.meta.resolve('./node.js'))});
+    const objects = await nodejsHost().objectsAt(process.argv[1]);
     ${body}`;
   const args = ['--input-type=module', '-e', script, folder];
   return (await promisify(execFile)(process.execPath, args, { timeout: 50_000, killSignal: 'SIGKILL' })).stdout;
@@ -60,7 +60,7 @@ test('hung calls do not occupy the thread pool, and close() rejects them and sto
 });
 
 test('hung calls time out, and a new helper process serves later calls', LINUX, async t => {
-  const real = nodeHost().clock;
+  const real = nodejsHost().clock;
   let expire = (): void => {};
   const clock = Object.create(real) as Clock;
   clock.setTimer = (delayMs, callback, keepsProcess) => real.setTimer(delayMs, (expire = callback), keepsProcess);

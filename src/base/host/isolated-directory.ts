@@ -34,7 +34,7 @@ const MALLOC_ENVIRONMENT = { MALLOC_MMAP_THRESHOLD_: String(1024 ** 2) };
 /** Environment variables that Node.js may need to start. The helper inherits no secrets and no preloaded modules. */
 const INHERITED_VARIABLES = /^(?:PATH|SYSTEMROOT|TMPDIR|(?:LD|DYLD)_LIBRARY_PATH|NODE_\w*COMPILE_CACHE)$/i;
 
-interface Call {
+interface PendingCall {
   readonly owner: IsolatedDirectory;
   readonly request: ObjectStoreRequest;
   readonly body: Uint8Array | undefined;
@@ -78,8 +78,8 @@ const closedError = (directory: string): DqliteError =>
 class HelperProcess {
   readonly #directory: string;
   readonly #clock: Clock;
-  readonly #calls = new Map<number, Call>();
-  #child: Child | undefined;
+  readonly #calls = new Map<number, PendingCall>();
+  #child: HelperChild | undefined;
   #state: 'starting' | 'running' | 'in-process' = 'starting';
   /** The error of a timeout. New calls are rejected with it until the hung calls have ended, so that calls do not pile up. */
   #timeoutError: DqliteError | undefined = undefined;
@@ -104,7 +104,7 @@ class HelperProcess {
     this.#ended = new Promise(resolve => child.once('exit', () => resolve(this.#onExit())));
   }
 
-  add(call: Call): void {
+  add(call: PendingCall): void {
     if (this.#timeoutError !== undefined) return call.reject(this.#timeoutError);
     this.#calls.set(++this.#lastId, call);
     if (this.#calls.size === 1) this.#restartTimer();
@@ -121,7 +121,7 @@ class HelperProcess {
     await waitAtMost(this.#clock, EXIT_TIMEOUT_MS, this.#ended);
   }
 
-  #send(id: number, { request, body }: Call): void {
+  #send(id: number, { request, body }: PendingCall): void {
     if (this.#child !== undefined) return writeFrame(this.#child.stdin, { id, ...request }, body);
     const objects = (this.#inProcessStore ??= openDirectory(this.#directory, () => this.#restartTimer()));
     this.#ended = this.#ended.then(async () => {
@@ -152,7 +152,7 @@ class HelperProcess {
     this.#unregister();
   }
 
-  #takeCall(id: number): Call | undefined {
+  #takeCall(id: number): PendingCall | undefined {
     const call = this.#calls.get(id);
     if (this.#calls.delete(id)) this.#restartTimer();
     return call;
@@ -194,10 +194,10 @@ class HelperProcess {
   }
 }
 
-type Child = ChildProcessByStdio<Socket, Socket, null>;
+type HelperChild = ChildProcessByStdio<Socket, Socket, null>;
 
 /** Returns undefined if this process cannot or may not start Node.js. */
-function startChild(directory: string): Child | undefined {
+function startChild(directory: string): HelperChild | undefined {
   try {
     // In these cases, `execPath` is not Node.js, and may start the application again.
     const isOtherRuntime = ['electron', 'bun', 'deno', 'pkg'].some(name => name in process.versions);
@@ -208,7 +208,7 @@ function startChild(directory: string): Child | undefined {
       env: { ...Object.fromEntries(inherited), ...MALLOC_ENVIRONMENT },
       stdio: ['pipe', 'pipe', 'ignore'],
       windowsHide: true,
-    }) as Child;
+    }) as HelperChild;
     // Ignore `error` events: every failure also shows as a missing `pid` or an `exit` event.
     child.on('error', () => {});
     if (child.pid === undefined) return undefined;

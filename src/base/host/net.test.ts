@@ -6,12 +6,12 @@ import { describe, test } from 'node:test';
 import { DqliteError, type ErrorCode } from '../lib/errors.ts';
 import { SeededRandom } from '../lib/random.ts';
 import { Scheduler, SimulatedNetwork } from '../simulation/index.ts';
-import { NodeNet } from './node-net.ts';
+import { NodejsNet } from './node-net.ts';
 import { streamReader } from './socket-reader.ts';
 import { SecretCredentials } from './tls/credentials.ts';
-import { clientFile, createSecret, parseSecretFile } from './tls/secret.ts';
+import { formatClientFile, createSecret, parseSecretFile } from './tls/secret.ts';
 import { TlsNet } from './tls/tls-net.ts';
-import { nodeHost, type Connection, type ConnectionHandlers, type Listener, type Net } from './index.ts';
+import { nodejsHost, type Connection, type ConnectionHandlers, type Listener, type Net } from './index.ts';
 
 interface Subject {
   /** Two processes that can reach each other. */
@@ -419,7 +419,7 @@ function conformance(subjectOf: () => Subject): void {
   });
 }
 
-function real(address: string, net: Net = nodeHost().net): Subject {
+function real(address: string, net: Net = nodejsHost().net): Subject {
   return { server: net, client: net, address, run: work => work, turn: () => new Promise(setImmediate) };
 }
 
@@ -432,7 +432,7 @@ function encrypted(address: string): Subject {
     });
   const secret = createSecret();
   const server = tlsOf(secret);
-  const client = tlsOf(clientFile(parseSecretFile(secret, 'the test')));
+  const client = tlsOf(formatClientFile(parseSecretFile(secret, 'the test')));
   return { server, client, address, run: work => work, turn: () => new Promise(setImmediate) };
 }
 
@@ -445,7 +445,7 @@ function simulated(seed: number, address: string): Subject {
 }
 
 describe('TCP', () => conformance(() => real('127.0.0.1:0')));
-describe('TCP, read as streams', () => conformance(() => real('127.0.0.1:0', new NodeNet(streamReader))));
+describe('TCP, read as streams', () => conformance(() => real('127.0.0.1:0', new NodejsNet(streamReader))));
 describe('TLS', () => conformance(() => encrypted('127.0.0.1:0')));
 describe('abstract sockets', { skip: process.platform === 'linux' ? false : 'not Linux' }, () =>
   conformance(() => real('@')),

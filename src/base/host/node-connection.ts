@@ -17,7 +17,7 @@ export interface ConnectionOptions extends Pick<Connection, 'peer' | 'kind' | 'c
   readonly retainsData?: boolean;
 }
 
-export class NodeConnection implements Connection, OutboxConnection {
+export class NodejsConnection implements Connection, OutboxConnection {
   readonly peer: string;
   readonly kind: PeerKind | undefined;
   readonly client: string | undefined;

@@ -3,7 +3,7 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import { DqliteError } from '../lib/errors.ts';
-import { NodeBlockingFile } from './blocking-file.ts';
+import { NodejsBlockingFile } from './blocking-file.ts';
 import { retryWhileBusy } from './busy-files.ts';
 import { diskSpace } from './disk-space.ts';
 import { fileError } from './system-text.ts';
@@ -56,15 +56,15 @@ export function absolutePath(target: string): string {
 
 /** Larger writes never block this thread, because other requests would wait too long. */
 const MAX_BLOCKING_BYTES = 1024 * 1024;
-/** If a write blocks for longer than this, no further write blocks for `PAUSE_FACTOR` times as long. */
+/** If a write blocks for longer than this, no further write blocks for `SLOW_PAUSE_FACTOR` times as long. */
 const SLOW_WRITE_MS = 5;
-const PAUSE_FACTOR = 20;
+const SLOW_PAUSE_FACTOR = 20;
 
 /**
  * Writes on this thread. On a fast disk that is faster than Node's thread pool, where waking the other thread and being
  * woken by it take 50 to 150 µs each on a virtual machine.
  */
-class BlockingWrites {
+class BlockingWriter {
   #notBeforeMs = 0;
 
   /** Returns the number of bytes written, which is 0 if the write must not block now. Throws the errors of node:fs. */
@@ -74,24 +74,24 @@ class BlockingWrites {
     const written = fs.writevSync(descriptor, pieces, offset);
     const endMs = realClock.monotonicMs();
     const tookMs = endMs - startMs;
-    if (tookMs > SLOW_WRITE_MS) this.#notBeforeMs = endMs + PAUSE_FACTOR * tookMs;
+    if (tookMs > SLOW_WRITE_MS) this.#notBeforeMs = endMs + SLOW_PAUSE_FACTOR * tookMs;
     return written;
   }
 }
 
-class NodeFile implements File {
+class NodejsFile implements File {
   readonly path: string;
   readonly #descriptor: number;
   /** Whether each write needs a sync, because the file could not be opened with O_DSYNC. */
   readonly #syncWrites: boolean;
-  readonly #blockingWrites: BlockingWrites;
-  #blockingFile: NodeBlockingFile | undefined = undefined;
+  readonly #blockingWriter: BlockingWriter;
+  #blockingFile: NodejsBlockingFile | undefined = undefined;
 
-  constructor(target: string, descriptor: number, syncWrites: boolean, blockingWrites: BlockingWrites) {
+  constructor(target: string, descriptor: number, syncWrites: boolean, blockingWrites: BlockingWriter) {
     this.path = target;
     this.#descriptor = descriptor;
     this.#syncWrites = syncWrites;
-    this.#blockingWrites = blockingWrites;
+    this.#blockingWriter = blockingWrites;
   }
 
   read(target: Uint8Array, offset: number): Promise<number> {
@@ -104,7 +104,7 @@ class NodeFile implements File {
     for (const { length } of pieces) size += length;
     let written: number;
     try {
-      written = this.#blockingWrites.write(this.#descriptor, pieces, size, offset);
+      written = this.#blockingWriter.write(this.#descriptor, pieces, size, offset);
     } catch (error) {
       return Promise.reject(fileError(error as NodeJS.ErrnoException, this.path));
     }
@@ -146,8 +146,8 @@ class NodeFile implements File {
     return named?.ino === open.ino && named.dev === open.dev;
   }
 
-  blocking(): NodeBlockingFile {
-    return (this.#blockingFile ??= new NodeBlockingFile({ descriptor: this.#descriptor, path: this.path }));
+  blocking(): NodejsBlockingFile {
+    return (this.#blockingFile ??= new NodejsBlockingFile({ descriptor: this.#descriptor, path: this.path }));
   }
 
   close(): Promise<void> {
@@ -171,8 +171,8 @@ function dropLeadingBytes(pieces: readonly Uint8Array[], size: number): Uint8Arr
   return rest;
 }
 
-export class NodeFiles implements Files {
-  readonly #blockingWrites = new BlockingWrites();
+export class NodejsFiles implements Files {
+  readonly #blockingWriter = new BlockingWriter();
 
   async open(target: string, { mode, durable = false }: OpenOptions): Promise<File> {
     const { O_RDONLY, O_RDWR, O_CREAT, O_EXCL, O_DSYNC } = fs.constants;
@@ -180,7 +180,7 @@ export class NodeFiles implements Files {
     // A durable write with O_DSYNC is one system call instead of two. It is unreliable on macOS and missing on Windows.
     if (durable && isLinux) flags |= O_DSYNC;
     const descriptor = await callFs<number>(target, done => fs.open(target, flags, FILE_MODE, done));
-    return new NodeFile(target, descriptor, durable && !isLinux, this.#blockingWrites);
+    return new NodejsFile(target, descriptor, durable && !isLinux, this.#blockingWriter);
   }
 
   list(directory: string): Promise<string[]> {

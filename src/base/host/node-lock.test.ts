@@ -21,11 +21,11 @@ import { createInterface } from 'node:readline';
 import { describe, test, type TestContext } from 'node:test';
 import { DqliteError } from '../lib/errors.ts';
 import { openLocked, type openFile, type OpenedFile } from './flock.ts';
-import { nodeHost } from './index.ts';
+import { nodejsHost } from './index.ts';
 
 const LOCK_NAME = 'dqlite-node-lock';
 const C_LOCK_NAME = 'dqlite-lock';
-const { files } = nodeHost();
+const { files } = nodejsHost();
 const isLinux = process.platform === 'linux';
 
 function folder(context: TestContext): string {
@@ -74,9 +74,9 @@ async function ownOwner(directory: string): Promise<Owner> {
 /** A program that locks a directory, prints the result, and starts another program that outlives it. */
 const PROGRAM = `
   import { spawn } from 'node:child_process';
-  import { nodeHost } from ${JSON.stringify(new URL('./index.js', import.meta.url).href)};
+  import { nodejsHost } from ${JSON.stringify(new URL('./index.js', import.meta.url).href)};
   try {
-    const { weakness } = await nodeHost().files.lock(process.argv[1]);
+    const { weakness } = await nodejsHost().files.lock(process.argv[1]);
     const { pid } = spawn('sleep', ['60'], { stdio: 'ignore' }).on('error', () => {});
     console.log('locked', process.pid, pid, weakness);
     setInterval(() => {}, 1000);

@@ -48,7 +48,7 @@ const CLOCK_TOLERANCE_MS = 60_000;
 
 const fstatAsync = promisify(fstat);
 
-interface LockOwner {
+interface LockFileOwner {
   readonly pid: number;
   /** The start time of the process, in clock ticks since boot; 0 if the system does not report it. */
   readonly startTicks: number;
@@ -84,7 +84,7 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
     // Keep the lock file open, so that no other file can get its inode.
     const lockFile = await openLockFile(lockPath);
     const { ino } = await fstatAsync(lockFile, { bigint: true });
-    return new NodeLock(directory, { path: lockPath, text, inode: ino }, [lockFile, descriptor], result);
+    return new NodejsLock(directory, { path: lockPath, text, inode: ino }, [lockFile, descriptor], result);
   } catch (error) {
     await closeFile(descriptor);
     throw error;
@@ -103,7 +103,7 @@ interface LockFile {
   readonly inode: bigint;
 }
 
-class NodeLock implements DirectoryLock {
+class NodejsLock implements DirectoryLock {
   readonly weakness: string | undefined;
   readonly #directory: string;
   readonly #file: LockFile;
@@ -162,7 +162,7 @@ export async function removeExitedThreadLock(directory: string, thread: number):
   if (isOwner && owner.boot === (await bootId())) await removeStaleLockFile(lockPath, text);
 }
 
-async function thisProcessAsOwner(result: FlockResult): Promise<LockOwner> {
+async function thisProcessAsOwner(result: FlockResult): Promise<LockFileOwner> {
   return {
     pid: process.pid,
     startTicks: (await startTicksOf(process.pid)) ?? 0,
@@ -174,7 +174,7 @@ async function thisProcessAsOwner(result: FlockResult): Promise<LockOwner> {
 }
 
 /** Creates the lock file, replacing a stale one. */
-async function takeLockFile(directory: string, lockPath: string, text: string, self: LockOwner): Promise<void> {
+async function takeLockFile(directory: string, lockPath: string, text: string, self: LockFileOwner): Promise<void> {
   for (;;) {
     let isDiskFull = false;
     try {
@@ -261,7 +261,7 @@ async function isFlocked(file: string): Promise<boolean> {
   }
 }
 
-async function isOwnerAlive(owner: LockOwner, self: LockOwner, lockPath: string): Promise<boolean> {
+async function isOwnerAlive(owner: LockFileOwner, self: LockFileOwner, lockPath: string): Promise<boolean> {
   // This process has locked `dqlite-lock`. If somebody has replaced that file, the owner still has its lock on `dqlite-node-lock`.
   if (owner.flock && self.flock && owner.boot === self.boot) return isFlocked(lockPath);
   // A container or machine can get a new host name at each start. No other machine writes to a local disk.
@@ -295,9 +295,9 @@ async function isOlderThanBoot(file: string): Promise<boolean> {
   return mtimeMs < bootMs - CLOCK_TOLERANCE_MS;
 }
 
-function parseOwner(text: string): LockOwner | undefined {
+function parseOwner(text: string): LockFileOwner | undefined {
   try {
-    const value = JSON.parse(text) as Partial<LockOwner> | null;
+    const value = JSON.parse(text) as Partial<LockFileOwner> | null;
     if (typeof value?.pid !== 'number' || typeof value.host !== 'string') return undefined;
     return {
       pid: value.pid,
@@ -322,7 +322,7 @@ function describeCNode(pid: number): string {
 }
 
 /** Describes the process that holds the `flock`, in as much detail as is available. */
-async function describeFlockHolder(root: string, descriptor: number | undefined, self: LockOwner): Promise<string> {
+async function describeFlockHolder(root: string, descriptor: number | undefined, self: LockFileOwner): Promise<string> {
   const owner = parseOwner((await readText(path.join(root, LOCK_NAME))) ?? '');
   if (owner?.flock === true && (await isOwnerAlive(owner, self, path.join(root, LOCK_NAME))))
     return `process ${owner.pid} on host ${owner.host}`;

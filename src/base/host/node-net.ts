@@ -4,7 +4,7 @@ import { promises as dns } from 'node:dns';
 import net from 'node:net';
 import { DqliteError } from '../lib/errors.ts';
 import { parseAddress, parseServerAddress, isSrvName } from './address.ts';
-import { NodeConnection } from './node-connection.ts';
+import { NodejsConnection } from './node-connection.ts';
 import { Outbox } from './outbox.ts';
 import { nextTurn } from './real-clock.ts';
 import { boundAddress, connectHint, listenError, peerAddress, socketTarget } from './socket-address.ts';
@@ -41,7 +41,7 @@ export function listenOn(server: net.Server, target: net.ListenOptions, address:
   });
 }
 
-export class NodeNet implements Net {
+export class NodejsNet implements Net {
   readonly #outbox = new Outbox();
   readonly #reader: SocketReader;
 
@@ -54,7 +54,7 @@ export class NodeNet implements Net {
     const server = net.createServer({ ...ACCEPT_OPTIONS, pauseOnConnect: true }, accepted => {
       const peer = peerAddress(accepted);
       const socket = this.#reader.accept(accepted, ACCEPT_OPTIONS, bytes => connection.received(bytes));
-      const connection: NodeConnection = new NodeConnection(socket, { peer, outbox: this.#outbox });
+      const connection: NodejsConnection = new NodejsConnection(socket, { peer, outbox: this.#outbox });
       connection.directWrite = directWriteTo(socket);
       connection.attach(accept(connection));
     });
@@ -66,7 +66,7 @@ export class NodeNet implements Net {
     return new Promise((resolve, reject) => {
       const reading = this.#reader.connectOptions(bytes => connection.received(bytes));
       const socket = net.connect({ ...target, ...SOCKET_OPTIONS, ...reading } as net.NetConnectOpts);
-      const connection: NodeConnection = new NodeConnection(socket, { peer: address, outbox: this.#outbox });
+      const connection: NodejsConnection = new NodejsConnection(socket, { peer: address, outbox: this.#outbox });
       // Read nothing until `attach` has set the handlers.
       socket.pause();
       const fail = (error: Error): void => {

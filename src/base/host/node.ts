@@ -3,19 +3,19 @@
 import { randomFillSync } from 'node:crypto';
 import { totalmem } from 'node:os';
 import { accepts } from './acceptance.ts';
-import { serversAt, NodeNet } from './node-net.ts';
-import { NodeFiles } from './node-files.ts';
+import { serversAt, NodejsNet } from './node-net.ts';
+import { NodejsFiles } from './node-files.ts';
 import { currentOsThreadId, cpuTimeMs } from './cpu-time.ts';
 import { objectsAt } from './objects.ts';
-import { NodeBlockingFile } from './blocking-file.ts';
+import { NodejsBlockingFile } from './blocking-file.ts';
 import { realClock } from './real-clock.ts';
-import { NodeTemporaryFile } from './temporary-file.ts';
-import { NodeThreads } from './threads.ts';
+import { NodejsTemporaryFile } from './temporary-file.ts';
+import { NodejsThreads } from './threads.ts';
 import { TlsNet } from './tls/tls-net.ts';
 import type { Host, Random, SameBytes } from './types.ts';
 import { memoryLimit } from './memory-limit.ts';
 
-class NodeRandom implements Random {
+class NodejsRandom implements Random {
   fill(bytes: Uint8Array): void {
     randomFillSync(bytes);
   }
@@ -30,8 +30,8 @@ class NodeRandom implements Random {
 export const sameBytes: SameBytes = (a, aOffset, b, bOffset, size) =>
   Buffer.prototype.compare.call(a, b, bOffset, bOffset + size, aOffset, aOffset + size) === 0;
 
-export function nodeHost(): Host {
-  const own = { clock: realClock, random: new NodeRandom(), files: new NodeFiles() };
+export function nodejsHost(): Host {
+  const own = { clock: realClock, random: new NodejsRandom(), files: new NodejsFiles() };
   return {
     ...own,
     encrypted: options => new TlsNet(options),
@@ -39,10 +39,10 @@ export function nodeHost(): Host {
     serversAt,
     sameBytes,
     objectsAt: location => objectsAt(own.clock, location),
-    temporaryFile: directory => new NodeTemporaryFile(directory),
-    blockingFile: handle => new NodeBlockingFile(handle),
-    net: new NodeNet(),
-    threads: new NodeThreads(directory => objectsAt(own.clock, directory)),
+    temporaryFile: directory => new NodejsTemporaryFile(directory),
+    blockingFile: handle => new NodejsBlockingFile(handle),
+    net: new NodejsNet(),
+    threads: new NodejsThreads(directory => objectsAt(own.clock, directory)),
     memory: { residentBytes: () => process.memoryUsage.rss(), usableBytes: usableMemory },
     computedMs: () => cpuTimeMs(currentOsThreadId()),
   };

@@ -6,13 +6,13 @@ import { checkCreate, checkObjectStore } from '../../../test/support/archive/obj
 import { temporaryDirectory } from '../../../test/support/temporary.ts';
 import { simulatedHost } from '../simulation/index.ts';
 import { DirectoryObjectStore } from './directory-objects.ts';
-import { nodeHost } from './node.ts';
+import { nodejsHost } from './node.ts';
 
 const GIB = 1024 ** 3;
 const ROOMY = { freeBytes: 50 * GIB, totalBytes: 100 * GIB, freeInodes: 500_000, totalInodes: 1_000_000 };
 
 function storeIn(folder: string, space: Partial<typeof ROOMY> = {}): DirectoryObjectStore {
-  const { files, random } = nodeHost();
+  const { files, random } = nodejsHost();
   const spaceAt = async (directory: string): Promise<typeof ROOMY> => {
     await files.list(directory);
     return { ...ROOMY, ...space };
@@ -32,7 +32,7 @@ test("the directory backend's create-if-absent succeeds only once, even on a nea
   const folder = temporaryDirectory(t);
   await checkCreate(storeIn(folder, { freeBytes: 1024 }), 2);
   assert.deepEqual(readdirSync(path.join(folder, 'race')).toSorted(), ['0.x', '1.x']);
-  const isolated = await nodeHost().objectsAt(temporaryDirectory(t));
+  const isolated = await nodejsHost().objectsAt(temporaryDirectory(t));
   t.after(() => isolated.close?.());
   await checkCreate(isolated);
 });

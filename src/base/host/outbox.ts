@@ -32,9 +32,9 @@ export class Outbox {
   #usedBytes = 0;
   #ranges: QueuedRange[] = [];
   /** The writes that the current flush has yet to perform. */
-  readonly #writes = new Queue<{ readonly member: OutboxConnection; readonly bytes: Uint8Array }>();
+  readonly #pendingWrites = new Queue<{ readonly member: OutboxConnection; readonly bytes: Uint8Array }>();
   /** The number of writes after which a socket still needed the memory. */
-  #heldWrites = 0;
+  #writesUsingBuffer = 0;
   #flushedConnections: OutboxConnection[] = [];
   /** Whether `#endTurn` will be called. */
   #isScheduled = false;
@@ -73,7 +73,7 @@ export class Outbox {
    * flush. The nested flush continues with the same queue, so the bytes stay in order.
    */
   flush(): void {
-    const writes = this.#writes;
+    const writes = this.#pendingWrites;
     const memory = this.#ranges.length > 0 ? this.#buffer : undefined;
     if (memory !== undefined) {
       for (const { member, start, end } of this.#ranges) writes.push({ member, bytes: memory.subarray(start, end) });
@@ -82,12 +82,12 @@ export class Outbox {
       this.#ranges = [];
       this.#usedBytes = 0;
     }
-    const heldBefore = this.#heldWrites;
+    const heldBefore = this.#writesUsingBuffer;
     for (let write = writes.shift(); write !== undefined; write = writes.shift()) {
-      if (!write.member.writeNow(write.bytes)) this.#heldWrites++;
+      if (!write.member.writeNow(write.bytes)) this.#writesUsingBuffer++;
       this.#flushedConnections.push(write.member);
     }
     // If a socket still refers to this memory, the next messages need new memory.
-    if (this.#heldWrites === heldBefore) this.#buffer ??= memory;
+    if (this.#writesUsingBuffer === heldBefore) this.#buffer ??= memory;
   }
 }

@@ -36,7 +36,7 @@ export function pack(content: Uint8Array, quality: number, key?: Uint8Array): Ui
   header[MAGIC.length] = key === undefined ? 0 : 1;
   checksumOf(stored).copy(header, MAGIC.length + 8);
   const packed = Buffer.concat([header, stored]);
-  freeBuffers(largeBuffers([compressed, stored]));
+  freeBuffers(findLargeBuffers([compressed, stored]));
   return packed;
 }
 
@@ -59,7 +59,7 @@ export function unpack(packed: Uint8Array, name: string, keys: readonly Uint8Arr
   } catch (error) {
     throw damaged(messageOf(error));
   } finally {
-    if (compressed !== stored) freeBuffers(largeBuffers(compressed));
+    if (compressed !== stored) freeBuffers(findLargeBuffers(compressed));
   }
 }
 
@@ -67,7 +67,7 @@ export function unpack(packed: Uint8Array, name: string, keys: readonly Uint8Arr
 const MIN_TRANSFER_BYTES = 64 * 1024;
 
 /** Returns the buffers in a message that are worth transferring or freeing. */
-export function largeBuffers(value: unknown): ArrayBuffer[] {
+export function findLargeBuffers(value: unknown): ArrayBuffer[] {
   const found = new Set<ArrayBuffer>();
   const visit = (item: unknown): void => {
     if (item instanceof Uint8Array) {
@@ -99,7 +99,7 @@ export function encrypt(content: Uint8Array, key: Uint8Array): Uint8Array {
   const cipher = createCipheriv(CIPHER, key, nonce);
   const body = [cipher.update(content), cipher.final()];
   const result = Buffer.concat([nonce, cipher.getAuthTag(), ...body]);
-  freeBuffers(largeBuffers(body));
+  freeBuffers(findLargeBuffers(body));
   return result;
 }
 

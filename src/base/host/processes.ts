@@ -17,7 +17,7 @@ function tryRead<T>(read: () => T): T | undefined {
 const readTextOrEmpty = (file: string): string => tryRead(() => readFileSync(file, 'utf8')) ?? '';
 const listDirectoryOrEmpty = (directory: string): string[] => tryRead(() => readdirSync(directory)) ?? [];
 
-export const otherProcesses = (): number[] =>
+export const otherProcessIds = (): number[] =>
   listDirectoryOrEmpty('/proc')
     .map(Number)
     .filter(pid => pid > 0 && pid !== process.pid);
@@ -26,7 +26,7 @@ export const otherProcesses = (): number[] =>
 export const openFilesOf = (pid: number): string[] =>
   listDirectoryOrEmpty(`/proc/${pid}/fd`).flatMap(name => tryRead(() => readlinkSync(`/proc/${pid}/fd/${name}`)) ?? []);
 
-export function isNodeProcess(pid: number): boolean {
+export function isNodejsProcess(pid: number): boolean {
   const program = tryRead(() => readlinkSync(`/proc/${pid}/exe`))?.replace(/ \(deleted\)$/, '') ?? '';
   return program === process.execPath || /^node(?:js)?-?\d*$/.test(path.basename(program));
 }
@@ -36,7 +36,7 @@ export const environmentOf = (pid: number): string[] => readTextOrEmpty(`/proc/$
 
 /** Returns the processes that were started with this `NAME=value` in their environment, and their descendants. */
 export function processesWithVariable(variable: string): number[] {
-  const all = otherProcesses();
+  const all = otherProcessIds();
   const found = new Set(all.filter(pid => environmentOf(pid).includes(variable)));
   if (found.size === 0) return [];
   const parents = all.map(
@@ -53,7 +53,7 @@ export function findProcessWithOpenFile(
 ): { readonly file: string; readonly pid: number } | undefined {
   if (files.length === 0) return undefined;
   const wanted = new Set(files);
-  for (const pid of otherProcesses()) {
+  for (const pid of otherProcessIds()) {
     const file = openFilesOf(pid).find(one => wanted.has(one));
     if (file !== undefined) return { file, pid };
   }

@@ -17,7 +17,7 @@ import type { Clock, Timer } from './types.ts';
 const { setTimeout, clearTimeout, setImmediate } = timers;
 
 /** Detects fakes: Vitest and Jest add a `clock` or mock property, and node:test marks its Date and binds its timers. */
-const isFake = (given: { readonly name: string }): boolean =>
+const isMocked = (given: { readonly name: string }): boolean =>
   'clock' in given || '_isMockFunction' in given || 'isMock' in given || /^(?:bound |MockDate)/.test(given.name);
 
 function nativeTimer(delayMs: number, callback: () => void, keepsProcess = false): Timer {
@@ -44,14 +44,14 @@ function socketTimer(delayMs: number, callback: () => void, keepsProcess = false
 
 export const realClock: Clock = {
   monotonicMs: () => performance.now(),
-  wallMs: (isFake(Date) ? (runInNewContext('Date') as DateConstructor) : Date).now,
-  setTimer: isFake(setTimeout) || isFake(clearTimeout) ? socketTimer : nativeTimer,
-  defer: isFake(setImmediate)
+  wallMs: (isMocked(Date) ? (runInNewContext('Date') as DateConstructor) : Date).now,
+  setTimer: isMocked(setTimeout) || isMocked(clearTimeout) ? socketTimer : nativeTimer,
+  defer: isMocked(setImmediate)
     ? callback => void scheduler.yield().then(callback)
     : callback => void setImmediate(callback),
 };
 
-export const nextTick: (callback: () => void) => void = isFake(process.nextTick)
+export const nextTick: (callback: () => void) => void = isMocked(process.nextTick)
   ? callback => void Promise.resolve().then(callback)
   : process.nextTick;
 

@@ -2,12 +2,12 @@ import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import type { TestCallbacks, TestMethods } from './rpc.test.helpers.ts';
 import { Rpc } from './rpc.ts';
-import { NodeThreads } from './threads.ts';
+import { NodejsThreads } from './threads.ts';
 import type { Thread } from './types.ts';
 
 function start(t: TestContext, notes: string[] = []): Rpc<TestMethods> {
   const rpc = new Rpc<TestMethods>({ post: (...message) => thread.post(...message) });
-  const thread: Thread = new NodeThreads().start(
+  const thread: Thread = new NodejsThreads().start(
     { module: new URL('./rpc.test.helpers.js', import.meta.url).href, keepsProcess: true },
     {
       received: rpc.serve<TestCallbacks>({ note: text => void notes.push(text) }),

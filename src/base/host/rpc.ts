@@ -7,8 +7,8 @@ import { MessageChannel, MessagePort, receiveMessageOnPort } from 'node:worker_t
 import { packError, unpackError, type PackedError } from '../lib/packed-error.ts';
 import type { ThreadPort } from './types.ts';
 
-type Arguments<Method> = Method extends (...args: infer Args) => unknown ? Args : never;
-type Result<Method> = Method extends (...args: never[]) => infer Value ? Awaited<Value> : never;
+type MethodArguments<Method> = Method extends (...args: infer Args) => unknown ? Args : never;
+type MethodResult<Method> = Method extends (...args: never[]) => infer Value ? Awaited<Value> : never;
 
 /** Carries messages to a thread that is blocked, and therefore cannot receive events. */
 interface SyncChannel {
@@ -21,7 +21,7 @@ const SENT_COUNT_INDEX = 0;
 const EXITED_FLAG_INDEX = 1;
 const CHECK_INTERVAL_MS = 1000;
 
-interface Call {
+interface RpcCall {
   readonly kind: 'call';
   readonly method: PropertyKey;
   readonly args: readonly unknown[];
@@ -31,14 +31,14 @@ interface Call {
   readonly channel?: SyncChannel;
 }
 
-interface Reply {
+interface RpcReply {
   readonly kind: 'reply';
   readonly id: number;
   readonly value?: unknown;
   readonly error?: PackedError;
 }
 
-export type RpcMessage = Call | Reply;
+export type RpcMessage = RpcCall | RpcReply;
 
 /** `Remote` has the methods that the other thread serves. */
 export class Rpc<Remote = object> {
@@ -77,16 +77,19 @@ export class Rpc<Remote = object> {
   };
 
   /** Calls a method without waiting for it. If it throws, that is an uncaught exception in the other thread. */
-  send<Name extends keyof Remote>(method: Name, ...args: Arguments<Remote[Name]>): void {
+  send<Name extends keyof Remote>(method: Name, ...args: MethodArguments<Remote[Name]>): void {
     this.#post({ kind: 'call', method, args, id: undefined });
   }
 
   /** Like `send`, for a thread that has used `callSync`. The method runs during its next `callSync` or `poll`. */
-  sendToBlocked<Name extends keyof Remote>(method: Name, ...args: Arguments<Remote[Name]>): void {
+  sendToBlocked<Name extends keyof Remote>(method: Name, ...args: MethodArguments<Remote[Name]>): void {
     this.#postToBlocked({ kind: 'call', method, args, id: undefined });
   }
 
-  call<Name extends keyof Remote>(method: Name, ...args: Arguments<Remote[Name]>): Promise<Result<Remote[Name]>> {
+  call<Name extends keyof Remote>(
+    method: Name,
+    ...args: MethodArguments<Remote[Name]>
+  ): Promise<MethodResult<Remote[Name]>> {
     return new Promise((resolve, reject) => {
       const id = ++this.#lastId;
       this.#post({ kind: 'call', method, args, id });
@@ -101,8 +104,8 @@ export class Rpc<Remote = object> {
   callSync<Name extends keyof Remote>(
     check: (waitedMs: number, hasExited: boolean) => void,
     method: Name,
-    ...args: Arguments<Remote[Name]>
-  ): Result<Remote[Name]> {
+    ...args: MethodArguments<Remote[Name]>
+  ): MethodResult<Remote[Name]> {
     const id = -++this.#lastId;
     const { flags } = this.#postBlocking({ kind: 'call', method, args, id });
     for (let waitedMs = 0; ;) {
@@ -110,7 +113,7 @@ export class Rpc<Remote = object> {
       const hasExited = Atomics.load(flags, EXITED_FLAG_INDEX) === 1;
       const reply = this.poll(id);
       if (reply?.error !== undefined) throw unpackError(reply.error);
-      if (reply !== undefined) return reply.value as Result<Remote[Name]>;
+      if (reply !== undefined) return reply.value as MethodResult<Remote[Name]>;
       check(waitedMs, hasExited);
       // Counts steps instead of reading a clock, so that the time during which the process is suspended does not count.
       if (Atomics.wait(flags, SENT_COUNT_INDEX, sent, CHECK_INTERVAL_MS) === 'timed-out') waitedMs += CHECK_INTERVAL_MS;
@@ -118,7 +121,7 @@ export class Rpc<Remote = object> {
   }
 
   /** Runs pending calls from `sendToBlocked` until the reply with this id arrives. Drops replies to aborted calls. */
-  poll(id?: number): Reply | undefined {
+  poll(id?: number): RpcReply | undefined {
     for (;;) {
       const message = receiveMessageOnPort(this.#inbox!.port)?.message as RpcMessage | undefined;
       if (message?.kind === 'call') this.#run(message);
@@ -132,12 +135,12 @@ export class Rpc<Remote = object> {
     this.#pending.clear();
   }
 
-  #post(call: Call, ...others: MessagePort[]): void {
+  #post(call: RpcCall, ...others: MessagePort[]): void {
     const ports = call.args.filter(value => value instanceof MessagePort);
     this.#port.post(call, [...ports, ...others, ...(this.#findTransferables?.(call.args) ?? [])] as ArrayBuffer[]);
   }
 
-  #postBlocking(call: Call): SyncChannel {
+  #postBlocking(call: RpcCall): SyncChannel {
     if (this.#inbox !== undefined) this.#post(call);
     else {
       const { port1, port2 } = new MessageChannel();
@@ -148,7 +151,7 @@ export class Rpc<Remote = object> {
     return this.#inbox;
   }
 
-  #run({ method, args, id, channel }: Call): void {
+  #run({ method, args, id, channel }: RpcCall): void {
     if (channel !== undefined) {
       this.#outbox = channel;
       process.once('exit', () => wakeBlockedThread(channel, EXITED_FLAG_INDEX));
@@ -166,7 +169,7 @@ export class Rpc<Remote = object> {
     }
   }
 
-  #reply(reply: Reply): void {
+  #reply(reply: RpcReply): void {
     if (reply.id < 0) this.#postToBlocked(reply);
     else this.#port.post(reply, this.#findTransferables?.(reply.value));
   }

@@ -5,9 +5,9 @@ import { parentPort, workerData } from 'node:worker_threads';
 import { DqliteError } from '../lib/errors.ts';
 import { flushCompileCache } from './compile-cache.ts';
 import { useSharedDirectories } from './shared-directories.ts';
-import { nodeHost } from './node.ts';
+import { nodejsHost } from './node.ts';
 import { setDirectoryOpener } from './objects.ts';
-import { NO_THREAD, currentOsThreadId } from './cpu-time.ts';
+import { UNKNOWN_THREAD, currentOsThreadId } from './cpu-time.ts';
 import type { ThreadStartData } from './threads.ts';
 import type { ThreadMain } from './types.ts';
 
@@ -29,13 +29,13 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
   const { module, isBackground, osThreadId, directories } = workerData as ThreadStartData;
   if (directories !== undefined) setDirectoryOpener(useSharedDirectories(directories));
   const thread = currentOsThreadId();
-  if (isBackground && thread !== NO_THREAD) lowerPriority(thread);
+  if (isBackground && thread !== UNKNOWN_THREAD) lowerPriority(thread);
   Atomics.store(osThreadId, 0, thread);
   const name = module.slice(module.lastIndexOf('/') + 1);
   const main = bundled[name] ?? ((await import(module)) as { readonly main: ThreadMain }).main;
   flushCompileCache();
   // Messages that arrived while the module was loading stay queued until there is a listener.
-  port.on('message', main({ post: (message, transferred) => port.postMessage(message, transferred) }, nodeHost()));
+  port.on('message', main({ post: (message, transferred) => port.postMessage(message, transferred) }, nodejsHost()));
 }
 
 /**

@@ -21,7 +21,7 @@ const TRANSIENT_CODES =
   /^(?:RequestTimeout|OperationAborted|ConditionalRequestConflict|SlowDown|IncompleteBody|BadDigest|XAmzContentSHA256Mismatch)$/;
 const EXPIRED_TOKEN_CODES = /^(?:ExpiredToken|InvalidToken|TokenRefreshRequired)$/;
 
-const HINTS: Readonly<Record<string, string>> = {
+const HINT_BY_CODE: Readonly<Record<string, string>> = {
   AccessDenied:
     'check the credentials, and make sure that they have permission to list, read, write and delete objects in the bucket',
   InvalidAccessKeyId: 'the server does not recognize this access key: check the credentials and the endpoint',
@@ -178,7 +178,7 @@ function hintFor(response: HttpResponse, region: string): string | undefined {
     return `the bucket is in region ${actual}, not ${region}: correct the region setting`;
   }
   const code = errorField(response, 'Code');
-  if (code !== undefined) return Object.hasOwn(HINTS, code) ? HINTS[code] : undefined;
+  if (code !== undefined) return Object.hasOwn(HINT_BY_CODE, code) ? HINT_BY_CODE[code] : undefined;
   return response.status < 500
     ? 'this is not an S3 response: check the endpoint, its protocol, and any proxy in front of it'
     : undefined;

@@ -1,7 +1,7 @@
 /** Reads S3 credentials from the files that Amazon, other servers and other tools write. Errors never contain a key. */
 
 import { DqliteError } from '../lib/errors.ts';
-import { valueLines, withoutQuotes } from '../lib/user-text.ts';
+import { parseValueLines, withoutQuotes } from '../lib/user-text.ts';
 import { validateCredentials } from './s3-credentials.ts';
 import { readCredentialFile } from './tls/secret-file.ts';
 import type { S3Keys } from './types.ts';
@@ -22,7 +22,7 @@ const fieldOf = (name: string): CredentialField | undefined =>
 /** Reads credentials from a file. `profile` applies only to files with profiles. Throws DqliteError CONFIGURATION. */
 export function readKeyFile(file: string, profile: string | undefined): S3Keys {
   const text = readCredentialFile(file);
-  const lines = valueLines(text).map(line => line.text);
+  const lines = parseValueLines(text).map(line => line.text);
   const settings = text.trimStart().startsWith('{')
     ? jsonSettings(file, text)
     : (csvSettings(lines) ?? profileLines(file, lines, profile).map(parseSetting));

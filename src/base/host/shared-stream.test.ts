@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { Duplex } from 'node:stream';
 import { test } from 'node:test';
 import { until } from '../../../test/support/wait.ts';
-import { BorrowedStream, LentStream, type StreamMessage } from './shared-stream.ts';
+import { StreamProxy, StreamForwarder, type StreamMessage } from './shared-stream.ts';
 
 const MIB = 1024 * 1024;
 
@@ -25,8 +25,8 @@ class World {
       };
     },
   });
-  readonly lent: LentStream;
-  readonly borrowed: BorrowedStream;
+  readonly lent: StreamForwarder;
+  readonly borrowed: StreamProxy;
   readonly events: string[] = [];
   received = 0;
   /** Bytes in flight to the borrowing thread, or buffered there. */
@@ -44,7 +44,7 @@ class World {
       if (message.kind === 'bytes') this.sent += message.bytes.length;
       this.borrowed.received(message);
     });
-    this.borrowed = new BorrowedStream(
+    this.borrowed = new StreamProxy(
       1,
       'peer',
       port(message => this.lent.received(message)),
@@ -52,7 +52,7 @@ class World {
     );
     // An application that has read the start of a connection leaves it paused.
     this.stream.pause();
-    this.lent = new LentStream(1, this.stream, toNode, () => {});
+    this.lent = new StreamForwarder(1, this.stream, toNode, () => {});
     this.borrowed.on('data', (bytes: Uint8Array) => (this.received += bytes.length));
     for (const event of ['end', 'error', 'close']) this.borrowed.on(event, () => this.events.push(event));
   }

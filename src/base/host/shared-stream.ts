@@ -50,8 +50,8 @@ class Acknowledger {
   }
 }
 
-/** Forwards a stream that this thread owns to a `BorrowedStream` in another thread. */
-export class LentStream {
+/** Forwards a stream that this thread owns to a `StreamProxy` in another thread. */
+export class StreamForwarder {
   readonly #id: number;
   readonly #stream: ByteStream;
   readonly #port: ThreadPort;
@@ -122,8 +122,8 @@ export class LentStream {
   }
 }
 
-/** A proxy for a stream that another thread owns (`LentStream`). It starts paused. */
-export class BorrowedStream implements ByteStream {
+/** A proxy for a stream that another thread owns (`StreamForwarder`). It starts paused. */
+export class StreamProxy implements ByteStream {
   /** The address of the other end, for log messages. */
   readonly peer: string;
   readonly #id: number;

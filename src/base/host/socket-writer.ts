@@ -10,12 +10,12 @@ import type net from 'node:net';
 export type DirectWrite = (bytes: Uint8Array) => number;
 
 /** Direct writes are disabled on Bun and Deno, which imitate a socket's private fields but may use blocking descriptors. */
-const isNode = process.versions['bun'] === undefined && process.versions['deno'] === undefined;
+const isNodejs = process.versions['bun'] === undefined && process.versions['deno'] === undefined;
 
 /** Returns undefined if the socket has no descriptor, as on Windows. The socket must be connected, and must not use TLS. */
 export function directWriteTo(socket: net.Socket): DirectWrite | undefined {
   const descriptor = (socket as { _handle?: { fd?: unknown } | null })._handle?.fd;
-  if (!isNode || typeof descriptor !== 'number' || descriptor < 0) return undefined;
+  if (!isNodejs || typeof descriptor !== 'number' || descriptor < 0) return undefined;
   return bytes => {
     // Do not overtake bytes queued in the stream, and do not write to a closed socket, whose descriptor may be reused.
     if (!socket.writable || socket.writableLength > 0) return 0;

@@ -5,7 +5,7 @@ import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import { MIB } from '../lib/bytes.ts';
-import { NodeBlockingFile } from './blocking-file.ts';
+import { NodejsBlockingFile } from './blocking-file.ts';
 import { reservedBytes, diskSpaceSync } from './disk-space.ts';
 import { fileError } from './system-text.ts';
 import { FileError, type TemporaryFile } from './types.ts';
@@ -19,7 +19,7 @@ const SPACE_CHECK_INTERVAL_BYTES = 4 * MIB;
 export const temporaryDirectory = (): string => os.tmpdir();
 
 /** An unlinked temporary file. Node closes a worker's descriptors when it exits, so a terminated thread leaks no file. */
-export class NodeTemporaryFile extends NodeBlockingFile implements TemporaryFile {
+export class NodejsTemporaryFile extends NodejsBlockingFile implements TemporaryFile {
   /** How much the file may grow without another check of the free space. */
   #bytesUntilSpaceCheck = 0;
 

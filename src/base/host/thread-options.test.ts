@@ -37,10 +37,10 @@ test('a worker thread inherits the process options, except those that load modul
 });
 
 const PROGRAM = `
-  import { nodeHost } from ${JSON.stringify(new URL('./index.js', import.meta.url).href)};
+  import { nodejsHost } from ${JSON.stringify(new URL('./index.js', import.meta.url).href)};
   import { PROGRAM } from ${JSON.stringify(new URL('./threads.test.helpers.js', import.meta.url).href)};
   const alive = setInterval(() => {}, 1000);
-  const thread = nodeHost().threads.start(PROGRAM, {
+  const thread = nodejsHost().threads.start(PROGRAM, {
     received: () => thread.stop(),
     ended: error => { clearInterval(alive); console.log('ended', error); },
   });

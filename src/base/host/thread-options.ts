@@ -7,7 +7,7 @@ import { messageOf } from '../lib/errors.ts';
 import { errorCodeOf } from './system-text.ts';
 
 /** How Node.js was started: `process.execArgv` and `process.env`. */
-export interface NodeProcessOptions {
+export interface NodejsOptions {
   readonly execArgv: readonly string[];
   readonly env: NodeJS.ProcessEnv;
 }
@@ -25,7 +25,7 @@ const PNP_LOADER = /(?:^|[/\\])\.pnp\.(?:c?js|loader\.mjs)$/;
  * option loads a module, so that the thread can inherit them all. A thread's command line rejects V8 options, which are
  * process-wide anyway.
  */
-export function threadOptions({ execArgv, env }: NodeProcessOptions): string[] | undefined {
+export function threadOptions({ execArgv, env }: NodejsOptions): string[] | undefined {
   const given = [...parseOptions(splitWords(env['NODE_OPTIONS'] ?? '')), ...parseOptions(execArgv)];
   const kept = given.filter(
     ({ name, value }) => name !== INPUT_TYPE_OPTION && (!MODULE_LOADING_OPTIONS.test(name) || isPnpLoader(value)),

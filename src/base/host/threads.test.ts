@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { setImmediate } from 'node:timers/promises';
 import { test } from 'node:test';
 import { simulatedHost } from '../simulation/index.ts';
-import { nodeHost } from './node.ts';
+import { nodejsHost } from './node.ts';
 import { PROGRAM, type Order } from './threads.test.helpers.ts';
 import type { Thread, Threads } from './types.ts';
 
@@ -45,7 +45,7 @@ function stayAlive(t: { after(callback: () => void): void }): void {
 
 const simulated = simulatedHost({ seed: 1 });
 const HOSTS: readonly (readonly [name: string, threads: Threads, run: <T>(work: Promise<T>) => Promise<T>])[] = [
-  ['node', nodeHost().threads, work => work],
+  ['node', nodejsHost().threads, work => work],
   ['simulation', simulated.threads, work => simulated.scheduler.run(work)],
 ];
 
@@ -72,7 +72,7 @@ for (const [name, threads, run] of HOSTS) {
 
 test('a stuck thread can be terminated and does not block the main thread', async t => {
   stayAlive(t);
-  const thread = new TestThread(nodeHost().threads);
+  const thread = new TestThread(nodejsHost().threads);
   const begun = new Int32Array(new SharedArrayBuffer(4));
   thread.post({ kind: 'loop', begun });
   while (Atomics.load(begun, 0) === 0) await setImmediate();
@@ -82,9 +82,12 @@ test('a stuck thread can be terminated and does not block the main thread', asyn
 
 test('an uncaught error ends the thread and is reported', async t => {
   stayAlive(t);
-  const thread = new TestThread(nodeHost().threads);
+  const thread = new TestThread(nodejsHost().threads);
   thread.post({ kind: 'fail' });
   assert.match((await thread.ended)?.message ?? '', /a planted error/);
-  const absent = new TestThread(nodeHost().threads, { ...PROGRAM, module: new URL('absent.js', import.meta.url).href });
+  const absent = new TestThread(nodejsHost().threads, {
+    ...PROGRAM,
+    module: new URL('absent.js', import.meta.url).href,
+  });
   assert.match((await absent.ended)?.message ?? '', /absent\.js/);
 });

@@ -36,7 +36,7 @@ const SMALL_HEAP = { maxYoungGenerationSizeMb: 6 };
 /** A bundler must put this file next to the bundle. */
 const ENTRY_MODULE = './dqlite-node-thread.js';
 
-export class NodeThreads implements Threads {
+export class NodejsThreads implements Threads {
   readonly #openDirectory: ((directory: string) => Promise<ObjectStore>) | undefined;
 
   constructor(openDirectory?: (directory: string) => Promise<ObjectStore>) {

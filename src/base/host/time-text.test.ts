@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { parseRestorePoint, parseTime, timeText } from './time-text.ts';
+import { parseRestorePoint, parseTime, formatLocalTime } from './time-text.ts';
 
 process.env['TZ'] = 'Europe/Berlin';
 const NOW = '2026-12-25T19:00:30.000Z';
@@ -77,8 +77,8 @@ test('rejects ambiguous, impossible and future times with an explanation', () =>
 });
 
 test('prints a time with its UTC offset in a form that it can parse again', () => {
-  assert.equal(timeText(new Date('2026-12-24T09:30Z')), '2026-12-24 10:30:00 +01:00');
+  assert.equal(formatLocalTime(new Date('2026-12-24T09:30Z')), '2026-12-24 10:30:00 +01:00');
   for (const time of ['2026-10-25T00:30:00.000Z', '2026-10-25T01:30:00.250Z']) {
-    assert.equal(parsed(timeText(new Date(time))), time);
+    assert.equal(parsed(formatLocalTime(new Date(time))), time);
   }
 });

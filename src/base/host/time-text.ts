@@ -5,7 +5,7 @@ import { DqliteError } from '../lib/errors.ts';
 const MINUTE_MS = 60_000;
 const DAY_MS = 86_400_000;
 const UNIT_MS: Readonly<Record<string, number>> = { s: 1000, m: MINUTE_MS, h: 3_600_000, d: DAY_MS, w: 7 * DAY_MS };
-const DURATION =
+const DURATION_PATTERN =
   /(\d+(?:\.\d+)?|an?(?= )) ?(s(?:ec(?:ond)?s?)?|m(?:in(?:ute)?s?)?|h(?:(?:ou)?rs?)?|d(?:ays?)?|w(?:eeks?)?)(?![a-z]) ?/giy;
 
 /** UTC offsets of time zone abbreviations, in minutes. Ambiguous abbreviations, such as CST, IST and BST, are omitted. */
@@ -17,7 +17,7 @@ const MONTHS = 'january february march april may june july august september octo
 
 const WEEKDAY = /^(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*,? /i;
 /** Matches the output of `date`, such as Dec 24 09:30:00 UTC 2026. */
-const YEAR_LAST = /^([a-z]+ \d\d?) (\d.*) (\d{4})$/i;
+const UNIX_DATE_PATTERN = /^([a-z]+ \d\d?) (\d.*) (\d{4})$/i;
 const DATE_PATTERNS = [
   /^(?<year>\d{4})[-/.](?<month>\d\d?)[-/.](?<day>\d\d?)(?!\d)/,
   /^(?<year>\d{4})(?<month>\d\d)(?<day>\d\d)(?=T)/i,
@@ -29,14 +29,14 @@ const TIME_PATTERNS = [
   /^T(?<hour>\d\d)(?<minute>\d\d)(?:(?<second>\d\d)(?:[.,](?<fraction>\d+))?)?/i,
 ];
 /** Matches a UTC offset, optionally followed by the zone name that Go and JavaScript print. */
-const OFFSET = /^(?:utc|gmt)?([+-])(\d\d?)(?::?([0-5]\d))?(?: [a-z]+| ?\(.*\)| ?\[.*\])?$/i;
+const UTC_OFFSET = /^(?:utc|gmt)?([+-])(\d\d?)(?::?([0-5]\d))?(?: [a-z]+| ?\(.*\)| ?\[.*\])?$/i;
 
 const TIME_EXAMPLES = '2026-12-24T09:30, "2026-12-24 09:30:00 +0100" or @1798104600';
 
 /** Returns the offset from UTC that a zone has at a time, in milliseconds. */
-type Zone = (ms: number) => number;
+type TimeZone = (ms: number) => number;
 
-const localZone: Zone = ms => -new Date(ms).getTimezoneOffset() * MINUTE_MS;
+const localZone: TimeZone = ms => -new Date(ms).getTimezoneOffset() * MINUTE_MS;
 
 /**
  * Parses a time or a log index. A time without a zone is local time. `option` names the value in error messages. `skewMs` is how
@@ -52,7 +52,7 @@ export function parseRestorePoint(text: string, option: string, nowMs: number, s
   }
   if (ms > nowMs + skewMs) {
     const unit = word.startsWith('@') ? ' (Unix time is in seconds)' : '';
-    throw new DqliteError('USAGE', `${option}: "${text}" is in the future: ${timeText(new Date(ms))}${unit}`);
+    throw new DqliteError('USAGE', `${option}: "${text}" is in the future: ${formatLocalTime(new Date(ms))}${unit}`);
   }
   return new Date(ms);
 }
@@ -65,20 +65,21 @@ export function parseTime(text: string, option: string): Date {
 }
 
 /** Returns local time with its offset, in a form that the functions above accept. */
-export function timeText(time: Date): string {
+export function formatLocalTime(time: Date): string {
   const offsetMs = localZone(time.getTime());
   const local = new Date(time.getTime() + offsetMs).toISOString().replace(/(?:\.000)?Z$/, '');
-  return `${local.replace('T', ' ')} ${offsetText(offsetMs)}`;
+  return `${local.replace('T', ' ')} ${formatOffset(offsetMs)}`;
 }
 
-const offsetText = (ms: number): string => `${ms < 0 ? '-' : '+'}${new Date(Math.abs(ms)).toISOString().slice(11, 16)}`;
+const formatOffset = (ms: number): string =>
+  `${ms < 0 ? '-' : '+'}${new Date(Math.abs(ms)).toISOString().slice(11, 16)}`;
 
 const normalizeText = (text: string): string => text.trim().replaceAll(/\s+/g, ' ').replaceAll('\u2212', '-');
 
 function parseRelativeTime(word: string, nowMs: number): number | undefined {
   if (word.toLowerCase() === 'now') return nowMs;
   const duration = word.replace(/ ago$/i, '');
-  const parts = [...duration.matchAll(DURATION)];
+  const parts = [...duration.matchAll(DURATION_PATTERN)];
   if (duration === '' || parts.map(([part]) => part).join('') !== duration) return undefined;
   const lengths = parts.map(
     ([, count, unit]) => (/^a/i.test(count!) ? 1 : Number(count)) * UNIT_MS[unit![0]!.toLowerCase()]!,
@@ -101,7 +102,7 @@ function parseAbsoluteTime(word: string, option: string, nowMs: number | undefin
   if (/^\d\d?[-/.]\d\d?[-/.]\d{2,4}\b/.test(word)) {
     throw new DqliteError('USAGE', `${option}: the order of day and month in "${word}" is ambiguous: use YYYY-MM-DD`);
   }
-  const [date, afterDate] = matchFirst(DATE_PATTERNS, word.replace(WEEKDAY, '').replace(YEAR_LAST, '$1 $3 $2'));
+  const [date, afterDate] = matchFirst(DATE_PATTERNS, word.replace(WEEKDAY, '').replace(UNIX_DATE_PATTERN, '$1 $3 $2'));
   const [clock, afterClock] = matchFirst(TIME_PATTERNS, afterDate);
   if (date === undefined && (clock === undefined || nowMs === undefined || WEEKDAY.test(word))) return undefined;
   // 2026-12-24-09 is more likely a mistyped time than a date with an offset.
@@ -116,7 +117,7 @@ function parseAbsoluteTime(word: string, option: string, nowMs: number | undefin
   const offsets = nearby.filter(offset => zone(wallMs - offset) === offset);
   if (offsets.length === 1) return wallMs - offsets[0]!;
   const problem = offsets.length === 0 ? 'does not exist' : 'occurs twice';
-  const choices = nearby.map(offsetText).join(' or ');
+  const choices = nearby.map(formatOffset).join(' or ');
   throw new DqliteError(
     'USAGE',
     `${option}: "${word}" ${problem} because of a daylight saving time change: add ${choices}`,
@@ -147,9 +148,9 @@ function sinceMidnightMs({
   );
 }
 
-function parseZone(text: string, option: string): Zone | undefined {
+function parseZone(text: string, option: string): TimeZone | undefined {
   if (text === '') return localZone;
-  const [, sign, hours, minutes = '0'] = OFFSET.exec(text) ?? [];
+  const [, sign, hours, minutes = '0'] = UTC_OFFSET.exec(text) ?? [];
   if (sign !== undefined) {
     return Number(hours) > 23
       ? undefined
@@ -163,7 +164,7 @@ function parseZone(text: string, option: string): Zone | undefined {
   throw new DqliteError('USAGE', `${option}: the time zone "${text}" is unknown or ambiguous: ${advice}`);
 }
 
-function namedZone(timeZone: string): Zone | undefined {
+function namedZone(timeZone: string): TimeZone | undefined {
   let format: Intl.DateTimeFormat;
   try {
     format = new Intl.DateTimeFormat('en', { timeZone, timeZoneName: 'longOffset' });

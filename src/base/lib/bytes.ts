@@ -1,7 +1,7 @@
 /**
  * Reads and writes the little-endian encodings of dqlite, which are aligned to 8-byte words (wire spec section 2, raft
- * and disk spec section 0). For any input, each method of `Reader` returns a value or throws a `DecodeError` with the
- * offset. `Writer` grows as needed, and pads with zeros.
+ * and disk spec section 0). For any input, each method of `ByteReader` returns a value or throws a `DecodeError` with the
+ * offset. `ByteWriter` grows as needed, and pads with zeros.
  */
 
 export const WORD_SIZE = 8;
@@ -62,7 +62,7 @@ export function textLength(bytes: Uint8Array, offset: number, end: number): numb
 /** Scratch space for decoding 64-bit values. Creating a DataView per message would cost more than reading a short message. */
 const scratchWord = new DataView(new ArrayBuffer(WORD_SIZE));
 
-export class Reader {
+export class ByteReader {
   readonly bytes: Uint8Array;
   readonly end: number;
   offset: number;
@@ -143,7 +143,7 @@ export class Reader {
   }
 }
 
-export class Writer {
+export class ByteWriter {
   bytes: Uint8Array;
   offset = 0;
   view: DataView;

@@ -29,17 +29,17 @@ function makeTable(): Int32Array {
 }
 
 /** Created at first use; 'unavailable' without WebAssembly or its SIMD instructions. */
-let fold: CrcFolder | 'unavailable' | undefined;
+let crcFolder: CrcFolder | 'unavailable' | undefined;
 
 /** Returns the CRC of `bytes` as an unsigned 32-bit number. `previous`: the CRC of the bytes before them. */
 export function crc32(bytes: Uint8Array, previous = 0): number {
   let rest = bytes;
   let crc = previous;
   while (rest.length >= CrcFolder.MIN_SIZE) {
-    fold ??= CrcFolder.create() ?? 'unavailable';
-    if (fold === 'unavailable') break;
-    const size = fold.foldPrefix(rest, crc);
-    crc = crcOfView(fold.folded, 0);
+    crcFolder ??= CrcFolder.create() ?? 'unavailable';
+    if (crcFolder === 'unavailable') break;
+    const size = crcFolder.foldPrefix(rest, crc);
+    crc = crcOfView(crcFolder.folded, 0);
     if (size === rest.length) return crc;
     rest = rest.subarray(size);
   }

@@ -8,14 +8,14 @@ export type Environment = Readonly<Record<string, string | undefined>>;
 const SHELL_SYNTAX = /^["'~]|["']$|\s#|\$[{A-Za-z_]/;
 
 /** Returns the value of a variable. An empty one counts as unset. */
-export const optionalVariable = (env: Environment, name: string): string | undefined =>
+export const readEnvOptional = (env: Environment, name: string): string | undefined =>
   withoutQuotes(env[name] ?? '') || undefined;
 
 /**
  * Reads a variable that determines which data the node uses. Throws TypeError if it is empty or malformed: an empty
  * value often comes from a failed substitution, and falling back to the default would start an empty cluster.
  */
-export function strictVariable(env: Environment, name: string): string | undefined {
+export function readEnvStrict(env: Environment, name: string): string | undefined {
   if (env[name] === undefined) return undefined;
   const value = withoutQuotes(env[name]);
   if (value === '') throw new TypeError(`${name} is empty: set a value, or remove the variable`);
@@ -28,10 +28,10 @@ export function strictVariable(env: Environment, name: string): string | undefin
 }
 
 /** Returns a comma-separated list of addresses. Throws TypeError. */
-export function addressList(env: Environment, name: string): string[] | undefined {
+export function readEnvAddresses(env: Environment, name: string): string[] | undefined {
   if (env[name] === undefined) return undefined;
   // The quotes can be around the list, or around each address.
   const texts = withoutQuotes(env[name]).split(',');
   const addresses = texts.filter(text => text.trim() !== '');
-  return (addresses.length > 0 ? addresses : ['']).map(text => strictVariable({ [name]: text }, name)!);
+  return (addresses.length > 0 ? addresses : ['']).map(text => readEnvStrict({ [name]: text }, name)!);
 }

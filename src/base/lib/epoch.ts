@@ -9,7 +9,7 @@ export interface Epoch {
 }
 
 /** Returns the value of DQLITE_EPOCH. */
-export const epochText = ({ application, number }: Epoch): string => `${application}:${number}`;
+export const formatEpoch = ({ application, number }: Epoch): string => `${application}:${number}`;
 
 /** Returns undefined if the text is not an epoch. */
 export function parseEpoch(text: string): Epoch | undefined {

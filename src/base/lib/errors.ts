@@ -62,7 +62,7 @@ export const STEP_TIMEOUT_HINT: string =
   'run the statement outside a transaction or at the start of one, on a connection without temporary objects, ' +
   'or start the nodes with a larger --max-step-ms';
 
-const brand = Symbol.for('dqlite-node.DqliteError');
+const ERROR_BRAND = Symbol.for('dqlite-node.DqliteError');
 
 export class DqliteError extends Error {
   override readonly name = 'DqliteError';
@@ -87,12 +87,12 @@ export class DqliteError extends Error {
     this.sqliteName = options.sqliteCode === undefined ? undefined : sqliteCodeName(options.sqliteCode);
     this.committed = options.committed;
     Object.defineProperty(this, 'sql', { value: options.sql });
-    Object.defineProperty(this, brand, { value: true });
+    Object.defineProperty(this, ERROR_BRAND, { value: true });
   }
 
   /** Recognizes errors from another copy of this package, too. */
   static override [Symbol.hasInstance](value: unknown): boolean {
-    return typeof value === 'object' && value !== null && brand in value;
+    return typeof value === 'object' && value !== null && ERROR_BRAND in value;
   }
 }
 

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { decodeUtf8, Writer } from './bytes.ts';
+import { decodeUtf8, ByteWriter } from './bytes.ts';
 import { writeInteger, writeReal } from './json-text.ts';
 
-function written(write: (writer: Writer) => void): string {
-  const writer = new Writer(1);
+function written(write: (writer: ByteWriter) => void): string {
+  const writer = new ByteWriter(1);
   write(writer);
   return decodeUtf8(writer.written());
 }

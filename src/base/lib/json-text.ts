@@ -1,6 +1,6 @@
 /** Writes JSON as bytes. */
 
-import { decodeUtf8, encodeUtf8, type Writer } from './bytes.ts';
+import { decodeUtf8, encodeUtf8, type ByteWriter } from './bytes.ts';
 
 const QUOTE = 0x22;
 const BACKSLASH = 0x5c;
@@ -10,7 +10,7 @@ const ZERO = 0x30;
 const MAX_INT32 = 0x7fffffff;
 
 /** Appends an ASCII string. */
-export function writeAscii(writer: Writer, text: string): void {
+export function writeAscii(writer: ByteWriter, text: string): void {
   writer.reserve(text.length);
   const { bytes, offset } = writer;
   for (let i = 0; i < text.length; i++) bytes[offset + i] = text.charCodeAt(i);
@@ -18,7 +18,7 @@ export function writeAscii(writer: Writer, text: string): void {
 }
 
 /** Appends a short byte array. At this size, a loop is faster than a native copy. */
-export function writeShortBytes(writer: Writer, piece: Uint8Array): void {
+export function writeShortBytes(writer: ByteWriter, piece: Uint8Array): void {
   const { length } = piece;
   writer.reserve(length);
   const { bytes, offset } = writer;
@@ -27,12 +27,12 @@ export function writeShortBytes(writer: Writer, piece: Uint8Array): void {
 }
 
 /** Appends a value as `JSON.stringify` encodes it. */
-export function writeJson(writer: Writer, value: unknown): void {
+export function writeJson(writer: ByteWriter, value: unknown): void {
   writer.raw(encodeUtf8(JSON.stringify(value)));
 }
 
 /** Appends the UTF-8 text from `start` to `end` as a JSON string. Invalid UTF-8 becomes U+FFFD. */
-export function writeString(writer: Writer, source: Uint8Array, start: number, end: number): void {
+export function writeString(writer: ByteWriter, source: Uint8Array, start: number, end: number): void {
   writer.reserve(end - start + 2);
   const { bytes } = writer;
   let { offset } = writer;
@@ -49,7 +49,7 @@ export function writeString(writer: Writer, source: Uint8Array, start: number, e
 }
 
 /** Appends the digits of a safe integer. */
-export function writeInteger(writer: Writer, value: number): void {
+export function writeInteger(writer: ByteWriter, value: number): void {
   writer.reserve(20);
   const { bytes } = writer;
   let { offset } = writer;
@@ -64,7 +64,7 @@ export function writeInteger(writer: Writer, value: number): void {
 }
 
 /** Appends a double as a JSON number that readers do not mistake for an integer. JSON has no infinity: readers convert 1e999 to it. */
-export function writeReal(writer: Writer, value: number): void {
+export function writeReal(writer: ByteWriter, value: number): void {
   const hundredths = Math.round(value * 100);
   // This division rounds like a decimal parser, so parsing these digits returns exactly this value.
   if (hundredths / 100 === value && Number.isSafeInteger(hundredths) && !Object.is(value, -0)) {
@@ -76,7 +76,7 @@ export function writeReal(writer: Writer, value: number): void {
 }
 
 /** Appends `hundredths / 100` with one or two decimals. This is much faster than formatting a string. */
-function writeHundredths(writer: Writer, hundredths: number): void {
+function writeHundredths(writer: ByteWriter, hundredths: number): void {
   const rest = Math.abs(hundredths) % 100;
   const whole = (Math.abs(hundredths) - rest) / 100;
   writer.reserve(24);

@@ -99,7 +99,7 @@ const SORT_ORDERS: readonly StatisticsOrder[] = [
 ];
 
 /** Returns why a filter from a caller or a client is invalid, or undefined. */
-export function filterError({
+export function statisticsFilterError({
   database,
   id,
   sort = 'executionMs',

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { decodeAscii, decodeText, StreamingTextDecoder, valueLines, withoutQuotes } from './user-text.ts';
+import { decodeAscii, decodeText, StreamingTextDecoder, parseValueLines, withoutQuotes } from './user-text.ts';
 
 const SAMPLE = 'id;name\r\n1;Zoë 🙂\r\n';
 
@@ -66,11 +66,11 @@ test('rejects invalid UTF-8 with its line number, wherever the chunks are split'
 
 test('reads ASCII values from a file whose comments use another encoding', () => {
   const bytes = Buffer.concat([Buffer.from('# f'), Buffer.from([0xfc]), Buffer.from('r\nsecret')]);
-  assert.deepEqual(valueLines(decodeAscii(bytes)), [{ text: 'secret', line: 2 }]);
+  assert.deepEqual(parseValueLines(decodeAscii(bytes)), [{ text: 'secret', line: 2 }]);
 });
 
 test('reads one value per line, ignoring comments, blank lines and whitespace, with any line ending', () => {
-  assert.deepEqual(valueLines('# web\r\n a \r\r\n"b"  # not c\n\t\n  #c\nd#d'), [
+  assert.deepEqual(parseValueLines('# web\r\n a \r\r\n"b"  # not c\n\t\n  #c\nd#d'), [
     { text: 'a', line: 2 },
     { text: '"b"', line: 4 },
     { text: 'd#d', line: 7 },

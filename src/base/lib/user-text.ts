@@ -160,7 +160,7 @@ export interface TextLine {
 }
 
 /** Parses a file with one value per line, such as tokens. Skips surrounding whitespace, empty lines and # comments. */
-export function valueLines(text: string): TextLine[] {
+export function parseValueLines(text: string): TextLine[] {
   return text
     .split(/\r\n|\n|\r/)
     .map((line, index) => ({ text: line.replace(/(?:^|\s)\s*#.*$/, '').trim(), line: index + 1 }))

@@ -127,17 +127,17 @@ export class SimulatedConnection implements Connection {
 
   destroy(): void {
     if (this.#isClosed) return;
-    this.abandon();
+    this.closeOnExit();
     this.#close(undefined);
   }
 
   /** Closes this end without calling its handlers, as the system does when the process has ended. */
-  abandon(): void {
+  closeOnExit(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
     const unread = this.#receivedChunks.some(piece => piece !== undefined);
     if (unread) this.#sendToPeer(other => other.#reset());
-    else if (!this.#endSent) this.#sendToPeer(other => other.#arrive(undefined));
+    else if (!this.#endSent) this.#sendToPeer(other => other.#onArrival(undefined));
     this.#clearBuffers();
   }
 
@@ -168,7 +168,7 @@ export class SimulatedConnection implements Connection {
   #transmit(bytes: Uint8Array): void {
     const copy = new Uint8Array(bytes);
     this.#unreadBytes += copy.length;
-    this.#sendToPeer(other => other.#arrive(copy));
+    this.#sendToPeer(other => other.#onArrival(copy));
   }
 
   #drainSoon(): void {
@@ -203,12 +203,12 @@ export class SimulatedConnection implements Connection {
   #sendEnd(): void {
     if (this.#endSent || this.#isClosed) return;
     this.#endSent = true;
-    this.#sendToPeer(other => other.#arrive(undefined));
+    this.#sendToPeer(other => other.#onArrival(undefined));
     this.#closeIfBothEnded();
   }
 
   /** Bytes or the end of the stream have arrived from the other end. */
-  #arrive(piece: Uint8Array | undefined): void {
+  #onArrival(piece: Uint8Array | undefined): void {
     if (this.#isClosed) {
       if (piece !== undefined && this.#owner.isUp()) this.#sendToPeer(other => other.#reset());
       return;

@@ -13,7 +13,7 @@ import type { SeededRandom } from '../lib/random.ts';
 import type { FileContent } from './file-content.ts';
 
 /** An atomic update of one or more names, each with its new content. `undefined` removes the name. */
-type Change = readonly (readonly [name: string, content: FileContent | undefined])[];
+type DirectoryChange = readonly (readonly [name: string, content: FileContent | undefined])[];
 
 export type ContentMapper = (content: FileContent) => FileContent;
 
@@ -21,7 +21,7 @@ export class Directory {
   readonly #visible = new Map<string, FileContent>();
   readonly #durable = new Map<string, FileContent>();
   /** The changes that are not durable yet. */
-  #changes: Change[] = [];
+  #changes: DirectoryChange[] = [];
   #changeCount = 0;
 
   get names(): string[] {
@@ -37,7 +37,7 @@ export class Directory {
     return this.#visible.get(name);
   }
 
-  change(change: Change): void {
+  change(change: DirectoryChange): void {
     applyChange(this.#visible, change);
     this.#changes.push(change);
     this.#changeCount++;
@@ -81,7 +81,7 @@ export class Directory {
   }
 }
 
-function applyChange(names: Map<string, FileContent>, change: Change): void {
+function applyChange(names: Map<string, FileContent>, change: DirectoryChange): void {
   for (const [name, content] of change) {
     if (content === undefined) names.delete(name);
     else names.set(name, content);

@@ -55,7 +55,7 @@ const KINDS_NEEDING_SPACE: readonly OperationKind[] = [
 export class FaultPlan {
   #faults: { readonly fault: DiskFault; countdown: number }[] = [];
   /** The number of operations that have failed. */
-  failures = 0;
+  failureCount = 0;
 
   add(fault: DiskFault): void {
     this.#faults.push({ fault, countdown: fault.at });
@@ -76,7 +76,7 @@ export class FaultPlan {
       entry.countdown--;
       if (entry.countdown === 0 || (repeat && entry.countdown < 0)) code ??= entry.fault.code;
     }
-    if (code !== undefined) this.failures++;
+    if (code !== undefined) this.failureCount++;
     return code;
   }
 }

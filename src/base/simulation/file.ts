@@ -10,7 +10,7 @@ import { simulatedError, type DiskOperation, type DiskOperationRunner } from './
 
 export class SimulatedFile implements File {
   readonly path: string;
-  readonly #process: DiskOperationRunner;
+  readonly #runner: DiskOperationRunner;
   readonly #content: FileContent;
   readonly #writable: boolean;
   readonly #durable: boolean;
@@ -20,7 +20,7 @@ export class SimulatedFile implements File {
   #closed = false;
 
   constructor(process: DiskOperationRunner, path: string, content: FileContent, writable: boolean, durable: boolean) {
-    this.#process = process;
+    this.#runner = process;
     this.path = path;
     this.#content = content;
     this.#writable = writable;
@@ -31,7 +31,7 @@ export class SimulatedFile implements File {
     assert(!this.#closed, `${this.path}: read after close`);
     this.#pendingReads++;
     try {
-      return await this.#process.perform<number>({
+      return await this.#runner.perform<number>({
         kind: 'read',
         path: this.path,
         apply: place => place.content(this.#content).read(target, offset),
@@ -99,15 +99,15 @@ export class SimulatedFile implements File {
 
   isInPlace(): Promise<boolean> {
     const { directory, name } = splitPath(resolvePath(this.path));
-    return Promise.resolve(this.#process.disk.directory(directory)?.get(name) === this.#content);
+    return Promise.resolve(this.#runner.disk.directory(directory)?.get(name) === this.#content);
   }
 
   blocking(): BlockingFile {
     const { path } = this;
-    const { disk } = this.#process;
+    const { disk } = this.#runner;
     const content = this.#content;
     const begin = (kind: OperationKind): void => {
-      const code = this.#closed ? 'OTHER' : this.#process.nextFault(kind, path);
+      const code = this.#closed ? 'OTHER' : this.#runner.nextFault(kind, path);
       if (code !== undefined) throw simulatedError(code, path);
     };
     const write = (source: Uint8Array, offset: number): void => {
@@ -118,11 +118,11 @@ export class SimulatedFile implements File {
       begin('write');
       content.write([source], offset);
     };
-    return this.#process.share(path, {
+    return this.#runner.share(path, {
       read: (target, offset) => {
         begin('read');
         target.fill(0, content.read(target, offset));
-        this.#process.afterRead(target);
+        this.#runner.afterRead(target);
       },
       write,
       truncate(size) {
@@ -145,7 +145,7 @@ export class SimulatedFile implements File {
     assert(this.#currentOperation === undefined, `${this.path}: ${operation.kind} during ${this.#currentOperation}`);
     this.#currentOperation = operation.kind;
     try {
-      return await this.#process.perform(operation);
+      return await this.#runner.perform(operation);
     } finally {
       this.#currentOperation = undefined;
     }

@@ -46,7 +46,7 @@ export interface SimulatedFilesOptions {
   readonly latencyMs?: (kind: OperationKind, size: number) => number;
 }
 
-type Outcome<Result> =
+type OperationOutcome<Result> =
   | { readonly done: true; readonly result: Result }
   | { readonly done: false; readonly error: Error };
 
@@ -88,7 +88,7 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
 
   /** The number of operations that failed because of an injected fault. */
   get failureCount(): number {
-    return this.#faults.failures;
+    return this.#faults.failureCount;
   }
 
   nextFault(kind: OperationKind, path?: string): DiskFault['code'] | undefined {
@@ -321,7 +321,10 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
     });
   }
 
-  #applyOperation<Result>(operation: DiskOperation<Result>, fault: DiskFault['code'] | undefined): Outcome<Result> {
+  #applyOperation<Result>(
+    operation: DiskOperation<Result>,
+    fault: DiskFault['code'] | undefined,
+  ): OperationOutcome<Result> {
     const { kind, path, size = 0 } = operation;
     try {
       if (fault === undefined) return { done: true, result: operation.apply(this.#target, size) };

@@ -131,7 +131,7 @@ export class SimulatedNet implements Net, ConnectionOwner {
         inbound.send(() => {
           timer.cancel();
           if (isSettled || this.#stopped) {
-            mine.abandon();
+            mine.closeOnExit();
             return;
           }
           isSettled = true;
@@ -150,7 +150,7 @@ export class SimulatedNet implements Net, ConnectionOwner {
   /** Kills the process. The system closes its connections. */
   kill(): void {
     this.#stop();
-    for (const end of this.#connections) end.abandon();
+    for (const end of this.#connections) end.closeOnExit();
   }
 
   powerOff(): void {

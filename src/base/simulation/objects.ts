@@ -15,7 +15,7 @@ interface StoredObject {
 
 export interface ObjectFaults {
   /** The share of requests that fail. Half of them take effect and lose only the response. */
-  readonly failures: number;
+  readonly failureRate: number;
   /** A new object is missing from listings for up to this time. */
   readonly listLagMs: number;
   /** Whether `create` ignores its condition, as some S3 servers do. */
@@ -36,7 +36,7 @@ const MAX_KEYS_PER_REQUEST = 1000;
 
 export class SimulatedObjectStore {
   readonly stored: Map<string, StoredObject> = new Map();
-  faults: ObjectFaults = { failures: 0, listLagMs: 0 };
+  faults: ObjectFaults = { failureRate: 0, listLagMs: 0 };
   /** Returns the time until a request takes effect. Called once for each request. */
   delayMs: (request: ObjectRequest) => number = () => this.#random.float() * MAX_REQUEST_DELAY_MS;
   /** Called when a request has taken effect. `size` is the number of bytes read or names listed. */
@@ -109,7 +109,7 @@ export class SimulatedObjectStore {
   ): Promise<Result> {
     return new Promise((resolve, reject) => {
       clock.setTimer(this.delayMs(request), () => {
-        const fails = this.#random.float() < this.faults.failures;
+        const fails = this.#random.float() < this.faults.failureRate;
         const result = fails && this.#random.chance(0.5) ? undefined : { value: work(fails) };
         if (result !== undefined) this.onServed(request, result.value?.length ?? 0);
         clock.setTimer(this.#random.float() * MAX_REQUEST_DELAY_MS, () => {

@@ -14,7 +14,7 @@ export class SimulatedThreads implements Threads {
   /** Returns the time that passes between two clock reads of a thread. */
   clockReadMs: () => number = () => 0;
   /** Returns whether a thread hangs on a message until it is stopped. Not called for the first message, which initializes the thread. */
-  hangs: () => boolean = () => false;
+  shouldHang: () => boolean = () => false;
   /** Decides which operations on temporary files fail. */
   nextFault: NextFault = () => undefined;
   blockingFile: OpenBlockingFile = ({ path }) => {
@@ -64,7 +64,7 @@ export class SimulatedThreads implements Threads {
         deliver(() => {
           const copy = inbox.shift();
           if (isHanging) return;
-          isHanging = isPrepared && this.hangs();
+          isHanging = isPrepared && this.shouldHang();
           isPrepared = true;
           receive(copy);
         });

@@ -9,7 +9,7 @@ export function quoteText(text: string): string {
 }
 
 /** Removes the quotes or brackets around a token, if it has any. */
-export function unquoted(token: string): string {
+export function unquote(token: string): string {
   const mark = token.charAt(0);
   if (mark === '[') return token.slice(1, -1);
   return /["'`]/.test(mark) ? token.slice(1, -1).replaceAll(mark + mark, mark) : token;
@@ -25,5 +25,5 @@ export const foldCase = (name: string): string =>
   NON_ASCII.test(name) ? name.replaceAll(/[A-Z]+/g, letters => letters.toLowerCase()) : name.toLowerCase();
 
 /** Like `foldCase`, but converts to upper case. `toUpperCase` would turn the name `ſelect` into a keyword. */
-export const foldUpper = (word: string): string =>
+export const toAsciiUpper = (word: string): string =>
   NON_ASCII.test(word) ? word.replaceAll(/[a-z]+/g, letters => letters.toUpperCase()) : word.toUpperCase();

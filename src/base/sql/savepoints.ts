@@ -1,21 +1,21 @@
 /** Tracks the savepoints of a transaction, to recognize the statement that commits it before that statement is sent. */
 
-import type { StatementText } from './statements.ts';
+import type { StatementInfo } from './statements.ts';
 import { statementWords } from './words.ts';
 
 export class SavepointStack {
-  #hasBegin = false;
+  #isOpenedByBegin = false;
   /** The names of the open savepoints, outermost first. */
   #names: string[] = [];
 
   /** Whether the statements so far have left a transaction open. An error may have ended it since. */
   get isOpen(): boolean {
-    return this.#hasBegin || this.#names.length > 0;
+    return this.#isOpenedByBegin || this.#names.length > 0;
   }
 
   /** Updates the stack. Must be called after each successful statement. */
-  record(sql: string, { kind }: Pick<StatementText, 'kind'>): void {
-    if (kind === 'begin') this.#hasBegin = true;
+  record(sql: string, { kind }: Pick<StatementInfo, 'kind'>): void {
+    if (kind === 'begin') this.#isOpenedByBegin = true;
     else if (kind === 'commit' || kind === 'rollback') this.clear();
     else if (kind === 'savepoint') this.#names.push(savepointName(sql));
     else if (kind === 'release' || kind === 'rollbackTo') {
@@ -25,13 +25,13 @@ export class SavepointStack {
   }
 
   /** Whether a statement commits: COMMIT, or RELEASE of the savepoint that began the transaction. */
-  commitsTransaction(sql: string, { kind }: Pick<StatementText, 'kind'>): boolean {
+  commitsTransaction(sql: string, { kind }: Pick<StatementInfo, 'kind'>): boolean {
     if (kind !== 'release') return kind === 'commit';
-    return !this.#hasBegin && this.#names.lastIndexOf(savepointName(sql)) === 0;
+    return !this.#isOpenedByBegin && this.#names.lastIndexOf(savepointName(sql)) === 0;
   }
 
   clear(): void {
-    this.#hasBegin = false;
+    this.#isOpenedByBegin = false;
     this.#names = [];
   }
 }

@@ -4,7 +4,7 @@
  * old servers ignore the statement or crash (wire spec sections 3.5 and 3.6).
  */
 
-import { foldUpper } from './quote.ts';
+import { toAsciiUpper } from './quote.ts';
 import { tokenAt, type Token } from './tokens.ts';
 
 /**
@@ -20,7 +20,7 @@ export function nextScanState(state: ScanState, text: string, token: Token): Sca
     return state === 'trigger' || state === 'trigger;' ? 'trigger;' : 'end';
   }
   if (state === 'other' || state === 'trigger') return state;
-  return stateAfterWord(state, token.kind === 'word' ? foldUpper(text.slice(token.start, token.end)) : '');
+  return stateAfterWord(state, token.kind === 'word' ? toAsciiUpper(text.slice(token.start, token.end)) : '');
 }
 
 function stateAfterWord(state: Exclude<ScanState, 'other' | 'trigger'>, word: string): ScanState {
@@ -85,11 +85,11 @@ const TRANSACTION_CONTROL = new Set<StatementKind>([
 ]);
 
 /** Returns whether a statement is BEGIN, COMMIT, ROLLBACK or a savepoint operation. */
-export function isTransactionControl({ kind }: Pick<StatementText, 'kind'>): boolean {
+export function isTransactionControl({ kind }: Pick<StatementInfo, 'kind'>): boolean {
   return TRANSACTION_CONTROL.has(kind);
 }
 
-export interface StatementText {
+export interface StatementInfo {
   /** The first word in capitals. For WITH, the first word after the common table expressions. */
   readonly verb: string;
   readonly kind: StatementKind;
@@ -106,7 +106,7 @@ export interface StatementText {
 }
 
 export interface ScannedSql {
-  readonly statements: readonly StatementText[];
+  readonly statements: readonly StatementInfo[];
   /** The offset after the last statement and its semicolon. Only spaces and comments follow. */
   readonly end: number;
 }
@@ -118,7 +118,7 @@ class StatementScanner {
   readonly #sql: string;
   #verb = '';
   #kind: StatementKind = 'other';
-  #returning = false;
+  #hasReturning = false;
   #depth = 0;
   /** Whether the last token was a closing parenthesis. */
   #followsCloseParen = false;
@@ -132,7 +132,7 @@ class StatementScanner {
   addToken({ kind, start, end }: Token): void {
     const followsCloseParen = this.#followsCloseParen;
     this.#followsCloseParen = false;
-    if (this.#verb === '') this.#setVerb(foldUpper(this.#sql.slice(start, end)));
+    if (this.#verb === '') this.#setVerb(toAsciiUpper(this.#sql.slice(start, end)));
     else if (kind === 'word' && this.#depth === 0) this.#addWord(start, end, followsCloseParen);
     if (kind === 'variable') {
       this.#addParameter(this.#sql.slice(start, end));
@@ -155,13 +155,13 @@ class StatementScanner {
       // The main statement begins after the closing parenthesis of the last common table expression. Other words that
       // can follow a parenthesis, such as AS, are ignored.
       if (followsCloseParen) {
-        const word = foldUpper(this.#sql.slice(start, end));
+        const word = toAsciiUpper(this.#sql.slice(start, end));
         if (READ_VERBS.has(word) || kindOfVerb(word) === 'change') this.#setVerb(word);
       }
     } else if (this.#kind === 'change') {
-      this.#returning ||= end - start === 9 && foldUpper(this.#sql.slice(start, end)) === 'RETURNING';
+      this.#hasReturning ||= end - start === 9 && toAsciiUpper(this.#sql.slice(start, end)) === 'RETURNING';
     } else if (this.#kind === 'rollback') {
-      if (foldUpper(this.#sql.slice(start, end)) === 'TO') this.#kind = 'rollbackTo';
+      if (toAsciiUpper(this.#sql.slice(start, end)) === 'TO') this.#kind = 'rollbackTo';
     }
   }
 
@@ -177,16 +177,16 @@ class StatementScanner {
     }
   }
 
-  result(): StatementText {
+  result(): StatementInfo {
     const isRead = READ_VERBS.has(this.#verb);
     return {
       verb: this.#verb,
       kind: this.#kind,
-      returnsRows: this.#returning || isRead || this.#kind === 'pragma',
+      returnsRows: this.#hasReturning || isRead || this.#kind === 'pragma',
       isRead,
       parameterCount: this.#parameterCount,
       parameterNames: this.#parameterNames ?? NO_NAMES,
-      returning: this.#returning,
+      returning: this.#hasReturning,
     };
   }
 }
@@ -197,7 +197,7 @@ const CLOSE_PAREN = 0x29;
 
 /** Describes the statements in an SQL string. */
 export function scanSql(sql: string): ScannedSql {
-  const statements: StatementText[] = [];
+  const statements: StatementInfo[] = [];
   let end = 0;
   let scan: StatementScanner | undefined;
   let state: ScanState = 'none';

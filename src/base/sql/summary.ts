@@ -1,10 +1,10 @@
 /** Summarizes SQL for traces. Summaries contain no personal data, and equal statements have equal summaries. */
 
-import { foldUpper } from './quote.ts';
+import { toAsciiUpper } from './quote.ts';
 import { kindOfVerb } from './statements.ts';
 import { tokensOf } from './tokens.ts';
 
-const OTHER_VERBS: ReadonlySet<string> = new Set(['CREATE', 'ALTER', 'DROP', 'ANALYZE', 'REINDEX']);
+const DDL_VERBS: ReadonlySet<string> = new Set(['CREATE', 'ALTER', 'DROP', 'ANALYZE', 'REINDEX']);
 /** Keywords that precede an object name, possibly with `MODIFIERS` in between. */
 const NAME_INTRODUCERS: ReadonlySet<string> = new Set([
   ...['FROM', 'JOIN', 'INTO', 'UPDATE', 'TABLE', 'INDEX', 'VIEW', 'TRIGGER', 'PRAGMA'],
@@ -17,7 +17,7 @@ function isVerb(word: string, previous: string): boolean {
   if (word === 'SELECT') return true;
   // In other positions, the word is a function or a clause, as in replace(a, b), ON DELETE or DO UPDATE.
   if (!['', ';', ')', 'EXPLAIN', 'PLAN'].includes(previous)) return false;
-  return OTHER_VERBS.has(word) || ['change', 'pragma', 'vacuum'].includes(kindOfVerb(word));
+  return DDL_VERBS.has(word) || ['change', 'pragma', 'vacuum'].includes(kindOfVerb(word));
 }
 
 /** Returns the operations and tables of an SQL string, such as `INSERT visit SELECT guest`. */
@@ -27,7 +27,7 @@ export function summarizeSql(sql: string): string {
   let awaitsName = false;
   for (const { kind, start, end } of tokensOf(sql)) {
     const text = sql.slice(start, end);
-    const word = kind === 'name' ? '' : foldUpper(text);
+    const word = kind === 'name' ? '' : toAsciiUpper(text);
     if (awaitsName && (MODIFIERS.test(word) || sql[end] === '.' || word === '.')) continue;
     const verb = isVerb(word, previous);
     const isName: boolean = awaitsName && !verb && (kind === 'name' || kind === 'word');

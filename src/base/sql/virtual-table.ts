@@ -38,18 +38,18 @@ interface Fts5Argument {
 }
 
 /** Returns the words after USING, or none if the statement does not create a virtual table. */
-function moduleWords(sql: string): Word[] {
+function wordsAfterUsing(sql: string): Word[] {
   if (firstWords(sql, 2)[1]?.keyword !== 'virtual') return [];
   const words = statementWords(sql);
   return words.slice(words.findIndex(({ keyword }) => keyword === 'using') + 1);
 }
 
 /** Returns the module's folded name, or undefined if the statement does not create a virtual table. */
-export const moduleOf = (sql: string): string | undefined => moduleWords(sql)[0]?.name;
+export const moduleOf = (sql: string): string | undefined => wordsAfterUsing(sql)[0]?.name;
 
 /** Returns the arguments of an FTS5 table, or none for other modules. Valid arguments contain no unquoted parentheses. */
 export function fts5Arguments(sql: string): Fts5Argument[] {
-  const [module, , ...rest] = moduleWords(sql);
+  const [module, , ...rest] = wordsAfterUsing(sql);
   if (module?.name !== 'fts5') return [];
   const groups: Word[][] = [[]];
   for (const word of rest.slice(0, -1)) {

@@ -3,7 +3,7 @@
  * says starts here instead of matching the text, which comments, quotes and letter case can disguise.
  */
 
-import { foldCase, unquoted } from './quote.ts';
+import { foldCase, unquote } from './quote.ts';
 import { nextScanState, type ScanState } from './statements.ts';
 import { tokensOf, type Token } from './tokens.ts';
 
@@ -20,7 +20,7 @@ export interface Word extends Pick<Token, 'kind' | 'start' | 'end'> {
 export function wordOf(sql: string, { kind, start, end }: Token): Word {
   const text = sql.slice(start, end);
   const isQuoted = kind === 'name' || kind === 'string';
-  const name = foldCase(isQuoted ? unquoted(text) : text);
+  const name = foldCase(isQuoted ? unquote(text) : text);
   return { kind, start, end, text, name, keyword: isQuoted ? '' : name };
 }
 

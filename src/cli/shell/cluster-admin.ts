@@ -28,7 +28,7 @@ export function parseServerId(text: string): bigint {
 }
 
 /** Returns the trimmed address of a server to add. Throws DqliteError CONFIGURATION for a bare number. */
-export function serverAddress(text: string): string {
+export function parseServerAddress(text: string): string {
   return validateServerAddresses([text])[0]!;
 }
 

@@ -9,7 +9,7 @@ import {
   RESPONSE_TIMEOUT_MS,
   describeServers,
   listDatabases,
-  serverAddress,
+  parseServerAddress,
   parseServerId,
   resolveServer,
   parseServerRole,
@@ -36,7 +36,7 @@ interface Command {
   readonly run: (shell: Shell, args: readonly string[], options: ReadonlySet<string>) => Promise<void> | void;
 }
 
-const MAX_READ_DEPTH = 16;
+const MAX_SCRIPT_DEPTH = 16;
 const TERMINAL_COLUMNS = 80;
 const HELP_COLUMN = 21;
 
@@ -46,7 +46,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     help: 'add a server to the cluster as a spare',
     argumentCount: [2, 2],
     run: (shell, [id, address]) =>
-      shell.cluster.add({ id: parseServerId(id!), address: serverAddress(address!) }, { signal: shell.signal }),
+      shell.cluster.add({ id: parseServerId(id!), address: parseServerAddress(address!) }, { signal: shell.signal }),
   },
   assign: {
     usage: 'SERVER ROLE',
@@ -101,7 +101,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     run: (shell, args, options) =>
       args[0] !== undefined && /^@|:/.test(args[0])
         ? dumpFiles(shell, args[0], args[1])
-        : dumpText(shell, {
+        : dumpAsSql(shell, {
             patterns: args,
             dataOnly: options.has('data-only'),
             newlines: options.has('newlines'),
@@ -130,7 +130,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     help: 'list the indexes of all tables, or of those that match a LIKE pattern',
     options: [],
     argumentCount: [0, 1],
-    run: (shell, patterns) => showNames(shell, `type = 'index' AND ${likeAny(['tbl_name'], patterns)}`),
+    run: (shell, patterns) => showObjectNames(shell, `type = 'index' AND ${likeAny(['tbl_name'], patterns)}`),
   },
   leader: {
     usage: '',
@@ -203,20 +203,20 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     options: [],
     argumentCount: [1, 1],
     run: async (shell, [file]) => {
-      if (shell.readDepth === MAX_READ_DEPTH)
-        throw new DqliteError('USAGE', `.read is nested more than ${MAX_READ_DEPTH} levels deep`);
+      if (shell.scriptDepth === MAX_SCRIPT_DEPTH)
+        throw new DqliteError('USAGE', `.read is nested more than ${MAX_SCRIPT_DEPTH} levels deep`);
       const wasInTransaction = shell.inTransaction;
-      shell.readDepth++;
+      shell.scriptDepth++;
       try {
         const succeeded = await new ShellScript(shell, file).runFile(fileText(file!, shell.options.encoding));
         if (!succeeded) throw new AlreadyReported();
-        if (shell.readDepth === 1 && shell.options.isInteractive && !wasInTransaction && shell.inTransaction) {
+        if (shell.scriptDepth === 1 && shell.options.isInteractive && !wasInTransaction && shell.inTransaction) {
           shell.notify(
             '(the file left a transaction open: run COMMIT to save its changes or ROLLBACK to discard them)\n',
           );
         }
       } finally {
-        shell.readDepth--;
+        shell.scriptDepth--;
       }
     },
   },
@@ -254,14 +254,14 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     help: 'list tables and views, or only those that match a LIKE pattern',
     options: [],
     argumentCount: [0, 1],
-    run: (shell, patterns) => showNames(shell, `type IN ('table', 'view') AND ${likeAny(['name'], patterns)}`),
+    run: (shell, patterns) => showObjectNames(shell, `type IN ('table', 'view') AND ${likeAny(['name'], patterns)}`),
   },
   timer: {
     usage: 'on|off',
     help: 'show how long each statement takes',
     argumentCount: [1, 1],
     run: (shell, [value]) => {
-      shell.isTimed = parseOnOff(value!);
+      shell.isTimerOn = parseOnOff(value!);
     },
   },
   transfer: {
@@ -339,7 +339,7 @@ export async function runCommand(shell: Shell, line: string): Promise<void> {
   const name = names[0]!;
   const { usage, argumentCount: count, options, run } = COMMANDS[name]!;
   const given = new Set<string>();
-  const args = options === undefined ? rest : rest.filter(arg => !isOption(arg, name, options, given));
+  const args = options === undefined ? rest : rest.filter(arg => !tryAddOption(arg, name, options, given));
   if (args.length < count[0] || args.length > count[1]) {
     throw new DqliteError('USAGE', `usage: .${name}${usage === '' ? '' : ` ${usage}`}`);
   }
@@ -347,7 +347,7 @@ export async function runCommand(shell: Shell, line: string): Promise<void> {
 }
 
 /** Returns whether an argument is an option, and adds its name to `given`. Throws DqliteError USAGE if it is unknown. */
-function isOption(arg: string, command: string, options: readonly string[], given: Set<string>): boolean {
+function tryAddOption(arg: string, command: string, options: readonly string[], given: Set<string>): boolean {
   // sqlite3 accepts one dash or two.
   const option = /^--?(.+)$/.exec(arg)?.[1];
   if (option === undefined) return false;
@@ -383,7 +383,7 @@ async function showTable(shell: Shell, { columns, rows }: TextTable): Promise<vo
 }
 
 /** Prints the names of the matching schema objects: in columns on a terminal, otherwise one per line. */
-async function showNames(shell: Shell, condition: string): Promise<void> {
+async function showObjectNames(shell: Shell, condition: string): Promise<void> {
   const rows = await queryStrings(
     shell.query,
     `SELECT name FROM sqlite_master WHERE ${condition} AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY name`,
@@ -406,7 +406,7 @@ async function showNames(shell: Shell, condition: string): Promise<void> {
 }
 
 /** Dumps everything in one read transaction, so that the dump is consistent. */
-async function dumpText(shell: Shell, options: DumpOptions): Promise<void> {
+async function dumpAsSql(shell: Shell, options: DumpOptions): Promise<void> {
   const session = await shell.session();
   const ownsTransaction = await session.begin();
   try {

@@ -65,7 +65,7 @@ export function completeSql(before: string, after: string, names: TableColumns):
   return [word === word.toLowerCase() ? keywords.map(keyword => keyword.toLowerCase()) : keywords, word];
 }
 
-export class Completion {
+export class TabCompleter {
   readonly #shell: Shell;
   /** A separate session, so that completion does not disturb a running statement or a transaction. */
   #session: SqlSession | undefined = undefined;

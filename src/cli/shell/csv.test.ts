@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import type { DqliteError } from '../../base/lib/errors.ts';
 import { csvRecords, type CsvOptions } from './csv.ts';
-import { formatter } from './modes.ts';
+import { createFormatter } from './modes.ts';
 
 async function* pieces(texts: readonly string[]): AsyncGenerator<string> {
   yield* texts;
@@ -87,7 +87,7 @@ test('parses the output of csv mode, however the input is split into chunks', as
       fc.array(fc.tuple(field, field), { minLength: 1 }),
       fc.integer({ min: 1, max: 5 }),
       async (rows, size) => {
-        const format = formatter(['x', 'y'], {
+        const format = createFormatter(['x', 'y'], {
           mode: 'csv',
           headers: undefined,
           nullText: undefined,

@@ -7,7 +7,7 @@ import { ParsedSql } from '../../client/internal.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { queryStrings } from './dump.ts';
 import { EarlierStatementError } from './error.ts';
-import { newViolations, findViolations, type Violations } from './key-violations.ts';
+import { describeNewViolations, findViolations, type ViolationCounts } from './key-violations.ts';
 import type { ShellQuery } from './session.ts';
 import { SavepointStack } from '../../base/sql/savepoints.ts';
 
@@ -31,7 +31,7 @@ export interface BlockedStatement {
 
 const SAVEPOINT = 'dqlite_script';
 /** The limit on intermediate foreign key checks, because each reads all child tables. The final check always runs. */
-const MAX_CHECKS = 100;
+const MAX_INTERIM_CHECKS = 100;
 const ROLLED_BACK_HINT =
   'this statement, its transaction and all later statements were rolled back. Use --foreign-keys off to skip the check';
 
@@ -45,12 +45,12 @@ export const setLastRowidSql = (rowid: string): string =>
 export class DeferredForeignKeyCheck {
   readonly #shell: SqlRunner;
   readonly #blockedStatement: BlockedStatement;
-  readonly #initialViolations: Violations;
+  readonly #initialViolations: ViolationCounts;
   /** The transaction state as the script sees it. */
   readonly #scriptSavepoints = new SavepointStack();
   #checkCount = 0;
 
-  private constructor(shell: SqlRunner, blockedStatement: BlockedStatement, before: Violations) {
+  private constructor(shell: SqlRunner, blockedStatement: BlockedStatement, before: ViolationCounts) {
     this.#shell = shell;
     this.#blockedStatement = blockedStatement;
     this.#initialViolations = before;
@@ -92,8 +92,8 @@ export class DeferredForeignKeyCheck {
 
   /** Commits if the violations are resolved. Returns true if it committed. */
   async commitIfResolved(): Promise<boolean> {
-    if (this.#scriptSavepoints.isOpen || this.#checkCount++ >= MAX_CHECKS) return false;
-    if ((await newViolations(this.#shell.query, this.#initialViolations)) !== undefined) return false;
+    if (this.#scriptSavepoints.isOpen || this.#checkCount++ >= MAX_INTERIM_CHECKS) return false;
+    if ((await describeNewViolations(this.#shell.query, this.#initialViolations)) !== undefined) return false;
     await this.#shell.run('COMMIT');
     await this.#shell.setForeignKeys(true);
     return true;
@@ -106,7 +106,7 @@ export class DeferredForeignKeyCheck {
     try {
       // The shell's transaction may already have ended, for example because the leader was lost.
       const mayCommit = shell.inTransaction && !this.#scriptSavepoints.isOpen;
-      if (mayCommit && (await newViolations(shell.query, this.#initialViolations)) === undefined)
+      if (mayCommit && (await describeNewViolations(shell.query, this.#initialViolations)) === undefined)
         return await shell.run('COMMIT');
       const { code, message, sqliteCode } = error;
       throw new EarlierStatementError(new DqliteError(code, message, { hint: ROLLED_BACK_HINT, sqliteCode }), where);

@@ -27,7 +27,7 @@ interface DumpedTable {
   readonly sql: string;
   readonly module: string | undefined;
   /** Whether this is a virtual table that is dumped as its shadow tables, because its rows cannot reproduce it. */
-  readonly isRaw: boolean;
+  readonly dumpsShadowTables: boolean;
 }
 
 /** Returns the rows of a query whose columns all contain text. */
@@ -82,7 +82,7 @@ export class SqlDump {
     const hasJoins = !dataOnly && tables.some(({ module }) => module !== undefined);
     await this.#writeSchema('PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n');
     let isSchemaWritable = false;
-    for (const { name, sql, module, isRaw } of tables) {
+    for (const { name, sql, module, dumpsShadowTables } of tables) {
       if (/^sqlite_sequence$/i.test(name) || (noSystem && /^sqlite_/i.test(name))) continue;
       if (/^sqlite_stat\d$/i.test(name)) {
         await this.#writeSchema('ANALYZE sqlite_schema;\n');
@@ -90,7 +90,7 @@ export class SqlDump {
       } else if (module === undefined) {
         await this.#writeSchema(statementText(sql));
         await this.#dumpTable(name, this.#options.rowids || (hasJoins && !(await this.#hasRowidAlias(name))));
-      } else if (!isRaw) {
+      } else if (!dumpsShadowTables) {
         await this.#writeSchema(statementText(sql));
         if (module === 'fts5') await this.#dumpFts5(name, sql);
         else if (!COMPUTED_MODULES.includes(module)) await this.#dumpTable(name, false);
@@ -144,7 +144,7 @@ export class SqlDump {
     }
     return all
       .filter(([name = '', , isChosen]) => shadows.get(foldCase(name)) ?? isChosen === '1')
-      .map(([name = '', sql = '']) => ({ name, sql, module: moduleOf(sql), isRaw: raw.has(name) }));
+      .map(([name = '', sql = '']) => ({ name, sql, module: moduleOf(sql), dumpsShadowTables: raw.has(name) }));
   }
 
   /** Returns why a table cannot be dumped as its definition and its rows, or undefined. */
@@ -220,7 +220,9 @@ export class SqlDump {
     );
     const rows = await this.#target.query(`SELECT ${values.join(', ')} FROM ${from}`);
     const insert = `INSERT INTO ${isBareIdentifier(target) ? target : quoteName(target)}${into} VALUES(`;
-    const literal = this.#options.newlines ? literalOf : (value: ShellValue) => withoutLineEnds(literalOf(value));
+    const literal = this.#options.newlines
+      ? decodeLiteral
+      : (value: ShellValue) => escapeLineBreaks(decodeLiteral(value));
     for await (const batch of rows.batches) {
       await this.#target.write(batch.map(row => `${insert}${row.map(literal).join(',')});\n`).join(''));
     }
@@ -239,7 +241,7 @@ interface RowDump {
 }
 
 /** Decodes an SQL literal that arrived as a blob. Text that is not UTF-8 is written in hex, to keep the dump valid UTF-8. */
-function literalOf(value: ShellValue): string {
+function decodeLiteral(value: ShellValue): string {
   if (!(value instanceof Uint8Array)) return 'NULL';
   const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);
   if (isUtf8(bytes)) return bytes.toString('utf8');
@@ -248,7 +250,7 @@ function literalOf(value: ShellValue): string {
 }
 
 /** Rewrites a literal without line breaks, as sqlite3 does, because sqlite3 and text-copying tools turn CR LF into LF. */
-function withoutLineEnds(literal: string): string {
+function escapeLineBreaks(literal: string): string {
   if (!/[\r\n]/.test(literal)) return literal;
   let text = literal;
   for (const [character, code, placeholders] of LINE_ENDS) {

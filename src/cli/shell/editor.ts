@@ -28,7 +28,7 @@ function loadHistory(file: string | undefined): string[] {
   }
 }
 
-export class Editor {
+export class LineEditor {
   readonly #readline: readline.Interface;
   readonly #historyFile = historyFile();
   readonly #pendingLines: string[] = [];

@@ -1,7 +1,7 @@
 /** Locates an error in a statement and underlines it. */
 
 import { tokensOf } from '../../base/sql/tokens.ts';
-import { foldCase, unquoted } from '../../base/sql/quote.ts';
+import { foldCase, unquote } from '../../base/sql/quote.ts';
 import { displayWidth, onOneLine } from './width.ts';
 
 export interface SqlSpan {
@@ -24,7 +24,7 @@ const NAME_ERROR_PATTERNS = [
 
 const SYNTAX_ERROR = /^near "(.*)": syntax error$/s;
 
-const normalizeName = (text: string): string => foldCase(unquoted(text));
+const normalizeName = (text: string): string => foldCase(unquote(text));
 
 /** Returns all occurrences of `name`, which may be qualified with dots. */
 function findOccurrences(sql: string, name: string): SqlSpan[] {

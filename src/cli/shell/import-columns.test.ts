@@ -1,14 +1,20 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { CsvRecord } from './csv.ts';
-import { existingColumns, newColumns, type HeaderOptions, type ImportColumns } from './import-columns.ts';
+import {
+  columnsForExistingTable,
+  columnsForNewTable,
+  type HeaderOptions,
+  type ImportColumns,
+} from './import-columns.ts';
 import { numberText } from './import-numbers.ts';
 
 const said: string[] = [];
 const OPTIONS: HeaderOptions = { header: false, notify: text => void said.push(text) };
 
 const record = (text: string, line = 1): CsvRecord => ({ fields: text.split(','), line, isBlank: text === '' });
-const named = (text: string, options = OPTIONS): readonly string[] => newColumns('t', record(text), 0, options).names;
+const named = (text: string, options = OPTIONS): readonly string[] =>
+  columnsForNewTable('t', record(text), 0, options).names;
 const values = (columns: ImportColumns, text: string): readonly string[] => columns.valuesOf(record(text, 2));
 
 test('appends the position to duplicate column names, as sqlite3 does', () => {
@@ -31,7 +37,7 @@ test('does not mistake a title line or a line with another separator for column 
   for (const title of ['Report,,', 'Report,', ',,', ',Q1,,Q2']) {
     assert.throws(() => named(title), { message: /^line 1 is missing \d+ of \d+ column names/, hint: /--skip 1;/ });
   }
-  const columns = newColumns('t', record('Report'), 1, OPTIONS);
+  const columns = columnsForNewTable('t', record('Report'), 1, OPTIONS);
   assert.throws(() => values(columns, 'id,name'), {
     message: 'line 2 has 2 fields, but t expects 1',
     hint: /--skip 2$/,
@@ -39,7 +45,7 @@ test('does not mistake a title line or a line with another separator for column 
 });
 
 test('a trailing separator does not add a column', () => {
-  const columns = newColumns('t', record('id,name,'), 0, OPTIONS);
+  const columns = columnsForNewTable('t', record('id,name,'), 0, OPTIONS);
   assert.deepEqual(columns.names, ['id', 'name']);
   assert.deepEqual(values(columns, '1,Ada,'), ['1', 'Ada']);
   assert.deepEqual(values(columns, '1,'), ['1', '']);
@@ -55,29 +61,32 @@ const TABLE = [
 
 test('matches a header record against the columns of an existing table', () => {
   const [first, other] = [record('ID, name,price'), record('price,name,id')];
-  existingColumns('t', TABLE, record('1,Ada,2.5'), undefined, OPTIONS);
+  columnsForExistingTable('t', TABLE, record('1,Ada,2.5'), undefined, OPTIONS);
   assert.deepEqual(said, []);
-  existingColumns('t', TABLE, record('1,Ada,2.5'), first, OPTIONS);
+  columnsForExistingTable('t', TABLE, record('1,Ada,2.5'), first, OPTIONS);
   assert.deepEqual(said, []);
-  existingColumns('t', TABLE, first, undefined, OPTIONS);
+  columnsForExistingTable('t', TABLE, first, undefined, OPTIONS);
   assert.match(said.pop()!, /line 1 was imported as a row/);
   const refusal = { message: 'line 1 lists the columns in a different order than t', hint: /^use --header/ };
-  assert.throws(() => existingColumns('t', TABLE, other, undefined, OPTIONS), refusal);
-  assert.throws(() => existingColumns('t', TABLE, record('2.5,Ada,1', 2), other, OPTIONS), refusal);
+  assert.throws(() => columnsForExistingTable('t', TABLE, other, undefined, OPTIONS), refusal);
+  assert.throws(() => columnsForExistingTable('t', TABLE, record('2.5,Ada,1', 2), other, OPTIONS), refusal);
 
   const options = { ...OPTIONS, header: true };
-  assert.deepEqual(existingColumns('t', TABLE, record('Price,id'), undefined, options).names, ['price', 'id']);
-  assert.throws(() => existingColumns('t', TABLE, record('id,x'), undefined, options), /t has no column "x"/);
-  assert.throws(() => existingColumns('t', TABLE, record('id,ID'), undefined, options), /the column "id" twice/);
+  assert.deepEqual(columnsForExistingTable('t', TABLE, record('Price,id'), undefined, options).names, ['price', 'id']);
+  assert.throws(() => columnsForExistingTable('t', TABLE, record('id,x'), undefined, options), /t has no column "x"/);
+  assert.throws(
+    () => columnsForExistingTable('t', TABLE, record('id,ID'), undefined, options),
+    /the column "id" twice/,
+  );
 });
 
 test('parses values for numeric columns with the specified decimal separator', () => {
   const fields = { fields: ['1', '2,50', '2,50'], line: 2, isBlank: false };
-  assert.throws(() => existingColumns('t', TABLE, fields, undefined, OPTIONS).valuesOf(fields), {
+  assert.throws(() => columnsForExistingTable('t', TABLE, fields, undefined, OPTIONS).valuesOf(fields), {
     message: 'line 2: SQLite would store "2,50" as text in a numeric column',
     hint: '--decimal , parses it as 2.50',
   });
-  const columns = existingColumns('t', TABLE, fields, undefined, { ...OPTIONS, decimal: ',' });
+  const columns = columnsForExistingTable('t', TABLE, fields, undefined, { ...OPTIONS, decimal: ',' });
   assert.deepEqual(columns.valuesOf(fields), ['1', '2,50', '2.50']);
 
   for (const [text, comma, point] of [

@@ -111,7 +111,7 @@ export class ImportColumns {
 }
 
 /** Derives a new table's columns from the header after `skipped` records. Throws DqliteError USAGE if it looks like a title. */
-export function newColumns(
+export function columnsForNewTable(
   table: string,
   { fields, line }: CsvRecord,
   skipped: number,
@@ -144,7 +144,7 @@ export function newColumns(
  * Returns the target columns in an existing table. `skipped` is the record before `first`. Throws DqliteError USAGE if
  * either record lists the columns in a different order than the table.
  */
-export function existingColumns(
+export function columnsForExistingTable(
   table: string,
   columns: readonly CsvColumn[],
   first: CsvRecord,

@@ -8,8 +8,8 @@ import type { SqlSession } from './session.ts';
 import { csvRecords, type CsvOptions, type CsvRecord } from './csv.ts';
 import { queryStrings } from './dump.ts';
 import {
-  existingColumns,
-  newColumns,
+  columnsForExistingTable,
+  columnsForNewTable,
   type CsvColumn,
   type HeaderOptions,
   type ImportColumns,
@@ -37,7 +37,7 @@ export async function importRecords(
   text: AsyncIterable<string>,
   options: CsvImportOptions,
 ): Promise<number> {
-  const importer = new Importer(session, table, options);
+  const importer = new CsvImporter(session, table, options);
   const ownsTransaction = await session.begin();
   try {
     for await (const record of csvRecords(text, options)) {
@@ -68,18 +68,18 @@ export async function importRecords(
   }
 }
 
-class Importer {
+class CsvImporter {
   readonly #session: SqlSession;
   readonly #table: string;
   readonly #options: CsvImportOptions;
   #columns: ImportColumns | undefined = undefined;
-  #skipped = 0;
+  #skippedCount = 0;
   #lastSkipped: CsvRecord | undefined = undefined;
   /** The number of rows whose fields are all empty. Spreadsheets often export such rows below a table. */
   #emptyRowCount = 0;
   #firstEmptyLine = 0;
   /** The number of pending empty lines. They become rows only if another row follows. */
-  #blankLines = 0;
+  #pendingBlankLines = 0;
   #bufferedRows: { readonly line: number; readonly values: readonly string[] }[] = [];
   count = 0;
   committed = 0;
@@ -97,8 +97,8 @@ class Importer {
   async add(record: CsvRecord): Promise<void> {
     if (this.#columns === undefined) {
       if (record.isBlank) return;
-      if (this.#skipped < this.#options.skip) {
-        this.#skipped++;
+      if (this.#skippedCount < this.#options.skip) {
+        this.#skippedCount++;
         this.#lastSkipped = record;
         return;
       }
@@ -108,11 +108,11 @@ class Importer {
     // In a single-column table, an empty line is an empty value, unless only empty lines follow.
     if (record.isBlank && columns.names.length > 1) return;
     if (record.isBlank && record.fields[0] === '') {
-      this.#blankLines++;
+      this.#pendingBlankLines++;
       return;
     }
-    for (; this.#blankLines > 0; this.#blankLines--) {
-      await this.#addRow(columns, { fields: [''], line: record.line - this.#blankLines, isBlank: true });
+    for (; this.#pendingBlankLines > 0; this.#pendingBlankLines--) {
+      await this.#addRow(columns, { fields: [''], line: record.line - this.#pendingBlankLines, isBlank: true });
     }
     await this.#addRow(columns, record);
   }
@@ -144,8 +144,8 @@ class Importer {
     const existing = await this.#readTableColumns();
     const isNew = existing.length === 0;
     const columns = isNew
-      ? newColumns(this.#table, record, this.#skipped, this.#options)
-      : existingColumns(this.#table, existing, record, this.#lastSkipped, this.#options);
+      ? columnsForNewTable(this.#table, record, this.#skippedCount, this.#options)
+      : columnsForExistingTable(this.#table, existing, record, this.#lastSkipped, this.#options);
     if (isNew) {
       const definitions = columns.names.map(name => `${quoteName(name)} TEXT`).join(', ');
       await this.#session.exec(`CREATE TABLE ${quoteName(this.#table)} (${definitions})`);

@@ -6,7 +6,7 @@ import type { Writable } from 'node:stream';
 import { systemErrorText } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { StreamingTextDecoder } from '../../base/lib/user-text.ts';
-import { withoutControls } from './width.ts';
+import { escapeControls } from './width.ts';
 
 /** Thrown when the process that reads the output has exited. */
 export class OutputClosed extends Error {
@@ -50,7 +50,7 @@ export class ShellOutput {
   async write(text: string): Promise<void> {
     if (text === '') return;
     if (this.#isClosed || this.#stream.destroyed) throw new OutputClosed();
-    if (this.#stream.write(this.isTerminal ? withoutControls(text) : text)) return;
+    if (this.#stream.write(this.isTerminal ? escapeControls(text) : text)) return;
     await new Promise<void>(resolve => {
       const resume = (): void => {
         this.#stream.off('drain', resume).off('close', resume).off('error', resume);

@@ -7,12 +7,12 @@ import { queryStrings } from './dump.ts';
 import type { ShellQuery } from './session.ts';
 
 /** Violation counts, keyed by description. */
-export type Violations = ReadonlyMap<string, number>;
+export type ViolationCounts = ReadonlyMap<string, number>;
 
-const MAX_LISTED = 5;
+const MAX_LISTED_VIOLATIONS = 5;
 const FOREIGN_KEYS_SQL = `sqlite_master AS t, pragma_foreign_key_list(t.name) AS k WHERE t.type = 'table'`;
 
-export async function findViolations(query: ShellQuery): Promise<Violations> {
+export async function findViolations(query: ShellQuery): Promise<ViolationCounts> {
   const found = new Map<string, number>();
   for (const [child = ''] of await queryStrings(query, `SELECT DISTINCT t.name FROM ${FOREIGN_KEYS_SQL}`)) {
     try {
@@ -29,12 +29,12 @@ export async function findViolations(query: ShellQuery): Promise<Violations> {
 }
 
 /** Describes the violations that have been added since `before`; undefined if there are none. */
-export async function newViolations(query: ShellQuery, before: Violations): Promise<string | undefined> {
+export async function describeNewViolations(query: ShellQuery, before: ViolationCounts): Promise<string | undefined> {
   const found = [...(await findViolations(query))].filter(
     ([description, count]) => count > (before.get(description) ?? 0),
   );
-  const listed = found.slice(0, MAX_LISTED).map(([description, count]) => `${description} (${count})`);
-  if (found.length > MAX_LISTED) listed.push(`${found.length - MAX_LISTED} more`);
+  const listed = found.slice(0, MAX_LISTED_VIOLATIONS).map(([description, count]) => `${description} (${count})`);
+  if (found.length > MAX_LISTED_VIOLATIONS) listed.push(`${found.length - MAX_LISTED_VIOLATIONS} more`);
   return found.length === 0 ? undefined : listed.join('; ');
 }
 

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ShellValue } from './session.ts';
-import { formatter, type OutputMode, valueJson, valueText } from './modes.ts';
-import { displayWidth, onOneLine, padEnd, withoutControls } from './width.ts';
+import { createFormatter, type OutputMode, valueJson, valueText } from './modes.ts';
+import { displayWidth, onOneLine, padEnd, escapeControls } from './width.ts';
 
 const settings = (mode: OutputMode) => ({ mode, headers: undefined, nullText: undefined });
 
@@ -27,7 +27,7 @@ test('computes the terminal width of wide characters, combining marks and emoji'
 
 test('escapes control characters instead of sending them to the terminal', () => {
   assert.equal(onOneLine('a\x1b[31mred\x07\x7f\n\u009b\u202e'), 'a^[[31mred^G^?^J\\u009b\\u202e');
-  assert.equal(withoutControls('a\tb\nc\x1b'), 'a\tb\nc^[');
+  assert.equal(escapeControls('a\tb\nc\x1b'), 'a\tb\nc^[');
 });
 
 test('formats each type of SQL value as text and as JSON', () => {
@@ -51,14 +51,14 @@ test('formats each type of SQL value as text and as JSON', () => {
 });
 
 test('prints rows as they arrive, with column widths taken from the first rows', () => {
-  const format = formatter(['n'], settings('table'));
+  const format = createFormatter(['n'], settings('table'));
   assert.equal(format.rows(Array.from({ length: 99 }, (_, row) => [BigInt(row)])), '', 'widths are open');
   const first = format.rows([['abc'], ['wider than all before']]);
   assert.match(first, /^\+-----\+\n\| n {3}\|\n/);
   assert.match(first, /\| abc \|\n\| wider than all before \|\n$/, 'whole, whatever it does to the line');
   assert.equal(format.rows([[7n]]), '|   7 |\n', 'at once');
   assert.equal(format.end(), '+-----+\n');
-  const slow = formatter(['n'], settings('table'));
+  const slow = createFormatter(['n'], settings('table'));
   slow.rows([[1n]]);
   assert.match(slow.flush(), /\| 1 \|\n$/);
   assert.equal(slow.rows([[2n]]), '| 2 |\n');
@@ -66,7 +66,7 @@ test('prints rows as they arrive, with column widths taken from the first rows',
 
 test('JSON mode prints valid JSON for any rows', () => {
   for (const count of [0, 1, 3]) {
-    const format = formatter(['a"', 'a"'], settings('json'));
+    const format = createFormatter(['a"', 'a"'], settings('json'));
     const rows = Array.from({ length: count }, (_, row) => [BigInt(row), 'x\u2028']);
     const text = rows.map(row => format.rows([row])).join('') + format.end();
     assert.equal((JSON.parse(text) as unknown[]).length, count);

@@ -51,16 +51,16 @@ const WIDTH_SAMPLE_ROWS = 100;
 /** The minimum column width. If the table does not fit at this width, each value is printed on its own line. */
 const MIN_WIDTH = 8;
 
-export function formatter(columns: readonly string[], settings: FormatSettings): Formatter {
+export function createFormatter(columns: readonly string[], settings: FormatSettings): Formatter {
   switch (settings.mode) {
     case 'box':
-      return new GridFormatter(columns, settings, BOX);
+      return new GridFormatter(columns, settings, BOX_STYLE);
     case 'table':
-      return new GridFormatter(columns, settings, ASCII);
+      return new GridFormatter(columns, settings, ASCII_STYLE);
     case 'column':
-      return new GridFormatter(columns, { ...settings, nullText: settings.nullText ?? '' }, COLUMN);
+      return new GridFormatter(columns, { ...settings, nullText: settings.nullText ?? '' }, COLUMN_STYLE);
     case 'markdown':
-      return new GridFormatter(columns, { ...settings, screenWidth: undefined }, MARKDOWN);
+      return new GridFormatter(columns, { ...settings, screenWidth: undefined }, MARKDOWN_STYLE);
     case 'csv':
       return csvFormatter(columns, settings);
     case 'json':
@@ -96,7 +96,7 @@ interface GridStyle {
 
 const splitLines = (text: string): string[] => text.split(/\r?\n/).map(onOneLine);
 
-const BOX: GridStyle = {
+const BOX_STYLE: GridStyle = {
   top: ['┌', '─', '┬', '┐'],
   middle: ['├', '─', '┼', '┤'],
   bottom: ['└', '─', '┴', '┘'],
@@ -105,7 +105,7 @@ const BOX: GridStyle = {
   right: ' │',
   cell: splitLines,
 };
-const ASCII: GridStyle = {
+const ASCII_STYLE: GridStyle = {
   top: ['+', '-', '+', '+'],
   middle: ['+', '-', '+', '+'],
   bottom: ['+', '-', '+', '+'],
@@ -114,7 +114,7 @@ const ASCII: GridStyle = {
   right: ' |',
   cell: splitLines,
 };
-const COLUMN: GridStyle = {
+const COLUMN_STYLE: GridStyle = {
   top: undefined,
   middle: ['', '-', '  ', ''],
   bottom: undefined,
@@ -123,8 +123,8 @@ const COLUMN: GridStyle = {
   right: '',
   cell: splitLines,
 };
-const MARKDOWN: GridStyle = {
-  ...ASCII,
+const MARKDOWN_STYLE: GridStyle = {
+  ...ASCII_STYLE,
   top: undefined,
   middle: ['|', '-', '|', '|'],
   bottom: undefined,
@@ -171,7 +171,7 @@ class GridFormatter implements Formatter {
 
   rows(rows: readonly (readonly ShellValue[])[]): string {
     if (this.#fallback !== undefined) return this.#fallback.rows(rows);
-    if (this.#widths !== undefined) return this.#print(rows.map(row => this.#cells(row)));
+    if (this.#widths !== undefined) return this.#formatRows(rows.map(row => this.#toCells(row)));
     this.#bufferedRows.push(...rows);
     return this.#bufferedRows.length < WIDTH_SAMPLE_ROWS ? '' : this.flush();
   }
@@ -181,7 +181,7 @@ class GridFormatter implements Formatter {
     if (waiting.length === 0) return '';
     this.#bufferedRows = [];
     const header = this.#columns.map(name => ({ lines: this.#style.cell(name), isNumber: false }));
-    const rows = waiting.map(row => this.#cells(row));
+    const rows = waiting.map(row => this.#toCells(row));
     const sampleRows = rows.slice(0, WIDTH_SAMPLE_ROWS);
     const widths = header.map((cell, column) =>
       sampleRows.reduce((widest, row) => Math.max(widest, widthOf(row[column]!)), widthOf(cell)),
@@ -192,15 +192,15 @@ class GridFormatter implements Formatter {
       return this.#fallback.rows(waiting);
     }
     const { top, middle } = this.#style;
-    return this.#rule(top) + this.#print([header]) + this.#rule(middle) + this.#print(rows);
+    return this.#formatRule(top) + this.#formatRows([header]) + this.#formatRule(middle) + this.#formatRows(rows);
   }
 
   end(): string {
     const head = this.flush();
-    return this.#widths === undefined ? head : head + this.#rule(this.#style.bottom);
+    return this.#widths === undefined ? head : head + this.#formatRule(this.#style.bottom);
   }
 
-  #cells(row: readonly ShellValue[]): Cell[] {
+  #toCells(row: readonly ShellValue[]): Cell[] {
     const { nullText = 'NULL' } = this.#settings;
     return row.map(value => {
       const isNumber = typeof value === 'bigint' || typeof value === 'number';
@@ -208,14 +208,14 @@ class GridFormatter implements Formatter {
     });
   }
 
-  #rule(rule: HorizontalRule | undefined): string {
+  #formatRule(rule: HorizontalRule | undefined): string {
     if (rule === undefined) return '';
     const [left, line, cross, right] = rule;
     const more = this.#style.between.length - cross.length;
     return `${left}${this.#widths!.map(width => line.repeat(width + more)).join(cross)}${right}\n`;
   }
 
-  #print(rows: readonly (readonly Cell[])[]): string {
+  #formatRows(rows: readonly (readonly Cell[])[]): string {
     const { left, between, right } = this.#style;
     const widths = this.#widths!;
     let text = '';

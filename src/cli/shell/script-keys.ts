@@ -12,16 +12,16 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import { isTransactionControl, scanSql } from '../../base/sql/statements.ts';
 import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
-import { quoteName, foldUpper, unquoted } from '../../base/sql/quote.ts';
+import { quoteName, toAsciiUpper, unquote } from '../../base/sql/quote.ts';
 import { foreignKeysSetting } from '../../base/sql/pragma.ts';
 import { firstWords } from '../../base/sql/words.ts';
 import {
   childAffectedByDrop,
   isForeignKeyError,
   isPragmaOn,
-  newViolations,
+  describeNewViolations,
   findViolations,
-  type Violations,
+  type ViolationCounts,
 } from './key-violations.ts';
 import { lastRowid, DeferredForeignKeyCheck, setLastRowidSql, type SqlRunner } from './deferred-foreign-keys.ts';
 
@@ -57,10 +57,10 @@ export class ScriptForeignKeys {
   #definesTables = false;
   #deferredCheck: DeferredForeignKeyCheck | undefined = undefined;
   /** The violations that existed before the script disabled foreign keys. `isDump` is set at its first change. */
-  #uncheckedState: { readonly before: Violations; isDump?: boolean } | undefined = undefined;
+  #uncheckedState: { readonly before: ViolationCounts; isDump?: boolean } | undefined = undefined;
   /** The steps of the open transaction, for replay. Undefined if the transaction cannot be replayed. */
   #replaySteps: ReplayStep[] | undefined = undefined;
-  #replayLength = 0;
+  #replaySqlLength = 0;
   /** `last_insert_rowid()` before `#replaySteps`, and whether any step uses it. A rollback does not restore this value. */
   #rowidBeforeSteps: { readonly value: string; isUsed: boolean } | undefined = undefined;
   /** The `foreign_keys` setting to restore as soon as no transaction is open. */
@@ -119,7 +119,7 @@ export class ScriptForeignKeys {
     if (this.#shell.inTransaction) return;
     this.#uncheckedState = undefined;
     if (unchecked?.isDump === undefined) return;
-    const found = await newViolations(this.#shell.query, unchecked.before);
+    const found = await describeNewViolations(this.#shell.query, unchecked.before);
     if (found === undefined) return;
     const message = `the script completed but left foreign key violations: ${found}`;
     if (!unchecked.isDump) return this.#shell.notify(`(${message})\n`);
@@ -147,7 +147,7 @@ export class ScriptForeignKeys {
     if (definition !== undefined || first.kind === 'change') this.#recordChange(definition !== undefined);
     const isUsed = /\blast_insert_rowid\b/i.test(sql);
     if (!shell.inTransaction) {
-      const mayBeNeeded = this.#isAutomatic && (isUsed || isTransactionControl(first));
+      const mayBeNeeded = this.#managesKeyChecks && (isUsed || isTransactionControl(first));
       this.#rowidBeforeSteps = mayBeNeeded ? { value: await lastRowid(shell.query), isUsed } : undefined;
     } else if (this.#rowidBeforeSteps !== undefined) this.#rowidBeforeSteps.isUsed ||= isUsed;
     await this.#runStep(sql.length, where, async isReplay => {
@@ -198,7 +198,7 @@ export class ScriptForeignKeys {
 
   async #runStep(length: number, where: string, step: ReplayStep): Promise<void> {
     const shell = this.#shell;
-    if (!shell.inTransaction) [this.#replaySteps, this.#replayLength] = [[], 0];
+    if (!shell.inTransaction) [this.#replaySteps, this.#replaySqlLength] = [[], 0];
     try {
       await step(false);
       this.#recordStep(length, step);
@@ -214,18 +214,20 @@ export class ScriptForeignKeys {
     }
   }
 
-  get #isAutomatic(): boolean {
+  get #managesKeyChecks(): boolean {
     return this.#requestedSetting === undefined && this.#deferredCheck === undefined;
   }
 
   /** Whether a foreign key check may be postponed. Never with `.bail off`, where a failure must not roll back later statements. */
   get #mayDeferCheck(): boolean {
-    return this.#definesTables && this.#isAutomatic && this.#shell.stopsAtErrors && this.#replaySteps !== undefined;
+    return (
+      this.#definesTables && this.#managesKeyChecks && this.#shell.stopsAtErrors && this.#replaySteps !== undefined
+    );
   }
 
   #recordStep(length: number, step: ReplayStep): void {
-    this.#replayLength += length;
-    if (!this.#isAutomatic || !this.#shell.inTransaction || this.#replayLength > MAX_REPLAY_LENGTH)
+    this.#replaySqlLength += length;
+    if (!this.#managesKeyChecks || !this.#shell.inTransaction || this.#replaySqlLength > MAX_REPLAY_LENGTH)
       this.#replaySteps = undefined;
     this.#replaySteps?.push(step);
   }
@@ -281,13 +283,13 @@ const DDL_PATTERNS = [
 /** Returns undefined unless the statement creates, drops or renames a table that is not temporary. */
 function parseTableDdl(sql: string): TableDdl | undefined {
   const words = firstWords(sql, 9);
-  const text = foldUpper(words.map(({ keyword }) => keyword || '?').join(' '));
+  const text = toAsciiUpper(words.map(({ keyword }) => keyword || '?').join(' '));
   for (const [verb, pattern] of DDL_PATTERNS) {
     const prefix = pattern.exec(text)?.[0];
     if (prefix === undefined) continue;
     const [first, dot, second] = words.slice(prefix.split(' ').length - 1);
-    if (dot?.keyword !== '.') return { verb, table: unquoted(first?.text ?? '') };
-    return first!.name === 'temp' ? undefined : { verb, table: unquoted(second?.text ?? '') };
+    if (dot?.keyword !== '.') return { verb, table: unquote(first?.text ?? '') };
+    return first!.name === 'temp' ? undefined : { verb, table: unquote(second?.text ?? '') };
   }
   return undefined;
 }

@@ -31,14 +31,14 @@ function isBatchable(sql: string, inTransaction: boolean): boolean {
 }
 
 /** File settings that other programs put at the start of a dump. They are skipped, because the server controls them. */
-const FILE_SETTINGS: ReadonlySet<string> = new Set(
+const FILE_PRAGMAS: ReadonlySet<string> = new Set(
   `journal_mode synchronous page_size cache_size default_cache_size cache_spill locking_mode temp_store mmap_size
   busy_timeout wal_autocheckpoint read_uncommitted`.split(/\s+/),
 );
 
-function isFileSetting(sql: string): boolean {
+function setsFilePragma(sql: string): boolean {
   const pragma = pragmaOf(sql);
-  return pragma?.value !== undefined && FILE_SETTINGS.has(pragma.name);
+  return pragma?.value !== undefined && FILE_PRAGMAS.has(pragma.name);
 }
 
 export class ShellScript {
@@ -58,7 +58,7 @@ export class ShellScript {
 
   /** The prompt for the next line. It shows whether a statement is incomplete and whether a transaction is open. */
   get prompt(): string {
-    if (!this.#splitter.isIdle) return '   ...> ';
+    if (!this.#splitter.isBetweenStatements) return '   ...> ';
     return this.#shell.inTransaction ? 'dqlite*> ' : 'dqlite> ';
   }
 
@@ -75,7 +75,7 @@ export class ShellScript {
   /** Runs the statements that end in this line. Returns false if a failure must stop the script. */
   async runLine(line: string): Promise<boolean> {
     this.#lineNumber++;
-    if (this.#splitter.isIdle) {
+    if (this.#splitter.isBetweenStatements) {
       // Skip lines that start with #, as sqlite3 does, so that a script can have a shebang line.
       if (line.startsWith('#')) {
         this.reset();
@@ -161,9 +161,9 @@ export class ShellScript {
   }
 
   #mayBatch(sql: string): boolean {
-    const { isTimed, scriptForeignKeys, options } = this.#shell;
+    const { isTimerOn, scriptForeignKeys, options } = this.#shell;
     const isReported = this.#name === undefined && options.reportsChanges;
-    if (isReported || isTimed || sql.length > MAX_BATCH_LENGTH) return false;
+    if (isReported || isTimerOn || sql.length > MAX_BATCH_LENGTH) return false;
     if (!isBatchable(sql, scriptForeignKeys.inTransaction)) return false;
     return !/\bRETURNING\b/i.test(sql) || scanSql(sql).statements[0]?.returning === false;
   }
@@ -192,7 +192,7 @@ export class ShellScript {
   #run({ sql, line }: SplitStatement): Promise<boolean> {
     const where = this.#location(line);
     const work = async (): Promise<void> => {
-      if (this.#name === undefined || !isFileSetting(sql)) await this.#shell.scriptForeignKeys.run(sql, where);
+      if (this.#name === undefined || !setsFilePragma(sql)) await this.#shell.scriptForeignKeys.run(sql, where);
     };
     return this.#runReportingErrors(work, { sql, where });
   }

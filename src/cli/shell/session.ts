@@ -49,7 +49,7 @@ export class SqlSession {
   readonly #signal: () => AbortSignal;
   /** Whether the open transaction has read, and whether it has changed anything. */
   #hasRead = false;
-  #hasChanged = false;
+  #hasWritten = false;
 
   private constructor(session: LeaderSession, clock: Clock, signal: () => AbortSignal) {
     this.#session = session;
@@ -82,7 +82,7 @@ export class SqlSession {
 
   /** Whether the open transaction, if any, has done anything other than read. */
   get hasUncommittedChanges(): boolean {
-    return this.inTransaction && (this.#hasChanged || !this.#hasRead);
+    return this.inTransaction && (this.#hasWritten || !this.#hasRead);
   }
 
   /** Returns whether an error makes the session unusable, because the connection broke or the server is not the leader. */
@@ -139,8 +139,8 @@ export class SqlSession {
   async #executeTracked(plan: ParsedSql): ReturnType<LeaderSession['execute']> {
     const collected = await this.#execute(plan);
     if (isTransactionControl(plan.firstStatement))
-      this.#setTransaction((await this.#session.transactionStatus()) !== 'idle');
-    else this.#hasChanged = true;
+      this.#setInTransaction((await this.#session.transactionStatus()) !== 'idle');
+    else this.#hasWritten = true;
     return collected;
   }
 
@@ -151,7 +151,7 @@ export class SqlSession {
    */
   async detectRollback(): Promise<boolean> {
     if (!this.inTransaction || (await this.#session.transactionStatus()) !== 'idle') return false;
-    this.#setTransaction(false);
+    this.#setInTransaction(false);
     return true;
   }
 
@@ -187,23 +187,23 @@ export class SqlSession {
   async begin(): Promise<boolean> {
     if ((await this.#session.transactionStatus()) === 'open') return false;
     await this.exec('BEGIN');
-    this.#setTransaction(true);
+    this.#setInTransaction(true);
     return true;
   }
 
   async commit(): Promise<void> {
     await this.exec('COMMIT');
-    this.#setTransaction(false);
+    this.#setInTransaction(false);
   }
 
   /** Rolls back, even if the command was interrupted. Never rejects. */
   async rollback(): Promise<void> {
     if (!this.#session.isBroken) await this.#session.rollback();
-    this.#setTransaction(false);
+    this.#setInTransaction(false);
   }
 
-  #setTransaction(isOpen: boolean): void {
-    if (!this.inTransaction) this.#hasRead = this.#hasChanged = false;
+  #setInTransaction(isOpen: boolean): void {
+    if (!this.inTransaction) this.#hasRead = this.#hasWritten = false;
     this.#session.inTransaction = isOpen;
   }
 

@@ -17,11 +17,11 @@ import { firstWords } from '../../base/sql/words.ts';
 import { countWithNoun } from '../../base/lib/counted.ts';
 import { EarlierStatementError, hintFor, underlineSpan, errorSpan } from './error.ts';
 import { ShellOutput, OutputClosed } from './io.ts';
-import { formatter, type FormatSettings, type OutputMode } from './modes.ts';
+import { createFormatter, type FormatSettings, type OutputMode } from './modes.ts';
 import { planLines } from './plan.ts';
 import { isInterrupted, SqlSession, type ShellResult, type ShellRows } from './session.ts';
 import { ScriptForeignKeys } from './script-keys.ts';
-import { withoutControls } from './width.ts';
+import { escapeControls } from './width.ts';
 
 /** Thrown when a `.read` script stops at an error that has already been printed. */
 export class AlreadyReported extends Error {
@@ -66,13 +66,13 @@ const HINTS: ReadonlyMap<number, string> = new Map([
   [SQLITE_ABORT_ROLLBACK, 'run ROLLBACK to end the aborted transaction'],
 ]);
 
-const DATA_MODES: ReadonlySet<OutputMode> = new Set(['csv', 'tabs', 'json', 'quote', 'insert']);
+const MACHINE_READABLE_MODES: ReadonlySet<OutputMode> = new Set(['csv', 'tabs', 'json', 'quote', 'insert']);
 
-const NO_TABLE = /^no such table: /;
+const NO_SUCH_TABLE_ERROR = /^no such table: /;
 
 export class Shell {
   readonly options: ShellOptions;
-  readonly #access: LeaderAccess;
+  readonly #leaderAccess: LeaderAccess;
   /** The name of the database that is open. */
   database: string;
   format: FormatSettings;
@@ -80,7 +80,7 @@ export class Shell {
   output: ShellOutput;
   /** Whether `output` was set by `.once`. */
   isOutputOnce = false;
-  isTimed = false;
+  isTimerOn = false;
   /** Whether `.quit` was run. */
   hasQuit = false;
   /** The exit code if there was no error. */
@@ -90,14 +90,14 @@ export class Shell {
   /** Whether a statement or command of a script has failed. */
   hasFailed = false;
   /** The nesting depth of `.read`. */
-  readDepth = 0;
+  scriptDepth = 0;
   readonly scriptForeignKeys: ScriptForeignKeys;
   /** Whether foreign keys are enforced. If undefined, the server's default applies. */
   #foreignKeys: boolean | undefined;
   #session: SqlSession | undefined = undefined;
   #lastAddress: string | undefined = undefined;
   isRunning = false;
-  #interrupts = 0;
+  #interruptCount = 0;
   /** Aborts the running command. */
   #abortController = new AbortController();
   #interruptTimer: NodeJS.Timeout | undefined = undefined;
@@ -108,8 +108,8 @@ export class Shell {
     this.output = options.output;
     this.#foreignKeys = options.foreignKeys;
     this.scriptForeignKeys = new ScriptForeignKeys(this);
-    this.#access = new LeaderAccess(options.host, options.servers, options.doubleQuotedStrings);
-    this.#access.create = options.create ?? true;
+    this.#leaderAccess = new LeaderAccess(options.host, options.servers, options.doubleQuotedStrings);
+    this.#leaderAccess.create = options.create ?? true;
     this.format = { mode: options.mode, headers: options.headers, nullText: undefined };
   }
 
@@ -124,7 +124,7 @@ export class Shell {
 
   /** The cluster administration API. It uses separate connections, so it does not disturb an open transaction. */
   get cluster(): Cluster {
-    return this.#access.cluster;
+    return this.#leaderAccess.cluster;
   }
 
   /** Aborts when the user presses Ctrl-C. */
@@ -146,7 +146,7 @@ export class Shell {
 
   /** Opens another session with the leader. `signal` returns the signal for its next statement. */
   openSession(signal: () => AbortSignal): Promise<SqlSession> {
-    return SqlSession.open(this.#access, this.options.host.clock, this.database, signal);
+    return SqlSession.open(this.#leaderAccess, this.options.host.clock, this.database, signal);
   }
 
   /** Switches to another database. If that fails, the current one stays selected. */
@@ -197,8 +197,8 @@ export class Shell {
   /** Interrupts the running command; a second call closes the connection. Returns false if nothing is running. */
   interrupt(): boolean {
     if (!this.isRunning) return false;
-    this.#interrupts++;
-    if (this.#interrupts > 1) {
+    this.#interruptCount++;
+    if (this.#interruptCount > 1) {
       this.#session?.close();
     } else {
       this.#abortController.abort();
@@ -212,7 +212,7 @@ export class Shell {
 
   /** For commands that run many statements: throws SQLITE_INTERRUPT if the user has pressed Ctrl-C. */
   readonly checkInterrupt = (): void => {
-    if (this.#interrupts > 0) throw new DqliteError('SQLITE', 'interrupted', { sqliteCode: SQLITE_INTERRUPT });
+    if (this.#interruptCount > 0) throw new DqliteError('SQLITE', 'interrupted', { sqliteCode: SQLITE_INTERRUPT });
   };
 
   close(): void {
@@ -237,7 +237,7 @@ export class Shell {
 
   /** Prints an error or a notice. */
   notify(text: string): void {
-    this.options.notify(withoutControls(text));
+    this.options.notify(escapeControls(text));
   }
 
   /** Runs a query for a command. */
@@ -250,7 +250,7 @@ export class Shell {
   async show({ columns, batches }: ShellRows): Promise<void> {
     const { output } = this;
     const { isInteractive } = this.options;
-    const format = formatter(columns, { ...this.format, screenWidth: output.columns });
+    const format = createFormatter(columns, { ...this.format, screenWidth: output.columns });
     const flush = (): void => void output.write(format.flush()).catch(() => {});
     const timer = output.isTerminal ? setInterval(flush, FLUSH_INTERVAL_MS) : undefined;
     let count = 0;
@@ -277,11 +277,11 @@ export class Shell {
     const isNested = this.isRunning;
     this.isRunning = true;
     if (!isNested) {
-      this.#interrupts = 0;
+      this.#interruptCount = 0;
       this.#abortController = new AbortController();
     }
     const startMs = performance.now();
-    const { isTimed } = this;
+    const { isTimerOn } = this;
     try {
       await work();
       return true;
@@ -294,7 +294,8 @@ export class Shell {
     } finally {
       this.isRunning = isNested;
       clearTimeout(this.#interruptTimer);
-      if (isTimed && this.isTimed) this.notify(`Run Time: real ${((performance.now() - startMs) / 1000).toFixed(3)}\n`);
+      if (isTimerOn && this.isTimerOn)
+        this.notify(`Run Time: real ${((performance.now() - startMs) / 1000).toFixed(3)}\n`);
     }
   }
 
@@ -302,14 +303,14 @@ export class Shell {
     this.checkInterrupt();
     const { rows, changed } = await this.#run(sql);
     await this.scriptForeignKeys.restoreSetting();
-    if (rows !== undefined) await (this.#drawsPlan(sql) ? this.#showPlan(rows) : this.show(rows));
-    if (changed !== undefined && this.options.reportsChanges && this.readDepth === 0)
+    if (rows !== undefined) await (this.#showsPlanTree(sql) ? this.#showPlan(rows) : this.show(rows));
+    if (changed !== undefined && this.options.reportsChanges && this.scriptDepth === 0)
       this.notify(`(${countWithNoun(changed, 'row')} changed)\n`);
   }
 
   /** Returns whether to draw the result as a query plan tree. Machine-readable output keeps the raw rows. */
-  #drawsPlan(sql: string): boolean {
-    if (!this.output.isTerminal || DATA_MODES.has(this.format.mode)) return false;
+  #showsPlanTree(sql: string): boolean {
+    if (!this.output.isTerminal || MACHINE_READABLE_MODES.has(this.format.mode)) return false;
     return (
       firstWords(sql, 3)
         .map(({ keyword }) => keyword)
@@ -345,7 +346,7 @@ export class Shell {
       // The statement had no effect, because the connection to the server broke. Run it on the new leader.
       const mayRunElsewhere =
         session.isFatalError(error) && error instanceof DqliteError && error.committed !== 'unknown';
-      if (!mayRunElsewhere || this.inTransaction || this.#interrupts > 0) throw error;
+      if (!mayRunElsewhere || this.inTransaction || this.#interruptCount > 0) throw error;
       this.close();
       return (await this.session()).run(sql);
     }
@@ -356,7 +357,7 @@ export class Shell {
       this.notify(`Error${where}: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}\n`);
       return;
     }
-    if (this.#interrupts > 1) {
+    if (this.#interruptCount > 1) {
       this.notify('Interrupted: closed the connection because the server did not stop the statement\n');
     } else if (isInterrupted(error)) {
       this.notify('Interrupted\n');
@@ -371,7 +372,7 @@ export class Shell {
           : (HINTS.get(error.sqliteCode ?? 0) ??
             hintFor(error.message) ??
             error.hint ??
-            (NO_TABLE.test(error.message) ? await this.#missingDatabaseHint() : undefined));
+            (NO_SUCH_TABLE_ERROR.test(error.message) ? await this.#missingDatabaseHint() : undefined));
       if (hint !== undefined) this.notify(`  hint: ${hint}\n`);
     }
     if (this.#session?.isFatalError(error) === true) {

@@ -75,19 +75,19 @@ test('the splitter reports the line of each statement and whether a statement is
   const splitter = new StatementSplitter();
   splitter.push('-- one\n');
   assert.equal(splitter.next(), undefined);
-  assert.ok(splitter.isIdle);
+  assert.ok(splitter.isBetweenStatements);
   splitter.push("\n  SELECT 'a\n");
   assert.equal(splitter.next(), undefined);
-  assert.ok(!splitter.isIdle);
+  assert.ok(!splitter.isBetweenStatements);
   splitter.push("b';\n\nSELECT 2; /*\n");
   assert.deepEqual(splitter.next(), { sql: "SELECT 'a\nb';", line: 3 });
   assert.deepEqual(splitter.next(), { sql: 'SELECT 2;', line: 6 });
   assert.equal(splitter.next(), undefined);
-  assert.ok(!splitter.isIdle, 'a comment is open');
+  assert.ok(!splitter.isBetweenStatements, 'a comment is open');
   splitter.push('*/ SELECT 3');
   assert.equal(splitter.next(), undefined);
   assert.deepEqual(splitter.rest(), { sql: 'SELECT 3', line: 7 });
-  assert.ok(splitter.isIdle);
+  assert.ok(splitter.isBetweenStatements);
 });
 
 const words = ['select', 'CREATE', 'temp', 'Temporary', 'trigger', 'END', 'explain', 'BEGIN', 'endx', 'é', '$1', '1e5'];

@@ -31,7 +31,7 @@ export class StatementSplitter {
   }
 
   /** Whether the splitter is between statements, with only whitespace and complete comments since the last one. */
-  get isIdle(): boolean {
+  get isBetweenStatements(): boolean {
     return this.#scanState === 'none' && this.#awaitedDelimiter === undefined;
   }
 

@@ -1,11 +1,11 @@
 /** Measures, wraps and pads text for a terminal, and escapes control characters. */
 
 const PRINTABLE_ASCII = /^[\x20-\x7e]*$/;
-const WIDE =
+const WIDE_CHARACTER =
   /[\u1100-\u115f\u2e80-\u303e\u3041-\u4dbf\u4e00-\ua4cf\ua960-\ua97f\uac00-\ud7a3\uf900-\ufaff\ufe30-\ufe6f\uff00-\uff60\uffe0-\uffe6\u{20000}-\u{3fffd}]|\p{Emoji_Presentation}|\ufe0f/u;
 /** Combining marks, and characters that only change how others are displayed. */
 const ZERO_WIDTH = /^[\p{Mark}\p{Default_Ignorable_Code_Point}]+$/u;
-const CONTROL = /[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]/g;
+const CONTROL_CHARACTERS = /[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]/g;
 const CONTROL_WITH_NEWLINES = /[\x00-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]/g;
 
 const graphemes = new Intl.Segmenter('en', { granularity: 'grapheme' });
@@ -14,7 +14,7 @@ export function displayWidth(text: string): number {
   if (PRINTABLE_ASCII.test(text)) return text.length;
   let width = 0;
   for (const { segment } of graphemes.segment(text)) {
-    if (WIDE.test(segment)) width += 2;
+    if (WIDE_CHARACTER.test(segment)) width += 2;
     else if (!ZERO_WIDTH.test(segment)) width += 1;
   }
   return width;
@@ -69,11 +69,11 @@ function escapeControl(character: string): string {
 }
 
 /** Escapes characters that would move the cursor, change colors or reverse the text. Newlines and tabs are kept. */
-export function withoutControls(text: string): string {
-  return text.replaceAll(CONTROL, escapeControl);
+export function escapeControls(text: string): string {
+  return text.replaceAll(CONTROL_CHARACTERS, escapeControl);
 }
 
-/** Like `withoutControls`, but also escapes newlines and tabs. */
+/** Like `escapeControls`, but also escapes newlines and tabs. */
 export function onOneLine(text: string): string {
   return PRINTABLE_ASCII.test(text) ? text : text.replaceAll(CONTROL_WITH_NEWLINES, escapeControl);
 }

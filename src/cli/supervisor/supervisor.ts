@@ -6,7 +6,7 @@
 import type { ClientHost } from '../../client/internal.ts';
 import type { Logger, Timer } from '../../base/host/index.ts';
 import {
-  epochText,
+  formatEpoch,
   truncateTexts,
   type Concern,
   type LeaseResponse,
@@ -263,7 +263,7 @@ export class Supervisor {
   #start(epoch: number, deadlineMs: number): void {
     const { application, isEverywhere, logger, start } = this.#options;
     logger.info({ application, epoch }, 'starting the application');
-    const instance = start(isEverywhere ? undefined : epochText({ application, number: epoch }));
+    const instance = start(isEverywhere ? undefined : formatEpoch({ application, number: epoch }));
     const startMs = this.#clock.monotonicMs();
     const running: RunningInstance = { epoch, instance, startMs, state: 'starting', deadlineMs, timer: undefined };
     this.#running = running;

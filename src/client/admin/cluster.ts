@@ -4,7 +4,11 @@ import { sleep } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { withBigintToJson } from '../../base/lib/json.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
-import { filterError, type StatisticsFilter, type StatisticsReport } from '../../base/lib/statement-statistics.ts';
+import {
+  statisticsFilterError,
+  type StatisticsFilter,
+  type StatisticsReport,
+} from '../../base/lib/statement-statistics.ts';
 import { witnessLocationError } from '../../base/lib/witness-location.ts';
 import type { ArchiveVerification, Server, ServerRole } from '../../protocol/report.ts';
 import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
@@ -131,7 +135,7 @@ export class Cluster {
   async #hasMembers(server: string, options: CallOptions | undefined): Promise<boolean> {
     try {
       const send = (connection: WireConnection): Promise<WireReply> =>
-        connection.callWithin(this.#host.clock, this.#settings.connectTimeoutMs, { kind: 'cluster', format: 1 });
+        connection.callWithTimeout(this.#host.clock, this.#settings.connectTimeoutMs, { kind: 'cluster', format: 1 });
       const reply = await this.#withConnection(server, send, options);
       return reply.kind === 'servers' && reply.servers.length > 0;
     } catch (error) {
@@ -222,7 +226,7 @@ export class Cluster {
   async statementStatistics(options: StatisticsOptions = {}): Promise<StatisticsReport> {
     const { database, id, sort, limit, explain } = options;
     const filter = { database, id, sort, limit, explain };
-    const error = filterError(filter);
+    const error = statisticsFilterError(filter);
     if (error !== undefined) throw new DqliteError('USAGE', error);
     return JSON.parse(await this.#requestStatistics(filter, options)) as StatisticsReport;
   }
@@ -254,12 +258,12 @@ export class Cluster {
       if ((await this.#appliedIndex(verifier, options)) >= latest) break;
       await sleep(this.#host.clock, CATCH_UP_POLL_MS, true);
     }
-    const result = await this.#verify(verifier, options);
+    const result = await this.#verifyArchiveOn(verifier, options);
     // The request may have joined a verification that was already running.
-    return result.entry < latest && result.defect === undefined ? this.#verify(verifier, options) : result;
+    return result.entry < latest && result.defect === undefined ? this.#verifyArchiveOn(verifier, options) : result;
   }
 
-  async #verify(address: string, options: CallOptions | undefined): Promise<ArchiveVerification> {
+  async #verifyArchiveOn(address: string, options: CallOptions | undefined): Promise<ArchiveVerification> {
     const { json } = await this.#request(address, { kind: 'prove' }, 'report', options);
     return JSON.parse(json) as ArchiveVerification;
   }
@@ -305,22 +309,22 @@ export class Cluster {
    * method, `unfreeze`, `deleteFrozen` and `frozen` require `admin`.
    */
   async freeze(database: string, options?: CallOptions): Promise<void> {
-    await this.#changeFrozen({ kind: 'freeze', frozen: database }, options);
+    await this.#requestFreezeChange({ kind: 'freeze', frozen: database }, options);
   }
 
   /** Makes a database accept writes again. Does nothing if it is not frozen. */
   async unfreeze(database: string, options?: CallOptions): Promise<void> {
-    await this.#changeFrozen({ kind: 'unfreeze', frozen: database }, options);
+    await this.#requestFreezeChange({ kind: 'unfreeze', frozen: database }, options);
   }
 
   /** Deletes a frozen database. Its name stays frozen, so no client can create it again. */
   async deleteFrozen(database: string, options?: CallOptions): Promise<void> {
-    await this.#changeFrozen({ kind: 'deleteFrozen', frozen: database }, options);
+    await this.#requestFreezeChange({ kind: 'deleteFrozen', frozen: database }, options);
   }
 
   /** Returns the names of the frozen databases, including deleted ones, sorted. */
   frozen(options?: CallOptions): Promise<string[]> {
-    return this.#changeFrozen(undefined, options);
+    return this.#requestFreezeChange(undefined, options);
   }
 
   /** @deprecated Use `bootstrap`. */
@@ -343,7 +347,7 @@ export class Cluster {
     return this.enforcePermissions(isOn, options);
   }
 
-  async #changeFrozen(change: object | undefined, options: CallOptions | undefined): Promise<string[]> {
+  async #requestFreezeChange(change: object | undefined, options: CallOptions | undefined): Promise<string[]> {
     const unsupportedText = 'cannot freeze databases';
     const send = async (text: string): Promise<string[] | undefined> =>
       parseFrozenDatabases(await this.#requestJson({ kind: 'rights', change: text }, unsupportedText, options));
@@ -424,7 +428,8 @@ export class Cluster {
       }
     };
     try {
-      const running = address === undefined ? this.#finder.retry(this.#settings, attempt, isCancelled) : attempt();
+      const running =
+        address === undefined ? this.#finder.retryUntilLeader(this.#settings, attempt, isCancelled) : attempt();
       return await raceCancellation(running, cancellation);
     } finally {
       cancellation?.end();

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Writer } from '../../base/lib/bytes.ts';
+import { ByteWriter } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { encodeResponse, writeFailure, type DumpedFile } from '../../protocol/wire/index.ts';
 import { DumpReader, type DumpConnection } from './dump.ts';
@@ -33,7 +33,7 @@ async function filesOf(reply: Uint8Array, step: number): Promise<[name: string, 
 }
 
 function dumpOf(...files: readonly (readonly [name: string, content: string])[]): Uint8Array {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   const list: DumpedFile[] = files.map(([name, content]) => ({
     name: Buffer.from(name),
     content: Buffer.from(content),
@@ -58,7 +58,7 @@ test('rejects a truncated dump, a dump with wrong sizes, and an error response',
     wrong.fill(0xee, position, position + 8);
     await assert.rejects(filesOf(wrong, 8), (error: DqliteError) => ['PROTOCOL', 'CONNECTION'].includes(error.code));
   }
-  const rejection = new Writer();
+  const rejection = new ByteWriter();
   writeFailure(rejection, 1002, 'database does not exists');
   await assert.rejects(filesOf(rejection.copy(), 3), { sqliteCode: 1002 });
 });

@@ -51,18 +51,18 @@ export class LeaderAccess {
    */
   openSession(database: string, signal?: AbortSignal, epoch?: string): Promise<LeaderSession> {
     const isCancelled = (): boolean => signal?.aborted === true;
-    return this.#finder.retry(LEADER_WAIT, () => this.#open(database, epoch), isCancelled);
+    return this.#finder.retryUntilLeader(LEADER_WAIT, () => this.#open(database, epoch), isCancelled);
   }
 
   /** Resolves with a new connection to the leader, for requests without a session. Waits and rejects like `openSession`. */
   connect(): Promise<WireConnection> {
-    return this.#finder.retry(LEADER_WAIT, () => this.#finder.connect());
+    return this.#finder.retryUntilLeader(LEADER_WAIT, () => this.#finder.connect());
   }
 
   /** Like `connect`, but connections that are open at the same time share a socket. */
   openChannel(): Promise<WireConnection> {
     const sockets = (this.#sockets ??= new PerNodeSockets(this.#finder, this.#host, TIMEOUT_MS));
-    return this.#finder.retry(LEADER_WAIT, () => sockets.connect());
+    return this.#finder.retryUntilLeader(LEADER_WAIT, () => sockets.connect());
   }
 
   async #open(database: string, epoch: string | undefined): Promise<LeaderSession> {

@@ -37,14 +37,14 @@ export interface UploadChunk {
   readonly content: Uint8Array;
   readonly isLast: boolean;
   /** Whether the file replaces the database's contents. Otherwise the database must be empty. */
-  readonly replaces: boolean;
+  readonly replacesDatabase: boolean;
 }
 
 /** Resolves when the server has accepted the chunk or, for the last chunk, installed the file (wire spec section 3.23). */
 export async function uploadChunk(
   connection: WireConnection,
-  { database, content, isLast, replaces }: UploadChunk,
+  { database, content, isLast, replacesDatabase }: UploadChunk,
 ): Promise<void> {
-  const options = (isLast ? uploadOption.last : 0) | (replaces ? uploadOption.replace : 0);
+  const options = (isLast ? uploadOption.last : 0) | (replacesDatabase ? uploadOption.replace : 0);
   await connection.call({ kind: 'upload', name: encodeUtf8(database), options, content });
 }

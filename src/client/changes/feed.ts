@@ -34,7 +34,7 @@ export interface FeedSource {
 
 /** Returns the iterator of a change feed. Throws DqliteError USAGE for invalid options. */
 export function openChangeFeed(source: FeedSource, options: ChangesOptions): AsyncGenerator<ChangeEvent, void> {
-  const problem = optionsError(options);
+  const problem = findOptionProblem(options);
   if (problem !== undefined) throw new DqliteError('USAGE', `changes(): ${problem}`);
   return abortableGenerator(controller => streamEvents(source, options, controller));
 }
@@ -54,7 +54,7 @@ export function abortableGenerator<T>(
   return events;
 }
 
-function optionsError(options: ChangesOptions): string | undefined {
+function findOptionProblem(options: ChangesOptions): string | undefined {
   if (typeof options !== 'object' || options === null || Array.isArray(options))
     return "the argument must be an options object, such as { tables: ['item'] }";
   for (const [name, value] of Object.entries(options)) {
@@ -97,9 +97,9 @@ async function* streamEvents(
       const event = decodeEvent(expectKind('event', reply), format);
       // Try another node before accepting a reset: a node that has restarted retains fewer database versions.
       if (event.reset && after !== undefined && stream.tryAnotherNode()) continue;
-      stream.acceptResponse();
+      stream.keepCurrentNode();
       // Only a complete event at a new position counts as progress. A damaged node can still send the other kinds.
-      if (!event.partial && event.position !== after) stream.reportProgress();
+      if (!event.partial && event.position !== after) stream.clearDamagedNodes();
       // A position with a dot is in the middle of a multi-event change. Deliver its last event even if it is empty.
       const hasData = event.changes.length + event.schema.length > 0 || event.reset || after?.includes('.') === true;
       after = event.position;

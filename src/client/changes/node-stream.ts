@@ -55,7 +55,7 @@ export class NodeStream {
   readonly #errors = new Map<string, DqliteError>();
   /** The nodes that failed to read their pages since `reportProgress`. They are skipped, because they would fail again. */
   readonly #damagedNodes = new Map<string, DqliteError>();
-  #rounds = 0;
+  #searchRounds = 0;
   /** When the search for a responding node began. Undefined while a node responds. */
   #searchStartMs: number | undefined = undefined;
   /** Whether `tryAnotherNode` is in effect: `looking` until every other node has been tried, then `exhausted`. */
@@ -100,7 +100,7 @@ export class NodeStream {
     }
   }
 
-  /** Drops the last response to ask another node. Does nothing and returns false if all nodes were tried since the last `acceptResponse`. */
+  /** Drops the last response to ask another node. Does nothing and returns false if all nodes were tried since the last `keepCurrentNode`. */
   tryAnotherNode(): boolean {
     if (this.#alternativeSearch === 'exhausted') return false;
     if (this.#alternativeSearch === 'unused')
@@ -118,12 +118,12 @@ export class NodeStream {
     this.#requestConnection.sendOneWay();
   }
 
-  acceptResponse(): void {
+  keepCurrentNode(): void {
     this.#alternativeSearch = 'unused';
   }
 
   /** Reports that the stream has passed the point at which nodes reported damage, so they may be tried again. */
-  reportProgress(): void {
+  clearDamagedNodes(): void {
     this.#damagedNodes.clear();
   }
 
@@ -189,7 +189,7 @@ export class NodeStream {
   async #connect(): Promise<void> {
     if (this.#searchStartMs === undefined) {
       this.#searchStartMs = this.#context.host.clock.monotonicMs();
-      this.#rounds = 0;
+      this.#searchRounds = 0;
       this.#errors.clear();
       if (this.#alternativeSearch !== 'looking') this.#untriedAddresses = [];
     }
@@ -200,12 +200,12 @@ export class NodeStream {
   async #beginRound(): Promise<void> {
     const { host, settings } = this.#context;
     if (this.#alternativeSearch === 'looking') this.#alternativeSearch = 'exhausted';
-    if (this.#rounds++ > 0) {
+    if (this.#searchRounds++ > 0) {
       const errors = [...this.#errors.values()];
       const isLate = host.clock.monotonicMs() - this.#searchStartMs! >= settings.acquireTimeoutMs;
       const isUnsupported = errors.some(({ code }) => code === 'UNSUPPORTED') && !errors.some(isTransient);
       if (isLate || isUnsupported) throw this.#noNodeError(isUnsupported);
-      await sleep(host.clock, backoffDelayMs(BACKOFF, this.#rounds - 2), true);
+      await sleep(host.clock, backoffDelayMs(BACKOFF, this.#searchRounds - 2), true);
     }
     const all = await resolveServers(host, this.#knownAddresses());
     this.#untriedAddresses = all.filter(address => !this.#damagedNodes.has(address));

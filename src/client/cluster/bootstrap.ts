@@ -64,7 +64,7 @@ export class Bootstrap {
   readonly #stopController = new AbortController();
   #state: 'idle' | 'asking' | 'restoring' = 'idle';
   #restoreDone: Promise<void> = Promise.resolve();
-  #archiveReads = 0;
+  #archiveCheckCount = 0;
   #nextAttemptMs = 0;
 
   constructor(options: BootstrapConfig) {
@@ -131,7 +131,7 @@ export class Bootstrap {
     try {
       const servers = await resolveServers(host, this.#options.servers);
       const isListed = await this.#requireConsent(servers);
-      this.#archiveReads++;
+      this.#archiveCheckCount++;
       restorePlan = await archive?.check(servers).catch(async (error: unknown) => {
         // Make the other nodes check the archive, so that they stop advising a bootstrap. With `autoRestore` they already do.
         if (isBootstrapForbidden(error) && !archive.autoRestore)
@@ -163,7 +163,7 @@ export class Bootstrap {
     const isRejection = error instanceof DqliteError && error.code === 'SQLITE';
     const previous = this.lastFailure;
     this.#state = 'idle';
-    const delayMs = backoffDelayMs(BACKOFF, this.#archiveReads);
+    const delayMs = backoffDelayMs(BACKOFF, this.#archiveCheckCount);
     // Add jitter, so that two nodes do not collide again.
     this.#nextAttemptMs = host.clock.monotonicMs() + delayMs / 2 + (host.random.uint32() % delayMs);
     this.lastFailure = undefined;

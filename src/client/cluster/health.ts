@@ -15,17 +15,17 @@ interface HealthInputs extends Pick<
   /** The leader's reply, if there is a leader. */
   readonly leaderReply: SurveyReply | undefined;
   /** Whether any responding server belongs to a cluster. */
-  readonly isAnyMember: boolean;
+  readonly hasAnyMember: boolean;
 }
 
 type Health = Pick<ClusterStatus, 'isHealthy' | 'problems' | 'restartBlockers' | 'warnings'>;
-type Issue = Omit<Finding, 'kind'>;
+type HealthIssue = Omit<Finding, 'kind'>;
 
-const withSeverity = (severity: Finding['severity'], messages: readonly string[]): Issue[] =>
+const withSeverity = (severity: Finding['severity'], messages: readonly string[]): HealthIssue[] =>
   messages.map(message => ({ severity, message }));
 
 export function assessHealth(inputs: HealthInputs): Health {
-  const { replies, leaderReply, members, others, isAnyMember, writes, rights, archive, applications = [] } = inputs;
+  const { replies, leaderReply, members, others, hasAnyMember, writes, rights, archive, applications = [] } = inputs;
   const issues = [
     ...withSeverity(
       'unsafe-restart',
@@ -51,7 +51,7 @@ export function assessHealth(inputs: HealthInputs): Health {
     ...withSeverity('warning', applications.flatMap(versionMismatchWarnings)),
     ...withSeverity(
       'unsafe-restart',
-      others.map(({ address, reason }) => `${address}${isAnyMember ? ' is not a member' : ''}: ${reason}`),
+      others.map(({ address, reason }) => `${address}${hasAnyMember ? ' is not a member' : ''}: ${reason}`),
     ),
   ];
   const messages = (...severities: Finding['severity'][]): string[] =>
@@ -66,7 +66,10 @@ export function assessHealth(inputs: HealthInputs): Health {
 }
 
 /** Returns the problems that a member reports about itself, or a warning if its version runs no self-checks. */
-function memberIssues({ id, address, state, hasAnswered }: MemberStatus, replies: readonly SurveyReply[]): Issue[] {
+function memberIssues(
+  { id, address, state, hasAnswered }: MemberStatus,
+  replies: readonly SurveyReply[],
+): HealthIssue[] {
   const report = reportOf(replies, { id });
   const { pageDamage, findings } = report ?? {};
   const software = report === undefined ? 'C dqlite or an early version' : `version ${report.version}`;
@@ -224,7 +227,7 @@ function archiveMismatchWarnings(replies: readonly SurveyReply[]): string[] {
   return [`only the leader's archive location is up to date, so give all members the same --archive: ${list}`];
 }
 
-function applicationIssues({ name, obstacle, machines }: ApplicationStatus): Issue[] {
+function applicationIssues({ name, obstacle, machines }: ApplicationStatus): HealthIssue[] {
   if (obstacle !== undefined)
     return withSeverity('problem', [`the application "${name}" cannot be started: ${obstacle}`]);
   const concerns = machines.flatMap(({ address, concerns: all = [] }) =>

@@ -18,4 +18,4 @@ export { parseNodeReport } from '../../protocol/report.ts';
 export { Joiner, type JoiningNode } from './joiner.ts';
 export { REPLACE_AFTER_MS, RoleManager, type LeaderNode, type FollowerState } from './role-manager.ts';
 export { removeMember, type DamagedNode } from './removal.ts';
-export { RetainNotifier } from './retain-notifier.ts';
+export { FeedRetentionNotifier } from './retain-notifier.ts';

@@ -20,7 +20,7 @@ import { LeaderAccess } from '../admin/leader-access.ts';
 import { fetchClusterId } from '../transport/leader.ts';
 import { Bootstrap, type BootstrapArchive } from './bootstrap.ts';
 import { describeMember, withConnection } from './dial.ts';
-import { roleChangeFor, type RoleChange } from './roles.ts';
+import { roleChangeForJoiner, type RoleChange } from './roles.ts';
 
 /** The parts of the node that the joiner needs. */
 export interface JoiningNode {
@@ -66,12 +66,12 @@ const REPORT_INTERVAL_MS = 10_000;
 
 export class Joiner {
   readonly #options: JoinerOptions;
-  readonly #leader: LeaderAccess;
+  readonly #leaderAccess: LeaderAccess;
   readonly #bootstrap: Bootstrap;
   /** Maps each random number sent by `#isSelf` to whether this node has received it. */
   readonly #nonces = new Map<bigint, boolean>();
   /** Whether an ADD may have been committed. */
-  #isAdding = false;
+  #mayBeAdded = false;
   /** The member whose removal was logged last. */
   #lastRemovedId: bigint | undefined = undefined;
   #startMs = 0;
@@ -88,14 +88,14 @@ export class Joiner {
   constructor(options: JoinerOptions) {
     this.#options = options;
     const { host, logger, servers, node, archive } = options;
-    this.#leader = new LeaderAccess(host, servers, false, node.clusterId);
+    this.#leaderAccess = new LeaderAccess(host, servers, false, node.clusterId);
     this.#bootstrap = new Bootstrap({
       ...{ host, logger, servers, archive, address: node.address },
       ineligibleReason: () => {
         if (!node.isNew) return 'it is already a member of a cluster';
         // A node that has moved to another address counts as new, but already has data.
         if (node.formerMembership !== undefined) return 'it already has data from a cluster';
-        return this.#isAdding ? 'it is being added to a cluster' : undefined;
+        return this.#mayBeAdded ? 'it is being added to a cluster' : undefined;
       },
       isSelf: connection => this.#isSelf(connection),
       bootstrap: () => node.bootstrap(),
@@ -109,7 +109,7 @@ export class Joiner {
     this.#startMs = host.clock.monotonicMs();
     for (;;) {
       try {
-        const role = await this.#makeNextChange(signal);
+        const role = await this.#advanceJoin(signal);
         [this.#lastFailure, this.#isLeaderless] = [undefined, false];
         if (role !== undefined) {
           logger.info({ id: String(node.id), role }, 'this node belongs to the cluster');
@@ -155,10 +155,10 @@ export class Joiner {
   }
 
   /** Makes the next membership change. Resolves with the node's role when no change is left. */
-  async #makeNextChange(signal: AbortSignal): Promise<string | undefined> {
+  async #advanceJoin(signal: AbortSignal): Promise<string | undefined> {
     const { node } = this.#options;
     const options = { signal, timeoutMs: CHANGE_TIMEOUT_MS };
-    const members = await this.#leader.cluster.servers({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
+    const members = await this.#leaderAccess.cluster.servers({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
     const self = members.find(({ id, address }) => id === node.id && address === node.address);
     const former = members.find(
       ({ id, address }) => id === node.formerMembership?.id && address === node.formerMembership.address,
@@ -174,23 +174,23 @@ export class Joiner {
     }
     if (self === undefined) {
       if (this.#bootstrap.isActive) throw new DqliteError('SQLITE', 'this node is bootstrapping a cluster');
-      this.#isAdding = true;
-      await this.#leader.cluster.add({ id: node.id, address: node.address }, options);
-      if (node.isNew) await node.onAdmitted(this.#leader.clusterId);
+      this.#mayBeAdded = true;
+      await this.#leaderAccess.cluster.add({ id: node.id, address: node.address }, options);
+      if (node.isNew) await node.onAdmitted(this.#leaderAccess.clusterId);
       return undefined;
     }
-    const next = await this.#nextChange(members);
+    const next = await this.#nextRoleChange(members);
     if (next?.role === undefined) return self.role;
-    await this.#leader.cluster.assign(next.id, next.role, options);
+    await this.#leaderAccess.cluster.assign(next.id, next.role, options);
     return undefined;
   }
 
   /** Returns the next change needed to give this node its role, or undefined if there is none. */
-  async #nextChange(members: readonly Server[]): Promise<RoleChange | undefined> {
+  async #nextRoleChange(members: readonly Server[]): Promise<RoleChange | undefined> {
     const { id: self } = this.#options.node;
     if (members.find(({ id }) => id === self)?.role === 'voter') return undefined;
     const described = members.map(member => describeMember(this.#options.host, member));
-    return roleChangeFor(self, await Promise.all(described));
+    return roleChangeForJoiner(self, await Promise.all(described));
   }
 
   /** Removes this node's membership at its former address, unless the leader still hears from that address. */
@@ -199,7 +199,7 @@ export class Joiner {
     if (!(await withConnection(host, node.address, connection => this.#isSelf(connection)))) {
       throw new DqliteError('CONFIGURATION', `another server is responding at this node's address, ${node.address}`);
     }
-    const leader = await this.#leader.cluster.leader({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
+    const leader = await this.#leaderAccess.cluster.leader({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
     const report = await withConnection(host, leader.address, requestReport);
     const members = report === undefined ? [] : parseNodeReport(report).members;
     const following = members.find(member => member.id === id)?.following;
@@ -215,7 +215,7 @@ export class Joiner {
     if (this.#lastRemovedId !== id)
       logger.info({ id: String(id), address }, 'removing the member that this node was at its former address');
     this.#lastRemovedId = id;
-    await this.#leader.cluster.remove(id, { signal, timeoutMs: CHANGE_TIMEOUT_MS });
+    await this.#leaderAccess.cluster.remove(id, { signal, timeoutMs: CHANGE_TIMEOUT_MS });
   }
 
   /** Removes the member with this node's address or id, if it is this node's old entry from before it lost its data. */
@@ -237,7 +237,7 @@ export class Joiner {
       logger.warn({ id: String(id), address }, 'removing the member that this node was before it lost its data');
     }
     this.#lastRemovedId = id;
-    await this.#leader.cluster.remove(id, { signal, timeoutMs: CHANGE_TIMEOUT_MS });
+    await this.#leaderAccess.cluster.remove(id, { signal, timeoutMs: CHANGE_TIMEOUT_MS });
   }
 
   /** Whether a connection reaches this process. */
@@ -274,7 +274,7 @@ export class Joiner {
     const { node } = this.#options;
     if (node.isVoterWithLeader) return false;
     try {
-      const members = await this.#leader.cluster.servers({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
+      const members = await this.#leaderAccess.cluster.servers({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
       return !members.some(({ id, address }) => id === node.id && address === node.address);
     } catch {
       return false; // no server leads

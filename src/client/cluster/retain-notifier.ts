@@ -15,7 +15,7 @@ interface MemberConnection {
   readonly opened: Promise<WireConnection>;
 }
 
-export class RetainNotifier {
+export class FeedRetentionNotifier {
   readonly #host: ClientHost;
   readonly #connections = new Map<string, MemberConnection>();
 
@@ -39,7 +39,7 @@ export class RetainNotifier {
     const link = this.#connections.get(address) ?? this.#open(address);
     try {
       const connection = await link.ready;
-      await connection?.callWithin(this.#host.clock, RESPONSE_TIMEOUT_MS, { kind: 'retain', json });
+      await connection?.callWithTimeout(this.#host.clock, RESPONSE_TIMEOUT_MS, { kind: 'retain', json });
       if ((await link.opened).error !== undefined) this.#drop(address, link);
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;

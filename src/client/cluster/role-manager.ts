@@ -41,7 +41,7 @@ const MAX_CHECK_INTERVAL_MS = 10_000;
 /** The timeout for each request in `handOverVote`. */
 const HANDOVER_TIMEOUT_MS = 5000;
 /** The minimum number of checks within `replaceAfterMs`. */
-const MIN_CHECKS = 4;
+const MIN_CHECKS_TO_REPLACE = 4;
 
 export class RoleManager {
   readonly #options: RoleManagerOptions;
@@ -55,7 +55,7 @@ export class RoleManager {
   constructor(options: RoleManagerOptions) {
     this.#options = options;
     const { replaceAfterMs = REPLACE_AFTER_MS } = options.roles;
-    this.#checkIntervalMs = Math.min(MAX_CHECK_INTERVAL_MS, Math.ceil(replaceAfterMs / MIN_CHECKS));
+    this.#checkIntervalMs = Math.min(MAX_CHECK_INTERVAL_MS, Math.ceil(replaceAfterMs / MIN_CHECKS_TO_REPLACE));
     this.#lastCheckMs = options.host.clock.monotonicMs();
     this.#scheduleCheck();
   }

@@ -60,22 +60,22 @@ export function nextRoleChange(
 }
 
 /** Returns the next change that a new member needs, for itself or for a member that must become a voter first. The leader does the rest. */
-export function roleChangeFor(self: bigint, members: readonly RoleMember[]): RoleChange | undefined {
+export function roleChangeForJoiner(self: bigint, members: readonly RoleMember[]): RoleChange | undefined {
   const others = members.filter(({ id, role }) => id === self || role !== 'spare');
   return promoteMissingVoter(members, {}) ?? standbyChange(others, {});
 }
 
 /** Returns the standby that should replace a stopping voter, or undefined if none is available or needed. */
 export function successorOf(self: bigint, members: readonly RoleMember[]): bigint | undefined {
-  const voters = withRole(members, 'voter');
+  const voters = membersWithRole(members, 'voter');
   if (voters.length < MIN_VOTERS || !voters.some(({ id }) => id === self)) return undefined;
   const others = voters.filter(({ id }) => id !== self);
-  return candidatesFor('voter', withRole(members, 'standby'), others)[0]?.id;
+  return candidatesFor('voter', membersWithRole(members, 'standby'), others)[0]?.id;
 }
 
 /** Demotes an offline voter if the number of voters is even, because its vote then only raises the quorum. */
 function demoteOfflineVoter(members: readonly RoleMember[]): RoleChange | undefined {
-  const voters = withRole(members, 'voter');
+  const voters = membersWithRole(members, 'voter');
   const offline = voters.find(({ isOffline }) => isOffline);
   if (offline === undefined || voters.length % 2 === 1) return undefined;
   // Make it a spare: a silent standby would keep databases from shrinking (design rules, "Shrinking databases").
@@ -83,7 +83,7 @@ function demoteOfflineVoter(members: readonly RoleMember[]): RoleChange | undefi
 }
 
 function promoteMissingVoter(members: readonly RoleMember[], targets: RoleTargets): RoleChange | undefined {
-  const voters = withRole(members, 'voter');
+  const voters = membersWithRole(members, 'voter');
   const present = voters.filter(({ isOffline }) => !isOffline);
   const targetCount = targets.voters ?? Math.max(MIN_VOTERS, roundDownToOdd(voters.length));
   if (present.length >= targetCount) return undefined;
@@ -100,7 +100,7 @@ function demoteSurplusVoter(
   leader: bigint | undefined,
   { voters: maxVoters = Infinity, standbys = MIN_STANDBYS }: RoleTargets,
 ): RoleChange | undefined {
-  const voters = withRole(members, 'voter');
+  const voters = membersWithRole(members, 'voter');
   if (voters.length <= Math.max(roundDownToOdd(Math.min(maxVoters, voters.length)), Math.min(maxVoters, MIN_VOTERS)))
     return undefined;
   const inDomain = (domain: bigint): number => voters.filter(({ failureDomain }) => failureDomain === domain).length;
@@ -114,13 +114,13 @@ function demoteSurplusVoter(
         Number(b.weight - a.weight),
     );
   if (surplus === undefined) return undefined;
-  const isStandby = !surplus.isOffline && withRole(members, 'standby').length < standbys;
+  const isStandby = !surplus.isOffline && membersWithRole(members, 'standby').length < standbys;
   return { id: surplus.id, role: isStandby ? 'standby' : 'spare', reason: 'there are too many voters' };
 }
 
 /** If one failure domain has two voters and another has none, promotes a member of the latter. `demoteSurplusVoter` runs next. */
 function promoteInUncoveredDomain(members: readonly RoleMember[], leader: bigint | undefined): RoleChange | undefined {
-  const voters = withRole(members, 'voter');
+  const voters = membersWithRole(members, 'voter');
   const isCrowded = voters.some(
     ({ id, failureDomain }) =>
       id !== leader && voters.some(other => other.id !== id && other.failureDomain === failureDomain),
@@ -135,7 +135,7 @@ function promoteInUncoveredDomain(members: readonly RoleMember[], leader: bigint
 }
 
 function standbyChange(members: readonly RoleMember[], { standbys }: RoleTargets): RoleChange | undefined {
-  const present = withRole(members, 'standby');
+  const present = membersWithRole(members, 'standby');
   const offline = present.find(({ isOffline }) => isOffline);
   if (offline !== undefined) return { id: offline.id, role: 'spare', reason: 'it is offline' };
   if (present.length < (standbys ?? MIN_STANDBYS)) {
@@ -159,7 +159,7 @@ function roundDownToOdd(count: number): number {
   return count % 2 === 1 ? count : count - 1;
 }
 
-function withRole(members: readonly RoleMember[], role: ServerRole): readonly RoleMember[] {
+function membersWithRole(members: readonly RoleMember[], role: ServerRole): readonly RoleMember[] {
   return members.filter(member => member.role === role);
 }
 

@@ -6,7 +6,7 @@ import { assessHealth } from './health.ts';
 import type { ClusterStatus, MemberStatus, PermissionsStatus, ServerStatus, WitnessStatus } from './status-report.ts';
 import { surveyCluster, reportOf, type SurveyReply } from './survey.ts';
 
-const PROTECTED_WRITES = { canWrite: true, mayFail: 1, summary: 'one more node may fail' };
+const WRITES_WITH_FAILOVER = { canWrite: true, mayFail: 1, summary: 'one more node may fail' };
 
 /** Queries the servers of a cluster. `localReport` is the caller's report, if it is a node. Does not reject if servers are down. */
 export async function clusterStatus(
@@ -29,7 +29,7 @@ export function deriveStatus(replies: readonly SurveyReply[]): ClusterStatus {
   const witness = witnessStatusOf(members, replies, leaderReply);
   const writes =
     witness?.state === 'protected' && up === 2
-      ? PROTECTED_WRITES
+      ? WRITES_WITH_FAILOVER
       : writeAvailability(
           leaderReply !== undefined,
           up,
@@ -39,14 +39,14 @@ export function deriveStatus(replies: readonly SurveyReply[]): ClusterStatus {
   const rights = permissionsStatus(members, replies);
   const archive = archiveStatus(replies, leaderReply);
   const applications = leaderReply?.report?.applications;
-  const isAnyMember = source !== undefined;
+  const hasAnyMember = source !== undefined;
   return {
     ...assessHealth({
       replies,
       leaderReply,
       members,
       others,
-      isAnyMember,
+      hasAnyMember,
       writes: writes.summary,
       rights,
       archive,

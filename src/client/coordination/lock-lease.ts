@@ -24,7 +24,7 @@ export class LockLease {
   #expiryMs = -Infinity;
   #renewedAtMs: number;
   #isDone = false;
-  #listener: ((leftMs: number) => void) | undefined = undefined;
+  #expiryListener: ((leftMs: number) => void) | undefined = undefined;
 
   /** `sentMs` is the send time of the write that acquired or renewed the lock. */
   constructor(row: LockRow, clock: Clock, owner: string, leaseMs: number, sentMs: number) {
@@ -43,12 +43,12 @@ export class LockLease {
   }
 
   watch(listener: (leftMs: number) => void): void {
-    this.#listener = listener;
+    this.#expiryListener = listener;
     this.#notifyListener();
   }
 
   #notifyListener(): void {
-    this.#listener?.(this.#isDone ? 0 : this.#expiryMs - this.#clock.monotonicMs());
+    this.#expiryListener?.(this.#isDone ? 0 : this.#expiryMs - this.#clock.monotonicMs());
   }
 
   /** Stops renewing, and aborts the signal. */

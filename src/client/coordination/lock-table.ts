@@ -12,15 +12,15 @@ import type { StatementExecutor } from './database.ts';
 import { withHelperTable } from './helper-table.ts';
 
 const CREATE_TABLE_SQL = `CREATE TABLE IF NOT EXISTS ${TABLE} (name TEXT PRIMARY KEY, owner TEXT NOT NULL, renewals INTEGER NOT NULL) WITHOUT ROWID`;
-const READ = `SELECT held.owner, held.renewals, coalesce(silence.renewals, 0) FROM ${TABLE} AS held LEFT JOIN ${TABLE} AS silence
+const READ_SQL = `SELECT held.owner, held.renewals, coalesce(silence.renewals, 0) FROM ${TABLE} AS held LEFT JOIN ${TABLE} AS silence
   ON silence.name = CAST(held.name AS BLOB) AND silence.owner = held.owner || ' ' || held.renewals WHERE held.name = ?`;
-const INSERT = `INSERT INTO ${TABLE} VALUES (?, ?, 0) ON CONFLICT DO NOTHING`;
-const REPLACE = `UPDATE ${TABLE} SET owner = ?2, renewals = 0 WHERE name = ?1 AND owner = ?3 AND renewals = ?4`;
-const RENEW = `UPDATE ${TABLE} SET renewals = renewals + 1 WHERE name = ? AND owner = ?`;
-const RECORD_SILENCE = `INSERT INTO ${TABLE} SELECT CAST(name AS BLOB), owner || ' ' || renewals, ?4 FROM ${TABLE}
+const INSERT_SQL = `INSERT INTO ${TABLE} VALUES (?, ?, 0) ON CONFLICT DO NOTHING`;
+const TAKE_OVER_SQL = `UPDATE ${TABLE} SET owner = ?2, renewals = 0 WHERE name = ?1 AND owner = ?3 AND renewals = ?4`;
+const RENEW_SQL = `UPDATE ${TABLE} SET renewals = renewals + 1 WHERE name = ? AND owner = ?`;
+const RECORD_SILENCE_SQL = `INSERT INTO ${TABLE} SELECT CAST(name AS BLOB), owner || ' ' || renewals, ?4 FROM ${TABLE}
   WHERE name = ?1 AND owner = ?2 AND renewals = ?3 ON CONFLICT (name) DO UPDATE SET owner = excluded.owner, renewals = excluded.renewals
   WHERE owner <> excluded.owner OR renewals < excluded.renewals`;
-const RELEASE = `DELETE FROM ${TABLE} WHERE name IN (?1, CAST(?1 AS BLOB)) AND (SELECT owner FROM ${TABLE} WHERE name = ?1) = ?2`;
+const RELEASE_SQL = `DELETE FROM ${TABLE} WHERE name IN (?1, CAST(?1 AS BLOB)) AND (SELECT owner FROM ${TABLE} WHERE name = ?1) = ?2`;
 
 /**
  * Lock timings, as fractions of the lease (design rules, "Locks"). Waiters act at `claim` and at 1. The owner gives up
@@ -77,33 +77,33 @@ export class LockRow {
   async read(options: CallOptions): Promise<LockState | undefined> {
     const { reads, writes } = this.#connections;
     const read = async (): Promise<readonly (readonly unknown[])[]> =>
-      reads.query(READ, [this.name], { ...options, rows: 'array' });
+      reads.query(READ_SQL, [this.name], { ...options, rows: 'array' });
     const [row] = await withHelperTable(writes, TABLE, CREATE_TABLE_SQL, read);
     return row && { owner: row[0] as string, renewals: Number(row[1]), silentMs: Number(row[2]) };
   }
 
   /** Acquires the lock if its row still matches `state`. Returns true on success. */
   tryAcquire(owner: string, state: LockState | undefined, options: CallOptions): Promise<boolean> {
-    if (state === undefined) return this.#change(INSERT, [owner], options);
-    return this.#change(REPLACE, [owner, state.owner, state.renewals], options);
+    if (state === undefined) return this.#tryWrite(INSERT_SQL, [owner], options);
+    return this.#tryWrite(TAKE_OVER_SQL, [owner, state.owner, state.renewals], options);
   }
 
   /** Returns false if the lock is free or has another owner. */
   renew(owner: string, options: CallOptions): Promise<boolean> {
-    return this.#change(RENEW, [owner], options);
+    return this.#tryWrite(RENEW_SQL, [owner], options);
   }
 
   /** Stores the time since the last renewal, unless the owner has renewed since or a longer time is already stored. */
   async recordSilence({ owner, renewals, silentMs }: LockState, options: CallOptions): Promise<void> {
-    await this.#change(RECORD_SILENCE, [owner, renewals, silentMs], options);
+    await this.#tryWrite(RECORD_SILENCE_SQL, [owner, renewals, silentMs], options);
   }
 
   /** Never rejects: if the release fails, the lease expires. */
   async release(owner: string): Promise<void> {
-    await this.#change(RELEASE, [owner], {}).catch(() => {});
+    await this.#tryWrite(RELEASE_SQL, [owner], {}).catch(() => {});
   }
 
-  async #change(sql: string, values: readonly (string | number)[], options: CallOptions): Promise<boolean> {
+  async #tryWrite(sql: string, values: readonly (string | number)[], options: CallOptions): Promise<boolean> {
     const { rowsAffected } = await this.#connections.writes.exec(sql, [this.name, ...values], options);
     return rowsAffected > 0;
   }

@@ -24,7 +24,7 @@ export class LockWatch {
   readonly row: LockRow;
   readonly #clock: Clock;
   #observed: ObservedLock | undefined = undefined;
-  #isRecording = false;
+  #isRecordingSilence = false;
   #timer: Timer | undefined = undefined;
 
   constructor(row: LockRow, clock: Clock) {
@@ -100,13 +100,13 @@ export class LockWatch {
   /** Stores how long the owner has been silent. Returns false if there was nothing new to store. */
   async #recordSilence(observed: ObservedLock, options: CallOptions): Promise<boolean> {
     const silentMs = this.#silentMs(observed);
-    if (this.#isRecording || silentMs <= observed.silentMs) return false;
-    this.#isRecording = true;
+    if (this.#isRecordingSilence || silentMs <= observed.silentMs) return false;
+    this.#isRecordingSilence = true;
     try {
       await this.row.recordSilence({ ...observed, silentMs }, options);
       return true;
     } finally {
-      this.#isRecording = false;
+      this.#isRecordingSilence = false;
     }
   }
 }

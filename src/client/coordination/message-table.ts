@@ -46,7 +46,7 @@ const SCHEMA_STATEMENTS = [
   DELETE FROM ${MESSAGE_TABLE} WHERE id < (SELECT id FROM ${LARGE_MESSAGES_SQL}
   ORDER BY id LIMIT 1 OFFSET (SELECT count(*) / 4 FROM ${LARGE_MESSAGES_SQL})); END`,
 ];
-const INSERT = `INSERT INTO ${MESSAGE_TABLE} (id, channel, message)
+const INSERT_SQL = `INSERT INTO ${MESSAGE_TABLE} (id, channel, message)
   VALUES ((SELECT coalesce(max(id), 0) + 1 FROM ${MESSAGE_TABLE}), ?, ?)`;
 
 /** Throws DqliteError USAGE unless `channel` is a valid channel name. */
@@ -71,7 +71,7 @@ export async function notify(
   const parameters = [channel, serializeMessage(message)];
   const creator = { exec: () => atomically(SCHEMA_STATEMENTS) };
   await withHelperTable(creator, MESSAGE_TABLE, SCHEMA_STATEMENTS.join(';\n'), () =>
-    db.exec(INSERT, parameters, options),
+    db.exec(INSERT_SQL, parameters, options),
   );
 }
 

@@ -47,7 +47,7 @@ class OnceCall<Transaction extends StatementExecutor> {
   readonly #db: OnceDatabase<Transaction>;
   readonly #clock: Clock;
   readonly #key: string;
-  readonly #keepSeconds: number;
+  readonly #retentionSeconds: number;
   readonly #options: CallOptions;
   readonly #startMs: number;
   /** Whether the latest attempt has reached its COMMIT. An earlier error does not reveal whether the key exists. */
@@ -63,7 +63,7 @@ class OnceCall<Transaction extends StatementExecutor> {
     this.#db = db;
     this.#clock = clock;
     this.#key = key;
-    this.#keepSeconds = Math.ceil(keepMs / 1000);
+    this.#retentionSeconds = Math.ceil(keepMs / 1000);
     this.#options = { signal, timeoutMs };
     this.#startMs = clock.monotonicMs();
   }
@@ -94,7 +94,7 @@ class OnceCall<Transaction extends StatementExecutor> {
     this.#isCommitting = false;
     const claimed = await transaction.query(
       ONCE_SQL.take,
-      [this.#key, this.#keepSeconds, this.#graceSeconds],
+      [this.#key, this.#retentionSeconds, this.#graceSeconds],
       AS_ARRAYS,
     );
     let stored: StoredResult;

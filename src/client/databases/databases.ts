@@ -10,7 +10,7 @@ import { Client, type SharedResources } from '../client.ts';
 import type { ClientHost } from '../host.ts';
 import { readMigrationDirectory } from '../migrations/directory.ts';
 import { type MigrateOptions, emitMigrationWarning } from '../migrations/migrate.ts';
-import { isDatabaseName, throwUsage, resolveSettings, type ClientSettings } from '../options.ts';
+import { isDatabaseName, throwUsageError, resolveSettings, type ClientSettings } from '../options.ts';
 import { ConnectionLimit } from '../pool/connection-limit.ts';
 import { ParsedSqlCache } from '../parsing/parsed-sql.ts';
 import { expectKind } from '../transport/connection.ts';
@@ -57,17 +57,18 @@ export class Databases implements AsyncDisposable {
   constructor(options: ConnectManyOptions, host: ClientHost, isDirect = false, closed?: () => void) {
     const { maxTotalConnections: max = DEFAULT_TOTAL_CONNECTIONS, ...others } = options;
     if (!Number.isInteger(max) || max < 1 || max > MAX_TOTAL_CONNECTIONS)
-      throwUsage(`maxTotalConnections must be an integer from 1 to ${MAX_TOTAL_CONNECTIONS}, not ${String(max)}`);
+      throwUsageError(`maxTotalConnections must be an integer from 1 to ${MAX_TOTAL_CONNECTIONS}, not ${String(max)}`);
     for (const name of ['database', 'minConnections', 'reads', 'maxStalenessMs'])
-      if (name in options) throwUsage(`connectMany() does not accept the option "${name}"`, 'use connect() for that');
+      if (name in options)
+        throwUsageError(`connectMany() does not accept the option "${name}"`, 'use connect() for that');
     const settings = resolveSettings({ ...others, database: '*' }, isDirect);
     const finder = new LeaderFinder(host, settings.servers, settings.connectTimeoutMs);
     const sockets = settings.multiplex ? new PerNodeSockets(finder, host, settings.connectTimeoutMs) : undefined;
-    const [limit, lockLimit] = [new ConnectionLimit(max), new ConnectionLimit(max)];
+    const [limit, lockConnectionLimit] = [new ConnectionLimit(max), new ConnectionLimit(max)];
     this.#settings = settings;
     this.#host = host;
     this.#onClosed = closed;
-    this.#shared = { finder, sockets, limit, lockLimit, sqlCache: new ParsedSqlCache() };
+    this.#shared = { finder, sockets, limit, lockConnectionLimit, sqlCache: new ParsedSqlCache() };
     this.#streamContext = { host, finder, settings, sockets, streams: new Set() };
     this.cluster = new Cluster(host, finder, settings);
   }
@@ -80,8 +81,8 @@ export class Databases implements AsyncDisposable {
    */
   get(database: string, { create = this.#settings.create }: { readonly create?: boolean | undefined } = {}): Client {
     this.#checkOpen();
-    if (!isDatabaseName(database)) throwUsage('get() requires a database name, such as "tenant-1"');
-    if (typeof create !== 'boolean') throwUsage(`create must be true or false, not ${String(create)}`);
+    if (!isDatabaseName(database)) throwUsageError('get() requires a database name, such as "tenant-1"');
+    if (typeof create !== 'boolean') throwUsageError(`create must be true or false, not ${String(create)}`);
     const key = `${Number(create)}${database}`;
     let client = this.#clients.get(key)?.deref();
     if (client === undefined) {
@@ -115,10 +116,10 @@ export class Databases implements AsyncDisposable {
    *     const counts = await tenants.each({ match: 'tenant-*' }, db => db.sql`SELECT count(*) FROM user`);
    */
   async each<T>(options: EachOptions<T>, work: (db: Client, name: string) => PromiseLike<T>): Promise<Map<string, T>> {
-    return this.#each(options, async (db, name) => work(db, name));
+    return this.#forEachDatabase(options, async (db, name) => work(db, name));
   }
 
-  async #each<T>(
+  async #forEachDatabase<T>(
     options: EachOptions<T>,
     work: (db: Client, name: string, signal: AbortSignal) => Promise<T>,
   ): Promise<Map<string, T>> {
@@ -138,7 +139,7 @@ export class Databases implements AsyncDisposable {
     const directory = await readMigrationDirectory(folder);
     const { applying, warning = emitMigrationWarning } = { ...options };
     const warned = new Set<string>();
-    return this.#each(options, (db, database, signal) =>
+    return this.#forEachDatabase(options, (db, database, signal) =>
       db.migrateFrom(directory, {
         ...options,
         signal,

@@ -5,7 +5,7 @@ import { DqliteError, messageOf, type ErrorCode } from '../../base/lib/errors.ts
 import { missingDatabaseText, nameMatcher, patternError } from '../../base/lib/name-pattern.ts';
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import type { Cluster, DatabaseSummary } from '../admin/cluster.ts';
-import { throwUsage } from '../options.ts';
+import { throwUsageError } from '../options.ts';
 import type { CallOptions } from '../types.ts';
 
 export interface EachOptions<T = unknown> {
@@ -69,7 +69,7 @@ export class DatabasesError extends DqliteError {
 /** Lists the matching databases that the client may read, sorted by name. Rejects with DqliteError. */
 export async function listMatching(cluster: Cluster, match: string, options?: CallOptions): Promise<DatabaseSummary[]> {
   const problem = patternError(match);
-  if (problem !== undefined) throwUsage(problem);
+  if (problem !== undefined) throwUsageError(problem);
   const matches = nameMatcher(match);
   return (await cluster.databases(options)).filter(({ name }) => matches(name));
 }
@@ -88,7 +88,7 @@ export async function eachDatabase<T>(
   work: (name: string, signal: AbortSignal) => Promise<T>,
 ): Promise<Map<string, T>> {
   if (!Number.isInteger(concurrency) || concurrency < 1 || concurrency > MAX_CONCURRENCY)
-    throwUsage(`concurrency must be an integer from 1 to ${MAX_CONCURRENCY}, not ${String(concurrency)}`);
+    throwUsageError(`concurrency must be an integer from 1 to ${MAX_CONCURRENCY}, not ${String(concurrency)}`);
   const results = new Map<string, T>();
   const errors = new Map<string, unknown>();
   const unfinished = new Set(names);

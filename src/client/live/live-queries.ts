@@ -3,7 +3,7 @@
  * it, so results never queue up. After a reconnect, each query sends the newest log index that the client has seen.
  */
 
-import { encodeUtf8, Reader, Writer } from '../../base/lib/bytes.ts';
+import { encodeUtf8, ByteReader, ByteWriter } from '../../base/lib/bytes.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import { isFromOtherCluster, parseToken } from '../../protocol/read-token.ts';
 import { feature, liveAction, MAX_LIVE_BYTES, ParameterTuple, responseType } from '../../protocol/wire/index.ts';
@@ -96,13 +96,13 @@ export class ClientLiveQueries {
   #createQuery({ plan, parameters: values }: BoundSql, controller: AbortController): LiveQuery {
     const { sql, bytes } = plan;
     if (!plan.isRead) throw new DqliteError('USAGE', 'a live query must be a SELECT statement', { sql });
-    const writer = new Writer();
+    const writer = new ByteWriter();
     writeParameters(writer, values, 1, this.#source.dateParameters);
     if (bytes.length + writer.offset > MAX_LIVE_BYTES - HEADER_BYTES) {
       const message = `the SQL and the parameters of a live query must be less than ${MAX_LIVE_BYTES - HEADER_BYTES} bytes`;
       throw new DqliteError('USAGE', message, { sql });
     }
-    const parameters = ParameterTuple.decode(new Reader(writer.copy()), 1);
+    const parameters = ParameterTuple.decode(new ByteReader(writer.copy()), 1);
     return {
       id: ++this.#lastId,
       sql: bytes,

@@ -34,7 +34,7 @@ export interface MessageSource {
   /** Runs a query on the leader. */
   read(sql: string, parameters: readonly Parameter[], signal: AbortSignal): AsyncIterable<unknown>;
   /** Makes the client's later reads include all writes up to `token` or, if it is omitted, up to now. */
-  markSeen(token?: string): Promise<void> | undefined;
+  requireReadsAfter(token?: string): Promise<void> | undefined;
 }
 
 /** Called when the channel may have a new message. The channel has no unread message up to the position `upTo`. */
@@ -102,7 +102,7 @@ export class MessageFeed {
   /** Reads a batch of messages, starting at `id`. The text is included only for messages on `channel`. */
   async readSince(id: number, channel: string): Promise<StoredMessage[]> {
     const rows = await this.#read(SELECT_SINCE, [channel, id], true);
-    await this.#source.markSeen();
+    await this.#source.requireReadsAfter();
     return rows;
   }
 
@@ -133,7 +133,7 @@ export class MessageFeed {
       // Only the last event of a large commit has a read token.
       isComplete &&= !event.partial && !event.reset && event.schema.length === 0;
       if (isComplete && event.changes.length > 0) {
-        await this.#source.markSeen(event.position);
+        await this.#source.requireReadsAfter(event.position);
         isComplete = this.#append(event);
       }
       if (isComplete || event.partial) continue;

@@ -46,7 +46,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   #deliveredPosition: MessagePosition | undefined;
   readonly #pending = new Queue<PendingNotification>();
   /** The generation of the feed's buffer in which `#readPosition` is known to be valid. */
-  #generation = -1;
+  #bufferGeneration = -1;
   /** Serializes calls of `next`. */
   #lastNextCall: Promise<unknown>;
   #stopWaiting: (() => void) | undefined = undefined;
@@ -86,7 +86,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   /** Advances past messages on other channels. A subscription that resumed before them would report a gap once they are pruned. */
   #skipOtherChannels(): void {
     const feed = this.#feed;
-    if (this.#isClosed || this.#pending.length > 0 || this.#generation !== feed.generation) return;
+    if (this.#isClosed || this.#pending.length > 0 || this.#bufferGeneration !== feed.generation) return;
     if (this.#isWaiting && feed.newest.id > this.#readPosition!.id) this.#readPosition = feed.newest;
     for (;;) {
       const next = feed.getBuffered(this.#readPosition!.id + 1);
@@ -103,23 +103,24 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     if (this.#readPosition !== undefined) return;
     const { generation } = feed;
     this.#deliveredPosition = this.#readPosition = await feed.readNewest();
-    this.#generation = generation;
+    this.#bufferGeneration = generation;
   }
 
   next(): Promise<IteratorResult<Notification<T>, undefined>> {
-    const result = this.#lastNextCall.then(() => this.#next());
+    const result = this.#lastNextCall.then(() => this.#nextNotification());
     this.#lastNextCall = result.catch(() => {});
     return result;
   }
 
-  async #next(): Promise<IteratorResult<Notification<T>, undefined>> {
+  async #nextNotification(): Promise<IteratorResult<Notification<T>, undefined>> {
     const feed = this.#feed;
     while (!this.#isClosed) {
       const pending = this.#pending.shift();
       if (pending !== undefined) return { done: false, value: this.#deliver(pending) };
       this.#deliveredPosition = this.#readPosition;
       if (feed.endReason !== undefined) this.#close(feed.endReason.error);
-      else if (this.#generation !== feed.generation || !feed.hasAllAfter(this.#readPosition!)) await this.#catchUp();
+      else if (this.#bufferGeneration !== feed.generation || !feed.hasAllAfter(this.#readPosition!))
+        await this.#catchUp();
       else if (!this.#readBuffer()) await this.#waitForMessage();
     }
     const error = this.#error;
@@ -194,7 +195,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     } else {
       for (const row of rows) if (row.id > id) this.#consume(row);
     }
-    this.#generation = generation;
+    this.#bufferGeneration = generation;
   }
 
   /** Closes the subscription after a failed read. If the feed has ended, reports the feed's error instead. */

@@ -4,7 +4,7 @@
  */
 
 import type { Clock } from '../../base/host/types.ts';
-import { Reader, Writer } from '../../base/lib/bytes.ts';
+import { ByteReader, ByteWriter } from '../../base/lib/bytes.ts';
 import { FrameParser, ParameterTuple } from '../../protocol/wire/index.ts';
 import { CollectingCall } from '../transport/call.ts';
 import { MAX_SCHEMA_0_PARAMETERS, writeParameters } from '../values/parameters.ts';
@@ -20,13 +20,13 @@ export interface LocalReader {
 }
 
 /** The total time that reads may take in one turn of the event loop. */
-const MAX_TURN_MS = 10;
+const MAX_READ_MS_PER_TURN = 10;
 
 export class DirectReads {
   readonly #reader: LocalReader;
   readonly #clock: Clock;
   readonly #settings: ClientSettings;
-  readonly #writer = new Writer();
+  readonly #writer = new ByteWriter();
   /** When the first read of this turn of the event loop began; undefined if there was none. */
   #turnStartMs: number | undefined = undefined;
   #nextTurn: Promise<void> = Promise.resolve();
@@ -49,7 +49,7 @@ export class DirectReads {
         });
       });
     }
-    return nowMs - this.#turnStartMs < MAX_TURN_MS ? undefined : this.#nextTurn;
+    return nowMs - this.#turnStartMs < MAX_READ_MS_PER_TURN ? undefined : this.#nextTurn;
   }
 
   /** Runs a read. Returns undefined if a server must run it. */
@@ -58,7 +58,7 @@ export class DirectReads {
     writer.clear();
     const schema = parameters.length > MAX_SCHEMA_0_PARAMETERS ? 1 : 0;
     writeParameters(writer, parameters, schema, this.#settings.dateParameters);
-    const tuple = ParameterTuple.decode(new Reader(writer.bytes, 0, writer.offset), schema);
+    const tuple = ParameterTuple.decode(new ByteReader(writer.bytes, 0, writer.offset), schema);
     const rows = this.#reader.query(plan.bytes, !this.#settings.doubleQuotedStrings, tuple);
     if (rows === undefined) return undefined;
     const call = new CollectingCall(plan, format);

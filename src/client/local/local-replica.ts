@@ -33,7 +33,7 @@ export interface EmbeddedNode {
     /** Resolves when the node has applied a log entry, or after `timeoutMs`. */
     reach(index: number, timeoutMs: number): Promise<ReplicaPosition>;
     /** Asks the leader to announce each commit immediately, until the returned function is called. */
-    addReader(): () => void;
+    addLocalReader(): () => void;
   };
   /** Undefined if all reads run in the node's thread. */
   readonly localReader?: LocalReader | undefined;
@@ -97,7 +97,7 @@ export class LocalReplica {
     this.#host = host;
     this.#node = node;
     this.#finder = finder;
-    this.#removeReader = node.replica.addReader();
+    this.#removeReader = node.replica.addLocalReader();
     this.#directReads = node.localReader && new DirectReads(node.localReader, host.clock, settings);
     const local = {
       minConnections: 0,
@@ -157,7 +157,7 @@ export class LocalReplica {
    * Must be called when the client has received data that did not come from the replica. The data is as new as `token` or, if
    * that is undefined, as the leader's. Reads go to the leader until the replica has caught up.
    */
-  async markSeen(token: string | undefined): Promise<void> {
+  async requireReadsAfter(token: string | undefined): Promise<void> {
     const parsed = token === undefined ? undefined : parseToken(token);
     if (parsed !== undefined && !this.#hasReached(parsed)) await this.#waitForIndex(parsed.index, CHECK_INTERVAL_MS);
     if (parsed === undefined || !this.#hasReached(parsed)) this.#lastWriteMs = this.#host.clock.monotonicMs();
@@ -197,7 +197,7 @@ export class LocalReplica {
   }
 
   /** Adds the replica's staleness to a NO_LEADER error, if that was why the read needed the leader. */
-  withStaleness(plan: ParsedSql, error: DqliteError): DqliteError {
+  withStalenessNote(plan: ParsedSql, error: DqliteError): DqliteError {
     if (!plan.isRead || plan.needsLeader || this.isFresh || error.code !== 'NO_LEADER') return error;
     const age = this.stalenessMs === Infinity ? 'is unknown' : `is ${Math.round(this.stalenessMs)} ms`;
     const { hint, cause } = error;
@@ -230,7 +230,7 @@ export class LocalReplica {
   async #poll(): Promise<void> {
     const { clock } = this.#host;
     await this.#pollLeader();
-    if (this.#unappliedCommits.length > 0) await this.#pollNode();
+    if (this.#unappliedCommits.length > 0) await this.#pollAppliedIndex();
     if (this.#isClosed) return this.#disconnect();
     const pauseMs = Math.min(Math.max(this.#node.maxStalenessMs / 4, MIN_POLL_INTERVAL_MS), MAX_POLL_INTERVAL_MS);
     this.#timer = clock.setTimer(pauseMs, () => void this.#poll());
@@ -242,7 +242,7 @@ export class LocalReplica {
       this.#leaderConnection ??= await this.#finder.connect();
       if (!(await this.#supportsReadIndex(this.#leaderConnection))) return;
       const ms = clock.monotonicMs();
-      const reply = await this.#leaderConnection.callWithin(clock, RESPONSE_TIMEOUT_MS, {
+      const reply = await this.#leaderConnection.callWithTimeout(clock, RESPONSE_TIMEOUT_MS, {
         kind: 'readIndex',
         id: this.#node.id,
       });
@@ -261,17 +261,17 @@ export class LocalReplica {
     if (this.#readIndexConnection === leader) return true;
     const { clock } = this.#host;
     const hello = { kind: 'client', id: EXTENSION_ID, features: feature.report } as const;
-    const welcome = await leader.callWithin(clock, RESPONSE_TIMEOUT_MS, hello);
+    const welcome = await leader.callWithTimeout(clock, RESPONSE_TIMEOUT_MS, hello);
     if (welcome.kind === 'welcome' && (welcome.features ?? 0) !== 0) this.#readIndexConnection = leader;
     else {
-      const named = await leader.callWithin(clock, RESPONSE_TIMEOUT_MS, { kind: 'leader' });
+      const named = await leader.callWithTimeout(clock, RESPONSE_TIMEOUT_MS, { kind: 'leader' });
       if (named.kind !== 'server' || named.address !== leader.memberAddress)
         throw new DqliteError('NOT_LEADER', 'not leader');
     }
     return this.#readIndexConnection === leader;
   }
 
-  async #pollNode(): Promise<void> {
+  async #pollAppliedIndex(): Promise<void> {
     await this.#waitForIndex(0, 0);
     const appliedIndex = this.#position.index;
     for (const { ms, index } of this.#unappliedCommits) if (index <= appliedIndex) this.#upToDateAtMs = ms;

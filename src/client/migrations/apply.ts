@@ -33,11 +33,11 @@ export interface ApplyContext {
 
 type ForeignKeysSetting = 'on' | 'off';
 
-const COUNT_VIOLATIONS = '(SELECT count(*) FROM pragma_foreign_key_check)';
-const FIND_UPDATE_ACTION = `SELECT 1 FROM sqlite_master AS t, pragma_foreign_key_list(t.name) AS k
+const COUNT_VIOLATIONS_SQL = '(SELECT count(*) FROM pragma_foreign_key_check)';
+const FIND_UPDATE_ACTION_SQL = `SELECT 1 FROM sqlite_master AS t, pragma_foreign_key_list(t.name) AS k
   WHERE t.type = 'table' AND k.on_update NOT IN ('NO ACTION', 'RESTRICT') LIMIT 1`;
 /** With a trigger or ON CONFLICT REPLACE, any write may delete or update other rows. */
-const FIND_INDIRECT_CHANGE = `SELECT 1 FROM sqlite_master WHERE type = 'trigger' OR sql LIKE '%CONFLICT%REPLACE%' LIMIT 1`;
+const FIND_INDIRECT_CHANGE_SQL = `SELECT 1 FROM sqlite_master WHERE type = 'trigger' OR sql LIKE '%CONFLICT%REPLACE%' LIMIT 1`;
 const RETRY_DELAY_MS = 100;
 const TRANSIENT_CODES: ReadonlySet<string> = new Set(['CONNECTION', 'NOT_LEADER', 'NO_LEADER', 'LEADERSHIP_LOST']);
 const DOUBLE_QUOTED_STRING_ERROR = /no such column: ("[^]*") - should this be a string literal/;
@@ -91,7 +91,7 @@ async function runWithForeignKeys(
   try {
     return await run(first);
   } catch (error) {
-    const finding = check?.parseFinding(error);
+    const finding = check?.reuseFromError(error);
     if (finding === undefined) {
       if (second === undefined || !isForeignKeyError(error)) throw error;
       return run(second, second === 'on' ? `${warningPrefix} leave orphaned rows` : undefined);
@@ -129,8 +129,8 @@ async function chooseForeignKeySettings(
     inFile.test(sql) || (await db.query(inSchema, [], { ...call, rows: 'array' })).length > 0;
   const mayTriggerAction =
     mayDelete ||
-    (mayUpdate && (await has(/\bON\s+UPDATE\s+(?:CASCADE|SET)\b/i, FIND_UPDATE_ACTION))) ||
-    ((mayUpdate || mayInsert) && (await has(/\b(?:TRIGGER|REPLACE)\b/i, FIND_INDIRECT_CHANGE)));
+    (mayUpdate && (await has(/\bON\s+UPDATE\s+(?:CASCADE|SET)\b/i, FIND_UPDATE_ACTION_SQL))) ||
+    ((mayUpdate || mayInsert) && (await has(/\b(?:TRIGGER|REPLACE)\b/i, FIND_INDIRECT_CHANGE_SQL)));
   if (!mayTriggerAction) return ['on', 'off'];
   return format === 'Diesel' || format === 'Flyway' ? ['off'] : ['off', 'on'];
 }
@@ -156,17 +156,17 @@ function buildTransaction(
   const count = (sign: string): string =>
     keys === 'on'
       ? ''
-      : `UPDATE ${RECORDS_TABLE} SET orphans = orphans ${sign} ${COUNT_VIOLATIONS} WHERE ${recordCondition};`;
+      : `UPDATE ${RECORDS_TABLE} SET orphans = orphans ${sign} ${COUNT_VIOLATIONS_SQL} WHERE ${recordCondition};`;
   // Inside a transaction, the only effect of this PRAGMA is that DROP TABLE fails if it would change rows in child
   // tables (design rules, "Foreign keys that stay on").
   const body = statements.flatMap(statement =>
     keys === 'on' && statement.head.startsWith('DROP TABLE')
       ? `PRAGMA foreign_keys=OFF; ${statement.text} PRAGMA foreign_keys=ON;`
-      : [withoutRows(statement.text, recordCondition), ...(check?.statementsAfter(statement) ?? [])],
+      : [withoutResultRows(statement.text, recordCondition), ...(check?.statementsAfter(statement) ?? [])],
   );
   return [
     'BEGIN IMMEDIATE;',
-    recorder.claimSql(migration),
+    recorder.prologueSql(migration),
     count('-'),
     check?.setupSql ?? '',
     ...body,
@@ -174,7 +174,7 @@ function buildTransaction(
     statements.some(({ head }) => head.includes('IGNORE_CHECK')) ? 'PRAGMA ignore_check_constraints=OFF;' : '',
     count('+'),
     check?.verifySql ?? '',
-    recorder.finishSql(migration),
+    recorder.epilogueSql(migration),
     'COMMIT',
   ].join('\n');
 }
@@ -183,7 +183,7 @@ function buildTransaction(
  * Rewrites a statement to return no rows, as scripts require (wire spec section 3.5). Queries still run to completion, because
  * some are designed to fail on bad data. `recordCondition` selects this migration's record.
  */
-function withoutRows(text: string, recordCondition: string): string {
+function withoutResultRows(text: string, recordCondition: string): string {
   const { verb, isRead, returning } = scanSql(text).statements[0]!;
   if (returning) {
     const clause = wordsOf(text).findLast(({ keyword }) => keyword === 'returning');

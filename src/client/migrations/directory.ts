@@ -3,7 +3,7 @@
 import path from 'node:path';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { mayReverse } from './effects.ts';
-import { listEntries, externalMigration, readMigration, readText, type DirEntry } from './files.ts';
+import { listEntries, nonSqlMigration, readMigration, readText, type DirEntry } from './files.ts';
 import {
   compare,
   compareNumbered,
@@ -107,7 +107,7 @@ function classifyLeftover(entry: DirEntry, reason: string): IgnoredEntry {
 }
 
 function codeMigration(entry: DirEntry, format: ToolFormat): Migration {
-  return externalMigration(entry, format, {
+  return nonSqlMigration(entry, format, {
     reason: 'is not an SQL file',
     hint: 'run it with its own tool and mark it as applied with --baseline, rewrite it in SQL, or move it out of the directory',
   });
@@ -305,7 +305,7 @@ function classifyUnrecognized(entry: DirEntry, isWrangler: boolean, migrations: 
   if (leadingNumber(name) === undefined) {
     if (isWrangler && SQL_FILE.test(name)) {
       const reason = 'has no number, but wrangler would apply it';
-      return externalMigration(entry, 'plain', { reason, hint: 'give it a number, or move it out of the directory' });
+      return nonSqlMigration(entry, 'plain', { reason, hint: 'give it a number, or move it out of the directory' });
     }
     return classifyLeftover(entry, 'has no number at the start of its name');
   }
@@ -318,7 +318,7 @@ function classifyUnrecognized(entry: DirEntry, isWrangler: boolean, migrations: 
   if (!mayBeMigration(entry, migrations))
     return ignoredEntry(entry, 'is a subdirectory without migration.sql or up.sql', true);
   const reason = 'is a directory without migration.sql or up.sql';
-  return externalMigration(entry, 'plain', { reason, hint: 'rename its SQL file, or move it out of the directory' });
+  return nonSqlMigration(entry, 'plain', { reason, hint: 'rename its SQL file, or move it out of the directory' });
 }
 
 /** Whether a subdirectory may be a migration. One like `2025-retired` is not, if it has numbered files or an out-of-sequence number. */

@@ -67,7 +67,7 @@ export async function readMigration(root: string, file: string, name: string, fo
 }
 
 /** Returns a migration that only another tool can run. */
-export function externalMigration(
+export function nonSqlMigration(
   { name, file }: DirEntry,
   format: ToolFormat,
   rejection: MigrationRejection,

@@ -10,7 +10,7 @@ import { readMigrationDirectory, type MigrationDirectory } from './directory.ts'
 import { readHistory, RECORDS_TABLE } from './history.ts';
 import { compareVersions, flywayVersion, type Migration } from './migration.ts';
 import { isProblem, buildPlan, type MigrationStatus, type MigrationStep } from './plan.ts';
-import { RECORDS_DEFINITION, MigrationRecorder } from './records.ts';
+import { CREATE_RECORDS_SQL, MigrationRecorder } from './records.ts';
 
 export interface MigrationStatusOptions extends CallOptions {
   /** Other tools' history tables, or `user_version`, to ignore because they are unrelated to this directory. */
@@ -74,7 +74,7 @@ export async function migrate(
       if (migration!.warning !== undefined) warn(`the migration ${name} ${migration!.warning}`);
     const names = steps.map(({ name }) => name);
     if (dryRun || steps.length === 0) return [...applied, ...names];
-    await withHelperTable({ exec: sql => db.exec(sql, [], call) }, RECORDS_TABLE, RECORDS_DEFINITION, async () =>
+    await withHelperTable({ exec: sql => db.exec(sql, [], call) }, RECORDS_TABLE, CREATE_RECORDS_SQL, async () =>
       db.query(`SELECT 1 FROM ${RECORDS_TABLE} LIMIT 1`, [], { ...call, rows: 'array' }),
     );
     const recorder = new MigrationRecorder(plan, history.tables);

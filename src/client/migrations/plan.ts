@@ -70,11 +70,11 @@ export function buildPlan(directory: MigrationDirectory, history: AppliedHistory
   const recorded = new Set(withFile.keys());
   const names = new Set(history.records.keys());
   const all = history.tools.map(tool => ({ ...tool, ...matchHistory(tool, migrations, recorded, names) }));
-  const related = all.filter(({ isRelated }) => isRelated);
+  const related = all.filter(({ tracksDirectory }) => tracksDirectory);
   const known = migrations.map(migration => withFile.get(migration) ?? stepFromToolHistory(migration, related));
-  const steps = checkPending(withFlywayBaseline(known));
+  const steps = validatePendingSteps(withFlywayBaseline(known));
   const unrelated = [
-    ...all.filter(({ isRelated, rows }) => !isRelated && rows.length > 0).map(({ table }) => table.name),
+    ...all.filter(({ tracksDirectory, rows }) => !tracksDirectory && rows.length > 0).map(({ table }) => table.name),
     ...history.unknownSources,
   ];
   // Once dqlite-node has its own records, the leftovers of earlier tools do not matter.
@@ -102,9 +102,9 @@ export function buildPlan(directory: MigrationDirectory, history: AppliedHistory
         };
       }),
     ],
-    tools: all.filter(({ isRelated, tool, table, rows }) => {
+    tools: all.filter(({ tracksDirectory, tool, table, rows }) => {
       const isDefault = table.name === tool.table && tool.keyOf(first) !== undefined;
-      return isRelated || (isDefault && (rows.length === 0 || tool.autoCreate?.format === first.format));
+      return tracksDirectory || (isDefault && (rows.length === 0 || tool.autoCreate?.format === first.format));
     }),
   };
 }
@@ -184,7 +184,7 @@ function uniqueVersion(migration: Migration): string | undefined {
 }
 
 /** Validates all pending migrations before any of them runs. */
-function checkPending(steps: readonly MigrationStep[]): MigrationStep[] {
+function validatePendingSteps(steps: readonly MigrationStep[]): MigrationStep[] {
   const newest = steps.findLastIndex(({ state, migration }) => state === 'applied' && !isRepeatable(migration!));
   const newestRecorded = steps.findLastIndex(({ isRecorded }) => isRecorded);
   return steps.map((step, i) => {

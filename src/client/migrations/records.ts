@@ -7,7 +7,7 @@ import type { MigrationPlan, MigrationStep } from './plan.ts';
 import { TOOLS } from './tools.ts';
 
 export const ORPHANS_MESSAGE = 'rows have lost the rows that they refer to';
-export const RECORDS_DEFINITION: string = `CREATE TABLE IF NOT EXISTS ${RECORDS_TABLE} (name TEXT PRIMARY KEY, checksum TEXT NOT NULL,
+export const CREATE_RECORDS_SQL: string = `CREATE TABLE IF NOT EXISTS ${RECORDS_TABLE} (name TEXT PRIMARY KEY, checksum TEXT NOT NULL,
   at TEXT NOT NULL DEFAULT CURRENT_TIMESTAMP, orphans INTEGER NOT NULL DEFAULT 0 CONSTRAINT "${ORPHANS_MESSAGE}" CHECK (orphans <= 0)) WITHOUT ROWID`;
 
 type HistoryTarget = Pick<ToolHistory, 'tool' | 'table'>;
@@ -42,7 +42,7 @@ export class MigrationRecorder {
   }
 
   /** Returns the transaction's first statements. They violate a constraint if another instance or tool has applied the migration. */
-  claimSql(migration: Migration): string {
+  prologueSql(migration: Migration): string {
     const { name, checksum } = migration;
     const outdated = `DELETE FROM ${RECORDS_TABLE} WHERE name = ${quoteText(name)} AND checksum <> '${checksum}';`;
     const conditions = this.#targets.map(target => isRecordedSql(target, migration));
@@ -55,7 +55,7 @@ export class MigrationRecorder {
   }
 
   /** Returns the closing statements of a migration's transaction. */
-  finishSql(migration: Migration): string {
+  epilogueSql(migration: Migration): string {
     const targets = this.#targets.filter(target => !touchesHistoryTable(migration, target));
     return targets.map(target => toolRecordSql(target, migration)).join('\n');
   }

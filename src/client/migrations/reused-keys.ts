@@ -122,7 +122,7 @@ export class ReusedKeyCheck {
   }
 
   /** Returns the kind of reuse and the table, if this check caused the error. */
-  parseFinding(error: unknown): { readonly reuse: ReuseKind; readonly table: string } | undefined {
+  reuseFromError(error: unknown): { readonly reuse: ReuseKind; readonly table: string } | undefined {
     const match =
       error instanceof DqliteError && new RegExp(`failed: ${STATE_TABLE} (\\w+) (\\d+)`).exec(error.message);
     return match ? { reuse: match[1] as ReuseKind, table: this.#keys[Number(match[2])]!.table } : undefined;
@@ -154,7 +154,7 @@ function toParentKey({ child, parent, pairs, columns }: ForeignKey, dropped: rea
       [],
   );
   const nonKeyColumns = columns.flatMap(([name, , value]) =>
-    key.includes(name) || dropped.includes(foldCase(name)) || isComputed(value) ? [] : name,
+    key.includes(name) || dropped.includes(foldCase(name)) || isComputedDefault(value) ? [] : name,
   );
   if (key.length < sorted.length || nonKeyColumns.length === 0) return undefined;
   return {
@@ -166,7 +166,7 @@ function toParentKey({ child, parent, pairs, columns }: ForeignKey, dropped: rea
 }
 
 /** Whether a column's default is computed, like the current time, so that it differs when the same row is inserted again. */
-const isComputed = (defaultValue: string | null): boolean =>
+const isComputedDefault = (defaultValue: string | null): boolean =>
   wordsOf(defaultValue ?? '').some(({ keyword }) => keyword === '(' || keyword.startsWith('current_'));
 
 const joinColumns = (names: readonly string[], separator: string, text: (name: string, i: number) => string): string =>

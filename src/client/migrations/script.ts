@@ -1,7 +1,7 @@
 /** Turns the SQL of a migration into statements that can run in one transaction, together with its record. */
 
 import { foreignKeysSetting, pragmaOf, type Pragma } from '../../base/sql/pragma.ts';
-import { foldUpper } from '../../base/sql/quote.ts';
+import { toAsciiUpper } from '../../base/sql/quote.ts';
 import { nextScanState, type ScanState } from '../../base/sql/statements.ts';
 import { tokenAt } from '../../base/sql/tokens.ts';
 import type { MigrationRejection } from './migration.ts';
@@ -101,7 +101,7 @@ function splitScript(sql: string): { all: MigrationStatement[]; isComplete: bool
       stage = next === 'end' ? 'none' : next;
       if (next === 'end') finish(sql.slice(start, end));
       if (stage === 'none') continue;
-      if (head.length < HEAD_TOKENS) head.push(foldUpper(sql.slice(token.start, end)));
+      if (head.length < HEAD_TOKENS) head.push(toAsciiUpper(sql.slice(token.start, end)));
       if (token.kind === 'word' && head[0] !== 'CREATE') {
         mayDelete ||= /^(?:DELETE|REPLACE)$/i.test(sql.slice(token.start, end)) || head.join(' ') === 'DROP TABLE';
       }

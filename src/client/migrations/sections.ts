@@ -5,7 +5,7 @@ import { tokenAt, tokensOf } from '../../base/sql/tokens.ts';
 import { mayReverse } from './effects.ts';
 import type { ToolFormat, MigrationRejection } from './migration.ts';
 
-export interface Sections {
+export interface UpSection {
   /** Undefined if the file has no markers. */
   readonly format: ToolFormat | undefined;
   readonly sql: string;
@@ -53,7 +53,7 @@ const UNSUPPORTED_DIRECTIVES: readonly (readonly [directive: RegExp, what: strin
   [/^--\s*liquibase formatted sql\b/i, 'Liquibase'],
 ];
 
-export function splitSections(text: string): Sections {
+export function splitSections(text: string): UpSection {
   const comments = commentsOf(text);
   const markers = MARKERS.find(({ up, down }) =>
     comments.some(comment => up.test(comment.text) || down.test(comment.text)),
@@ -69,7 +69,7 @@ export function splitSections(text: string): Sections {
   return sections;
 }
 
-function splitAtToolMarkers(text: string, comments: readonly Comment[], { format, up, down }: Markers): Sections {
+function splitAtToolMarkers(text: string, comments: readonly Comment[], { format, up, down }: Markers): UpSection {
   const markers = comments.filter(comment => up.test(comment.text) || down.test(comment.text));
   const ups = markers.flatMap((marker, i) =>
     up.test(marker.text) ? [text.slice(marker.end, markers[i + 1]?.start)] : [],
@@ -87,7 +87,7 @@ function splitAtToolMarkers(text: string, comments: readonly Comment[], { format
   return { ...sections, rejection: { reason, hint: 'correct the markers in the file' } };
 }
 
-function splitWithoutToolMarkers(text: string, comments: readonly Comment[]): Sections {
+function splitWithoutToolMarkers(text: string, comments: readonly Comment[]): UpSection {
   const hasUp = comments.some(comment => UP_MARKER.test(comment.text));
   const first = comments.find(comment => STARTS_WITH_DOWN.test(comment.text));
   const downMarker = comments.find(comment => DOWN_MARKER.test(comment.text));
@@ -107,7 +107,7 @@ function splitWithoutToolMarkers(text: string, comments: readonly Comment[]): Se
     const hint = `put the down section last, after a "-- Down" line; if this is an ordinary comment, ${remedy}`;
     return { format, sql, rejection: { reason, hint } };
   }
-  if (cut !== undefined && isCutAmbiguous(text, cut, hasUp)) {
+  if (cut !== undefined && isDownMarkerAmbiguous(text, cut, hasUp)) {
     const warning = `ends at ${describeComment(text, cut)}, and the SQL after it is skipped as a down section. If this is an ordinary comment, put that SQL in a new migration`;
     return { format, sql, warning };
   }
@@ -117,7 +117,7 @@ function splitWithoutToolMarkers(text: string, comments: readonly Comment[]): Se
 }
 
 /** Whether the comment at which the file is cut may be ordinary prose instead of a down marker, with SQL after it. */
-function isCutAmbiguous(text: string, cut: Comment, hasUp: boolean): boolean {
+function isDownMarkerAmbiguous(text: string, cut: Comment, hasUp: boolean): boolean {
   const isMarker = DOWN_MARKER.test(cut.text);
   if (isMarker && hasUp) return false;
   const { statements } = scanSql(text.slice(cut.end));

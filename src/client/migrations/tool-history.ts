@@ -18,7 +18,7 @@ export interface ToolMatch extends MigrationRejection {
 
 export interface ToolMatches {
   /** Whether the table tracks the migrations in this directory. */
-  readonly isRelated: boolean;
+  readonly tracksDirectory: boolean;
   /** Migrations without an entry are pending. */
   readonly byMigration: ReadonlyMap<Migration, ToolMatch>;
   /** The keys of failed migrations that have no file. */
@@ -34,7 +34,7 @@ export function matchHistory(
 ): ToolMatches {
   const { tool, table, rows } = history;
   const keyed = migrations.filter(migration => tool.keyOf(migration) !== undefined);
-  const matches = pairRows(history, keyed);
+  const matches = matchHistoryRows(history, keyed);
   const matched = new Set(matches.values());
   const ownKeys = new Set(
     keyed.filter(migration => recorded.has(migration)).map(migration => matches.get(migration)?.key),
@@ -54,9 +54,9 @@ export function matchHistory(
     if (finding !== undefined)
       byMigration.set(migration, { ...finding, reason: finding.reason.replace('TABLE', source) });
   }
-  const isRelated = matches.size > 0 || [...byMigration.values()].some(({ state }) => state === 'applied');
+  const tracksDirectory = matches.size > 0 || [...byMigration.values()].some(({ state }) => state === 'applied');
   return {
-    isRelated,
+    tracksDirectory,
     byMigration,
     failed: withoutFile.filter(({ state }) => state === 'failed').map(({ key }) => key),
   };
@@ -90,7 +90,10 @@ const normalizeKey = (key: string | undefined): string | undefined =>
   key !== undefined && /^[\d.]+$/.test(key) ? key.replaceAll(/\b0+(?=\d)|(?:\.0+)+$/g, '') : key;
 
 /** Pairs each migration with at most one row, and each row with at most one migration. */
-function pairRows({ tool, rows }: ToolHistory, migrations: readonly Migration[]): Map<Migration, ToolHistoryRow> {
+function matchHistoryRows(
+  { tool, rows }: ToolHistory,
+  migrations: readonly Migration[],
+): Map<Migration, ToolHistoryRow> {
   const byKey: KeyExtractors = [({ key }) => normalizeKey(key)!, migration => normalizeKey(tool.keyOf(migration))];
   const matches = new Map<Migration, ToolHistoryRow>();
   // Prefer `applied` rows, because a migration that failed and then succeeded has a row in each state.

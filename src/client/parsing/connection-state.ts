@@ -2,7 +2,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { appliedPragma, parsePragmaBoolean } from '../../base/sql/pragma.ts';
-import { isTransactionControl, type StatementText } from '../../base/sql/statements.ts';
+import { isTransactionControl, type StatementInfo } from '../../base/sql/statements.ts';
 import { findCounterFunction, splitStatements } from '../../base/sql/words.ts';
 import { objectUses, type ObjectName } from './object-use.ts';
 
@@ -36,7 +36,7 @@ const NO_STATE_USE: ConnectionStateUse = { hazard: undefined, created: [] };
 const RESERVE_HINT = 'reserve() for a dedicated connection';
 export const TEMPORARY_HINT: string = `use ${RESERVE_HINT}, or transaction()`;
 
-export function analyzeConnectionStateUse(sql: string, statements: readonly StatementText[]): ConnectionStateUse {
+export function analyzeConnectionStateUse(sql: string, statements: readonly StatementInfo[]): ConnectionStateUse {
   const setting = statements.some(({ verb }) => verb === 'PRAGMA' || verb === 'EXPLAIN')
     ? changedSetting(sql)
     : undefined;
@@ -68,7 +68,7 @@ export function analyzeConnectionStateUse(sql: string, statements: readonly Stat
 
 /** The error for SQL that leaves a pooled connection in a transaction. With `hasRun`, the client has rolled it back. */
 export function transactionLeftOpenError(
-  { sql, statements }: { readonly sql: string; readonly statements: readonly StatementText[] },
+  { sql, statements }: { readonly sql: string; readonly statements: readonly StatementInfo[] },
   hasRun: boolean,
 ): DqliteError {
   const message = `${statements[0]!.verb}: a transaction needs a single connection, but calls share a connection pool`;

@@ -2,12 +2,12 @@
 
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { isTransactionControl, scanSql, type StatementKind, type StatementText } from '../../base/sql/statements.ts';
+import { isTransactionControl, scanSql, type StatementKind, type StatementInfo } from '../../base/sql/statements.ts';
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import type { NamedParameters, Parameter } from '../types.ts';
 import { buildFragment, Fragment, type TemplateValue } from '../values/fragment.ts';
-import { orderedByName } from '../values/parameters.ts';
+import { orderNamedValues } from '../values/parameters.ts';
 import type { RowShape } from '../values/row-decoder.ts';
 import { analyzeConnectionStateUse, type ConnectionStateUse } from './connection-state.ts';
 
@@ -22,7 +22,7 @@ export class ParsedSql {
   readonly sql: string;
   /** The SQL to send. It ends at the last statement, because old servers lose the result if anything follows. */
   readonly bytes: Uint8Array;
-  readonly statements: readonly StatementText[];
+  readonly statements: readonly StatementInfo[];
   /** Whether the SQL takes effect atomically: it is one statement, or a script that is one transaction. */
   readonly isAtomic: boolean;
   /** Whether each connection prepares the statement, instead of sending its text each time. */
@@ -58,7 +58,7 @@ export class ParsedSql {
     if (statements.length === 0) throw new DqliteError('USAGE', 'the SQL string contains no statement', { sql });
   }
 
-  get firstStatement(): StatementText {
+  get firstStatement(): StatementInfo {
     return this.statements[0]!;
   }
 
@@ -90,7 +90,7 @@ export class ParsedSql {
       this.#checkCount(Object.keys(parameters).length);
       return [];
     }
-    return orderedByName(parameters as NamedParameters, this.firstStatement, this.sql);
+    return orderNamedValues(parameters as NamedParameters, this.firstStatement, this.sql);
   }
 
   #checkCount(count: number): void {
@@ -109,7 +109,7 @@ export class ParsedSql {
   }
 }
 
-function altersConnection(statement: StatementText): boolean {
+function altersConnection(statement: StatementInfo): boolean {
   // SQLite runs some PRAGMAs when it compiles them, even with EXPLAIN.
   if (statement.verb === 'EXPLAIN') return true;
   return !statement.isRead && statement.kind !== 'change' && !isTransactionControl(statement);

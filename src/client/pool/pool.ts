@@ -65,11 +65,11 @@ export class Pool implements LimitedPool {
   readonly tracer: CallTracer;
   readonly #sessions = new Set<PooledSession>();
   /** A stack: the most recently used connection is reused first. */
-  #idle: PooledSession[] = [];
+  #idleSessions: PooledSession[] = [];
   #parkedSession: PooledSession | undefined = undefined;
   readonly #readSharing: ReadSharing;
   readonly #waiters = new Queue<Waiter>();
-  #lastSequence = 0;
+  #lastWaiterSequence = 0;
   #openingCount = 0;
   /** The number of calls in progress. Between attempts, a call neither holds a connection nor waits for one. */
   #activeCalls = 0;
@@ -93,7 +93,7 @@ export class Pool implements LimitedPool {
   }
 
   get state(): PoolState {
-    const idle = this.#idle.length;
+    const idle = this.#idleSessions.length;
     return { busy: this.#sessions.size - idle, idle, opening: this.#openingCount, waiting: this.#waiters.length };
   }
 
@@ -111,15 +111,15 @@ export class Pool implements LimitedPool {
   }
 
   takeIdle(): PooledSession | undefined {
-    return this.#idle.pop();
+    return this.#idleSessions.pop();
   }
 
   /** Takes a connection that fast reads may share. Returns undefined if there is none, or if other calls are already waiting. */
   takeShared(): PooledSession | undefined {
     if (this.#waiters.length > 0) return undefined;
     const shared = this.#readSharing.join(({ isBroken, connection }) => !isBroken && this.#finder.isLeader(connection));
-    if (shared !== undefined || this.#idle.at(-1)?.canShareReads !== true) return shared;
-    const session = this.#idle.pop()!;
+    if (shared !== undefined || this.#idleSessions.at(-1)?.canShareReads !== true) return shared;
+    const session = this.#idleSessions.pop()!;
     this.#readSharing.startSharing(session);
     return session;
   }
@@ -142,7 +142,7 @@ export class Pool implements LimitedPool {
         if (cancellation !== undefined) cancellation.handler = undefined;
       };
       const waiter: Waiter = {
-        sequence: ++this.#lastSequence,
+        sequence: ++this.#lastWaiterSequence,
         canShare,
         resolve: session => {
           end();
@@ -231,7 +231,7 @@ export class Pool implements LimitedPool {
   /** If the failed statement needs the connection that was set aside, puts it back in the pool and returns true. */
   tryUnpark(error: unknown): boolean {
     const parked = this.#parkedSession;
-    if (parked?.isBroken !== false || this.#settings.singleCaller?.tryAdopt(parked, error) !== true) return false;
+    if (parked?.isBroken !== false || this.#settings.singleCaller?.tryAdoptParked(parked, error) !== true) return false;
     this.#parkedSession = undefined;
     this.#sessions.add(parked);
     this.#settings.limit?.add();
@@ -258,14 +258,14 @@ export class Pool implements LimitedPool {
     } else if (this.#phase !== 'open' || limit?.isNeededElsewhere(this, false) === true) {
       this.#remove(session);
     } else {
-      if (this.#holdsTemporaryObjects(this.#idle.at(-1))) this.#idle.splice(-1, 0, session);
-      else this.#idle.push(session);
+      if (this.#holdsTemporaryObjects(this.#idleSessions.at(-1))) this.#idleSessions.splice(-1, 0, session);
+      else this.#idleSessions.push(session);
       limit?.markIdle(this);
     }
   }
 
   closeIdle(): boolean {
-    const session = this.#idle.shift();
+    const session = this.#idleSessions.shift();
     if (session !== undefined) this.#remove(session);
     return session !== undefined;
   }
@@ -289,9 +289,9 @@ export class Pool implements LimitedPool {
   }
 
   #removeIdle(isUnwanted: (session: PooledSession) => boolean): void {
-    const idle = this.#idle;
+    const idle = this.#idleSessions;
     // Update the list first: closing a connection calls `#onBroken`, which would modify it.
-    this.#idle = idle.filter(session => !isUnwanted(session));
+    this.#idleSessions = idle.filter(session => !isUnwanted(session));
     for (const session of idle) if (isUnwanted(session)) this.#remove(session);
   }
 
@@ -329,7 +329,7 @@ export class Pool implements LimitedPool {
     const { host } = this.#settings;
     this.#openingCount++;
     for (let attempt = 0; ; attempt++) {
-      const sequence = this.#lastSequence;
+      const sequence = this.#lastWaiterSequence;
       try {
         const session = await this.tracer.connect(trace => this.#openOnce(trace));
         this.#openingCount--;
@@ -365,7 +365,7 @@ export class Pool implements LimitedPool {
     let connection: WireConnection | undefined;
     try {
       connection = await this.#connector.connect();
-      trace?.sentTo(connection.address);
+      trace?.setServer(connection.address);
       const session = await PooledSession.open(connection, database, this.#settings);
       this.#publishConnectEvent(connection.address, startMs, undefined);
       this.#finder.refreshMembers(connection, MEMBER_LIST_MAX_AGE_MS);
@@ -388,10 +388,10 @@ export class Pool implements LimitedPool {
   // --- Idle connections -----------------------------------------------------------------------------------------
 
   #onBroken(session: PooledSession): void {
-    const position = this.#idle.indexOf(session);
+    const position = this.#idleSessions.indexOf(session);
     // If the connection is in use, its call receives the error and releases it.
     if (position === -1) return;
-    this.#idle.splice(position, 1);
+    this.#idleSessions.splice(position, 1);
     this.#remove(session);
   }
 
@@ -414,7 +414,7 @@ export class Pool implements LimitedPool {
     const nowMs = host.clock.monotonicMs();
     if (this.#parkedSession !== undefined && nowMs - this.#parkedSession.lastUsedMs >= idleTimeoutMs)
       this.#parkedSession.close();
-    for (const session of [...this.#idle]) {
+    for (const session of [...this.#idleSessions]) {
       const idleMs = nowMs - session.lastUsedMs;
       if (idleMs >= idleTimeoutMs && this.#sessions.size > minConnections && !this.#holdsTemporaryObjects(session)) {
         this.#removeIdle(other => other === session);
@@ -483,7 +483,8 @@ export class Pool implements LimitedPool {
     const { address } = connection;
     const timer = host.clock.setTimer(connectTimeoutMs, () => {
       // If a call has taken the connection, do not close it: the server may just be busy. `#checkSilentConnections` handles that case.
-      if (this.#idle.includes(session)) connection.close(new DqliteError('CONNECTION', `${address} is not responding`));
+      if (this.#idleSessions.includes(session))
+        connection.close(new DqliteError('CONNECTION', `${address} is not responding`));
     });
     try {
       const reply = await connection.call({ kind: 'leader' });
@@ -509,7 +510,7 @@ export class Pool implements LimitedPool {
     this.#phase = 'draining';
     this.#healthCheckTimer?.cancel();
     this.#parkedSession?.close();
-    for (const session of this.#idle.splice(0)) this.#remove(session);
+    for (const session of this.#idleSessions.splice(0)) this.#remove(session);
     const drained = new Promise<void>(resolve => (this.#onDrained = resolve));
     this.#notifyIfDrained();
     await waitAtMost(this.#settings.host.clock, timeoutMs, drained);

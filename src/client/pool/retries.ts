@@ -19,13 +19,13 @@ const BACKOFF = { firstMs: 2, maxMs: 200 };
 /** A follower responds immediately, so a "not leader" response slower than this suggests that the statement caused a failover. */
 const SLOW_REJECTION_MS = 250;
 /** Stop retrying after this many servers have failed while running the statement, because the statement may be the cause. */
-const MAX_LOST_SERVERS = 2;
+const MAX_SERVER_FAILURES = 2;
 
 /** The time that a call may still spend waiting for a connection to the leader, across all its attempts. */
 export class WaitBudget {
   readonly #clock: Clock;
   #leftMs: number;
-  #sinceMs: number | undefined = undefined;
+  #waitStartMs: number | undefined = undefined;
 
   constructor(clock: Clock, limitMs: number) {
     this.#clock = clock;
@@ -33,18 +33,18 @@ export class WaitBudget {
   }
 
   get leftMs(): number {
-    return this.#leftMs - (this.#sinceMs === undefined ? 0 : this.#clock.monotonicMs() - this.#sinceMs);
+    return this.#leftMs - (this.#waitStartMs === undefined ? 0 : this.#clock.monotonicMs() - this.#waitStartMs);
   }
 
   /** Starts the clock, unless it is already running. */
   start(): void {
-    this.#sinceMs ??= this.#clock.monotonicMs();
+    this.#waitStartMs ??= this.#clock.monotonicMs();
   }
 
   /** Stops the clock, because the call has a connection. */
   stop(): void {
     this.#leftMs = this.leftMs;
-    this.#sinceMs = undefined;
+    this.#waitStartMs = undefined;
   }
 }
 
@@ -127,7 +127,7 @@ export class RetryRunner {
         const hasTimeLeft = needsAnotherServer
           ? budget.leftMs > 0
           : isBusy(error) && nowMs - firstTryMs < this.#settings.busyTimeoutMs;
-        const mayRetry = hasTimeLeft && error.committed !== 'unknown' && lostServers < MAX_LOST_SERVERS;
+        const mayRetry = hasTimeLeft && error.committed !== 'unknown' && lostServers < MAX_SERVER_FAILURES;
         if (!mayRetry || cancellation?.error !== undefined) throw error;
         await this.backOff(attempt, error);
         if (cancellation?.error !== undefined) throw notSentError(cancellation.error, plan);
@@ -150,7 +150,7 @@ export class RetryRunner {
       if (!(error instanceof DqliteError)) throw error;
       const mayBeLocal = error.code === 'NO_LEADER' && !this.#pool.hasConnectionState;
       if (mayBeLocal && this.#replica?.canServeWithoutLeader(plan, after) === true) return undefined;
-      throw notSentError(this.#replica?.withStaleness(plan, error) ?? error, plan);
+      throw notSentError(this.#replica?.withStalenessNote(plan, error) ?? error, plan);
     }
   }
 

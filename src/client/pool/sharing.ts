@@ -12,7 +12,7 @@ export class ReadSharing {
   readonly #clock: Clock;
   /** The connection that new calls may join. */
   #sharedSession: PooledSession | undefined = undefined;
-  #isWatching = false;
+  #hasSlowCallTimer = false;
 
   constructor(clock: Clock) {
     this.#clock = clock;
@@ -42,11 +42,11 @@ export class ReadSharing {
   }
 
   #watchForSlowCall(session: PooledSession): void {
-    if (this.#isWatching) return;
-    this.#isWatching = true;
+    if (this.#hasSlowCallTimer) return;
+    this.#hasSlowCallTimer = true;
     const { oldestCall } = session;
     this.#clock.setTimer(SLOW_CALL_MS, () => {
-      this.#isWatching = false;
+      this.#hasSlowCallTimer = false;
       if (session.sharedCallCount > 1 && oldestCall !== undefined && oldestCall === session.oldestCall) {
         if (this.#sharedSession === session) this.#sharedSession = undefined;
         oldestCall.plan.isFastRead = false;

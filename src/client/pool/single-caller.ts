@@ -36,7 +36,7 @@ export class SingleCallerGuard {
    * temporary objects. If the statement needs one of those objects, this method makes `parked` the connection for
    * temporary objects and returns true.
    */
-  tryAdopt(parked: TempObjectOwner, error: unknown): boolean {
+  tryAdoptParked(parked: TempObjectOwner, error: unknown): boolean {
     if (
       !(error instanceof DqliteError) ||
       this.#hasOverlappingCalls ||

@@ -5,7 +5,7 @@
  */
 
 import { quoteName } from '../../base/sql/quote.ts';
-import type { StatementText } from '../../base/sql/statements.ts';
+import type { StatementInfo } from '../../base/sql/statements.ts';
 import { ParsedSql } from '../parsing/parsed-sql.ts';
 import { poolHazardError, TEMPORARY_HINT } from '../parsing/connection-state.ts';
 import { objectUses, type ObjectUse, type ObjectName } from '../parsing/object-use.ts';
@@ -26,7 +26,7 @@ interface TempObject extends ObjectName {
 }
 
 /** A statement or script that is about to be sent. */
-interface TrackedRun {
+interface TrackedStatement {
   /** The SQL to send. A DROP of a lost temporary object is rewritten, so that it cannot drop a permanent object. */
   readonly plan: ParsedSql;
   /** Must be called when the statement has finished. `isSuccess` is true if it succeeded. */
@@ -97,7 +97,7 @@ export class TemporaryObjects {
   }
 
   /** Starts tracking a statement. Throws DqliteError USAGE if it needs an object that the connection does not have. */
-  trackStatement(connection: TempObjectOwner, plan: ParsedSql): TrackedRun {
+  trackStatement(connection: TempObjectOwner, plan: ParsedSql): TrackedStatement {
     if (plan.stateUse.created.length > 0 && this.#keepsObjects(connection)) this.adopt(connection);
     for (const [other, levels] of this.#transactions) {
       if (!other.isBroken) continue;
@@ -136,7 +136,7 @@ export class TemporaryObjects {
     connection: TempObjectOwner,
     plan: ParsedSql,
     use: ObjectUse,
-    text: StatementText,
+    text: StatementInfo,
   ): void {
     const { created } = plan.stateUse;
     const isChange = text.kind === 'change';
@@ -203,7 +203,7 @@ export class TemporaryObjects {
   /** Tracks the connection's transaction and savepoints, because a rollback also undoes changes to temporary objects. */
   #onStatementDone(
     connection: TempObjectOwner,
-    { kind }: StatementText,
+    { kind }: StatementInfo,
     { lastToken }: ObjectUse,
     changes: readonly UndoRecord[],
   ): void {

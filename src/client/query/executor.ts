@@ -98,7 +98,7 @@ export abstract class Executor {
     }
     checkParameters(parameters, this.defaults.dateParameters);
     checkCallOptions(options);
-    this.checkPlan(plan);
+    this.checkAllowed(plan);
     return new Query<R>(this, { plan, parameters }, options);
   }
 
@@ -115,7 +115,7 @@ export abstract class Executor {
     const values = plan.orderParameters(parameters);
     checkParameters(values, this.defaults.dateParameters);
     checkCallOptions(options);
-    this.checkPlan(plan);
+    this.checkAllowed(plan);
     for (const statement of plan.statements) {
       if (!statement.returnsRows || statement.verb === 'PRAGMA') continue;
       throw new DqliteError('USAGE', `${statement.verb}${statement.returning ? ' ... RETURNING' : ''} returns rows`, {
@@ -138,7 +138,7 @@ export abstract class Executor {
     const statement = new Statement<unknown>(this, sql, options, this.defaults.dateParameters, plan =>
       this.finalize(plan),
     );
-    this.checkPlan(statement.plan);
+    this.checkAllowed(statement.plan);
     return statement;
   }
 
@@ -192,10 +192,10 @@ export abstract class Executor {
   protected abstract finalize(plan: ParsedSql): void;
 
   /** Throws DqliteError USAGE for a statement that is not allowed here. `isInBatch` is true within a batch. @internal */
-  protected abstract checkPlan(plan: ParsedSql, isInBatch?: boolean): void;
+  protected abstract checkAllowed(plan: ParsedSql, isInBatch?: boolean): void;
 
   /** @internal */
-  protected format(options: RowOptions): RowFormat {
+  protected rowFormatOf(options: RowOptions): RowFormat {
     const { rows, integers, dates, blobs } = options;
     const { defaults } = this;
     return {
@@ -214,7 +214,7 @@ export abstract class Executor {
       const plan = this.#sqlCache.of(sql);
       const values = plan.orderParameters(parameters);
       checkParameters(values, this.defaults.dateParameters);
-      this.checkPlan(plan, true);
+      this.checkAllowed(plan, true);
       if (plan.statements.length > 1 || plan.returnsRows) {
         const problem = plan.returnsRows ? 'returns rows' : 'contains several statements';
         throw new DqliteError('USAGE', `statement ${i + 1} of the batch ${problem}`, {

@@ -17,7 +17,7 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
   #opened: OpenedStream | undefined = undefined;
   #isDone = false;
   /** Serializes the calls that must wait for rows. */
-  #tail: Promise<void> = Promise.resolve();
+  #lastNextCall: Promise<void> = Promise.resolve();
 
   constructor(open: () => Promise<OpenedStream>) {
     this.#open = open;
@@ -51,18 +51,18 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
 
   /** Waits for earlier calls, then reads a row. Only the caller awaits this promise, so V8 includes it in async stack traces. */
   async #nextInOrder(): Promise<IteratorResult<unknown>> {
-    const previous = this.#tail;
+    const previous = this.#lastNextCall;
     let releaseTurn!: () => void;
-    this.#tail = new Promise<void>(resolve => (releaseTurn = resolve));
+    this.#lastNextCall = new Promise<void>(resolve => (releaseTurn = resolve));
     await previous;
     try {
-      return await this.#next();
+      return await this.#nextRow();
     } finally {
       releaseTurn();
     }
   }
 
-  async #next(): Promise<IteratorResult<unknown>> {
+  async #nextRow(): Promise<IteratorResult<unknown>> {
     if (this.#isDone) return DONE;
     let opened = this.#opened;
     if (opened === undefined) {
@@ -99,7 +99,7 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
 
   /** Called when the caller breaks out of the loop. Resolves when the connection is released. */
   async return(): Promise<IteratorResult<unknown>> {
-    await this.#tail;
+    await this.#lastNextCall;
     if (!this.#isDone) await this.#stop();
     return DONE;
   }

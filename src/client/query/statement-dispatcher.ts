@@ -23,8 +23,8 @@ import type { BoundSql } from '../parsing/parsed-sql.ts';
 import type { OpenedStream } from './row-iterator.ts';
 
 /** A read below both limits is quick enough to share a connection with other reads. */
-const FAST_READ_MS = 50;
-const FAST_READ_ROWS = 100;
+const MAX_FAST_READ_MS = 50;
+const MAX_FAST_READ_ROWS = 100;
 
 interface DispatcherDependencies {
   readonly settings: ClientSettings;
@@ -85,7 +85,8 @@ export class StatementDispatcher {
     }
     this.onStatementEnd(session, plan, startMs, collected.rowCount, undefined);
     if (!plan.isRead) replica?.recordWrite(session, true);
-    if (isTimed) plan.isFastRead = collected.rowCount <= FAST_READ_ROWS && clock.monotonicMs() - startMs < FAST_READ_MS;
+    if (isTimed)
+      plan.isFastRead = collected.rowCount <= MAX_FAST_READ_ROWS && clock.monotonicMs() - startMs < MAX_FAST_READ_MS;
     pool.release(session);
     return collected;
   }
@@ -139,7 +140,7 @@ export class StatementDispatcher {
     }
     const finish = async (): Promise<void> => {
       // If the caller stopped iterating, close the connection unless the server stops the statement soon.
-      const timer = stream.isStopped ? session.closeLater() : undefined;
+      const timer = stream.isStopped ? session.closeAfterGrace() : undefined;
       const end = await stream.ended;
       timer?.cancel();
       unwatch?.();
@@ -171,7 +172,7 @@ export class StatementDispatcher {
 }
 
 /** Requests a read token from the leader. Rejects with DqliteError UNSUPPORTED for C dqlite and old versions. */
-export async function requestToken({ connection, canShareReads }: LeaderSession): Promise<string> {
+export async function requestReadToken({ connection, canShareReads }: LeaderSession): Promise<string> {
   // Older servers may never respond to an unknown request.
   if (!canShareReads) {
     throw new DqliteError(

@@ -2,7 +2,7 @@
 
 import { parseAddress } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { isTransactionControl, type StatementText } from '../../base/sql/statements.ts';
+import { isTransactionControl, type StatementInfo } from '../../base/sql/statements.ts';
 import { summarizeSql, withoutLiterals } from '../../base/sql/summary.ts';
 
 /** The message on the tracing channels `dqlite-node:query`, `dqlite-node:transaction` and `dqlite-node:connect`. One object per call. */
@@ -29,7 +29,7 @@ export interface Trace {
 export type TraceSubject =
   | 'TRANSACTION'
   | 'CONNECT'
-  | { readonly sql: string; readonly statements: readonly StatementText[] };
+  | { readonly sql: string; readonly statements: readonly StatementInfo[] };
 
 /** The implementation of `Trace`. The client updates its server address during the call. */
 export class CallTrace implements Trace {
@@ -53,10 +53,10 @@ export class CallTrace implements Trace {
       this.name = String(summary);
       this.query = subject.sql;
     }
-    if (server !== undefined) this.sentTo(server);
+    if (server !== undefined) this.setServer(server);
   }
 
-  sentTo(server: string): void {
+  setServer(server: string): void {
     const parsed = parseAddress(server);
     this.serverAddress = parsed.kind === 'tcp' ? parsed.host : server;
     this.serverPort = parsed.kind === 'tcp' ? parsed.port : undefined;

@@ -10,12 +10,12 @@ import { isBusy, canRetryOnAnotherServer } from '../transport/failure.ts';
 import { BEGIN } from '../transport/session.ts';
 import type { TransactionOptions } from '../types.ts';
 import { LazyBegin } from './lazy-begin.ts';
-import { Transaction, type ClientContext } from './transaction.ts';
+import { Transaction, type TransactionServices } from './transaction.ts';
 
 const MODES: readonly TransactionOptions['mode'][] = ['immediate', 'lazy', 'concurrent', 'deferred'];
 
 /** The parts of the client that the transaction runner needs. */
-export interface TransactionContext extends ClientContext {
+export interface TransactionContext extends TransactionServices {
   readonly retries: RetryRunner;
   /** Called after each attempt, with its error if it failed. Must release the session, if there is one. */
   onAttemptEnd(session: PooledSession | undefined, startMs: number, failure: unknown): void;
@@ -46,7 +46,7 @@ export async function runTransaction<T>(
       const startMs = clock.monotonicMs();
       // BEGIN is always retried, because the function has not run yet.
       const session = await client.retries.run(BEGIN.plan, cancellation, begin, budget);
-      trace?.sentTo(session.address);
+      trace?.setServer(session.address);
       const lazy = mode === 'lazy' ? new LazyBegin(session, client.retries, budget) : undefined;
       const attempt = await runAttempt(
         new Transaction(client, lazy ?? session, cancellation),
@@ -55,7 +55,7 @@ export async function runTransaction<T>(
         cancellation,
       );
       const last = lazy?.session ?? session;
-      if (last !== session) trace?.sentTo(last.address);
+      if (last !== session) trace?.setServer(last.address);
       client.onAttemptEnd(
         lazy?.state === 'failed' ? undefined : last,
         startMs,

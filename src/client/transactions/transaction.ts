@@ -35,7 +35,7 @@ export type StatementObserver = (
 ) => void;
 
 /** The parts of a client that all its transactions share. */
-export interface ClientContext {
+export interface TransactionServices {
   readonly sqlCache: ParsedSqlCache;
   readonly defaults: QueryDefaults;
   readonly host: ClientHost;
@@ -46,16 +46,16 @@ export interface ClientContext {
 
 /** Serializes statements. If a statement is queued behind a stream, the stream's remaining rows are buffered. */
 class StatementQueue {
-  #tail: Promise<unknown> = Promise.resolve();
+  #lastStatement: Promise<unknown> = Promise.resolve();
   #waitingCount = 0;
   #stream: RowStream | undefined = undefined;
 
   async run<T>(work: () => Promise<T>): Promise<T> {
     this.#waitingCount++;
     this.#stream?.bufferRemainingRows();
-    const previous = this.#tail;
+    const previous = this.#lastStatement;
     let leave!: () => void;
-    this.#tail = new Promise<void>(resolve => (leave = resolve));
+    this.#lastStatement = new Promise<void>(resolve => (leave = resolve));
     await previous;
     this.#waitingCount--;
     try {
@@ -83,8 +83,8 @@ class StatementQueue {
 
   /** Resolves when no statement is running or queued. */
   async idle(): Promise<void> {
-    for (let tail: unknown; tail !== this.#tail;) {
-      tail = this.#tail;
+    for (let tail: unknown; tail !== this.#lastStatement;) {
+      tail = this.#lastStatement;
       await tail;
     }
   }
@@ -109,7 +109,7 @@ function rolledBackError(error: DqliteError): DqliteError {
 }
 
 export class Transaction extends Executor {
-  readonly #client: ClientContext;
+  readonly #services: TransactionServices;
   readonly #sessionSource: PooledSession | LazyBegin;
   /** Set if the first statement begins the transaction. */
   readonly #lazyBegin: LazyBegin | undefined;
@@ -125,13 +125,13 @@ export class Transaction extends Executor {
 
   /** For a savepoint, `outer` is the enclosing transaction. @internal */
   constructor(
-    client: ClientContext,
+    client: TransactionServices,
     start: PooledSession | LazyBegin,
     cancellation: Cancellation | undefined,
     outer?: Transaction,
   ) {
     super(client.sqlCache, client.defaults);
-    this.#client = client;
+    this.#services = client;
     this.#sessionSource = start;
     this.#lazyBegin = start instanceof LazyBegin ? start : undefined;
     this.#cancellation = cancellation;
@@ -157,12 +157,12 @@ export class Transaction extends Executor {
 
   /** @internal */
   override collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall> {
-    return this.#track(() => this.#client.tracer.query(bound, traced => this.#collect(traced, options)));
+    return this.#trackStatement(() => this.#services.tracer.query(bound, traced => this.#collect(traced, options)));
   }
 
   async #collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall> {
     this.#checkUsable();
-    const { host } = this.#client;
+    const { host } = this.#services;
     const perCall = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     try {
       return await this.#queue.run(() => this.#runNow(bound, options, perCall));
@@ -174,11 +174,11 @@ export class Transaction extends Executor {
   /** Runs a statement that has reached the front of the queue. */
   async #runNow(bound: BoundSql, options: QueryOptions, perCall: Cancellation | undefined): Promise<CollectingCall> {
     this.#checkOpen(bound.plan);
-    const { host, onStatementEnd } = this.#client;
+    const { host, onStatementEnd } = this.#services;
     const cancellation = perCall ?? this.#cancellation;
     const startMs = host.clock.monotonicMs();
     try {
-      const format = this.format(options);
+      const format = this.rowFormatOf(options);
       const collected = await (this.#lazyBegin?.state === 'pending'
         ? this.#lazyBegin.run(session => session.beginAndExecute(bound, format, cancellation), cancellation)
         : this.session.execute(bound, format, cancellation));
@@ -238,7 +238,7 @@ export class Transaction extends Executor {
    * Runs and tracks a statement, so that the transaction waits for it even if the callback does not. It tracks a
    * separate promise, because V8's async stack traces reach the caller only if nothing else awaits the returned promise.
    */
-  async #track<T>(work: () => Promise<T>): Promise<T> {
+  async #trackStatement<T>(work: () => Promise<T>): Promise<T> {
     let succeed!: () => void;
     let fail!: (error: unknown) => void;
     const running = new Promise<void>((resolve, reject) => {
@@ -261,12 +261,12 @@ export class Transaction extends Executor {
 
   /** @internal */
   protected override openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream> {
-    return this.#client.tracer.stream(bound, traced => this.#openStream(traced, options));
+    return this.#services.tracer.stream(bound, traced => this.#openStream(traced, options));
   }
 
   async #openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream> {
     this.#checkUsable();
-    const { host, onStatementEnd } = this.#client;
+    const { host, onStatementEnd } = this.#services;
     const perCall = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     const cancellation = perCall ?? this.#cancellation;
     return new Promise((resolve, reject) => {
@@ -278,7 +278,7 @@ export class Transaction extends Executor {
           const startMs = host.clock.monotonicMs();
           if (this.#lazyBegin?.state === 'pending') await this.#beginSeparately(this.#lazyBegin, cancellation);
           const session = this.session;
-          const stream = await session.stream(bound, this.format(options), cancellation);
+          const stream = await session.stream(bound, this.rowFormatOf(options), cancellation);
           this.#queue.beginStream(stream);
           const unwatch = cancellation === undefined ? undefined : session.interruptOnCancel(stream, cancellation);
           const end = (): Promise<void> => (stream.isStopped ? this.#waitForDrain(finished) : finished);
@@ -299,7 +299,7 @@ export class Transaction extends Executor {
         if (error !== undefined) throw error;
       });
       finished.catch(reject);
-      void this.#track(() => finished).catch(() => {});
+      void this.#trackStatement(() => finished).catch(() => {});
     });
   }
 
@@ -340,12 +340,12 @@ export class Transaction extends Executor {
    */
   async transaction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
     while (this.#openSavepoint !== undefined) await this.#openSavepoint.catch(() => {});
-    const inner = new Transaction(this.#client, this.#sessionSource, this.#cancellation, this);
+    const inner = new Transaction(this.#services, this.#sessionSource, this.#cancellation, this);
     const name = `dqlite_node_${this.#depth + 1}`;
     const nested = this.#runInSavepoint(inner, name, work);
     this.#openSavepoint = nested;
     try {
-      return await this.#track(() => nested);
+      return await this.#trackStatement(() => nested);
     } finally {
       this.#openSavepoint = undefined;
     }
@@ -357,7 +357,7 @@ export class Transaction extends Executor {
     work: (transaction: Transaction) => Promise<T>,
   ): Promise<T> {
     const run = (sql: string): Promise<unknown> =>
-      this.#queue.run(() => this.#runNow({ plan: this.#client.sqlCache.of(sql), parameters: [] }, {}, undefined));
+      this.#queue.run(() => this.#runNow({ plan: this.#services.sqlCache.of(sql), parameters: [] }, {}, undefined));
     await run(`SAVEPOINT ${name}`);
     let result: T;
     try {
@@ -401,7 +401,7 @@ export class Transaction extends Executor {
 
   /** Waits up to `DRAIN_TIMEOUT_MS` for a stopped stream to end, then closes the connection. C dqlite sends all rows first. */
   async #waitForDrain(finished: Promise<void>): Promise<void> {
-    const timer = this.session.closeLater(DRAIN_TIMEOUT_MS);
+    const timer = this.session.closeAfterGrace(DRAIN_TIMEOUT_MS);
     try {
       await finished;
     } finally {
@@ -412,7 +412,7 @@ export class Transaction extends Executor {
   /** Rejects new statements and waits for running ones. Closes the connection if a stream does not stop promptly. */
   async leave(cause: unknown): Promise<void> {
     this.close(cause);
-    const timer = this.#queue.stopStream() ? this.session.closeLater() : undefined;
+    const timer = this.#queue.stopStream() ? this.session.closeAfterGrace() : undefined;
     await this.idle();
     timer?.cancel();
   }
@@ -424,11 +424,11 @@ export class Transaction extends Executor {
 
   /** @internal */
   protected override finalize(plan: ParsedSql): void {
-    this.#client.finalize(plan);
+    this.#services.finalize(plan);
   }
 
   /** @internal */
-  protected override checkPlan(plan: ParsedSql): void {
+  protected override checkAllowed(plan: ParsedSql): void {
     const control = plan.statements.find(isTransactionControl);
     if (control === undefined) return;
     throw new DqliteError('USAGE', `${control.verb} is not allowed inside transaction()`, {
@@ -446,13 +446,13 @@ export class Reserved extends Transaction implements AsyncDisposable {
   #isOpen = true;
 
   /** @internal */
-  constructor(client: ClientContext, session: PooledSession, release: () => Promise<void>) {
+  constructor(client: TransactionServices, session: PooledSession, release: () => Promise<void>) {
     super(client, session, undefined);
     this.#release = release;
   }
 
   /** Allows all statements. @internal */
-  protected override checkPlan(): void {}
+  protected override checkAllowed(): void {}
 
   /** Does nothing, because the caller tracks whether a transaction is open. */
   protected override async detectRollback(): Promise<void> {}

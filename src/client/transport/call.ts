@@ -14,7 +14,7 @@ import { lazyResult, withToJson } from '../values/result.ts';
 import type { Column, ExecResult, Integers } from '../types.ts';
 
 /** How a call ended. */
-export type CallEnd =
+export type CallOutcome =
   | { readonly kind: 'done' }
   /** Ended by an INTERRUPT. If `tookEffect`, the server completed the statement and the client only discarded rows. */
   | { readonly kind: 'stopped'; readonly tookEffect: boolean }
@@ -26,10 +26,10 @@ export type CallEnd =
   /** The connection broke. */
   | { readonly kind: 'broken'; readonly error: DqliteError };
 
-const ABANDONED: CallEnd = { kind: 'abandoned' };
-const DONE: CallEnd = { kind: 'done' };
-const STOPPED: CallEnd = { kind: 'stopped', tookEffect: false };
-const ROWS_DROPPED: CallEnd = { kind: 'stopped', tookEffect: true };
+const ABANDONED: CallOutcome = { kind: 'abandoned' };
+const DONE: CallOutcome = { kind: 'done' };
+const STOPPED: CallOutcome = { kind: 'stopped', tookEffect: false };
+const ROWS_DROPPED: CallOutcome = { kind: 'stopped', tookEffect: true };
 
 const NO_ROWIDS: readonly bigint[] = [];
 
@@ -38,7 +38,7 @@ export abstract class StatementCall implements ResponseReceiver {
   rowsAffected = 0;
   #lastInsertId = 0n;
   /** Replaces `#lastInsertId` in an optimistic transaction. */
-  provisionalId: (() => bigint) | undefined = undefined;
+  provisionalRowid: (() => bigint) | undefined = undefined;
   /** The rowids that a COMMIT has reassigned. */
   newRowids: readonly bigint[] = NO_ROWIDS;
   /** The connection's `last_insert_rowid()` and `changes()` after the statement, if the server sent them. */
@@ -47,16 +47,16 @@ export abstract class StatementCall implements ResponseReceiver {
   readonly #integers: Integers;
   protected readonly decoder: RowDecoder;
   /** How the call ended. After an INTERRUPT, the connection must still receive the EMPTY that acknowledges it. */
-  #end: CallEnd | undefined = undefined;
+  #outcome: CallOutcome | undefined = undefined;
   /** The connection on which INTERRUPT was sent, if any. */
   #interruptedConnection: WireConnection | undefined = undefined;
   /** Whether rows were discarded after the INTERRUPT, which leaves the result incomplete. */
   #hasDroppedRows = false;
   /** Called when the session can send the next statement. */
-  onEnd: ((call: StatementCall, end: CallEnd) => void) | undefined = undefined;
-  #resolve!: (end: CallEnd) => void;
+  onEnd: ((call: StatementCall, end: CallOutcome) => void) | undefined = undefined;
+  #resolve!: (end: CallOutcome) => void;
   /** Resolves when the connection is ready for the next statement. */
-  readonly ended: Promise<CallEnd> = new Promise<CallEnd>(resolve => {
+  readonly ended: Promise<CallOutcome> = new Promise<CallOutcome>(resolve => {
     this.#resolve = resolve;
   });
 
@@ -70,12 +70,12 @@ export abstract class StatementCall implements ResponseReceiver {
   protected abstract onRows(frame: Frame): void;
 
   /** Called when the call ends. No more rows will arrive. */
-  protected onFinished(end: CallEnd): void {
+  protected onFinished(end: CallOutcome): void {
     this.#resolve(end);
   }
 
   /** Whether to drop rows that come after an INTERRUPT. */
-  protected get dropsWhenInterrupted(): boolean {
+  protected get dropsRowsOnInterrupt(): boolean {
     return this.plan.isRead;
   }
 
@@ -85,13 +85,13 @@ export abstract class StatementCall implements ResponseReceiver {
   }
 
   get lastInsertId(): bigint {
-    return this.#hasInserted ? (this.provisionalId?.() ?? this.#lastInsertId) : 0n;
+    return this.#hasInserted ? (this.provisionalRowid?.() ?? this.#lastInsertId) : 0n;
   }
 
   /** The statement's change counts, as returned to the caller. */
   get result(): ExecResult {
-    if (this.provisionalId !== undefined && this.#hasInserted) {
-      return withToJson(lazyResult(this.rowsAffected, this.provisionalId), this.#integers);
+    if (this.provisionalRowid !== undefined && this.#hasInserted) {
+      return withToJson(lazyResult(this.rowsAffected, this.provisionalRowid), this.#integers);
     }
     const { rowsAffected, lastInsertId } = this;
     return withToJson({ rowsAffected, lastInsertId }, this.#integers);
@@ -103,24 +103,24 @@ export abstract class StatementCall implements ResponseReceiver {
 
   /** Pipelines an INTERRUPT after the statement. */
   interrupt(connection: WireConnection): void {
-    if (this.#interruptedConnection || this.#end !== undefined) return;
+    if (this.#interruptedConnection || this.#outcome !== undefined) return;
     this.#interruptedConnection = connection;
     encodeRequest(connection.writer, { kind: 'interrupt', database: 0 });
     connection.submit({
       // The EMPTY arrives after the statement's complete response.
       message: ({ type }) => {
         if (type !== responseType.empty) throw new DecodeError(`unexpected response type ${type} to an INTERRUPT`, 0);
-        this.#finish(this.#end ?? STOPPED);
+        this.#finish(this.#outcome ?? STOPPED);
         return true;
       },
-      broken: error => this.#finish(this.#end ?? { kind: 'broken', error }),
+      broken: error => this.#finish(this.#outcome ?? { kind: 'broken', error }),
     });
   }
 
   /** Ends the call so that the caller can retry on another connection. The response will be discarded. */
   abandon(): void {
-    if (this.#end !== undefined) return;
-    this.#end = ABANDONED;
+    if (this.#outcome !== undefined) return;
+    this.#outcome = ABANDONED;
     this.onFinished(ABANDONED);
   }
 
@@ -130,13 +130,13 @@ export abstract class StatementCall implements ResponseReceiver {
       case responseType.rows: {
         this.decoder.beginMessage(frame);
         const { isLastMessage } = this.decoder;
-        if (this.#end === undefined) {
-          if (this.#interruptedConnection && this.dropsWhenInterrupted) this.#hasDroppedRows = true;
+        if (this.#outcome === undefined) {
+          if (this.#interruptedConnection && this.dropsRowsOnInterrupt) this.#hasDroppedRows = true;
           else this.#handleRows(frame);
         }
         if (!isLastMessage) return false;
         this.plan.lastRowShape = this.decoder.shape;
-        this.#handleResponse(this.#end ?? (this.#hasDroppedRows ? ROWS_DROPPED : DONE));
+        this.#handleResponse(this.#outcome ?? (this.#hasDroppedRows ? ROWS_DROPPED : DONE));
         return true;
       }
       case responseType.result: {
@@ -167,7 +167,7 @@ export abstract class StatementCall implements ResponseReceiver {
   }
 
   broken(error: DqliteError): void {
-    if (this.#interruptedConnection) this.#end ??= { kind: 'broken', error };
+    if (this.#interruptedConnection) this.#outcome ??= { kind: 'broken', error };
     else this.#finish({ kind: 'broken', error });
   }
 
@@ -177,17 +177,17 @@ export abstract class StatementCall implements ResponseReceiver {
     } catch (error) {
       if (!(error instanceof RangeError)) throw error;
       // Read and drop the rest of the response, so that the connection can be used again.
-      this.#end = { kind: 'unreadable', error };
+      this.#outcome = { kind: 'unreadable', error };
     }
   }
 
-  #handleResponse(end: CallEnd): void {
-    if (this.#interruptedConnection) this.#end = end;
+  #handleResponse(end: CallOutcome): void {
+    if (this.#interruptedConnection) this.#outcome = end;
     else this.#finish(end);
   }
 
-  #finish(end: CallEnd): void {
-    this.#end = end;
+  #finish(end: CallOutcome): void {
+    this.#outcome = end;
     const onEnd = this.onEnd;
     this.onEnd = undefined;
     onEnd?.(this, end);

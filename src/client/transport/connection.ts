@@ -2,7 +2,7 @@
 
 import type { Clock, Connection, ConnectionHandlers, Net, Timer } from '../../base/host/types.ts';
 import { assert } from '../../base/lib/assert.ts';
-import { DecodeError, Writer } from '../../base/lib/bytes.ts';
+import { DecodeError, ByteWriter } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { Multiplexer } from '../../protocol/multiplex/index.ts';
@@ -63,7 +63,7 @@ export class WireConnection implements ConnectionHandlers {
   readonly socket: WireConnection;
   #multiplexer: Multiplexer | undefined = undefined;
   /** The buffer for the next request, which `submit` sends. */
-  readonly writer: Writer = new Writer();
+  readonly writer: ByteWriter = new ByteWriter();
   #connection: Connection | undefined = undefined;
   readonly #parser = new FrameParser(MAX_RESPONSE_BYTES);
   readonly #receivers = new Queue<ResponseReceiver>();
@@ -164,7 +164,7 @@ export class WireConnection implements ConnectionHandlers {
   }
 
   /** Like `call`, but closes the connection if there is no response within `limitMs`. */
-  async callWithin(clock: Clock, limitMs: number, request: WireRequest): Promise<WireReply> {
+  async callWithTimeout(clock: Clock, limitMs: number, request: WireRequest): Promise<WireReply> {
     const timer = this.closeAfter(clock, limitMs);
     try {
       return await this.call(request);

@@ -1,7 +1,7 @@
 /** Ties connections to the epoch of a supervised application (design rules, "Fencing"). */
 
 import { terminate } from '../../base/host/index.ts';
-import { optionalVariable, type Environment } from '../../base/lib/environment.ts';
+import { readEnvOptional, type Environment } from '../../base/lib/environment.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_PERM_FENCED } from '../../base/lib/sqlite-codes.ts';
 import { feature } from '../../protocol/wire/index.ts';
@@ -12,7 +12,7 @@ export type FencingOptions = Pick<ConnectOptions, 'epoch' | 'onFenced'>;
 
 /** Returns the client options for a driver in an application that `dqlite-node run` may have started. */
 export function fencingOptions(env: Environment): FencingOptions {
-  const epoch = optionalVariable(env, 'DQLITE_EPOCH');
+  const epoch = readEnvOptional(env, 'DQLITE_EPOCH');
   // Terminate the process when it is fenced, because applications often catch database errors and continue.
   return epoch === undefined ? {} : { epoch, onFenced: ({ message }) => terminate(`dqlite-node: ${message}`) };
 }

@@ -43,7 +43,7 @@ export interface LeaderReply {
 }
 
 /** The latest response from each address, or undefined while the first is pending. */
-type Replies = ReadonlyMap<string, LeaderReply | Error | undefined>;
+type LeaderReplies = ReadonlyMap<string, LeaderReply | Error | undefined>;
 
 export interface LeaderWaitOptions {
   /** How long to look for a leader. */
@@ -93,7 +93,7 @@ export class LeaderFinder implements ServerFinder {
   #previousLeader: Leader | undefined = undefined;
   #search: Promise<WireConnection> | undefined = undefined;
   /** Whether any server responded to the last search, in which case an election may be in progress. */
-  #hasResponse = false;
+  #hasAnyResponded = false;
   /** The time of the last failed connection attempt for each address. */
   readonly #lastUnreachableMs = new Map<string, number>();
 
@@ -191,7 +191,7 @@ export class LeaderFinder implements ServerFinder {
   }
 
   /** Retries `attempt` for up to `acquireTimeoutMs` while there is no leader. Rejects with the last error. */
-  async retry<T>(
+  async retryUntilLeader<T>(
     { acquireTimeoutMs, failsIfAllUnreachable = false }: LeaderWaitOptions,
     attempt: () => Promise<T>,
     isCancelled?: () => boolean,
@@ -204,7 +204,8 @@ export class LeaderFinder implements ServerFinder {
       } catch (error) {
         if (!(error instanceof DqliteError)) throw error;
         const isRetryable =
-          error.code === 'NOT_LEADER' || (error.code === 'NO_LEADER' && (this.#hasResponse || !failsIfAllUnreachable));
+          error.code === 'NOT_LEADER' ||
+          (error.code === 'NO_LEADER' && (this.#hasAnyResponded || !failsIfAllUnreachable));
         if (!isRetryable || clock.monotonicMs() > endMs || isCancelled?.() === true) throw error;
         await sleep(clock, backoffDelayMs(BACKOFF, retries), true);
       }
@@ -213,7 +214,7 @@ export class LeaderFinder implements ServerFinder {
 
   /** Asks all servers for the leader, and resolves with a connection to it. Rejects like `connect`. */
   async search(ask = (address: string): Promise<LeaderReply> => this.#askForLeader(address)): Promise<WireConnection> {
-    this.#hasResponse = false;
+    this.#hasAnyResponded = false;
     const { clock, serversAt } = this.#host;
     const search = searchLeader(clock, new Set([...this.servers, ...this.#knownMembers]), ask, serversAt);
     this.#search = search;
@@ -253,7 +254,7 @@ export class LeaderFinder implements ServerFinder {
       connection.clusterId = clusterId;
       this.checkCluster(connection);
       let leader = reportedLeader;
-      this.#hasResponse = true;
+      this.#hasAnyResponded = true;
       let isLeader = leader === address;
       if (!isLeader && leader !== '' && (await probeLeadership(connection))) {
         // Ask again: if this server was only just elected, its first response named the previous leader.
@@ -371,7 +372,7 @@ function checkClusterId(reply: LeaderReply, expected: string | undefined): Leade
   throw new DqliteError('CONFIGURATION', `belongs to cluster ${clusterId}, but is listed as a member of ${expected}`);
 }
 
-function noLeaderError(replies: Replies): DqliteError {
+function noLeaderError(replies: LeaderReplies): DqliteError {
   const list = [...replies].map(([address, reply]) => describeReply(address, reply)).join('; ');
   for (const [address, reply] of replies) {
     if (reply === undefined || reply instanceof Error || !(replies.get(reply.leader) instanceof Error)) continue;
@@ -386,7 +387,7 @@ function noLeaderError(replies: Replies): DqliteError {
   return new DqliteError('NO_LEADER', `no leader found: ${list}`, { hint: noLeaderHint(replies), committed: false });
 }
 
-function noLeaderHint(replies: Replies): string {
+function noLeaderHint(replies: LeaderReplies): string {
   const reached = [...replies].filter(([, reply]) => reply !== undefined && !(reply instanceof Error));
   // Ignore connection errors if other servers responded.
   const withHint = [...replies.values()].find(

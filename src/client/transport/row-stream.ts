@@ -6,7 +6,7 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import type { Frame } from '../../protocol/wire/index.ts';
-import { StatementCall, type CallEnd } from './call.ts';
+import { StatementCall, type CallOutcome } from './call.ts';
 import type { WireConnection } from './connection.ts';
 import type { ParsedSql } from '../parsing/parsed-sql.ts';
 import { RowDecoder, type RowFormat, type RowShape } from '../values/row-decoder.ts';
@@ -18,12 +18,12 @@ export const MAX_BUFFERED_BYTES: number = 64 * 1024 * 1024;
 
 export class RowStream extends StatementCall {
   readonly #connection: WireConnection;
-  readonly #reader: RowDecoder;
+  readonly #rowDecoder: RowDecoder;
   readonly #messages = new Queue<Frame>();
   #bufferedBytes = 0;
-  #hasMessage = false;
+  #isInMessage = false;
   /** How the stream ended; undefined while more rows may come. */
-  end: CallEnd | undefined = undefined;
+  end: CallOutcome | undefined = undefined;
   #wake: (() => void) | undefined = undefined;
   #isBuffering = false;
   isStopped = false;
@@ -33,11 +33,11 @@ export class RowStream extends StatementCall {
   constructor(plan: ParsedSql, format: RowFormat, connection: WireConnection) {
     super(plan, format);
     this.#connection = connection;
-    this.#reader = new RowDecoder(format, plan.lastRowShape);
+    this.#rowDecoder = new RowDecoder(format, plan.lastRowShape);
   }
 
   get shape(): RowShape | undefined {
-    return this.#reader.shape;
+    return this.#rowDecoder.shape;
   }
 
   protected override onRows(message: Frame): void {
@@ -52,11 +52,11 @@ export class RowStream extends StatementCall {
   }
 
   /** Always true, because the caller reads no rows after a cancellation or a `break`. */
-  protected override get dropsWhenInterrupted(): boolean {
+  protected override get dropsRowsOnInterrupt(): boolean {
     return true;
   }
 
-  protected override onFinished(end: CallEnd): void {
+  protected override onFinished(end: CallOutcome): void {
     this.end = end;
     this.#connection.resume();
     this.#wake?.();
@@ -76,7 +76,7 @@ export class RowStream extends StatementCall {
   #dropBufferedRows(): void {
     this.#messages.drain();
     this.#bufferedBytes = 0;
-    this.#hasMessage = false;
+    this.#isInMessage = false;
   }
 
   /** Buffers the remaining rows, because another statement is waiting for the connection. */
@@ -88,20 +88,20 @@ export class RowStream extends StatementCall {
   /** Returns the next row; undefined if none has arrived yet or the stream has ended. May throw RangeError. */
   takeRow(): unknown {
     for (;;) {
-      if (this.#hasMessage) {
-        const row = this.#reader.nextRow();
+      if (this.#isInMessage) {
+        const row = this.#rowDecoder.nextRow();
         if (row !== undefined) {
           this.rowCount++;
           return row;
         }
-        this.#hasMessage = false;
+        this.#isInMessage = false;
       }
       const message = this.#messages.shift();
       if (message === undefined) return undefined;
       this.#bufferedBytes -= message.body.length;
       if (this.#bufferedBytes <= HIGH_WATER_BYTES / 2) this.#connection.resume();
-      this.#reader.beginMessage(message);
-      this.#hasMessage = true;
+      this.#rowDecoder.beginMessage(message);
+      this.#isInMessage = true;
     }
   }
 
@@ -119,7 +119,7 @@ export class RowStream extends StatementCall {
 
   /** Whether a received message may have unread rows. After the last row, it stays true until the next `takeRow`. */
   get hasRows(): boolean {
-    return this.#hasMessage || this.#messages.length > 0;
+    return this.#isInMessage || this.#messages.length > 0;
   }
 
   /** Stops the stream because the caller broke out of the loop. */

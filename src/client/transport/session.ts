@@ -23,9 +23,9 @@ import type { ClientHost } from '../host.ts';
 import { ParsedSql, impliedTransactionStatus, type BoundSql } from '../parsing/parsed-sql.ts';
 import type { DateParameters, TransactionOptions } from '../types.ts';
 import { MAX_SCHEMA_0_PARAMETERS, rejectNul, writeParameters } from '../values/parameters.ts';
-import { ProvisionalIds } from '../values/provisional-ids.ts';
+import { ProvisionalRowids } from '../values/provisional-ids.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
-import { CollectingCall, type StatementCall, type CallEnd } from './call.ts';
+import { CollectingCall, type StatementCall, type CallOutcome } from './call.ts';
 import type { Cancellation } from './cancellation.ts';
 import { expectKind, type WireConnection } from './connection.ts';
 import {
@@ -86,7 +86,7 @@ export class LeaderSession {
   readonly #toFinalize = new Queue<ParsedSql>();
   #isModernServer: Promise<boolean> | undefined = undefined;
   /** The transaction status after the last statement that has ended, or undefined if it takes a probe to find out. */
-  #status: TransactionStatus | undefined = 'idle';
+  #transactionStatus: TransactionStatus | undefined = 'idle';
   /**
    * Whether statements run in a transaction, so that a later COMMIT decides whether they take effect. A caller that
    * begins or ends a transaction other than through `begin`, `commit` and `rollback` must set it.
@@ -95,7 +95,7 @@ export class LeaderSession {
   /** The response to the last BEGIN CONCURRENT. */
   #beginResponse: Promise<unknown> = Promise.resolve();
   /** The rowids of the open transaction, if it is optimistic. */
-  provisionalIds: ProvisionalIds | undefined = undefined;
+  provisionalIds: ProvisionalRowids | undefined = undefined;
   /** The last reported values of `last_insert_rowid()` and `changes()`. */
   counters: StatementCall['counters'] = undefined;
   #onSent: ((plan: ParsedSql) => void) | undefined = undefined;
@@ -251,7 +251,7 @@ export class LeaderSession {
   }
 
   /** Returns the error for a statement or a stream that did not succeed. */
-  errorOf(plan: ParsedSql, end: Exclude<CallEnd, { kind: 'done' }>, cancellation: Cancellation | undefined): Error {
+  errorOf(plan: ParsedSql, end: Exclude<CallOutcome, { kind: 'done' }>, cancellation: Cancellation | undefined): Error {
     if (end.kind === 'unreadable') return end.error;
     if (end.kind === 'abandoned') return new RetryElsewhere();
     const sent: SentStatement = {
@@ -269,7 +269,7 @@ export class LeaderSession {
       return withOutcome(cause, { sql, committed: committedAfterFailure(sent, end.failure) });
     }
     if (end.kind === 'stopped') {
-      const committed = committedWhenStopped(sent, end.tookEffect);
+      const committed = outcomeAfterInterrupt(sent, end.tookEffect);
       return withOutcome(cause ?? new DqliteError('ABORTED', 'the statement was stopped'), { sql, committed });
     }
     return withOutcome(cause ?? end.error, { sql, committed: committedAfterFailure(sent, undefined) });
@@ -308,7 +308,7 @@ export class LeaderSession {
 
   // --- Single requests ------------------------------------------------------------------------------------------
 
-  #run(call: CollectingCall, bound: BoundSql, wantsRows: boolean, cancellation?: Cancellation): Promise<CallEnd> {
+  #run(call: CollectingCall, bound: BoundSql, wantsRows: boolean, cancellation?: Cancellation): Promise<CallOutcome> {
     if (cancellation?.error !== undefined) throw notSentError(cancellation.error, bound.plan);
     this.#start(call, bound, wantsRows);
     return cancellation === undefined ? call.ended : call.ended.finally(this.interruptOnCancel(call, cancellation));
@@ -319,7 +319,7 @@ export class LeaderSession {
     let timer: Timer | undefined;
     const interrupt = (): void => {
       call.interrupt(this.connection);
-      timer ??= this.closeLater();
+      timer ??= this.closeAfterGrace();
     };
     cancellation.handler = interrupt;
     return () => {
@@ -329,7 +329,7 @@ export class LeaderSession {
   }
 
   /** Closes the connection after `limitMs`, unless the returned timer is canceled first. */
-  closeLater(limitMs: number = this.#options.cancelGraceMs): Timer {
+  closeAfterGrace(limitMs: number = this.#options.cancelGraceMs): Timer {
     if (limitMs === Infinity) return NO_TIMER;
     const message = `${this.address} did not stop a canceled statement within ${limitMs} ms`;
     return this.connection.closeAfter(this.#options.host.clock, limitMs, message, true);
@@ -337,7 +337,7 @@ export class LeaderSession {
 
   #start(call: StatementCall, { plan, parameters, trace, beginsTransaction }: BoundSql, wantsRows: boolean): void {
     const { connection } = this;
-    trace?.sentTo(connection.address);
+    trace?.setServer(connection.address);
     if (connection.error !== undefined) throw notSentError(connection.error, plan);
     if (!this.supports(feature.storedValues)) rejectNul(parameters, plan);
     const { writer } = connection;
@@ -362,15 +362,15 @@ export class LeaderSession {
     this.#onSent?.(plan);
   }
 
-  readonly #onCallEnd = (call: StatementCall, end: CallEnd): void => {
+  readonly #onCallEnd = (call: StatementCall, end: CallOutcome): void => {
     const { counters, plan } = call;
     const isReported = this.supports(feature.transactionStatus);
     const reported = isReported ? this.connection.transactionStatus : undefined;
-    this.#status = reported ?? impliedTransactionStatus(plan, this.#status, end.kind === 'done');
+    this.#transactionStatus = reported ?? impliedTransactionStatus(plan, this.#transactionStatus, end.kind === 'done');
     if (counters !== undefined) this.counters = counters;
     const ids = this.provisionalIds;
     if (ids !== undefined && plan !== BEGIN_CONCURRENT.plan) {
-      if (counters !== undefined) call.provisionalId = ids.add(counters.lastInsertId);
+      if (counters !== undefined) call.provisionalRowid = ids.add(counters.lastInsertId);
       else ids.wasRead ||= plan.insertsRows && plan.firstStatement.returning;
     }
     this.#pendingCalls.shift();
@@ -399,7 +399,7 @@ export class LeaderSession {
     const { plan, parameters } = bound;
     if (cancellation?.error !== undefined) throw notSentError(cancellation.error, plan);
     let timer: Timer | undefined;
-    if (cancellation !== undefined) cancellation.handler = () => (timer ??= this.closeLater());
+    if (cancellation !== undefined) cancellation.handler = () => (timer ??= this.closeAfterGrace());
     try {
       if (plan.prepared && !this.#prepared.has(plan)) {
         // If the statement begins a transaction, ignore a failed PREPARE and send the SQL: the schema may change before
@@ -499,7 +499,7 @@ export class LeaderSession {
     if (mode === 'concurrent' && this.supports(feature.provisionalIds)) {
       this.#beginResponse = this.execute(BEGIN_CONCURRENT, STORED_FORMAT, cancellation);
       this.#beginResponse.catch(() => {});
-      this.provisionalIds = new ProvisionalIds();
+      this.provisionalIds = new ProvisionalRowids();
     } else {
       await this.execute(mode === 'deferred' ? BEGIN : BEGIN_IMMEDIATE, STORED_FORMAT, cancellation);
     }
@@ -553,7 +553,7 @@ export class LeaderSession {
   }
 
   async #sendRollback(): Promise<void> {
-    const timer = this.closeLater();
+    const timer = this.closeAfterGrace();
     try {
       await this.execute(ROLLBACK, STORED_FORMAT);
     } catch (error) {
@@ -562,13 +562,13 @@ export class LeaderSession {
     } finally {
       timer.cancel();
     }
-    this.#status ??= 'idle';
-    if (this.#status !== 'idle') this.close();
+    this.#transactionStatus ??= 'idle';
+    if (this.#transactionStatus !== 'idle') this.close();
   }
 
   /** Whether the connection is known to be outside a transaction. */
   get isIdle(): boolean {
-    return this.#status === 'idle';
+    return this.#transactionStatus === 'idle';
   }
 
   /** Returns the transaction status after the last statement has ended. A broken connection gives `aborted` unless idle. Never rejects. */
@@ -576,7 +576,7 @@ export class LeaderSession {
     // Wait for BEGIN CONCURRENT first, because callers do not await it.
     await this.#beginResponse.catch(() => {});
     if (this.isBroken && !this.isIdle) return 'aborted';
-    return this.#status ?? (await this.#probeTransaction(cancellation));
+    return this.#transactionStatus ?? (await this.#probeTransaction(cancellation));
   }
 
   /** Asks a server that has not reported the status, by sending BEGIN: SQLite rejects it inside a transaction. */
@@ -585,7 +585,7 @@ export class LeaderSession {
       await this.execute(BEGIN, STORED_FORMAT, cancellation);
     } catch (error) {
       const isOpen = error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR;
-      return isOpen ? (this.#status = 'open') : 'aborted';
+      return isOpen ? (this.#transactionStatus = 'open') : 'aborted';
     }
     await this.#sendRollback();
     return this.isBroken ? 'aborted' : 'idle';
@@ -602,7 +602,7 @@ const BEGIN_CONCURRENT: BoundSql = plainSql('BEGIN CONCURRENT');
 export const COMMIT: BoundSql = plainSql('COMMIT');
 export const ROLLBACK: BoundSql = plainSql('ROLLBACK');
 
-function committedWhenStopped(sent: SentStatement, tookEffect: boolean): boolean | 'unknown' | undefined {
+function outcomeAfterInterrupt(sent: SentStatement, tookEffect: boolean): boolean | 'unknown' | undefined {
   if (sent.isRead) return undefined;
   if (sent.inTransaction) return false;
   return tookEffect || sent.isAtomic ? tookEffect : 'unknown';
@@ -611,6 +611,6 @@ function committedWhenStopped(sent: SentStatement, tookEffect: boolean): boolean
 const NO_TIMER = { cancel(): void {} };
 
 /** Returns whether an old server has rejected a statement that was sent as a query, because it has no columns. */
-function isRejectedAsQuery(end: CallEnd): boolean {
+function isRejectedAsQuery(end: CallOutcome): boolean {
   return end.kind === 'failed' && end.failure.code === SQLITE_ERROR && end.failure.message === 'not an error';
 }

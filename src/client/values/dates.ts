@@ -1,11 +1,11 @@
 /** Converts Date parameters and the values of date columns (wire spec section 7.6). */
 
-const DATE_TYPE =
+const DATE_TYPE_PATTERN =
   /^(?:date|datetime2?|timestamp(?:tz)?)(?:\s*\(\s*\d+\s*\))?(?:\s+with(?:out)?(?:\s+local)?\s+time\s+zone)?$/i;
 
 /** Returns whether a column with this declared type holds dates: DATE, DATETIME or TIMESTAMP, also as `DATETIME(6)`. */
 export function isDateType(type: string | undefined): boolean {
-  return type !== undefined && DATE_TYPE.test(type);
+  return type !== undefined && DATE_TYPE_PATTERN.test(type);
 }
 
 /** Formats a date as `2026-05-05 12:00:00`, plus `.sss` unless that is 0, so it compares correctly with SQLite's CURRENT_TIMESTAMP. */
@@ -17,12 +17,12 @@ export function formatSqliteDate(date: Date): string {
 }
 
 /** Matches SQLite's date formats, and PostgreSQL's time zone offsets such as `+02` and `+0200`. */
-const DATE =
+const DATE_PATTERN =
   /^(\d{4})-(\d\d)-(\d\d)(?:[ T](\d\d):(\d\d)(?::(\d\d)(\.\d+)?)?)?\s*(?:Z|UTC|([+-])(\d\d)(?::?(\d\d))?)?$/i;
 
 /** Returns milliseconds since 1970, or NaN for an invalid date. As in SQLite, the default time zone is UTC. */
 export function parseDate(text: string): number {
-  const match = DATE.exec(text);
+  const match = DATE_PATTERN.exec(text);
   if (match === null) return NaN;
   const [, year, month, day, hour = '0', minute = '0', second = '0', fraction, sign, offsetHours, offsetMinutes = '0'] =
     match;
@@ -41,7 +41,7 @@ export function parseDate(text: string): number {
 }
 
 /** Matches 20240305, 20240305120000, 202403 and 2024, for the years 1900 to 2199. */
-const DATE_DIGITS = /^((?:19|20|21)\d\d)(?:(\d\d)(?:(\d\d)(?:(\d\d)(\d\d)(\d\d))?)?)?$/;
+const COMPACT_DATE_PATTERN = /^((?:19|20|21)\d\d)(?:(\d\d)(?:(\d\d)(?:(\d\d)(\d\d)(\d\d))?)?)?$/;
 
 /** The range of `julianday()` for the years 1 to 9999. */
 const FIRST_JULIAN_DAY = 1_721_425.5;
@@ -63,7 +63,7 @@ export function numberToEpochMs(value: number): number {
   if (!Number.isInteger(value) && value >= FIRST_JULIAN_DAY && value < LAST_JULIAN_DAY) {
     return Math.round((value - JULIAN_DAY_OF_1970) * DAY_MS);
   }
-  const digits = DATE_DIGITS.exec(String(value));
+  const digits = COMPACT_DATE_PATTERN.exec(String(value));
   if (digits !== null) {
     const [, year, month = '01', day = '01', hour = '00', minute = '00', second = '00'] = digits;
     const time = parseDate(`${year}-${month}-${day} ${hour}:${minute}:${second}`);

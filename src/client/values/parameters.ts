@@ -1,8 +1,8 @@
 /** Validates and encodes parameters (wire spec sections 2.3, 2.6). */
 
-import { encodeUtf8, type Writer } from '../../base/lib/bytes.ts';
+import { encodeUtf8, type ByteWriter } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { StatementText } from '../../base/sql/statements.ts';
+import type { StatementInfo } from '../../base/sql/statements.ts';
 import { valueType, writeBlob } from '../../protocol/wire/index.ts';
 import type { DateParameters, NamedParameters, Parameter } from '../types.ts';
 import { isDate, formatSqliteDate } from './dates.ts';
@@ -17,7 +17,7 @@ const MIN_INT64 = -(2n ** 63n);
 const MAX_INT64 = 2n ** 63n - 1n;
 
 /** Orders named parameters by SQLite's indexes. Throws DqliteError USAGE for a missing or unknown name, or a value that cannot be sent. */
-export function orderedByName(values: NamedParameters, statement: StatementText, sql: string): Parameter[] {
+export function orderNamedValues(values: NamedParameters, statement: StatementInfo, sql: string): Parameter[] {
   const { parameterCount, parameterNames } = statement;
   if (parameterNames.size < parameterCount) {
     throw new DqliteError('USAGE', 'the statement has positional parameters, but the values were passed as an object', {
@@ -33,7 +33,7 @@ export function orderedByName(values: NamedParameters, statement: StatementText,
       throw new DqliteError('USAGE', `the parameter ${label} has no value`, { hint: `pass { ${name}: ... }`, sql });
     }
     const value = values[name]!;
-    const problem = valueError(value);
+    const problem = valueProblem(value);
     if (problem !== undefined) throw new DqliteError('USAGE', `parameter ${label} ${problem}`, { sql });
     names.add(name);
     ordered.push(value);
@@ -59,12 +59,12 @@ export function checkParameters(parameters: readonly Parameter[], dates: DatePar
   }
   for (let i = 0; i < parameters.length; i++) {
     const value = parameters[i];
-    const problem = valueError(value) ?? (isDate(value) && dates === 'sqlite' ? dateError(value) : undefined);
+    const problem = valueProblem(value) ?? (isDate(value) && dates === 'sqlite' ? dateProblem(value) : undefined);
     if (problem !== undefined) throw new DqliteError('USAGE', `parameter ${i + 1} ${problem}`);
   }
 }
 
-function valueError(value: unknown): string | undefined {
+function valueProblem(value: unknown): string | undefined {
   switch (typeof value) {
     case 'number':
       return Number.isNaN(value) ? 'is NaN, which SQLite cannot store' : undefined;
@@ -77,7 +77,7 @@ function valueError(value: unknown): string | undefined {
       return 'is undefined; pass null for NULL';
     case 'object':
       if (value === null || value instanceof Uint8Array) return undefined;
-      if (value instanceof Real) return realError(value.value);
+      if (value instanceof Real) return realProblem(value.value);
       if (isDate(value)) return Number.isNaN(value.getTime()) ? 'is an invalid Date' : undefined;
       return (
         `is ${Array.isArray(value) ? 'an array' : `an object (${value.constructor?.name ?? 'no prototype'})`}; ` +
@@ -89,21 +89,21 @@ function valueError(value: unknown): string | undefined {
 }
 
 /** Rejects years outside 0 to 9999, which are formatted with a leading sign and would sort incorrectly. */
-function dateError(date: Date): string | undefined {
+function dateProblem(date: Date): string | undefined {
   const year = date.getUTCFullYear();
   if (year >= 0 && year <= 9999) return undefined;
   return `is a Date in the year ${year}, but SQLite supports only years 0 to 9999: use null or 9999-12-31 for "never"`;
 }
 
-function realError(value: unknown): string | undefined {
+function realProblem(value: unknown): string | undefined {
   return typeof value === 'number'
-    ? valueError(value)
+    ? valueProblem(value)
     : `is a ${typeof value} wrapped in real(), which requires a number`;
 }
 
 /** Encodes validated parameters. `schema` 0 supports up to 255. See `ConnectOptions` for `dates`. */
 export function writeParameters(
-  writer: Writer,
+  writer: ByteWriter,
   parameters: readonly Parameter[],
   schema: number,
   dates: DateParameters,
@@ -153,7 +153,7 @@ function isInteger(value: number): boolean {
   return Number.isSafeInteger(value) && !Object.is(value, -0);
 }
 
-function writeValue(writer: Writer, value: Parameter, type: number, dates: DateParameters): void {
+function writeValue(writer: ByteWriter, value: Parameter, type: number, dates: DateParameters): void {
   switch (typeof value) {
     case 'number':
       // Write the integer as two 32-bit words in two's complement, to avoid allocating a bigint.
@@ -181,7 +181,7 @@ function writeValue(writer: Writer, value: Parameter, type: number, dates: DateP
 /** Up to this string length, a loop is faster than calling the encoder. */
 const SHORT_TEXT_LENGTH = 32;
 
-function writeText(writer: Writer, text: string): void {
+function writeText(writer: ByteWriter, text: string): void {
   const { length } = text;
   if (length > SHORT_TEXT_LENGTH) return writer.textBytes(encodeUtf8(text));
   writer.reserve(length + 8);

@@ -8,7 +8,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 
-export class ProvisionalIds {
+export class ProvisionalRowids {
   /** The rowid of each RESULT in the transaction. */
   readonly #ids: bigint[] = [];
   /** The number of leading rowids that must not change. */

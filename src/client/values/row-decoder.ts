@@ -27,7 +27,7 @@ export interface RowFormat {
 /** Marks query options for which BOOLEAN columns return the stored integers. */
 export const AS_STORED: unique symbol = Symbol('as stored');
 /** Query options for rows as arrays of stored values, ignoring declared column types. */
-export const STORED_ROWS = { rows: 'array', [AS_STORED]: true } as { readonly rows: 'array' };
+export const STORED_ROW_OPTIONS = { rows: 'array', [AS_STORED]: true } as { readonly rows: 'array' };
 
 /** The columns of a result. They are repeated in each message, and usually in the statement's next result. */
 export interface RowShape {
@@ -55,7 +55,7 @@ const FLOAT_DATE = 16;
 export class RowDecoder {
   readonly #format: RowFormat;
   #shape: RowShape | undefined;
-  #bytes: Buffer = EMPTY;
+  #bytes: Buffer = EMPTY_BUFFER;
   #position = 0;
   #end = 0;
   /** Whether the current message is the last one of the result. */
@@ -243,7 +243,7 @@ export class RowDecoder {
   }
 }
 
-const EMPTY = Buffer.alloc(0);
+const EMPTY_BUFFER = Buffer.alloc(0);
 
 function startsWith(bytes: Buffer, preamble: Uint8Array): boolean {
   const { length } = preamble;

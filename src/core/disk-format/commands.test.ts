@@ -13,7 +13,7 @@ import {
   decodeCommand,
   encodeCheckpoint,
   framesSize,
-  isPart,
+  isPartCommand,
   writeFrames,
 } from './commands.ts';
 
@@ -75,7 +75,7 @@ test('each part of a multi-part transaction encodes the number of preceding page
     fc.property(fc.nat(2 ** 21), fc.boolean(), (pagesBefore, isLast) => {
       const bytes = new Uint8Array(framesSize(name, 1)).fill(0xa5);
       writeFrames(bytes, 0, name, pages, { pagesBefore, isLast });
-      assert.ok(isPart(bytes));
+      assert.ok(isPartCommand(bytes));
       const command = decodeCommand(bytes);
       assert.ok(command instanceof FramesCommand);
       assert.deepEqual(command.part, { pagesBefore, isLast });
@@ -83,7 +83,7 @@ test('each part of a multi-part transaction encodes the number of preceding page
     }),
   );
   const whole = encodeFrames(name, [{ number: 7, fill: 7 }]);
-  assert.ok(!isPart(whole));
+  assert.ok(!isPartCommand(whole));
   assert.equal((decodeCommand(whole) as FramesCommand).part, undefined);
 });
 

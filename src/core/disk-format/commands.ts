@@ -6,10 +6,10 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import { PAGE_SIZE, DecodeError, Reader, WORD_SIZE, pad8, viewOf, Writer } from '../../base/lib/bytes.ts';
+import { PAGE_SIZE, DecodeError, ByteReader, WORD_SIZE, pad8, viewOf, ByteWriter } from '../../base/lib/bytes.ts';
 import { decodeReceipts, type LoggedReceipt } from './receipts.ts';
 
-const FORMAT = 1;
+const COMMAND_FORMAT = 1;
 
 /**
  * The command type codes. `part` and `fork` are dqlite-node extensions. A part gets its own type, which C dqlite rejects, rather
@@ -74,7 +74,7 @@ export class FramesCommand implements PageImages {
   readonly #numbersOffset: number;
 
   /** `reader` must be at the end of the command header. */
-  constructor(reader: Reader, type: number) {
+  constructor(reader: ByteReader, type: number) {
     const isPart = type === commandType.part;
     this.name = reader.textBytes('database name');
     if (this.name.length > NAME_SIZE_MAX)
@@ -130,9 +130,9 @@ export type LogCommand =
 
 /** Decodes a command. The result refers to `bytes`. Throws `PartialFramesError` or another `DecodeError`. */
 export function decodeCommand(bytes: Uint8Array): LogCommand {
-  const reader = new Reader(bytes);
+  const reader = new ByteReader(bytes);
   const format = reader.uint8('command format');
-  if (format !== FORMAT) throw new DecodeError(`unknown command format ${format}`, 0);
+  if (format !== COMMAND_FORMAT) throw new DecodeError(`unknown command format ${format}`, 0);
   const type = reader.uint8('command type');
   reader.skip(6, 'unused');
   switch (type) {
@@ -163,13 +163,13 @@ export function tryDecodeFrames(bytes: Uint8Array): FramesCommand | undefined {
 }
 
 /** Returns whether a command is a part of a large transaction. C dqlite cannot apply it. */
-export function isPart(command: Uint8Array): boolean {
-  return command[0] === FORMAT && command[1] === commandType.part;
+export function isPartCommand(command: Uint8Array): boolean {
+  return command[0] === COMMAND_FORMAT && command[1] === commandType.part;
 }
 
 /** Returns whether a command is a fork. C dqlite and earlier versions cannot apply it. */
-export function isFork(command: Uint8Array): boolean {
-  return command[0] === FORMAT && command[1] === commandType.fork;
+export function isForkCommand(command: Uint8Array): boolean {
+  return command[0] === COMMAND_FORMAT && command[1] === commandType.fork;
 }
 
 /** Returns the size of a FRAMES command in bytes, a multiple of 8. */
@@ -195,7 +195,7 @@ export function writeFrames(
   const view = viewOf(target);
 
   target.fill(0, offset, numbersOffset);
-  view.setUint8(offset, FORMAT);
+  view.setUint8(offset, COMMAND_FORMAT);
   view.setUint8(offset + 1, part === undefined ? commandType.frames : commandType.part);
   target.set(name, offset + 8);
   view.setUint32(offset + nameSize + 8, part?.pagesBefore ?? 0, true);
@@ -225,8 +225,8 @@ export function encodeFork(name: Uint8Array, source: Uint8Array, firstPage: Uint
 }
 
 export function encodeCheckpoint(name: Uint8Array): Uint8Array {
-  const writer = new Writer(WORD_SIZE + pad8(name.length + 1));
-  writer.uint8(FORMAT);
+  const writer = new ByteWriter(WORD_SIZE + pad8(name.length + 1));
+  writer.uint8(COMMAND_FORMAT);
   writer.uint8(commandType.checkpoint);
   writer.zeros(6);
   writer.textBytes(name);

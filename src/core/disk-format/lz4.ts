@@ -7,7 +7,7 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import { DecodeError, Reader, Writer } from '../../base/lib/bytes.ts';
+import { DecodeError, ByteReader, ByteWriter } from '../../base/lib/bytes.ts';
 import { StreamSplitter } from './stream-splitter.ts';
 import { XxHash32, xxhash32 } from './xxhash32.ts';
 
@@ -44,7 +44,7 @@ const SIZE_LIMIT_ERROR = 'content exceeds the size limit';
 
 /** Returns whether a file with this beginning is an LZ4 frame. */
 export function isLz4Frame(bytes: Uint8Array): boolean {
-  return bytes.length >= WORD_SIZE && new Reader(bytes).uint32('magic') === MAGIC;
+  return bytes.length >= WORD_SIZE && new ByteReader(bytes).uint32('magic') === MAGIC;
 }
 
 /** Returns the content size from the beginning of a frame. Throws DecodeError. */
@@ -94,7 +94,7 @@ export class Lz4FrameDecoder {
     if (this.#state === 'header') {
       this.#readHeader(piece);
     } else if (this.#state === 'blockSize') {
-      this.#readBlockSize(new Reader(piece).uint32('block size'));
+      this.#readBlockSize(new ByteReader(piece).uint32('block size'));
     } else if (this.#state === 'block') {
       this.#readBlock(piece);
       this.#expect('blockSize', WORD_SIZE);
@@ -116,7 +116,7 @@ export class Lz4FrameDecoder {
   }
 
   #readHeader(header: Uint8Array): void {
-    const reader = new Reader(header);
+    const reader = new ByteReader(header);
     if (reader.uint32('magic') !== MAGIC) this.#fail('invalid magic number');
     this.#flags = reader.uint8('flags');
     if ((this.#flags & VERSION_MASK) !== VERSION) this.#fail('unknown version', 4);
@@ -171,7 +171,7 @@ export class Lz4FrameDecoder {
 
   /** Throws DecodeError unless the checksum stored at `position` in `piece` equals `checksum`. */
   #verifyChecksum(checksum: number, piece: Uint8Array, position: number, what: string): void {
-    if (new Reader(piece, position).uint32(what) !== checksum) this.#fail(`${what} checksum mismatch`, position);
+    if (new ByteReader(piece, position).uint32(what) !== checksum) this.#fail(`${what} checksum mismatch`, position);
   }
 
   /** Throws DecodeError. `position` is the offset in the current piece. */
@@ -260,7 +260,7 @@ export class StoredFrameWriter {
   }
 
   header(): Uint8Array {
-    const writer = new Writer(HEADER_SIZE);
+    const writer = new ByteWriter(HEADER_SIZE);
     writer.uint32(MAGIC);
     writer.uint8(VERSION | FLAG_INDEPENDENT_BLOCKS | FLAG_CONTENT_SIZE | FLAG_CONTENT_CHECKSUM);
     writer.uint8(STORED_BLOCK_CODE * 16);
@@ -290,7 +290,7 @@ export class StoredFrameWriter {
   /** Returns the end mark and the checksum of the content. */
   finish(): Uint8Array {
     assert(this.#contentLeft === 0, 'less content than the LZ4 header announces');
-    const writer = new Writer(2 * WORD_SIZE);
+    const writer = new ByteWriter(2 * WORD_SIZE);
     writer.uint32(0);
     writer.uint32(this.#checksum.digest());
     return writer.written();
@@ -303,7 +303,7 @@ function headerChecksum(header: Uint8Array): number {
 }
 
 function encodeUint32(value: number): Uint8Array {
-  const writer = new Writer(WORD_SIZE);
+  const writer = new ByteWriter(WORD_SIZE);
   writer.uint32(value);
   return writer.written();
 }

@@ -4,7 +4,7 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import { DecodeError, Reader, Writer } from '../../base/lib/bytes.ts';
+import { DecodeError, ByteReader, ByteWriter } from '../../base/lib/bytes.ts';
 
 const METADATA_SIZE = 32;
 const FORMAT = 1;
@@ -32,7 +32,7 @@ export function metadataFile(version: number): MetadataFile {
 
 export function encodeMetadata(metadata: Metadata): Uint8Array {
   assert(metadata.version > 0, 'metadata versions start at 1');
-  const writer = new Writer(METADATA_SIZE);
+  const writer = new ByteWriter(METADATA_SIZE);
   writer.safeUint64(FORMAT);
   writer.safeUint64(metadata.version);
   writer.safeUint64(metadata.term);
@@ -42,7 +42,7 @@ export function encodeMetadata(metadata: Metadata): Uint8Array {
 
 /** Decodes the content of a metadata file. Throws DecodeError. */
 export function decodeMetadata(bytes: Uint8Array): Metadata {
-  const reader = new Reader(bytes);
+  const reader = new ByteReader(bytes);
   const format = reader.uint64('metadata format');
   if (format !== BigInt(FORMAT)) throw new DecodeError(`unsupported metadata format ${format}`, 0);
   const version = reader.safeUint64('metadata version');

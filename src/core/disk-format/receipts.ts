@@ -3,7 +3,7 @@
  * is part of this entry, and its response. C dqlite and earlier versions ignore bytes after the pages.
  */
 
-import { DecodeError, WORD_SIZE, Writer, type Reader } from '../../base/lib/bytes.ts';
+import { DecodeError, WORD_SIZE, ByteWriter, type ByteReader } from '../../base/lib/bytes.ts';
 
 const MAGIC = 0x7374_7069_6563_6572n; // "receipts"
 
@@ -27,7 +27,7 @@ export function receiptsSize(receipts: readonly LoggedReceipt[]): number {
 /** Writes `receiptsSize` bytes into `target` at `offset`. */
 export function writeReceipts(target: Uint8Array, offset: number, receipts: readonly LoggedReceipt[]): void {
   if (receipts.length === 0) return;
-  const writer = new Writer(receiptsSize(receipts));
+  const writer = new ByteWriter(receiptsSize(receipts));
   writer.uint64(MAGIC);
   for (const receipt of receipts) {
     writer.uint64(receipt.writer);
@@ -40,7 +40,7 @@ export function writeReceipts(target: Uint8Array, offset: number, receipts: read
 }
 
 /** Decodes the rest of a command. The result refers to the reader's bytes. Throws `DecodeError`. */
-export function decodeReceipts(reader: Reader): LoggedReceipt[] {
+export function decodeReceipts(reader: ByteReader): LoggedReceipt[] {
   const receipts: LoggedReceipt[] = [];
   if (reader.remaining < WORD_SIZE || reader.uint64('receipts') !== MAGIC) return receipts;
   while (reader.remaining > 0) {

@@ -4,7 +4,7 @@
  * 5.7). `findLaterBatch` helps to distinguish a torn write from damage.
  */
 
-import { DecodeError, Reader, WORD_SIZE, viewOf } from '../../base/lib/bytes.ts';
+import { DecodeError, ByteReader, WORD_SIZE, viewOf } from '../../base/lib/bytes.ts';
 import { crc32 } from '../../base/lib/crc32.ts';
 import { type FileScan, FileWindow } from './file-window.ts';
 import {
@@ -35,7 +35,7 @@ export interface SegmentBatch {
  * Why the scan found no further batch. `end` is the end of the last valid batch. If the next batch is damaged, `resumeOffset` is
  * the earliest offset at which a later batch can begin.
  */
-export type BatchFault =
+export type ScanStopReason =
   /** The rest of the file is zero: preallocated space. */
   | { readonly kind: 'zeroTail'; readonly end: number }
   /** The file ends inside a batch. */
@@ -55,7 +55,7 @@ export type SegmentScanResult =
   | { readonly kind: 'wrongFormat'; readonly format: bigint }
   /** The file ends with its last batch. */
   | { readonly kind: 'complete'; readonly end: number }
-  | BatchFault;
+  | ScanStopReason;
 
 /** Calls `onBatch` for each valid batch, up to the first invalid one. */
 export function* scanSegment(fileSize: number, onBatch: (batch: SegmentBatch) => void): FileScan<SegmentScanResult> {
@@ -63,7 +63,7 @@ export function* scanSegment(fileSize: number, onBatch: (batch: SegmentBatch) =>
   if (fileSize < SEGMENT_HEADER_SIZE) {
     return (yield* isZeroFrom(file, 0)) ? { kind: 'unused' } : { kind: 'truncated', end: 0, resumeOffset: fileSize };
   }
-  const format = new Reader(yield* file.readExactly(0, SEGMENT_HEADER_SIZE)).uint64('format');
+  const format = new ByteReader(yield* file.readExactly(0, SEGMENT_HEADER_SIZE)).uint64('format');
   if (format === 0n && (yield* isZeroFrom(file, SEGMENT_HEADER_SIZE))) return { kind: 'unused' };
   if (format !== SEGMENT_FORMAT) return { kind: 'wrongFormat', format };
 
@@ -120,13 +120,13 @@ function findBatchCandidate(bytes: Uint8Array, sizeLeft: number): number | undef
   return undefined;
 }
 
-function* readBatch(file: FileWindow, offset: number): FileScan<SegmentBatch | BatchFault> {
+function* readBatch(file: FileWindow, offset: number): FileScan<SegmentBatch | ScanStopReason> {
   const sizeLeft = file.fileSize - offset;
   if (sizeLeft < BATCH_PREFIX_SIZE) {
     if (yield* isZeroFrom(file, offset)) return { kind: 'zeroTail', end: offset };
     return { kind: 'truncated', end: offset, resumeOffset: file.fileSize };
   }
-  const count = new Reader(yield* file.readExactly(offset, BATCH_PREFIX_SIZE), CRCS_SIZE).uint64('entry count');
+  const count = new ByteReader(yield* file.readExactly(offset, BATCH_PREFIX_SIZE), CRCS_SIZE).uint64('entry count');
   // Check the count first: the CRC of zeros is 0, so a header of zeros would look intact.
   if (count === 0n && (yield* isZeroFrom(file, offset))) return { kind: 'zeroTail', end: offset };
   // The size of the batch is known only if its header is intact. Until then, a later batch can begin at any word.

@@ -4,7 +4,7 @@ import fc from 'fast-check';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { assertTotal, readSnapshotContent } from './format.test.helpers.ts';
 import {
-  type DatabaseExtent,
+  type DatabaseHeader,
   encodeDatabaseHeader,
   encodeSnapshotHeader,
   snapshotContentSize,
@@ -80,7 +80,7 @@ test('the predicted snapshot size equals the actual size', () => {
   const extents = fc.array(fc.tuple(fc.nat(20), fc.nat(3)), { maxLength: 4 });
   fc.assert(
     fc.property(extents, pairs => {
-      const databases = pairs.map(([nameSize, pageCount]): DatabaseExtent => {
+      const databases = pairs.map(([nameSize, pageCount]): DatabaseHeader => {
         return { name: new Uint8Array(nameSize).fill(0x61), pageCount };
       });
       const written = databases.map(({ name, pageCount }) =>

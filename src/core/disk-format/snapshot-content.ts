@@ -4,7 +4,7 @@
  * also reads databases with a WAL, as C nodes before 1.17 write them.
  */
 
-import { PAGE_SIZE, DecodeError, pad8, Reader, textLength, WORD_SIZE, Writer } from '../../base/lib/bytes.ts';
+import { PAGE_SIZE, DecodeError, pad8, ByteReader, textLength, WORD_SIZE, ByteWriter } from '../../base/lib/bytes.ts';
 import { MAX_UNWRITTEN_PAGES, NAME_SIZE_MAX } from './commands.ts';
 import { StreamSplitter } from './stream-splitter.ts';
 import { WAL_FRAME_HEADER_SIZE, WAL_HEADER_SIZE, WalReader } from './wal.ts';
@@ -13,7 +13,7 @@ const FORMAT = 1n;
 /** The format code for content that omits pages shared with an earlier database. Used only in InstallSnapshot between dqlite-nodes. */
 const SHARED_FORMAT = 0xd7n;
 /** In `SHARED_FORMAT`, each group of this many pages is preceded by a list of page sources (see `encodePageSources`). */
-const GROUP_PAGES = 512;
+const PAGES_PER_GROUP = 512;
 const HEADER_SIZE = 16;
 /** The size of the two fields after a database's name: the sizes of its main file and of its WAL. */
 const SIZE_FIELDS_BYTES = 16;
@@ -21,22 +21,22 @@ const WAL_FRAME_SIZE = WAL_FRAME_HEADER_SIZE + PAGE_SIZE;
 /** SQLite's limit for the pages of a database. */
 const PAGES_MAX = 4_294_967_294;
 
-export interface DatabaseExtent {
+export interface DatabaseHeader {
   readonly name: Uint8Array;
   readonly pageCount: number;
 }
 
 /** Returns the bytes before the first database. */
 export function encodeSnapshotHeader(databaseCount: number, isShared = false): Uint8Array {
-  const writer = new Writer(HEADER_SIZE);
+  const writer = new ByteWriter(HEADER_SIZE);
   writer.uint64(isShared ? SHARED_FORMAT : FORMAT);
   writer.safeUint64(databaseCount);
   return writer.written();
 }
 
 /** Returns the bytes before the pages of a database. The pages must follow in order, from page 1 on. */
-export function encodeDatabaseHeader({ name, pageCount }: DatabaseExtent): Uint8Array {
-  const writer = new Writer();
+export function encodeDatabaseHeader({ name, pageCount }: DatabaseHeader): Uint8Array {
+  const writer = new ByteWriter();
   writer.textBytes(name);
   writer.safeUint64(pageCount * PAGE_SIZE);
   writer.safeUint64(0);
@@ -44,7 +44,7 @@ export function encodeDatabaseHeader({ name, pageCount }: DatabaseExtent): Uint8
 }
 
 /** Returns whether content that begins with these bytes leaves out shared pages. */
-export function isSharedContent(start: Uint8Array): boolean {
+export function omitsSharedPages(start: Uint8Array): boolean {
   return start[0] === Number(SHARED_FORMAT);
 }
 
@@ -52,14 +52,14 @@ export const pageSourcesSize = (pageCount: number): number => pad8(4 * pageCount
 
 /** Encodes page sources: 0 if the page's content follows, otherwise the 1-based number of an earlier database with that page. */
 export function encodePageSources(sources: Int32Array): Uint8Array {
-  const writer = new Writer(pageSourcesSize(sources.length));
+  const writer = new ByteWriter(pageSourcesSize(sources.length));
   for (const source of sources) writer.uint32(source);
   if (sources.length % 2 === 1) writer.uint32(0);
   return writer.written();
 }
 
 /** Returns the exact size of a snapshot of these databases. */
-export function snapshotContentSize(databases: readonly DatabaseExtent[]): number {
+export function snapshotContentSize(databases: readonly DatabaseHeader[]): number {
   let size = HEADER_SIZE;
   for (const { name, pageCount } of databases) {
     size += pad8(name.length + 1) + SIZE_FIELDS_BYTES + pageCount * PAGE_SIZE;
@@ -123,7 +123,7 @@ export class SnapshotContentReader {
   }
 
   *#parseContent(): Parser<void> {
-    const header = new Reader(yield HEADER_SIZE);
+    const header = new ByteReader(yield HEADER_SIZE);
     const format = header.uint64('format');
     if (format === SHARED_FORMAT && this.#sink.sharedPage !== undefined) this.#databasePageCounts = [];
     else if (format !== FORMAT) throw new DecodeError(`unsupported snapshot format ${format}`, 0);
@@ -136,7 +136,7 @@ export class SnapshotContentReader {
     const key = String.fromCharCode(...name);
     if (this.#names.has(key)) throw new DecodeError('duplicate database name', this.#offset);
     this.#names.add(key);
-    const sizes = new Reader(yield SIZE_FIELDS_BYTES);
+    const sizes = new ByteReader(yield SIZE_FIELDS_BYTES);
     const mainSize = sizes.uint64('database file size');
     const walSize = sizes.uint64('WAL size');
     if (mainSize === 0n || mainSize % BigInt(PAGE_SIZE) !== 0n || mainSize > PAGES_MAX * PAGE_SIZE) {
@@ -160,9 +160,9 @@ export class SnapshotContentReader {
   }
 
   *#parseSharedPages(pageCount: number, sizes: number[]): Parser<void> {
-    for (let before = 0; before < pageCount; before += GROUP_PAGES) {
-      const length = Math.min(GROUP_PAGES, pageCount - before);
-      const reader = new Reader(yield pageSourcesSize(length));
+    for (let before = 0; before < pageCount; before += PAGES_PER_GROUP) {
+      const length = Math.min(PAGES_PER_GROUP, pageCount - before);
+      const reader = new ByteReader(yield pageSourcesSize(length));
       const sources = Array.from({ length }, () => reader.uint32('page source'));
       for (const [position, source] of sources.entries()) {
         const pageNumber = before + position + 1;

@@ -4,7 +4,7 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import { DecodeError, Reader, Writer } from '../../base/lib/bytes.ts';
+import { DecodeError, ByteReader, ByteWriter } from '../../base/lib/bytes.ts';
 import { crc32 } from '../../base/lib/crc32.ts';
 import { type Configuration, decodeConfiguration, encodeConfiguration } from '../raft/configuration.ts';
 
@@ -24,7 +24,7 @@ export const CONFIGURATION_SIZE_MAX: number = 1024 * 1024;
 export function encodeSnapshotMeta(meta: SnapshotMeta): Uint8Array {
   const configuration = encodeConfiguration(meta.configuration);
   assert(configuration.length <= CONFIGURATION_SIZE_MAX, `configuration of ${configuration.length} bytes`);
-  const writer = new Writer(CONFIGURATION_OFFSET + configuration.length);
+  const writer = new ByteWriter(CONFIGURATION_OFFSET + configuration.length);
   writer.uint64(FORMAT);
   writer.uint64(0n);
   writer.safeUint64(meta.configurationIndex);
@@ -37,7 +37,7 @@ export function encodeSnapshotMeta(meta: SnapshotMeta): Uint8Array {
 
 /** Verifies and decodes the content of a `.meta` file. Throws DecodeError. */
 export function decodeSnapshotMeta(bytes: Uint8Array): SnapshotMeta {
-  const reader = new Reader(bytes);
+  const reader = new ByteReader(bytes);
   const format = reader.uint64('snapshot metadata format');
   if (format !== FORMAT) throw new DecodeError(`unsupported snapshot metadata format ${format}`, 0);
   const crc = reader.uint64('checksum');

@@ -5,10 +5,10 @@ import type { Engine } from './engine.ts';
 import type { WriteReport } from './runners/write-meter.ts';
 import { LongWrite } from './session/long-write.ts';
 import { Session } from './session/session.ts';
-import { keyBytes } from './text/sql-text.ts';
+import { keyToBytes } from './text/sql-text.ts';
 
 /** Requests and open transactions are listed only after they have lasted this long. */
-const MIN_LISTED_MS = 100;
+const MIN_LISTED_AGE_MS = 100;
 /** The maximum number of clients in one report. The longest-running work is listed first. */
 const MAX_CLIENTS = 200;
 const MAX_SQL_BYTES = 2000;
@@ -89,7 +89,7 @@ export class ActivityMonitor {
       [...sessions].flatMap(session => {
         if (!(session instanceof Session)) return [];
         const ageMs = nowMs - (session.workSinceMs ?? nowMs);
-        return ageMs > MIN_LISTED_MS ? { session, key, ageMs } : [];
+        return ageMs > MIN_LISTED_AGE_MS ? { session, key, ageMs } : [];
       }),
     );
   }
@@ -121,4 +121,4 @@ export class ActivityMonitor {
   }
 }
 
-const databaseNameOf = (key: string): string => decodeUtf8(keyBytes(key));
+const databaseNameOf = (key: string): string => decodeUtf8(keyToBytes(key));

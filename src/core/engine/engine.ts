@@ -14,14 +14,14 @@ import { messageOf } from '../../base/lib/errors.ts';
 import type { DurationObserver } from '../../base/lib/observer.ts';
 import { SQLITE_ERROR, SQLITE_IOERR_NOT_LEADER } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, PagePool, type HeldVersion, type PageFile } from '../pages/index.ts';
-import { InstanceBroken, Sqlite, SqlError, type SqliteEnvironment } from '../sqlite/index.ts';
-import { decodeCommand, isFork, type FramesCommand } from '../disk-format/index.ts';
+import { SqliteCrashError, Sqlite, SqlError, type SqliteEnvironment } from '../sqlite/index.ts';
+import { decodeCommand, isForkCommand, type FramesCommand } from '../disk-format/index.ts';
 import { ReplicatedDatabase } from './database/database.ts';
-import { ChangeIndex } from './database/change-index.ts';
+import { ChangedDatabases } from './database/change-index.ts';
 import { DatabaseImage } from './database/database-image.ts';
 import { DatabaseCatalog, type DatabaseSize } from './database/catalog.ts';
 import { Flusher } from './database/flusher.ts';
-import { Forks } from './database/forks.ts';
+import { ForkManager } from './database/forks.ts';
 import { whenAllPassed, type LockBarrier } from './database/lock-barrier.ts';
 import { EntryBuffers } from './database/entry-buffers.ts';
 import { notLeader } from './failure.ts';
@@ -38,13 +38,13 @@ import type {
   SessionEngine,
 } from './interfaces.ts';
 import { LiveQueries } from './live/live-queries.ts';
-import { Maintenance } from './maintenance.ts';
-import { bufferBytesOf, RESIDENT_TRANSACTION_BYTES, type EngineOptions } from './options.ts';
+import { EngineMaintenance } from './maintenance.ts';
+import { largeBufferBytes, RESIDENT_TRANSACTION_BYTES, type EngineOptions } from './options.ts';
 import { DedicatedConnections } from './dedicated-connections.ts';
 import type { RetainedDiskSpace } from './old-reads.ts';
 import { LongStepPause } from './database/pause.ts';
 import { isLastSlice, SplitTransactions } from './database/batch-slice.ts';
-import type { SharedReaders } from './database/shared-readers.ts';
+import type { InProcessReaders } from './database/shared-readers.ts';
 import { Proposer } from './database/proposer.ts';
 import { CommittedReceipts } from './database/receipts.ts';
 import { isSystemDatabase, Permissions } from './permissions.ts';
@@ -53,7 +53,7 @@ import { ReadRunners } from './runners/read-runners.ts';
 import { WriteRunners } from './runners/write-runners.ts';
 import { Session, type HandshakeOptions } from './session/session.ts';
 import { StatisticsStore } from './statistics/store.ts';
-import { bytesKey } from './text/sql-text.ts';
+import { bytesToKey } from './text/sql-text.ts';
 import { UnreadResponses } from './unread.ts';
 import { Upload } from './database/upload.ts';
 import { EngineSnapshot, SnapshotRestorer } from './database/snapshot.ts';
@@ -71,9 +71,9 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly options: EngineOptions;
   readonly pool: PagePool = new PagePool();
   readonly catalog: DatabaseCatalog = new DatabaseCatalog(this.pool, key => this.#newDatabase(key), isSystemDatabase);
-  readonly changeIndex: ChangeIndex = new ChangeIndex(this.catalog);
+  readonly changedDatabases: ChangedDatabases = new ChangedDatabases(this.catalog);
   readonly flusher: Flusher = new Flusher(this);
-  readonly forks: Forks = new Forks(this);
+  readonly forks: ForkManager = new ForkManager(this);
   readonly liveQueries: LiveQueries = new LiveQueries(this);
   readonly unread: UnreadResponses;
   readonly heapLimiter: HeapLimiter;
@@ -93,10 +93,10 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Requests that wait for the end of an election or of a restart of SQLite. */
   #waitingRequests: (() => void)[] = [];
   /** Returns the error for writes while the log cannot be written; undefined if it can. */
-  #diskRejection: (() => SqlError) | undefined = undefined;
+  #logFailureError: (() => SqlError) | undefined = undefined;
   readonly streams: Set<VersionHolder> = new Set();
   readonly connections: DedicatedConnections = new DedicatedConnections(this);
-  readonly #maintenance: Maintenance;
+  readonly #maintenance: EngineMaintenance;
   readRunners: ReadRunners | undefined = undefined;
   writeRunners: WriteRunners | undefined = undefined;
   #mayShrink = true;
@@ -132,7 +132,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     const { limits } = this.pool;
     if (options.maxDatabaseBytes > 0) limits.maxDatabasePages = Math.floor(options.maxDatabaseBytes / PAGE_SIZE);
     limits.spillPages = Math.max(1, Math.floor(options.spillBytes / PAGE_SIZE));
-    this.entryBuffers = new EntryBuffers(2 * bufferBytesOf(options));
+    this.entryBuffers = new EntryBuffers(2 * largeBufferBytes(options));
     this.clock = clock;
     this.pause = new LongStepPause(clock);
     this.statistics = new StatisticsStore(clock, key => this.catalog.sizeWithPartsOf(key) > 1);
@@ -142,7 +142,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.proposer = new Proposer(this);
     this.unread = new UnreadResponses(options.maxUnreadBytes, clock, logger);
     this.heapLimiter = new HeapLimiter(this, logger);
-    this.#maintenance = new Maintenance(this, logger);
+    this.#maintenance = new EngineMaintenance(this, logger);
   }
 
   /** Enables worker threads for long statements. Their large temporary files spill to `directory`. */
@@ -183,7 +183,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /** The disk space that long reads keep in use, or undefined while it is small. */
   get heldSpace(): RetainedDiskSpace | undefined {
-    return this.#maintenance.oldReads.heldSpace;
+    return this.#maintenance.oldReadLimiter.heldSpace;
   }
 
   /** Size of all databases, in bytes. */
@@ -282,14 +282,14 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /** Rejects writes from now on, because the log cannot be written. Undoes all uncommitted changes. Reads continue. */
   writeFailed(rejection: () => SqlError): void {
-    this.#diskRejection = rejection;
+    this.#logFailureError = rejection;
     this.#undo(rejection, rejection, false);
     this.forks.failAll(rejection);
   }
 
   /** Accepts writes again, because the log can be written. */
   writeRecovered(): void {
-    this.#diskRejection = undefined;
+    this.#logFailureError = undefined;
     // Propose what was executed since the disk failed, if anything.
     this.proposer.resume();
   }
@@ -328,7 +328,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   writeRejection(): SqlError | undefined {
-    return this.refusal() ?? this.#diskRejection?.();
+    return this.refusal() ?? this.#logFailureError?.();
   }
 
   /**
@@ -367,7 +367,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /** Returns the threads of this process that read a database directly. */
-  sharedReaders(key: string): SharedReaders {
+  inProcessReaders(key: string): InProcessReaders {
     return this.catalog.open(key).sharedReaders;
   }
 
@@ -434,11 +434,11 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
    * not apply the command, or undefined. Throws DecodeError for an unknown command.
    */
   apply(index: number, data: Uint8Array | undefined): IncompatibilityKind | undefined {
-    const proposal = data !== undefined && isFork(data) ? undefined : this.proposer.entryCommitted(index);
+    const proposal = data !== undefined && isForkCommand(data) ? undefined : this.proposer.entryCommitted(index);
     this.#appliedIndex = index;
     if (proposal !== undefined) {
       proposal.database.changedIndex = index;
-      if (isLastSlice(proposal.slice)) this.changeIndex.add(proposal.database.key, index);
+      if (isLastSlice(proposal.slice)) this.changedDatabases.add(proposal.database.key, index);
       this.receipts.add(proposal.database.key, index, proposal.slice.receipts);
       const obstacle = proposal.database.commitSlice(proposal.slice);
       this.#maintenance.recycle(proposal.database.store);
@@ -449,8 +449,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     assert(data !== undefined, `entry ${index} has no data`);
     const command = decodeCommand(data);
     if (command.kind !== 'frames') return undefined;
-    const key = bytesKey(command.name);
-    if (command.part?.isLast !== false) this.changeIndex.add(key, index);
+    const key = bytesToKey(command.name);
+    if (command.part?.isLast !== false) this.changedDatabases.add(key, index);
     if (command.source !== undefined) return this.forks.apply(index, command);
     const database = this.catalog.tryOpen(key);
     if (database === undefined) return this.#applyToUnreadableDatabase(index, command);
@@ -463,7 +463,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   #applyToUnreadableDatabase(index: number, command: FramesCommand): IncompatibilityKind | undefined {
-    const key = bytesKey(command.name);
+    const key = bytesToKey(command.name);
     const obstacle = this.catalog.applyDormant(index, command, this.splitTransactions);
     this.receipts.add(key, index, command.receipts);
     // The command may have deleted the database.
@@ -526,7 +526,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.isInstalling = false;
     this.receipts.restored(index);
     this.catalog.restored(index);
-    this.changeIndex.resetTo(index);
+    this.changedDatabases.resetTo(index);
     this.liveQueries.resume();
   }
 
@@ -538,7 +538,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   // --- Failures of SQLite ---------------------------------------------------------------------------------------
 
   /** Replaces a broken SQLite instance. Its connections are lost, but the pages survive (design rules, "Broken WASM instances"). */
-  instanceBroken(error: InstanceBroken): void {
+  onSqliteCrash(error: SqliteCrashError): void {
     if (this.#isRestarting || this.sqlite.broken === undefined) return;
     this.#isRestarting = true;
     this.logError('the SQL engine failed and is being restarted', error.cause);
@@ -548,7 +548,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     for (const database of this.databases.values()) {
       const cause = new SqlError(SQLITE_ERROR, error.message);
       for (const session of database.sessions) session.connectionLost(cause);
-      database.instanceLost(cause);
+      database.onSqliteCrash(cause);
     }
     Sqlite.create(this.#environment, this.options.sqlite).then(
       sqlite => {
@@ -577,8 +577,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     try {
       this.sqlite.run(work);
     } catch (error) {
-      if (!(error instanceof InstanceBroken)) throw error;
-      this.instanceBroken(error);
+      if (!(error instanceof SqliteCrashError)) throw error;
+      this.onSqliteCrash(error);
     }
   }
 

@@ -4,7 +4,7 @@
  */
 
 import { EPOCHS_DATABASE } from '../../base/lib/internal-databases.ts';
-import { epochText, type LeaseAssignment, type Epoch } from '../../protocol/lease/index.ts';
+import { formatEpoch, type LeaseAssignment, type Epoch } from '../../protocol/lease/index.ts';
 import { SQLITE_PERM_FENCED } from '../../base/lib/sqlite-codes.ts';
 import { SqlError } from '../sqlite/index.ts';
 import { notLeader } from './failure.ts';
@@ -34,8 +34,8 @@ export class Epochs {
     if (epoch === undefined) return undefined;
     const current = this.assignmentOf(epoch.application);
     if (current !== undefined && current.epoch !== epoch.number) {
-      const now = epochText({ ...epoch, number: current.epoch });
-      const message = `this instance of the application is fenced: its epoch is ${epochText(epoch)}, but the current one is ${now}`;
+      const now = formatEpoch({ ...epoch, number: current.epoch });
+      const message = `this instance of the application is fenced: its epoch is ${formatEpoch(epoch)}, but the current one is ${now}`;
       return new SqlError(SQLITE_PERM_FENCED, message);
     }
     // The next epoch may fail to commit, so the client must retry.

@@ -23,7 +23,7 @@ export const notLeader = (): SqlError => new SqlError(SQLITE_IOERR_NOT_LEADER, '
 export const leadershipLost = (): SqlError => new SqlError(SQLITE_IOERR_LEADERSHIP_LOST, 'leadership lost');
 
 /** The error for a client that is restricted to reading the local replica. */
-export const needsLeader = (): SqlError =>
+export const needsLeaderError = (): SqlError =>
   new SqlError(SQLITE_READONLY, 'only the leader can run this statement, because it is not a simple read-only query');
 
 /** `cause` describes what the client waited for, if known. */
@@ -35,22 +35,22 @@ export const clientClosed = (): SqlError =>
 
 export const emptyStatement = (): SqlError => new SqlError(SQLITE_OK, 'empty statement');
 
-export const statementTail = (): SqlError => new SqlError(SQLITE_ERROR, 'nonempty statement tail');
+export const statementTailError = (): SqlError => new SqlError(SQLITE_ERROR, 'nonempty statement tail');
 
-export const noDatabase = (): SqlError => new SqlError(SQLITE_NOTFOUND, 'no database opened');
+export const noDatabaseError = (): SqlError => new SqlError(SQLITE_NOTFOUND, 'no database opened');
 
 export const missingDatabase = (name: string): SqlError => new SqlError(SQLITE_CANTOPEN, missingDatabaseText(name));
 
-export const noStatement = (): SqlError => new SqlError(SQLITE_NOTFOUND, 'no statement with the given id');
+export const noStatementError = (): SqlError => new SqlError(SQLITE_NOTFOUND, 'no statement with the given id');
 
 /** The error that ends a result which the client will never read. */
 export const resultCanceled = (): SqlError =>
   new SqlError(SQLITE_INTERRUPT, 'the client disconnected or canceled the query');
 
-export const rowsFromExec = (): SqlError =>
+export const rowsFromExecError = (): SqlError =>
   new SqlError(SQLITE_ERROR, 'rows yielded when none expected for EXEC request');
 
-export const foreignKeysStayOn = (): SqlError =>
+export const foreignKeyActionError = (): SqlError =>
   new SqlError(
     SQLITE_ERROR,
     'this statement would change rows in other tables through foreign key actions, because PRAGMA ' +
@@ -58,7 +58,7 @@ export const foreignKeysStayOn = (): SqlError =>
       '(reserve() in the client), and turn foreign keys back on after COMMIT',
   );
 
-export const cannotShrink = (): SqlError => new SqlError(SQLITE_IOERR_WRITE, CANNOT_SHRINK_MESSAGE);
+export const cannotShrinkError = (): SqlError => new SqlError(SQLITE_IOERR_WRITE, CANNOT_SHRINK_MESSAGE);
 
 /** The server has ended the transaction. The client must send ROLLBACK (design rules, "Aborted transactions"). */
 export const transactionAborted = (cause: string): SqlError =>

@@ -10,7 +10,7 @@ import type { DoneCallback } from './interfaces.ts';
 import { PERMISSION_TABLES_SQL } from './permission-change.ts';
 import { isSystemDatabase } from './permissions.ts';
 import { writeAsNode } from './system-write.ts';
-import { bytesKey } from './text/sql-text.ts';
+import { bytesToKey } from './text/sql-text.ts';
 
 export const FREEZE_KINDS = ['freeze', 'unfreeze', 'deleteFrozen'] as const;
 
@@ -29,22 +29,27 @@ export function changeFreeze(
   obstacle: string | undefined,
   finished: DoneCallback,
 ): void {
-  const key = bytesKey(encodeUtf8(name));
+  const key = bytesToKey(encodeUtf8(name));
   const isFrozen = engine.permissions.isFrozen(key);
   const reject = (reason: string, code = SQLITE_ERROR): void =>
     finished(new SqlError(code, `the database ${JSON.stringify(name)} ${reason}`));
   if (kind === 'unfreeze') {
     if (!isFrozen) return finished(undefined);
-    return writeLater(engine, PERMISSIONS_DATABASE, `DELETE FROM frozen WHERE database = ${quoteText(name)}`, finished);
+    return writeInNextTurn(
+      engine,
+      PERMISSIONS_DATABASE,
+      `DELETE FROM frozen WHERE database = ${quoteText(name)}`,
+      finished,
+    );
   }
   if (kind === 'deleteFrozen') {
-    return isFrozen ? writeLater(engine, key, 'PRAGMA delete_database', finished) : reject('is not frozen');
+    return isFrozen ? writeInNextTurn(engine, key, 'PRAGMA delete_database', finished) : reject('is not frozen');
   }
   if (isFrozen) return drainWrites(engine, key, finished);
   if (isSystemDatabase(key)) return reject('belongs to the cluster, and cannot be frozen');
   if (engine.catalog.find(key)?.isEmpty !== false) return reject('does not exist', SQLITE_CANTOPEN);
   if (obstacle !== undefined) return reject(`cannot be frozen, because ${obstacle}`);
-  writeLater(
+  writeInNextTurn(
     engine,
     PERMISSIONS_DATABASE,
     `${FREEZE_TABLES_SQL} REPLACE INTO frozen VALUES (${quoteText(name)})`,
@@ -54,7 +59,7 @@ export function changeFreeze(
 
 /** Waits for the writes that passed their permission check before the freeze. */
 function drainWrites(engine: Engine, key: string, finished: DoneCallback): void {
-  writeLater(engine, key, '', error => {
+  writeInNextTurn(engine, key, '', error => {
     const database = engine.databases.get(key);
     if (error !== undefined || database === undefined) finished(error);
     else database.whenAllCommitted(finished);
@@ -62,7 +67,7 @@ function drainWrites(engine: Engine, key: string, finished: DoneCallback): void 
 }
 
 /** Writes in a later event loop turn, because the caller may be in a commit callback, which must not start a transaction. */
-function writeLater(engine: Engine, key: string, sql: string, finished: DoneCallback): void {
+function writeInNextTurn(engine: Engine, key: string, sql: string, finished: DoneCallback): void {
   const start = (): void => {
     const error = engine.writeRejection() ?? catchSqlError(() => writeAsNode(engine, key, sql, finished));
     if (error instanceof SqlError) finished(error);

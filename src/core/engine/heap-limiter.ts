@@ -8,7 +8,7 @@ import type { Logger } from '../../base/host/types.ts';
 import type { HeapEngine, VersionHolder } from './interfaces.ts';
 
 /** Memory is reclaimed above this fraction of the limit. The rest is reserved for running statements. */
-const FULL_FRACTION = 3 / 4;
+const RECLAIM_FRACTION = 3 / 4;
 /** If an attempt frees too little, the next one waits until the heap has grown by this fraction of the limit. */
 const RETRY_GROWTH_FRACTION = 1 / 64;
 
@@ -24,7 +24,7 @@ export class HeapLimiter {
     this.#engine = engine;
     this.#logger = logger;
     this.#limitBytes = engine.options.sqlite.heapBytes;
-    this.#reclaimThresholdBytes = this.#limitBytes * FULL_FRACTION;
+    this.#reclaimThresholdBytes = this.#limitBytes * RECLAIM_FRACTION;
   }
 
   /** Reclaims memory if the heap is nearly full. Must be called before each request, and is cheap while the heap is small. */

@@ -7,7 +7,7 @@ import type { Clock } from '../../base/host/types.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
 import type { DurationObserver } from '../../base/lib/observer.ts';
 import type { PagePool, PageStore, TableNotice } from '../pages/index.ts';
-import type { SqlConnection, InstanceBroken, Sqlite, SqlError } from '../sqlite/index.ts';
+import type { SqlConnection, SqliteCrashError, Sqlite, SqlError } from '../sqlite/index.ts';
 import type { ChangeHub } from './database/changes.ts';
 import type { EntryBuffers } from './database/entry-buffers.ts';
 import type { SlowWrites } from './text/statement-cache.ts';
@@ -151,7 +151,7 @@ export interface StreamEngine {
   /** Downloads and multi-chunk results. They may be canceled if old versions use too much memory. */
   readonly streams: Set<VersionHolder>;
   /** Replaces the SQLite instance. */
-  instanceBroken(error: InstanceBroken): void;
+  onSqliteCrash(error: SqliteCrashError): void;
 }
 
 /** The part of a response that its row stream uses. */
@@ -198,7 +198,7 @@ export interface SessionEngine extends EngineBase, StreamEngine {
   readonly permissions: {
     sessionLevelOf(client: string, key: string): number;
     isFrozen(key: string): boolean;
-    denial(key: string, right: 'write' | 'owner'): SqlError;
+    deniedError(key: string, right: 'write' | 'owner'): SqlError;
   };
   readonly epochs: { fencingError(epoch: Epoch | undefined): SqlError | undefined };
   readonly statistics: StatisticsStore;

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { silentLogger } from '../../base/host/index.ts';
 import { PAGE_SIZE, PagePool, PageStore } from '../pages/index.ts';
 import type { MaintenanceEngine } from './interfaces.ts';
-import { Maintenance } from './maintenance.ts';
+import { EngineMaintenance } from './maintenance.ts';
 
 const PAGES = 3000;
 
@@ -17,10 +17,10 @@ function rewrite(store: PageStore): void {
 }
 
 /** Returns the maintenance, and the turns of the event loop that it asks for. */
-function start(): { maintenance: Maintenance; turns: (() => void)[] } {
+function start(): { maintenance: EngineMaintenance; turns: (() => void)[] } {
   const turns: (() => void)[] = [];
   const clock = { defer: (run: () => void) => void turns.push(run) };
-  return { maintenance: new Maintenance({ clock } as unknown as MaintenanceEngine, silentLogger), turns };
+  return { maintenance: new EngineMaintenance({ clock } as unknown as MaintenanceEngine, silentLogger), turns };
 }
 
 test('busy databases take turns freeing their replaced pages', () => {

@@ -12,16 +12,16 @@ import { OldReadLimiter } from './old-reads.ts';
 const INTERVAL_MS = 1000;
 const RECYCLE_IMAGES_PER_TURN = 10_000;
 /** Connections and SQLite instances that were not used for this long are closed. */
-const IDLE_MS = 10_000;
+const IDLE_TIMEOUT_MS = 10_000;
 /** An idle SQLite instance is replaced only if its heap exceeds this size. */
 const LARGE_HEAP_BYTES = 64 * 1024 * 1024;
 /** The memory budget per open database. Its shared connections use 100 KiB to about 2 MiB, depending on their caches. */
-const BUDGET_PER_OPEN_BYTES = 4 * 1024 * 1024;
+const BYTES_PER_OPEN_DATABASE = 4 * 1024 * 1024;
 const DEFAULT_MAX_OPEN_DATABASES = 256;
 
-export class Maintenance {
+export class EngineMaintenance {
   readonly #engine: MaintenanceEngine;
-  readonly oldReads: OldReadLimiter;
+  readonly oldReadLimiter: OldReadLimiter;
   #timer: Timer | undefined = undefined;
   #isStopped = false;
   /** The page stores that have pages to recycle, served round-robin. */
@@ -35,7 +35,7 @@ export class Maintenance {
 
   constructor(engine: MaintenanceEngine, logger: Logger) {
     this.#engine = engine;
-    this.oldReads = new OldReadLimiter(engine, logger);
+    this.oldReadLimiter = new OldReadLimiter(engine, logger);
   }
 
   start(): void {
@@ -43,7 +43,7 @@ export class Maintenance {
     this.#timer?.cancel();
     this.#timer = this.#engine.clock.setTimer(INTERVAL_MS, () => {
       this.#endIdleTransactions();
-      this.oldReads.tick();
+      this.oldReadLimiter.tick();
       this.#reclaimMemory();
       for (const { store } of this.#engine.databases.values()) this.recycle(store);
       this.start();
@@ -69,7 +69,7 @@ export class Maintenance {
 
   get #maxOpenDatabases(): number {
     const { maxOpenDatabases, maxMemoryBytes } = this.#engine.options;
-    const affordable = Math.ceil((maxMemoryBytes || Infinity) / BUDGET_PER_OPEN_BYTES);
+    const affordable = Math.ceil((maxMemoryBytes || Infinity) / BYTES_PER_OPEN_DATABASE);
     return maxOpenDatabases || Math.min(DEFAULT_MAX_OPEN_DATABASES, affordable);
   }
 
@@ -117,7 +117,7 @@ export class Maintenance {
    */
   #reclaimMemory(): void {
     const { clock, databases, sqlite } = this.#engine;
-    const beforeMs = clock.monotonicMs() - IDLE_MS;
+    const beforeMs = clock.monotonicMs() - IDLE_TIMEOUT_MS;
     for (const database of databases.values()) {
       const { unusedSinceMs } = database;
       if (unusedSinceMs !== undefined && unusedSinceMs >= beforeMs) continue;
@@ -131,7 +131,7 @@ export class Maintenance {
   #closeAll(): boolean {
     const { clock, databases, sqlite, streams, connections } = this.#engine;
     if (streams.size > 0 || sqlite.broken !== undefined) return false;
-    if (clock.monotonicMs() - sqlite.clockCheckedMs <= IDLE_MS) return false;
+    if (clock.monotonicMs() - sqlite.clockCheckedMs <= IDLE_TIMEOUT_MS) return false;
     connections.disposeIdle();
     for (const database of databases.values()) database.closeSharedConnections();
     return sqlite.connections.size === 0;

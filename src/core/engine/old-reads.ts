@@ -3,7 +3,7 @@
 import type { Logger } from '../../base/host/types.ts';
 import { PAGE_SIZE } from '../pages/index.ts';
 import type { MaintenanceEngine, VersionHolder } from './interfaces.ts';
-import { OLD_READ_MS } from './options.ts';
+import { OLD_READ_AGE_MS } from './options.ts';
 
 const WARN_INTERVAL_MS = 600_000;
 /** The minimum time between two cancellations, which lets a sweep free the page file slots of the canceled read. */
@@ -34,7 +34,7 @@ export class OldReadLimiter {
     const { clock, streams, connections } = this.#engine;
     const nowMs = clock.monotonicMs();
     const reads = [...streams, ...connections.holders]
-      .filter(({ readStartMs = Infinity }) => readStartMs < nowMs - OLD_READ_MS)
+      .filter(({ readStartMs = Infinity }) => readStartMs < nowMs - OLD_READ_AGE_MS)
       .sort((a, b) => a.readStartMs! - b.readStartMs!);
     this.heldSpace = undefined;
     if (reads.length > 0 && !this.#limitMemory(reads[0]!)) this.#limitDisk(reads, nowMs);
@@ -82,4 +82,4 @@ function freeBytesOf(file: { freeBytes(): number }): number {
   }
 }
 
-const CANCELED_MESSAGE = `a read running for more than ${OLD_READ_MS / 1000} s was canceled`;
+const CANCELED_MESSAGE = `a read running for more than ${OLD_READ_AGE_MS / 1000} s was canceled`;

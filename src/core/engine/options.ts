@@ -118,7 +118,7 @@ export const defaultEngineOptions: EngineOptions = {
 };
 
 /** Returns the size of one buffer for large transactions (design rules, "Memory"). `maxMemoryBytes` is 0 if it is unknown. */
-export function bufferBytesOf({ maxMemoryBytes }: Pick<EngineOptions, 'maxMemoryBytes'>): number {
+export function largeBufferBytes({ maxMemoryBytes }: Pick<EngineOptions, 'maxMemoryBytes'>): number {
   return Math.min(16, Math.max(8, Math.round((maxMemoryBytes || Infinity) / 64 / MIB))) * MIB;
 }
 
@@ -145,10 +145,10 @@ export const MAX_TOTAL_RECORD_BYTES: number = 64 * MIB;
  * A statement in an interactive transaction gets this many times `maxFastWriteMs` before it moves, because the move
  * repeats all earlier statements and slows down all later ones.
  */
-export const TRANSACTION_TIME_FACTOR = 5;
+export const TRANSACTION_MOVE_FACTOR = 5;
 /** A query or script yields to other clients after this time. */
 export const SLICE_MS = 10;
 /** A read younger than this is never canceled to free old page versions. */
-export const OLD_READ_MS = 10_000;
+export const OLD_READ_AGE_MS = 10_000;
 /** A read that returns more than this many bytes restarts on a runner. */
-export const FAST_READ_BYTES: number = MIB;
+export const MAX_MAIN_THREAD_BYTES: number = MIB;

@@ -12,9 +12,9 @@ import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { SQLITE_PERM, SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes.ts';
 import { SqlError, type Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
-import { noDatabase } from './failure.ts';
+import { noDatabaseError } from './failure.ts';
 import { queryAsText } from './system-database.ts';
-import { bytesKey, keyBytes } from './text/sql-text.ts';
+import { bytesToKey, keyToBytes } from './text/sql-text.ts';
 import type { EngineBase } from './interfaces.ts';
 
 /** Whether only the node writes to a database. Administrators can read it. */
@@ -31,7 +31,7 @@ export const PERMISSIONS = ['read', 'write', 'owner', 'admin'] as const;
 export type PermissionLevel = (typeof PERMISSIONS)[number];
 
 /** Numeric permission levels. Each level includes the lower ones. */
-export const LEVEL = { none: 0, read: 1, write: 2, owner: 3, admin: 4 } as const;
+export const PERMISSION_LEVEL = { none: 0, read: 1, write: 2, owner: 3, admin: 4 } as const;
 
 /** The verb for each permission level in error messages. */
 const ACTION_VERBS: Readonly<Record<PermissionLevel, string>> = {
@@ -84,7 +84,7 @@ export class Permissions {
 
   /** The names of the frozen databases, sorted. */
   get frozen(): string[] {
-    return [...this.#frozenKeys].map(key => decodeUtf8(keyBytes(key)));
+    return [...this.#frozenKeys].map(key => decodeUtf8(keyToBytes(key)));
   }
 
   isFrozen(key: string): boolean {
@@ -94,41 +94,41 @@ export class Permissions {
   /** Like `levelOf`, but a frozen database can only be read. */
   sessionLevelOf(client: string, key: string): number {
     const level = this.levelOf(client, key);
-    return this.isFrozen(key) && client !== NODE_IDENTITY ? Math.min(level, LEVEL.read) : level;
+    return this.isFrozen(key) && client !== NODE_IDENTITY ? Math.min(level, PERMISSION_LEVEL.read) : level;
   }
 
   /** Returns the error for a session whose level is too low for a write. */
-  denial(key: string, right: 'write' | 'owner'): SqlError {
+  deniedError(key: string, right: 'write' | 'owner'): SqlError {
     if (!this.isFrozen(key)) return accessDenied(key, right);
-    const name = JSON.stringify(decodeUtf8(keyBytes(key)));
+    const name = JSON.stringify(decodeUtf8(keyToBytes(key)));
     return new SqlError(SQLITE_READONLY_FROZEN, `the database ${name} is frozen, and rejects all writes`);
   }
 
   /** Returns the error for a client that may not replace the contents of a database, or undefined. */
   replacementRejection(client: string, key: string): SqlError | undefined {
-    return this.refusal(client, key, 'owner') ?? (this.isFrozen(key) ? this.denial(key, 'owner') : undefined);
+    return this.refusal(client, key, 'owner') ?? (this.isFrozen(key) ? this.deniedError(key, 'owner') : undefined);
   }
 
   /** Returns the LEVEL of a client on a database. `key` is the database name as a byte string. */
   levelOf(client: string, key: string): number {
-    if (client === NODE_IDENTITY) return LEVEL.admin;
+    if (client === NODE_IDENTITY) return PERMISSION_LEVEL.admin;
     const isUnrestricted = !this.#state.isOn || client === MEMBER_IDENTITY;
     const level = isUnrestricted
-      ? LEVEL.admin
+      ? PERMISSION_LEVEL.admin
       : Math.max(this.#grantedLevel(client, key), this.#grantedLevel(EVERYBODY, key));
-    if (level < LEVEL.owner && key.startsWith(FILES_PREFIX)) return LEVEL.none;
+    if (level < PERMISSION_LEVEL.owner && key.startsWith(FILES_PREFIX)) return PERMISSION_LEVEL.none;
     if (!isSystemDatabase(key)) return level;
-    return level === LEVEL.admin ? LEVEL.read : LEVEL.none;
+    return level === PERMISSION_LEVEL.admin ? PERMISSION_LEVEL.read : PERMISSION_LEVEL.none;
   }
 
   #grantedLevel(client: string, key: string): number {
     const levels = this.#levels.get(client);
-    return levels === undefined ? LEVEL.none : Math.max(levels.get(key) ?? 0, levels.get('') ?? 0);
+    return levels === undefined ? PERMISSION_LEVEL.none : Math.max(levels.get(key) ?? 0, levels.get('') ?? 0);
   }
 
   /** Returns the error for a client that lacks a permission on a database, or undefined. */
   refusal(client: string, key: string, right: PermissionLevel): SqlError | undefined {
-    return this.levelOf(client, key) >= LEVEL[right] ? undefined : accessDenied(key, right);
+    return this.levelOf(client, key) >= PERMISSION_LEVEL[right] ? undefined : accessDenied(key, right);
   }
 
   /** Throws SqlError if the client lacks a permission on a database. */
@@ -142,7 +142,7 @@ export class Permissions {
    * `lastOpened`, which made the server close it, and otherwise "no database opened".
    */
   closedDatabaseError(client: string, lastOpened: string | undefined): SqlError {
-    return (lastOpened === undefined ? undefined : this.refusal(client, lastOpened, 'read')) ?? noDatabase();
+    return (lastOpened === undefined ? undefined : this.refusal(client, lastOpened, 'read')) ?? noDatabaseError();
   }
 
   /** Returns a string that changes whenever the client's permissions change. */
@@ -157,7 +157,7 @@ export class Permissions {
   }
 
   mayAdminister(client: string): boolean {
-    return this.levelOf(client, '') >= LEVEL.admin;
+    return this.levelOf(client, '') >= PERMISSION_LEVEL.admin;
   }
 
   /** Reads the grants again, and updates all sessions. Must be called after each commit of the database with the grants. */
@@ -186,7 +186,7 @@ export class Permissions {
     this.#fingerprints.clear();
     for (const { client, database, right } of state.grants) {
       const levels = this.#levels.get(client) ?? new Map<string, number>();
-      levels.set(bytesKey(encodeUtf8(database)), LEVEL[right]);
+      levels.set(bytesToKey(encodeUtf8(database)), PERMISSION_LEVEL[right]);
       this.#levels.set(client, levels);
     }
     for (const { sessions } of this.#engine.databases.values()) {
@@ -212,12 +212,12 @@ function readFrozen(sqlite: Sqlite, database: ReplicatedDatabase): Set<string> {
   if (queryAsText(sqlite, database, "SELECT 1 FROM sqlite_schema WHERE name = 'frozen'", 1).length === 0)
     return new Set();
   const names = queryAsText(sqlite, database, 'SELECT database FROM frozen ORDER BY database', 1);
-  return new Set(names.map(([name]) => bytesKey(encodeUtf8(name!))));
+  return new Set(names.map(([name]) => bytesToKey(encodeUtf8(name!))));
 }
 
 /** The error for a client that lacks a permission. `key` is the database name as a byte string. */
 export function accessDenied(key: string, right: PermissionLevel): SqlError {
-  const name = decodeUtf8(keyBytes(key));
+  const name = decodeUtf8(keyToBytes(key));
   const what = right === 'admin' ? 'the cluster' : `the database ${JSON.stringify(name)}`;
   return new SqlError(SQLITE_PERM, `this client has no right to ${ACTION_VERBS[right]} ${what}`);
 }

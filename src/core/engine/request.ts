@@ -1,9 +1,9 @@
 /** A request that compiles or runs SQL, and the interfaces that deliver its response. */
 
-import type { Writer } from '../../base/lib/bytes.ts';
+import type { ByteWriter } from '../../base/lib/bytes.ts';
 import type { ParameterTuple } from '../../protocol/wire/index.ts';
 import type { SqlError } from '../sqlite/index.ts';
-import { statementTail } from './failure.ts';
+import { statementTailError } from './failure.ts';
 import type { RequestFormat } from './rows/form.ts';
 import type { DoneCallback } from './interfaces.ts';
 import type { ReadJob } from './runners/read-messages.ts';
@@ -52,7 +52,7 @@ export interface RowSource {
   /** Whether INTERRUPT may end the result, which is true if its statement has changed nothing. */
   readonly isInterruptible: boolean;
   /** Appends messages to `writer`, up to about `size` bytes. Returns whether the result is complete. Throws SqlError. */
-  fill(writer: Writer, size: number): boolean;
+  fill(writer: ByteWriter, size: number): boolean;
   /**
    * Calls back when `fill` has more to write and other clients have had a turn. Before that, `fill` may write nothing. If this
    * method is missing, the caller waits one event loop turn instead.
@@ -65,16 +65,16 @@ export interface RowSource {
 }
 
 /** Returns whether the client expects ROWS even from a statement without columns. */
-export function needsRows({ mode, form }: ExecutionRequest): boolean {
+export function expectsRows({ mode, form }: ExecutionRequest): boolean {
   return mode === 'query' && form === undefined;
 }
 
 /** Throws SqlError if another statement follows at `tail` in a request that may have only one. */
-export function rejectTail(
+export function checkNoTail(
   { mode, sql, mayHaveTail = false }: Pick<ExecutionRequest, 'mode' | 'sql'> & { readonly mayHaveTail?: boolean },
   tail: number,
 ): void {
-  if (mode !== 'script' && !mayHaveTail && hasStatement(sql, tail)) throw statementTail();
+  if (mode !== 'script' && !mayHaveTail && hasStatement(sql, tail)) throw statementTailError();
 }
 
 /** Builds a runner job from a request. Copies the SQL and parameters, because they are views of a larger message. */

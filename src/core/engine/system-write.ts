@@ -2,7 +2,7 @@
 
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import type { Engine } from './engine.ts';
-import { noDatabase } from './failure.ts';
+import { noDatabaseError } from './failure.ts';
 import type { DoneCallback } from './interfaces.ts';
 import { executionRequest } from './request.ts';
 import { NODE_IDENTITY } from './permissions.ts';
@@ -11,10 +11,10 @@ import { NODE_IDENTITY } from './permissions.ts';
 export function writeAsNode(engine: Engine, key: string, sql: string, finished: DoneCallback): void {
   const session = engine.open(key, { storedValues: true, strictNames: true }, NODE_IDENTITY);
   const done: DoneCallback = error => {
-    session.terminate(noDatabase());
+    session.terminate(noDatabaseError());
     finished(error);
   };
-  const text = session.text(encodeUtf8(`BEGIN IMMEDIATE; ${sql}; COMMIT`));
+  const text = session.sqlSourceOf(encodeUtf8(`BEGIN IMMEDIATE; ${sql}; COMMIT`));
   session.execute(executionRequest(text, 'script', undefined), {
     prepared() {},
     rows: source => source.close(),

@@ -10,7 +10,7 @@ import { SqlError } from '../sqlite/index.ts';
 /** Responses up to this size are never rejected, because the connection limit bounds their total memory. */
 const SMALL_RESPONSE_BYTES = 256 * 1024;
 /** When other clients need the memory, a response that has been unread for this long is discarded. */
-const STALL_MS = 10_000;
+const STALL_TIMEOUT_MS = 10_000;
 
 /** One client's unread data. */
 export class UnreadResponse {
@@ -85,7 +85,7 @@ export class UnreadResponses {
 
   /** Disconnects clients until `excess` bytes are free, starting with the one that has stalled longest. */
   #disconnectStalled(excess: number): void {
-    const beforeMs = this.#clock.monotonicMs() - STALL_MS;
+    const beforeMs = this.#clock.monotonicMs() - STALL_TIMEOUT_MS;
     let remaining = excess;
     for (const response of this.#responses) {
       if (remaining <= 0 || response.sinceMs > beforeMs) return;

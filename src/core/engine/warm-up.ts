@@ -80,6 +80,6 @@ function run(session: Session, mode: ExecutionRequest['mode'], sql: Uint8Array):
       },
       failed: () => resolve(),
     };
-    session.execute(executionRequest(session.text(sql), mode, undefined), sink);
+    session.execute(executionRequest(session.sqlSourceOf(sql), mode, undefined), sink);
   });
 }

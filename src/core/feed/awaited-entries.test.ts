@@ -10,7 +10,7 @@ async function isLost(answer: number | 'unsupported' | undefined): Promise<boole
     electionTimeoutMs: 1000,
     appliedIndex: () => 10,
     leaderCommit: () => 10,
-    confirmCommit: async () => answer,
+    fetchCommitIndex: async () => answer,
   });
   assert.equal(awaited.isLost(20, 0), false);
   await Promise.resolve();

@@ -8,17 +8,20 @@ import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import type { FeedNode } from './interfaces.ts';
 
 /** After waiting this many election timeouts, this node asks the leader for its commit index. */
-const ASK_AFTER_TIMEOUTS = 3;
-const ASK_INTERVAL_MS = 1000;
+const QUERY_AFTER_TIMEOUTS = 3;
+const QUERY_INTERVAL_MS = 1000;
 
-type Source = Pick<FeedNode, 'clock' | 'electionTimeoutMs' | 'appliedIndex' | 'leaderCommit' | 'confirmCommit'>;
+type CommitSource = Pick<
+  FeedNode,
+  'clock' | 'electionTimeoutMs' | 'appliedIndex' | 'leaderCommit' | 'fetchCommitIndex'
+>;
 
 export class AwaitedEntries {
-  readonly #node: Source;
+  readonly #node: CommitSource;
   #leaderResponse: { readonly askedMs: number; readonly index: number | 'unsupported' } | undefined = undefined;
-  #nextAskMs = -Infinity;
+  #nextQueryMs = -Infinity;
 
-  constructor(node: Source) {
+  constructor(node: CommitSource) {
     this.#node = node;
   }
 
@@ -29,7 +32,7 @@ export class AwaitedEntries {
   isLost(index: number, sinceMs: number): boolean {
     const node = this.#node;
     const applied = node.appliedIndex();
-    const isLate = node.clock.monotonicMs() - sinceMs > ASK_AFTER_TIMEOUTS * node.electionTimeoutMs;
+    const isLate = node.clock.monotonicMs() - sinceMs > QUERY_AFTER_TIMEOUTS * node.electionTimeoutMs;
     if (!isLate || applied >= index || applied < (node.leaderCommit() ?? Infinity)) return false;
     const committed =
       this.#leaderResponse !== undefined && this.#leaderResponse.askedMs > sinceMs
@@ -43,16 +46,16 @@ export class AwaitedEntries {
       );
     }
     if (committed !== undefined && committed < index) return applied >= committed;
-    this.#askLeader();
+    this.#queryLeaderCommit();
     return false;
   }
 
-  #askLeader(): void {
+  #queryLeaderCommit(): void {
     const askedMs = this.#node.clock.monotonicMs();
-    if (askedMs < this.#nextAskMs) return;
-    this.#nextAskMs = Infinity;
-    void this.#node.confirmCommit().then(index => {
-      this.#nextAskMs = askedMs + ASK_INTERVAL_MS;
+    if (askedMs < this.#nextQueryMs) return;
+    this.#nextQueryMs = Infinity;
+    void this.#node.fetchCommitIndex().then(index => {
+      this.#nextQueryMs = askedMs + QUERY_INTERVAL_MS;
       if (index !== undefined) this.#leaderResponse = { askedMs, index };
     });
   }

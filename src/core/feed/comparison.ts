@@ -1,11 +1,11 @@
 /** The row diff of one step (from one version to a later version), computed once for all listeners at that step. */
 
 import { Queue } from '../../base/lib/queue.ts';
-import { PAGE_SIZE, sizeField } from '../pages/index.ts';
+import { PAGE_SIZE, rawPageCount } from '../pages/index.ts';
 import { EMPTY_VERSION, readSchema, type PageHints, type PageView, type DiffVersion } from '../row-diff/index.ts';
 import { ChangedPageSet } from './changed-pages.ts';
 import type { FeedEvent } from './events.ts';
-import type { RetainedVersion, SchemaSlot } from './history.ts';
+import type { RetainedVersion, SchemaCache } from './history.ts';
 import { partsOf, type FeedPart, type FeedStep } from './parts.ts';
 import type { TableFilter } from './table-filter.ts';
 import type { TimeSlice } from './time-slice.ts';
@@ -30,11 +30,11 @@ export interface ComparisonKey {
 
 /** The parts that all comparisons have cached, oldest first. */
 interface RetainedParts {
-  readonly parts: Queue<{ readonly comparison: StepComparison; readonly bytes: number }>;
+  readonly parts: Queue<{ readonly comparison: VersionComparison; readonly bytes: number }>;
   bytes: number;
 }
 
-export class StepComparison {
+export class VersionComparison {
   readonly key: ComparisonKey;
   readonly #source: Generator<FeedPart | undefined, void>;
   readonly #parts: SharedPart[] = [];
@@ -113,10 +113,10 @@ export class StepComparison {
   }
 }
 
-export class Comparisons {
+export class ComparisonCache {
   readonly #slice: TimeSlice;
   /** The comparisons that other listeners can join, newest first. */
-  readonly #shared: StepComparison[] = [];
+  readonly #shared: VersionComparison[] = [];
   readonly #retainedParts: RetainedParts = { parts: new Queue(), bytes: 0 };
 
   constructor(slice: TimeSlice) {
@@ -124,7 +124,7 @@ export class Comparisons {
   }
 
   /** Returns a comparison that other listeners may share. The caller must retain both versions and call `release` afterwards. */
-  acquireShared(key: ComparisonKey, hints: PageHints): StepComparison {
+  acquireShared(key: ComparisonKey, hints: PageHints): VersionComparison {
     const { from, to, filter } = key;
     const found = this.#shared.find(
       ({ key: other }) => other.to === to && other.from === from && other.filter === filter,
@@ -142,8 +142,8 @@ export class Comparisons {
   }
 
   /** Creates a comparison that is not shared with other listeners. */
-  createPrivate(key: ComparisonKey, hints: PageHints): StepComparison {
-    return new StepComparison(key, compare(key, hints, this.#slice), this.#retainedParts);
+  createPrivate(key: ComparisonKey, hints: PageHints): VersionComparison {
+    return new VersionComparison(key, compareVersions(key, hints, this.#slice), this.#retainedParts);
   }
 
   /** Stops sharing the current comparisons, which frees those without listeners. */
@@ -152,7 +152,7 @@ export class Comparisons {
   }
 }
 
-function* compare(
+function* compareVersions(
   { from, to, filter }: ComparisonKey,
   hints: PageHints,
   slice: TimeSlice,
@@ -160,17 +160,17 @@ function* compare(
   const { store } = to.history.database;
   // Hold both versions. With only a pin, a flush would free images that a paused diff still refers to.
   const holds = [to, from ?? to].map(({ pin }) => store.hold(pin.version));
-  const versionOf = ({ pin: { version }, schemaSlot }: RetainedVersion): Generator<undefined, DiffVersion> => {
+  const versionOf = ({ pin: { version }, schemaCache }: RetainedVersion): Generator<undefined, DiffVersion> => {
     const size = store.sizeAt(version);
-    const isDeleted = size === 1 && sizeField(store.firstPage(version)) === 0;
+    const isDeleted = size === 1 && rawPageCount(store.firstPage(version)) === 0;
     const page = (number: number): Uint8Array | undefined =>
-      slice.takePage() ? store.page(number, version) : undefined;
+      slice.tryCountPage() ? store.page(number, version) : undefined;
     let buffer: Uint8Array | undefined;
     const stream = {
-      mayRead: () => slice.takePage(),
+      mayRead: () => slice.tryCountPage(),
       page: (number: number) => store.page(number, version, (buffer ??= new Uint8Array(PAGE_SIZE))),
     };
-    return withSchema(isDeleted ? undefined : { size, page, stream }, schemaSlot);
+    return withSchema(isDeleted ? undefined : { size, page, stream }, schemaCache);
   };
   try {
     const changed = changedBetween(from, to);
@@ -183,7 +183,7 @@ function* compare(
 }
 
 /** Pairs a page view with its schema, which is read once and cached in `slot`. `view` is undefined for a deleted database. */
-function* withSchema(view: PageView | undefined, slot: SchemaSlot): Generator<undefined, DiffVersion> {
+function* withSchema(view: PageView | undefined, slot: SchemaCache): Generator<undefined, DiffVersion> {
   if (view === undefined) return EMPTY_VERSION;
   slot.schema ??= yield* readSchema(view);
   return { view, schema: slot.schema };

@@ -4,13 +4,13 @@
  */
 
 import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
-import { keyBytes, notLeader, SqlError } from '../engine/index.ts';
+import { keyToBytes, notLeader, SqlError } from '../engine/index.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import { parsePosition, type DatabaseChanges, type DatabaseWatchOptions } from '../../protocol/feed-position.ts';
 import type { FeedPosition } from '../../protocol/feed-position.ts';
 import { nameMatcher } from '../../base/lib/name-pattern.ts';
 import { isFromOtherCluster } from '../../protocol/read-token.ts';
-import type { Feeds } from './feeds.ts';
+import type { ChangeFeeds } from './feeds.ts';
 import { positionAt } from './interfaces.ts';
 
 /** The connection of a subscriber. */
@@ -24,10 +24,10 @@ export interface DatabaseWatchSink {
 
 const NO_CHANGES = { changed: [], deleted: [], reset: false };
 
-const nameOf = (key: string): string => decodeUtf8(keyBytes(key));
+const nameOf = (key: string): string => decodeUtf8(keyToBytes(key));
 
 export class DatabaseWatch {
-  readonly #feeds: Feeds;
+  readonly #feeds: ChangeFeeds;
   readonly #user: string;
   readonly #matches: (name: string) => boolean;
   readonly #sink: DatabaseWatchSink;
@@ -44,7 +44,7 @@ export class DatabaseWatch {
   #isScheduled = false;
   #isClosed = false;
 
-  constructor(feeds: Feeds, user: string, { match, after }: DatabaseWatchOptions, sink: DatabaseWatchSink) {
+  constructor(feeds: ChangeFeeds, user: string, { match, after }: DatabaseWatchOptions, sink: DatabaseWatchSink) {
     const { node } = feeds;
     this.#feeds = feeds;
     this.#user = user;
@@ -59,7 +59,7 @@ export class DatabaseWatch {
       feeds.addHeartbeatStream(this),
       node.addLocalReader(),
       node.whenApplied(() => this.wake()),
-      node.engine.changeIndex.listen(key => this.#pendingKeys?.add(key)),
+      node.engine.changedDatabases.listen(key => this.#pendingKeys?.add(key)),
     ];
     if (this.#startPosition === undefined) void this.#startAtLeader();
     else this.wake();
@@ -67,7 +67,7 @@ export class DatabaseWatch {
 
   /** Delays the first event until the leader's commit index, so that it lists every database whose creation was acknowledged. */
   async #startAtLeader(): Promise<void> {
-    const index = await this.#feeds.node.confirmCommit();
+    const index = await this.#feeds.node.fetchCommitIndex();
     if (index === undefined) return this.end(notLeader());
     this.#notBeforeIndex = index === 'unsupported' ? 0 : index;
     this.wake();
@@ -127,15 +127,15 @@ export class DatabaseWatch {
   /** Returns the changed databases, or undefined if the subscriber needs the full list, as after a change of its permissions. */
   #changedKeys(grants: string): Iterable<string> | undefined {
     const { node, terms } = this.#feeds;
-    const { changeIndex } = node.engine;
+    const { changedDatabases } = node.engine;
     const [sent, after] = [this.#lastSent, this.#startPosition];
     if (sent !== undefined) {
-      if (sent.grants !== grants || sent.index < changeIndex.horizon) return undefined;
-      return this.#pendingKeys ?? changeIndex.changedSince(sent.index);
+      if (sent.grants !== grants || sent.index < changedDatabases.horizonIndex) return undefined;
+      return this.#pendingKeys ?? changedDatabases.changedSince(sent.index);
     }
     if (after === undefined || (after.term !== undefined && terms.matches(after.index, after.term) !== true))
       return undefined;
-    const keys = changeIndex.changedSince(after.index);
+    const keys = changedDatabases.changedSince(after.index);
     return keys?.includes(PERMISSIONS_DATABASE) === true ? undefined : keys;
   }
 

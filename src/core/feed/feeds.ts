@@ -1,13 +1,13 @@
 /** All change feeds of a node. Without a listener anywhere in the cluster, it has no timer and observes no database. */
 
-import { keyBytes, nameError, SqlError } from '../engine/index.ts';
+import { keyToBytes, nameError, SqlError } from '../engine/index.ts';
 import type { Timer } from '../../base/host/types.ts';
 import { feedOptionsError } from '../../protocol/feed-position.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { SQLITE_CANTOPEN, SQLITE_IOERR_NOT_LEADER, SQLITE_MISUSE } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE } from '../pages/index.ts';
 import { AwaitedEntries } from './awaited-entries.ts';
-import { Comparisons } from './comparison.ts';
+import { ComparisonCache } from './comparison.ts';
 import { RecentVersions, type HistoryOwner } from './history.ts';
 import type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
 import { KnownTerms } from './known-terms.ts';
@@ -34,10 +34,10 @@ interface HeartbeatStream {
   end(error: SqlError): void;
 }
 
-export class Feeds implements HistoryOwner, SubscriptionOwner {
+export class ChangeFeeds implements HistoryOwner, SubscriptionOwner {
   readonly node: FeedNode;
   readonly recentVersions: RecentVersions;
-  readonly comparisons: Comparisons;
+  readonly comparisons: ComparisonCache;
   readonly largeSteps: LargeStepLimiter;
   readonly terms: KnownTerms;
   readonly awaitedEntries: AwaitedEntries;
@@ -48,7 +48,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   /** The connections of live queries. */
   readonly #heartbeatStreams = new Set<HeartbeatStream>();
   /** The subscriptions that can advance, served round-robin. */
-  readonly #ready = new Queue<FeedSubscription>();
+  readonly #readyQueue = new Queue<FeedSubscription>();
   /** The subscriptions that wait for this node to catch up. */
   readonly #waitingForLog = new Set<FeedSubscription>();
   readonly #replayQueue = new Set<FeedSubscription>();
@@ -71,7 +71,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
       changeHistoryMs,
     );
     this.#slice = new TimeSlice(node.clock);
-    this.comparisons = new Comparisons(this.#slice);
+    this.comparisons = new ComparisonCache(this.#slice);
     this.largeSteps = new LargeStepLimiter(node.engine);
     this.terms = new KnownTerms(node);
     this.awaitedEntries = new AwaitedEntries(node);
@@ -128,23 +128,23 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     engine.permissions.check(user, key, 'read');
     let database = this.#databases.get(key);
     if (database === undefined) {
-      const problem = nameError(keyBytes(key));
+      const problem = nameError(keyToBytes(key));
       if (problem !== undefined) throw new SqlError(SQLITE_CANTOPEN, problem);
       this.#databases.set(key, (database = new WatchedDatabase(engine.catalog.open(key), this)));
     }
     database.lastListenerMs = clock.monotonicMs();
-    this.#observe();
+    this.#startObserving();
     return database;
   }
 
   /** Gives a stream other than a change feed the same heartbeats and failover. Returns a function that unregisters the stream. */
   addHeartbeatStream(stream: HeartbeatStream): () => void {
     this.#heartbeatStreams.add(stream);
-    this.#observe();
+    this.#startObserving();
     return () => void this.#heartbeatStreams.delete(stream);
   }
 
-  #observe(): void {
+  #startObserving(): void {
     if (this.#stopObserving !== undefined) return;
     this.#stopObserving = this.node.whenApplied(() => this.#onApplied());
     this.#onApplied();
@@ -161,7 +161,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   // --- Running the subscriptions --------------------------------------------------------------------------------
 
   schedule(subscription: FeedSubscription): void {
-    this.#ready.push(subscription);
+    this.#readyQueue.push(subscription);
     this.#runLater();
   }
 
@@ -194,9 +194,9 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     this.#isScheduled = true;
     this.node.clock.defer(() => {
       this.#slice.begin();
-      while (this.#ready.length > 0 && this.#slice.takeEvent()) this.#ready.shift()!.advance();
+      while (this.#readyQueue.length > 0 && this.#slice.tryCountEvent()) this.#readyQueue.shift()!.advance();
       this.#isScheduled = false;
-      if (this.#ready.length > 0) this.#runLater();
+      if (this.#readyQueue.length > 0) this.#runLater();
     });
   }
 

@@ -12,14 +12,14 @@ import type { DiffSchema } from '../row-diff/index.ts';
 import { ChangedPageSet } from './changed-pages.ts';
 
 /** A lazily filled schema cache, shared by consecutive versions with the same schema. */
-export interface SchemaSlot {
+export interface SchemaCache {
   schema: DiffSchema | undefined;
 }
 
 export class RetainedVersion {
   readonly history: VersionHistory;
   readonly pin: Pin;
-  readonly schemaSlot: SchemaSlot;
+  readonly schemaCache: SchemaCache;
   /** The database has this content at the log indexes from `index` up to, but not including, `endIndex`. */
   readonly index: number;
   endIndex: number = Infinity;
@@ -32,15 +32,15 @@ export class RetainedVersion {
   /** The number of listeners that need this version. */
   listenerCount = 0;
   /** When a newer version was committed. */
-  replacedMs: number = Infinity;
+  replacedAtMs: number = Infinity;
   isRecent = true;
 
-  constructor(history: VersionHistory, index: number, schemaSlot: SchemaSlot) {
+  constructor(history: VersionHistory, index: number, schemaSlot: SchemaCache) {
     const { store } = history.database;
     this.history = history;
     this.pin = store.pin(store.committed);
     this.index = index;
-    this.schemaSlot = schemaSlot;
+    this.schemaCache = schemaSlot;
   }
 
   /** An upper bound on the memory that this version keeps in use. */
@@ -75,7 +75,7 @@ export class RecentVersions {
   }
 
   add(version: RetainedVersion): void {
-    version.replacedMs = this.#clock.monotonicMs();
+    version.replacedAtMs = this.#clock.monotonicMs();
     this.#versions.push(version);
     this.#bytes += version.bytes;
     while (this.#bytes > this.maxBytes) this.#dropOldest();
@@ -83,7 +83,7 @@ export class RecentVersions {
 
   expire(): void {
     const beforeMs = this.#clock.monotonicMs() - this.#maxMs;
-    while ((this.#versions.peek()?.replacedMs ?? Infinity) < beforeMs) this.#dropOldest();
+    while ((this.#versions.peek()?.replacedAtMs ?? Infinity) < beforeMs) this.#dropOldest();
   }
 
   /** Forgets the versions of a history that has closed. */
@@ -124,7 +124,7 @@ export class VersionHistory implements ChangeListener {
     this.database = database;
     this.#owner = owner;
     this.#onVersionAdded = onVersionAdded;
-    database.addUse();
+    database.retain();
     database.changes.listen(this);
     if (!owner.isInstalling) this.newest = new RetainedVersion(this, database.changedIndex, { schema: undefined });
   }
@@ -161,7 +161,7 @@ export class VersionHistory implements ChangeListener {
       !this.#hasNewSchema &&
       store.schemaCookieAt(previous.pin.version) === store.schemaCookieAt(store.committed);
     this.#hasNewSchema = false;
-    const version = new RetainedVersion(this, index, hasSameSchema ? previous.schemaSlot : { schema: undefined });
+    const version = new RetainedVersion(this, index, hasSameSchema ? previous.schemaCache : { schema: undefined });
     this.newest = version;
     if (previous !== undefined) {
       version.previous = previous;
@@ -194,6 +194,6 @@ export class VersionHistory implements ChangeListener {
     if (newest?.previous !== undefined) this.#owner.recentVersions.forget(this);
     for (let version = newest; version !== undefined; version = version.previous) database.store.unpin(version.pin);
     database.changes.unlisten(this);
-    database.removeUse();
+    database.release();
   }
 }

@@ -2,10 +2,10 @@
 
 export { DatabaseWatch, type DatabaseWatchSink } from './database-watch.ts';
 export { memoize, slicesOfValue, type FeedEvent, type FeedValue, type TableChanges } from './events.ts';
-export { Feeds } from './feeds.ts';
+export { ChangeFeeds } from './feeds.ts';
 export type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
 export type { FeedSubscription } from './subscription.ts';
 export { LargeValue, type DiffTable, type FieldValue } from '../row-diff/index.ts';
 export { partsOf } from './parts.ts';
-export { MAX_REPLAYS, type ArchivedPart, type FeedTask, type ReplayBatch, type ReplayEnd } from './replay.ts';
+export { MAX_REPLAYS, type ArchivedPart, type FeedReplayTask, type ReplayBatch, type ReplayEnd } from './replay.ts';
 export { TableFilter } from './table-filter.ts';

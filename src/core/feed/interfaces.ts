@@ -26,7 +26,7 @@ export interface FeedNode {
    * Asks the leader for its commit index, which a quorum confirms. Resolves with `unsupported` if the leader runs C
    * dqlite or a version before 0.5.0, and with undefined if it does not respond.
    */
-  confirmCommit(): Promise<number | 'unsupported' | undefined>;
+  fetchCommitIndex(): Promise<number | 'unsupported' | undefined>;
   /** Whether this node receives the log: it is a voter or a standby. */
   receivesLog(): boolean;
   /** Asks the leader to announce each commit immediately, until the returned function is called. */

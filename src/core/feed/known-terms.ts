@@ -13,7 +13,7 @@ export class KnownTerms {
   readonly #node: FeedNode;
   /** The last index seen in each term. Kept here because a busy log drops its entries within seconds. */
   readonly #lastIndexes = new Map<number, number>();
-  #last: { readonly index: number; readonly term: number | undefined } | undefined = undefined;
+  #lastEntry: { readonly index: number; readonly term: number | undefined } | undefined = undefined;
 
   constructor(node: FeedNode) {
     this.#node = node;
@@ -23,12 +23,12 @@ export class KnownTerms {
   onApplied(index: number): void {
     const term = this.#node.termAt(index);
     // On a term change, scan the skipped entries: a leader's last entries are often applied together with its successor's first.
-    if (this.#last !== undefined && this.#last.term !== term) {
-      for (let earlier = Math.max(this.#last.index + 1, index - MAX_SCANNED_ENTRIES); earlier < index; earlier++)
+    if (this.#lastEntry !== undefined && this.#lastEntry.term !== term) {
+      for (let earlier = Math.max(this.#lastEntry.index + 1, index - MAX_SCANNED_ENTRIES); earlier < index; earlier++)
         this.#record(earlier, this.#node.termAt(earlier));
     }
     this.#record(index, term);
-    this.#last = { index, term };
+    this.#lastEntry = { index, term };
   }
 
   #record(index: number, term: number | undefined): void {

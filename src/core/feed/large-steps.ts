@@ -13,7 +13,7 @@ type LargeStepKind = (typeof KINDS)[number];
 export class LargeStepLimiter {
   readonly #engine: Engine;
   readonly #waiting = { initial: new Set<FeedListener>(), changes: new Set<FeedListener>() };
-  readonly #computing = new Map<LargeStepKind, FeedListener>();
+  readonly #activeListeners = new Map<LargeStepKind, FeedListener>();
 
   constructor(engine: Engine) {
     this.#engine = engine;
@@ -21,17 +21,17 @@ export class LargeStepLimiter {
 
   /** Returns whether the listener may work on its next part. If not, it is woken later. */
   tryAcquire(listener: FeedListener, kind: LargeStepKind): boolean {
-    if (!this.#computing.has(kind) && !this.#engine.unread.isOverLimit) this.#computing.set(kind, listener);
-    if (this.#computing.get(kind) !== listener) this.#waiting[kind].add(listener);
-    return this.#computing.get(kind) === listener;
+    if (!this.#activeListeners.has(kind) && !this.#engine.unread.isOverLimit) this.#activeListeners.set(kind, listener);
+    if (this.#activeListeners.get(kind) !== listener) this.#waiting[kind].add(listener);
+    return this.#activeListeners.get(kind) === listener;
   }
 
   /** Releases the listener's turn. Must be called when the listener has its part, or no longer wants it. */
   release(listener: FeedListener): void {
     for (const kind of KINDS) {
       this.#waiting[kind].delete(listener);
-      if (this.#computing.get(kind) !== listener) continue;
-      this.#computing.delete(kind);
+      if (this.#activeListeners.get(kind) !== listener) continue;
+      this.#activeListeners.delete(kind);
       this.retry();
     }
   }
@@ -45,7 +45,7 @@ export class LargeStepLimiter {
   /** Wakes the waiting listeners. Must be called whenever clients may have read responses and so freed memory. */
   retry(): void {
     for (const kind of KINDS) {
-      if (this.#computing.has(kind)) continue;
+      if (this.#activeListeners.has(kind)) continue;
       for (const listener of this.#waiting[kind]) listener.wake();
       this.#waiting[kind].clear();
     }

@@ -7,7 +7,7 @@ import type { FeedPart } from './parts.ts';
 import type { TableFilter } from './table-filter.ts';
 
 /** Asks for the next events of a change feed that is replayed from the archive. */
-export interface FeedTask {
+export interface FeedReplayTask {
   readonly database: string;
   readonly kind: 'feed';
   /** Tasks with the same id continue one replay. */
@@ -41,7 +41,7 @@ export interface ReplayBatch {
 }
 
 /** Returns the next parts of a replay. Rejects if the archive does not have them. */
-export type ReadArchive = (task: FeedTask) => Promise<ReplayBatch>;
+export type ReadArchive = (task: FeedReplayTask) => Promise<ReplayBatch>;
 
 export class ArchiveReplay {
   readonly #read: ReadArchive;
@@ -49,14 +49,14 @@ export class ArchiveReplay {
   readonly #clusterId: string | undefined;
   readonly #wake: () => void;
   /** The request for the next part. It always holds the full position, so the archive reader can restart at any time. */
-  #task: FeedTask;
+  #task: FeedReplayTask;
   readonly #events = new Queue<FeedEvent>();
   #state: 'new' | 'reading' | 'idle' | 'done' | 'failed' = 'new';
 
   /** `wake` is called when a read from the archive ends, so that the caller can call `next` again. */
   constructor(
     read: ReadArchive,
-    task: Pick<FeedTask, 'id' | 'database' | 'tables' | 'last'>,
+    task: Pick<FeedReplayTask, 'id' | 'database' | 'tables' | 'last'>,
     listener: { readonly after: FeedPosition; readonly filter: TableFilter; readonly clusterId: string | undefined },
     wake: () => void,
   ) {

@@ -1,6 +1,6 @@
 /** Reads one step for one listener: the changes from a version to a later version, or the initial rows. */
 
-import type { StepComparison, ComparisonKey, Comparisons, SharedPart } from './comparison.ts';
+import type { VersionComparison, ComparisonKey, ComparisonCache, SharedPart } from './comparison.ts';
 import type { FeedEvent } from './events.ts';
 import type { RetainedVersion } from './history.ts';
 import { positionAt, type FeedNode } from './interfaces.ts';
@@ -10,15 +10,15 @@ import type { WatchedDatabase } from './watched-database.ts';
 export class StepReader {
   readonly to: RetainedVersion;
   readonly #key: ComparisonKey;
-  readonly #comparisons: Comparisons;
+  readonly #comparisons: ComparisonCache;
   readonly #database: WatchedDatabase;
-  #comparison: StepComparison;
+  #comparison: VersionComparison;
   #partNumber: number;
   /** Whether the sink reads this step's pages while it sends the latest event. */
   needsPages = false;
 
   /** Keeps both versions until `close`. Skips the first `parts` parts. */
-  constructor(comparisons: Comparisons, database: WatchedDatabase, key: ComparisonKey, parts = 0) {
+  constructor(comparisons: ComparisonCache, database: WatchedDatabase, key: ComparisonKey, parts = 0) {
     this.#comparisons = comparisons;
     this.#database = database;
     this.#key = key;
@@ -42,7 +42,7 @@ export class StepReader {
     return this.#partNumber > 0 || (this.#key.from?.bytes ?? Infinity) > SINGLE_PART_BYTES;
   }
 
-  /** Returns the next event, or undefined if the time slice ended first. Throws like `StepComparison.part`. */
+  /** Returns the next event, or undefined if the time slice ended first. Throws like `VersionComparison.part`. */
   read(node: FeedNode): FeedEvent | undefined {
     const key = this.#key;
     const { hints } = this.#database;
@@ -61,7 +61,7 @@ export class StepReader {
     return event;
   }
 
-  #switchComparison(comparison: StepComparison): void {
+  #switchComparison(comparison: VersionComparison): void {
     this.#comparison.release();
     this.#comparison = comparison;
   }

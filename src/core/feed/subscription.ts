@@ -1,6 +1,6 @@
 /** The subscription of one listener. It has no queue: it stays at a version, and takes the next step when its connection has room. */
 
-import { keyBytes, SqlError } from '../engine/index.ts';
+import { keyToBytes, SqlError } from '../engine/index.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { parsePosition, type FeedPosition } from '../../protocol/feed-position.ts';
@@ -8,7 +8,7 @@ import { isFromOtherCluster } from '../../protocol/read-token.ts';
 import { SQLITE_CORRUPT, SQLITE_ERROR, SQLITE_IOERR, SQLITE_IOERR_NOT_LEADER } from '../../base/lib/sqlite-codes.ts';
 import { MalformedPageError } from '../row-diff/index.ts';
 import type { AwaitedEntries } from './awaited-entries.ts';
-import type { Comparisons } from './comparison.ts';
+import type { ComparisonCache } from './comparison.ts';
 import { emptyEvent, type FeedEvent } from './events.ts';
 import type { RetainedVersion } from './history.ts';
 import { positionAt, type FeedNode, type FeedRequest, type FeedSink } from './interfaces.ts';
@@ -21,7 +21,7 @@ import type { FeedListener, WatchedDatabase } from './watched-database.ts';
 
 export interface SubscriptionOwner {
   readonly node: FeedNode;
-  readonly comparisons: Comparisons;
+  readonly comparisons: ComparisonCache;
   readonly largeSteps: LargeStepLimiter;
   readonly terms: KnownTerms;
   readonly awaitedEntries: AwaitedEntries;
@@ -106,7 +106,7 @@ export class FeedSubscription implements FeedListener {
     try {
       if (this.#replay !== undefined) this.#continueReplay(this.#replay);
       else if ((this.#version ?? this.#step) === undefined) this.#start();
-      else this.#continue();
+      else this.#startNextStep();
     } catch (error) {
       if (error instanceof SqlError && error.code === SQLITE_ERROR) return this.end(error);
       const code = error instanceof MalformedPageError ? SQLITE_CORRUPT : SQLITE_IOERR;
@@ -173,7 +173,7 @@ export class FeedSubscription implements FeedListener {
     const id = this.#owner.beginReplay(this);
     if (id === undefined) return false;
     const { key, tables } = this.#request;
-    const task = { id, database: decodeUtf8(keyBytes(key)), tables, last };
+    const task = { id, database: decodeUtf8(keyToBytes(key)), tables, last };
     const listener = { after, filter: this.#filter, clusterId: node.clusterId() };
     this.#replay = new ArchiveReplay(node.readArchive!, task, listener, () => this.wake());
     return true;
@@ -220,7 +220,7 @@ export class FeedSubscription implements FeedListener {
     return new StepReader(this.#owner.comparisons, this.#database, { from, to, filter: this.#filter }, parts);
   }
 
-  #continue(): void {
+  #startNextStep(): void {
     const version = this.#version;
     if (version !== undefined) {
       const { next } = version;

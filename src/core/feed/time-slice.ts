@@ -22,13 +22,13 @@ export class TimeSlice {
   }
 
   /** Counts a page read. Returns false if the slice is over. The first read of a slice always succeeds. */
-  takePage(): boolean {
+  tryCountPage(): boolean {
     if (this.#unitsLeft < SLICE_UNITS - 1 && this.#clock.monotonicMs() >= this.#endMs) this.#unitsLeft = 0;
     return this.#unitsLeft-- > 0;
   }
 
-  /** Like `takePage`, for a listener's turn. Checks the clock only occasionally, because most turns cost less than that check. */
-  takeEvent(): boolean {
-    return this.#unitsLeft % EVENTS_PER_CLOCK_CHECK === 0 ? this.takePage() : this.#unitsLeft-- > 0;
+  /** Like `tryCountPage`, for a listener's turn. Checks the clock only occasionally, because most turns cost less than that check. */
+  tryCountEvent(): boolean {
+    return this.#unitsLeft % EVENTS_PER_CLOCK_CHECK === 0 ? this.tryCountPage() : this.#unitsLeft-- > 0;
   }
 }

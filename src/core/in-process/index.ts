@@ -1,2 +1,2 @@
 export { LocalSqlite, type InProcessReplica, type LocalSqliteOptions } from './local-sqlite.ts';
-export type { HeldVersion, WrittenPages } from '../pages/index.ts';
+export type { HeldVersion, PackedPages } from '../pages/index.ts';

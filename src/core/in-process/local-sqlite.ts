@@ -15,10 +15,10 @@ import { openMailbox, type Mailbox, type MessagePort } from '../../base/host/mai
 import type { OpenBlockingFile } from '../../base/lib/blocking-file.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../base/lib/sqlite-codes.ts';
-import { SharedPages, type HeldVersion, type TableNotice, type WrittenPages } from '../pages/index.ts';
+import { SharedPages, type HeldVersion, type TableNotice, type PackedPages } from '../pages/index.ts';
 import {
   SqlConnection,
-  InstanceBroken,
+  SqliteCrashError,
   Sqlite,
   SqlError,
   type ClientCounters,
@@ -101,13 +101,13 @@ export class InProcessReplica {
   #mailbox: Mailbox;
   readonly #pages: SharedPages;
   readonly #maxMs: number;
-  readonly #ownsConnection: boolean;
+  readonly #isDedicated: boolean;
   #connection: SqlConnection | undefined = undefined;
 
   constructor(owner: LocalSqlite, send: (port: MessagePort) => void, options: LocalSqliteOptions) {
     this.#owner = owner;
     this.#maxMs = options.maxMs ?? DEFAULT_MAX_READ_MS;
-    this.#ownsConnection = options.ownsConnection ?? false;
+    this.#isDedicated = options.ownsConnection ?? false;
     this.#send = send;
     this.#mailbox = this.#openMailbox();
     this.#pages = new SharedPages(
@@ -162,7 +162,7 @@ export class InProcessReplica {
       } catch (error) {
         // Errors count only if no commit has invalidated the read. Otherwise retry.
         if (this.#pages.isReadConsistent()) {
-          if (sqlite.timedOut || error instanceof InstanceBroken) return undefined;
+          if (sqlite.timedOut || error instanceof SqliteCrashError) return undefined;
           throw error;
         }
       }
@@ -190,9 +190,9 @@ export class InProcessReplica {
   #connectionOf(sqlite: Sqlite): SqlConnection {
     let connection = this.#connection;
     if (connection?.sqlite !== sqlite) {
-      connection = new SqlConnection(sqlite, this.#pages, this.#ownsConnection ? 'session' : 'shared');
+      connection = new SqlConnection(sqlite, this.#pages, this.#isDedicated ? 'session' : 'shared');
       // Keep the journal in a temporary file, because a large transaction's journal would fill SQLite's heap.
-      if (this.#ownsConnection) connection.execute('PRAGMA journal_mode=TRUNCATE');
+      if (this.#isDedicated) connection.execute('PRAGMA journal_mode=TRUNCATE');
       this.#connection = connection;
       this.#pages.isSchemaUncertain = false;
     }
@@ -213,7 +213,7 @@ export class InProcessReplica {
       return true;
     } catch (error) {
       this.#pages.endTransaction();
-      if (error instanceof SqlError || error instanceof InstanceBroken) return false;
+      if (error instanceof SqlError || error instanceof SqliteCrashError) return false;
       throw error;
     }
   }
@@ -226,7 +226,7 @@ export class InProcessReplica {
     try {
       return sqlite.run(() => sqlite.withTimeLimits(NO_LIMIT, () => work(connection)));
     } catch (error) {
-      const isLost = this.#pages.hasLostLock || error instanceof InstanceBroken;
+      const isLost = this.#pages.hasLostLock || error instanceof SqliteCrashError;
       if (isLost) throw new SqlError(SQLITE_ABORT_ROLLBACK, `the transaction cannot continue: ${messageOf(error)}`);
       throw error;
     } finally {
@@ -240,12 +240,12 @@ export class InProcessReplica {
   }
 
   /** Whether SQLite has committed pages that `end` has not returned yet. */
-  get hasCommitted(): boolean {
-    return this.#pages.hasCommitted;
+  get hasUnshippedCommit(): boolean {
+    return this.#pages.hasUnshippedCommit;
   }
 
   /** Ends the transaction. `written` contains the pages that SQLite has committed. */
-  end(): { readonly written: WrittenPages | undefined; readonly counters: ClientCounters | undefined } {
+  end(): { readonly written: PackedPages | undefined; readonly counters: ClientCounters | undefined } {
     const connection = this.#connection!;
     let counters: ClientCounters | undefined;
     if (connection.sqlite.broken === undefined) {

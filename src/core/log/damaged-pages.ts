@@ -2,10 +2,10 @@
 
 import { FileError, type File } from '../../base/host/types.ts';
 import { DecodeError, decodeUtf8 } from '../../base/lib/bytes.ts';
-import { DamagedSlot, PAGE_SIZE, PAGES_PER_TABLE, withHeaderPageCount } from '../pages/index.ts';
+import { DamagedSlotError, PAGE_SIZE, PAGES_PER_TABLE, withHeaderPageCount } from '../pages/index.ts';
 import type { StoredDatabase, StoredVersion } from '../pages/index.ts';
 import type { SnapshotFileName, SnapshotSink } from '../disk-format/index.ts';
-import type { FrozenFiles } from './frozen-files.ts';
+import type { CapturedFiles } from './frozen-files.ts';
 import { openPageFile, openSnapshotData } from './snapshot-data.ts';
 import { dataFileOf } from './snapshot-inventory.ts';
 import { readSlots, readTable, readTablePages } from './stored-content.ts';
@@ -26,7 +26,7 @@ export function addDamagedPage(list: DamagedPages[], database: string, page: num
 
 /** Returns the databases of a snapshot, or undefined unless it is a valid root file. Rejects with `FileError`. */
 export async function readRootFile(
-  files: FrozenFiles,
+  files: CapturedFiles,
   snapshot: SnapshotFileName,
 ): Promise<StoredDatabase[] | undefined> {
   try {
@@ -44,7 +44,7 @@ export async function readRootFile(
  * with DqliteError LOCKED, with DecodeError if the page file is missing, or with `FileError`.
  */
 export async function readSkippingDamage(
-  files: FrozenFiles,
+  files: CapturedFiles,
   snapshot: SnapshotFileName,
   databases: readonly StoredDatabase[],
   sink: SnapshotSink,
@@ -90,7 +90,7 @@ async function unlessDamaged<T>(reading: Promise<T>): Promise<T | undefined> {
   try {
     return await reading;
   } catch (error) {
-    if (error instanceof DamagedSlot || (error instanceof FileError && error.code === 'EIO')) return undefined;
+    if (error instanceof DamagedSlotError || (error instanceof FileError && error.code === 'EIO')) return undefined;
     throw error;
   }
 }

@@ -10,7 +10,7 @@ export const PAGE_FILE = 'pages';
 export const PAGES_SUSPECT_FILE = 'pages-suspect';
 
 /** Returns whether the log reads this file at startup. `info.yaml`, locks and other files do not belong to the log. */
-export function isDirectoryFile(name: string): boolean {
+export function isLoadedAtStartup(name: string): boolean {
   return (
     METADATA_FILES.has(name) || name === PAGE_FILE || name === PAGES_SUSPECT_FILE || parseFileName(name) !== undefined
   );
@@ -28,7 +28,7 @@ export const UNEXPECTED_PREFIX = 'unexpected-';
 /** When a node rejoins its cluster, its files move to a directory that is named after the current time. */
 const DAMAGED_DIRECTORY = /^damaged-\d+$/;
 
-export function isSetAside(name: string): boolean {
+export function isQuarantined(name: string): boolean {
   if (DAMAGED_DIRECTORY.test(name)) return true;
   return [DAMAGED_PREFIX, UNEXPECTED_PREFIX].some(
     prefix => name.startsWith(prefix) && isLogFile(name.slice(prefix.length)),
@@ -36,8 +36,8 @@ export function isSetAside(name: string): boolean {
 }
 
 /** Returns whether the node may have created the file. Other names are never touched: they may be broken links or hung mounts. */
-export function isNodeFile(name: string): boolean {
-  return isDirectoryFile(name) || isSetAside(name) || name.startsWith('dqlite-node-');
+export function isManagedFile(name: string): boolean {
+  return isLoadedAtStartup(name) || isQuarantined(name) || name.startsWith('dqlite-node-');
 }
 
 /** A marker file that exists during a restore. Without it, a partly restored directory would look like an empty cluster. */

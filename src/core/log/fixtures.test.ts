@@ -7,13 +7,13 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { after, before, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
-import { nodeHost } from '../../base/host/index.ts';
+import { nodejsHost } from '../../base/host/index.ts';
 import type { LoadedState, RaftServer } from '../raft/index.ts';
 import type { Log } from './index.ts';
 import { assertEntries, entryOf, openLog, readAll, readSnapshotOf, RecordingLogger } from './log.test.helpers.ts';
 
 const FIXTURES = fileURLToPath(new URL('../../../../test/fixtures/c-dqlite-1.11.1/', import.meta.url));
-const { files } = nodeHost();
+const { files } = nodejsHost();
 
 let temporary = '';
 

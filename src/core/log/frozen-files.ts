@@ -23,7 +23,7 @@ const MAX_ATTEMPTS = 100;
 /** Returns whether a read failed because a running node removed a root file and reused its slots. This is not damage. */
 export const isSnapshotReplaced = (error: unknown): boolean => error instanceof DqliteError && error.code === 'LOCKED';
 
-export class FrozenFiles implements Files {
+export class CapturedFiles implements Files {
   readonly #files: Files;
   readonly directory: string;
   #openFiles = new Map<string, File>();
@@ -34,8 +34,8 @@ export class FrozenFiles implements Files {
   }
 
   /** Opens the files whose names satisfy `isWanted`. Rejects with `FileError`. */
-  static async capture(files: Files, directory: string, isWanted: (name: string) => boolean): Promise<FrozenFiles> {
-    const frozen = new FrozenFiles(files, directory);
+  static async capture(files: Files, directory: string, isWanted: (name: string) => boolean): Promise<CapturedFiles> {
+    const frozen = new CapturedFiles(files, directory);
     for (let attempt = 1; ; attempt++) {
       const names = (await files.list(directory)).filter(isWanted);
       const opened = await frozen.#openAll(names);

@@ -46,8 +46,8 @@ export async function loadDirectory(options: LoadOptions, approve?: ApproveDirec
   const names = await files.list(directory);
   const metadata = await MetadataStore.load(files, directory);
   const snapshots = new SnapshotStore(files, directory, clock, logger);
-  const isEmptied = pages !== undefined && names.includes(PAGE_FILE) && !(await snapshots.mayNeedPages(names));
-  const checked = isEmptied ? await checkWithoutPages(options, { names, metadata, snapshots }) : undefined;
+  const isEmptied = pages !== undefined && names.includes(PAGE_FILE) && !(await snapshots.mayNeedPageFile(names));
+  const checked = isEmptied ? await checkWithoutPageFile(options, { names, metadata, snapshots }) : undefined;
   if (checked !== undefined) await approve?.(checked);
   const isPageFileUsed = pages !== undefined && (await snapshots.openPages(names, pages));
   try {
@@ -65,7 +65,7 @@ export async function loadDirectory(options: LoadOptions, approve?: ApproveDirec
  * Checks that the directory is complete without its page file, before a page file that has no root file is emptied. The root file
  * may only have been moved away. Returns undefined if the page file is already empty.
  */
-async function checkWithoutPages(
+async function checkWithoutPageFile(
   options: LoadOptions,
   found: Pick<LoadedDirectory, 'names' | 'metadata' | 'snapshots'>,
 ): Promise<LoadedDirectory | undefined> {

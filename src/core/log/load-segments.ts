@@ -17,13 +17,13 @@ import {
 } from '../disk-format/index.ts';
 import { readExactly, type File, type Files, type Logger } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { Index, Term } from '../raft/index.ts';
+import type { LogIndex, Term } from '../raft/index.ts';
 import { damageError } from './damage.ts';
 import { lowestFirstIndex } from './next-segment.ts';
 import { DAMAGED_PREFIX } from './file-names.ts';
 import { runScan } from './segment-reader.ts';
-import { SegmentIndex } from './segment-index.ts';
-import { removeFromEnd } from './truncation.ts';
+import { SegmentLayout } from './segment-index.ts';
+import { removeNewestFirst } from './truncation.ts';
 
 const TORN_PREFIX = 'torn-';
 const COPY_SIZE = 256 * 1024;
@@ -31,14 +31,14 @@ const COPY_SIZE = 256 * 1024;
 /** The file name of a closed segment, and the index range that the name states. */
 export interface ClosedSegmentName {
   readonly name: string;
-  readonly first: Index;
-  readonly last: Index;
+  readonly first: LogIndex;
+  readonly last: LogIndex;
 }
 
 interface OpenSegment {
-  readonly segment: SegmentIndex;
+  readonly segment: SegmentLayout;
   /** Whether an invalid batch follows the last valid one. */
-  readonly torn: boolean;
+  readonly isTorn: boolean;
 }
 
 export class SegmentLoader {
@@ -48,9 +48,9 @@ export class SegmentLoader {
   /** The open segments, which `finishRecovery` closes in this order. */
   readonly #openSegments: OpenSegment[] = [];
   /** The segments that are kept and have entries, in order. */
-  readonly segments: SegmentIndex[] = [];
+  readonly segments: SegmentLayout[] = [];
   /** The first open segment that does not start where the previous files end, which means that a segment is missing. */
-  #segmentAfterGap: SegmentIndex | undefined = undefined;
+  #segmentAfterGap: SegmentLayout | undefined = undefined;
   /** Closed segments that an interrupted truncation has not removed yet, in order. */
   #staleSegments: readonly ClosedSegmentName[] = [];
   /** Closed segments whose entries the snapshot covers, and which are not connected to the segments that are kept. */
@@ -60,7 +60,7 @@ export class SegmentLoader {
   /** The end offset of each closed segment that has trailing zeros. `finishRecovery` cuts the zeros off, because C dqlite rejects them. */
   readonly #paddedSegments = new Map<string, number>();
   /** The index of the log's first entry, or of the next entry to append if the log is empty. */
-  firstIndex: Index = 1;
+  firstIndex: LogIndex = 1;
 
   constructor(files: Files, directory: string, logger: Logger) {
     this.#files = files;
@@ -72,7 +72,7 @@ export class SegmentLoader {
    * Reads and checks all segments. `snapshotIndex` is the index of the snapshot to start from, or 0 if there is none.
    * `neededIndex` is the highest index of an unfinished or damaged snapshot.
    */
-  async load(names: readonly string[], snapshotIndex: Index, neededIndex: Index): Promise<void> {
+  async load(names: readonly string[], snapshotIndex: LogIndex, neededIndex: LogIndex): Promise<void> {
     const found: ClosedSegmentName[] = [];
     const open: { name: string; counter: number }[] = [];
     for (const name of names) {
@@ -100,7 +100,7 @@ export class SegmentLoader {
       const segment = await this.#loadOpen(name, next);
       if (segment.isEmpty) continue;
       if (next < lowestFirstIndex(counter)) this.#segmentAfterGap ??= segment;
-      if (await this.#isOldCopy(segment, counter)) {
+      if (await this.#isStaleCopy(segment, counter)) {
         const problem = 'it is an old copy of a segment that was closed later, so move it out of the directory';
         throw this.#damageError(name, undefined, problem, next);
       }
@@ -117,7 +117,7 @@ export class SegmentLoader {
   }
 
   /** Adds a closed segment to the log. If it is damaged and the snapshot covers it, the log begins after it instead. */
-  async #addClosed(closed: ClosedSegmentName, snapshotIndex: Index): Promise<void> {
+  async #addClosed(closed: ClosedSegmentName, snapshotIndex: LogIndex): Promise<void> {
     try {
       this.segments.push(await this.#loadClosed(closed));
     } catch (error) {
@@ -152,7 +152,7 @@ export class SegmentLoader {
    * entries would be applied twice. For a genuine open segment, the previous segment starts no later than the index in the open
    * segment's number.
    */
-  async #isOldCopy(open: SegmentIndex, counter: number): Promise<boolean> {
+  async #isStaleCopy(open: SegmentLayout, counter: number): Promise<boolean> {
     const previous = this.segments.at(-1);
     const lowest = lowestFirstIndex(counter);
     // Skip segments written by C dqlite: it numbers them from 1, so their numbers do not exceed the index by much.
@@ -162,7 +162,7 @@ export class SegmentLoader {
   }
 
   /** Returns whether the entries of `short` equal the first entries of `long`. */
-  async #isPrefix(short: SegmentIndex, long: SegmentIndex): Promise<boolean> {
+  async #isPrefix(short: SegmentLayout, long: SegmentLayout): Promise<boolean> {
     const count = short.lastIndex - short.firstIndex + 1;
     if (long.firstIndex + count - 1 > long.lastIndex) return false;
     return this.#withFile(short.name, async shortFile =>
@@ -180,7 +180,7 @@ export class SegmentLoader {
   }
 
   /** Returns the term of an entry; undefined if it is not in the log. */
-  termAt(index: Index): Term | undefined {
+  termAt(index: LogIndex): Term | undefined {
     const segment = this.segments.find(({ firstIndex, lastIndex }) => firstIndex <= index && index <= lastIndex);
     return segment?.locate(index).term;
   }
@@ -193,14 +193,14 @@ export class SegmentLoader {
     if (this.#staleSegments.length > 0) {
       const files = this.#staleSegments.map(({ name }) => name);
       this.#logger.warn({ files }, 'completed an interrupted removal of uncommitted entries');
-      await removeFromEnd(this.#files, this.#directory, files);
+      await removeNewestFirst(this.#files, this.#directory, files);
     }
-    for (const { segment, torn } of this.#openSegments) {
-      if (torn) await this.#saveTornBytes(segment);
+    for (const { segment, isTorn } of this.#openSegments) {
+      if (isTorn) await this.#saveTornBytes(segment);
       await this.#close(segment);
     }
     await this.#repairClosedSegments();
-    if (this.#openSegments.some(({ torn }) => torn)) return;
+    if (this.#openSegments.some(({ isTorn }) => isTorn)) return;
     for (const name of names) if (name.startsWith(TORN_PREFIX)) await this.#files.remove(this.#path(name));
   }
 
@@ -226,7 +226,7 @@ export class SegmentLoader {
   }
 
   /** Returns the newest closed segments without a gap between them (raft and disk spec section 5.6, step 5). */
-  #contiguousTail(closed: readonly ClosedSegmentName[], snapshotIndex: Index): readonly ClosedSegmentName[] {
+  #contiguousTail(closed: readonly ClosedSegmentName[], snapshotIndex: LogIndex): readonly ClosedSegmentName[] {
     if (snapshotIndex === 0) {
       if (closed[0] !== undefined && closed[0].first !== 1) {
         throw this.#damageError(
@@ -258,7 +258,7 @@ export class SegmentLoader {
    * is closed before a snapshot of its entries is written. So an open segment must either follow a closed segment that ends at or
    * after the snapshot, or follow the snapshot directly when there is no closed segment.
    */
-  #checkOpenIndexes(lastClosed: Index, snapshotIndex: Index, neededIndex: Index): void {
+  #checkOpenIndexes(lastClosed: LogIndex, snapshotIndex: LogIndex, neededIndex: LogIndex): void {
     const firstOpen = this.#openSegments.find(({ segment }) => !segment.isEmpty)?.segment;
     if (firstOpen !== undefined) {
       const coveredIndex = lastClosed === 0 ? snapshotIndex : lastClosed;
@@ -281,8 +281,8 @@ export class SegmentLoader {
     }
   }
 
-  async #loadClosed({ name, first, last }: ClosedSegmentName): Promise<SegmentIndex> {
-    const segment = new SegmentIndex(name, first);
+  async #loadClosed({ name, first, last }: ClosedSegmentName): Promise<SegmentLayout> {
+    const segment = new SegmentLayout(name, first);
     const verdict = await this.#scan(segment);
     if (verdict.kind === 'zeroTail' && segment.lastIndex === last) this.#paddedSegments.set(name, verdict.end);
     else if (verdict.kind !== 'complete') {
@@ -298,27 +298,27 @@ export class SegmentLoader {
     return segment;
   }
 
-  async #loadOpen(name: string, first: Index): Promise<SegmentIndex> {
-    const segment = new SegmentIndex(name, first);
+  async #loadOpen(name: string, first: LogIndex): Promise<SegmentLayout> {
+    const segment = new SegmentLayout(name, first);
     const verdict = await this.#scan(segment);
-    const tornBefore = this.#openSegments.find(({ torn }) => torn)?.segment;
+    const tornBefore = this.#openSegments.find(({ isTorn }) => isTorn)?.segment;
     if (tornBefore !== undefined && !segment.isEmpty) {
       const problem = `the batch at this offset is damaged, but ${name} contains later batches`;
       throw this.#damageError(tornBefore.name, tornBefore.end, problem, first);
     }
     segment.end = 'end' in verdict ? verdict.end : 0;
     const resumeOffset = tornWriteEnd(verdict);
-    const torn = resumeOffset !== undefined;
-    if (torn) await this.#checkTorn(segment, resumeOffset);
+    const isTorn = resumeOffset !== undefined;
+    if (isTorn) await this.#checkTorn(segment, resumeOffset);
     else if (verdict.kind === 'malformed' || verdict.kind === 'wrongFormat') {
       throw this.#damageError(name, segment.end, describeScanResult(verdict), segment.lastIndex + 1);
     }
-    this.#openSegments.push({ segment, torn });
+    this.#openSegments.push({ segment, isTorn });
     return segment;
   }
 
   /** Throws if a valid batch follows the invalid batch, because the invalid batch is then damage and not a torn write. */
-  async #checkTorn({ name, end, lastIndex }: SegmentIndex, resumeOffset: number): Promise<void> {
+  async #checkTorn({ name, end, lastIndex }: SegmentLayout, resumeOffset: number): Promise<void> {
     const found = await this.#withFile(name, async file =>
       runScan(file, findLaterBatch(await file.size(), resumeOffset)),
     );
@@ -328,7 +328,7 @@ export class SegmentLoader {
   }
 
   /** Copies the bytes that will be cut off to a separate file, except zeros at the end. */
-  async #saveTornBytes({ name, end, lastIndex }: SegmentIndex): Promise<void> {
+  async #saveTornBytes({ name, end, lastIndex }: SegmentLayout): Promise<void> {
     const fields = { file: name, offset: end, after: lastIndex, kept: TORN_PREFIX + name };
     this.#logger.warn(fields, 'the last write in the log was cut off: a crash interrupted it, or it is damaged');
     const path = this.#path(TORN_PREFIX + name);
@@ -350,7 +350,7 @@ export class SegmentLoader {
   }
 
   /** Closes an open segment and gives it its final name. Removes it if it is empty. */
-  async #close(segment: SegmentIndex): Promise<void> {
+  async #close(segment: SegmentLayout): Promise<void> {
     const path = this.#path(segment.name);
     if (segment.isEmpty) {
       await this.#files.remove(path);
@@ -374,7 +374,7 @@ export class SegmentLoader {
     await this.#files.syncDirectory(this.#directory);
   }
 
-  #scan(segment: SegmentIndex): Promise<SegmentScanResult> {
+  #scan(segment: SegmentLayout): Promise<SegmentScanResult> {
     return this.#withFile(segment.name, file => scanInto(segment, file));
   }
 
@@ -391,7 +391,7 @@ export class SegmentLoader {
     return this.#files.join(this.#directory, name);
   }
 
-  #damageError(file: string, offset: number | undefined, problem: string, first: Index, last?: Index): Error {
+  #damageError(file: string, offset: number | undefined, problem: string, first: LogIndex, last?: LogIndex): Error {
     const impact =
       last === undefined ? `entries from ${first} onward are affected` : `entries ${first} to ${last} are affected`;
     return damageError({ directory: this.#directory, file, offset, problem, impact });
@@ -435,7 +435,7 @@ export function describeScanResult(verdict: SegmentScanResult): string {
   }
 }
 
-async function scanInto(segment: SegmentIndex, file: File): Promise<SegmentScanResult> {
+async function scanInto(segment: SegmentLayout, file: File): Promise<SegmentScanResult> {
   return runScan(
     file,
     scanSegment(await file.size(), batch => {
@@ -446,8 +446,8 @@ async function scanInto(segment: SegmentIndex, file: File): Promise<SegmentScanR
 }
 
 /** Returns whether a startup would read the entries of `known` from this closed segment file. Rejects with `FileError`. */
-export async function isReadableAs(known: SegmentIndex, file: File): Promise<boolean> {
-  const found = new SegmentIndex(known.name, known.firstIndex);
+export async function hasSameEntries(known: SegmentLayout, file: File): Promise<boolean> {
+  const found = new SegmentLayout(known.name, known.firstIndex);
   const verdict = await scanInto(found, file);
   if (verdict.kind !== 'complete' || found.lastIndex !== known.lastIndex) return false;
   for (let index = known.firstIndex; index <= known.lastIndex; index++) {

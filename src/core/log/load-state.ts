@@ -6,13 +6,13 @@ import {
   RaftLog,
   type Configuration,
   type RaftEntry,
-  type Index,
+  type LogIndex,
   type LoadedState,
   type ServerId,
   type Term,
 } from '../raft/index.ts';
 import { damageError } from './damage.ts';
-import type { SegmentIndex } from './segment-index.ts';
+import type { SegmentLayout } from './segment-index.ts';
 import type { Snapshot } from './snapshot-store.ts';
 
 export interface StoredLogState {
@@ -20,13 +20,13 @@ export interface StoredLogState {
   readonly term: Term;
   readonly vote: ServerId | undefined;
   readonly snapshot: Snapshot | undefined;
-  readonly firstIndex: Index;
-  readonly segments: readonly SegmentIndex[];
-  readonly readEntry: (index: Index) => Promise<RaftEntry>;
+  readonly firstIndex: LogIndex;
+  readonly segments: readonly SegmentLayout[];
+  readonly readEntry: (index: LogIndex) => Promise<RaftEntry>;
 }
 
 interface IndexedConfiguration {
-  readonly index: Index;
+  readonly index: LogIndex;
   readonly configuration: Configuration;
 }
 
@@ -72,8 +72,8 @@ function configurationOf(snapshot: Snapshot | undefined): IndexedConfiguration |
 
 async function readConfiguration(
   { directory, readEntry }: StoredLogState,
-  segment: SegmentIndex,
-  index: Index,
+  segment: SegmentLayout,
+  index: LogIndex,
 ): Promise<IndexedConfiguration> {
   const entry = await readEntry(index);
   try {

@@ -12,7 +12,7 @@ import type { Clock, Files, Logger } from '../../base/host/types.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SeededRandom } from '../../base/lib/random.ts';
-import type { Configuration, RaftEntry, RaftEntryType, Index, Term } from '../raft/index.ts';
+import type { Configuration, RaftEntry, RaftEntryType, LogIndex, Term } from '../raft/index.ts';
 import { Scheduler, SimulatedClock, SimulatedFiles } from '../../base/simulation/index.ts';
 import { Log, type RestoreSinkFactory, type LogRetention, type SnapshotContent } from './index.ts';
 
@@ -177,7 +177,7 @@ export async function readSnapshotOf(log: Log): Promise<{ name: string; pages: B
   return result;
 }
 
-export function metaOf(index: Index, term: Term = 1): Parameters<Log['writeSnapshot']>[0] {
+export function metaOf(index: LogIndex, term: Term = 1): Parameters<Log['writeSnapshot']>[0] {
   return { term, index, configuration, configurationIndex: 1 };
 }
 

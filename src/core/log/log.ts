@@ -26,7 +26,7 @@ import {
   encodeConfiguration,
   type Configuration,
   type RaftEntry,
-  type Index,
+  type LogIndex,
   type LoadedState,
   type ServerId,
   type Term,
@@ -34,16 +34,16 @@ import {
 import type { StoredDatabase } from '../pages/index.ts';
 import { dataChecksum, CHECKSUM_SLICE_BYTES } from './segment-writer.ts';
 import { loadDirectory, type LoadedDirectory, type LoadOptions } from './load-directory.ts';
-import { isReadableAs, type SegmentLoader } from './load-segments.ts';
+import { hasSameEntries, type SegmentLoader } from './load-segments.ts';
 import { loadState } from './load-state.ts';
 import type { MetadataStore } from './metadata-store.ts';
-import { NextSegment } from './next-segment.ts';
+import { SegmentPreparer } from './next-segment.ts';
 import { LockedFiles } from './locked-files.ts';
-import { isSetAside, METADATA_FILES, PAGE_FILE, PAGES_SUSPECT_FILE, UNEXPECTED_PREFIX } from './file-names.ts';
+import { isQuarantined, METADATA_FILES, PAGE_FILE, PAGES_SUSPECT_FILE, UNEXPECTED_PREFIX } from './file-names.ts';
 import type { PageStorage } from './page-storage.ts';
 import { firstRetainedIndex, ObsoleteSegments, type LogRetention } from './retention.ts';
 import { SegmentCloser, type WrittenSegment } from './segment-closer.ts';
-import { SegmentIndex, findSegment } from './segment-index.ts';
+import { SegmentLayout, findSegment } from './segment-index.ts';
 import { SegmentReader } from './segment-reader.ts';
 import { dataFileOf, metaFileOf } from './snapshot-inventory.ts';
 import {
@@ -53,14 +53,14 @@ import {
   type ReceiveOptions,
   type SnapshotContent,
   type SnapshotStore,
-  type StoredSink,
+  type RestoreSink,
 } from './snapshot-store.ts';
 import type { SnapshotStream } from './snapshot-data.ts';
-import { removeFromEnd, writeClosedSegment } from './truncation.ts';
+import { removeNewestFirst, writeClosedSegment } from './truncation.ts';
 import { WatchedFiles } from './watched-files.ts';
 
 /** The next segment is prepared when this fraction of the current segment is full. */
-const PREPARE_FRACTION = 0.25;
+const PREPARE_NEXT_FRACTION = 0.25;
 
 /** Without `restore`, the caller must call `readSnapshot` later. Without `pages`, all new snapshots are in C dqlite's format. */
 export interface LogOptions extends LoadOptions {
@@ -79,7 +79,7 @@ export interface ExistingLog {
 }
 
 /** 'failed' follows a failed append, truncation or snapshot install. Nothing can be appended until `recover` has resolved. */
-type State = 'idle' | 'appending' | 'failed';
+type LogState = 'idle' | 'appending' | 'failed';
 
 const OPEN_ERROR_HINTS: Readonly<Partial<Record<FileErrorCode, string>>> = {
   EACCES: 'the user running the node must own the directory or have read and write access to it',
@@ -95,24 +95,24 @@ export class Log {
   readonly #restorers = new Map<string, () => Promise<void>>();
   #lastLoggedFiles = '';
   readonly #segmentSize: number;
-  readonly #nextSegment: NextSegment;
+  readonly #preparer: SegmentPreparer;
   readonly #lock: DirectoryLock;
   readonly #metadata: MetadataStore;
   readonly #snapshots: SnapshotStore;
   readonly #reader: SegmentReader;
   /** All segments that the log needs, in order. The active segment comes last and may be empty. */
-  #segments: SegmentIndex[];
+  #segments: SegmentLayout[];
   readonly #obsoleteSegments: ObsoleteSegments;
-  readonly #closer: SegmentCloser;
+  readonly #segmentCloser: SegmentCloser;
   #activeSegment: WrittenSegment | undefined = undefined;
-  #firstIndex: Index;
-  #lastIndex: Index;
-  #state: State = 'idle';
+  #firstIndex: LogIndex;
+  #lastIndex: LogIndex;
+  #state: LogState = 'idle';
   #isFailedBatchRemoved = false;
   /** Settles when no append is in progress. */
   #lastAppend: Promise<void> = Promise.resolve();
   /** Whether the active segment must be closed when the current append has ended. */
-  #retireWanted = false;
+  #mustRetireSegment = false;
   /** The step that is in progress or has failed. After a failure, `recover` runs it again. */
   #unfinishedStep: (() => Promise<void>) | undefined = undefined;
   #snapshot: Snapshot | undefined;
@@ -131,8 +131,8 @@ export class Log {
     for (const name of METADATA_FILES) this.#restorers.set(name, () => metadata.restore());
     snapshots.isIntact = name => this.#isSnapshotIntact(name);
     this.#segmentSize = options.segmentSize ?? OPEN_SEGMENT_SIZE;
-    const nextIndex = (): Index => this.#lastIndex + 1;
-    this.#nextSegment = new NextSegment({ ...options, files, segmentSize: this.#segmentSize, nextIndex });
+    const nextIndex = (): LogIndex => this.#lastIndex + 1;
+    this.#preparer = new SegmentPreparer({ ...options, files, segmentSize: this.#segmentSize, nextIndex });
     this.#lock = lock;
     this.#metadata = metadata;
     this.#snapshots = snapshots;
@@ -140,7 +140,7 @@ export class Log {
     this.#reader = new SegmentReader(files, options.directory);
     this.#segments = [...loaded.segments];
     this.#obsoleteSegments = new ObsoleteSegments(files, options.directory, loaded.supersededSegments);
-    this.#closer = new SegmentCloser({ ...options, files }, ({ index }) => {
+    this.#segmentCloser = new SegmentCloser({ ...options, files }, ({ index }) => {
       this.#segments = this.#segments.filter(segment => segment !== index);
     });
     this.#firstIndex = loaded.firstIndex;
@@ -193,7 +193,7 @@ export class Log {
       if (obsolete.length > 0) await files.syncDirectory(directory);
       await segments.finishRecovery(names);
       if (unusable.length > 0) {
-        const fields = { files: await snapshots.moveAside(unusable), error: unusable[0]!.error.message };
+        const fields = { files: await snapshots.quarantine(unusable), error: unusable[0]!.error.message };
         logger.warn(fields, 'a damaged snapshot was moved aside; nothing is lost, because the log has all its entries');
       }
       if (names.includes(PAGES_SUSPECT_FILE) && options.restore !== undefined) {
@@ -209,7 +209,7 @@ export class Log {
 
   /** Whether the directory has no entries, no snapshot and no vote. An interrupted `bootstrap` may have stored term 1. */
   get isNew(): boolean {
-    return isNew(this.#metadata, this.#snapshot, this.#segments);
+    return isNewDirectory(this.#metadata, this.#snapshot, this.#segments);
   }
 
   /** The newest snapshot. */
@@ -277,12 +277,12 @@ export class Log {
     this.#snapshot = copy.snapshot;
   }
 
-  get lastIndex(): Index {
+  get lastIndex(): LogIndex {
     return this.#lastIndex;
   }
 
   /** The index of the oldest entry on disk; `lastIndex + 1` if there is none. */
-  get firstIndex(): Index {
+  get firstIndex(): LogIndex {
     return this.#firstIndex;
   }
 
@@ -296,7 +296,7 @@ export class Log {
     if (this.#metadata.term < 1) await this.#metadata.store(1, undefined);
     await this.append([{ term: 1, type: 'change', data: encodeConfiguration(configuration) }]);
     this.#retireActiveSegment();
-    await this.#closer.idle;
+    await this.#segmentCloser.idle;
   }
 
   /** Returns the state that the consensus core starts with. Reads the configurations in the log. */
@@ -314,7 +314,7 @@ export class Log {
   }
 
   /** Reads the newest snapshot. Rejects with DqliteError DAMAGED. */
-  async readSnapshot(sink: StoredSink): Promise<void> {
+  async readSnapshot(sink: RestoreSink): Promise<void> {
     assert(this.snapshot !== undefined, 'there is no snapshot');
     await this.#snapshots.read(this.snapshot, sink);
   }
@@ -352,15 +352,15 @@ export class Log {
     this.#lastLoggedFiles = files.join();
     for (const name of unexpected) await this.#files.rename(this.#path(name), this.#path(UNEXPECTED_PREFIX + name));
     if (unexpected.length > 0) await this.#files.syncDirectory(directory);
-    await this.#nextSegment.discardIfListed(lost);
+    await this.#preparer.discardIfListed(lost);
     if (this.#snapshot !== undefined) await this.#snapshots.removeBroken(this.#snapshot, lost);
     if (lost.length === 0) return;
     // Closing a lost segment restores it from its still-open file descriptor.
     if (this.#activeSegment === undefined || !this.#watchedFiles.isLost(this.#activeSegment.writer.name))
-      this.#closer.tryAgain();
+      this.#segmentCloser.retry();
     else if (this.#state === 'idle') this.#retireActiveSegment();
-    else this.#retireWanted = true;
-    await this.#closer.idle;
+    else this.#mustRetireSegment = true;
+    await this.#segmentCloser.idle;
     await this.#obsoleteSegments.remove();
     for (const [name, restore] of this.#restorers) if (this.#watchedFiles.isLost(name)) await restore();
   }
@@ -370,7 +370,7 @@ export class Log {
     const segment = this.#segments.find(other => other.name === name);
     if (segment === undefined || parseFileName(name)?.kind !== 'closed') return false;
     const file = await this.#files.open(this.#path(name), { mode: 'read' });
-    return isReadableAs(segment, file).finally(() => file.close());
+    return hasSameEntries(segment, file).finally(() => file.close());
   }
 
   /** Checks the content of files that the node keeps writing, because their timestamps cannot reveal another process's writes. */
@@ -387,12 +387,12 @@ export class Log {
   /** The lost or unexpected files that could make a restart fail or miss data, as of the last `checkFiles`. */
   get misplacedFiles(): string[] {
     const { lost, unexpected } = this.#watchedFiles;
-    return [...(this.#arePagesLost ? [PAGE_FILE] : []), ...lost, ...unexpected];
+    return [...(this.#isPageFileLost ? [PAGE_FILE] : []), ...lost, ...unexpected];
   }
 
   /** The damaged or unexpected files that were renamed and are still in the directory, as of the last `checkFiles`. */
-  get filesSetAside(): string[] {
-    return this.#watchedFiles.names.filter(isSetAside);
+  get quarantinedFiles(): string[] {
+    return this.#watchedFiles.names.filter(isQuarantined);
   }
 
   /** Whether a restart would be unable to read the newest snapshot. Taking a new snapshot repairs this. */
@@ -400,18 +400,18 @@ export class Log {
     const snapshot = this.#snapshot;
     if (snapshot === undefined) return false;
     return (
-      this.#arePagesLost ||
+      this.#isPageFileLost ||
       this.#watchedFiles.isLost(dataFileOf(snapshot)) ||
       this.#watchedFiles.isLost(metaFileOf(snapshot))
     );
   }
 
-  get #arePagesLost(): boolean {
+  get #isPageFileLost(): boolean {
     return this.pages?.isDetached === true && this.storedDatabases !== undefined;
   }
 
   /** The last index of the newest lost closed segment, or 0. Removing the log up to this index repairs the loss. */
-  get lostIndex(): Index {
+  get lastLostIndex(): LogIndex {
     const { lost } = this.#watchedFiles;
     const closed = lost.map(parseFileName).filter(name => name?.kind === 'closed');
     return Math.max(
@@ -451,7 +451,7 @@ export class Log {
     } else if (this.#activeSegment !== undefined) {
       await this.#activeSegment.writer.repair();
       this.#retireActiveSegment();
-      await this.#closer.idle;
+      await this.#segmentCloser.idle;
     }
     this.#activeSegment = await this.#activateNextSegment();
     this.#state = 'idle';
@@ -461,16 +461,16 @@ export class Log {
    * Removes the entries from `from` on; durable when it resolves. The entries must not be committed. If it rejects,
    * with `FileError` or DqliteError, nothing can be appended until `recover` has resolved.
    */
-  async truncate(from: Index): Promise<void> {
+  async truncate(from: LogIndex): Promise<void> {
     assert(this.#state === 'idle', 'a truncation waits for appends');
     assert(from >= this.#firstIndex && from > (this.#snapshot?.index ?? 0), `entry ${from} cannot be removed`);
     await this.#runRecoverable(() => this.#truncate(from));
   }
 
-  async #truncate(from: Index): Promise<void> {
+  async #truncate(from: LogIndex): Promise<void> {
     await this.#closeAll();
     // Discard the prepared segment, because its name says that it follows the entries being removed (`next-segment.ts`).
-    await this.#nextSegment.discard();
+    await this.#preparer.discard();
     const { directory } = this.#options;
     const cut = this.#segments.filter(({ lastIndex }) => lastIndex >= from);
     const kept = this.#segments.filter(({ lastIndex }) => lastIndex < from);
@@ -483,7 +483,7 @@ export class Log {
     this.#segments = kept;
     this.#lastIndex = Math.min(this.#lastIndex, from - 1);
     const names = cut.map(({ name }) => name);
-    await this.#runRecoverable(() => removeFromEnd(this.#files, directory, names));
+    await this.#runRecoverable(() => removeNewestFirst(this.#files, directory, names));
   }
 
   /** Runs a step that must succeed before anything else is written. If it fails, `recover` runs it again. */
@@ -508,7 +508,7 @@ export class Log {
    * Reads entries from the disk: at least one, then as many as fit in `maxBytes` of data. Rejects with DqliteError
    * DAMAGED if a file is missing or was changed, with `FileError` if it cannot be read.
    */
-  readEntries(first: Index, last: Index, maxBytes: number): Promise<RaftEntry[]> {
+  readEntries(first: LogIndex, last: LogIndex, maxBytes: number): Promise<RaftEntry[]> {
     return this.#reader.readRange(index => this.#segmentOf(index), first, last, maxBytes);
   }
 
@@ -530,17 +530,17 @@ export class Log {
   /** Removes the entries before the newest snapshot that `retention` does not keep. Appends can continue meanwhile. */
   async removeEntries({ after = 0, ...retention }: LogRetention): Promise<void> {
     if (this.#snapshot !== undefined && !(await this.#isSnapshotIntact(this.#snapshot))) return;
-    const sizeOf = (index: Index): number => this.#segmentOf(index).locate(index).size;
+    const sizeOf = (index: LogIndex): number => this.#segmentOf(index).locate(index).size;
     // Entries are removed in whole segments, so round `after` up to the end of its segment.
     const end = after < this.#firstIndex ? after : this.#segmentOf(after).lastIndex;
     const kept = { ...retention, after: end };
     const snapshotIndex = this.#snapshot?.index ?? 0;
     const first = firstRetainedIndex(snapshotIndex, kept, this.#firstIndex, sizeOf);
-    await this.#removeSegmentsBefore(Math.max(first, Math.min(this.lostIndex, snapshotIndex) + 1));
+    await this.#removeSegmentsBefore(Math.max(first, Math.min(this.lastLostIndex, snapshotIndex) + 1));
   }
 
   /** Whether an entry can be removed without another snapshot. */
-  isRemovable(index: Index): boolean {
+  isRemovable(index: LogIndex): boolean {
     const end = this.#snapshot?.index ?? 0;
     return index <= end && this.#segmentOf(index).lastIndex <= end;
   }
@@ -589,7 +589,7 @@ export class Log {
   }
 
   /** Returns the bytes of entry data after an index. */
-  bytesAfter(index: Index): number {
+  bytesAfter(index: LogIndex): number {
     return this.#segments.reduce((sum, segment) => sum + segment.bytesFrom(index + 1), 0);
   }
 
@@ -598,10 +598,10 @@ export class Log {
     await this.#lastAppend.catch(() => {});
     try {
       if (this.#state === 'idle') this.#retireActiveSegment();
-      await this.#closer.idle;
-      await this.#nextSegment.discard();
+      await this.#segmentCloser.idle;
+      await this.#preparer.discard();
       await this.#activeSegment?.writer.abandon();
-      await this.#closer.abandon();
+      await this.#segmentCloser.abandon();
       await this.#reader.close();
       await this.#metadata.close();
       await this.#snapshots.closePages();
@@ -620,9 +620,9 @@ export class Log {
       const checksum = dataSize > CHECKSUM_SLICE_BYTES ? await dataChecksum(data, this.#options.clock) : undefined;
       const header = encodeBatchHeader(entries, checksum);
       const size = header.length + dataSize;
-      if (this.#activeSegment?.writer.isFullFor(size) === true) {
+      if (this.#activeSegment?.writer.isTooFullFor(size) === true) {
         // At most one older segment may still be closing. Otherwise open files would pile up on a slow disk.
-        const previous = this.#closer.idle;
+        const previous = this.#segmentCloser.idle;
         this.#retireActiveSegment();
         await previous;
       }
@@ -639,14 +639,14 @@ export class Log {
       }
       index.end = writer.usedBytes;
       this.#lastIndex += entries.length;
-      if (writer.usedBytes > this.#segmentSize * PREPARE_FRACTION) this.#nextSegment.prepare(true);
+      if (writer.usedBytes > this.#segmentSize * PREPARE_NEXT_FRACTION) this.#preparer.prepare(true);
     } catch (error) {
       this.#isFailedBatchRemoved = isOutOfResources(error) && (await this.#removeFailedBatch());
       this.#state = 'failed';
       throw error;
     }
     this.#state = 'idle';
-    if (this.#retireWanted) this.#retireActiveSegment();
+    if (this.#mustRetireSegment) this.#retireActiveSegment();
   }
 
   /** Removes a failed batch from the disk, and returns whether that worked. The batch may be complete if only its padding did not fit. */
@@ -659,7 +659,7 @@ export class Log {
     }
   }
 
-  #segmentOf(index: Index): SegmentIndex {
+  #segmentOf(index: LogIndex): SegmentLayout {
     assert(index >= this.#firstIndex && index <= this.#lastIndex, `entry ${index} is not in the log`);
     return findSegment(this.#segments, index);
   }
@@ -671,19 +671,19 @@ export class Log {
     const { lastIndex } = this.#obsoleteSegments;
     const isAlone = this.#segments.length === 0 && lastIndex > 0;
     if (isAlone && lastIndex < (this.#snapshot?.index ?? 0)) await this.#obsoleteSegments.remove();
-    const writer = await this.#nextSegment.take();
-    const index = new SegmentIndex(writer.name, this.#lastIndex + 1);
+    const writer = await this.#preparer.take();
+    const index = new SegmentLayout(writer.name, this.#lastIndex + 1);
     this.#segments.push(index);
     return { writer, index };
   }
 
   /** Closes the active segment in the background, or removes it if it is empty. */
   #retireActiveSegment(): void {
-    this.#retireWanted = false;
+    this.#mustRetireSegment = false;
     const active = this.#activeSegment;
     this.#activeSegment = undefined;
-    if (active !== undefined) this.#closer.add(active);
-    else this.#closer.tryAgain();
+    if (active !== undefined) this.#segmentCloser.add(active);
+    else this.#segmentCloser.retry();
   }
 
   /**
@@ -692,37 +692,37 @@ export class Log {
    */
   async #closeActive(): Promise<void> {
     if (this.#activeSegment?.index.isEmpty === true) {
-      this.#closer.tryAgain();
+      this.#segmentCloser.retry();
     } else {
-      this.#retireWanted = true;
+      this.#mustRetireSegment = true;
       // Prepare the next segment now, so that the next append need not wait for it.
-      this.#nextSegment.prepare();
+      this.#preparer.prepare();
     }
-    while (this.#retireWanted && this.#state === 'appending') await this.#lastAppend.catch(() => {});
-    if (this.#retireWanted && this.#state === 'idle') this.#retireActiveSegment();
-    this.#retireWanted = false;
-    await this.#closer.idle;
+    while (this.#mustRetireSegment && this.#state === 'appending') await this.#lastAppend.catch(() => {});
+    if (this.#mustRetireSegment && this.#state === 'idle') this.#retireActiveSegment();
+    this.#mustRetireSegment = false;
+    await this.#segmentCloser.idle;
     const failed =
       this.#state === 'failed' && this.#activeSegment?.index.isEmpty === false ? this.#activeSegment : undefined;
-    this.#checkClosed(failed ?? this.#closer.oldest);
+    this.#checkClosed(failed ?? this.#segmentCloser.oldest);
   }
 
   /** Closes the active segment, or removes it if it is empty. Nothing may be appended meanwhile. */
   async #closeAll(): Promise<void> {
     this.#retireActiveSegment();
-    await this.#closer.idle;
-    this.#checkClosed(this.#closer.oldest);
+    await this.#segmentCloser.idle;
+    this.#checkClosed(this.#segmentCloser.oldest);
   }
 
   #checkClosed(open: WrittenSegment | undefined): void {
     if (open === undefined) return;
     throw new DqliteError('IO', `${this.#path(open.index.name)} could not be closed`, {
       hint: 'repair the disk, then restart this node',
-      cause: this.#closer.error,
+      cause: this.#segmentCloser.error,
     });
   }
 
-  async #removeSegmentsBefore(first: Index): Promise<void> {
+  async #removeSegmentsBefore(first: LogIndex): Promise<void> {
     for (;;) {
       const segment = this.#segments[0];
       if (segment === undefined || segment.lastIndex >= first || segment === this.#activeSegment?.index) break;
@@ -743,10 +743,10 @@ export class Log {
   }
 }
 
-function isNew(
+function isNewDirectory(
   { term, vote }: MetadataStore,
   snapshot: Snapshot | undefined,
-  segments: readonly SegmentIndex[],
+  segments: readonly SegmentLayout[],
 ): boolean {
   return term <= 1 && vote === undefined && snapshot === undefined && segments.length === 0;
 }
@@ -755,12 +755,12 @@ async function summarizeDirectory(files: Files, directory: string, loaded: Loade
   const { metadata, snapshot } = loaded;
   const { firstIndex, segments } = loaded.segments;
   const reader = new SegmentReader(files, directory);
-  const readEntry = async (index: Index): Promise<RaftEntry> =>
+  const readEntry = async (index: LogIndex): Promise<RaftEntry> =>
     (await reader.read([{ segment: findSegment(segments, index), index }]))[0]!;
   try {
     const { term, vote } = metadata;
     const state = await loadState({ directory, term, vote, snapshot, firstIndex, segments, readEntry });
-    return { files, isNew: isNew(metadata, snapshot, segments), state };
+    return { files, isNew: isNewDirectory(metadata, snapshot, segments), state };
   } finally {
     await reader.close();
   }

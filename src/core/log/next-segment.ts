@@ -1,19 +1,19 @@
 /** Creates the next segment in advance, so that appends need not wait for it (design rules, "Segments"). */
 
 import { messageOf } from '../../base/lib/errors.ts';
-import type { Index } from '../raft/index.ts';
+import type { LogIndex } from '../raft/index.ts';
 import { formatFileName } from '../disk-format/index.ts';
 import type { Files, Logger } from '../../base/host/types.ts';
 import { removeIfExists } from '../../base/host/index.ts';
 import { SegmentWriter } from './segment-writer.ts';
 
-export interface NextSegmentOptions {
+export interface SegmentPreparerOptions {
   readonly files: Files;
   readonly directory: string;
   readonly logger: Logger;
   readonly segmentSize: number;
   /** Returns the index of the next entry of the log. */
-  readonly nextIndex: () => Index;
+  readonly nextIndex: () => LogIndex;
 }
 
 /**
@@ -24,18 +24,18 @@ export interface NextSegmentOptions {
 const COUNTER_RANGE = 1000;
 
 /** Returns the lowest index that the first entry of an open segment with this number can have. */
-export function lowestFirstIndex(number: number): Index {
+export function lowestFirstIndex(number: number): LogIndex {
   return Math.floor(number / COUNTER_RANGE);
 }
 
-export class NextSegment {
-  readonly #options: NextSegmentOptions;
+export class SegmentPreparer {
+  readonly #options: SegmentPreparerOptions;
   #prepared: Promise<SegmentWriter> | undefined = undefined;
   #counter = 0;
   #name: string | undefined = undefined;
   #isAwaited = false;
 
-  constructor(options: NextSegmentOptions) {
+  constructor(options: SegmentPreparerOptions) {
     this.#options = options;
   }
 

@@ -9,9 +9,9 @@
 
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import { tryDecodeFrames, type FramesCommand } from '../disk-format/index.ts';
-import type { RaftEntry, Index } from '../raft/index.ts';
+import type { RaftEntry, LogIndex } from '../raft/index.ts';
 import type { LogContent } from './read-only-log.ts';
-import { sizeField } from '../pages/index.ts';
+import { rawPageCount } from '../pages/index.ts';
 
 const READ_BYTES = 4 * 1024 * 1024;
 
@@ -45,13 +45,13 @@ export class DatabaseSizes {
 /** Returns the database size in the command's last image of page 1. Undefined if it has no page 1, and so cannot shrink. */
 function databaseSizeOf(command: FramesCommand): number | undefined {
   for (let page = command.count - 1; page >= 0; page--) {
-    if (command.pageNumber(page) === 1) return sizeField(command.pageData(page));
+    if (command.pageNumber(page) === 1) return rawPageCount(command.pageData(page));
   }
   return undefined;
 }
 
 /** Returns the index of the last obstacle from `first` to `last`; 0 if there is none. */
-export async function findLastIncompatibleEntry(log: LogContent, first: Index, last: Index): Promise<Index> {
+export async function findLastIncompatibleEntry(log: LogContent, first: LogIndex, last: LogIndex): Promise<LogIndex> {
   const sizes = new DatabaseSizes();
   let found = 0;
   for (let index = first; index <= last;) {

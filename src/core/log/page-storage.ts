@@ -2,7 +2,7 @@
 
 import { FileError, type File, type Files } from '../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
-import { DamagedSlot, PAGE_SIZE, PageFile, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
+import { DamagedSlotError, PAGE_SIZE, PageFile, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
 import { PAGE_FILE } from './file-names.ts';
 import { readSlots, readTable, readTablePages } from './stored-content.ts';
 
@@ -19,14 +19,14 @@ export class PageStorage {
   readonly file: PageFile;
   readonly flushBytes: number;
   readonly #file: File;
-  readonly #openedBytes: number;
+  readonly #originalBytes: number;
   #lastSync: Promise<void> = Promise.resolve();
   #isClosed = false;
   /** Whether the databases have a damaged page. */
   isDamaged = false;
   /** Whether a sweep is requested, because the slots that it frees might make room for a snapshot. */
   isSweepWanted = false;
-  /** Whether the file has changed since `checkEnd`, possibly because another process truncated or overwrote it. */
+  /** Whether the file has changed since `checkFileEnd`, possibly because another process truncated or overwrote it. */
   isEndCheckDue = false;
   /** Whether the file was removed, moved or replaced at the last `isAtPath`. It stays usable until the node stops. */
   isDetached = false;
@@ -58,7 +58,7 @@ export class PageStorage {
 
   private constructor(file: File, bytes: number, { cacheBytes, flushBytes }: PageStorageOptions) {
     this.#file = file;
-    this.#openedBytes = bytes;
+    this.#originalBytes = bytes;
     this.file = PageFile.open(file.blocking(), bytes, cacheBytes);
     this.flushBytes = flushBytes;
   }
@@ -68,7 +68,7 @@ export class PageStorage {
    * because the file only grows before the first sweep.
    */
   async truncateToOriginalSize(): Promise<void> {
-    if ((await this.#file.size()) > this.#openedBytes) await this.#file.truncate(this.#openedBytes);
+    if ((await this.#file.size()) > this.#originalBytes) await this.#file.truncate(this.#originalBytes);
   }
 
   /** Makes all writes so far durable. After one failure it always rejects, because a later sync would prove nothing. */
@@ -100,7 +100,7 @@ export class PageStorage {
     for (const { stored } of databases) this.file.slots.release(stored);
   }
 
-  // The following methods reject with `DamagedSlot` or `FileError`. Only one of them may run at a time.
+  // The following methods reject with `DamagedSlotError` or `FileError`. Only one of them may run at a time.
 
   /** Finds the free slots, unless `isCanceled` returns true first. */
   async sweep(isCanceled: () => boolean): Promise<void> {
@@ -122,7 +122,7 @@ export class PageStorage {
     try {
       return await readTable(this.#file, slot, checksum);
     } catch (error) {
-      if (!(error instanceof DamagedSlot || (error instanceof FileError && error.code === 'EIO'))) throw error;
+      if (!(error instanceof DamagedSlotError || (error instanceof FileError && error.code === 'EIO'))) throw error;
       this.file.reportSuspectSlot(slot);
       return undefined;
     }
@@ -140,15 +140,15 @@ export class PageStorage {
    * Quickly checks that the file is complete and belongs to a snapshot, by reading the page table nearest to its end. If that
    * table is damaged, the second nearest table must be intact.
    */
-  async checkEnd(databases: readonly StoredDatabase[]): Promise<void> {
+  async checkFileEnd(databases: readonly StoredDatabase[]): Promise<void> {
     const [last = [0, 0], next] = [...tablesOf(databases.map(({ stored }) => stored))].toSorted(([a], [b]) => b - a);
     const table = await readTable(this.#file, ...last).catch((error: unknown) => {
-      if (!(error instanceof DamagedSlot) || next === undefined || last[0] >= this.file.slots.count) throw error;
+      if (!(error instanceof DamagedSlotError) || next === undefined || last[0] >= this.file.slots.count) throw error;
       this.file.reportSuspectSlot(error.slot);
       return readTable(this.#file, ...next);
     });
     const beyond = table.find((word, i) => i % 2 === 0 && word >= this.file.slots.count);
-    if (beyond !== undefined) throw new DamagedSlot(beyond);
+    if (beyond !== undefined) throw new DamagedSlotError(beyond);
   }
 
   /** Verifies one table of a version, and its pages. No sweep runs meanwhile, so the slots are not reused. */
@@ -168,19 +168,19 @@ export class PageStorage {
   }
 
   /**
-   * Adds a slot to `PageFile.lostTables` if it holds a page table of these versions and fails its checksum in two more reads.
+   * Adds a slot to `PageFile.damagedTables` if it holds a page table of these versions and fails its checksum in two more reads.
    * Returns whether the slot was added. May run at any time.
    */
   async markTableLost(slot: number, versions: readonly StoredVersion[]): Promise<boolean> {
     const checksum = tablesOf(versions).get(slot);
-    if (checksum === undefined || this.file.lostTables.get(slot) === checksum) return false;
+    if (checksum === undefined || this.file.damagedTables.get(slot) === checksum) return false;
     const isWrong = (): Promise<boolean> =>
       readTable(this.#file, slot, checksum).then(
         () => false,
-        (error: unknown) => error instanceof DamagedSlot,
+        (error: unknown) => error instanceof DamagedSlotError,
       );
     if (!(await isWrong()) || !(await isWrong())) return false;
-    this.file.lostTables.set(slot, checksum);
+    this.file.damagedTables.set(slot, checksum);
     return true;
   }
 

@@ -5,11 +5,11 @@
 
 import type { SnapshotSink } from '../disk-format/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
-import { decodeConfiguration, type Configuration, type RaftEntry, type Index, type Term } from '../raft/index.ts';
-import { FrozenFiles } from './frozen-files.ts';
+import { decodeConfiguration, type Configuration, type RaftEntry, type LogIndex, type Term } from '../raft/index.ts';
+import { CapturedFiles } from './frozen-files.ts';
 import { loadDirectory, type LoadedDirectory, type LoadOptions } from './load-directory.ts';
-import { isDirectoryFile } from './file-names.ts';
-import { findSegment, type SegmentIndex } from './segment-index.ts';
+import { isLoadedAtStartup } from './file-names.ts';
+import { findSegment, type SegmentLayout } from './segment-index.ts';
 import { SegmentReader } from './segment-reader.ts';
 import { discardingSink, type Snapshot } from './snapshot-store.ts';
 
@@ -17,12 +17,12 @@ import { discardingSink, type Snapshot } from './snapshot-store.ts';
 export interface LogContent {
   /** The newest snapshot. */
   readonly snapshot: Snapshot | undefined;
-  readonly lastIndex: Index;
+  readonly lastIndex: LogIndex;
   readSnapshot(sink: SnapshotSink): Promise<void>;
   /** Reads at least one entry, then as many as fit in `maxBytes` of data. */
-  readEntries(first: Index, last: Index, maxBytes: number): Promise<RaftEntry[]>;
+  readEntries(first: LogIndex, last: LogIndex, maxBytes: number): Promise<RaftEntry[]>;
   /** Returns the bytes of entry data after an index. */
-  bytesAfter(index: Index): number;
+  bytesAfter(index: LogIndex): number;
 }
 
 /**
@@ -32,13 +32,13 @@ export interface LogContent {
 const MAX_ATTEMPTS = 20;
 
 export class ReadOnlyLog implements LogContent {
-  readonly #frozenFiles: FrozenFiles;
+  readonly #capturedFiles: CapturedFiles;
   readonly #loaded: LoadedDirectory;
-  readonly #segments: readonly SegmentIndex[];
+  readonly #segments: readonly SegmentLayout[];
   readonly #reader: SegmentReader;
 
-  private constructor(frozenFiles: FrozenFiles, directory: string, loaded: LoadedDirectory) {
-    this.#frozenFiles = frozenFiles;
+  private constructor(frozenFiles: CapturedFiles, directory: string, loaded: LoadedDirectory) {
+    this.#capturedFiles = frozenFiles;
     this.#loaded = loaded;
     this.#segments = loaded.segments.segments;
     this.#reader = new SegmentReader(frozenFiles, directory);
@@ -48,7 +48,7 @@ export class ReadOnlyLog implements LogContent {
   static async open(options: LoadOptions): Promise<ReadOnlyLog> {
     let lastMessage: string | undefined;
     for (let attempt = 1; ; attempt++) {
-      const frozen = await FrozenFiles.capture(options.files, options.directory, isDirectoryFile);
+      const frozen = await CapturedFiles.capture(options.files, options.directory, isLoadedAtStartup);
       try {
         return new ReadOnlyLog(
           frozen,
@@ -69,11 +69,11 @@ export class ReadOnlyLog implements LogContent {
   }
 
   /** The index of the oldest entry on disk; `lastIndex + 1` if there is none. */
-  get firstIndex(): Index {
+  get firstIndex(): LogIndex {
     return this.#loaded.segments.firstIndex;
   }
 
-  get lastIndex(): Index {
+  get lastIndex(): LogIndex {
     return this.#segments[this.#segments.length - 1]?.lastIndex ?? this.firstIndex - 1;
   }
 
@@ -103,16 +103,16 @@ export class ReadOnlyLog implements LogContent {
     return this.#loaded.snapshots.read(this.snapshot!, sink);
   }
 
-  readEntries(first: Index, last: Index, maxBytes: number): Promise<RaftEntry[]> {
+  readEntries(first: LogIndex, last: LogIndex, maxBytes: number): Promise<RaftEntry[]> {
     return this.#reader.readRange(index => findSegment(this.#segments, index), first, last, maxBytes);
   }
 
-  bytesAfter(index: Index): number {
+  bytesAfter(index: LogIndex): number {
     return this.#segments.reduce((sum, segment) => sum + segment.bytesFrom(index + 1), 0);
   }
 
   async close(): Promise<void> {
     await this.#reader.close();
-    await this.#frozenFiles.release();
+    await this.#capturedFiles.release();
   }
 }

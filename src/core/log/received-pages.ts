@@ -7,7 +7,7 @@ import type { SnapshotSink } from '../disk-format/index.ts';
 const BUFFERED_PAGES = 256;
 
 /** Methods throw like those of `PageFile`. */
-export class ReceivedPages implements SnapshotSink {
+export class PageFileSink implements SnapshotSink {
   /** The databases received completely so far. Their slots are protected from reuse until `close`. */
   readonly databases: StoredDatabase[] = [];
   readonly #file: PageFile;

@@ -1,7 +1,7 @@
 /** Decides which entries stay on disk before a snapshot (design rules, "Snapshots"). */
 
 import type { Files } from '../../base/host/types.ts';
-import type { Index } from '../raft/index.ts';
+import type { LogIndex } from '../raft/index.ts';
 import type { ClosedSegmentName } from './load-segments.ts';
 import { removeIfExists } from '../../base/host/index.ts';
 
@@ -10,9 +10,9 @@ export interface LogRetention {
   readonly entries: number;
   readonly bytes: number;
   /** Only entries after this index are retained, unless `from` requires more. */
-  readonly after?: Index | undefined;
+  readonly after?: LogIndex | undefined;
   /** All entries from this index on are retained, regardless of the limits. */
-  readonly from?: Index | undefined;
+  readonly from?: LogIndex | undefined;
 }
 
 /**
@@ -20,11 +20,11 @@ export interface LogRetention {
  * `sizeOf` returns the size of an entry's data.
  */
 export function firstRetainedIndex(
-  snapshotIndex: Index,
+  snapshotIndex: LogIndex,
   { entries, bytes: maxBytes, after = 0, from }: LogRetention,
-  firstIndex: Index,
-  sizeOf: (index: Index) => number,
-): Index {
+  firstIndex: LogIndex,
+  sizeOf: (index: LogIndex) => number,
+): LogIndex {
   let first = snapshotIndex + 1;
   let bytes = 0;
   const oldest = Math.max(firstIndex, after + 1);
@@ -52,7 +52,7 @@ export class ObsoleteSegments {
   }
 
   /** The last entry in any of these segments; 0 if there are none. */
-  get lastIndex(): Index {
+  get lastIndex(): LogIndex {
     return this.#names[this.#names.length - 1]?.last ?? 0;
   }
 

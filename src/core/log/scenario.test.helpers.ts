@@ -10,7 +10,7 @@
 
 import assert from 'node:assert/strict';
 import type { SeededRandom } from '../../base/lib/random.ts';
-import { encodeConfiguration, type RaftEntry, type Index, type ServerId, type Term } from '../raft/index.ts';
+import { encodeConfiguration, type RaftEntry, type LogIndex, type ServerId, type Term } from '../raft/index.ts';
 import { SimulatedFiles, type OperationKind } from '../../base/simulation/index.ts';
 import type { Log, LogRetention } from './index.ts';
 import {
@@ -38,15 +38,15 @@ export class Model {
   /** The entries given to `append`, from index 1 on. */
   readonly given: RaftEntry[] = [{ term: 1, type: 'change', data: encodeConfiguration(configuration) }];
   /** The number of them that were acknowledged. */
-  acknowledged: Index = 0;
+  acknowledged: LogIndex = 0;
   stored: TermAndVote = { term: 0, vote: undefined };
   /** Term and vote that are being stored. */
   storing: TermAndVote = { term: 0, vote: undefined };
-  snapshot: Index = 0;
+  snapshot: LogIndex = 0;
   /** The snapshot that is being written. */
-  writing: Index = 0;
+  writing: LogIndex = 0;
   /** The snapshot that is being installed. */
-  installing: Index = 0;
+  installing: LogIndex = 0;
   /** Whether the last append failed. Then `recover` must come next. */
   appendFailed = false;
 
@@ -82,7 +82,7 @@ export class Model {
   }
 
   /** Truncates the log. */
-  async truncate(log: Log, from: Index): Promise<void> {
+  async truncate(log: Log, from: LogIndex): Promise<void> {
     this.acknowledged = Math.min(this.acknowledged, from - 1);
     this.appendFailed = true;
     await log.truncate(from);
@@ -91,7 +91,7 @@ export class Model {
   }
 
   /** Installs the snapshot of another node, which replaces all entries. */
-  async install(log: Log, index: Index): Promise<void> {
+  async install(log: Log, index: LogIndex): Promise<void> {
     if (log.snapshot?.index === index) return; // at the second attempt
     if (log.lastIndex >= index) await this.truncate(log, index);
     const content = snapshotOf(index, 2);
@@ -110,7 +110,7 @@ export class Model {
     this.installed(index);
   }
 
-  private installed(index: Index): void {
+  private installed(index: LogIndex): void {
     while (this.given.length < index) this.given.push(entryOf(0, 0)); // covered by the snapshot
     this.given.length = index;
     this.acknowledged = index;
@@ -124,7 +124,7 @@ export class Model {
     this.stored = this.storing;
   }
 
-  async takeSnapshot(log: Log, index: Index, retention: LogRetention): Promise<void> {
+  async takeSnapshot(log: Log, index: LogIndex, retention: LogRetention): Promise<void> {
     this.writing = index;
     await log.writeSnapshot(metaOf(index), snapshotOf(index, 2), retention);
     this.snapshot = index;

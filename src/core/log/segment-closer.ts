@@ -10,13 +10,13 @@ import { isOutOfResources, ignoreMissingFile, type Files, type Logger } from '..
 import { messageOf } from '../../base/lib/errors.ts';
 import { removeIfExists } from '../../base/host/index.ts';
 import { replaceFile } from './replace.ts';
-import type { SegmentIndex } from './segment-index.ts';
+import type { SegmentLayout } from './segment-index.ts';
 import type { SegmentWriter } from './segment-writer.ts';
 
 /** A segment that entries are appended to, or were until it was full. */
 export interface WrittenSegment {
   readonly writer: SegmentWriter;
-  readonly index: SegmentIndex;
+  readonly index: SegmentLayout;
 }
 
 export interface SegmentCloserOptions {
@@ -59,11 +59,11 @@ export class SegmentCloser {
   /** Queues a segment to be closed, or to be removed if it is empty. */
   add(segment: WrittenSegment): void {
     this.#queue.push(segment);
-    this.tryAgain();
+    this.retry();
   }
 
   /** Retries closing the queued segments, for example when a full disk may have space again. */
-  tryAgain(): void {
+  retry(): void {
     this.#idle = this.#idle.then(() => this.#closeAll());
   }
 
@@ -109,7 +109,7 @@ export class SegmentCloser {
     await files.syncDirectory(directory);
   }
 
-  async #rename(index: SegmentIndex, name: string): Promise<void> {
+  async #rename(index: SegmentLayout, name: string): Promise<void> {
     const { files, directory } = this.#options;
     const renamed = files.rename(files.join(directory, index.name), files.join(directory, name)).then(() => {
       index.name = name;

@@ -1,7 +1,7 @@
 /** The position of each entry in one segment file, for reading old entries from disk. Uses about 35 bytes of memory per entry. */
 
 import { assert } from '../../base/lib/assert.ts';
-import type { RaftEntryType, Index, Term } from '../raft/index.ts';
+import type { RaftEntryType, LogIndex, Term } from '../raft/index.ts';
 
 export interface EntryLocation {
   readonly term: Term;
@@ -16,12 +16,12 @@ export interface BatchLocation {
   readonly end: number;
 }
 
-export class SegmentIndex {
+export class SegmentLayout {
   /** The current file name. It changes when the segment is closed. */
   name: string;
   /** Resolves when no rename is in progress. */
   pendingRename: Promise<void> = Promise.resolve();
-  readonly firstIndex: Index;
+  readonly firstIndex: LogIndex;
   readonly #offsets: number[] = [];
   readonly #sizes: number[] = [];
   readonly #terms: Term[] = [];
@@ -32,12 +32,12 @@ export class SegmentIndex {
   /** The offset where the last batch ends. */
   end = 0;
 
-  constructor(name: string, firstIndex: Index) {
+  constructor(name: string, firstIndex: LogIndex) {
     this.name = name;
     this.firstIndex = firstIndex;
   }
 
-  get lastIndex(): Index {
+  get lastIndex(): LogIndex {
     return this.firstIndex + this.#offsets.length - 1;
   }
 
@@ -63,7 +63,7 @@ export class SegmentIndex {
     this.#sizes.push(size);
   }
 
-  locate(index: Index): EntryLocation {
+  locate(index: LogIndex): EntryLocation {
     const position = this.#positionOf(index);
     return {
       term: this.#terms[position]!,
@@ -74,7 +74,7 @@ export class SegmentIndex {
   }
 
   /** Returns the file position of the batch that contains an entry. */
-  batchOf(index: Index): BatchLocation {
+  batchOf(index: LogIndex): BatchLocation {
     const position = this.#positionOf(index);
     let low = 0;
     let high = this.#batchPositions.length - 1;
@@ -87,7 +87,7 @@ export class SegmentIndex {
   }
 
   /** Returns the bytes of entry data from an index to the end of the segment. */
-  bytesFrom(index: Index): number {
+  bytesFrom(index: LogIndex): number {
     let bytes = 0;
     for (let position = Math.max(0, index - this.firstIndex); position < this.#sizes.length; position++) {
       bytes += this.#sizes[position]!;
@@ -95,7 +95,7 @@ export class SegmentIndex {
     return bytes;
   }
 
-  #positionOf(index: Index): number {
+  #positionOf(index: LogIndex): number {
     const position = index - this.firstIndex;
     assert(position >= 0 && position < this.#offsets.length, `entry ${index} is not in ${this.name}`);
     return position;
@@ -103,7 +103,7 @@ export class SegmentIndex {
 }
 
 /** Returns the segment that holds an entry. The segments must be in order, and one of them must hold it. */
-export function findSegment(segments: readonly SegmentIndex[], index: Index): SegmentIndex {
+export function findSegment(segments: readonly SegmentLayout[], index: LogIndex): SegmentLayout {
   let low = 0;
   let high = segments.length - 1;
   while (low < high) {

@@ -6,17 +6,17 @@
 
 import { readExactly, isMissingFile, type File, type Files, type ReadableFile } from '../../base/host/index.ts';
 import { findLaterBatch, type FileScan } from '../disk-format/index.ts';
-import type { Index, RaftEntry } from '../raft/index.ts';
+import type { LogIndex, RaftEntry } from '../raft/index.ts';
 import { damageError } from './damage.ts';
-import type { SegmentIndex } from './segment-index.ts';
+import type { SegmentLayout } from './segment-index.ts';
 
-interface WantedEntry {
-  readonly segment: SegmentIndex;
-  readonly index: Index;
+interface RequestedEntry {
+  readonly segment: SegmentLayout;
+  readonly index: LogIndex;
 }
 
 interface OpenSegment {
-  readonly segment: SegmentIndex;
+  readonly segment: SegmentLayout;
   readonly file: File;
   /** The offset of the batch that was checked last. */
   checkedOffset: number;
@@ -35,11 +35,11 @@ export class SegmentReader {
   }
 
   /** Reads entries. Rejects with DqliteError DAMAGED if a file is missing or was changed, otherwise with `FileError`. */
-  read(wanted: readonly WantedEntry[]): Promise<RaftEntry[]> {
+  read(wanted: readonly RequestedEntry[]): Promise<RaftEntry[]> {
     return this.#enqueue(async () => {
       const entries: RaftEntry[] = [];
       let ahead: BufferedReader | undefined;
-      let current: SegmentIndex | undefined;
+      let current: SegmentLayout | undefined;
       for (const { segment, index } of wanted) {
         const open = await this.#openFor(segment);
         if (ahead === undefined || segment !== current) ahead = new BufferedReader(open.file);
@@ -54,12 +54,12 @@ export class SegmentReader {
 
   /** Like `read`, for consecutive entries: reads at least one, then as many as fit in `maxBytes` of data. */
   readRange(
-    segmentOf: (index: Index) => SegmentIndex,
-    first: Index,
-    last: Index,
+    segmentOf: (index: LogIndex) => SegmentLayout,
+    first: LogIndex,
+    last: LogIndex,
     maxBytes: number,
   ): Promise<RaftEntry[]> {
-    const wanted: WantedEntry[] = [];
+    const wanted: RequestedEntry[] = [];
     let bytes = 0;
     for (let index = first; index <= last; index++) {
       const segment = segmentOf(index);
@@ -71,7 +71,7 @@ export class SegmentReader {
   }
 
   /** Closes the segment's file, if it is open. Call this before the file is removed. */
-  forget(segment: SegmentIndex): Promise<void> {
+  forget(segment: SegmentLayout): Promise<void> {
     return this.#enqueue(async () => {
       if (this.#openSegment?.segment === segment) await this.#closeFile();
     });
@@ -87,7 +87,7 @@ export class SegmentReader {
     return result;
   }
 
-  async #openFor(segment: SegmentIndex): Promise<OpenSegment> {
+  async #openFor(segment: SegmentLayout): Promise<OpenSegment> {
     if (this.#openSegment?.segment === segment) return this.#openSegment;
     await this.#closeFile();
     this.#openSegment = { segment, file: await this.#openFile(segment), checkedOffset: -1 };
@@ -95,7 +95,7 @@ export class SegmentReader {
   }
 
   /** Opens a segment's file, even if the segment gets its final name meanwhile. */
-  async #openFile(segment: SegmentIndex): Promise<File> {
+  async #openFile(segment: SegmentLayout): Promise<File> {
     for (;;) {
       const { name } = segment;
       try {
@@ -109,7 +109,7 @@ export class SegmentReader {
     }
   }
 
-  async #verifyBatch(open: OpenSegment, file: BufferedReader, index: Index): Promise<void> {
+  async #verifyBatch(open: OpenSegment, file: BufferedReader, index: LogIndex): Promise<void> {
     const { segment } = open;
     const { offset, end } = segment.batchOf(index);
     if (open.checkedOffset === offset) return;
@@ -128,9 +128,9 @@ export class SegmentReader {
   }
 
   #damageError(
-    { name, lastIndex }: SegmentIndex,
+    { name, lastIndex }: SegmentLayout,
     offset: number,
-    index: Index,
+    index: LogIndex,
     problem: string,
     cause?: unknown,
   ): Error {

@@ -12,11 +12,11 @@ import { crc32, encodeSegmentHeader, OPEN_SEGMENT_SIZE, SEGMENT_HEADER_SIZE } fr
 /** When a batch exceeds the allocated part, zeros are added up to a multiple of this size. */
 const PREALLOCATION_STEP = 256 * 1024;
 /** The size of the writes that fill a segment with zeros in advance. */
-const FILL_STEP = 1024 * 1024;
+const ZERO_FILL_BYTES = 1024 * 1024;
 /** Zero bytes that must follow the last batch. C dqlite reads this many to detect that no further batch follows. */
 const TRAILING_ZERO_BYTES = 16;
 
-const zeros = new Uint8Array(FILL_STEP + TRAILING_ZERO_BYTES);
+const zeros = new Uint8Array(ZERO_FILL_BYTES + TRAILING_ZERO_BYTES);
 
 interface Batch {
   readonly offset: number;
@@ -35,7 +35,7 @@ export class SegmentWriter {
   #lastBatch: Batch | undefined = undefined;
   /** The last batch at the time of the previous `areBatchesIntact` call. */
   #checkedBatch: Batch | undefined = undefined;
-  #checking: Promise<unknown> = Promise.resolve();
+  #pendingCheck: Promise<unknown> = Promise.resolve();
   #finished = false;
   #closed = false;
   /** The offset where the last batch ends. */
@@ -66,7 +66,7 @@ export class SegmentWriter {
 
   async #preallocate(): Promise<void> {
     while (this.#isPreallocationWanted && this.#allocatedBytes < this.#segmentSize) {
-      const next = Math.min(this.#allocatedBytes + FILL_STEP, this.#segmentSize + TRAILING_ZERO_BYTES);
+      const next = Math.min(this.#allocatedBytes + ZERO_FILL_BYTES, this.#segmentSize + TRAILING_ZERO_BYTES);
       try {
         await this.#file.write([zeros.subarray(0, next - this.#allocatedBytes)], this.#allocatedBytes);
       } catch {
@@ -85,7 +85,7 @@ export class SegmentWriter {
   }
 
   /** Whether the next batch must go into a new segment. An empty segment takes a batch of any size. */
-  isFullFor(size: number): boolean {
+  isTooFullFor(size: number): boolean {
     return this.usedBytes > 0 && this.usedBytes + size > this.#segmentSize;
   }
 
@@ -150,14 +150,17 @@ export class SegmentWriter {
       return true;
     };
     const result = check();
-    this.#checking = result.catch(() => {});
+    this.#pendingCheck = result.catch(() => {});
     return result;
   }
 
   /** Copies all batches to `target`. This works through the open descriptor even if the file was removed or replaced. */
   async copyTo(target: File): Promise<void> {
-    for (let offset = 0; offset < this.usedBytes; offset += FILL_STEP) {
-      await target.write([await readExactly(this.#file, offset, Math.min(FILL_STEP, this.usedBytes - offset))], offset);
+    for (let offset = 0; offset < this.usedBytes; offset += ZERO_FILL_BYTES) {
+      await target.write(
+        [await readExactly(this.#file, offset, Math.min(ZERO_FILL_BYTES, this.usedBytes - offset))],
+        offset,
+      );
     }
   }
 
@@ -165,7 +168,7 @@ export class SegmentWriter {
   async abandon(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
-    await this.#checking;
+    await this.#pendingCheck;
     await this.#file.close();
   }
 }

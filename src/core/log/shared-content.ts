@@ -1,6 +1,6 @@
 /**
  * Reads the databases of a root file to send them to another node, omitting pages shared with an earlier database (raft and disk
- * spec section 5.9). Functions reject with `DamagedSlot` or `FileError`.
+ * spec section 5.9). Functions reject with `DamagedSlotError` or `FileError`.
  */
 
 import type { File } from '../../base/host/types.ts';
@@ -22,17 +22,17 @@ import { contentSize, readSlots, readTable } from './stored-content.ts';
 /** For each database, the sources (see `encodePageSources`) of the tables that have a shared page, by table number. */
 type PageSources = readonly Map<number, Int32Array>[];
 
-interface SharedContent {
+interface DeduplicatedContent {
   readonly size: number;
   chunks(): AsyncGenerator<Uint8Array>;
 }
 
 /** Returns the snapshot content without duplicate shared pages; undefined if omitting them would save nothing. */
-export async function sharedContent(
+export async function deduplicatedContent(
   file: File,
   databases: readonly StoredDatabase[],
-): Promise<SharedContent | undefined> {
-  const sources = await findSources(file, databases);
+): Promise<DeduplicatedContent | undefined> {
+  const sources = await findSharedPages(file, databases);
   let addedBytes = 0;
   for (const [database, { stored }] of databases.entries()) {
     addedBytes += pageSourcesSize(stored.size);
@@ -44,7 +44,7 @@ export async function sharedContent(
 }
 
 /** Finds the shared pages. Forks share a page only at the same page number, so only tables with equal numbers are compared. */
-async function findSources(file: File, databases: readonly StoredDatabase[]): Promise<PageSources> {
+async function findSharedPages(file: File, databases: readonly StoredDatabase[]): Promise<PageSources> {
   const sources = databases.map(() => new Map<number, Int32Array>());
   let remaining = [...databases.entries()];
   for (let table = 0; remaining.length > 1; table++) {

@@ -1,7 +1,7 @@
 /**
  * The data file of a snapshot, in either format. A *full* snapshot has all pages, as C dqlite writes it (raft and disk spec
  * section 5.8). A *root file* only refers to slots of the page file (section 5.11). Both are read as the same content. Functions
- * reject with DecodeError, `DamagedSlot` or `FileError`.
+ * reject with DecodeError, `DamagedSlotError` or `FileError`.
  */
 
 import { readExactly, isMissingFile, type File, type Files } from '../../base/host/index.ts';
@@ -9,7 +9,7 @@ import { DecodeError } from '../../base/lib/bytes.ts';
 import type { StoredDatabase } from '../pages/index.ts';
 import { decodeRootFile, isLz4Frame, isRootFile, lz4ContentSize, Lz4FrameDecoder } from '../disk-format/index.ts';
 import { PAGE_FILE } from './file-names.ts';
-import { sharedContent } from './shared-content.ts';
+import { deduplicatedContent } from './shared-content.ts';
 import { contentChunks, contentSize } from './stored-content.ts';
 
 /** Bytes that are read and decoded at once, which takes a few milliseconds. */
@@ -86,7 +86,7 @@ export async function openRootFileContent(
 ): Promise<SnapshotStream> {
   const file = await openPageFile(files, directory);
   try {
-    const shared = mayShare ? await sharedContent(file, databases) : undefined;
+    const shared = mayShare ? await deduplicatedContent(file, databases) : undefined;
     const content = shared ?? { size: contentSize(databases), chunks: () => contentChunks(file, databases) };
     return { ...content, close: () => file.close() };
   } catch (error) {

@@ -2,16 +2,16 @@
 
 import type { DqliteError } from '../../base/lib/errors.ts';
 import { formatFileName, parseFileName, type SnapshotFileName } from '../disk-format/index.ts';
-import type { Index } from '../raft/index.ts';
+import type { LogIndex } from '../raft/index.ts';
 import { damageError } from './damage.ts';
 
 export const META_SUFFIX = '.meta';
 
-export interface Leftovers {
+export interface SnapshotLeftovers {
   /** The unpaired files of incomplete snapshots, to be removed. */
   readonly leftovers: readonly string[];
   /** The highest index of a snapshot that was not finished; 0 if there is none. */
-  readonly unfinishedIndex: Index;
+  readonly unfinishedIndex: LogIndex;
 }
 
 /** A snapshot that cannot be read. */
@@ -21,7 +21,7 @@ export interface DamagedSnapshot extends SnapshotFileName {
   readonly error: DqliteError;
 }
 
-interface Inventory extends Leftovers {
+interface SnapshotInventory extends SnapshotLeftovers {
   /** The snapshots with both files, oldest first. */
   readonly complete: SnapshotFileName[];
   /** Data files without a `.meta` file that are newer than all complete snapshots. */
@@ -38,7 +38,7 @@ export const metaFileOf = (snapshot: SnapshotFileName): string => dataFileOf(sna
  * Classifies the files as complete snapshots, leftovers or damaged snapshots. A lone `.meta` file is a leftover of an unfinished
  * snapshot. A lone data file is a leftover of a removed snapshot if a newer complete snapshot exists; otherwise it is damage.
  */
-export function classifySnapshotFiles(directory: string, names: readonly string[]): Inventory {
+export function classifySnapshotFiles(directory: string, names: readonly string[]): SnapshotInventory {
   const all = new Set(names);
   const complete: SnapshotFileName[] = [];
   const dataOnly: { name: string; snapshot: SnapshotFileName }[] = [];

@@ -18,12 +18,12 @@ import { FileError, readSmallFile, removeIfExists, writeAndClose } from '../../b
 import type { Clock, Files, Logger } from '../../base/host/types.ts';
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
-import { DamagedSlot, PAGE_SIZE, type StoredDatabase } from '../pages/index.ts';
+import { DamagedSlotError, PAGE_SIZE, type StoredDatabase } from '../pages/index.ts';
 import { damageError } from './damage.ts';
-import { FrozenFiles } from './frozen-files.ts';
+import { CapturedFiles } from './frozen-files.ts';
 import { DAMAGED_PREFIX, PAGE_FILE, PAGES_SUSPECT_FILE } from './file-names.ts';
 import { PageStorage, type PageStorageOptions } from './page-storage.ts';
-import { ReceivedPages } from './received-pages.ts';
+import { PageFileSink } from './received-pages.ts';
 import {
   isFullSnapshot,
   missingPageFileError,
@@ -33,15 +33,15 @@ import {
 } from './snapshot-data.ts';
 import { SnapshotFile } from './snapshot-file.ts';
 import { compareAge, dataFileOf, classifySnapshotFiles, describeLoss, metaFileOf } from './snapshot-inventory.ts';
-import type { DamagedSnapshot, Leftovers } from './snapshot-inventory.ts';
+import type { DamagedSnapshot, SnapshotLeftovers } from './snapshot-inventory.ts';
 import { SnapshotRoots } from './snapshot-roots.ts';
 
 /** The number of snapshots that stay on disk. */
 export const KEPT_SNAPSHOTS = 2;
 /** A received snapshot is synced in steps of this size, so that it does not delay the writes of the log. */
-const SYNC_BYTES = 8 * 1024 * 1024;
+const SYNC_INTERVAL_BYTES = 8 * 1024 * 1024;
 /** The disk space needed to convert a full snapshot, as a multiple of its size. The extra is for page tables and new log entries. */
-const CONVERSION_RATIO = 1.05;
+const CONVERSION_SPACE_RATIO = 1.05;
 
 export interface Snapshot extends SnapshotFileName, SnapshotMeta {}
 
@@ -71,20 +71,20 @@ export interface ReceiveOptions {
   readonly checksSpace?: boolean;
 }
 
-export interface LatestSnapshot extends Leftovers {
+export interface LatestSnapshot extends SnapshotLeftovers {
   /** The newest snapshot that can be read. */
   readonly snapshot: Snapshot | undefined;
   /** The damaged snapshots that are newer than `snapshot`, newest first. */
   readonly damaged: readonly DamagedSnapshot[];
 }
 
-export interface StoredSink extends SnapshotSink {
+export interface RestoreSink extends SnapshotSink {
   /** Receives a reference to a database that is already in the page file, instead of its pages. Throws like `PageFile`. */
   adopt?(database: StoredDatabase): void;
 }
 
 /** Returns a new sink for a snapshot's content. A repeated call means that the earlier content was damaged and must be discarded. */
-export type RestoreSinkFactory = (pages?: PageStorage) => StoredSink | Promise<StoredSink>;
+export type RestoreSinkFactory = (pages?: PageStorage) => RestoreSink | Promise<RestoreSink>;
 
 /** A sink that ignores the content, to check a snapshot only. */
 export const discardingSink = (): SnapshotSink => ({ beginDatabase() {}, page() {}, endDatabase() {} });
@@ -120,7 +120,7 @@ export class SnapshotStore {
   }
 
   /** Returns whether one of these files is a root file, or a snapshot of an unknown format. */
-  async mayNeedPages(names: readonly string[]): Promise<boolean> {
+  async mayNeedPageFile(names: readonly string[]): Promise<boolean> {
     for (const name of names) {
       if (parseFileName(name)?.kind !== 'snapshot') continue;
       if (!(await isFullSnapshot(this.#files, this.#path(name)))) return true;
@@ -131,7 +131,7 @@ export class SnapshotStore {
   /** Opens the page file, and protects the slots of all root files. Returns whether a snapshot may depend on it. */
   async openPages(names: readonly string[], options: PageStorageOptions): Promise<boolean> {
     const exists = names.includes(PAGE_FILE);
-    const isUsed = exists && (await this.mayNeedPages(names));
+    const isUsed = exists && (await this.mayNeedPageFile(names));
     const content = isUsed ? 'used' : exists ? 'unused' : 'missing';
     this.#roots = new SnapshotRoots(await PageStorage.open(this.#files, this.#directory, content, options));
     for (const snapshot of isUsed ? classifySnapshotFiles(this.#directory, names).complete : []) {
@@ -200,7 +200,7 @@ export class SnapshotStore {
   }
 
   /** Renames damaged snapshots, so that a start ignores them. Returns the new names. */
-  async moveAside(snapshots: readonly DamagedSnapshot[]): Promise<string[]> {
+  async quarantine(snapshots: readonly DamagedSnapshot[]): Promise<string[]> {
     const names: string[] = [];
     for (const name of snapshots.flatMap(({ files }) => files)) {
       const aside = `${DAMAGED_PREFIX}${name}`;
@@ -215,12 +215,12 @@ export class SnapshotStore {
   }
 
   /** Passes the content of a snapshot to a sink. Other work can run in between. */
-  async read(snapshot: SnapshotFileName, sink: StoredSink): Promise<void> {
+  async read(snapshot: SnapshotFileName, sink: RestoreSink): Promise<void> {
     const pages = sink.adopt && this.pages;
     const stored = pages && this.databasesOf(snapshot);
     if (stored !== undefined) {
       try {
-        await pages!.checkEnd(stored);
+        await pages!.checkFileEnd(stored);
         for (const database of stored) sink.adopt!(database);
       } catch (error) {
         throw this.#toDamageError(snapshot, error);
@@ -235,8 +235,8 @@ export class SnapshotStore {
       reader.finish();
     } catch (error) {
       const toDamageError = this.#toDamageError(snapshot, error);
-      const isSlot = toDamageError instanceof DqliteError && toDamageError.cause instanceof DamagedSlot;
-      if (isSlot && this.#files instanceof FrozenFiles) await this.#files.checkSnapshot(snapshot);
+      const isSlot = toDamageError instanceof DqliteError && toDamageError.cause instanceof DamagedSlotError;
+      if (isSlot && this.#files instanceof CapturedFiles) await this.#files.checkSnapshot(snapshot);
       throw toDamageError;
     } finally {
       await stream.close();
@@ -245,7 +245,7 @@ export class SnapshotStore {
 
   /** Throws DqliteError IO if the page file has no room for the content of a full snapshot. */
   #checkConversionSpace({ file }: PageStorage, size: number): void {
-    const [needed, free] = [Math.ceil(size * CONVERSION_RATIO), file.file.freeBytes()];
+    const [needed, free] = [Math.ceil(size * CONVERSION_SPACE_RATIO), file.file.freeBytes()];
     if (free >= needed) return;
     const reason = `converting its snapshot to the page file needs ${needed} bytes of free disk space, but ${free} are free`;
     throw new DqliteError('IO', `${this.#directory} cannot be opened: ${reason}`, {
@@ -283,8 +283,8 @@ export class SnapshotStore {
 
   /** Converts an error about the content of a snapshot to DqliteError DAMAGED. */
   #toDamageError(snapshot: SnapshotFileName, error: unknown): unknown {
-    if (!(error instanceof DecodeError || error instanceof DamagedSlot)) return error;
-    if (error instanceof DamagedSlot) this.pages?.file.reportSuspectSlot(error.slot);
+    if (!(error instanceof DecodeError || error instanceof DamagedSlotError)) return error;
+    if (error instanceof DamagedSlotError) this.pages?.file.reportSuspectSlot(error.slot);
     const file = dataFileOf(snapshot);
     return damageError(
       { directory: this.#directory, file, problem: error.message, impact: describeLoss(snapshot) },
@@ -297,7 +297,7 @@ export class SnapshotStore {
     const snapshot = this.#withTimestamp(meta);
     try {
       // Write a root file if pages are damaged too, because a full snapshot would have to read them.
-      const wantsRoots = this.#isLarge(content.size) || this.pages?.isDamaged === true;
+      const wantsRoots = this.#needsPageFile(content.size) || this.pages?.isDamaged === true;
       const stored = wantsRoots && (await this.pages!.isAtPath()) ? await content.writeToPageFile?.() : undefined;
       if (stored !== undefined) await this.#writeRootFile(snapshot, stored);
       else await this.#writeFullSnapshot(snapshot, content.size, content.pieces());
@@ -311,7 +311,7 @@ export class SnapshotStore {
     return snapshot;
   }
 
-  #isLarge(size: number): boolean {
+  #needsPageFile(size: number): boolean {
     return size > (this.pages?.flushBytes ?? Infinity);
   }
 
@@ -347,7 +347,7 @@ export class SnapshotStore {
   ): Promise<ReceivedSnapshot> {
     const snapshot = this.#withTimestamp(meta);
     const { pages } = this;
-    const isPaged = (isShared || this.#isLarge(size)) && (await pages?.isAtPath()) === true;
+    const isPaged = (isShared || this.#needsPageFile(size)) && (await pages?.isAtPath()) === true;
     if (isShared && !isPaged) throw new Error(`the file "${PAGE_FILE}" was removed or replaced: restart this node`);
     // A full snapshot is compressed, so the space that it needs is unknown until an attempt has failed.
     if (checksSpace && pages !== undefined && (isPaged || pages.isDamaged || this.#wasDiskFull)) {
@@ -379,7 +379,7 @@ export class SnapshotStore {
   }
 
   #receivePages(snapshot: Snapshot, pages: PageStorage): ReceivedSnapshot {
-    const sink = new ReceivedPages(pages.file);
+    const sink = new PageFileSink(pages.file);
     const reader = new SnapshotContentReader(sink);
     let unsyncedBytes = 0;
     let isDiscarded = false;
@@ -390,7 +390,7 @@ export class SnapshotStore {
         if (isDiscarded) return;
         reader.push(bytes);
         unsyncedBytes += bytes.length;
-        if (unsyncedBytes < SYNC_BYTES) return;
+        if (unsyncedBytes < SYNC_INTERVAL_BYTES) return;
         unsyncedBytes = 0;
         await pages.sync();
       },
@@ -507,11 +507,11 @@ export class SnapshotStore {
       const isRemoved = await this.#removeQuietly(this.#path(dataFileOf(snapshot)));
       if (isRemoved) await this.#removeQuietly(this.#path(metaFileOf(snapshot)));
     }
-    await this.#releaseRemoved();
+    await this.#releaseRemovedRoots();
   }
 
   /** Lets a sweep free the slots of the root files that are gone. */
-  async #releaseRemoved(): Promise<void> {
+  async #releaseRemovedRoots(): Promise<void> {
     const names = this.#roots?.names.filter(name => !this.#roots!.unpublished.has(name)) ?? [];
     if (names.length === 0) return;
     const listing = await this.#files.list(this.#directory);
@@ -545,7 +545,7 @@ export class SnapshotStore {
 
 function checkSpace(pages: PageStorage, size: number, isPaged: boolean): void {
   const { file, slots } = pages.file;
-  const needed = Math.ceil(size * CONVERSION_RATIO);
+  const needed = Math.ceil(size * CONVERSION_SPACE_RATIO);
   const room = file.freeBytes() + (isPaged ? slots.freeCount * PAGE_SIZE : 0);
   if (room >= needed) return;
   pages.isSweepWanted = true;

@@ -1,10 +1,10 @@
 /**
  * Reads stored versions from the page file without blocking the thread and without the cache: to send snapshots, to
- * sweep, and to verify checksums. Functions reject with `DamagedSlot` or `FileError`.
+ * sweep, and to verify checksums. Functions reject with `DamagedSlotError` or `FileError`.
  */
 
 import type { File } from '../../base/host/types.ts';
-import { checksumOf, DamagedSlot, PAGE_SIZE, PAGES_PER_TABLE, withHeaderPageCount } from '../pages/index.ts';
+import { checksumOf, DamagedSlotError, PAGE_SIZE, PAGES_PER_TABLE, withHeaderPageCount } from '../pages/index.ts';
 import type { StoredDatabase, StoredVersion } from '../pages/index.ts';
 import { encodeDatabaseHeader, encodeSnapshotHeader, snapshotContentSize } from '../disk-format/index.ts';
 
@@ -23,7 +23,7 @@ export async function readSlots(file: File, locations: Int32Array): Promise<Uint
     }
     for (let i = first; i < end; i++) {
       const content = bytes.subarray(i * PAGE_SIZE, (i + 1) * PAGE_SIZE);
-      if (checksumOf(content) !== locations[2 * i + 1]) throw new DamagedSlot(locations[2 * i]!);
+      if (checksumOf(content) !== locations[2 * i + 1]) throw new DamagedSlotError(locations[2 * i]!);
     }
   }
   return bytes;

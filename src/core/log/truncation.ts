@@ -12,20 +12,20 @@
 
 import { encodeBatchHeader, encodeSegmentHeader, formatFileName, crc32 } from '../disk-format/index.ts';
 import type { Files } from '../../base/host/types.ts';
-import type { RaftEntry, Index } from '../raft/index.ts';
+import type { RaftEntry, LogIndex } from '../raft/index.ts';
 import { removeIfExists } from '../../base/host/index.ts';
 import { replaceFile } from './replace.ts';
-import { SegmentIndex } from './segment-index.ts';
+import { SegmentLayout } from './segment-index.ts';
 
 /** Writes entries, the first at `firstIndex`, as a closed segment of one batch. Durable when it resolves. */
 export async function writeClosedSegment(
   files: Files,
   directory: string,
-  firstIndex: Index,
+  firstIndex: LogIndex,
   entries: readonly RaftEntry[],
-): Promise<SegmentIndex> {
+): Promise<SegmentLayout> {
   const name = formatFileName({ kind: 'closed', first: firstIndex, last: firstIndex + entries.length - 1 });
-  const index = new SegmentIndex(name, firstIndex);
+  const index = new SegmentLayout(name, firstIndex);
   const prefix = encodeSegmentHeader();
   let crc = 0;
   for (const { data } of entries) crc = crc32(data, crc);
@@ -44,7 +44,7 @@ export async function writeClosedSegment(
 }
 
 /** Removes segments, the last one first. Each removal is durable before the next one begins. */
-export async function removeFromEnd(files: Files, directory: string, names: readonly string[]): Promise<void> {
+export async function removeNewestFirst(files: Files, directory: string, names: readonly string[]): Promise<void> {
   for (const name of names.toReversed()) {
     await removeIfExists(files, files.join(directory, name));
     await files.syncDirectory(directory);

@@ -11,13 +11,13 @@ import {
   type FileStamp,
   type OpenOptions,
 } from '../../base/host/types.ts';
-import { isLogFile, isNodeFile, METADATA_FILES } from './file-names.ts';
+import { isLogFile, isManagedFile, METADATA_FILES } from './file-names.ts';
 
 interface ExpectedFile {
   /** The file's expected identity and version; undefined if the file counts as lost, whatever is on disk. */
   stamp: FileStamp | undefined;
   /** Whether the node is writing to the file, so that only its identity is known. */
-  isGrowing: boolean;
+  isBeingWritten: boolean;
   isLost: boolean;
 }
 
@@ -41,8 +41,8 @@ export class WatchedFiles implements Files {
   /** Starts watching a directory, with its current files as the expected state. */
   static async create(files: Files, directory: string): Promise<WatchedFiles> {
     const watched = new WatchedFiles(files, directory);
-    for (const [name, stamp] of (await files.stamps?.(directory, isNodeFile)) ?? []) {
-      watched.#expected.set(name, { stamp, isGrowing: false, isLost: false });
+    for (const [name, stamp] of (await files.stamps?.(directory, isManagedFile)) ?? []) {
+      watched.#expected.set(name, { stamp, isBeingWritten: false, isLost: false });
     }
     return watched;
   }
@@ -92,7 +92,7 @@ export class WatchedFiles implements Files {
     const isComparable = (name: string): boolean => this.#isWatched(name) && !changed.has(name);
     let stamps: Map<string, FileStamp>;
     try {
-      stamps = await this.#files.stamps(this.#directory, isNodeFile);
+      stamps = await this.#files.stamps(this.#directory, isManagedFile);
       for (const [name, stamp] of stamps) {
         const expected = this.#expected.get(name);
         if (!isComparable(name) || expected?.stamp?.identity !== stamp.identity || expected.isLost) continue;
@@ -121,7 +121,7 @@ export class WatchedFiles implements Files {
     return this.#runChange([name], async () => {
       const file = await this.#files.open(path, options);
       if (options.mode === 'create') {
-        this.#expected.set(name, { stamp: await this.#stampOf(name), isGrowing: false, isLost: false });
+        this.#expected.set(name, { stamp: await this.#stampOf(name), isBeingWritten: false, isLost: false });
       }
       const expected = this.#expected.get(name);
       return expected === undefined ? file : this.#trackWrites(file, name, expected);
@@ -132,11 +132,11 @@ export class WatchedFiles implements Files {
   #trackWrites(file: File, name: string, expected: ExpectedFile): File {
     const withStampRefresh = (work: () => Promise<void>): Promise<void> =>
       this.#runChange([name], () => work().finally(() => this.#refreshStamp(expected)));
-    expected.isGrowing = !METADATA_FILES.has(name);
+    expected.isBeingWritten = !METADATA_FILES.has(name);
     return {
       path: file.path,
       read: (target, offset) => file.read(target, offset),
-      write: expected.isGrowing
+      write: expected.isBeingWritten
         ? (pieces, offset, blocking) => file.write(pieces, offset, blocking)
         : (pieces, offset) => withStampRefresh(() => file.write(pieces, offset)),
       sync: () => file.sync(),
@@ -144,7 +144,7 @@ export class WatchedFiles implements Files {
       size: () => file.size(),
       isInPlace: () => file.isInPlace(),
       blocking: () => file.blocking(),
-      close: () => (expected.isGrowing ? withStampRefresh(() => file.close()) : file.close()),
+      close: () => (expected.isBeingWritten ? withStampRefresh(() => file.close()) : file.close()),
     };
   }
 
@@ -153,7 +153,7 @@ export class WatchedFiles implements Files {
     const [name] = [...this.#expected].find(([, other]) => other === expected) ?? [];
     const stamp = name === undefined ? undefined : await this.#stampOf(name);
     if (stamp?.identity === expected.stamp?.identity) expected.stamp = stamp;
-    expected.isGrowing = false;
+    expected.isBeingWritten = false;
   }
 
   /** Returns a file's stamp, or undefined on failure. The file then counts as lost, which only causes a needless repair. */
@@ -233,5 +233,5 @@ export class WatchedFiles implements Files {
 
 function matchesExpected(expected: ExpectedFile | undefined, found: FileStamp | undefined): boolean {
   if (expected?.stamp === undefined || found?.identity !== expected.stamp.identity) return false;
-  return expected.isGrowing || found.version === expected.stamp.version;
+  return expected.isBeingWritten || found.version === expected.stamp.version;
 }

@@ -7,8 +7,8 @@
  */
 
 /** Indexes into the shared array: two counters, then a bitmap of the released frames. */
-const USED_COUNT = 0;
-const RELEASED_COUNT = 1;
+const USED_COUNT_WORD = 0;
+const RELEASED_COUNT_WORD = 1;
 const BITMAP_START = 2;
 
 export const allocateFrames = (count: number): Int32Array =>
@@ -27,19 +27,19 @@ export class CacheFrames {
 
   /** The number of frames that were ever taken. */
   get usedCount(): number {
-    return Atomics.load(this.#words, USED_COUNT);
+    return Atomics.load(this.#words, USED_COUNT_WORD);
   }
 
   /** Returns a frame, or -1 if none is available. Allocates a new frame only while fewer than `limit` have been allocated. */
   take(limit: number = Infinity): number {
-    if (this.#addBounded(RELEASED_COUNT, -1, 0) >= 0) return this.#takeReleased();
-    return this.usedCount < limit ? this.#addBounded(USED_COUNT, 1, this.#count) : -1;
+    if (this.#addBounded(RELEASED_COUNT_WORD, -1, 0) >= 0) return this.#takeReleased();
+    return this.usedCount < limit ? this.#addBounded(USED_COUNT_WORD, 1, this.#count) : -1;
   }
 
   release(frame: number): void {
     // Set the bit before the counter, so that a thread that has decremented the counter always finds a set bit.
     Atomics.or(this.#words, BITMAP_START + (frame >>> 5), 1 << (frame & 31));
-    Atomics.add(this.#words, RELEASED_COUNT, 1);
+    Atomics.add(this.#words, RELEASED_COUNT_WORD, 1);
   }
 
   /** Adds `step` to a counter, and returns its previous value. Returns -1 if the counter is at `limit`. */

@@ -1,7 +1,7 @@
 /** Writes a version of a database to the page file, in steps. Methods throw like those of `PageFile`. */
 
 import type { PageFile } from './page-file.ts';
-import { COLD, type PagePool, type PageMapping } from './page-pool.ts';
+import { COLD_IMAGE, type PagePool, type PageMapping } from './page-pool.ts';
 import { PAGE_SIZE } from './slabs.ts';
 import { PAGES_PER_TABLE, type StoredVersion } from './stored-version.ts';
 import { VersionWriter } from './version-writer.ts';
@@ -32,7 +32,8 @@ export class Flush {
   step(count: number): void {
     const { size, images, stored } = this.#version;
     const pages = this.#pages.subarray(0, count);
-    const content = (page: number): Uint8Array => this.#pool.content(images.get(page) ?? COLD, stored, page, scratch);
+    const content = (page: number): Uint8Array =>
+      this.#pool.content(images.get(page) ?? COLD_IMAGE, stored, page, scratch);
     this.#writer.resize(size);
     this.#writer.write(pages, content, images.has(pages[0]!));
     this.#pages = this.#pages.subarray(count);

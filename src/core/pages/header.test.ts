@@ -5,10 +5,10 @@ import {
   headerError,
   toPresentedForm,
   readUint32,
-  setValidSize,
+  setHeaderPageCount,
   sameHeader,
   schemaCookie,
-  sizeField,
+  rawPageCount,
   headerPageCount,
   toStoredForm,
   writeEmptyFirstPage,
@@ -38,7 +38,7 @@ test('the empty-database template is a valid page 1 at any buffer offset', () =>
   const page = template();
   assert.equal(headerError(page), undefined);
   assert.equal(headerPageCount(page), 1);
-  assert.equal(sizeField(page), 1);
+  assert.equal(rawPageCount(page), 1);
   assert.equal(schemaCookie(page), 0);
   const bytes = new Uint8Array(3 * PAGE_SIZE).fill(1);
   writeEmptyFirstPage(bytes, PAGE_SIZE);
@@ -53,10 +53,10 @@ test('the database size in the header is valid if it is nonzero and the two coun
   assert.equal(headerPageCount(page), 77);
   writeUint32(page, 24, 5);
   assert.equal(headerPageCount(page), undefined, 'somebody has changed the counter only');
-  assert.equal(sizeField(page), 77);
-  setValidSize(page, 78);
+  assert.equal(rawPageCount(page), 77);
+  setHeaderPageCount(page, 78);
   assert.equal(headerPageCount(page), 78);
-  setValidSize(page, 0);
+  setHeaderPageCount(page, 0);
   assert.equal(headerPageCount(page), undefined);
 });
 

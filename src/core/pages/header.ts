@@ -47,18 +47,18 @@ export function writeUint32(bytes: Uint8Array, offset: number, value: number): v
 
 /** Returns the size in pages from the header; undefined if it is 0 or stale (change counter and version-valid-for differ). */
 export function headerPageCount(bytes: Uint8Array): number | undefined {
-  const size = sizeField(bytes);
+  const size = rawPageCount(bytes);
   const valid = readUint32(bytes, CHANGE_COUNTER_OFFSET) === readUint32(bytes, VALID_FOR_OFFSET);
   return size !== 0 && valid ? size : undefined;
 }
 
 /** Returns the size field without checking that it is valid. In a replicated page 1, 0 means a deleted database. */
-export function sizeField(bytes: Uint8Array, offset = 0): number {
+export function rawPageCount(bytes: Uint8Array, offset = 0): number {
   return readUint32(bytes, offset + SIZE_OFFSET);
 }
 
 /** Writes a size into the header and marks it as valid. */
-export function setValidSize(bytes: Uint8Array, pages: number): void {
+export function setHeaderPageCount(bytes: Uint8Array, pages: number): void {
   writeUint32(bytes, SIZE_OFFSET, pages);
   writeUint32(bytes, VALID_FOR_OFFSET, readUint32(bytes, CHANGE_COUNTER_OFFSET));
 }
@@ -70,7 +70,7 @@ export function setValidSize(bytes: Uint8Array, pages: number): void {
 export function plainFirstPage(page: Uint8Array, pages: number): Uint8Array {
   const plain = page.slice();
   plain.fill(PRESENTED_FORMAT, FORMAT_VERSIONS_OFFSET, FORMAT_VERSIONS_OFFSET + 2);
-  setValidSize(plain, pages);
+  setHeaderPageCount(plain, pages);
   return plain;
 }
 
@@ -78,7 +78,7 @@ export function plainFirstPage(page: Uint8Array, pages: number): Uint8Array {
 export function withHeaderPageCount(page: Uint8Array, pages: number): Uint8Array {
   if (headerPageCount(page) === pages) return page;
   const copy = page.slice();
-  setValidSize(copy, pages);
+  setHeaderPageCount(copy, pages);
   return copy;
 }
 

@@ -8,7 +8,7 @@
 
 import { assert } from '../../base/lib/assert.ts';
 import { ImageNodes, NO_NODE, VersionPin } from './nodes.ts';
-import { COLD } from './page-pool.ts';
+import { COLD_IMAGE } from './page-pool.ts';
 import type { PageSlabs } from './slabs.ts';
 
 /** The number of images examined immediately when a pin is released. `recycle` examines the rest. */
@@ -28,7 +28,7 @@ export class ImageChains {
   readonly #allPins: VersionPin[] = [];
   readonly #freePins: VersionPin[] = [];
   /** Released pins that still have images to examine. */
-  readonly #pendingPins: VersionPin[] = [];
+  readonly #releasedPins: VersionPin[] = [];
   /** The number of images that only older versions need. */
   retainedCount = 0;
 
@@ -49,7 +49,7 @@ export class ImageChains {
 
   #imageAt(head: number, version: number): number {
     const node = this.#nodeAt(head, version);
-    return node === NO_NODE ? COLD : this.#nodes.image[node]!;
+    return node === NO_NODE ? COLD_IMAGE : this.#nodes.image[node]!;
   }
 
   #nodeAt(head: number, version: number): number {
@@ -64,7 +64,7 @@ export class ImageChains {
     const images = new Map<number, number>();
     for (const [page, head] of this.#heads) {
       const image = this.#imageAt(head, version);
-      if (image !== COLD) images.set(page, image);
+      if (image !== COLD_IMAGE) images.set(page, image);
     }
     return images;
   }
@@ -135,7 +135,7 @@ export class ImageChains {
     }
     this.#heads.clear();
     // Clear the pending pins, so that a later `recycle` does not free images whose memory has been reused.
-    this.#pendingPins.length = 0;
+    this.#releasedPins.length = 0;
   }
 
   #retire(node: number, version: number): void {
@@ -146,7 +146,7 @@ export class ImageChains {
   /** Assigns a replaced image to the newest pin that needs it, or frees it if none does. */
   #retainOrFree(node: number): void {
     const nodes = this.#nodes;
-    const position = this.#pinsBefore(nodes.end[node]!) - 1;
+    const position = this.#countPinsBefore(nodes.end[node]!) - 1;
     const pin = position >= 0 ? this.#pins[position]! : undefined;
     if (pin !== undefined && pin.version >= nodes.version[node]!) {
       pin.retain(node);
@@ -182,11 +182,11 @@ export class ImageChains {
 
   /** Returns whether any version in the range [`from`, `end`) is pinned. */
   hasPinIn(from: number, end: number): boolean {
-    return this.#pinsBefore(end) > this.#pinsBefore(from);
+    return this.#countPinsBefore(end) > this.#countPinsBefore(from);
   }
 
   /** Returns the number of pins with a lower version. */
-  #pinsBefore(version: number): number {
+  #countPinsBefore(version: number): number {
     let low = 0;
     let high = this.#pins.length;
     while (low < high) {
@@ -198,7 +198,7 @@ export class ImageChains {
   }
 
   pin(version: number): VersionPin {
-    const position = this.#pinsBefore(version);
+    const position = this.#countPinsBefore(version);
     const present = this.#pins[position];
     if (present?.version === version) {
       present.references++;
@@ -225,29 +225,29 @@ export class ImageChains {
   release(pin: VersionPin): boolean {
     assert(pin.references > 0, `version ${pin.version} released more often than pinned`);
     if (--pin.references > 0) return false;
-    const position = this.#pinsBefore(pin.version);
+    const position = this.#countPinsBefore(pin.version);
     if (position === this.#pins.length - 1) this.#pins.pop();
     else this.#pins.splice(position, 1);
-    this.#examine(pin, IMAGES_EXAMINED_ON_RELEASE);
+    this.#recyclePin(pin, IMAGES_EXAMINED_ON_RELEASE);
     return true;
   }
 
-  get hasPending(): boolean {
-    return this.#pendingPins.length > 0;
+  get hasReleasedPins(): boolean {
+    return this.#releasedPins.length > 0;
   }
 
   /** Examines up to `limit` images of released pins. Returns whether there are more. */
   recycle(limit: number): boolean {
     let examined = 0;
-    for (let pin = this.#pendingPins.pop(); pin !== undefined; pin = this.#pendingPins.pop()) {
-      examined += this.#examine(pin, limit - examined);
+    for (let pin = this.#releasedPins.pop(); pin !== undefined; pin = this.#releasedPins.pop()) {
+      examined += this.#recyclePin(pin, limit - examined);
       if (examined >= limit) break;
     }
-    return this.#pendingPins.length > 0;
+    return this.#releasedPins.length > 0;
   }
 
   /** Examines up to `limit` images of a released pin, and returns their number. `recycle` examines the rest. */
-  #examine(pin: VersionPin, limit: number): number {
+  #recyclePin(pin: VersionPin, limit: number): number {
     for (let examined = 0; examined < limit; examined++) {
       const node = pin.take();
       if (node === NO_NODE) {
@@ -257,7 +257,7 @@ export class ImageChains {
       this.retainedCount--;
       this.#retainOrFree(node);
     }
-    this.#pendingPins.push(pin);
+    this.#releasedPins.push(pin);
     return limit;
   }
 }

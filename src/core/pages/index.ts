@@ -14,13 +14,19 @@ export { PageSet } from './page-set.ts';
 export { PageStore, type PageBatch, type VersionHold } from './page-store.ts';
 export { PinnedPages } from './pinned-pages.ts';
 export { SharedPages } from './shared-pages.ts';
-export { SharedTable, type HeldVersion, type TableNotice } from './shared-table.ts';
+export { SharedPageTable, type HeldVersion, type TableNotice } from './shared-table.ts';
 export { attachPool, shareVersion, type SharedVersion } from './shared-version.ts';
 export { PAGE_SIZE } from './slabs.ts';
-export type { SlotClaim } from './slots.ts';
-export { SparseTable } from './sparse-table.ts';
+export type { SharedSlotState } from './slots.ts';
+export { PartialMirrorTable } from './sparse-table.ts';
 export type { Pin, SqlitePages } from './sqlite-pages.ts';
-export { checksumOf, DamagedSlot, PAGES_PER_TABLE, type StoredDatabase, type StoredVersion } from './stored-version.ts';
+export {
+  checksumOf,
+  DamagedSlotError,
+  PAGES_PER_TABLE,
+  type StoredDatabase,
+  type StoredVersion,
+} from './stored-version.ts';
 export { VersionWriter } from './version-writer.ts';
 export { sortedPages, WriteSet, type StoredChange } from './write-set.ts';
-export { iteratePackedPages, packPages, unpackPages, type WrittenPages } from './written-pages.ts';
+export { iteratePackedPages, packPages, unpackPages, type PackedPages } from './written-pages.ts';

@@ -20,7 +20,7 @@ const FRAME_WORD = 3;
 export interface CacheMemory {
   readonly lines: Int32Array;
   /** For each line, the last slot that a scan has read from the file. */
-  readonly scanned: Int32Array;
+  readonly lastScannedSlots: Int32Array;
   readonly frames: Int32Array;
   readonly blocks: readonly SharedArrayBuffer[];
 }
@@ -36,7 +36,7 @@ export function allocateCache(bytes: number): CacheMemory {
   }
   return {
     lines: new Int32Array(new SharedArrayBuffer(4 * LINE_WORDS * count)),
-    scanned: new Int32Array(new SharedArrayBuffer(4 * count)),
+    lastScannedSlots: new Int32Array(new SharedArrayBuffer(4 * count)),
     frames: allocateFrames(count),
     blocks,
   };
@@ -98,10 +98,10 @@ export class PageCache {
    * twice the cache's size or more, this is never true. The result is only a hint, so races are harmless.
    */
   isRescanned(slot: number): boolean {
-    const { scanned } = this.memory;
+    const { lastScannedSlots } = this.memory;
     const line = slot % this.#lineCount;
-    const previous = scanned[line];
-    scanned[line] = slot;
+    const previous = lastScannedSlots[line];
+    lastScannedSlots[line] = slot;
     return previous === slot;
   }
 

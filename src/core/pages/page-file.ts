@@ -1,14 +1,14 @@
 /**
  * Reads and writes the slots of the page file, through the cache. Each thread has its own `PageFile` on the same file
- * descriptor. All methods block, and throw `DamagedSlot` or the errors of `BlockingFile`.
+ * descriptor. All methods block, and throw `DamagedSlotError` or the errors of `BlockingFile`.
  */
 
 import type { BlockingFile, FileHandle, OpenBlockingFile } from '../../base/lib/blocking-file.ts';
 import { allocateCache, PageCache, type CacheMemory } from './page-cache.ts';
 import { ReadAhead } from './read-ahead.ts';
 import { PAGE_SIZE } from './slabs.ts';
-import { SlotAllocator, type SlotClaim } from './slots.ts';
-import { checksumOf, DamagedSlot, entryOf, tableOf, type StoredVersion } from './stored-version.ts';
+import { SlotAllocator, type SharedSlotState } from './slots.ts';
+import { checksumOf, DamagedSlotError, tableEntryOf, pageTableOf, type StoredVersion } from './stored-version.ts';
 
 /** What another thread needs to use the file. */
 export interface SharedPageFile {
@@ -18,9 +18,9 @@ export interface SharedPageFile {
 }
 
 /** Indexes in `counters`. */
-const HITS = 0;
-const MISSES = 1;
-const SUSPECT_SLOT = 2;
+const HITS_WORD = 0;
+const MISSES_WORD = 1;
+const SUSPECT_SLOT_WORD = 2;
 
 /** The cache size if the process may not reserve the configured size. */
 const FALLBACK_CACHE_BYTES = 16 * 2 ** 20;
@@ -45,7 +45,7 @@ export class PageFile {
   /** Whether this thread fills only empty cache lines, so that its scans do not evict pages that other threads use. */
   avoidsCacheEviction = false;
   /** The expected checksums, by slot, of page tables confirmed to be damaged. `VersionWriter` replaces these tables. */
-  readonly lostTables: Map<number, number> = new Map();
+  readonly damagedTables: Map<number, number> = new Map();
 
   /** Opens the file on the node's thread. `bytes` is its size. */
   static open(file: BlockingFile, bytes: number, cacheBytes: number): PageFile {
@@ -56,7 +56,7 @@ export class PageFile {
   }
 
   /** Opens the file on another thread. That thread can write only if it has a slot claim. */
-  static attach(open: OpenBlockingFile, shared: SharedPageFile, claim?: SlotClaim): PageFile {
+  static attach(open: OpenBlockingFile, shared: SharedPageFile, claim?: SharedSlotState): PageFile {
     const attached = new PageFile(open(shared.handle), new SlotAllocator(claim ?? 0), shared.counters);
     attached.#cache = shared.cache && new PageCache(shared.cache);
     return attached;
@@ -96,17 +96,20 @@ export class PageFile {
 
   /** Returns the approximate cache hits and misses of all threads since the last call. */
   takeCacheStats(): { readonly hits: number; readonly misses: number } {
-    return { hits: Atomics.exchange(this.#counters, HITS, 0), misses: Atomics.exchange(this.#counters, MISSES, 0) };
+    return {
+      hits: Atomics.exchange(this.#counters, HITS_WORD, 0),
+      misses: Atomics.exchange(this.#counters, MISSES_WORD, 0),
+    };
   }
 
   /** Asks the node's thread to verify a slot that could not be read. */
   reportSuspectSlot(slot: number): void {
-    Atomics.store(this.#counters, SUSPECT_SLOT, slot);
+    Atomics.store(this.#counters, SUSPECT_SLOT_WORD, slot);
   }
 
   /** Returns a slot that was passed to `reportSuspectSlot` since the last call, or 0. */
   takeSuspectSlot(): number {
-    return Atomics.exchange(this.#counters, SUSPECT_SLOT, 0);
+    return Atomics.exchange(this.#counters, SUSPECT_SLOT_WORD, 0);
   }
 
   /** Copies a page of a version to `target`. Returns whether it had to read the disk. */
@@ -128,10 +131,10 @@ export class PageFile {
 
   /** Returns the slot and checksum of a page, in an array that the next call overwrites. */
   locate({ root }: StoredVersion, page: number): Int32Array {
-    const slot = root[2 * tableOf(page)] ?? 0;
+    const slot = root[2 * pageTableOf(page)] ?? 0;
     if (slot === 0) return scratchLocation.fill(0);
-    const checksum = root[2 * tableOf(page) + 1]!;
-    const entry = entryOf(page);
+    const checksum = root[2 * pageTableOf(page) + 1]!;
+    const entry = tableEntryOf(page);
     const cache = this.#lazyCache;
     if (cache?.readEntry(slot, checksum, entry, scratchLocation) === true) return scratchLocation;
     this.#load(slot, checksum, tableBytes);
@@ -155,7 +158,7 @@ export class PageFile {
       return true;
     }
     const isHit = this.#lazyCache?.read(slot, checksum, target, at) === true;
-    this.#counters[isHit ? HITS : MISSES]!++;
+    this.#counters[isHit ? HITS_WORD : MISSES_WORD]!++;
     return isHit;
   }
 
@@ -167,7 +170,7 @@ export class PageFile {
   #load(slot: number, checksum: number, target: Uint8Array): void {
     try {
       this.file.read(target, slot * PAGE_SIZE);
-      if (checksumOf(target) !== checksum) throw new DamagedSlot(slot);
+      if (checksumOf(target) !== checksum) throw new DamagedSlotError(slot);
     } catch (error) {
       this.reportSuspectSlot(slot);
       throw error;

@@ -3,10 +3,10 @@
 import { schemaCookie } from './header.ts';
 import type { PageFile } from './page-file.ts';
 import { PAGE_SIZE, PageSlabs } from './slabs.ts';
-import { NOTHING_STORED, type StoredVersion } from './stored-version.ts';
+import { EMPTY_STORED_VERSION, type StoredVersion } from './stored-version.ts';
 
 /** The image number of a cold page: a page that is only in the page file. */
-export const COLD = -1;
+export const COLD_IMAGE = -1;
 
 /** The locations of all pages of one database version. */
 export interface PageMapping {
@@ -18,7 +18,7 @@ export interface PageMapping {
   readonly stored: StoredVersion;
 }
 
-export const NO_PAGES: PageMapping = { size: 0, images: new Map(), stored: NOTHING_STORED };
+export const NO_PAGES: PageMapping = { size: 0, images: new Map(), stored: EMPTY_STORED_VERSION };
 
 /** All limits are in pages. */
 export interface PageLimits {
@@ -97,10 +97,10 @@ export class PagePool {
 
   /** Returns a view of a page's image, or a copy of a cold page in `buffer` or new memory. For bulk reads: does not fill the cache. */
   content(image: number, stored: StoredVersion, page: number, buffer?: Uint8Array): Uint8Array {
-    return image === COLD ? this.coldPage(stored, page, buffer) : this.slabs.view(image);
+    return image === COLD_IMAGE ? this.readColdPage(stored, page, buffer) : this.slabs.view(image);
   }
 
-  coldPage(stored: StoredVersion, page: number, buffer: Uint8Array = new Uint8Array(PAGE_SIZE)): Uint8Array {
+  readColdPage(stored: StoredVersion, page: number, buffer: Uint8Array = new Uint8Array(PAGE_SIZE)): Uint8Array {
     this.file!.read(stored, page, buffer, 0, false);
     return buffer;
   }

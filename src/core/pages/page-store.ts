@@ -22,16 +22,16 @@
 import { assert } from '../../base/lib/assert.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { Flush } from './flush.ts';
-import { LOCK_BYTE_PAGE, sizeField, writeEmptyFirstPage } from './header.ts';
+import { LOCK_BYTE_PAGE, rawPageCount, writeEmptyFirstPage } from './header.ts';
 import { ImageChains } from './image-chains.ts';
 import type { VersionPin } from './nodes.ts';
-import { COLD, type PageLimits, type PageMapping, type PagePool } from './page-pool.ts';
+import { COLD_IMAGE, type PageLimits, type PageMapping, type PagePool } from './page-pool.ts';
 import { PageSet } from './page-set.ts';
 import { shareVersion, type SharedVersion } from './shared-version.ts';
 import type { Pin, SqlitePages } from './sqlite-pages.ts';
-import { NOTHING_STORED, type StoredVersion } from './stored-version.ts';
+import { EMPTY_STORED_VERSION, type StoredVersion } from './stored-version.ts';
 import { WriteSet, type StoredChange } from './write-set.ts';
-import { packPages, type WrittenPages } from './written-pages.ts';
+import { packPages, type PackedPages } from './written-pages.ts';
 
 /** The changes from one version to a later one, sealed to become one FRAMES entry. */
 export interface PageBatch {
@@ -69,7 +69,7 @@ export class PageStore implements SqlitePages {
   readonly #bases: StoredBases;
   readonly #sizes: SizeHistory;
   /** The first version and the number of each schema generation that can still be read, in ascending order. */
-  readonly #generations = [{ from: 0, number: 0 }];
+  readonly #schemaGenerations = [{ from: 0, number: 0 }];
   #newest: number;
   #lastIssuedVersion: number;
   #committed: VersionPin;
@@ -83,7 +83,7 @@ export class PageStore implements SqlitePages {
 
   /** Creates a database with one committed version: `shared`, or a new one-page database (raft and disk spec section 4.4). */
   constructor(pool: PagePool, shared?: SharedVersion) {
-    const { version, size, stored } = shared ?? { version: 1, size: 1, stored: NOTHING_STORED };
+    const { version, size, stored } = shared ?? { version: 1, size: 1, stored: EMPTY_STORED_VERSION };
     this.pool = pool;
     this.#images = new ImageChains(pool.slabs);
     this.#bases = new StoredBases(pool, stored);
@@ -155,7 +155,7 @@ export class PageStore implements SqlitePages {
 
   read(page: number, version: number, target: Uint8Array, at: number, from: number, size: number): boolean {
     const image = this.#images.imageAt(page, version);
-    if (image === COLD) return this.pool.copyCold(this.baseAt(version), page, target, at, from, size);
+    if (image === COLD_IMAGE) return this.pool.copyCold(this.baseAt(version), page, target, at, from, size);
     this.pool.copy(image, target, at, from, size);
     return false;
   }
@@ -179,7 +179,7 @@ export class PageStore implements SqlitePages {
   }
 
   schemaGenerationAt(version: number): number {
-    const generations = this.#generations;
+    const generations = this.#schemaGenerations;
     let i = generations.length - 1;
     while (i > 0 && generations[i]!.from > version) i--;
     return generations[i]!.number;
@@ -187,7 +187,7 @@ export class PageStore implements SqlitePages {
 
   /** Must be called if the next version can have the schema cookie of an earlier, different schema. */
   beginSchemaGeneration(): void {
-    const generations = this.#generations;
+    const generations = this.#schemaGenerations;
     while (generations.length > 1 && generations[1]!.from <= this.#images.oldestPin) generations.shift();
     generations.push({ from: this.#lastIssuedVersion + 1, number: (generations.at(-1)!.number + 1) % MAX_GENERATIONS });
   }
@@ -255,10 +255,10 @@ export class PageStore implements SqlitePages {
   }
 
   /** Returns a write set on top of the committed version, containing `pages` as they are in the later `version`. */
-  beginWith(pages: Iterable<number>, version: number): WriteSet {
+  beginWithPages(pages: Iterable<number>, version: number): WriteSet {
     const set = this.begin(this.committed);
     for (const page of pages) {
-      const isLinked = this.#images.imageAt(page, version) === COLD && set.link(page, this.baseAt(version));
+      const isLinked = this.#images.imageAt(page, version) === COLD_IMAGE && set.link(page, this.baseAt(version));
       if (!isLinked) set.write(page, this.page(page, version));
     }
     return set;
@@ -325,7 +325,7 @@ export class PageStore implements SqlitePages {
     const sizeBefore = this.sizeAt(this.#sealedVersion);
     assert(size === sizeBefore || pages.length === 0 || pages.includes(1), 'a batch that changes the size has page 1');
     // A size field of 0 deletes the database.
-    const isDeletion = pages.length === 1 && pages[0] === 1 && sizeField(this.firstPage(version)) === 0;
+    const isDeletion = pages.length === 1 && pages[0] === 1 && rawPageCount(this.firstPage(version)) === 0;
     const batch = { version, size, shrinks: size < sizeBefore || isDeletion, pages, hasSpilled: spilled !== undefined };
     this.#inFlight.push({ batch, pin: this.#images.pin(version) });
     this.#clearOpenBatch();
@@ -338,7 +338,7 @@ export class PageStore implements SqlitePages {
   }
 
   /** Seals the open batch of a runner's store, and returns it for the node's store. Throws like `PageFile`. */
-  exportBatch(): WrittenPages | StoredChange {
+  exportBatch(): PackedPages | StoredChange {
     const { version, size, pages, hasSpilled } = this.seal();
     if (!hasSpilled) return { size, pages: packPages(pages as number[], page => this.page(page, version)) };
     // The node's claim protects the slots, so the flush need not be closed.
@@ -420,7 +420,7 @@ export class PageStore implements SqlitePages {
 
   /** Whether `recycle` has images to examine. */
   get hasImagesToRecycle(): boolean {
-    return this.#images.hasPending;
+    return this.#images.hasReleasedPins;
   }
 
   /** Examines up to `limit` images of released pins. Returns whether there are more. */
@@ -484,7 +484,7 @@ class SizeHistory {
   }
 }
 
-interface Base {
+interface StoredBase {
   /** The version that `stored` is a complete copy of, or 0. `stored` also serves later versions, up to the next base. */
   readonly from: number;
   readonly stored: StoredVersion;
@@ -494,7 +494,7 @@ interface Base {
 class StoredBases {
   readonly #pool: PagePool;
   /** The bases in ascending order of `from`. */
-  #bases: Base[] = [];
+  #bases: StoredBase[] = [];
 
   constructor(pool: PagePool, first: StoredVersion) {
     this.#pool = pool;
@@ -505,7 +505,7 @@ class StoredBases {
     return this.#bases.length;
   }
 
-  at(version: number): Base {
+  at(version: number): StoredBase {
     const bases = this.#bases;
     let position = bases.length - 1;
     while (bases[position]!.from > version) position--;

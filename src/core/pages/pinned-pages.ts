@@ -1,6 +1,6 @@
 /** Read-only `SqlitePages` for a single version, which the node's thread keeps pinned for this thread. */
 
-import { COLD, type PageLimits, type PagePool } from './page-pool.ts';
+import { COLD_IMAGE, type PageLimits, type PagePool } from './page-pool.ts';
 import type { SharedVersion } from './shared-version.ts';
 import type { Pin, SqlitePages } from './sqlite-pages.ts';
 
@@ -34,12 +34,12 @@ export class PinnedPages implements SqlitePages {
       if (pages[middle]! < page) low = middle + 1;
       else high = middle;
     }
-    return pages[low] === page ? images[low]! : COLD;
+    return pages[low] === page ? images[low]! : COLD_IMAGE;
   }
 
   read(page: number, _version: number, target: Uint8Array, at: number, from: number, size: number): boolean {
     const image = this.#imageOf(page);
-    if (image === COLD) return this.#pool.copyCold(this.#version.stored, page, target, at, from, size);
+    if (image === COLD_IMAGE) return this.#pool.copyCold(this.#version.stored, page, target, at, from, size);
     this.#pool.copy(image, target, at, from, size);
     return false;
   }

@@ -7,7 +7,7 @@
 
 import type { BlockingFile } from '../../base/lib/blocking-file.ts';
 import { PAGE_SIZE } from './slabs.ts';
-import { checksumOf, tableOf, type StoredVersion } from './stored-version.ts';
+import { checksumOf, pageTableOf, type StoredVersion } from './stored-version.ts';
 
 /** This many consecutive cache misses on ascending pages count as a scan. */
 const MIN_SCAN_PAGES = 8;
@@ -71,7 +71,7 @@ export class ReadAhead {
     let [count, useful] = [1, 1];
     try {
       // A window stays within one table, so that a damaged table affects only the reads that need it.
-      while (this.#endPage < page + size && tableOf(this.#endPage) === tableOf(page)) {
+      while (this.#endPage < page + size && pageTableOf(this.#endPage) === pageTableOf(page)) {
         const index = this.#slotOf(version, this.#endPage++) - slot;
         if (index <= 0 || index >= size) continue;
         count = Math.max(count, index + 1);

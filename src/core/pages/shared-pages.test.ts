@@ -6,7 +6,15 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SeededRandom } from '../../base/lib/random.ts';
-import { PAGE_SIZE, PagePool, PageStore, SharedPages, SharedTable, type PageBatch, type TableNotice } from './index.ts';
+import {
+  PAGE_SIZE,
+  PagePool,
+  PageStore,
+  SharedPages,
+  SharedPageTable,
+  type PageBatch,
+  type TableNotice,
+} from './index.ts';
 
 const VERSIONS = 3;
 /** Two pages with an account each. The sum is always the same. */
@@ -52,7 +60,7 @@ class Recording {
 
   constructor(isHasty = false) {
     this.#write(() => {});
-    const table = new SharedTable(this.#store, () => {});
+    const table = new SharedPageTable(this.#store, () => {});
     this.table = table.initialNotice as Table;
     this.first = this.#store.committed;
     this.steps = [];
@@ -201,7 +209,7 @@ test('a reader finds every page as the database grows, shrinks and advances its 
   const store = new PageStore(new PagePool());
   const notices: TableNotice[] = [];
   // After 20 versions the page versions are too large for the table.
-  const table = new SharedTable(store, notice => notices.push(notice), 20);
+  const table = new SharedPageTable(store, notice => notices.push(notice), 20);
   notices.push(table.initialNotice);
   const pages = new SharedPages(() => notices.shift(), noFile);
   for (let round = 0; round < 300; round++) {
@@ -232,7 +240,7 @@ test('a query that outlives its transaction never reads a page that has changed'
   };
   write(1, 1, 2, 3);
   const notices: TableNotice[] = [];
-  const table = new SharedTable(store, notice => notices.push(notice));
+  const table = new SharedPageTable(store, notice => notices.push(notice));
   notices.push(table.initialNotice);
   const pages = new SharedPages(() => notices.shift(), noFile);
   const commit = (...numbers: number[]): void => {

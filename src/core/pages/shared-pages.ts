@@ -10,15 +10,15 @@ import type { OpenBlockingFile } from '../../base/lib/blocking-file.ts';
 import { LOCK_BYTE_PAGE, schemaCookie } from './header.ts';
 import { PageCache } from './page-cache.ts';
 import { PageFile } from './page-file.ts';
-import { COLD, PagePool, type PageLimits } from './page-pool.ts';
-import { NOTICES_CELL, cellIndex, memoryBarrier, SIZE_PAGE, VERSION_CELL } from './shared-table.ts';
-import type { HeldVersion, PageLocations, RemotePages, TableNotice } from './shared-table.ts';
+import { COLD_IMAGE, PagePool, type PageLimits } from './page-pool.ts';
+import { NOTICES_CELL, cellIndex, memoryBarrier, SIZE_PSEUDO_PAGE, VERSION_CELL } from './shared-table.ts';
+import type { HeldVersion, PageLocations, MirrorPageCache, TableNotice } from './shared-table.ts';
 import { PAGE_SIZE, PageSlabs } from './slabs.ts';
 import { cacheKey } from './sparse-table.ts';
 import type { Pin, SqlitePages } from './sqlite-pages.ts';
-import { NOTHING_STORED } from './stored-version.ts';
+import { EMPTY_STORED_VERSION } from './stored-version.ts';
 import { WriteSet } from './write-set.ts';
-import { packPages, type WrittenPages } from './written-pages.ts';
+import { packPages, type PackedPages } from './written-pages.ts';
 
 /** Maximum spins while waiting for the node to finish publishing a version, which takes a few microseconds. */
 const MAX_SPINS = 10_000;
@@ -26,7 +26,7 @@ const MAX_SPINS = 10_000;
 const INVALIDATED_ERROR = new Error('concurrent commits invalidated this read');
 
 /** Returns the cells of an empty table, for use while no database is attached. */
-const emptyCells = (): Int32Array => new Int32Array(cellIndex(SIZE_PAGE) + 2);
+const emptyCells = (): Int32Array => new Int32Array(cellIndex(SIZE_PSEUDO_PAGE) + 2);
 
 /** Requests a page for the cache of a partial mirror, and blocks while `answers[0]` is `seen`. Returns false after a timeout. */
 export type FetchPage = (page: number, answers: Int32Array, seen: number) => boolean;
@@ -40,11 +40,11 @@ export class SharedPages implements SqlitePages {
   readonly #openFile: OpenBlockingFile;
   readonly #takeNotice: () => TableNotice | undefined;
   readonly #fetch: FetchPage;
-  #base = NOTHING_STORED;
-  #remote: (RemotePages & { readonly lines: PageCache }) | undefined = undefined;
+  #base = EMPTY_STORED_VERSION;
+  #partialMirror: (MirrorPageCache & { readonly lines: PageCache }) | undefined = undefined;
   #cells: Int32Array = emptyCells();
   /** The table's notice count when this thread last processed its notices. */
-  #noticesTaken = -1;
+  #seenNoticeCount = -1;
   /** The version that the read sees, relative to the table's first version, and the size of the database. */
   #version = 0;
   #size = 0;
@@ -104,7 +104,7 @@ export class SharedPages implements SqlitePages {
         this.#cells = notice.cells;
         this.#tableNumber = notice.number;
         this.#attach(notice.places);
-        this.#noticesTaken = -1;
+        this.#seenNoticeCount = -1;
         this.#nextVersion = 0;
         this.#isOpen = true;
         this.#invalidateSqliteCaches();
@@ -118,7 +118,7 @@ export class SharedPages implements SqlitePages {
   }
 
   #attach({ memories, base, file, remote }: PageLocations): void {
-    this.#remote = remote && { ...remote, lines: new PageCache(remote.cache) };
+    this.#partialMirror = remote && { ...remote, lines: new PageCache(remote.cache) };
     this.#pool.slabs.attach(memories);
     this.#pool.file = file && PageFile.attach(this.#openFile, file);
     this.#base = base;
@@ -132,14 +132,14 @@ export class SharedPages implements SqlitePages {
   /** Drops all references to the node's memory. */
   close(): void {
     this.#isOpen = false;
-    this.#attach({ memories: [], base: NOTHING_STORED, file: undefined });
+    this.#attach({ memories: [], base: EMPTY_STORED_VERSION, file: undefined });
   }
 
   /** Like `close`, but notices of another table will follow. */
   restart(): void {
     this.close();
     this.#cells = emptyCells();
-    this.#noticesTaken = -1;
+    this.#seenNoticeCount = -1;
   }
 
   #takeNotices(): void {
@@ -150,13 +150,13 @@ export class SharedPages implements SqlitePages {
       const count = Atomics.load(cells, NOTICES_CELL);
       for (let notice = this.#takeNotice(); notice !== undefined; notice = this.#takeNotice())
         this.handleNotice(notice);
-      this.#noticesTaken = count;
+      this.#seenNoticeCount = count;
     } while (cells !== this.#cells);
   }
 
   /** Begins a read of the newest version. Returns false if there is none. */
   beginRead(): boolean {
-    if (Atomics.load(this.#cells, NOTICES_CELL) !== this.#noticesTaken) this.#takeNotices();
+    if (Atomics.load(this.#cells, NOTICES_CELL) !== this.#seenNoticeCount) this.#takeNotices();
     const cells = this.#cells;
     this.#versionCount = 0;
     this.#outdatedPages = undefined;
@@ -166,8 +166,8 @@ export class SharedPages implements SqlitePages {
       version = Atomics.load(cells, VERSION_CELL);
     if (version !== this.#version) this.#sqliteVersion++;
     this.#version = version;
-    this.#size = Atomics.load(cells, cellIndex(SIZE_PAGE));
-    this.#isInvalidated = !this.#isVisible(Atomics.load(cells, cellIndex(SIZE_PAGE) + 1));
+    this.#size = Atomics.load(cells, cellIndex(SIZE_PSEUDO_PAGE));
+    this.#isInvalidated = !this.#isVisible(Atomics.load(cells, cellIndex(SIZE_PSEUDO_PAGE) + 1));
     return this.#isOpen;
   }
 
@@ -186,7 +186,7 @@ export class SharedPages implements SqlitePages {
     Atomics.store(this.#barrierWord, 0, 0);
     memoryBarrier(this.#barrierWord);
     const cells = this.#cells;
-    let isIntact = !this.#isInvalidated && Atomics.load(cells, NOTICES_CELL) === this.#noticesTaken;
+    let isIntact = !this.#isInvalidated && Atomics.load(cells, NOTICES_CELL) === this.#seenNoticeCount;
     for (let i = 0; isIntact && i < this.#versionCount; i += 2) {
       isIntact = Atomics.load(cells, this.#pageVersions[i]!) === this.#pageVersions[i + 1];
     }
@@ -222,12 +222,12 @@ export class SharedPages implements SqlitePages {
   }
 
   /** Whether SQLite has committed pages that `endTransaction` has not returned yet. */
-  get hasCommitted(): boolean {
+  get hasUnshippedCommit(): boolean {
     return this.#committedWrites !== undefined;
   }
 
   /** Ends the transaction. Returns the pages that SQLite has committed, or undefined if there are none. */
-  endTransaction(): WrittenPages | undefined {
+  endTransaction(): PackedPages | undefined {
     const written = this.#committedWrites && this.#pack(this.#committedWrites);
     this.#outdatedPages = new Set(this.#committedWrites?.images.keys());
     this.#size = this.sizeAt(this.#sqliteVersion);
@@ -239,7 +239,7 @@ export class SharedPages implements SqlitePages {
     return written;
   }
 
-  #pack({ size, images }: WriteSet): WrittenPages {
+  #pack({ size, images }: WriteSet): PackedPages {
     const numbers = [...images.keys()].filter(page => page !== LOCK_BYTE_PAGE);
     return { size, pages: packPages(numbers, page => this.#pool.slabs.view(images.get(page)!)) };
   }
@@ -250,7 +250,7 @@ export class SharedPages implements SqlitePages {
       const cells = this.#cells;
       const image = Atomics.load(cells, cellIndex(page)) - 1;
       if (!this.#isVisible(Atomics.load(cells, cellIndex(page) + 1))) break;
-      if (Atomics.load(cells, NOTICES_CELL) === this.#noticesTaken) return image;
+      if (Atomics.load(cells, NOTICES_CELL) === this.#seenNoticeCount) return image;
       // More slabs or a new base do not invalidate the version.
       this.#takeNotices();
       if (cells !== this.#cells) break;
@@ -292,11 +292,11 @@ export class SharedPages implements SqlitePages {
   #copy(page: number, target: Uint8Array, at: number, from: number, size: number): boolean {
     for (;;) {
       const image = this.#imageOf(page);
-      if (image !== COLD) {
+      if (image !== COLD_IMAGE) {
         this.#pool.copy(image, target, at, from, size);
         return false;
       }
-      if (this.#remote !== undefined) {
+      if (this.#partialMirror !== undefined) {
         if (!this.#readCached(page, size === PAGE_SIZE ? target : scratch, size === PAGE_SIZE ? at : 0)) continue;
         if (size !== PAGE_SIZE) target.set(scratch.subarray(from, from + size), at);
         return false;
@@ -305,27 +305,28 @@ export class SharedPages implements SqlitePages {
         return this.#pool.copyCold(this.#base, page, target, at, from, size);
       } catch (error) {
         // The node may have replaced the base and reused its slots during the read.
-        if (Atomics.load(this.#cells, NOTICES_CELL) === this.#noticesTaken) throw error;
+        if (Atomics.load(this.#cells, NOTICES_CELL) === this.#seenNoticeCount) throw error;
       }
     }
   }
 
   /** Copies a page from the cache of a partial mirror. On a miss, waits for the page and returns false. */
   #readCached(page: number, target: Uint8Array, at: number): boolean {
-    const { lines, firstVersion, answers } = this.#remote!;
-    const seen = Atomics.load(answers, 0);
+    const { lines, firstVersion, responseCounter } = this.#partialMirror!;
+    const seen = Atomics.load(responseCounter, 0);
     const pageVersion = Atomics.load(this.#cells, cellIndex(page) + 1);
     // If the page or the table has changed, return so that the caller's next attempt handles the change.
-    if (!this.#isVisible(pageVersion) || Atomics.load(this.#cells, NOTICES_CELL) !== this.#noticesTaken) return false;
+    if (!this.#isVisible(pageVersion) || Atomics.load(this.#cells, NOTICES_CELL) !== this.#seenNoticeCount)
+      return false;
     if (lines.read(page, cacheKey(firstVersion, pageVersion), target, at)) return true;
-    if (this.#isOpen && this.#fetch(page, answers, seen)) return false;
+    if (this.#isOpen && this.#fetch(page, responseCounter, seen)) return false;
     this.#isInvalidated = true;
     throw INVALIDATED_ERROR;
   }
 
   /** Returns a view of page 1. In a partial mirror, the view is valid only until the next read. */
   firstPage(): Uint8Array {
-    if (this.#remote === undefined) return this.#pool.slabs.view(this.#imageOf(1));
+    if (this.#partialMirror === undefined) return this.#pool.slabs.view(this.#imageOf(1));
     this.#copy(1, scratch, 0, 0, PAGE_SIZE);
     return scratch;
   }
@@ -339,7 +340,7 @@ export class SharedPages implements SqlitePages {
     if (
       this.#isInvalidated ||
       !this.#isVisible(pageVersion) ||
-      Atomics.load(cells, NOTICES_CELL) !== this.#noticesTaken
+      Atomics.load(cells, NOTICES_CELL) !== this.#seenNoticeCount
     ) {
       this.#isInvalidated = true;
       throw INVALIDATED_ERROR;
@@ -355,7 +356,9 @@ export class SharedPages implements SqlitePages {
   }
 
   schemaCookieAt(_version: number): number {
-    return this.#remote === undefined ? this.#pool.schemaCookieOf(this.#imageOf(1)) : schemaCookie(this.firstPage());
+    return this.#partialMirror === undefined
+      ? this.#pool.schemaCookieOf(this.#imageOf(1))
+      : schemaCookie(this.firstPage());
   }
 
   pin(version: number): Pin {

@@ -32,7 +32,7 @@ export const NOTICES_CELL = 1;
 /** The position of the image of a page. Its page version follows. */
 export const cellIndex = (page: number): number => 2 * page + 2;
 /** The pseudo page number whose image cell holds the size of the database. */
-export const SIZE_PAGE = 0;
+export const SIZE_PSEUDO_PAGE = 0;
 
 /** Page versions are relative to the table's first version, because absolute versions do not fit into 32 bits. */
 const MAX_PAGE_VERSION = 2 ** 31 - 1;
@@ -44,15 +44,15 @@ export interface PageLocations {
   readonly base: StoredVersion;
   readonly file: SharedPageFile | undefined;
   /** Set if the cold pages are in another process (`sparse-table.ts`). */
-  readonly remote?: RemotePages;
+  readonly remote?: MirrorPageCache;
 }
 
-export interface RemotePages {
+export interface MirrorPageCache {
   readonly cache: CacheMemory;
   /** The version from which the table's page versions count. */
   readonly firstVersion: number;
   /** A shared counter of the responses to page requests. */
-  readonly answers: Int32Array;
+  readonly responseCounter: Int32Array;
 }
 
 export type TableNotice =
@@ -74,7 +74,7 @@ export function memoryBarrier(cells: Int32Array): void {
   Atomics.load(cells, VERSION_CELL);
 }
 
-export class SharedTable {
+export class SharedPageTable {
   readonly #store: PageStore;
   readonly #post: (notice: TableNotice) => void;
   readonly #maxPageVersion: number;
@@ -117,9 +117,9 @@ export class SharedTable {
     if (this.#isOutdated || hasSpilled || !fits) return this.#rebuild();
     if (this.#slabCount !== this.#store.pool.slabs.slabCount) this.#notify();
     for (const page of pages) this.#storePage(page, this.#store.imageAt(page, version) + 1, pageVersion);
-    const sizeBefore = cells[cellIndex(SIZE_PAGE)]!;
+    const sizeBefore = cells[cellIndex(SIZE_PSEUDO_PAGE)]!;
     for (let page = size + 1; page <= sizeBefore; page++) Atomics.store(cells, cellIndex(page) + 1, pageVersion);
-    if (size !== sizeBefore) this.#storePage(SIZE_PAGE, size, pageVersion);
+    if (size !== sizeBefore) this.#storePage(SIZE_PSEUDO_PAGE, size, pageVersion);
     Atomics.store(cells, VERSION_CELL, pageVersion);
     memoryBarrier(cells);
   }
@@ -168,7 +168,7 @@ export class SharedTable {
     const size = this.#store.sizeAt(committed);
     const old = this.#cells;
     const cells = new Int32Array(new SharedArrayBuffer(4 * cellIndex(Math.max(MIN_PAGES, 2 * size))));
-    cells[cellIndex(SIZE_PAGE)] = size;
+    cells[cellIndex(SIZE_PSEUDO_PAGE)] = size;
     for (const [page, image] of this.#store.pagesAt(committed).images) cells[cellIndex(page)] = image + 1;
     this.#slabCount = pool.slabs.slabCount;
     this.#cells = cells;

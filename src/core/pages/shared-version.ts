@@ -4,7 +4,7 @@ import type { OpenBlockingFile } from '../../base/lib/blocking-file.ts';
 import { PageFile, type SharedPageFile } from './page-file.ts';
 import { PagePool, type PageMapping } from './page-pool.ts';
 import { PageSlabs } from './slabs.ts';
-import type { SlotClaim } from './slots.ts';
+import type { SharedSlotState } from './slots.ts';
 import type { StoredVersion } from './stored-version.ts';
 import { sortedPages } from './write-set.ts';
 
@@ -33,7 +33,7 @@ export function attachPool(
   { memories, file }: SharedVersion,
   open: OpenBlockingFile,
   spare: Uint8Array[],
-  claim?: SlotClaim,
+  claim?: SharedSlotState,
 ): PagePool {
   const pool = new PagePool(new PageSlabs(spare));
   pool.slabs.attach(memories);

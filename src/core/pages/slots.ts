@@ -19,7 +19,7 @@ export interface FreeList {
 }
 
 /** The shared state that lets another thread allocate slots. */
-export interface SlotClaim {
+export interface SharedSlotState {
   readonly free: FreeList;
   /** `end[0]` is the number of slots in the file. */
   readonly end: Int32Array;
@@ -44,10 +44,10 @@ const sharedWords = (count: number): Int32Array => new Int32Array(new SharedArra
 
 export class SlotAllocator {
   #free: FreeList;
-  readonly #end: Int32Array;
+  readonly #slotCount: Int32Array;
   /** The current batch, on a thread that has a claim. The slots from `next` to `end` are still unused. */
   readonly #batch: { readonly all: Int32Array; next: number; end: number } | undefined;
-  readonly #claims = new Set<SlotClaim>();
+  readonly #claims = new Set<SharedSlotState>();
   readonly #reservations = new Set<Reservation>();
   /** The versions in use, with their reference counts. */
   readonly #retained = new Map<StoredVersion, number>();
@@ -59,16 +59,16 @@ export class SlotAllocator {
   hasGarbage = true;
 
   /** `source` is the number of slots in the file, or the claim that the node's thread has opened for this thread. */
-  constructor(source: number | SlotClaim) {
+  constructor(source: number | SharedSlotState) {
     const isNew = typeof source === 'number';
     this.#free = isNew ? { slots: sharedWords(0), next: sharedWords(1) } : source.free;
-    this.#end = isNew ? sharedWords(1).fill(Math.max(1, source)) : source.end;
+    this.#slotCount = isNew ? sharedWords(1).fill(Math.max(1, source)) : source.end;
     this.#batch = isNew ? undefined : { all: source.batches, next: 0, end: 0 };
   }
 
   /** The size of the file in slots. */
   get count(): number {
-    return Atomics.load(this.#end, 0);
+    return Atomics.load(this.#slotCount, 0);
   }
 
   /** The number of slots that are known to be free. */
@@ -82,12 +82,12 @@ export class SlotAllocator {
   }
 
   /** The number of slots taken since the last sweep. Before the first sweep, all slots count. */
-  get takenCount(): number {
+  get takenSinceSweep(): number {
     return this.count - 1 - this.freeCount - this.#usedSlotsAfterSweep;
   }
 
   /** Returns the number of free slots below `limit`. They are taken first. */
-  freeBelow(limit: number): number {
+  countFreeBelow(limit: number): number {
     const { slots, next } = this.#free;
     return Math.max(0, slots.findLastIndex(slot => slot < limit) + 1 - Atomics.load(next, 0));
   }
@@ -125,7 +125,7 @@ export class SlotAllocator {
 
   #takeNew(): number {
     const batch = this.#batch;
-    if (batch === undefined) return Atomics.add(this.#end, 0, 1);
+    if (batch === undefined) return Atomics.add(this.#slotCount, 0, 1);
     if (batch.next === batch.end) {
       const { all } = batch;
       let [at, taken] = [0, 0];
@@ -133,7 +133,7 @@ export class SlotAllocator {
       const size = Math.max(1, taken >>> 3);
       Atomics.store(all, at + 1, size);
       Atomics.store(all, at, BATCH_PENDING);
-      batch.next = Atomics.add(this.#end, 0, size);
+      batch.next = Atomics.add(this.#slotCount, 0, size);
       batch.end = batch.next + size;
       Atomics.store(all, at, batch.next);
     }
@@ -146,10 +146,10 @@ export class SlotAllocator {
     if (reservation.size > 0) this.hasGarbage = true;
   }
 
-  openClaim(): SlotClaim {
+  openClaim(): SharedSlotState {
     const free = this.#free;
     const batches = sharedWords(2 * MAX_BATCHES);
-    const claim = { free, end: this.#end, firstFree: Atomics.load(free.next, 0), firstNew: this.count, batches };
+    const claim = { free, end: this.#slotCount, firstFree: Atomics.load(free.next, 0), firstNew: this.count, batches };
     this.#claims.add(claim);
     return claim;
   }
@@ -158,7 +158,7 @@ export class SlotAllocator {
    * Ends another thread's right to allocate slots. Call it after that thread has stopped allocating. The slots that no
    * retained version uses become garbage.
    */
-  closeClaim(claim: SlotClaim): void {
+  closeClaim(claim: SharedSlotState): void {
     this.#claims.delete(claim);
     if (Atomics.load(claim.free.next, 0) > claim.firstFree || this.count > claim.firstNew) this.hasGarbage = true;
   }
@@ -209,7 +209,7 @@ export class SlotAllocator {
     this.#unreadableTables = unreadable;
   }
 
-  #finishSweep(used: PageSet, claims: readonly SlotClaim[], countAtStart: number): void {
+  #finishSweep(used: PageSet, claims: readonly SharedSlotState[], countAtStart: number): void {
     const { count } = this;
     const listsInUse = new Set([...this.#claims].map(({ free }) => free));
     let firstNew = countAtStart;
@@ -217,7 +217,7 @@ export class SlotAllocator {
       const { slots, next } = claim.free;
       const end = listsInUse.has(claim.free) ? slots.length : Atomics.load(next, 0);
       for (const slot of slots.subarray(claim.firstFree, end)) used.add(slot);
-      if (!addBatches(claim, used)) firstNew = Math.min(firstNew, claim.firstNew);
+      if (!markBatchesUsed(claim, used)) firstNew = Math.min(firstNew, claim.firstNew);
     }
     used.deleteAbove(firstNew - 1);
     const slots = sharedWords(firstNew - used.size);
@@ -237,13 +237,13 @@ export class SlotAllocator {
     while (trimmed < Math.min(maxSlots, freeCount) && slots[slots.length - 1 - trimmed] === count - 1 - trimmed)
       trimmed++;
     this.#free = { slots: slots.subarray(0, slots.length - trimmed), next };
-    Atomics.sub(this.#end, 0, trimmed);
+    Atomics.sub(this.#slotCount, 0, trimmed);
     return trimmed > 0;
   }
 }
 
 /** Adds the batches of a claim to `used`. Returns false if its thread is taking one right now. */
-function addBatches({ batches }: SlotClaim, used: PageSet): boolean {
+function markBatchesUsed({ batches }: SharedSlotState, used: PageSet): boolean {
   for (let at = 0; ; at += 2) {
     const first = Atomics.load(batches, at);
     if (first <= 0) return first !== BATCH_PENDING;

@@ -9,19 +9,19 @@ import {
   NOTICES_CELL,
   cellIndex,
   memoryBarrier,
-  SIZE_PAGE,
+  SIZE_PSEUDO_PAGE,
   VERSION_CELL,
   type HeldVersion,
   type TableNotice,
 } from './shared-table.ts';
-import { NOTHING_STORED } from './stored-version.ts';
+import { EMPTY_STORED_VERSION } from './stored-version.ts';
 
 const MAX_PAGE_VERSION = 2 ** 31 - 1;
 
 /** Returns the cache key of a page's content. `firstVersion` is the version from which the table's page versions count. */
 export const cacheKey = (firstVersion: number, pageVersion: number): number => (firstVersion + pageVersion) | 0;
 
-export class SparseTable {
+export class PartialMirrorTable {
   readonly #post: (notice: TableNotice) => void;
   readonly #cache: PageCache;
   readonly #fetchSignal = new Int32Array(new SharedArrayBuffer(4));
@@ -39,8 +39,8 @@ export class SparseTable {
 
   /** The first notice for a new reader. */
   get initialNotice(): TableNotice {
-    const remote = { cache: this.#cache.memory, firstVersion: this.#firstVersion, answers: this.#fetchSignal };
-    const places = { memories: [], base: NOTHING_STORED, file: undefined, remote };
+    const remote = { cache: this.#cache.memory, firstVersion: this.#firstVersion, responseCounter: this.#fetchSignal };
+    const places = { memories: [], base: EMPTY_STORED_VERSION, file: undefined, remote };
     return { kind: 'table', number: this.#tableNumber, cells: this.#cells, places };
   }
 
@@ -51,7 +51,7 @@ export class SparseTable {
   /** Publishes the next version in the table, if anything has changed. The first call must pass 'all'. */
   publishChange(pages: readonly number[] | 'all', size: number): void {
     const cells = this.#cells;
-    const sizeBefore = cells[cellIndex(SIZE_PAGE)]!;
+    const sizeBefore = cells[cellIndex(SIZE_PSEUDO_PAGE)]!;
     if (pages !== 'all' && pages.length === 0 && size === sizeBefore) return;
     const pageVersion = ++this.#version - this.#firstVersion;
     if (pages === 'all' || pageVersion > MAX_PAGE_VERSION || cellIndex(size) + 1 >= cells.length)
@@ -59,8 +59,8 @@ export class SparseTable {
     for (const page of pages) Atomics.store(cells, cellIndex(page) + 1, pageVersion);
     for (let page = size + 1; page <= sizeBefore; page++) Atomics.store(cells, cellIndex(page) + 1, pageVersion);
     if (size !== sizeBefore) {
-      Atomics.store(cells, cellIndex(SIZE_PAGE) + 1, pageVersion);
-      Atomics.store(cells, cellIndex(SIZE_PAGE), size);
+      Atomics.store(cells, cellIndex(SIZE_PSEUDO_PAGE) + 1, pageVersion);
+      Atomics.store(cells, cellIndex(SIZE_PSEUDO_PAGE), size);
     }
     Atomics.store(cells, VERSION_CELL, pageVersion);
     memoryBarrier(cells);
@@ -88,7 +88,7 @@ export class SparseTable {
   #rebuild(size: number): void {
     const old = this.#cells;
     this.#cells = new Int32Array(new SharedArrayBuffer(4 * cellIndex(2 * size + 1)));
-    this.#cells[cellIndex(SIZE_PAGE)] = size;
+    this.#cells[cellIndex(SIZE_PSEUDO_PAGE)] = size;
     this.#tableNumber++;
     this.#firstVersion = this.#version;
     this.#post(this.initialNotice);

@@ -21,7 +21,7 @@ export interface SqlitePages {
   sizeAt(version: number): number;
   /**
    * Copies `size` bytes of a page, from its offset `from` on, to `at` in `target`. The page must be within the size of
-   * the version. Returns whether it had to wait for the disk. Throws `DamagedSlot` or `FileError`.
+   * the version. Returns whether it had to wait for the disk. Throws `DamagedSlotError` or `FileError`.
    */
   read(page: number, version: number, target: Uint8Array, at: number, from: number, size: number): boolean;
   /** Returns an earlier version since which the page is unchanged, up to `version`. If omitted, `version` is assumed. */

@@ -17,7 +17,7 @@ export interface StoredVersion {
   readonly root: Int32Array;
 }
 
-export const NOTHING_STORED: StoredVersion = { size: 0, root: new Int32Array(0) };
+export const EMPTY_STORED_VERSION: StoredVersion = { size: 0, root: new Int32Array(0) };
 
 export interface StoredDatabase {
   readonly name: Uint8Array;
@@ -25,15 +25,15 @@ export interface StoredDatabase {
 }
 
 /** Returns the number of the table that describes a page. */
-export const tableOf = (page: number): number => Math.floor((page - 1) / PAGES_PER_TABLE);
+export const pageTableOf = (page: number): number => Math.floor((page - 1) / PAGES_PER_TABLE);
 
 /** Returns the index of a page's slot number in its table. The checksum follows it. */
-export const entryOf = (page: number): number => 2 * ((page - 1) % PAGES_PER_TABLE);
+export const tableEntryOf = (page: number): number => 2 * ((page - 1) % PAGES_PER_TABLE);
 
 export const checksumOf = (slot: Uint8Array): number => crc32(slot) | 0;
 
 /** Thrown when a slot's content does not match its checksum. */
-export class DamagedSlot extends Error {
+export class DamagedSlotError extends Error {
   override readonly name = 'DamagedSlot';
   readonly slot: number;
 

@@ -11,11 +11,11 @@ import { PageSet } from './page-set.ts';
 import { PAGE_SIZE } from './slabs.ts';
 import type { Reservation } from './slots.ts';
 import {
-  DamagedSlot,
-  entryOf,
-  NOTHING_STORED,
+  DamagedSlotError,
+  tableEntryOf,
+  EMPTY_STORED_VERSION,
   PAGES_PER_TABLE,
-  tableOf,
+  pageTableOf,
   type StoredVersion,
 } from './stored-version.ts';
 
@@ -37,7 +37,7 @@ export class VersionWriter {
   #isClosed = false;
 
   /** Starts a new version on top of `base`. The caller must call `close`. */
-  constructor(file: PageFile, base: StoredVersion = NOTHING_STORED) {
+  constructor(file: PageFile, base: StoredVersion = EMPTY_STORED_VERSION) {
     this.#file = file;
     this.#reservation = file.slots.openReservation();
     this.#base = base;
@@ -56,7 +56,7 @@ export class VersionWriter {
   resize(size: number): void {
     const tables = Math.ceil(size / PAGES_PER_TABLE);
     if (size < this.#size) {
-      if (size % PAGES_PER_TABLE !== 0) this.#changeTable(tables - 1).fill(0, entryOf(size + 1));
+      if (size % PAGES_PER_TABLE !== 0) this.#writableTable(tables - 1).fill(0, tableEntryOf(size + 1));
       for (const number of this.#changedTables.keys()) if (number >= tables) this.#changedTables.delete(number);
       this.#exclusivePages.deleteAbove(size);
       this.#root.length = 2 * tables;
@@ -68,16 +68,16 @@ export class VersionWriter {
   /** Writes pages, which must be distinct and within the size. Ascending order keeps scans sequential on disk. */
   write(pages: Int32Array, content: (page: number) => Uint8Array, fillsCache = false): void {
     if (this.#changedTables.size > MAX_CHANGED_TABLES) this.#writeTables();
-    const tables = Array.from(pages, page => this.#changeTable(tableOf(page)));
+    const tables = Array.from(pages, page => this.#writableTable(pageTableOf(page)));
     const slots = pages.map((page, i) => {
-      const previous = tables[i]![entryOf(page)]!;
+      const previous = tables[i]![tableEntryOf(page)]!;
       this.#file.uncache(previous);
       return this.#exclusivePages.has(page) ? previous : this.#takeSlot();
     });
     const checksums = this.#file.write(slots, i => content(pages[i]!), fillsCache);
     for (const [i, page] of pages.entries()) {
-      tables[i]![entryOf(page)] = slots[i]!;
-      tables[i]![entryOf(page) + 1] = checksums[i]!;
+      tables[i]![tableEntryOf(page)] = slots[i]!;
+      tables[i]![tableEntryOf(page) + 1] = checksums[i]!;
       this.#exclusivePages.add(page);
     }
   }
@@ -85,14 +85,14 @@ export class VersionWriter {
   /** Gives a page the content that it has in another version, without copying it. */
   link(page: number, source: StoredVersion): void {
     this.#retainSource(source);
-    this.#changeTable(tableOf(page)).set(this.#file.locate(source, page), entryOf(page));
+    this.#writableTable(pageTableOf(page)).set(this.#file.locate(source, page), tableEntryOf(page));
     this.#exclusivePages.delete(page);
   }
 
   /** Copies a page of the new version to `target`. Returns whether it had to read the disk. */
   read(page: number, target: Uint8Array, at: number): boolean {
-    const table = this.#changeTable(tableOf(page));
-    return this.#file.readSlot(table[entryOf(page)]!, table[entryOf(page) + 1]!, target, at);
+    const table = this.#writableTable(pageTableOf(page));
+    return this.#file.readSlot(table[tableEntryOf(page)]!, table[tableEntryOf(page) + 1]!, target, at);
   }
 
   /** Returns the version as written so far. It stays valid until `close`, and afterwards only if it is retained. */
@@ -115,7 +115,7 @@ export class VersionWriter {
     return this.#file.slots.take(this.#reservation);
   }
 
-  #changeTable(number: number): Int32Array {
+  #writableTable(number: number): Int32Array {
     let table = this.#changedTables.get(number);
     if (table === undefined) {
       table = this.#readTable(number);
@@ -132,8 +132,8 @@ export class VersionWriter {
       this.#file.readSlot(slot, checksum, new Uint8Array(table.buffer), 0);
       return table;
     } catch (error) {
-      const isLost = this.#file.lostTables.get(slot) === checksum && this.#base.root[2 * number] === slot;
-      if (!(error instanceof DamagedSlot && isLost)) throw error;
+      const isLost = this.#file.damagedTables.get(slot) === checksum && this.#base.root[2 * number] === slot;
+      if (!(error instanceof DamagedSlotError && isLost)) throw error;
       const pages = this.#base.size - number * PAGES_PER_TABLE;
       return table.map((_, i) => (i >= 2 * pages ? 0 : i % 2 === 0 ? slot : ~checksum));
     }

@@ -5,7 +5,7 @@ import { LOCK_BYTE_PAGE } from './header.ts';
 import { PAGE_SIZE } from './slabs.ts';
 import type { WriteSet } from './write-set.ts';
 
-export interface WrittenPages {
+export interface PackedPages {
   /** The size of the database, in pages. */
   readonly size: number;
   /** A record for each page: its number as a 64-bit word, then its content. */
@@ -15,7 +15,7 @@ export interface WrittenPages {
 const PAGE_NUMBER_SIZE = 8;
 const RECORD_SIZE = PAGE_NUMBER_SIZE + PAGE_SIZE;
 
-/** Encodes `WrittenPages.pages`. */
+/** Encodes `PackedPages.pages`. */
 export function packPages(numbers: readonly number[], content: (page: number) => Uint8Array): Uint8Array {
   const bytes = new Uint8Array(numbers.length * RECORD_SIZE);
   const view = new DataView(bytes.buffer);

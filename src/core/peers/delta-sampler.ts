@@ -8,17 +8,17 @@ const SAMPLE_BYTES = 4 * 1024 * 1024;
 /** Deltas are worthwhile if they reduce the data to at most this fraction. */
 const MAX_RATIO = 0.75;
 /** If deltas are not worthwhile, this much entry data is sent in full before the next sample. */
-const PAUSE_BYTES = 32 * SAMPLE_BYTES;
+const BYTES_BETWEEN_SAMPLES = 32 * SAMPLE_BYTES;
 
 export class DeltaSampler {
   #fullBytes = 0;
   #sentBytes = 0;
-  #pauseBytes = 0;
+  #bytesUntilSample = 0;
 
   /** Returns whether to send a message with this much entry data as deltas. If so, the caller must call `recordSent`. */
   shouldEncode(fullBytes: number): boolean {
-    if (this.#pauseBytes <= 0) return true;
-    this.#pauseBytes -= fullBytes;
+    if (this.#bytesUntilSample <= 0) return true;
+    this.#bytesUntilSample -= fullBytes;
     return false;
   }
 
@@ -26,7 +26,7 @@ export class DeltaSampler {
     this.#fullBytes += fullBytes;
     this.#sentBytes += sentBytes;
     if (this.#fullBytes < SAMPLE_BYTES) return;
-    if (this.#sentBytes > MAX_RATIO * this.#fullBytes) this.#pauseBytes = PAUSE_BYTES;
+    if (this.#sentBytes > MAX_RATIO * this.#fullBytes) this.#bytesUntilSample = BYTES_BETWEEN_SAMPLES;
     this.#fullBytes = this.#sentBytes = 0;
   }
 }

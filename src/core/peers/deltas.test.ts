@@ -64,7 +64,7 @@ class Pair {
     };
     const net: Net = { listen: () => Promise.reject(new Error('unused')), connect: async () => attach, flush() {} };
     const logger = { ...silentLogger, warn: (_: object, message: string) => this.warnings.push(message) };
-    const options = { net, logger, self, cluster: () => undefined, connectTimeoutMs: 1, silenceMs: Infinity };
+    const options = { net, logger, self, cluster: () => undefined, connectTimeoutMs: 1, maxSilenceMs: Infinity };
     return new Peers(
       { ...options, clock: new SimulatedClock(this.scheduler), allocate: size => new Uint8Array(size) },
       {

@@ -31,7 +31,7 @@ class World {
     };
     const self = { id: 1n, address: 'self' };
     const clock = new SimulatedClock(this.scheduler);
-    const options = { net, clock, self, cluster: () => undefined, connectTimeoutMs: 1, silenceMs: SILENCE_MS };
+    const options = { net, clock, self, cluster: () => undefined, connectTimeoutMs: 1, maxSilenceMs: SILENCE_MS };
     this.link = new PeerLink({ id: 2n, address: 'peer' }, options, () => this.lost++);
   }
 

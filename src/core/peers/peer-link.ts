@@ -6,12 +6,12 @@
  * After a network outage, TCP's next retransmission may take as long as the outage lasted. The link therefore
  * reconnects in two cases (design rules, "Links after an outage"): when the peer stays silent although this node is
  * sending, and when the peer reconnects, which suggests that it has heard nothing from this node. Connections younger
- * than `silenceMs` are not replaced.
+ * than `maxSilenceMs` are not replaced.
  */
 
 import type { Clock, Connection, Net } from '../../base/host/types.ts';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
-import { Writer } from '../../base/lib/bytes.ts';
+import { ByteWriter } from '../../base/lib/bytes.ts';
 import type { InstallSnapshot, RaftMessage, RaftPeer } from '../raft/index.ts';
 import { encodeRequest, protocolVersion } from '../../protocol/wire/index.ts';
 import { BasePages, encodeDeltas, encodeMessage, shouldUseDeltas } from './protocol/index.ts';
@@ -27,7 +27,7 @@ export interface PeerLinkOptions {
   readonly cluster: () => string | undefined;
   readonly connectTimeoutMs: number;
   /** If the peer has sent nothing for this long after a message from this node, the link opens a new connection. */
-  readonly silenceMs: number;
+  readonly maxSilenceMs: number;
 }
 
 /** The maximum number of unsent bytes. Beyond it, the peer has stalled and messages are dropped. */
@@ -37,12 +37,12 @@ const MAX_QUEUED = 64;
 const BACKOFF = { firstMs: 20, maxMs: 1000 };
 /** The silence timeout is extended by the time needed to transfer the unanswered bytes at this rate (1 MB/s). */
 const SLOWEST_BYTES_PER_MS = 1000;
-/** If the peer never responds, the timeout doubles with each reconnection, up to this multiple of `silenceMs`. */
+/** If the peer never responds, the timeout doubles with each reconnection, up to this multiple of `maxSilenceMs`. */
 const MAX_SILENCE_FACTOR = 16;
 
 /** Encodes the CONNECT message, which starts a peer connection (raft and disk spec section 1.1). */
 export function encodeConnect({ id, address }: RaftPeer, cluster: string | undefined): Uint8Array {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   writer.uint64(protocolVersion.current);
   encodeRequest(writer, { kind: 'connect', id, address, cluster });
   return writer.copy();
@@ -59,9 +59,9 @@ export class PeerLink {
   readonly #sampler = new DeltaSampler();
   /** Whether the peer's latest response since this connection opened says that it accepts page deltas. */
   acceptsDeltas: boolean = false;
-  #connectedMs = 0;
+  #connectedAtMs = 0;
   #connecting = false;
-  #dialledMs = 0;
+  #dialedAtMs = 0;
   /** When the first message was sent since the peer was last heard from, and the size of all messages since then. */
   #firstUnackedMs: number | undefined = undefined;
   #unackedBytes = 0;
@@ -118,8 +118,8 @@ export class PeerLink {
 
   /** Must be called when the peer reconnects. Replaces this node's connection, which may be dead too. */
   peerConnected(): void {
-    const ageMs = this.#options.clock.monotonicMs() - this.#connectedMs;
-    if (this.#connection !== undefined && ageMs >= this.#options.silenceMs) this.#dropConnection();
+    const ageMs = this.#options.clock.monotonicMs() - this.#connectedAtMs;
+    if (this.#connection !== undefined && ageMs >= this.#options.maxSilenceMs) this.#dropConnection();
   }
 
   /** Closes the connection, so that the next message opens a new one, with a new CONNECT. */
@@ -147,8 +147,8 @@ export class PeerLink {
 
   get #isSilent(): boolean {
     if (this.#connection === undefined || this.#firstUnackedMs === undefined) return false;
-    const { clock, silenceMs } = this.#options;
-    const limitMs = silenceMs * this.#silenceFactor + this.#unackedBytes / SLOWEST_BYTES_PER_MS;
+    const { clock, maxSilenceMs } = this.#options;
+    const limitMs = maxSilenceMs * this.#silenceFactor + this.#unackedBytes / SLOWEST_BYTES_PER_MS;
     return clock.monotonicMs() - this.#firstUnackedMs >= limitMs;
   }
 
@@ -160,13 +160,13 @@ export class PeerLink {
   }
 
   #connect(): void {
-    const { net, clock, self, cluster, connectTimeoutMs, silenceMs } = this.#options;
+    const { net, clock, self, cluster, connectTimeoutMs, maxSilenceMs } = this.#options;
     if (clock.monotonicMs() < this.#nextConnectMs) {
       this.#queue = [];
       return;
     }
     this.#connecting = true;
-    this.#dialledMs = clock.monotonicMs();
+    this.#dialedAtMs = clock.monotonicMs();
     net.connect(this.peer.address, connectTimeoutMs).then(
       attach => {
         this.#connecting = false;
@@ -177,7 +177,7 @@ export class PeerLink {
         this.#bases = new BasePages();
         // The peer may have restarted with another version.
         this.acceptsDeltas = false;
-        this.#connectedMs = clock.monotonicMs();
+        this.#connectedAtMs = clock.monotonicMs();
         this.#firstUnackedMs = undefined;
         this.#unackedBytes = 0;
         this.#failures = 0;
@@ -192,7 +192,7 @@ export class PeerLink {
         this.#onConnectionLost();
         // Reconnect for the newest message. A candidate requests votes only every few seconds, so its request must go
         // out as soon as the network is back.
-        if (this.#closed || newest === undefined || clock.monotonicMs() - this.#lastQueuedMs > 2 * silenceMs) return;
+        if (this.#closed || newest === undefined || clock.monotonicMs() - this.#lastQueuedMs > 2 * maxSilenceMs) return;
         this.#queue = [newest];
         this.#connect();
       },
@@ -209,7 +209,7 @@ export class PeerLink {
 
   #onConnectionLost(): void {
     this.#queue = [];
-    this.#nextConnectMs = Math.max(this.#dialledMs, this.#connectedMs) + backoffDelayMs(BACKOFF, this.#failures++);
+    this.#nextConnectMs = Math.max(this.#dialedAtMs, this.#connectedAtMs) + backoffDelayMs(BACKOFF, this.#failures++);
     if (!this.#closed) this.#onUnreachable();
   }
 }

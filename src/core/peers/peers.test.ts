@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { nodeHost, silentLogger, type Connection, type Net } from '../../base/host/index.ts';
+import { nodejsHost, silentLogger, type Connection, type Net } from '../../base/host/index.ts';
 import { encodeInstallSnapshot } from './protocol/index.ts';
 import type { SnapshotReceiver } from './peer-inbound.ts';
 import { Peers } from './peers.ts';
@@ -28,8 +28,8 @@ class FakeConnection implements Connection {
   }
 }
 
-function peers(maxBufferedBytes: number, net: Net = nodeHost().net, receiver?: SnapshotReceiver): Peers {
-  const { clock } = nodeHost();
+function peers(maxBufferedBytes: number, net: Net = nodejsHost().net, receiver?: SnapshotReceiver): Peers {
+  const { clock } = nodejsHost();
   const allocate = (size: number): Uint8Array => new Uint8Array(size);
   const options = {
     net,
@@ -37,7 +37,7 @@ function peers(maxBufferedBytes: number, net: Net = nodeHost().net, receiver?: S
     self: MEMBER,
     cluster: () => undefined,
     connectTimeoutMs: 1,
-    silenceMs: 1000,
+    maxSilenceMs: 1000,
     logger: silentLogger,
     maxBufferedBytes,
     allocate,
@@ -132,7 +132,7 @@ test('a fully received snapshot completes if its connection closes while the las
     const calls: string[] = [];
     const { promise: stored, resolve: store } = promiseWithResolvers();
     const { promise: over, resolve: end } = promiseWithResolvers();
-    const all = peers(MIB, nodeHost().net, {
+    const all = peers(MIB, nodejsHost().net, {
       push: () => {
         calls.push('push');
         return stored;

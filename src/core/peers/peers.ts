@@ -12,7 +12,7 @@ import {
   type ReadProbeResult,
   type ServerId,
 } from '../raft/index.ts';
-import { DeltaMismatch, encodeInstallSnapshot } from './protocol/index.ts';
+import { DeltaMismatchError, encodeInstallSnapshot } from './protocol/index.ts';
 import { PeerInbound, type PeerHandler } from './peer-inbound.ts';
 import { encodeConnect, PeerLink, type PeerLinkOptions } from './peer-link.ts';
 
@@ -173,7 +173,7 @@ export class Peers {
     const { id, address } = inbound.from;
     const fields = { peer: `${id} ${address}`, error: error.message };
     const { clock, logger } = this.#options;
-    if (!(error instanceof DeltaMismatch)) {
+    if (!(error instanceof DeltaMismatchError)) {
       return logger.warn(fields, 'a peer sent an invalid message: its connection was closed');
     }
     // The leader reconnects with empty bases, and resends the entries that were not acknowledged.

@@ -4,7 +4,7 @@ import type { PeerProgress } from './progress.ts';
 
 export interface Capabilities {
   /** Whether a member runs C dqlite 1.11.1, or may run it because it has not replied yet (design rules, "Shrinking databases"). */
-  readonly hasOldMembers: boolean;
+  readonly hasLegacyMembers: boolean;
   /** Whether all members can apply transaction parts. A member that has not replied is assumed to, and gets a snapshot if it cannot. */
   readonly acceptsParts: boolean;
   /** Whether all members can apply fork commands, with the same assumption as `acceptsParts`. */
@@ -15,7 +15,7 @@ export interface Capabilities {
 
 /** The capabilities of a node that does not lead. */
 export const NO_CAPABILITIES: Capabilities = {
-  hasOldMembers: false,
+  hasLegacyMembers: false,
   acceptsParts: false,
   acceptsForks: false,
   membersHavePageFiles: false,
@@ -23,7 +23,7 @@ export const NO_CAPABILITIES: Capabilities = {
 
 export function capabilitiesOf(members: readonly PeerProgress[]): Capabilities {
   return {
-    hasOldMembers: members.some(({ isLegacyVersion }) => isLegacyVersion !== false),
+    hasLegacyMembers: members.some(({ isLegacyVersion }) => isLegacyVersion !== false),
     acceptsParts: members.every(({ acceptsParts }) => acceptsParts !== false),
     acceptsForks: members.every(({ acceptsForks }) => acceptsForks !== false),
     membersHavePageFiles: members.every(({ hasPageFile }) => hasPageFile !== false),

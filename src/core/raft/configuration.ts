@@ -4,7 +4,7 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import { DecodeError, encodeUtf8, Reader, textLength, Writer } from '../../base/lib/bytes.ts';
+import { DecodeError, encodeUtf8, ByteReader, textLength, ByteWriter } from '../../base/lib/bytes.ts';
 import type { ServerRole } from '../../protocol/report.ts';
 
 export type { ServerRole };
@@ -35,7 +35,7 @@ const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 /** Encodes a configuration, which must have at least one server. */
 export function encodeConfiguration(configuration: Configuration): Uint8Array {
   assert(configuration.servers.length > 0, 'a configuration without servers cannot be stored');
-  const writer = new Writer();
+  const writer = new ByteWriter();
   writer.uint8(FORMAT);
   writer.safeUint64(configuration.servers.length);
   for (const { id, address, role } of configuration.servers) {
@@ -51,7 +51,7 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
 
 /** Decodes the configuration that fills `bytes` from `start` on, except for padding. Throws DecodeError. */
 export function decodeConfiguration(bytes: Uint8Array, start = 0): Configuration {
-  const reader = new Reader(bytes, start);
+  const reader = new ByteReader(bytes, start);
   const format = reader.uint8('configuration format');
   if (format !== FORMAT) throw new DecodeError(`unsupported configuration format ${format}`, start);
   const countOffset = reader.offset;
@@ -82,7 +82,7 @@ export function decodeConfiguration(bytes: Uint8Array, start = 0): Configuration
   return { servers };
 }
 
-function decodeServer(reader: Reader): RaftServer {
+function decodeServer(reader: ByteReader): RaftServer {
   const id = reader.uint64('server id');
   const addressOffset = reader.offset;
   const length = textLength(reader.bytes, addressOffset, reader.end);

@@ -12,7 +12,7 @@ import type { RaftState } from './core.ts';
 import { PeerProgress } from './progress.ts';
 import { majorityOf } from './quorum.ts';
 import { ReadRounds } from './reads.ts';
-import type { Index, RequestId, ServerId } from './types.ts';
+import type { LogIndex, RequestId, ServerId } from './types.ts';
 
 /**
  * If a probe round is unanswered for this long, the leader probes all voters. The host checks the clock at the same interval, so
@@ -33,9 +33,9 @@ function isStillFastest(chosen: readonly PeerProgress[], voters: readonly PeerPr
   for (const voter of voters) {
     if (chosen.includes(voter)) {
       count++;
-      slowestChosenMs = Math.max(slowestChosenMs, voter.responseMs);
+      slowestChosenMs = Math.max(slowestChosenMs, voter.probeLatencyMs);
     } else {
-      quickestOtherMs = Math.min(quickestOtherMs, voter.responseMs);
+      quickestOtherMs = Math.min(quickestOtherMs, voter.probeLatencyMs);
     }
   }
   return count === needed && chosen.length === needed && slowestChosenMs < VOTER_SWITCH_FACTOR * quickestOtherMs;
@@ -44,7 +44,7 @@ function isStillFastest(chosen: readonly PeerProgress[], voters: readonly PeerPr
 export class LeadershipConfirmation {
   readonly #core: RaftState;
   readonly #progress: ReadonlyMap<ServerId, PeerProgress>;
-  readonly #leader: { readonly firstIndex: Index };
+  readonly #leader: { readonly firstIndex: LogIndex };
   readonly #reads: ReadRounds;
   /** The number of the newest round that probed all voters. */
   #lastFullRound = 0;
@@ -53,7 +53,11 @@ export class LeadershipConfirmation {
   /** The fastest voters. A round probes only these unless it must probe all voters. */
   #fastestVoters: readonly PeerProgress[] = [];
 
-  constructor(core: RaftState, progress: ReadonlyMap<ServerId, PeerProgress>, leader: { readonly firstIndex: Index }) {
+  constructor(
+    core: RaftState,
+    progress: ReadonlyMap<ServerId, PeerProgress>,
+    leader: { readonly firstIndex: LogIndex },
+  ) {
     this.#core = core;
     this.#progress = progress;
     this.#leader = leader;
@@ -68,7 +72,7 @@ export class LeadershipConfirmation {
       return;
     }
     this.#reads.add(request, core.nowMs);
-    this.#startRounds();
+    this.#startNextRound();
   }
 
   /** Returns whether a lease proves that no other leader was elected before `nowMs`. */
@@ -77,7 +81,7 @@ export class LeadershipConfirmation {
     if (core.commitIndex < this.#leader.firstIndex) return false;
     const { isOnlyVoter, isVoter } = core.configurations;
     if (isOnlyVoter) return true;
-    if (!this.#reads.isLeasing || !this.#canUseLeases) return false;
+    if (!this.#reads.extendsLease || !this.#canUseLeases) return false;
     return this.#reads.hasLease(this.#otherVoters(), isVoter, nowMs, core.settings.electionTimeoutMs);
   }
 
@@ -111,7 +115,7 @@ export class LeadershipConfirmation {
     )
       return;
     // Reset the response times, so that later rounds probe the voters that respond first.
-    for (const progress of this.#progress.values()) progress.responseMs = Infinity;
+    for (const progress of this.#progress.values()) progress.probeLatencyMs = Infinity;
     this.#probe(this.#reads.startRound(nowMs));
   }
 
@@ -119,7 +123,7 @@ export class LeadershipConfirmation {
   onProbeResult(progress: PeerProgress, number: number): void {
     const sentMs = this.#reads.sentAt(number);
     if (sentMs === undefined) return;
-    progress.responseMs = this.#core.nowMs - sentMs;
+    progress.probeLatencyMs = this.#core.nowMs - sentMs;
     progress.ackedProbe = Math.max(progress.ackedProbe, number);
     // A voter with a different election timeout, or a C node, does not count towards the lease.
     if (progress.electionTimeoutMs === Math.round(this.#core.settings.electionTimeoutMs)) {
@@ -135,7 +139,7 @@ export class LeadershipConfirmation {
     if (this.#reads.oldestRound === undefined || core.commitIndex < this.#leader.firstIndex) return;
     const confirmed = this.#reads.complete(this.#otherVoters(), core.configurations.isVoter);
     for (const request of confirmed) core.emit({ kind: 'readFinished', request, confirmed: true });
-    if (confirmed.length > 0) this.#startRounds();
+    if (confirmed.length > 0) this.#startNextRound();
   }
 
   /** Ends leases for this term. Must be called before TimeoutNow is sent. */
@@ -148,7 +152,7 @@ export class LeadershipConfirmation {
     for (const request of this.#reads.drain()) this.#core.emit({ kind: 'readFinished', request, confirmed: false });
   }
 
-  #startRounds(): void {
+  #startNextRound(): void {
     const number = this.#reads.nextRound(this.#core.nowMs);
     if (number !== undefined) this.#probe(number);
   }
@@ -166,8 +170,8 @@ export class LeadershipConfirmation {
     const needed = majorityOf(others.length + own) - own;
     if (!this.#mustProbeAll) {
       if (!isStillFastest(this.#fastestVoters, others, needed)) {
-        const answering = others.filter(({ responseMs }) => responseMs < Infinity);
-        this.#fastestVoters = answering.sort((a, b) => a.responseMs - b.responseMs).slice(0, needed);
+        const answering = others.filter(({ probeLatencyMs }) => probeLatencyMs < Infinity);
+        this.#fastestVoters = answering.sort((a, b) => a.probeLatencyMs - b.probeLatencyMs).slice(0, needed);
       }
       if (this.#fastestVoters.length === needed) return this.#fastestVoters;
     }
@@ -183,7 +187,7 @@ export class LeadershipConfirmation {
     for (const { id, address } of core.configurations.voters) {
       if (id === core.id) continue;
       const progress = this.#progress.get(id);
-      others.push(progress?.isTrusted === true ? progress : new PeerProgress({ id, address }, 1));
+      others.push(progress?.countsForQuorum === true ? progress : new PeerProgress({ id, address }, 1));
     }
     return others;
   }

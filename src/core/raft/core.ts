@@ -21,7 +21,7 @@ import type { RaftLog } from './raft-log.ts';
 import type { Demotion } from './restoration.ts';
 import type {
   RaftEntry,
-  Index,
+  LogIndex,
   RaftOutput,
   RaftPeer,
   RaftErrorCode,
@@ -49,15 +49,15 @@ export class RaftState {
   nowMs = 0;
   role: RaftRole = 'follower';
   leader: RaftPeer | undefined = undefined;
-  commitIndex: Index;
-  storedIndex: Index;
+  commitIndex: LogIndex;
+  storedIndex: LogIndex;
   snapshot: SnapshotInfo | undefined;
   /**
    * The last entry that made a database smaller. C dqlite 1.11.1 cannot apply such an entry, so a member of that
    * version gets a snapshot instead of entries up to here (design rules, "Shrinking databases"). Starts at the loaded
    * snapshot's index, because any entry before it may have made a database smaller.
    */
-  lastShrinkIndex: Index;
+  lastShrinkIndex: LogIndex;
   /** Whether a log write has failed. Nothing is appended until writing works again. */
   storeFailed = false;
   /** The latest demotion of a voter that lost entries. Cleared once this node has tried to promote that member again. */
@@ -70,7 +70,7 @@ export class RaftState {
   #votedFor: ServerId | undefined;
   #isTermDirty = false;
   #pendingTermWrites = 0;
-  readonly #truncations = new Queue<Index>();
+  readonly #truncations = new Queue<LogIndex>();
   #outputs: RaftOutput[] = [];
   readonly #heldOutputs = new Queue<RaftOutput>();
 
@@ -252,7 +252,7 @@ export class RaftState {
     this.#emitWhenTermIsDurable({ kind: 'append', firstIndex, entries });
   }
 
-  truncate(firstIndex: Index): void {
+  truncate(firstIndex: LogIndex): void {
     assert(firstIndex > this.commitIndex, 'committed entries are never removed');
     this.#dropFrom(firstIndex);
     this.#truncations.push(firstIndex);
@@ -264,7 +264,7 @@ export class RaftState {
   }
 
   /** Sets the last durable index. Returns whether it has grown. */
-  onStored(index: Index): boolean {
+  onStored(index: LogIndex): boolean {
     let valid = index;
     // The host answers in order, so this write happened before the unanswered truncations removed part of it.
     for (const truncation of this.#truncations) valid = Math.min(valid, truncation - 1);
@@ -283,14 +283,14 @@ export class RaftState {
     if (this.log.lastIndex >= firstLost) this.#dropFrom(firstLost);
   }
 
-  #dropFrom(firstIndex: Index): void {
+  #dropFrom(firstIndex: LogIndex): void {
     this.log.truncate(firstIndex);
     this.lastShrinkIndex = Math.min(this.lastShrinkIndex, firstIndex - 1);
     this.storedIndex = Math.min(this.storedIndex, firstIndex - 1);
     if (this.configurations.truncate(firstIndex)) this.#configurationChanged();
   }
 
-  useConfiguration(index: Index, configuration: Configuration): void {
+  useConfiguration(index: LogIndex, configuration: Configuration): void {
     this.configurations.append(index, configuration);
     this.#configurationChanged();
   }
@@ -300,7 +300,7 @@ export class RaftState {
   }
 
   /** Commits the entries up to `index`. Returns whether a configuration is among them. */
-  commit(index: Index): boolean {
+  commit(index: LogIndex): boolean {
     assert(index > this.commitIndex && index <= this.storedIndex, `entry ${index} cannot be committed`);
     this.commitIndex = index;
     this.emit({ kind: 'commit', index });

@@ -253,7 +253,7 @@ export class Election {
   /** Returns whether to grant the vote. Adopts the candidate's higher term, except in a pre-vote or while a leader may be alive. */
   #decideVote(message: RequestVote): boolean {
     const core = this.#core;
-    if (!message.disruptLeader && this.#hasLeader(message)) return false;
+    if (!message.disruptLeader && this.#mayHaveLiveLeader(message)) return false;
     if (!message.preVote && message.term > core.term) this.#transitions.becomeFollower(message.term, undefined);
     // Do not check whether the candidate or this node is a voter. This node may lack the entry that made them voters,
     // and without its vote there might never be a leader (dissertation, section 4.1). A C node that is not a voter refuses.
@@ -264,7 +264,7 @@ export class Election {
   }
 
   /** Returns whether there may be a live leader that the candidate would replace. */
-  #hasLeader({ candidate, term }: RequestVote): boolean {
+  #mayHaveLiveLeader({ candidate, term }: RequestVote): boolean {
     const { role, leader, nowMs, settings } = this.#core;
     if (role === 'leader' || nowMs < this.#rejectVotesUntilMs) return true;
     const lastLeader = this.#lastLeader;

@@ -1,7 +1,7 @@
 /** Log entries, and the types of their index and term. */
 
 /** A log index. The first entry has index 1; 0 means "before the first entry". */
-export type Index = number;
+export type LogIndex = number;
 export type Term = number;
 /** The id of a cluster member, which is never 0. */
 export type ServerId = bigint;

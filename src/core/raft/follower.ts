@@ -10,12 +10,12 @@ import { decodeConfiguration, findServer, voters, type Configuration } from './c
 import type { RaftState, RoleTransitions } from './core.ts';
 import type { Election } from './election.ts';
 import type { AppendEntries, InstallSnapshot, ReadProbe } from './messages.ts';
-import type { RaftEntry, Index, RaftPeer, PeerSender, SnapshotInfo, Term } from './types.ts';
+import type { RaftEntry, LogIndex, RaftPeer, PeerSender, SnapshotInfo, Term } from './types.ts';
 
 /** A snapshot whose data is arriving. */
 interface SnapshotTransfer {
   readonly from: RaftPeer;
-  readonly index: Index;
+  readonly index: LogIndex;
   progressMs: number;
 }
 
@@ -37,15 +37,15 @@ export class Follower {
   readonly #election: Election;
   readonly #transitions: RoleTransitions;
   /** This node's log matches the leader's log up to this index. */
-  #matchIndex: Index = 0;
-  #leaderCommit: Index = 0;
+  #matchIndex: LogIndex = 0;
+  #leaderCommit: LogIndex = 0;
   /**
    * The commit index in the leader's last message, even if this node's log does not match the leader's yet. Undefined
    * after a liveness probe, which is the only heartbeat that a member gets while it waits for a snapshot.
    */
-  reportedCommit: Index | undefined = 0;
+  reportedCommit: LogIndex | undefined = 0;
   /** The last index of each AppendEntries that is not acknowledged yet, because its entries are not durable. */
-  #unacknowledged: Index[] = [];
+  #unacknowledged: LogIndex[] = [];
   #incomingSnapshot: SnapshotTransfer | undefined = undefined;
   #installingSnapshot: SnapshotInfo | undefined = undefined;
 
@@ -56,7 +56,7 @@ export class Follower {
   }
 
   /** The highest commit index in the AppendEntries messages accepted from the current leader; 0 if there were none. */
-  get leaderCommit(): Index {
+  get leaderCommit(): LogIndex {
     return this.#leaderCommit;
   }
 
@@ -74,7 +74,7 @@ export class Follower {
       return;
     }
     if (!core.mayBeMember(from) && !this.#verifyMembership(from, message)) return;
-    if (!this.#follow(from, message.term)) return;
+    if (!this.#tryFollow(from, message.term)) return;
     this.reportedCommit = message.commitIndex;
     if (this.#installingSnapshot !== undefined && message.entries.length > 0) return;
     const { previousIndex, entries } = message;
@@ -102,13 +102,13 @@ export class Follower {
    * Answers a leader of an earlier term, which steps down when it sees the higher term. The leader of another cluster
    * gets no response, because it must not step down.
    */
-  #rejectOldLeader(from: PeerSender, rejected: Index): void {
+  #rejectOldLeader(from: PeerSender, rejected: LogIndex): void {
     const core = this.#core;
     if (core.mayBeMember(from)) this.#sendResult(from, rejected, core.log.lastIndex);
   }
 
   /** Returns the highest index below the previous index where the log may match the leader's. */
-  #matchHint({ previousIndex, previousTerm }: AppendEntries): Index {
+  #matchHint({ previousIndex, previousTerm }: AppendEntries): LogIndex {
     const { log, commitIndex } = this.#core;
     return Math.max(log.lastIndexOfTerm(Math.min(previousIndex - 1, log.lastIndex), previousTerm), commitIndex);
   }
@@ -152,7 +152,7 @@ export class Follower {
         core.send(from, { kind: 'readProbeResult', term, number, lastIndex, features });
       return;
     }
-    if (term >= core.term && !this.#follow(from, term)) return;
+    if (term >= core.term && !this.#tryFollow(from, term)) return;
     if (number === 0 && term === core.term) this.reportedCommit = undefined;
     const { features, storedIndex } = core;
     core.send(from, { kind: 'readProbeResult', term: core.term, number, lastIndex: storedIndex, features });
@@ -187,7 +187,7 @@ export class Follower {
       }
       core.addVerifiedMember(from);
     }
-    if (!this.#follow(from, message.term) || this.#installingSnapshot !== undefined) return;
+    if (!this.#tryFollow(from, message.term) || this.#installingSnapshot !== undefined) return;
     if (this.#acknowledgeIfKnown(from, message)) return;
     if (core.storeFailed) {
       this.#sendResult(from, message.lastIndex, core.log.lastIndex);
@@ -255,7 +255,7 @@ export class Follower {
   }
 
   /** Follows the sender if it can be the leader of `term`. Returns whether it can. */
-  #follow(from: RaftPeer, term: Term): boolean {
+  #tryFollow(from: RaftPeer, term: Term): boolean {
     const core = this.#core;
     if (term === core.term && core.role === 'leader') {
       this.#reportViolation(from, `it claims to be the leader in term ${term}, but this node is the leader`);
@@ -274,7 +274,7 @@ export class Follower {
     return true;
   }
 
-  #logMatches(index: Index, term: Term): boolean {
+  #logMatches(index: LogIndex, term: Term): boolean {
     const { log, commitIndex } = this.#core;
     if (index > log.lastIndex) return false;
     // Entries that are no longer in the log were committed, so they match.
@@ -310,10 +310,10 @@ export class Follower {
 
   #configurationsIn(
     from: RaftPeer,
-    firstIndex: Index,
+    firstIndex: LogIndex,
     entries: readonly RaftEntry[],
-  ): { readonly at: Index; readonly configuration: Configuration }[] | undefined {
-    const found: { at: Index; configuration: Configuration }[] = [];
+  ): { readonly at: LogIndex; readonly configuration: Configuration }[] | undefined {
+    const found: { at: LogIndex; configuration: Configuration }[] = [];
     for (const [position, { type, data }] of entries.entries()) {
       if (type !== 'change') continue;
       const at = firstIndex + position;
@@ -339,7 +339,7 @@ export class Follower {
     if (this.#installingSnapshot !== undefined) return;
     const index = Math.min(this.#leaderCommit, this.#matchIndex, core.storedIndex);
     if (index > core.commitIndex) core.commit(index);
-    if (index > 0 && index === this.#leaderCommit) core.witness.caughtUp();
+    if (index > 0 && index === this.#leaderCommit) core.witness.markCaughtUp();
   }
 
   /** Returns whether this node has the last entry of the snapshot already. */
@@ -358,7 +358,7 @@ export class Follower {
     return true;
   }
 
-  #sendResult(to: RaftPeer, rejected: Index, lastIndex: Index): void {
+  #sendResult(to: RaftPeer, rejected: LogIndex, lastIndex: LogIndex): void {
     const { term, features } = this.#core;
     this.#core.send(to, { kind: 'appendEntriesResult', term, rejected, lastIndex, features });
   }

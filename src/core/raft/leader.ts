@@ -24,7 +24,7 @@ import { encodeDemotion, nextVoterRestoreChange } from './restoration.ts';
 import type {
   MembershipChange,
   RaftEntry,
-  Index,
+  LogIndex,
   RaftPeer,
   ProposedEntry,
   RaftErrorCode,
@@ -41,7 +41,7 @@ interface LeadershipTransfer {
   readonly request: RequestId;
   readonly target: ServerId;
   readonly startMs: number;
-  isSent: boolean;
+  isTimeoutNowSent: boolean;
 }
 
 const BARRIER_DATA = new Uint8Array(8);
@@ -53,7 +53,7 @@ export class Leader {
   readonly #transitions: RoleTransitions;
   readonly #replicator: LogReplicator;
   /** The index of the barrier, the first entry of this term. `#leadWithoutBarrier` sets it to the last index instead. */
-  firstIndex: Index;
+  firstIndex: LogIndex;
   readonly confirmation: LeadershipConfirmation;
   readonly #progress = new Map<ServerId, PeerProgress>();
   /** What all members support. The object is replaced whenever the members or their feature words change. */
@@ -101,12 +101,13 @@ export class Leader {
 
   /** Whether a member that asked for commit announcements has not been sent the latest commit index. */
   get hasUnannouncedCommit(): boolean {
-    for (const progress of this.#progress.values()) if (progress.isMissingCommit(this.#core.commitIndex)) return true;
+    for (const progress of this.#progress.values())
+      if (progress.needsCommitAnnounced(this.#core.commitIndex)) return true;
     return false;
   }
 
   /** Whether a member that receives the log has not acknowledged this entry. */
-  isMissingOnMember(index: Index): boolean {
+  isMissingOnMember(index: LogIndex): boolean {
     for (const { match } of this.#progress.values()) if (match < index) return true;
     return false;
   }
@@ -116,8 +117,8 @@ export class Leader {
   }
 
   /** The oldest entry that a member will need after the snapshot that it is receiving. */
-  get oldestNeededIndex(): Index | undefined {
-    let oldest: Index | undefined;
+  get oldestNeededIndex(): LogIndex | undefined {
+    let oldest: LogIndex | undefined;
     for (const { state, snapshotIndex } of this.#progress.values()) {
       if (state === 'snapshot') oldest = Math.min(oldest ?? Infinity, snapshotIndex + 1);
     }
@@ -217,7 +218,7 @@ export class Leader {
     this.confirmation.onProbeResult(progress, message.number);
   }
 
-  announceCommit(index: Index): void {
+  announceCommit(index: LogIndex): void {
     for (const progress of this.#progress.values()) this.#replicator.announceCommit(progress, index);
   }
 
@@ -226,7 +227,7 @@ export class Leader {
     if (progress !== undefined) this.#replicator.onUnreachable(progress);
   }
 
-  entriesRead(peer: ServerId, firstIndex: Index, entries: readonly RaftEntry[]): void {
+  entriesRead(peer: ServerId, firstIndex: LogIndex, entries: readonly RaftEntry[]): void {
     const progress = this.#progress.get(peer);
     if (progress !== undefined) this.#replicator.entriesRead(progress, firstIndex, entries);
   }
@@ -300,7 +301,7 @@ export class Leader {
       core.finishRequest(request, target === 0n ? 'notFound' : 'badId');
       return;
     }
-    this.#transfer = { request, target: chosen.peer.id, startMs: core.nowMs, isSent: false };
+    this.#transfer = { request, target: chosen.peer.id, startMs: core.nowMs, isTimeoutNowSent: false };
     this.#checkTransfer();
   }
 
@@ -339,7 +340,7 @@ export class Leader {
     this.#endPromotion('notLeader');
     // The next leader may still commit the change, so its outcome is unknown.
     if (this.#changeRequest !== undefined) core.finishRequest(this.#changeRequest, 'leadershipLost');
-    if (this.#transfer?.isSent === true) core.finishTransferOnNewLeader(this.#transfer.request);
+    if (this.#transfer?.isTimeoutNowSent === true) core.finishTransferOnNewLeader(this.#transfer.request);
     else if (this.#transfer !== undefined) core.finishRequest(this.#transfer.request, 'leadershipLost');
   }
 
@@ -408,7 +409,7 @@ export class Leader {
   #recordReply(from: RaftPeer, features: bigint | undefined): PeerProgress | undefined {
     const progress = this.#progress.get(from.id);
     if (progress === undefined) return undefined;
-    progress.isActive = true;
+    progress.isRecentlyActive = true;
     progress.lastReplyMs = this.#core.nowMs;
     if (progress.recordFeatures(features)) this.#updateCapabilities();
     return progress;
@@ -424,10 +425,10 @@ export class Leader {
     const { voters } = core.configurations;
     const isActive = ({ id }: RaftServer): boolean => {
       const progress = this.#progress.get(id);
-      return id === core.id || (progress?.isActive === true && progress.isTrusted);
+      return id === core.id || (progress?.isRecentlyActive === true && progress.countsForQuorum);
     };
     const active = voters.filter(isActive).length;
-    for (const progress of this.#progress.values()) progress.isActive = false;
+    for (const progress of this.#progress.values()) progress.isRecentlyActive = false;
     if (active >= majorityOf(voters.length)) return true;
     this.#transitions.becomeFollower(core.term, undefined);
     return false;
@@ -438,7 +439,7 @@ export class Leader {
     const index = Math.min(this.#quorumIndex(), core.storedIndex);
     if (index <= core.commitIndex || core.log.termAt(index) !== core.term) return;
     const isChanged = core.commit(index);
-    core.witness.caughtUp();
+    core.witness.markCaughtUp();
     if (isChanged) this.#changeCommitted();
     if (core.role !== 'leader') return;
     this.confirmation.completeConfirmedReads();
@@ -449,14 +450,14 @@ export class Leader {
   }
 
   /** Returns the highest index that a majority of the voters has stored. */
-  #quorumIndex(): Index {
+  #quorumIndex(): LogIndex {
     const core = this.#core;
     if (core.configurations.isOnlyVoter) return core.storedIndex;
     return reachedByMajority(
       core.configurations.voters.map(({ id }) => {
         const progress = this.#progress.get(id);
         if (id === core.id) return core.storedIndex;
-        return progress?.isTrusted === true ? progress.match : 0;
+        return progress?.countsForQuorum === true ? progress.match : 0;
       }),
     );
   }
@@ -512,7 +513,7 @@ export class Leader {
   #chooseSuccessor(): PeerProgress | undefined {
     const core = this.#core;
     const candidates = core.configurations.voters.flatMap(({ id }) => this.#progress.get(id) ?? []);
-    const active = candidates.filter(({ isActive, isTrusted }) => isActive && isTrusted);
+    const active = candidates.filter(({ isRecentlyActive, countsForQuorum }) => isRecentlyActive && countsForQuorum);
     const healthy = active.filter(({ isDamaged }) => !isDamaged);
     let best: PeerProgress | undefined;
     for (const progress of [healthy, active].find(({ length }) => length > 0) ?? candidates) {
@@ -524,11 +525,11 @@ export class Leader {
   #checkTransfer(): void {
     const core = this.#core;
     const transfer = this.#transfer;
-    if (transfer === undefined || transfer.isSent || core.role !== 'leader') return;
+    if (transfer === undefined || transfer.isTimeoutNowSent || core.role !== 'leader') return;
     const progress = this.#progress.get(transfer.target);
     const { lastIndex } = core.log;
     if (progress?.match !== lastIndex || core.commitIndex !== lastIndex) return;
-    transfer.isSent = true;
+    transfer.isTimeoutNowSent = true;
     this.#sendTimeoutNow(progress);
   }
 

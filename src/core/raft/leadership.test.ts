@@ -299,7 +299,7 @@ test('the leader keeps applied entries in memory only while a member still needs
   const { lastIndex } = raft.log;
   const keptAfter = (member: number, match: number): number => {
     single.acknowledge(member, match, OURS);
-    while (raft.releaseData(raft.commitIndex) !== undefined);
+    while (raft.evictOldestData(raft.commitIndex) !== undefined);
     return lastIndex - raft.log.firstCachedIndex + 1;
   };
   single.step({ kind: 'stored', index: lastIndex });

@@ -9,10 +9,10 @@ import {
   type Configuration,
   type RaftServer,
 } from './configuration.ts';
-import type { MembershipChange, Index, RaftPeer, RaftErrorCode, ServerId } from './types.ts';
+import type { MembershipChange, LogIndex, RaftPeer, RaftErrorCode, ServerId } from './types.ts';
 
 interface IndexedConfiguration {
-  readonly index: Index;
+  readonly index: LogIndex;
   readonly configuration: Configuration;
 }
 
@@ -31,7 +31,7 @@ export class Configurations {
   isVoter = false;
   isOnlyVoter = false;
 
-  constructor(self: ServerId, committed: Configuration | undefined, committedIndex: Index) {
+  constructor(self: ServerId, committed: Configuration | undefined, committedIndex: LogIndex) {
     this.#self = self;
     this.#committed = { index: committedIndex, configuration: committed ?? { servers: [] } };
     this.#update();
@@ -41,7 +41,7 @@ export class Configurations {
     return (this.#uncommitted.at(-1) ?? this.#committed).configuration;
   }
 
-  get currentIndex(): Index {
+  get currentIndex(): LogIndex {
     return (this.#uncommitted.at(-1) ?? this.#committed).index;
   }
 
@@ -49,7 +49,7 @@ export class Configurations {
     return this.#committed.configuration;
   }
 
-  get committedIndex(): Index {
+  get committedIndex(): LogIndex {
     return this.#committed.index;
   }
 
@@ -91,13 +91,13 @@ export class Configurations {
     return true;
   }
 
-  append(index: Index, configuration: Configuration): void {
+  append(index: LogIndex, configuration: Configuration): void {
     this.#uncommitted.push({ index, configuration });
     this.#update();
   }
 
   /** Records that entries up to `index` are committed. Returns whether there was a configuration among them. */
-  commit(index: Index): boolean {
+  commit(index: LogIndex): boolean {
     let isCommitted = false;
     for (let first = this.#uncommitted[0]; first !== undefined && first.index <= index; first = this.#uncommitted[0]) {
       this.#committed = first;
@@ -108,7 +108,7 @@ export class Configurations {
   }
 
   /** Removes the configurations from `index` on. Returns whether the current configuration changed. */
-  truncate(index: Index): boolean {
+  truncate(index: LogIndex): boolean {
     const count = this.#uncommitted.length;
     this.#uncommitted = this.#uncommitted.filter(entry => entry.index < index);
     this.#update();
@@ -116,7 +116,7 @@ export class Configurations {
   }
 
   /** Replaces all configurations with the configuration of a snapshot. */
-  reset(configuration: Configuration, index: Index): void {
+  reset(configuration: Configuration, index: LogIndex): void {
     this.#committed = { index, configuration };
     this.#uncommitted = [];
     this.#update();

@@ -5,18 +5,18 @@
 
 import { voters } from './configuration.ts';
 import type { RaftMessage } from './messages.ts';
-import type { Index, RaftPeer, Term } from './types.ts';
+import type { LogIndex, RaftPeer, Term } from './types.ts';
 
 /** How far a message's term may be ahead of this node's term. At one election per second, this gap takes half a year. */
-const MAX_TERM_LEAP = 2 ** 24;
+const MAX_TERM_GAP = 2 ** 24;
 /** The highest term that a node accepts while its own term is still 0. */
 const MAX_FIRST_TERM = 2 ** 52;
 /** The highest index at which a snapshot may end. At a million entries per second, reaching it takes nine years. */
-const MAX_INDEX: Index = 2 ** 48;
+const MAX_INDEX: LogIndex = 2 ** 48;
 
 /** Returns why the message must be rejected; undefined if it may be handled. `term` is this node's current term. */
 export function messageError(from: RaftPeer, message: RaftMessage, term: Term): string | undefined {
-  if (message.term > (term === 0 ? MAX_FIRST_TERM : term + MAX_TERM_LEAP)) {
+  if (message.term > (term === 0 ? MAX_FIRST_TERM : term + MAX_TERM_GAP)) {
     return `its term ${message.term} is too far from this node's term ${term}`;
   }
   switch (message.kind) {

@@ -4,7 +4,7 @@
  */
 
 import type { Configuration } from './configuration.ts';
-import type { RaftEntry, Index, ServerId, Term } from './entry.ts';
+import type { RaftEntry, LogIndex, ServerId, Term } from './entry.ts';
 
 /** A candidate sends this to every other voter (Raft paper, figure 2). */
 export interface RequestVote {
@@ -12,7 +12,7 @@ export interface RequestVote {
   /** The candidate's term; in a pre-vote the term that it would have after an election. */
   readonly term: Term;
   readonly candidate: ServerId;
-  readonly lastIndex: Index;
+  readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
   /** The current leader asked for this election, so voters must not refuse because they have a leader. */
   readonly disruptLeader: boolean;
@@ -34,10 +34,10 @@ export interface AppendEntries {
   readonly kind: 'appendEntries';
   readonly term: Term;
   /** The index of the entry before `entries`; 0 if there is none. */
-  readonly previousIndex: Index;
+  readonly previousIndex: LogIndex;
   readonly previousTerm: Term;
   /** The leader's commit index, which may be higher than the receiver's last index. */
-  readonly commitIndex: Index;
+  readonly commitIndex: LogIndex;
   readonly entries: readonly RaftEntry[];
 }
 
@@ -45,12 +45,12 @@ export interface AppendEntriesResult {
   readonly kind: 'appendEntriesResult';
   readonly term: Term;
   /** 0 if the message was accepted. Otherwise the rejected message's previous index, or the rejected snapshot's last index. */
-  readonly rejected: Index;
+  readonly rejected: LogIndex;
   /**
    * If accepted: the last durable index. dqlite-node counts only entries that it has compared with the leader's log; C
    * members do not (raft and disk spec section 6.6). If rejected: the highest index where the logs may still match.
    */
-  readonly lastIndex: Index;
+  readonly lastIndex: LogIndex;
   /** The sender's feature word (see `features.ts`). Undefined in the 24-byte form, which only C dqlite 1.11.1 sends. */
   readonly features: bigint | undefined;
 }
@@ -70,7 +70,7 @@ export interface ReadProbeResult {
   readonly kind: 'readProbeResult';
   readonly term: Term;
   readonly number: number;
-  readonly lastIndex: Index;
+  readonly lastIndex: LogIndex;
   readonly features: bigint | undefined;
 }
 
@@ -79,10 +79,10 @@ export interface InstallSnapshot {
   readonly kind: 'installSnapshot';
   readonly term: Term;
   /** The last entry that the snapshot covers. */
-  readonly lastIndex: Index;
+  readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
   /** The configuration that was committed at `lastIndex`, and its index. */
-  readonly configurationIndex: Index;
+  readonly configurationIndex: LogIndex;
   readonly configuration: Configuration;
 }
 
@@ -90,7 +90,7 @@ export interface InstallSnapshot {
 export interface TimeoutNow {
   readonly kind: 'timeoutNow';
   readonly term: Term;
-  readonly lastIndex: Index;
+  readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
 }
 

@@ -3,26 +3,26 @@
 import { MIB } from '../../base/lib/bytes.ts';
 import type { Configuration } from './configuration.ts';
 import type { RaftLog } from './raft-log.ts';
-import type { Index, ServerId, Term } from './types.ts';
+import type { LogIndex, ServerId, Term } from './types.ts';
 
 /** The state on disk, from which a new core starts. */
 export interface LoadedState {
   readonly term: Term;
   readonly votedFor: ServerId | undefined;
   /** Index and term of the last snapshot; 0 and 0 without one. */
-  readonly snapshotIndex: Index;
+  readonly snapshotIndex: LogIndex;
   readonly snapshotTerm: Term;
   /** The configuration in that snapshot and where it was committed; undefined and 0 without one. */
   readonly snapshotConfiguration?: Configuration | undefined;
-  readonly snapshotConfigurationIndex?: Index;
+  readonly snapshotConfigurationIndex?: LogIndex;
   /** The entries on disk. The first one is at snapshotIndex + 1 or earlier. */
   readonly log: RaftLog;
   /** The newest configuration known to be committed, and its index; undefined in a new directory. */
   readonly committedConfiguration: Configuration | undefined;
-  readonly committedConfigurationIndex: Index;
+  readonly committedConfigurationIndex: LogIndex;
   /** A later configuration in the log, which may be uncommitted. */
   readonly uncommittedConfiguration: Configuration | undefined;
-  readonly uncommittedConfigurationIndex: Index;
+  readonly uncommittedConfigurationIndex: LogIndex;
 }
 
 export interface RaftOptions {
@@ -57,7 +57,7 @@ export interface RaftOptions {
    */
   readonly mayOweLease?: boolean;
   /** The index of the configuration that this node was last bound to (see `witness.ts`). The default, 0, means none. */
-  readonly witnessIndex?: Index;
+  readonly witnessIndex?: LogIndex;
   /** Returns whether a command is a transaction part, which some members cannot apply (design rules, "Large transactions"). */
   readonly isPart?: (data: Uint8Array) => boolean;
   /** Returns whether a command is a fork, which some members cannot apply (design rules, "Forks"). */

@@ -24,21 +24,21 @@ import {
   isDamaged,
   wantsCommitAnnouncements,
 } from './features.ts';
-import type { Index, RaftPeer } from './types.ts';
+import type { LogIndex, RaftPeer } from './types.ts';
 
 /** Base delay before a failed snapshot is resent. It doubles with each failure, because a snapshot sends all databases. */
 const SNAPSHOT_PAUSE_MS = 1000;
 const MAX_SNAPSHOT_PAUSE_MS = 600_000;
 
 interface InflightMessage {
-  readonly lastIndex: Index;
+  readonly lastIndex: LogIndex;
   readonly bytes: number;
 }
 
 /** A message that a C member has not answered yet. An acknowledgement of it proves that the logs match up to `lastIndex`. */
 interface UnackedMessage {
-  readonly previousIndex: Index;
-  readonly lastIndex: Index;
+  readonly previousIndex: LogIndex;
+  readonly lastIndex: LogIndex;
 }
 
 /**
@@ -55,20 +55,20 @@ export class PeerProgress {
   readonly peer: RaftPeer;
   state: 'probe' | 'pipeline' | 'snapshot' = 'probe';
   /** The match index: the member has all entries up to here on its disk. */
-  match: Index = 0;
+  match: LogIndex = 0;
   /** The next index: the entry to send next. */
-  next: Index;
+  next: LogIndex;
   /** In the probe state: send no entries before the member answers or the next heartbeat is due. */
   isProbePaused = false;
   /** Whether the host is reading entries from disk for this member. */
   isReadingFromDisk = false;
   lastSentMs: number = -Infinity;
   /** Whether the member has replied since the last quorum check. */
-  isActive = false;
+  isRecentlyActive = false;
   /** When the member last replied, or when this leader began to replicate to it. */
   lastReplyMs: number = -Infinity;
   /** How long the member took to answer its last read probe; Infinity if the response is overdue or no probe was sent. */
-  responseMs: number = Infinity;
+  probeLatencyMs: number = Infinity;
   /** The number of the newest read probe that the member has answered. */
   ackedProbe = 0;
   /** When the probe `ackedProbe` was sent; -Infinity if the member does not count towards the lease. */
@@ -77,7 +77,7 @@ export class PeerProgress {
    * The last index of the snapshot that the member is receiving, and the deadline for its acknowledgement. The deadline is
    * Infinity until the whole snapshot is sent.
    */
-  snapshotIndex: Index = 0;
+  snapshotIndex: LogIndex = 0;
   snapshotDeadlineMs: number = Infinity;
   /** How many snapshots in a row the member has not installed, and when the next one may be sent. */
   failedSnapshots = 0;
@@ -92,7 +92,7 @@ export class PeerProgress {
   /** Whether the member runs C dqlite 1.11.1, whose results have 24 bytes; undefined before the first result. */
   isLegacyVersion: boolean | undefined = undefined;
   /** Entries up to this index may shrink a database: earlier leaders appended them before this member received the log. */
-  maybeShrunkIndex: Index = 0;
+  maybeShrunkIndex: LogIndex = 0;
   /** Whether the member can apply parts of transactions, and forks; undefined before the first reply. */
   acceptsParts: boolean | undefined = undefined;
   acceptsForks: boolean | undefined = undefined;
@@ -105,17 +105,17 @@ export class PeerProgress {
   /** Whether the member wants each commit announced immediately, because clients read its local replica. */
   wantsCommitAnnouncements = false;
   /** The commit index in the last message to the member. */
-  announcedCommit: Index = 0;
+  announcedCommit: LogIndex = 0;
   /** The last entry that was not sent to this member, because it is a part of a transaction. */
-  withheldPart: Index = 0;
+  withheldPart: LogIndex = 0;
   /** The last entry that was not sent to this member, because it is a fork. */
-  withheldFork: Index = 0;
+  withheldFork: LogIndex = 0;
   /** Whether the member has reported that its databases are damaged. */
   isDamaged = false;
   /** Whether a snapshot for the member may omit the pages that databases share. */
   acceptsSharedPages = false;
   /** To repair the member, the leader sends a snapshot instead of the entries up to this index (see `repair.ts`). */
-  repairIndex: Index = 0;
+  repairIndex: LogIndex = 0;
   /** During a repair, the deadline for the snapshot transfer to start. Otherwise, the earliest time for the next repair. */
   repairDeadlineMs: number = -Infinity;
   /** The number of snapshots that have failed to repair the current damage. */
@@ -128,13 +128,13 @@ export class PeerProgress {
   #inflightBytes = 0;
   #unacked: UnackedMessage[] = [];
 
-  constructor(peer: RaftPeer, next: Index) {
+  constructor(peer: RaftPeer, next: LogIndex) {
     this.peer = peer;
     this.next = next;
   }
 
   /** Returns whether the member wants commit announcements and has not been sent this commit index yet. */
-  isMissingCommit(index: Index): boolean {
+  needsCommitAnnounced(index: LogIndex): boolean {
     return this.wantsCommitAnnouncements && this.state === 'pipeline' && this.announcedCommit < index;
   }
 
@@ -142,7 +142,7 @@ export class PeerProgress {
    * Whether the member's responses count towards a majority. False while the member rejects entries that it had acknowledged,
    * because it may have forgotten its term and vote too.
    */
-  get isTrusted(): boolean {
+  get countsForQuorum(): boolean {
     return this.rejectionsOfAckedEntry === 0;
   }
 
@@ -155,7 +155,7 @@ export class PeerProgress {
    * The index at which replication resumes. While probing, this is `next`: a new leader has no match index for a member
    * that is down, and resuming at index 1 would force a snapshot.
    */
-  get resumeIndex(): Index {
+  get resumeIndex(): LogIndex {
     return this.state === 'probe' ? this.next : this.match + 1;
   }
 
@@ -168,7 +168,7 @@ export class PeerProgress {
   }
 
   /** Whether the member may acknowledge entries that it has not compared with this leader's log. */
-  mayOverstateMatch(barrierIndex: Index): boolean {
+  mayOverstateMatch(barrierIndex: LogIndex): boolean {
     return this.electionTimeoutMs === undefined && this.match < barrierIndex;
   }
 
@@ -191,7 +191,7 @@ export class PeerProgress {
     return true;
   }
 
-  enterProbeState(next: Index): void {
+  enterProbeState(next: LogIndex): void {
     this.state = 'probe';
     this.next = Math.max(next, this.match + 1);
     this.isProbePaused = false;
@@ -214,7 +214,7 @@ export class PeerProgress {
     this.enterProbeState(this.match + 1);
   }
 
-  startSnapshot(index: Index): void {
+  startSnapshot(index: LogIndex): void {
     this.state = 'snapshot';
     this.snapshotIndex = index;
     this.snapshotDeadlineMs = Infinity;
@@ -224,7 +224,7 @@ export class PeerProgress {
   }
 
   /** Records that an AppendEntries with `count` entries was sent. */
-  recordSent(previousIndex: Index, count: number, bytes: number, barrierIndex: Index): void {
+  recordSent(previousIndex: LogIndex, count: number, bytes: number, barrierIndex: LogIndex): void {
     const lastIndex = previousIndex + count;
     if (this.mayOverstateMatch(barrierIndex)) this.#addUnacked({ previousIndex, lastIndex });
     if (this.state === 'probe') this.isProbePaused = true;
@@ -241,7 +241,7 @@ export class PeerProgress {
   }
 
   /** Matches an acknowledgement to the message that it answers. Returns the highest index at which the logs are proven to match. */
-  verifiedMatchIndex(lastIndex: Index, barrierIndex: Index): Index {
+  verifiedMatchIndex(lastIndex: LogIndex, barrierIndex: LogIndex): LogIndex {
     if (!this.mayOverstateMatch(barrierIndex)) {
       if (this.#unacked.length > 0) this.#unacked = [];
       return lastIndex;
@@ -250,7 +250,7 @@ export class PeerProgress {
     return message === undefined ? this.match : Math.min(lastIndex, message.lastIndex);
   }
 
-  recordAck(index: Index): void {
+  recordAck(index: LogIndex): void {
     this.match = index;
     this.next = Math.max(this.next, index + 1);
     for (let first = this.#inflight.peek(); first !== undefined && first.lastIndex <= index;) {
@@ -261,7 +261,7 @@ export class PeerProgress {
   }
 
   /** Notes the rejection of a message with this previous index. */
-  recordRejection(previousIndex: Index): void {
+  recordRejection(previousIndex: LogIndex): void {
     const position = this.#unacked.findIndex(message => message.previousIndex === previousIndex);
     if (position !== -1) this.#unacked.splice(position, 1);
   }

@@ -4,7 +4,7 @@
  * round takes less than an election timeout, or once it has the whole log.
  */
 
-import type { Index, RequestId, ServerId } from './types.ts';
+import type { LogIndex, RequestId, ServerId } from './types.ts';
 
 /** The round limits match those of C dqlite. */
 const MAX_ROUNDS = 100;
@@ -20,10 +20,10 @@ export class Promotion {
   readonly request: RequestId;
   readonly #electionTimeoutMs: number;
   #round = 1;
-  #targetIndex: Index;
+  #targetIndex: LogIndex;
   #startMs: number;
 
-  constructor(server: ServerId, request: RequestId, targetIndex: Index, nowMs: number, electionTimeoutMs: number) {
+  constructor(server: ServerId, request: RequestId, targetIndex: LogIndex, nowMs: number, electionTimeoutMs: number) {
     this.server = server;
     this.request = request;
     this.#targetIndex = targetIndex;
@@ -32,7 +32,7 @@ export class Promotion {
   }
 
   /** Records the server's new match index, which may end the round. Returns whether the server has caught up. */
-  recordProgress(match: Index, lastIndex: Index, nowMs: number): boolean {
+  recordProgress(match: LogIndex, lastIndex: LogIndex, nowMs: number): boolean {
     if (match < this.#targetIndex) return false;
     if (match === lastIndex || nowMs - this.#startMs < this.#electionTimeoutMs) return true;
     this.#round++;

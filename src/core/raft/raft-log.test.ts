@@ -72,7 +72,7 @@ class Model {
       case 'forget': {
         const oldest = this.entries.find(({ isHere }) => isHere);
         if (oldest !== undefined) oldest.isHere = false;
-        assert.equal(log.forgetOldestData(), oldest?.entry);
+        assert.equal(log.evictOldestData(), oldest?.entry);
         return;
       }
       case 'reset':

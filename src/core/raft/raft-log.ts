@@ -1,6 +1,6 @@
 /**
  * The log as the core needs it in memory: the term of every entry on disk, and the newest entries with their data, to
- * send and apply them. The owner limits the data with `forgetOldestData`; older entries are read from the disk.
+ * send and apply them. The owner limits the data with `evictOldestData`; older entries are read from the disk.
  *
  * 1. Entries firstIndex .. lastIndex are in the log. Terms may decrease (raft and disk spec section 4.1: recovery
  *    appends an entry of term 1).
@@ -9,40 +9,40 @@
 
 import { assert } from '../../base/lib/assert.ts';
 import { Queue } from '../../base/lib/queue.ts';
-import type { RaftEntry, Index, Term } from './types.ts';
+import type { RaftEntry, LogIndex, Term } from './types.ts';
 
 /** Consecutive entries with the same term. */
 interface TermRun {
-  readonly firstIndex: Index;
+  readonly firstIndex: LogIndex;
   readonly term: Term;
 }
 
 export class RaftLog {
-  #firstIndex: Index;
-  #lastIndex: Index;
+  #firstIndex: LogIndex;
+  #lastIndex: LogIndex;
   /** The term of the entry before the first one; 0 if it is unknown or there is none. */
   #previousTerm: Term;
-  readonly #runs: TermRun[] = [];
+  readonly #termRuns: TermRun[] = [];
   readonly #entries = new Queue<RaftEntry>();
   #dataBytes = 0;
 
   /** Creates an empty log that continues after `previousIndex`. */
-  constructor(previousIndex: Index, previousTerm: Term) {
+  constructor(previousIndex: LogIndex, previousTerm: Term) {
     this.#firstIndex = previousIndex + 1;
     this.#lastIndex = previousIndex;
     this.#previousTerm = previousTerm;
   }
 
-  get firstIndex(): Index {
+  get firstIndex(): LogIndex {
     return this.#firstIndex;
   }
 
-  get lastIndex(): Index {
+  get lastIndex(): LogIndex {
     return this.#lastIndex;
   }
 
   get lastTerm(): Term {
-    return this.#runs[this.#runs.length - 1]?.term ?? this.#previousTerm;
+    return this.#termRuns[this.#termRuns.length - 1]?.term ?? this.#previousTerm;
   }
 
   /** Bytes of entry data in memory. */
@@ -51,23 +51,23 @@ export class RaftLog {
   }
 
   /** The oldest entry whose data is in memory; lastIndex + 1 if there is none. */
-  get firstCachedIndex(): Index {
+  get firstCachedIndex(): LogIndex {
     return this.#lastIndex + 1 - this.#entries.length;
   }
 
   /** Returns the term of an entry from `firstIndex - 1` to `lastIndex`; undefined if the term is not known. */
-  termAt(index: Index): Term | undefined {
+  termAt(index: LogIndex): Term | undefined {
     // After a restart, the term of the entry before `firstIndex` is known only if a snapshot ends at that entry.
     if (index === this.#firstIndex - 1) return index > 0 && this.#previousTerm === 0 ? undefined : this.#previousTerm;
     if (index < this.#firstIndex || index > this.#lastIndex) return undefined;
     let low = 0;
-    let high = this.#runs.length - 1;
+    let high = this.#termRuns.length - 1;
     while (low < high) {
       const middle = (low + high + 1) >> 1;
-      if (this.#runs[middle]!.firstIndex <= index) low = middle;
+      if (this.#termRuns[middle]!.firstIndex <= index) low = middle;
       else high = middle - 1;
     }
-    return this.#runs[low]!.term;
+    return this.#termRuns[low]!.term;
   }
 
   append(entry: RaftEntry): void {
@@ -83,31 +83,31 @@ export class RaftLog {
   }
 
   /** Returns an entry with its data; undefined if that is not in memory. */
-  entryAt(index: Index): RaftEntry | undefined {
+  entryAt(index: LogIndex): RaftEntry | undefined {
     const position = index - this.firstCachedIndex;
     return position < 0 ? undefined : this.#entries.at(position);
   }
 
   /** Removes the entries from `index` on. */
-  truncate(index: Index): void {
+  truncate(index: LogIndex): void {
     assert(index >= this.#firstIndex, 'cannot truncate into a snapshot');
     while (this.#lastIndex >= index) {
       const entry = this.#entries.pop();
       if (entry !== undefined) this.#dataBytes -= entry.data.length;
       this.#lastIndex--;
-      if (this.#runs[this.#runs.length - 1]!.firstIndex > this.#lastIndex) this.#runs.pop();
+      if (this.#termRuns[this.#termRuns.length - 1]!.firstIndex > this.#lastIndex) this.#termRuns.pop();
     }
   }
 
   /** Drops the data of the oldest entry in memory, and returns that entry. */
-  forgetOldestData(): RaftEntry | undefined {
+  evictOldestData(): RaftEntry | undefined {
     const entry = this.#entries.shift();
     if (entry !== undefined) this.#dataBytes -= entry.data.length;
     return entry;
   }
 
   /** Returns entries from `first` on: at least one, then as many as fit in `maxBytes`. Their data must be in memory. */
-  slice(first: Index, maxBytes: number): RaftEntry[] {
+  slice(first: LogIndex, maxBytes: number): RaftEntry[] {
     const entries: RaftEntry[] = [];
     let bytes = 0;
     for (let index = first; index <= this.#lastIndex; index++) {
@@ -121,41 +121,42 @@ export class RaftLog {
   }
 
   /** Returns the last index up to `index` whose term is at most `term`. No later entry can match a log that has `term` at `index`. */
-  lastIndexOfTerm(index: Index, term: Term): Index {
-    for (let i = this.#runs.length - 1; i >= 0; i--) {
-      const run = this.#runs[i]!;
-      const last = (this.#runs[i + 1]?.firstIndex ?? this.#lastIndex + 1) - 1;
+  lastIndexOfTerm(index: LogIndex, term: Term): LogIndex {
+    for (let i = this.#termRuns.length - 1; i >= 0; i--) {
+      const run = this.#termRuns[i]!;
+      const last = (this.#termRuns[i + 1]?.firstIndex ?? this.#lastIndex + 1) - 1;
       if (run.firstIndex <= index && run.term <= term) return Math.min(last, index);
     }
     return Math.min(this.#firstIndex - 1, index);
   }
 
   /** Forgets the entries before `firstIndex`, which a snapshot covers and which are no longer on disk. */
-  compact(firstIndex: Index): void {
+  compact(firstIndex: LogIndex): void {
     if (firstIndex <= this.#firstIndex) return;
     assert(firstIndex <= this.#lastIndex + 1, 'only entries of the log can be dropped');
     const previousTerm = this.termAt(firstIndex - 1)!;
-    while (this.firstCachedIndex < firstIndex && this.forgetOldestData() !== undefined);
+    while (this.firstCachedIndex < firstIndex && this.evictOldestData() !== undefined);
     let kept = 0;
-    while (kept + 1 < this.#runs.length && this.#runs[kept + 1]!.firstIndex <= firstIndex) kept++;
-    this.#runs.splice(0, kept);
-    if (firstIndex > this.#lastIndex) this.#runs.length = 0;
+    while (kept + 1 < this.#termRuns.length && this.#termRuns[kept + 1]!.firstIndex <= firstIndex) kept++;
+    this.#termRuns.splice(0, kept);
+    if (firstIndex > this.#lastIndex) this.#termRuns.length = 0;
     this.#firstIndex = firstIndex;
     this.#previousTerm = previousTerm;
   }
 
   /** Empties the log, which then continues after a snapshot that ends at `previousIndex`. */
-  reset(previousIndex: Index, previousTerm: Term): void {
+  reset(previousIndex: LogIndex, previousTerm: Term): void {
     this.#firstIndex = previousIndex + 1;
     this.#lastIndex = previousIndex;
     this.#previousTerm = previousTerm;
-    this.#runs.length = 0;
+    this.#termRuns.length = 0;
     this.#entries.drain();
     this.#dataBytes = 0;
   }
 
   #extend(term: Term): void {
     this.#lastIndex++;
-    if (this.#runs[this.#runs.length - 1]?.term !== term) this.#runs.push({ firstIndex: this.#lastIndex, term });
+    if (this.#termRuns[this.#termRuns.length - 1]?.term !== term)
+      this.#termRuns.push({ firstIndex: this.#lastIndex, term });
   }
 }

@@ -5,7 +5,7 @@ import type { AppendEntries, InstallSnapshot, RaftMessage } from './messages.ts'
 import type { LoadedState, RaftOptions } from './options.ts';
 import { RaftLog } from './raft-log.ts';
 import { Raft } from './raft.ts';
-import type { RaftEntry, Index, RaftInput, RaftOutput, RaftPeer, RaftRole, ServerId, Term } from './types.ts';
+import type { RaftEntry, LogIndex, RaftInput, RaftOutput, RaftPeer, RaftRole, ServerId, Term } from './types.ts';
 
 type Plain = Exclude<RaftMessage, InstallSnapshot>;
 
@@ -23,7 +23,7 @@ export interface SingleOptions {
   readonly terms?: readonly Term[];
   readonly voters?: number;
   /** A later configuration in the log that may not be committed. */
-  readonly uncommitted?: { readonly index: Index; readonly voters: number };
+  readonly uncommitted?: { readonly index: LogIndex; readonly voters: number };
   readonly settings?: Partial<RaftOptions>;
 }
 

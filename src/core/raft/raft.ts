@@ -18,7 +18,7 @@ import type { RaftLog } from './raft-log.ts';
 import type {
   WitnessDecision,
   RaftEntry,
-  Index,
+  LogIndex,
   RaftInput,
   RaftOutput,
   RaftPeer,
@@ -88,11 +88,11 @@ export class Raft {
   }
 
   /** The last entry that this node knows to be committed, and that its own disk has. */
-  get commitIndex(): Index {
+  get commitIndex(): LogIndex {
     return this.#core.commitIndex;
   }
 
-  get storedIndex(): Index {
+  get storedIndex(): LogIndex {
     return this.#core.storedIndex;
   }
 
@@ -101,7 +101,7 @@ export class Raft {
     return this.#core.configurations.current;
   }
 
-  get configurationIndex(): Index {
+  get configurationIndex(): LogIndex {
     return this.#core.configurations.currentIndex;
   }
 
@@ -115,7 +115,7 @@ export class Raft {
     return this.#core.configurations.committed;
   }
 
-  get committedConfigurationIndex(): Index {
+  get committedConfigurationIndex(): LogIndex {
     return this.#core.configurations.committedIndex;
   }
 
@@ -125,12 +125,12 @@ export class Raft {
   }
 
   /** On a follower, the highest commit index received from the current leader; 0 if none was received in this term. */
-  get leaderCommit(): Index {
+  get leaderCommit(): LogIndex {
     return this.#follower.leaderCommit;
   }
 
   /** See `Follower.reportedCommit`. */
-  get reportedCommit(): Index | undefined {
+  get reportedCommit(): LogIndex | undefined {
     return this.#follower.reportedCommit;
   }
 
@@ -159,7 +159,7 @@ export class Raft {
   }
 
   /** The index of the barrier that began this leadership; undefined if this node does not lead. */
-  get barrierIndex(): Index | undefined {
+  get barrierIndex(): LogIndex | undefined {
     return this.#leader?.firstIndex;
   }
 
@@ -184,7 +184,7 @@ export class Raft {
   }
 
   /** Leader: the oldest entry that must stay on disk, because a member will need it after its current snapshot. */
-  get oldestNeededIndex(): Index | undefined {
+  get oldestNeededIndex(): LogIndex | undefined {
     return this.#leader?.oldestNeededIndex;
   }
 
@@ -203,14 +203,14 @@ export class Raft {
    * needed until the entry is applied and durable, and afterwards for members that are behind, as far as `maxCacheBytes`
    * allows. Call this after applying entries until it returns undefined.
    */
-  releaseData(appliedIndex: Index): RaftEntry | undefined {
+  evictOldestData(appliedIndex: LogIndex): RaftEntry | undefined {
     const { log, storedIndex, settings } = this.#core;
     const index = log.firstCachedIndex;
     if (index > appliedIndex || index > storedIndex) return undefined;
     if (this.hasPeers && log.dataBytes <= settings.maxCacheBytes) {
       if (log.dataBytes <= RECENT_ENTRY_BYTES || this.#leader?.isMissingOnMember(index) === true) return undefined;
     }
-    return log.forgetOldestData();
+    return log.evictOldestData();
   }
 
   /** Handles one input and returns the outputs, which the host must execute in order. `nowMs` is a fresh monotonic clock reading. */
@@ -236,7 +236,7 @@ export class Raft {
         this.#tick(nowMs);
         break;
       case 'received':
-        if (this.#isAccepted(input.from, input.message)) this.#dispatchMessage(input.from, input.message);
+        if (this.#shouldAccept(input.from, input.message)) this.#dispatchMessage(input.from, input.message);
         break;
       case 'membersRead':
         this.#onMembersRead(input.from, input.servers);
@@ -290,7 +290,7 @@ export class Raft {
         this.#leader?.onWitnessCloseResult(!core.witness.isBound);
         break;
       case 'witnessUsed':
-        core.witness.isUsed = true;
+        core.witness.wasConfigured = true;
         break;
       case 'renew':
         if (this.#leader === undefined) core.finishRequest(input.request, 'notLeader');
@@ -349,7 +349,7 @@ export class Raft {
         this.#leader?.snapshotSent(input.peer, false);
         break;
       case 'snapshotOffered':
-        if (this.#isAccepted(input.from, input.message)) {
+        if (this.#shouldAccept(input.from, input.message)) {
           this.#follower.snapshotOffered(input.from, input.message);
         }
         break;
@@ -366,16 +366,16 @@ export class Raft {
         this.#follower.snapshotInstalled();
         break;
     }
-    if (core.witness.hasWon) this.#takeOver();
+    if (core.witness.hasWonClaim) this.#takeOver();
     return core.endStep();
   }
 
-  #onWitnessResponse(index: Index, decision: WitnessDecision | undefined): void {
+  #onWitnessResponse(index: LogIndex, decision: WitnessDecision | undefined): void {
     const core = this.#core;
     if (!core.witness.onStoreResponse(index, decision)) return;
     if (core.witness.isBound) this.#leader?.onWitnessCloseResult(decision === 'closed');
     // The peer will take over, so clients need not wait for the quorum check.
-    if (this.#leader !== undefined && core.witness.isClaimed && !core.witness.hasWon)
+    if (this.#leader !== undefined && core.witness.isClaimed && !core.witness.hasWonClaim)
       this.#becomeFollower(core.term, undefined);
   }
 
@@ -418,10 +418,10 @@ export class Raft {
    * 2. Otherwise accept `LEADER_MESSAGE_KINDS`.
    * 3. Accept other kinds only if `mayBeMember` returns true.
    */
-  #isAccepted(from: PeerSender, message: RaftMessage): boolean {
+  #shouldAccept(from: PeerSender, message: RaftMessage): boolean {
     const core = this.#core;
     // After winning the witness's decision, this node waits for the peer's lease to expire. Any response could extend it.
-    if (core.witness.hasWon) return false;
+    if (core.witness.hasWonClaim) return false;
     const reason = messageError(from, message, core.term);
     if (reason !== undefined) {
       core.emit({ kind: 'violation', peer: from.id, reason });

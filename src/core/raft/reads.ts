@@ -33,7 +33,7 @@ interface ProbeRound {
 /** New reads do not start a round while this many rounds are unanswered. */
 const MAX_ROUNDS = 4;
 /** Maximum number of unanswered rounds, including those that heartbeats start in case probes were lost. */
-const MAX_REPEATED_ROUNDS = 16;
+const MAX_UNANSWERED_ROUNDS = 16;
 /** The length of a lease, as a fraction of the election timeout. */
 const LEASE_FRACTION = 0.8;
 /** A probe number consists of the term, modulo `TERM_MODULUS`, and a counter. All numbers are safe integers. */
@@ -43,22 +43,22 @@ const PROBES_PER_TERM = 2 ** 32;
 export class ReadRounds {
   readonly #rounds = new Queue<ProbeRound>();
   #waitingReads: RequestId[] = [];
-  /** When the newest probes were sent. Their numbers are consecutive, up to `#lastNumber`. */
+  /** When the newest probes were sent. Their numbers are consecutive, up to `#lastProbeNumber`. */
   readonly #probeTimesMs = new Queue<number>();
-  #lastNumber: number;
+  #lastProbeNumber: number;
   #lastReadMs = -Infinity;
   /** Whether responses to probes extend a lease. */
-  isLeasing: boolean;
+  extendsLease: boolean;
 
   constructor(term: Term, isLeasing: boolean) {
     // Include the term so that probe numbers never repeat: a voter may answer a probe from an earlier term or run late.
-    this.#lastNumber = (term % TERM_MODULUS) * PROBES_PER_TERM;
-    this.isLeasing = isLeasing;
+    this.#lastProbeNumber = (term % TERM_MODULUS) * PROBES_PER_TERM;
+    this.extendsLease = isLeasing;
   }
 
   /** Ends leases for this term. Must be called before TimeoutNow is sent, because voters then accept another candidate at once. */
   endLeases(): void {
-    this.isLeasing = false;
+    this.extendsLease = false;
   }
 
   add(request: RequestId, nowMs: number): void {
@@ -86,15 +86,15 @@ export class ReadRounds {
   startRoundIfDue(nowMs: number, heartbeatMs: number, electionTimeoutMs: number): number | undefined {
     const oldest = this.#rounds.peek();
     const isOverdue = oldest !== undefined && nowMs - oldest.sentMs >= heartbeatMs;
-    const isLeaseWanted = this.isLeasing && nowMs - this.#lastReadMs < electionTimeoutMs;
+    const isLeaseWanted = this.extendsLease && nowMs - this.#lastReadMs < electionTimeoutMs;
     if (!isOverdue && !isLeaseWanted) return undefined;
     return this.startRound(nowMs);
   }
 
   /** Starts a round even if no reads are waiting. Returns its probe number. */
   startRound(nowMs: number): number {
-    const number = ++this.#lastNumber;
-    if (this.#rounds.length >= MAX_REPEATED_ROUNDS) {
+    const number = ++this.#lastProbeNumber;
+    if (this.#rounds.length >= MAX_UNANSWERED_ROUNDS) {
       // A response to a later probe confirms earlier rounds too, so the next round can take over the reads of the oldest.
       const oldest = this.#rounds.shift()!;
       this.#rounds.peek()!.requests.push(...oldest.requests);
@@ -102,13 +102,13 @@ export class ReadRounds {
     this.#rounds.push({ number, sentMs: nowMs, requests: this.#waitingReads });
     this.#waitingReads = [];
     this.#probeTimesMs.push(nowMs);
-    if (this.#probeTimesMs.length > 2 * MAX_REPEATED_ROUNDS) this.#probeTimesMs.shift();
+    if (this.#probeTimesMs.length > 2 * MAX_UNANSWERED_ROUNDS) this.#probeTimesMs.shift();
     return number;
   }
 
   /** Returns when a probe was sent; undefined if it is not among the newest ones. */
   sentAt(number: number): number | undefined {
-    const age = this.#lastNumber - number;
+    const age = this.#lastProbeNumber - number;
     return age >= 0 && age < this.#probeTimesMs.length
       ? this.#probeTimesMs.at(this.#probeTimesMs.length - 1 - age)
       : undefined;

@@ -8,7 +8,7 @@ import type { PeerProgress } from './progress.ts';
 import { majorityOf } from './quorum.ts';
 import type { ServerId } from './types.ts';
 
-type Members = ReadonlyMap<ServerId, PeerProgress>;
+type ProgressMap = ReadonlyMap<ServerId, PeerProgress>;
 
 /** Each attempt sends all databases, so the pause doubles after each failure, from 30 s to about an hour. */
 const MAX_BACKOFF_DOUBLINGS = 7;
@@ -19,19 +19,19 @@ const isInRepair = ({ repairIndex, match }: PeerProgress): boolean => repairInde
  * Whether the other voters can commit entries while this member receives none. A voter that is being probed counts only
  * during the transfer of the snapshot, which is too expensive to cancel for a reconnection.
  */
-function hasQuorumWithout(core: RaftState, members: Members, member: PeerProgress): boolean {
+function hasQuorumWithout(core: RaftState, members: ProgressMap, member: PeerProgress): boolean {
   const { voters } = core.configurations;
   const isAvailable = (other: PeerProgress | undefined): boolean =>
     (other?.state === 'pipeline' || (other?.state === 'probe' && member.state === 'snapshot')) &&
     other !== member &&
-    other.isTrusted &&
+    other.countsForQuorum &&
     !isInRepair(other) &&
     core.nowMs - other.lastReplyMs < core.settings.electionTimeoutMs;
   return voters.filter(({ id }) => id === core.id || isAvailable(members.get(id))).length >= majorityOf(voters.length);
 }
 
 /** Cancels each repair that blocks commits, has timed out waiting for a snapshot, or has failed. Replication then resumes. */
-export function abandonStalledRepairs(core: RaftState, members: Members): void {
+export function abandonStalledRepairs(core: RaftState, members: ProgressMap): void {
   for (const member of members.values()) {
     if (!isInRepair(member)) continue;
     if (member.state === 'snapshot') {
@@ -51,7 +51,7 @@ export function abandonStalledRepairs(core: RaftState, members: Members): void {
 }
 
 /** Begins a repair if one is due. If it returns true, the caller must append an entry. */
-export function beginRepair(core: RaftState, members: Members): boolean {
+export function beginRepair(core: RaftState, members: ProgressMap): boolean {
   if (core.isDamaged) return false;
   for (const member of members.values()) {
     const isDue =

@@ -5,16 +5,16 @@
 
 import type { RaftState } from './core.ts';
 import type { PeerProgress } from './progress.ts';
-import type { RaftEntry, Index } from './types.ts';
+import type { RaftEntry, LogIndex } from './types.ts';
 
 export class LogReplicator {
   readonly #core: RaftState;
   /** The index of the barrier, the first entry of this leadership. */
-  readonly #barrierIndex: Index;
+  readonly #barrierIndex: LogIndex;
   /** The last entry that was sent to any member. */
-  sentIndex: Index = 0;
+  sentIndex: LogIndex = 0;
 
-  constructor(core: RaftState, barrierIndex: Index) {
+  constructor(core: RaftState, barrierIndex: LogIndex) {
     this.#core = core;
     this.#barrierIndex = barrierIndex;
   }
@@ -51,12 +51,12 @@ export class LogReplicator {
   }
 
   /** Sends a heartbeat with the commit index if the member wants announcements and does not know that `index` is committed. */
-  announceCommit(progress: PeerProgress, index: Index): void {
-    if (progress.isMissingCommit(index)) this.#sendHeartbeat(progress);
+  announceCommit(progress: PeerProgress, index: LogIndex): void {
+    if (progress.needsCommitAnnounced(index)) this.#sendHeartbeat(progress);
   }
 
   /** Handles an acknowledgement. Returns whether the match index has grown. */
-  onAccepted(progress: PeerProgress, lastIndex: Index): boolean {
+  onAccepted(progress: PeerProgress, lastIndex: LogIndex): boolean {
     const { log } = this.#core;
     progress.rejectionsOfAckedEntry = 0;
     const index = Math.min(progress.verifiedMatchIndex(lastIndex, this.#barrierIndex), log.lastIndex);
@@ -81,7 +81,7 @@ export class LogReplicator {
     return hasAdvanced;
   }
 
-  onRejected(progress: PeerProgress, rejected: Index, hint: Index): void {
+  onRejected(progress: PeerProgress, rejected: LogIndex, hint: LogIndex): void {
     progress.recordRejection(rejected);
     switch (progress.state) {
       case 'probe': {
@@ -134,7 +134,7 @@ export class LogReplicator {
     progress.isProbePaused = true;
   }
 
-  entriesRead(progress: PeerProgress, firstIndex: Index, entries: readonly RaftEntry[]): void {
+  entriesRead(progress: PeerProgress, firstIndex: LogIndex, entries: readonly RaftEntry[]): void {
     const { log } = this.#core;
     progress.isReadingFromDisk = false;
     const isWanted = progress.state !== 'snapshot' && progress.next === firstIndex && !progress.isProbePaused;
@@ -184,7 +184,7 @@ export class LogReplicator {
   }
 
   /** Returns the last entry that the member may be unable to apply, or must not get before its repair; otherwise 0. */
-  #lastWithheldIndex(progress: PeerProgress): Index {
+  #lastWithheldIndex(progress: PeerProgress): LogIndex {
     const {
       isVersionKnown,
       isLegacyVersion,
@@ -202,7 +202,11 @@ export class LogReplicator {
   }
 
   /** Returns the entries before the first part of a transaction or fork that the member cannot apply. */
-  #applicableEntries(progress: PeerProgress, firstIndex: Index, entries: readonly RaftEntry[]): readonly RaftEntry[] {
+  #applicableEntries(
+    progress: PeerProgress,
+    firstIndex: LogIndex,
+    entries: readonly RaftEntry[],
+  ): readonly RaftEntry[] {
     const acceptsParts = progress.isVersionKnown && progress.acceptsParts === true;
     if (acceptsParts && progress.acceptsForks === true) return entries;
     const { isPart, isFork } = this.#core.settings;
@@ -239,7 +243,7 @@ export class LogReplicator {
     core.send(progress.peer, { kind: 'readProbe', term: core.term, number: 0 });
   }
 
-  #send(progress: PeerProgress, previousIndex: Index, entries: readonly RaftEntry[]): void {
+  #send(progress: PeerProgress, previousIndex: LogIndex, entries: readonly RaftEntry[]): void {
     const core = this.#core;
     const previousTerm = core.log.termAt(previousIndex) ?? 0;
     let bytes = 0;
@@ -268,7 +272,7 @@ export class LogReplicator {
   #sendSnapshot(progress: PeerProgress): void {
     const core = this.#core;
     const { nowMs, settings, snapshot } = core;
-    if (!progress.isActive || !progress.isVersionKnown) {
+    if (!progress.isRecentlyActive || !progress.isVersionKnown) {
       // The member may be down or may not need a snapshot. Probe it first, because a snapshot can be gigabytes.
       progress.enterProbeState(progress.resumeIndex);
       this.#sendLivenessProbe(progress);

@@ -10,12 +10,12 @@
 import { findServer, voters } from './configuration.ts';
 import type { Configurations } from './membership.ts';
 import type { PeerProgress } from './progress.ts';
-import type { MembershipChange, Index, ServerId } from './types.ts';
+import type { MembershipChange, LogIndex, ServerId } from './types.ts';
 
 /** Records that the configuration entry at `index - 1` demoted `server` from voter to spare. */
 export interface Demotion {
   readonly server: ServerId;
-  readonly index: Index;
+  readonly index: LogIndex;
 }
 
 /** The first 8 bytes of a demotion barrier: "restore" and a NUL. The server id follows. C dqlite sees an ordinary barrier. */

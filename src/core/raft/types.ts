@@ -16,10 +16,10 @@
  */
 
 import type { Configuration, ServerRole } from './configuration.ts';
-import type { RaftEntry, Index, ServerId, Term } from './entry.ts';
+import type { RaftEntry, LogIndex, ServerId, Term } from './entry.ts';
 import type { InstallSnapshot, RaftMessage } from './messages.ts';
 
-export type { RaftEntry, RaftEntryType, Index, ServerId, Term } from './entry.ts';
+export type { RaftEntry, RaftEntryType, LogIndex, ServerId, Term } from './entry.ts';
 
 /** Another member: its id, and the address from its CONNECT message or from the configuration. */
 export interface RaftPeer {
@@ -34,10 +34,10 @@ export interface PeerSender extends RaftPeer {
 
 /** Describes a snapshot: it covers all entries up to `index`, and the configuration that was committed there. */
 export interface SnapshotInfo {
-  readonly index: Index;
+  readonly index: LogIndex;
   readonly term: Term;
   readonly configuration: Configuration;
-  readonly configurationIndex: Index;
+  readonly configurationIndex: LogIndex;
 }
 
 export type RaftRole = 'follower' | 'candidate' | 'leader';
@@ -102,13 +102,13 @@ export type RaftInput =
    * Binds this node to the two-voter configuration at `index`, on behalf of the leader of `term`. The follower is bound only
    * while `witness.mayArm` holds on that leader. If the bind succeeds, `witness.index` equals `index` and the host persists it.
    */
-  | { readonly kind: 'bind'; readonly index: Index; readonly term: Term }
+  | { readonly kind: 'bind'; readonly index: LogIndex; readonly term: Term }
   /** Both voters are durably bound to the configuration at `index`. */
-  | { readonly kind: 'arm'; readonly index: Index }
+  | { readonly kind: 'arm'; readonly index: LogIndex }
   /** The other voter of a two-voter cluster seems to be down. This input may be a false alarm and may be repeated. */
   | { readonly kind: 'peerLost' }
   /** The witness store shows the configuration at `index` as armed, with its decision, if any. May arrive at any time. */
-  | { readonly kind: 'witnessAnswered'; readonly index: Index; readonly decision: WitnessDecision | undefined }
+  | { readonly kind: 'witnessAnswered'; readonly index: LogIndex; readonly decision: WitnessDecision | undefined }
   /** The cluster has a witness, so a configuration may be armed although this node is not bound to it. */
   | { readonly kind: 'witnessUsed' }
   /** Answers a 'close' on an unbound node: the configuration was never armed (the peer is unbound too, or this process appended it). */
@@ -124,12 +124,12 @@ export type RaftInput =
    * Sent up to about 1 ms after the entry at `index` commits, if `hasUnannouncedCommit` is true. The leader sends an empty
    * AppendEntries to each follower that wants commit announcements and has received no message since.
    */
-  | { readonly kind: 'announce'; readonly index: Index }
+  | { readonly kind: 'announce'; readonly index: LogIndex }
 
   /** The oldest unanswered `storeTerm` is durable. */
   | { readonly kind: 'termStored' }
   /** All entries up to this index are durable here. */
-  | { readonly kind: 'stored'; readonly index: Index }
+  | { readonly kind: 'stored'; readonly index: LogIndex }
   /** Writing the entries after the last `stored` failed. They may nevertheless be in the log after a restart. */
   | { readonly kind: 'storeFailed' }
   /** Writing works again after `storeFailed`. */
@@ -138,20 +138,20 @@ export type RaftInput =
   | { readonly kind: 'truncated' }
 
   /** The committed barrier at `index` records that a leader made a voter a spare, because it had lost entries. */
-  | { readonly kind: 'demoted'; readonly server: ServerId; readonly index: Index }
+  | { readonly kind: 'demoted'; readonly server: ServerId; readonly index: LogIndex }
 
   /** Answers `readEntries`. `entries` is empty if they could not be read or are no longer on disk. */
   | {
       readonly kind: 'entriesRead';
       readonly peer: ServerId;
-      readonly firstIndex: Index;
+      readonly firstIndex: LogIndex;
       readonly entries: readonly RaftEntry[];
     }
 
   /** The entry at this index was just applied and made a database smaller. Not sent for this node's own proposals. */
-  | { readonly kind: 'shrunk'; readonly index: Index }
+  | { readonly kind: 'shrunk'; readonly index: LogIndex }
   /** This node has taken a snapshot; `firstIndex` is the oldest entry that is still on disk. */
-  | { readonly kind: 'snapshotTaken'; readonly snapshot: SnapshotInfo; readonly firstIndex: Index }
+  | { readonly kind: 'snapshotTaken'; readonly snapshot: SnapshotInfo; readonly firstIndex: LogIndex }
   /** Answers `sendSnapshot`: all of the snapshot was sent. The member has not acknowledged it yet. */
   | { readonly kind: 'snapshotSent'; readonly peer: ServerId }
   /** Answers `sendSnapshot`: sending failed. */
@@ -178,14 +178,14 @@ export type RaftOutput =
   /** Make term and vote durable, then answer `termStored`. */
   | { readonly kind: 'storeTerm'; readonly term: Term; readonly votedFor: ServerId | undefined }
   /** Write these entries to the log, the first at `firstIndex`; answer `stored` or `storeFailed`. */
-  | { readonly kind: 'append'; readonly firstIndex: Index; readonly entries: readonly RaftEntry[] }
+  | { readonly kind: 'append'; readonly firstIndex: LogIndex; readonly entries: readonly RaftEntry[] }
   /**
    * Remove the entries from `firstIndex` on, including those that still wait to be written; answer `truncated`. None of
    * them was committed. The next `append` starts at `firstIndex`.
    */
-  | { readonly kind: 'truncate'; readonly firstIndex: Index }
+  | { readonly kind: 'truncate'; readonly firstIndex: LogIndex }
   /** Apply all entries up to this index. `log.entryAt` has their data, or the disk if the core has dropped it. */
-  | { readonly kind: 'commit'; readonly index: Index }
+  | { readonly kind: 'commit'; readonly index: LogIndex }
   | { readonly kind: 'send'; readonly to: RaftPeer; readonly message: Exclude<RaftMessage, InstallSnapshot> }
   /**
    * Ask this peer, which the log of this node does not name, for the members of its cluster. Answer `membersRead`, or
@@ -196,12 +196,12 @@ export type RaftOutput =
   | {
       readonly kind: 'readEntries';
       readonly peer: ServerId;
-      readonly firstIndex: Index;
-      readonly lastIndex: Index;
+      readonly firstIndex: LogIndex;
+      readonly lastIndex: LogIndex;
       readonly maxBytes: number;
     }
   /** Take a snapshot that covers this entry, as soon as that is applied. The core repeats this until it has one. */
-  | { readonly kind: 'takeSnapshot'; readonly index: Index }
+  | { readonly kind: 'takeSnapshot'; readonly index: LogIndex }
   /** Send the newest snapshot, described by `message`; answer `snapshotSent` or `snapshotNotSent`. */
   | { readonly kind: 'sendSnapshot'; readonly to: RaftPeer; readonly message: InstallSnapshot }
 
@@ -220,7 +220,7 @@ export type RaftOutput =
    * Create the arming record of the configuration at `index`, or its decision: this node for 'claim', 'closed' for
    * 'close'. Then read both, and answer `witnessAnswered`. Only a 'close' needs a response if that fails: `closeFailed`.
    */
-  | { readonly kind: 'witnessRequest'; readonly action: 'arm' | 'claim' | 'close'; readonly index: Index }
+  | { readonly kind: 'witnessRequest'; readonly action: 'arm' | 'claim' | 'close'; readonly index: LogIndex }
 
   /** When the role is 'leader', the next `append` starts with this leadership's barrier. */
   | { readonly kind: 'roleChanged'; readonly role: RaftRole; readonly term: Term }

@@ -14,7 +14,7 @@
 import type { RaftServer } from './configuration.ts';
 import type { Configurations } from './membership.ts';
 import type { RaftLog } from './raft-log.ts';
-import type { WitnessDecision, Index, RaftOutput, RaftRole, ServerId, Term } from './types.ts';
+import type { WitnessDecision, LogIndex, RaftOutput, RaftRole, ServerId, Term } from './types.ts';
 
 /** The part of `WitnessRaftState` that the rules use. */
 interface WitnessRaftState {
@@ -22,7 +22,7 @@ interface WitnessRaftState {
   readonly role: RaftRole;
   readonly term: Term;
   readonly log: RaftLog;
-  readonly commitIndex: Index;
+  readonly commitIndex: LogIndex;
   readonly configurations: Configurations;
   readonly storeFailed: boolean;
   readonly isDamaged: boolean;
@@ -32,9 +32,9 @@ interface WitnessRaftState {
 export class Witness {
   readonly #core: WitnessRaftState;
   /** The index of the configuration that this node is bound to; 0 if there is none. The host persists it. */
-  index: Index;
+  index: LogIndex;
   /** Whether the cluster has or had a witness, as far as this node knows. */
-  isUsed = false;
+  wasConfigured = false;
   /** Whether the witness store shows the bound configuration as armed, and the store's decision for it. */
   isArmed = false;
   decision: WitnessDecision | undefined = undefined;
@@ -43,7 +43,7 @@ export class Witness {
   /** Whether this node is barred from leading as the only voter, because its directory may be an old copy. */
   isHeld = false;
 
-  constructor(core: WitnessRaftState, index: Index) {
+  constructor(core: WitnessRaftState, index: LogIndex) {
     this.#core = core;
     this.index = index;
   }
@@ -66,13 +66,13 @@ export class Witness {
   }
 
   /** Rule 3: whether this node must take over. */
-  get hasWon(): boolean {
+  get hasWonClaim(): boolean {
     return this.decision === this.#core.id && this.isBound;
   }
 
   /** Rule 4: whether the leader must not append a change yet. */
   get mustClose(): boolean {
-    return this.isBound ? this.decision !== 'closed' : this.isUsed && this.peer !== undefined;
+    return this.isBound ? this.decision !== 'closed' : this.wasConfigured && this.peer !== undefined;
   }
 
   /**
@@ -86,7 +86,7 @@ export class Witness {
   }
 
   /** Binds this node to the configuration at `index`, which the leader of `term` wants to arm. */
-  bind(index: Index, term: Term): void {
+  bind(index: LogIndex, term: Term): void {
     const core = this.#core;
     if (index === this.index || index !== core.configurations.currentIndex || term !== core.term) return;
     if (core.role === 'follower' ? this.peer === undefined : !this.mayArm) return;
@@ -96,7 +96,7 @@ export class Witness {
   }
 
   /** Rule 1: asks the host to record the configuration at `index` as armed in the witness store. */
-  arm(index: Index): void {
+  arm(index: LogIndex): void {
     if (index === this.index && this.isBound && this.mayArm) this.request('arm');
   }
 
@@ -112,7 +112,7 @@ export class Witness {
   }
 
   /** Records a response from the witness store. Returns whether it carries a decision that this node did not know. */
-  onStoreResponse(index: Index, decision: WitnessDecision | undefined): boolean {
+  onStoreResponse(index: LogIndex, decision: WitnessDecision | undefined): boolean {
     if (index !== this.index) return false;
     this.isArmed = true;
     if (decision === undefined || this.decision !== undefined) return false;
@@ -121,7 +121,7 @@ export class Witness {
   }
 
   /** Must be called when this node has every entry that the current leader has committed. */
-  caughtUp(): void {
+  markCaughtUp(): void {
     const { log, commitIndex, term } = this.#core;
     // A new leader does not know what is committed before it has committed an entry of its own term.
     if (this.hasCaughtUp || log.termAt(commitIndex) !== term) return;

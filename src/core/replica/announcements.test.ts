@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { CommitAnnouncer } from './announcements.ts';
-import type { CoreLoop } from './core-loop.ts';
+import type { RaftLoop } from './core-loop.ts';
 
 /** Commits one entry after each pause, and returns how long the leader waits before it announces each commit. */
 function waitsAfter(pausesMs: readonly number[], hasNextEntry = false): number[] {
@@ -15,7 +15,7 @@ function waitsAfter(pausesMs: readonly number[], hasNextEntry = false): number[]
   };
   const clock = { monotonicMs: () => nowMs, setTimer, defer: (callback: () => void) => setTimer(0, callback) };
   const guardedStep = (): boolean => (raft.hasUnannouncedCommit = false);
-  const announcements = new CommitAnnouncer({ raft, clock, guardedStep, isStopped: false } as unknown as CoreLoop);
+  const announcements = new CommitAnnouncer({ raft, clock, guardedStep, isStopped: false } as unknown as RaftLoop);
   announcements.afterStep();
   for (const pauseMs of pausesMs) {
     nowMs += pauseMs;

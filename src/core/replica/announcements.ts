@@ -3,7 +3,7 @@
  * Otherwise the commit index travels with the next entries or the next heartbeat.
  */
 
-import type { CoreLoop } from './core-loop.ts';
+import type { RaftLoop } from './core-loop.ts';
 
 /** How long to delay an announcement. A busy leader sends more entries within this time, and they carry the commit index. */
 const ANNOUNCE_DELAY_MS = 1;
@@ -11,7 +11,7 @@ const ANNOUNCE_DELAY_MS = 1;
 const SHORT_PAUSE_MS = 0.5;
 
 export class CommitAnnouncer {
-  readonly #loop: CoreLoop;
+  readonly #loop: RaftLoop;
   /** The number of clients that read this node's local replica. */
   #readerCount = 0;
   #isScheduled = false;
@@ -19,7 +19,7 @@ export class CommitAnnouncer {
   #idleSinceMs: number | undefined = undefined;
   #lastPauseMs = Infinity;
 
-  constructor(loop: CoreLoop) {
+  constructor(loop: RaftLoop) {
     this.#loop = loop;
   }
 

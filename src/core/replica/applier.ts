@@ -1,17 +1,17 @@
 /** Applies committed entries in order, from the core's in-memory log or, after a restart, from disk. */
 
-import { commandError, isFork, type IncompatibilityKind } from '../engine/index.ts';
-import { DamagedSlot } from '../pages/index.ts';
-import { decodeDemotion, type AppendEntries, type RaftEntry, type Index } from '../raft/index.ts';
+import { commandError, isForkCommand, type IncompatibilityKind } from '../engine/index.ts';
+import { DamagedSlotError } from '../pages/index.ts';
+import { decodeDemotion, type AppendEntries, type RaftEntry, type LogIndex } from '../raft/index.ts';
 import type { ClusterIdentity } from './cluster-identity.ts';
-import type { CoreLoop } from './core-loop.ts';
+import type { RaftLoop } from './core-loop.ts';
 
 /** Maximum bytes of entry data per disk read. */
 const READ_BYTES = 4 * 1024 * 1024;
 
 export interface ApplierEvents {
   /** Called after applying an obstacle: an entry that some dqlite versions cannot apply. */
-  incompatibleEntryApplied(index: Index, obstacle: IncompatibilityKind): void;
+  incompatibleEntryApplied(index: LogIndex, obstacle: IncompatibilityKind): void;
   /** Called when an entry needs a damaged slot of the page file. Resolves with true if a retry can succeed without the slot. */
   slotUnreadable(slot: number): Promise<boolean>;
   /** Called when an entry completes the last unfinished multi-part transaction. More entries may be applied right after. */
@@ -21,23 +21,23 @@ export interface ApplierEvents {
 }
 
 export class Applier {
-  readonly #loop: CoreLoop;
+  readonly #loop: RaftLoop;
   readonly #identity: ClusterIdentity;
   readonly #events: ApplierEvents;
-  #lastIndex: Index;
+  #lastIndex: LogIndex;
   /** An upper bound on the index of the last fork entry. */
-  #lastForkIndex: Index;
+  #lastForkIndex: LogIndex;
   #isApplying = false;
   /** Whether the databases are about to be replaced by a snapshot of another node. */
   #isPaused = false;
   #onPaused: (() => void) | undefined = undefined;
   /** Whether this node has been ready to serve as leader since its start. */
-  hasLed = false;
+  hasBeenLeader = false;
   /** Data of applied entries that the core does not need any more. */
-  readonly unusedData: Uint8Array[] = [];
+  readonly dataToRecycle: Uint8Array[] = [];
 
   /** `lastIndex`: the last entry of the snapshot that the databases were filled from; 0 without a snapshot. */
-  constructor(loop: CoreLoop, identity: ClusterIdentity, lastIndex: Index, events: ApplierEvents) {
+  constructor(loop: RaftLoop, identity: ClusterIdentity, lastIndex: LogIndex, events: ApplierEvents) {
     this.#loop = loop;
     this.#identity = identity;
     this.#lastIndex = lastIndex;
@@ -47,7 +47,7 @@ export class Applier {
   }
 
   /** The last applied entry. */
-  get lastIndex(): Index {
+  get lastIndex(): LogIndex {
     return this.#lastIndex;
   }
 
@@ -66,7 +66,7 @@ export class Applier {
     const { raft } = this.#loop;
     let pendingBytes = logBytes + raft.log.dataBytes;
     for (const [position, { type, data }] of entries.entries()) {
-      if (type === 'command' && isFork(data)) {
+      if (type === 'command' && isForkCommand(data)) {
         this.#lastForkIndex = Math.max(this.#lastForkIndex, previousIndex + 1 + position);
       }
       const reason = type === 'command' ? commandError(data, pendingBytes, this) : undefined;
@@ -96,11 +96,11 @@ export class Applier {
       try {
         this.#applyEntry(index, entry);
       } catch (error) {
-        if (error instanceof DamagedSlot) return this.#continueAfter(Promise.reject(error));
+        if (error instanceof DamagedSlotError) return this.#continueAfter(Promise.reject(error));
         throw error;
       }
       // One large entry can displace many small ones from the core's cache.
-      for (let unused; (unused = raft.releaseData(index)) !== undefined;) this.unusedData.push(unused.data);
+      for (let unused; (unused = raft.evictOldestData(index)) !== undefined;) this.dataToRecycle.push(unused.data);
     }
     this.#isApplying = false;
     this.#leadIfReady();
@@ -110,7 +110,7 @@ export class Applier {
   #continueAfter(work: Promise<void>): void {
     const loop = this.#loop;
     const retryIfPossible = async (error: unknown): Promise<void> => {
-      if (!(error instanceof DamagedSlot && (await this.#events.slotUnreadable(error.slot)))) throw error;
+      if (!(error instanceof DamagedSlotError && (await this.#events.slotUnreadable(error.slot)))) throw error;
     };
     work.catch(retryIfPossible).then(
       () => {
@@ -122,7 +122,7 @@ export class Applier {
     );
   }
 
-  async #readAndApply(commitIndex: Index): Promise<void> {
+  async #readAndApply(commitIndex: LogIndex): Promise<void> {
     const { raft, log, clock } = this.#loop;
     const end = Math.min(commitIndex, raft.log.firstCachedIndex - 1);
     while (this.#lastIndex < end && !this.#loop.isStopped && !this.#isPaused) {
@@ -132,7 +132,7 @@ export class Applier {
     }
   }
 
-  #applyEntry(index: Index, entry: RaftEntry): void {
+  #applyEntry(index: LogIndex, entry: RaftEntry): void {
     const { engine } = this.#loop;
     const wasUnfinished = engine.splitTransactions.size > 0;
     engine.splitTransactions.enterTerm(entry.term);
@@ -145,7 +145,7 @@ export class Applier {
   }
 
   /** Applies a barrier, which changes no database but may carry the cluster identity or a demotion record. */
-  #applyBarrier(index: Index, data: Uint8Array): void {
+  #applyBarrier(index: LogIndex, data: Uint8Array): void {
     this.#identity.onBarrierCommitted(data);
     const server = decodeDemotion(data);
     if (server !== undefined) this.#loop.step({ kind: 'demoted', server, index });
@@ -157,7 +157,7 @@ export class Applier {
     const { barrierIndex } = raft;
     if (isStopped || barrierIndex === undefined || this.#lastIndex < barrierIndex) return;
     if (raft.role !== 'leader' || engine.isLeading) return;
-    this.hasLed = true;
+    this.hasBeenLeader = true;
     engine.startLeading();
   }
 
@@ -176,7 +176,7 @@ export class Applier {
   }
 
   /** Must be called when the databases have the content of a snapshot. The next `apply` begins after its last entry. */
-  resume(snapshotIndex: Index): void {
+  resume(snapshotIndex: LogIndex): void {
     this.#lastIndex = snapshotIndex;
     this.#loop.engine.restored(snapshotIndex);
     this.#isPaused = false;

@@ -3,13 +3,13 @@
 import { messageOf } from '../../base/lib/errors.ts';
 import type { Peers } from '../peers/index.ts';
 import type { RaftEntry, InstallSnapshot, RaftPeer, RaftOutput } from '../raft/index.ts';
-import type { CoreLoop } from './core-loop.ts';
+import type { RaftLoop } from './core-loop.ts';
 
 type ReadEntries = Extract<RaftOutput, { kind: 'readEntries' }>;
 
 /** Reads entries for the core, which sends them. */
 export async function readOldEntries(
-  loop: CoreLoop,
+  loop: RaftLoop,
   { peer, firstIndex, lastIndex, maxBytes }: ReadEntries,
 ): Promise<void> {
   const { log, logger } = loop;
@@ -26,7 +26,7 @@ export async function readOldEntries(
 }
 
 export async function sendSnapshot(
-  loop: CoreLoop,
+  loop: RaftLoop,
   peers: Peers,
   to: RaftPeer,
   message: InstallSnapshot,

@@ -54,7 +54,7 @@ export class ClusterIdentity {
   /** The term in which this node proposed an identity. */
   #proposedInTerm: Term = 0;
   /** Returns false while this leader is asking the other members whether they already archive under a provisional id. */
-  mayCreate: () => boolean = () => true;
+  mayCreateId: () => boolean = () => true;
   /** Called when this node learns the identity. */
   onChange: () => void = () => {};
   /** Settles when the identity is on the disk. Never rejects. */
@@ -126,7 +126,7 @@ export class ClusterIdentity {
     const cluster = others.find(inbound => inbound?.cluster !== undefined)?.cluster;
     if (cluster !== undefined) this.learn(cluster);
     if (cluster !== undefined || others.includes(undefined)) return undefined;
-    if (this.provisionalId === undefined && !this.mayCreate()) return undefined;
+    if (this.provisionalId === undefined && !this.mayCreateId()) return undefined;
     this.#proposedInTerm = term;
     return encodeClusterEntry(this.provisionalId ?? newClusterId(random));
   }

@@ -3,9 +3,9 @@
 import type { Clock, Logger } from '../../base/host/types.ts';
 import type { Engine } from '../engine/index.ts';
 import type { Log } from '../log/index.ts';
-import type { Index, RaftInput, Raft } from '../raft/index.ts';
+import type { LogIndex, RaftInput, Raft } from '../raft/index.ts';
 
-export interface CoreLoop {
+export interface RaftLoop {
   readonly raft: Raft;
   readonly log: Log;
   readonly engine: Engine;
@@ -14,7 +14,7 @@ export interface CoreLoop {
   /** Whether the node is stopping. No new work may start. */
   readonly isStopped: boolean;
   /** Returns the first entry that the log must keep for the archive of the cluster. */
-  firstIndexForArchive(): Index | undefined;
+  firstIndexForArchive(): LogIndex | undefined;
   /** Passes an input to the core, and carries out the core's outputs. */
   step(input: RaftInput): void;
   /** Like `step`, but an error stops the node instead of being thrown. */

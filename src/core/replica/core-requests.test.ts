@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RaftInput } from '../raft/index.ts';
-import type { CoreLoop } from './core-loop.ts';
-import { CoreRequests } from './core-requests.ts';
+import type { RaftLoop } from './core-loop.ts';
+import { RaftRequests } from './core-requests.ts';
 
 /** A loop whose core responds only when the test triggers it. */
 function setUp() {
@@ -26,7 +26,7 @@ function setUp() {
       events.push('asks');
     },
   };
-  const requests = new CoreRequests(loop as unknown as CoreLoop, 1000);
+  const requests = new RaftRequests(loop as unknown as RaftLoop, 1000);
   const read = (name: string): void => {
     requests.confirmDuring(() => {
       events.push(`${name} runs`);

@@ -8,7 +8,7 @@ import {
   type RequestId,
   type ServerId,
 } from '../raft/index.ts';
-import type { CoreLoop } from './core-loop.ts';
+import type { RaftLoop } from './core-loop.ts';
 
 /** How long open transactions get to finish before a leadership transfer. */
 const HANDOVER_GRACE_MS = 500;
@@ -18,16 +18,16 @@ export type FinishCallback = (error: RaftErrorCode | undefined) => void;
 /** Reads that wait for the same confirmation. */
 interface ConfirmationRound {
   readonly reads: LeadershipCallback[];
-  isOver: boolean;
+  hasEnded: boolean;
 }
 
-export class CoreRequests {
-  readonly #loop: CoreLoop;
+export class RaftRequests {
+  readonly #loop: RaftLoop;
   readonly #electionTimeoutMs: number;
   readonly #callbacks = new Map<RequestId, FinishCallback>();
   #lastId: RequestId = 0;
   /** Reads from this event loop turn that are waiting for a leadership confirmation. */
-  #reads: LeadershipCallback[] = [];
+  #waitingReads: LeadershipCallback[] = [];
   /** The number of read requests that the core has not answered yet. */
   #unconfirmedCount = 0;
   #hasProbeTimer = false;
@@ -36,7 +36,7 @@ export class CoreRequests {
   /** The round that `confirmDuring` started ahead of the currently running read, which may join it. */
   #earlyRound: ConfirmationRound | undefined = undefined;
 
-  constructor(loop: CoreLoop, electionTimeoutMs: number) {
+  constructor(loop: RaftLoop, electionTimeoutMs: number) {
     this.#loop = loop;
     this.#electionTimeoutMs = electionTimeoutMs;
   }
@@ -58,23 +58,23 @@ export class CoreRequests {
   confirmLeadership(confirmed: LeadershipCallback): void {
     const early = this.#earlyRound;
     this.#earlyRound = undefined;
-    if (early?.isOver === false) {
+    if (early?.hasEnded === false) {
       early.reads.push(confirmed);
       return;
     }
-    this.#reads.push(confirmed);
-    if (this.#reads.length === 1) this.#loop.clock.defer(() => this.#loop.guard(() => this.#confirmReads()));
+    this.#waitingReads.push(confirmed);
+    if (this.#waitingReads.length === 1) this.#loop.clock.defer(() => this.#loop.guard(() => this.#confirmReads()));
   }
 
   /** Runs `read`. If there seems to be a single caller, starts the confirmation first, so that it overlaps with the read. */
   confirmDuring(read: () => void): void {
     const { raft, clock } = this.#loop;
-    const isBusy = this.#reads.length > 0 || this.#unconfirmedCount > 0 || !this.#wasSingleRead;
+    const isBusy = this.#waitingReads.length > 0 || this.#unconfirmedCount > 0 || !this.#wasSingleRead;
     if (isBusy || raft.hasLease(clock.monotonicMs())) {
       read();
       return;
     }
-    const round: ConfirmationRound = { reads: [], isOver: false };
+    const round: ConfirmationRound = { reads: [], hasEnded: false };
     this.#loop.guard(() => this.#confirm(round));
     this.#earlyRound = round;
     try {
@@ -85,16 +85,16 @@ export class CoreRequests {
   }
 
   #confirmReads(): void {
-    const { length } = this.#reads;
+    const { length } = this.#waitingReads;
     this.#wasSingleRead = length === 1;
-    this.#confirm({ reads: this.#reads.splice(0), isOver: false });
+    this.#confirm({ reads: this.#waitingReads.splice(0), hasEnded: false });
   }
 
   #confirm(round: ConfirmationRound): void {
     this.#unconfirmedCount++;
     const request = this.#register(error => {
       this.#unconfirmedCount--;
-      round.isOver = true;
+      round.hasEnded = true;
       const nowMs = this.#loop.clock.monotonicMs();
       for (const confirmed of round.reads) confirmed(error === undefined, nowMs);
     });

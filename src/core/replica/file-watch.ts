@@ -2,7 +2,7 @@
 
 import { messageOf } from '../../base/lib/errors.ts';
 import type { Finding } from '../../base/lib/finding.ts';
-import type { CoreLoop } from './core-loop.ts';
+import type { RaftLoop } from './core-loop.ts';
 
 const INTERVAL_MS = 2000;
 /** Checks that keep failing or hanging for this long are reported as a finding. */
@@ -12,8 +12,8 @@ const MAX_LISTED_FILES = 3;
 const DETACHED_MESSAGE =
   'the file "pages" was removed or replaced, so each snapshot copies all databases: restart this node to create it again';
 
-export class FileWatch {
-  readonly #loop: CoreLoop;
+export class FileMonitor {
+  readonly #loop: RaftLoop;
   /** The check in progress, if any. The promise never rejects. */
   #running: Promise<void> | undefined = undefined;
   #nextCheckMs = -Infinity;
@@ -21,7 +21,7 @@ export class FileWatch {
   #pendingSinceMs: number | undefined = undefined;
   #error: string | undefined = undefined;
 
-  constructor(loop: CoreLoop) {
+  constructor(loop: RaftLoop) {
     this.#loop = loop;
   }
 
@@ -38,7 +38,7 @@ export class FileWatch {
 
   get findings(): Finding[] {
     const { clock, log } = this.#loop;
-    const { misplacedFiles, filesSetAside } = log;
+    const { misplacedFiles, quarantinedFiles } = log;
     const findings: Finding[] = [];
     if (misplacedFiles.length > 0) {
       const cause = this.#error === undefined ? '' : ` (${this.#error})`;
@@ -52,8 +52,8 @@ export class FileWatch {
     } else if (log.pages?.isDetached === true) {
       findings.push({ kind: 'page-file-detached', severity: 'warning', message: DETACHED_MESSAGE });
     }
-    if (filesSetAside.length > 0) {
-      const message = `this node set aside ${formatFileNames(filesSetAside)}, which it does not need: find the cause, then delete them`;
+    if (quarantinedFiles.length > 0) {
+      const message = `this node set aside ${formatFileNames(quarantinedFiles)}, which it does not need: find the cause, then delete them`;
       findings.push({ kind: 'files-set-aside', severity: 'warning', message });
     }
     return findings;

@@ -9,8 +9,8 @@ import type { Raft, ServerId } from '../raft/index.ts';
 
 /** The part of the core that `sample` reads. */
 export type LeaderView = Pick<Raft, 'progress'> & { readonly log: Pick<Raft['log'], 'lastIndex'> };
-type Progress = NonNullable<Raft['progress']> extends ReadonlyMap<ServerId, infer Value> ? Value : never;
-type State = Following['state'];
+type FollowerProgress = NonNullable<Raft['progress']> extends ReadonlyMap<ServerId, infer Value> ? Value : never;
+type FollowerState = Following['state'];
 
 interface Sample {
   readonly ms: number;
@@ -18,16 +18,16 @@ interface Sample {
 }
 
 interface FollowerRecord {
-  state: State;
+  state: FollowerState;
   sinceMs: number;
-  loggedState: State;
+  loggedState: FollowerState;
 }
 
 /** A follower's new state is reported to the logger once it has lasted this long. */
 const LOG_AFTER_MS = 5000;
-/** Above this count the samples are thinned out. An entry's age then has a relative error of at most 1 / `PRECISION`. */
+/** Above this count the samples are thinned out. An entry's age then has a relative error of at most 1 / `LAG_PRECISION`. */
 const MAX_SAMPLES = 2000;
-const PRECISION = 50;
+const LAG_PRECISION = 50;
 
 export class FollowerMonitor {
   readonly #logger: Logger;
@@ -58,18 +58,18 @@ export class FollowerMonitor {
     for (const [id, member] of progress) this.#updateState(id, member, lastIndex, nowMs);
   }
 
-  stateOf(member: Progress, nowMs: number): State {
+  stateOf(member: FollowerProgress, nowMs: number): FollowerState {
     if (nowMs - member.lastReplyMs >= this.#limitMs) return 'gone';
     return this.lagMs(member, nowMs) >= this.#limitMs ? 'behind' : 'upToDate';
   }
 
   /** Returns the age of the oldest entry that a member is missing. */
-  lagMs({ match }: Progress, nowMs: number): number {
+  lagMs({ match }: FollowerProgress, nowMs: number): number {
     const sample = this.#samples.find(({ lastIndex }) => lastIndex > match);
     return sample === undefined ? 0 : nowMs - sample.ms;
   }
 
-  #updateState(id: ServerId, member: Progress, lastIndex: number, nowMs: number): void {
+  #updateState(id: ServerId, member: FollowerProgress, lastIndex: number, nowMs: number): void {
     const state = this.stateOf(member, nowMs);
     const seen = this.#records.get(id) ?? { state, sinceMs: nowMs, loggedState: 'upToDate' };
     this.#records.set(id, seen);
@@ -100,7 +100,7 @@ function downsample(samples: readonly Sample[], nowMs: number): Sample[] {
     const next = samples[position + 1];
     const previous = kept.at(-1);
     const isNeeded =
-      next === undefined || previous === undefined || next.ms - previous.ms > (nowMs - next.ms) / PRECISION;
+      next === undefined || previous === undefined || next.ms - previous.ms > (nowMs - next.ms) / LAG_PRECISION;
     if (isNeeded) kept.push(sample);
   }
   return kept;

@@ -5,10 +5,10 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
-import { nodeHost } from '../../base/host/index.ts';
+import { nodejsHost } from '../../base/host/index.ts';
 import { IdFile } from './id-file.ts';
 
-const { files } = nodeHost();
+const { files } = nodejsHost();
 const CLUSTER = '0123456789abcdef'.repeat(2);
 
 function directoryWith(t: TestContext, text?: string | Uint8Array): { directory: string; read: () => string } {

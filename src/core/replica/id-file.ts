@@ -25,18 +25,18 @@ export interface Identity {
   readonly address: string;
 }
 
-type Changes = Readonly<Record<string, string | undefined>>;
+type LineChanges = Readonly<Record<string, string | undefined>>;
 
 export const ID_FILE = 'dqlite-node-id';
 const FIRST_LINE = /^(\d+) (.+)$/;
-const NOTE_LINE = /^(\S+) (.+)$/;
+const KEY_VALUE_LINE = /^(\S+) (.+)$/;
 const CLUSTER_ID_PATTERN = /^[0-9a-f]{32}$/;
 
 export class IdFile {
   readonly #files: Files;
   readonly #directory: string;
   #self: Identity | undefined;
-  #notes: ReadonlyMap<string, string>;
+  #lineValues: ReadonlyMap<string, string>;
   #isChanged = false;
   /** Settles when no write is in progress. Never rejects. */
   #lastWrite: Promise<void> = Promise.resolve();
@@ -45,7 +45,7 @@ export class IdFile {
     this.#files = files;
     this.#directory = directory;
     this.#self = self;
-    this.#notes = notes;
+    this.#lineValues = notes;
   }
 
   /** Reads the file, which may be missing. Rejects with DqliteError CONFIGURATION if it is damaged. */
@@ -57,7 +57,7 @@ export class IdFile {
       .split('\n')
       .map(line => line.trimEnd());
     const [, id, address] = FIRST_LINE.exec(first) ?? [];
-    const notes = further.filter(line => line !== '').map(line => NOTE_LINE.exec(line));
+    const notes = further.filter(line => line !== '').map(line => KEY_VALUE_LINE.exec(line));
     if (id === undefined || address === undefined || notes.includes(null)) {
       throw new DqliteError('CONFIGURATION', `${path} does not identify a node`, {
         hint: 'correct the file: the first line must be "<id> <address>", and any other lines "<key> <value>"',
@@ -80,18 +80,18 @@ export class IdFile {
 
   /** Returns the value of the line with this key. */
   note(key: string): string | undefined {
-    return this.#notes.get(key);
+    return this.#lineValues.get(key);
   }
 
   /** Like `write`, but only in memory until the next `write` or `save`. */
-  change(self: Identity, changes: Changes = {}): void {
-    const notes = new Map(this.#notes);
+  change(self: Identity, changes: LineChanges = {}): void {
+    const notes = new Map(this.#lineValues);
     for (const [key, value] of Object.entries(changes)) {
       if (value === undefined) notes.delete(key);
       else notes.set(key, value);
     }
     this.#self = self;
-    this.#notes = notes;
+    this.#lineValues = notes;
     this.#isChanged = true;
   }
 
@@ -101,10 +101,10 @@ export class IdFile {
   }
 
   /** Durably replaces the file. `changes` sets lines by key, and an undefined value removes a line. Rejects with FileError. */
-  write(self: Identity, changes: Changes = {}): Promise<void> {
+  write(self: Identity, changes: LineChanges = {}): Promise<void> {
     this.change(self, changes);
     this.#isChanged = false;
-    const lines = [`${self.id} ${self.address}`, ...[...this.#notes].map(([key, value]) => `${key} ${value}`), ''];
+    const lines = [`${self.id} ${self.address}`, ...[...this.#lineValues].map(([key, value]) => `${key} ${value}`), ''];
     const written = this.#lastWrite.then(() => this.#replace(lines.join('\n')));
     this.#lastWrite = written.catch(() => {});
     return written;

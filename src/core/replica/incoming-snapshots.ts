@@ -2,17 +2,17 @@
 
 import { messageOf } from '../../base/lib/errors.ts';
 import type { Finding } from '../../base/lib/finding.ts';
-import { isSharedContent, type ReceivedSnapshot } from '../log/index.ts';
+import { omitsSharedPages, type ReceivedSnapshot } from '../log/index.ts';
 import type { PeerWarnings, SnapshotReceiver } from '../peers/index.ts';
 import {
   findServer,
-  type Index,
+  type LogIndex,
   type InstallSnapshot,
   type RaftPeer,
   type PeerSender,
   type Term,
 } from '../raft/index.ts';
-import type { CoreLoop } from './core-loop.ts';
+import type { RaftLoop } from './core-loop.ts';
 
 /** How long a failure to store a snapshot is reported. A leader retries sooner, unless it has made this node a spare. */
 const FAILURE_REPORT_MS = 15 * 60_000;
@@ -21,20 +21,20 @@ const FAILURE_REPORT_MS = 15 * 60_000;
 const EMPTY_SNAPSHOT_BYTES = 16;
 
 interface SnapshotKey {
-  readonly index: Index;
+  readonly index: LogIndex;
   readonly term: Term;
 }
 
 export class IncomingSnapshots {
-  readonly #loop: CoreLoop;
+  readonly #loop: RaftLoop;
   readonly #warnings: PeerWarnings;
   readonly #receivedSnapshots: ReceivedSnapshot[] = [];
   /** Whether the core wants the snapshot that was just offered. */
-  #isWanted = false;
+  #isOfferAccepted = false;
   /** The last snapshot that this node could not store. */
-  #failure: { readonly index: Index; readonly reason: string; readonly ms: number } | undefined = undefined;
+  #failure: { readonly index: LogIndex; readonly reason: string; readonly ms: number } | undefined = undefined;
 
-  constructor(loop: CoreLoop, warnings: PeerWarnings) {
+  constructor(loop: RaftLoop, warnings: PeerWarnings) {
     this.#loop = loop;
     this.#warnings = warnings;
   }
@@ -48,9 +48,9 @@ export class IncomingSnapshots {
       this.#warnings.warn(String(from.id), reason);
       return undefined;
     }
-    this.#isWanted = false;
+    this.#isOfferAccepted = false;
     this.#loop.guardedStep({ kind: 'snapshotOffered', from, message });
-    if (!this.#isWanted) return undefined;
+    if (!this.#isOfferAccepted) return undefined;
     const fields = { from: from.address, index: message.lastIndex, bytes: size };
     this.#loop.logger.info(fields, 'a snapshot is being received');
     return this.#receive(from, message, size);
@@ -66,7 +66,7 @@ export class IncomingSnapshots {
 
   /** Called by the loop, during `offer`, if the core wants the snapshot. */
   accept(): void {
-    this.#isWanted = true;
+    this.#isOfferAccepted = true;
   }
 
   #receive(from: RaftPeer, message: InstallSnapshot, size: number): SnapshotReceiver {
@@ -76,7 +76,7 @@ export class IncomingSnapshots {
     let file: Promise<ReceivedSnapshot> | undefined;
     // The first byte of the content decides where it is stored.
     const fileFor = (start: Uint8Array): Promise<ReceivedSnapshot> =>
-      (file ??= log.receiveSnapshot(meta, size, { isShared: isSharedContent(start), checksSpace: true }));
+      (file ??= log.receiveSnapshot(meta, size, { isShared: omitsSharedPages(start), checksSpace: true }));
     let isOver = false;
     const giveUp = (error: unknown): void => {
       if (isOver) return;

@@ -9,9 +9,9 @@
 
 import type { Random, Timer } from '../../base/host/types.ts';
 import type { RaftPeer } from '../raft/index.ts';
-import type { CoreLoop } from './core-loop.ts';
+import type { RaftLoop } from './core-loop.ts';
 
-export interface LeaderWatchOptions {
+export interface LeaderMonitorOptions {
   readonly heartbeatMs: number;
   readonly electionTimeoutMs: number;
   readonly random: Random;
@@ -35,16 +35,16 @@ const FIRST_CAMPAIGN_MS = 100;
 /** The second campaign follows after 1 to 2 times this delay. The delay doubles for each later campaign. */
 const NEXT_CAMPAIGN_MS = 150;
 
-export class LeaderWatch {
-  readonly #loop: CoreLoop;
-  readonly #options: LeaderWatchOptions;
+export class LeaderMonitor {
+  readonly #loop: RaftLoop;
+  readonly #options: LeaderMonitorOptions;
   /** The leader, once its address has accepted a connection. */
   #leader: RaftPeer | undefined = undefined;
   /** How long the leader may be silent before this node checks whether it is down. */
   #silenceMs = 0;
   #timer: Timer | undefined = undefined;
 
-  constructor(loop: CoreLoop, options: LeaderWatchOptions) {
+  constructor(loop: RaftLoop, options: LeaderMonitorOptions) {
     this.#loop = loop;
     this.#options = options;
   }

@@ -6,11 +6,11 @@
 import { isOutOfResources, type Clock } from '../../base/host/types.ts';
 import type { DurationObserver } from '../../base/lib/observer.ts';
 import type { Log, ReceivedSnapshot } from '../log/index.ts';
-import type { RaftEntry, Index } from '../raft/index.ts';
+import type { RaftEntry, LogIndex } from '../raft/index.ts';
 
 export interface LogWriterEvents {
   /** All entries up to `last` are durable. The next write has begun already. */
-  stored(entries: readonly RaftEntry[], last: Index): void;
+  stored(entries: readonly RaftEntry[], last: LogIndex): void;
   truncated(): void;
   /** Called when the snapshot is installed and the log continues after it. */
   installed(received: ReceivedSnapshot): void;
@@ -20,15 +20,15 @@ export interface LogWriterEvents {
   failed(error: unknown): void;
 }
 
-interface Append {
+interface AppendJob {
   readonly kind: 'append';
   readonly entries: RaftEntry[];
-  last: Index;
+  last: LogIndex;
 }
 
 type WriteJob =
-  | Append
-  | { readonly kind: 'truncate'; readonly firstIndex: Index }
+  | AppendJob
+  | { readonly kind: 'truncate'; readonly firstIndex: LogIndex }
   | { readonly kind: 'install'; readonly received: ReceivedSnapshot };
 
 export class LogWriter {
@@ -70,7 +70,7 @@ export class LogWriter {
     return (this.#runningKind ?? 'append') === 'append' && this.#queue.every(({ kind }) => kind === 'append');
   }
 
-  append(entries: readonly RaftEntry[], last: Index): void {
+  append(entries: readonly RaftEntry[], last: LogIndex): void {
     const newest = this.#queue.at(-1);
     if (newest?.kind === 'append') {
       for (const entry of entries) newest.entries.push(entry);
@@ -81,7 +81,7 @@ export class LogWriter {
     this.#startNext();
   }
 
-  truncate(firstIndex: Index): void {
+  truncate(firstIndex: LogIndex): void {
     this.#queue.push({ kind: 'truncate', firstIndex });
     this.#startNext();
   }
@@ -118,7 +118,7 @@ export class LogWriter {
     );
   }
 
-  #append({ entries }: Append): Promise<void> {
+  #append({ entries }: AppendJob): Promise<void> {
     try {
       return this.#log.append(entries, this.#mayBlock);
     } catch (error) {
@@ -126,13 +126,13 @@ export class LogWriter {
     }
   }
 
-  async #truncateOrInstall(work: Exclude<WriteJob, Append>): Promise<void> {
+  async #truncateOrInstall(work: Exclude<WriteJob, AppendJob>): Promise<void> {
     await this.pendingSnapshot;
     return work.kind === 'truncate' ? this.#truncate(work.firstIndex) : this.#log.installSnapshot(work.received);
   }
 
   /** Truncates the log, retrying while the disk is full or too many files are open. No client waits for these uncommitted entries. */
-  async #truncate(firstIndex: Index): Promise<void> {
+  async #truncate(firstIndex: LogIndex): Promise<void> {
     let attempt = (): Promise<void> => this.#log.truncate(firstIndex);
     for (;;) {
       try {

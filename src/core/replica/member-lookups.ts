@@ -4,7 +4,7 @@
  */
 
 import type { RaftPeer } from '../raft/index.ts';
-import type { CoreLoop } from './core-loop.ts';
+import type { RaftLoop } from './core-loop.ts';
 
 const INTERVAL_MS = 1000;
 /** Maximum number of addresses queried per second. The limit is needed because a peer can claim any address. */
@@ -13,11 +13,11 @@ const MAX_ADDRESSES = 100;
 export type ReadMembers = (address: string) => Promise<readonly RaftPeer[] | undefined>;
 
 export class MemberLookups {
-  readonly #loop: CoreLoop;
+  readonly #loop: RaftLoop;
   readonly #readMembers: ReadMembers;
   readonly #recentAddresses = new Set<string>();
 
-  constructor(loop: CoreLoop, readMembers: ReadMembers) {
+  constructor(loop: RaftLoop, readMembers: ReadMembers) {
     this.#loop = loop;
     this.#readMembers = readMembers;
   }

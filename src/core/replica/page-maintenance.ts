@@ -6,18 +6,18 @@
 import { FileError } from '../../base/host/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import type { PageStorage } from '../log/index.ts';
-import { DamagedSlot, PAGE_SIZE, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
-import type { CoreLoop } from './core-loop.ts';
+import { DamagedSlotError, PAGE_SIZE, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
+import type { RaftLoop } from './core-loop.ts';
 
 /** A sweep is due when this share of the data has been written since the last one. */
 const SWEEP_AFTER_FRACTION = 1 / 8;
 /** The pause after a sweep, as a multiple of its duration. */
 const SWEEP_PAUSE_RATIO = 10;
 /** The file is shrunk if it exceeds this multiple of the data, plus room for the changes of several snapshots. */
-const SPARSE_RATIO = 1.5;
+const SHRINK_ABOVE_RATIO = 1.5;
 const SPARE_FLUSHES = 4;
-/** Shrinking targets a file of `TARGET_RATIO` times the data size, and moves up to `MAX_RELOCATED_PAGES` (256 MiB) at a time. */
-const TARGET_RATIO = 1.125;
+/** Shrinking targets a file of `SHRINK_TARGET_RATIO` times the data size, and moves up to `MAX_RELOCATED_PAGES` (256 MiB) at a time. */
+const SHRINK_TARGET_RATIO = 1.125;
 const MAX_RELOCATED_PAGES = 65_536;
 /** The duration of one scrub cycle, which verifies every page once. */
 const SCRUB_CYCLE_MS = 86_400_000;
@@ -46,13 +46,13 @@ type PageTableRef = readonly [version: StoredVersion, number: number];
 
 export interface PageMaintenanceEvents {
   /** Requests snapshots that replace both root files on disk, so that the slots they refer to become free. */
-  snapshotsWanted(): void;
+  requestSnapshots(): void;
   /** Requests a leadership transfer to another voter. */
-  handoverWanted(): void;
+  requestHandover(): void;
 }
 
 export class PageMaintenance {
-  readonly #loop: CoreLoop;
+  readonly #loop: RaftLoop;
   readonly #pages: PageStorage;
   readonly #events: PageMaintenanceEvents;
   /** The running task. Never rejects. */
@@ -68,8 +68,8 @@ export class PageMaintenance {
   #pausedUntilMs = 0;
   #nextSweepMs = 0;
   #nextHandoverMs = 0;
-  /** `SlotAllocator.takenCount` at the last sync. */
-  #syncedCount: number;
+  /** `SlotAllocator.takenSinceSweep` at the last sync. */
+  #takenAtLastSync: number;
   /** Whether the last sweep may have found room for pages from the end of the file. */
   #mayRelocate = false;
   /** The sizes of the file and the data when snapshots were last requested. */
@@ -83,11 +83,11 @@ export class PageMaintenance {
     tables: [],
   };
 
-  constructor(loop: CoreLoop, pages: PageStorage, events: PageMaintenanceEvents) {
+  constructor(loop: RaftLoop, pages: PageStorage, events: PageMaintenanceEvents) {
     this.#loop = loop;
     this.#pages = pages;
     this.#events = events;
-    this.#syncedCount = pages.file.slots.takenCount;
+    this.#takenAtLastSync = pages.file.slots.takenSinceSweep;
   }
 
   /** Must be called several times a second. */
@@ -99,7 +99,7 @@ export class PageMaintenance {
     const nowMs = clock.monotonicMs();
     if (this.damage !== undefined && raft.role === 'leader' && !raft.isOnlyVoter && nowMs >= this.#nextHandoverMs) {
       this.#nextHandoverMs = nowMs + HANDOVER_PAUSE_MS;
-      this.#events.handoverWanted();
+      this.#events.requestHandover();
     }
     if (this.#running !== undefined || nowMs < this.#pausedUntilMs) return;
     this.#running = this.#runMaintenance()
@@ -134,7 +134,7 @@ export class PageMaintenance {
     raft.isDamaged = this.#pages.isDamaged = false;
     logger.info({}, message);
     // The older root file may still have the damaged pages.
-    this.#events.snapshotsWanted();
+    this.#events.requestSnapshots();
   }
 
   /** See `PageStorage.markTableLost`. */
@@ -164,22 +164,22 @@ export class PageMaintenance {
     this.#loop.logger.warn({ hint: DETACHED_HINT }, 'the page file was removed or replaced');
   }
 
-  async #checkEnd(): Promise<void> {
+  async #checkFileEnd(): Promise<void> {
     const databases = this.#loop.log.storedDatabases;
     if (!this.#pages.isEndCheckDue || databases === undefined || this.damage !== undefined) return;
     this.#pages.isEndCheckDue = false;
-    await this.#verify(() => this.#pages.checkEnd(databases));
+    await this.#verify(() => this.#pages.checkFileEnd(databases));
   }
 
   async #runMaintenance(): Promise<void> {
     const { slots } = this.#pages.file;
     await this.#warnIfDetached();
     // Large transactions write without syncing. Sync now, so that the next snapshot does not need one long sync.
-    if (slots.takenCount !== this.#syncedCount) {
-      this.#syncedCount = slots.takenCount;
+    if (slots.takenSinceSweep !== this.#takenAtLastSync) {
+      this.#takenAtLastSync = slots.takenSinceSweep;
       await this.#pages.sync();
     }
-    await this.#checkEnd();
+    await this.#checkFileEnd();
     await this.#verifySuspect();
     if (this.#loop.isStopped) return;
     await this.#reclaim();
@@ -199,11 +199,11 @@ export class PageMaintenance {
         await this.#pages.verifyTable(...table);
       }
       if (replacements !== this.#replacementCount) return;
-      this.#pages.file.lostTables.clear();
+      this.#pages.file.damagedTables.clear();
       this.#clearDamage('the damage has gone away: all pages are intact');
     } catch (error) {
-      if (!(error instanceof DamagedSlot || error instanceof FileError)) throw error;
-      if (error instanceof DamagedSlot) this.#damagedSlot = error.slot;
+      if (!(error instanceof DamagedSlotError || error instanceof FileError)) throw error;
+      if (error instanceof DamagedSlotError) this.#damagedSlot = error.slot;
       const endMs = clock.monotonicMs();
       this.#nextRecheckMs = endMs + Math.max(RECHECK_MS, SWEEP_PAUSE_RATIO * (endMs - startMs));
     }
@@ -217,17 +217,18 @@ export class PageMaintenance {
     // Each database has at least one table.
     const needed = engine.pool.databasePages + engine.catalog.count;
     // Damaged pages cannot be moved.
-    const isSparse = this.damage === undefined && slots.count > SPARSE_RATIO * needed + SPARE_FLUSHES * flushPages;
-    if (isSparse && this.#mayRelocate) return this.#relocate(Math.ceil(TARGET_RATIO * needed + flushPages));
+    const isSparse =
+      this.damage === undefined && slots.count > SHRINK_ABOVE_RATIO * needed + SPARE_FLUSHES * flushPages;
+    if (isSparse && this.#mayRelocate) return this.#relocate(Math.ceil(SHRINK_TARGET_RATIO * needed + flushPages));
     const sizes = `${slots.count} ${needed}`;
     if (isSparse && sizes !== this.#sizesAtLastRequest) {
       this.#sizesAtLastRequest = sizes;
-      this.#events.snapshotsWanted();
+      this.#events.requestSnapshots();
     }
     // Forks share slots, so the databases can be much larger than the file.
     const stored = Math.min(needed, slots.count);
     const isDue =
-      slots.takenCount > SWEEP_AFTER_FRACTION * Math.max(stored, flushPages) || (isSparse && slots.hasGarbage);
+      slots.takenSinceSweep > SWEEP_AFTER_FRACTION * Math.max(stored, flushPages) || (isSparse && slots.hasGarbage);
     const startMs = clock.monotonicMs();
     if (!(isDue || this.#pages.isSweepWanted) || startMs < this.#nextSweepMs) return;
     await this.#pages.sweep(() => this.#loop.isStopped);
@@ -238,10 +239,10 @@ export class PageMaintenance {
 
   async #relocate(limit: number): Promise<void> {
     this.#mayRelocate = false;
-    const maxPages = Math.min(MAX_RELOCATED_PAGES, this.#pages.file.slots.freeBelow(limit));
+    const maxPages = Math.min(MAX_RELOCATED_PAGES, this.#pages.file.slots.countFreeBelow(limit));
     if (maxPages === 0 || (await this.#loop.engine.flusher.relocate(limit, maxPages)) === 0) return;
     this.#mayRelocate = true;
-    this.#events.snapshotsWanted();
+    this.#events.requestSnapshots();
   }
 
   /** Verifies the tables of the newest snapshot in turn. The position is derived from the time of day, so a restart does not reset it. */
@@ -271,16 +272,16 @@ export class PageMaintenance {
     try {
       await check().catch(check);
     } catch (error) {
-      if (!(error instanceof DamagedSlot || error instanceof FileError)) throw error;
+      if (!(error instanceof DamagedSlotError || error instanceof FileError)) throw error;
       if (replacements === this.#replacementCount) this.#recordDamage(error);
     }
   }
 
-  #recordDamage(error: DamagedSlot | FileError): void {
+  #recordDamage(error: DamagedSlotError | FileError): void {
     const { clock, logger, raft } = this.#loop;
     if (this.damage !== undefined) return;
     const reason = error.message;
-    this.#damagedSlot = error instanceof DamagedSlot ? error.slot : undefined;
+    this.#damagedSlot = error instanceof DamagedSlotError ? error.slot : undefined;
     this.#nextRecheckMs = clock.monotonicMs() + RECHECK_MS;
     const isAlone = raft.configuration.servers.every(({ id, role }) => id === raft.id || role === 'spare');
     const hint = isAlone ? RESTORE_HINT : this.#isNeededForQuorum ? DEMOTE_HINT : REPAIR_HINT;
@@ -299,7 +300,7 @@ export class PageMaintenance {
   #handleFailure(error: unknown): void {
     const { clock, logger, isStopped } = this.#loop;
     this.#pausedUntilMs = clock.monotonicMs() + FAILURE_PAUSE_MS;
-    if (error instanceof DamagedSlot) this.#pages.file.reportSuspectSlot(error.slot);
+    if (error instanceof DamagedSlotError) this.#pages.file.reportSuspectSlot(error.slot);
     if (!isStopped) logger.warn({ error: messageOf(error) }, 'maintenance of the page file failed');
   }
 }

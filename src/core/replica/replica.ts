@@ -25,7 +25,7 @@ import {
   type MembershipChange,
   type Configuration,
   type RaftEntry,
-  type Index,
+  type LogIndex,
   type RaftInput,
   type InstallSnapshot,
   type RaftMessage,
@@ -43,13 +43,13 @@ import { CommitAnnouncer } from './announcements.ts';
 import { Applier } from './applier.ts';
 import { readOldEntries, sendSnapshot } from './catch-up.ts';
 import type { ClusterIdentity } from './cluster-identity.ts';
-import type { CoreLoop } from './core-loop.ts';
-import { CoreRequests, type FinishCallback } from './core-requests.ts';
+import type { RaftLoop } from './core-loop.ts';
+import { RaftRequests, type FinishCallback } from './core-requests.ts';
 import type { FollowerMonitor } from './followers.ts';
-import { FileWatch } from './file-watch.ts';
+import { FileMonitor } from './file-watch.ts';
 import { IncomingSnapshots } from './incoming-snapshots.ts';
 import { MemberLookups, type ReadMembers } from './member-lookups.ts';
-import { LeaderWatch } from './leader-watch.ts';
+import { LeaderMonitor } from './leader-watch.ts';
 import { LogWriter } from './log-writer.ts';
 import { PageMaintenance } from './page-maintenance.ts';
 import { SnapshotManager, type SnapshotOptions } from './snapshots.ts';
@@ -95,7 +95,7 @@ export type ReplicaEvent =
   | { readonly kind: 'leader'; readonly leader: RaftPeer | undefined }
   | { readonly kind: 'configuration'; readonly configuration: Configuration };
 
-export class Replica implements Replicator, CoreLoop {
+export class Replica implements Replicator, RaftLoop {
   readonly raft: Raft;
   readonly log: Log;
   readonly engine: Engine;
@@ -109,27 +109,27 @@ export class Replica implements Replicator, CoreLoop {
   readonly #memberLookups: MemberLookups;
   readonly #applier: Applier;
   readonly #snapshots: SnapshotManager;
-  readonly #recovery: WriteRecovery;
+  readonly #writeRecovery: WriteRecovery;
   readonly #pageMaintenance: PageMaintenance | undefined;
-  readonly #fileWatch: FileWatch;
+  readonly #fileMonitor: FileMonitor;
   /** Outputs of the core that are not carried out yet. Each one is carried out completely before the next. */
   readonly #outputs = new Queue<RaftOutput>();
   #isExecuting = false;
   /** The capabilities that were last passed to the engine. */
   #capabilities: Raft['capabilities'] | undefined = undefined;
-  readonly #requests: CoreRequests;
-  readonly #announcements: CommitAnnouncer = new CommitAnnouncer(this);
+  readonly #requests: RaftRequests;
+  readonly #announcer: CommitAnnouncer = new CommitAnnouncer(this);
   #ticker: Timer | undefined = undefined;
   readonly #starvation: StarvationDetector;
   readonly #warnings: PeerWarnings;
-  readonly #leaderWatch: LeaderWatch;
+  readonly #leaderMonitor: LeaderMonitor;
   #isStopped = false;
   /** Whether an error may have left the databases inconsistent. If so, no snapshot is taken of them. */
   #hasFailed = false;
   #isNew: boolean;
   /** Returns the first entry that the log must keep for the archive of the cluster. */
-  firstIndexForArchive: () => Index | undefined = () => undefined;
-  readonly #listeners = new Set<(index: Index) => void>();
+  firstIndexForArchive: () => LogIndex | undefined = () => undefined;
+  readonly #listeners = new Set<(index: LogIndex) => void>();
 
   constructor(raft: Raft, log: Log, engine: Engine, options: ReplicaOptions) {
     this.raft = raft;
@@ -139,10 +139,10 @@ export class Replica implements Replicator, CoreLoop {
     this.logger = options.logger;
     this.#options = options;
     this.#starvation = new StarvationDetector(options.electionTimeoutMs, options.clock.monotonicMs());
-    this.#requests = new CoreRequests(this, options.electionTimeoutMs);
+    this.#requests = new RaftRequests(this, options.electionTimeoutMs);
     this.#warnings = new PeerWarnings(options.clock, options.logger);
     this.#isNew = options.isNew;
-    this.#leaderWatch = new LeaderWatch(this, options);
+    this.#leaderMonitor = new LeaderMonitor(this, options);
     this.witness = new WitnessDriver(this, { ...options, ...options.witness });
     this.#peers = options.peers(this);
     options.identity.onChange = () => this.#peers.clusterChanged();
@@ -158,7 +158,7 @@ export class Replica implements Replicator, CoreLoop {
         for (const listener of this.#listeners) listener(this.#applier.lastIndex);
       },
     });
-    this.#recovery = new WriteRecovery(this, this.#applier);
+    this.#writeRecovery = new WriteRecovery(this, this.#applier);
     this.#writer = new LogWriter(
       log,
       {
@@ -166,21 +166,21 @@ export class Replica implements Replicator, CoreLoop {
         truncated: () => this.guardedStep({ kind: 'truncated' }),
         installed: received =>
           this.guard(() => this.#snapshots.restore(received, () => this.#snapshotLoaded(received))),
-        appendFailed: error => this.guard(() => this.#recovery.appendFailed(error)),
+        appendFailed: error => this.guard(() => this.#writeRecovery.appendFailed(error)),
         failed: error => this.fail(error),
       },
       () => this.#mayBlock(),
-      () => this.#recovery.waitBeforeRetry(),
+      () => this.#writeRecovery.waitBeforeRetry(),
       engine,
     );
     this.#snapshots = new SnapshotManager(this, this.#applier, this.#writer, options);
     this.#pageMaintenance =
       log.pages &&
       new PageMaintenance(this, log.pages, {
-        snapshotsWanted: () => this.#snapshots.replaceAll(),
-        handoverWanted: () => this.transferLeadership(0n, () => {}),
+        requestSnapshots: () => this.#snapshots.replaceAll(),
+        requestHandover: () => this.transferLeadership(0n, () => {}),
       });
-    this.#fileWatch = new FileWatch(this);
+    this.#fileMonitor = new FileMonitor(this);
     this.#incomingSnapshots = new IncomingSnapshots(this, this.#warnings);
     this.#memberLookups = new MemberLookups(this, options.readMembers);
   }
@@ -196,24 +196,24 @@ export class Replica implements Replicator, CoreLoop {
     // A sole voter that is still a follower must wait for an election timeout before it can lead (`Election.start`).
     // Requests wait for that, and so does the start of the node.
     if (this.raft.isOnlyVoter && this.raft.role === 'follower' && !isHeld) this.engine.electionWon();
-    this.#leaderWatch.start();
+    this.#leaderMonitor.start();
     this.witness.tick();
     this.#tick();
   }
 
   /** The last entry that was applied to the databases. */
-  get appliedIndex(): Index {
+  get appliedIndex(): LogIndex {
     return this.#applier.lastIndex;
   }
 
   /** Calls `listener` whenever all committed entries have been applied, until the returned function is called. */
-  whenApplied(listener: (index: Index) => void): () => void {
+  whenApplied(listener: (index: LogIndex) => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }
 
   /** Takes a snapshot of this entry or a later one soon. */
-  requestSnapshot(index: Index): void {
+  requestSnapshot(index: LogIndex): void {
     this.#snapshots.requestSnapshot(index);
   }
 
@@ -224,7 +224,7 @@ export class Replica implements Replicator, CoreLoop {
 
   /** The current problems with the data directory, for health reports. */
   get storageFindings(): Finding[] {
-    return [...this.#fileWatch.findings, ...this.#incomingSnapshots.findings];
+    return [...this.#fileMonitor.findings, ...this.#incomingSnapshots.findings];
   }
 
   get deltaMetrics(): Peers['deltaMetrics'] {
@@ -274,7 +274,7 @@ export class Replica implements Replicator, CoreLoop {
     return this.raft.canPropose && !this.#isStopped;
   }
 
-  propose(commands: readonly ProposedCommand[]): Index {
+  propose(commands: readonly ProposedCommand[]): LogIndex {
     const first = this.raft.log.lastIndex + 1;
     this.step({ kind: 'propose', entries: commands.map(command => ({ type: 'command', ...command })) });
     assert(this.raft.log.lastIndex === first + commands.length - 1, 'a proposal was refused');
@@ -311,7 +311,7 @@ export class Replica implements Replicator, CoreLoop {
 
   /** See `GatewayNode.addLocalReader`. */
   addLocalReader(): () => void {
-    return this.#announcements.addLocalReader();
+    return this.#announcer.addLocalReader();
   }
 
   // --- From other members ---------------------------------------------------------------------------------------
@@ -348,7 +348,7 @@ export class Replica implements Replicator, CoreLoop {
 
   unreachable(peer: ServerId): void {
     this.guardedStep({ kind: 'unreachable', peer });
-    this.#leaderWatch.onUnreachable(peer);
+    this.#leaderMonitor.onUnreachable(peer);
     this.witness.onUnreachable(peer);
   }
 
@@ -364,15 +364,15 @@ export class Replica implements Replicator, CoreLoop {
   async stop(): Promise<void> {
     if (!this.#hasFailed) await this.#snapshots.waitForTransactionParts();
     this.#ticker?.cancel();
-    this.#leaderWatch.stop();
-    this.#recovery.cancelRetry();
+    this.#leaderMonitor.stop();
+    this.#writeRecovery.cancelRetry();
     this.#isStopped = true;
     this.#peers.close();
     await this.witness.stop();
     await this.#writer.idle();
-    await this.#recovery.idle();
+    await this.#writeRecovery.idle();
     await this.#writer.pendingSnapshot;
-    await this.#fileWatch.stop();
+    await this.#fileMonitor.stop();
     await this.#pageMaintenance?.stop(this.#hasFailed);
     if (!this.#hasFailed && !this.#applier.isPaused) await this.#snapshots.prepareForStop();
     await this.#options.identity.saved;
@@ -416,7 +416,7 @@ export class Replica implements Replicator, CoreLoop {
       this.log.checkDirectory().catch((error: unknown) => this.fail(error));
       if (this.#snapshots.hasPendingWork) this.#snapshots.takeIfDue();
       this.#pageMaintenance?.tick();
-      this.#fileWatch.tick();
+      this.#fileMonitor.tick();
       this.guard(() => this.witness.tick());
       this.#tick();
     };
@@ -455,7 +455,7 @@ export class Replica implements Replicator, CoreLoop {
       this.#isExecuting = false;
     }
     this.#options.flush();
-    this.#announcements.afterStep();
+    this.#announcer.afterStep();
     this.#recycleBuffers();
   }
 
@@ -463,7 +463,7 @@ export class Replica implements Replicator, CoreLoop {
     const { engine } = this;
     const { capabilities } = this.raft;
     this.#capabilities = capabilities;
-    engine.mayShrink = !capabilities.hasOldMembers;
+    engine.mayShrink = !capabilities.hasLegacyMembers;
     engine.acceptsParts = capabilities.acceptsParts;
     engine.forks.areSupported = capabilities.acceptsForks;
     engine.membersHavePageFiles = capabilities.membersHavePageFiles;
@@ -471,10 +471,10 @@ export class Replica implements Replicator, CoreLoop {
 
   /** Returns entry buffers to the pool, unless a message that refers to them still waits for the socket. */
   #recycleBuffers(): void {
-    const { unusedData } = this.#applier;
-    if (unusedData.length === 0) return;
-    if (this.#peers.isIdle) for (const data of unusedData) this.engine.entryBuffers.release(data);
-    unusedData.length = 0;
+    const { dataToRecycle } = this.#applier;
+    if (dataToRecycle.length === 0) return;
+    if (this.#peers.isIdle) for (const data of dataToRecycle) this.engine.entryBuffers.release(data);
+    dataToRecycle.length = 0;
   }
 
   // oxlint-disable-next-line max-lines-per-function -- a list: one case for each output
@@ -482,7 +482,7 @@ export class Replica implements Replicator, CoreLoop {
     const { logger, onEvent } = this.#options;
     switch (output.kind) {
       case 'storeTerm':
-        this.#recovery.storeTerm(output.term, output.votedFor);
+        this.#writeRecovery.storeTerm(output.term, output.votedFor);
         return;
       case 'append':
         this.#writer.append(output.entries, output.firstIndex + output.entries.length - 1);
@@ -534,7 +534,7 @@ export class Replica implements Replicator, CoreLoop {
         return;
       case 'leaderChanged':
         if (output.leader !== undefined && output.leader.id !== this.raft.id) this.#stopLeading();
-        this.#leaderWatch.leaderChanged();
+        this.#leaderMonitor.leaderChanged();
         onEvent({ kind: 'leader', leader: output.leader });
         return;
       case 'configurationChanged': {
@@ -571,7 +571,7 @@ export class Replica implements Replicator, CoreLoop {
     this.engine.handoverEnded();
   }
 
-  #onEntriesStored(entries: readonly RaftEntry[], last: Index): void {
+  #onEntriesStored(entries: readonly RaftEntry[], last: LogIndex): void {
     this.#snapshots.entriesStored(entries);
     // Notify the engine only when the writer is idle: this write may have been just a barrier, with the engine's append to follow.
     if (!this.#isStopped && !this.#writer.isBusy) this.engine.appendStored();

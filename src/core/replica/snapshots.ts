@@ -4,9 +4,9 @@ import { sleep } from '../../base/host/index.ts';
 import { assert } from '../../base/lib/assert.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { findLastIncompatibleEntry, KEPT_SNAPSHOTS, type ReceivedSnapshot, type LogRetention } from '../log/index.ts';
-import type { RaftEntry, Index } from '../raft/index.ts';
+import type { RaftEntry, LogIndex } from '../raft/index.ts';
 import type { Applier } from './applier.ts';
-import type { CoreLoop } from './core-loop.ts';
+import type { RaftLoop } from './core-loop.ts';
 import type { LogWriter } from './log-writer.ts';
 
 /** A snapshot is due when the log since the last one has this many bytes (design rules, "Snapshots"). */
@@ -15,9 +15,9 @@ const SNAPSHOT_LOG_BYTES = 64 * 1024 * 1024;
  * How much log is retained before a snapshot, as a multiple of `SNAPSHOT_LOG_BYTES`. That usually reaches back to the previous snapshot.
  * For a lagging member, up to the same multiple of the databases' size is retained.
  */
-const RETAINED_RATIO = 1.25;
+const RETAINED_LOG_RATIO = 1.25;
 /** A node with a page file takes a snapshot when it stops, if its next start would otherwise replay this much log. */
-const STOP_LOG_BYTES = 4 * 1024 * 1024;
+const SNAPSHOT_ON_STOP_BYTES = 4 * 1024 * 1024;
 /**
  * The pause after a snapshot before another one is taken only because of an obstacle or to free disk space:
  * `CLEANUP_PAUSE_MS`, or `CLEANUP_PAUSE_RATIO` times as long as the snapshot took, whichever is longer.
@@ -28,7 +28,7 @@ const FAILURE_PAUSE_MS = 10_000;
 const CLEANUP_PAUSE_RATIO = 20;
 
 /** The minimum interval between removals of entries that were retained only for the archive. */
-const RELEASE_PAUSE_MS = 1000;
+const ARCHIVED_REMOVAL_PAUSE_MS = 1000;
 
 /** How long a stopping node waits for the remaining parts of a large transaction. */
 const PARTS_TIMEOUT_MS = 2000;
@@ -52,31 +52,31 @@ export interface SnapshotOptions {
 }
 
 export class SnapshotManager {
-  readonly #loop: CoreLoop;
+  readonly #loop: RaftLoop;
   readonly #applier: Applier;
   readonly #writer: LogWriter;
   readonly #options: SnapshotOptions;
   /** The index of the latest snapshot, and the index of the snapshot that this process started from. */
-  #lastIndex: Index;
-  readonly #startIndex: Index;
+  #lastIndex: LogIndex;
+  readonly #startIndex: LogIndex;
   /** The lowest snapshot index that satisfies a member's request for a snapshot. */
-  #wantedIndex: Index = 0;
+  #requestedIndex: LogIndex = 0;
   #logBytes: number;
   /**
    * The index of the last applied obstacle: an entry that some dqlite versions cannot apply, and so must not find in the log
    * (design rules, "Shrinking databases" and "Large transactions").
    */
-  #incompatibleEntryIndex: Index = 0;
+  #incompatibleEntryIndex: LogIndex = 0;
   /** The earliest time at which an obstacle may trigger another snapshot. */
   #cleanupPausedUntilMs = 0;
   #pausedUntilMs = 0;
   /** The number of snapshots to take even if nothing is written. */
   #forcedSnapshots = 0;
   /** The first entry that the archive needed when entries were last removed. */
-  #lastArchiveIndex: Index = 0;
-  #releasePausedUntilMs = 0;
+  #lastArchiveIndex: LogIndex = 0;
+  #nextArchivedRemovalMs = 0;
 
-  constructor(loop: CoreLoop, applier: Applier, writer: LogWriter, options: SnapshotOptions) {
+  constructor(loop: RaftLoop, applier: Applier, writer: LogWriter, options: SnapshotOptions) {
     this.#loop = loop;
     this.#applier = applier;
     this.#writer = writer;
@@ -85,7 +85,7 @@ export class SnapshotManager {
     this.#startIndex = applier.lastIndex;
     this.#logBytes = loop.log.bytesAfter(applier.lastIndex);
     // Replace a large full snapshot with a root file soon. Until then, every start has to convert it again.
-    if (this.#isPaged && loop.log.storedDatabases === undefined) this.replaceAll();
+    if (this.#needsRootFile && loop.log.storedDatabases === undefined) this.replaceAll();
   }
 
   /** Bytes of entries since the last snapshot. */
@@ -100,8 +100,8 @@ export class SnapshotManager {
   // --- Taking ---------------------------------------------------------------------------------------------------
 
   /** Called when a member needs a snapshot of at least this index. */
-  requestSnapshot(index: Index): void {
-    this.#wantedIndex = index;
+  requestSnapshot(index: LogIndex): void {
+    this.#requestedIndex = index;
     this.takeIfDue();
   }
 
@@ -122,19 +122,19 @@ export class SnapshotManager {
   get #isArchivedRemovalDue(): boolean {
     const { clock, log } = this.#loop;
     const index = log.snapshot?.index ?? -1;
-    if (this.#lastArchiveIndex > index || clock.monotonicMs() < this.#releasePausedUntilMs) return false;
+    if (this.#lastArchiveIndex > index || clock.monotonicMs() < this.#nextArchivedRemovalMs) return false;
     if ((this.#loop.firstIndexForArchive() ?? 0) <= this.#lastArchiveIndex) return false;
-    return log.bytesAfter(0) - log.bytesAfter(index) > RETAINED_RATIO * SNAPSHOT_LOG_BYTES;
+    return log.bytesAfter(0) - log.bytesAfter(index) > RETAINED_LOG_RATIO * SNAPSHOT_LOG_BYTES;
   }
 
   /** Whether a snapshot taken now would replace a file that another process has removed or changed. */
   get #isRepairDue(): boolean {
-    const { isSnapshotLost, lostIndex } = this.#loop.log;
-    return isSnapshotLost || (lostIndex > 0 && lostIndex <= this.#applier.lastIndex);
+    const { isSnapshotLost, lastLostIndex } = this.#loop.log;
+    return isSnapshotLost || (lastLostIndex > 0 && lastLostIndex <= this.#applier.lastIndex);
   }
 
   /** Whether the databases are so large that a new snapshot would be a root file. */
-  get #isPaged(): boolean {
+  get #needsRootFile(): boolean {
     const { engine, log } = this.#loop;
     return engine.databaseBytes > (log.pages?.flushBytes ?? Infinity);
   }
@@ -157,7 +157,7 @@ export class SnapshotManager {
       return;
     const { snapshotThreshold } = this.#options;
     const isDueByEntries = snapshotThreshold > 0 && lastIndex - this.#lastIndex >= snapshotThreshold;
-    const isWanted = this.#lastIndex < this.#wantedIndex && lastIndex >= this.#wantedIndex;
+    const isWanted = this.#lastIndex < this.#requestedIndex && lastIndex >= this.#requestedIndex;
     // Without the page file, each snapshot copies all databases.
     const dueBytes =
       log.pages?.isDetached === true ? Math.max(SNAPSHOT_LOG_BYTES, engine.databaseBytes) : SNAPSHOT_LOG_BYTES;
@@ -170,13 +170,13 @@ export class SnapshotManager {
   }
 
   /** The first entry that a member or the archive still needs. */
-  get #oldestNeededIndex(): Index | undefined {
+  get #oldestNeededIndex(): LogIndex | undefined {
     const { engine, log, raft } = this.#loop;
     const needed = [raft.oldestNeededIndex, this.#loop.firstIndexForArchive()].filter(index => index !== undefined);
     // For large databases, even a long log is cheaper to send than a snapshot.
-    for (const { resumeIndex: first } of this.#isPaged ? (raft.progress?.values() ?? []) : []) {
+    for (const { resumeIndex: first } of this.#needsRootFile ? (raft.progress?.values() ?? []) : []) {
       const isReachable = first >= log.firstIndex;
-      if (isReachable && log.bytesAfter(first - 1) <= RETAINED_RATIO * engine.databaseBytes) needed.push(first);
+      if (isReachable && log.bytesAfter(first - 1) <= RETAINED_LOG_RATIO * engine.databaseBytes) needed.push(first);
     }
     return needed.length === 0 ? undefined : Math.min(...needed);
   }
@@ -224,7 +224,7 @@ export class SnapshotManager {
   get #retention(): LogRetention {
     return {
       entries: this.#options.snapshotTrailing,
-      bytes: RETAINED_RATIO * SNAPSHOT_LOG_BYTES,
+      bytes: RETAINED_LOG_RATIO * SNAPSHOT_LOG_BYTES,
       after: this.#isIncompatibleEntryNeeded ? 0 : this.#incompatibleEntryIndex,
       from: this.#loop.isStopped ? this.#loop.firstIndexForArchive() : this.#oldestNeededIndex,
     };
@@ -233,7 +233,7 @@ export class SnapshotManager {
   // --- Entries that some versions of dqlite cannot apply ----------------------------------------------------------
 
   /** Records that the entry at this index, which is applied, is an obstacle for some versions of dqlite. */
-  incompatibleEntryApplied(index: Index): void {
+  incompatibleEntryApplied(index: LogIndex): void {
     this.#incompatibleEntryIndex = index;
   }
 
@@ -266,7 +266,7 @@ export class SnapshotManager {
       logger.warn({ error: messageOf(error) }, 'obsolete log segments could not be removed');
     } finally {
       this.#writer.pendingSnapshot = undefined;
-      this.#releasePausedUntilMs = clock.monotonicMs() + RELEASE_PAUSE_MS;
+      this.#nextArchivedRemovalMs = clock.monotonicMs() + ARCHIVED_REMOVAL_PAUSE_MS;
       this.#pauseCleanup(startMs);
     }
   }
@@ -293,7 +293,8 @@ export class SnapshotManager {
     const { engine, raft } = this.#loop;
     const { lastIndex } = this.#applier;
     const isPossible = engine.splitTransactions.size === 0 && raft.committedConfigurationIndex <= lastIndex;
-    const speedsUpStart = this.#isPaged && lastIndex > this.#lastIndex && this.#logBytes >= STOP_LOG_BYTES;
+    const speedsUpStart =
+      this.#needsRootFile && lastIndex > this.#lastIndex && this.#logBytes >= SNAPSHOT_ON_STOP_BYTES;
     if (isPossible && (speedsUpStart || this.#isRepairDue)) await this.#takeSnapshot();
     await this.#removeIncompatibleEntries();
   }

@@ -9,7 +9,7 @@ import { SQLITE_CANTOPEN, SQLITE_FULL, SQLITE_IOERR } from '../../base/lib/sqlit
 import { SqlError } from '../engine/index.ts';
 import type { ServerId, Term } from '../raft/index.ts';
 import type { Applier } from './applier.ts';
-import type { CoreLoop } from './core-loop.ts';
+import type { RaftLoop } from './core-loop.ts';
 
 const WRITE_RETRY_INTERVAL_MS = 1000;
 
@@ -22,14 +22,14 @@ const outcomeUnknownError = (): SqlError =>
   new SqlError(SQLITE_IOERR, 'disk I/O error: this node cannot write its log; the write may or may not be committed');
 
 export class WriteRecovery {
-  readonly #loop: CoreLoop;
+  readonly #loop: RaftLoop;
   readonly #applier: Applier;
   #retryTimer: Timer | undefined = undefined;
   #recovery: Promise<void> | undefined = undefined;
   /** Settles when no term or vote is being written. */
   #termStored: Promise<void> = Promise.resolve();
 
-  constructor(loop: CoreLoop, applier: Applier) {
+  constructor(loop: RaftLoop, applier: Applier) {
     this.#loop = loop;
     this.#applier = applier;
   }
@@ -61,7 +61,7 @@ export class WriteRecovery {
 
   /** Whether this node is the only voter and has not led yet. `Node.start` is then still pending, and rejects with a write error. */
   get #isStartPending(): boolean {
-    return !this.#applier.hasLed && this.#loop.raft.isOnlyVoter;
+    return !this.#applier.hasBeenLeader && this.#loop.raft.isOnlyVoter;
   }
 
   /** Waits before the next attempt. Resolves with false if the node is being stopped. */

@@ -2,14 +2,14 @@
 
 import { MAX_DEPTH, type BtreeFile, type TreePage } from './file.ts';
 import type { PageHints } from './hints.ts';
-import { compareKeys, hasBuiltInCollation, readKey, type Field } from './record.ts';
+import { compareKeys, hasBuiltInCollation, readKey, type StoredField } from './record.ts';
 import type { DiffTable } from './schema.ts';
 import { MalformedPageError, type Pausable } from './view.ts';
 
 /** The maximum number of interior pages cached between searches. */
 const MAX_CACHED_PAGES = 1024;
 
-export class Ancestors {
+export class AncestorFinder {
   /** The ancestors of all pages that `find` has located. */
   readonly pages: Set<number> = new Set();
   readonly #file: BtreeFile;
@@ -22,7 +22,7 @@ export class Ancestors {
     this.#file = file;
     this.#hints = hints;
     this.#tables = new Map(
-      tables.filter(({ orders }) => orders.every(hasBuiltInCollation)).map(table => [table.root, table]),
+      tables.filter(({ keyOrders }) => keyOrders.every(hasBuiltInCollation)).map(table => [table.root, table]),
     );
   }
 
@@ -30,9 +30,9 @@ export class Ancestors {
   *find(page: TreePage): Pausable<boolean> {
     if (this.#tables.has(page.number)) return true;
     if (page.count === 0) return false;
-    for (const { root, withoutRowid, orders } of this.#candidates(page.number)) {
+    for (const { root, withoutRowid, keyOrders } of this.#candidates(page.number)) {
       if (withoutRowid === page.hasRowids) continue;
-      const key = withoutRowid ? yield* readKey(this.#file, page.cell(0), orders.length) : page.rowid(0);
+      const key = withoutRowid ? yield* readKey(this.#file, page.cell(0), keyOrders.length) : page.rowid(0);
       const path = yield* this.#pathTo(page.number, this.#tables.get(root)!, key);
       if (path === undefined) continue;
       for (const ancestor of path) this.pages.add(ancestor);
@@ -49,7 +49,7 @@ export class Ancestors {
     for (const table of this.#tables.values()) if (table !== likely) yield table;
   }
 
-  *#pathTo(target: number, table: DiffTable, key: bigint | Field[]): Pausable<number[] | undefined> {
+  *#pathTo(target: number, table: DiffTable, key: bigint | StoredField[]): Pausable<number[] | undefined> {
     const path: number[] = [];
     for (let number = table.root; number !== target;) {
       if (path.push(number) > MAX_DEPTH) throw new MalformedPageError(number, 'its B-tree is too deep');
@@ -65,14 +65,14 @@ export class Ancestors {
   }
 
   /** Returns the first position whose key is not below `key`. */
-  *#lowerBound(page: TreePage, { orders }: DiffTable, key: bigint | Field[]): Pausable<number> {
+  *#lowerBound(page: TreePage, { keyOrders }: DiffTable, key: bigint | StoredField[]): Pausable<number> {
     let [low, high] = [0, page.count];
     while (low < high) {
       const middle = (low + high) >>> 1;
       const isBelow =
         typeof key === 'bigint'
           ? page.rowid(middle) < key
-          : compareKeys(yield* readKey(this.#file, page.cell(middle), orders.length), key, orders) < 0;
+          : compareKeys(yield* readKey(this.#file, page.cell(middle), keyOrders.length), key, keyOrders) < 0;
       if (isBelow) low = middle + 1;
       else high = middle;
     }

@@ -4,30 +4,30 @@
  */
 
 import { PageSet, readUint32 } from '../pages/index.ts';
-import type { Ancestors } from './ancestors.ts';
+import type { AncestorFinder } from './ancestors.ts';
 import type { BtreeFile, TreePage } from './file.ts';
 import { PageHints } from './hints.ts';
 import { MalformedPageError, readPage, type Pausable } from './view.ts';
 
 /** The B-tree page or the overflow page that points to an overflow page. */
-type Link = TreePage | number;
+type Predecessor = TreePage | number;
 
 export class OverflowChains {
   /** The first page of each chain that `find` has found. */
-  readonly heads: Set<number> = new Set();
+  readonly headPages: Set<number> = new Set();
   /** The B-tree pages that contain the rows that own these chains. */
-  readonly owners: Set<number> = new Set();
+  readonly ownerPages: Set<number> = new Set();
   readonly #file: BtreeFile;
   readonly #hints: PageHints;
   readonly #freelist: Freelist;
-  readonly #ancestors: Ancestors;
+  readonly #ancestors: AncestorFinder;
   /** The pages of the chains that have been found. */
   readonly #foundPages = new PageSet();
   readonly #scannedPages = new PageSet();
   /** Maps each overflow page to the scanned page that points to it. Unlike the shared hints, other diffs cannot overwrite this. */
   readonly #scannedLinks = new PageHints();
 
-  constructor(file: BtreeFile, hints: PageHints, freelist: Freelist, ancestors: Ancestors) {
+  constructor(file: BtreeFile, hints: PageHints, freelist: Freelist, ancestors: AncestorFinder) {
     this.#file = file;
     this.#hints = hints;
     this.#freelist = freelist;
@@ -45,23 +45,25 @@ export class OverflowChains {
 
   /** Unless the page is free, adds its chain to `heads`, and finds the ancestors of the chain's row. */
   *find(page: number): Pausable<void> {
-    if (this.#foundPages.has(page) || (yield* this.#trace(page, false)) || (yield* this.#freelist.has(page))) return;
-    if (!(yield* this.#trace(page, true))) throw new MalformedPageError(page, 'it is neither free nor part of a row');
+    if (this.#foundPages.has(page) || (yield* this.#traceToRow(page, false)) || (yield* this.#freelist.has(page)))
+      return;
+    if (!(yield* this.#traceToRow(page, true)))
+      throw new MalformedPageError(page, 'it is neither free nor part of a row');
   }
 
   /**
    * Follows a chain back to its row. Free pages keep stale pointers, so a chain is valid only if it leads to a table, or if none
    * of its pages is free. The first check needs only hints. The second (`mayScan`) reads the whole freelist.
    */
-  *#trace(page: number, mayScan: boolean): Pausable<boolean> {
+  *#traceToRow(page: number, mayScan: boolean): Pausable<boolean> {
     const chain = new Set([page]);
     for (let head = page; ;) {
       const link = mayScan ? yield* this.#scanFor(head) : yield* this.#linkFromHint(head);
       if (link === undefined || chain.has(link as number)) return false;
       if (typeof link !== 'number') {
         if (!(yield* this.#isInTable(link, mayScan)) && !mayScan) return false;
-        this.heads.add(head);
-        this.owners.add(link.number);
+        this.headPages.add(head);
+        this.ownerPages.add(link.number);
         break;
       }
       if (this.#foundPages.has(link)) break;
@@ -80,14 +82,14 @@ export class OverflowChains {
     }
   }
 
-  *#pointers(page: number): Pausable<{ link: Link; targets: readonly number[] }> {
+  *#pointers(page: number): Pausable<{ link: Predecessor; targets: readonly number[] }> {
     const bytes = yield* readPage(this.#file.view, page);
     if (this.#file.looksLikeOverflow(page, bytes)) return { link: page, targets: [readUint32(bytes, 0)] };
     const parsed = this.#file.parse(page, bytes);
     return { link: parsed?.tree ?? page, targets: parsed?.chains ?? [] };
   }
 
-  *#linkFromHint(page: number): Pausable<Link | undefined> {
+  *#linkFromHint(page: number): Pausable<Predecessor | undefined> {
     const hint = this.#hints.get(page);
     if (hint === 0 || hint > this.#file.view.size) return undefined;
     const { link, targets } = yield* this.#pointers(hint);
@@ -95,7 +97,7 @@ export class OverflowChains {
   }
 
   /** Finds the page that points to `page` by scanning outward, because SQLite tends to allocate a row's pages close together. */
-  *#scanFor(page: number): Pausable<Link | undefined> {
+  *#scanFor(page: number): Pausable<Predecessor | undefined> {
     const known = yield* this.#linkFromHint(page);
     if (known !== undefined && !(yield* this.#freelist.has(typeof known === 'number' ? known : known.number)))
       return known;

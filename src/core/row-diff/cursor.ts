@@ -5,13 +5,13 @@ import { splitRecord, type SplitRecord } from './large-values.ts';
 import { readRecord } from './record.ts';
 import { MalformedPageError, type PageStream, type Pausable } from './view.ts';
 
-interface Frame {
+interface CursorLevel {
   readonly page: TreePage;
   /** The position within the page. On an interior index page, steps alternate between children and cells. */
   step: number;
 }
 
-function stepsOf({ isLeaf, hasRowids, count }: TreePage): number {
+function positionCountOf({ isLeaf, hasRowids, count }: TreePage): number {
   if (isLeaf) return count;
   return hasRowids ? count + 1 : 2 * count + 1;
 }
@@ -21,7 +21,7 @@ export class TreeCursor {
   /** The current item: the root page number of a subtree, a row's cell, or undefined at the end of the tree. */
   item: number | Cell | undefined;
   readonly #hasRowids: boolean;
-  readonly #frames: Frame[] = [];
+  readonly #levels: CursorLevel[] = [];
   /** How many more pages the walk may visit. This bounds the work on a malformed tree, whose pages can repeat. */
   #pagesLeft: number;
 
@@ -33,23 +33,23 @@ export class TreeCursor {
   }
 
   /** Moves to the first item of the current subtree. */
-  *enter(): Pausable<void> {
+  *descend(): Pausable<void> {
     const page = yield* this.file.readTreePage(this.item as number);
     this.#countPages(page, 1);
     if (page.hasRowids !== this.#hasRowids)
       throw new MalformedPageError(page.number, 'its type does not fit its table');
-    if (this.#frames.length === MAX_DEPTH) throw new MalformedPageError(page.number, 'its B-tree is too deep');
-    this.#frames.push({ page, step: -1 });
+    if (this.#levels.length === MAX_DEPTH) throw new MalformedPageError(page.number, 'its B-tree is too deep');
+    this.#levels.push({ page, step: -1 });
     this.skip();
   }
 
   /** Moves past the current row or subtree. */
   skip(): void {
-    const frames = this.#frames;
+    const frames = this.#levels;
     for (let frame = frames.at(-1); frame !== undefined; frames.pop(), frame = frames.at(-1)) {
       const { page } = frame;
       const step = ++frame.step;
-      if (step === stepsOf(page)) continue;
+      if (step === positionCountOf(page)) continue;
       if (page.isLeaf) this.item = page.cell(step);
       else if (page.hasRowids) this.item = page.child(step);
       else this.item = step % 2 === 0 ? page.child(step / 2) : page.cell((step - 1) / 2);

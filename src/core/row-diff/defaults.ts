@@ -4,9 +4,9 @@
  */
 
 import { decodeHex, decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
-import { unquoted } from '../../base/sql/quote.ts';
-import { isKeyword, type SqlTerm } from './terms.ts';
-import type { Field, FieldValue } from './record.ts';
+import { unquote } from '../../base/sql/quote.ts';
+import { isKeyword, type WordTree } from './terms.ts';
+import type { StoredField, FieldValue } from './record.ts';
 
 export type Affinity = 'integer' | 'text' | 'blob' | 'real' | 'numeric';
 
@@ -66,14 +66,14 @@ function numberLiteral(sign: '' | '-', token: string, affinity: Affinity): Field
 }
 
 /** Returns the number that follows a minus sign. SQLite's parser drops parentheses and plus signs between them. */
-function leadingNumberLiteral([first, ...rest]: readonly SqlTerm[]): string | undefined {
+function leadingNumberLiteral([first, ...rest]: readonly WordTree[]): string | undefined {
   if (first === undefined) return undefined;
   if (Array.isArray(first)) return leadingNumberLiteral(first);
   if (first.text === '+') return leadingNumberLiteral(rest);
   return first.kind === 'number' ? first.text : undefined;
 }
 
-function evaluate([first, ...rest]: readonly SqlTerm[], affinity: Affinity): FieldValue {
+function evaluate([first, ...rest]: readonly WordTree[], affinity: Affinity): FieldValue {
   if (first === undefined || isKeyword(first, 'null')) return null;
   if (Array.isArray(first)) return evaluate(first, affinity);
   const [next] = rest;
@@ -93,11 +93,11 @@ function evaluate([first, ...rest]: readonly SqlTerm[], affinity: Affinity): Fie
   if (first.kind === 'number') return numberLiteral('', first.text, affinity);
   if (isKeyword(first, 'true', 'false')) return withAffinity(isKeyword(first, 'true') ? 1n : 0n, affinity);
   if (/^x'/i.test(first.text)) return decodeHex(first.text.slice(2, -1));
-  return withAffinity(unquoted(first.text), affinity);
+  return withAffinity(unquote(first.text), affinity);
 }
 
 /** Evaluates a constant default. The result for any other expression is never used, because every row stores that column. */
-export function defaultOf(expression: readonly SqlTerm[], affinity: Affinity): Field {
+export function defaultOf(expression: readonly WordTree[], affinity: Affinity): StoredField {
   const value = evaluate(expression, affinity);
   return typeof value === 'string' ? { text: encodeUtf8(value) } : value;
 }

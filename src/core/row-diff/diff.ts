@@ -11,7 +11,7 @@ import { compareKeys, hasBuiltInCollation, readKey } from './record.ts';
 import { hasSameLargeValues, type DiffRow, type RowDelta } from './rows.ts';
 import type { DiffTable, DiffVersion } from './schema.ts';
 import { MalformedPageError, readPage, type PageNumbers, type Pausable } from './view.ts';
-import { Ancestors } from './ancestors.ts';
+import { AncestorFinder } from './ancestors.ts';
 import { OverflowChains, Freelist } from './chains.ts';
 
 export interface DiffOptions {
@@ -22,10 +22,10 @@ export interface DiffOptions {
 }
 
 /** Yields undefined when a view pauses. */
-type Changes = Generator<RowDelta | undefined, void, void>;
+type RowDeltas = Generator<RowDelta | undefined, void, void>;
 
 /** One version of a table. */
-class TableSide extends TreeCursor {
+class TableCursor extends TreeCursor {
   readonly table: DiffTable;
 
   constructor(file: BtreeFile, table: DiffTable) {
@@ -58,33 +58,37 @@ function* shareLargeValues({ large: before }: DiffRow, { large: after }: DiffRow
   }
 }
 
-function* remainingRows(side: TableSide, as: keyof RowDelta): Changes {
+function* remainingRows(side: TableCursor, as: keyof RowDelta): RowDeltas {
   while (side.item !== undefined) {
-    if (typeof side.item === 'number') yield* side.enter();
+    if (typeof side.item === 'number') yield* side.descend();
     else yield { before: undefined, after: undefined, [as]: yield* side.row() };
   }
 }
 
-function* compareRows(old: TableSide, now: TableSide): Pausable<number> {
+function* compareRows(old: TableCursor, now: TableCursor): Pausable<number> {
   const [a, b] = [old.item as Cell, now.item as Cell];
-  const { withoutRowid, orders } = now.table;
+  const { withoutRowid, keyOrders } = now.table;
   if (!withoutRowid) return Math.sign(Number(rowidOf(a) - rowidOf(b)));
-  return compareKeys(yield* readKey(old.file, a, orders.length), yield* readKey(now.file, b, orders.length), orders);
+  return compareKeys(
+    yield* readKey(old.file, a, keyOrders.length),
+    yield* readKey(now.file, b, keyOrders.length),
+    keyOrders,
+  );
 }
 
-function* merge(old: TableSide, now: TableSide, affected: AffectedPages): Changes {
+function* diffTrees(old: TableCursor, now: TableCursor, affected: AffectedPages): RowDeltas {
   for (let [a, b] = [old.item, now.item]; a !== undefined && b !== undefined; a = old.item, b = now.item) {
     const isShared =
       typeof a === 'number' || typeof b === 'number'
-        ? a === b && !affected.subtree(a as number)
-        : isSameCell(a, b) && !affected.chain(a.overflow);
+        ? a === b && !affected.hasSubtree(a as number)
+        : isSameCell(a, b) && !affected.hasChain(a.overflow);
     if (isShared) {
       old.skip();
       now.skip();
     } else if (typeof a === 'number' || typeof b === 'number') {
       // Entering a shared subtree by mistake costs one path to a leaf. After that leaf, both sides are aligned again.
-      if (typeof a === 'number') yield* old.enter();
-      if (typeof b === 'number') yield* now.enter();
+      if (typeof a === 'number') yield* old.descend();
+      if (typeof b === 'number') yield* now.descend();
     } else {
       const order = yield* compareRows(old, now);
       const before = order <= 0 ? yield* old.row() : undefined;
@@ -98,7 +102,7 @@ function* merge(old: TableSide, now: TableSide, affected: AffectedPages): Change
   yield* remainingRows(now, 'after');
 }
 
-const orderOf = ({ withoutRowid, orders }: DiffTable): string => JSON.stringify([withoutRowid, orders]);
+const keyOrderSignature = ({ withoutRowid, keyOrders }: DiffTable): string => JSON.stringify([withoutRowid, keyOrders]);
 
 /** Compares primary keys by field position or by name, so that renaming or dropping a column does not count as a new key. */
 function hasSameKey(old: DiffTable, now: DiffTable): boolean {
@@ -109,7 +113,8 @@ function hasSameKey(old: DiffTable, now: DiffTable): boolean {
 /** Whether the rows of both versions can be paired. */
 function isComparable(old: DiffTable, now: DiffTable): boolean {
   return (
-    (old === now || (orderOf(old) === orderOf(now) && hasSameKey(old, now))) && now.orders.every(hasBuiltInCollation)
+    (old === now || (keyOrderSignature(old) === keyOrderSignature(now) && hasSameKey(old, now))) &&
+    now.keyOrders.every(hasBuiltInCollation)
   );
 }
 
@@ -123,13 +128,13 @@ export function* diffRows(
   after: DiffVersion,
   changed: PageNumbers,
   options: DiffOptions = {},
-): Changes {
+): RowDeltas {
   const { tables: isWanted = (): boolean => true, hints = new PageHints() } = options;
   const oldFile = before.schema.tables.size === 0 ? undefined : yield* BtreeFile.open(before.view);
   const newFile = after.schema.tables.size === 0 ? undefined : yield* BtreeFile.open(after.view);
   for (const old of before.schema.tables.values()) {
     if (!after.schema.tables.has(old.name) && isWanted(old))
-      yield* remainingRows(new TableSide(oldFile!, old), 'before');
+      yield* remainingRows(new TableCursor(oldFile!, old), 'before');
   }
   const tables = [...after.schema.tables.values()].filter(table => isWanted(table));
   let affected: AffectedPages | undefined;
@@ -137,28 +142,28 @@ export function* diffRows(
     const old = before.schema.tables.get(now.name);
     if (old !== undefined && isComparable(old, now)) {
       affected ??= yield* findAffected([oldFile!, newFile!], changed, tables, hints);
-      if (old.root !== now.root || affected.subtree(now.root))
-        yield* merge(new TableSide(oldFile!, old), new TableSide(newFile!, now), affected);
+      if (old.root !== now.root || affected.hasSubtree(now.root))
+        yield* diffTrees(new TableCursor(oldFile!, old), new TableCursor(newFile!, now), affected);
       continue;
     }
     // SQLite cannot write to a table with an unknown collation. Only an import can change it, which rewrites its root page.
     if (old?.sql === now.sql && old.root === now.root && !changed.has(now.root)) continue;
-    if (old !== undefined) yield* remainingRows(new TableSide(oldFile!, old), 'before');
-    yield* remainingRows(new TableSide(newFile!, now), 'after');
+    if (old !== undefined) yield* remainingRows(new TableCursor(oldFile!, old), 'before');
+    yield* remainingRows(new TableCursor(newFile!, now), 'after');
   }
 }
 
 /** Reports whether a subtree or overflow chain may differ between the versions. A false positive costs only a comparison. */
 interface AffectedPages {
-  subtree(root: number): boolean;
-  chain(head: number): boolean;
+  hasSubtree(root: number): boolean;
+  hasChain(head: number): boolean;
 }
 
 /** With fewer changed pages than this, locating them is cheap, so the database never counts as rewritten. */
 const MIN_REWRITTEN_PAGES = 256;
 
 /** Returns whether nearly all pages changed, as after VACUUM or an import. A full comparison is then cheaper than locating each. */
-function isRewritten({ view }: BtreeFile, changed: PageNumbers): boolean {
+function isMostlyRewritten({ view }: BtreeFile, changed: PageNumbers): boolean {
   let count = 0;
   for (const page of changed) if (page <= view.size) count++;
   return count >= Math.max(MIN_REWRITTEN_PAGES, 0.9 * view.size);
@@ -174,8 +179,8 @@ function* findAffected(
   tables: readonly DiffTable[],
   hints: PageHints,
 ): Pausable<AffectedPages> {
-  if (isRewritten(after, changed)) return { subtree: () => true, chain: head => head !== 0 };
-  const ancestors = new Ancestors(after, tables, hints);
+  if (isMostlyRewritten(after, changed)) return { hasSubtree: () => true, hasChain: head => head !== 0 };
+  const ancestors = new AncestorFinder(after, tables, hints);
   const freelist = new Freelist(after);
   const overflows: number[] = [];
   for (const page of changed) {
@@ -197,7 +202,7 @@ function* findAffected(
   if (overflows.length > 0) for (const page of changed) if (page <= after.view.size) yield* chains.recordHints(page);
   for (const page of overflows) yield* chains.find(page);
   return {
-    subtree: root => changed.has(root) || ancestors.pages.has(root) || chains.owners.has(root),
-    chain: head => chains.heads.has(head),
+    hasSubtree: root => changed.has(root) || ancestors.pages.has(root) || chains.ownerPages.has(root),
+    hasChain: head => chains.headPages.has(head),
   };
 }

@@ -3,7 +3,7 @@
  * applies only to views that have a `stream`.
  */
 
-import { Writer } from '../../base/lib/bytes.ts';
+import { ByteWriter } from '../../base/lib/bytes.ts';
 import { readUint32 } from '../pages/index.ts';
 import { endOfVarint, isSameRange, varint, type Cell, type BtreeFile } from './file.ts';
 import { FIRST_BLOB_TYPE, sizeOfField } from './record.ts';
@@ -20,35 +20,36 @@ class PayloadReader {
   readonly #file: BtreeFile;
   readonly #stream: PageStream;
   #page: number;
-  #at: number;
+  #offset: number;
   #end: number;
   /** The overflow page that follows `#page`. */
-  #next: number;
+  #nextPage: number;
 
   constructor(file: BtreeFile, stream: PageStream, page: number, at: number, end: number, next: number) {
     this.#file = file;
     this.#stream = stream;
     this.#page = page;
-    this.#at = at;
+    this.#offset = at;
     this.#end = end;
-    this.#next = next;
+    this.#nextPage = next;
   }
 
   copy(): PayloadReader {
-    return new PayloadReader(this.#file, this.#stream, this.#page, this.#at, this.#end, this.#next);
+    return new PayloadReader(this.#file, this.#stream, this.#page, this.#offset, this.#end, this.#nextPage);
   }
 
   /** Returns up to `maxBytes` from one page. They are valid until the stream reads another page. */
   take(maxBytes: number): Uint8Array {
-    const isNext = this.#at === this.#end;
+    const isNext = this.#offset === this.#end;
     const { view, usableBytes } = this.#file;
-    if (isNext && (this.#next < 1 || this.#next > view.size))
+    if (isNext && (this.#nextPage < 1 || this.#nextPage > view.size))
       throw new MalformedPageError(this.#page, 'an overflow chain ends too early');
-    const bytes = this.#stream.page(isNext ? this.#next : this.#page);
-    if (isNext) [this.#page, this.#at, this.#end, this.#next] = [this.#next, 4, usableBytes, readUint32(bytes, 0)];
-    const start = this.#at;
-    this.#at = Math.min(this.#end, start + maxBytes);
-    return bytes.subarray(start, this.#at);
+    const bytes = this.#stream.page(isNext ? this.#nextPage : this.#page);
+    if (isNext)
+      [this.#page, this.#offset, this.#end, this.#nextPage] = [this.#nextPage, 4, usableBytes, readUint32(bytes, 0)];
+    const start = this.#offset;
+    this.#offset = Math.min(this.#end, start + maxBytes);
+    return bytes.subarray(start, this.#offset);
   }
 
   /** Passes the next `size` bytes to `visit`, page by page. Returns false as soon as `visit` does. */
@@ -148,7 +149,7 @@ export function* splitRecord(
   const typesStart = endOfVarint(page.bytes, payloadStart) - payloadStart;
   const headerBytes = varint(page.bytes, payloadStart, payloadStart + typesStart);
   if (headerBytes < typesStart || headerBytes > MAX_HEADER_BYTES) throw invalid();
-  const record = new Writer(1024);
+  const record = new ByteWriter(1024);
   const append = (bytes: Uint8Array): void => record.raw(bytes);
   yield* reader.scan(headerBytes, append);
   const large = new Map<number, LargeValue>();

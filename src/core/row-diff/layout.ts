@@ -2,8 +2,8 @@
 
 import { foldCase } from '../../base/sql/quote.ts';
 import { affinityOf, defaultOf, type Affinity } from './defaults.ts';
-import type { Field, KeyOrder } from './record.ts';
-import { isKeyword, nameOf, splitAtCommas, termsOf, type SqlTerm } from './terms.ts';
+import type { StoredField, KeyOrder } from './record.ts';
+import { isKeyword, nameOf, splitAtCommas, parseWordTrees, type WordTree } from './terms.ts';
 
 export interface StoredColumn {
   readonly name: string;
@@ -14,7 +14,7 @@ export interface StoredColumn {
   /** The position in a record. Undefined for an alias of the rowid. */
   readonly field: number | undefined;
   /** The value in records that were written before the column was added. */
-  readonly defaultValue: Field;
+  readonly defaultValue: StoredField;
 }
 
 export interface TableLayout {
@@ -24,14 +24,14 @@ export interface TableLayout {
   readonly key: readonly number[];
   readonly withoutRowid: boolean;
   /** The collation and direction of each key field of a WITHOUT ROWID table. */
-  readonly orders: readonly KeyOrder[];
+  readonly keyOrders: readonly KeyOrder[];
 }
 
 interface ColumnDefinition {
   readonly name: string;
   readonly type: string;
   readonly hasIntegerType: boolean;
-  readonly constraints: readonly SqlTerm[];
+  readonly constraints: readonly WordTree[];
 }
 
 interface KeyPart extends KeyOrder {
@@ -39,7 +39,7 @@ interface KeyPart extends KeyOrder {
 }
 
 /** A PRIMARY KEY or UNIQUE constraint. */
-interface Key {
+interface KeyConstraint {
   readonly isPrimary: boolean;
   readonly isIntegerKey: boolean;
   readonly parts: readonly KeyPart[];
@@ -57,7 +57,7 @@ const KEYWORDS_AFTER_TYPE = [
   'deferrable',
 ];
 
-function parseColumnDefinition([name, ...terms]: readonly SqlTerm[]): ColumnDefinition {
+function parseColumnDefinition([name, ...terms]: readonly WordTree[]): ColumnDefinition {
   const end = terms.findIndex(
     (term, i) =>
       isKeyword(term, ...KEYWORDS_AFTER_TYPE) || (isKeyword(term, 'generated') && isKeyword(terms[i + 1], 'always')),
@@ -69,18 +69,18 @@ function parseColumnDefinition([name, ...terms]: readonly SqlTerm[]): ColumnDefi
 }
 
 /** Returns the collation of the last COLLATE clause, which overrides earlier clauses. */
-function collationIn(terms: readonly SqlTerm[]): string | undefined {
+function collationIn(terms: readonly WordTree[]): string | undefined {
   const position = terms.findLastIndex(term => isKeyword(term, 'collate'));
   return position === -1 ? undefined : foldCase(nameOf(terms[position + 1]));
 }
 
-const flatten = (term: SqlTerm): SqlTerm[] => (Array.isArray(term) ? term.flatMap(flatten) : [term]);
+const flatten = (term: WordTree): WordTree[] => (Array.isArray(term) ? term.flatMap(flatten) : [term]);
 
 function keyPart(column: ColumnDefinition, collation: string | undefined, isDescending: boolean): KeyPart {
   return { column, collation: collation ?? collationIn(column.constraints) ?? 'binary', isDescending };
 }
 
-function columnKeys(column: ColumnDefinition): Key[] {
+function columnKeys(column: ColumnDefinition): KeyConstraint[] {
   return column.constraints.flatMap((term, i, terms) => {
     if (!isKeyword(term, 'primary', 'unique')) return [];
     const isPrimary = isKeyword(term, 'primary');
@@ -91,7 +91,7 @@ function columnKeys(column: ColumnDefinition): Key[] {
   });
 }
 
-function tableKeys(terms: readonly SqlTerm[], columns: readonly ColumnDefinition[]): Key[] {
+function tableKeys(terms: readonly WordTree[], columns: readonly ColumnDefinition[]): KeyConstraint[] {
   return terms.flatMap((term, i) => {
     const isPrimary = isKeyword(term, 'primary');
     const list = terms[i + (isPrimary ? 2 : 1)];
@@ -116,14 +116,14 @@ const isSamePart = (a: KeyPart, b: KeyPart | undefined): boolean =>
  * Returns the key fields of a WITHOUT ROWID table as stored. SQLite merges equivalent constraints into the index of the first,
  * with that constraint's sort order. The index for an integer primary key is created last.
  */
-function storedKey(primary: Key, keys: readonly Key[]): KeyPart[] {
-  const isEquivalent = ({ parts }: Key): boolean =>
+function storedKey(primary: KeyConstraint, keys: readonly KeyConstraint[]): KeyPart[] {
+  const isEquivalent = ({ parts }: KeyConstraint): boolean =>
     parts.length === primary.parts.length && parts.every((part, i) => isSamePart(part, primary.parts[i]));
   const { parts } = keys.find(key => !key.isIntegerKey && isEquivalent(key)) ?? primary;
   return parts.filter((part, i) => parts.findIndex(other => isSamePart(part, other)) === i);
 }
 
-function defaultExpression(constraints: readonly SqlTerm[]): readonly SqlTerm[] {
+function defaultExpression(constraints: readonly WordTree[]): readonly WordTree[] {
   // Skip the DEFAULT in a foreign key's SET DEFAULT action.
   const position = constraints.findLastIndex(
     (term, i) => isKeyword(term, 'default') && !isKeyword(constraints[i - 1], 'set'),
@@ -138,9 +138,9 @@ const isStored = (column: ColumnDefinition): boolean =>
 
 /** `hasSortOrders` is false for schema formats below 4, in which SQLite ignores DESC. */
 export function layoutOf(sql: string, hasSortOrders: boolean): TableLayout {
-  const terms = termsOf(sql);
+  const terms = parseWordTrees(sql);
   const body = terms.findIndex(term => Array.isArray(term));
-  const items = splitAtCommas(body === -1 ? [] : (terms[body] as SqlTerm[]));
+  const items = splitAtCommas(body === -1 ? [] : (terms[body] as WordTree[]));
   const hasOption = (option: string): boolean => terms.slice(body + 1).some(term => isKeyword(term, option));
   const withoutRowid = hasOption('without');
   const declared = items.filter(([first]) => !isKeyword(first, ...TABLE_CONSTRAINTS)).map(parseColumnDefinition);
@@ -162,6 +162,9 @@ export function layoutOf(sql: string, hasSortOrders: boolean): TableLayout {
     columns,
     key: [...new Set(primary?.parts.map(part => stored.indexOf(part.column)))],
     withoutRowid,
-    orders: leading.map(({ collation, isDescending }) => ({ collation, isDescending: isDescending && hasSortOrders })),
+    keyOrders: leading.map(({ collation, isDescending }) => ({
+      collation,
+      isDescending: isDescending && hasSortOrders,
+    })),
   };
 }

@@ -6,7 +6,7 @@ import { MalformedPageError, type Pausable } from './view.ts';
 
 export type FieldValue = null | bigint | number | string | Uint8Array;
 /** A value as it is stored. Text stays in bytes, because SQLite orders it by them and does not require valid UTF-8. */
-export type Field = null | bigint | number | { readonly text: Uint8Array } | Uint8Array;
+export type StoredField = null | bigint | number | { readonly text: Uint8Array } | Uint8Array;
 
 export interface KeyOrder {
   /** The name of the collation, in lower case. */
@@ -23,7 +23,7 @@ export const FIRST_BLOB_TYPE = 12;
 export const sizeOfField = (type: number): number | undefined =>
   type >= FIRST_BLOB_TYPE ? Math.floor((type - FIRST_BLOB_TYPE) / 2) : FIXED_SIZES[type];
 
-function decodeField(type: number, bytes: Uint8Array): Field {
+function decodeField(type: number, bytes: Uint8Array): StoredField {
   if (type >= FIRST_BLOB_TYPE) return type % 2 === 0 ? bytes : { text: bytes };
   if (type >= ZERO_TYPE) return BigInt(type - ZERO_TYPE);
   if (type === 0) return null;
@@ -38,11 +38,11 @@ function decodeField(type: number, bytes: Uint8Array): Field {
 }
 
 /** Returns the first fields of a record, or undefined if `record` does not hold them. */
-export function decodeRecord(record: Uint8Array, limit: number = Infinity): Field[] | undefined {
+export function decodeRecord(record: Uint8Array, limit: number = Infinity): StoredField[] | undefined {
   let position = endOfVarint(record, 0);
   const headerEnd = varint(record, 0, position);
   if (headerEnd > record.length) return undefined;
-  const fields: Field[] = [];
+  const fields: StoredField[] = [];
   for (let offset = headerEnd; position < headerEnd && fields.length < limit;) {
     const end = endOfVarint(record, position);
     const type = varint(record, position, end);
@@ -63,15 +63,15 @@ export function* readRecord(file: BtreeFile, cell: Cell): Pausable<Uint8Array> {
 }
 
 /** Returns the first fields of a cell. Reads overflow pages only if these fields reach into them. */
-export function* readKey(file: BtreeFile, cell: Cell, count: number): Pausable<Field[]> {
+export function* readKey(file: BtreeFile, cell: Cell, count: number): Pausable<StoredField[]> {
   const local = cell.page.bytes.subarray(cell.payloadStart, cell.payloadEnd);
   return decodeRecord(local, count) ?? decodeRecord(yield* readRecord(file, cell), count)!;
 }
 
-export const isText = (field: Field): field is { readonly text: Uint8Array } =>
+export const isText = (field: StoredField): field is { readonly text: Uint8Array } =>
   typeof field === 'object' && field !== null && !(field instanceof Uint8Array);
 
-export const valueOf = (field: Field): FieldValue => (isText(field) ? decodeUtf8(field.text) : field);
+export const valueOf = (field: StoredField): FieldValue => (isText(field) ? decodeUtf8(field.text) : field);
 
 type Collation = (a: Uint8Array, b: Uint8Array) => number;
 
@@ -103,13 +103,13 @@ const COLLATIONS: ReadonlyMap<string, Collation> = new Map([
 
 export const hasBuiltInCollation = ({ collation }: KeyOrder): boolean => COLLATIONS.has(collation);
 
-function typeRank(field: Field): number {
+function typeRank(field: StoredField): number {
   if (field === null) return 0;
   if (typeof field !== 'object') return 1;
   return isText(field) ? 2 : 3;
 }
 
-function compareFields(a: Field, b: Field, collation: string): number {
+function compareFields(a: StoredField, b: StoredField, collation: string): number {
   if (typeRank(a) !== typeRank(b) || a === null) return typeRank(a) - typeRank(b);
   if (isText(a)) return COLLATIONS.get(collation)!(a.text, (b as typeof a).text);
   if (a instanceof Uint8Array) return compareBinary(a, b as Uint8Array);
@@ -117,7 +117,7 @@ function compareFields(a: Field, b: Field, collation: string): number {
 }
 
 /** Compares two keys of a WITHOUT ROWID table. Every collation in `orders` must be built in. */
-export function compareKeys(a: readonly Field[], b: readonly Field[], orders: readonly KeyOrder[]): number {
+export function compareKeys(a: readonly StoredField[], b: readonly StoredField[], orders: readonly KeyOrder[]): number {
   for (const [i, { collation, isDescending }] of orders.entries()) {
     const order = compareFields(a[i] ?? null, b[i] ?? null, collation);
     if (order !== 0) return isDescending ? -order : order;

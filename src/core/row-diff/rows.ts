@@ -3,7 +3,7 @@
 import { encodeHex } from '../../base/lib/bytes.ts';
 import { isSameBytes } from './file.ts';
 import type { LargeValue } from './large-values.ts';
-import { decodeRecord, isText, valueOf, type Field, type FieldValue } from './record.ts';
+import { decodeRecord, isText, valueOf, type StoredField, type FieldValue } from './record.ts';
 import type { DiffTable } from './schema.ts';
 
 export interface DiffRow {
@@ -38,7 +38,7 @@ export interface KeyedChange extends RowDelta {
 }
 
 /** Like `valuesOf`, with text as its stored bytes. */
-export function fieldsOf({ table, rowid, record }: DiffRow): Field[] {
+export function fieldsOf({ table, rowid, record }: DiffRow): StoredField[] {
   const fields = decodeRecord(record)!;
   return table.columns.map(({ field, defaultValue, affinity }) => {
     if (field === undefined) return rowid!;
@@ -51,18 +51,18 @@ export function fieldsOf({ table, rowid, record }: DiffRow): Field[] {
 /** Returns the value of each of the table's `columns`. */
 export const valuesOf = (row: DiffRow): FieldValue[] => fieldsOf(row).map(valueOf);
 
-function keyOf(row: DiffRow): Field[] {
+function keyOf(row: DiffRow): StoredField[] {
   if (row.table.key.length === 0) return [row.rowid!];
   const fields = fieldsOf(row);
   return row.table.key.map(column => fields[column] ?? null);
 }
 
-function fieldKey(field: Field): string {
+function fieldKey(field: StoredField): string {
   if (isText(field)) return `text ${encodeHex(field.text)}`;
   return field instanceof Uint8Array ? `blob ${encodeHex(field)}` : `${typeof field} ${field}`;
 }
 
-function isSameField(a: Field, b: Field): boolean {
+function isSameField(a: StoredField, b: StoredField): boolean {
   if (isText(a)) return isText(b) && isSameBytes(a.text, b.text);
   return a instanceof Uint8Array ? b instanceof Uint8Array && isSameBytes(a, b) : a === b;
 }
@@ -81,7 +81,7 @@ export function hasSameValues(a: DiffRow, b: DiffRow): boolean {
  * becomes a delete and an insert. Deletes come first, so that keys stay unique while the changes are applied in order.
  */
 export function byPrimaryKey(changes: Iterable<RowDelta>): KeyedChange[] {
-  const pairs = new Map<string, { table: string; key: Field[]; before?: DiffRow; after?: DiffRow }>();
+  const pairs = new Map<string, { table: string; key: StoredField[]; before?: DiffRow; after?: DiffRow }>();
   const add = (row: DiffRow | undefined, side: keyof RowDelta): void => {
     if (row === undefined) return;
     const key = keyOf(row);

@@ -7,7 +7,7 @@ import { TreeCursor } from './cursor.ts';
 import { BtreeFile } from './file.ts';
 import { layoutOf, type TableLayout } from './layout.ts';
 import { decodeRecord, valueOf } from './record.ts';
-import { isKeyword, nameOf, termsOf } from './terms.ts';
+import { isKeyword, nameOf, parseWordTrees } from './terms.ts';
 import type { PageView, Pausable } from './view.ts';
 
 export interface DiffTable extends TableLayout {
@@ -42,7 +42,7 @@ const SHADOW_SUFFIXES: readonly (readonly [module: RegExp, suffixes: readonly st
 ];
 
 function shadowNames(name: string, sql: string): string[] {
-  const terms = termsOf(sql);
+  const terms = parseWordTrees(sql);
   const module = foldCase(nameOf(terms[terms.findIndex(term => isKeyword(term, 'using')) + 1]));
   const suffixes = SHADOW_SUFFIXES.find(([pattern]) => pattern.test(module))?.[1] ?? [];
   return suffixes.map(suffix => `${foldCase(name)}_${suffix}`);
@@ -58,7 +58,7 @@ export function* readSchema(view: PageView): Pausable<DiffSchema> {
   const rows: { name: string; root: number; sql: string }[] = [];
   for (const cursor = new TreeCursor(file, 1, true); cursor.item !== undefined;) {
     if (typeof cursor.item === 'number') {
-      yield* cursor.enter();
+      yield* cursor.descend();
       continue;
     }
     const [type, name, , root, sql] = decodeRecord(yield* cursor.takeRecord())!.map(valueOf);

@@ -1,16 +1,16 @@
 /** The tokens of a CREATE statement, nested by parentheses. */
 
-import { unquoted } from '../../base/sql/quote.ts';
+import { unquote } from '../../base/sql/quote.ts';
 import { wordsOf, type Word } from '../../base/sql/words.ts';
 
-export type SqlTerm = Word | SqlTerm[];
+export type WordTree = Word | WordTree[];
 
-export function termsOf(sql: string): SqlTerm[] {
-  const open: SqlTerm[][] = [[]];
+export function parseWordTrees(sql: string): WordTree[] {
+  const open: WordTree[][] = [[]];
   for (const word of wordsOf(sql)) {
     const { text } = word;
     if (text === '(') {
-      const group: SqlTerm[] = [];
+      const group: WordTree[] = [];
       open.at(-1)!.push(group);
       open.push(group);
     } else if (text === ')' && open.length > 1) open.pop();
@@ -19,14 +19,14 @@ export function termsOf(sql: string): SqlTerm[] {
   return open[0]!;
 }
 
-export const nameOf = (term: SqlTerm | undefined): string =>
-  Array.isArray(term) ? nameOf(term[0]) : unquoted(term?.text ?? '');
+export const nameOf = (term: WordTree | undefined): string =>
+  Array.isArray(term) ? nameOf(term[0]) : unquote(term?.text ?? '');
 
-export const isKeyword = (term: SqlTerm | undefined, ...keywords: string[]): boolean =>
+export const isKeyword = (term: WordTree | undefined, ...keywords: string[]): boolean =>
   term !== undefined && !Array.isArray(term) && keywords.includes(term.keyword);
 
-export function splitAtCommas(terms: readonly SqlTerm[]): SqlTerm[][] {
-  const items: SqlTerm[][] = [[]];
+export function splitAtCommas(terms: readonly WordTree[]): WordTree[][] {
+  const items: WordTree[][] = [[]];
   for (const term of terms) {
     if (!Array.isArray(term) && term.text === ',') items.push([]);
     else items.at(-1)!.push(term);

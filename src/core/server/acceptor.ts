@@ -5,7 +5,7 @@ import { SQLITE_AUTH, SQLITE_BUSY } from '../../base/lib/sqlite-codes.ts';
 import { Multiplexer } from '../../protocol/multiplex/index.ts';
 import type { RequestFailure } from './gateway-node.ts';
 import { RequestMemory } from './request-memory.ts';
-import { Inbound, type ClientHandler } from './inbound.ts';
+import { InboundStream, type ClientHandler } from './inbound.ts';
 import type { ProtocolHandler } from './stream.ts';
 
 export interface AcceptorOptions {
@@ -15,12 +15,12 @@ export interface AcceptorOptions {
   readonly maxRequestBytes: number;
   /** The limit for buffered requests across all connections, in bytes. */
   readonly maxBufferedBytes: number;
-  readonly handler: (inbound: Inbound, legacy: boolean) => ClientHandler;
+  readonly handler: (inbound: InboundStream, legacy: boolean) => ClientHandler;
   /**
    * Creates the handler for a rejected client. The handler responds to the first request with the reason, but still
    * accepts CONNECT, because members must be able to reach each other regardless of the number of clients.
    */
-  readonly rejectingHandler: (inbound: Inbound, reason: RequestFailure) => ClientHandler;
+  readonly rejectingHandler: (inbound: InboundStream, reason: RequestFailure) => ClientHandler;
   /** Returns why a connection must be rejected, such as for its certificate, or undefined. The acceptor checks `maxConnections`. */
   readonly refusal: (connection: Connection) => string | undefined;
   /** Called for each connection that is dropped because it does not speak dqlite's protocol. */
@@ -45,7 +45,7 @@ interface ChannelCount {
 
 export class Acceptor {
   readonly #options: AcceptorOptions;
-  readonly #connections = new Set<Inbound>();
+  readonly #connections = new Set<InboundStream>();
   /** The number of open connections from rejected clients. */
   #rejectedCount = 0;
   /** The number of connections that have switched to raft or HTTP. */
@@ -115,14 +115,14 @@ export class Acceptor {
     if (counted !== undefined && counted.accepted++ === 0) this.#muxSockets++;
     let isRefused = rejection !== undefined;
     let isPeer = false;
-    const inbound = new Inbound(connection, {
+    const inbound = new InboundStream(connection, {
       clock,
       maxRequestBytes,
       memory: this.#memory,
       isRefused,
-      unknownProtocol: reason => logProtocolError(connection.peer, reason),
+      onUnknownProtocol: reason => logProtocolError(connection.peer, reason),
       handler: rejection === undefined ? handler : (refused): ClientHandler => rejectingHandler(refused, rejection),
-      takenOver: () => {
+      onProtocolSwitch: () => {
         isPeer = true;
         this.#peerCount++;
         if (isRefused) this.#rejectedCount--;

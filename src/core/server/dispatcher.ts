@@ -26,12 +26,12 @@ import {
   type WireResponse,
 } from '../../protocol/wire/index.ts';
 import {
-  bytesKey,
+  bytesToKey,
   executionRequest,
   missingDatabase,
   nameError,
-  noDatabase,
-  noStatement,
+  noDatabaseError,
+  noStatementError,
   SqlError,
   type HandshakeOptions,
   type Engine,
@@ -76,7 +76,7 @@ export class Dispatcher implements ResponseSink {
   readonly #responder: Responder;
   readonly #inbound: ClientStream;
   readonly #node: GatewayNode;
-  readonly #legacy: boolean;
+  readonly #isLegacy: boolean;
   readonly #requester: Requester;
   /** The features negotiated with the client. A new SQL dialect applies only to databases that are opened afterwards. */
   #negotiated: Omit<NegotiatedFeatures, 'granted'>;
@@ -84,19 +84,19 @@ export class Dispatcher implements ResponseSink {
   #removeLocalReader: (() => void) | undefined = undefined;
   /** The name of the database that the client opened last, as a byte string. */
   #databaseKey: string | undefined = undefined;
-  readonly #receiver: FileReceiver;
+  readonly #fileReceiver: FileReceiver;
   /** Set if the client belongs to a supervised application. */
   #epoch: Epoch | undefined = undefined;
   /** Whether the last LEADER response named this node. If so, the client expects the leader's data. */
-  #hasClaimedToLead = false;
+  #reportedSelfAsLeader = false;
 
   constructor(responder: Responder, inbound: ClientStream, node: GatewayNode, legacy: boolean, requester: Requester) {
     this.#responder = responder;
     this.#inbound = inbound;
     this.#node = node;
-    this.#legacy = legacy;
+    this.#isLegacy = legacy;
     this.#requester = requester;
-    this.#receiver = new FileReceiver(node.engine, requester.user);
+    this.#fileReceiver = new FileReceiver(node.engine, requester.user);
     const dialect = { storedValues: false, strictNames: !node.doubleQuotedStrings };
     this.#negotiated = {
       dialect,
@@ -108,9 +108,9 @@ export class Dispatcher implements ResponseSink {
   }
 
   close(): void {
-    this.#receiver.close();
+    this.#fileReceiver.close();
     this.#removeLocalReader?.();
-    this.session?.terminate(noDatabase());
+    this.session?.terminate(noDatabaseError());
   }
 
   /** Adds the transaction status to the response in the output buffer, if the client has asked for it. */
@@ -157,11 +157,11 @@ export class Dispatcher implements ResponseSink {
       case 'interrupt':
         return this.#respondEmpty();
       case 'connect':
-        return this.#inbound.takeOver(connection =>
+        return this.#inbound.switchProtocol(connection =>
           node.peerConnected(connection, { id: request.id, address: request.address }, request.cluster),
         );
       case 'http':
-        return this.#inbound.takeOver(connection => node.httpConnected(connection));
+        return this.#inbound.switchProtocol(connection => node.httpConnected(connection));
       case 'multiplex':
         return this.#multiplex();
       case 'dump':
@@ -177,7 +177,9 @@ export class Dispatcher implements ResponseSink {
       case 'outcome':
         return this.#whenServing(() => this.#handleDriver(request));
       case 'follow':
-        return this.#runOrFail(() => this.#inbound.takeOver(MirrorSender.prepare(node, this.#requester, request)));
+        return this.#runOrFail(() =>
+          this.#inbound.switchProtocol(MirrorSender.prepare(node, this.#requester, request)),
+        );
       case 'watch':
         return this.#runOrFail(() => this.#watch(request));
       case 'live':
@@ -191,11 +193,11 @@ export class Dispatcher implements ResponseSink {
         if (this.#sendIndexUnderLock(request.id)) return;
         break;
       case 'leader':
-        this.#hasClaimedToLead = node.leader()?.id === node.id;
+        this.#reportedSelfAsLeader = node.leader()?.id === node.id;
         break;
       default:
     }
-    return handleNodeRequest(request, node, this.#requester, this.#legacy, this.#respond);
+    return handleNodeRequest(request, node, this.#requester, this.#isLegacy, this.#respond);
   }
 
   /**
@@ -211,7 +213,7 @@ export class Dispatcher implements ResponseSink {
     const index = node.commitIndex();
     // A 0.3.0 client skips waiting for this index if its own node still claims to be the leader. Assume that the client
     // has caught up only if that node knows the current leader.
-    if (node.knowsThisLeader(member)) session.client.transaction.assumedBase = index;
+    if (node.hasAckedThisLeader(member)) session.client.transaction.defaultBaseIndex = index;
     this.#respond({ kind: 'readIndex', index });
     return true;
   }
@@ -219,7 +221,7 @@ export class Dispatcher implements ResponseSink {
   /** Handles DUMP. Any member can dump its replica, but a client that expects the leader must not get a deposed leader's data. */
   #dump(name: Uint8Array): void {
     const { engine, archived } = this.#node;
-    const key = bytesKey(name);
+    const key = bytesToKey(name);
     const send = (rejection?: SqlError): void => {
       if (this.#responder.isDisconnected) return;
       if (rejection !== undefined) return this.failed(rejection);
@@ -227,7 +229,7 @@ export class Dispatcher implements ResponseSink {
         this.#responder.stream(DumpStream.of(archived?.image(key) ?? engine.pinImage(key, this.#requester.user))),
       );
     };
-    if (this.#hasClaimedToLead) engine.whenCurrent(() => engine.whenSendable(send), key);
+    if (this.#reportedSelfAsLeader) engine.whenCurrent(() => engine.whenSendable(send), key);
     else send();
   }
 
@@ -262,7 +264,7 @@ export class Dispatcher implements ResponseSink {
   }
 
   #setEpoch(text: string): void {
-    if (this.#epoch !== undefined || this.#databaseKey !== undefined || this.#receiver.isReceiving) {
+    if (this.#epoch !== undefined || this.#databaseKey !== undefined || this.#fileReceiver.isReceiving) {
       return this.fail(SQLITE_MISUSE, 'EPOCH can be sent only once, before OPEN and UPLOAD');
     }
     this.#epoch = parseEpoch(text);
@@ -271,7 +273,7 @@ export class Dispatcher implements ResponseSink {
   }
 
   #multiplex(): void {
-    if (this.#databaseKey !== undefined || this.#receiver.isReceiving) {
+    if (this.#databaseKey !== undefined || this.#fileReceiver.isReceiving) {
       return this.fail(SQLITE_MISUSE, 'MULTIPLEX must be sent before OPEN and UPLOAD');
     }
     writeEmpty(this.#node.writer);
@@ -286,7 +288,7 @@ export class Dispatcher implements ResponseSink {
     }
     const problem = nameError(name);
     if (problem !== undefined) return this.fail(SQLITE_CANTOPEN, problem);
-    this.#databaseKey = bytesKey(name);
+    this.#databaseKey = bytesToKey(name);
     const { user, peer } = this.#requester;
     this.#node.archived?.prepare(this.#databaseKey);
     if (this.#negotiated.dialect.mustExist === true && !this.#requireDatabase(this.#databaseKey, request)) return;
@@ -324,7 +326,7 @@ export class Dispatcher implements ResponseSink {
   /** Runs BEGIN IMMEDIATE and then the statement. If BEGIN fails, sends its error and skips the statement (design rules, "Lazy BEGIN"). */
   #beginAndExecute(request: StatementRequest): void {
     const session = this.#sessionOf(request);
-    session?.execute(executionRequest(session.text(BEGIN_IMMEDIATE), 'script', undefined), {
+    session?.execute(executionRequest(session.sqlSourceOf(BEGIN_IMMEDIATE), 'script', undefined), {
       result: () => this.#whenServing(() => this.#execute(request)),
       failed: error => this.failed(error),
       prepared: () => assert(false, 'BEGIN is not prepared'),
@@ -347,19 +349,19 @@ export class Dispatcher implements ResponseSink {
       case 'exec':
       case 'query': {
         const prepared = session.preparedSqlOf(request.statement);
-        if (prepared === undefined) return this.failed(noStatement());
+        if (prepared === undefined) return this.failed(noStatementError());
         return session.execute(executionRequest(prepared, request.kind, request.parameters), this);
       }
       case 'execSql':
       case 'querySql': {
         const { sql, parameters } = request;
         const mode = request.kind === 'execSql' ? 'script' : 'query';
-        return session.execute(executionRequest(session.text(sql), mode, parameters), this);
+        return session.execute(executionRequest(session.sqlSourceOf(sql), mode, parameters), this);
       }
       case 'prepare': {
         const rejection = prepareRejection(this.#node.engine, session, request.sql.length);
         if (rejection !== undefined) return this.fail(SQLITE_ERROR, rejection);
-        const text = session.text(request.sql);
+        const text = session.sqlSourceOf(request.sql);
         const mayHaveTail = request.schema === 1;
         return session.execute(executionRequest(text, 'prepare', undefined, { mayHaveTail }), this);
       }
@@ -368,43 +370,43 @@ export class Dispatcher implements ResponseSink {
 
   #finalize(database: number, statement: number): void {
     const session = database === 0 ? this.#currentSession() : undefined;
-    if (session === undefined) return this.failed(noDatabase());
+    if (session === undefined) return this.failed(noDatabaseError());
     session.finalize(statement);
     return this.#respondEmpty();
   }
 
   #shipPages(request: Extract<WireRequest, { kind: 'changes' }>): void {
     const session = request.database === 0 ? this.#currentSession() : undefined;
-    if (session === undefined) throw noDatabase();
+    if (session === undefined) throw noDatabaseError();
     session.shipPages(request, this.#node.commitIndex());
     this.#respondEmpty();
   }
 
   #handleDriver(request: Parameters<typeof handleDriverRequest>[0]): void {
     const session = this.#currentSession();
-    if (session === undefined || session.isLocal) return this.failed(noDatabase());
+    if (session === undefined || session.isLocal) return this.failed(noDatabaseError());
     handleDriverRequest(request, session, this.#node, this.#respond);
   }
 
   #watch(request: Extract<WireRequest, { kind: 'watch' }>): void {
     const sender = request.name.length === 0 ? DatabaseWatchSender : FeedSender;
-    this.#inbound.takeOver(sender.prepare(this.#node, this.#requester, request));
+    this.#inbound.switchProtocol(sender.prepare(this.#node, this.#requester, request));
   }
 
   #serveLive(request: Extract<WireRequest, { kind: 'live' }>): void {
-    this.#inbound.takeOver(LiveSender.prepare(this.#node, this.#requester, request, this.#negotiated.dialect));
+    this.#inbound.switchProtocol(LiveSender.prepare(this.#node, this.#requester, request, this.#negotiated.dialect));
   }
 
   #receiveUpload(chunk: Extract<WireRequest, { kind: 'upload' }>): void {
-    this.#receiver.add(chunk, this.#epoch, error => this.#respond(error ?? { kind: 'empty' }));
+    this.#fileReceiver.add(chunk, this.#epoch, error => this.#respond(error ?? { kind: 'empty' }));
   }
 
   #fork({ name, source }: Extract<WireRequest, { kind: 'fork' }>): void {
     const problem = nameError(name) ?? nameError(source);
     if (problem !== undefined) return this.fail(SQLITE_CANTOPEN, problem);
     this.#node.engine.forks.request({
-      source: bytesKey(source),
-      target: bytesKey(name),
+      source: bytesToKey(source),
+      target: bytesToKey(name),
       user: this.#requester.user,
       fencingError: () => this.#node.engine.epochs.fencingError(this.#epoch),
       finished: outcome => this.#respond(typeof outcome === 'number' ? { kind: 'readIndex', index: outcome } : outcome),
@@ -415,10 +417,10 @@ export class Dispatcher implements ResponseSink {
     const request = this.request;
     const session = this.#currentSession();
     if (request?.kind !== 'prepare') return;
-    if (session === undefined) return this.failed(noDatabase());
+    if (session === undefined) return this.failed(noDatabaseError());
     // Copy the SQL, because a view would keep the whole receive buffer alive.
     const sql = new Uint8Array(request.sql.subarray(0, tail));
-    const statement = session.addPrepared(session.text(sql));
+    const statement = session.addPrepared(session.sqlSourceOf(sql));
     const tailOffset = request.schema === 1 ? tail : undefined;
     this.#respond({ kind: 'stmt', database: 0, statement, parameterCount, tailOffset });
   }

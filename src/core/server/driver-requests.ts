@@ -6,7 +6,15 @@
 import { outcomeState, sessionOption, uploadOption, type WireRequest } from '../../protocol/wire/index.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
-import { bytesKey, nameError, noDatabase, Session, SqlError, type Engine, type Upload } from '../engine/index.ts';
+import {
+  bytesToKey,
+  nameError,
+  noDatabaseError,
+  Session,
+  SqlError,
+  type Engine,
+  type Upload,
+} from '../engine/index.ts';
 import type { GatewayNode, Respond } from './gateway-node.ts';
 
 type DriverRequest = Extract<WireRequest, { kind: 'session' | 'tag' | 'outcome' }>;
@@ -41,7 +49,7 @@ function handleOutcome(
   const { database } = session.client;
   for (const other of database.sessions) {
     if (other !== session && other instanceof Session && other.client.tag?.writer === request.writer) {
-      other.terminate(noDatabase());
+      other.terminate(noDatabaseError());
     }
   }
   engine.guard(() => database.commitGroup());
@@ -83,7 +91,7 @@ export class FileReceiver {
     if (problem !== undefined) throw new SqlError(SQLITE_CANTOPEN, problem);
     const isLast = (options & uploadOption.last) !== 0;
     this.#upload ??= this.#engine.beginUpload(
-      bytesKey(name),
+      bytesToKey(name),
       this.#user,
       (options & uploadOption.replace) !== 0,
       epoch,

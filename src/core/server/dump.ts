@@ -3,7 +3,7 @@
  * WAL. It is sent empty, because the database file is complete.
  */
 
-import { encodeUtf8, type Writer } from '../../base/lib/bytes.ts';
+import { encodeUtf8, type ByteWriter } from '../../base/lib/bytes.ts';
 import { DQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
 import { SqlError, type DatabaseImage, type RowSource } from '../engine/index.ts';
 import { MAX_BODY_WORDS, responseType, writeHeader } from '../../protocol/wire/index.ts';
@@ -37,7 +37,7 @@ export class DumpStream implements ChunkSource {
   }
 
   /** Adds pages until the writer has at least `size` bytes. Returns true at the end of the dump. */
-  fill(writer: Writer, size: number): boolean {
+  fill(writer: ByteWriter, size: number): boolean {
     if (!this.#started) this.#begin(writer);
     while (writer.offset < size) {
       const page = this.#pages.next();
@@ -56,7 +56,7 @@ export class DumpStream implements ChunkSource {
   }
 
   /** Writes the message header, which has the size of the whole message, and the header of the first file. */
-  #begin(writer: Writer): void {
+  #begin(writer: ByteWriter): void {
     this.#started = true;
     const { name, size } = this.#image;
     const header = writer.offset;

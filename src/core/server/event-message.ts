@@ -10,7 +10,7 @@ import {
   type TableChanges,
   type FieldValue,
 } from '../feed/index.ts';
-import { encodeUtf8, pad8, WORD_SIZE, Writer } from '../../base/lib/bytes.ts';
+import { encodeUtf8, pad8, WORD_SIZE, ByteWriter } from '../../base/lib/bytes.ts';
 import { beginRow, encodeResponse, setColumnType, valueType, writeColumns } from '../../protocol/wire/index.ts';
 import { writeRowsEnd, writeValue, type EventHeader, type WireValue } from '../../protocol/wire/index.ts';
 
@@ -27,12 +27,12 @@ export interface EncodedEvent {
 }
 
 class EventWriter {
-  readonly writer: Writer;
+  readonly writer: ByteWriter;
   readonly #large: EncodedEvent['large'][number][] = [];
   #largeBytes = 0;
 
   constructor(capacity: number) {
-    this.writer = new Writer(capacity);
+    this.writer = new ByteWriter(capacity);
   }
 
   /** The encoded size in bytes, including the large values. */

@@ -9,24 +9,24 @@ import {
 } from '../../protocol/feed-position.ts';
 import { SQLITE_MISUSE, SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
 import { type WireRequest } from '../../protocol/wire/index.ts';
-import { bytesKey, SqlError } from '../engine/index.ts';
+import { bytesToKey, SqlError } from '../engine/index.ts';
 import {
   DatabaseWatch,
   type DatabaseWatchSink,
   type FeedEvent,
-  type Feeds,
+  type ChangeFeeds,
   type FeedSink,
   type FeedSubscription,
 } from '../feed/index.ts';
 import { eventMessage, slicesOf } from './event-message.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';
 import type { ProtocolHandler } from './stream.ts';
-import { Outbound } from './outbound.ts';
+import { OutboundStream } from './outbound.ts';
 
 const jsonEvent = (value: object) => ({ kind: 'event', json: JSON.stringify(value), rows: new Uint8Array() }) as const;
 
 export class FeedSender implements ProtocolHandler, FeedSink {
-  #out!: Outbound;
+  #out!: OutboundStream;
   readonly #subscription: FeedSubscription;
   /** The unsent slices of an event with large values, and the bytes that they keep in memory. */
   #unsent: { readonly slices: Iterator<Uint8Array>; readonly bytes: number } | undefined = undefined;
@@ -39,7 +39,7 @@ export class FeedSender implements ProtocolHandler, FeedSink {
   ): (connection: Connection) => FeedSender {
     const sender = new FeedSender(node, user, request);
     return connection => {
-      sender.#out = new Outbound(connection, node.engine, () => sender.close());
+      sender.#out = new OutboundStream(connection, node.engine, () => sender.close());
       return sender;
     };
   }
@@ -56,7 +56,7 @@ export class FeedSender implements ProtocolHandler, FeedSink {
       throw new SqlError(SQLITE_MISUSE, `unknown option ${name} in WATCH: valid options are tables, after, initial`);
     }
     this.#subscription = feedsOf(node).subscribe(
-      { key: bytesKey(name), user, tables, after, initial, notBefore },
+      { key: bytesToKey(name), user, tables, after, initial, notBefore },
       this,
     );
   }
@@ -121,7 +121,7 @@ export function handleRetain(node: GatewayNode, { user }: Requester, json: strin
   return { kind: 'empty' };
 }
 
-export function feedsOf({ feeds }: GatewayNode): Feeds {
+export function feedsOf({ feeds }: GatewayNode): ChangeFeeds {
   if (feeds === undefined) throw new SqlError(SQLITE_READONLY, 'a restore point has no change feed');
   return feeds;
 }
@@ -138,7 +138,7 @@ export function parseJson(json: string): object {
 
 /** Sends the names of changed databases to a client (wire spec section 3.30). */
 export class DatabaseWatchSender implements ProtocolHandler, DatabaseWatchSink {
-  readonly #out: Outbound;
+  readonly #out: OutboundStream;
   readonly #watch: DatabaseWatch;
 
   /** Validates the request, and returns a factory that must be called immediately with the connection. Throws SqlError. */
@@ -156,8 +156,8 @@ export class DatabaseWatchSender implements ProtocolHandler, DatabaseWatchSink {
     return connection => new DatabaseWatchSender(connection, feeds, user, options);
   }
 
-  private constructor(connection: Connection, feeds: Feeds, user: string, options: DatabaseWatchOptions) {
-    this.#out = new Outbound(connection, feeds.node.engine, () => this.close());
+  private constructor(connection: Connection, feeds: ChangeFeeds, user: string, options: DatabaseWatchOptions) {
+    this.#out = new OutboundStream(connection, feeds.node.engine, () => this.close());
     this.#watch = new DatabaseWatch(feeds, user, options, this);
   }
 

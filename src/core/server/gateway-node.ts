@@ -1,9 +1,9 @@
 /** The interface through which client connections use their node. */
 
 import type { Engine } from '../engine/index.ts';
-import type { Feeds } from '../feed/index.ts';
+import type { ChangeFeeds } from '../feed/index.ts';
 import type { Clock, Connection } from '../../base/host/types.ts';
-import type { Writer } from '../../base/lib/bytes.ts';
+import type { ByteWriter } from '../../base/lib/bytes.ts';
 import type { WireRequest, WireResponse } from '../../protocol/wire/index.ts';
 import type { MembershipChange, Configuration, RaftEntry, RaftErrorCode, ServerId } from '../raft/index.ts';
 import type { DumpSource } from './dump.ts';
@@ -38,12 +38,12 @@ export interface GatewayNode {
     image(key: string): DumpSource | undefined;
   };
   /** The node's change feeds. Undefined if the node serves a restore point. */
-  readonly feeds?: Feeds;
+  readonly feeds?: ChangeFeeds;
   /** Undefined if the node cannot supervise applications. */
   readonly leases?: Leases;
   readonly clock: Clock;
   /** The response buffer that all connections share. Flush it in the same event loop turn as the write. */
-  readonly writer: Writer;
+  readonly writer: ByteWriter;
   /** Returns the leader, if this node is a voter and knows the leader. */
   leader(): { readonly id: ServerId; readonly address: string } | undefined;
   /**
@@ -62,7 +62,7 @@ export interface GatewayNode {
   /** Whether the leader replicates its log to a member, which is true for voters and standbys. */
   receivesLog(id: ServerId): boolean;
   /** Whether a member is this leader or has acknowledged it, and so cannot believe that it still leads an earlier term. */
-  knowsThisLeader(id: ServerId): boolean;
+  hasAckedThisLeader(id: ServerId): boolean;
   /** Returns the identity of the cluster, if it has one. */
   clusterId(): string | undefined;
   changeMembership(change: MembershipChange, finished: (error: RaftErrorCode | undefined) => void): void;

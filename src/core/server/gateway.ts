@@ -33,7 +33,7 @@ const MAX_SMALL_CHUNK = 2 * CHUNK_SIZE;
  * How long a half-closed connection keeps receiving rows. Most such clients have disconnected, and their queries would
  * keep a read thread busy.
  */
-const HALF_CLOSED_MS = 5000;
+const HALF_CLOSED_TIMEOUT_MS = 5000;
 /** The maximum number of requests served for one client before yielding to other connections. */
 const REQUESTS_PER_TURN = 100;
 
@@ -75,7 +75,7 @@ export class Gateway implements Responder {
     if (!this.#responses.isCongested) return;
     this.#responses.isCongested = false;
     this.#responses.countUnread(0);
-    if (this.#source === undefined) this.#next();
+    if (this.#source === undefined) this.#processNext();
     else this.#sendChunk(this.#source);
   }
 
@@ -84,7 +84,7 @@ export class Gateway implements Responder {
     this.#dispatcher.session?.halfClosed();
     this.#process();
     if (this.#inbound.busy && !this.isDisconnected)
-      this.#node.clock.setTimer(HALF_CLOSED_MS, () => this.#dispatcher.session?.endResult());
+      this.#node.clock.setTimer(HALF_CLOSED_TIMEOUT_MS, () => this.#dispatcher.session?.cancelResult());
   }
 
   closed(): void {
@@ -103,10 +103,10 @@ export class Gateway implements Responder {
 
   rejectRequest(message: string): void {
     if (this.#responses.holdsResponses) return this.#inbound.drop();
-    this.#finishWith(SQLITE_TOOBIG, message);
+    this.#failAndFinish(SQLITE_TOOBIG, message);
   }
 
-  #finishWith(code: number, message: string): void {
+  #failAndFinish(code: number, message: string): void {
     writeFailure(this.#node.writer, code, message);
     this.#inbound.send(this.#node.writer);
     this.#inbound.finish();
@@ -140,7 +140,7 @@ export class Gateway implements Responder {
     // If the client has just sent a request, it takes this error as the response, which tells it that the request had
     // no effect. A client that holds the write lock may finish its transaction first.
     else if (this.#isShuttingDown && this.#dispatcher.session?.ownsWriteLock !== true)
-      this.#finishWith(SQLITE_IOERR_NOT_LEADER, 'this node is shutting down');
+      this.#failAndFinish(SQLITE_IOERR_NOT_LEADER, 'this node is shutting down');
   }
 
   /** Whether the next request is a query that may run while earlier responses are held back. */
@@ -154,7 +154,7 @@ export class Gateway implements Responder {
   #runAhead(): boolean {
     if (this.#holdResponse === undefined || !this.#mayRunAhead()) return false;
     this.#holdResponse();
-    this.#next();
+    this.#processNext();
     return true;
   }
 
@@ -227,7 +227,7 @@ export class Gateway implements Responder {
     const { writer } = this.#node;
     try {
       const isComplete = source.fill(writer, CHUNK_SIZE);
-      if (writer.offset > MAX_SMALL_CHUNK && source.isInterruptible) this.#responses.admit();
+      if (writer.offset > MAX_SMALL_CHUNK && source.isInterruptible) this.#responses.checkMemoryLimit();
       // A dump is one message in several chunks, so its last chunk has no header.
       if (isComplete && this.#dispatcher.request?.kind !== 'dump') this.#dispatcher.reportTransaction();
       return isComplete;
@@ -258,7 +258,7 @@ export class Gateway implements Responder {
     }
     // Pause the stream while earlier responses are held back, or its rows would pile up in memory.
     if (this.#responses.holdsResponses) this.#responses.isCongested = true;
-    if (this.#responses.mustWait() || this.#responses.isCongested) return;
+    if (this.#responses.mustWaitForDrain() || this.#responses.isCongested) return;
     if (source.whenMore === undefined) this.#node.clock.defer(() => this.#sendChunk(source));
     else source.whenMore(() => this.#sendChunk(source));
   }
@@ -274,10 +274,10 @@ export class Gateway implements Responder {
     this.#responses.send();
     this.#dispatcher.request = undefined;
     // Stop serving a client that is not reading its responses, because they could exhaust memory.
-    if (!this.#responses.mustWait()) this.#next();
+    if (!this.#responses.mustWaitForDrain()) this.#processNext();
   }
 
-  #next(): void {
+  #processNext(): void {
     this.#inbound.busy = false;
     this.#inbound.updateFlowControl();
     this.#process();

@@ -10,7 +10,7 @@ import {
   type RequestSender,
 } from './request-memory.ts';
 import type { Clock, Connection, ConnectionHandlers, Timer } from '../../base/host/types.ts';
-import { encodeUtf8, type Writer } from '../../base/lib/bytes.ts';
+import { encodeUtf8, type ByteWriter } from '../../base/lib/bytes.ts';
 import { Channel } from '../../protocol/multiplex/index.ts';
 import {
   FrameParser,
@@ -24,7 +24,7 @@ import type { ProtocolHandler } from './stream.ts';
 
 /** Serves one client. */
 export interface ClientHandler {
-  /** Called when bytes have arrived. The handler takes complete messages with `Inbound.next`. */
+  /** Called when bytes have arrived. The handler takes complete messages with `InboundStream.next`. */
   readable(): void;
   /** Called when the operating system has accepted all pending output. */
   drained(): void;
@@ -53,14 +53,14 @@ export interface InboundOptions {
   /** The memory for waiting requests, shared by all connections. */
   readonly memory: RequestMemory;
   /** Called when a known protocol version has arrived. Returns the handler. */
-  readonly handler: (inbound: Inbound, legacy: boolean) => ClientHandler;
+  readonly handler: (inbound: InboundStream, legacy: boolean) => ClientHandler;
   /** Called when the first bytes are not a known protocol version. The connection is then dropped. */
-  readonly unknownProtocol: (reason: string) => void;
+  readonly onUnknownProtocol: (reason: string) => void;
   /** Called when the connection switches to raft or HTTP. */
-  readonly takenOver: () => void;
+  readonly onProtocolSwitch: () => void;
   /** Called when the connection switches to multiplexing. Returns the handler of its frames. */
   readonly multiplex: (socket: Connection) => ProtocolHandler;
-  readonly closed: (inbound: Inbound) => void;
+  readonly closed: (inbound: InboundStream) => void;
 }
 
 /** Reading pauses when more than this many bytes are buffered, unless the handler needs them to complete a request. */
@@ -84,7 +84,7 @@ const HANDSHAKE_TIMEOUT_MS = 10_000;
 /** After `finish`, the other end has this long to close the connection. The timer restarts while output is pending. */
 const LINGER_MS = 30_000;
 
-export class Inbound implements ConnectionHandlers, RequestSender {
+export class InboundStream implements ConnectionHandlers, RequestSender {
   readonly connection: Connection;
   readonly #options: InboundOptions;
   #parser: FrameParser;
@@ -95,10 +95,10 @@ export class Inbound implements ConnectionHandlers, RequestSender {
   #ended = false;
   #countedBytes = 0;
   /** The size of the last message that the handler took. It stays in memory while the handler is busy. */
-  #servedBytes = 0;
+  #currentRequestBytes = 0;
   /** Whether the client is tracked for stalls, because it is still sending a large request or is not reading its response. */
   #isStallTracked = false;
-  #protocol: ProtocolHandler | undefined = undefined;
+  #protocolHandler: ProtocolHandler | undefined = undefined;
   /** Drops a client that stalls during the handshake or the close, because the number of connections is limited. */
   #deadline: Timer;
   /** Whether the handler is busy. Further messages are buffered while it is. */
@@ -116,7 +116,7 @@ export class Inbound implements ConnectionHandlers, RequestSender {
     try {
       const frame = this.#parser.next();
       if (frame !== undefined) this.#stopStallTracking();
-      this.#servedBytes = frame?.body.length ?? 0;
+      this.#currentRequestBytes = frame?.body.length ?? 0;
       this.#updateMemoryUsage();
       return frame;
     } catch (error) {
@@ -144,14 +144,14 @@ export class Inbound implements ConnectionHandlers, RequestSender {
   }
 
   /** Sends the bytes in the writer, and empties it. */
-  send(writer: Writer): void {
+  send(writer: ByteWriter): void {
     if (writer.offset > 0 && !this.connection.send(writer.written())) writer.replaceBuffer();
     writer.clear();
   }
 
   /** Hands the connection over to the protocol handler that `begin` returns, such as raft after CONNECT, or HTTP. */
-  takeOver(begin: (connection: Connection) => ProtocolHandler): void {
-    this.#options.takenOver();
+  switchProtocol(begin: (connection: Connection) => ProtocolHandler): void {
+    this.#options.onProtocolSwitch();
     this.#switchTo(begin);
   }
 
@@ -163,14 +163,14 @@ export class Inbound implements ConnectionHandlers, RequestSender {
     const rest = this.#parser.takeRemaining();
     this.#deadline.cancel();
     this.#stopReading();
-    this.#protocol = begin(this.connection);
-    if (rest.length > 0) this.#protocol.received(rest);
-    if (this.#ended) this.#protocol.close();
+    this.#protocolHandler = begin(this.connection);
+    if (rest.length > 0) this.#protocolHandler.received(rest);
+    if (this.#ended) this.#protocolHandler.close();
   }
 
   /** Called at shutdown. Connections that have switched to raft or HTTP stay open. */
   beginShutdown(): void {
-    if (this.#protocol === undefined && !this.#finished) this.#handler?.beginShutdown();
+    if (this.#protocolHandler === undefined && !this.#finished) this.#handler?.beginShutdown();
   }
 
   /** Whether a request may still be waiting for its response. */
@@ -182,7 +182,7 @@ export class Inbound implements ConnectionHandlers, RequestSender {
   finish(): void {
     this.#stopReading();
     this.connection.end();
-    this.#linger();
+    this.#dropAfterLinger();
   }
 
   /** Closes the connection at once. */
@@ -192,12 +192,12 @@ export class Inbound implements ConnectionHandlers, RequestSender {
   }
 
   received(bytes: Uint8Array): void {
-    this.#protocol?.received(bytes);
+    this.#protocolHandler?.received(bytes);
     if (this.#finished) return;
     this.#parser.push(bytes);
     this.#updateMemoryUsage();
     // Reject only large requests, because they fill the memory. Small ones are still served.
-    if (!this.busy && this.#parser.bufferedBytes > READ_AHEAD_BYTES && !this.#hasRoom()) {
+    if (!this.busy && this.#parser.bufferedBytes > READ_AHEAD_BYTES && !this.#hasMemory()) {
       this.#handler?.rejectRequest('pending requests on this node exceed the memory limit');
       return;
     }
@@ -208,8 +208,8 @@ export class Inbound implements ConnectionHandlers, RequestSender {
 
   /** Pauses or resumes reading, depending on how much is buffered. Call this when `busy` changes. */
   updateFlowControl(): void {
-    if (!this.busy && this.#servedBytes > 0) {
-      this.#servedBytes = 0;
+    if (!this.busy && this.#currentRequestBytes > 0) {
+      this.#currentRequestBytes = 0;
       this.#updateMemoryUsage();
     }
     const isBufferFull = this.#parser.bufferedBytes > READ_AHEAD_BYTES;
@@ -225,13 +225,13 @@ export class Inbound implements ConnectionHandlers, RequestSender {
 
   drained(): void {
     if (this.busy) this.#stopStallTracking();
-    if (this.#protocol !== undefined) this.#protocol.drained?.();
+    if (this.#protocolHandler !== undefined) this.#protocolHandler.drained?.();
     else this.#handler?.drained();
   }
 
   ended(): void {
     this.#ended = true;
-    if (this.#protocol !== undefined) this.#protocol.close();
+    if (this.#protocolHandler !== undefined) this.#protocolHandler.close();
     else if (this.#handler === undefined) this.drop();
     else if (!this.#finished) this.#handler.ended();
   }
@@ -239,7 +239,7 @@ export class Inbound implements ConnectionHandlers, RequestSender {
   closed(): void {
     this.#deadline.cancel();
     this.#stopReading();
-    this.#protocol?.close();
+    this.#protocolHandler?.close();
     this.#handler?.closed();
     this.#options.closed(this);
   }
@@ -256,7 +256,7 @@ export class Inbound implements ConnectionHandlers, RequestSender {
       const first = [0n, 8n, 16n, 24n].map(bits => Number((version >> bits) & 0xffn));
       const isHttp = HTTP_METHODS.includes(String.fromCharCode(...first));
       const reason = isHttp ? HTTP_MISMATCH : 'the client is not using the dqlite protocol';
-      this.#options.unknownProtocol(isTls ? TLS_MISMATCH : reason);
+      this.#options.onUnknownProtocol(isTls ? TLS_MISMATCH : reason);
       if (isHttp) {
         this.connection.send(HTTP_RESPONSE);
         this.finish();
@@ -271,10 +271,10 @@ export class Inbound implements ConnectionHandlers, RequestSender {
   }
 
   /** Drops the connection after `LINGER_MS`, but not while bytes still wait to be sent. */
-  #linger(): void {
+  #dropAfterLinger(): void {
     this.#deadline.cancel();
     this.#deadline = this.#options.clock.setTimer(LINGER_MS, () => {
-      if (this.connection.pendingBytes > 0) this.#linger();
+      if (this.connection.pendingBytes > 0) this.#dropAfterLinger();
       else this.drop();
     });
   }
@@ -290,7 +290,7 @@ export class Inbound implements ConnectionHandlers, RequestSender {
   }
 
   #updateMemoryUsage(): void {
-    if (!this.#finished) this.#setCountedBytes(this.#parser.bufferedBytes + this.#servedBytes);
+    if (!this.#finished) this.#setCountedBytes(this.#parser.bufferedBytes + this.#currentRequestBytes);
   }
 
   #setCountedBytes(bytes: number): void {
@@ -307,7 +307,7 @@ export class Inbound implements ConnectionHandlers, RequestSender {
   }
 
   /** Whether there is memory for the large request that is arriving. */
-  #hasRoom(): boolean {
+  #hasMemory(): boolean {
     const { memory, clock } = this.#options;
     const nowMs = clock.monotonicMs();
     this.#isStallTracked = true;
@@ -317,10 +317,10 @@ export class Inbound implements ConnectionHandlers, RequestSender {
 
   /** Records that the running request is blocked until the client reads more of its response. */
   blockedOnReader(): void {
-    if (this.#servedBytes <= SMALL_REQUEST_BYTES || this.#finished) return;
+    if (this.#currentRequestBytes <= SMALL_REQUEST_BYTES || this.#finished) return;
     const { memory, clock } = this.#options;
     this.#isStallTracked = true;
-    memory.recordProgress(this, this.#servedBytes, clock.monotonicMs());
+    memory.recordProgress(this, this.#currentRequestBytes, clock.monotonicMs());
   }
 
   /** Called when other clients need the memory of this client's stalled request. */

@@ -37,7 +37,7 @@ export interface LeaseNode {
  */
 const TRANSFER_PAUSE_MS = 30_000;
 
-interface Application {
+interface ApplicationLease {
   readonly name: string;
   readonly arbiter: LeaseArbiter;
   /** The earliest monotonic time for the next connection check of the lease holder. */
@@ -49,7 +49,7 @@ interface Application {
 export class Leases {
   readonly #node: LeaseNode;
   /** The applications by name. Adding an application drops those whose supervisors have not reported recently. */
-  readonly #applications = new Map<string, Application>();
+  readonly #applications = new Map<string, ApplicationLease>();
   /** The term in which `#applications` was filled. */
   #term = 0;
 
@@ -119,7 +119,7 @@ export class Leases {
     return { ...(this.#statusOf(application) ?? status), isHolder: false };
   }
 
-  #decide(application: Application): void {
+  #decide(application: ApplicationLease): void {
     const { name, arbiter } = application;
     const { engine, clock, logger, address: leader } = this.#node;
     const current = engine.epochs.assignmentOf(name);
@@ -139,7 +139,7 @@ export class Leases {
   }
 
   /** Detects a dead supervisor without waiting for its lease to expire. The supervisor and its node are one process. */
-  #probe(application: Application, assignment: LeaseAssignment): void {
+  #probe(application: ApplicationLease, assignment: LeaseAssignment): void {
     const { engine, clock, times, address } = this.#node;
     const nowMs = clock.monotonicMs();
     const sinceMs = application.arbiter.suspectSinceMs(assignment, nowMs);
@@ -157,7 +157,7 @@ export class Leases {
    * Transfers leadership to the lease holder, because statements are fastest on the leader's machine. The first application by
    * name wins.
    */
-  #transferToHolder(application: Application, { address, state, isEverywhere }: LeaseRenewal): void {
+  #transferToHolder(application: ApplicationLease, { address, state, isEverywhere }: LeaseRenewal): void {
     const nowMs = this.#node.clock.monotonicMs();
     if (isEverywhere || address === this.#node.address || nowMs < application.nextTransferMs) return;
     if (state !== 'starting' && state !== 'running') return;
@@ -171,7 +171,7 @@ export class Leases {
     return assignment;
   }
 
-  #statusOf({ name, arbiter }: Application): ApplicationStatus | undefined {
+  #statusOf({ name, arbiter }: ApplicationLease): ApplicationStatus | undefined {
     const assignment = this.#node.engine.epochs.assignmentOf(name);
     const status = assignment && arbiter.status(assignment, this.#node.clock.monotonicMs());
     const voter = this.#node.voterWithoutFencing();
@@ -189,7 +189,7 @@ export class Leases {
   }
 
   /** Returns the applications. Clears them after a change of term, because another leader may have received newer reports. */
-  #currentApplications(): ReadonlyMap<string, Application> {
+  #currentApplications(): ReadonlyMap<string, ApplicationLease> {
     const term = this.#node.term();
     if (term !== this.#term || !this.#node.engine.isLeading) this.#applications.clear();
     this.#term = term;

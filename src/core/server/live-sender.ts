@@ -1,6 +1,6 @@
 /** Serves all live queries of a client on one connection (wire spec section 3.33). */
 
-import { bytesKey, catchSqlError, missingDatabase, nameError, notLeader, SqlError } from '../engine/index.ts';
+import { bytesToKey, catchSqlError, missingDatabase, nameError, notLeader, SqlError } from '../engine/index.ts';
 import type { HandshakeOptions, LiveSubscriber, LiveSubscription, Session } from '../engine/index.ts';
 import type { Connection } from '../../base/host/types.ts';
 import { DecodeError, decodeUtf8 } from '../../base/lib/bytes.ts';
@@ -10,7 +10,7 @@ import { decodeRequest, FrameParser, liveAction, MAX_LIVE_BYTES } from '../../pr
 import { MessageTooLargeError, type WireRequest } from '../../protocol/wire/index.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';
 import type { ProtocolHandler } from './stream.ts';
-import { Outbound } from './outbound.ts';
+import { OutboundStream } from './outbound.ts';
 
 /** The session runs no statements, so its dialect does not matter. */
 const HANDSHAKE_OPTIONS = { storedValues: true, strictNames: false, isLocal: true };
@@ -18,7 +18,7 @@ const NO_ROWS = new Uint8Array();
 
 type LiveRequest = Extract<WireRequest, { kind: 'live' }>;
 
-interface Query extends LiveSubscriber {
+interface SubscribedQuery extends LiveSubscriber {
   digest: string;
   /** The log index that this node must apply before the first result. */
   after: number;
@@ -27,7 +27,7 @@ interface Query extends LiveSubscriber {
 }
 
 export class LiveSender implements ProtocolHandler {
-  readonly #out: Outbound;
+  readonly #out: OutboundStream;
   readonly #node: GatewayNode;
   readonly #user: string;
   readonly #databaseKey: string;
@@ -35,9 +35,9 @@ export class LiveSender implements ProtocolHandler {
   /** A session that only keeps the database open. */
   readonly #session: Session;
   readonly #parser = new FrameParser(MAX_LIVE_BYTES);
-  readonly #queries = new Map<number, Query>();
+  readonly #queries = new Map<number, SubscribedQuery>();
   /** The queries whose next result was requested, but must wait for log entries to be applied or for the client to read. */
-  readonly #deferredQueries = new Set<Query>();
+  readonly #deferredQueries = new Set<SubscribedQuery>();
   readonly #cleanups: (() => void)[];
   #isClosed = false;
 
@@ -54,7 +54,7 @@ export class LiveSender implements ProtocolHandler {
     if (problem !== undefined) throw new SqlError(SQLITE_CANTOPEN, problem);
     const rejection = node.feeds.admissionError();
     if (rejection !== undefined) throw rejection;
-    const session = node.engine.open(bytesKey(name), HANDSHAKE_OPTIONS, user, peer);
+    const session = node.engine.open(bytesToKey(name), HANDSHAKE_OPTIONS, user, peer);
     return connection => new LiveSender(connection, node, user, session, handshake);
   }
 
@@ -65,7 +65,7 @@ export class LiveSender implements ProtocolHandler {
     session: Session,
     handshake: HandshakeOptions,
   ) {
-    this.#out = new Outbound(connection, node.engine, () => this.close());
+    this.#out = new OutboundStream(connection, node.engine, () => this.close());
     this.#node = node;
     this.#user = user;
     this.#databaseKey = session.client.database.key;
@@ -73,7 +73,7 @@ export class LiveSender implements ProtocolHandler {
     this.#handshake = handshake;
     const removeHeartbeat = node.feeds!.addHeartbeatStream({
       heartbeat: () => this.#sendHeartbeat(),
-      end: error => this.#end(error),
+      end: error => this.#endWithError(error),
     });
     this.#cleanups = [removeHeartbeat, node.addLocalReader(), node.whenApplied(() => this.#resumeDeferred())];
     this.#respond(0, 0, '', NO_ROWS);
@@ -90,7 +90,7 @@ export class LiveSender implements ProtocolHandler {
       }
     } catch (error) {
       if (!(error instanceof DecodeError || error instanceof MessageTooLargeError)) throw error;
-      this.#end(new SqlError(SQLITE_MISUSE, `invalid LIVE request: ${error.message}`));
+      this.#endWithError(new SqlError(SQLITE_MISUSE, `invalid LIVE request: ${error.message}`));
     }
     if (!this.#isClosed && this.#out.isFull) this.#out.connection.pause();
   }
@@ -103,7 +103,7 @@ export class LiveSender implements ProtocolHandler {
     else if (action !== liveAction.next && action !== liveAction.end) {
       throw new DecodeError(`action ${action} is not possible for the id ${id}`, 0);
     } else if (query === undefined) return;
-    else if (action === liveAction.next) this.#next(query);
+    else if (action === liveAction.next) this.#requestNext(query);
     else this.#remove(id);
   }
 
@@ -112,7 +112,7 @@ export class LiveSender implements ProtocolHandler {
     if (digest.length > 100) throw new DecodeError('the digest is too long', 0);
     const token = parseToken(after);
     if (token === undefined && after !== '') throw new DecodeError('the position is not a read token', 0);
-    const query: Query = {
+    const query: SubscribedQuery = {
       digest,
       after: token === undefined || isFromOtherCluster(token, this.#node.clusterId()) ? 0 : token.index,
       sinceMs: this.#node.engine.clock.monotonicMs(),
@@ -128,10 +128,10 @@ export class LiveSender implements ProtocolHandler {
     if (subscription instanceof SqlError) return this.#sendFailure(id, subscription);
     query.subscription = subscription;
     this.#queries.set(id, query);
-    this.#next(query);
+    this.#requestNext(query);
   }
 
-  #next(query: Query): void {
+  #requestNext(query: SubscribedQuery): void {
     if (this.#out.isFull || this.#node.appliedIndex() < query.after) this.#deferredQueries.add(query);
     else query.subscription!.next();
   }
@@ -145,7 +145,7 @@ export class LiveSender implements ProtocolHandler {
     }
   }
 
-  #sendResult(id: number, query: Query, rows: Uint8Array, digest: string): void {
+  #sendResult(id: number, query: SubscribedQuery, rows: Uint8Array, digest: string): void {
     if (!this.#isPermitted()) return;
     const missing = this.#missingDatabaseError();
     if (missing !== undefined) return this.#sendFailure(id, missing);
@@ -185,7 +185,7 @@ export class LiveSender implements ProtocolHandler {
   /** Returns whether the client may still read the database. If not, ends the connection. */
   #isPermitted(): boolean {
     const rejection = this.#node.engine.permissions.refusal(this.#user, this.#databaseKey, 'read');
-    if (rejection !== undefined || this.#session.isClosed) this.#end(rejection ?? notLeader());
+    if (rejection !== undefined || this.#session.isClosed) this.#endWithError(rejection ?? notLeader());
     return !this.#isClosed;
   }
 
@@ -197,7 +197,7 @@ export class LiveSender implements ProtocolHandler {
         if (this.#node.feeds!.awaitedEntries.isLost(query.after, query.sinceMs)) query.after = 0;
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
-      return this.#end(error);
+      return this.#endWithError(error);
     }
     this.#resumeDeferred();
   }
@@ -209,7 +209,7 @@ export class LiveSender implements ProtocolHandler {
     this.#resumeDeferred();
   }
 
-  #end(error: SqlError): void {
+  #endWithError(error: SqlError): void {
     if (this.#isClosed) return;
     this.#stop(error);
     this.#out.end(error);

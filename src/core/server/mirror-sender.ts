@@ -6,7 +6,7 @@
  */
 
 import {
-  bytesKey,
+  bytesToKey,
   DatabaseImage,
   nameError,
   SqlError,
@@ -21,7 +21,7 @@ import { packPages, PAGE_SIZE, type PageBatch } from '../pages/index.ts';
 import { mirrorOption, FETCH_FLAG, FOLLOW_PARTIAL, type WireRequest } from '../../protocol/wire/index.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';
 import type { ProtocolHandler } from './stream.ts';
-import { Outbound } from './outbound.ts';
+import { OutboundStream } from './outbound.ts';
 
 /** The maximum number of pages in one message. */
 const CHUNK_PAGES = 64;
@@ -44,7 +44,7 @@ interface MirrorUpdate {
 }
 
 export class MirrorSender implements ProtocolHandler {
-  readonly #out: Outbound;
+  readonly #out: OutboundStream;
   readonly #node: GatewayNode;
   /** Keeps the database open, and is closed when the client loses read permission. */
   readonly #session: Session;
@@ -55,11 +55,11 @@ export class MirrorSender implements ProtocolHandler {
   readonly #maxPages: number;
   #isPartial = false;
   /** Whether the partial mirror must treat every page as changed. */
-  #hasAllChanged = false;
+  #areAllPagesChanged = false;
   /** The pages that the partial mirror is waiting for. */
   #requestedPages: { readonly first: number; readonly count: number } | undefined = undefined;
   /** The 8-byte word that is being received from the client, and how many of its bytes have arrived. */
-  readonly #word = new Uint8Array(8);
+  readonly #incomingWord = new Uint8Array(8);
   #wordBytes = 0;
   /** Whether the mirror must reload the schema, although the schema cookie may be unchanged. */
   #hasNewSchema = false;
@@ -80,7 +80,7 @@ export class MirrorSender implements ProtocolHandler {
     if (problem !== undefined) throw new SqlError(SQLITE_CANTOPEN, problem);
     if (!node.receivesLog(node.id))
       throw new SqlError(SQLITE_IOERR_NOT_LEADER, 'this node does not have a replica of the data');
-    const key = bytesKey(name);
+    const key = bytesToKey(name);
     const { engine } = node;
     const session = engine.open(key, HANDSHAKE_OPTIONS, user, peer);
     const { committedBytes } = databaseOf(engine, key);
@@ -95,7 +95,7 @@ export class MirrorSender implements ProtocolHandler {
 
   private constructor(connection: Connection, node: GatewayNode, key: string, session: Session, maxPages: number) {
     this.#maxPages = maxPages;
-    this.#out = new Outbound(connection, node.engine, () => this.close(), MAX_PENDING_BYTES);
+    this.#out = new OutboundStream(connection, node.engine, () => this.close(), MAX_PENDING_BYTES);
     this.#node = node;
     this.#session = session;
     this.#database = databaseOf(node.engine, key);
@@ -118,23 +118,23 @@ export class MirrorSender implements ProtocolHandler {
   }
 
   #trackChangedPages({ size, pages }: Pick<PageBatch, 'size' | 'pages'>): void {
-    if (!this.#isPartial && size > this.#maxPages) this.#isPartial = this.#hasAllChanged = true;
-    if (this.#isPartial && this.#changedPages.size + pages.length > MAX_CHANGED_PAGES) this.#hasAllChanged = true;
-    if (this.#hasAllChanged) this.#changedPages.clear();
+    if (!this.#isPartial && size > this.#maxPages) this.#isPartial = this.#areAllPagesChanged = true;
+    if (this.#isPartial && this.#changedPages.size + pages.length > MAX_CHANGED_PAGES) this.#areAllPagesChanged = true;
+    if (this.#areAllPagesChanged) this.#changedPages.clear();
     else for (const page of pages) this.#changedPages.add(page);
   }
 
   get #hasUpdates(): boolean {
-    return this.#changedPages.size > 0 || this.#hasAllChanged || this.#requestedPages !== undefined;
+    return this.#changedPages.size > 0 || this.#areAllPagesChanged || this.#requestedPages !== undefined;
   }
 
   /** Parses the client's 8-byte words, each a log index or a page range that it waits for. Only the latest of each kind counts. */
   received(bytes: Uint8Array): void {
     for (const byte of bytes) {
-      this.#word[this.#wordBytes++] = byte;
+      this.#incomingWord[this.#wordBytes++] = byte;
       if (this.#wordBytes < 8) continue;
       this.#wordBytes = 0;
-      const [low, high] = [uint32At(this.#word, 0), uint32At(this.#word, 4)];
+      const [low, high] = [uint32At(this.#incomingWord, 0), uint32At(this.#incomingWord, 4)];
       if (high < FETCH_FLAG) this.#awaitedIndex = high * 2 ** 32 + low;
       else if (this.#isPartial) this.#requestedPages = { first: low, count: Math.min(high - FETCH_FLAG, CHUNK_PAGES) };
     }
@@ -175,10 +175,10 @@ export class MirrorSender implements ProtocolHandler {
     const { first, count } = this.#requestedPages ?? { first: 0, count: 0 };
     // Send the page that the client is blocked on last, so that the read-ahead pages cannot evict it from the cache.
     const fetched = Array.from({ length: count }, (_, i) => first + count - 1 - i).filter(exists);
-    const listed = this.#hasAllChanged ? [0] : changed;
+    const listed = this.#areAllPagesChanged ? [0] : changed;
     const options = mirrorOption.partial | mirrorOption.last | (this.#hasNewSchema ? mirrorOption.newSchema : 0);
     this.#changedPages.clear();
-    this.#hasAllChanged = this.#hasNewSchema = false;
+    this.#areAllPagesChanged = this.#hasNewSchema = false;
     this.#requestedPages = undefined;
     try {
       const pages = packPages([...(changed.length <= CHUNK_PAGES ? changed : []), ...fetched], page =>

@@ -2,7 +2,7 @@
 
 import { readLeaseRequest, type LeaseRequest } from '../../protocol/lease/index.ts';
 import { unreachable } from '../../base/lib/assert.ts';
-import { decodeUtf8, Writer } from '../../base/lib/bytes.ts';
+import { decodeUtf8, ByteWriter } from '../../base/lib/bytes.ts';
 import { messageOf, DqliteError } from '../../base/lib/errors.ts';
 import {
   DQLITE_PARSE,
@@ -16,9 +16,9 @@ import {
   SQLITE_PROTOCOL,
   SQLITE_PERM,
 } from '../../base/lib/sqlite-codes.ts';
-import { filterError, type StatisticsFilter } from '../../base/lib/statement-statistics.ts';
+import { statisticsFilterError, type StatisticsFilter } from '../../base/lib/statement-statistics.ts';
 import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
-import { accessDenied, bytesKey, reportStatistics, SqlError, MEMBER_IDENTITY } from '../engine/index.ts';
+import { accessDenied, bytesToKey, reportStatistics, SqlError, MEMBER_IDENTITY } from '../engine/index.ts';
 import type { RaftEntry, RaftErrorCode } from '../raft/index.ts';
 import { decodeCommand, framesSize } from '../disk-format/index.ts';
 import type { GatewayNode, Requester, RequestFailure, Respond } from './gateway-node.ts';
@@ -78,7 +78,7 @@ export function handleNodeRequest(
   legacy: boolean,
   respond: Respond,
 ): void {
-  if (!isAdminRequest(request)) return handle(request, node, requester, legacy, respond);
+  if (!isAdminRequest(request)) return dispatchRequest(request, node, requester, legacy, respond);
   // A new leader must first learn which permissions are committed.
   return node.engine.whenReady(() => {
     const isRefused = !node.engine.permissions.mayAdminister(requester.user);
@@ -86,13 +86,13 @@ export function handleNodeRequest(
     // Supervisors send LEASE ten times per second, so `handleLease` logs only a move.
     const isToBeLogged = request.kind === 'rights' ? request.change !== '' : !['found', 'lease'].includes(request.kind);
     if (isRefused || isToBeLogged) node.logAdminRequest(requester, request, isRefused);
-    if (!isRefused) return handle(request, node, requester, legacy, respond);
+    if (!isRefused) return dispatchRequest(request, node, requester, legacy, respond);
     return respond(accessDenied('', 'admin'));
   });
 }
 
 // oxlint-disable-next-line max-lines-per-function -- a list: one case for each request
-function handle(
+function dispatchRequest(
   request: NodeRequest,
   node: GatewayNode,
   requester: Requester,
@@ -151,7 +151,7 @@ function handle(
     case 'statistics':
       return handleStatistics(request.json, node, requester, respond);
     case 'log':
-      return node.engine.whenCurrent(() => handleLog(request, node, requester, respond), bytesKey(request.name));
+      return node.engine.whenCurrent(() => handleLog(request, node, requester, respond), bytesToKey(request.name));
     case 'prove':
       return node.verifyArchive((json, error) => {
         if (json === undefined) respond({ code: SQLITE_ERROR, message: error });
@@ -213,7 +213,7 @@ function handleStatistics(json: string, node: GatewayNode, { user }: Requester, 
   let filter: StatisticsFilter & { readonly reset?: unknown };
   try {
     filter = JSON.parse(json) as typeof filter;
-    const error = filterError(filter);
+    const error = statisticsFilterError(filter);
     if (error !== undefined) throw new Error(error);
   } catch (error) {
     return respond({ code: SQLITE_MISUSE, message: `invalid statistics request: ${messageOf(error)}` });
@@ -246,7 +246,7 @@ function handleLog(
   { user }: Requester,
   respond: Respond,
 ): void {
-  const key = bytesKey(name);
+  const key = bytesToKey(name);
   // Require the owner permission, because the log still contains deleted rows.
   const rejection = node.engine.permissions.refusal(user, key, 'owner');
   if (rejection !== undefined) return respond(rejection);
@@ -272,10 +272,10 @@ function handleLog(
 }
 
 function commandsOf(entries: readonly RaftEntry[], key: string): Uint8Array {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   for (const { type, data } of entries) {
     const command = type === 'command' ? decodeCommand(data) : undefined;
-    if (command?.kind !== 'frames' || bytesKey(command.name) !== key) continue;
+    if (command?.kind !== 'frames' || bytesToKey(command.name) !== key) continue;
     if (command.source !== undefined)
       throw new Error('a fork has replaced the database, and does not contain its pages');
     // Cut off the receipts that follow the pages, because they contain responses to other clients.
@@ -286,7 +286,7 @@ function commandsOf(entries: readonly RaftEntry[], key: string): Uint8Array {
   return writer.written();
 }
 
-const FAILURES: Readonly<Record<RaftErrorCode, RequestFailure>> = {
+const RAFT_FAILURES: Readonly<Record<RaftErrorCode, RequestFailure>> = {
   notLeader: { code: SQLITE_IOERR_NOT_LEADER, message: 'server is not the leader' },
   leadershipLost: { code: SQLITE_IOERR_LEADERSHIP_LOST, message: 'server has lost leadership' },
   cannotChange: { code: SQLITE_BUSY, message: 'a configuration change is already in progress' },
@@ -308,7 +308,7 @@ const FAILURES: Readonly<Record<RaftErrorCode, RequestFailure>> = {
 };
 
 /** Errors for membership requests, with C raft's messages where they exist (wire spec section 4.6). */
-export const membershipFailure = (error: RaftErrorCode): RequestFailure => FAILURES[error];
+export const membershipFailure = (error: RaftErrorCode): RequestFailure => RAFT_FAILURES[error];
 
 /** The members of the node that the witness requests use. `witness` is undefined if the node serves a restore point. */
 export interface WitnessNode extends Pick<GatewayNode, 'engine'> {

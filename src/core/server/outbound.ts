@@ -1,14 +1,14 @@
 /** The sending side of a connection that streams events: change feeds, live queries and mirrors. */
 
 import type { Connection } from '../../base/host/types.ts';
-import { Writer } from '../../base/lib/bytes.ts';
+import { ByteWriter } from '../../base/lib/bytes.ts';
 import { encodeResponse, writeEmpty, writeFailure, type WireResponse } from '../../protocol/wire/index.ts';
 import { UnreadResponse, type Engine, type SqlError } from '../engine/index.ts';
 
 /** Output for a client pauses while more than this many bytes are waiting for the operating system to accept them. */
 export const MAX_PENDING_BYTES: number = 64 * 1024;
 
-export class Outbound {
+export class OutboundStream {
   readonly connection: Connection;
   /** The client's unread bytes, which count toward the node's memory limit for unread responses. */
   readonly unread: UnreadResponse;
@@ -28,7 +28,7 @@ export class Outbound {
 
   /** Sends a response, or a heartbeat if `response` is undefined. `payloadBytes` presizes the buffer. */
   send(response: WireResponse | undefined, payloadBytes = 0): void {
-    const writer = new Writer(payloadBytes + 256);
+    const writer = new ByteWriter(payloadBytes + 256);
     if (response === undefined) writeEmpty(writer);
     else encodeResponse(writer, response);
     this.connection.send(writer.written());
@@ -41,7 +41,7 @@ export class Outbound {
 
   /** Sends the error, and then closes the connection. */
   end({ code, message }: SqlError): void {
-    const writer = new Writer();
+    const writer = new ByteWriter();
     writeFailure(writer, code, message);
     this.connection.send(writer.written());
     this.connection.end();

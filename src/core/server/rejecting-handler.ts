@@ -3,7 +3,7 @@
  * that a flood of clients cannot cut a follower off from its leader.
  */
 
-import { DecodeError, Writer } from '../../base/lib/bytes.ts';
+import { DecodeError, ByteWriter } from '../../base/lib/bytes.ts';
 import { decodeRequest, requestType, writeFailure, type Frame } from '../../protocol/wire/index.ts';
 import type { RequestFailure, GatewayNode } from './gateway-node.ts';
 import type { ClientStream } from './stream.ts';
@@ -31,11 +31,11 @@ export class RejectingHandler {
     try {
       const request = decodeRequest(frame.type, frame.schema, frame.body);
       if (request.kind === 'http') {
-        return this.#inbound.takeOver(connection => this.#node.httpConnected(connection));
+        return this.#inbound.switchProtocol(connection => this.#node.httpConnected(connection));
       }
       if (request.kind !== 'connect') return this.#reject(this.#reason);
       const { id, address, cluster } = request;
-      this.#inbound.takeOver(connection => this.#node.peerConnected(connection, { id, address }, cluster));
+      this.#inbound.switchProtocol(connection => this.#node.peerConnected(connection, { id, address }, cluster));
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error;
       this.#inbound.drop();
@@ -59,7 +59,7 @@ export class RejectingHandler {
   }
 
   #reject({ code, message }: RequestFailure): void {
-    const writer = new Writer();
+    const writer = new ByteWriter();
     writeFailure(writer, code, message);
     this.#inbound.send(writer);
     this.#inbound.finish();

@@ -15,14 +15,14 @@ export const SMALL_REQUEST_BYTES: number = 64 * 1024;
 /** Each client is guaranteed `1 / GUARANTEED_SHARES` of the memory limit for stored SQL strings. */
 export const GUARANTEED_SHARES = 1024;
 /** When memory is short, a request is aborted if its client sends less than `MIN_PROGRESS_BYTES` in this time. */
-const STALL_MS = 10_000;
+const STALL_TIMEOUT_MS = 10_000;
 const MIN_PROGRESS_BYTES = SMALL_REQUEST_BYTES;
 /** The error message for an aborted request. */
 export const STALLED_REQUEST_MESSAGE: string =
-  `the client sent less than ${MIN_PROGRESS_BYTES / 1024} KiB in ${STALL_MS / 1000} s in the middle of ` +
+  `the client sent less than ${MIN_PROGRESS_BYTES / 1024} KiB in ${STALL_TIMEOUT_MS / 1000} s in the middle of ` +
   'a request, and other clients need the memory';
 
-interface Progress {
+interface SenderProgress {
   readonly size: number;
   readonly sinceMs: number;
 }
@@ -32,7 +32,7 @@ export class RequestMemory {
   /** The memory that the requests of all clients use, in bytes. */
   usedBytes = 0;
   /** The clients that the node is waiting on to send or read more, longest stalled first. */
-  readonly #senders = new Map<RequestSender, Progress>();
+  readonly #senders = new Map<RequestSender, SenderProgress>();
 
   constructor(limitBytes: number) {
     this.#limitBytes = limitBytes;
@@ -54,7 +54,7 @@ export class RequestMemory {
   /** Returns whether usage is within the limit, after aborting stalled requests if necessary. */
   isWithinLimit(nowMs: number): boolean {
     for (const [sender, { sinceMs }] of this.#senders) {
-      if (this.usedBytes <= this.#limitBytes || nowMs - sinceMs < STALL_MS) break;
+      if (this.usedBytes <= this.#limitBytes || nowMs - sinceMs < STALL_TIMEOUT_MS) break;
       this.#senders.delete(sender);
       sender.abandon();
     }

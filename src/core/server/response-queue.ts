@@ -4,7 +4,7 @@
  */
 
 import { UnreadResponse, type Engine, type SqlError } from '../engine/index.ts';
-import { Writer } from '../../base/lib/bytes.ts';
+import { ByteWriter } from '../../base/lib/bytes.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { writeFailure } from '../../protocol/wire/index.ts';
 import type { ClientStream } from './stream.ts';
@@ -26,7 +26,7 @@ export class ResponseQueue {
   readonly #stream: ClientStream;
   readonly #engine: Engine;
   /** The output buffer that all connections share. */
-  readonly #writer: Writer;
+  readonly #writer: ByteWriter;
   /** Called when the last held response has been sent. */
   readonly #onAllReleased: () => void;
   readonly #heldResponses = new Queue<HeldResponse>();
@@ -36,7 +36,7 @@ export class ResponseQueue {
   /** Counts the bytes that the client has not read. Created when the client first falls behind. */
   #unread: UnreadResponse | undefined = undefined;
 
-  constructor(stream: ClientStream, engine: Engine, writer: Writer, onAllReleased: () => void) {
+  constructor(stream: ClientStream, engine: Engine, writer: ByteWriter, onAllReleased: () => void) {
     this.#stream = stream;
     this.#engine = engine;
     this.#writer = writer;
@@ -73,7 +73,7 @@ export class ResponseQueue {
   /** Releases a held response, or replaces it with the error. Does nothing if the client has disconnected. */
   release(response: HeldResponse, error: SqlError | undefined): void {
     if (error !== undefined) {
-      const failure = new Writer();
+      const failure = new ByteWriter();
       writeFailure(failure, error.code, error.message);
       this.#heldBytes += failure.offset - response.bytes.length;
       response.bytes = failure.copy();
@@ -94,7 +94,7 @@ export class ResponseQueue {
   // --- Clients that read slowly ---------------------------------------------------------------------------------
 
   /** Whether the client has fallen behind. If so, the next chunk or request must wait for `drained`. */
-  mustWait(): boolean {
+  mustWaitForDrain(): boolean {
     const { pendingBytes } = this.#stream;
     if (pendingBytes < MAX_PENDING_BYTES) return false;
     this.isCongested = true;
@@ -104,7 +104,7 @@ export class ResponseQueue {
   }
 
   /** Checks the output buffer against the memory limit for unread responses. If it does not fit, clears it and throws SqlError. */
-  admit(): void {
+  checkMemoryLimit(): void {
     try {
       this.#engine.unread.admit(this.#writer.offset);
     } catch (error) {

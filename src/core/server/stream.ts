@@ -1,6 +1,6 @@
 /** A client connection, as the gateway uses it. */
 
-import type { Writer } from '../../base/lib/bytes.ts';
+import type { ByteWriter } from '../../base/lib/bytes.ts';
 import type { Connection } from '../../base/host/types.ts';
 import type { Frame, FrameHeader, TransactionStatus } from '../../protocol/wire/index.ts';
 
@@ -27,13 +27,13 @@ export interface ClientStream {
   /** Returns the header of the next message, but only if the whole message has arrived. */
   peek(): FrameHeader | undefined;
   /** Sends the bytes in the writer, and empties it. */
-  send(writer: Writer): void;
+  send(writer: ByteWriter): void;
   /** Pauses or resumes reading, depending on how much input is buffered. Must be called after `busy` is cleared. */
   updateFlowControl(): void;
   /** Records that the running request continues only when the client has read more of its response. */
   blockedOnReader(): void;
   /** Hands the connection over to the handler of another protocol, which `begin` returns. */
-  takeOver(begin: (connection: Connection) => ProtocolHandler): void;
+  switchProtocol(begin: (connection: Connection) => ProtocolHandler): void;
   /** Switches to multiplexing: all further input is parsed as channel frames. */
   multiplex(): void;
   /** Closes the connection after all bytes were sent. */

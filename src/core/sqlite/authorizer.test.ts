@@ -4,7 +4,7 @@ import { SQLITE_AUTH, SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT } from '../../base/lib/s
 import {
   STMT_INTEGRITY_CHECK,
   STMT_DEFINES_SCHEMA,
-  STMT_LONG,
+  STMT_NEEDS_RUNNER,
   STMT_ONLY_TEMPORARY,
   STMT_PRAGMA,
   STMT_RANDOM,
@@ -14,7 +14,7 @@ import {
   STMT_JOURNAL_MODE,
   STMT_MAY_WRITE,
   STMT_INTROSPECTS,
-  STMT_SESSION,
+  STMT_DEDICATED,
   STMT_SETTING,
   STMT_LEAVES_STATE,
   SqlError,
@@ -245,14 +245,14 @@ describe('allowed statements', () => {
 });
 
 describe('statement flags', () => {
-  const S = STMT_SESSION;
-  const P = STMT_SESSION | STMT_PRAGMA;
-  const STICKY = STMT_SESSION | STMT_LEAVES_STATE;
+  const S = STMT_DEDICATED;
+  const P = STMT_DEDICATED | STMT_PRAGMA;
+  const STICKY = STMT_DEDICATED | STMT_LEAVES_STATE;
   const TEMPORARY = STICKY | STMT_ONLY_TEMPORARY;
   const table: readonly (readonly [sql: string, sqlFlags: number])[] = [
     ['SELECT * FROM t', 0],
     ['SELECT * FROM v', 0],
-    ["SELECT * FROM f WHERE f MATCH 'x'", STMT_LONG],
+    ["SELECT * FROM f WHERE f MATCH 'x'", STMT_NEEDS_RUNNER],
     ['SELECT * FROM r', 0],
     ['SELECT * FROM dbstat', 0],
     ['SELECT * FROM sqlite_schema', 0],
@@ -312,10 +312,10 @@ describe('statement flags', () => {
     ['PRAGMA table_info(t)', P],
     ['PRAGMA user_version', P],
     ['PRAGMA user_version = 5', P],
-    ['PRAGMA integrity_check', STMT_LONG | STMT_INTEGRITY_CHECK],
-    ['PRAGMA quick_check(t)', STMT_LONG | STMT_INTEGRITY_CHECK],
-    ['PRAGMA foreign_key_check', STMT_LONG | STMT_INTEGRITY_CHECK],
-    ['SELECT * FROM pragma_integrity_check', STMT_LONG | STMT_INTEGRITY_CHECK],
+    ['PRAGMA integrity_check', STMT_NEEDS_RUNNER | STMT_INTEGRITY_CHECK],
+    ['PRAGMA quick_check(t)', STMT_NEEDS_RUNNER | STMT_INTEGRITY_CHECK],
+    ['PRAGMA foreign_key_check', STMT_NEEDS_RUNNER | STMT_INTEGRITY_CHECK],
+    ['SELECT * FROM pragma_integrity_check', STMT_NEEDS_RUNNER | STMT_INTEGRITY_CHECK],
     ['PRAGMA incremental_vacuum(5)', P],
     ['PRAGMA auto_vacuum', P],
     ['PRAGMA auto_vacuum = 1', P | STMT_MAY_WRITE],
@@ -342,13 +342,13 @@ describe('statement flags', () => {
   test('a stateful statement fails to compile on a shared connection, and the reason is reported', () => {
     const shared = world.connect({ role: 'shared', view: 'committed' });
     for (const [sql, sqlFlags] of table) {
-      if ((sqlFlags & STMT_SESSION) === 0) {
+      if ((sqlFlags & STMT_DEDICATED) === 0) {
         prepare(shared, sql).finalize();
         assert.equal(shared.sqlFlags, sqlFlags, sql);
       } else {
         const error = failure(shared, sql);
         assert.match(error.message, /not authorized|prohibited/, sql);
-        assert.equal(shared.sqlFlags & STMT_SESSION, STMT_SESSION, sql);
+        assert.equal(shared.sqlFlags & STMT_DEDICATED, STMT_DEDICATED, sql);
       }
     }
   });

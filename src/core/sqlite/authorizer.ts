@@ -29,7 +29,7 @@ import {
   ACTION_SELECT,
   ACTION_TRANSACTION,
   ACTION_UPDATE,
-  ACTIONS_THAT_DEFINE,
+  DEFINITION_ACTIONS,
   AUTHORIZER_DENY,
 } from './constants.ts';
 import type { Heap } from './internals/heap.ts';
@@ -38,7 +38,7 @@ import type { Pointer } from './internals/wasm.ts';
 const ACTION_CREATE_VTABLE = 29;
 
 /** The statement needs the client's dedicated connection. */
-export const STMT_SESSION = 1;
+export const STMT_DEDICATED = 1;
 /** The statement leaves state on the client's dedicated connection: temporary objects or settings. */
 export const STMT_LEAVES_STATE = 2;
 /** The statement is `PRAGMA journal_mode` without a value. dqlite answers `wal`. */
@@ -59,7 +59,7 @@ export const STMT_ONLY_TEMPORARY = 64;
 export const STMT_RANDOM = 128;
 
 /** The statement reads a full-text table or checks the whole database, so it always runs on a runner thread. */
-export const STMT_LONG = 256;
+export const STMT_NEEDS_RUNNER = 256;
 
 /** The statement creates or alters a table, index, view or trigger. */
 export const STMT_DEFINES_SCHEMA = 512;
@@ -84,7 +84,7 @@ const SCHEMA_EDITS_PRAGMA = 'dqlite_writable_schema';
 
 /** Flags that do not affect which connection runs an autocommit write. */
 export const CONNECTION_INDEPENDENT_FLAGS: number =
-  STMT_RANDOM | STMT_LONG | STMT_INTEGRITY_CHECK | STMT_FOREIGN_KEY_ACTION;
+  STMT_RANDOM | STMT_NEEDS_RUNNER | STMT_INTEGRITY_CHECK | STMT_FOREIGN_KEY_ACTION;
 
 /** Actions that write nothing, or whose schema does not matter. */
 const NON_WRITING_ACTIONS: ReadonlySet<number> = new Set([
@@ -181,53 +181,63 @@ export interface Authorization {
 
 const ALLOWED: Authorization = { decision: SQLITE_OK, sqlFlags: 0 };
 const DENIED: Authorization = { decision: AUTHORIZER_DENY, sqlFlags: 0 };
-const SESSION: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_SESSION };
-const INTROSPECTS: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_INTROSPECTS };
-const PRAGMA: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_PRAGMA };
-const MAY_WRITE: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_PRAGMA | STMT_MAY_WRITE };
-const DEFINES: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_DEFINES_SCHEMA };
-const CHECK: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_LONG | STMT_INTEGRITY_CHECK };
-const RANDOM: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_RANDOM };
-const LEAVES_STATE: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_LEAVES_STATE };
-const SETTING: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_LEAVES_STATE | STMT_SETTING };
-const TEMPORARY: Authorization = {
+const ALLOW_DEDICATED: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_DEDICATED };
+const ALLOW_INTROSPECTION: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_DEDICATED | STMT_INTROSPECTS };
+const ALLOW_PRAGMA: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_DEDICATED | STMT_PRAGMA };
+const ALLOW_WRITE_PRAGMA: Authorization = {
   decision: SQLITE_OK,
-  sqlFlags: STMT_SESSION | STMT_LEAVES_STATE | STMT_ONLY_TEMPORARY,
+  sqlFlags: STMT_DEDICATED | STMT_PRAGMA | STMT_MAY_WRITE,
+};
+const ALLOW_DDL: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_DEFINES_SCHEMA };
+const ALLOW_CHECK: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_NEEDS_RUNNER | STMT_INTEGRITY_CHECK };
+const ALLOW_RANDOM: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_RANDOM };
+const ALLOW_STATEFUL: Authorization = { decision: SQLITE_OK, sqlFlags: STMT_DEDICATED | STMT_LEAVES_STATE };
+const ALLOW_SETTING: Authorization = {
+  decision: SQLITE_OK,
+  sqlFlags: STMT_DEDICATED | STMT_LEAVES_STATE | STMT_SETTING,
+};
+const ALLOW_TEMPORARY: Authorization = {
+  decision: SQLITE_OK,
+  sqlFlags: STMT_DEDICATED | STMT_LEAVES_STATE | STMT_ONLY_TEMPORARY,
 };
 
 /** Returns the decision and the flags for one action. The arguments are those of SQLite's callback, and can be null pointers. */
 export function authorize(heap: Heap, action: number, first: Pointer, second: Pointer, schema: Pointer): Authorization {
   switch (action) {
     case ACTION_READ:
-      return authorizeTable(heap, first, schema, LEAVES_STATE);
+      return authorizeTable(heap, first, schema, ALLOW_STATEFUL);
     case ACTION_INSERT:
       // For `CREATE TRIGGER temp.name` on a main table, only the insert into the temp schema reveals a temporary trigger.
       return isTemp(heap, schema) && readLowercase(heap, first) === 'sqlite_temp_master'
-        ? TEMPORARY
-        : authorizeTable(heap, first, schema, TEMPORARY);
+        ? ALLOW_TEMPORARY
+        : authorizeTable(heap, first, schema, ALLOW_TEMPORARY);
     case ACTION_UPDATE:
     case ACTION_DELETE:
-      return authorizeTable(heap, first, schema, TEMPORARY);
+      return authorizeTable(heap, first, schema, ALLOW_TEMPORARY);
     case ACTION_FUNCTION:
       return authorizeFunction(readLowercase(heap, second));
     case ACTION_PRAGMA:
       return authorizePragma(readLowercase(heap, first), second === 0 ? undefined : readLowercase(heap, second));
     case ACTION_TRANSACTION:
     case ACTION_SAVEPOINT:
-      return SESSION;
+      return ALLOW_DEDICATED;
     case ACTION_ATTACH:
       // Allow only the unnamed temporary database, which VACUUM also attaches. VACUUM INTO names a file.
-      return first !== 0 && heap.bytes[first] === 0 ? LEAVES_STATE : DENIED;
+      return first !== 0 && heap.bytes[first] === 0 ? ALLOW_STATEFUL : DENIED;
     case ACTION_DETACH:
-      return LEAVES_STATE;
+      return ALLOW_STATEFUL;
     case ACTION_CREATE_VTABLE:
-      return readLowercase(heap, second) === 'sqlite_dbpage' ? DENIED : isTemp(heap, schema) ? TEMPORARY : DEFINES;
+      return readLowercase(heap, second) === 'sqlite_dbpage'
+        ? DENIED
+        : isTemp(heap, schema)
+          ? ALLOW_TEMPORARY
+          : ALLOW_DDL;
     default: {
       const temporary =
         (action >= ACTION_CREATE_TEMP_INDEX && action <= ACTION_CREATE_TEMP_VIEW) ||
         (action >= ACTION_DROP_TEMP_INDEX && action <= ACTION_DROP_TEMP_VIEW);
-      if (temporary || isTemp(heap, schema)) return TEMPORARY;
-      return ACTIONS_THAT_DEFINE.includes(action) ? DEFINES : ALLOWED;
+      if (temporary || isTemp(heap, schema)) return ALLOW_TEMPORARY;
+      return DEFINITION_ACTIONS.includes(action) ? ALLOW_DDL : ALLOWED;
     }
   }
 }
@@ -242,12 +252,14 @@ export function schemaEditsSetting(heap: Heap, action: number, name: Pointer, va
 export function authorizeSchemaEdit(heap: Heap, action: number, name: Pointer, column: Pointer): Authorization {
   const isAllowed =
     action === ACTION_UPDATE && readLowercase(heap, name) === 'sqlite_master' && readLowercase(heap, column) === 'sql';
-  return isAllowed ? { decision: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_DEFINES_SCHEMA | STMT_EDITS_SCHEMA } : DENIED;
+  return isAllowed
+    ? { decision: SQLITE_OK, sqlFlags: STMT_DEDICATED | STMT_DEFINES_SCHEMA | STMT_EDITS_SCHEMA }
+    : DENIED;
 }
 
 function authorizeFunction(name: string): Authorization {
-  if (SESSION_FUNCTIONS.has(name)) return SESSION;
-  return name === 'random' || name === 'randomblob' ? RANDOM : ALLOWED;
+  if (SESSION_FUNCTIONS.has(name)) return ALLOW_DEDICATED;
+  return name === 'random' || name === 'randomblob' ? ALLOW_RANDOM : ALLOWED;
 }
 
 /** Whether an action may write outside of temporary tables. */
@@ -264,14 +276,14 @@ function authorizePragma(name: string, value: string | undefined): Authorization
   if (DENIED_PRAGMAS.has(name)) return DENIED;
   if (value !== undefined && READ_ONLY_PRAGMAS.has(name)) return DENIED;
   if (name === 'cache_size' && value !== undefined && cacheBytes(value) > MAX_CACHE_BYTES) return DENIED;
-  if (CHECK_PRAGMAS.has(name)) return CHECK;
-  if (name === 'journal_mode') return { decision: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_JOURNAL_MODE };
-  if (name === 'delete_database') return { decision: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_DELETE_DATABASE };
-  if (name === 'optimize' || (name === 'auto_vacuum' && value !== undefined)) return MAY_WRITE;
+  if (CHECK_PRAGMAS.has(name)) return ALLOW_CHECK;
+  if (name === 'journal_mode') return { decision: SQLITE_OK, sqlFlags: STMT_DEDICATED | STMT_JOURNAL_MODE };
+  if (name === 'delete_database') return { decision: SQLITE_OK, sqlFlags: STMT_DEDICATED | STMT_DELETE_DATABASE };
+  if (name === 'optimize' || (name === 'auto_vacuum' && value !== undefined)) return ALLOW_WRITE_PRAGMA;
   // `data_version` values are comparable only within one connection.
-  if (name === 'data_version') return LEAVES_STATE;
-  if (value === undefined || STATELESS_PRAGMAS.has(name)) return PRAGMA;
-  return PORTABLE_SETTINGS.has(name) ? SETTING : LEAVES_STATE;
+  if (name === 'data_version') return ALLOW_STATEFUL;
+  if (value === undefined || STATELESS_PRAGMAS.has(name)) return ALLOW_PRAGMA;
+  return PORTABLE_SETTINGS.has(name) ? ALLOW_SETTING : ALLOW_STATEFUL;
 }
 
 /** Returns the size of a page cache in bytes. `PRAGMA cache_size` takes a number of pages, or KiB as a negative number. */
@@ -288,11 +300,11 @@ function authorizeTable(heap: Heap, name: Pointer, schema: Pointer, temporary: A
   if (c === 0x73 || c === 0x70) {
     const text = readLowercase(heap, name);
     if (text === 'sqlite_dbpage') return DENIED;
-    if (text === 'pragma_optimize') return MAY_WRITE;
-    if (text.startsWith('pragma_') && CHECK_PRAGMAS.has(text.slice('pragma_'.length))) return CHECK;
-    if (text === 'sqlite_stmt' || text.startsWith('pragma_')) return INTROSPECTS;
+    if (text === 'pragma_optimize') return ALLOW_WRITE_PRAGMA;
+    if (text.startsWith('pragma_') && CHECK_PRAGMAS.has(text.slice('pragma_'.length))) return ALLOW_CHECK;
+    if (text === 'sqlite_stmt' || text.startsWith('pragma_')) return ALLOW_INTROSPECTION;
     // ALTER TABLE ... RENAME reads this table to find temporary views and triggers that it must change.
-    if (text === 'sqlite_temp_master') return SESSION;
+    if (text === 'sqlite_temp_master') return ALLOW_DEDICATED;
   }
   return isTemp(heap, schema) ? temporary : ALLOWED;
 }

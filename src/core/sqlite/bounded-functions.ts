@@ -6,7 +6,7 @@
  */
 
 import { SQLITE_INTERRUPT } from '../../base/lib/sqlite-codes.ts';
-import { limitFullText, replaceBuiltIn, readWildcards, type SqlFunction } from './internals/built-ins.ts';
+import { hookFts5Deadline, replaceBuiltIn, readWildcards, type SqlFunction } from './internals/built-ins.ts';
 import { TYPE_BLOB, TYPE_TEXT } from './constants.ts';
 import type { Heap } from './internals/heap.ts';
 import { matches, MatchInterrupted, type PatternRules } from './pattern.ts';
@@ -55,7 +55,7 @@ export class BoundedFunctions {
   install(): void {
     const replace = (names: readonly string[], call: (original: SqlFunction) => SqlFunction): void =>
       replaceBuiltIn(this.#instance, this.#heap, names, call);
-    limitFullText(this.#instance, this.#heap, SQLITE_INTERRUPT, this.#options.mayContinue);
+    hookFts5Deadline(this.#instance, this.#heap, SQLITE_INTERRUPT, this.#options.mayContinue);
     replace(['like', 'glob'], original => this.#wrapLike(original));
     replace(['json_patch', 'jsonb_patch'], original => this.#wrapJsonPatch(original));
     replace(['json_extract', 'jsonb_extract', '->', '->>'], original => this.#wrapPathFunction(original, 1));

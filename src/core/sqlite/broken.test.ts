@@ -9,7 +9,7 @@ import { describe, test } from 'node:test';
 import { Worker } from 'node:worker_threads';
 import { SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
 import { cascade, generatedColumns } from './deep-stack.test.helpers.ts';
-import { SqlConnection, InstanceBroken, Sqlite } from './index.ts';
+import { SqlConnection, SqliteCrashError, Sqlite } from './index.ts';
 import {
   attempt,
   checkIntegrity,
@@ -141,7 +141,7 @@ describe('a crashed SQLite instance', () => {
   const exhaust = (sqlite: Sqlite, connection: SqlConnection): void => {
     assert.throws(
       () => withLittleStack(() => sqlite.run(() => generatedColumns(connection, 900))),
-      (error: unknown) => error instanceof InstanceBroken && error.cause instanceof RangeError,
+      (error: unknown) => error instanceof SqliteCrashError && error.cause instanceof RangeError,
     );
   };
 
@@ -190,7 +190,7 @@ describe('a crashed SQLite instance', () => {
     const world = await World.create();
     const other = await Sqlite.create(new TestEnvironment(), testLimits);
     const connection = new SqlConnection(other, world.store, 'session');
-    connection.selectView('newest');
+    connection.selectVersion('newest');
     connection.file.hasWritePermit = true;
     run(connection, 'CREATE TABLE t(a); INSERT INTO t VALUES (1)');
     const breaking = world.connect();
@@ -216,7 +216,7 @@ describe('a crashed SQLite instance', () => {
     };
     assert.throws(
       () => trapping.sqlite.run(() => memory.sqlite3_column_text(0x7ffffff0, 0)),
-      (error: unknown) => error instanceof InstanceBroken && (error.cause as Error).name === 'RuntimeError',
+      (error: unknown) => error instanceof SqliteCrashError && (error.cause as Error).name === 'RuntimeError',
     );
   });
 

@@ -8,7 +8,7 @@ import { before, test } from 'node:test';
 import { PAGE_SIZE } from '../pages/index.ts';
 import type { SqlConnection } from './index.ts';
 import { attempt, commitAll, run, World } from './sqlite.test.helpers.ts';
-import type { VfsFault } from './vfs.ts';
+import type { VfsFaultHook } from './vfs.ts';
 
 let world: World;
 let connection: SqlConnection;
@@ -23,7 +23,7 @@ const CONTROLS: Readonly<Record<number, string>> = {
   22: 'COMMIT_PHASETWO',
 };
 
-const record: VfsFault = (callback, argument, isMain) => {
+const record: VfsFaultHook = (callback, argument, isMain) => {
   const place = argument % PAGE_SIZE === 0 ? `page ${argument / PAGE_SIZE + 1}` : `byte ${argument}`;
   const name = isMain ? callback : `temporary ${callback}`;
   if (callback === 'lock' || callback === 'unlock') sequence.push(`${name} ${LOCKS[argument]}`);

@@ -26,7 +26,7 @@ import type { SqlitePages } from '../pages/index.ts';
 import {
   authorize,
   STMT_INTEGRITY_CHECK,
-  STMT_LONG,
+  STMT_NEEDS_RUNNER,
   isSetting,
   authorizeSchemaEdit,
   isRowChange,
@@ -120,7 +120,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   readonly #totalChangesPointer: Pointer;
   readonly #analysis: StatementAnalysis;
   /** Whether internal SQL is running, which bypasses the authorizer. */
-  #isTrusted = true;
+  #bypassesAuthorizer = true;
   #compiling = false;
   #isCompilingEdit = false;
   /** The schema cookie of the schema that SQLite has parsed; -1 if it is unknown. */
@@ -148,9 +148,9 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     const name = sqlite.takeScratch(8);
     heap.bytes.set(encodeUtf8('dqlite\0'), name);
     vfs.pendingMainFile = this.file;
-    const code = exports.sqlite3_open_v2(name, sqlite.out, OPEN_READWRITE_CREATE, 0);
+    const code = exports.sqlite3_open_v2(name, sqlite.outPointer, OPEN_READWRITE_CREATE, 0);
     vfs.pendingMainFile = undefined;
-    this.pointer = heap.uint32(sqlite.out);
+    this.pointer = heap.uint32(sqlite.outPointer);
     if (code !== SQLITE_OK) {
       if (this.pointer !== 0) exports.sqlite3_close_v2(this.pointer);
       throw new SqlError(code, 'the database could not be opened');
@@ -187,7 +187,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
        PRAGMA temp.cache_size=-${TEMP_CACHE_KIB}`,
     );
     for (const name of sqlite.disabledModules) exports.sqlite3_create_module(this.pointer, name, 0, 0);
-    sqlite.stringFunctions.define(this.pointer);
+    sqlite.stringFunctions.register(this.pointer);
     this.checkClockEvery();
     sqlite.valueLayout ??= findValueLayout(exports, sqlite.heap, sql => this.prepareInternal(sql));
     sqlite.quoteFlags ??= findQuoteFlags(exports, sqlite.heap, this.pointer, allowed =>
@@ -260,9 +260,9 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   }
 
   #status(what: number): number {
-    const { exports, heap, out } = this.sqlite;
-    exports.sqlite3_db_status(this.pointer, what, out, out + 4, 0);
-    return heap.uint32(out);
+    const { exports, heap, outPointer } = this.sqlite;
+    exports.sqlite3_db_status(this.pointer, what, outPointer, outPointer + 4, 0);
+    return heap.uint32(outPointer);
   }
 
   releaseMemory(): void {
@@ -281,7 +281,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
    * Selects the version that the next transaction reads. SQLite reparses a changed schema when a statement starts, but
    * not when it compiles one, so `readSchema` must check the schema again.
    */
-  selectView(view: VersionSelector): void {
+  selectVersion(view: VersionSelector): void {
     if (this.file.view === view) return;
     this.file.view = view;
     this.#schemaCookie = -1;
@@ -306,22 +306,29 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   ): { statement: SqlStatement | undefined; tail: number } {
     const { sqlite } = this;
     this.activate();
-    const startMs = sqlite.restartClock();
+    const startMs = sqlite.resetDeadline();
     this.readSchema();
     const size = sql.length - offset;
-    const text = sqlite.takeText(sql, offset);
+    const text = sqlite.copySqlToHeap(sql, offset);
     this.#analysis.clear();
     this.#compiling = true;
     sqlite.isTimeLimited = true;
     const flags = persistent ? PREPARE_PERSISTENT : 0;
     if (strictNames) allowQuotedStrings(sqlite.heap, this.pointer, sqlite.quoteFlags!, false);
-    const code = sqlite.exports.sqlite3_prepare_v3(this.pointer, text, size + 1, flags, sqlite.out, sqlite.out + 4);
+    const code = sqlite.exports.sqlite3_prepare_v3(
+      this.pointer,
+      text,
+      size + 1,
+      flags,
+      sqlite.outPointer,
+      sqlite.outPointer + 4,
+    );
     if (strictNames) allowQuotedStrings(sqlite.heap, this.pointer, sqlite.quoteFlags!, true);
     sqlite.isTimeLimited = false;
     this.#compiling = false;
-    const pointer = sqlite.heap.uint32(sqlite.out);
-    const end = sqlite.heap.uint32(sqlite.out + 4);
-    if (code !== SQLITE_OK || pointer === 0 || end === text + size) sqlite.dropText();
+    const pointer = sqlite.heap.uint32(sqlite.outPointer);
+    const end = sqlite.heap.uint32(sqlite.outPointer + 4);
+    if (code !== SQLITE_OK || pointer === 0 || end === text + size) sqlite.freeLongSql();
     if (code !== SQLITE_OK) throw this.error(code);
     const statement = pointer === 0 ? undefined : new CompiledStatement<SqlConnection>(this, pointer, this.#analysis);
     if (statement !== undefined) {
@@ -351,14 +358,14 @@ export class SqlConnection implements OpenConnection, StatementOwner {
 
   /** Compiles an internal statement, without authorization. */
   prepareInternal(sql: string): SqlStatement {
-    this.#isTrusted = true;
+    this.#bypassesAuthorizer = true;
     this.activate();
     try {
       const { statement } = this.prepare(encodeUtf8(sql), 0, true);
       assert(statement !== undefined, 'an empty statement of our own');
       return statement;
     } finally {
-      this.#isTrusted = false;
+      this.#bypassesAuthorizer = false;
     }
   }
 
@@ -366,7 +373,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
    * Compiles a statement that defines one of SQLite's internal tables, with authorization. `sql` must not come from a client,
    * because this lifts the protection of those tables and of the schema.
    */
-  prepareReserved(sql: string): SqlStatement {
+  prepareInternalTable(sql: string): SqlStatement {
     this.readSchema();
     const { statement } = this.withWritableSchema(() => this.prepare(encodeUtf8(sql)));
     assert(statement !== undefined, 'an empty statement of our own');
@@ -409,14 +416,14 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   execute(sql: string): void {
     const { sqlite } = this;
     this.activate();
-    sqlite.restartClock();
-    this.#isTrusted = true;
+    sqlite.resetDeadline();
+    this.#bypassesAuthorizer = true;
     const text = encodeUtf8(`${sql}\0`);
     const pointer = sqlite.takeScratch(text.length);
     sqlite.heap.bytes.set(text, pointer);
     const code = sqlite.exports.sqlite3_exec(this.pointer, pointer, 0, 0, 0);
     sqlite.releaseScratch(pointer);
-    this.#isTrusted = false;
+    this.#bypassesAuthorizer = false;
     if (code !== SQLITE_OK) throw this.error(code);
   }
 
@@ -447,8 +454,8 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   authorize(action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer): number {
     const { heap } = this.sqlite;
     const setting = this.role === 'session' ? schemaEditsSetting(heap, action, first, second) : undefined;
-    if (setting !== undefined && (this.#isTrusted || this.#compiling)) this.mayEditSchema = setting;
-    if (this.#isTrusted) return SQLITE_OK;
+    if (setting !== undefined && (this.#bypassesAuthorizer || this.#compiling)) this.mayEditSchema = setting;
+    if (this.#bypassesAuthorizer) return SQLITE_OK;
     const verdict =
       this.#isCompilingEdit && isRowChange(action)
         ? authorizeSchemaEdit(heap, action, first, second)
@@ -458,13 +465,14 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     // SQLite compiles its internal statements (FTS5, VACUUM) while another statement is running. They never change a
     // connection setting, so deny any attempt to do so.
     if (!this.#compiling) return isSetting(action, second, verdict) ? AUTHORIZER_DENY : verdict.decision;
-    if (this.#virtualTables.fullText.size > 0 && action === ACTION_READ) this.#flagIfFullText(first);
+    if (this.#virtualTables.fullTextNames.size > 0 && action === ACTION_READ) this.#flagIfFullText(first);
     return this.#analysis.add(verdict, action, first, schema, trigger);
   }
 
   #flagIfFullText(table: Pointer): void {
     const name = this.sqlite.heap.string(table);
-    if (name !== undefined && this.#virtualTables.fullText.has(foldCase(name))) this.#analysis.addFlag(STMT_LONG);
+    if (name !== undefined && this.#virtualTables.fullTextNames.has(foldCase(name)))
+      this.#analysis.addFlag(STMT_NEEDS_RUNNER);
   }
 
   /** Returns the error of the last call. If a callback has recorded the cause, that replaces SQLite's message. */
@@ -511,8 +519,8 @@ export class SqlConnection implements OpenConnection, StatementOwner {
    * compile against its cached schema, regardless of the version being read.
    */
   readSchema(): void {
-    const cookie = this.file.schemaCookie;
-    if (cookie === this.#schemaCookie || this.#isTrusted) return;
+    const schemaCookie = this.file.schemaCookie;
+    if (schemaCookie === this.#schemaCookie || this.#bypassesAuthorizer) return;
     // SQLite compares only the cookie, so force a reparse if the schema generation has changed.
     const { schemaGeneration } = this.file;
     if (schemaGeneration !== (this.#schemaGeneration ?? schemaGeneration)) this.invalidateSchema();
@@ -523,7 +531,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     const code = this.#schemaProbe.step();
     this.#schemaProbe.reset();
     if (code !== SQLITE_DONE && code !== SQLITE_ROW) throw this.error(code);
-    this.#schemaCookie = cookie;
+    this.#schemaCookie = schemaCookie;
     this.#findVirtualTables();
     if (this.role === 'session') this.#statisticsDigest ??= this.#readStatistics();
     this.flags |= deferred;

@@ -71,7 +71,7 @@ export const STMTSTATUS_MEMUSED = 99;
 /** The authorizer callback's return value that rejects a statement. The action codes follow. */
 export const AUTHORIZER_DENY = 1;
 /** CREATE INDEX, TABLE, TRIGGER and VIEW, and ALTER TABLE. */
-export const ACTIONS_THAT_DEFINE: readonly number[] = [1, 2, 7, 8, 26];
+export const DEFINITION_ACTIONS: readonly number[] = [1, 2, 7, 8, 26];
 export const ACTION_CREATE_TEMP_INDEX = 3;
 export const ACTION_CREATE_TEMP_VIEW = 6;
 export const ACTION_DELETE = 9;

@@ -28,7 +28,7 @@ export function catchSqlError<T>(work: () => T): T | SqlError {
  * Thrown after a trap or stack overflow in WASM, which leaves the instance in an unknown state. Its connections are lost, but the
  * pages survive, because they are stored outside the instance (design rules, "Broken WASM instances").
  */
-export class InstanceBroken extends Error {
+export class SqliteCrashError extends Error {
   override readonly name = 'InstanceBroken';
 
   constructor(cause: unknown) {

@@ -188,7 +188,7 @@ for (const [name, script] of Object.entries(scripts)) {
           const expected = isDone ? contentAfter : contentBefore;
           let survivor = connection;
           if (!isClean(connection)) {
-            assert.ok(callback === 'unlock' || connection.file.unusable, `${where}: a lock is left`);
+            assert.ok(callback === 'unlock' || connection.file.isUnusable, `${where}: a lock is left`);
             connection.close();
             survivor = warm();
           }

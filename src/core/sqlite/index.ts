@@ -1,15 +1,15 @@
 export * from './constants.ts';
 export * from './authorizer.ts';
 export { SqlConnection, type ClientCounters, type ConnectionRole, type SqlStatement } from './connection.ts';
-export { catchSqlError, InstanceBroken, SqlError } from './error.ts';
+export { catchSqlError, SqliteCrashError, SqlError } from './error.ts';
 export type { PageSource } from './page-source.ts';
 export { ReadSet, type ReadDependencies } from './read-set.ts';
 export { Heap } from './internals/heap.ts';
 export { Sqlite, type SqliteLimits, type TimeLimits } from './sqlite.ts';
 export { CANNOT_SHRINK_MESSAGE, type MainFile, type VersionSelector } from './main-file.ts';
-export { databasesFullText, OLD_MEMBER_TEXT, pageFileError, transactionSizeError } from './size-limits.ts';
+export { databasesFullText, LEGACY_MEMBER_TEXT, pageFileError, transactionSizeError } from './size-limits.ts';
 export * from './internals/value-layout.ts';
-export type { StatementWork } from './statement.ts';
+export type { StatementCost } from './statement.ts';
 export { withStubFunctions } from './stub-functions.ts';
 export { SharedMemoryBudget } from './temp-file.ts';
 export { IO_COUNTER_SLOT, type SqliteEnvironment, type TimeAndSeed } from './vfs.ts';

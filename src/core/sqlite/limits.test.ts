@@ -476,15 +476,15 @@ describe('long SQL strings', () => {
   test('the heap copy of a long SQL string is reused for its later statements, but not for another string', async () => {
     const { sqlite } = await World.create();
     const long = utf8('x'.repeat(200 * KIB));
-    const start = sqlite.takeText(long, 0);
-    assert.equal(sqlite.takeText(long, 1000), start + 1000);
+    const start = sqlite.copySqlToHeap(long, 0);
+    assert.equal(sqlite.copySqlToHeap(long, 1000), start + 1000);
     assert.equal(sqlite.heap.bytes[start + long.length], 0);
     // A copy of the buffer counts as a different SQL string.
     const changed = long.slice();
     changed[5] = 0x79;
-    assert.equal(sqlite.heap.bytes[sqlite.takeText(changed, 0) + 5], 0x79);
-    assert.equal(sqlite.heap.bytes[sqlite.takeText(long, 0) + 5], 0x78);
-    const short = sqlite.takeText(utf8('SELECT 1'), 7);
+    assert.equal(sqlite.heap.bytes[sqlite.copySqlToHeap(changed, 0) + 5], 0x79);
+    assert.equal(sqlite.heap.bytes[sqlite.copySqlToHeap(long, 0) + 5], 0x78);
+    const short = sqlite.copySqlToHeap(utf8('SELECT 1'), 7);
     assert.deepEqual([...sqlite.heap.bytes.subarray(short, short + 2)], [0x31, 0]);
   });
 

@@ -10,7 +10,7 @@
  *    its `pin`. Those writes cannot be published.
  */
 
-import { headerError, isUtf16, schemaCookie, sizeField } from '../pages/index.ts';
+import { headerError, isUtf16, schemaCookie, rawPageCount } from '../pages/index.ts';
 import type { Pin, SqlitePages, WriteSet } from '../pages/index.ts';
 import type { PageSource } from './page-source.ts';
 
@@ -30,23 +30,23 @@ export class MainFile {
   /** Whether the engine owns the database's write lock for this connection. */
   hasWritePermit = false;
   /** Whether the transaction writes without the write permit, so that its changes cannot be published. */
-  isPrivate = false;
+  writesPrivately = false;
   lockLevel = 0;
   pin: Pin | undefined = undefined;
   writeSet: WriteSet | undefined = undefined;
   /** Whether a write of this transaction was rejected. SQLite then rolls back, and the VFS ignores its further page writes. */
-  doomed = false;
+  hasRejectedWrite = false;
   /** The version that this connection has published; 0 if none. The engine resets it before a statement. */
   published = 0;
   /**
    * An upper bound on the uncommitted versions that changed a page (other than page 1) that this connection has read or written.
    * It never decreases, because SQLite and its virtual tables cache what they have read.
    */
-  newestSeen = 0;
+  newestSeenVersion = 0;
   /** Whether SQLite has the file open. */
   isOpen = false;
   /** Whether the connection must be closed, because SQLite can no longer use it. */
-  unusable = false;
+  isUnusable = false;
 
   constructor(store: SqlitePages) {
     this.store = store;
@@ -76,12 +76,12 @@ export class MainFile {
   /** Must be called when SQLite reads a page of an uncommitted version. */
   recordPageRead(page: number, version: number): void {
     // Ignore page 1, which changes whenever the database size or the freelist does.
-    if (page === 1 || version <= this.newestSeen) return;
-    this.newestSeen = Math.max(this.newestSeen, this.store.unchangedSince?.(page, version) ?? version);
+    if (page === 1 || version <= this.newestSeenVersion) return;
+    this.newestSeenVersion = Math.max(this.newestSeenVersion, this.store.unchangedSince?.(page, version) ?? version);
   }
 
   recordFullRead(): void {
-    this.newestSeen = Math.max(this.newestSeen, this.version);
+    this.newestSeenVersion = Math.max(this.newestSeenVersion, this.version);
   }
 
   get isUtf16(): boolean {
@@ -95,7 +95,7 @@ export class MainFile {
   validateHeader(heap: Uint8Array, page: number): string | undefined {
     const problem = headerError(heap, page);
     if (problem !== undefined) return `${problem}: this statement would make the database unreadable`;
-    const shrinks = sizeField(heap, page) < this.store.sizeAt(this.version);
+    const shrinks = rawPageCount(heap, page) < this.store.sizeAt(this.version);
     return shrinks && !this.store.mayShrink ? CANNOT_SHRINK_MESSAGE : undefined;
   }
 
@@ -110,15 +110,15 @@ export class MainFile {
       store.skipVersion();
     } else {
       const { firstPage } = set;
-      const stated = firstPage === undefined ? store.sizeAt(pin.version) : sizeField(firstPage);
-      this.unusable = true;
+      const stated = firstPage === undefined ? store.sizeAt(pin.version) : rawPageCount(firstPage);
+      this.isUnusable = true;
       if (stated !== set.size) {
         return `the database header specifies ${stated} pages, but the transaction produced ${set.size}`;
       }
       this.pin = store.publish(set, pin);
-      this.unusable = false;
+      this.isUnusable = false;
       this.published = store.newest;
-      this.newestSeen = store.newest;
+      this.newestSeenVersion = store.newest;
     }
     this.dropWriteSet();
     return undefined;
@@ -127,7 +127,7 @@ export class MainFile {
   dropWriteSet(): void {
     this.writeSet?.discard();
     this.writeSet = undefined;
-    this.doomed = false;
+    this.hasRejectedWrite = false;
   }
 
   /** Releases everything that this file holds. */

@@ -11,7 +11,13 @@ export interface PageSource {
 }
 
 /** Implements xRead for a range within one page. */
-export function readSource(source: PageSource, heap: Uint8Array, target: number, size: number, offset: number): number {
+export function readFromSource(
+  source: PageSource,
+  heap: Uint8Array,
+  target: number,
+  size: number,
+  offset: number,
+): number {
   const [page, within, pageCount] = [Math.floor(offset / PAGE_SIZE) + 1, offset % PAGE_SIZE, source.pageCount()];
   if (page > pageCount) {
     heap.fill(0, target, target + size);

@@ -18,7 +18,7 @@ export interface PatternRules {
   readonly ignoresCase: boolean;
 }
 
-/** A pattern element that matches one character: a code point, a character set, or `ANY`. */
+/** A pattern element that matches one character: a code point, a character set, or `ANY_CHARACTER`. */
 type Token = number | CharacterSet;
 
 interface CharacterSet {
@@ -26,7 +26,7 @@ interface CharacterSet {
   readonly inverted: boolean;
 }
 
-const ANY = -1;
+const ANY_CHARACTER = -1;
 
 /** The number of steps between calls of `mayContinue`: about a millisecond of work. */
 const STEPS_PER_CHECK = 2 ** 18;
@@ -120,7 +120,7 @@ function isAscii(token: Token): token is number {
 /** Returns the end of the character at `offset` if the token matches it, otherwise -1. */
 function matchEnd(text: Uint8Array, offset: number, token: Token): number {
   const end = characterEnd(text, offset);
-  if (token === ANY) return end;
+  if (token === ANY_CHARACTER) return end;
   const code = codePoint(text, offset, end);
   if (typeof token === 'number') return code === token ? end : -1;
   return token.ranges.some(([from, to]) => code >= from && code <= to) === token.inverted ? -1 : end;
@@ -155,7 +155,7 @@ function parseSegments(pattern: Uint8Array, rules: PatternRules): readonly (read
       segment.push(found.set);
       i = found.end;
     } else {
-      segment.push(code === rules.matchOne ? ANY : code);
+      segment.push(code === rules.matchOne ? ANY_CHARACTER : code);
     }
   }
   return segments;

@@ -2,7 +2,7 @@
 
 import { messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_FULL, SQLITE_IOERR_READ } from '../../base/lib/sqlite-codes.ts';
-import { DamagedSlot, PAGE_SIZE, type PageLimits, type WriteSet } from '../pages/index.ts';
+import { DamagedSlotError, PAGE_SIZE, type PageLimits, type WriteSet } from '../pages/index.ts';
 import { SqlError } from './error.ts';
 import { isFileError } from './temp-file.ts';
 
@@ -13,7 +13,7 @@ const PAGES_PER_SPACE_CHECK = 1024;
 /** The disk space that a large transaction leaves for other writes. */
 const RESERVED_BYTES = 64 * 2 ** 20;
 
-export const OLD_MEMBER_TEXT = 'a member of the cluster runs a dqlite version that keeps its databases in memory';
+export const LEGACY_MEMBER_TEXT = 'a member of the cluster runs a dqlite version that keeps its databases in memory';
 
 /** The error for a transaction that makes a database larger than `PageStore.allowsSize` allows. */
 export function databasesFullText({ limits }: { readonly limits: Readonly<PageLimits> }): string {
@@ -39,7 +39,7 @@ export function transactionSizeError(
     const cause = 'a member of the cluster runs a dqlite version that cannot receive larger transactions in parts';
     return tooLarge(` (maxEntryBytes), and ${cause}`);
   }
-  if (pageCount >= maxResidentPages) return tooLarge(` (maxTransactionBytes), and ${OLD_MEMBER_TEXT}`);
+  if (pageCount >= maxResidentPages) return tooLarge(` (maxTransactionBytes), and ${LEGACY_MEMBER_TEXT}`);
   if (spillFailure !== undefined && set.residentCount >= UNSPILLED_RATIO * spillPages) {
     return tooLarge(`, and they cannot be written to disk: ${spillFailure.message}`);
   }
@@ -50,8 +50,8 @@ export function transactionSizeError(
 
 /** Converts an error of the page file to the error for a client. Returns other errors unchanged. */
 export function pageFileError(error: unknown): unknown {
-  if (!(error instanceof DamagedSlot || isFileError(error))) return error;
+  if (!(error instanceof DamagedSlotError || isFileError(error))) return error;
   const isFull = isFileError(error) && error.code === 'ENOSPC';
-  const hint = error instanceof DamagedSlot ? '. "dqlite-node status" shows how to restore the data' : '';
+  const hint = error instanceof DamagedSlotError ? '. "dqlite-node status" shows how to restore the data' : '';
   return new SqlError(isFull ? SQLITE_FULL : SQLITE_IOERR_READ, `the node's disk failed: ${messageOf(error)}${hint}`);
 }

@@ -95,7 +95,7 @@ export class World {
   connect(options: ConnectOptions = {}): SqlConnection {
     const { role = 'session', view = 'newest', store = this.store } = options;
     const connection = new SqlConnection(this.sqlite, store, role);
-    connection.selectView(view);
+    connection.selectVersion(view);
     connection.file.hasWritePermit = options.hasWritePermit ?? role === 'session';
     if (options.cachePages !== undefined) connection.execute(`PRAGMA cache_size=${options.cachePages}`);
     return connection;
@@ -236,7 +236,7 @@ export function trusted(connection: SqlConnection, sql: string): Row[] {
 
 /** The state that a request must leave outside a transaction. Otherwise its connection must be closed. */
 export function isClean({ file }: SqlConnection): boolean {
-  return file.lockLevel === LOCK_NONE && file.pin === undefined && file.writeSet === undefined && !file.unusable;
+  return file.lockLevel === LOCK_NONE && file.pin === undefined && file.writeSet === undefined && !file.isUnusable;
 }
 
 /** Runs `PRAGMA integrity_check` on a separate connection, because full-text tables cache what they have read. */
@@ -275,11 +275,11 @@ export class StockDatabase {
   readonly #pointer: Pointer;
 
   constructor(sqlite: Sqlite, maxValueBytes?: number) {
-    const { exports, heap, out } = sqlite;
+    const { exports, heap, outPointer } = sqlite;
     this.#sqlite = sqlite;
-    const name = sqlite.takeText(utf8(':memory:'), 0);
-    assert.equal(exports.sqlite3_open_v2(name, out, 6, 0), 0);
-    this.#pointer = heap.uint32(out);
+    const name = sqlite.copySqlToHeap(utf8(':memory:'), 0);
+    assert.equal(exports.sqlite3_open_v2(name, outPointer, 6, 0), 0);
+    this.#pointer = heap.uint32(outPointer);
     exports.sqlite3_extended_result_codes(this.#pointer, 1);
     for (const option of [1002, 1010, 1013, 1014]) exports.sqlite3__wasm_db_config_ip(this.#pointer, option, 1, 0);
     if (maxValueBytes !== undefined) exports.sqlite3_limit(this.#pointer, 0, maxValueBytes);
@@ -288,15 +288,15 @@ export class StockDatabase {
 
   /** Runs the statements of an SQL string, like `attempt`. */
   attempt(sql: string): { rows?: Row[]; code?: number; message?: string } {
-    const { exports, heap, out } = this.#sqlite;
+    const { exports, heap, outPointer } = this.#sqlite;
     const text = utf8(sql);
     const rows: Row[] = [];
     for (let offset = 0; ;) {
-      const start = this.#sqlite.takeText(text, offset);
+      const start = this.#sqlite.copySqlToHeap(text, offset);
       const size = text.length - offset + 1;
-      const code = exports.sqlite3_prepare_v3(this.#pointer, start, size, 0, out, out + 4);
-      const statement = heap.uint32(out);
-      offset += heap.uint32(out + 4) - start;
+      const code = exports.sqlite3_prepare_v3(this.#pointer, start, size, 0, outPointer, outPointer + 4);
+      const statement = heap.uint32(outPointer);
+      offset += heap.uint32(outPointer + 4) - start;
       if (code !== 0) return this.#error(code);
       if (statement === 0) return { rows };
       try {
@@ -334,10 +334,10 @@ export class RawFile {
     this.#sqlite = sqlite;
     const filePointer = 7; // SQLITE_FCNTL_FILE_POINTER, answered by SQLite itself
     assert.equal(
-      this.#export('sqlite3_file_control')(connection.pointer, sqlite.mainSchema, filePointer, sqlite.out),
+      this.#export('sqlite3_file_control')(connection.pointer, sqlite.mainSchema, filePointer, sqlite.outPointer),
       0,
     );
-    this.#file = sqlite.heap.uint32(sqlite.out);
+    this.#file = sqlite.heap.uint32(sqlite.outPointer);
     this.#buffer = sqlite.exports.sqlite3_malloc(2 * PAGE_SIZE);
   }
 

@@ -3,7 +3,7 @@
  * the callbacks for limits and authorization.
  *
  * An instance can break (design rules, "Broken WASM instances"): after a trap or a stack overflow inside WASM, its
- * state is unknown. Then `run` throws `InstanceBroken`, and nothing may be called on the instance any more. The engine
+ * state is unknown. Then `run` throws `SqliteCrashError`, and nothing may be called on the instance any more. The engine
  * creates a new instance for the same page stores.
  */
 
@@ -15,7 +15,7 @@ import { BoundedFunctions } from './bounded-functions.ts';
 import { STATUS_MEMORY_USED } from './constants.ts';
 import type { CounterOffsets } from './internals/counters.ts';
 import type { QuoteFlags } from './internals/double-quotes.ts';
-import { InstanceBroken, SqlError } from './error.ts';
+import { SqliteCrashError, SqlError } from './error.ts';
 import type { Heap } from './internals/heap.ts';
 import { StringFunctions } from './string-functions.ts';
 import { MemoryBudget } from './temp-file.ts';
@@ -118,7 +118,7 @@ export class Sqlite {
   /** Scratch memory. Its content is valid until the next call that uses it. */
   readonly #scratch: Pointer;
   /** Memory for results that SQLite returns through pointers. */
-  readonly out: Pointer;
+  readonly outPointer: Pointer;
   /** A pointer to the text `main`. */
   readonly mainSchema: Pointer;
   /** Pointers to the names of the virtual tables that connections must not have. */
@@ -131,7 +131,7 @@ export class Sqlite {
   deadlineMs: number = Infinity;
   #maxStepMs = 0;
   /** The time limit of the running compilation or step; 0 if there is none. */
-  #grantedMs = 0;
+  #currentLimitMs = 0;
   /** The CPU time of this thread when the current read first passed its deadline. */
   #cpuTimeAtDeadlineMs: number | undefined = undefined;
   /** Whether a client statement is compiling or running. Only then can allocations fail after the deadline. */
@@ -143,15 +143,15 @@ export class Sqlite {
   /** The time of the last clock check during a statement. */
   clockCheckedMs: number = 0;
   /** When the last timed compilation or run ended. */
-  timedUntilMs: number = 0;
+  lastRunEndMs: number = 0;
   /** For tests: called at each clock check while a statement runs. */
   onProgress: () => void = () => {};
   #seedPool: Uint8Array = new Uint8Array(0);
   broken: unknown = undefined;
   readonly connections: Set<OpenConnection> = new Set();
   /** The long text that is being compiled, and the pointer to its copy in the heap. */
-  #text: Uint8Array | undefined = undefined;
-  #textPointer: Pointer = 0;
+  #longSql: Uint8Array | undefined = undefined;
+  #longSqlPointer: Pointer = 0;
 
   /** Creates an instance asynchronously, for callers that replace a broken instance after the failed call has returned. */
   static async create(environment: SqliteEnvironment, limits: SqliteLimits): Promise<Sqlite> {
@@ -172,7 +172,7 @@ export class Sqlite {
     enlargeStack(this.exports);
     this.#stackTop = this.exports.emscripten_stack_get_current();
     this.#scratch = this.exports.sqlite3_malloc(SCRATCH_SIZE);
-    this.out = instance.out;
+    this.outPointer = instance.outPointer;
     this.mainSchema = instance.allocateText('main');
     this.disabledModules = DISABLED_MODULES.map(name => instance.allocateText(name));
     this.nullCallback = instance.installCallback(() => {}, 'v(pip)');
@@ -206,7 +206,7 @@ export class Sqlite {
 
   /** Runs `work`, which calls into WASM. Throws InstanceBroken after a trap or a stack overflow. Other errors pass unchanged. */
   run<T>(work: () => T): T {
-    if (this.broken !== undefined) throw new InstanceBroken(this.broken);
+    if (this.broken !== undefined) throw new SqliteCrashError(this.broken);
     // The time limit of an earlier statement no longer applies.
     this.deadlineMs = Infinity;
     try {
@@ -214,7 +214,7 @@ export class Sqlite {
     } catch (error) {
       if (!(error instanceof RangeError || isTrap(error))) throw error;
       this.broken = error;
-      throw new InstanceBroken(error);
+      throw new SqliteCrashError(error);
     }
   }
 
@@ -250,8 +250,8 @@ export class Sqlite {
 
   /** The bytes of the heap that are in use. */
   get usedBytes(): number {
-    this.exports.sqlite3_status64(STATUS_MEMORY_USED, this.out, this.out + 8, 0);
-    return this.heap.uint32(this.out);
+    this.exports.sqlite3_status64(STATUS_MEMORY_USED, this.outPointer, this.outPointer + 8, 0);
+    return this.heap.uint32(this.outPointer);
   }
 
   /** Releases what the connections of a broken instance hold in the page stores. */
@@ -294,33 +294,33 @@ export class Sqlite {
 
   /** Returns the time since `startMs`. A runner's clock can step back, and is at infinity once its job is canceled. */
   elapsedMs(startMs: number): number {
-    this.timedUntilMs = this.environment.monotonicMs();
-    const ms = this.timedUntilMs - startMs;
+    this.lastRunEndMs = this.environment.monotonicMs();
+    const ms = this.lastRunEndMs - startMs;
     return ms > 0 && ms < Infinity ? ms : 0;
   }
 
   /** Runs internal work during a client's statement, without changing its deadline. */
   withoutDeadline<T>(work: () => T): T {
     const { deadlineMs, clockCheckedMs } = this;
-    const grantedMs = this.#grantedMs;
+    const grantedMs = this.#currentLimitMs;
     const computedMs = this.#cpuTimeAtDeadlineMs;
     try {
       return work();
     } finally {
       this.deadlineMs = deadlineMs;
       this.clockCheckedMs = clockCheckedMs;
-      this.#grantedMs = grantedMs;
+      this.#currentLimitMs = grantedMs;
       this.#cpuTimeAtDeadlineMs = computedMs;
     }
   }
 
   /** Gives the next compilation or step the full `maxStepMs` again. Returns the current time on the monotonic clock. */
-  restartClock(): number {
+  resetDeadline(): number {
     return this.#setDeadline(this.#maxStepMs);
   }
 
   #setDeadline(ms: number): number {
-    this.#grantedMs = ms;
+    this.#currentLimitMs = ms;
     this.vfs.hasWaitedForDisk = false;
     this.#cpuTimeAtDeadlineMs = undefined;
     this.clockCheckedMs = this.environment.monotonicMs();
@@ -342,29 +342,29 @@ export class Sqlite {
 
   /**
    * Copies SQL text from `offset` on into the heap, NUL-terminated. The copy is valid until the next use of scratch memory. A
-   * long script stays cached until `dropText`, because it is compiled statement by statement, and copying 4 MB for each statement
+   * long script stays cached until `freeLongSql`, because it is compiled statement by statement, and copying 4 MB for each statement
    * would take seven seconds.
    */
-  takeText(text: Uint8Array, offset: number): Pointer {
+  copySqlToHeap(text: Uint8Array, offset: number): Pointer {
     const size = text.length - offset;
     const isLong = text.length >= SCRATCH_SIZE;
-    if (isLong && text === this.#text) return this.#textPointer + offset;
-    this.dropText();
+    if (isLong && text === this.#longSql) return this.#longSqlPointer + offset;
+    this.freeLongSql();
     const pointer = this.takeScratch(isLong ? text.length + 1 : size + 1);
     const { bytes } = this.heap;
     bytes.set(isLong || offset === 0 ? text : text.subarray(offset), pointer);
     bytes[pointer + (isLong ? text.length : size)] = 0;
     if (!isLong) return pointer;
-    this.#text = text;
-    this.#textPointer = pointer;
+    this.#longSql = text;
+    this.#longSqlPointer = pointer;
     return pointer + offset;
   }
 
   /** Frees the copy of a long text, when all its statements are compiled. */
-  dropText(): void {
-    if (this.#text === undefined) return;
-    this.exports.sqlite3_free(this.#textPointer);
-    this.#text = undefined;
+  freeLongSql(): void {
+    if (this.#longSql === undefined) return;
+    this.exports.sqlite3_free(this.#longSqlPointer);
+    this.#longSql = undefined;
   }
 
   #checkProgress(): number {
@@ -394,14 +394,14 @@ export class Sqlite {
    * suspended. Disk waits never extend the deadline. `pauseMs` is the time since the last clock check.
    */
   #extendIfDescheduled(pauseMs: number): boolean {
-    const isQuick = this.#grantedMs !== this.#maxStepMs;
+    const isQuick = this.#currentLimitMs !== this.#maxStepMs;
     const mayHaveWaited = isQuick || this.#cpuTimeAtDeadlineMs !== undefined || pauseMs >= SUSPENSION_THRESHOLD_MS;
     if (!mayHaveWaited || this.vfs.hasWaitedForDisk || this.environment.computedMs === undefined) return false;
     const computedMs = this.environment.computedMs();
     // Sampling the CPU time at the start of every read would cost more than most reads do. Start counting here instead,
     // which grants the full time limit a second time.
     this.#cpuTimeAtDeadlineMs ??= computedMs;
-    const restMs = this.#grantedMs - (computedMs - this.#cpuTimeAtDeadlineMs);
+    const restMs = this.#currentLimitMs - (computedMs - this.#cpuTimeAtDeadlineMs);
     if (restMs <= 0) return false;
     this.deadlineMs = this.clockCheckedMs + restMs;
     return true;
@@ -413,7 +413,7 @@ export class Sqlite {
     this.vfs.failureCause = STEP_TIMEOUT_MESSAGE;
     this.timedOut = true;
     // Allow allocations for a grace period: SQLite needs memory to roll back, or to continue without this allocation.
-    this.deadlineMs = this.clockCheckedMs + this.#grantedMs / GRACE_DIVISOR;
+    this.deadlineMs = this.clockCheckedMs + this.#currentLimitMs / GRACE_DIVISOR;
     return false;
   }
 

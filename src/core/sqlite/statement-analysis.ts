@@ -5,7 +5,7 @@ import {
   isRowChange,
   STMT_FOREIGN_KEY_ACTION,
   STMT_ONLY_TEMPORARY,
-  STMT_SESSION,
+  STMT_DEDICATED,
   writesDatabase,
   type Authorization,
 } from './authorizer.ts';
@@ -74,7 +74,7 @@ export class StatementAnalysis {
       if (trigger === 0) this.#recordChangedTable(first);
     }
     this.#writesDatabase ||= writesDatabase(this.#sqlite.heap, action, schema);
-    return this.#isSharedConnection && (verdict.sqlFlags & STMT_SESSION) !== 0 ? AUTHORIZER_DENY : verdict.decision;
+    return this.#isSharedConnection && (verdict.sqlFlags & STMT_DEDICATED) !== 0 ? AUTHORIZER_DENY : verdict.decision;
   }
 
   addFlag(flag: number): void {
@@ -116,16 +116,16 @@ export const VIRTUAL_TABLES_SQL = `SELECT lower(name), sql LIKE '%USING%fts%' FR
 export class VirtualTables {
   /** The case-folded table names. SQL's `lower()` gives the same result as `foldCase`. */
   readonly #names = new Set<string>();
-  readonly fullText: Set<string> = new Set();
+  readonly fullTextNames: Set<string> = new Set();
 
   clear(): void {
     this.#names.clear();
-    this.fullText.clear();
+    this.fullTextNames.clear();
   }
 
   add(name: string, isFullText: boolean): void {
     this.#names.add(name);
-    if (isFullText) this.fullText.add(name);
+    if (isFullText) this.fullTextNames.add(name);
   }
 
   /** Returns whether `table` is a shadow table, which stores a virtual table's content and is changed only by SQLite. */
@@ -136,6 +136,6 @@ export class VirtualTables {
 
   /** Returns queries that read a row of each full-text table. */
   get fullTextProbes(): string[] {
-    return Array.from(this.fullText, name => `SELECT 1 FROM main.${quoteName(name)} LIMIT 1`);
+    return Array.from(this.fullTextNames, name => `SELECT 1 FROM main.${quoteName(name)} LIMIT 1`);
   }
 }

@@ -29,7 +29,7 @@ export interface StatementOwner {
 }
 
 /** The cost of a statement. The counts cover its latest execution, which may still be running. */
-export interface StatementWork {
+export interface StatementCost {
   /** The time spent on compiling and running since the last report. */
   readonly computedMs: number;
   readonly rows: number;
@@ -50,7 +50,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   readonly parameterCount: number;
   /** The statement is an INSERT of one row whose values cannot come from a table. Its triggers may do anything. */
   readonly insertsOneRow: boolean;
-  /** The time spent compiling and running since the last `takeWork`. `Sqlite.withTimeLimits` adds to it. */
+  /** The time spent compiling and running since the last `takeCost`. `Sqlite.withTimeLimits` adds to it. */
   computedMs = 0;
   /** The engine's cached reference to the statistics entry that counts this statement's executions. */
   statistics: object | undefined = undefined;
@@ -100,7 +100,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
     return code;
   }
 
-  takeWork(): StatementWork {
+  takeCost(): StatementCost {
     this.#collectCounts();
     const { computedMs } = this;
     this.computedMs = 0;

@@ -10,12 +10,12 @@ import type { SqlConnection } from './connection.ts';
 /** A connection with SQLite's own functions. */
 async function stock(): Promise<SqlConnection> {
   const world = await World.create();
-  const define = StringFunctions.prototype.define;
-  StringFunctions.prototype.define = () => {};
+  const define = StringFunctions.prototype.register;
+  StringFunctions.prototype.register = () => {};
   try {
     return world.connect();
   } finally {
-    StringFunctions.prototype.define = define;
+    StringFunctions.prototype.register = define;
   }
 }
 

@@ -19,7 +19,7 @@ const MAX_TRIM_COMPARISONS = 2 ** 25;
 /** The number of comparisons between clock checks: about a millisecond of work. */
 const COMPARISONS_PER_CHECK = 2 ** 16;
 
-type Call = (context: Pointer, values: readonly Pointer[]) => void;
+type FunctionBody = (context: Pointer, values: readonly Pointer[]) => void;
 
 export class StringFunctions {
   readonly #instance: WasmInstance;
@@ -43,7 +43,11 @@ export class StringFunctions {
     this.#heap = instance.heap;
     this.#maxValueBytes = maxValueBytes;
     this.#mayContinue = mayContinue;
-    const define = (name: string, argumentCount: number, call: Call): readonly [Pointer, number, Pointer, number] => {
+    const define = (
+      name: string,
+      argumentCount: number,
+      call: FunctionBody,
+    ): readonly [Pointer, number, Pointer, number] => {
       const callback = instance.installCallback((context: Pointer, count: number, values: Pointer) => {
         try {
           call(
@@ -77,7 +81,7 @@ export class StringFunctions {
     ];
   }
 
-  define(db: Pointer): void {
+  register(db: Pointer): void {
     for (const [name, argumentCount, callback, flags] of this.#functions) {
       this.#exports.sqlite3_create_function_v2(db, name, argumentCount, flags, 0, callback, 0, 0, 0);
     }

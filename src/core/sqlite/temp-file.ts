@@ -35,27 +35,27 @@ export class MemoryBudget {
 
 /** A budget shared by several threads. Each thread counts its chunks in its own slot of the shared array `used`. */
 export class SharedMemoryBudget extends MemoryBudget {
-  readonly #used: Int32Array;
+  readonly #usedBySlot: Int32Array;
   readonly #slot: number;
 
   constructor(limit: number, used: Int32Array, slot: number) {
     super(limit);
-    this.#used = used;
+    this.#usedBySlot = used;
     this.#slot = slot;
   }
 
   override tryReserve(size: number): boolean {
-    Atomics.add(this.#used, this.#slot, size / CHUNK_SIZE);
+    Atomics.add(this.#usedBySlot, this.#slot, size / CHUNK_SIZE);
     let chunks = 0;
-    for (let slot = 0; slot < this.#used.length; slot++) chunks += Atomics.load(this.#used, slot);
+    for (let slot = 0; slot < this.#usedBySlot.length; slot++) chunks += Atomics.load(this.#usedBySlot, slot);
     if (chunks * CHUNK_SIZE <= this.limit && super.tryReserve(size)) return true;
-    Atomics.sub(this.#used, this.#slot, size / CHUNK_SIZE);
+    Atomics.sub(this.#usedBySlot, this.#slot, size / CHUNK_SIZE);
     return false;
   }
 
   override release(size: number): void {
     super.release(size);
-    Atomics.sub(this.#used, this.#slot, size / CHUNK_SIZE);
+    Atomics.sub(this.#usedBySlot, this.#slot, size / CHUNK_SIZE);
   }
 }
 
@@ -83,7 +83,7 @@ export class TempFile {
   readonly #budget: MemoryBudget;
   readonly #spill: SpillTarget | undefined;
   readonly #chunks: (Uint8Array | typeof ON_DISK | undefined)[] = [];
-  #disk: TemporaryFile | undefined = undefined;
+  #diskFile: TemporaryFile | undefined = undefined;
   /** Why spilling a new chunk failed. All later chunks stay in memory. */
   spillFailure: FileError | undefined = undefined;
   size = 0;
@@ -98,7 +98,7 @@ export class TempFile {
   }
 
   get hasSpilled(): boolean {
-    return this.#disk !== undefined;
+    return this.#diskFile !== undefined;
   }
 
   /** Copies bytes into `target`, and zeros for those after the end of the file. Returns whether the file had all bytes. */
@@ -109,7 +109,7 @@ export class TempFile {
       const piece = Math.min(available - done, CHUNK_SIZE - within);
       const chunk = this.#chunks[Math.floor((offset + done) / CHUNK_SIZE)];
       if (chunk === undefined) target.fill(0, at + done, at + done + piece);
-      else if (chunk === ON_DISK) this.#disk!.read(target.subarray(at + done, at + done + piece), offset + done);
+      else if (chunk === ON_DISK) this.#diskFile!.read(target.subarray(at + done, at + done + piece), offset + done);
       else target.set(chunk.subarray(within, within + piece), at + done);
       done += piece;
     }
@@ -125,7 +125,7 @@ export class TempFile {
       const within = (offset + done) % CHUNK_SIZE;
       const piece = source.subarray(at + done, at + Math.min(size, done + CHUNK_SIZE - within));
       const chunk = this.#chunks[index];
-      if (chunk === ON_DISK) this.#disk!.write(piece, offset + done);
+      if (chunk === ON_DISK) this.#diskFile!.write(piece, offset + done);
       else if (chunk !== undefined) chunk.set(piece, within);
       else if (!this.#addChunk(index, piece, offset + done)) return false;
       done += piece.length;
@@ -150,9 +150,9 @@ export class TempFile {
   #trySpill(index: number, piece: Uint8Array, offset: number): boolean {
     if (this.#spill === undefined || this.spillFailure !== undefined) return false;
     try {
-      this.#disk ??= this.#spill.open();
-      this.#disk.reserve(CHUNK_SIZE);
-      this.#disk.write(piece, offset);
+      this.#diskFile ??= this.#spill.open();
+      this.#diskFile.reserve(CHUNK_SIZE);
+      this.#diskFile.write(piece, offset);
       this.#chunks[index] = ON_DISK;
       return true;
     } catch (error) {
@@ -163,7 +163,7 @@ export class TempFile {
   }
 
   truncate(size: number): void {
-    if (size < this.size) this.#disk?.truncate(size);
+    if (size < this.size) this.#diskFile?.truncate(size);
     const chunks = Math.ceil(size / CHUNK_SIZE);
     for (let i = chunks; i < this.#chunks.length; i++) {
       if (this.#chunks[i] instanceof Uint8Array) this.#budget.release(CHUNK_SIZE);
@@ -181,8 +181,8 @@ export class TempFile {
 
   /** Frees the file's memory and disk space. Never throws. */
   close(): void {
-    this.#disk?.close();
-    this.#disk = undefined;
+    this.#diskFile?.close();
+    this.#diskFile = undefined;
     this.truncate(0);
   }
 }

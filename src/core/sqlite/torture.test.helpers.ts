@@ -154,7 +154,7 @@ export class Torture {
     const { store } = this.#world;
     const { connection } = client;
     const version = store.committed;
-    connection.selectView('committed');
+    connection.selectVersion('committed');
     if (this.#below(3) > 0) {
       this.#count('reads');
       assert.deepEqual(
@@ -169,7 +169,7 @@ export class Torture {
       client.stream = { statement, version, count: 1, sum: Number(column(statement, 0)) };
       return;
     }
-    if (client.role === 'session') connection.selectView('newest');
+    if (client.role === 'session') connection.selectVersion('newest');
   }
 
   #readNewest(client: Client): void {
@@ -201,7 +201,7 @@ export class Torture {
     client.stream?.statement.finalize();
     client.stream = undefined;
     assert.ok(isClean(client.connection));
-    if (client.role === 'session') client.connection.selectView('newest');
+    if (client.role === 'session') client.connection.selectVersion('newest');
   }
 
   // --- Writing --------------------------------------------------------------------------------------------------

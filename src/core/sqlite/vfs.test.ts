@@ -400,7 +400,7 @@ describe('truncate and size', () => {
     const reader = world.connect({ view: 'committed' });
     const file = new RawFile(reader);
     assert.equal(file.size(), committed * PAGE_SIZE);
-    reader.selectView('newest');
+    reader.selectVersion('newest');
     assert.equal(file.size(), store.size * PAGE_SIZE);
     file.free();
     assert.equal(value(reader, 'PRAGMA page_count'), store.size);
@@ -420,9 +420,9 @@ describe('truncate and size', () => {
       );
       assert.equal(error.code, SQLITE_IOERR);
       assert.equal(error.message, `the database header specifies ${stated} pages, but the transaction produced 2`);
-      assert.ok(connection.file.unusable);
+      assert.ok(connection.file.isUnusable);
       assert.deepEqual(pagesOf(store, store.newest), before);
-      connection.file.unusable = false;
+      connection.file.isUnusable = false;
     }
     connection.close();
     assert.deepEqual(run(world.connect(), 'SELECT a FROM t'), [[1]]);
@@ -485,10 +485,10 @@ describe('lock and unlock', () => {
     run(connection, 'CREATE TABLE t(a); INSERT INTO t VALUES (1)');
     commitAll(store);
     for (let round = 0; round < 10; round++) {
-      connection.selectView('newest');
+      connection.selectVersion('newest');
       run(connection, `ALTER TABLE t ADD COLUMN c${round} DEFAULT ${round}; UPDATE t SET a = a + 1`);
       const uncommitted = run(connection, 'SELECT * FROM t');
-      connection.selectView('committed');
+      connection.selectVersion('committed');
       const { statement } = connection.prepare(new TextEncoder().encode('SELECT * FROM t'));
       assert.equal(statement!.columnCount, round + 1, 'compiled on the committed version');
       statement!.finalize();
@@ -506,13 +506,13 @@ describe('lock and unlock', () => {
     commitAll(store);
     const kept = prepare(connection, 'SELECT * FROM t');
     for (let round = 1; round <= 3; round++) {
-      connection.selectView('newest');
+      connection.selectVersion('newest');
       run(connection, `ALTER TABLE t ADD COLUMN c${round} DEFAULT ${round}`);
       prepare(connection, `SELECT c${round} FROM t`).finalize();
-      connection.selectView('committed');
+      connection.selectVersion('committed');
       assert.equal(stepAll(kept)[0]!.length, round);
       kept.reset();
-      connection.selectView('newest');
+      connection.selectVersion('newest');
       prepare(connection, `SELECT c${round} FROM t`).finalize();
       commitAll(store);
     }
@@ -574,7 +574,7 @@ describe('lock and unlock', () => {
     assert.equal(failure(old, 'INSERT INTO t VALUES (2)').code, SQLITE_BUSY_SNAPSHOT);
     assert.deepEqual(run(old, 'SELECT * FROM t'), [], 'the transaction goes on reading');
     run(old, 'ROLLBACK');
-    old.selectView('committed');
+    old.selectVersion('committed');
     run(old, 'BEGIN; SELECT * FROM t');
     assert.equal(failure(old, 'INSERT INTO t VALUES (2)').code, SQLITE_BUSY_SNAPSHOT, 'committed is not newest');
     run(old, 'ROLLBACK');

@@ -35,7 +35,7 @@ import {
   PAGE_SIZE,
   toPresentedForm,
   sameHeader,
-  sizeField,
+  rawPageCount,
   toStoredForm,
   type WriteSet,
 } from '../pages/index.ts';
@@ -51,7 +51,7 @@ import {
 } from './constants.ts';
 import { SqlError } from './error.ts';
 import type { MainFile } from './main-file.ts';
-import { readSource, type PageSource } from './page-source.ts';
+import { readFromSource, type PageSource } from './page-source.ts';
 import type { ReadSet } from './read-set.ts';
 import { databasesFullText, pageFileError, transactionSizeError } from './size-limits.ts';
 import { MemoryBudget, isFileError, TempFile, type SpillTarget } from './temp-file.ts';
@@ -103,7 +103,7 @@ export type CallbackName =
  * the number of the file control, or the flags (open, access). A returned number is an error code: the callback returns
  * it and does nothing else.
  */
-export type VfsFault = (callback: CallbackName, argument: number, isMain: boolean) => number | undefined;
+export type VfsFaultHook = (callback: CallbackName, argument: number, isMain: boolean) => number | undefined;
 
 const READS_PER_CHECK = 64;
 const VFS_NAME = 'dqlite';
@@ -138,7 +138,7 @@ export class Vfs {
   /** If set, reads and writes are counted here (`IO_COUNTER_SLOT`). */
   ioCounters: Uint32Array | undefined = undefined;
   /** A hook with which tests observe callbacks or make them fail. */
-  faultHook: VfsFault | undefined = undefined;
+  faultHook: VfsFaultHook | undefined = undefined;
 
   constructor(instance: WasmInstance, environment: SqliteEnvironment) {
     this.#heap = instance.heap;
@@ -176,7 +176,7 @@ export class Vfs {
   isPastDeadline: () => boolean = () => false;
   /** Whether page reads fail once the statement has exceeded its time limit (`TimeoutScope`). */
   failsReadsAfterDeadline: boolean = false;
-  #reads = 0;
+  #readCount = 0;
 
   /** The number of open files, for tests. */
   get openFiles(): number {
@@ -261,7 +261,7 @@ export class Vfs {
       if (fault !== undefined) return fault;
       // Never fail reads of an in-memory journal, so that a statement that timed out can still roll back.
       const mayStop = this.failsReadsAfterDeadline && !(file instanceof TempFile && file.isJournal && !file.hasSpilled);
-      if (mayStop && ++this.#reads % READS_PER_CHECK === 0 && this.isPastDeadline()) return SQLITE_IOERR_READ;
+      if (mayStop && ++this.#readCount % READS_PER_CHECK === 0 && this.isPastDeadline()) return SQLITE_IOERR_READ;
       if (file instanceof TempFile) {
         this.hasWaitedForDisk ||= file.hasSpilled;
         return file.read(heap, target, size, offset) ? SQLITE_OK : SQLITE_IOERR_SHORT_READ;
@@ -274,7 +274,7 @@ export class Vfs {
       const { writeSet, store } = file;
       const version = file.version;
       const isWritten = writeSet?.has(page) === true;
-      if (!isWritten && file.source !== undefined) return readSource(file.source, heap, target, size, offset);
+      if (!isWritten && file.source !== undefined) return readFromSource(file.source, heap, target, size, offset);
       if (!isWritten && page > (writeSet === undefined ? store.sizeAt(version) : writeSet.lastBasePage)) {
         heap.fill(0, target, target + size);
         // A page within the size of the write set was allocated but never written: it is empty.
@@ -301,7 +301,7 @@ export class Vfs {
     const base = store.firstPage(version);
     return (
       set.size === store.sizeAt(version) &&
-      sizeField(heap, source) === set.size &&
+      rawPageCount(heap, source) === set.size &&
       sameHeader(heap, source, base, 0) &&
       this.#environment.sameBytes(heap, source + HEADER_SIZE, base, HEADER_SIZE, PAGE_SIZE - HEADER_SIZE)
     );
@@ -328,12 +328,12 @@ export class Vfs {
         return this.#fail(new Error(`write of ${size} bytes at ${offset}`), SQLITE_IOERR_WRITE);
       }
       if (writeSet === undefined) return this.#fail(new Error('write without RESERVED'), SQLITE_IOERR_WRITE);
-      if (file.doomed) return SQLITE_OK;
+      if (file.hasRejectedWrite) return SQLITE_OK;
       const page = offset / PAGE_SIZE + 1;
       if (page === 1) {
         const rejection = file.validateHeader(heap, source);
         if (rejection !== undefined) return this.#rejectWrite(file, rejection, SQLITE_IOERR_WRITE);
-        if (!store.allowsSize(sizeField(heap, source)))
+        if (!store.allowsSize(rawPageCount(heap, source)))
           return this.#rejectWrite(file, databasesFullText(store), SQLITE_FULL);
         if (this.#isFirstPageSame(file, writeSet, source)) {
           writeSet.dropFirstPage();
@@ -353,7 +353,7 @@ export class Vfs {
   }
 
   #rejectWrite(file: MainFile, cause: string, code: number): number {
-    file.doomed = true;
+    file.hasRejectedWrite = true;
     this.failureCause = cause;
     return code;
   }
@@ -370,7 +370,7 @@ export class Vfs {
       }
       const { writeSet } = file;
       if (writeSet === undefined) return this.#fail(new Error('truncation without RESERVED'), SQLITE_IOERR_TRUNCATE);
-      if (!file.doomed) writeSet.truncate(size / PAGE_SIZE);
+      if (!file.hasRejectedWrite) writeSet.truncate(size / PAGE_SIZE);
       return SQLITE_OK;
     } catch (error) {
       return this.#fail(error, SQLITE_IOERR_TRUNCATE);
@@ -407,7 +407,7 @@ export class Vfs {
       }
       if (level >= LOCK_RESERVED && file.writeSet === undefined) {
         const mayPublish = file.hasWritePermit && file.pin.version === store.newest;
-        if (!mayPublish && !file.isPrivate) return SQLITE_BUSY_SNAPSHOT;
+        if (!mayPublish && !file.writesPrivately) return SQLITE_BUSY_SNAPSHOT;
         file.writeSet = store.begin(file.pin.version);
       }
       file.lockLevel = level;

@@ -3,7 +3,7 @@
 import type { Logger, Query } from 'drizzle-orm';
 import { createQuery, runInTransaction, type DbClient, type RowForm, type TransactionConfig } from './executor.ts';
 import { drizzleExports } from './installed.ts';
-import type { LivePlan } from './live.ts';
+import type { LiveQuerySpec } from './live.ts';
 
 type BaseConstructor = new (...parts: unknown[]) => object;
 type Normalize = (value: never) => unknown;
@@ -101,7 +101,10 @@ function proxyCallbacks(executor: DbClient): object {
   return { all: callback('all'), get: callback('get'), run: callback('run'), batch };
 }
 
-function createLivePlan(executor: DbClient, { query, mode, executeMethod, logger, mapper }: PreparedQuery): LivePlan {
+function createLivePlan(
+  executor: DbClient,
+  { query, mode, executeMethod, logger, mapper }: PreparedQuery,
+): LiveQuerySpec {
   const map = (rows: unknown[]): unknown => {
     const mapped = mapper === undefined ? rows : mapper(rows);
     return executeMethod === 'get' ? mapped[0] : mapped;

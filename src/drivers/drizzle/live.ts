@@ -10,7 +10,7 @@ export interface DrizzleLiveOptions extends LiveOptions {
   readonly placeholders?: Record<string, unknown> | undefined;
 }
 
-export interface LivePlan {
+export interface LiveQuerySpec {
   readonly executor: DbClient;
   readonly query: Query;
   readonly form: RowForm;
@@ -20,9 +20,9 @@ export interface LivePlan {
 
 /** The members that `live` looks for on a query. In Drizzle 0.x, a `$count` has no prepared query, so its session builds the plan. */
 interface QueryInternals {
-  readonly livePlan?: () => LivePlan;
+  readonly livePlan?: () => LiveQuerySpec;
   readonly _prepare?: () => QueryInternals;
-  readonly session?: { readonly countPlan?: (query: object) => LivePlan | undefined };
+  readonly session?: { readonly countPlan?: (query: object) => LiveQuerySpec | undefined };
 }
 
 /**
@@ -44,7 +44,7 @@ export function live<T>(
   });
 }
 
-function findLivePlan(query: QueryInternals | undefined): LivePlan {
+function findLivePlan(query: QueryInternals | undefined): LiveQuerySpec {
   const plan =
     query?._prepare === undefined
       ? (query?.livePlan?.() ?? query?.session?.countPlan?.(query))

@@ -7,7 +7,7 @@ import type { PreparedQueryConfig } from 'drizzle-orm/sqlite-proxy';
 import type { ExecResult } from '../../client/index.ts';
 import { createQuery, runInTransaction, type TransactionConfig, type DbClient, type RowForm } from './executor.ts';
 import { drizzleExports, type Drizzle0 } from './installed.ts';
-import type { LivePlan } from './live.ts';
+import type { LiveQuerySpec } from './live.ts';
 
 const drizzle = drizzleExports<Drizzle0>(0);
 const SQLiteSession: Drizzle0['SQLiteSession'] = drizzle.SQLiteSession;
@@ -61,7 +61,7 @@ export class Drizzle0Session<F extends FullSchema, S extends TablesRelationalCon
     ]);
   }
 
-  countPlan(count: { readonly sql?: SQL }): LivePlan | undefined {
+  countPlan(count: { readonly sql?: SQL }): LiveQuerySpec | undefined {
     if (count.sql === undefined) return undefined;
     const { dialect, logger } = this.#settings;
     const map = (rows: unknown[]): unknown => (rows[0] as unknown[])[0];
@@ -132,7 +132,7 @@ class PreparedQuery extends RemotePreparedQuery<PreparedQueryConfig & { type: 'a
     [, this.#logger] = rest;
   }
 
-  livePlan(): LivePlan {
+  livePlan(): LiveQuerySpec {
     const query = this.getQuery();
     const map = (rows: unknown[]): unknown => this.mapResult({ rows: query.method === 'get' ? rows[0] : rows }, true);
     return { executor: this.#executor, query, form: this.rows, logger: this.#logger, map };

@@ -67,7 +67,7 @@ export class DqliteDialect implements Dialect {
 class DqliteDriver implements Driver {
   readonly #client: Client;
   readonly #mode: TransactionMode;
-  readonly #plans = new ParsedSqlCache();
+  readonly #sqlCache = new ParsedSqlCache();
 
   constructor(client: Client, mode: TransactionMode) {
     this.#client = client;
@@ -77,7 +77,7 @@ class DqliteDriver implements Driver {
   async init(): Promise<void> {}
 
   async acquireConnection(): Promise<DatabaseConnection> {
-    return new KyselyConnection(this.#client, this.#plans);
+    return new KyselyConnection(this.#client, this.#sqlCache);
   }
 
   async beginTransaction(connection: KyselyConnection, { accessMode }: TransactionSettings): Promise<void> {
@@ -122,7 +122,7 @@ class KyselyConnection implements DatabaseConnection {
   lock: HeldLock | undefined = undefined;
   readonly scopes = new TransactionScopes();
   readonly #client: Client;
-  readonly #plans: ParsedSqlCache;
+  readonly #sqlCache: ParsedSqlCache;
   #reserved: Reserved | undefined = undefined;
   /** Whether the transaction may only read. */
   #isReadOnly = false;
@@ -130,13 +130,13 @@ class KyselyConnection implements DatabaseConnection {
   #isOptimistic = false;
   /** Set if an error has ended the latest transaction on the reserved connection. */
   #rollbackError: DqliteError | undefined = undefined;
-  #isUsed = false;
+  #hasRunStatement = false;
   /** Set while the connection has run exactly one statement, outside Kysely's transactions. */
   #soleStatement: ParsedSql | undefined = undefined;
 
   constructor(client: Client, plans: ParsedSqlCache) {
     this.#client = client;
-    this.#plans = plans;
+    this.#sqlCache = plans;
   }
 
   async executeQuery<R>({ sql, parameters, query: node }: CompiledQuery): Promise<QueryResult<R>> {
@@ -193,14 +193,14 @@ class KyselyConnection implements DatabaseConnection {
   async #executorFor(sql: string): Promise<Client | Transaction> {
     this.lock?.signal.throwIfAborted();
     const transaction = this.scopes.current;
-    this.#soleStatement = this.#isUsed || transaction !== undefined ? undefined : this.#plans.of(sql);
-    this.#isUsed = true;
+    this.#soleStatement = this.#hasRunStatement || transaction !== undefined ? undefined : this.#sqlCache.of(sql);
+    this.#hasRunStatement = true;
     if (transaction !== undefined) {
       if (this.#rollbackError !== undefined) throw this.#rollbackError;
-      if (this.#isReadOnly) checkReadOnly(this.#plans.of(sql));
+      if (this.#isReadOnly) checkReadOnly(this.#sqlCache.of(sql));
       return transaction;
     }
-    if (this.#reserved === undefined && needsDedicatedConnection(this.#plans.of(sql))) {
+    if (this.#reserved === undefined && needsDedicatedConnection(this.#sqlCache.of(sql))) {
       this.#reserved = await this.#client.reserve();
     }
     return this.#reserved ?? this.#client;

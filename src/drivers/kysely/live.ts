@@ -27,13 +27,13 @@ export interface LiveSelect<R> {
  */
 export function live<R>(query: LiveSelect<R>, { signal }: LiveOptions = {}): AsyncGenerator<R[], void> {
   return mapLive(async () => {
-    if ((query as Partial<LiveSelect<R>> | undefined)?.isSelectQueryBuilder !== true) throw notSupported();
+    if ((query as Partial<LiveSelect<R>> | undefined)?.isSelectQueryBuilder !== true) throw notLiveSelectError();
     let captured: Query<unknown> | undefined;
     await execute(query, statement => {
       captured = statement;
       return { rows: [] };
     });
-    if (captured === undefined) throw notSupported();
+    if (captured === undefined) throw notLiveSelectError();
     return { rows: captured.live({ signal }), map: rows => execute(query, () => ({ rows })) };
   });
 }
@@ -51,7 +51,7 @@ function execute<R>(query: LiveSelect<R>, interceptor: Interceptor): Promise<R[]
   return query.withPlugin(tag).execute() as Promise<R[]>;
 }
 
-const notSupported = (): DqliteError =>
+const notLiveSelectError = (): DqliteError =>
   new DqliteError('USAGE', 'live() takes a select query of a Kysely instance that uses DqliteDialect', {
     hint: 'pass the query without calling execute(); for raw SQL, use client.query(sql).live()',
   });

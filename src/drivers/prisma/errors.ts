@@ -22,7 +22,7 @@ export function prismaError(error: unknown, inTransaction: boolean): unknown {
   return new DriverAdapterError(payload);
 }
 
-const COMMIT_CODES: Partial<Record<MappedError['kind'], string>> = {
+const COMMIT_ERROR_CODES: Partial<Record<MappedError['kind'], string>> = {
   ConnectionClosed: 'P1017',
   ForeignKeyConstraintViolation: 'P2003',
   SocketTimeout: 'P1008',
@@ -33,7 +33,7 @@ const COMMIT_CODES: Partial<Record<MappedError['kind'], string>> = {
 export function commitError(error: unknown): unknown {
   const converted = prismaError(error, true);
   if (!(converted instanceof DriverAdapterError)) return converted;
-  const code = COMMIT_CODES[converted.cause.kind];
+  const code = COMMIT_ERROR_CODES[converted.cause.kind];
   return code === undefined ? converted : Object.assign(converted, { code });
 }
 

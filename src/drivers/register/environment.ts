@@ -1,14 +1,14 @@
 /** The environment variables of the hook. */
 
 import { fileURLToPath } from 'node:url';
-import { optionalVariable, type Environment } from '../../base/lib/environment.ts';
+import { readEnvOptional, type Environment } from '../../base/lib/environment.ts';
 
 const DEFAULT_MAX_AGE_SECONDS = 60;
 const MAX_AGE_SECONDS = 7 * 24 * 3600;
 
 /** Returns the maximum age of published files in milliseconds, or undefined if publishing is off. Throws TypeError. */
 export function maxFileAgeOf(env: Environment): number | undefined {
-  const text = optionalVariable(env, 'DQLITE_FILE_AGE') ?? String(DEFAULT_MAX_AGE_SECONDS);
+  const text = readEnvOptional(env, 'DQLITE_FILE_AGE') ?? String(DEFAULT_MAX_AGE_SECONDS);
   if (text === 'off') return undefined;
   if (/^[1-9]\d*$/.test(text) && Number(text) <= MAX_AGE_SECONDS) return 1000 * Number(text);
   throw new TypeError(
@@ -18,7 +18,7 @@ export function maxFileAgeOf(env: Environment): number | undefined {
 
 /** Whether deleting a replicated file deletes its database. Throws TypeError. */
 export function mayDelete(env: Environment): boolean {
-  const text = optionalVariable(env, 'DQLITE_ALLOW_DELETE') ?? '0';
+  const text = readEnvOptional(env, 'DQLITE_ALLOW_DELETE') ?? '0';
   if (text === '0' || text === '1') return text === '1';
   throw new TypeError(`DQLITE_ALLOW_DELETE must be 0 or 1, not "${text}"`);
 }
@@ -39,7 +39,7 @@ export function withHook(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
 
 /** Returns the comma-separated entries of a variable. */
 export const envList = (env: Environment, name: string): string[] =>
-  (optionalVariable(env, name) ?? '')
+  (readEnvOptional(env, name) ?? '')
     .split(',')
     .map(entry => entry.trim())
     .filter(entry => entry !== '');

@@ -2,7 +2,7 @@
 
 import type { DatabaseAddress } from '../../recovery/index.ts';
 import type { Client } from '../../client/index.ts';
-import { createClientHost, nodeHost } from '../../base/host/index.ts';
+import { createClientHost, nodejsHost } from '../../base/host/index.ts';
 import type { ThreadNodeOptions } from '../sync/replicated/options.ts';
 import type { ReplicatedFiles } from './patterns.ts';
 
@@ -24,7 +24,7 @@ export function targetOf(
   database: string,
 ): DatabaseAddress {
   return {
-    host: createClientHost(nodeHost(), { secret, secretFile, tls }),
+    host: createClientHost(nodejsHost(), { secret, secretFile, tls }),
     servers: [address, ...join],
     database,
     epoch,

@@ -4,10 +4,10 @@ import fs from 'node:fs';
 import path from 'node:path';
 import {
   environmentOf,
-  isNodeProcess,
+  isNodejsProcess,
   listeningSockets,
   openFilesOf,
-  otherProcesses,
+  otherProcessIds,
   type ListeningSocket,
 } from '../../base/host/processes.ts';
 import type { Concern } from '../../protocol/lease/index.ts';
@@ -82,7 +82,7 @@ export class ReplicationCheck {
       const onPort = all.filter(item => item.port === port);
       const exact = onPort.filter(item => item.host === host);
       const direct = exact.length > 0 ? exact : onPort.filter(item => WILDCARD_HOSTS.includes(item.host));
-      if (!this.#requireHook(otherProcesses(), direct)) return false;
+      if (!this.#requireHook(otherProcessIds(), direct)) return false;
       // Behind a proxy, any listener may be the application, so check them all until one opens a replicated database.
       const mayBeAny = !this.#hookReports.hasOpenedReplicated && !this.#isServedByNode(direct);
       if (mayBeAny && !this.#requireHook(this.#processes(), all)) return false;
@@ -104,19 +104,19 @@ export class ReplicationCheck {
   }
 
   #isServedByNode(sockets: readonly ListeningSocket[]): boolean {
-    return this.#processes().some(pid => isNodeProcess(pid) && listenerOf(openFilesOf(pid), sockets) !== undefined);
+    return this.#processes().some(pid => isNodejsProcess(pid) && listenerOf(openFilesOf(pid), sockets) !== undefined);
   }
 
   /** Throws if a listening Node.js process does not have the hook. Returns false while a process is still loading it. */
   #requireHook(pids: readonly number[], sockets: readonly ListeningSocket[]): boolean {
     let isLoaded = true;
-    for (const pid of pids.filter(isNodeProcess)) {
+    for (const pid of pids.filter(isNodejsProcess)) {
       const open = openFilesOf(pid);
       const listener = listenerOf(open, sockets);
       if (listener === undefined || open.includes(this.#hookReports.hookFile)) continue;
       isLoaded = false;
       // Check again that the process is alive, because an exiting process closes its files one by one.
-      if (this.#isLoading(pid) || !isNodeProcess(pid)) continue;
+      if (this.#isLoading(pid) || !isNodejsProcess(pid)) continue;
       throw new Error(
         `its Node.js process ${pid} listens on port ${listener.port} without dqlite-node's hook, so its writes would not be replicated. ${HOOK_ADVICE}`,
       );

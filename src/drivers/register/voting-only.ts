@@ -1,7 +1,7 @@
 /** Records the machines in the join list that only vote, so that no import waits for their files (design rules, "Importing files"). */
 
 import type { Client } from '../../client/index.ts';
-import { nodeHost } from '../../base/host/index.ts';
+import { nodejsHost } from '../../base/host/index.ts';
 import { CATALOG_DATABASE } from './catalog.ts';
 import type { FilesOptions } from './options.ts';
 
@@ -36,7 +36,7 @@ export async function recordVotingOnly(connect: Connect, voters: readonly Voting
 export async function machinesIn(connect: Connect, join: readonly string[]): Promise<string[]> {
   const machines = new Set<string>();
   for (const entry of join) {
-    const others = ((await nodeHost().serversAt(entry)) ?? []).filter(server => server !== entry);
+    const others = ((await nodejsHost().serversAt(entry)) ?? []).filter(server => server !== entry);
     for (const server of others.length > 0 ? others : [entry]) machines.add(server);
   }
   // Exclude any machine that has ever run a supervisor from the voting-only ones, because it may have files.

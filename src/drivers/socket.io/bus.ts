@@ -50,13 +50,13 @@ export class PacketBus {
   /** The receivers of each Socket.IO namespace. */
   readonly #receivers = new Map<string, Set<Receiver>>();
   /** The last sequence number received from each sender, least recent first. */
-  readonly #sequences = new Map<string, number>();
+  readonly #sequenceBySender = new Map<string, number>();
   #sequence = 0;
   #queue: QueuedPacket[] = [];
   #queuedLength = 0;
   #sending: Promise<void> | undefined = undefined;
   /** Aborted when the last receiver has left. */
-  #lifetime = new AbortController();
+  #listenController = new AbortController();
   /** Resolves when listening has begun or failed. Sending waits for it, so that no response is missed. */
   #listening: Promise<void> | undefined = undefined;
 
@@ -69,8 +69,8 @@ export class PacketBus {
   /** Adds a receiver, and starts listening if it is the first. Throws DqliteError USAGE if the channel is invalid, or CLOSED. */
   attach(namespace: string, receiver: Receiver): void {
     if (this.#listening === undefined) {
-      this.#lifetime = new AbortController();
-      const { signal } = this.#lifetime;
+      this.#listenController = new AbortController();
+      const { signal } = this.#listenController;
       const subscription = this.#db.listen<Batch>(this.#channel, { signal });
       this.#listening = new Promise(onListening => {
         void this.#listen(subscription, signal, onListening)
@@ -86,7 +86,7 @@ export class PacketBus {
     receivers.delete(receiver);
     if (receivers.size === 0) this.#receivers.delete(namespace);
     if (this.#receivers.size > 0) return;
-    const open = this.#lifetime;
+    const open = this.#listenController;
     this.#listening = undefined;
     const timer = realClock.setTimer(CLOSE_TIMEOUT_MS, () => open.abort(), true);
     await this.#sending;
@@ -110,7 +110,7 @@ export class PacketBus {
       });
     } catch (error) {
       // Report the error here, because Socket.IO reports a failed packet only in its debug log.
-      if (!this.#lifetime.signal.aborted) this.#onError(error as Error);
+      if (!this.#listenController.signal.aborted) this.#onError(error as Error);
       throw error;
     }
   }
@@ -134,7 +134,7 @@ export class PacketBus {
   }
 
   async #commit(batch: Batch): Promise<void> {
-    const { signal } = this.#lifetime;
+    const { signal } = this.#listenController;
     for (;;) {
       try {
         return await this.#db.notify(this.#channel, batch, { signal });
@@ -170,10 +170,11 @@ export class PacketBus {
       return this.#onError(new Error(`a message on the channel "${this.#channel}" is not from the Socket.IO adapter`));
     }
     const { sender, sequence, packets } = batch;
-    if (sequence <= (this.#sequences.get(sender) ?? 0)) return;
-    this.#sequences.delete(sender);
-    this.#sequences.set(sender, sequence);
-    if (this.#sequences.size > MAX_SENDERS) this.#sequences.delete(this.#sequences.keys().next().value!);
+    if (sequence <= (this.#sequenceBySender.get(sender) ?? 0)) return;
+    this.#sequenceBySender.delete(sender);
+    this.#sequenceBySender.set(sender, sequence);
+    if (this.#sequenceBySender.size > MAX_SENDERS)
+      this.#sequenceBySender.delete(this.#sequenceBySender.keys().next().value!);
     for (const text of packets) {
       try {
         const packet = decode(text) as Packet;

@@ -19,7 +19,7 @@ export function checkWatchOptions(options: WatchOptions): void {
   if (problem !== undefined) throw new TypeError(`changes(): ${problem}`);
 }
 
-export class Watcher extends EventEmitter implements ChangeWatcher {
+export class PortChangeWatcher extends EventEmitter implements ChangeWatcher {
   readonly #port: MessagePort;
   readonly #format: WatchFormat;
   readonly #onClosed: () => void;

@@ -30,7 +30,7 @@ export interface DriverStatement {
   /** Returns the columns according to the current schema. */
   columns(): readonly ColumnOrigin[];
   /** Returns the SQL with its parameters replaced by values. */
-  expanded(values: readonly RawValue[]): string;
+  expandSql(values: readonly RawValue[]): string;
 }
 
 export interface RowSet {
@@ -47,7 +47,7 @@ export interface PartialRows extends RowSet {
   readonly thrown?: UserException | undefined;
 }
 
-export interface Changes {
+export interface RunCounters {
   /** The number of rows that this statement changed. */
   readonly changes: number;
   /** The number of rows that the last INSERT, UPDATE or DELETE changed. */
@@ -114,7 +114,7 @@ export interface SyncConnection {
   readonly inTransaction: boolean;
   /** Throws RangeError unless `sql` is exactly one statement. */
   compile(sql: string): DriverStatement;
-  run(statement: DriverStatement, values: readonly RawValue[]): Changes;
+  run(statement: DriverStatement, values: readonly RawValue[]): RunCounters;
   rows(statement: DriverStatement, values: readonly RawValue[], bigints: boolean, limit: number): RowSet;
   cursor(statement: DriverStatement, values: readonly RawValue[], bigints: boolean): Cursor;
   /** Runs all statements in `sql`. Calls `log` before each one. */

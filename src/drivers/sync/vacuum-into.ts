@@ -14,7 +14,7 @@ import { MemoryConnection } from './memory/connection.ts';
 const MAX_COMPACTED_BYTES = 64 * 2 ** 20;
 
 /** Returns a query for the file name of `VACUUM [main] INTO`, with the same parameters. Undefined for other SQL. */
-export function targetQueryOf(sql: string): string | undefined {
+export function vacuumTargetQueryOf(sql: string): string | undefined {
   if (!/\bvacuum\b/i.test(sql)) return undefined;
   const [verb, second, third] = firstWords(sql, 3);
   const into = second?.name === 'main' ? third : second;
@@ -46,7 +46,7 @@ export class VacuumTarget {
 
   finish(): void {
     try {
-      if (statSync(this.temporaryFile).size <= MAX_COMPACTED_BYTES) compact(this.temporaryFile);
+      if (statSync(this.temporaryFile).size <= MAX_COMPACTED_BYTES) vacuumFile(this.temporaryFile);
       this.#checkTargetEmpty();
       retryWhileBusySync(() => renameSync(this.temporaryFile, this.#file));
     } finally {
@@ -55,7 +55,7 @@ export class VacuumTarget {
   }
 }
 
-function compact(file: string): void {
+function vacuumFile(file: string): void {
   const connection = new MemoryConnection({ content: readFileSync(file) });
   try {
     connection.exec('VACUUM');

@@ -105,7 +105,7 @@ export function chooseCluster(
       cluster.origin.cluster === newest.cluster &&
       (candidates.includes(cluster) ||
         cluster.beganMs! > newest.extent!.toMs ||
-        (cluster.originEnd !== undefined && !hasOutlived(newest, cluster))),
+        (cluster.originEnd !== undefined && !mayHaveRunAfterRestore(newest, cluster))),
   );
   const replaced = supersededAncestors(newest, clusters);
   const unrelated = candidates.find(cluster => cluster !== newest && !replaced.has(cluster));
@@ -124,7 +124,7 @@ function supersededAncestors(cluster: ArchivedCluster, clusters: readonly Archiv
   for (let copy = cluster; copy.origin?.kind === 'restored';) {
     const id = copy.origin.cluster;
     const origin = clusters.find(other => other.cluster === id);
-    if (origin === undefined || replaced.has(origin) || hasOutlived(origin, copy)) break;
+    if (origin === undefined || replaced.has(origin) || mayHaveRunAfterRestore(origin, copy)) break;
     replaced.add(origin);
     copy = origin;
   }
@@ -135,7 +135,10 @@ function supersededAncestors(cluster: ArchivedCluster, clusters: readonly Archiv
  * Returns whether the first cluster may have kept running after the second was restored from it. It compares log indexes, because
  * times would come from two clocks. Without `originEnd`, any entry past the restore point counts as a possible later write.
  */
-function hasOutlived({ extent, copies }: ArchivedCluster, { cluster, origin, originEnd }: ArchivedCluster): boolean {
+function mayHaveRunAfterRestore(
+  { extent, copies }: ArchivedCluster,
+  { cluster, origin, originEnd }: ArchivedCluster,
+): boolean {
   if (copies?.includes(cluster) === true) return true;
   return originEnd === undefined
     ? origin?.kind === 'restored' && extent!.last > origin.entry

@@ -6,7 +6,7 @@ import type { Log, ReceivedSnapshot } from '../../core/log/index.ts';
 import { newClusterId } from '../../core/replica/index.ts';
 import { RESTORING_STATE, type IdFile, type Identity } from '../../core/replica/id-file.ts';
 import { restoredIdFileFields } from '../../recovery/directory/restored-identity.ts';
-import type { Encryption } from '../encryption.ts';
+import type { ConnectionSecurity } from '../encryption.ts';
 import { archiveOf, type NodeOptions } from '../options.ts';
 import { checkArchive, type ArchiveCheckContext } from './archive-check.ts';
 
@@ -16,7 +16,7 @@ export interface RestoreContext extends ArchiveCheckContext {
   readonly directory: string;
   readonly idFile: IdFile;
   readonly self: Identity;
-  readonly encryption: Encryption;
+  readonly encryption: ConnectionSecurity;
 }
 
 /** Returns undefined for a node without an archive. */

@@ -3,7 +3,7 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { test } from 'node:test';
-import { nodeHost } from '../../base/host/index.ts';
+import { nodejsHost } from '../../base/host/index.ts';
 import type { Files } from '../../base/host/types.ts';
 import { finishDiscarding } from './damaged-directory.ts';
 import { IdFile } from '../../core/replica/id-file.ts';
@@ -13,7 +13,7 @@ const DATA = ['info.yaml', 'metadata1', 'metadata2', 'open-3', 'snapshot-1-8-9',
 
 /** Files of a process that is killed before its rename number `count` + 1. */
 function killedAfter(count: number): Files {
-  const { files } = nodeHost();
+  const { files } = nodejsHost();
   let renames = 0;
   return new Proxy(files, {
     get(_files, name) {
@@ -29,7 +29,7 @@ test('the next startup finishes moving damaged files aside if the previous one w
     const directory = mkdtempSync(path.join(tmpdir(), 'dqlite-node-test-'));
     t.after(() => rmSync(directory, { recursive: true }));
     for (const name of [...DATA, 'mine.txt']) writeFileSync(path.join(directory, name), name);
-    const { files } = nodeHost();
+    const { files } = nodejsHost();
     const idFile = await IdFile.open(files, directory);
     await idFile.write({ id: 5n, address: 'a:1' }, { state: 'joining', aside: FOLDER });
 

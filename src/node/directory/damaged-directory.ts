@@ -5,16 +5,16 @@
 
 import { FileError, type Files, type Host, type Logger } from '../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
-import { isDirectoryFile } from '../../core/log/index.ts';
+import { isLoadedAtStartup } from '../../core/log/index.ts';
 import { IdFile } from '../../core/replica/id-file.ts';
 import { randomId } from './identity.ts';
 import { readInfoYaml } from './info-file.ts';
 import type { NodeOptions } from '../options.ts';
 
 /** The key in `dqlite-node-id` that records that this node may have requested its removal. Written before the request. */
-const LEAVING_KEY = 'leaving';
+const REMOVAL_REQUESTED_KEY = 'leaving';
 /** The key in `dqlite-node-id` that names the subdirectory to which the damaged files are being moved. */
-const ASIDE_DIRECTORY_KEY = 'aside';
+const QUARANTINE_KEY = 'aside';
 /** go-dqlite files that describe the node's old identity. They are moved aside too. */
 const GO_DQLITE_FILES: readonly string[] = ['info.yaml', 'cluster.yaml', 'join'];
 
@@ -40,8 +40,8 @@ export async function discardData(
       await cluster.removeMember(host, servers, {
         id,
         address,
-        wasRemovalRequested: idFile.note(LEAVING_KEY) !== undefined,
-        recordRemovalRequest: member => idFile.write({ id: member, address }, { [LEAVING_KEY]: 'yes' }),
+        wasRemovalRequested: idFile.note(REMOVAL_REQUESTED_KEY) !== undefined,
+        recordRemovalRequest: member => idFile.write({ id: member, address }, { [REMOVAL_REQUESTED_KEY]: 'yes' }),
       });
     } catch (error) {
       const message = `${damage.message}. The other members did not remove this node: ${messageOf(error)}`;
@@ -51,9 +51,9 @@ export async function discardData(
     // If the process crashes after this write, `finishDiscarding` moves the remaining files at the next start.
     await idFile.write(
       { id: options.id ?? randomId(random), address },
-      { state: 'joining', [LEAVING_KEY]: undefined, [ASIDE_DIRECTORY_KEY]: subdirectory },
+      { state: 'joining', [REMOVAL_REQUESTED_KEY]: undefined, [QUARANTINE_KEY]: subdirectory },
     );
-    await moveAside(files, directory, idFile, subdirectory);
+    await quarantineFiles(files, directory, idFile, subdirectory);
     const fields = { error: damage.message, files: files.join(directory, subdirectory) };
     logger.warn(fields, 'the data of this node is damaged: it was moved aside, and the node joins its cluster anew');
   } finally {
@@ -67,7 +67,7 @@ export async function finishDiscarding(files: Files, directory: string): Promise
   if (subdirectory === undefined) return;
   const lock = await files.lock(directory);
   try {
-    await moveAside(files, directory, await IdFile.open(files, directory), subdirectory);
+    await quarantineFiles(files, directory, await IdFile.open(files, directory), subdirectory);
   } finally {
     await lock.release();
   }
@@ -75,7 +75,7 @@ export async function finishDiscarding(files: Files, directory: string): Promise
 
 async function pendingDiscardDirectory(files: Files, directory: string): Promise<string | undefined> {
   try {
-    return (await IdFile.open(files, directory)).note(ASIDE_DIRECTORY_KEY);
+    return (await IdFile.open(files, directory)).note(QUARANTINE_KEY);
   } catch (error) {
     // Ignore file errors here. Opening the log reports them.
     if (error instanceof FileError) return undefined;
@@ -83,14 +83,14 @@ async function pendingDiscardDirectory(files: Files, directory: string): Promise
   }
 }
 
-async function moveAside(files: Files, directory: string, idFile: IdFile, subdirectory: string): Promise<void> {
+async function quarantineFiles(files: Files, directory: string, idFile: IdFile, subdirectory: string): Promise<void> {
   const target = files.join(directory, subdirectory);
   await files.makeDirectory(target);
   for (const name of await files.list(directory)) {
-    if (!isDirectoryFile(name) && !GO_DQLITE_FILES.includes(name)) continue;
+    if (!isLoadedAtStartup(name) && !GO_DQLITE_FILES.includes(name)) continue;
     await files.rename(files.join(directory, name), files.join(target, name));
   }
   await files.syncDirectory(target);
   await files.syncDirectory(directory);
-  await idFile.write(idFile.self!, { [ASIDE_DIRECTORY_KEY]: undefined });
+  await idFile.write(idFile.self!, { [QUARANTINE_KEY]: undefined });
 }

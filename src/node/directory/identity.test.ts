@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { test } from 'node:test';
-import { nodeHost, silentLogger } from '../../base/host/index.ts';
+import { nodejsHost, silentLogger } from '../../base/host/index.ts';
 import type { DqliteError } from '../../base/lib/errors.ts';
 import { IdFile } from '../../core/replica/id-file.ts';
 import { startModeOf, storedIdentity, warnOfSecondCluster, type StartMode } from './identity.ts';
@@ -45,7 +45,7 @@ test('startup accepts or rejects each combination of directory state and options
     const name = path.join(directory, 'dqlite-node-id');
     rmSync(name, { force: true });
     if (file !== undefined) writeFileSync(name, file);
-    const idFile = await IdFile.open(nodeHost().files, directory);
+    const idFile = await IdFile.open(nodejsHost().files, directory);
     const begin = (): StartMode =>
       startModeOf(
         { address: 'a:1', directory, ...options },
@@ -68,7 +68,7 @@ test('the error for a changed node address explains how to keep the data', async
     const name = path.join(directory, 'dqlite-node-id');
     rmSync(name, { force: true });
     if (file !== undefined) writeFileSync(name, file);
-    const idFile = await IdFile.open(nodeHost().files, directory);
+    const idFile = await IdFile.open(nodejsHost().files, directory);
     try {
       storedIdentity({ address: 'new:1', directory, ...options }, idFile, undefined, {
         servers: VOTERS.slice(0, members),

@@ -68,7 +68,7 @@ export function startModeOf(
 }
 
 /** Returns the id for a node whose directory has none yet. */
-export function newId(
+export function chooseNodeId(
   { id }: NodeOptions,
   startMode: StartMode,
   recorded: ServerId | undefined,

@@ -5,10 +5,10 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { test } from 'node:test';
-import { nodeHost } from '../../base/host/index.ts';
+import { nodejsHost } from '../../base/host/index.ts';
 import { readInfoYaml } from './info-file.ts';
 
-const { files } = nodeHost();
+const { files } = nodejsHost();
 
 test('info.yaml identifies the node, and is rejected if it is invalid or describes another node', async t => {
   const directory = mkdtempSync(path.join(tmpdir(), 'dqlite-node-info-'));

@@ -11,7 +11,7 @@ import type { NodeOptions } from '../options.ts';
 
 const FILE_NAME = 'info.yaml';
 /** Matches `key: value` with a single-quoted, double-quoted or plain value, and an optional comment. */
-const FIELD =
+const FIELD_PATTERN =
   /^(\w+):[ \t]+(?:'(?<single>(?:[^']|'')*)'|(?<double>"(?:[^"\\]|\\.)*")|(?<plain>[^\s'"#&*!|>%@`[\]{},](?:\S|[ \t]+[^\s#])*))[ \t]*(?:[ \t]#.*)?$/;
 const IGNORED_LINE = /^\s*(?:#.*)?$|^---\s*$/;
 
@@ -47,7 +47,7 @@ function parseFields(directory: string, text: string): Map<string, string> {
   const fields = new Map<string, string>();
   for (const [index, line] of text.split(/\r?\n/).entries()) {
     if (IGNORED_LINE.test(line)) continue;
-    const match = FIELD.exec(line);
+    const match = FIELD_PATTERN.exec(line);
     const value = match === null ? undefined : parseValue(match);
     if (value === undefined) {
       throw new DqliteError(

@@ -4,7 +4,14 @@ import { openArchiveLocation } from '../../recovery/archive/index.ts';
 import { FileError, type Host, type Logger } from '../../base/host/index.ts';
 import { uint32At } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { bufferBytesOf, Engine, isFork, isPart, warmUp, type EngineOptions } from '../../core/engine/index.ts';
+import {
+  largeBufferBytes,
+  Engine,
+  isForkCommand,
+  isPartCommand,
+  warmUp,
+  type EngineOptions,
+} from '../../core/engine/index.ts';
 import {
   type ExistingLog,
   Log,
@@ -18,10 +25,10 @@ import { readBinding, newClusterId } from '../../core/replica/index.ts';
 import { sqliteEnvironmentOf } from '../../recovery/directory/replay.ts';
 import { restoreSingleNode, restoreContextOf } from '../bootstrap/auto-restore.ts';
 import { rejectConnection } from '../connection-set.ts';
-import type { Encryption } from '../encryption.ts';
+import type { ConnectionSecurity } from '../encryption.ts';
 import { checkHttpStart } from '../http-endpoint.ts';
 import { BOOTSTRAP_IDS, ID_FILE, IdFile, RESTORING_STATE } from '../../core/replica/id-file.ts';
-import { startModeOf, storedIdentity, newId, warnOfSecondCluster, type StartMode } from './identity.ts';
+import { startModeOf, storedIdentity, chooseNodeId, warnOfSecondCluster, type StartMode } from './identity.ts';
 import { readInfoYaml, type InfoYaml } from './info-file.ts';
 import { formerIdentity, MOVING_STATE, changeAddressIfNeeded } from './moved-directory.ts';
 import { archiveOf, engineOptionsOf, timingOf, type NodeOptions } from '../options.ts';
@@ -37,7 +44,7 @@ export interface NodeParts {
   readonly log: Log;
   readonly raft: Raft;
   readonly engine: Engine;
-  readonly encryption: Encryption;
+  readonly encryption: ConnectionSecurity;
   readonly idFile: IdFile;
   /** Whether the node has yet to join a cluster. */
   readonly isNew: boolean;
@@ -53,7 +60,11 @@ interface CheckedFiles extends Pick<OpenedFiles, 'info' | 'idFile'> {
 }
 
 /** Opens the directory. On success, the caller must close the log. Rejects with DqliteError. */
-export async function openDirectory(options: NodeOptions, encryption: Encryption, logger: Logger): Promise<NodeParts> {
+export async function openDirectory(
+  options: NodeOptions,
+  encryption: ConnectionSecurity,
+  logger: Logger,
+): Promise<NodeParts> {
   const { host } = encryption;
   const { clock, files } = host;
   const { directory } = options;
@@ -93,7 +104,7 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
       if (log.snapshot !== undefined) await log.readSnapshot(await restore(log.pages));
     }
     const raft = await loadRaft(opened, limits);
-    await encryption.recordState({ id: raft.id, address: raft.address }, idFile);
+    await encryption.recordEncryptionState({ id: raft.id, address: raft.address }, idFile);
     engine ??= await newEngine(limits, { host, logger, directory }, log.pages!);
     const isNew = startMode === 'join' || formerIdentity(idFile) !== undefined;
     return { options, host, logger, log, raft, engine, encryption, idFile, isNew };
@@ -113,7 +124,7 @@ async function checkStart(
     await changeAddressIfNeeded(options, host, logger, idFile, configurationOf(state));
     storedIdentity(options, idFile, info, configurationOf(state));
   } else {
-    await encryption.checkExposure(options);
+    await encryption.checkNotExposed(options);
   }
   await checkCanListen(host, options.bind ?? options.address);
   await checkHttpStart(options.http, options.insecure === true);
@@ -176,7 +187,7 @@ async function initializeDirectory(startMode: Exclude<StartMode, 'continue'>, op
   const { random } = host;
   const { address } = options;
   const recordedId = idFile.self?.address === address ? idFile.self.id : info?.id;
-  const self = { id: newId(options, startMode, recordedId, random), address };
+  const self = { id: chooseNodeId(options, startMode, recordedId, random), address };
   // An interrupted restore leaves behind the identity of a cluster that was never created.
   const stale = idFile.note('state') === RESTORING_STATE && { cluster: undefined, origin: undefined, state: undefined };
   if (startMode === 'found') {
@@ -203,11 +214,11 @@ async function loadRaft(
   // The directory was copied from another node after `recover`, so record its new owner.
   if (idFile.self !== undefined && idFile.self.id !== self.id) await idFile.write(self);
   warnOfSecondCluster(options, configuration, logger);
-  const { leases = false, logCacheBytes: maxCacheBytes = 2 * bufferBytesOf(limits) } = options;
+  const { leases = false, logCacheBytes: maxCacheBytes = 2 * largeBufferBytes(limits) } = options;
   const mayOweLease = idFile.note(LEASES_KEY) !== NO_LEASES;
   if (leases && !mayOweLease) await idFile.write(self, { [LEASES_KEY]: undefined });
   const witnessIndex = readBinding(idFile, state.log.lastIndex)?.index ?? 0;
-  const settings = { leases, mayOweLease, witnessIndex, isPart, isFork, maxCacheBytes };
+  const settings = { leases, mayOweLease, witnessIndex, isPart: isPartCommand, isFork: isForkCommand, maxCacheBytes };
   return new Raft({ ...self, ...timingOf(options), ...settings, seed: randomSeed(host) }, state);
 }
 

@@ -5,7 +5,7 @@ import type { IncomingMessage } from 'node:http';
 import type { TLSSocket } from 'node:tls';
 import { EVERYBODY } from '../../core/engine/index.ts';
 import { clientIdOfCertificate } from '../../base/host/index.ts';
-import { Failure } from './failure.ts';
+import { HttpFailure } from './failure.ts';
 import type { HttpOptions } from './options.ts';
 
 const LOOPBACK_HOST = /^(?:localhost|127(?:\.\d{1,3}){3}|\[::1\])(?::\d+)?$/i;
@@ -19,12 +19,12 @@ const hasValidCertificate = (socket: object): socket is TLSSocket =>
  * Returns the identity of a client that presents a certificate. Browsers send the certificate on behalf of any web
  * page, so it cannot authenticate cross-origin requests.
  */
-function clientWithCertificate({ headers, socket }: IncomingMessage): string | undefined {
+function userOfCertificate({ headers, socket }: IncomingMessage): string | undefined {
   if (!hasValidCertificate(socket) || isCrossOrigin(headers)) return undefined;
   return clientIdOfCertificate(socket.getPeerX509Certificate()!.raw);
 }
 
-const clientOfToken = (hash: Buffer): string => `token:${hash.toString('hex')}`;
+const userOfTokenHash = (hash: Buffer): string => `token:${hash.toString('hex')}`;
 
 /** A forwarding member identifies the client in this header. The header is ignored in direct client requests. */
 export const CLIENT_HEADER = 'dqlite-node-client';
@@ -80,20 +80,20 @@ export class HttpAuthenticator {
   }
 
   /** Returns whether the token of an authenticated client is still valid. */
-  isAccepted(user: string): boolean {
-    return !user.startsWith('token:') || this.#tokens.some(known => user === clientOfToken(known));
+  isStillValid(user: string): boolean {
+    return !user.startsWith('token:') || this.#tokens.some(known => user === userOfTokenHash(known));
   }
 
   /** Authenticates a WebSocket by its handshake, or else by the token in its first message. Returns the identity or throws Failure. */
   authenticateWebSocket(request: IncomingMessage, token: unknown): string {
     const usesHandshakeAuth =
       this.#tokens.length === 0 ||
-      clientWithCertificate(request) !== undefined ||
+      userOfCertificate(request) !== undefined ||
       request.headers.authorization !== undefined;
     if (usesHandshakeAuth) return this.authenticate(request);
     const user = typeof token === 'string' ? this.#userOfToken(token) : undefined;
     if (user !== undefined) return user;
-    throw new Failure('UNAUTHORIZED', 'the token is missing or invalid', 401);
+    throw new HttpFailure('UNAUTHORIZED', 'the token is missing or invalid', 401);
   }
 
   /** Returns the client identity for a token, or undefined if the token is invalid. */
@@ -101,13 +101,13 @@ export class HttpAuthenticator {
     const given = digest(token);
     let isKnown = false;
     for (const known of this.#tokens) if (timingSafeEqual(known, given)) isKnown = true;
-    return isKnown ? clientOfToken(given) : undefined;
+    return isKnown ? userOfTokenHash(given) : undefined;
   }
 
   /** Returns the client's identity, or throws Failure. `allowsLateToken` lets a WebSocket send its token in the first message. */
   authenticate(request: IncomingMessage, allowsLateToken = false): string {
     const { headers } = request;
-    const certified = clientWithCertificate(request);
+    const certified = userOfCertificate(request);
     if (certified !== undefined) return certified;
     if (this.#tokens.length > 0) {
       const { authorization } = headers;
@@ -117,11 +117,11 @@ export class HttpAuthenticator {
       if (user !== undefined) return user;
       const message =
         token === undefined ? 'a token is required: send "Authorization: Bearer <token>"' : 'the token is invalid';
-      throw new Failure('UNAUTHORIZED', message, 401);
+      throw new HttpFailure('UNAUTHORIZED', message, 401);
     }
     if (this.#needsCertificate) {
       const message = 'a client certificate is required; cross-origin browser requests require a token';
-      throw new Failure('UNAUTHORIZED', message, 401);
+      throw new HttpFailure('UNAUTHORIZED', message, 401);
     }
     this.#checkBrowserRequest(headers);
     return EVERYBODY;
@@ -131,12 +131,16 @@ export class HttpAuthenticator {
   #checkBrowserRequest(headers: IncomingMessage['headers']): void {
     const sender = classifySender(headers);
     if (sender === 'otherPage') {
-      throw new Failure('FORBIDDEN', 'browser requests require a token: start the node with --http-token-file', 403);
+      throw new HttpFailure(
+        'FORBIDDEN',
+        'browser requests require a token: start the node with --http-token-file',
+        403,
+      );
     }
     const allowsAnyHost = this.#isInsecure && sender === 'program';
     if (!allowsAnyHost && !LOOPBACK_HOST.test(headers.host ?? '')) {
       const message = `without a token, the host in the URL must be localhost or 127.0.0.1, not ${JSON.stringify(headers.host)}`;
-      throw new Failure('FORBIDDEN', message, 403);
+      throw new HttpFailure('FORBIDDEN', message, 403);
     }
   }
 }

@@ -2,10 +2,10 @@
 
 /** Decodes standard or URL-safe base64, with optional padding and line breaks. Returns undefined for invalid input. */
 export function decodeBase64(text: string): Uint8Array | undefined {
-  return decodeLine(text) ?? (/\s/.test(text) ? decodeLine(text.replaceAll(/\s+/g, '')) : undefined);
+  return decodeUnwrapped(text) ?? (/\s/.test(text) ? decodeUnwrapped(text.replaceAll(/\s+/g, '')) : undefined);
 }
 
-function decodeLine(text: string): Uint8Array | undefined {
+function decodeUnwrapped(text: string): Uint8Array | undefined {
   let length = text.length;
   while (length > 0 && text.length - length < 2 && text[length - 1] === '=') length--;
   if (length % 4 === 1 || (length < text.length && text.length % 4 !== 0)) return undefined;

@@ -6,7 +6,7 @@ import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { decodeText } from '../../base/lib/user-text.ts';
 import { SMALL_REQUEST_BYTES, RequestMemory, type RequestSender } from '../../core/server/index.ts';
 import type { HttpExchange } from './exchange.ts';
-import { Failure, invalidRequest } from './failure.ts';
+import { HttpFailure, invalidRequest } from './failure.ts';
 import { requireObject, type JsonFields } from './shape.ts';
 import { TimeSlicer } from './time-slicer.ts';
 
@@ -17,7 +17,7 @@ export const MAX_BODY_BYTES: number = 64 * MIB;
 const MAX_REQUEST_BYTES = 256 * MIB;
 
 /** Tracks the memory used by all HTTP clients of a node. */
-export class HttpMemory {
+export class HttpMemoryBudget {
   readonly clock: Clock;
   readonly requests: RequestMemory = new RequestMemory(MAX_REQUEST_BYTES);
   /** The total length of the SQL strings that Hrana clients have stored. */
@@ -30,12 +30,12 @@ export class HttpMemory {
 
 /** The memory used by one request. `release` must be called. */
 export class RequestReservation implements RequestSender {
-  readonly #memory: HttpMemory;
+  readonly #memory: HttpMemoryBudget;
   readonly #disconnect: () => void;
   #bytes = 0;
 
   /** `disconnect` is called if the client stalls mid-request while other requests need the memory. */
-  constructor(memory: HttpMemory, disconnect: () => void) {
+  constructor(memory: HttpMemoryBudget, disconnect: () => void) {
     this.#memory = memory;
     this.#disconnect = disconnect;
   }
@@ -49,7 +49,7 @@ export class RequestReservation implements RequestSender {
     const nowMs = clock.monotonicMs();
     requests.recordProgress(this, this.#bytes, nowMs);
     if (!requests.isWithinLimit(nowMs)) {
-      throw new Failure('LIMIT', 'pending requests on this node exceed the memory limit', 503);
+      throw new HttpFailure('LIMIT', 'pending requests on this node exceed the memory limit', 503);
     }
   }
 
@@ -80,12 +80,12 @@ export interface JsonBody {
 /** Reads and parses a body, and calls `use` with it. Rejects with Failure if it is too large or invalid. */
 export async function withJsonBody(
   { request, response }: HttpExchange,
-  memory: HttpMemory,
+  memory: HttpMemoryBudget,
   use: (body: JsonBody) => Promise<void>,
 ): Promise<void> {
   const { 'content-encoding': encoding = 'identity' } = request.headers;
   if (encoding !== 'identity') {
-    throw new Failure(
+    throw new HttpFailure(
       'UNSUPPORTED',
       `"Content-Encoding: ${encoding}" is not supported: send the body uncompressed`,
       415,
@@ -99,7 +99,7 @@ export async function withJsonBody(
       reservation.grow(piece.length);
       size += piece.length;
       if (size > MAX_BODY_BYTES) {
-        throw new Failure('LIMIT', `the request is larger than ${MAX_BODY_BYTES} bytes`, 413);
+        throw new HttpFailure('LIMIT', `the request is larger than ${MAX_BODY_BYTES} bytes`, 413);
       }
       pieces.push(piece);
     }
@@ -158,7 +158,7 @@ function decodeBody(body: Buffer): string {
 /** Parses a body, which must be a JSON object. Throws Failure. */
 export function parseBody(body: Buffer): JsonBody {
   if (hasTooManyObjects(body)) {
-    throw new Failure('LIMIT', `the request contains more than ${MAX_OBJECTS} objects and arrays`, 413);
+    throw new HttpFailure('LIMIT', `the request contains more than ${MAX_OBJECTS} objects and arrays`, 413);
   }
   const json = decodeBody(body);
   let value: unknown;

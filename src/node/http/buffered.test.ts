@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { UnreadResponses } from '../../core/engine/index.ts';
-import { nodeHost, silentLogger } from '../../base/host/index.ts';
+import { nodejsHost, silentLogger } from '../../base/host/index.ts';
 import { BufferedOutput } from './buffered.ts';
 
 const MIB = 1024 * 1024;
 
-const unread = new UnreadResponses(256 * MIB, nodeHost().clock, silentLogger);
+const unread = new UnreadResponses(256 * MIB, nodejsHost().clock, silentLogger);
 
 function buffered(bytes: number): BufferedOutput {
   const results = new BufferedOutput(unread, () => {});

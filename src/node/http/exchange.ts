@@ -3,9 +3,9 @@
 import http, { type IncomingMessage, type ServerResponse } from 'node:http';
 import type { Duplex } from 'node:stream';
 import { realClock } from '../../base/host/index.ts';
-import type { Writer } from '../../base/lib/bytes.ts';
+import type { ByteWriter } from '../../base/lib/bytes.ts';
 import type { UnreadResponse } from '../../core/engine/index.ts';
-import { type Failure, clientDisconnected } from './failure.ts';
+import { type HttpFailure, clientDisconnected } from './failure.ts';
 
 /** How long a client may keep sending its request after an error. */
 const LINGER_MS = 1000;
@@ -24,14 +24,14 @@ export interface HttpExchange {
 /** The header that carries the read token, both in responses and in requests for local reads. */
 export const READ_TOKEN_HEADER = 'dqlite-seen';
 
-export const parametersOf = ({ request }: HttpExchange): URLSearchParams =>
+export const searchParamsOf = ({ request }: HttpExchange): URLSearchParams =>
   new URLSearchParams(request.url?.split('?')[1]);
 
 export function sendText({ response }: HttpExchange, status: number, text: string, type = 'text/plain'): void {
   response.writeHead(status, { 'content-type': type, 'content-length': Buffer.byteLength(text) }).end(text);
 }
 
-export function sendJson({ response, readToken }: HttpExchange, writer: Writer): void {
+export function sendJson({ response, readToken }: HttpExchange, writer: ByteWriter): void {
   const body = writer.written();
   const headers = {
     'content-type': 'application/json',
@@ -42,7 +42,7 @@ export function sendJson({ response, readToken }: HttpExchange, writer: Writer):
 }
 
 /** Sends an error as JSON. Hrana clients recognize it by the content type `application/json`. */
-export function sendFailure(exchange: Pick<HttpExchange, 'request' | 'response'>, failure: Failure): void {
+export function sendFailure(exchange: Pick<HttpExchange, 'request' | 'response'>, failure: HttpFailure): void {
   const body = bodyOf(failure);
   sendHead(exchange, failure.status, headersOf(failure, body));
   exchange.response.write(body);
@@ -50,9 +50,9 @@ export function sendFailure(exchange: Pick<HttpExchange, 'request' | 'response'>
 }
 
 /** Repeats the message in an `error` field, where some clients look for it. */
-const bodyOf = ({ report }: Failure): string => JSON.stringify({ ...report, error: report.message });
+const bodyOf = ({ report }: HttpFailure): string => JSON.stringify({ ...report, error: report.message });
 
-const headersOf = ({ status }: Failure, body: string): http.OutgoingHttpHeaders => ({
+const headersOf = ({ status }: HttpFailure, body: string): http.OutgoingHttpHeaders => ({
   'content-type': 'application/json',
   'content-length': Buffer.byteLength(body),
   ...(status === 401 && { 'www-authenticate': 'Bearer' }),
@@ -79,7 +79,7 @@ export function endResponse({ request, response }: Pick<HttpExchange, 'request' 
 }
 
 /** Answers the opening handshake of a WebSocket with an error. */
-export function rejectUpgrade(socket: Duplex, failure: Failure): void {
+export function rejectUpgrade(socket: Duplex, failure: HttpFailure): void {
   const { status } = failure;
   const body = bodyOf(failure);
   const headers = Object.entries(headersOf(failure, body)).map(([name, value]) => `${name}: ${String(value)}`);
@@ -91,7 +91,7 @@ export function rejectUpgrade(socket: Duplex, failure: Failure): void {
  * Sends the writer's content as one chunk of a long body, and clears the writer. Resolves when the next chunk may be sent.
  * Rejects with SqlError, without sending, if unread responses use too much memory, or with Failure if the client disconnects.
  */
-export async function sendChunk(response: ServerResponse, writer: Writer, unread: UnreadResponse): Promise<void> {
+export async function sendChunk(response: ServerResponse, writer: ByteWriter, unread: UnreadResponse): Promise<void> {
   unread.grow(writer.offset);
   try {
     // Send a copy, because the response may still hold the bytes when the writer is reused.

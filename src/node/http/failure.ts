@@ -11,7 +11,7 @@ import {
 import { SqlError } from '../../core/engine/index.ts';
 
 /** An error in one request. */
-export class Failure extends Error {
+export class HttpFailure extends Error {
   readonly code: string;
   /** SQLite's extended result code, if there is one, such as SQLITE_CONSTRAINT_UNIQUE. */
   readonly extendedCode: string | undefined;
@@ -39,7 +39,7 @@ export interface ErrorBody {
 }
 
 /** This node is not the leader and the request had no effect, so it can be sent to the leader. */
-export class MisdirectedRequest extends Failure {
+export class MisdirectedRequest extends HttpFailure {
   constructor() {
     super('NOT_LEADER', 'this node is not the leader: the request was not executed', 421);
   }
@@ -49,18 +49,18 @@ export class MisdirectedRequest extends Failure {
 export const needsLeader = (error: unknown, isLocal: boolean): boolean =>
   error instanceof SqlError && (error.code === SQLITE_IOERR_NOT_LEADER || (isLocal && error.code === SQLITE_READONLY));
 
-export const invalidRequest = (message: string): Failure => new Failure('REQUEST_INVALID', message);
+export const invalidRequest = (message: string): HttpFailure => new HttpFailure('REQUEST_INVALID', message);
 
-export const clientDisconnected = (): Failure => new Failure('CLOSED', 'the client disconnected');
+export const clientDisconnected = (): HttpFailure => new HttpFailure('CLOSED', 'the client disconnected');
 
 /** Returns the error for a write that may or may not have been committed. */
-export const outcomeUnknown = (reason: string): Failure =>
-  new Failure('OUTCOME_UNKNOWN', `${reason}: the write may or may not have been committed`, 502);
+export const outcomeUnknownError = (reason: string): HttpFailure =>
+  new HttpFailure('OUTCOME_UNKNOWN', `${reason}: the write may or may not have been committed`, 502);
 
 /** The leader failed while processing a forwarded request. */
-export class LeaderLost extends Failure {
+export class LeaderLost extends HttpFailure {
   constructor(address: string) {
-    const { code, message, status } = outcomeUnknown(
+    const { code, message, status } = outcomeUnknownError(
       `the connection to the leader ${address} was lost while the leader was processing the request`,
     );
     super(code, message, status);
@@ -68,7 +68,7 @@ export class LeaderLost extends Failure {
 }
 
 /** The member that must serve the request does not support HTTP. The request had no effect. */
-export class HttpUnsupported extends Failure {
+export class HttpUnsupported extends HttpFailure {
   constructor(address: string) {
     // Keep the message short, because a WebSocket close reason is limited to 123 bytes.
     const message = `${address} runs C dqlite or a version without HTTP support: upgrade it, or transfer leadership to another node`;
@@ -77,24 +77,27 @@ export class HttpUnsupported extends Failure {
 }
 
 /** Returns the error for an upload that a leader change interrupted. */
-export const uploadInterrupted = (): Failure => {
+export const uploadInterruptedError = (): HttpFailure => {
   const message = 'the leader changed during the upload, and the database is still empty: upload the file again';
-  return new Failure('NO_LEADER', message, 503);
+  return new HttpFailure('NO_LEADER', message, 503);
 };
 
 /** Converts an engine error to a Failure. Rethrows unexpected errors. */
-export function failureOf(error: unknown): Failure {
-  if (error instanceof Failure) return error;
+export function failureOf(error: unknown): HttpFailure {
+  if (error instanceof HttpFailure) return error;
   if (!(error instanceof SqlError)) throw error;
   const { code, message } = error;
-  if (code === SQLITE_IOERR_LEADERSHIP_LOST) return outcomeUnknown('the leader changed');
-  if (code === SQLITE_IOERR_NOT_LEADER) return new Failure('NOT_LEADER', 'this node is no longer the leader');
-  if (code === SQLITE_OK) return new Failure('SQL_NO_STATEMENT', 'the SQL string contains no statement');
+  if (code === SQLITE_IOERR_LEADERSHIP_LOST) return outcomeUnknownError('the leader changed');
+  if (code === SQLITE_IOERR_NOT_LEADER) return new HttpFailure('NOT_LEADER', 'this node is no longer the leader');
+  if (code === SQLITE_OK) return new HttpFailure('SQL_NO_STATEMENT', 'the SQL string contains no statement');
   if (message === 'nonempty statement tail') {
-    return new Failure('SQL_MANY_STATEMENTS', 'the SQL string contains more than one statement: send them separately');
+    return new HttpFailure(
+      'SQL_MANY_STATEMENTS',
+      'the SQL string contains more than one statement: send them separately',
+    );
   }
   const text = message === STEP_TIMEOUT_MESSAGE ? `${message}: ${STEP_TIMEOUT_HINT}` : message;
   const status = code === SQLITE_PERM ? 403 : undefined;
   const extended = code > 0xff ? sqliteCodeName(code) : undefined;
-  return new Failure(sqliteCodeName(code & 0xff) ?? 'SQLITE_ERROR', text, status, extended);
+  return new HttpFailure(sqliteCodeName(code & 0xff) ?? 'SQLITE_ERROR', text, status, extended);
 }

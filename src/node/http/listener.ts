@@ -18,7 +18,7 @@ import { EVERYBODY } from '../../core/engine/index.ts';
 import { HttpAuthenticator } from './access.ts';
 import { consoleFile, consoleFileName } from '../console/index.ts';
 import { rejectUpgrade, READ_TOKEN_HEADER, sendFailure } from './exchange.ts';
-import { Failure, failureOf } from './failure.ts';
+import { HttpFailure, failureOf } from './failure.ts';
 import type { HttpOptions } from './options.ts';
 import type { HttpService } from './service.ts';
 
@@ -30,7 +30,7 @@ const CONNECTION_CHECK_MS = 1000;
  */
 const KEEP_ALIVE_MS = 620_000;
 /** With more than this many open connections, keep-alive is disabled. */
-const MAX_KEPT_CONNECTIONS = 5000;
+const MAX_KEEP_ALIVE_SOCKETS = 5000;
 /** Idle time before the first TCP keep-alive probe, which detects WebSocket clients that have vanished. */
 const TCP_KEEP_ALIVE_MS = 60_000;
 const MAX_CONNECTIONS = 10_000;
@@ -42,7 +42,7 @@ const DRAIN_MS = 1000;
 /** How long a stopping node may spend accepting pending connections. */
 const SHUTDOWN_ACCEPT_MS = 500;
 /** During shutdown, how long a just-accepted connection may take to send its first request. */
-const FIRST_REQUEST_MS = 300;
+const FIRST_REQUEST_GRACE_MS = 300;
 /** How long requests may keep running after the listener has closed. */
 const CLOSE_GRACE_MS = 5000;
 const POLL_MS = 20;
@@ -73,7 +73,7 @@ const SERVER_OPTIONS = {
 export class HttpListener {
   readonly #server: http.Server;
   readonly #service: HttpService;
-  readonly #access: HttpAuthenticator;
+  readonly #authenticator: HttpAuthenticator;
   /** The last response on each connection. */
   readonly #responses = new Map<Socket, ServerResponse>();
   #acceptedCount = 0;
@@ -93,7 +93,7 @@ export class HttpListener {
   constructor(service: HttpService, options: HttpOptions, isInsecure: boolean) {
     this.#server = createServer(options, isInsecure);
     this.#service = service;
-    this.#access = new HttpAuthenticator(options, isInsecure);
+    this.#authenticator = new HttpAuthenticator(options, isInsecure);
     this.#server.on('request', (request, response) => this.#respond(request, response));
     this.#server.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head));
     this.#server.on('connection', () => this.#acceptedCount++);
@@ -106,12 +106,12 @@ export class HttpListener {
     this.#track(request, response);
     useOriginForm(request);
     const page = request.method === 'GET' ? consoleFileName(request.url ?? '/', request.headers.accept) : undefined;
-    if (page !== undefined) return void this.#sendPage(request, response, page);
+    if (page !== undefined) return void this.#sendConsoleFile(request, response, page);
     this.#serve(request, response);
   }
 
   /** Sends a console file without authentication: the file has no user data, and browsers load it without a token. */
-  async #sendPage(request: IncomingMessage, response: ServerResponse, name: string): Promise<void> {
+  async #sendConsoleFile(request: IncomingMessage, response: ServerResponse, name: string): Promise<void> {
     const file = await consoleFile(name);
     if (file === undefined) return this.#serve(request, response);
     response.writeHead(200, { ...file.headers, connection: 'close' }).end(file.body);
@@ -120,17 +120,17 @@ export class HttpListener {
   #serve(request: IncomingMessage, response: ServerResponse): void {
     let user = EVERYBODY;
     try {
-      if (this.#access.hasTokens && request.headers.origin !== undefined) {
+      if (this.#authenticator.hasTokens && request.headers.origin !== undefined) {
         // Any origin is safe, because clients authenticate with a token that browsers never send automatically.
         response.setHeader('access-control-allow-origin', '*');
         response.setHeader('access-control-expose-headers', READ_TOKEN_HEADER);
         if (request.method === 'OPTIONS') return void response.writeHead(204, preflightHeaders(request)).end();
       }
       if (this.#isStopping && request.url === '/ready')
-        throw new Failure('NOT_READY', 'this node is shutting down', 503);
+        throw new HttpFailure('NOT_READY', 'this node is shutting down', 503);
       // Health checks are unauthenticated, so do not keep their connections open.
       if (HEALTH_PATHS.includes(request.url ?? '')) response.setHeader('connection', 'close');
-      else user = this.#access.authenticate(request);
+      else user = this.#authenticator.authenticate(request);
     } catch (error) {
       return sendFailure({ request, response }, failureOf(error));
     }
@@ -141,12 +141,12 @@ export class HttpListener {
     socket.on('error', () => {}); // A 'close' event follows.
     useOriginForm(request);
     try {
-      if (!isWebSocket(request)) throw new Failure('UNSUPPORTED', 'only HTTP/1.1 is supported', 400);
-      this.#access.authenticate(request, true);
+      if (!isWebSocket(request)) throw new HttpFailure('UNSUPPORTED', 'only HTTP/1.1 is supported', 400);
+      this.#authenticator.authenticate(request, true);
     } catch (error) {
       return rejectUpgrade(socket, failureOf(error));
     }
-    return this.#service.upgrade(request, socket, head, this.#access);
+    return this.#service.upgrade(request, socket, head, this.#authenticator);
   }
 
   /** Starts listening, and resolves with the bound address. Rejects with DqliteError. */
@@ -160,15 +160,15 @@ export class HttpListener {
     if (this.#server instanceof https.Server && cert !== undefined) {
       this.#server.setSecureContext(tlsOptions(cert, key, clientCa));
     }
-    this.#access.renew(options);
-    this.#service.closeRevoked(this.#access);
+    this.#authenticator.renew(options);
+    this.#service.closeRevoked(this.#authenticator);
   }
 
   /** Tracks a response. Disables keep-alive if there are too many connections or the node is stopping. */
   #track({ socket }: IncomingMessage, response: ServerResponse): void {
     if (!this.#responses.has(socket)) socket.once('close', () => this.#responses.delete(socket));
     this.#responses.set(socket, response);
-    if (this.#isStopping || this.#responses.size > MAX_KEPT_CONNECTIONS) response.setHeader('connection', 'close');
+    if (this.#isStopping || this.#responses.size > MAX_KEEP_ALIVE_SOCKETS) response.setHeader('connection', 'close');
   }
 
   /** Waits up to `DRAIN_MS` for clients to close their connections. */
@@ -187,7 +187,7 @@ export class HttpListener {
    * Accepts pending connections, which the kernel would reset when the listener closes. Node.js accepts one per event
    * loop turn. Requests are paused in the meantime, because busy clients would otherwise keep opening new connections.
    */
-  async #acceptAll(): Promise<void> {
+  async #acceptBacklog(): Promise<void> {
     this.#pausedRequests = [];
     const endMs = realClock.monotonicMs() + SHUTDOWN_ACCEPT_MS;
     for (let accepted = -1; accepted !== this.#acceptedCount && realClock.monotonicMs() < endMs;) {
@@ -199,14 +199,14 @@ export class HttpListener {
   /** Stops listening. Running requests get `CLOSE_GRACE_MS` to finish. */
   async close(): Promise<void> {
     await this.#drain();
-    await this.#acceptAll();
+    await this.#acceptBacklog();
     const server = this.#server;
     // Bypass the HTTP server's `close`, which would drop new connections whose first request is still in transit.
     const closed = new Promise(resolve => net.Server.prototype.close.call(server, resolve));
     const held = this.#pausedRequests ?? [];
     this.#pausedRequests = undefined;
     for (const serve of held) serve();
-    const firstRequestsMs = realClock.monotonicMs() + FIRST_REQUEST_MS;
+    const firstRequestsMs = realClock.monotonicMs() + FIRST_REQUEST_GRACE_MS;
     const closeIdle = (): void => {
       if (realClock.monotonicMs() > firstRequestsMs) server.closeIdleConnections();
       // Node counts WebSockets as connections of the server, but does not close them.

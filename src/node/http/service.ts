@@ -5,16 +5,16 @@ import { performance } from 'node:perf_hooks';
 import type { Duplex } from 'node:stream';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
-import { nameError, noDatabase } from '../../core/engine/index.ts';
-import type { Feeds } from '../../core/feed/index.ts';
+import { nameError, noDatabaseError } from '../../core/engine/index.ts';
+import type { ChangeFeeds } from '../../core/feed/index.ts';
 import type { Connection, Logger } from '../../base/host/types.ts';
 import type { ProtocolHandler } from '../../core/server/index.ts';
 import { forwardedUser, peerOf, type HttpAuthenticator } from './access.ts';
-import { withJsonBody, HttpMemory } from './body.ts';
+import { withJsonBody, HttpMemoryBudget } from './body.ts';
 import { BufferedOutput } from './buffered.ts';
 import { ConnectionStream } from './forwarding/connection-stream.ts';
 import { rejectUpgrade, sendFailure, sendJson, sendText, type HttpExchange } from './exchange.ts';
-import { Failure, failureOf, LeaderLost, MisdirectedRequest, HttpUnsupported, invalidRequest } from './failure.ts';
+import { HttpFailure, failureOf, LeaderLost, MisdirectedRequest, HttpUnsupported, invalidRequest } from './failure.ts';
 import { receiveFile, sendFile } from './admin/files.ts';
 import { serveCursor, servePipeline, singleRequestHandler, type StreamHolder } from './hrana/pipeline.ts';
 import { HranaStream, databaseKey } from './hrana/requests.ts';
@@ -27,10 +27,10 @@ import { AdminRoutes, type AdminNode } from './admin/routes.ts';
 import { handleHistory, type HistoryReader } from './admin/point-in-time.ts';
 import { JsonSqlRunner } from './plain/requests.ts';
 import { mayReadLocally, isReadOnlyRequest, runsSql } from './forwarding/repeatable.ts';
-import { allowsChanges, streamRows } from './plain/rows.ts';
+import { allowsWrites, streamRows } from './plain/rows.ts';
 import { stringField, type JsonFields } from './shape.ts';
 import { HranaSocketServer } from './hrana/sockets.ts';
-import { batonNodeId, remoteLoss, StreamRegistry, type StreamLease } from './hrana/streams.ts';
+import { batonNodeId, remoteStreamLoss, StreamRegistry, type IssuedBaton } from './hrana/streams.ts';
 import { TimeSlicer } from './time-slicer.ts';
 
 /** What the HTTP endpoint needs from the node. */
@@ -42,7 +42,7 @@ export interface HttpNode extends AdminNode, FollowerNode {
   metrics(process: ProcessMetrics): Promise<string>;
   /** Resolves with the state of the whole cluster as JSON. */
   status(): Promise<string>;
-  readonly feeds: Feeds;
+  readonly feeds: ChangeFeeds;
 }
 
 const READY_TIMEOUT_MS = 2000;
@@ -53,14 +53,14 @@ export class HttpService {
   readonly #node: HttpNode;
   readonly #baseUrl: string | undefined;
   readonly #streams: StreamRegistry;
-  readonly #memory: HttpMemory;
+  readonly #memory: HttpMemoryBudget;
   readonly #router: LeaderRouter;
   /** Parses the requests that other members forward. */
   readonly #forwardedServer: http.Server;
-  readonly #memberStreams = new Set<ConnectionStream>();
+  readonly #forwardedStreams = new Set<ConnectionStream>();
   readonly #feedClients = new Set<HttpExchange>();
   readonly #adminRoutes: AdminRoutes;
-  readonly #status: () => Promise<string>;
+  readonly #fetchStatus: () => Promise<string>;
   readonly #followerReads: FollowerReads;
 
   /** `baseUrl` is the public URL of this node, if one is configured. */
@@ -68,10 +68,10 @@ export class HttpService {
     this.#node = node;
     this.#baseUrl = baseUrl;
     this.#streams = new StreamRegistry(node.id, node.clock);
-    this.#memory = new HttpMemory(node.clock);
+    this.#memory = new HttpMemoryBudget(node.clock);
     this.#router = new LeaderRouter(node);
     this.#adminRoutes = new AdminRoutes(node, this.#router, this.#memory);
-    this.#status = coalesceCalls(() => node.status());
+    this.#fetchStatus = coalesceCalls(() => node.status());
     this.#followerReads = new FollowerReads(node);
     this.#forwardedServer = http.createServer({ requestTimeout: 0 }, (request, response) => {
       void this.serve({ request, response, user: forwardedUser(request), isForwarded: true });
@@ -90,9 +90,9 @@ export class HttpService {
   accept(connection: Connection): ProtocolHandler {
     const stream = new ConnectionStream();
     stream.attach(connection);
-    this.#memberStreams.add(stream);
+    this.#forwardedStreams.add(stream);
     stream.on('error', () => {}); // A 'close' event follows.
-    stream.on('close', () => this.#memberStreams.delete(stream));
+    stream.on('close', () => this.#forwardedStreams.delete(stream));
     this.#forwardedServer.emit('connection', stream);
     const { received, drained, ended } = stream.handlers;
     return { received, drained, close: ended };
@@ -103,7 +103,7 @@ export class HttpService {
     this.sockets.close();
     this.#router.close();
     this.#followerReads.close();
-    for (const stream of this.#memberStreams) stream.destroy();
+    for (const stream of this.#forwardedStreams) stream.destroy();
   }
 
   /** Opens a WebSocket. `access` is undefined if another member has forwarded the request and checked the client. */
@@ -112,7 +112,7 @@ export class HttpService {
     try {
       const [database = ''] = pathSegments(request.url ?? '/');
       checkDatabase(database);
-      const target = (): ReturnType<LeaderRouter['find']> => this.#router.find(access === undefined);
+      const target = (): ReturnType<LeaderRouter['findLeader']> => this.#router.findLeader(access === undefined);
       this.sockets.upgrade(request, socket, head, { database: databaseKey(database), access, target });
     } catch (error) {
       rejectUpgrade(socket, failureOf(error));
@@ -127,12 +127,12 @@ export class HttpService {
       await this.#route(exchange);
     } catch (error) {
       if (response.destroyed) return;
-      let failure: Failure;
+      let failure: HttpFailure;
       try {
         failure = failureOf(error);
       } catch {
         this.#node.logger.error({ error: messageOf(error), url: request.url }, 'an HTTP request failed');
-        failure = new Failure('INTERNAL', "internal error: see the node's log", 500);
+        failure = new HttpFailure('INTERNAL', "internal error: see the node's log", 500);
       }
       if (response.headersSent) response.destroy();
       else sendFailure(exchange, failure);
@@ -163,22 +163,22 @@ export class HttpService {
       case 'POST v3/cursor':
         return this.#serveHrana(exchange, first, 3, serveCursor);
       case 'POST query':
-        return this.#servePlain(exchange, first, 'query');
+        return this.#servePlainJson(exchange, first, 'query');
       case 'POST read':
-        return this.#servePlain(exchange, first, 'query', true);
+        return this.#servePlainJson(exchange, first, 'query', true);
       case 'POST rows':
         return withJsonBody(exchange, this.#memory, ({ fields, json, body }) => {
           const runLocally = (): Promise<void> => streamRows(exchange, engine, this.#node.clock, first, fields, json);
-          return this.#router.run(exchange, { body, runLocally, isRetryable: () => !allowsChanges(fields) });
+          return this.#router.run(exchange, { body, runLocally, isRetryable: () => !allowsWrites(fields) });
         });
       case 'POST past':
         return withJsonBody(exchange, this.#memory, ({ fields }) =>
           handleHistory(exchange, engine, this.#node.historyReader, first, fields),
         );
       case 'POST execute':
-        return this.#servePlain(exchange, first, 'execute');
+        return this.#servePlainJson(exchange, first, 'execute');
       case 'POST batch':
-        return this.#servePlain(exchange, first, 'batch');
+        return this.#servePlainJson(exchange, first, 'batch');
       case 'GET changes':
         return this.#serveChanges(exchange, first);
       case 'GET file':
@@ -193,7 +193,7 @@ export class HttpService {
           isRetryable: () => false,
         });
       default:
-        throw new Failure('NOT_FOUND', `no route for ${sent} ${url}: see docs/reference/http-api.md`, 404);
+        throw new HttpFailure('NOT_FOUND', `no route for ${sent} ${url}: see docs/reference/http-api.md`, 404);
     }
   }
 
@@ -210,13 +210,13 @@ export class HttpService {
         return this.#router
           .run(exchange, { ...NO_BODY, runLocally, limitMs: READY_TIMEOUT_MS })
           .catch((error: unknown) => {
-            throw error instanceof HttpUnsupported ? new Failure('NOT_READY', error.message, 503) : error;
+            throw error instanceof HttpUnsupported ? new HttpFailure('NOT_READY', error.message, 503) : error;
           });
       }
       case 'metrics':
         return this.#node.metrics(processMetrics()).then(text => send(text, 'text/plain; version=0.0.4'));
       case 'status':
-        return this.#status().then(status => send(status, 'application/json'));
+        return this.#fetchStatus().then(status => send(status, 'application/json'));
       default:
         return HRANA_VERSIONS.includes(name) ? send('') : undefined;
     }
@@ -226,14 +226,14 @@ export class HttpService {
   async #serveReady(exchange: HttpExchange): Promise<void> {
     const { engine, clock } = this.#node;
     const rejection = engine.writeRejection();
-    if (rejection !== undefined) throw new Failure('NOT_READY', rejection.message, 503);
+    if (rejection !== undefined) throw new HttpFailure('NOT_READY', rejection.message, 503);
     await new Promise<void>((resolve, reject) => {
-      const late = new Failure('NOT_READY', 'a majority of the voters is not responding', 503);
+      const late = new HttpFailure('NOT_READY', 'a majority of the voters is not responding', 503);
       const timer = clock.setTimer(READY_TIMEOUT_MS, () => reject(late));
       engine.whenSendable(error => {
         timer.cancel();
         if (error === undefined) resolve();
-        else reject(new Failure('NOT_READY', error.message, 503));
+        else reject(new HttpFailure('NOT_READY', error.message, 503));
       });
     });
     sendText(exchange, 200, 'ready\n');
@@ -272,7 +272,11 @@ export class HttpService {
       const holder = batonNodeId(baton);
       const address = holder === undefined ? undefined : this.#node.addressOf(holder);
       if (holder === id || isForwarded || address === undefined) {
-        const found = await this.#streams.take(baton, database, engine.permissions.state.isOn ? user : undefined);
+        const found = await this.#streams.redeemBaton(
+          baton,
+          database,
+          engine.permissions.state.isOn ? user : undefined,
+        );
         if (found instanceof HranaStream) {
           try {
             return await serveOn(found);
@@ -283,14 +287,14 @@ export class HttpService {
           }
         }
         // Serve a reused baton here, because the leader does not know that it was already used.
-        return found.wasUsed && runsSql(fields) ? serveOnNew(found) : atLeader(found);
+        return found.wasBatonUsed && runsSql(fields) ? serveOnNew(found) : atLeader(found);
       }
       try {
         if (await this.#router.forward(exchange, address, body)) return;
       } catch (error) {
         if (!(error instanceof LeaderLost) || !isReadOnlyRequest(fields)) throw error;
       }
-      return atLeader(remoteLoss(baton, `cannot reach ${address}, the node that holds the stream`, 502));
+      return atLeader(remoteStreamLoss(baton, `cannot reach ${address}, the node that holds the stream`, 502));
     });
   }
 
@@ -301,15 +305,15 @@ export class HttpService {
     database: string,
     serve: (holder: StreamHolder) => Promise<void>,
   ): Promise<void> {
-    let lease: StreamLease | undefined;
+    let lease: IssuedBaton | undefined;
     const onClose = (): void => stream.onDisconnect();
     response.once('close', onClose);
     try {
       await serve({
-        admit: () => this.#streams.admit(stream),
-        keep: (state, interrupt = () => {}) => {
+        checkStreamLimit: () => this.#streams.checkStreamLimit(stream),
+        issueBaton: (state, interrupt = () => {}) => {
           response.off('close', onClose);
-          lease = this.#streams.keep(stream, database, state, interrupt);
+          lease = this.#streams.issueBaton(stream, database, state, interrupt);
           return lease.baton;
         },
         slicer: new TimeSlicer(this.#node.clock),
@@ -356,10 +360,10 @@ export class HttpService {
   /** Disconnects the WebSockets and change feeds of clients whose token was revoked. */
   closeRevoked(access: HttpAuthenticator): void {
     this.sockets.closeRevoked(access);
-    for (const { user, response } of this.#feedClients) if (!access.isAccepted(user)) response.destroy();
+    for (const { user, response } of this.#feedClients) if (!access.isStillValid(user)) response.destroy();
   }
 
-  #servePlain(exchange: HttpExchange, database: string, endpoint: SqlRoute, isReader = false): Promise<void> {
+  #servePlainJson(exchange: HttpExchange, database: string, endpoint: SqlRoute, isReader = false): Promise<void> {
     const { engine, clock } = this.#node;
     const { response, user } = exchange;
     return withJsonBody(exchange, this.#memory, async ({ fields, json, body }) => {
@@ -378,7 +382,7 @@ export class HttpService {
           sendJson(exchange, output.writer);
         } finally {
           response.off('close', onClose);
-          session.terminate(noDatabase());
+          session.terminate(noDatabaseError());
         }
       };
       if (await this.#tryLocalRead(exchange, fields, () => run(true))) return;
@@ -407,10 +411,10 @@ function checkDatabase(name: string): void {
   if (name === '' || /^v\d(?:-protobuf)?$/.test(name)) {
     const example = 'http://127.0.0.1:8081/app/';
     const message = `the URL has no database name: start the path with the name and a trailing slash, as in ${example}`;
-    throw new Failure('NO_DATABASE', message, 404);
+    throw new HttpFailure('NO_DATABASE', message, 404);
   }
   const error = nameError(encodeUtf8(name));
-  if (error !== undefined) throw new Failure('NO_DATABASE', error, 404);
+  if (error !== undefined) throw new HttpFailure('NO_DATABASE', error, 404);
 }
 
 export interface ProcessMetrics {

@@ -1,32 +1,32 @@
 /** Reads fields of a client's JSON. Each function throws Failure if the field has the wrong type. */
 
-import { Failure, invalidRequest } from './failure.ts';
+import { HttpFailure, invalidRequest } from './failure.ts';
 
 /** The maximum array length. Even an empty item costs memory, because it adds an error to the response. */
 const MAX_ITEMS = 1_000_000;
 
 export type JsonFields = Readonly<Record<string, unknown>>;
 
-function invalidField(name: string, wanted: string): Failure {
+function invalidFieldError(name: string, wanted: string): HttpFailure {
   return invalidRequest(`"${name}" in the request must be ${wanted}`);
 }
 
 export function requireObject(value: unknown, name: string): JsonFields {
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) throw invalidField(name, 'an object');
+  if (typeof value !== 'object' || value === null || Array.isArray(value)) throw invalidFieldError(name, 'an object');
   return value as JsonFields;
 }
 
 /** Returns a list. A field that is missing or null counts as an empty list. */
 export function listField(fields: JsonFields, name: string): readonly unknown[] {
   const value = fields[name] ?? [];
-  if (!Array.isArray(value)) throw invalidField(name, 'an array');
-  if (value.length > MAX_ITEMS) throw new Failure('LIMIT', `"${name}" has more than ${MAX_ITEMS} items`, 413);
+  if (!Array.isArray(value)) throw invalidFieldError(name, 'an array');
+  if (value.length > MAX_ITEMS) throw new HttpFailure('LIMIT', `"${name}" has more than ${MAX_ITEMS} items`, 413);
   return value;
 }
 
 export function stringField(fields: JsonFields, name: string): string {
   const value = fields[name];
-  if (typeof value !== 'string') throw invalidField(name, 'a string');
+  if (typeof value !== 'string') throw invalidFieldError(name, 'a string');
   return requireWellFormed(value);
 }
 
@@ -38,14 +38,14 @@ export function requireWellFormed(value: string): string {
 }
 
 /** Returns a boolean field that defaults to true. */
-export function flagOrTrue(fields: JsonFields, name: string): boolean {
+export function booleanFieldOrTrue(fields: JsonFields, name: string): boolean {
   const value = fields[name] ?? true;
-  if (typeof value !== 'boolean') throw invalidField(name, 'true or false');
+  if (typeof value !== 'boolean') throw invalidFieldError(name, 'true or false');
   return value;
 }
 
 export function integerField(fields: JsonFields, name: string): number {
   const value = fields[name];
-  if (!Number.isSafeInteger(value)) throw invalidField(name, 'an integer');
+  if (!Number.isSafeInteger(value)) throw invalidFieldError(name, 'an integer');
   return value as number;
 }

@@ -1,7 +1,7 @@
 /** Runs SQL of an HTTP client on the engine, and writes the result as JSON. */
 
 import type { Clock } from '../../base/host/types.ts';
-import { encodeUtf8, type Writer } from '../../base/lib/bytes.ts';
+import { encodeUtf8, type ByteWriter } from '../../base/lib/bytes.ts';
 import {
   executionRequest,
   type ResponseSink,
@@ -15,7 +15,7 @@ import {
 
 /** Receives the JSON of results. */
 export interface JsonOutput {
-  readonly writer: Writer;
+  readonly writer: ByteWriter;
   /** Called after each chunk of a result. Resolves when more may be written, or rejects if the result cannot be sent. */
   flush(): Promise<void> | void;
 }
@@ -73,7 +73,7 @@ export function runSql(
         );
       },
     };
-    const text = session.text(encodeUtf8(request.sql));
+    const text = session.sqlSourceOf(encodeUtf8(request.sql));
     session.execute(executionRequest(text, mode, undefined, { form }), answer);
   });
 }

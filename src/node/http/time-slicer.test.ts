@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { UnreadResponses, type Engine, type Session } from '../../core/engine/index.ts';
-import { nodeHost, silentLogger } from '../../base/host/index.ts';
+import { nodejsHost, silentLogger } from '../../base/host/index.ts';
 import type { Clock } from '../../base/host/types.ts';
-import { Writer } from '../../base/lib/bytes.ts';
-import { HttpMemory } from './body.ts';
+import { ByteWriter } from '../../base/lib/bytes.ts';
+import { HttpMemoryBudget } from './body.ts';
 import type { HttpExchange } from './exchange.ts';
 import { servePipeline } from './hrana/pipeline.ts';
 import { HranaStream } from './hrana/requests.ts';
@@ -23,20 +23,26 @@ test('yields to the event loop between statements or requests after 10 ms', asyn
       callback();
     },
   } as Clock;
-  const unread = new UnreadResponses(1e6, nodeHost().clock, silentLogger);
+  const unread = new UnreadResponses(1e6, nodejsHost().clock, silentLogger);
   const stream = new HranaStream({
-    ...{ engine: {} as Engine, clock, memory: new HttpMemory(clock) },
+    ...{ engine: {} as Engine, clock, memory: new HttpMemoryBudget(clock) },
     ...{ database: 'app', user: 'everybody', version: 3 },
   });
 
   // None of these steps runs, because a condition without alternatives never holds.
   const steps = Array.from({ length: COUNT }, () => ({ stmt: {}, condition: { type: 'or', conds: [] } }));
-  await stream.serve({ type: 'batch', batch: { steps } }, { writer: new Writer(), flush: () => {} });
+  await stream.serve({ type: 'batch', batch: { steps } }, { writer: new ByteWriter(), flush: () => {} });
   assert.equal(turns, COUNT);
 
   const response = { once: () => {}, writeHead: () => response, end: () => {} };
   const exchange = { response, readToken: () => undefined } as unknown as HttpExchange;
-  const keeper = { slicer: new TimeSlicer(clock), unread, admit: () => {}, keep: () => '', baseUrl: undefined };
+  const keeper = {
+    slicer: new TimeSlicer(clock),
+    unread,
+    checkStreamLimit: () => {},
+    issueBaton: () => '',
+    baseUrl: undefined,
+  };
   await servePipeline(exchange, stream, { requests: Array(COUNT).fill({ type: 'get_autocommit' }) }, keeper);
   assert.equal(turns, 2 * COUNT);
 
@@ -44,6 +50,6 @@ test('yields to the event loop between statements or requests after 10 ms', asyn
   const execute: Session['execute'] = (_request, answer) => answer.result(0n, 0);
   const session = { counters, inTransaction: true, text: () => ({}), execute } as unknown as Session;
   const statements = Array(COUNT).fill('SELECT 1');
-  await new JsonSqlRunner(session, clock, '').batch({ statements }, { writer: new Writer(), flush: () => {} });
+  await new JsonSqlRunner(session, clock, '').batch({ statements }, { writer: new ByteWriter(), flush: () => {} });
   assert.equal(turns, 3 * COUNT);
 });

@@ -4,7 +4,7 @@ import type { Timer } from '../../base/host/types.ts';
 import { BUCKET_BOUNDS_MS, type Histogram } from '../../base/lib/histogram.ts';
 import type { NodeParts } from '../directory/open-directory.ts';
 import type { DurationRecorder } from './observations.ts';
-import type { StorageMeter } from './storage.ts';
+import type { StorageMonitor } from './storage.ts';
 
 const INTERVAL_MS = 10_000;
 const MAX_ROWS = 360;
@@ -32,7 +32,7 @@ const COLUMNS = [
 export class MetricHistory {
   readonly #parts: NodeParts;
   readonly #durations: DurationRecorder;
-  readonly #storage: StorageMeter;
+  readonly #storage: StorageMonitor;
   /** A ring buffer of rows. The next row is written at position `#count % MAX_ROWS`. */
   readonly #values = new Float64Array(MAX_ROWS * COLUMNS.length);
   #count = 0;
@@ -40,11 +40,11 @@ export class MetricHistory {
   #previousReads = { cacheHits: 0, cacheMisses: 0 };
   #timer: Timer | undefined = undefined;
 
-  constructor(parts: NodeParts, durations: DurationRecorder, storage: StorageMeter) {
+  constructor(parts: NodeParts, durations: DurationRecorder, storage: StorageMonitor) {
     this.#storage = storage;
     this.#parts = parts;
     this.#durations = durations;
-    this.#takeDeltas();
+    this.#takeBucketDeltas();
     this.#scheduleSample();
   }
 
@@ -56,7 +56,7 @@ export class MetricHistory {
     const { clock, memory } = this.#parts.host;
     this.#timer = clock.setTimer(INTERVAL_MS, () => {
       const { diskBytes, diskFreeBytes, pageFileBytes, cacheHits, cacheMisses } = this.#storage.read();
-      const [statements, changes, logWrites] = this.#takeDeltas();
+      const [statements, changes, logWrites] = this.#takeBucketDeltas();
       const reads = statements!.map((count, bucket) => count - changes![bucket]!);
       const row: readonly number[] = [
         Math.floor(clock.wallMs()),
@@ -74,7 +74,7 @@ export class MetricHistory {
   }
 
   /** Returns how much each bucket of each histogram has grown since the last call. */
-  #takeDeltas(): readonly (readonly number[])[] {
+  #takeBucketDeltas(): readonly (readonly number[])[] {
     const { statements, changes, logWrites } = this.#durations;
     const now = [statements, changes, logWrites].map(({ counts }: Histogram) => [...counts]);
     const grown = now.map((counts, i) =>

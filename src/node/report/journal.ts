@@ -10,7 +10,7 @@ const MAX_FIELDS_LENGTH = 1500;
 
 type Level = 'info' | 'warn' | 'error' | 'fatal';
 
-interface Event {
+interface JournalEvent {
   /** The time in milliseconds since 1970, raised if needed to exceed the previous event's. It doubles as the event's id. */
   readonly at: number;
   readonly level: Level;
@@ -22,7 +22,7 @@ interface Event {
 export class EventJournal implements Logger {
   readonly #logger: Logger;
   readonly #clock: Clock;
-  readonly #events: Event[] = [];
+  readonly #events: JournalEvent[] = [];
 
   /** Passes all messages on to `logger`. */
   constructor(logger: Logger, clock: Clock) {

@@ -1,6 +1,6 @@
 /** Collects the state of a node, and what it knows of its cluster, for its status and its metrics. */
 
-import { bytesText } from '../../base/lib/bytes-text.ts';
+import { formatBytes } from '../../base/lib/bytes-text.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import type { ClusterStatus, Joiner, MemberReport, NodeMetrics, NodeReport } from '../../client/cluster/index.ts';
 import { ARCHIVE_FORMAT, type Archiver } from '../../recovery/archive/index.ts';
@@ -10,15 +10,15 @@ import type { FollowerMonitor, ReplicaEvent, Replica } from '../../core/replica/
 import type { Leases } from '../../core/server/index.ts';
 import type { NodeParts } from '../directory/open-directory.ts';
 import { rolesOf } from '../options.ts';
-import { initialWitness } from '../witness.ts';
-import type { StorageMeter } from './storage.ts';
+import { configuredWitness } from '../witness.ts';
+import type { StorageMonitor } from './storage.ts';
 
 interface ReportedNode extends NodeParts {
   readonly followers: FollowerMonitor;
   readonly replica: Replica;
   readonly joiner: Joiner | undefined;
   readonly archiver: Archiver | undefined;
-  readonly storage: StorageMeter;
+  readonly storage: StorageMonitor;
   readonly leases: Leases;
   readonly connectionCount: () => number;
 }
@@ -122,7 +122,7 @@ function findingsOf(node: ReportedNode): Finding[] {
   return [
     ...node.replica.storageFindings,
     ...(node.archiver?.findings ?? []),
-    ...witnessFindings(node.replica.witness, initialWitness(node.options)),
+    ...witnessFindings(node.replica.witness, configuredWitness(node.options)),
     ...freezeFindings(node),
     ...(heldSpace === undefined ? [] : [heldSpaceFinding(heldSpace)]),
   ];
@@ -162,7 +162,7 @@ function freezeFindings({ raft, engine }: NodeParts): Finding[] {
 
 function heldSpaceFinding({ bytes, reads, oldestMs }: NonNullable<NodeParts['engine']['heldSpace']>): Finding {
   const message =
-    `long reads keep up to ${bytesText(bytes)} of old pages on disk (reads: ${reads}, oldest: ${Math.round(oldestMs / 1000)} s): ` +
+    `long reads keep up to ${formatBytes(bytes)} of old pages on disk (reads: ${reads}, oldest: ${Math.round(oldestMs / 1000)} s): ` +
     'end idle transactions and unfinished queries, or the node cancels the oldest when the disk is nearly full';
   return { kind: 'space-held', severity: 'warning', message };
 }

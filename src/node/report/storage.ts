@@ -8,7 +8,7 @@ import type { NodeParts } from '../directory/open-directory.ts';
 const INTERVAL_MS = 10_000;
 const SLOT_BYTES = 4096;
 
-export class StorageMeter {
+export class StorageMonitor {
   readonly #parts: NodeParts;
   #cacheHits = 0;
   #cacheMisses = 0;
@@ -27,7 +27,7 @@ export class StorageMeter {
     const { files, clock } = this.#parts.host;
     const { directory } = this.#parts.options;
     if (files.usedBytes === undefined || files.freeBytes === undefined) return;
-    this.#countReads();
+    this.#collectCacheStats();
     try {
       const pageFileBytes = this.#pageFileBytes;
       this.#diskUsage = {
@@ -47,7 +47,7 @@ export class StorageMeter {
   }
 
   read(): StorageMetrics {
-    this.#countReads();
+    this.#collectCacheStats();
     const pageFileBytes = this.#pageFileBytes;
     const otherBytes = Math.max(0, this.#diskUsage.diskBytes - this.#measuredPageFileBytes);
     return {
@@ -66,7 +66,7 @@ export class StorageMeter {
     return slots === 1 ? 0 : slots * SLOT_BYTES;
   }
 
-  #countReads(): void {
+  #collectCacheStats(): void {
     const { hits = 0, misses = 0 } = this.#parts.engine.pool.file?.takeCacheStats() ?? {};
     this.#cacheHits += hits >>> 0;
     this.#cacheMisses += misses >>> 0;

@@ -3,7 +3,7 @@
 import type { ClientHost } from '../../client/internal.ts';
 import {
   repeatEvery,
-  nodeHost,
+  nodejsHost,
   realClock,
   type Connection,
   type ConnectionHandlers,
@@ -15,16 +15,16 @@ import { TestMachine } from './machine.ts';
 /** How often to check whether any client still has a request pending. */
 const POLL_MS = 20;
 
-export interface Port {
+export interface TestPort {
   readonly address: string;
   /** Closes the port and all connections that it accepted. */
   close(): Promise<void>;
 }
 
 /** Listens on a free loopback port, without keeping the process alive. */
-export async function openPort(accept: (connection: Connection) => ConnectionHandlers): Promise<Port> {
+export async function openPort(accept: (connection: Connection) => ConnectionHandlers): Promise<TestPort> {
   const connections = new ConnectionSet();
-  const listener = await nodeHost().net.listen('127.0.0.1:0', connection =>
+  const listener = await nodejsHost().net.listen('127.0.0.1:0', connection =>
     connections.track(connection, accept(connection)),
   );
   listener.unref?.();
@@ -63,7 +63,7 @@ export function clientHost(find: (address: string) => TestMachine | undefined): 
         },
       });
   };
-  const { clock, random, net } = nodeHost();
+  const { clock, random, net } = nodejsHost();
   return {
     clock,
     random,

@@ -4,7 +4,7 @@ import { Client } from '../../client/index.ts';
 import { LeaderAccess } from '../../client/internal.ts';
 import { checkRuntime, repeatEvery, nextTurn, realClock, sleep } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { clientHost, openPort, type Port } from './clients.ts';
+import { clientHost, openPort, type TestPort } from './clients.ts';
 import { checkClientOptions, type TestClientOptions } from './database.ts';
 import { splitArguments, CLOSE_TIMEOUT_MS, closeAfterTest, type TestContext } from './lifetime.ts';
 import { TestMachine } from './machine.ts';
@@ -65,7 +65,7 @@ class InProcessCluster implements TestCluster {
   readonly close: () => Promise<void>;
   readonly #machines = new Map<string, TestMachine>();
   /** The nodes' ports. A port stays open while its node is down, so that no other process takes the address. */
-  readonly #ports: Port[] = [];
+  readonly #ports: TestPort[] = [];
   readonly #clients: Client[] = [];
   readonly #findMachine = (address: string): TestMachine | undefined => this.#machines.get(address);
   readonly #host = clientHost(this.#findMachine);
@@ -78,13 +78,13 @@ class InProcessCluster implements TestCluster {
 
   async start(size: number): Promise<void> {
     for (let id = 1n; id <= size; id++) {
-      const port: Port = await openPort(connection => machine.accept(connection));
+      const port: TestPort = await openPort(connection => machine.accept(connection));
       const { address } = port;
       const machine: TestMachine = new TestMachine(address, this.#findMachine);
       this.#ports.push(port);
       this.#machines.set(address, machine);
       await machine.start(id === 1n ? {} : { id, new: true });
-      if (id > 1n) await this.#access().cluster.add({ id, address, role: 'voter' });
+      if (id > 1n) await this.#leaderAccess().cluster.add({ id, address, role: 'voter' });
       this.servers.push(address);
     }
   }
@@ -99,7 +99,7 @@ class InProcessCluster implements TestCluster {
 
   async leader(): Promise<string> {
     this.#checkOpen();
-    return (await this.#access().cluster.leader()).address;
+    return (await this.#leaderAccess().cluster.leader()).address;
   }
 
   async killLeader(): Promise<string> {
@@ -120,7 +120,7 @@ class InProcessCluster implements TestCluster {
     return this.close();
   }
 
-  #access(): LeaderAccess {
+  #leaderAccess(): LeaderAccess {
     return new LeaderAccess(this.#host, this.servers);
   }
 

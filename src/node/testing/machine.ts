@@ -3,7 +3,7 @@
 import { AnonymousFiles } from '../../base/host/anonymous-files.ts';
 import { PairedConnection } from '../../base/host/connection-pair.ts';
 import {
-  nodeHost,
+  nodejsHost,
   stderrLogger,
   temporaryDirectory,
   type Connection,
@@ -20,7 +20,7 @@ import type { NodeOptions } from '../options.ts';
 type Accept = (connection: Connection) => ConnectionHandlers;
 /** This latency gives an election timeout of 1.5 s, so that a failover fits within the default timeouts of test runners. */
 const LATENCY_MS = 100;
-const never = (): Promise<never> => new Promise(() => {});
+const hangForever = (): Promise<never> => new Promise(() => {});
 
 /** One run of a node, from its start until it is killed. */
 class NodeRun {
@@ -98,7 +98,7 @@ export class TestMachine {
 
   /** Returns a host whose timers and I/O stop when the node is killed, so the node never runs again and is garbage-collected. */
   #hostOf(run: NodeRun): Host {
-    const host = nodeHost();
+    const host = nodejsHost();
     const { clock, threads, temporaryFile } = host;
     const unlessKilled = (callback: () => void) => (): void => void (run.isKilled || callback());
     return {
@@ -108,7 +108,7 @@ export class TestMachine {
         setTimer: (delayMs, callback) => clock.setTimer(delayMs, unlessKilled(callback)),
         defer: callback => clock.defer(unlessKilled(callback)),
       },
-      files: untilKilled(this.#files, run),
+      files: hangingAfterKill(this.#files, run),
       temporaryFile: temporaryFile && (() => temporaryFile(temporaryDirectory())),
       net: this.#netOf(run),
       accepts: async address => this.#findMachine(address)?.isRunning === true,
@@ -139,7 +139,7 @@ export class TestMachine {
         return { address, close: async () => void (run.accept = undefined) };
       },
       connect: async address => {
-        if (run.isKilled) return never();
+        if (run.isKilled) return hangForever();
         const ours = TestMachine.dial(this.#findMachine(address), address);
         return handlers => {
           if (run.isKilled) ours.destroy();
@@ -152,15 +152,15 @@ export class TestMachine {
 }
 
 /** Returns a view of the directory, or of a file that it opens, whose asynchronous methods hang after the kill. */
-function untilKilled<T extends object>(files: T, run: NodeRun): T {
+function hangingAfterKill<T extends object>(files: T, run: NodeRun): T {
   return new Proxy(files, {
     get(target, name) {
       const member: unknown = Reflect.get(target, name);
       if (typeof member !== 'function') return member;
       return (...values: unknown[]): unknown => {
-        if (run.isKilled && name !== 'join' && name !== 'blocking') return never();
+        if (run.isKilled && name !== 'join' && name !== 'blocking') return hangForever();
         const result: unknown = Reflect.apply(member, target, values);
-        return name === 'open' ? (result as Promise<object>).then(file => untilKilled(file, run)) : result;
+        return name === 'open' ? (result as Promise<object>).then(file => hangingAfterKill(file, run)) : result;
       };
     },
   });

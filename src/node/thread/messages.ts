@@ -23,10 +23,10 @@ export interface NodeThreadData {
 
 /** Numbers in shared memory, so that neither thread has to wait for the other. */
 export interface SharedMetrics {
-  /** The values of `METRICS`, in that order. The node updates them regularly. */
+  /** The values of `METRIC_ORDER`, in that order. The node updates them regularly. */
   readonly metrics: Float64Array;
   /** The number of log lines that the application has processed. */
-  readonly linesProcessed: Int32Array;
+  readonly logLinesProcessed: Int32Array;
 }
 
 /** The methods of the node's thread. */
@@ -87,4 +87,4 @@ const METRIC_NAMES: Readonly<Record<keyof NodeMetrics, true>> = {
   diskBytes: true,
   diskFreeBytes: true,
 };
-export const METRICS = Object.keys(METRIC_NAMES) as readonly (keyof NodeMetrics)[];
+export const METRIC_ORDER = Object.keys(METRIC_NAMES) as readonly (keyof NodeMetrics)[];

@@ -1,7 +1,7 @@
 /** The entry point of a node's worker thread. It exchanges the messages in `messages.ts` with `remote-node.ts`. */
 
 import {
-  BorrowedStream,
+  StreamProxy,
   Rpc,
   type ByteStream,
   type Clock,
@@ -15,12 +15,18 @@ import {
 import { packError, unpackError } from '../../base/lib/packed-error.ts';
 import { LocalNode } from '../local-node.ts';
 import type { NodeState, NodeIdAndAddresses } from '../running-node.ts';
-import { METRICS, type LogLine, type NodeThreadData, type NodeMethods, type ApplicationMethods } from './messages.ts';
+import {
+  METRIC_ORDER,
+  type LogLine,
+  type NodeThreadData,
+  type NodeMethods,
+  type ApplicationMethods,
+} from './messages.ts';
 
 /** The interval at which the application gets new metrics. */
 const REFRESH_MS = 250;
 /** The maximum backlog of log lines for the application. Further lines are dropped. */
-const MAX_PENDING_LINES = 10_000;
+const MAX_PENDING_LOG_LINES = 10_000;
 
 interface PendingDial {
   readonly address: string;
@@ -36,8 +42,8 @@ export function main(port: ThreadPort, { clock }: ThreadHost): (message: unknown
 class HostedNode {
   readonly #port: ThreadPort;
   readonly #clock: Clock;
-  readonly #streams = new Map<number, BorrowedStream>();
-  readonly #application: Rpc<ApplicationMethods>;
+  readonly #streams = new Map<number, StreamProxy>();
+  readonly #applicationRpc: Rpc<ApplicationMethods>;
   readonly #dials = new Map<number, PendingDial>();
   /** The id of the last dialed stream. These ids are negative, so they cannot collide with those of accepted streams. */
   #lastStreamId = 0;
@@ -48,14 +54,14 @@ class HostedNode {
   constructor(port: ThreadPort, clock: Clock) {
     this.#port = port;
     this.#clock = clock;
-    this.#application = new Rpc(port);
-    this.#application.serve(this.#methods);
+    this.#applicationRpc = new Rpc(port);
+    this.#applicationRpc.serve(this.#methods);
   }
 
   readonly receive = (received: unknown): void => {
     const message = received as RpcMessage | StreamMessage;
     if ('stream' in message) this.#streams.get(message.stream)?.received(message);
-    else this.#application.receive(message);
+    else this.#applicationRpc.receive(message);
   };
 
   readonly #methods: NodeMethods = {
@@ -70,7 +76,7 @@ class HostedNode {
     accepted: (stream, peer, from) => this.#node!.accept(this.#borrowStream(stream, peer), new Uint8Array(), from),
     setHasReaders: hasReaders => {
       this.#removeReader?.();
-      this.#removeReader = hasReaders ? this.#node!.addReader() : undefined;
+      this.#removeReader = hasReaders ? this.#node!.addLocalReader() : undefined;
     },
     dialed: (stream, error) => {
       const { address, resolve, reject } = this.#dials.get(stream)!;
@@ -84,21 +90,21 @@ class HostedNode {
     const node = await LocalNode.start({
       dedicatedThread: true,
       ...options,
-      ...(has.logger ? { logger: this.#logger(shared.linesProcessed) } : {}),
+      ...(has.logger ? { logger: this.#logger(shared.logLinesProcessed) } : {}),
       ...Object.fromEntries(
         has.keys.map(store => [
           store,
-          { ...(options[store] as object), keys: () => this.#application.call('keys', store) },
+          { ...(options[store] as object), keys: () => this.#applicationRpc.call('keys', store) },
         ]),
       ),
       ...(has.dial ? { dial: this.#dial } : {}),
       onFailure: error => {
-        this.#application.send('failed', packError(error));
+        this.#applicationRpc.send('failed', packError(error));
         void this.#close();
       },
     });
     this.#node = node;
-    this.#refresh(node, shared.metrics);
+    this.#publishMetrics(node, shared.metrics);
     void this.#sendEvents(node);
     return node.self;
   }
@@ -107,25 +113,25 @@ class HostedNode {
     try {
       await this.#node?.close();
       this.#sendState();
-      this.#application.send('stopped', undefined);
+      this.#applicationRpc.send('stopped', undefined);
     } catch (error) {
-      this.#application.send('stopped', packError(error));
+      this.#applicationRpc.send('stopped', packError(error));
     }
   }
 
   async #sendEvents(node: LocalNode): Promise<void> {
     for await (const event of node.events()) {
       this.#sendState();
-      this.#application.send('emit', event);
+      this.#applicationRpc.send('emit', event);
     }
   }
 
   /** Sends metrics and state, and repeats this every `REFRESH_MS`, because some changes cause no event. */
-  #refresh(node: LocalNode, sharedValues: Float64Array): void {
+  #publishMetrics(node: LocalNode, sharedValues: Float64Array): void {
     const metrics = node.metrics();
-    for (const [position, name] of METRICS.entries()) sharedValues[position] = metrics[name];
+    for (const [position, name] of METRIC_ORDER.entries()) sharedValues[position] = metrics[name];
     this.#sendState();
-    this.#clock.setTimer(REFRESH_MS, () => this.#refresh(node, sharedValues));
+    this.#clock.setTimer(REFRESH_MS, () => this.#publishMetrics(node, sharedValues));
   }
 
   #sendState(): void {
@@ -134,7 +140,7 @@ class HostedNode {
     const names = Object.keys(state) as (keyof NodeState)[];
     if (known !== undefined && names.every(name => known[name] === state[name])) return;
     this.#state = state;
-    this.#application.send('setState', state);
+    this.#applicationRpc.send('setState', state);
   }
 
   #logger(linesProcessed: Int32Array): Logger {
@@ -143,7 +149,7 @@ class HostedNode {
     const send = (level: LogLine['level'], fields: object, message: string): void => {
       const { error, ...others } = fields as { readonly error?: unknown };
       const isError = error instanceof Error;
-      this.#application.send('log', {
+      this.#applicationRpc.send('log', {
         level,
         message,
         fields: isError ? others : fields,
@@ -154,7 +160,7 @@ class HostedNode {
     const at =
       (level: LogLine['level']) =>
       (fields: object, message: string): void => {
-        if (((sent - Atomics.load(linesProcessed, 0)) | 0) >= MAX_PENDING_LINES) {
+        if (((sent - Atomics.load(linesProcessed, 0)) | 0) >= MAX_PENDING_LOG_LINES) {
           lost++;
           return;
         }
@@ -172,13 +178,13 @@ class HostedNode {
 
   readonly #dial: Dial = (address, signal) => {
     const stream = --this.#lastStreamId;
-    signal.addEventListener('abort', () => this.#application.send('abortDial', stream), { once: true });
-    this.#application.send('dial', stream, address);
+    signal.addEventListener('abort', () => this.#applicationRpc.send('abortDial', stream), { once: true });
+    this.#applicationRpc.send('dial', stream, address);
     return new Promise((resolve, reject) => this.#dials.set(stream, { address, resolve, reject }));
   };
 
-  #borrowStream(id: number, peer: string): BorrowedStream {
-    const stream = new BorrowedStream(id, peer, this.#port, () => this.#streams.delete(id));
+  #borrowStream(id: number, peer: string): StreamProxy {
+    const stream = new StreamProxy(id, peer, this.#port, () => this.#streams.delete(id));
     this.#streams.set(id, stream);
     return stream;
   }

@@ -7,9 +7,9 @@
 import {
   ChannelNet,
   removeExitedThreadLock,
-  LentStream,
-  nodeHost,
-  NodeThreads,
+  StreamForwarder,
+  nodejsHost,
+  NodejsThreads,
   prepareStream,
   streamPair,
   withoutKeySource,
@@ -34,7 +34,7 @@ import type { NodeOptions } from '../options.ts';
 import { EventStream } from '../report/event-stream.ts';
 import type { NodeIdAndAddresses, NodeState, RunningNode } from '../running-node.ts';
 import {
-  METRICS,
+  METRIC_ORDER,
   STORE_OPTION_NAMES,
   type SharedMetrics,
   type StoreOptionName,
@@ -54,12 +54,12 @@ export class RemoteNode implements RunningNode {
   readonly #rpc: Rpc<NodeMethods>;
   readonly #s3KeySources = new Map<StoreOptionName, S3KeySource>();
   readonly #shared: SharedMetrics = {
-    metrics: new Float64Array(new SharedArrayBuffer(METRICS.length * 8)),
-    linesProcessed: new Int32Array(new SharedArrayBuffer(4)),
+    metrics: new Float64Array(new SharedArrayBuffer(METRIC_ORDER.length * 8)),
+    logLinesProcessed: new Int32Array(new SharedArrayBuffer(4)),
   };
   readonly #events = new EventStream<ReplicaEvent>();
-  readonly #streams = new Map<number, LentStream>();
-  readonly #net = new ChannelNet(address => this.#dialNode(address), nodeHost().clock);
+  readonly #streams = new Map<number, StreamForwarder>();
+  readonly #net = new ChannelNet(address => this.#dialNode(address), nodejsHost().clock);
   /** The abort controllers of the pending `dial` calls, keyed by stream id. */
   readonly #dials = new Map<number, AbortController>();
   #localReaderCount = 0;
@@ -85,7 +85,7 @@ export class RemoteNode implements RunningNode {
     });
     // Avoid an unhandled rejection if the application never calls `close`.
     this.#ended.catch(() => {});
-    this.#thread = new NodeThreads().start(
+    this.#thread = new NodejsThreads().start(
       { module: new URL('./node-thread.js', import.meta.url).href, keepsProcess: true },
       {
         received: message => this.#receive(message as RpcMessage | StreamMessage),
@@ -122,7 +122,7 @@ export class RemoteNode implements RunningNode {
   }
 
   metrics(): NodeMetrics {
-    return Object.fromEntries(METRICS.map((name, i) => [name, this.#shared.metrics[i]])) as unknown as NodeMetrics;
+    return Object.fromEntries(METRIC_ORDER.map((name, i) => [name, this.#shared.metrics[i]])) as unknown as NodeMetrics;
   }
 
   async handover(): Promise<boolean> {
@@ -171,7 +171,7 @@ export class RemoteNode implements RunningNode {
     return this.#liveRpc.call('reach', index, timeoutMs);
   }
 
-  addReader(): () => void {
+  addLocalReader(): () => void {
     const count = (change: number): void => {
       this.#localReaderCount += change;
       if (!this.#hasEnded) this.#rpc.send('setHasReaders', this.#localReaderCount > 0);
@@ -181,7 +181,7 @@ export class RemoteNode implements RunningNode {
   }
 
   /** Only the synchronous driver pins versions, and it runs the node directly, without this proxy. */
-  hold(): undefined {}
+  pinVersion(): undefined {}
 
   close(): Promise<void> {
     this.#rpc.send('close');
@@ -203,7 +203,7 @@ export class RemoteNode implements RunningNode {
     setState: state => void (this.state = state),
     emit: event => this.#events.emit(event),
     log: ({ level, fields, error, message }) => {
-      Atomics.add(this.#shared.linesProcessed, 0, 1);
+      Atomics.add(this.#shared.logLinesProcessed, 0, 1);
       this.#options.logger?.[level](error === undefined ? fields : { ...fields, error: unpackError(error) }, message);
     },
     failed: error => this.#options.onFailure?.(unpackError(error)),
@@ -235,8 +235,8 @@ export class RemoteNode implements RunningNode {
     }
   }
 
-  #lendStream(id: number, stream: ByteStream): LentStream {
-    const lent = new LentStream(id, stream, this.#thread, () => this.#streams.delete(id));
+  #lendStream(id: number, stream: ByteStream): StreamForwarder {
+    const lent = new StreamForwarder(id, stream, this.#thread, () => this.#streams.delete(id));
     this.#streams.set(id, lent);
     return lent;
   }

@@ -28,8 +28,8 @@ export class LeaseArbiter {
   /** The latest report from each supervisor, by node address. */
   readonly #lastReports = new Map<string, ReceivedReport>();
   /** The epoch whose holder has failed the connection check. */
-  #deadEpoch = 0;
-  #movingTo: string | undefined = undefined;
+  #unreachableEpoch = 0;
+  #moveTarget: string | undefined = undefined;
 
   constructor(name: string, timeouts: LeaseTimeouts, nowMs: number) {
     this.#name = name;
@@ -53,7 +53,7 @@ export class LeaseArbiter {
 
   /** Returns when the holder last reported, if it has been silent for so long that its process may be dead. */
   suspectSinceMs({ epoch, address, supervisor }: LeaseAssignment, nowMs: number): number | undefined {
-    if (supervisor === '' || epoch === this.#deadEpoch) return undefined;
+    if (supervisor === '' || epoch === this.#unreachableEpoch) return undefined;
     const atMs = this.#lastReports.get(address)?.atMs ?? -Infinity;
     return nowMs - atMs > this.#timeouts.suspectMs ? atMs : undefined;
   }
@@ -62,7 +62,7 @@ export class LeaseArbiter {
   recordUnreachable({ epoch, address }: LeaseAssignment, sinceMs: number): void {
     if ((this.#lastReports.get(address)?.atMs ?? -Infinity) > sinceMs) return;
     this.#lastReports.delete(address);
-    this.#deadEpoch = epoch;
+    this.#unreachableEpoch = epoch;
   }
 
   /** Asks the holder to release the lease to another machine. Returns why that is impossible, or undefined. */
@@ -78,7 +78,7 @@ export class LeaseArbiter {
     if (!isHolder && target.state !== 'standby') {
       return `${address} cannot start "${this.#name}" now, because its state is ${target.state}: try again later`;
     }
-    this.#movingTo = isHolder ? undefined : address;
+    this.#moveTarget = isHolder ? undefined : address;
     return undefined;
   }
 
@@ -94,13 +94,13 @@ export class LeaseArbiter {
     this.#forgetSilentSupervisors(nowMs);
     const state = this.#stateOf(current, isFollowing, nowMs);
     if (state === 'held') {
-      if (this.#movingTo === current.address) this.#movingTo = undefined;
+      if (this.#moveTarget === current.address) this.#moveTarget = undefined;
       return undefined;
     }
     const last = this.#lastReports.get(current.address)?.renewal;
     const stays = state === 'released' && last?.stays === true;
     // If the holder was lost, prefer the leader's machine, which avoids a leadership transfer.
-    const preferred = [this.#movingTo, stays ? current.address : undefined, state === 'lost' ? leader : undefined];
+    const preferred = [this.#moveTarget, stays ? current.address : undefined, state === 'lost' ? leader : undefined];
     const chosen = mayGrant ? this.#chooseHolder(preferred, current.address) : undefined;
     if (chosen === undefined && state === 'vacant') return undefined;
     return {
@@ -119,7 +119,7 @@ export class LeaseArbiter {
     const holder = this.#lastReports.get(address)?.renewal;
     if (holder?.supervisor === supervisor) return holder.released >= epoch ? 'released' : 'held';
     // A different supervisor at the holder's address means that the holder's process has exited.
-    if (holder !== undefined || epoch === this.#deadEpoch) return 'lost';
+    if (holder !== undefined || epoch === this.#unreachableEpoch) return 'lost';
     // Use the shorter `graceMs` if the holder's node does not follow this leader: it was silent for a whole election.
     const { expireMs, graceMs } = this.#timeouts;
     return nowMs - this.#startMs > (isFollowing ? expireMs : graceMs) ? 'lost' : 'held';
@@ -142,7 +142,7 @@ export class LeaseArbiter {
       isEverywhere: reports[0]!.isEverywhere,
       epoch,
       active: supervisor === '' ? undefined : address,
-      movingTo: this.#movingTo,
+      movingTo: this.#moveTarget,
       machines: reports.map(({ address, state, listen, failure, version, files, setup, concerns }) => ({
         address,
         state,
@@ -165,6 +165,6 @@ export class LeaseArbiter {
   #forgetSilentSupervisors(nowMs: number): void {
     for (const [address, { atMs }] of this.#lastReports)
       if (nowMs - atMs > this.#timeouts.expireMs) this.#lastReports.delete(address);
-    if (this.#lastReports.get(this.#movingTo ?? '')?.renewal.state !== 'standby') this.#movingTo = undefined;
+    if (this.#lastReports.get(this.#moveTarget ?? '')?.renewal.state !== 'standby') this.#moveTarget = undefined;
   }
 }

@@ -1,5 +1,5 @@
 export { LeaseArbiter, type LeaseAssignment } from './arbiter.ts';
-export { epochText, isApplicationName, parseEpoch, type Epoch } from '../../base/lib/epoch.ts';
+export { formatEpoch, isApplicationName, parseEpoch, type Epoch } from '../../base/lib/epoch.ts';
 export {
   readLeaseRequest,
   truncateTexts,

@@ -98,20 +98,20 @@ const MAX_CONCERNS = 10;
 const MAX_DIGESTS = 4;
 export const MAX_VARIABLES = 20;
 
-const oneLine = (text: string, length: number): string => text.replaceAll(/\p{Cc}+/gu, ' ').slice(0, length);
+const toOneLine = (text: string, length: number): string => text.replaceAll(/\p{Cc}+/gu, ' ').slice(0, length);
 
 type MachineTextFields = Pick<MachineStatus, 'failure' | 'version' | 'concerns'>;
 
 /** Shortens the texts of a report, so that the leader accepts it. */
 export const truncateTexts = ({ failure, version, concerns = [] }: MachineTextFields): MachineTextFields => ({
-  version: version && oneLine(version, MAX_TEXT_LENGTH),
-  failure: failure && oneLine(failure, MAX_TEXT_LENGTH),
+  version: version && toOneLine(version, MAX_TEXT_LENGTH),
+  failure: failure && toOneLine(failure, MAX_TEXT_LENGTH),
   concerns:
     concerns.length === 0
       ? undefined
       : concerns
           .slice(0, MAX_CONCERNS)
-          .map(({ severity, message }) => ({ severity, message: oneLine(message, MAX_MESSAGE_LENGTH) })),
+          .map(({ severity, message }) => ({ severity, message: toOneLine(message, MAX_MESSAGE_LENGTH) })),
 });
 
 const isText = (value: unknown, length = MAX_TEXT_LENGTH): boolean =>

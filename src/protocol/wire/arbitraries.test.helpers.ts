@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
-import { DecodeError, Writer } from '../../base/lib/bytes.ts';
+import { DecodeError, ByteWriter } from '../../base/lib/bytes.ts';
 import { ParameterCursor, ParameterTuple, type ParameterValue } from './parameters.ts';
 import type { WireRequest } from './requests.ts';
 import type { WireResponse } from './responses.ts';
@@ -135,7 +135,7 @@ export const rowsPart: fc.Arbitrary<RowsPart> = fc.array(text, { maxLength: 35 }
 );
 
 export function encodeRows({ columns, rows, done }: RowsPart): Uint8Array {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   writeColumns(
     writer,
     columns.map(name => new TextEncoder().encode(name)),

@@ -5,7 +5,7 @@
  * is the code, whose highest byte is always 0.
  */
 
-import { DecodeError, Reader, WORD_SIZE, decodeUtf8, pad8, textLength } from '../../base/lib/bytes.ts';
+import { DecodeError, ByteReader, WORD_SIZE, decodeUtf8, pad8, textLength } from '../../base/lib/bytes.ts';
 
 export interface WireFailure {
   readonly code: number;
@@ -25,7 +25,7 @@ export function decodeFailure(body: Uint8Array, schema = 0): WireFailure {
   const nul = lastWord === 0 ? -1 : body.lastIndexOf(0, lastWord - 1);
   if (nul === -1) throw new DecodeError('failure response without a code', 0);
   const start = pad8(nul + 1);
-  const code = new Reader(body, start - WORD_SIZE).safeUint64('failure code');
+  const code = new ByteReader(body, start - WORD_SIZE).safeUint64('failure code');
   const message = decodeUtf8(body.subarray(start, lastWord + length));
   return schema === KEPT_ROWS_SCHEMA ? { code, message, keptRows: true } : { code, message };
 }

@@ -5,7 +5,7 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import { type Reader, type Writer, decodeHex, encodeHex, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { type ByteReader, type ByteWriter, decodeHex, encodeHex, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { ParameterTuple } from './parameters.ts';
 import { writeText } from './text.ts';
 
@@ -56,31 +56,31 @@ export interface FieldTypes {
 
 export interface FieldCodec<T> {
   /** `name` is for error messages. The result may refer to the reader's bytes. */
-  decode(reader: Reader, name: string, schema: number): T;
-  encode(writer: Writer, value: T): void;
+  decode(reader: ByteReader, name: string, schema: number): T;
+  encode(writer: ByteWriter, value: T): void;
   /** Returns the schema that a value needs. Only fields whose encoding depends on the schema have this function. */
   schemaOf?(value: T): number;
 }
 
 /** Decodes a 64-bit word. Values above 2^53 are rounded, which is harmless because no valid value is that large. */
-function decodeWord(reader: Reader, name: string): number {
+function decodeWord(reader: ByteReader, name: string): number {
   const low = reader.uint32(name);
   return low + reader.uint32(name) * 2 ** 32;
 }
 
-function encodeWord(writer: Writer, value: number): void {
+function encodeWord(writer: ByteWriter, value: number): void {
   assert(Number.isSafeInteger(value) && value >= 0, 'a word is a non-negative safe integer');
   writer.safeUint64(value);
 }
 
 const CLUSTER_ID_SIZE = 16;
 
-function encodeText(writer: Writer, value: string): void {
+function encodeText(writer: ByteWriter, value: string): void {
   writeText(writer, encodeUtf8(value));
 }
 
 /** Decodes a counted list. The count is untrusted, so the array grows per decoded item instead of being preallocated. */
-function decodeList<T>(reader: Reader, name: string, decodeItem: () => T): T[] {
+function decodeList<T>(reader: ByteReader, name: string, decodeItem: () => T): T[] {
   const count = decodeWord(reader, name);
   const items: T[] = [];
   while (items.length < count) items.push(decodeItem());

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { AssertionError } from '../../base/lib/assert.ts';
-import { Writer } from '../../base/lib/bytes.ts';
+import { ByteWriter } from '../../base/lib/bytes.ts';
 import { protocolVersion } from './codes.ts';
 import { type Frame, FrameParser, MessageTooLargeError, beginMessage, endMessage, writeHeader } from './framing.ts';
 
@@ -21,7 +21,7 @@ const frames: fc.Arbitrary<Frame[]> = fc.array(
 );
 
 function encode(frames: readonly Frame[]): Uint8Array {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   for (const { type, schema, body } of frames) {
     const start = beginMessage(writer, type, schema);
     writer.raw(body);
@@ -140,7 +140,7 @@ test('peek returns the next complete message without consuming it', () => {
 });
 
 test('the parser consumes the handshake first and can hand its remaining bytes to Raft', () => {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   writer.uint64(protocolVersion.legacy);
   const stream = new Uint8Array([
     ...writer.written(),
@@ -185,7 +185,7 @@ test('a length of zero words yields an empty body', () => {
 });
 
 test('refuses to encode a message that is empty, too long or not word-aligned', () => {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   const start = beginMessage(writer, 8);
   assert.throws(() => endMessage(writer, start), AssertionError);
   writer.uint32(1);

@@ -4,7 +4,7 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import { Reader, WORD_SIZE, type Writer } from '../../base/lib/bytes.ts';
+import { ByteReader, WORD_SIZE, type ByteWriter } from '../../base/lib/bytes.ts';
 import { ByteQueue } from '../../base/lib/byte-queue.ts';
 
 const HEADER_SIZE = WORD_SIZE;
@@ -44,7 +44,7 @@ function wordCount(bodySize: number): number {
 }
 
 /** Writes the header of a message whose size is already known. */
-export function writeHeader(writer: Writer, { type, schema, bodySize }: FrameHeader): void {
+export function writeHeader(writer: ByteWriter, { type, schema, bodySize }: FrameHeader): void {
   writer.uint32(wordCount(bodySize));
   writer.uint8(type);
   writer.uint8(schema);
@@ -52,14 +52,14 @@ export function writeHeader(writer: Writer, { type, schema, bodySize }: FrameHea
 }
 
 /** Begins a message. The caller then writes the body, and passes the result to `endMessage`. */
-export function beginMessage(writer: Writer, type: number, schema = 0): number {
+export function beginMessage(writer: ByteWriter, type: number, schema = 0): number {
   const start = writer.offset;
   writeHeader(writer, { type, schema, bodySize: 0 });
   return start;
 }
 
 /** Completes the header of the message that began at `start`. */
-export function endMessage(writer: Writer, start: number): void {
+export function endMessage(writer: ByteWriter, start: number): void {
   const words = wordCount(writer.offset - start - HEADER_SIZE);
   assert(words > 0, 'a message body is not empty');
   writer.view.setUint32(start, words, true);
@@ -99,7 +99,7 @@ export class FrameParser {
   /** Takes the protocol version, with which each connection begins. Returns undefined if it has not arrived yet. */
   takeHandshake(): bigint | undefined {
     if (this.#bytes.size < WORD_SIZE) return undefined;
-    return new Reader(this.#bytes.take(WORD_SIZE)).uint64('protocol version');
+    return new ByteReader(this.#bytes.take(WORD_SIZE)).uint64('protocol version');
   }
 
   /**
@@ -147,14 +147,14 @@ export class FrameParser {
 export type TransactionStatus = 'idle' | 'open' | 'aborted';
 
 /** The transaction statuses, indexed by wire code. Code 0 means that the message reports no status. */
-const STATUSES = [undefined, 'idle', 'open', 'aborted'] as const;
+const STATUS_BY_CODE = [undefined, 'idle', 'open', 'aborted'] as const;
 const STATUS_OFFSET = 6;
 
-const transactionStatusOf = (code: number): TransactionStatus | undefined => STATUSES[code];
+const transactionStatusOf = (code: number): TransactionStatus | undefined => STATUS_BY_CODE[code];
 
 /** Sets the transaction status (wire spec section 1.4) in the header of each complete message in `writer` from offset `from` on. */
-export function setTransactionStatus({ view, offset }: Writer, status: TransactionStatus, from = 0): void {
-  const code = STATUSES.indexOf(status);
+export function setTransactionStatus({ view, offset }: ByteWriter, status: TransactionStatus, from = 0): void {
+  const code = STATUS_BY_CODE.indexOf(status);
   for (let start = from; start < offset; start += WORD_SIZE * (1 + view.getUint32(start, true))) {
     view.setUint8(start + STATUS_OFFSET, code);
   }

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Writer, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { ByteWriter, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { type Dump, dumpNames, readDumps } from './dumps.test.helpers.ts';
 import { type RowsPart, decodeRows, encodeRows, withValues } from './arbitraries.test.helpers.ts';
 import { valueType } from './codes.ts';
@@ -43,8 +43,8 @@ function framesOf(dumps: readonly Dump[], fromClient: boolean): { frame: Frame; 
   return frames;
 }
 
-function written(write: (writer: Writer) => void): Uint8Array {
-  const writer = new Writer();
+function written(write: (writer: ByteWriter) => void): Uint8Array {
+  const writer = new ByteWriter();
   write(writer);
   return writer.copy();
 }

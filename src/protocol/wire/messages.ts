@@ -4,7 +4,7 @@
  * ignored, as C dqlite does.
  */
 
-import { Reader, type Writer } from '../../base/lib/bytes.ts';
+import { ByteReader, type ByteWriter } from '../../base/lib/bytes.ts';
 import { type FieldCodec, type FieldTypes, fieldCodecs } from './fields.ts';
 import { beginMessage, endMessage } from './framing.ts';
 
@@ -17,7 +17,7 @@ export type MessageOf<Kind extends string, List extends FieldList> = { readonly 
 
 type Message = Readonly<Record<string, unknown>>;
 
-interface Field {
+interface MessageField {
   readonly name: string;
   readonly codec: FieldCodec<unknown>;
   readonly isUnused: boolean;
@@ -28,8 +28,8 @@ export class MessageCodec {
   readonly type: number;
   /** The highest schema version of this message. Versions start at 0. */
   readonly maxSchema: number;
-  readonly #fields: readonly Field[];
-  readonly #schemaField: Field | undefined;
+  readonly #fields: readonly MessageField[];
+  readonly #schemaField: MessageField | undefined;
 
   constructor(kind: string, type: number, list: FieldList) {
     this.kind = kind;
@@ -45,7 +45,7 @@ export class MessageCodec {
 
   /** Throws `DecodeError`. The result refers to `body`. */
   decode(body: Uint8Array, schema: number): Message {
-    const reader = new Reader(body);
+    const reader = new ByteReader(body);
     const message: Record<string, unknown> = { kind: this.kind };
     for (const { name, codec, isUnused } of this.#fields) {
       const value = codec.decode(reader, name, schema);
@@ -55,7 +55,7 @@ export class MessageCodec {
   }
 
   /** Writes the header and the body. */
-  encode(writer: Writer, message: Message): void {
+  encode(writer: ByteWriter, message: Message): void {
     const schema = this.#schemaField?.codec.schemaOf?.(message[this.#schemaField.name]) ?? 0;
     const start = beginMessage(writer, this.type, schema);
     for (const { name, codec } of this.#fields) codec.encode(writer, message[name]);

@@ -1,20 +1,20 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { DecodeError, Reader, Writer } from '../../base/lib/bytes.ts';
+import { DecodeError, ByteReader, ByteWriter } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { assertTotal, damaged, parameterValue, parameterValues } from './arbitraries.test.helpers.ts';
 import { valueType } from './codes.ts';
 import { ParameterCursor, ParameterHeaderError, ParameterTuple, type ParameterValue } from './parameters.ts';
 
 function encoded(tuple: ParameterTuple): Uint8Array {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   tuple.encode(writer);
   return writer.copy();
 }
 
 function decoded(bytes: Uint8Array, schema: number): ParameterTuple {
-  return ParameterTuple.decode(new Reader(bytes), schema);
+  return ParameterTuple.decode(new ByteReader(bytes), schema);
 }
 
 function nulls(count: number): ParameterValue[] {
@@ -69,11 +69,11 @@ test('the parameter cursor returns the offset of each payload in the message', (
     { type: valueType.blob, value: new Uint8Array([1, 2, 3]) },
     { type: valueType.boolean, value: true },
   ]);
-  const writer = new Writer();
+  const writer = new ByteWriter();
   writer.zeros(16);
   tuple.encode(writer);
   const message = writer.copy();
-  const reader = new Reader(message, 16);
+  const reader = new ByteReader(message, 16);
   const cursor = new ParameterCursor(ParameterTuple.decode(reader, 0));
   const places: number[][] = [];
   while (cursor.next()) places.push([cursor.type, cursor.offset, cursor.length]);

@@ -6,7 +6,7 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import { DecodeError, type Reader, WORD_SIZE, Writer, pad8 } from '../../base/lib/bytes.ts';
+import { DecodeError, type ByteReader, WORD_SIZE, ByteWriter, pad8 } from '../../base/lib/bytes.ts';
 import { valueType } from './codes.ts';
 import { ValueCursor, type WireValue, writeValue } from './values.ts';
 
@@ -39,7 +39,7 @@ export class ParameterTuple {
   }
 
   /** Decodes the rest of `reader` as a tuple. Throws `ParameterHeaderError`. */
-  static decode(reader: Reader, schema: number): ParameterTuple {
+  static decode(reader: ByteReader, schema: number): ParameterTuple {
     const start = reader.offset;
     const size = reader.remaining;
     // Without parameters the message has no tuple at all.
@@ -58,7 +58,7 @@ export class ParameterTuple {
     schema: number = values.length <= MAX_SCHEMA_0_COUNT ? 0 : 1,
   ): ParameterTuple {
     assert(schema === 1 || values.length <= MAX_SCHEMA_0_COUNT, 'schema 0 has at most 255 parameters');
-    const writer = new Writer();
+    const writer = new ByteWriter();
     if (values.length > 0) {
       if (schema === 0) writer.uint8(values.length);
       else writer.uint32(values.length);
@@ -84,7 +84,7 @@ export class ParameterTuple {
     return new ParameterTuple(this.bytes.slice(this.start), 0, this.schema, this.count);
   }
 
-  encode(writer: Writer): void {
+  encode(writer: ByteWriter): void {
     assert(this.start % WORD_SIZE === 0, 'a parameter tuple starts at a word');
     writer.raw(this.bytes.subarray(this.start));
   }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { DecodeError, Writer, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { DecodeError, ByteWriter, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { assertTotal, damaged, request, withValues } from './arbitraries.test.helpers.ts';
 import { requestType } from './codes.ts';
@@ -10,7 +10,7 @@ import { ParameterHeaderError, ParameterTuple } from './parameters.ts';
 import { type WireRequest, UnsupportedRequestError, decodeRequest, encodeRequest } from './requests.ts';
 
 function encoded(request: WireRequest): Uint8Array {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   encodeRequest(writer, request);
   return writer.copy();
 }

@@ -6,7 +6,7 @@
  * closes the connection without a response.
  */
 
-import { DecodeError, type Writer } from '../../base/lib/bytes.ts';
+import { DecodeError, type ByteWriter } from '../../base/lib/bytes.ts';
 import { DQLITE_PARSE, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { type RequestKind, requestType } from './codes.ts';
 import type { WireFailure } from './failure.ts';
@@ -136,6 +136,6 @@ export function decodeRequest(type: number, schema: number, body: Uint8Array): W
 }
 
 /** Writes a request with its header. Throws `DqliteError` USAGE if a string contains NUL. */
-export function encodeRequest(writer: Writer, request: WireRequest): void {
+export function encodeRequest(writer: ByteWriter, request: WireRequest): void {
   codecs[request.kind].encode(writer, request);
 }

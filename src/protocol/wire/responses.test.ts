@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { AssertionError } from '../../base/lib/assert.ts';
-import { DecodeError, Writer } from '../../base/lib/bytes.ts';
+import { DecodeError, ByteWriter } from '../../base/lib/bytes.ts';
 import { assertTotal, damaged, response, text } from './arbitraries.test.helpers.ts';
 import { responseType } from './codes.ts';
 import { decodeFailure } from './failure.ts';
@@ -17,8 +17,8 @@ import {
   writeResult,
 } from './responses.ts';
 
-function written(write: (writer: Writer) => void): Uint8Array {
-  const writer = new Writer();
+function written(write: (writer: ByteWriter) => void): Uint8Array {
+  const writer = new ByteWriter();
   write(writer);
   return writer.copy();
 }

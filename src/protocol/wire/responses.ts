@@ -3,7 +3,7 @@
  * `writeResult`, `writeEmpty` and `writeFailure` write the most frequent responses without allocating a message object.
  */
 
-import { DecodeError, type Writer, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { DecodeError, type ByteWriter, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { type ResponseKind, responseType } from './codes.ts';
 import { decodeFailure, KEPT_ROWS_SCHEMA } from './failure.ts';
 import { beginMessage, endMessage } from './framing.ts';
@@ -85,12 +85,12 @@ export function decodeResponse(
 }
 
 /** Writes a response with its header. Throws `DqliteError` USAGE if a string contains NUL. */
-export function encodeResponse(writer: Writer, response: WireResponse): void {
+export function encodeResponse(writer: ByteWriter, response: WireResponse): void {
   codecs[response.kind].encode(writer, response);
 }
 
 export function writeResult(
-  writer: Writer,
+  writer: ByteWriter,
   lastInsertId: bigint,
   rowsAffected: number,
   newRowids?: readonly bigint[],
@@ -102,7 +102,7 @@ export function writeResult(
   endMessage(writer, start);
 }
 
-export function writeEmpty(writer: Writer): void {
+export function writeEmpty(writer: ByteWriter): void {
   const start = beginMessage(writer, responseType.empty);
   writer.zeros(8);
   endMessage(writer, start);
@@ -112,7 +112,7 @@ export function writeEmpty(writer: Writer): void {
  * Writes a FAILURE response. The message is cut at its first NUL, which it may contain if it quotes client input. Set `keptRows`
  * only for clients that have requested that feature.
  */
-export function writeFailure(writer: Writer, code: number, message: string, keptRows = false): void {
+export function writeFailure(writer: ByteWriter, code: number, message: string, keptRows = false): void {
   const start = beginMessage(writer, responseType.failure, keptRows ? KEPT_ROWS_SCHEMA : 0);
   writer.safeUint64(code);
   writeTextUntilNul(writer, encodeUtf8(message));

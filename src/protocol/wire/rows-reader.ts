@@ -8,7 +8,7 @@
  *     if (!rows.done) another message follows
  */
 
-import { DecodeError, Reader, WORD_SIZE, decodeUtf8 } from '../../base/lib/bytes.ts';
+import { DecodeError, ByteReader, WORD_SIZE, decodeUtf8 } from '../../base/lib/bytes.ts';
 import { rowsMarker } from './codes.ts';
 import { rowHeaderSize } from './rows.ts';
 import { ValueCursor, type WireValue } from './values.ts';
@@ -33,7 +33,7 @@ export class RowsReader extends ValueCursor {
 
   constructor(body: Uint8Array) {
     const markerOffset = body.length - WORD_SIZE;
-    const reader = new Reader(body, 0, Math.max(0, markerOffset));
+    const reader = new ByteReader(body, 0, Math.max(0, markerOffset));
     const columnCount = reader.safeUint64('column count');
     const names: Uint8Array[] = [];
     for (let column = 0; column < columnCount; column++) names.push(reader.textBytes('column name'));

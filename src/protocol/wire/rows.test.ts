@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { DecodeError, Writer, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { DecodeError, ByteWriter, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { assertTotal, damaged, decodeRows, encodeRows, rowsPart } from './arbitraries.test.helpers.ts';
 import { valueType } from './codes.ts';
 import { RowsReader } from './rows-reader.ts';
@@ -41,7 +41,7 @@ test('a row header packs 16 column types into each word', () => {
 });
 
 test('discarding a partly written row leaves no header bits in the next row', () => {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   const start = beginRow(writer, 1);
   setColumnType(writer, start, 0, valueType.blob);
   writer.offset = start;
@@ -52,7 +52,7 @@ test('discarding a partly written row leaves no header bits in the next row', ()
 });
 
 test('a column name is truncated at its first NUL', () => {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   writeColumns(writer, [encodeUtf8('a\0bcdefghij')]);
   assert.deepEqual(writer.copy(), words(1, 'a'.charCodeAt(0)));
 });

@@ -4,7 +4,7 @@
  * SQLite into the response. `RowsReader` (rows-reader.ts) reads these messages.
  */
 
-import { WORD_SIZE, type Writer, pad8 } from '../../base/lib/bytes.ts';
+import { WORD_SIZE, type ByteWriter, pad8 } from '../../base/lib/bytes.ts';
 import { type ValueType, rowsMarker } from './codes.ts';
 import { writeTextUntilNul } from './text.ts';
 import { type WireValue, writeValue } from './values.ts';
@@ -18,7 +18,11 @@ export function rowHeaderSize(columnCount: number): number {
 export const STORED_ROWS_SCHEMA = 1;
 
 /** Writes the beginning of each message of a result. `types`: the declared types, empty for columns without one. */
-export function writeColumns(writer: Writer, names: readonly Uint8Array[], types: readonly Uint8Array[] = []): void {
+export function writeColumns(
+  writer: ByteWriter,
+  names: readonly Uint8Array[],
+  types: readonly Uint8Array[] = [],
+): void {
   writer.safeUint64(names.length);
   for (const name of names) writeTextUntilNul(writer, name);
   for (const type of types) writeTextUntilNul(writer, type);
@@ -39,21 +43,21 @@ export function declaredKindOf(type: string | undefined): DeclaredKind {
 }
 
 /** Writes the header of a row, without types. Returns its offset. To drop the row, the caller sets the writer's offset back to it. */
-export function beginRow(writer: Writer, columnCount: number): number {
+export function beginRow(writer: ByteWriter, columnCount: number): number {
   const header = writer.offset;
   writer.zeros(rowHeaderSize(columnCount));
   return header;
 }
 
 /** Sets the type of a column in the row header at `header`. Must be called only once for each column. */
-export function setColumnType(writer: Writer, header: number, column: number, type: ValueType): void {
+export function setColumnType(writer: ByteWriter, header: number, column: number, type: ValueType): void {
   const position = header + (column >> 1);
   // Columns with an even index use the lower half of the byte.
   writer.bytes[position] = (writer.bytes[position] as number) | (column % 2 === 0 ? type : type << 4);
 }
 
 /** Throws `DqliteError` USAGE if a string contains NUL. */
-export function writeRow(writer: Writer, values: readonly WireValue[]): void {
+export function writeRow(writer: ByteWriter, values: readonly WireValue[]): void {
   const header = beginRow(writer, values.length);
   for (const [column, value] of values.entries()) {
     setColumnType(writer, header, column, value.type);
@@ -62,7 +66,7 @@ export function writeRow(writer: Writer, values: readonly WireValue[]): void {
 }
 
 /** Ends the message. `done`: the result is complete. Otherwise another message must follow. */
-export function writeRowsEnd(writer: Writer, done: boolean): void {
+export function writeRowsEnd(writer: ByteWriter, done: boolean): void {
   writer.reserve(WORD_SIZE);
   writer.bytes.fill(done ? rowsMarker.done : rowsMarker.part, writer.offset, writer.offset + WORD_SIZE);
   writer.offset += WORD_SIZE;

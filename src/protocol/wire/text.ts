@@ -4,11 +4,11 @@
  * writes only the bytes before it.
  */
 
-import type { Writer } from '../../base/lib/bytes.ts';
+import type { ByteWriter } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 
 /** Throws `DqliteError` USAGE if the text has a NUL. */
-export function writeText(writer: Writer, text: Uint8Array): void {
+export function writeText(writer: ByteWriter, text: Uint8Array): void {
   if (text.includes(0)) {
     throw new DqliteError('USAGE', 'text that contains a NUL character cannot be sent', {
       hint: 'Send it as a BLOB.',
@@ -18,7 +18,7 @@ export function writeText(writer: Writer, text: Uint8Array): void {
 }
 
 /** Writes the text up to its first NUL, as C dqlite does with texts from SQLite. */
-export function writeTextUntilNul(writer: Writer, text: Uint8Array): void {
+export function writeTextUntilNul(writer: ByteWriter, text: Uint8Array): void {
   const end = text.indexOf(0);
   writer.textBytes(end === -1 ? text : text.subarray(0, end));
 }

@@ -7,7 +7,7 @@ import { unreachable } from '../../base/lib/assert.ts';
 import {
   DecodeError,
   WORD_SIZE,
-  type Writer,
+  type ByteWriter,
   decodeUtf8,
   encodeUtf8,
   pad8,
@@ -31,7 +31,7 @@ export type WireValue =
   | { readonly type: typeof valueType.boolean; readonly value: boolean };
 
 /** Writes a blob: its length, its bytes, and padding. */
-export function writeBlob(writer: Writer, bytes: Uint8Array): void {
+export function writeBlob(writer: ByteWriter, bytes: Uint8Array): void {
   writer.safeUint64(bytes.length);
   const start = writer.offset;
   writer.raw(bytes);
@@ -39,7 +39,7 @@ export function writeBlob(writer: Writer, bytes: Uint8Array): void {
 }
 
 /** Throws `DqliteError` USAGE if a string contains NUL. */
-export function writeValue(writer: Writer, { type, value }: WireValue): void {
+export function writeValue(writer: ByteWriter, { type, value }: WireValue): void {
   switch (type) {
     case valueType.integer:
     case valueType.unixtime:

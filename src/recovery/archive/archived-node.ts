@@ -2,11 +2,11 @@
 
 import type { Clock, Logger, ObjectStore, Random, Threads } from '../../base/host/types.ts';
 import type { Log } from '../../core/log/index.ts';
-import type { Index, ServerId, Term } from '../../core/raft/index.ts';
+import type { LogIndex, ServerId, Term } from '../../core/raft/index.ts';
 
 /** The node's databases at one entry, pinned until `release`. */
 export interface PinnedDatabases {
-  readonly index: Index;
+  readonly index: LogIndex;
   pieces(): Iterable<Uint8Array>;
   release(): void;
 }
@@ -14,13 +14,13 @@ export interface PinnedDatabases {
 /** The cluster and the log entry from which a member's data was restored. */
 export interface RestoredFrom {
   readonly cluster: string;
-  readonly entry: Index;
+  readonly entry: LogIndex;
   /** The timeline of `entry`. Undefined if version 0.3.0 did the restore, because it restarts log indexes at 1. */
   readonly timeline?: number | undefined;
 }
 
 /** What a member reports about itself. */
-export interface MemberResponse {
+export interface MemberArchiveInfo {
   readonly id: ServerId;
   readonly address: string;
   /** `unknown`: the member did not respond. `other`: it runs C dqlite, which never accesses the archive. */
@@ -38,7 +38,7 @@ export interface MemberResponse {
 export interface ArchivedNode {
   readonly id: ServerId;
   readonly clusterId: string | undefined;
-  /** See `MemberResponse.provisionalId`. The ID survives a restart once `saveProvisionalId` has resolved. */
+  /** See `MemberArchiveInfo.provisionalId`. The ID survives a restart once `saveProvisionalId` has resolved. */
   readonly provisionalId: string | undefined;
   saveProvisionalId(id: string): Promise<void>;
   readonly restoredFrom: RestoredFrom | undefined;
@@ -53,15 +53,15 @@ export interface ArchivedNode {
   /** The addresses of all members in the committed configuration. */
   readonly addresses: readonly string[];
   /** Queries all members, including this node. */
-  queryMembers(): Promise<readonly MemberResponse[]>;
+  queryMembers(): Promise<readonly MemberArchiveInfo[]>;
   /** The last entry that this node has committed and applied. */
-  readonly appliedIndex: Index;
+  readonly appliedIndex: LogIndex;
   readonly log: Pick<Log, 'firstIndex' | 'lastIndex' | 'snapshot' | 'readEntries' | 'openSnapshot' | 'bytesAfter'>;
-  termAt(index: Index): Term | undefined;
+  termAt(index: LogIndex): Term | undefined;
   /** Requests a snapshot at this index or later. */
-  requestSnapshot(index: Index): void;
+  requestSnapshot(index: LogIndex): void;
   /** Returns undefined while a large transaction is incomplete, or if the node has no data yet. */
-  pin(): PinnedDatabases | undefined;
+  pinDatabases(): PinnedDatabases | undefined;
 }
 
 export interface ArchiverOptions {

@@ -13,17 +13,17 @@ import type { ArchiveReport } from '../../client/cluster/index.ts';
 import type { Timer } from '../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import type { Finding } from '../../base/lib/finding.ts';
-import type { Index, Term } from '../../core/raft/index.ts';
+import type { LogIndex, Term } from '../../core/raft/index.ts';
 import { MINUTE_MS, type ArchiverOptions } from './archived-node.ts';
 import { MemberFormats } from './member-formats.ts';
-import { Packer } from './packer.ts';
+import { PackerThread } from './packer.ts';
 import { KeyCheck } from './maintenance/key-check.ts';
 import { Verifier } from './maintenance/verifier.ts';
 import { ArchiveMaintenance } from './maintenance/maintenance.ts';
 import { TimeLimitedObjectStore } from './time-limited-object-store.ts';
 import { ChunkWriter } from './write/chunk-writer.ts';
 import { ArchiveDeputy } from './write/deputy.ts';
-import { ArchiveQueue } from './write/queue.ts';
+import { ArchiveBacklog } from './write/queue.ts';
 import { RestoreCheck } from './write/restore-check.ts';
 import { CommitTimestamps, ArchiveLag, type EntryAge } from './write/timestamps.ts';
 
@@ -32,8 +32,8 @@ const MIN_CHUNK_INTERVAL_MS = 700;
 /** Any node may archive entries that are still missing from the archive after this long. */
 const OVERDUE_MS = MINUTE_MS;
 /** How often a follower checks the end of the archive: with unarchived entries (busy) and without (idle). */
-const BUSY_CHECK_MS = OVERDUE_MS / 2;
-const IDLE_CHECK_MS = 10 * MINUTE_MS;
+const BUSY_END_CHECK_MS = OVERDUE_MS / 2;
+const IDLE_END_CHECK_MS = 10 * MINUTE_MS;
 /** If the archive stays ahead of a writing node for this long, the node reports an error instead of waiting to catch up. */
 const MAX_ARCHIVE_AHEAD_MS = 2 * MINUTE_MS;
 /** A follower that has been archiving overdue entries for this long also takes over merging and retention. */
@@ -47,7 +47,7 @@ const MAX_LAG_MS = MINUTE_MS;
 /** A request that the writer has waited for this long is reported as an outage. */
 const HUNG_REQUEST_MS = 30_000;
 /** How long the warning about lost objects stays. Without it, the automatic repair would hide the loss from operators. */
-const LOSS_WARNING_MS = 24 * 60 * MINUTE_MS;
+const OBJECT_LOSS_WARNING_MS = 24 * 60 * MINUTE_MS;
 /** How long a node keeps archiving during shutdown. */
 const SHUTDOWN_DRAIN_MS = 3000;
 const NOT_SHARED_WARNING =
@@ -59,17 +59,17 @@ export class Archiver {
   readonly #writerStore: TimeLimitedObjectStore;
   readonly #maintenanceStore: TimeLimitedObjectStore;
   readonly #lag: ArchiveLag;
-  readonly #queue: ArchiveQueue;
-  readonly #packer: Packer;
+  readonly #backlog: ArchiveBacklog;
+  readonly #packer: PackerThread;
   readonly #timestamps: CommitTimestamps;
-  readonly #formats: MemberFormats;
+  readonly #memberFormats: MemberFormats;
   readonly #deputy: ArchiveDeputy;
   readonly #verifier: Verifier;
   /** Undefined until the cluster has an identity. */
   #clusterTasks: Readonly<{ writer: ChunkWriter; maintenance: ArchiveMaintenance; check: RestoreCheck }> | undefined =
     undefined;
   #keyCheck: KeyCheck | undefined = undefined;
-  #problem: string | undefined = undefined;
+  #lastFailure: string | undefined = undefined;
   /** The term in which this node has been writing as leader or deputy. */
   #writerTerm: Term | undefined = undefined;
   #lastEndCheckMs = -Infinity;
@@ -77,7 +77,7 @@ export class Archiver {
   #lastObjectLossMs = -Infinity;
   #archiveAheadSinceMs: number | undefined = undefined;
   /** Set while this follower archives overdue entries. `lastMs` and `end` describe its last write. */
-  #followerWrites: Readonly<{ sinceMs: number; lastMs: number; end: Index; isLasting: boolean }> | undefined =
+  #followerWrites: Readonly<{ sinceMs: number; lastMs: number; end: LogIndex; isLasting: boolean }> | undefined =
     undefined;
   #lastRoundMs = -Infinity;
   #retryDelayMs = 0;
@@ -94,17 +94,17 @@ export class Archiver {
     this.#writerStore = new TimeLimitedObjectStore(options.objects, options.clock);
     this.#maintenanceStore = new TimeLimitedObjectStore(options.objects, options.clock);
     this.#lag = new ArchiveLag(options);
-    this.#queue = new ArchiveQueue(options);
-    this.#packer = new Packer(options.threads);
+    this.#backlog = new ArchiveBacklog(options);
+    this.#packer = new PackerThread(options.threads);
     this.#timestamps = new CommitTimestamps(options.node.log.lastIndex);
-    this.#formats = new MemberFormats(options.node);
-    this.#deputy = new ArchiveDeputy(options, this.#formats, () => this.#wake());
+    this.#memberFormats = new MemberFormats(options.node);
+    this.#deputy = new ArchiveDeputy(options, this.#memberFormats, () => this.#wake());
     this.#verifier = new Verifier(
       { ...options, objects: this.#maintenanceStore },
       {
         isOnTimeline: () => this.#clusterTasks?.writer.isOnTimeline === true,
         onEntryMissing: () => {
-          this.#clusterTasks?.writer.invalidateEnd();
+          this.#clusterTasks?.writer.invalidateArchiveEnd();
           this.#wake();
         },
         onUnreadable: index => this.#clusterTasks?.maintenance.requestSnapshot(index),
@@ -118,10 +118,10 @@ export class Archiver {
   }
 
   /** The first entry that the log must keep for the archive. */
-  get firstNeededIndex(): Index | undefined {
+  get firstNeededIndex(): LogIndex | undefined {
     return this.#isDrained
       ? undefined
-      : this.#queue.firstIndexToKeep(this.#clusterTasks?.writer.lastArchivedIndex ?? 0);
+      : this.#backlog.firstIndexToKeep(this.#clusterTasks?.writer.lastArchivedIndex ?? 0);
   }
 
   /** See `ArchiveDeputy.hasQueriedMembers`. */
@@ -131,10 +131,10 @@ export class Archiver {
 
   /** Compares the archive with the databases now. Rejects with DqliteError if the archive cannot be read. */
   async verify(): Promise<ArchiveVerification> {
-    if (this.#problem !== undefined) {
+    if (this.#lastFailure !== undefined) {
       throw new DqliteError(
         'IO',
-        `the archive cannot be written, so it is missing the latest log entries: ${this.#problem}`,
+        `the archive cannot be written, so it is missing the latest log entries: ${this.#lastFailure}`,
       );
     }
     return this.#verifier.verify();
@@ -144,11 +144,11 @@ export class Archiver {
     this.#keyCheck?.secretsChanged();
   }
 
-  onApplied(index: Index): void {
+  onApplied(index: LogIndex): void {
     const { node, clock } = this.#options;
     this.#timestamps.record(index, clock.wallMs());
     this.#lag.onApplied(index);
-    this.#queue.measureFreeSpace();
+    this.#backlog.measureFreeSpace();
     // A leader proposes a cluster identity only after `ArchiveDeputy` has queried the members.
     if (node.isLeading && node.clusterId === undefined && !this.#isStopped) this.#deputy.tick();
     if (this.#isNewLeader && this.#wakesOn !== 'nothing') this.#schedule(0, 'nothing');
@@ -182,7 +182,7 @@ export class Archiver {
     const { node, clock } = this.#options;
     const findings: Finding[] = [...(this.#keyCheck?.findings ?? []), ...this.#verifier.findings];
     findings.push(...(this.#clusterTasks?.maintenance.findings ?? []));
-    if (clock.monotonicMs() - this.#lastObjectLossMs < LOSS_WARNING_MS) {
+    if (clock.monotonicMs() - this.#lastObjectLossMs < OBJECT_LOSS_WARNING_MS) {
       const message =
         'objects have disappeared from the archive, so earlier restore points may be lost: find out what removed them, and run "dqlite-node restore --list"';
       findings.push({ kind: 'archive-objects-lost', severity: 'warning', message });
@@ -194,14 +194,14 @@ export class Archiver {
     // A write failure causes every other risk, so report only the failure.
     const risk = isResponsible && this.#writeProblem === undefined ? this.#restoreRisk : undefined;
     if (risk !== undefined) findings.push({ ...risk, severity: 'problem' });
-    if (this.#writeProblem !== undefined) findings.push(...this.#queue.outageFindings);
+    if (this.#writeProblem !== undefined) findings.push(...this.#backlog.outageFindings);
     return findings;
   }
 
   get #writeProblem(): string | undefined {
     const isHung = this.#writerStore.oldestRequestAgeMs >= HUNG_REQUEST_MS;
     const { name } = this.#options.objects;
-    return this.#problem ?? (isHung ? `${name} has not responded for ${HUNG_REQUEST_MS / 1000} s` : undefined);
+    return this.#lastFailure ?? (isHung ? `${name} has not responded for ${HUNG_REQUEST_MS / 1000} s` : undefined);
   }
 
   /** The age of the oldest commit after the end of the archive. A gap before that end is reported separately. */
@@ -226,9 +226,9 @@ export class Archiver {
     if (reason !== undefined) {
       return { kind: 'archive-unchecked', message: `the archive is not known to be restorable: ${reason}` };
     }
-    const { ms, isKnown } = this.#unarchivedAge;
-    if (isKnown && ms <= MAX_LAG_MS) return undefined;
-    const state = isKnown ? `more than ${MAX_LAG_MS / 1000} s behind` : 'missing entries of unknown age';
+    const { ms, isExact } = this.#unarchivedAge;
+    if (isExact && ms <= MAX_LAG_MS) return undefined;
+    const state = isExact ? `more than ${MAX_LAG_MS / 1000} s behind` : 'missing entries of unknown age';
     return { kind: 'archive-behind', message: `the archive is ${state}` };
   }
 
@@ -251,9 +251,10 @@ export class Archiver {
   async #archiveRemaining(): Promise<void> {
     const { node } = this.#options;
     const writer = this.#ensureWriter(node.clusterId ?? node.provisionalId);
-    if (writer === undefined || this.#problem !== undefined) return;
+    if (writer === undefined || this.#lastFailure !== undefined) return;
     const wasWriter = this.#writerTerm !== undefined;
-    if (writer.isEndStale || (!wasWriter && writer.lastArchivedIndex! < node.appliedIndex)) await writer.findEnd();
+    if (writer.isArchiveEndStale || (!wasWriter && writer.lastArchivedIndex! < node.appliedIndex))
+      await writer.findArchiveEnd();
     // A follower's log no longer has the next entry. Writing would leave a gap that the leader may be about to fill.
     if (!wasWriter && !this.#isWriter && writer.lastArchivedIndex! < node.log.firstIndex - 1) return;
     this.#isDrained = (writer.isOnTimeline && writer.lastArchivedIndex! >= node.appliedIndex) || (await writer.write());
@@ -282,8 +283,8 @@ export class Archiver {
     this.#lastRoundMs = clock.monotonicMs();
     try {
       await this.#archivePending();
-      if (this.#problem !== undefined) logger.info({ place: objects.name }, 'the archive is writable again');
-      [this.#problem, this.#retryDelayMs] = [undefined, 0];
+      if (this.#lastFailure !== undefined) logger.info({ place: objects.name }, 'the archive is writable again');
+      [this.#lastFailure, this.#retryDelayMs] = [undefined, 0];
     } catch (error) {
       this.#recordFailure(error);
     }
@@ -300,9 +301,10 @@ export class Archiver {
     );
     const earliestMs = this.#lastRoundMs + MIN_CHUNK_INTERVAL_MS;
     const nowMs = clock.monotonicMs();
-    if (this.#problem !== undefined) this.#schedule(Math.max(0, earliestMs - nowMs) + this.#retryDelayMs, 'leadership');
+    if (this.#lastFailure !== undefined)
+      this.#schedule(Math.max(0, earliestMs - nowMs) + this.#retryDelayMs, 'leadership');
     else if (this.#isNewLeader) this.#schedule(0, 'nothing');
-    else this.#schedule(Math.max(0, earliestMs - nowMs, Math.min(IDLE_CHECK_MS, dueMs - nowMs)), 'anything');
+    else this.#schedule(Math.max(0, earliestMs - nowMs, Math.min(IDLE_END_CHECK_MS, dueMs - nowMs)), 'anything');
   }
 
   get #isNewLeader(): boolean {
@@ -319,10 +321,12 @@ export class Archiver {
     const { node } = this.#options;
     const writer = this.#clusterTasks?.writer;
     if (writer === undefined) return node.clusterId === undefined ? this.#lastRoundMs + MIN_CHUNK_INTERVAL_MS : 0;
-    if (writer.isEndStale) return 0;
+    if (writer.isArchiveEndStale) return 0;
     if (this.#isWriter)
       return writer.lastArchivedIndex === node.appliedIndex && this.#writerTerm === node.term ? Infinity : 0;
-    return this.#lastEndCheckMs + (writer.lastArchivedIndex! < node.appliedIndex ? BUSY_CHECK_MS : IDLE_CHECK_MS);
+    return (
+      this.#lastEndCheckMs + (writer.lastArchivedIndex! < node.appliedIndex ? BUSY_END_CHECK_MS : IDLE_END_CHECK_MS)
+    );
   }
 
   #recordFailure(error: unknown): void {
@@ -330,10 +334,10 @@ export class Archiver {
     const { logger, objects } = this.#options;
     const problem = messageOf(error);
     const hint = error instanceof DqliteError ? error.hint : undefined;
-    if (problem !== this.#problem) {
+    if (problem !== this.#lastFailure) {
       logger.error({ place: objects.name, error: problem, hint }, 'the archive cannot be written: retrying');
     }
-    this.#problem = problem;
+    this.#lastFailure = problem;
     this.#retryDelayMs = Math.min(MAX_RETRY_DELAY_MS, 2 * this.#retryDelayMs + MIN_CHUNK_INTERVAL_MS);
   }
 
@@ -343,19 +347,20 @@ export class Archiver {
     if (writer === undefined) return;
     const term = this.#isWriter ? node.term : undefined;
     // Another node may have written to the archive since the last check, so its end must be looked up again.
-    const isCheckDue = term === undefined && (this.#problem !== undefined || clock.monotonicMs() >= this.#nextWorkMs);
-    if (isCheckDue || (term !== undefined && term !== this.#writerTerm)) writer.invalidateEnd();
+    const isCheckDue =
+      term === undefined && (this.#lastFailure !== undefined || clock.monotonicMs() >= this.#nextWorkMs);
+    if (isCheckDue || (term !== undefined && term !== this.#writerTerm)) writer.invalidateArchiveEnd();
     if (term !== this.#writerTerm) {
       this.#archiveAheadSinceMs = undefined;
       this.#lag.onBecameWriter();
     }
     this.#clusterTasks!.check.setTerm(term);
     this.#writerTerm = term;
-    if (term === undefined && !writer.isEndStale) return;
+    if (term === undefined && !writer.isArchiveEndStale) return;
     // Start the worker thread while the first requests are in flight.
     if (term !== undefined) this.#packer.start();
-    if (writer.isEndStale) {
-      await writer.findEnd();
+    if (writer.isArchiveEndStale) {
+      await writer.findArchiveEnd();
       this.#lastEndCheckMs = clock.monotonicMs();
     }
     const isRelieved =
@@ -366,7 +371,7 @@ export class Archiver {
     const isAhead = !(await writer.write());
     this.#archiveAheadSinceMs = isAhead ? (this.#archiveAheadSinceMs ?? clock.monotonicMs()) : undefined;
     if (clock.monotonicMs() - (this.#archiveAheadSinceMs ?? Infinity) < MAX_ARCHIVE_AHEAD_MS) return;
-    writer.invalidateEnd();
+    writer.invalidateArchiveEnd();
     throw new DqliteError('CONFIGURATION', 'the archive has entries that this node does not have', {
       hint: 'if the cluster was restored from an older copy of its data, transfer leadership to a node that runs with --archive',
     });
@@ -395,15 +400,15 @@ export class Archiver {
       const options = { ...this.#options, objects: this.#writerStore };
       const run = this.#packer.runInlineIfSmall;
       const writer: ChunkWriter = new ChunkWriter(options, cluster, this.#timestamps, run, index => {
-        check.recordSkipped({ first: writer.lastArchivedIndex! + 1, last: index });
+        check.recordGap({ first: writer.lastArchivedIndex! + 1, last: index });
         maintenance.requestSnapshot(index);
       });
       const check: RestoreCheck = new RestoreCheck(options, writer, {
         run,
         isSnapshotWanted: () => maintenance.isSnapshotWanted,
         requestSnapshot: index => maintenance.requestSnapshot(index),
-        invalidateEnd: suspect => {
-          writer.invalidateEnd(suspect);
+        invalidateArchiveEnd: suspect => {
+          writer.invalidateArchiveEnd(suspect);
           this.#wake();
         },
         onObjectsLost: () => {
@@ -416,7 +421,7 @@ export class Archiver {
         writer,
         {
           onSnapshot: () => check.recheck(),
-          formats: this.#formats,
+          formats: this.#memberFormats,
           isResponsible: () => this.#isWriter || this.#followerWrites?.isLasting === true,
           wake: () => this.#wake(),
         },

@@ -3,13 +3,13 @@
  * are plain data. Jobs throw DqliteError: DAMAGED, or CONFIGURATION if no key decrypts the object.
  */
 
-import { freeBuffers, largeBuffers, pack, unpack } from '../../base/host/index.ts';
+import { freeBuffers, findLargeBuffers, pack, unpack } from '../../base/host/index.ts';
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
-import type { RaftEntry, Index, Term } from '../../core/raft/index.ts';
+import type { RaftEntry, LogIndex, Term } from '../../core/raft/index.ts';
 import { commitTimeLookup, decodeChunk, termInChunk, type Chunk } from './format/chunk.ts';
-import { concatParts, MergedBuilder, type BuiltObject } from './format/merged-builder.ts';
+import { concatParts, MergedObjectBuilder, type BuiltMergedObject } from './format/merged-builder.ts';
 import { MergedContent } from './format/merged-content.ts';
 import { termIn, type TermRanges } from './format/merged-index.ts';
 import type { ChunkName, MergedObjectName } from './format/names.ts';
@@ -24,10 +24,10 @@ export interface PackedObject {
 }
 
 /** A range of entries within a log object. */
-export interface WantedRange {
+export interface EntryRange {
   readonly object: ChunkName | MergedObjectName;
-  readonly first: Index;
-  readonly last: Index;
+  readonly first: LogIndex;
+  readonly last: LogIndex;
 }
 
 export interface ReplayResult<Entries> {
@@ -38,7 +38,7 @@ export interface ReplayResult<Entries> {
 }
 
 export class PackerJobs {
-  #builder: MergedBuilder | undefined = undefined;
+  #builder: MergedObjectBuilder | undefined = undefined;
 
   pack(content: Uint8Array, quality: number, key: Uint8Array | undefined): Uint8Array {
     return pack(content, quality, key);
@@ -84,7 +84,7 @@ export class PackerJobs {
   }
 
   /** Returns the page checksums of a range's commands. The pages themselves can be thousands of times the size of the object. */
-  sumLog(packed: PackedObject, wanted: WantedRange): ReplayResult<CommandChecksums[]> {
+  sumLog(packed: PackedObject, wanted: EntryRange): ReplayResult<CommandChecksums[]> {
     return withDamageErrors(packed.source, () => {
       const { previousTerm, term, entries } = decodeRange(packed, wanted, 'combined');
       const commands: CommandChecksums[] = [];
@@ -102,7 +102,7 @@ export class PackerJobs {
       const blocks: Uint8Array[] = [];
       const content = decodeMerged(packed, object, blocks);
       content.verify();
-      freeBuffers(largeBuffers(blocks));
+      freeBuffers(findLargeBuffers(blocks));
       return content.index.terms;
     });
   }
@@ -111,25 +111,25 @@ export class PackerJobs {
    * Adds entries to the merged object under construction, and returns the index of the last one added. Stops early if
    * the object is full, and adds nothing if the entries are not contiguous with it. If this throws, nothing was added.
    */
-  merge(packed: PackedObject, wanted: WantedRange): Index {
+  merge(packed: PackedObject, wanted: EntryRange): LogIndex {
     const { object, first } = wanted;
     const unpacked: Uint8Array[] = [];
     // Verify the source first, or the new object's checksum could make incorrectly decoded entries look valid.
     const { previousTerm, timeOf, entries } = withDamageErrors(packed.source, () =>
       decodeRange(packed, wanted, 'verified', unpacked),
     );
-    const builder = (this.#builder ??= new MergedBuilder(first, previousTerm!));
+    const builder = (this.#builder ??= new MergedObjectBuilder(first, previousTerm!));
     if (builder.lastIndex !== first - 1 || builder.term !== previousTerm) return first - 1;
     for (const entry of entries) {
       if (builder.isFull || (object.kind === 'chunk' && builder.isHalfFull)) break;
       builder.add(entry, timeOf(builder.lastIndex + 1), object.isLate);
     }
-    freeBuffers(largeBuffers(unpacked));
+    freeBuffers(findLargeBuffers(unpacked));
     return builder.lastIndex;
   }
 
   /** Finishes and returns the merged object under construction, if any. The next `merge` starts a new one. */
-  finishMerge(key: Uint8Array | undefined): BuiltObject | undefined {
+  finishMerge(key: Uint8Array | undefined): BuiltMergedObject | undefined {
     const builder = this.#builder;
     this.#builder = undefined;
     return builder?.finish(key);
@@ -147,7 +147,7 @@ function* unpackBlocks(packed: PackedObject, number: number): Generator<Uint8Arr
 
 /** The entries of a range. `timeOf` returns the commit time of an entry, given its index. */
 interface DecodedRange extends ReplayResult<Iterable<RaftEntry>> {
-  readonly timeOf: (index: Index) => number;
+  readonly timeOf: (index: LogIndex) => number;
 }
 
 /**
@@ -157,7 +157,7 @@ interface DecodedRange extends ReplayResult<Iterable<RaftEntry>> {
  */
 export function decodeRange(
   packed: PackedObject,
-  { object, first, last }: WantedRange,
+  { object, first, last }: EntryRange,
   mode: 'exact' | 'verified' | 'combined',
   unpacked: Uint8Array[] = [],
 ): DecodedRange {
@@ -175,7 +175,7 @@ export function decodeRange(
 /** Like `decodeRange`, for a merged object that is already unpacked. */
 export function decodeMergedRange(
   content: MergedContent,
-  { first, last }: Omit<WantedRange, 'object'>,
+  { first, last }: Omit<EntryRange, 'object'>,
   mode: 'exact' | 'verified' | 'combined',
 ): DecodedRange {
   if (mode === 'verified') content.verify();
@@ -201,7 +201,7 @@ export type RunJob = <Name extends keyof PackerJobs>(
 ) => Promise<ReturnType<PackerJobs[Name]>>;
 
 /** Returns a runner that executes jobs on the calling thread. */
-export function localRunner(): RunJob {
+export function inThreadRunner(): RunJob {
   const jobs = new PackerJobs();
   return async (name, ...parameters) =>
     Reflect.apply(jobs[name], jobs, parameters) as ReturnType<PackerJobs[typeof name]>;

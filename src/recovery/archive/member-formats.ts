@@ -5,20 +5,20 @@
 
 import type { Finding } from '../../base/lib/finding.ts';
 import type { ServerId } from '../../core/raft/index.ts';
-import type { ArchivedNode, MemberResponse } from './archived-node.ts';
+import type { ArchivedNode, MemberArchiveInfo } from './archived-node.ts';
 import { ARCHIVE_FORMAT } from './format/names.ts';
 
 export interface MemberSurvey {
-  readonly members: readonly MemberResponse[];
+  readonly members: readonly MemberArchiveInfo[];
   /** A member that prevents the upgrade to format 2. For a member that does not respond, its previous response counts. */
-  readonly outdatedMember: MemberResponse | undefined;
+  readonly outdatedMember: MemberArchiveInfo | undefined;
 }
 
 export class MemberFormats {
   readonly #node: ArchivedNode;
   /** The members whose latest response allowed format 2. The set is not persisted, because a member may be downgraded. */
   #upgradedMembers = new Set<ServerId>();
-  #members: readonly MemberResponse[] = [];
+  #members: readonly MemberArchiveInfo[] = [];
 
   constructor(node: ArchivedNode) {
     this.#node = node;

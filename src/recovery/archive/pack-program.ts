@@ -1,13 +1,13 @@
 /** The thread that runs the archive's `PackerJobs`. It runs at low priority, so that client requests take precedence. */
 
-import { freeBuffers, largeBuffers, Rpc, type ThreadMain } from '../../base/host/index.ts';
+import { freeBuffers, findLargeBuffers, Rpc, type ThreadMain } from '../../base/host/index.ts';
 import { PackerJobs } from './jobs.ts';
 
 export const main: ThreadMain = port => {
-  const receive = new Rpc(port, largeBuffers).serve(new PackerJobs());
+  const receive = new Rpc(port, findLargeBuffers).serve(new PackerJobs());
   return message => {
     receive(message);
     // Free the argument buffers: the caller has transferred them, and no job keeps its arguments.
-    freeBuffers(largeBuffers(message));
+    freeBuffers(findLargeBuffers(message));
   };
 };

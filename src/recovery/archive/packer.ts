@@ -1,9 +1,9 @@
 /** Runs the archive's `PackerJobs` in order on a background thread, which starts with the first job. */
 
-import { largeBuffers, Rpc } from '../../base/host/index.ts';
+import { findLargeBuffers, Rpc } from '../../base/host/index.ts';
 import type { Thread, Threads } from '../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
-import { localRunner, type RunJob, type PackerJobs } from './jobs.ts';
+import { inThreadRunner, type RunJob, type PackerJobs } from './jobs.ts';
 import { main } from './pack-program.ts';
 
 const PROGRAM = {
@@ -13,10 +13,10 @@ const PROGRAM = {
   hasSmallHeap: true,
 };
 
-export class Packer {
+export class PackerThread {
   readonly #threads: Threads;
-  readonly #rpc = new Rpc<PackerJobs>({ post: (...message) => this.start().post(...message) }, largeBuffers);
-  readonly #runLocally = localRunner();
+  readonly #rpc = new Rpc<PackerJobs>({ post: (...message) => this.start().post(...message) }, findLargeBuffers);
+  readonly #runLocally = inThreadRunner();
   #thread: Thread | undefined = undefined;
   #isClosed = false;
 
@@ -32,7 +32,7 @@ export class Packer {
 
   /** Runs small jobs on the calling thread, because a busy machine can stall the background thread for a second. Stateless jobs only. */
   readonly runInlineIfSmall: RunJob = (name, ...parameters) =>
-    (largeBuffers(parameters).length === 0 ? this.#runLocally : this.run)(name, ...parameters);
+    (findLargeBuffers(parameters).length === 0 ? this.#runLocally : this.run)(name, ...parameters);
 
   /** Throws DqliteError CLOSED after `close`. */
   start(): Thread {

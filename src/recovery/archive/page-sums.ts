@@ -7,7 +7,7 @@ import { DecodeError } from '../../base/lib/bytes.ts';
 import { IntTable } from '../../base/lib/int-table.ts';
 import { crc32, decodeCommand, type FramesCommand, type SnapshotSink } from '../../core/disk-format/index.ts';
 import type { Term } from '../../core/raft/index.ts';
-import { LOCK_BYTE_PAGE, PAGE_SIZE, sizeField, headerPageCount } from '../../core/pages/index.ts';
+import { LOCK_BYTE_PAGE, PAGE_SIZE, rawPageCount, headerPageCount } from '../../core/pages/index.ts';
 import { databaseKey } from './format/chunk.ts';
 
 /** Bytes of page 1 that differ between nodes: file format, change counter and size, version-valid-for and SQLite version numbers. */
@@ -171,7 +171,7 @@ export function commandChecksums(term: Term, data: Uint8Array): CommandChecksums
     const bytes = command.pageData(i);
     pageNumbers.push(page);
     checksums.push(pageChecksum(page, bytes));
-    if (page === 1) header = { statedSize: headerPageCount(bytes), isZero: sizeField(bytes) === 0 };
+    if (page === 1) header = { statedSize: headerPageCount(bytes), isZero: rawPageCount(bytes) === 0 };
   }
   const { name, source, part } = command;
   return {

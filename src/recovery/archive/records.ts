@@ -5,18 +5,18 @@ import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { sortKey } from './format/names.ts';
 import { SortedListing, type StoredObject } from './read/sorted-listing.ts';
 
-interface Version {
+interface RecordVersion {
   readonly number: number;
 }
 
-type StoredVersion = Pick<StoredObject<Version>, 'number' | 'path'>;
+type StoredVersion = Pick<StoredObject<RecordVersion>, 'number' | 'path'>;
 
-const parseName = (name: string): Version | undefined =>
+const parseName = (name: string): RecordVersion | undefined =>
   /^\d{16}\.json$/.test(name) ? { number: Number.parseInt(name, 10) } : undefined;
 
 export class VersionedRecord<Content> {
   readonly #objects: ObjectStore;
-  readonly #directory: SortedListing<Version>;
+  readonly #directory: SortedListing<RecordVersion>;
   readonly #validate: (content: Content) => Content | undefined;
 
   /** `validate` receives arbitrary JSON. If it throws or returns undefined, the version is skipped. */
@@ -49,7 +49,7 @@ export class VersionedRecord<Content> {
     return after;
   }
 
-  #versionAfter(names: readonly Version[]): StoredVersion {
+  #versionAfter(names: readonly RecordVersion[]): StoredVersion {
     const number = (names.at(-1)?.number ?? 0) + 1;
     return { number, path: `${this.#directory.path}${sortKey(number)}.json` };
   }

@@ -4,7 +4,7 @@ import { parseFileName } from '../../core/disk-format/index.ts';
 import { silentLogger, type Host } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { ReadOnlyLog, isSnapshotReplaced } from '../../core/log/index.ts';
-import { isBadEnd, SalvagedLog } from './salvage.ts';
+import { isDamagedEnd, SalvagedLog } from './salvage.ts';
 import type { DirectorySurvey } from './survey.ts';
 
 export type DirectoryState =
@@ -57,9 +57,13 @@ export async function assessDirectory(host: Host, report: DirectorySurvey): Prom
     try {
       const { snapshot, lastIndex } = salvaged;
       const { message, hint = '' } = error;
-      const highestIndex = Math.max(lastIndex, ...report.segments.map(maxIndex), ...report.snapshots.map(maxIndex));
+      const highestIndex = Math.max(
+        lastIndex,
+        ...report.segments.map(lastIndexOfFile),
+        ...report.snapshots.map(lastIndexOfFile),
+      );
       const snapshotIndex = snapshot?.index ?? 0;
-      const mayHaveMore = report.segments.some(segment => segment.kind === 'open' && isBadEnd(segment.end));
+      const mayHaveMore = report.segments.some(segment => segment.kind === 'open' && isDamagedEnd(segment.end));
       return {
         kind: 'damaged',
         message,
@@ -76,7 +80,7 @@ export async function assessDirectory(host: Host, report: DirectorySurvey): Prom
 }
 
 /** Returns the last entry that a file contains, or should contain according to its name. */
-function maxIndex(file: { readonly file: string; readonly lastIndex?: number }): number {
+function lastIndexOfFile(file: { readonly file: string; readonly lastIndex?: number }): number {
   const name = parseFileName(file.file);
   if (name?.kind === 'closed') return Math.max(name.last, file.lastIndex ?? 0);
   return name?.kind === 'snapshot' ? name.index : (file.lastIndex ?? 0);

@@ -1,11 +1,11 @@
 /** Converts the directory of a stopped node from the page file back to C dqlite's snapshot format. */
 
 import { silentLogger, type Host } from '../../base/host/index.ts';
-import { bytesText } from '../../base/lib/bytes-text.ts';
+import { formatBytes } from '../../base/lib/bytes-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import {
   discardingSink,
-  isDirectoryFile,
+  isLoadedAtStartup,
   Log,
   UNFINISHED_FILE,
   type RestoreSinkFactory,
@@ -27,7 +27,7 @@ export async function convertToFullSnapshot(
   onProgress: OnProgress = () => {},
 ): Promise<boolean> {
   const names = await host.files.list(directory);
-  if (names.includes(UNFINISHED_FILE) || !names.some(isDirectoryFile)) {
+  if (names.includes(UNFINISHED_FILE) || !names.some(isLoadedAtStartup)) {
     const what = names.includes(UNFINISHED_FILE) ? 'an incomplete restore' : 'no Raft log';
     throw new DqliteError('CONFIGURATION', `${directory} contains ${what}: there is nothing to convert`, {
       hint: 'specify the data directory of a stopped node',
@@ -64,7 +64,7 @@ async function checkSpace({ files }: Host, directory: string, snapshotBytes: num
   const needed = Math.ceil(snapshotBytes * SPACE_MARGIN_RATIO + SPACE_MARGIN_BYTES);
   const free = (await files.freeBytes?.(directory)) ?? Infinity;
   if (free >= needed) return;
-  const reason = `the new snapshot needs ${bytesText(needed)} of free disk space, but ${bytesText(free)} are free`;
+  const reason = `the new snapshot needs ${formatBytes(needed)} of free disk space, but ${formatBytes(free)} are free`;
   throw new DqliteError('IO', `${directory} cannot be converted: ${reason}`, {
     hint: 'free some space, or copy the directory to a larger disk and convert it there',
   });

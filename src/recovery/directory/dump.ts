@@ -1,6 +1,6 @@
 /** Writes a database from a data directory to a plain SQLite file, as of the last log entry. */
 
-import { bytesKey, NODE_IDENTITY } from '../../core/engine/index.ts';
+import { bytesToKey, NODE_IDENTITY } from '../../core/engine/index.ts';
 import { silentLogger, type Host, type TemporaryFile } from '../../base/host/index.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -67,7 +67,7 @@ async function dumpLog(
   const one = await SingleDatabaseLog.of(log, database);
   const engine = await replay(host, one, (done, total) => onProgress('replaying', done, total), scratch);
   try {
-    const image = engine.pinImage(bytesKey(encodeUtf8(database)), NODE_IDENTITY);
+    const image = engine.pinImage(bytesToKey(encodeUtf8(database)), NODE_IDENTITY);
     if (image === undefined) {
       const names = [...one.otherDatabases].map(name => `"${name}"`);
       throw new DqliteError('CONFIGURATION', `${directory} has no database "${database}"`, {

@@ -3,18 +3,18 @@
 import { parseFileName, type SnapshotSink } from '../../core/disk-format/index.ts';
 import type { Clock, Files, Logger } from '../../base/host/types.ts';
 import {
-  FrozenFiles,
-  isDirectoryFile,
+  CapturedFiles,
+  isLoadedAtStartup,
   readSkippingDamage,
   readRootFile,
   SegmentReader,
   SnapshotStore,
   type DamagedPages,
   type LogContent,
-  type SegmentIndex,
+  type SegmentLayout,
   type Snapshot,
 } from '../../core/log/index.ts';
-import type { RaftEntry, Index } from '../../core/raft/index.ts';
+import type { RaftEntry, LogIndex } from '../../core/raft/index.ts';
 import {
   surveySegments,
   type SegmentReport,
@@ -25,20 +25,20 @@ import {
 
 export class SalvagedLog implements LogContent {
   readonly snapshot: Snapshot | undefined;
-  readonly lastIndex: Index;
+  readonly lastIndex: LogIndex;
   /** The pages that `readSnapshot` has replaced by zeros. */
   damagedPages: readonly DamagedPages[] = [];
-  readonly #frozenFiles: FrozenFiles;
+  readonly #frozenFiles: CapturedFiles;
   readonly #snapshots: SnapshotStore;
   readonly #reader: SegmentReader;
-  readonly #segments: readonly SegmentIndex[];
+  readonly #segments: readonly SegmentLayout[];
 
   private constructor(
-    frozenFiles: FrozenFiles,
+    frozenFiles: CapturedFiles,
     directory: string,
     snapshots: SnapshotStore,
     snapshot: Snapshot | undefined,
-    segments: readonly SegmentIndex[],
+    segments: readonly SegmentLayout[],
   ) {
     this.#frozenFiles = frozenFiles;
     this.#snapshots = snapshots;
@@ -54,7 +54,7 @@ export class SalvagedLog implements LogContent {
     survey: DirectorySurvey,
   ): Promise<SalvagedLog> {
     const { directory } = survey;
-    const frozen = await FrozenFiles.capture(files, directory, isDirectoryFile);
+    const frozen = await CapturedFiles.capture(files, directory, isLoadedAtStartup);
     const names = (await frozen.list(directory)).sort();
     const surveyed = await surveySegments(frozen, directory, names, () => {});
     const startingAt = (report: SnapshotReport | undefined): SalvagedLog => {
@@ -74,9 +74,9 @@ export class SalvagedLog implements LogContent {
     this.damagedPages = await readSkippingDamage(this.#frozenFiles, this.snapshot!, roots, sink);
   }
 
-  readEntries(first: Index, last: Index, maxBytes: number): Promise<RaftEntry[]> {
+  readEntries(first: LogIndex, last: LogIndex, maxBytes: number): Promise<RaftEntry[]> {
     const segment = this.#segments.find(({ lastIndex }) => lastIndex >= first)!;
-    const wanted: { segment: SegmentIndex; index: Index }[] = [];
+    const wanted: { segment: SegmentLayout; index: LogIndex }[] = [];
     let bytes = 0;
     for (let index = first; index <= Math.min(last, segment.lastIndex); index++) {
       bytes += segment.locate(index).size;
@@ -86,7 +86,7 @@ export class SalvagedLog implements LogContent {
     return this.#reader.read(wanted);
   }
 
-  bytesAfter(index: Index): number {
+  bytesAfter(index: LogIndex): number {
     return this.#segments.reduce((sum, segment) => sum + segment.bytesFrom(index + 1), 0);
   }
 
@@ -96,13 +96,13 @@ export class SalvagedLog implements LogContent {
   }
 }
 
-export function isBadEnd(end: SegmentReport['end']): boolean {
+export function isDamagedEnd(end: SegmentReport['end']): boolean {
   return end === 'truncated' || end === 'invalid' || end === 'malformed' || end === 'wrongFormat';
 }
 
 /** Returns the segments that continue a snapshot without a gap. */
-function segmentsAfter(snapshotIndex: Index, surveyed: readonly SurveyedSegment[]): SegmentIndex[] {
-  const segments: SegmentIndex[] = [];
+function segmentsAfter(snapshotIndex: LogIndex, surveyed: readonly SurveyedSegment[]): SegmentLayout[] {
+  const segments: SegmentLayout[] = [];
   let next = snapshotIndex + 1;
   for (const { report, index } of surveyed) {
     if (index.isEmpty && report.damage === undefined) continue;
@@ -113,7 +113,7 @@ function segmentsAfter(snapshotIndex: Index, surveyed: readonly SurveyedSegment[
     }
     // Entry indexes are unreliable after damage, unless it is in a closed segment that the snapshot covers.
     const isCoveredBySnapshot = index.lastIndex < snapshotIndex;
-    if ((report.damage !== undefined || isBadEnd(report.end)) && !isCoveredBySnapshot) break;
+    if ((report.damage !== undefined || isDamagedEnd(report.end)) && !isCoveredBySnapshot) break;
   }
   return segments;
 }

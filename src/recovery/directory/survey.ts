@@ -14,14 +14,14 @@ import { readExactly, readSmallFile, type Clock, type Files, type Logger } from 
 import { DecodeError, decodeUtf8 } from '../../base/lib/bytes.ts';
 import { countWithNoun } from '../../base/lib/counted.ts';
 import { messageOf } from '../../base/lib/errors.ts';
-import { describeScanResult, FrozenFiles, isDirectoryFile, runScan } from '../../core/log/index.ts';
+import { describeScanResult, CapturedFiles, isLoadedAtStartup, runScan } from '../../core/log/index.ts';
 import {
   DatabaseSizes,
   PAGE_FILE,
   PAGES_SUSPECT_FILE,
   readSkippingDamage,
   readRootFile,
-  SegmentIndex,
+  SegmentLayout,
 } from '../../core/log/index.ts';
 import { isSnapshotReplaced, SnapshotStore, type DamagedPages } from '../../core/log/index.ts';
 import { PAGE_SIZE, type StoredDatabase } from '../../core/pages/index.ts';
@@ -141,7 +141,7 @@ const META_SUFFIX = '.meta';
 /** Rejects with `FileError`. */
 export async function surveyDirectory(options: SurveyOptions): Promise<DirectorySurvey> {
   const names = await options.files.list(options.directory);
-  const frozen = await FrozenFiles.capture(options.files, options.directory, isDirectoryFile);
+  const frozen = await CapturedFiles.capture(options.files, options.directory, isLoadedAtStartup);
   try {
     return await new DirectoryInspector(options, frozen).survey(names);
   } finally {
@@ -152,20 +152,20 @@ export async function surveyDirectory(options: SurveyOptions): Promise<Directory
 /** A segment with the positions of its valid entries. */
 export interface SurveyedSegment {
   readonly report: SegmentReport;
-  readonly index: SegmentIndex;
+  readonly index: SegmentLayout;
 }
 
 class DirectoryInspector {
   readonly #options: SurveyOptions;
-  readonly #frozenFiles: FrozenFiles;
+  readonly #frozenFiles: CapturedFiles;
   readonly #configurations: { index: number; configuration: Configuration }[] = [];
   readonly #databases = new Map<string, { transactions: number; pageImages: number }>();
   readonly #sizes = new DatabaseSizes();
-  readonly #incompatible: Partial<Record<'shrink' | 'part' | 'fork', IncompatibleEntry>> = {};
+  readonly #incompatibleEntries: Partial<Record<'shrink' | 'part' | 'fork', IncompatibleEntry>> = {};
   #totalBytes = 0;
   #doneBytes = 0;
 
-  constructor(options: SurveyOptions, frozenFiles: FrozenFiles) {
+  constructor(options: SurveyOptions, frozenFiles: CapturedFiles) {
     this.#options = options;
     this.#frozenFiles = frozenFiles;
   }
@@ -197,9 +197,9 @@ class DirectoryInspector {
         const pages = newest?.databases.find(database => database.name === name)?.pages;
         return { name, ...counts, ...(pages === undefined ? {} : { snapshotPages: pages }) };
       }),
-      ...this.#incompatible,
+      ...this.#incompatibleEntries,
       otherFiles: [...allNames].sort().flatMap(file => {
-        const what = purposeOf(file, names);
+        const what = describeOtherFile(file, names);
         return what === undefined ? [] : [{ file, what }];
       }),
     };
@@ -275,7 +275,7 @@ class DirectoryInspector {
       : { damage: `${countWithNoun(count, 'page')} in the file "${PAGE_FILE}" cannot be read`, damagedPages };
   }
 
-  async #inspectEntries(segment: SegmentIndex, name: string, snapshots: readonly SnapshotReport[]): Promise<void> {
+  async #inspectEntries(segment: SegmentLayout, name: string, snapshots: readonly SnapshotReport[]): Promise<void> {
     if (segment.isEmpty) return;
     const file = await this.#frozenFiles.open(this.#path(name), { mode: 'read' });
     for (let index = segment.firstIndex; index <= segment.lastIndex; index++) {
@@ -285,7 +285,7 @@ class DirectoryInspector {
       const before = snapshots.find(snapshot => snapshot.index === index - 1);
       for (const database of before?.databases ?? []) this.#sizes.set(database.name, database.pages);
       const obstacle = this.#sizes.apply({ type, data });
-      if (obstacle !== undefined) this.#incompatible[obstacle.kind] = { index, database: obstacle.database };
+      if (obstacle !== undefined) this.#incompatibleEntries[obstacle.kind] = { index, database: obstacle.database };
       if (content.configuration !== undefined) {
         this.#configurations.push({ index, configuration: content.configuration });
       }
@@ -363,7 +363,7 @@ async function surveySegment(
 ): Promise<SurveyedSegment> {
   const file = await files.open(files.join(directory, name), { mode: 'read' });
   const size = await file.size();
-  const index = new SegmentIndex(name, first);
+  const index = new SegmentLayout(name, first);
   const terms = new Set<number>();
   let batches = 0;
   const scan = scanSegment(size, batch => {
@@ -438,7 +438,7 @@ const KNOWN_FILES: Readonly<Record<string, string>> = {
 };
 
 /** Describes any file other than metadata, a segment or a complete snapshot. */
-function purposeOf(file: string, names: readonly string[]): string | undefined {
+function describeOtherFile(file: string, names: readonly string[]): string | undefined {
   const parsed = parseFileName(file);
   if (parsed === undefined) {
     if (/^metadata[12]$/.test(file)) return undefined;

@@ -57,7 +57,7 @@ export class CommitDiffer {
 export const tableOf = ({ before, after }: RowDelta): DiffTable => (after ?? before)!.table;
 
 /** Returns the name of the virtual table that a shadow table belongs to. */
-export const shadowOwner = ({ name }: DiffTable): string => name.slice(0, name.lastIndexOf('_'));
+export const virtualTableNameOf = ({ name }: DiffTable): string => name.slice(0, name.lastIndexOf('_'));
 
 async function firstPageOf(view: ArchivedVersionPages): Promise<Uint8Array> {
   if (view.page(1) === undefined) await view.fetch(1);

@@ -12,7 +12,7 @@ import type {
 import { DqliteError } from '../../base/lib/errors.ts';
 import { foldCase } from '../../base/sql/quote.ts';
 import { byPrimaryKey } from '../../core/row-diff/index.ts';
-import { shadowOwner, CommitDiffer, tableOf } from './commit-differ.ts';
+import { virtualTableNameOf, CommitDiffer, tableOf } from './commit-differ.ts';
 
 export interface TableCounts {
   readonly table: string;
@@ -40,7 +40,7 @@ export interface HistoryFilter {
 /** Consecutive commits. `entries` are those that match, newest first. */
 export interface HistoryWindow {
   readonly entries: readonly HistoryEntry[];
-  readonly oldest: Change;
+  readonly oldestCommit: Change;
   readonly examinedCount: number;
   /** The tables of the filter that do not exist after the newest of these commits. */
   readonly absentTables: readonly string[];
@@ -120,7 +120,7 @@ async function readWindow(
   changes: readonly Change[],
   { tables, minRows = 0 }: HistoryFilter,
 ): Promise<HistoryWindow> {
-  const [oldest, byEntry] = [changes.at(-1)!, new Map(changes.map(change => [change.entry, change]))];
+  const [oldestCommit, byEntry] = [changes.at(-1)!, new Map(changes.map(change => [change.entry, change]))];
   const [differs, isWanted] = [new Map<string, CommitDiffer>(), tableFilter(tables)];
   const entries: HistoryEntry[] = [];
   let [examinedCount, absentTables] = [0, [] as string[]];
@@ -128,7 +128,7 @@ async function readWindow(
   const total = PROGRESS_STEPS_PER_PAGE * changes.reduce((sum, { pages }) => sum + pages, 0);
   let done = 0;
   const onPages = (count: number): void => onProgress?.(Math.min(1, (done += count) / total), largest);
-  const point = { timeline, lastIndex: oldest.entry - 1 };
+  const point = { timeline, lastIndex: oldestCommit.entry - 1 };
   for await (const step of archive.commitsIn(point, changes[0]!.entry, database, spool, onPages)) {
     const page: CommitVersions['after']['page'] = number => (onPages(1), step.after.page(number));
     const differ = differs.get(step.database) ?? new CommitDiffer();
@@ -143,7 +143,7 @@ async function readWindow(
     if (step.entry === changes[0]!.entry)
       absentTables = tables?.filter(name => !names().some(tableFilter([name]))) ?? [];
   }
-  return { entries: entries.reverse(), oldest, examinedCount, absentTables };
+  return { entries: entries.reverse(), oldestCommit, examinedCount, absentTables };
 }
 
 const COUNT_FIELD_BY_KIND = { insert: 'inserted', update: 'updated', delete: 'deleted' } as const;
@@ -154,8 +154,8 @@ async function summarizeCommit(
   isWanted: (name: string) => boolean,
 ): Promise<Omit<HistoryEntry, keyof Change> & { names: () => string[] }> {
   const diff = await differ.diff(step);
-  const nameOf = (table: Parameters<typeof shadowOwner>[0]): string =>
-    table.kind === 'shadow' ? shadowOwner(table) : table.name;
+  const nameOf = (table: Parameters<typeof virtualTableNameOf>[0]): string =>
+    table.kind === 'shadow' ? virtualTableNameOf(table) : table.name;
   const counts = new Map<string, { -readonly [Field in keyof TableCounts]: TableCounts[Field] }>();
   const virtualTables = new Set<string>();
   for await (const batch of diff.rows(table => table.kind !== 'internal' && isWanted(nameOf(table)))) {

@@ -9,7 +9,7 @@ import {
   type ArchivedPart,
   type ReplayBatch,
   type ReplayEnd,
-  type FeedTask,
+  type FeedReplayTask,
 } from '../../core/feed/index.ts';
 import { realClock } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -27,7 +27,7 @@ export class FeedReplays {
   readonly #openReplays = new Map<number, AsyncGenerator<ArchivedPart, ReplayEnd>>();
 
   /** Rejects with DqliteError. */
-  async next(options: PastOptions, task: FeedTask): Promise<ReplayBatch> {
+  async next(options: PastOptions, task: FeedReplayTask): Promise<ReplayBatch> {
     const replay = this.#openReplays.get(task.id) ?? replayFeed(options, task);
     this.#openReplays.delete(task.id);
     const parts: ArchivedPart[] = [];
@@ -51,7 +51,7 @@ export class FeedReplays {
 const cannotReplayError = (reason: string): DqliteError => new DqliteError('CONFIGURATION', reason);
 
 /** Yields the feed events of a task. Returns the entry up to which the replay is complete. */
-async function* replayFeed(options: PastOptions, task: FeedTask): AsyncGenerator<ArchivedPart, ReplayEnd> {
+async function* replayFeed(options: PastOptions, task: FeedReplayTask): AsyncGenerator<ArchivedPart, ReplayEnd> {
   const { database, after, term } = task;
   let { inside } = task;
   const { archive } = await locateArchive({ ...options, at: task.last });

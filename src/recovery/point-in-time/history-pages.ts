@@ -35,7 +35,7 @@ export async function historyPage(options: PastOptions, task: HistoryTask): Prom
     }
     const isDone = found.length === limit && window.nextLarge !== undefined;
     if (isDone || (examined += window.examinedCount) >= MAX_EXAMINED_COMMITS)
-      return page(window.oldest.isAbandoned ? null : window.oldest.entry);
+      return page(window.oldestCommit.isAbandoned ? null : window.oldestCommit.entry);
   }
   return page(null);
 }

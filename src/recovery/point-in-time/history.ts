@@ -16,7 +16,7 @@ import {
   type UndoTarget,
 } from '../index.ts';
 import type { SpoolOptions } from '../archive/index.ts';
-import { nodeHost, temporaryDirectory } from '../../base/host/index.ts';
+import { nodejsHost, temporaryDirectory } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { nameMatcher, patternError } from '../../base/lib/name-pattern.ts';
 import { locateCurrentArchive, restoreTargetOf, undoTarget, type PastOptions } from './locate.ts';
@@ -68,7 +68,7 @@ export async function openEntry(options: Omit<PastOptions, 'at'>, database: stri
 }
 
 export const spoolOptionsFor = ({ scratch }: PastOptions): SpoolOptions =>
-  createSpoolOptions(nodeHost(), scratch ?? { directory: temporaryDirectory() });
+  createSpoolOptions(nodejsHost(), scratch ?? { directory: temporaryDirectory() });
 
 /** One commit of a database. Call `close` to free its memory and temporary files. */
 export class PastEntry implements AsyncDisposable {

@@ -15,9 +15,9 @@ import {
   archiveWrappingKeys,
   readCredentialFile,
   createClientHost,
-  nodeHost,
+  nodejsHost,
   parseRestorePoint,
-  timeText,
+  formatLocalTime,
   sleep,
   type Host,
   type Protection,
@@ -65,7 +65,7 @@ export async function locateArchive(
   options: PastOptions,
 ): Promise<{ access: ArchiveAccess | undefined; archive: Archive }> {
   const { servers, archive, secret, secretFile, tls } = options;
-  const access = servers && { host: createClientHost(nodeHost(), { secret, secretFile, tls }), servers };
+  const access = servers && { host: createClientHost(nodejsHost(), { secret, secretFile, tls }), servers };
   const status = access && (await statusWhenArchived(restoreTargetOf(options), access, options.onLag));
   const given = typeof archive === 'string' ? { to: archive } : archive;
   const to = given?.to ?? status?.archive?.place;
@@ -76,7 +76,7 @@ export async function locateArchive(
   }
   const text = secretFile === undefined ? secret : readCredentialFile(secretFile);
   const opened = await openArchive({
-    host: nodeHost(),
+    host: nodejsHost(),
     place: { ...given, to },
     cluster: options.cluster ?? status?.cluster ?? status?.archive?.cluster,
     restoredFrom: options.cluster === undefined ? status?.archive?.restoredFrom : undefined,
@@ -86,7 +86,7 @@ export async function locateArchive(
 }
 
 export function restoreTargetOf({ at }: PastOptions, name = 'at'): RestoreTarget {
-  if (typeof at === 'string') return parseRestorePoint(at, name, nodeHost().clock.wallMs());
+  if (typeof at === 'string') return parseRestorePoint(at, name, nodejsHost().clock.wallMs());
   const value = at instanceof Date ? at.getTime() : at;
   if (value === undefined || (Number.isSafeInteger(value) && value >= 0)) return at;
   throw new DqliteError('USAGE', `"${name}" must be a Date or a log entry number, not ${String(at)}`);
@@ -96,13 +96,13 @@ export function restoreTargetOf({ at }: PastOptions, name = 'at'): RestoreTarget
 export async function checkArchived(options: PastOptions): Promise<void> {
   const [at, { servers, secret, secretFile, tls }] = [restoreTargetOf(options), options];
   if (!(at instanceof Date) || servers === undefined) return;
-  const host = createClientHost(nodeHost(), { secret, secretFile, tls });
+  const host = createClientHost(nodejsHost(), { secret, secretFile, tls });
   const { entry, lagMs = 0 } = (await statusWhenArchived(at, { host, servers })).archive ?? {};
   const end = new Date(host.clock.wallMs() - lagMs);
   if (entry === undefined || lagMs < ARCHIVE_WAIT_MS || end >= at) return;
   throw new DqliteError(
     'CONFIGURATION',
-    `${timeText(at)} is not in the archive yet: the archive ends at ${timeText(end)}`,
+    `${formatLocalTime(at)} is not in the archive yet: the archive ends at ${formatLocalTime(end)}`,
     {
       hint: `"dqlite-node status" shows why the archive is behind. The latest restore point is entry ${entry}`,
     },
@@ -119,7 +119,7 @@ function statusWhenArchived(
 
 /** Like `locateArchive`. Without a restore point, it waits until the latest change has been archived. */
 export function locateCurrentArchive(options: PastOptions): ReturnType<typeof locateArchive> {
-  return locateArchive({ ...options, at: restoreTargetOf(options) ?? new Date(nodeHost().clock.wallMs()) });
+  return locateArchive({ ...options, at: restoreTargetOf(options) ?? new Date(nodejsHost().clock.wallMs()) });
 }
 
 export function requireRunningCluster(access: ArchiveAccess | undefined): ArchiveAccess {

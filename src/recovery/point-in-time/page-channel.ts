@@ -8,7 +8,7 @@ import type { ArchivePageCache } from '../archive/index.ts';
 import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_IOERR_READ } from '../../base/lib/sqlite-codes.ts';
-import { PAGE_SIZE, sizeField } from '../../core/pages/index.ts';
+import { PAGE_SIZE, rawPageCount } from '../../core/pages/index.ts';
 import { SqlError, type PageSource } from '../../core/sqlite/index.ts';
 
 export interface PageRequest {
@@ -59,7 +59,7 @@ export class PageChannel {
   readonly #memory = new SharedArrayBuffer(STATUS_BYTES + MAX_REPLY_PAGES * PAGE_SIZE);
   /** A direct-mapped cache. Each line's tag identifies the page that it holds. */
   readonly #cacheLines = new Uint8Array(CACHE_LINES * PAGE_SIZE);
-  readonly #tags = new Float64Array(CACHE_LINES);
+  readonly #cacheTags = new Float64Array(CACHE_LINES);
 
   /** `wrapWait` wraps each blocking wait, so that the caller can measure it. */
   constructor(send: (request: PageRequest) => void, wrapWait: (wait: () => void) => void = wait => wait()) {
@@ -72,7 +72,7 @@ export class PageChannel {
     if (database === 0) return undefined;
     let pageCount: number | undefined;
     return {
-      pageCount: () => (pageCount ??= sizeField(this.#page(database, 1))),
+      pageCount: () => (pageCount ??= rawPageCount(this.#page(database, 1))),
       page: page => this.#page(database, page),
     };
   };
@@ -83,7 +83,7 @@ export class PageChannel {
   }
 
   #has(database: number, page: number): boolean {
-    return page > 0 && this.#tags[cacheLineOf(database, page)] === tagOf(database, page);
+    return page > 0 && this.#cacheTags[cacheLineOf(database, page)] === tagOf(database, page);
   }
 
   #fetch(database: number, page: number): void {
@@ -102,7 +102,7 @@ export class PageChannel {
     for (let i = 0; i < count; i++) {
       const line = cacheLineOf(database, page + i);
       this.#cacheLines.set(pageIn(reply, i), line * PAGE_SIZE);
-      this.#tags[line] = tagOf(database, page + i);
+      this.#cacheTags[line] = tagOf(database, page + i);
     }
   }
 }

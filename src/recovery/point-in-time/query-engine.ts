@@ -5,7 +5,7 @@
  * cookie is the number of the database. The VFS of the engine and of its runners finds the real pages by that number.
  */
 
-import { defaultEngineOptions, Engine, keyBytes, MEMBER_IDENTITY, type Replicator } from '../../core/engine/index.ts';
+import { defaultEngineOptions, Engine, keyToBytes, MEMBER_IDENTITY, type Replicator } from '../../core/engine/index.ts';
 import {
   ChannelNet,
   silentLogger,
@@ -15,11 +15,11 @@ import {
   type Host,
   type Threads,
 } from '../../base/host/index.ts';
-import { Writer } from '../../base/lib/bytes.ts';
+import { ByteWriter } from '../../base/lib/bytes.ts';
 import { sqliteEnvironmentOf } from '../directory/replay.ts';
 import type { RestorePointText } from './restore-point-tasks.ts';
 import { SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
-import { PAGE_SIZE, setValidSize, setSchemaCookie } from '../../core/pages/index.ts';
+import { PAGE_SIZE, setHeaderPageCount, setSchemaCookie } from '../../core/pages/index.ts';
 import type { Configuration } from '../../core/raft/index.ts';
 import {
   Acceptor,
@@ -137,10 +137,10 @@ function archivedDatabases(
       if (number === undefined || prepared.has(key)) return;
       // Start from the real page 1, because the engine checks the text encoding in its header.
       const placeholder = sourceOf(number)!.page(1).slice();
-      setValidSize(placeholder, 1);
+      setHeaderPageCount(placeholder, 1);
       setSchemaCookie(placeholder, number);
       const restorer = engine.createRestorer();
-      restorer.beginDatabase(keyBytes(key), 1);
+      restorer.beginDatabase(keyToBytes(key), 1);
       restorer.page(1, placeholder);
       restorer.endDatabase(1);
       prepared.add(key);
@@ -150,7 +150,7 @@ function archivedDatabases(
       if (source === undefined) return undefined;
       const pageCount = source.pageCount();
       return {
-        ...{ name: keyBytes(key), size: pageCount * PAGE_SIZE, release() {} },
+        ...{ name: keyToBytes(key), size: pageCount * PAGE_SIZE, release() {} },
         *pages() {
           for (let page = 1; page <= pageCount; page++) yield source.page(page);
         },
@@ -166,7 +166,7 @@ function readOnlyNode(engine: Engine, clock: Clock, index: number, message: stri
     return { received() {}, close() {} };
   };
   return {
-    ...{ id: NODE_ID, engine, clock, writer: new Writer(WRITE_BUFFER_BYTES) },
+    ...{ id: NODE_ID, engine, clock, writer: new ByteWriter(WRITE_BUFFER_BYTES) },
     ...{ weight: 0n, failureDomain: 0n, doubleQuotedStrings: true },
     leader: () => CONFIGURATION.servers[0],
     configuration: () => CONFIGURATION,
@@ -174,7 +174,7 @@ function readOnlyNode(engine: Engine, clock: Clock, index: number, message: stri
     appliedIndex: () => index,
     whenApplied: () => () => {},
     receivesLog: () => true,
-    knowsThisLeader: () => true,
+    hasAckedThisLeader: () => true,
     clusterId: () => undefined,
     report: () => '{}',
     changeMembership: (_change, finished) => finished('cannotChange'),

@@ -2,8 +2,8 @@
 
 import { runnerMain } from '../../core/engine/index.ts';
 import {
-  BorrowedStream,
-  nodeHost,
+  StreamProxy,
+  nodejsHost,
   type Clock,
   type StreamMessage,
   type ThreadMain,
@@ -37,7 +37,7 @@ const MAX_COUNTED_WAIT_MS = 0.5;
 const IDLE_POLL_MS = 20;
 
 export const main: ThreadMain = port => {
-  const host = nodeHost();
+  const host = nodejsHost();
   let skippedMs = 0;
   const clock: Clock = {
     monotonicMs: () => host.clock.monotonicMs() - skippedMs,
@@ -53,7 +53,7 @@ export const main: ThreadMain = port => {
       skippedMs += Math.max(0, host.clock.monotonicMs() - startMs - MAX_COUNTED_WAIT_MS);
     },
   );
-  const streams = new Map<number, BorrowedStream>();
+  const streams = new Map<number, StreamProxy>();
   let engine: QueryEngine;
   let messages = 0;
   let poll: Timer | undefined;
@@ -80,7 +80,7 @@ export const main: ThreadMain = port => {
         port.post({ kind: 'ready' } satisfies FromQueryThread);
       });
     } else if (message.kind === 'connect') {
-      const stream = new BorrowedStream(message.stream, 'this process', port, () => streams.delete(message.stream));
+      const stream = new StreamProxy(message.stream, 'this process', port, () => streams.delete(message.stream));
       streams.set(message.stream, stream);
       engine.accept(stream);
     } else streams.get(message.stream)?.received(message);

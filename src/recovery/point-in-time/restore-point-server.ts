@@ -6,7 +6,7 @@
 import { ArchivePageCache, type PageReader } from '../archive/index.ts';
 import {
   ChannelNet,
-  LentStream,
+  StreamForwarder,
   streamPair,
   withNet,
   type ByteStream,
@@ -25,13 +25,13 @@ import type { FromQueryThread, ToQueryThread } from './query-program.ts';
 const PROGRAM = { module: new URL('./query-program.js', import.meta.url).href };
 const MAX_TIMER_DELAY_MS = 2 ** 31 - 1;
 
-interface Backend {
+interface QueryBackend {
   accept(stream: ByteStream): void;
   close(): Promise<void>;
 }
 
 /** Connects without a timeout. The first connection waits for the thread to start, which is slow on a busy machine. */
-class UntimedNet extends ChannelNet {
+class NoTimeoutNet extends ChannelNet {
   override connect(address: string): ReturnType<ChannelNet['connect']> {
     return super.connect(address, MAX_TIMER_DELAY_MS);
   }
@@ -44,7 +44,7 @@ export class RestorePointServer {
   readonly #setup: QuerySetup;
   readonly #directory: string;
   readonly #cache: ArchivePageCache;
-  #backend: Promise<Backend> | undefined = undefined;
+  #backend: Promise<QueryBackend> | undefined = undefined;
   #isClosed = false;
 
   /** Large sorts use temporary files in `directory`. */
@@ -52,7 +52,7 @@ export class RestorePointServer {
     this.#setup = { ...point, keys: pages.keys };
     this.#directory = directory;
     this.#cache = new ArchivePageCache(pages);
-    this.host = withNet(host, new UntimedNet(() => this.#dial(), host.clock));
+    this.host = withNet(host, new NoTimeoutNet(() => this.#dial(), host.clock));
   }
 
   async close(): Promise<void> {
@@ -69,7 +69,7 @@ export class RestorePointServer {
     return ours;
   }
 
-  #start(): Promise<Backend> {
+  #start(): Promise<QueryBackend> {
     const forget = (): void => void (this.#backend = undefined);
     try {
       return new QueryThread(this.host, this.#cache, this.#setup, this.#directory, forget).ready;
@@ -83,7 +83,7 @@ export class RestorePointServer {
   }
 
   /** Runs the queries on the calling thread. It cannot block while pages are fetched, so all pages are fetched up front. */
-  async #startInThisThread(): Promise<Backend> {
+  async #startInThisThread(): Promise<QueryBackend> {
     const [cache, { keys }] = [this.#cache, this.#setup];
     const sizes = await cache.open(keys);
     for (const key of keys) await cache.fetchDatabase(key);
@@ -99,12 +99,12 @@ export class RestorePointServer {
   }
 }
 
-class QueryThread implements Backend {
-  readonly ready: Promise<Backend>;
+class QueryThread implements QueryBackend {
+  readonly ready: Promise<QueryBackend>;
   readonly #host: Host;
   readonly #thread: Thread;
   readonly #ended: Promise<void>;
-  readonly #streams = new Map<number, LentStream>();
+  readonly #streams = new Map<number, StreamForwarder>();
   #lastStreamId = 0;
   /** The number of stream messages sent to the thread. `#isIdle` is true once the thread has processed all of them. */
   #sentMessages = 0;
@@ -115,7 +115,7 @@ class QueryThread implements Backend {
 
   /** Throws DqliteError if the thread cannot be started. */
   constructor(host: Host, cache: ArchivePageCache, setup: QuerySetup, directory: string, onEnded: () => void) {
-    let started: (backend: Backend) => void, failed: (error: Error) => void, ended: () => void;
+    let started: (backend: QueryBackend) => void, failed: (error: Error) => void, ended: () => void;
     this.#host = host;
     this.ready = new Promise((resolve, reject) => ([started, failed] = [resolve, reject]));
     this.#ended = new Promise(resolve => (ended = resolve));
@@ -146,7 +146,7 @@ class QueryThread implements Backend {
   accept(stream: ByteStream): void {
     const id = ++this.#lastStreamId;
     this.#port.post({ kind: 'connect', stream: id } satisfies ToQueryThread);
-    this.#streams.set(id, new LentStream(id, stream, this.#port, () => this.#streams.delete(id)));
+    this.#streams.set(id, new StreamForwarder(id, stream, this.#port, () => this.#streams.delete(id)));
   }
 
   readonly #port: ThreadPort = {

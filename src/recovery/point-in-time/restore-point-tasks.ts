@@ -1,7 +1,7 @@
 /** Historical queries, and the messages between a node and the thread that runs them. */
 
 import type { S3Keys } from '../../base/host/index.ts';
-import type { FeedTask, ReplayBatch } from '../../core/feed/index.ts';
+import type { FeedReplayTask, ReplayBatch } from '../../core/feed/index.ts';
 import type { RevertOptions, UndoOptions } from '../index.ts';
 
 /** An ISO 8601 time or a log index. */
@@ -62,7 +62,7 @@ export interface RestorePointMethods<Options> {
     options: Options,
     hasKeyCallback: boolean,
   ): Promise<{ readonly json: string; readonly at: RestorePointText | undefined }>;
-  replay(task: FeedTask, options: Options, hasKeyCallback: boolean): Promise<ReplayBatch>;
+  replay(task: FeedReplayTask, options: Options, hasKeyCallback: boolean): Promise<ReplayBatch>;
 }
 
 export interface RestorePointCallbacks {

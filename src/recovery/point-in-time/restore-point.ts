@@ -11,7 +11,7 @@ import {
   type Span,
 } from '../archive/index.ts';
 import { Client, type ConnectOptions } from '../../client/index.ts';
-import { nodeHost, parseAddress, temporaryDirectory, type Protection } from '../../base/host/index.ts';
+import { nodejsHost, parseAddress, temporaryDirectory, type Protection } from '../../base/host/index.ts';
 import { restorePointText } from './restore-point-tasks.ts';
 import {
   databaseNames,
@@ -58,7 +58,7 @@ export async function openPast(options: PastOptions): Promise<Past> {
   const { onProgress, scratch = { directory: temporaryDirectory() } } = options;
   const at = restoreTargetOf(options);
   const { access, archive } = await locateArchive({ ...options, at });
-  const host = nodeHost();
+  const host = nodejsHost();
   const restored = await openRestoredState(host, archive, at, { ...scratch, onProgress });
   try {
     const { pages, point } = restored;
@@ -78,7 +78,7 @@ export async function openPast(options: PastOptions): Promise<Past> {
 
 /** Lists the clusters archived in a location, most recently written first. No secret is required. */
 export async function listClusters(archive: string | PlaceOptions): Promise<ArchivedCluster[]> {
-  return clustersOf(await openArchiveLocation(nodeHost(), typeof archive === 'string' ? { to: archive } : archive));
+  return clustersOf(await openArchiveLocation(nodejsHost(), typeof archive === 'string' ? { to: archive } : archive));
 }
 
 /**
@@ -196,7 +196,7 @@ export class Past implements AsyncDisposable {
     file: string,
     { force = false }: { readonly force?: boolean | undefined } = {},
   ): Promise<void> {
-    return writeDatabase(nodeHost(), this.#restored.pages, database, file, { force, onProgress: this.onProgress });
+    return writeDatabase(nodejsHost(), this.#restored.pages, database, file, { force, onProgress: this.onProgress });
   }
 
   /**
@@ -207,13 +207,13 @@ export class Past implements AsyncDisposable {
     directory: string,
     { force = false }: { readonly force?: boolean | undefined } = {},
   ): Promise<readonly SavedDatabase[]> {
-    return writeDatabases(nodeHost(), this.#restored.pages, directory, { force, onProgress: this.onProgress });
+    return writeDatabases(nodejsHost(), this.#restored.pages, directory, { force, onProgress: this.onProgress });
   }
 
   /** Writes a data directory with all databases. A node started on it at `address` bootstraps a new cluster. */
   async saveDirectory(directory: string, address: string): Promise<void> {
     parseAddress(address);
-    await writeDirectory(nodeHost(), this.#restored, directory, { id: RESTORED_NODE_ID, address }, this.onProgress);
+    await writeDirectory(nodejsHost(), this.#restored, directory, { id: RESTORED_NODE_ID, address }, this.onProgress);
   }
 
   /** Frees the threads, memory and temporary files. First close any clients returned by `connect`. */

@@ -3,7 +3,7 @@
 import { LeaderAccess, requestFork } from '../../client/internal.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { importDatabase } from '../transfer/import-database.ts';
-import { connectServer, type DatabaseAddress } from '../transfer/server-connection.ts';
+import { connectToLeader, type DatabaseAddress } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { isUploadable, upload } from '../transfer/upload.ts';
 
@@ -12,7 +12,7 @@ const MAX_ATTEMPTS = 5;
 
 /** Rejects with DqliteError CONFIGURATION if the database has tables or views. */
 export async function checkForkTarget(target: DatabaseAddress): Promise<void> {
-  const server = await connectServer(target);
+  const server = await connectToLeader(target);
   try {
     if ((await server.rows("SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' LIMIT 1")).length === 0) return;
     throw new DqliteError('CONFIGURATION', `${target.database}: the database is not empty`, {

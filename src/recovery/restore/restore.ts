@@ -14,7 +14,7 @@ import {
   type RestorePoint,
   type SpoolOptions,
 } from '../archive/index.ts';
-import { bytesKey, keyBytes } from '../../core/engine/index.ts';
+import { bytesToKey, keyToBytes } from '../../core/engine/index.ts';
 import type { Host } from '../../base/host/index.ts';
 import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -105,12 +105,12 @@ export function originOf({ timeline, lastIndex }: RestorePoint): RestoredFrom {
 }
 
 export function databaseNames({ keys }: PageReader): string[] {
-  return keys.map(key => decodeUtf8(keyBytes(key)));
+  return keys.map(key => decodeUtf8(keyToBytes(key)));
 }
 
 /** Returns a database's name as a byte string. Throws DqliteError CONFIGURATION if there was no such database. */
 export function requireDatabaseKey(pages: PageReader, database: string): string {
-  const key = bytesKey(encodeUtf8(database));
+  const key = bytesToKey(encodeUtf8(database));
   if (pages.keys.includes(key)) return key;
   const names = databaseNames(pages);
   throw new DqliteError('CONFIGURATION', `database "${database}" did not exist at the restore point`, {

@@ -3,7 +3,7 @@
 import { newClusterId } from '../../core/replica/cluster-identity.ts';
 import { IdFile } from '../../core/replica/id-file.ts';
 import { ArchivePageCache, type PageRange, type PageReader } from '../archive/index.ts';
-import { keyBytes } from '../../core/engine/index.ts';
+import { keyToBytes } from '../../core/engine/index.ts';
 import { silentLogger, type Host } from '../../base/host/index.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -57,10 +57,10 @@ export async function writeDatabases(
   await files.makeDirectory(directory);
   // Names may be invalid UTF-8, so only the keys identify databases uniquely.
   const { keys } = pages;
-  const paths = (await fileNamesFor(host, directory, keys.map(keyBytes))).map(name => files.join(directory, name));
+  const paths = (await fileNamesFor(host, directory, keys.map(keyToBytes))).map(name => files.join(directory, name));
   for (const path of paths) await checkOutput({ files, path, force: options.force });
   await writeFiles(host, pages, keys, paths, options);
-  return keys.map((key, i) => ({ database: decodeUtf8(keyBytes(key)), file: paths[i]! }));
+  return keys.map((key, i) => ({ database: decodeUtf8(keyToBytes(key)), file: paths[i]! }));
 }
 
 /** All files come from one stream, because small databases share their blocks in the archive. */
@@ -157,7 +157,7 @@ export async function stageSnapshot(
   const configuration = { servers: [{ id: self.id, address: self.address, role: 'voter' as const }] };
   const { keys } = pages;
   const sizes = await pages.sizesOf(keys);
-  const extents = new Map(keys.map((key, i) => [key, { name: keyBytes(key), pageCount: sizes[i]! }]));
+  const extents = new Map(keys.map((key, i) => [key, { name: keyToBytes(key), pageCount: sizes[i]! }]));
   const size = snapshotContentSize([...extents.values()]);
   let staged: ReceivedSnapshot | undefined;
   try {

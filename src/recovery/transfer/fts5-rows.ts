@@ -21,7 +21,7 @@ const VERIFICATION_VOCAB_TABLE = 'temp."dqlite-node index terms"';
 const STORED_VOCAB_TABLE = 'temp."dqlite-node stored terms"';
 /** Batch sizes that keep each statement below the time limit for one step, and keep the temporary index small. */
 const BATCH_ROWS = 250;
-const PAGE_OCCURRENCES = 50_000;
+const OCCURRENCES_PER_BATCH = 50_000;
 const CHECKSUM_MODULUS = 2_147_483_647;
 
 /** Returns the table and a WHERE clause that select the rows in the index. */
@@ -87,7 +87,7 @@ async function checksumOf(db: TextQueryConnection, vocabulary: string, columns: 
     );
   let sum = 0n;
   for (let after = ''; ;) {
-    const terms = await termsOf(`${after} ORDER BY term LIMIT ${PAGE_OCCURRENCES}`);
+    const terms = await termsOf(`${after} ORDER BY term LIMIT ${OCCURRENCES_PER_BATCH}`);
     // The LIMIT can cut off occurrences of the last term, so read that term separately.
     const last = terms.pop();
     if (last === undefined) return sum;

@@ -26,7 +26,7 @@ import {
   type ImportedObject,
 } from './import-plan.ts';
 import { buildInserts } from './insert.ts';
-import { connectServer, type DatabaseAddress, type TransferConnection } from './server-connection.ts';
+import { connectToLeader, type DatabaseAddress, type TransferConnection } from './server-connection.ts';
 import type { SourceDatabase } from './source-database.ts';
 import { acceptsUploads, isUploadable, upload, convertPages } from './upload.ts';
 
@@ -48,12 +48,12 @@ export interface DatabaseImportOptions {
   /** Returns true to cancel the import. Called frequently. */
   readonly isStopped?: () => boolean;
   /** `table` and `rows` are undefined during an upload. */
-  readonly onProgress?: (progress: Progress) => void;
+  readonly onProgress?: (progress: ImportProgress) => void;
   /** Called after the last row, before the import takes effect. Throws if the file has changed in the meantime. */
   readonly checkSource?: () => void;
 }
 
-interface Progress {
+interface ImportProgress {
   readonly bytes: number;
   readonly rows?: number;
   readonly table?: string;
@@ -82,7 +82,7 @@ const OUTCOME_UNKNOWN = 'the outcome of the import is unknown';
 /** Rejects with DqliteError. Its message describes the state of the database. */
 export async function importDatabase(options: DatabaseImportOptions): Promise<ImportResult> {
   const plan = planImport(options.source);
-  const server = await connectServer(options.target);
+  const server = await connectToLeader(options.target);
   const run = new ImportRun(options, plan, server);
   try {
     return await run.load();
@@ -98,11 +98,11 @@ class ImportRun {
   readonly #isOneTransaction: boolean;
   /** The objects created so far, in order. The newest may not be committed yet. */
   readonly #createdObjects: ImportedObject[] = [];
-  #rows = 0;
-  #bytes = 0;
+  #rowCount = 0;
+  #byteCount = 0;
   #pendingBytes = 0;
   #pendingRows = 0;
-  #committing = false;
+  #isCommitting = false;
   #hasMarkerTable = false;
 
   constructor(options: DatabaseImportOptions, plan: ImportPlan, server: TransferConnection) {
@@ -117,10 +117,10 @@ class ImportRun {
     // Rows are copied as they are, even if they violate a constraint.
     await this.server.exec('PRAGMA foreign_keys = OFF');
     await this.server.exec('PRAGMA ignore_check_constraints = ON');
-    if (restart) await this.#removeUnfinished();
+    if (restart) await this.#dropUnfinishedImport();
     const mayUpload = !add && (await acceptsUploads(this.#options.target));
     if (mayUpload && isUploadable(source) && (await this.#mayKeepAutoVacuum())) {
-      const imported = await this.#uploadUnchanged();
+      const imported = await this.#uploadAsIs();
       if (imported !== undefined) return imported;
     }
     const isTooLarge = replace && !this.#isOneTransaction;
@@ -133,14 +133,14 @@ class ImportRun {
     if (obstacle !== undefined) throw this.#cannotCopyError(obstacle);
     await this.#begin();
     try {
-      if (replace) await this.#removeAll();
+      if (replace) await this.#dropAllObjects();
       else await this.#checkTarget();
       await this.#loadAll();
-      return { tables: this.#plan.tables.length, rows: this.#rows, notes: this.#plan.notes };
+      return { tables: this.#plan.tables.length, rows: this.#rowCount, notes: this.#plan.notes };
     } catch (error) {
       const failure = await this.#cleanUpAfterFailure(error);
       // SQLite can reject a row that it has stored, for example if a generated column was added later.
-      const isRejected = !this.#committing && error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR;
+      const isRejected = !this.#isCommitting && error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR;
       const imported = mayUpload && isRejected && this.#isOneTransaction ? await this.#uploadConverted() : undefined;
       if (imported === undefined) throw failure;
       return imported;
@@ -180,7 +180,7 @@ class ImportRun {
   }
 
   /** Uploads the file as is. Returns undefined if the import must use SQL instead. */
-  async #uploadUnchanged(): Promise<ImportResult | undefined> {
+  async #uploadAsIs(): Promise<ImportResult | undefined> {
     const { source, replace } = this.#options;
     if (!replace) await this.#checkTarget();
     const imported = { tables: this.#plan.tables.length, rows: this.#countRows(), notes: [] };
@@ -305,11 +305,11 @@ class ImportRun {
     for (const { sql, parameters, bytes, rows } of buildInserts(copy, this.#options.source.query(copy.selectSql))) {
       if (this.#options.isStopped?.() === true) throw new DqliteError('CLOSED', 'interrupted');
       await this.#run(sql, copy.table, parameters);
-      this.#rows += rows;
-      this.#bytes += bytes;
+      this.#rowCount += rows;
+      this.#byteCount += bytes;
       this.#pendingBytes += bytes;
       this.#pendingRows += rows;
-      this.#options.onProgress?.({ table: copy.table, rows: this.#rows, bytes: this.#bytes });
+      this.#options.onProgress?.({ table: copy.table, rows: this.#rowCount, bytes: this.#byteCount });
       if (this.#isOneTransaction) continue;
       if (this.#pendingBytes >= TRANSACTION_BYTES || this.#pendingRows >= TRANSACTION_ROWS)
         await this.#commitAndBegin();
@@ -338,9 +338,9 @@ class ImportRun {
   }
 
   async #commit(): Promise<void> {
-    this.#committing = true;
+    this.#isCommitting = true;
     await this.server.exec('COMMIT');
-    this.#committing = false;
+    this.#isCommitting = false;
     this.#pendingBytes = 0;
     this.#pendingRows = 0;
   }
@@ -398,11 +398,11 @@ class ImportRun {
       // Nothing to roll back: the transaction has already ended or the connection is closed.
     }
     if (isOver) {
-      const state = this.#committing ? OUTCOME_UNKNOWN : NOTHING_CHANGED;
+      const state = this.#isCommitting ? OUTCOME_UNKNOWN : NOTHING_CHANGED;
       return appendOutcome(error, state);
     }
     try {
-      await this.#dropCreated();
+      await this.#dropCreatedObjects();
       return appendOutcome(error, 'the partially imported data was removed');
     } catch (second) {
       const what = this.#hasMarkerTable
@@ -412,15 +412,17 @@ class ImportRun {
     }
   }
 
-  async #dropCreated(): Promise<void> {
+  async #dropCreatedObjects(): Promise<void> {
     this.server.close();
-    this.server = await this.#retry(FIND_LEADER_TIMEOUT_MS, LEADER_RETRY_MS, () => connectServer(this.#options.target));
+    this.server = await this.#retry(FIND_LEADER_TIMEOUT_MS, LEADER_RETRY_MS, () =>
+      connectToLeader(this.#options.target),
+    );
     await this.server.exec('PRAGMA foreign_keys = OFF');
     await this.#begin();
     // The marker was created first, so it is dropped last.
     await this.#drop(this.#createdObjects.toReversed());
     // A transaction with an unknown outcome may have created more objects.
-    if (this.#committing) await this.#drop([...this.#plan.viewsAndTriggers.toReversed(), ...this.#plan.tables]);
+    if (this.#isCommitting) await this.#drop([...this.#plan.viewsAndTriggers.toReversed(), ...this.#plan.tables]);
     await this.#commit();
     // If the server refuses to release the freed pages, the next import reuses them.
     await this.server.shrink().catch((error: unknown) => {
@@ -429,14 +431,14 @@ class ImportRun {
   }
 
   /** Removes everything if the marker shows an unfinished import. */
-  async #removeUnfinished(): Promise<void> {
+  async #dropUnfinishedImport(): Promise<void> {
     await this.#begin();
-    if (await this.#hasTable(MARKER_TABLE)) await this.#removeAll();
+    if (await this.#hasTable(MARKER_TABLE)) await this.#dropAllObjects();
     await this.#commit();
   }
 
   /** Drops all objects in dependency order, and the marker last. */
-  async #removeAll(): Promise<void> {
+  async #dropAllObjects(): Promise<void> {
     const rows = await this.server.rows(
       `SELECT type, name FROM sqlite_schema
        WHERE type IN ('view', 'trigger', 'table') AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\'

@@ -10,7 +10,7 @@ import {
 } from '../../client/internal.ts';
 import type { Value, Parameter } from '../../client/index.ts';
 import type { Host } from '../../base/host/index.ts';
-import { encodeUtf8, Reader } from '../../base/lib/bytes.ts';
+import { encodeUtf8, ByteReader } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { decodeCommand, type FramesCommand } from '../../core/disk-format/index.ts';
 import { feature } from '../../protocol/wire/index.ts';
@@ -41,7 +41,12 @@ export interface DatabaseAddress {
 }
 
 /** Connects to the leader and opens a database, which is created if it does not exist. */
-export async function connectServer({ host, servers, database, epoch }: DatabaseAddress): Promise<TransferConnection> {
+export async function connectToLeader({
+  host,
+  servers,
+  database,
+  epoch,
+}: DatabaseAddress): Promise<TransferConnection> {
   // Allow double-quoted string literals, because old schemas can contain them.
   return new TransferConnection(await new LeaderAccess(host, servers, true).openSession(database, undefined, epoch));
 }
@@ -84,7 +89,7 @@ export class TransferConnection {
     });
     if (answer?.kind !== 'log') return undefined;
     const commands: FramesCommand[] = [];
-    for (const reader = new Reader(answer.commands); reader.remaining > 0;) {
+    for (const reader = new ByteReader(answer.commands); reader.remaining > 0;) {
       const command = decodeCommand(reader.slice(reader.safeUint64('size'), 'command'));
       if (command.kind === 'frames') commands.push(command);
     }

@@ -71,24 +71,24 @@ export class SourceDatabase {
   /** The size of the database in bytes, which can differ from the file size. */
   readonly size: number;
   readonly #file: VirtualFile;
-  readonly #fetchMissed: SourceOptions['fetchMissed'];
+  readonly #fetchMissingPages: SourceOptions['fetchMissed'];
   readonly #onClose: SourceOptions['onClose'];
   readonly #instance: WasmInstance;
   readonly #dbPointer: Pointer;
 
   private constructor(file: VirtualFile, { fetchMissed, onClose, isScratch, output }: ConnectionOptions) {
     const instance = new WasmInstance();
-    const { exports, heap, out } = instance;
+    const { exports, heap, outPointer } = instance;
     this.size = file.size;
     this.#file = file;
-    this.#fetchMissed = fetchMissed;
+    this.#fetchMissingPages = fetchMissed;
     this.#onClose = onClose;
     this.#instance = instance;
     installVfs(instance, file, output);
     const [path, flags] =
       isScratch === true ? [':memory:', OPEN_READWRITE_CREATE] : ['source', OPEN_READONLY | OPEN_URI];
-    const code = exports.sqlite3_open_v2(instance.allocateText(path), out, flags, 0);
-    this.#dbPointer = heap.uint32(out);
+    const code = exports.sqlite3_open_v2(instance.allocateText(path), outPointer, flags, 0);
+    this.#dbPointer = heap.uint32(outPointer);
     if (code !== SQLITE_OK) throw this.#error('the database');
     for (const option of [DBCONFIG_DQS_DML, DBCONFIG_DQS_DDL]) {
       exports.sqlite3__wasm_db_config_ip(this.#dbPointer, option, 1, 0);
@@ -158,10 +158,10 @@ export class SourceDatabase {
       try {
         const result = work();
         // Check for missed pages even on success, because SQLite ignores some read errors.
-        fetched = this.#fetchMissed?.();
+        fetched = this.#fetchMissingPages?.();
         if (fetched === undefined) return result;
       } catch (error) {
-        fetched = this.#fetchMissed?.();
+        fetched = this.#fetchMissingPages?.();
         if (fetched === undefined) throw error;
       }
       await fetched;
@@ -170,14 +170,14 @@ export class SourceDatabase {
 
   /** Returns each row of a query as an array. Throws DqliteError SQLITE. */
   *query(sql: string): Generator<SourceValue[]> {
-    const { exports, heap, out } = this.#instance;
+    const { exports, heap, outPointer } = this.#instance;
     const text = encodeUtf8(`${sql}\0`);
     const pointer = exports.sqlite3_malloc(text.length);
     heap.bytes.set(text, pointer);
-    const prepared = exports.sqlite3_prepare_v3(this.#dbPointer, pointer, text.length, 0, out, 0);
+    const prepared = exports.sqlite3_prepare_v3(this.#dbPointer, pointer, text.length, 0, outPointer, 0);
     exports.sqlite3_free(pointer);
     if (prepared !== SQLITE_OK) throw this.#error(sql);
-    const statement = heap.uint32(out);
+    const statement = heap.uint32(outPointer);
     try {
       for (;;) {
         const code = exports.sqlite3_step(statement);

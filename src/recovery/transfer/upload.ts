@@ -20,7 +20,7 @@ export interface PageUploadOptions {
 }
 
 /** How many attempts to make if the leader changes. An upload has no effect until its last chunk. */
-const ATTEMPTS = 5;
+const MAX_ATTEMPTS = 5;
 /** These errors indicate that the leader has changed or restarted. */
 const LEADER_CHANGE_CODES: readonly unknown[] = ['NOT_LEADER', 'LEADERSHIP_LOST', 'CONNECTION'];
 
@@ -54,7 +54,7 @@ export async function upload(
       return true;
     } catch (error) {
       const isUnchanged = error instanceof DqliteError && error.committed !== 'unknown';
-      if (!isUnchanged || attempt === ATTEMPTS || !LEADER_CHANGE_CODES.includes(error.code)) throw error;
+      if (!isUnchanged || attempt === MAX_ATTEMPTS || !LEADER_CHANGE_CODES.includes(error.code)) throw error;
     } finally {
       connection.close();
     }
@@ -77,7 +77,7 @@ async function sendChunks(
     if (isStopped?.() === true) throw new DqliteError('CLOSED', 'interrupted');
     const isLast = offset + content.length === size;
     if (isLast) checkSource?.();
-    sent = uploadChunk(connection, { database, content, isLast, replaces: replacesDatabase });
+    sent = uploadChunk(connection, { database, content, isLast, replacesDatabase: replacesDatabase });
     sent.catch(() => {}); // reported before the next chunk is sent
     onProgress?.(offset + content.length);
   }

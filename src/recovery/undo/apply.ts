@@ -12,14 +12,14 @@ import type { UndoSchema, UndoSchemaObject, UndoTable, Trigger } from './schema.
 import { prepareSchemaCheck } from './schema-check.ts';
 import { tablesRead, TriggerReplay } from './trigger-replay.ts';
 import { isFilledByTriggers, type SearchIndexStep } from './virtual-tables.ts';
-import { removeRows, writeRows, type WrittenRows } from './write-rows.ts';
+import { deleteStaleRows, writeRows, type WrittenRows } from './write-rows.ts';
 
 export interface ApplyOptions {
   readonly missing: boolean;
   /** Indexes that the caller creates after the commit. */
   readonly deferredIndexes: ReadonlySet<string>;
   /** Called with each index before it is created, and with undefined afterwards. */
-  readonly onIndex: (index: UndoSchemaObject | undefined) => void;
+  readonly onCreateIndex: (index: UndoSchemaObject | undefined) => void;
 }
 
 /** Adds any problems to the plan's notes and blockers. Rejects with DqliteError. */
@@ -40,7 +40,7 @@ export async function applyPlan(server: TransferConnection, plan: UndoPlan, opti
     if (object.type === 'view') await server.exec(object.sql);
     if (object.type === 'table') for (const sql of [object.sql, ...object.settings]) await server.exec(sql);
   }
-  await removeRows(server, plan);
+  await deleteStaleRows(server, plan);
   await createIndexes(server, plan, options);
   const written = await writeRows(server, plan);
   await writeCounters(server, plan);
@@ -65,7 +65,7 @@ export async function applyPlan(server: TransferConnection, plan: UndoPlan, opti
 
 async function tablesWithWrites(plan: UndoPlan): Promise<string[]> {
   const { exactTables, missingRowTables, reverted, comparison, missingRows } = plan;
-  const names = missingRowTables.filter(table => missingRows.restorable(table).length > 0).map(({ owner }) => owner);
+  const names = missingRowTables.filter(table => missingRows.restorableIds(table).length > 0).map(({ owner }) => owner);
   for (const { owner } of exactTables) if (!isUnchanged(await comparison.changes(owner))) names.push(owner);
   return [...names, ...reverted.map(({ table }) => table.owner)];
 }
@@ -78,7 +78,7 @@ async function createIndexes(
 ): Promise<void> {
   for (const index of scope.created) {
     if (index.type !== 'index' || options.deferredIndexes.has(index.name)) continue;
-    options.onIndex(index);
+    options.onCreateIndex(index);
     try {
       await server.exec(index.sql);
     } catch (error) {
@@ -88,7 +88,7 @@ async function createIndexes(
         `the index ${index.name} was not restored because newer rows violate its constraint: ${messageOf(error)}`,
       );
     }
-    options.onIndex(undefined);
+    options.onCreateIndex(undefined);
   }
 }
 
@@ -124,7 +124,7 @@ function createTriggerReplays(
   const createsEntries = (trigger: Trigger): boolean =>
     trigger.body.event === 'insert' &&
     tablesRead(result, index, trigger).every(name => name === trigger.owner) &&
-    result.statementsFor(index, trigger).some(({ words }) => /^(?:insert|replace)$/.test(words[0]!.keyword ?? ''));
+    result.indexStatementsOf(index, trigger).some(({ words }) => /^(?:insert|replace)$/.test(words[0]!.keyword ?? ''));
   const owners = [...triggers.filter(createsEntries), ...triggers].map(({ owner }) => owner);
   const sources = parentsFirst(result, owners);
   const { reader } = comparison.live;
@@ -170,7 +170,7 @@ async function reindexChangedRows(
   const { comparison, scope } = plan;
   const { historical } = comparison;
   for (const [replay, source] of createTriggerReplays(server, plan, index)) {
-    const { inserted, deleted, updated } = await comparison.changesAfter(
+    const { inserted, deleted, updated } = await comparison.changesAfterWrite(
       scope.result,
       source,
       written.get(source) ?? [],

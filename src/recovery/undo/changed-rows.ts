@@ -9,7 +9,7 @@ import {
   type RowDelta,
   type DiffTable as StoredTable,
 } from '../../core/row-diff/index.ts';
-import { shadowOwner } from '../history/commit-differ.ts';
+import { virtualTableNameOf } from '../history/commit-differ.ts';
 import { SourceText, type SourceValue } from '../transfer/source-database.ts';
 import type { RowId } from './row-ids.ts';
 import { toRowId } from './rows.ts';
@@ -17,7 +17,7 @@ import type { KeyColumn, UndoTable } from './schema.ts';
 
 /** Returns the case-folded name of a table, or of the virtual table that it belongs to. */
 export const owningTableName = (table: StoredTable): string =>
-  foldCase(table.kind === 'shadow' ? shadowOwner(table) : table.name);
+  foldCase(table.kind === 'shadow' ? virtualTableNameOf(table) : table.name);
 
 /** Returns the values of stored columns, with text as its exact bytes. */
 export function keyValues(row: DiffRow, key: readonly KeyColumn[]): SourceValue[] {

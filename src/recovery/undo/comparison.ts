@@ -10,7 +10,7 @@ import type { LivePages } from './live-pages.ts';
 import type { RowReader } from './reader.ts';
 import { addToGroup, RowIds, type RowId } from './row-ids.ts';
 import { allIds, batches, rowsById, isSameOptionalRow } from './rows.ts';
-import { hasColumn, hasRows, readSchema, type UndoSchema, type DatabaseState, type UndoTable } from './schema.ts';
+import { hasColumn, storesRows, readSchema, type UndoSchema, type DatabaseVersion, type UndoTable } from './schema.ts';
 
 /** How the rows of a table have changed since the restore point. */
 export interface RowChanges {
@@ -26,16 +26,16 @@ export const isUnchanged = ({ inserted, deleted, updated }: RowChanges): boolean
 
 export class DatabaseComparison {
   /** The database at the restore point. */
-  readonly historical: DatabaseState;
-  readonly live: DatabaseState;
+  readonly historical: DatabaseVersion;
+  readonly live: DatabaseVersion;
   readonly #livePages: LivePages;
   readonly #history: KeyHistory;
-  #keyEvidence: Promise<KeyReuseEvidence | undefined> | undefined = undefined;
+  #keyReuseEvidence: Promise<KeyReuseEvidence | undefined> | undefined = undefined;
   readonly #changes = new Map<string, RowChanges>();
   readonly #commitDiffer = new CommitDiffer();
   #diff: VersionDiff | undefined = undefined;
 
-  private constructor(historical: DatabaseState, live: DatabaseState, livePages: LivePages, history: KeyHistory) {
+  private constructor(historical: DatabaseVersion, live: DatabaseVersion, livePages: LivePages, history: KeyHistory) {
     this.historical = historical;
     this.live = live;
     this.#livePages = livePages;
@@ -48,13 +48,13 @@ export class DatabaseComparison {
     livePages: LivePages,
     history: KeyHistory,
   ): Promise<DatabaseComparison> {
-    const side = async (reader: RowReader): Promise<DatabaseState> => ({ reader, schema: await readSchema(reader) });
+    const side = async (reader: RowReader): Promise<DatabaseVersion> => ({ reader, schema: await readSchema(reader) });
     return new DatabaseComparison(await side(historical), await side(live), livePages, history);
   }
 
   /** Resolves with undefined if the commits since the restore point are unavailable. */
-  keyEvidence(): Promise<KeyReuseEvidence | undefined> {
-    return (this.#keyEvidence ??= this.#history.read(this.historical, this.live));
+  keyReuseEvidence(): Promise<KeyReuseEvidence | undefined> {
+    return (this.#keyReuseEvidence ??= this.#history.read(this.historical, this.live));
   }
 
   /** `name` must be case-folded. A table that is missing on one side counts as empty. Results are cached. */
@@ -64,7 +64,7 @@ export class DatabaseComparison {
   }
 
   /** Like `changes`, after the open transaction has written rows and changed the schema. */
-  async changesAfter(schema: UndoSchema, name: string, written: Iterable<RowId>): Promise<RowChanges> {
+  async changesAfterWrite(schema: UndoSchema, name: string, written: Iterable<RowId>): Promise<RowChanges> {
     const [historical, live] = [keyedTable(this.historical.schema, name), keyedTable(schema, name)];
     if (!hasSameKey(historical, live)) return this.#allRowsReplaced(historical, live);
     const { inserted, deleted, updated } = await this.changes(name);
@@ -77,7 +77,7 @@ export class DatabaseComparison {
    * if they invalidated the whole comparison. `tables` must include every table passed to `changes`; undefined means all tables.
    */
   async catchUp(tables: ReadonlySet<string> | undefined): Promise<'nothing' | 'rows' | 'obsolete'> {
-    this.#keyEvidence = undefined;
+    this.#keyReuseEvidence = undefined;
     const touched = new Map<string, RowIds>();
     let [isObsolete, hasWrites] = [false, false];
     const isFollowed = await this.#livePages.update(async step => {
@@ -193,7 +193,7 @@ export class DatabaseComparison {
 
 function keyedTable(schema: UndoSchema, name: string): UndoTable | undefined {
   const table = schema.table(name);
-  return table !== undefined && hasRows(table) && table.key.length > 0 ? table : undefined;
+  return table !== undefined && storesRows(table) && table.key.length > 0 ? table : undefined;
 }
 
 const hasSameKey = (historical: UndoTable | undefined, live: UndoTable | undefined): boolean =>
@@ -205,5 +205,5 @@ function hasSameLayout(historical: UndoTable, live: UndoTable): boolean {
   const isInPlace = (name: string, position: number): boolean =>
     !hasColumn(live, name) || foldCase(live.columns[position] ?? '') === foldCase(name);
   const isComparable = historical.kind === 'ordinary' && live.kind === 'ordinary';
-  return isComparable && historical.hasHiddenKey === live.hasHiddenKey && historical.columns.every(isInPlace);
+  return isComparable && historical.hasImplicitRowid === live.hasImplicitRowid && historical.columns.every(isInPlace);
 }

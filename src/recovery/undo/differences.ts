@@ -5,7 +5,7 @@ import { isUnchanged } from './comparison.ts';
 import type { UndoPlan } from './plan.ts';
 import { countRows } from './reader.ts';
 import type { TableReversal } from './reversal.ts';
-import { hasRows, type UndoSchemaObject, type UndoTable } from './schema.ts';
+import { storesRows, type UndoSchemaObject, type UndoTable } from './schema.ts';
 
 export interface TableDifference {
   /** The name of the table, or of the object that `type` describes. */
@@ -36,11 +36,11 @@ const NO_ROWS = { added: 0, removed: 0, changed: 0 };
 export async function differencesOf(plan: UndoPlan): Promise<TableDifference[]> {
   const { scope, comparison, indexes, sequences, pragmas } = plan;
   const { historical, live } = comparison;
-  const found = plan.reversals
+  const found = plan.allReversals
     .map(differenceOf)
     .filter(one => one.added + one.removed + one.changed + one.conflicts! > 0);
   const rowsOf = async ({ reader }: typeof historical, object: UndoSchemaObject | undefined): Promise<number> =>
-    object?.type === 'table' && hasRows(object) ? countRows(reader, quoteName(object.name)) : 0;
+    object?.type === 'table' && storesRows(object) ? countRows(reader, quoteName(object.name)) : 0;
   const typeOf = (object: UndoSchemaObject): Pick<TableDifference, 'type'> => {
     if (object.type !== 'table') return { type: object.type };
     return object.kind === 'external' || object.kind === 'contentless' ? { type: 'fts5' } : {};
@@ -81,7 +81,7 @@ export async function differencesOf(plan: UndoPlan): Promise<TableDifference[]> 
   const changed = (table: string, type: NonNullable<TableDifference['type']>): number =>
     found.push({ table, type, state: 'other', ...NO_ROWS });
   for (const { table, method } of indexes) {
-    if ((method === 'rebuild' || method === 'none') && !hasRows(table) && !scope.created.has(table))
+    if ((method === 'rebuild' || method === 'none') && !storesRows(table) && !scope.created.has(table))
       changed(table.name, 'fts5');
   }
   for (const table of sequences.keys()) {
@@ -108,6 +108,6 @@ async function rowDifference(plan: UndoPlan, table: UndoTable): Promise<TableDif
     ];
   }
   if (!plan.missingRowTables.includes(table)) return [];
-  const [removed, changed] = [plan.missingRows.restorable(table).length, plan.missingRows.skippedCount(table)];
+  const [removed, changed] = [plan.missingRows.restorableIds(table).length, plan.missingRows.skippedCount(table)];
   return removed + changed === 0 ? [] : [{ ...same, added: 0, removed, changed }];
 }

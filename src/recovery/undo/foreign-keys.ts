@@ -6,7 +6,7 @@ import { isUnchanged, type DatabaseComparison } from './comparison.ts';
 import { ReferenceChecker, unverifiedParentsText, type BrokenReference } from './references.ts';
 import { RowIds } from './row-ids.ts';
 import { allIds, batches, toRowId, lookUpByKey, describeRows } from './rows.ts';
-import type { ForeignKey, UndoTable, DatabaseState } from './schema.ts';
+import type { ForeignKey, UndoTable, DatabaseVersion } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
 export interface UndoFindings {
@@ -16,7 +16,7 @@ export interface UndoFindings {
 }
 
 interface ReferenceWarning {
-  readonly side: DatabaseState;
+  readonly side: DatabaseVersion;
   readonly child: UndoTable;
   readonly broken: readonly BrokenReference[];
   readonly parentsText: string;

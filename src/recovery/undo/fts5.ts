@@ -7,7 +7,7 @@ import { sqlLiteral } from '../transfer/insert.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { RowReader, UndoRow } from './reader.ts';
 import { isSameRow } from './rows.ts';
-import type { UndoTable, DatabaseState } from './schema.ts';
+import type { UndoTable, DatabaseVersion } from './schema.ts';
 
 const VOCAB_TABLE = 'temp."dqlite-node undo terms"';
 const TERMS_PER_BATCH = 5000;
@@ -67,7 +67,7 @@ async function selectScalarsAtomically(reader: RowReader, queries: readonly stri
 
 /** Returns whether an external-content index has one document per table row; undefined if that is unknown. */
 export async function isCompleteIndex(
-  { reader, schema }: DatabaseState,
+  { reader, schema }: DatabaseVersion,
   { name, sql }: UndoTable,
 ): Promise<boolean | undefined> {
   const content = fts5OptionOf(sql, 'content')!;
@@ -83,7 +83,7 @@ export async function isCompleteIndex(
  * Returns whether an index has entries of rows that were overwritten or deleted. REPLACE leaves them behind, because it
  * does not fire delete triggers. FTS5 then counts a row twice, or has more documents than its content table has rows.
  */
-export async function hasStaleEntries({ reader, schema }: DatabaseState, { name, sql }: UndoTable): Promise<boolean> {
+export async function hasStaleEntries({ reader, schema }: DatabaseVersion, { name, sql }: UndoTable): Promise<boolean> {
   // With `contentless_delete`, FTS5 handles REPLACE itself, and does not count deletions.
   if (fts5OptionOf(sql, 'columnsize') === '0' || fts5OptionOf(sql, 'contentless_delete') === '1') return false;
   const content = schema.table(fts5OptionOf(sql, 'content')!);

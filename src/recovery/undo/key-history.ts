@@ -12,11 +12,11 @@ import type { LivePages } from './live-pages.ts';
 import { readCounters } from './reader.ts';
 import { addToGroup, RowIds } from './row-ids.ts';
 import { toRowId, isSameRow, rowsById } from './rows.ts';
-import type { KeyColumn, UndoTable, DatabaseState } from './schema.ts';
+import type { KeyColumn, UndoTable, DatabaseVersion } from './schema.ts';
 
 export interface RowidHistory {
   /** The rowids that may have been unused at some point, so that a commit could have reused a lower rowid. */
-  readonly vacated: RowIds;
+  readonly vacatedRowids: RowIds;
   /** The rowids that were deleted and then assigned to a row whose values differ from those at the restore point. */
   readonly reused: RowIds;
 }
@@ -44,13 +44,13 @@ export class KeyHistory {
   }
 
   /** Examines all commits so far. Resolves with undefined if a commit is unavailable. Rejects with DqliteError. */
-  async read(historical: DatabaseState, live: DatabaseState): Promise<KeyReuseEvidence | undefined> {
+  async read(historical: DatabaseVersion, live: DatabaseVersion): Promise<KeyReuseEvidence | undefined> {
     if (this.#counters === undefined) {
       this.#counters = (await readCounters(historical.reader)).sequences;
       const parents = [historical, live].flatMap(({ schema }) => schema.tables.flatMap(table => table.foreignKeys));
       for (const { owner } of historical.schema.tables.filter(hasRowid)) {
         if (parents.some(({ parent }) => parent === owner))
-          this.#tables.set(owner, { vacated: new RowIds(), reused: new RowIds() });
+          this.#tables.set(owner, { vacatedRowids: new RowIds(), reused: new RowIds() });
       }
       if (this.#revertedEntry !== undefined) await this.#addRevertedEntry(this.#revertedEntry);
     }
@@ -66,12 +66,12 @@ export class KeyHistory {
   async #addRevertedEntry(entry: VersionPair): Promise<void> {
     const diff = await new CommitDiffer().diff(entry);
     for await (const batch of diff.rows(({ name }) => this.#tables.has(foldCase(name)))) {
-      const { vacated } = this.#tables.get(foldCase(tableOf(batch[0]!).name))!;
-      for (const { before } of batch) if (before?.rowid !== undefined) vacated.add(toRowId([before.rowid]));
+      const { vacatedRowids } = this.#tables.get(foldCase(tableOf(batch[0]!).name))!;
+      for (const { before } of batch) if (before?.rowid !== undefined) vacatedRowids.add(toRowId([before.rowid]));
     }
   }
 
-  async #addCommit(step: VersionPair, historical: DatabaseState, live: DatabaseState): Promise<void> {
+  async #addCommit(step: VersionPair, historical: DatabaseVersion, live: DatabaseVersion): Promise<void> {
     const diff = await this.#differ.diff(step);
     const updated = new Map<string, RowIds>();
     for await (const batch of diff.rows(({ name }) => name === 'sqlite_sequence' || this.#tables.has(foldCase(name)))) {
@@ -87,16 +87,16 @@ export class KeyHistory {
         const rowid = before?.rowid ?? after?.rowid;
         if (rowid === undefined) continue;
         const id = toRowId([rowid]);
-        if (before === undefined && history.vacated.has(id)) returned.push(after!);
-        if (before === undefined || after === undefined) history.vacated.add(id);
+        if (before === undefined && history.vacatedRowids.has(id)) returned.push(after!);
+        if (before === undefined || after === undefined) history.vacatedRowids.add(id);
         else if (!hasSameColumns(before, after, original)) addToGroup(updated, name, id);
       }
-      if (returned.length > 0) await findReused(historical, original, returned, history.reused);
+      if (returned.length > 0) await addReusedRowids(historical, original, returned, history.reused);
     }
     // In one commit, a delete plus an insert looks like an update. It takes two such rows to free a lower rowid.
     const suspects = [...updated].filter(([, ids]) => ids.length > 1);
     if (suspects.length === 0 || !(await removesReference(diff, historical, live))) return;
-    for (const [name, ids] of suspects) for (const id of ids) this.#tables.get(name)!.vacated.add(id);
+    for (const [name, ids] of suspects) for (const id of ids) this.#tables.get(name)!.vacatedRowids.add(id);
   }
 
   #addCounter({ before, after }: RowDelta, exists: (table: string) => boolean): void {
@@ -117,7 +117,7 @@ const storedColumns = (row: DiffRow, columns: readonly KeyColumn[]): KeyColumn[]
   columns.filter(({ name }) => row.table.columns.some(column => foldCase(column.name) === foldCase(name)));
 
 /** Whether a commit deleted a child row or changed its foreign key, as it must when it deletes a referenced parent row. */
-async function removesReference(diff: VersionDiff, ...sides: DatabaseState[]): Promise<boolean> {
+async function removesReference(diff: VersionDiff, ...sides: DatabaseVersion[]): Promise<boolean> {
   const referencesOf = ({ name: table }: { readonly name: string }): KeyColumn[] =>
     sides
       .flatMap(({ schema }) => schema.table(table)?.foreignKeys ?? [])
@@ -149,8 +149,8 @@ function hasSameColumns(before: DiffRow, after: DiffRow, original: UndoTable): b
 }
 
 /** Adds to `reused` the reinserted rowids whose values differ from the restore point. Identical rows come from an earlier undo. */
-async function findReused(
-  { reader }: DatabaseState,
+async function addReusedRowids(
+  { reader }: DatabaseVersion,
   table: UndoTable,
   rows: readonly DiffRow[],
   reused: RowIds,

@@ -37,7 +37,7 @@ export interface UndoTarget extends DatabaseAddress {
 
 type OnCommit = (versions: VersionPair) => Promise<void>;
 
-const IN_MEMORY: SpoolOptions = { open: undefined, memoryBytes: Infinity, maxMemoryBytes: Infinity };
+const IN_MEMORY_SPOOL: SpoolOptions = { open: undefined, memoryBytes: Infinity, maxMemoryBytes: Infinity };
 /** Followers can commit an entry before the leader has stored it. The leader gets this long to catch up. */
 const [STORE_PAUSE_MS, MAX_STORE_PAUSES] = [2, 1000];
 
@@ -51,20 +51,20 @@ export class LivePages {
   readonly #target: UndoTarget;
   /** The last log entry applied to the overlay. Undefined if the log is unavailable, in which case the pages come from a dump. */
   #position: LogPosition | undefined = undefined;
-  #hasWalked = false;
+  #hasWalkedCommits = false;
 
   /** The caller must either call `start` or use only `walkCommits`, and must finally call `close`. */
   constructor(source: SourceDatabase, server: TransferConnection, target: UndoTarget) {
     this.#source = pagesOf(source);
-    this.#overlay = new PageOverlay(this.#source, target.spool ?? IN_MEMORY);
+    this.#overlay = new PageOverlay(this.#source, target.spool ?? IN_MEMORY_SPOOL);
     this.#server = server;
     this.#target = target;
   }
 
   /** The restore point, and the live database as of the last update. */
   get versions(): VersionPair {
-    const { cumulativeVersions } = this.#overlay;
-    return this.#rewrite === undefined ? cumulativeVersions : fullyChangedPair(this.#source, cumulativeVersions.after);
+    const { baseAndCommitted } = this.#overlay;
+    return this.#rewrite === undefined ? baseAndCommitted : fullyChangedPair(this.#source, baseAndCommitted.after);
   }
 
   /** Whether `update` reports single commits. */
@@ -97,8 +97,8 @@ export class LivePages {
   /** Passes each commit since the restore point or the last call to `onCommit`. Returns false if the log has a gap. */
   async walkCommits(onCommit: OnCommit): Promise<boolean> {
     try {
-      if (!this.#hasWalked) {
-        this.#hasWalked = true;
+      if (!this.#hasWalkedCommits) {
+        this.#hasWalkedCommits = true;
         this.#position = await this.#replayArchivedLog(onCommit);
       }
       if (this.#position !== undefined && (await this.#readLeaderLog(onCommit))) return true;
@@ -124,7 +124,7 @@ export class LivePages {
   #rebase(rewrite: DatabaseRewrite | undefined): void {
     this.close();
     this.#rewrite = rewrite;
-    this.#overlay = new PageOverlay(rewrite?.version ?? this.#source, this.#target.spool ?? IN_MEMORY);
+    this.#overlay = new PageOverlay(rewrite?.version ?? this.#source, this.#target.spool ?? IN_MEMORY_SPOOL);
   }
 
   /** Applies the archived log. Returns the entry after which the leader's log continues it, if there is one. */
@@ -163,7 +163,7 @@ export class LivePages {
     const { host, servers, database } = this.#target;
     const overlay = this.#overlay;
     overlay.discard();
-    const known = overlay.cumulativeVersions.after;
+    const known = overlay.baseAndCommitted.after;
     const connection = await new LeaderAccess(host, servers).connect();
     try {
       const dump = await DumpReader.begin(connection, database).catch((error: unknown) => {

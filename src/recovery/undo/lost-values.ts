@@ -6,7 +6,7 @@ import type { TableReversal } from './reversal.ts';
 import { addToGroup, RowIds, type RowId } from './row-ids.ts';
 import { batches, toRowId, isSameValue, rowsById } from './rows.ts';
 
-export interface Versions {
+export interface VersionReaders {
   readonly before: RowReader;
   readonly after: RowReader;
 }
@@ -14,18 +14,18 @@ export interface Versions {
 export class LostValues {
   /** The name of the table from which the values were deleted or overwritten. */
   readonly source: string;
-  readonly #versions: Versions;
+  readonly #versions: VersionReaders;
   /** For each lost string or BLOB, the number of rows that lost it. Numbers are not counted, because they often match by chance. */
   readonly #counts = new Map<string, number>();
   /** For each value, the next value that the same row lost. */
   readonly #nextLostValues = new Map<string, Set<string>>();
 
-  private constructor(source: string, versions: Versions) {
+  private constructor(source: string, versions: VersionReaders) {
     this.source = source;
     this.#versions = versions;
   }
 
-  static async of(reversal: TableReversal, ids: Iterable<RowId>, versions: Versions): Promise<LostValues> {
+  static async of(reversal: TableReversal, ids: Iterable<RowId>, versions: VersionReaders): Promise<LostValues> {
     const lost = new LostValues(reversal.table.name, versions);
     for (const batch of batches(ids)) {
       const [before, after] = await readBothVersions(reversal, batch, versions);
@@ -70,7 +70,7 @@ export class LostValues {
 async function readBothVersions(
   { table }: TableReversal,
   ids: readonly RowId[],
-  { before, after }: Versions,
+  { before, after }: VersionReaders,
 ): Promise<[Map<RowId, UndoRow>, Map<RowId, UndoRow>]> {
   return [await rowsById(before, table, table.columns, ids), await rowsById(after, table, table.columns, ids)];
 }

@@ -47,7 +47,7 @@ export class MissingRows {
     for (const table of tables) await this.#add(table);
   }
 
-  restorable({ owner }: UndoTable): RowIds {
+  restorableIds({ owner }: UndoTable): RowIds {
     return this.#tables.get(owner)!.restorable;
   }
 
@@ -56,7 +56,7 @@ export class MissingRows {
   }
 
   /** Skips a row that a unique index rejected, and all rows that refer to it. */
-  reject({ owner }: UndoTable, id: RowId): void {
+  skipDuplicate({ owner }: UndoTable, id: RowId): void {
     skipWithDependents(this.#tables.get(owner)!, id, KEY_IN_USE_REASON);
   }
 
@@ -91,9 +91,9 @@ export class MissingRows {
     const now = live.schema.table(table.name);
     if (now === undefined) return;
     const { updated } = await this.#comparison.changes(table.owner);
-    if (!table.hasHiddenKey) for (const id of updated) skipWithDependents(rows, id, KEY_IN_USE_REASON);
+    if (!table.hasImplicitRowid) for (const id of updated) skipWithDependents(rows, id, KEY_IN_USE_REASON);
     // Conflicts in partial and expression indexes are detected only when the rows are written.
-    const hasKeyIndex = now.hasHiddenKey || now.key[0]?.collation !== undefined;
+    const hasKeyIndex = now.hasImplicitRowid || now.key[0]?.collation !== undefined;
     for (const key of hasKeyIndex ? now.uniqueKeys : [now.key, ...now.uniqueKeys]) {
       const columns = key.map(({ name }) => name);
       for await (const batch of readRows(historical.reader, table, columns, RowIds.of(rows.restorable))) {
@@ -112,7 +112,7 @@ export class MissingRows {
     const ids = RowIds.of(deleted, updated);
     // Match by content: VACUUM, REPLACE or an earlier undo may have changed rowids, also in a trigger-filled index.
     const isIndex = table.kind !== 'ordinary' && historical.schema.sourceTablesOf(table).length > 0;
-    if (!(table.hasHiddenKey || isIndex) || ids.length === 0) return ids;
+    if (!(table.hasImplicitRowid || isIndex) || ids.length === 0) return ids;
     const moved = new Map<string, number>();
     for await (const rows of readRows(live.reader, table, table.columns, RowIds.of(inserted, updated))) {
       for (const content of rows.map(({ values }) => toRowId(values)))

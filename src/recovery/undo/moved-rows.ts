@@ -29,7 +29,7 @@ export class MovedRows {
   readonly #afterReader: RowReader;
   readonly #trustKeys: boolean;
   /** The columns outside the primary key. */
-  readonly #columns: readonly string[];
+  readonly #nonKeyColumns: readonly string[];
   /** The number of unrestored rows, keyed by their non-key values. */
   readonly #unrestoredCounts = new Map<string, number>();
   /** The rows that were not found under another key, and that `takeMissing` has not returned yet. */
@@ -42,7 +42,7 @@ export class MovedRows {
     this.#comparison = comparison;
     this.#afterReader = afterReader;
     this.#trustKeys = trustKeys;
-    this.#columns = columns.filter(column => !primaryKey.some(({ name }) => name === column));
+    this.#nonKeyColumns = columns.filter(column => !primaryKey.some(({ name }) => name === column));
   }
 
   /** Returns the rows to keep, because each may be the moved copy of a row that became unrestorable since the last call. */
@@ -59,10 +59,10 @@ export class MovedRows {
     }
     const rows = await this.#read(this.#comparison.historical.reader, unrestored);
     const stayed = await this.#takeUnmoved(rows);
-    const copies = await this.#takeCopies(rows);
+    const copies = await this.#takeExactCopies(rows);
     this.#missingRows = [...this.#missingRows, ...stayed.keys(), ...rows.keys()];
     // A row that seems unmoved may still have moved, if the entry also changed its unique value and reused its key.
-    const holders = RowIds.of(copies, await this.#findSimilar(stayed, inserted), await this.#takeEdited(rows));
+    const holders = RowIds.of(copies, await this.#findSimilar(stayed, inserted), await this.#takeEditedCopies(rows));
     if (rows.size === 0) return holders;
     this.hasMissingRow ||= [...rows.keys()].some(id => originalChanges.deleted.has(id));
     // With both inserts and deletes, the entry may have shifted all keys, so any candidate may hold any row.
@@ -76,13 +76,13 @@ export class MovedRows {
   }
 
   #read(reader: RowReader, ids: Iterable<RowId>): Promise<Map<RowId, UndoRow>> {
-    return rowsById(reader, this.#reversal.table, this.#columns, ids);
+    return rowsById(reader, this.#reversal.table, this.#nonKeyColumns, ids);
   }
 
   /** Extracts from `rows` the updated rows that did not move, as shown by a unique string in a column that the entry never updated. */
   async #takeUnmoved(rows: Map<RowId, UndoRow>): Promise<Map<RowId, UndoRow>> {
     const { inserted, updated, columns: written } = this.#reversal.originalChanges;
-    const isUnwritten = this.#columns.map(name => !written.has(foldCase(name)));
+    const isUnwritten = this.#nonKeyColumns.map(name => !written.has(foldCase(name)));
     const stringsOf = ([id, row]: [RowId, UndoRow]): string[] =>
       updated.has(id) ? cellsOf(row, (value, i) => isUnwritten[i]! && isTextOrBlob(value)) : [];
     const unique = await this.#rowsByUniqueCell(
@@ -100,7 +100,7 @@ export class MovedRows {
   }
 
   /** Returns the live rows that equal one of `rows` except for the key, and removes the matched rows from `rows`. */
-  async #takeCopies(rows: Map<RowId, UndoRow>): Promise<RowIds> {
+  async #takeExactCopies(rows: Map<RowId, UndoRow>): Promise<RowIds> {
     const { table, originalChanges } = this.#reversal;
     if (rows.size === 0) return new RowIds();
     const counts = new Map<string, number>();
@@ -111,7 +111,7 @@ export class MovedRows {
     }
     const copies = new RowIds();
     const ids = RowIds.of(originalChanges.inserted, this.#trustKeys ? [] : originalChanges.updated);
-    for await (const batch of readRows(this.#comparison.live.reader, table, this.#columns, ids)) {
+    for await (const batch of readRows(this.#comparison.live.reader, table, this.#nonKeyColumns, ids)) {
       for (const { id, values } of batch) {
         const content = toRowId(values);
         if (!counts.has(content)) continue;
@@ -125,7 +125,7 @@ export class MovedRows {
   }
 
   /** Removes from `rows` the deleted rows that a unique string identifies in both versions. Returns the rows that now have their values. */
-  async #takeEdited(rows: Map<RowId, UndoRow>): Promise<RowIds> {
+  async #takeEditedCopies(rows: Map<RowId, UndoRow>): Promise<RowIds> {
     const { inserted, deleted, updated } = this.#reversal.originalChanges;
     const holders = new RowIds();
     const sought = [...rows].filter(([id]) => deleted.has(id) && inserted.length > 0);
@@ -148,7 +148,12 @@ export class MovedRows {
   /** For each of `cells` that occurs in exactly one of the rows `ids`, returns that row. */
   async #rowsByUniqueCell(reader: RowReader, ids: RowIds, cells: readonly string[]): Promise<Map<string, RowId>> {
     const [unseen, holders] = [new Set(cells), new Map<string, RowId>()];
-    for await (const batch of readRows(reader, this.#reversal.table, this.#columns, cells.length > 0 ? ids : [])) {
+    for await (const batch of readRows(
+      reader,
+      this.#reversal.table,
+      this.#nonKeyColumns,
+      cells.length > 0 ? ids : [],
+    )) {
       for (const { id, values } of batch) {
         for (const cell of cellsOf(values)) {
           if (unseen.delete(cell)) holders.set(cell, id);
@@ -163,7 +168,7 @@ export class MovedRows {
   async #findSimilar(rows: ReadonlyMap<RowId, UndoRow>, candidates: RowIds): Promise<RowIds> {
     if (rows.size === 0 || candidates.length === 0) return new RowIds();
     const { inserted, deleted, columns: written } = this.#reversal.originalChanges;
-    const isUnwritten = this.#columns.map(name => !written.has(foldCase(name)));
+    const isUnwritten = this.#nonKeyColumns.map(name => !written.has(foldCase(name)));
     const unwritten = (row: UndoRow): string => toRowId(row.filter((_value, i) => isUnwritten[i]));
     // Numbers can match by chance (`SET n = n + 1`), so if the entry only updated rows, compare the other columns too.
     const groupOf = (row: UndoRow, i: number): string =>

@@ -14,7 +14,7 @@ import {
   type ForeignKey,
   type KeyColumn,
   type UndoTable,
-  type DatabaseState,
+  type DatabaseVersion,
 } from './schema.ts';
 
 /**
@@ -36,31 +36,31 @@ export interface RowComparison {
   readonly changedKeys: readonly ForeignKey[];
 }
 
-interface Parent {
-  readonly side: DatabaseState;
+interface ParentTable {
+  readonly side: DatabaseVersion;
   readonly table: UndoTable;
   readonly key: readonly KeyColumn[];
 }
 
 /** The state of a table's AUTOINCREMENT counter. `suspect`: it looks intact, but another table's counter was lowered. */
-type CounterState = 'none' | 'intact' | 'suspect';
+type AutoincrementState = 'none' | 'intact' | 'suspect';
 
 /** How many of the newest rows to search for a row that was never deleted. If none is found, keys are assumed to be reusable. */
-const MAX_SURVIVOR_SEARCH_ROWS = 1000;
+const MAX_UNDELETED_SEARCH_ROWS = 1000;
 
 export class ParentKey {
   /** The case-folded name of the parent table. */
   readonly #table: string;
   /** The state of the parent table's AUTOINCREMENT counter. Valid after `readHistory`. */
-  counterState: CounterState = 'none';
+  autoincrementState: AutoincrementState = 'none';
   readonly #comparison: DatabaseComparison;
-  readonly #parent: Parent | undefined;
-  readonly #otherParent: Parent | undefined;
+  readonly #parent: ParentTable | undefined;
+  readonly #otherParent: ParentTable | undefined;
   readonly #reversal: TableReversal | undefined;
   /** The columns that exist in both states, with their names in this state and in the other. */
   readonly #columns: readonly (readonly [string, string])[];
   #history: Promise<RowidHistory | undefined> | undefined = undefined;
-  #newestSurvivors: UndoRow[] | undefined = undefined;
+  #newestUndeleted: UndoRow[] | undefined = undefined;
 
   /** `state` is the state that defines the foreign key. The rows that `reversal` updates count as reverted. */
   constructor(
@@ -90,18 +90,18 @@ export class ParentKey {
 
   async #readHistory(): Promise<RowidHistory | undefined> {
     const own = this.#parent;
-    const evidence = own && hasRowid(own.table) ? await this.#comparison.keyEvidence() : undefined;
+    const evidence = own && hasRowid(own.table) ? await this.#comparison.keyReuseEvidence() : undefined;
     if (own === undefined || evidence === undefined) return undefined;
     const { sequences } = await readCounters(this.#comparison.historical.reader);
-    const isRowid = !own.table.hasHiddenKey && own.key.every(({ name }) => keyIncludes(own.table.primaryKey, name));
+    const isRowid = !own.table.hasImplicitRowid && own.key.every(({ name }) => keyIncludes(own.table.primaryKey, name));
     if (isRowid && sequences.has(this.#table) && !evidence.loweredCounters.has(this.#table))
-      this.counterState = evidence.loweredCounters.size > 0 ? 'suspect' : 'intact';
+      this.autoincrementState = evidence.loweredCounters.size > 0 ? 'suspect' : 'intact';
     return evidence.tables.get(this.#table);
   }
 
   /** For each key in a batch, returns the values of one foreign key of its row. Undefined if it refers to nothing. */
   async foreignKeyValues({ columns }: ForeignKey, tuples: readonly UndoRow[]): Promise<(UndoRow | undefined)[]> {
-    const rows = await rowsIn(this.#parent, tuples, columns);
+    const rows = await lookUpParentRows(this.#parent, tuples, columns);
     return rows.map(row => (row?.values.includes(null) === false ? row.values : undefined));
   }
 
@@ -110,8 +110,8 @@ export class ParentKey {
     const columns = this.#columns.map(([name]) => name);
     const otherColumns = this.#columns.map(([, name]) => name);
     const [owns, others] = [
-      await rowsIn(this.#parent, tuples, columns),
-      await rowsIn(this.#otherParent, tuples, otherColumns),
+      await lookUpParentRows(this.#parent, tuples, columns),
+      await lookUpParentRows(this.#otherParent, tuples, otherColumns),
     ];
     const reverted = await this.#revertedIds(tuples);
     const found: RowComparison[] = [];
@@ -147,20 +147,20 @@ export class ParentKey {
   }
 
   /** Returns the keys of the unchanged rows with the highest rowids that were never deleted, highest first. */
-  async newestSurvivors(): Promise<UndoRow[]> {
+  async newestUndeleted(): Promise<UndoRow[]> {
     const history = await this.readHistory();
     if (history === undefined) return [];
     const { updated } = await this.#comparison.changes(this.#table);
-    return (this.#newestSurvivors ??= await this.#newestExcept(RowIds.of(history.vacated, updated)));
+    return (this.#newestUndeleted ??= await this.#newestExcept(RowIds.of(history.vacatedRowids, updated)));
   }
 
   async #newestExcept(excluded: RowIds): Promise<UndoRow[]> {
     const { side, table, key } = this.#parent!;
     const rowid = quoteName(table.key[0]!.name);
-    const from = `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT ${excluded.length + MAX_SURVIVOR_SEARCH_ROWS}`;
+    const from = `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT ${excluded.length + MAX_UNDELETED_SEARCH_ROWS}`;
     const rows = await side.reader.select([rowid, ...key.map(({ name }) => quoteName(name))], from);
     const others = rows.filter(row => !excluded.has(toRowId(row.slice(0, 1))) && !row.includes(null));
-    return others.slice(0, MAX_SURVIVOR_SEARCH_ROWS).map(row => row.slice(1));
+    return others.slice(0, MAX_UNDELETED_SEARCH_ROWS).map(row => row.slice(1));
   }
 
   /** `kept` and `changed` are case-folded column names. A column that is NULL in both states is in neither. */
@@ -181,10 +181,10 @@ export class ParentKey {
     if (uniques.length > 0 || changed.length === 0) return 'similar';
     const history = await this.readHistory();
     if (history?.reused.has(id) === true) return 'replaced';
-    if (history === undefined || this.counterState === 'none') return 'changed';
+    if (history === undefined || this.autoincrementState === 'none') return 'changed';
     // Without a surviving row, distrust the counter: one commit can empty a table, reset its counter and raise it.
-    if ((await this.newestSurvivors()).length === 0) return 'changed';
-    return this.counterState === 'intact' && values.length >= changed.length ? 'edited' : 'rewritten';
+    if ((await this.newestUndeleted()).length === 0) return 'changed';
+    return this.autoincrementState === 'intact' && values.length >= changed.length ? 'edited' : 'rewritten';
   }
 }
 
@@ -198,14 +198,14 @@ function commonColumns(own: UndoTable, other: UndoTable): [string, string][] {
 }
 
 /** Returns undefined if the parent table or one of the referenced columns is missing. */
-function parentIn(side: DatabaseState, foreignKey: ForeignKey): Parent | undefined {
+function parentIn(side: DatabaseVersion, foreignKey: ForeignKey): ParentTable | undefined {
   const table = side.schema.table(foreignKey.parent);
   const key = table && referencedKey(table, foreignKey);
   return table && key && { side, table, key };
 }
 
-async function rowsIn(
-  parent: Parent | undefined,
+async function lookUpParentRows(
+  parent: ParentTable | undefined,
   tuples: readonly UndoRow[],
   columns: readonly string[],
 ): Promise<(StoredRow | undefined)[]> {

@@ -8,7 +8,7 @@ import type { RowId } from './row-ids.ts';
 import { batches, toRowId } from './rows.ts';
 import type { ForeignKey } from './schema.ts';
 
-export interface ParentVerdict {
+export interface ParentMatch {
   /** The parent row in the state that the child row was read from. */
   readonly parent: RowId | undefined;
   /**
@@ -40,7 +40,7 @@ export class ParentRows {
   readonly #keys = new Map<string, ParentKey>();
   readonly #rows = new Map<ParentKey, Map<string, ParentRow>>();
   /** For each key, the rows with the highest rowids that were never deleted, in descending order. */
-  readonly #newestSurvivors = new Map<ParentKey, ParentRow[]>();
+  readonly #newestUndeleted = new Map<ParentKey, ParentRow[]>();
   #hasChangedRow = false;
 
   /** If one of the `reversals` updates a parent row, the reverted values are compared. */
@@ -55,7 +55,7 @@ export class ParentRows {
   }
 
   /** Returns a verdict for each value of the foreign key. A verdict is undefined if the value refers to the same row in both states. */
-  async checkKeys(foreignKey: ForeignKey, tuples: readonly UndoRow[]): Promise<(ParentVerdict | undefined)[]> {
+  async checkKeys(foreignKey: ForeignKey, tuples: readonly UndoRow[]): Promise<(ParentMatch | undefined)[]> {
     const rows = await this.#load(this.#parentKeyFor(foreignKey), tuples);
     const replaced = await this.#findReplaced(false);
     const unproven = await this.#findReplaced(true);
@@ -96,7 +96,7 @@ export class ParentRows {
       for (const foreignKey of key.foreignKeys) {
         const parentKey = this.#parentKeyFor(foreignKey);
         for (const batch of batches(rows)) {
-          for (const [position, tuple] of (await key.foreignKeyValues(foreignKey, tuplesOf(batch))).entries()) {
+          for (const [position, tuple] of (await key.foreignKeyValues(foreignKey, keyValuesOf(batch))).entries()) {
             if (tuple !== undefined) batch[position]!.parents.push([foreignKey, rowOf(parentKey, tuple)]);
           }
         }
@@ -104,7 +104,7 @@ export class ParentRows {
     }
     for (const [key, rows] of added) {
       for (const batch of batches(rows)) {
-        for (const [position, { changedKeys, ...found }] of (await key.compare(tuplesOf(batch))).entries()) {
+        for (const [position, { changedKeys, ...found }] of (await key.compare(keyValuesOf(batch))).entries()) {
           const row = Object.assign(batch[position]!, found);
           this.#hasChangedRow ||= !['same', 'absent', 'similar'].includes(row.similarity);
           row.parents = row.parents.filter(([foreignKey]) => !changedKeys.includes(foreignKey));
@@ -133,12 +133,12 @@ export class ParentRows {
       });
       let isFinal = true;
       for (const key of asked) {
-        if (!this.#newestSurvivors.has(key)) {
-          this.#newestSurvivors.set(key, await this.#load(key, await key.newestSurvivors()));
+        if (!this.#newestUndeleted.has(key)) {
+          this.#newestUndeleted.set(key, await this.#load(key, await key.newestUndeleted()));
           isFinal = false;
           continue;
         }
-        const kept = this.#newestSurvivors.get(key)!.find(row => row.id !== undefined && !suspects.has(row));
+        const kept = this.#newestUndeleted.get(key)!.find(row => row.id !== undefined && !suspects.has(row));
         if (kept === undefined || !isAboveKept(kept)) continue;
         highestKept.set(key, rowidOf(kept.id!));
         isFinal = false;
@@ -162,10 +162,11 @@ export class ParentRows {
     }
     for (const parent of suspects) {
       for (const child of children.get(parent) ?? []) {
-        const { counterState } = child.key;
+        const { autoincrementState } = child.key;
         // If one counter was lowered, the others probably were too.
-        const isDistrusted = distrustsCounters || counterState === 'suspect' || parent.key.counterState !== 'none';
-        if (counterState === 'none' || (isDistrusted && isReusable(child))) suspects.add(child);
+        const isDistrusted =
+          distrustsCounters || autoincrementState === 'suspect' || parent.key.autoincrementState !== 'none';
+        if (autoincrementState === 'none' || (isDistrusted && isReusable(child))) suspects.add(child);
       }
     }
     return suspects;
@@ -175,7 +176,7 @@ export class ParentRows {
 /** Parses a rowid literal. Only the minimum 64-bit integer is written as an expression in parentheses. */
 const rowidOf = (id: RowId): bigint => (id.startsWith('(') ? -(2n ** 63n) : BigInt(id));
 
-const tuplesOf = (rows: readonly ParentRow[]): UndoRow[] => rows.map(({ tuple }) => tuple);
+const keyValuesOf = (rows: readonly ParentRow[]): UndoRow[] => rows.map(({ tuple }) => tuple);
 
 function append<Key, Item>(lists: Map<Key, Item[]>, key: Key, item: Item): void {
   if (lists.get(key)?.push(item) === undefined) lists.set(key, [item]);

@@ -21,7 +21,7 @@ export interface UndoPlan extends UndoFindings {
   /** The tables in which the rows of one log entry are reverted. */
   readonly reverted: readonly TableReversal[];
   /** Like `reverted`, plus the tables that have only conflicts. */
-  readonly reversals: readonly TableReversal[];
+  readonly allReversals: readonly TableReversal[];
   /** The case-folded names of the tables that the undo was asked to restore. Undefined means the whole database. */
   readonly requestedTables: readonly string[] | undefined;
   readonly indexes: readonly SearchIndexStep[];
@@ -33,7 +33,7 @@ export interface UndoPlan extends UndoFindings {
 /** Rejects with DqliteError CONFIGURATION before reading any rows if the schemas make the undo impossible. */
 export async function planUndo(comparison: DatabaseComparison, options: UndoOptions): Promise<UndoPlan> {
   const { missing = false } = options;
-  const isWhole = options.tables === undefined;
+  const isWholeDatabase = options.tables === undefined;
   const scope = scopeOf(comparison.historical.schema, comparison.live.schema, options);
   const findings: UndoFindings = { notes: [...scope.notes], blockers: [] };
   const tables = [...scope.requested].filter(
@@ -47,12 +47,12 @@ export async function planUndo(comparison: DatabaseComparison, options: UndoOpti
   for (const table of tables) {
     const isCreated = scope.created.has(table);
     const hasWrites = missing
-      ? missingRows.restorable(table).length > 0
+      ? missingRows.restorableIds(table).length > 0
       : !isUnchanged(await comparison.changes(table.owner));
     if (hasWrites || isCreated) changed.add(table.owner);
     if (!missing || (isCreated && missingRows.skippedCount(table) === 0)) exact.add(table.owner);
   }
-  if (!isWhole) {
+  if (!isWholeDatabase) {
     if (!missing) await checkReferences(comparison, names, options, findings);
     findings.notes.push(
       ...(await cascadeNotes(comparison, names, missing)),
@@ -61,13 +61,13 @@ export async function planUndo(comparison: DatabaseComparison, options: UndoOpti
     );
   }
 
-  const indexes = await planSearchIndexes(comparison, scope, { missing, isWhole, exact, changed }, findings);
+  const indexes = await planSearchIndexes(comparison, scope, { missing, isWholeDatabase, exact, changed }, findings);
   const indexesBy = (method: SearchIndexStep['method']): UndoTable[] =>
     indexes.filter(step => step.method === method).map(({ table }) => comparison.historical.schema.table(table.name)!);
   await missingRows.addTables(indexesBy('complete'));
   return {
-    ...{ ...findings, comparison, scope, indexes, missingRows, reverted: [], reversals: [] },
-    requestedTables: isWhole ? undefined : [...scope.requested, ...scope.created].map(({ owner }) => owner),
+    ...{ ...findings, comparison, scope, indexes, missingRows, reverted: [], allReversals: [] },
+    requestedTables: isWholeDatabase ? undefined : [...scope.requested, ...scope.created].map(({ owner }) => owner),
     exactTables: [...(missing ? [] : tables), ...indexesBy('copy')],
     missingRowTables: [...(missing ? tables : []), ...indexesBy('complete')],
     ...(await planCounters(comparison, scope, tables, options, findings)),
@@ -95,7 +95,8 @@ export function triggerNotes(
         .filter(isLeft)
         .filter(({ kind }) => writer === owner || kind !== 'ordinary')
         .map(
-          table => `the triggers on ${writer} will not fire, so ${table.owner} will not be updated${adviceFor(table)}`,
+          table =>
+            `the triggers on ${writer} will not fire, so ${table.owner} will not be updated${searchIndexAdvice(table)}`,
         ),
     );
   });
@@ -118,7 +119,7 @@ function droppedViewNotes(
   );
 }
 
-function adviceFor({ name, kind }: UndoTable): string {
+function searchIndexAdvice({ name, kind }: UndoTable): string {
   if (kind === 'ordinary' || kind === 'opaque') return '';
   if (kind === 'external') return ` (run INSERT INTO ${quoteName(name)} (${quoteName(name)}) VALUES ('rebuild'))`;
   return kind === 'stored' ? ` (restore ${name} too)` : ' (reindex the restored rows, or restore the whole database)';

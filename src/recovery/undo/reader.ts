@@ -58,7 +58,7 @@ export async function countRows(reader: RowReader, from: string): Promise<number
 
 export const PRAGMAS = ['user_version', 'application_id'] as const;
 
-export interface AutoincrementCounters {
+export interface DatabaseCounters {
   /** The AUTOINCREMENT counters, keyed by case-folded table name. */
   readonly sequences: ReadonlyMap<string, bigint>;
   readonly pragmas: Readonly<Record<string, number>>;
@@ -67,7 +67,7 @@ export interface AutoincrementCounters {
 export const hasInternalTable = async (reader: RowReader, name: string): Promise<boolean> =>
   (await countRows(reader, `sqlite_schema WHERE name = ${quoteText(name)}`)) > 0;
 
-export async function readCounters(reader: RowReader): Promise<AutoincrementCounters> {
+export async function readCounters(reader: RowReader): Promise<DatabaseCounters> {
   const sequences = (await hasInternalTable(reader, 'sqlite_sequence'))
     ? await reader.select(['name', 'CAST(seq AS INTEGER)'], 'FROM sqlite_sequence WHERE seq IS NOT NULL')
     : [];

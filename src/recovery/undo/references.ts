@@ -1,13 +1,13 @@
 /** Checks whether foreign keys refer to the same parent rows at the restore point and in the live database. */
 
 import type { DatabaseComparison } from './comparison.ts';
-import { ParentRows, type ParentVerdict } from './parent-rows.ts';
+import { ParentRows, type ParentMatch } from './parent-rows.ts';
 import type { UndoRow } from './reader.ts';
 import type { RowId } from './row-ids.ts';
 import { batches, isSameRow, readRows, rowsById, type StoredRow } from './rows.ts';
-import { hasColumn, type ForeignKey, type UndoTable, type DatabaseState } from './schema.ts';
+import { hasColumn, type ForeignKey, type UndoTable, type DatabaseVersion } from './schema.ts';
 
-export interface BrokenReference extends ParentVerdict {
+export interface BrokenReference extends ParentMatch {
   readonly row: RowId;
   readonly values: UndoRow;
   /** Whether the child row is missing from the other state, or has different foreign key values there. */
@@ -21,8 +21,8 @@ const ROWS_PER_GROUP = 25_000;
 export class ReferenceChecker {
   readonly child: UndoTable;
   readonly foreignKey: ForeignKey;
-  readonly #thisState: DatabaseState;
-  readonly #otherState: DatabaseState;
+  readonly #thisState: DatabaseVersion;
+  readonly #otherState: DatabaseVersion;
   readonly #createParentRows: () => ParentRows;
 
   constructor(comparison: DatabaseComparison, state: 'historical' | 'live', child: UndoTable, foreignKey: ForeignKey) {
@@ -48,7 +48,9 @@ export class ReferenceChecker {
     if (rows.length === 0) return [];
     const tuples = rows.map(({ values }) => values);
     const verdicts = await this.#createParentRows().checkKeys(this.foreignKey, tuples);
-    const others = await this.#otherValues(rows.filter((_row, i) => verdicts[i] !== undefined).map(({ id }) => id));
+    const others = await this.#otherStateValues(
+      rows.filter((_row, i) => verdicts[i] !== undefined).map(({ id }) => id),
+    );
     return rows.flatMap(({ id, values }, i) => {
       const verdict = verdicts[i];
       if (verdict === undefined) return [];
@@ -56,7 +58,7 @@ export class ReferenceChecker {
     });
   }
 
-  async #otherValues(ids: readonly RowId[]): Promise<Map<RowId, UndoRow>> {
+  async #otherStateValues(ids: readonly RowId[]): Promise<Map<RowId, UndoRow>> {
     const { columns } = this.foreignKey;
     const table = this.#otherState.schema.table(this.child.name);
     if (table?.key.length !== this.child.key.length || !columns.every(name => hasColumn(table, name))) return new Map();

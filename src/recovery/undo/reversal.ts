@@ -74,7 +74,7 @@ export class TableReversal {
   readonly #comparison: DatabaseComparison;
   readonly #afterReader: RowReader;
   /** Rows to write with other values than they had before the entry, because they keep later changes or need a new hidden rowid. */
-  readonly #overrides = new Map<RowId, UndoRow>();
+  readonly #rowOverrides = new Map<RowId, UndoRow>();
   readonly #updatedColumns = new Set<string>();
   /** The deleted and updated rows that are conflicts, and that `takeUnrestored` has not returned yet. */
   #unrestored = new RowIds();
@@ -100,8 +100,8 @@ export class TableReversal {
       const states = [await read(comparison.historical.reader), await read(after), await read(comparison.live.reader)];
       for (const id of batch) reversal.#classify(id, options, ...states.map(rows => rows.get(id)));
     }
-    if (table.hasHiddenKey && !isKeyed) await reversal.#skipDuplicates();
-    if (table.hasHiddenKey) await reversal.#assignRowids();
+    if (table.hasImplicitRowid && !isKeyed) await reversal.#skipDuplicates();
+    if (table.hasImplicitRowid) await reversal.#assignRowids();
     return reversal;
   }
 
@@ -113,9 +113,9 @@ export class TableReversal {
   /** The keys that the rows from `rows()` have once they are inserted. */
   get idsToInsert(): RowIds {
     const ids = RowIds.of(this.updated);
-    const isMovable = this.table === this.#storedTable && this.table.hasHiddenKey;
+    const isMovable = this.table === this.#storedTable && this.table.hasImplicitRowid;
     for (const id of this.deleted) {
-      ids.add(isMovable && this.#overrides.has(id) ? toRowId(this.#overrides.get(id)!.slice(0, 1)) : id);
+      ids.add(isMovable && this.#rowOverrides.has(id) ? toRowId(this.#rowOverrides.get(id)!.slice(0, 1)) : id);
     }
     return ids;
   }
@@ -124,7 +124,7 @@ export class TableReversal {
   async *rows(): AsyncGenerator<UndoRow[]> {
     const ids = RowIds.of(this.deleted, this.updated);
     for await (const rows of readRows(this.#comparison.historical.reader, this.table, this.columns, ids)) {
-      yield rows.filter(({ id }) => ids.has(id)).map(({ id, values }) => this.#overrides.get(id) ?? values);
+      yield rows.filter(({ id }) => ids.has(id)).map(({ id, values }) => this.#rowOverrides.get(id) ?? values);
     }
   }
 
@@ -134,7 +134,7 @@ export class TableReversal {
 
   /** Returns a row's values in `columns` after the revert. `before` has its values in these columns before the entry. */
   revertedValues(id: RowId, columns: readonly string[], before: UndoRow): UndoRow {
-    const override = this.#overrides.get(id);
+    const override = this.#rowOverrides.get(id);
     if (override === undefined) return before;
     return columns.map((name, i) => {
       const position = this.columns.findIndex(other => foldCase(other) === foldCase(name));
@@ -190,7 +190,7 @@ export class TableReversal {
 
   #classify(id: RowId, { merge, mayBeVacuumed }: ReversalOptions, ...rows: (UndoRow | undefined)[]): void {
     // Exclude a hidden rowid from the comparison, because it is not a value of the row.
-    const hidden = Number(this.table.hasHiddenKey);
+    const hidden = Number(this.table.hasImplicitRowid);
     const [before, after, live] = rows.map(row => row?.slice(hidden));
     const isKeyless = hidden === 1 && this.table === this.#storedTable;
     if (isSameOptionalRow(before, after)) return;
@@ -221,7 +221,7 @@ export class TableReversal {
       for (const [i, isWritten] of wrote.entries())
         if (isWritten) this.#updatedColumns.add(foldCase(this.columns[i + hidden]!));
       const row = [...rows[2]!.slice(0, hidden), ...result];
-      if (!isSameRow(row, rows[0]!)) this.#overrides.set(id, row);
+      if (!isSameRow(row, rows[0]!)) this.#rowOverrides.set(id, row);
     }
   }
 
@@ -231,7 +231,7 @@ export class TableReversal {
     else if (after === undefined) deleted.add(id);
     else {
       updated.add(id);
-      const names = this.columns.slice(Number(this.table.hasHiddenKey));
+      const names = this.columns.slice(Number(this.table.hasImplicitRowid));
       for (const [i, value] of before.entries()) if (!isSameValue(value, after[i]!)) columns.add(foldCase(names[i]!));
     }
   }
@@ -272,7 +272,7 @@ export class TableReversal {
       for (const [position, { id, values }] of rows.entries()) {
         if (!taken.has(rowids[position]!)) continue;
         last = (last ?? (await this.#highestRowid())) + 1n;
-        this.#overrides.set(id, values.with(0, last));
+        this.#rowOverrides.set(id, values.with(0, last));
       }
     }
   }

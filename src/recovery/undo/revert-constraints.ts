@@ -14,7 +14,7 @@ import { unverifiedParentsText } from './references.ts';
 import { KEY_IN_USE_REASON, type ValueChange, type TableReversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
 import { toRowId, isSameRow, lookUpByKey, describeRows, readRows, rowsById, rowsByIdSql } from './rows.ts';
-import { referencedKey, type ForeignKey, type KeyColumn, type UndoTable, type DatabaseState } from './schema.ts';
+import { referencedKey, type ForeignKey, type KeyColumn, type UndoTable, type DatabaseVersion } from './schema.ts';
 
 type SkippedRow = readonly [reversal: TableReversal, id: RowId, reason: string];
 
@@ -45,7 +45,7 @@ export class RevertConstraints {
   readonly #notes = new Map<ForeignKey, string>();
   readonly #comparison: DatabaseComparison;
   readonly #reversals: ReadonlyMap<string, TableReversal>;
-  readonly #skips: SkippedRow[] = [];
+  readonly #skippedRows: SkippedRow[] = [];
   /** For each row, the other rows that must be skipped if this row is skipped. */
   readonly #dependents = new Map<TableReversal, Map<RowId, SkippedRow[]>>();
 
@@ -83,19 +83,19 @@ export class RevertConstraints {
     const keepHolders = async (lost: LostValues, tables: readonly TableReversal[]): Promise<void> => {
       const reason = movedFromReason(lost.source);
       for (const table of tables)
-        for (const id of await lost.findCopiesIn(table)) this.#skips.push([table, id, reason]);
+        for (const id of await lost.findCopiesIn(table)) this.#skippedRows.push([table, id, reason]);
     };
     for (const lost of unrestored.overwritten) await keepHolders(lost, reversals);
     const rekeyedReason = keyChangeReason(trustKeys);
     let updates = this.#countParentUpdates();
     do {
-      for (const [reversal, id, reason] of this.#skips) {
+      for (const [reversal, id, reason] of this.#skippedRows) {
         if (!reversal.skip(id, reason)) continue;
-        for (const skip of this.#dependents.get(reversal)?.get(id) ?? []) this.#skips.push(skip);
+        for (const skip of this.#dependents.get(reversal)?.get(id) ?? []) this.#skippedRows.push(skip);
       }
-      this.#skips.length = 0;
+      this.#skippedRows.length = 0;
       for (const [i, reversal] of reversals.entries()) {
-        for (const id of await moved[i]!.takeMovedCopies()) this.#skips.push([reversal, id, rekeyedReason]);
+        for (const id of await moved[i]!.takeMovedCopies()) this.#skippedRows.push([reversal, id, rekeyedReason]);
         const missing = moved[i]!.takeMissing();
         const others = reversals.filter(
           other => other !== reversal && other.inserted.length + other.updated.length > 0,
@@ -108,15 +108,15 @@ export class RevertConstraints {
           unrestored.missing ?? reversals.find((other, i) => other !== reversal && moved[i]!.hasMissingRow)?.table.name;
         if (source === undefined) continue;
         const reason = movedFromReason(source);
-        for (const id of reversal.inserted) this.#skips.push([reversal, id, reason]);
+        for (const id of reversal.inserted) this.#skippedRows.push([reversal, id, reason]);
       }
-      if (trustKeys || this.#skips.length > 0 || updates === this.#countParentUpdates()) continue;
+      if (trustKeys || this.#skippedRows.length > 0 || updates === this.#countParentUpdates()) continue;
       // Some parent updates were skipped after they had been counted as reverted, so check the child rows again.
       updates = this.#countParentUpdates();
       for (const child of this.#comparison.live.schema.tables) {
         for (const foreignKey of child.foreignKeys) await this.#checkParents(child, foreignKey, trustKeys);
       }
-    } while (this.#skips.length > 0);
+    } while (this.#skippedRows.length > 0);
   }
 
   /** Returns the number of updates that are reverted in tables that a foreign key refers to. */
@@ -148,7 +148,7 @@ export class RevertConstraints {
     }
     for (const [skip, holder] of claims) {
       if (moving.has(holder)) this.#addDependency(skip, reversal, holder);
-      else this.#skips.push(skip);
+      else this.#skippedRows.push(skip);
     }
   }
 
@@ -168,9 +168,10 @@ export class RevertConstraints {
         const [parent, parentStatus] = [earlier?.[position], verdicts[position]?.parentStatus];
         const orphan: SkippedRow = [reversal, id, missingParentReason(foreignKey.parent)];
         if (parent !== undefined) this.#addDependency(orphan, parents!, parent);
-        else if (parentStatus === 'absent') this.#skips.push(orphan);
+        else if (parentStatus === 'absent') this.#skippedRows.push(orphan);
         else if (parentStatus === undefined || trustKeys) continue;
-        else if (parentStatus === 'different') this.#skips.push([reversal, id, changedParentReason(foreignKey.parent)]);
+        else if (parentStatus === 'different')
+          this.#skippedRows.push([reversal, id, changedParentReason(foreignKey.parent)]);
         else unproven.add(id);
       }
     }
@@ -210,7 +211,7 @@ export class RevertConstraints {
         const [skip, successor] = [[reversal, parent, reason] as const, successors.get(parent)];
         if (moving.has(referrer)) this.#addDependency(skip, children!, referrer);
         else if (successor !== undefined) this.#addDependency(skip, reversal, successor);
-        else this.#skips.push(skip);
+        else this.#skippedRows.push(skip);
       }
     }
   }
@@ -233,7 +234,7 @@ export class RevertConstraints {
       // An unchanged child row proves that its parent was never deleted.
       const ids = RowIds.of(pairs.map(([, referrer]) => referrer));
       const isComparable = historical.schema.table(child.name)?.sql === child.sql && child.key.length > 0;
-      const read = ({ reader }: DatabaseState): Promise<Map<RowId, UndoRow>> =>
+      const read = ({ reader }: DatabaseVersion): Promise<Map<RowId, UndoRow>> =>
         rowsById(reader, table, child.columns, isComparable ? ids : []);
       const [then, now] = [await read(historical), await read(live)];
       const kept = new Set(
@@ -243,7 +244,7 @@ export class RevertConstraints {
         const skip: SkippedRow = [reversal, parent, reason];
         if (children?.inserted.has(referrer) || children?.updated.has(referrer))
           this.#addDependency(skip, children, referrer);
-        else this.#skips.push(skip);
+        else this.#skippedRows.push(skip);
       }
     }
   }

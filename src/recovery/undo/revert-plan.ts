@@ -18,7 +18,13 @@ import { TableReversal, type ReversalOptions } from './reversal.ts';
 import { RevertConstraints, type UnrestoredData } from './revert-constraints.ts';
 import { RowIds } from './row-ids.ts';
 import { toRowId } from './rows.ts';
-import { hasRows, isSameDefinition, type UndoSchema, type UndoSchemaObject, type DatabaseState } from './schema.ts';
+import {
+  storesRows,
+  isSameDefinition,
+  type UndoSchema,
+  type UndoSchemaObject,
+  type DatabaseVersion,
+} from './schema.ts';
 import { isSameSql } from './sql-text.ts';
 import { planSearchIndexes } from './virtual-tables.ts';
 
@@ -34,7 +40,7 @@ export interface RevertOptions {
 }
 
 /** The keys of the rows that an entry may have changed in one table. */
-interface EntryKeys {
+interface ChangedKeys {
   readonly rowids: RowIds;
   /** The primary keys of the rows. Set only if the table has both a primary key and a hidden rowid, and no key contains NULL. */
   primaryKeys: RowIds | undefined;
@@ -44,18 +50,22 @@ interface EntryKeys {
 
 export interface RevertedEntry {
   readonly index: number;
-  readonly after: DatabaseState;
+  readonly after: DatabaseVersion;
   /** The keys that the entry changed, by case-folded name of the table or virtual table. */
-  readonly tables: ReadonlyMap<string, EntryKeys>;
+  readonly tables: ReadonlyMap<string, ChangedKeys>;
 }
 
 /** Tables that are not reverted by default: a delivered message cannot be recalled, and a lock's holder would not notice losing it. */
 const UNREVERTED_TABLES = new Set([MESSAGE_TABLE, LOCK_TABLE]);
 
-export async function readEntry(index: number, versions: VersionPair, after: DatabaseState): Promise<RevertedEntry> {
+export async function readRevertedEntry(
+  index: number,
+  versions: VersionPair,
+  after: DatabaseVersion,
+): Promise<RevertedEntry> {
   const diff = await new CommitDiffer().diff(versions);
   const mayBeVacuum = diff.before.schema.cookie !== diff.after.schema.cookie;
-  const tables = new Map<string, EntryKeys>();
+  const tables = new Map<string, ChangedKeys>();
   // Rebuilding a table can change its SQL without changing its definition, such as the quotes around its name.
   const hasOneDefinition = (name: string): boolean => {
     const [a, b] = [diff.before, diff.after].map(({ schema }) => schema.tables.get(name)?.sql);
@@ -64,10 +74,10 @@ export async function readEntry(index: number, versions: VersionPair, after: Dat
   for await (const batch of diff.rows(({ kind, name }) => kind !== 'internal' && hasOneDefinition(name))) {
     const table = after.schema.table(owningTableName(tableOf(batch[0]!)));
     if (table === undefined) continue;
-    const primaryKeys = table.hasHiddenKey && table.primaryKey.length > 0 ? new RowIds() : undefined;
+    const primaryKeys = table.hasImplicitRowid && table.primaryKey.length > 0 ? new RowIds() : undefined;
     const keys = tables.get(table.owner) ?? { rowids: new RowIds(), primaryKeys, checksumDelta: 0 };
     tables.set(table.owner, keys);
-    for (const change of hasRows(table) && table.key.length > 0 ? batch : []) {
+    for (const change of storesRows(table) && table.key.length > 0 ? batch : []) {
       for (const id of affectedIds(change, table)) keys.rowids.add(id);
       for (const [row, sign] of [
         [change.before, -1],
@@ -83,7 +93,7 @@ export async function readEntry(index: number, versions: VersionPair, after: Dat
   }
   // Ignore the tables in which a VACUUM only gave the same records new hidden rowids.
   for (const [name, { checksumDelta, primaryKeys: primary }] of tables) {
-    if (mayBeVacuum && checksumDelta === 0 && primary === undefined && after.schema.table(name)!.hasHiddenKey)
+    if (mayBeVacuum && checksumDelta === 0 && primary === undefined && after.schema.table(name)!.hasImplicitRowid)
       tables.delete(name);
   }
   return { index, after, tables };
@@ -126,12 +136,12 @@ export async function planRevert(
   // Ordinary tables need no trigger notes, because what triggers wrote to them is part of the entry.
   const ordinary = historical.schema.tables.filter(({ kind }) => kind === 'ordinary').map(({ owner }) => owner);
   findings.notes.push(...triggerNotes(comparison, scopeOf([...requestedTables, ...ordinary]), changed));
-  const effects = { missing: false, isWhole: false, isRevert: true, exact: new Set<string>(), changed };
+  const effects = { missing: false, isWholeDatabase: false, isRevert: true, exact: new Set<string>(), changed };
   const indexes = await planSearchIndexes(comparison, scope, effects, findings);
   return {
     ...{ ...findings, comparison, scope, indexes, reverted, requestedTables, exactTables: [], missingRowTables: [] },
     ...{ missingRows: await MissingRows.find(comparison, [], {}), sequences: new Map(), pragmas: new Map() },
-    reversals: all,
+    allReversals: all,
   };
 }
 
@@ -150,12 +160,12 @@ async function findUnrestored(
   const { historical, live } = options.comparison;
   const overwritten: LostValues[] = [];
   let missing: string | undefined;
-  for (const table of historical.schema.tables.filter(hasRows)) {
+  for (const table of historical.schema.tables.filter(storesRows)) {
     const { name, owner } = table;
     const isDerived =
       table.kind !== 'ordinary' && historical.schema.sourceTablesOf(table).some(source => entry.tables.has(source));
     if (revertedTables.includes(owner) || HELPER_TABLES.has(owner) || isDerived) continue;
-    const isIn = ({ schema }: DatabaseState): boolean => {
+    const isIn = ({ schema }: DatabaseVersion): boolean => {
       const other = schema.table(owner);
       return other !== undefined && isSameDefinition(table, other);
     };
@@ -172,7 +182,7 @@ async function findUnrestored(
   return { missing, overwritten };
 }
 
-async function schemaVersion({ reader }: DatabaseState): Promise<string> {
+async function schemaVersion({ reader }: DatabaseVersion): Promise<string> {
   return (await selectStrings(reader, ['schema_version'], 'FROM pragma_schema_version'))[0]![0]!;
 }
 
@@ -212,7 +222,7 @@ function selectTables(
     if (!isWanted(name)) {
       if (!UNREVERTED_TABLES.has(name))
         findings.notes.push(`the entry also changed ${table.name}, which is not reverted`);
-    } else if (!hasRows(table) || table.key.length === 0)
+    } else if (!storesRows(table) || table.key.length === 0)
       addBlocker(`the rows of ${table.name} cannot be read by key`, restoreRemedy);
     else if (now === undefined || !isSameDefinition(table, now)) {
       const remedy = `run "dqlite-node history --entry ${entry.index}" to see the old values, and write them back with SQL`;

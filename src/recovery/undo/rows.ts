@@ -18,9 +18,9 @@ const SEPARATOR = ', ';
 export const toRowId = (key: readonly SourceValue[]): RowId => key.map(sqlLiteral).join(SEPARATOR);
 
 const BATCH_ROWS = 250;
-const FIRST_PAGE_ROWS = 16;
-const MAX_PAGE_ROWS = 4096;
-const PAGE_BYTES = 4 * 1024 * 1024;
+const FIRST_SCAN_ROWS = 16;
+const MAX_SCAN_ROWS = 4096;
+const SCAN_BATCH_BYTES = 4 * 1024 * 1024;
 
 export function* batches<T>(items: Iterable<T>, size: number = BATCH_ROWS): Generator<T[]> {
   let batch: T[] = [];
@@ -90,20 +90,20 @@ export async function* scanRows(
   columns: readonly string[],
 ): AsyncGenerator<StoredRow[]> {
   let after: RowId | undefined;
-  for (let pageRows = FIRST_PAGE_ROWS; ;) {
+  for (let pageRows = FIRST_SCAN_ROWS; ;) {
     const bound = after === undefined ? 1 : afterKeyCondition(table, after);
-    const rest = `FROM ${orderedSource(table)} AS t WHERE ${bound} ${orderByKeySql(table)} LIMIT ${pageRows}`;
+    const rest = `FROM ${orderedFromSql(table)} AS t WHERE ${bound} ${orderByKeySql(table)} LIMIT ${pageRows}`;
     const page = await select(reader, table, columns, rest);
     if (page.length > 0) yield page;
     if (page.length < pageRows) return;
     after = page.at(-1)!.id;
     const bytes = page.flatMap(({ values }) => values).reduce((sum: number, value) => sum + sizeOf(value), 1);
-    pageRows = Math.min(MAX_PAGE_ROWS, pageRows * 4, Math.ceil((pageRows * PAGE_BYTES) / bytes));
+    pageRows = Math.min(MAX_SCAN_ROWS, pageRows * 4, Math.ceil((pageRows * SCAN_BATCH_BYTES) / bytes));
   }
 }
 
 /** Reads an R-Tree through its ordered `_rowid` shadow table, to avoid a full scan and sort for each page. */
-function orderedSource({ name, sql, key }: UndoTable): string {
+function orderedFromSql({ name, sql, key }: UndoTable): string {
   if (moduleOf(sql)?.startsWith('rtree') !== true) return quoteName(name);
   const tables = `${quoteName(`${name}_rowid`)} AS k CROSS JOIN ${quoteName(name)} AS r ON r.${key[0]!.name} = k.rowid`;
   return `(SELECT k.rowid AS ${key[0]!.name}, r.* FROM ${tables})`;

@@ -8,7 +8,7 @@ import type { UndoFindings } from './foreign-keys.ts';
 import type { UndoSchemaObject } from './schema.ts';
 import type { UndoScope } from './scope.ts';
 
-interface Probe {
+interface CompileProbe {
   readonly object: UndoSchemaObject;
   /** Describes the operation that would fail if `sql` does not compile. */
   readonly operation: string;
@@ -22,7 +22,7 @@ export async function prepareSchemaCheck(
 ): Promise<(findings: UndoFindings) => Promise<void>> {
   const { created, dropped } = scope;
   // Keep the probes that compile before the change, or whose object does not exist yet.
-  const probes: Probe[] = [];
+  const probes: CompileProbe[] = [];
   for (const probe of created.size + dropped.size === 0 ? [] : probesOf(scope)) {
     if (created.has(probe.object) || (await compileError(server, probe)) === undefined) probes.push(probe);
   }
@@ -42,7 +42,7 @@ export async function prepareSchemaCheck(
   };
 }
 
-async function compileError(server: TransferConnection, { sql }: Probe): Promise<string | undefined> {
+async function compileError(server: TransferConnection, { sql }: CompileProbe): Promise<string | undefined> {
   try {
     await server.rows(`EXPLAIN ${sql}`);
     return undefined;
@@ -52,7 +52,7 @@ async function compileError(server: TransferConnection, { sql }: Probe): Promise
   }
 }
 
-function* probesOf({ result }: UndoScope): Generator<Probe> {
+function* probesOf({ result }: UndoScope): Generator<CompileProbe> {
   for (const object of result.objects) {
     const name = quoteName(object.name);
     if (object.type === 'view')

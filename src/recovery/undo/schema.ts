@@ -8,7 +8,7 @@ import { textOf } from '../transfer/source-database.ts';
 import { countRows, selectStrings, type RowReader } from './reader.ts';
 import { isSameSql, namesRead, parseTrigger, type TriggerBody } from './sql-text.ts';
 
-interface Definition {
+interface ObjectDefinition {
   readonly name: string;
   /** The case-folded name of the table or view: the object itself, or the one that an index or trigger belongs to. */
   readonly owner: string;
@@ -29,7 +29,7 @@ export interface ForeignKey {
   readonly parentColumns: readonly string[];
 }
 
-export interface UndoTable extends Definition {
+export interface UndoTable extends ObjectDefinition {
   readonly type: 'table';
   /**
    * Virtual tables: `stored` ones hold their rows (R-Tree, plain FTS5), `external` and `contentless` ones are FTS5 indexes
@@ -44,7 +44,7 @@ export interface UndoTable extends Definition {
   /** The rowid, or the primary key of a WITHOUT ROWID table. Empty if columns shadow all names of the rowid. */
   readonly key: readonly KeyColumn[];
   /** Whether `key` is a rowid without an alias column. Such a rowid is not a stable identity. */
-  readonly hasHiddenKey: boolean;
+  readonly hasImplicitRowid: boolean;
   readonly primaryKey: readonly KeyColumn[];
   /** Unique indexes on plain columns, excluding partial indexes. An INTEGER PRIMARY KEY has none. */
   readonly uniqueKeys: readonly (readonly KeyColumn[])[];
@@ -53,12 +53,12 @@ export interface UndoTable extends Definition {
   readonly settings: readonly string[];
 }
 
-export interface Trigger extends Definition {
+export interface Trigger extends ObjectDefinition {
   readonly type: 'trigger';
   readonly body: TriggerBody;
 }
 
-export type UndoSchemaObject = UndoTable | Trigger | (Definition & { readonly type: 'index' | 'view' });
+export type UndoSchemaObject = UndoTable | Trigger | (ObjectDefinition & { readonly type: 'index' | 'view' });
 
 /** Returns an object's lookup key. Triggers have a separate namespace from tables, views and indexes. */
 const lookupKey = ({ type, name }: Pick<UndoSchemaObject, 'type' | 'name'>): string =>
@@ -69,13 +69,14 @@ export function isSameDefinition(a: UndoSchemaObject, b: UndoSchemaObject): bool
   return a.type === b.type && isSameSql(a.sql, b.sql);
 }
 
-export const hasRows = ({ kind }: UndoTable): boolean => kind === 'ordinary' || kind === 'stored';
+export const storesRows = ({ kind }: UndoTable): boolean => kind === 'ordinary' || kind === 'stored';
 
 const ROWID_NAMES = ['rowid', '_rowid_', 'oid'];
 
 /** Returns whether a SELECT can read a column with this name. */
-export function hasColumn({ columns, generatedColumns, key, hasHiddenKey }: UndoTable, name: string): boolean {
-  const isRowid = ROWID_NAMES.includes(foldCase(name)) && (hasHiddenKey || ROWID_NAMES.includes(key[0]?.name ?? ''));
+export function hasColumn({ columns, generatedColumns, key, hasImplicitRowid }: UndoTable, name: string): boolean {
+  const isRowid =
+    ROWID_NAMES.includes(foldCase(name)) && (hasImplicitRowid || ROWID_NAMES.includes(key[0]?.name ?? ''));
   return isRowid || [...columns, ...generatedColumns].some(column => foldCase(column) === foldCase(name));
 }
 
@@ -89,8 +90,8 @@ export function referencedKey(
 }
 
 /** Returns the columns that reproduce a row. They include the rowid unless a column aliases it. */
-export function columnsOf({ columns, key, primaryKey, hasHiddenKey }: UndoTable): string[] {
-  const needsRowid = hasHiddenKey || primaryKey.some(({ name }) => !columns.includes(name));
+export function columnsOf({ columns, key, primaryKey, hasImplicitRowid }: UndoTable): string[] {
+  const needsRowid = hasImplicitRowid || primaryKey.some(({ name }) => !columns.includes(name));
   return [...(needsRowid ? key.map(({ name }) => name) : []), ...columns];
 }
 
@@ -130,12 +131,12 @@ export class UndoSchema {
   /** Returns the triggers that write to a virtual table, excluding triggers on views. */
   writingTriggers(index: UndoTable): Trigger[] {
     return this.triggers.filter(
-      trigger => this.table(trigger.owner) !== undefined && this.statementsFor(index, trigger).length > 0,
+      trigger => this.table(trigger.owner) !== undefined && this.indexStatementsOf(index, trigger).length > 0,
     );
   }
 
   /** Returns the statements of a trigger that write to a virtual table, directly or through a view that does nothing else. */
-  statementsFor(index: UndoTable, { body }: Trigger): TriggerBody['statements'] {
+  indexStatementsOf(index: UndoTable, { body }: Trigger): TriggerBody['statements'] {
     return body.statements.filter(({ target }) => this.#writesOnlyToIndex(index, target, []));
   }
 
@@ -186,7 +187,7 @@ export class UndoSchema {
 }
 
 /** One version of the database. */
-export interface DatabaseState {
+export interface DatabaseVersion {
   readonly reader: RowReader;
   readonly schema: UndoSchema;
 }
@@ -218,7 +219,7 @@ function kindOf(sql: string): UndoTable['kind'] {
   return content === '' ? 'contentless' : 'external';
 }
 
-async function readTable(reader: RowReader, definition: Definition): Promise<UndoTable> {
+async function readTable(reader: RowReader, definition: ObjectDefinition): Promise<UndoTable> {
   const { name, sql } = definition;
   const kind = kindOf(sql);
   // The module of an opaque table may be unavailable, in which case any access to the table fails.
@@ -245,13 +246,13 @@ async function readTable(reader: RowReader, definition: Definition): Promise<Und
     const isAlias = primaryIndex === undefined && primaryKey.length > 0;
     const key = isWithoutRowid || (isAlias && rowid === undefined) ? primaryKey : table.key;
     const foreignKeys = await readForeignKeys(reader, name);
-    return { ...table, key, hasHiddenKey: !isAlias && !isWithoutRowid, primaryKey, uniqueKeys, foreignKeys };
+    return { ...table, key, hasImplicitRowid: !isAlias && !isWithoutRowid, primaryKey, uniqueKeys, foreignKeys };
   }
   if (moduleOf(sql) !== 'fts5') {
     // The `_rowid` shadow table of an R-Tree has two fixed columns (id and node), followed by the auxiliary columns.
     const stored = kind === 'opaque' ? 2 : await countRows(reader, `pragma_table_info(${quoteText(`${name}_rowid`)})`);
     const primaryKey = columns.slice(0, 1).map(column => ({ name: column }));
-    return { ...table, hasHiddenKey: false, primaryKey, auxiliaryColumns: stored - 2 };
+    return { ...table, hasImplicitRowid: false, primaryKey, auxiliaryColumns: stored - 2 };
   }
   const options = await reader.select(
     ['k', 'v'],
@@ -262,7 +263,7 @@ async function readTable(reader: RowReader, definition: Definition): Promise<Und
       `INSERT INTO ${quoteName(name)} (${quoteName(name)}, rank) VALUES (${quoteText(textOf(k!))}, ${sqlLiteral(v!)})`,
   );
   // Applications join FTS5 tables by rowid, so it counts as a primary key.
-  return { ...table, hasHiddenKey: false, primaryKey: table.key, settings };
+  return { ...table, hasImplicitRowid: false, primaryKey: table.key, settings };
 }
 
 async function readKeys(

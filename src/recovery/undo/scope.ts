@@ -36,7 +36,7 @@ export interface UndoScope {
 /** Throws DqliteError CONFIGURATION. */
 export function scopeOf(historical: UndoSchema, live: UndoSchema, { tables, missing = false }: UndoOptions): UndoScope {
   const requested = new Set(
-    tables === undefined ? historical.objects : tables.map(name => objectNamed(historical, name)),
+    tables === undefined ? historical.objects : tables.map(name => requireObject(historical, name)),
   );
   const covered = withDependents(requested, historical, live);
   const dropped = new Set(
@@ -84,7 +84,7 @@ const isIndexOrTrigger = ({ type }: UndoSchemaObject): boolean => type === 'inde
 
 const MAX_LISTED_TABLES = 30;
 
-function objectNamed(historical: UndoSchema, name: string): UndoSchemaObject {
+function requireObject(historical: UndoSchema, name: string): UndoSchemaObject {
   const object = historical.objectByName(name) ?? historical.counterpart({ type: 'trigger', name });
   if (object !== undefined) return object;
   const names = historical.tables.map(table => table.name);

@@ -1,13 +1,13 @@
 /** Parses CREATE statements for information that SQLite's pragmas do not report. */
 
-import { unquoted } from '../../base/sql/quote.ts';
+import { unquote } from '../../base/sql/quote.ts';
 import { wordsOf, type Word } from '../../base/sql/words.ts';
 
 /** Ignores spacing and the quotes around names, which ALTER TABLE ... RENAME adds. */
 export function isSameSql(a: string, b: string): boolean {
   if (a === b) return true;
   const normal = (sql: string): string =>
-    JSON.stringify(wordsOf(sql).map(({ text }) => (text.startsWith("'") ? text : unquoted(text))));
+    JSON.stringify(wordsOf(sql).map(({ text }) => (text.startsWith("'") ? text : unquote(text))));
   return normal(a) === normal(b);
 }
 

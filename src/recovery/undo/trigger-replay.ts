@@ -14,38 +14,41 @@ import { hasColumn, type UndoSchema, type UndoTable, type Trigger } from './sche
 import { namesRead, type TriggerBody } from './sql-text.ts';
 
 /** The values of a row, keyed by case-folded column name. */
-type Values = ReadonlyMap<string, SourceValue>;
+type RowValues = ReadonlyMap<string, SourceValue>;
 
-interface Change {
-  readonly old?: Values;
-  readonly new?: Values;
+interface TriggerRows {
+  readonly old?: RowValues;
+  readonly new?: RowValues;
 }
 
 /** Each trigger is copied to this view as an INSTEAD OF trigger, which reads OLD and NEW from the inserted row. */
 const REPLAY_VIEW = '"dqlite-node undo"';
 
-const wordsFor = (schema: UndoSchema, index: UndoTable, trigger: Trigger): Word[] => [
+const triggerTokens = (schema: UndoSchema, index: UndoTable, trigger: Trigger): Word[] => [
   ...trigger.body.condition,
-  ...schema.statementsFor(index, trigger).flatMap(({ words }) => words),
+  ...schema.indexStatementsOf(index, trigger).flatMap(({ words }) => words),
 ];
 
 /** Returns the tables that a trigger reads to compute what it writes to the index. */
 export function tablesRead(schema: UndoSchema, index: UndoTable, trigger: Trigger): string[] {
-  const targets = schema.statementsFor(index, trigger).map(({ target }) => target);
-  return namesRead(wordsFor(schema, index, trigger)).filter(
+  const targets = schema.indexStatementsOf(index, trigger).map(({ target }) => target);
+  return namesRead(triggerTokens(schema, index, trigger)).filter(
     name => name !== index.owner && !targets.includes(name) && schema.objectByName(name)?.owner === name,
   );
 }
 
 /** Returns whether a trigger's writes to the index depend on its other statements or on the INSERT that fired it. */
 export function needsOtherStatements(schema: UndoSchema, index: UndoTable, trigger: Trigger): boolean {
-  const own = schema.statementsFor(index, trigger);
+  const own = schema.indexStatementsOf(index, trigger);
   const others = trigger.body.statements.filter(statement => !own.includes(statement)).map(({ target }) => target);
-  const usesRowid = wordsFor(schema, index, trigger).some(({ keyword }) => keyword === 'last_insert_rowid');
+  const usesRowid = triggerTokens(schema, index, trigger).some(({ keyword }) => keyword === 'last_insert_rowid');
   return usesRowid || tablesRead(schema, index, trigger).some(name => others.includes(name));
 }
 
-function replaceRowReferences(words: readonly Word[], replace: (row: keyof Change, column: string) => string): string {
+function replaceRowReferences(
+  words: readonly Word[],
+  replace: (row: keyof TriggerRows, column: string) => string,
+): string {
   const parts: string[] = [];
   for (let position = 0; position < words.length; position++) {
     const { name, text } = words[position]!;
@@ -63,7 +66,7 @@ export class TriggerReplay {
   readonly #source: UndoTable;
   readonly #triggers: readonly Trigger[];
   readonly #columns = new Set<string>();
-  readonly #oldValues = new Map<RowId, Values>();
+  readonly #oldValues = new Map<RowId, RowValues>();
 
   /** `schema` is the schema after the undo. `reader` must read from `server`. */
   constructor(server: TransferConnection, reader: RowReader, schema: UndoSchema, index: UndoTable, source: UndoTable) {
@@ -81,7 +84,7 @@ export class TriggerReplay {
     for (const { name } of source.primaryKey) this.#columns.add(foldCase(name));
     for (const trigger of this.#triggers) {
       for (const column of trigger.body.columns) this.#columns.add(column);
-      replaceRowReferences(wordsFor(schema, index, trigger), (_row, column) => (this.#columns.add(column), ''));
+      replaceRowReferences(triggerTokens(schema, index, trigger), (_row, column) => (this.#columns.add(column), ''));
     }
   }
 
@@ -97,7 +100,7 @@ export class TriggerReplay {
     for (const changes of batches(gone)) await this.#fire('delete', changes);
     const hasUpdate = this.#triggers.some(({ body }) => body.event === 'update');
     for (const ids of batches(written)) {
-      const [deletes, updates, additions]: [Change[], Change[], Change[]] = [[], [], []];
+      const [deletes, updates, additions]: [TriggerRows[], TriggerRows[], TriggerRows[]] = [[], [], []];
       for (const [id, values] of await this.#read(this.#reader, this.#source, ids)) {
         const old = this.#oldValues.get(id);
         const keys = this.#source.primaryKey.map(({ name }) => foldCase(name));
@@ -143,21 +146,21 @@ export class TriggerReplay {
     }
   }
 
-  async #read(reader: RowReader, table: UndoTable, ids: Iterable<RowId>): Promise<Map<RowId, Values>> {
+  async #read(reader: RowReader, table: UndoTable, ids: Iterable<RowId>): Promise<Map<RowId, RowValues>> {
     const columns = [...this.#columns].filter(name => hasColumn(table, name));
     const rows = await rowsById(reader, table, columns, ids);
     return new Map(Array.from(rows, ([id, values]) => [id, new Map(columns.map((name, i) => [name, values[i]!]))]));
   }
 
-  async #fire(event: TriggerBody['event'], all: readonly Change[]): Promise<void> {
+  async #fire(event: TriggerBody['event'], all: readonly TriggerRows[]): Promise<void> {
     for (const trigger of this.#triggers.filter(({ body }) => body.event === event)) {
       const { body } = trigger;
       const changes = body.columns.length === 0 ? all : all.filter(change => differsIn(body.columns, change));
       if (changes.length === 0) continue;
-      const references: [keyof Change, string][] = [];
+      const references: [keyof TriggerRows, string][] = [];
       const sqlOf = (words: readonly Word[]): string =>
         replaceRowReferences(words, (row, column) => `new.c${references.push([row, column])}`);
-      const statements = this.#schema.statementsFor(this.index, trigger);
+      const statements = this.#schema.indexStatementsOf(this.index, trigger);
       const program = `${sqlOf(body.condition)} BEGIN ${statements.map(({ words }) => `${sqlOf(words)};`).join(' ')} END`;
       // Selecting from the table makes the view's columns inherit its collations.
       const columns = ['0', ...references.map(([, column]) => `t.${quoteName(column)}`)];
@@ -173,5 +176,5 @@ export class TriggerReplay {
   }
 }
 
-const differsIn = (columns: readonly string[], change: Change): boolean =>
+const differsIn = (columns: readonly string[], change: TriggerRows): boolean =>
   columns.some(name => !isSameValue(change.old?.get(name) ?? null, change.new?.get(name) ?? null));

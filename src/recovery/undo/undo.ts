@@ -4,7 +4,7 @@ import type { CommitVersions } from '../archive/index.ts';
 import { DqliteError, messageOf, STEP_TIMEOUT_MESSAGE } from '../../base/lib/errors.ts';
 import { tableFilter } from '../history/history.ts';
 import { openVersion } from '../restore/restored-source.ts';
-import { connectServer, type DatabaseAddress, type TransferConnection } from '../transfer/server-connection.ts';
+import { connectToLeader, type DatabaseAddress, type TransferConnection } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { isUploadable, upload } from '../transfer/upload.ts';
 import { applyPlan } from './apply.ts';
@@ -13,7 +13,7 @@ import type { UndoTarget } from './live-pages.ts';
 import { planUndo, type UndoPlan } from './plan.ts';
 import { UndoPlanner, type MakePlan } from './planner.ts';
 import { sourceReader } from './reader.ts';
-import { planRevert, readEntry, type RevertOptions } from './revert-plan.ts';
+import { planRevert, readRevertedEntry, type RevertOptions } from './revert-plan.ts';
 import { readSchema, type UndoSchemaObject } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
@@ -43,18 +43,18 @@ export async function previewUndo(
 /** Resolves with notes once the undo is committed. Rejects with DqliteError, whose `committed` is false or `'unknown'`. */
 export async function undo(source: SourceDatabase, target: UndoTarget, options: UndoOptions): Promise<string[]> {
   checkUndoOptions(options);
-  if (options.tables === undefined && (await replaceFile(source, target))) return [];
+  if (options.tables === undefined && (await tryReplaceByUpload(source, target))) return [];
   return withPlanner(source, target, options, comparison => planUndo(comparison, options), commitUndo);
 }
 
 /** Like `previewUndo`, for one entry. `target.laterLog` must begin with that entry. */
 export function previewRevert(step: CommitVersions, target: UndoTarget, options: RevertOptions): Promise<UndoPreview> {
-  return withEntry(step, target, options, preview);
+  return withRevertPlanner(step, target, options, preview);
 }
 
 /** Like `undo`, for one entry. */
 export function revert(step: CommitVersions, target: UndoTarget, options: RevertOptions): Promise<string[]> {
-  return withEntry(step, target, options, commitUndo);
+  return withRevertPlanner(step, target, options, commitUndo);
 }
 
 /** Throws DqliteError USAGE. */
@@ -65,7 +65,7 @@ function checkUndoOptions({ tables, missing }: UndoOptions): void {
   }
 }
 
-async function withEntry<Result>(
+async function withRevertPlanner<Result>(
   step: CommitVersions,
   target: UndoTarget,
   options: RevertOptions,
@@ -86,7 +86,7 @@ async function withEntry<Result>(
   let after: SourceDatabase | undefined;
   try {
     const reader = sourceReader((after = await openVersion(step.after)));
-    const entry = await readEntry(step.entry, step, { reader, schema: await readSchema(reader) });
+    const entry = await readRevertedEntry(step.entry, step, { reader, schema: await readSchema(reader) });
     const make: MakePlan = comparison => planRevert(comparison, entry, options);
     return await withPlanner(before, target, { force }, make, work, step);
   } finally {
@@ -103,7 +103,7 @@ async function withPlanner<Result>(
   work: UndoOperation<Result>,
   entry?: CommitVersions,
 ): Promise<Result> {
-  const server = await connectServer(target);
+  const server = await connectToLeader(target);
   const planner = new UndoPlanner(source, server, target, make, entry);
   try {
     return await planner.withDumpFallback(() => work(planner, options));
@@ -158,7 +158,7 @@ async function runUndoTransaction(
   planner: UndoPlanner,
   options: UndoOptions,
   deferredIndexes: ReadonlySet<string>,
-  onIndex: (index: UndoSchemaObject | undefined) => void,
+  onCreateIndex: (index: UndoSchemaObject | undefined) => void,
 ): Promise<string[]> {
   const { server } = planner;
   let plan: UndoPlan | undefined;
@@ -174,7 +174,7 @@ async function runUndoTransaction(
     await server.rows('SELECT 1 FROM sqlite_schema LIMIT 1');
     plan = await planner.plan();
     check();
-    await applyPlan(server, plan, { missing: options.missing === true, deferredIndexes, onIndex });
+    await applyPlan(server, plan, { missing: options.missing === true, deferredIndexes, onCreateIndex });
     check();
     notes = await notesOf(plan, options);
   } catch (error) {
@@ -228,7 +228,7 @@ async function createDeferredIndexes(
 }
 
 /** Returns false, with nothing changed, if the leader rejects the upload: it runs C dqlite, or a limit applies. */
-async function replaceFile(source: SourceDatabase, target: DatabaseAddress): Promise<boolean> {
+async function tryReplaceByUpload(source: SourceDatabase, target: DatabaseAddress): Promise<boolean> {
   if (!isUploadable(source)) return false;
   try {
     return await upload(target, { source, replacesDatabase: true });

@@ -28,7 +28,7 @@ export interface SearchIndexStep {
 /** What the undo does to ordinary tables, which are identified by case-folded name. */
 export interface TableEffects {
   readonly missing: boolean;
-  readonly isWhole: boolean;
+  readonly isWholeDatabase: boolean;
   readonly isRevert?: boolean;
   /** The tables that will exactly match the restore point. */
   readonly exact: ReadonlySet<string>;
@@ -56,7 +56,7 @@ export async function planSearchIndexes(
     if (!index.isAffected) continue;
     const planned = await index.chooseMethod();
     // A whole database is restored exactly as it was, so existing index faults are not repaired.
-    const method = effects.isWhole ? planned : await index.withRepair(planned);
+    const method = effects.isWholeDatabase ? planned : await index.withRepair(planned);
     findings.notes.push(...index.notes);
     if (method instanceof DqliteError) findings.blockers.push(method);
     if (method !== undefined)
@@ -74,10 +74,10 @@ class SearchIndexPlanner {
   readonly notes: string[] = [];
   readonly #comparison: DatabaseComparison;
   readonly #scope: UndoScope;
-  readonly #isMissingOnly: boolean;
+  readonly #restoresMissingOnly: boolean;
   readonly #isRevert: boolean;
   readonly #table: UndoTable;
-  readonly #sources: readonly string[];
+  readonly #sourceTables: readonly string[];
   readonly #isRequested: boolean;
   readonly #isCreated: boolean;
   /** Whether its definition after the undo matches the restore point. */
@@ -97,24 +97,24 @@ class SearchIndexPlanner {
     const then = historical.table(table.name);
     this.#comparison = comparison;
     this.#scope = scope;
-    this.#isMissingOnly = missing;
+    this.#restoresMissingOnly = missing;
     this.#isRevert = isRevert;
     this.#table = table;
-    this.#sources = result.sourceTablesOf(table);
+    this.#sourceTables = result.sourceTablesOf(table);
     this.#isRequested = requested.has(then!);
     this.#isCreated = created.has(table);
     this.#matchesRestorePoint = then !== undefined && isSameDefinition(then, table);
     this.#hasTriggersIntact = !result.writingTriggers(table).some(trigger => created.has(trigger));
-    this.#changedSources = this.#sources.filter(name => changed.has(name));
+    this.#changedSources = this.#sourceTables.filter(name => changed.has(name));
     this.isAffected =
       this.#isRequested ||
       this.#isCreated ||
       !this.#hasTriggersIntact ||
-      this.#sources.some(name => requested.has(historical.objectByName(name)!));
+      this.#sourceTables.some(name => requested.has(historical.objectByName(name)!));
     this.isExact =
       this.#matchesRestorePoint &&
-      this.#sources.every(name => exact.has(name)) &&
-      (this.#sources.length > 0 || !missing);
+      this.#sourceTables.every(name => exact.has(name)) &&
+      (this.#sourceTables.length > 0 || !missing);
   }
 
   get #hasChangedSource(): boolean {
@@ -152,7 +152,7 @@ class SearchIndexPlanner {
   }
 
   async #planStored(): Promise<RestoreMethodOrError> {
-    if (this.isExact || this.#isCreated || (this.#isRequested && !this.#isMissingOnly)) return 'copy';
+    if (this.isExact || this.#isCreated || (this.#isRequested && !this.#restoresMissingOnly)) return 'copy';
     const { name } = this.#table;
     const advice = `restore ${name} without the "missing" option`;
     // Triggers cannot remove index rows whose old values are unknown.
@@ -161,7 +161,7 @@ class SearchIndexPlanner {
     const { result } = this.#scope;
     for (const source of this.#changedSources) {
       const own = result.writingTriggers(this.#table).filter(({ owner }) => owner === source);
-      const statements = own.flatMap(trigger => result.statementsFor(this.#table, trigger));
+      const statements = own.flatMap(trigger => result.indexStatementsOf(this.#table, trigger));
       const isAdded = statements.some(({ words }) => words[0]!.keyword === 'insert');
       if (isAdded && !own.some(({ body }) => body.event === 'delete')) {
         this.notes.push(
@@ -178,7 +178,7 @@ class SearchIndexPlanner {
   }
 
   async #areSourcesUnchanged(): Promise<boolean> {
-    for (const name of this.#sources) if (!isUnchanged(await this.#comparison.changes(name))) return false;
+    for (const name of this.#sourceTables) if (!isUnchanged(await this.#comparison.changes(name))) return false;
     return true;
   }
 
@@ -191,7 +191,7 @@ class SearchIndexPlanner {
     if (!this.#hasTriggersIntact || !has('delete') || !isFilledByTriggers(result, table)) return false;
     if (triggers.some(trigger => tablesRead(result, table, trigger).length > 0)) return false;
     // Without an update trigger, the indexed values of a row may differ from its current ones.
-    const knowsValues = this.#isMissingOnly || (this.#isRevert && has('update'));
+    const knowsValues = this.#restoresMissingOnly || (this.#isRevert && has('update'));
     return table.kind === 'contentless' || (knowsValues && !(await this.#isOutOfDate()));
   }
 
@@ -228,7 +228,8 @@ class SearchIndexPlanner {
   }
 
   #rejectionError(reason: string): DqliteError {
-    const tables = this.#sources.length === 0 || this.isExact ? '' : `${this.#sources.join(', ')} in full, or `;
+    const tables =
+      this.#sourceTables.length === 0 || this.isExact ? '' : `${this.#sourceTables.join(', ')} in full, or `;
     return new DqliteError('CONFIGURATION', `cannot restore the index ${this.#table.name}: ${reason}`, {
       hint: `restore ${tables}the whole database. The "force" option leaves ${this.#table.name} unchanged`,
     });

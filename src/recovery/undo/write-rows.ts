@@ -16,7 +16,7 @@ async function deleteRows(server: TransferConnection, table: UndoTable, ids: Ite
 }
 
 /** Removes the rows that are newer than the restore point or have changed. */
-export async function removeRows(
+export async function deleteStaleRows(
   server: TransferConnection,
   { exactTables, reverted, scope, comparison }: UndoPlan,
 ): Promise<void> {
@@ -42,7 +42,7 @@ export async function writeRows(server: TransferConnection, plan: UndoPlan): Pro
     else await copyTable(server, plan, table);
   }
   const targets = new Map<UndoTable, (id: RowId) => RowId>();
-  const tried = new Map(plan.missingRowTables.map(table => [table, RowIds.of(missingRows.restorable(table))]));
+  const tried = new Map(plan.missingRowTables.map(table => [table, RowIds.of(missingRows.restorableIds(table))]));
   for (const [table, ids] of tried) {
     const target = await rowidsFor(plan, table, ids);
     targets.set(table, target);
@@ -50,14 +50,14 @@ export async function writeRows(server: TransferConnection, plan: UndoPlan): Pro
     else await copyRows(server, plan, table, ids, 'IGNORE', target);
     for (const batch of batches(ids)) {
       const stored = await rowsById(live.reader, table, [], batch.map(target));
-      for (const id of batch) if (!stored.has(target(id))) missingRows.reject(table, id);
+      for (const id of batch) if (!stored.has(target(id))) missingRows.skipDuplicate(table, id);
     }
   }
   // Delete the rows that were written before their parent row was rejected.
   for (const [table, ids] of tried) {
     const target = targets.get(table)!;
     const [kept, rejected] = [new RowIds(), new RowIds()];
-    for (const id of ids) (missingRows.restorable(table).has(id) ? kept : rejected).add(target(id));
+    for (const id of ids) (missingRows.restorableIds(table).has(id) ? kept : rejected).add(target(id));
     await deleteRows(server, table, rejected);
     written.set(table.owner, kept);
   }
@@ -67,7 +67,7 @@ export async function writeRows(server: TransferConnection, plan: UndoPlan): Pro
 /** Missing rows keep their hidden rowids if all are free. Otherwise they are appended in order. */
 async function rowidsFor({ comparison }: UndoPlan, table: UndoTable, ids: RowIds): Promise<(id: RowId) => RowId> {
   const { updated: taken } = await comparison.changes(table.owner);
-  const all = table.hasHiddenKey && taken.length > 0 ? [...ids] : [];
+  const all = table.hasImplicitRowid && taken.length > 0 ? [...ids] : [];
   if (!all.some(id => taken.has(id))) return id => id;
   const last = (await highestRowid(comparison.live.reader, table))!;
   const rowids = new Map(all.map((id, position) => [id, String(last + BigInt(position + 1))]));

@@ -6,7 +6,7 @@ import net from 'node:net';
 import path from 'node:path';
 import { after, before, test } from 'node:test';
 import os from 'node:os';
-import { createSecret, nodeHost } from '../../../src/base/host/index.ts';
+import { createSecret, nodejsHost } from '../../../src/base/host/index.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
 
 const PAGED = { flushBytes: 32_768 };
@@ -127,7 +127,7 @@ for (const [what, { message, change, options }] of Object.entries(REFUSALS)) {
 test('a startup that fails on the directory lock changes nothing, and the next startup succeeds', async () => {
   for (const source of SOURCES) {
     const directory = copyOf(source);
-    const lock = await nodeHost().files.lock(directory);
+    const lock = await nodejsHost().files.lock(directory);
     await assertRefused(directory, /in use/).finally(() => lock.release());
     await (await start(directory)).close();
     assert.notDeepEqual(contentOf(directory), contentOf(path.join(root, source)));

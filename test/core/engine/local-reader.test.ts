@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
-import { nodeHost } from '../../../src/base/host/index.ts';
+import { nodejsHost } from '../../../src/base/host/index.ts';
 import { mailboxSender } from '../../../src/base/host/mailbox.ts';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import { SQLITE_ROW } from '../../../src/base/lib/sqlite-codes.ts';
@@ -14,7 +14,7 @@ import { SqlError, type SqlConnection } from '../../../src/core/sqlite/index.ts'
 import { copySnapshot, EngineWorld } from '../../support/engine/engine-world.ts';
 import { until } from '../../support/wait.ts';
 
-const sqlite = new LocalSqlite(nodeHost(), { maxTransactionBytes: 2 ** 20 });
+const sqlite = new LocalSqlite(nodejsHost(), { maxTransactionBytes: 2 ** 20 });
 
 /** Without a time limit: a busy machine may need more than 10 ms for anything. */
 function open(
@@ -23,7 +23,7 @@ function open(
   options: LocalSqliteOptions = { maxMs: Infinity },
 ): InProcessReplica {
   return sqlite.open(port => {
-    const readers = engine.sharedReaders(name);
+    const readers = engine.inProcessReaders(name);
     const end = mailboxSender(port, () => readers.remove(end));
     readers.add(end);
   }, options);
@@ -191,7 +191,7 @@ test('closing an in-process reader leaks nothing, and reads from a closed node f
     copy.read(() => 1),
     undefined,
   );
-  while (world.engine.sharedReaders('new').size > 0) await setImmediate();
+  while (world.engine.inProcessReaders('new').size > 0) await setImmediate();
   const other = open(world, 'other');
   assert.equal(
     other.read(() => 1),

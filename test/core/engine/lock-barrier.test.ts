@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { SqlError, type Session } from '../../../src/core/engine/index.ts';
-import { LEVEL } from '../../../src/core/engine/permissions.ts';
+import { PERMISSION_LEVEL } from '../../../src/core/engine/permissions.ts';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import { SQLITE_FULL, SQLITE_IOERR_NOT_LEADER } from '../../../src/base/lib/sqlite-codes.ts';
 import type { WireRequest } from '../../../src/protocol/wire/index.ts';
@@ -62,7 +62,7 @@ for (const [what, write, setup, read] of [
 test('BEGIN CONCURRENT of a read-only client sees the write of the previous lock holder', async t => {
   const { world, reader } = await afterUncommitted(t, INCREMENT);
   const session = [...world.database(NAME).sessions].at(-1) as Session;
-  session.client.level = LEVEL.read;
+  session.client.level = PERMISSION_LEVEL.read;
   reader.exec('BEGIN CONCURRENT');
   reader.take();
   reader.query(READ);

@@ -483,7 +483,7 @@ const ENDS: Readonly<Record<string, (db: Caller) => void>> = {
     Reflect.deleteProperty(engine.permissions, 'levelOf');
   },
   'a loss of leadership': ({ world }) => world.loseLeadership(),
-  'a hung runner thread': ({ world }) => (world.threads.hangs = () => true),
+  'a hung runner thread': ({ world }) => (world.threads.shouldHang = () => true),
 };
 
 for (const [name, end] of Object.entries(ENDS)) {
@@ -504,7 +504,7 @@ for (const [name, end] of Object.entries(ENDS)) {
         world.settle();
       }
       if (moment === 'COMMIT') assert.ok(client.answers.every(({ kind }) => kind !== 'result'));
-      world.threads.hangs = () => false;
+      world.threads.shouldHang = () => false;
       world.engine.writeRecovered();
       if (!world.engine.isLeading) world.lead();
       const other = new Caller(world);

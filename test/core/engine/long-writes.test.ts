@@ -169,10 +169,10 @@ test('an unresponsive runner thread is terminated, and lock timeouts name the wr
     lastInsertId: 200n,
     changes: 200,
   });
-  world.threads.hangs = () => true;
+  world.threads.shouldHang = () => true;
   client.exec('CREATE UNIQUE INDEX j ON t (id, text)');
   world.turn();
-  world.threads.hangs = () => false;
+  world.threads.shouldHang = () => false;
   other.exec('DELETE FROM t');
   world.clock.pass(5100);
   const message = 'database is locked: CREATE INDEX has been running for 5 s';
@@ -187,10 +187,10 @@ test('an unresponsive runner thread is terminated, and lock timeouts name the wr
   passLimit();
   assert.equal((await run(world, other, 'UPDATE t SET text = 1')).kind, 'result');
 
-  world.threads.hangs = () => true;
+  world.threads.shouldHang = () => true;
   other.exec('DELETE FROM t');
   world.turn();
-  world.threads.hangs = () => false;
+  world.threads.shouldHang = () => false;
   passLimit();
   const answer = other.take();
   assert.match(answer.kind === 'failure' ? answer.message : '', /its worker thread was terminated/);

@@ -80,7 +80,7 @@ test('an unresponsive maintenance statement is terminated only when it is cancel
   const [world, client] = await worldWithRows();
   // Idle runners stop by themselves.
   await pass(world, 10 * LOOK_MS);
-  world.threads.hangs = () => true;
+  world.threads.shouldHang = () => true;
   const { stoppedCount } = world.threads;
   client.exec('VACUUM');
   await pass(world, 10 * LOOK_MS);

@@ -106,11 +106,11 @@ test('a statement delayed by the pause after a slow statement can be interrupted
 test('a statement delayed by the pause after a slow statement keeps the process alive', () => {
   const url = (path: string): string => JSON.stringify(new URL(`../../../src/${path}.js`, import.meta.url));
   const program = `import { LongStepPause } from ${url('core/engine/database/pause')};
-    import { nodeHost } from ${url('base/host/index')};
-    const { clock } = nodeHost();
+    import { nodejsHost } from ${url('base/host/index')};
+    const { clock } = nodejsHost();
     const pause = new LongStepPause(clock);
     pause.recordStep(clock.monotonicMs() - 1000);
-    pause.whenOver(() => console.log('resumed'));`;
+    pause.whenResumed(() => console.log('resumed'));`;
   assert.equal(
     execFileSync(process.execPath, ['--input-type=module', '-e', program], { encoding: 'utf8' }),
     'resumed\n',

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { executionRequest, NODE_IDENTITY, type RowSource } from '../../../src/core/engine/index.ts';
-import { decodeUtf8, encodeUtf8, Writer } from '../../../src/base/lib/bytes.ts';
+import { decodeUtf8, encodeUtf8, ByteWriter } from '../../../src/base/lib/bytes.ts';
 import { requests } from '../../support/client/connection.ts';
 import { EngineWorld, type EngineClient } from '../../support/engine/engine-world.ts';
 import { Interleaving } from '../../support/engine/interleaving.ts';
@@ -31,7 +31,7 @@ function idsOf(client: EngineClient): unknown[] {
 
 /** An HTTP client that reads its list of rows in chunks. */
 class JsonReader {
-  readonly #writer = new Writer();
+  readonly #writer = new ByteWriter();
   #source: RowSource | undefined = undefined;
   isDone = false;
 
@@ -43,7 +43,7 @@ class JsonReader {
     const style = { values, head: ['{"rows":['], beforeRow, afterRow, betweenRows, end: ']}' };
     const session = world.engine.open('x', { storedValues: true, strictNames: true }, NODE_IDENTITY);
     const form = { parameters: { positional: [], named: new Map() }, style };
-    session.execute(executionRequest(session.text(encodeUtf8(sql)), 'query', undefined, { form }), {
+    session.execute(executionRequest(session.sqlSourceOf(encodeUtf8(sql)), 'query', undefined, { form }), {
       rows: source => (this.#source = source),
       failed: assert.ifError,
       result: () => assert.fail('there are rows'),
@@ -96,13 +96,13 @@ test('an INTERRUPT cancels a query on a runner and releases its read snapshot', 
 
 test('a read can request a longer time limit than the default', async () => {
   const { world, client } = await worldWithRows();
-  world.threads.hangs = () => true;
+  world.threads.shouldHang = () => true;
   client.query(LARGE.replace('SELECT', 'SELECT /*+ MAX_EXECUTION_TIME(600000) */'));
   world.turn();
   world.clock.pass(598_000);
   assert.equal(client.answers.length, 0, 'it has time');
   world.clock.pass(10_000);
-  world.threads.hangs = () => false;
+  world.threads.shouldHang = () => false;
   world.turn();
   assert.equal(client.take().kind, 'failure');
   world.close();
@@ -123,13 +123,13 @@ test('an unresponsive runner is terminated, its client gets an error, and other 
   for (const reader of json) reader.read();
   const writer = world.connect('x');
   assert.equal(world.exec(writer, 'DELETE FROM t WHERE id % 2 = 0').kind, 'result');
-  world.threads.hangs = () => true;
+  world.threads.shouldHang = () => true;
   client.query(LARGE);
   world.turn();
   world.clock.pass(world.engine.options.maxStatementMs - 2000);
   assert.equal(client.answers.length, 0, 'it has time');
   world.clock.pass(10_000);
-  world.threads.hangs = () => false;
+  world.threads.shouldHang = () => false;
   world.turn();
   const answer = client.take();
   assert.ok(answer.kind === 'failure');
@@ -154,7 +154,7 @@ test('an unresponsive runner is terminated, its client gets an error, and other 
 test("the main thread may block on the disk while a runner executes a client's query", async () => {
   const { world, client } = await worldWithRows();
   const writer = world.connect('x');
-  world.threads.hangs = () => true;
+  world.threads.shouldHang = () => true;
   client.query(LARGE);
   for (let i = 0; i < 2; i++) assert.equal(world.exec(writer, 'INSERT INTO t VALUES (NULL, 1)').kind, 'result');
   assert.equal(client.answers.length, 0);

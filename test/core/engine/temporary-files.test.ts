@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import { test, type TestContext } from 'node:test';
 import type { Client } from '../../../src/client/index.ts';
-import { NodeTemporaryFile } from '../../../src/base/host/temporary-file.ts';
+import { NodejsTemporaryFile } from '../../../src/base/host/temporary-file.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
 import { freePort } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
@@ -101,7 +101,7 @@ test('temporary files leave a tenth of the disk free, but at least 1 GiB and at 
     [1999, 20_000, 2000],
     [4095, 100_000, 4096],
   ] as const) {
-    const file = new NodeTemporaryFile(directory);
+    const file = new NodejsTemporaryFile(directory);
     const space = { bavail: freeMib, blocks: totalMib, bsize: MIB };
     t.mock.method(fs, 'statfsSync', () => space);
     assert.throws(() => file.reserve(4096), { code: 'ENOSPC', message: new RegExp(`last ${reservedMib} MiB`) });

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { NodeThreads } from '../../../src/base/host/threads.ts';
+import { NodejsThreads } from '../../../src/base/host/threads.ts';
 import { Node } from '../../../src/node/index.ts';
 import { HistoryThread } from '../../../src/node/history-thread.ts';
 import { bulkWrite, FEED_SCHEMA } from '../../support/client/feed-copy.ts';
@@ -64,8 +64,8 @@ test('a change feed is reset if its replay from the archive stalls', async t => 
     await db.cluster.proveArchive(address);
 
     const stop = t.mock.fn();
-    const start = Reflect.get(NodeThreads.prototype, 'start');
-    t.mock.method(NodeThreads.prototype, 'start', function (this: NodeThreads, ...given: Parameters<typeof start>) {
+    const start = Reflect.get(NodejsThreads.prototype, 'start');
+    t.mock.method(NodejsThreads.prototype, 'start', function (this: NodejsThreads, ...given: Parameters<typeof start>) {
       return given[0].module.endsWith('restore-point-program.js') ? { post() {}, stop } : start.apply(this, given);
     });
     const replay = Reflect.get(HistoryThread.prototype, 'replay');

@@ -6,8 +6,8 @@ import { test, type TestContext } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
 import { connect, type Client } from '../../../src/client/index.ts';
 import { UnreadResponse } from '../../../src/core/engine/index.ts';
-import { StepComparison } from '../../../src/core/feed/comparison.ts';
-import { Feeds, type FeedEvent, type FeedRequest } from '../../../src/core/feed/index.ts';
+import { VersionComparison } from '../../../src/core/feed/comparison.ts';
+import { ChangeFeeds, type FeedEvent, type FeedRequest } from '../../../src/core/feed/index.ts';
 import { encodeEvent, expandChunks } from '../../../src/node/http/plain/event-text.ts';
 import { BtreeFile } from '../../../src/core/row-diff/file.ts';
 import { eventMessage } from '../../../src/core/server/event-message.ts';
@@ -18,7 +18,10 @@ import { until, within } from '../../support/wait.ts';
 
 const MIB = 2 ** 20;
 
-async function start(t: TestContext, options: StartOptions): Promise<{ node: TestNode; db: Client; feeds: Feeds }> {
+async function start(
+  t: TestContext,
+  options: StartOptions,
+): Promise<{ node: TestNode; db: Client; feeds: ChangeFeeds }> {
   const address = `127.0.0.1:${await freePort()}`;
   const node = await TestNode.start({ ...options, address, bind: address });
   const db = await connect({ servers: [address], database: 'app' });
@@ -27,17 +30,21 @@ async function start(t: TestContext, options: StartOptions): Promise<{ node: Tes
     await within(node.node.close(), 'the end of the node');
     await rm(node.directory, { recursive: true });
   });
-  const subscribe = t.mock.method(Feeds.prototype, 'subscribe');
+  const subscribe = t.mock.method(ChangeFeeds.prototype, 'subscribe');
   const feed = db.changes();
   await feed.next();
   await feed.return();
-  const feeds = subscribe.mock.calls[0]!.this as Feeds;
+  const feeds = subscribe.mock.calls[0]!.this as ChangeFeeds;
   subscribe.mock.restore();
   return { node, db, feeds };
 }
 
 /** A listener whose connection is full after each event, until `read` is called. */
-function listener({ node, feeds }: { node: TestNode; feeds: Feeds }, options: Partial<FeedRequest>, eventBytes = 0) {
+function listener(
+  { node, feeds }: { node: TestNode; feeds: ChangeFeeds },
+  options: Partial<FeedRequest>,
+  eventBytes = 0,
+) {
   const events: FeedEvent[] = [];
   const errors: Error[] = [];
   const unread = new UnreadResponse(node.engine.unread, () => subscription.close());
@@ -64,9 +71,9 @@ test('a change feed buffers only a few parts of an event when rows are large', a
   const { db } = await start(t, {});
   await db.exec('CREATE TABLE t (body)');
   for (let i = 0; i < 7; i++) await db.exec('INSERT INTO t VALUES (zeroblob(?))', [4 * MIB]);
-  const part = t.mock.method(StepComparison.prototype, 'part');
+  const part = t.mock.method(VersionComparison.prototype, 'part');
   for await (const { partial } of db.changes({ initial: true, after: `${'f'.repeat(32)}-1` })) if (!partial) break;
-  assert.ok((part.mock.calls.at(-1)!.this as StepComparison).hasDropped(1));
+  assert.ok((part.mock.calls.at(-1)!.this as VersionComparison).hasDropped(1));
 });
 
 test('a change feed sends large values in slices, at every alignment and across several tables', async t => {
@@ -176,9 +183,9 @@ test("a new listener's initial rows are not delayed by the row diff of a large c
   const slow = listener(setup, {});
   await until(() => slow.events.length === 1, 'the feed has started');
   slow.read();
-  const { part } = StepComparison.prototype;
+  const { part } = VersionComparison.prototype;
   let isComparing = false;
-  t.mock.method(StepComparison.prototype, 'part', function (this: StepComparison, number: number) {
+  t.mock.method(VersionComparison.prototype, 'part', function (this: VersionComparison, number: number) {
     if (this.key.from === undefined) return part.call(this, number);
     isComparing = true;
     return undefined;

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { cpSync } from 'node:fs';
 import { test } from 'node:test';
 import { connect } from '../../../src/client/index.ts';
-import { createSecret, individualClientFile, parseSecretFile } from '../../../src/base/host/index.ts';
+import { createSecret, issueClientFile, parseSecretFile } from '../../../src/base/host/index.ts';
 import { Node } from '../../../src/node/index.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
 import { freePort } from '../../support/ports.ts';
@@ -104,7 +104,7 @@ test('live queries and notifications need permissions, and end when those are re
   const { admin } = cluster;
   const owner = await cluster.client('app');
   await owner.exec('CREATE TABLE t (a)');
-  const [ann, bob] = ['ann', 'bob'].map(name => individualClientFile(parseSecretFile(secret, 'the test'), name));
+  const [ann, bob] = ['ann', 'bob'].map(name => issueClientFile(parseSecretFile(secret, 'the test'), name));
   await admin.grant({ client: ann!.client, right: 'read', database: 'app' });
   await admin.grant({ client: bob!.client, right: 'write', database: 'app' });
   await admin.enforceRights(true);

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
-import { Feeds } from '../../../src/core/feed/index.ts';
+import { ChangeFeeds } from '../../../src/core/feed/index.ts';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import { SQLITE_IOERR_NOT_LEADER, SQLITE_MISUSE } from '../../../src/base/lib/sqlite-codes.ts';
 import { liveAction, MAX_LIVE_BYTES, requestType, type WireRequest } from '../../../src/protocol/wire/index.ts';
@@ -59,10 +59,10 @@ test('WATCH rejects an unknown option', async t => {
 });
 
 test('connections with live queries count toward the limit of listeners', async t => {
-  const attend = t.mock.method(Feeds.prototype, 'addHeartbeatStream');
+  const attend = t.mock.method(ChangeFeeds.prototype, 'addHeartbeatStream');
   const [, connect] = await start(t);
   await connect();
-  const feeds = attend.mock.calls[0]!.this as Feeds;
+  const feeds = attend.mock.calls[0]!.this as ChangeFeeds;
   attend.mock.restore();
   for (let i = 1; i < 10_000; i++) feeds.addHeartbeatStream({ heartbeat() {}, end() {} });
   await fails(connect(), SQLITE_IOERR_NOT_LEADER, /already has 10000 listeners/);

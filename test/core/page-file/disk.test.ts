@@ -50,7 +50,7 @@ test('the page file is closed only after the write runners have ended', t =>
         });
       };
       await world.fill('a', 1);
-      threads.hangs = () => true;
+      threads.shouldHang = () => true;
       const write = world.exec('a', insertRows(2, ROWS)).catch(() => {});
       await world.sleep(100);
       const close = t.mock.method(PageStorage.prototype, 'close', function (this: PageStorage) {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
-import { PAGE_SIZE, setValidSize, PAGES_PER_TABLE } from '../../../src/core/pages/index.ts';
+import { PAGE_SIZE, setHeaderPageCount, PAGES_PER_TABLE } from '../../../src/core/pages/index.ts';
 import { encodeDatabaseHeader, encodeSnapshotHeader, type SnapshotSink } from '../../../src/core/disk-format/index.ts';
 
 export interface Content {
@@ -29,7 +29,7 @@ export function truncate(content: Content, size: number): void {
 
 export function bytesOf({ size, values }: Content, page: number): Uint8Array {
   const bytes = new Uint8Array(new Int32Array(PAGE_SIZE / 4).fill(values.get(page) ?? 0).buffer);
-  if (page === 1) setValidSize(bytes, size);
+  if (page === 1) setHeaderPageCount(bytes, size);
   return bytes;
 }
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import type { ReplicatedDatabase } from '../../../src/core/engine/database/database.ts';
 import { DatabaseImage } from '../../../src/core/engine/database/database-image.ts';
-import { attachPool, DamagedSlot, PAGE_SIZE, PinnedPages, SharedPages } from '../../../src/core/pages/index.ts';
+import { attachPool, DamagedSlotError, PAGE_SIZE, PinnedPages, SharedPages } from '../../../src/core/pages/index.ts';
 import type { SqlitePages, TableNotice } from '../../../src/core/pages/index.ts';
 import { assertPage, pickWithin, type Content } from './model-content.ts';
 import { attempt, isFault, type Actor, type ModelProcess } from './model-process.ts';
@@ -50,7 +50,7 @@ export function* readPinned(process: ModelProcess, database: ReplicatedDatabase)
   const { key, store } = database;
   const { committed } = process.expected.get(key)!;
   const pin = store.pin(store.committed);
-  database.addUse();
+  database.retain();
   do {
     yield* pause(process);
     checkAll(process, store, pin.version, committed, 'pinned reads');
@@ -59,7 +59,7 @@ export function* readPinned(process: ModelProcess, database: ReplicatedDatabase)
   const image = process.random.chance(0.3) ? new DatabaseImage(database, undefined, pin.version) : undefined;
   store.unpin(pin);
   if (image !== undefined) yield* readImage(process, image, committed);
-  database.removeUse();
+  database.release();
 }
 
 export function readOnRunner(process: ModelProcess, database: ReplicatedDatabase): Actor {
@@ -137,7 +137,7 @@ function* readHeld(process: ModelProcess, database: ReplicatedDatabase, pages: S
     try {
       pages.read(page, 0, copy, 0, 0, PAGE_SIZE);
     } catch (error) {
-      const hasLostLock = !(error instanceof DamagedSlot) && database.store.committed !== committed;
+      const hasLostLock = !(error instanceof DamagedSlotError) && database.store.committed !== committed;
       if (isFault(error) || hasLostLock) break;
       throw error;
     }

@@ -56,11 +56,11 @@ function publish(process: ModelProcess, store: PageStore, set: WriteSet): boolea
 function withLock(process: ModelProcess, database: ReplicatedDatabase, expected: Expected, work: () => Actor): void {
   if (expected.writer !== undefined || process.isInstalling) return;
   expected.writer = (function* () {
-    database.addUse();
+    database.retain();
     try {
       yield* work();
     } finally {
-      database.removeUse();
+      database.release();
       expected.writer = undefined;
     }
   })();
@@ -85,7 +85,7 @@ export function transact(process: ModelProcess, database: ReplicatedDatabase, ex
 export function* replaceContent(process: ModelProcess, database: ReplicatedDatabase): Actor {
   const set = new WriteSet(process.pool);
   const content = newDatabase();
-  database.addUse();
+  database.retain();
   yield* change(process, set, content);
   attempt(() => set.preview());
   while (process.random.chance(0.9)) yield;
@@ -95,7 +95,7 @@ export function* replaceContent(process: ModelProcess, database: ReplicatedDatab
     process.history.count('replacements');
   }
   set.discard();
-  database.removeUse();
+  database.release();
 }
 
 /** Does what `LongWrite` and a write runner do. */
@@ -174,7 +174,7 @@ export function undo(process: ModelProcess, database: ReplicatedDatabase, expect
     oldest !== undefined && !process.isInstalling && process.random.chance(oldest.batch.size > 99 ? 0.3 : 0.6);
   const count = isSplit ? process.random.below(oldest.batch.pages.length) : 0;
   const parts = isSplit
-    ? attempt(() => store.beginWith(oldest.batch.pages.slice(0, count), oldest.batch.version))
+    ? attempt(() => store.beginWithPages(oldest.batch.pages.slice(0, count), oldest.batch.version))
     : undefined;
   process.mustStop ||= isSplit && parts === undefined;
   store.undo();

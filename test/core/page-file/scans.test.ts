@@ -7,7 +7,7 @@ import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { PageStorage } from '../../../src/core/log/page-storage.ts';
 import {
   checksumOf,
-  DamagedSlot,
+  DamagedSlotError,
   PAGE_SIZE,
   VersionWriter,
   type StoredVersion,
@@ -126,7 +126,7 @@ test('a damaged or unreadable slot fails only its own page of a scan', async () 
   const { file: pageFile } = file.pages;
   const damaged = pageFile.locate(version, 300)[0]!;
   pageFile.file.write(Uint8Array.of(0xff), damaged * PAGE_SIZE + 2000);
-  assert.deepEqual(file.read(version), new Map([[300, new DamagedSlot(damaged)]]));
+  assert.deepEqual(file.read(version), new Map([[300, new DamagedSlotError(damaged)]]));
   assert.equal(pageFile.takeSuspectSlot(), damaged);
   file.badSlot = pageFile.locate(version, 700)[0]!;
   assert.deepEqual([...file.read(version).keys()], [300, 700]);

@@ -1,6 +1,6 @@
 /** The properties that Raft guarantees at all times (Raft paper, figure 3), and linearizable reads. */
 
-import type { RaftEntry, Index, Raft, ServerId, Term } from '../../../src/core/raft/index.ts';
+import type { RaftEntry, LogIndex, Raft, ServerId, Term } from '../../../src/core/raft/index.ts';
 
 export class SafetyError extends Error {
   override readonly name = 'SafetyError';
@@ -20,13 +20,13 @@ export class Checker {
   /** The entries that any node has applied, by index. */
   readonly #applied: Applied[] = [];
   /** The last log index of each term's leader, which never decreases. */
-  readonly #leaderLast = new Map<Term, Index>();
+  readonly #leaderLast = new Map<Term, LogIndex>();
   /** The newest write that was acknowledged to or read by any client. */
-  #observed: Index = 0;
+  #observed: LogIndex = 0;
   reads = 0;
   writes = 0;
 
-  get committed(): Index {
+  get committed(): LogIndex {
     return this.#applied.length;
   }
 
@@ -59,7 +59,7 @@ export class Checker {
     for (const [term, id] of this.#leaders) if (id === raft.id) this.#leaderLast.delete(term);
   }
 
-  applied(node: ServerId, index: Index, { term, type, data }: RaftEntry): void {
+  applied(node: ServerId, index: LogIndex, { term, type, data }: RaftEntry): void {
     const text = `${type} ${Buffer.from(data).toString('hex')}`;
     const known = this.#applied[index - 1];
     if (known === undefined) {
@@ -80,17 +80,17 @@ export class Checker {
     if (count > 0) fail('survival of old members', `${node} got an entry that makes a database smaller`);
   }
 
-  get observed(): Index {
+  get observed(): LogIndex {
     return this.#observed;
   }
 
-  acknowledged(index: Index): void {
+  acknowledged(index: LogIndex): void {
     this.writes++;
     this.#observed = Math.max(this.#observed, index);
   }
 
   /** A read saw everything up to `seen`; `before` was observed when it began. */
-  read(node: ServerId, seen: Index, before: Index): void {
+  read(node: ServerId, seen: LogIndex, before: LogIndex): void {
     if (seen < before) fail('linearizable reads', `a read at ${node} saw ${seen} after ${before} was observed`);
     this.reads++;
     this.#observed = Math.max(this.#observed, seen);

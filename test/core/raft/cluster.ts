@@ -13,7 +13,7 @@ import {
   PROBE_ALL_AFTER_MS,
   type MembershipChange,
   type RaftEntry,
-  type Index,
+  type LogIndex,
   type RaftInput,
   type InstallSnapshot,
   type RaftMessage,
@@ -61,12 +61,12 @@ interface Process {
   isWriting: boolean;
   isFailed: boolean;
   termWriteEndMs: number;
-  readonly state: Map<string, Index>;
-  applied: Index;
+  readonly state: Map<string, LogIndex>;
+  applied: LogIndex;
   isInstalling: boolean;
-  readonly proposals: Map<Index, { readonly term: number }>;
-  readonly reads: Map<RequestId, { readonly seen: Index; readonly before: Index }>;
-  readonly received: Map<Index, StoredSnapshot>;
+  readonly proposals: Map<LogIndex, { readonly term: number }>;
+  readonly reads: Map<RequestId, { readonly seen: LogIndex; readonly before: LogIndex }>;
+  readonly received: Map<LogIndex, StoredSnapshot>;
   /** The snapshot whose data it is waiting for. */
   receiving: InstallSnapshot | undefined;
   /** It has been a candidate since it received a transfer request. */
@@ -331,13 +331,13 @@ export class Cluster {
     this.#queue.add(this.nowMs + ms, work);
   }
 
-  write(node: SimulatedNode): Index | undefined {
+  write(node: SimulatedNode): LogIndex | undefined {
     const process = node.process;
     if (process === undefined || !process.raft.canPropose) return undefined;
     const data = new Uint8Array(8 * (1 + this.random.below(3)));
     new DataView(data.buffer).setUint32(0, ++this.#lastValue);
     const shrinks =
-      !this.exchanges && !node.isLikeC && !process.raft.capabilities.hasOldMembers && this.random.chance(0.1);
+      !this.exchanges && !node.isLikeC && !process.raft.capabilities.hasLegacyMembers && this.random.chance(0.1);
     if (shrinks) data[SHRINKS] = 1;
     this.input(node, { kind: 'propose', entries: [{ type: 'command', data, shrinks }] });
     const index = process.raft.log.lastIndex;
@@ -582,7 +582,7 @@ export class Cluster {
       process.proposals.delete(index);
       if (proposal?.term === entry.term && raft.role === 'leader') this.checker.acknowledged(index);
     }
-    while (raft.releaseData(process.applied) !== undefined);
+    while (raft.evictOldestData(process.applied) !== undefined);
   }
 
   #isCut(a: ServerId, b: ServerId): boolean {

@@ -8,7 +8,7 @@ import {
   decodeConfiguration,
   RaftLog,
   type RaftEntry,
-  type Index,
+  type LogIndex,
   type LoadedState,
   type ServerId,
   type SnapshotInfo,
@@ -19,22 +19,22 @@ import type { SeededRandom } from '../../../src/base/lib/random.ts';
 export interface StoredSnapshot {
   readonly info: SnapshotInfo;
   /** The state machine: the entries applied. */
-  readonly state: ReadonlyMap<string, Index>;
+  readonly state: ReadonlyMap<string, LogIndex>;
 }
 
 export type Write =
-  | { readonly kind: 'append'; readonly firstIndex: Index; readonly entries: readonly RaftEntry[] }
-  | { readonly kind: 'truncate'; readonly firstIndex: Index }
+  | { readonly kind: 'append'; readonly firstIndex: LogIndex; readonly entries: readonly RaftEntry[] }
+  | { readonly kind: 'truncate'; readonly firstIndex: LogIndex }
   | { readonly kind: 'install'; readonly snapshot: StoredSnapshot };
 
 export class Disk {
   term: Term = 0;
   votedFor: ServerId | undefined = undefined;
-  firstIndex: Index = 1;
+  firstIndex: LogIndex = 1;
   entries: RaftEntry[] = [];
   snapshot: StoredSnapshot | undefined = undefined;
 
-  get lastIndex(): Index {
+  get lastIndex(): LogIndex {
     return this.firstIndex + this.entries.length - 1;
   }
 
@@ -72,7 +72,7 @@ export class Disk {
     this.write({ ...write, entries: write.entries.slice(0, count) });
   }
 
-  read(first: Index, last: Index, maxBytes: number): RaftEntry[] {
+  read(first: LogIndex, last: LogIndex, maxBytes: number): RaftEntry[] {
     if (first < this.firstIndex) return [];
     const entries: RaftEntry[] = [];
     let bytes = 0;

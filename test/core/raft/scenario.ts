@@ -34,7 +34,7 @@ import {
   type MembershipChange,
   type WitnessDecision,
   type RaftEntry,
-  type Index,
+  type LogIndex,
   type RaftInput,
   type InstallSnapshot,
   type RaftMessage,
@@ -72,8 +72,8 @@ export class Scenario {
   #lines: string[] = [];
   #request = 0;
   #value = 0;
-  readonly #armed = new Set<Index>();
-  readonly #decisions = new Map<Index, WitnessDecision>();
+  readonly #armed = new Set<LogIndex>();
+  readonly #decisions = new Map<LogIndex, WitnessDecision>();
 
   /** Runs the lines of one case, and returns the output. */
   run(input: readonly string[]): string {
@@ -294,7 +294,7 @@ export class Scenario {
     this.#input(actor, { kind: 'witnessAnswered', index, decision });
   }
 
-  #snapshot(actor: Actor, index: Index, trailing: number): void {
+  #snapshot(actor: Actor, index: LogIndex, trailing: number): void {
     const { raft, disk } = actor;
     const configuration = raft.committedConfiguration;
     const info = {
@@ -389,7 +389,7 @@ function changeOf([kind, id, role]: string[]): MembershipChange {
   return { kind: 'remove', id: BigInt(id!) };
 }
 
-function entriesOf(firstIndex: Index, entries: readonly RaftEntry[]): string {
+function entriesOf(firstIndex: LogIndex, entries: readonly RaftEntry[]): string {
   return entries
     .map(({ term, type }, i) => `${firstIndex + i}:${term}${type === 'command' ? '' : ` ${type}`}`)
     .join(', ');

@@ -8,7 +8,7 @@ import { ShellOutput } from '../../../src/cli/shell/io.ts';
 import type { OutputMode } from '../../../src/cli/shell/modes.ts';
 import { Shell } from '../../../src/cli/shell/shell.ts';
 import type { StatisticsReport } from '../../../src/client/index.ts';
-import { createSecret, nodeHost } from '../../../src/base/host/index.ts';
+import { createSecret, nodejsHost } from '../../../src/base/host/index.ts';
 import { CommandLine } from '../../support/cli/command-line.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
 import { ask, type Answer } from '../../support/http/http.ts';
@@ -149,7 +149,7 @@ test('the shell draws a query plan as a tree only on a terminal and in a human-r
       done();
     };
     const shell = new Shell({
-      ...{ host: nodeHost(), servers: [cluster.members[0]!.address], database: 'app', mode, headers: false },
+      ...{ host: nodejsHost(), servers: [cluster.members[0]!.address], database: 'app', mode, headers: false },
       ...{ doubleQuotedStrings: false, foreignKeys: undefined, encoding: undefined, isInteractive: false },
       ...{ reportsChanges: false, notify: assert.fail, command: () => Promise.resolve() },
       output: new ShellOutput(Object.assign(new Writable({ write }), { isTTY })),

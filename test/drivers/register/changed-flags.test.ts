@@ -5,7 +5,7 @@ import fs from 'node:fs';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { clusterStatus } from '../../../src/client/cluster/index.ts';
-import { nodeHost } from '../../../src/base/host/index.ts';
+import { nodejsHost } from '../../../src/base/host/index.ts';
 import { DELETED_HASH, ImportOffers } from '../../../src/drivers/register/files/offer.ts';
 import { Child, completeLines, run } from '../../support/child.ts';
 import { MAIN } from '../../support/paths.ts';
@@ -136,7 +136,7 @@ test('file replication options can be changed on three machines without losing f
     let active: Machine | undefined;
     const isHealthy = async (): Promise<boolean> => {
       await sleep(STATUS_MS);
-      const { problems, mayFail, applications: [application] = [] } = await clusterStatus(nodeHost(), servers);
+      const { problems, mayFail, applications: [application] = [] } = await clusterStatus(nodejsHost(), servers);
       active = machines.find(({ address, supervisor }) => address === application?.active && supervisor.stdout !== '');
       return problems.length === 0 && mayFail === 1 && application?.machines.length === 3 && active !== undefined;
     };

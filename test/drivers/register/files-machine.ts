@@ -5,7 +5,7 @@ import path from 'node:path';
 import type { TestContext } from 'node:test';
 import { connect, type Client } from '../../../src/client/index.ts';
 import { clusterStatus } from '../../../src/client/cluster/index.ts';
-import { nodeHost } from '../../../src/base/host/index.ts';
+import { nodejsHost } from '../../../src/base/host/index.ts';
 import { Child, run } from '../../support/child.ts';
 import { MAIN } from '../../support/paths.ts';
 import { freePort } from '../../support/ports.ts';
@@ -81,7 +81,7 @@ export class Machine {
 
   async shows(pattern: RegExp): Promise<void> {
     const isShown = async (): Promise<boolean> =>
-      pattern.test((await clusterStatus(nodeHost(), [this.address])).problems.join('\n'));
+      pattern.test((await clusterStatus(nodejsHost(), [this.address])).problems.join('\n'));
     await until(isShown, `status shows ${pattern}`);
   }
 

@@ -9,7 +9,7 @@ import { CopyRecord, type PublishRecord } from '../../../src/drivers/register/co
 import { ReplicatedFiles } from '../../../src/drivers/register/patterns.ts';
 import { FilePublisher } from '../../../src/drivers/register/publisher.ts';
 import { connect } from '../../../src/client/index.ts';
-import { nodeHost } from '../../../src/base/host/index.ts';
+import { nodejsHost } from '../../../src/base/host/index.ts';
 import { serve } from '../../support/cluster/serve.ts';
 import { freePort, freePorts } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
@@ -145,7 +145,13 @@ test('copying a replicated database file fails instead of hanging when the leade
   const { child } = await serve(t, { address, directory: `${directory}/node` });
   await using client = await connect({ servers: [address], database: 'app.db' });
   await client.exec('CREATE TABLE t AS SELECT zeroblob(4e7)');
-  const target = { host: nodeHost(), servers: [address], database: 'app.db', path: `${directory}/copy`, force: false };
+  const target = {
+    host: nodejsHost(),
+    servers: [address],
+    database: 'app.db',
+    path: `${directory}/copy`,
+    force: false,
+  };
   const copy = exportDatabase({ ...target, stallMs: 1000, onProgress: () => child.signal('SIGSTOP') });
   await assert.rejects(copy, /stopped sending the database "app\.db"/).finally(() => child.signal('SIGCONT'));
   assert.deepEqual(fs.readdirSync(directory), ['node']);

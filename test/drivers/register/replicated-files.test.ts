@@ -5,7 +5,7 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { clusterStatus } from '../../../src/client/cluster/index.ts';
-import { nodeHost } from '../../../src/base/host/index.ts';
+import { nodejsHost } from '../../../src/base/host/index.ts';
 import { completeLines, type Child, run } from '../../support/child.ts';
 import { freshSeed } from '../../support/fresh-seed.ts';
 import { ROOT } from '../../support/paths.ts';
@@ -184,7 +184,7 @@ test('file replication works across three machines', async t => {
   });
 
   await t.test('a standby uploads nothing, and gets the files when it takes over', async () => {
-    const { applications } = await clusterStatus(nodeHost(), [a.address]);
+    const { applications } = await clusterStatus(nodejsHost(), [a.address]);
     const active = machines.find(({ address }) => address === applications![0]!.active)!;
     const standbys = machines.filter(machine => machine !== active);
     for (const standby of standbys) standby.write('data/stray', 'stray');

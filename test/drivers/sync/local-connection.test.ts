@@ -27,7 +27,7 @@ test('a local read that concurrent commits invalidate leaks no prepared statemen
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a); INSERT INTO t VALUES (1)');
   const share = (port: object): void => {
-    const readers = world.engine.sharedReaders('x');
+    const readers = world.engine.inProcessReaders('x');
     const end = mailboxSender(port as MessagePort, () => readers.remove(end));
     readers.add(end);
   };

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { connect } from '../../../src/client/index.ts';
-import { nodeHost } from '../../../src/base/host/index.ts';
+import { nodejsHost } from '../../../src/base/host/index.ts';
 import { DriverSession } from '../../../src/drivers/sync/thread/session.ts';
 import { FakeServer } from '../../support/client/fake-server.ts';
 
@@ -12,7 +12,7 @@ test('a call fails when no leader responds, but not while the leader is still ex
   t.after(() => server.stop());
   const client = await connect({ servers: [server.address], database: 'x', acquireTimeoutMs: 2000 });
   t.after(() => client.close({ timeoutMs: 100 }));
-  const session = new DriverSession(client, nodeHost(), 100, false);
+  const session = new DriverSession(client, nodejsHost(), 100, false);
   let questions = 0;
   let isGone = false;
   server.react = ({ kind }) => {

@@ -6,15 +6,15 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { connect, DqliteError } from '../../../src/client/index.ts';
 import {
-  clientFile,
+  formatClientFile,
   createSecret,
   createClientHost,
-  nodeHost,
+  nodejsHost,
   parseSecretFile,
   type Logger,
   type Net,
 } from '../../../src/base/host/index.ts';
-import { Writer } from '../../../src/base/lib/bytes.ts';
+import { ByteWriter } from '../../../src/base/lib/bytes.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
 import { encodeRequest, protocolVersion } from '../../../src/protocol/wire/index.ts';
 import { encodeInstallSnapshot, encodeMessage } from '../../../src/core/peers/protocol/index.ts';
@@ -79,7 +79,7 @@ class Nodes {
   }
 }
 
-const forClients = (secret: string): string => clientFile(parseSecretFile(secret, 'the test'));
+const forClients = (secret: string): string => formatClientFile(parseSecretFile(secret, 'the test'));
 
 async function refusal(servers: readonly string[], secret?: string): Promise<string> {
   try {
@@ -113,7 +113,7 @@ const PEER_MESSAGES: readonly Exclude<RaftMessage, InstallSnapshot>[] = [
 
 /** Impersonates a member and sends bytes as one would. Resolves when the server has closed the connection. */
 async function pretend(net: Net, server: string, member: string, message: readonly Uint8Array[]): Promise<void> {
-  const hello = new Writer();
+  const hello = new ByteWriter();
   hello.uint64(protocolVersion.current);
   encodeRequest(hello, { kind: 'connect', id: 2n, address: member, cluster: undefined });
   let isOver = false;
@@ -145,7 +145,7 @@ test('member requests from clients or unauthenticated peers are rejected, logged
   await db.exec('CREATE TABLE t (x)');
   const before = nodes.terms();
   const messages = [...PEER_MESSAGES.map(encodeMessage), [encodeInstallSnapshot(SNAPSHOT, 8), new Uint8Array(8)]];
-  const senders = { stranger: nodeHost(), client: createClientHost(nodeHost(), { secret: forClients(secret) }) };
+  const senders = { stranger: nodejsHost(), client: createClientHost(nodejsHost(), { secret: forClients(secret) }) };
   for (const [sender, { net }] of Object.entries(senders)) {
     nodes.warnings.length = 0;
     for (const message of messages) await pretend(net, leader!, member!, message);

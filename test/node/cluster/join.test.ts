@@ -6,7 +6,7 @@ import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { administer, connect, type Client } from '../../../src/client/index.ts';
 import { clusterStatus } from '../../../src/client/cluster/index.ts';
-import { nodeHost } from '../../../src/base/host/node.ts';
+import { nodejsHost } from '../../../src/base/host/node.ts';
 import { LATENCY_MS, NumberedWrites } from '../../support/cluster/cluster.ts';
 import { Child } from '../../support/child.ts';
 import { JoiningCluster } from '../../support/cluster/joining.ts';
@@ -175,7 +175,7 @@ test('a voter with damaged data rejoins automatically, but only once the others 
   const folder = readdirSync(damaged!.directory).find(name => name.startsWith('damaged-'))!;
   assert.ok(readFileSync(path.join(damaged!.directory, folder, segment)).equals(bytes));
   const isReported = async (): Promise<boolean> =>
-    (await clusterStatus(nodeHost(), cluster.addresses)).warnings.some(line => line.includes(`set aside ${folder}`));
+    (await clusterStatus(nodejsHost(), cluster.addresses)).warnings.some(line => line.includes(`set aside ${folder}`));
   await until(isReported, 'a warning about the folder', WAIT_MS);
   await writes.more(20);
   await writes.stop();

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { administer, Client } from '../../../src/client/index.ts';
-import { nodeHost, silentLogger } from '../../../src/base/host/index.ts';
+import { nodejsHost, silentLogger } from '../../../src/base/host/index.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
 import { listClusters, openPast } from '../../../src/recovery/point-in-time/index.ts';
 import { Child, run } from '../../support/child.ts';
@@ -18,7 +18,7 @@ import { DEADLINE_MS, until } from '../../support/wait.ts';
 const freeAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
 
 const clientOf = (servers: readonly string[], acquireTimeoutMs: number): Client =>
-  Client.create({ servers, database: 'app.db', acquireTimeoutMs }, nodeHost());
+  Client.create({ servers, database: 'app.db', acquireTimeoutMs }, nodejsHost());
 
 async function archiveRow(db: Client, name: string): Promise<number> {
   await db.exec(`CREATE TABLE IF NOT EXISTS t (name); INSERT INTO t VALUES ('${name}')`);

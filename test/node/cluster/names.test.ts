@@ -5,7 +5,7 @@ import { createSocket } from 'node:dgram';
 import dns from 'node:dns';
 import { test } from 'node:test';
 import { administer, connect, type Server } from '../../../src/client/index.ts';
-import { nodeHost } from '../../../src/base/host/index.ts';
+import { nodejsHost } from '../../../src/base/host/index.ts';
 import { Node } from '../../../src/node/index.ts';
 import { LATENCY_MS } from '../../support/cluster/cluster.ts';
 import { freePort } from '../../support/ports.ts';
@@ -90,7 +90,7 @@ test('nodes and clients discover the cluster through an SRV record', async t => 
 });
 
 test('server discovery resolves a host name to its addresses and leaves literal addresses unchanged', async t => {
-  const { serversAt } = nodeHost();
+  const { serversAt } = nodejsHost();
   for (const itself of ['127.0.0.1:9001', '[::1]:9001', 'localhost:9001', '@name']) {
     assert.equal(serversAt(itself), undefined, itself);
   }

@@ -5,7 +5,7 @@ import { rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { administer, DqliteError, type Client } from '../../../src/client/index.ts';
-import { clientFile, createSecret, individualClientFile, parseSecretFile } from '../../../src/base/host/index.ts';
+import { formatClientFile, createSecret, issueClientFile, parseSecretFile } from '../../../src/base/host/index.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
 import { CommandLine } from '../../support/cli/command-line.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
@@ -13,8 +13,8 @@ import { until } from '../../support/wait.ts';
 
 const NO_RIGHT = { code: 'SQLITE', sqliteName: 'SQLITE_PERM' };
 
-const ownFile = (secret: string, name: string): ReturnType<typeof individualClientFile> =>
-  individualClientFile(parseSecretFile(secret, 'the test'), name);
+const ownFile = (secret: string, name: string): ReturnType<typeof issueClientFile> =>
+  issueClientFile(parseSecretFile(secret, 'the test'), name);
 
 test('the CLI issues a client key, grants and revokes permissions, and the key survives a secret rotation', async t => {
   const cluster = await TestCluster.start(t, 1, { secret: createSecret() });
@@ -157,7 +157,7 @@ test('permissions apply on every node and after a leader change, and a revocatio
   await editor.exec('PRAGMA dqlite_writable_schema = ON');
   await assert.rejects(editor.exec('UPDATE sqlite_schema SET sql = sql'), /no right to change the schema/);
   await editor.release();
-  const none = { text: clientFile(parseSecretFile(secret, 'the test')) };
+  const none = { text: formatClientFile(parseSecretFile(secret, 'the test')) };
   for (const { text } of [bob, none]) await assert.rejects(cluster.client('app.db', { secret: text }), NO_RIGHT);
 
   await admin.transfer();

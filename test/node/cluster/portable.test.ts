@@ -11,7 +11,7 @@ import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { connect, type Client } from '../../../src/client/index.ts';
-import { nodeHost, realClock, sleep } from '../../../src/base/host/index.ts';
+import { nodejsHost, realClock, sleep } from '../../../src/base/host/index.ts';
 import { Node } from '../../../src/node/index.ts';
 import { run } from '../../support/child.ts';
 import { blocksOf } from '../../support/docs/readme.ts';
@@ -148,7 +148,7 @@ test(
   'renames and deletions wait for another process that has the file open',
   { skip: process.platform !== 'win32' },
   async t => {
-    const { files } = nodeHost();
+    const { files } = nodejsHost();
     const [from, to] = ['from', 'to'].map(name => path.join(temporaryDirectory(t), name)) as [string, string];
     const whileOpen = async (file: string, change: () => Promise<void>): Promise<void> => {
       // UV_FS_O_EXLOCK opens the file exclusively.

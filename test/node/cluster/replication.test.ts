@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
 import { test } from 'node:test';
-import { nodeHost, silentLogger } from '../../../src/base/host/index.ts';
+import { nodejsHost, silentLogger } from '../../../src/base/host/index.ts';
 import { surveyDirectory } from '../../../src/recovery/index.ts';
 import { NumberedWrites, TestCluster } from '../../support/cluster/cluster.ts';
 import { Connection, fails } from '../../support/client/connection.ts';
@@ -83,7 +83,7 @@ test('after a VACUUM, a running node keeps the log entries that an offline membe
   await db.exec('VACUUM');
   const leader = await cluster.leader();
   const holdsShrink = async ({ directory }: { directory: string }): Promise<boolean> =>
-    (await surveyDirectory({ ...nodeHost(), directory, logger: silentLogger })).shrink !== undefined;
+    (await surveyDirectory({ ...nodejsHost(), directory, logger: silentLogger })).shrink !== undefined;
   const other = cluster.running.find(member => member !== leader)!;
   for (const { directory } of [leader, other]) {
     const hasSnapshot = (): boolean => readdirSync(directory).some(name => /^snapshot-\d+-\d+-\d+$/.test(name));

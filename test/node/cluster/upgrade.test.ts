@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { administer, connect, type Client } from '../../../src/client/index.ts';
 import { clusterStatus, type ClusterStatus } from '../../../src/client/cluster/index.ts';
-import { createSecret, createClientHost, nodeHost } from '../../../src/base/host/index.ts';
+import { createSecret, createClientHost, nodejsHost } from '../../../src/base/host/index.ts';
 import { Child } from '../../support/child.ts';
 import { MAIN } from '../../support/paths.ts';
 import { freePort } from '../../support/ports.ts';
@@ -155,7 +155,7 @@ test('with a member that cannot enforce permissions, enabling them fails or stat
   await admin.found();
   await until(async () => (await admin.servers()).length === 2, 'two members', DEADLINE_MS);
   const statusOf = async (): Promise<ClusterStatus> =>
-    clusterStatus(createClientHost(nodeHost(), { secret }), addresses);
+    clusterStatus(createClientHost(nodejsHost(), { secret }), addresses);
   const obstacle = new RegExp(`${second.address} does not enforce them, because it runs C dqlite or an older version`);
   await assert.rejects(admin.enforceRights(true), obstacle);
   assert.match((await statusOf()).rights.obstacles.join(), obstacle);

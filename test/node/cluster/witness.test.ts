@@ -6,7 +6,13 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { administer } from '../../../src/client/index.ts';
 import { sendWitnessSync } from '../../../src/client/cluster/index.ts';
-import { clientFile, createSecret, createClientHost, nodeHost, parseSecretFile } from '../../../src/base/host/index.ts';
+import {
+  formatClientFile,
+  createSecret,
+  createClientHost,
+  nodejsHost,
+  parseSecretFile,
+} from '../../../src/base/host/index.ts';
 import { Node } from '../../../src/node/index.ts';
 import { FakeS3, s3Error } from '../../support/archive/fake-s3.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
@@ -132,7 +138,7 @@ test('rejects a witness directory that the two nodes do not share', async t => {
     for (const address of join) {
       const local = path.join(temporaryDirectory(t), 'share');
       mkdirSync(local);
-      const host = { ...nodeHost(), objectsAt: () => nodeHost().objectsAt(local) };
+      const host = { ...nodejsHost(), objectsAt: () => nodejsHost().objectsAt(local) };
       nodes.push(await Node.start({ address, join, host, directory: temporaryDirectory(t), stderrLevel: 'fatal' }));
     }
     const admin = administer({ servers: join });
@@ -149,11 +155,11 @@ test('only administrators can configure the witness, and only members can exchan
   const secret = createSecret();
   const cluster = await TestCluster.start(t, 1, { secret });
   await cluster.admin.enforceRights(true);
-  const client = clientFile(parseSecretFile(secret, 'the secret'));
+  const client = formatClientFile(parseSecretFile(secret, 'the secret'));
   const setWitness = administer({ servers: cluster.servers, secret: client }).setWitness(temporaryDirectory(t));
   await assert.rejects(setWitness, /admin/);
   const sync = (secret: string): Promise<string | undefined> =>
-    sendWitnessSync(createClientHost(nodeHost(), { secret }), cluster.servers[0]!, '{}');
+    sendWitnessSync(createClientHost(nodejsHost(), { secret }), cluster.servers[0]!, '{}');
   assert.equal(await sync(client), undefined);
   assert.match((await sync(secret))!, /invalid WITNESSSYNC request/);
 });

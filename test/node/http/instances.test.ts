@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { nodeHost, type Clock } from '../../../src/base/host/index.ts';
+import { nodejsHost, type Clock } from '../../../src/base/host/index.ts';
 import { TestCluster, type Member, type MemberOptions } from '../../support/cluster/cluster.ts';
 import { ask, execute, httpNode, pipeline, results, valuesOf, type Answer } from '../../support/http/http.ts';
 import { until, within } from '../../support/wait.ts';
@@ -164,7 +164,7 @@ for (const event of ['the leader is lost', 'its node stops']) {
   test(`a local read that waits for its token goes to the leader as soon as ${event}`, async t => {
     const cluster = await TestCluster.start(t, 2, { ...options, latencyMs: 60 });
     const follower = await cluster.prepare();
-    const host = { ...nodeHost(), net: follower.net };
+    const host = { ...nodejsHost(), net: follower.net };
     const setTimer = host.clock.setTimer.bind(host.clock);
     let isWaiting = false;
     // The time limit of `AppliedIndexWaiters.wait` never expires, so only the event can end the wait.

@@ -53,7 +53,7 @@ scenario(
   'setup rejects a store that ignores conditional writes, mismatched stores, and a member of an older version',
   async ({ world, leader, follower }) => {
     const { witness } = leader.replica!;
-    world.store.at('/bad').faults = { failures: 0, listLagMs: 0, overwrites: true };
+    world.store.at('/bad').faults = { failureRate: 0, listLagMs: 0, overwrites: true };
     await assert.rejects(witness.set('/bad'), /overwrites an object/);
     world.store.faults.set(follower.name, 'unmounted');
     await assert.rejects(witness.set(LOCATION), new RegExp(`${follower.address}: it sees another store`));

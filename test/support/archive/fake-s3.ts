@@ -2,7 +2,7 @@
 
 import { createServer, type IncomingHttpHeaders, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { nodeHost, type Clock } from '../../../src/base/host/index.ts';
+import { nodejsHost, type Clock } from '../../../src/base/host/index.ts';
 import type { Scope } from '../temporary.ts';
 
 export interface SeenRequest {
@@ -76,7 +76,7 @@ export class FakeS3 {
 
 /** A clock that a test can advance, and on which the pauses between retries take no time. */
 export function hastyClock(): Clock & { aheadMs: number } {
-  const { clock } = nodeHost();
+  const { clock } = nodejsHost();
   return {
     aheadMs: 0,
     monotonicMs() {

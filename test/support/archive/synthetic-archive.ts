@@ -6,7 +6,7 @@
 import { randomFillSync } from 'node:crypto';
 import { DAY_MS } from '../../../src/recovery/archive/archived-node.ts';
 import { writeFormatMarker } from '../../../src/recovery/archive/format/format-marker.ts';
-import { MergedBuilder } from '../../../src/recovery/archive/format/merged-builder.ts';
+import { MergedObjectBuilder } from '../../../src/recovery/archive/format/merged-builder.ts';
 import {
   formatMergedName,
   formatPartName,
@@ -19,7 +19,7 @@ import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import {
   LOCK_BYTE_PAGE,
   PAGE_SIZE,
-  setValidSize,
+  setHeaderPageCount,
   writeEmptyFirstPage,
   writeUint32,
 } from '../../../src/core/pages/index.ts';
@@ -62,7 +62,7 @@ export async function writeSyntheticArchive(
   const entryCount = Math.ceil(logBytes / PAGE_SIZE / ENTRY_PAGES);
   const versions = new Uint8Array(table.leafCount);
   let yesterdays = versions.slice();
-  let builder = new MergedBuilder(BASE_INDEX + 1, 1);
+  let builder = new MergedObjectBuilder(BASE_INDEX + 1, 1);
   for (let entry = 1; entry <= entryCount; entry++) {
     const leaves = new Set(Array.from({ length: ENTRY_PAGES }, () => random.below(table.leafCount)));
     const pages = [...leaves].map(leaf => {
@@ -78,7 +78,7 @@ export async function writeSyntheticArchive(
       `${SYNTHETIC_CLUSTER}/merged/${formatMergedName({ ...name, node: 1n, writtenMs: nowMs })}`,
       bytes,
     );
-    builder = new MergedBuilder(name.last + 1, 1);
+    builder = new MergedObjectBuilder(name.last + 1, 1);
   }
   const versionOf = (id: number): number => yesterdays[Math.floor((id - 1) / LEAF_ROWS)]!;
   return { rowCount: table.leafCount * LEAF_ROWS, yesterday: new Date(nowMs - DAY_MS), versionOf };
@@ -147,7 +147,7 @@ class Table {
 
   #writeSchema(image: Uint8Array): void {
     writeEmptyFirstPage(image, 0);
-    setValidSize(image, this.pageCount);
+    setHeaderPageCount(image, this.pageCount);
     // The schema cookie, the schema format and the text encoding.
     for (const [offset, value] of [
       [40, 1],

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import type { Client } from '../../../src/client/index.ts';
-import { nodeHost } from '../../../src/base/host/index.ts';
+import { nodejsHost } from '../../../src/base/host/index.ts';
 import type { ArchivedVersionPages, CommitVersions } from '../../../src/recovery/archive/index.ts';
 import { clusterStatus } from '../../../src/client/cluster/index.ts';
 import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
@@ -45,7 +45,7 @@ export class UndoScene {
     const scene = new UndoScene(cluster, database, await cluster.client(database));
     await scene.db.exec(setup);
     scene.#source = await scene.#dump();
-    const { cluster: id, term } = await clusterStatus(nodeHost(), cluster.servers);
+    const { cluster: id, term } = await clusterStatus(nodejsHost(), cluster.servers);
     if (id !== undefined) {
       const end = { cluster: id, index: Number((await scene.db.token()).split('-')[1]), term: term! };
       scene.laterLog = async () => ({ commands: [], end });
@@ -106,7 +106,7 @@ export class UndoScene {
   }
 
   get target(): UndoTarget {
-    return { host: nodeHost(), servers: this.#cluster.servers, database: this.#database, laterLog: this.laterLog };
+    return { host: nodejsHost(), servers: this.#cluster.servers, database: this.#database, laterLog: this.laterLog };
   }
 
   async #dump(): Promise<SourceDatabase> {

@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict';
 import net from 'node:net';
-import { encodeUtf8, Writer } from '../../../src/base/lib/bytes.ts';
+import { encodeUtf8, ByteWriter } from '../../../src/base/lib/bytes.ts';
 import {
   decodeResponse,
   encodeRequest,
@@ -147,7 +147,7 @@ export const requests = {
 
 /** Encodes and concatenates requests. */
 export function encoded(...list: readonly WireRequest[]): Buffer {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   for (const request of list) encodeRequest(writer, request);
   return Buffer.from(writer.copy());
 }

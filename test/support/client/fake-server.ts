@@ -1,9 +1,9 @@
 /** A scriptable server that speaks the wire protocol, to put a client into situations that are rare with a real server. */
 
 import assert from 'node:assert/strict';
-import { nodeHost } from '../../../src/base/host/node.ts';
+import { nodejsHost } from '../../../src/base/host/node.ts';
 import type { Clock, Connection, ConnectionHandlers, Listener, Net } from '../../../src/base/host/types.ts';
-import { encodeUtf8, Writer } from '../../../src/base/lib/bytes.ts';
+import { encodeUtf8, ByteWriter } from '../../../src/base/lib/bytes.ts';
 import { Multiplexer } from '../../../src/protocol/multiplex/index.ts';
 import {
   decodeRequest,
@@ -40,7 +40,7 @@ export const busy: WireResponse = { kind: 'failure', code: 5, message: 'database
 
 const result: WireResponse = { kind: 'result', lastInsertId: 0n, rowsAffected: 0 };
 
-function writeNumbers(writer: Writer, numbers: readonly number[], done: boolean): void {
+function writeNumbers(writer: ByteWriter, numbers: readonly number[], done: boolean): void {
   const start = beginMessage(writer, responseType.rows);
   writeColumns(writer, [encodeUtf8('x')]);
   for (const number of numbers) writeRow(writer, [{ type: valueType.integer, value: BigInt(number) }]);
@@ -91,7 +91,7 @@ export class FakeServer {
     this.name = this.leader = address;
   }
 
-  static async start(host: Place = nodeHost(), address = '127.0.0.1:0'): Promise<FakeServer> {
+  static async start(host: Place = nodejsHost(), address = '127.0.0.1:0'): Promise<FakeServer> {
     const listener = await host.net.listen(address, connection => server.#accept(connection));
     const server: FakeServer = new FakeServer(host, listener.address);
     server.#listener = listener;
@@ -184,7 +184,7 @@ export class FakeServer {
     if (reaction === 'silence') return;
     if (reaction === 'endless') return this.#stream(client);
     if (request.kind === 'interrupt') client.isStreaming = false;
-    const writer = new Writer();
+    const writer = new ByteWriter();
     if (reaction === 'first rows') writeNumbers(writer, [1, 2], false);
     else if (reaction === 'garbage') writer.raw(new Uint8Array([1, 0, 0, 0, 99, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8]));
     else if (!('kind' in reaction)) writeNumbers(writer, reaction.rows, true);
@@ -194,13 +194,13 @@ export class FakeServer {
 
   /** Fails as any server does without an open database. The leadership check comes first. */
   #refuse(connection: Connection): void {
-    const writer = new Writer();
+    const writer = new ByteWriter();
     encodeResponse(writer, this.leader === this.name ? noDatabase : notLeader);
     connection.send(writer.copy());
   }
 
   #stream(client: Client): void {
-    const writer = new Writer();
+    const writer = new ByteWriter();
     writeNumbers(
       writer,
       Array.from({ length: 1000 }, (_, i) => i),

@@ -11,7 +11,7 @@ import {
   type ConnectOptions,
   type ServerRole,
 } from '../../../src/client/index.ts';
-import { nodeHost } from '../../../src/base/host/node.ts';
+import { nodejsHost } from '../../../src/base/host/node.ts';
 import type { Connection as Socket, Host, Logger, Net } from '../../../src/base/host/types.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
 import { freePort } from '../ports.ts';
@@ -180,7 +180,7 @@ export class Member implements Address {
     this.id = id;
     this.address = address;
     this.directory = directory;
-    this.net = new CuttableNet(nodeHost().net);
+    this.net = new CuttableNet(nodejsHost().net);
     this.#options = options;
   }
 
@@ -195,7 +195,7 @@ export class Member implements Address {
 
   async start(options: MemberOptions = {}): Promise<void> {
     const { id, address, directory, net } = this;
-    const host: Host = { ...nodeHost(), net };
+    const host: Host = { ...nodejsHost(), net };
     const isNew = options.join === undefined && isFirstStart(id, directory);
     this.#node = await Node.start({
       ...{ id, new: isNew, address, directory, host, latencyMs: LATENCY_MS, logger: this.#logger() },

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { forkInstantly } from '../../../src/recovery/index.ts';
-import { nodeHost } from '../../../src/base/host/index.ts';
+import { nodejsHost } from '../../../src/base/host/index.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import type { WireValue } from '../../../src/protocol/wire/index.ts';
 import { Connection, type Bound } from '../client/connection.ts';
@@ -161,7 +161,7 @@ export const FORKS = ['first-fork.db', 'second-fork.db'] as const;
 /** The first fork causes a snapshot, and the second stays in the log. Requires `fill`. */
 export async function fork(address: string): Promise<void> {
   for (const database of FORKS) {
-    assert.ok(await forkInstantly(DATABASES[0], { host: nodeHost(), servers: [address], database }));
+    assert.ok(await forkInstantly(DATABASES[0], { host: nodejsHost(), servers: [address], database }));
     const client = await Connection.open(address, database);
     await client.exec('CREATE TABLE after_fork (a)').finally(() => client.close());
   }

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { keyBytes, NODE_IDENTITY } from '../../../src/core/engine/index.ts';
-import { nodeHost, silentLogger } from '../../../src/base/host/index.ts';
+import { keyToBytes, NODE_IDENTITY } from '../../../src/core/engine/index.ts';
+import { nodejsHost, silentLogger } from '../../../src/base/host/index.ts';
 import { Log } from '../../../src/core/log/index.ts';
 import { replay as replayLog } from '../../../src/recovery/index.ts';
 
@@ -13,7 +13,7 @@ import { replay as replayLog } from '../../../src/recovery/index.ts';
  * node does.
  */
 export async function replay(directory: string, target: string): Promise<string[]> {
-  const host = nodeHost();
+  const host = nodejsHost();
   const log = await Log.open({ ...host, directory, logger: silentLogger });
   try {
     const engine = await replayLog(host, log);
@@ -21,11 +21,11 @@ export async function replay(directory: string, target: string): Promise<string[
     for (const key of names) {
       const image = engine.pinImage(key, NODE_IDENTITY);
       assert.ok(image !== undefined);
-      writeFileSync(path.join(target, Buffer.from(keyBytes(key)).toString()), Buffer.concat([...image.pages()]));
+      writeFileSync(path.join(target, Buffer.from(keyToBytes(key)).toString()), Buffer.concat([...image.pages()]));
       image.release();
     }
     engine.close();
-    return names.map(key => Buffer.from(keyBytes(key)).toString());
+    return names.map(key => Buffer.from(keyToBytes(key)).toString());
   } finally {
     await log.close();
   }

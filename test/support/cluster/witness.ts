@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { clusterStatus, type ClusterStatus, type WitnessStatus } from '../../../src/client/cluster/index.ts';
-import { nodeHost } from '../../../src/base/host/index.ts';
+import { nodejsHost } from '../../../src/base/host/index.ts';
 import { DEADLINE_MS } from '../wait.ts';
 
 const POLL_MS = 100;
@@ -15,7 +15,7 @@ export async function statusShowing(
   deadlineMs: number = DEADLINE_MS,
 ): Promise<ClusterStatus> {
   for (const endMs = performance.now() + deadlineMs; ; await sleep(POLL_MS)) {
-    const status = await clusterStatus(nodeHost(), servers);
+    const status = await clusterStatus(nodejsHost(), servers);
     if (isShown(status)) return status;
     assert.ok(performance.now() < endMs, `status does not show ${what}: ${status.problems.join('; ')}`);
   }

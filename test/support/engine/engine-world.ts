@@ -13,12 +13,12 @@ import {
   type ReplicatedDatabase,
   type EngineOptions,
   type Replicator,
-  bytesKey,
+  bytesToKey,
   MEMBER_IDENTITY,
 } from '../../../src/core/engine/index.ts';
 import { Gateway, type GatewayNode } from '../../../src/core/server/index.ts';
 import { sameBytes, type Clock, type Logger, type Timer } from '../../../src/base/host/index.ts';
-import { Writer } from '../../../src/base/lib/bytes.ts';
+import { ByteWriter } from '../../../src/base/lib/bytes.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { decodeCommand, SnapshotContentReader, type SnapshotSink } from '../../../src/core/disk-format/index.ts';
 import {
@@ -111,12 +111,12 @@ export class EngineClient {
     this.#gateway = new Gateway(this, node, false, { user, peer: 'a test' });
   }
 
-  send(...list: readonly (WireRequest | Writer)[]): void {
+  send(...list: readonly (WireRequest | ByteWriter)[]): void {
     for (const item of list) {
-      if (item instanceof Writer) this.#received(item);
+      if (item instanceof ByteWriter) this.#received(item);
       else this.#parser.push(encoded(item));
     }
-    if (!(list[0] instanceof Writer)) this.#gateway.readable();
+    if (!(list[0] instanceof ByteWriter)) this.#gateway.readable();
   }
 
   exec(sql: string, ...values: readonly Bound[]): void {
@@ -148,7 +148,7 @@ export class EngineClient {
     this.#gateway.ended();
   }
 
-  #received(writer: Writer): void {
+  #received(writer: ByteWriter): void {
     const parser = new FrameParser(2 ** 30);
     parser.push(writer.copy());
     writer.clear();
@@ -200,7 +200,7 @@ export class EngineClient {
   updateFlowControl(): void {}
 
   blockedOnReader(): void {}
-  takeOver(): void {}
+  switchProtocol(): void {}
   multiplex(): void {}
   finish(): void {}
   drop(): void {}
@@ -251,14 +251,14 @@ export class EngineWorld implements Replicator {
       id: 1n,
       engine,
       clock,
-      writer: new Writer(),
+      writer: new ByteWriter(),
       leader: () => undefined,
       configuration: () => ({ servers: [] }),
       commitIndex: () => this.#lastIndex,
       appliedIndex: () => this.#lastIndex,
       whenApplied: () => () => {},
       receivesLog: () => true,
-      knowsThisLeader: () => true,
+      hasAckedThisLeader: () => true,
       clusterId: () => undefined,
       changeMembership() {},
       transfer() {},
@@ -349,7 +349,7 @@ export class EngineWorld implements Replicator {
     for (const { data } of commands) {
       const command = decodeCommand(data);
       assert.ok(command.kind === 'frames');
-      const { store } = this.database(bytesKey(command.name));
+      const { store } = this.database(bytesToKey(command.name));
       this.proposed.push({ index: ++this.#lastIndex, data, version: store.newest });
     }
     return first;

@@ -93,7 +93,7 @@ export class Reference {
   /** Runs a client's open transaction again, on private pages of a version. Returns the outcome of its last statement. */
   repeat({ transaction }: Client, isQuery: boolean, version: number): Outcome {
     const plain = this.connect();
-    plain.file.isPrivate = true;
+    plain.file.writesPrivately = true;
     this.looksAt = version;
     try {
       let last: ReturnType<typeof attempt> = {};

@@ -1,6 +1,6 @@
 /** The real host with two controls: tests can hold back disk writes and advance time. Everything else works as usual. */
 
-import { nodeHost, sameBytes } from '../../../src/base/host/node.ts';
+import { nodejsHost, sameBytes } from '../../../src/base/host/node.ts';
 import type {
   Clock,
   Connection,
@@ -227,13 +227,13 @@ export class TestHost implements Host {
   readonly net: WatchedNet;
   readonly sameBytes: Host['sameBytes'] = sameBytes;
   readonly threads: Host['threads'];
-  readonly blockingFile: Host['blockingFile'] = nodeHost().blockingFile;
-  readonly accepts: Host['accepts'] = nodeHost().accepts;
-  readonly objectsAt: Host['objectsAt'] = nodeHost().objectsAt;
-  readonly serversAt: Host['serversAt'] = nodeHost().serversAt;
+  readonly blockingFile: Host['blockingFile'] = nodejsHost().blockingFile;
+  readonly accepts: Host['accepts'] = nodejsHost().accepts;
+  readonly objectsAt: Host['objectsAt'] = nodejsHost().objectsAt;
+  readonly serversAt: Host['serversAt'] = nodejsHost().serversAt;
 
   constructor() {
-    const { clock, files, random, net, threads } = nodeHost();
+    const { clock, files, random, net, threads } = nodejsHost();
     this.clock = new LeapingClock(clock);
     this.files = new HeldFiles(files);
     this.random = random;
@@ -246,6 +246,6 @@ export class TestHost implements Host {
   }
 
   encrypted(options: EncryptionOptions): EncryptedNet {
-    return nodeHost().encrypted(options);
+    return nodejsHost().encrypted(options);
   }
 }

@@ -6,10 +6,19 @@
 import { createHash, createPrivateKey, createPublicKey, sign, type KeyObject } from 'node:crypto';
 import type { KeyPair } from '../types.ts';
 
-const TAG = { boolean: 0x01, integer: 0x02, bits: 0x03, bytes: 0x04, id: 0x06, text: 0x0c, sequence: 0x30, set: 0x31 };
+const DER_TAG = {
+  boolean: 0x01,
+  integer: 0x02,
+  bits: 0x03,
+  bytes: 0x04,
+  id: 0x06,
+  text: 0x0c,
+  sequence: 0x30,
+  set: 0x31,
+};
 const UTC_TIME = 0x17;
 const GENERALIZED_TIME = 0x18;
-const VERSION_3 = [0xa0, 0x03, TAG.integer, 0x01, 0x02];
+const VERSION_3 = [0xa0, 0x03, DER_TAG.integer, 0x01, 0x02];
 const EXTENSIONS = 0xa3;
 const DNS_NAME = 0x82;
 
@@ -20,10 +29,10 @@ function der(tag: number, ...parts: readonly (Uint8Array | readonly number[])[])
   return Buffer.concat([Buffer.from([tag, ...size]), body]);
 }
 
-const ED25519 = der(TAG.sequence, der(TAG.id, [0x2b, 0x65, 0x70]));
-const COMMON_NAME = der(TAG.id, [0x55, 0x04, 0x03]);
-const SUBJECT_ALTERNATIVE_NAME = der(TAG.id, [0x55, 0x1d, 0x11]);
-const BASIC_CONSTRAINTS = der(TAG.id, [0x55, 0x1d, 0x13]);
+const ED25519 = der(DER_TAG.sequence, der(DER_TAG.id, [0x2b, 0x65, 0x70]));
+const COMMON_NAME = der(DER_TAG.id, [0x55, 0x04, 0x03]);
+const SUBJECT_ALTERNATIVE_NAME = der(DER_TAG.id, [0x55, 0x1d, 0x11]);
+const BASIC_CONSTRAINTS = der(DER_TAG.id, [0x55, 0x1d, 0x13]);
 /** The PKCS #8 header that precedes the 32 bytes of an Ed25519 private key. */
 const PKCS8_HEAD = Buffer.from('302e020100300506032b657004220420', 'hex');
 
@@ -34,7 +43,7 @@ export interface Authority {
 }
 
 function extension(id: Buffer, isCritical: boolean, value: Buffer): Buffer {
-  return der(TAG.sequence, id, isCritical ? der(TAG.boolean, [0xff]) : [], der(TAG.bytes, value));
+  return der(DER_TAG.sequence, id, isCritical ? der(DER_TAG.boolean, [0xff]) : [], der(DER_TAG.bytes, value));
 }
 
 /** Derives a key pair and a self-signed certificate from a 32-byte seed. The result is deterministic. */
@@ -53,20 +62,20 @@ export function issueCertificate(key: KeyObject, name: string, authority?: Autho
   const serial = createHash('sha256').update(publicKey).digest().subarray(0, 16);
   serial[0] = (serial[0]! & 0x7f) | 0x01;
   const validity = der(
-    TAG.sequence,
+    DER_TAG.sequence,
     der(UTC_TIME, Buffer.from('200101000000Z')),
     der(GENERALIZED_TIME, Buffer.from('99991231235959Z')),
   );
-  const isAuthority = der(TAG.sequence, authority === undefined ? der(TAG.boolean, [0xff]) : []);
+  const isAuthority = der(DER_TAG.sequence, authority === undefined ? der(DER_TAG.boolean, [0xff]) : []);
   const extensions = der(
-    TAG.sequence,
+    DER_TAG.sequence,
     extension(BASIC_CONSTRAINTS, true, isAuthority),
-    extension(SUBJECT_ALTERNATIVE_NAME, false, der(TAG.sequence, der(DNS_NAME, Buffer.from(name)))),
+    extension(SUBJECT_ALTERNATIVE_NAME, false, der(DER_TAG.sequence, der(DNS_NAME, Buffer.from(name)))),
   );
   const body = der(
-    TAG.sequence,
+    DER_TAG.sequence,
     VERSION_3,
-    der(TAG.integer, serial),
+    der(DER_TAG.integer, serial),
     ED25519,
     distinguishedName(authority?.name ?? name),
     validity,
@@ -75,7 +84,7 @@ export function issueCertificate(key: KeyObject, name: string, authority?: Autho
     der(EXTENSIONS, extensions),
   );
   const signature = sign(null, body, authority?.key ?? key);
-  const certificate = der(TAG.sequence, body, ED25519, der(TAG.bits, [0], signature));
+  const certificate = der(DER_TAG.sequence, body, ED25519, der(DER_TAG.bits, [0], signature));
   return {
     key: key.export({ format: 'pem', type: 'pkcs8' }) as string,
     cert: `-----BEGIN CERTIFICATE-----\n${certificate.toString('base64').replaceAll(/.{64}/g, '$&\n').trimEnd()}\n-----END CERTIFICATE-----\n`,
@@ -83,7 +92,10 @@ export function issueCertificate(key: KeyObject, name: string, authority?: Autho
 }
 
 function distinguishedName(name: string): Buffer {
-  return der(TAG.sequence, der(TAG.set, der(TAG.sequence, COMMON_NAME, der(TAG.text, Buffer.from(name)))));
+  return der(
+    DER_TAG.sequence,
+    der(DER_TAG.set, der(DER_TAG.sequence, COMMON_NAME, der(DER_TAG.text, Buffer.from(name)))),
+  );
 }
 
 /** Returns the canonical encoding of a public key, for comparisons. */

@@ -14,7 +14,7 @@ import type { CertificateFiles, Connection, Credentials, PeerKind } from '../typ
 import { clientIdOfKey, publicKeyBytes } from './certificate.ts';
 import { CLIENT_CERTIFICATE_OPTIONS } from './client-certificates.ts';
 import { certificateErrorText } from './handshake-errors.ts';
-import { nodeTls } from './node-tls.ts';
+import { loadTls } from './node-tls.ts';
 import { pemBlocks, normalizePem } from './pem.ts';
 import type { SecretKeys } from './secret.ts';
 
@@ -120,7 +120,7 @@ export class CertificateCredentials implements Credentials {
       allowPartialTrustChain: true,
     };
     try {
-      nodeTls().createSecureContext(this.#contextOptions);
+      loadTls().createSecureContext(this.#contextOptions);
     } catch (error) {
       const reason = messageOf(error).replace(/^error:.*::/, '');
       throw new DqliteError('CONFIGURATION', `OpenSSL rejected the certificates: ${reason}`, { cause: error });
@@ -141,7 +141,7 @@ export class CertificateCredentials implements Credentials {
       ...(isIP(host) === 0 ? { servername: host } : {}),
       // In a cluster with one certificate for all members, its first DNS name is valid for every address.
       checkServerIdentity: (_name, certificate) => {
-        const { checkServerIdentity } = nodeTls();
+        const { checkServerIdentity } = loadTls();
         const error = checkServerIdentity(host, certificate);
         if (error === undefined || this.#dnsName === undefined) return error;
         return checkServerIdentity(this.#dnsName, certificate) === undefined ? undefined : error;

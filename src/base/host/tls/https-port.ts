@@ -18,7 +18,7 @@ export interface HttpsServer {
   listenerCount(event: string): number;
 }
 
-type Accept = (stream: ByteStream, head: Uint8Array, from: PeerKind) => void;
+type AcceptStream = (stream: ByteStream, head: Uint8Array, from: PeerKind) => void;
 
 const UPGRADE_PATH = '/internal/database';
 const UPGRADE_HEADERS = { Connection: 'Upgrade', Upgrade: 'dqlite' };
@@ -27,7 +27,7 @@ export class HttpsPort {
   readonly #server: HttpsServer;
   readonly #logger: Logger;
   #credentials: Credentials;
-  #accept: Accept | undefined = undefined;
+  #accept: AcceptStream | undefined = undefined;
   readonly #upgradeListener = (...[request, stream, head]: unknown[]): void =>
     this.#upgrade(request as http.IncomingMessage, stream as tls.TLSSocket, head as Uint8Array);
 
@@ -58,7 +58,7 @@ export class HttpsPort {
       signal,
     };
     return new Promise((resolve, reject) => {
-      const request = nodeHttps().request(options as https.RequestOptions);
+      const request = loadHttps().request(options as https.RequestOptions);
       request.once('upgrade', (_response, stream, head) => {
         if (head.length > 0) stream.unshift(head);
         resolve(stream);
@@ -73,7 +73,7 @@ export class HttpsPort {
   };
 
   /** Passes the connections of other nodes to `accept` from now on. */
-  serve(accept: Accept): void {
+  serve(accept: AcceptStream): void {
     this.#accept = accept;
     this.#server.on('upgrade', this.#upgradeListener);
   }
@@ -113,6 +113,6 @@ export class HttpsPort {
 }
 
 /** Loads `node:https` at the first call. Most programs do not need it. */
-function nodeHttps(): typeof https {
+function loadHttps(): typeof https {
   return process.getBuiltinModule('node:https');
 }

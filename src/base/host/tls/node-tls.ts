@@ -3,6 +3,6 @@
 import type tls from 'node:tls';
 
 /** Loads `node:tls` at the first call. Most clients do not need it, and loading takes 9 ms of CPU time. */
-export function nodeTls(): typeof tls {
+export function loadTls(): typeof tls {
   return process.getBuiltinModule('node:tls');
 }

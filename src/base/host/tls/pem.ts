@@ -1,6 +1,6 @@
 /** Normalizes user-supplied PEM certificates and keys. */
 
-const BLOCK = /-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----/gs;
+const PEM_BLOCK = /-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----/gs;
 
 export interface PemBlock {
   /** The PEM label, such as CERTIFICATE. */
@@ -14,7 +14,7 @@ export interface PemBlock {
  * environment variable has turned into spaces or a literal `\n`.
  */
 export function pemBlocks(text: string): PemBlock[] {
-  return [...text.matchAll(BLOCK)].map(([block, kind, body]) => {
+  return [...text.matchAll(PEM_BLOCK)].map(([block, kind, body]) => {
     const base64 = body!.replaceAll(/\s|\\[rn]/g, '');
     // Keep an encrypted key unchanged, because it begins with headers whose line breaks matter.
     if (!/^[\w+/]+=*$/.test(base64)) return { kind: kind!, text: `${block}\n` };

@@ -3,7 +3,7 @@ import { X509Certificate } from 'node:crypto';
 import { test } from 'node:test';
 import { DqliteError } from '../../lib/errors.ts';
 import { decodeAscii } from '../../lib/user-text.ts';
-import { clientFile, clientIdOfCertificate, createSecret, individualClientFile, parseSecretFile } from './secret.ts';
+import { formatClientFile, clientIdOfCertificate, createSecret, issueClientFile, parseSecretFile } from './secret.ts';
 
 test('every node derives the same certificates from a secret, with different ones for members and clients', () => {
   const text = createSecret();
@@ -21,7 +21,7 @@ test('every node derives the same certificates from a secret, with different one
 
 test('parses cluster and client secret files in common text formats', () => {
   const secrets = createSecret() + createSecret();
-  const clients = clientFile(parseSecretFile(secrets, 'a'));
+  const clients = formatClientFile(parseSecretFile(secrets, 'a'));
   for (const text of [secrets, clients]) {
     const right = parseSecretFile(text, 'a');
     const utf16 = Buffer.from(`\uFEFF${text}`, 'utf16le');
@@ -47,10 +47,10 @@ test('certificate derivation from a secret is stable across versions', () => {
 
 test('a client secret contains the client key and member certificates, but not the member key', () => {
   const keys = parseSecretFile(createSecret() + createSecret(), 'two secrets');
-  const text = clientFile(keys);
+  const text = formatClientFile(keys);
   assert.deepEqual(parseSecretFile(text, 'clients'), { ...keys, member: [], authority: [] });
   for (const { key } of keys.member) assert.ok(!text.includes(key.split('\n')[1]!));
-  assert.equal(clientFile(parseSecretFile(text, 'clients')), text);
+  assert.equal(formatClientFile(parseSecretFile(text, 'clients')), text);
 });
 
 test('the error for an invalid secret names the file and the command to run, but omits the content', () => {
@@ -69,7 +69,7 @@ test('the error for an invalid secret names the file and the command to run, but
   for (const path of ['cluster.secret', '/etc/dqlite/secret', 'C:\\dqlite\\my.txt']) {
     assert.throws(() => parseSecretFile(path, 'the secret'), { hint: /--secret-file/ });
   }
-  const whole = clientFile(parseSecretFile(createSecret(), ''));
+  const whole = formatClientFile(parseSecretFile(createSecret(), ''));
   const withoutMembers = whole.slice(0, whole.lastIndexOf('-----BEGIN'));
   assert.throws(
     () => parseSecretFile(withoutMembers, 'x'),
@@ -81,27 +81,20 @@ test('the error for an invalid secret names the file and the command to run, but
 
 test('a client gets its own key, and a new secret can issue a certificate for the same key', () => {
   const [first, second] = [createSecret(), createSecret()];
-  const own = individualClientFile(parseSecretFile(first, 'first'), 'reports');
+  const own = issueClientFile(parseSecretFile(first, 'first'), 'reports');
   const keys = parseSecretFile(own.text, 'own');
   const [pair] = keys.client;
   assert.equal(clientIdOfCertificate(pair!.cert), own.client);
   assert.equal(new X509Certificate(pair!.cert).subject, 'CN=reports');
-  assert.notEqual(
-    individualClientFile(parseSecretFile(first, 'first'), 'reports').client,
-    own.client,
-    'keys are random',
-  );
+  assert.notEqual(issueClientFile(parseSecretFile(first, 'first'), 'reports').client, own.client, 'keys are random');
 
-  const both = individualClientFile(parseSecretFile(first + second, 'both'), 'reports', keys);
+  const both = issueClientFile(parseSecretFile(first + second, 'both'), 'reports', keys);
   assert.equal(both.client, own.client);
   assert.deepEqual(
     parseSecretFile(both.text, 'both').client.map(({ cert }) => clientIdOfCertificate(cert)),
     [own.client, own.client],
   );
-  const shared = parseSecretFile(clientFile(parseSecretFile(first, 'first')), 'shared');
-  assert.throws(
-    () => individualClientFile(parseSecretFile(first, 'first'), 'x', shared),
-    /the key shared by all clients/,
-  );
-  assert.throws(() => individualClientFile(shared, 'x'), /requires the cluster secret/);
+  const shared = parseSecretFile(formatClientFile(parseSecretFile(first, 'first')), 'shared');
+  assert.throws(() => issueClientFile(parseSecretFile(first, 'first'), 'x', shared), /the key shared by all clients/);
+  assert.throws(() => issueClientFile(shared, 'x'), /requires the cluster secret/);
 });

@@ -18,14 +18,14 @@ import {
   X509Certificate,
 } from 'node:crypto';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
-import { valueLines, withoutQuotes } from '../../lib/user-text.ts';
+import { parseValueLines, withoutQuotes } from '../../lib/user-text.ts';
 import type { KeyPair } from '../types.ts';
 import { issueCertificate, clientIdOfKey, createSelfSigned } from './certificate.ts';
 import { pemBlocks } from './pem.ts';
 
 const SECRET_BYTES = 32;
-const PREFIX = 'dqlite-secret-';
-const SECRET_LINE = new RegExp(`^${PREFIX}([A-Za-z0-9_-]{43})$`);
+const SECRET_PREFIX = 'dqlite-secret-';
+const SECRET_LINE = new RegExp(`^${SECRET_PREFIX}([A-Za-z0-9_-]{43})$`);
 
 /** The keys in a secret file, or in a client file derived from it. */
 export interface SecretKeys {
@@ -43,7 +43,7 @@ const AUTHORITY_PURPOSE = 'client authority';
 
 /** Returns the text of a new secret file. */
 export function createSecret(): string {
-  return `${PREFIX}${randomBytes(SECRET_BYTES).toString('base64url')}\n`;
+  return `${SECRET_PREFIX}${randomBytes(SECRET_BYTES).toString('base64url')}\n`;
 }
 
 /** Parses a secret file or a client file. Throws DqliteError CONFIGURATION, whose message names `source` but never contains the secret. */
@@ -79,7 +79,7 @@ function stripUtf16Artifacts(text: string): string {
 
 function parseSecrets(ascii: string, source: string): Buffer[] {
   // Environment variables often have quotes around the whole value, and a literal `\n` for each newline.
-  const lines = valueLines(withoutQuotes(ascii.replaceAll(/\\r|\\n/g, '\n')));
+  const lines = parseValueLines(withoutQuotes(ascii.replaceAll(/\\r|\\n/g, '\n')));
   const secrets = lines.map(line => SECRET_LINE.exec(withoutQuotes(line.text))?.[1]);
   if (secrets.length === 0 || secrets.includes(undefined)) {
     const wrong = lines[secrets.indexOf(undefined)];
@@ -95,7 +95,7 @@ function parseSecrets(ascii: string, source: string): Buffer[] {
 }
 
 /** Returns the content of a client file: the clients' key pairs and the members' certificates. */
-export function clientFile({ client, memberCertificates }: SecretKeys): string {
+export function formatClientFile({ client, memberCertificates }: SecretKeys): string {
   const pairs = client.map(({ key, cert }) => `${key}${cert}`).join('');
   return `# For clients of a dqlite-node cluster: connect({ secret }), or --secret-file. Keep it private.\n${pairs}${memberCertificates.join('')}`;
 }
@@ -105,7 +105,7 @@ export function clientFile({ client, memberCertificates }: SecretKeys): string {
  * is the client's previous file. Its key is reused, so that the client keeps its permissions when the secret is
  * rotated. Throws DqliteError CONFIGURATION.
  */
-export function individualClientFile(
+export function issueClientFile(
   { authority, memberCertificates }: SecretKeys,
   name: string,
   former?: SecretKeys,

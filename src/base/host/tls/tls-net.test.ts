@@ -7,11 +7,11 @@ import { after, test } from 'node:test';
 import tls from 'node:tls';
 import { fileURLToPath } from 'node:url';
 import { DqliteError } from '../../lib/errors.ts';
-import { NodeNet } from '../node-net.ts';
+import { NodejsNet } from '../node-net.ts';
 import type { Connection, ConnectionHandlers, Credentials, Listener, Protection } from '../types.ts';
 import { createSelfSigned } from './certificate.ts';
 import { credentialsOf } from './protection.ts';
-import { clientFile, createSecret, parseSecretFile } from './secret.ts';
+import { formatClientFile, createSecret, parseSecretFile } from './secret.ts';
 import { TlsNet } from './tls-net.ts';
 
 const IGNORE: ConnectionHandlers = { received() {}, drained() {}, ended() {}, closed() {} };
@@ -173,7 +173,7 @@ test('a client without a certificate is unauthenticated, even if it resumes an e
 test('idle unauthenticated connections do not block new clients or displace established connections', async t => {
   const secret = createSecret();
   const server = await Server.start({ secret });
-  const forClients = clientFile(parseSecretFile(secret, 'the test'));
+  const forClients = formatClientFile(parseSecretFile(secret, 'the test'));
   const client = new TlsNet({
     credentials: credentialsOf({ secret: forClients })!,
     onHandshakeFailed() {},
@@ -205,7 +205,7 @@ test('idle unauthenticated connections do not block new clients or displace esta
 test('a listening server can switch to a new secret, but not to a client secret', async () => {
   const [first, second] = [createSecret(), createSecret()];
   const server = await Server.start({ secret: first });
-  const forClients = clientFile(parseSecretFile(second, 'the test'));
+  const forClients = formatClientFile(parseSecretFile(second, 'the test'));
   assert.throws(
     () => server.net.renew(credentialsOf({ secret: forClients })!),
     /this is a client secret, not the cluster secret/,
@@ -227,7 +227,7 @@ test('a TLS connection fails if the server responds in plain text or not at all'
   const greeter = net.createServer(socket => socket.on('error', () => {}).end('220 hello\r\n'));
   await new Promise<void>(resolve => greeter.listen(0, '127.0.0.1', resolve));
   t.after(() => greeter.close());
-  const silent = await new NodeNet().listen('127.0.0.1:0', connection => {
+  const silent = await new NodejsNet().listen('127.0.0.1:0', connection => {
     connection.destroy();
     return IGNORE;
   });

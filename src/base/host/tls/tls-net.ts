@@ -4,8 +4,8 @@ import net from 'node:net';
 import type tls from 'node:tls';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { hostOf, parseAddress, parseServerAddress } from '../address.ts';
-import { NodeConnection } from '../node-connection.ts';
-import { ACCEPT_OPTIONS, KEEP_ALIVE_MS, listenOn, NodeNet } from '../node-net.ts';
+import { NodejsConnection } from '../node-connection.ts';
+import { ACCEPT_OPTIONS, KEEP_ALIVE_MS, listenOn, NodejsNet } from '../node-net.ts';
 import { Outbox } from '../outbox.ts';
 import { connectHint, peerAddress, socketTarget } from '../socket-address.ts';
 import { sharedBufferReader } from '../socket-reader.ts';
@@ -19,7 +19,7 @@ import type {
   Listener,
 } from '../types.ts';
 import { handshakeHint, handshakeErrorText } from './handshake-errors.ts';
-import { nodeTls } from './node-tls.ts';
+import { loadTls } from './node-tls.ts';
 
 /** The first byte of a TLS connection. No version of dqlite's protocol begins with it. */
 const TLS_HANDSHAKE = 0x16;
@@ -29,7 +29,7 @@ const MAX_HANDSHAKES = 256;
 
 export class TlsNet implements EncryptedNet {
   readonly #outbox = new Outbox();
-  readonly #plainNet = new NodeNet();
+  readonly #plainNet = new NodejsNet();
   readonly #options: EncryptionOptions;
   #credentials: Credentials;
   /** The credentials for the next outgoing connection. During a rotation, they may come from any secret in the file, not only the first. */
@@ -64,7 +64,7 @@ export class TlsNet implements EncryptedNet {
         socket.unshift(first);
         if (first[0] === TLS_HANDSHAKE) return tlsServer.emit('connection', socket);
         handshakes.end(socket);
-        return attach(new NodeConnection(socket, { peer, outbox: this.#outbox }), accept);
+        return attach(new NodejsConnection(socket, { peer, outbox: this.#outbox }), accept);
       });
     });
     const listener = await listenOn(server, target, address);
@@ -79,7 +79,7 @@ export class TlsNet implements EncryptedNet {
   /** Returns a server that runs the TLS handshake on connections that are passed to it with the event `connection`. */
   #createTlsServer(handshakes: PendingHandshakes, accept: (connection: Connection) => ConnectionHandlers): tls.Server {
     const options = { ...this.#credentials.server(), ...ACCEPT_OPTIONS, handshakeTimeout: HANDSHAKE_TIMEOUT_MS };
-    const tlsServer = nodeTls().createServer(options);
+    const tlsServer = loadTls().createServer(options);
     tlsServer.on('secureConnection', socket => {
       const peer = handshakes.end(plainSocketOf(socket));
       let identity: Pick<Connection, 'kind' | 'client' | 'defect'>;
@@ -88,7 +88,7 @@ export class TlsNet implements EncryptedNet {
       } catch (error) {
         identity = { defect: messageOf(error) };
       }
-      attach(new NodeConnection(socket, { peer, ...identity, outbox: this.#outbox, copiesData: true }), accept);
+      attach(new NodejsConnection(socket, { peer, ...identity, outbox: this.#outbox, copiesData: true }), accept);
     });
     tlsServer.on('tlsClientError', (error, socket) => {
       this.#options.onHandshakeFailed(handshakes.end(plainSocketOf(socket)), handshakeErrorText(error));
@@ -122,9 +122,9 @@ export class TlsNet implements EncryptedNet {
     return new Promise((resolve, reject) => {
       const reading = sharedBufferReader.connectOptions(bytes => connection.received(bytes));
       const options = credentials.client(parsed.kind === 'tcp' ? parsed.host : 'localhost');
-      const socket = nodeTls().connect({ ...target, ...options, ...reading } as object as tls.ConnectionOptions);
+      const socket = loadTls().connect({ ...target, ...options, ...reading } as object as tls.ConnectionOptions);
       const made = { peer: address, kind: 'member', outbox: this.#outbox, copiesData: true } as const;
-      const connection = new NodeConnection(socket, made);
+      const connection = new NodejsConnection(socket, made);
       let isConnected = false;
       const fail = (error: Error): void => {
         socket.destroy();
@@ -229,6 +229,6 @@ function plainSocketOf(socket: tls.TLSSocket): net.Socket {
   return (socket as unknown as { _parent?: net.Socket })._parent ?? socket;
 }
 
-function attach(connection: NodeConnection, accept: (connection: Connection) => ConnectionHandlers): void {
+function attach(connection: NodejsConnection, accept: (connection: Connection) => ConnectionHandlers): void {
   connection.attach(accept(connection));
 }

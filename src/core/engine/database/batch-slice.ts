@@ -15,7 +15,7 @@ export interface BatchSlice {
   readonly size: number;
 }
 
-export const isPartial = ({ batch, from, to }: BatchSlice): boolean => from > 0 || to < batch.pages.length;
+export const isPartialSlice = ({ batch, from, to }: BatchSlice): boolean => from > 0 || to < batch.pages.length;
 
 export const isLastSlice = ({ batch, to }: BatchSlice): boolean => to === batch.pages.length;
 

@@ -6,10 +6,10 @@
 import { SQLITE_IOERR_READ } from '../../../base/lib/sqlite-codes.ts';
 import { DecodeError } from '../../../base/lib/bytes.ts';
 import {
-  DamagedSlot,
+  DamagedSlotError,
   LOCK_BYTE_PAGE,
   PAGE_SIZE,
-  sizeField,
+  rawPageCount,
   sortedPages,
   headerPageCount,
   VersionWriter,
@@ -23,7 +23,7 @@ import {
 import { decodeCommand, MAX_UNWRITTEN_PAGES, type FramesCommand } from '../../disk-format/index.ts';
 import { pageFileError, SqlError } from '../../sqlite/index.ts';
 import type { IncompatibilityKind, SplitDatabase } from '../interfaces.ts';
-import { bytesKey } from '../text/sql-text.ts';
+import { bytesToKey } from '../text/sql-text.ts';
 import type { ReplicatedDatabase } from './database.ts';
 import { incompatibilityOf } from './batch-slice.ts';
 
@@ -145,7 +145,7 @@ export class DatabaseCatalog {
     command: FramesCommand,
     splitTransactions: Set<SplitDatabase>,
   ): IncompatibilityKind | undefined {
-    const key = bytesKey(command.name);
+    const key = bytesToKey(command.name);
     const dormant = this.#dormant.get(key)!;
     if ((command.part?.pagesBefore ?? 0) === 0) dormant.pending?.dropParts();
     const pending = (dormant.pending ??= {
@@ -172,7 +172,7 @@ export class DatabaseCatalog {
 
   /** Replaces the content of a database with a version in the page file. Throws `PageFile` errors. */
   adopt({ name, stored }: StoredDatabase): void {
-    const key = bytesKey(name);
+    const key = bytesToKey(name);
     this.dropDormant(key);
     if (!this.#active.has(key) && this.#mayBeDormant(key, stored)) return this.#addDormant(key, { name, stored }, 0);
     const allPages = new Int32Array(stored.size).map((_, i) => i + 1);
@@ -180,7 +180,7 @@ export class DatabaseCatalog {
     try {
       content = this.#storedChangeFor(stored, allPages);
     } catch (error) {
-      if (!(error instanceof DamagedSlot) || this.#active.has(key) || this.#mustStayActive(key)) throw error;
+      if (!(error instanceof DamagedSlotError) || this.#active.has(key) || this.#mustStayActive(key)) throw error;
       return this.#addDormant(key, { name, stored }, 0);
     }
     return this.open(key).replace(content);
@@ -262,7 +262,7 @@ class DormantWrite {
     if (firstPageIndex !== -1) {
       const first = command.pageData(firstPageIndex);
       this.#headerPageCount =
-        sizeField(first) === 0 && this.#pageCount + positions.size === 1 ? 1 : headerPageCount(first);
+        rawPageCount(first) === 0 && this.#pageCount + positions.size === 1 ? 1 : headerPageCount(first);
     }
     if (part?.isLast === false) return void (this.#pageCount += positions.size);
     this.#writer.resize(this.#headerPageCount ?? this.size);
@@ -311,6 +311,6 @@ export function commandError(
   const stated = firstPageIndex === -1 ? undefined : headerPageCount(command.pageData(firstPageIndex));
   const size = Math.max(lastPage, stated ?? 0);
   const maxGrowth = MAX_UNWRITTEN_PAGES + (pendingBytes + data.length) / PAGE_SIZE;
-  if (size <= maxGrowth || size <= maxGrowth + databases.sizeWithPartsOf(bytesKey(command.name))) return undefined;
+  if (size <= maxGrowth || size <= maxGrowth + databases.sizeWithPartsOf(bytesToKey(command.name))) return undefined;
   return `it would grow a database to ${size} pages without writing them`;
 }

@@ -3,9 +3,9 @@
 /** The index is cleared when it holds more than this many deleted databases. */
 const MAX_DELETED_DATABASES = 10_000;
 
-export class ChangeIndex {
+export class ChangedDatabases {
   /** Changes up to this entry are not recorded. */
-  horizon = 0;
+  horizonIndex = 0;
   readonly #lastIndexByKey = new Map<string, number>();
   readonly #listeners = new Set<(key: string) => void>();
   readonly #catalog: { readonly count: number };
@@ -24,12 +24,12 @@ export class ChangeIndex {
   /** Must be called when the databases have the content of a snapshot that ends with this entry. */
   resetTo(index: number): void {
     this.#lastIndexByKey.clear();
-    this.horizon = index;
+    this.horizonIndex = index;
   }
 
   /** Returns the databases that entries after `index` have changed, or undefined if that is unknown. */
   changedSince(index: number): string[] | undefined {
-    if (index < this.horizon) return undefined;
+    if (index < this.horizonIndex) return undefined;
     const keys: string[] = [];
     for (const [key, last] of this.#lastIndexByKey) if (last > index) keys.push(key);
     return keys;

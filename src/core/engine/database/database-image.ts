@@ -33,7 +33,7 @@ export class DatabaseImage implements VersionHolder {
     this.readStartMs = engine?.clock.monotonicMs();
     engine?.streams.add(this);
     this.#hold = database.store.hold(version);
-    database.addUse();
+    database.retain();
     this.pageCount = database.store.sizeAt(version);
   }
 
@@ -104,6 +104,6 @@ export class DatabaseImage implements VersionHolder {
     this.#isReleased = true;
     this.#engine?.streams.delete(this);
     this.#hold.release();
-    this.#database.removeUse();
+    this.#database.release();
   }
 }

@@ -10,7 +10,7 @@ import {
   LOCK_BYTE_PAGE,
   PAGE_SIZE,
   PageStore,
-  sizeField,
+  rawPageCount,
   headerPageCount,
   writeDeletionMarker,
   type PageBatch,
@@ -39,13 +39,13 @@ import { BATCH_BYTES, MAX_SEALED_BYTES } from '../options.ts';
 import { SlowWrites } from '../text/statement-cache.ts';
 import { ChangeHub } from './changes.ts';
 import { LockBarrier } from './lock-barrier.ts';
-import { orderPagesForParts, isLastSlice, isPartial, incompatibilityOf, type BatchSlice } from './batch-slice.ts';
+import { orderPagesForParts, isLastSlice, isPartialSlice, incompatibilityOf, type BatchSlice } from './batch-slice.ts';
 import { ReaderPool } from './readers.ts';
 import { PendingReceipts } from './receipts.ts';
-import { SchemaSize } from './schema-size.ts';
+import { SchemaSizeLimiter } from './schema-size.ts';
 import { ShadowConnection } from './shadow.ts';
-import { SharedReaders } from './shared-readers.ts';
-import { keyBytes } from '../text/sql-text.ts';
+import { InProcessReaders } from './shared-readers.ts';
+import { keyToBytes } from '../text/sql-text.ts';
 import { WriteGroup } from './write-group.ts';
 import { WriteLock } from './write-lock.ts';
 
@@ -58,7 +58,7 @@ interface WaitingResponse {
 }
 
 /** An append waits for more transactions only if more than this many are queued: they run for about as long as a commit takes. */
-const DELAY_QUEUE_LENGTH = 4;
+const DELAY_ABOVE_QUEUED = 4;
 
 /** Holds a cold page while it is copied into a log entry. */
 const scratchPage = new Uint8Array(PAGE_SIZE);
@@ -69,14 +69,14 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   readonly name: Uint8Array;
   readonly store: PageStore;
   readonly changes: ChangeHub;
-  readonly sharedReaders: SharedReaders;
+  readonly sharedReaders: InProcessReaders;
   readonly lock: WriteLock;
   readonly barrier: LockBarrier;
   /** Repeats reads on the version that `barrier` pins. */
   readonly barrierShadow: ShadowConnection;
   /** Repeats the lock holder's statements on the committed version. */
   readonly committedShadow: ShadowConnection;
-  readonly schemaSize: SchemaSize = new SchemaSize();
+  readonly schemaSize: SchemaSizeLimiter = new SchemaSizeLimiter();
   readonly slowWrites: SlowWrites = new SlowWrites();
   readonly receipts: PendingReceipts = new PendingReceipts();
   readonly sessions: Set<DatabaseSession> = new Set();
@@ -92,9 +92,9 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   #committedPart: BatchSlice | undefined = undefined;
   /** The applied parts of an incomplete split transaction that this node did not execute. */
   #appliedParts: WriteSet | undefined = undefined;
-  #readers: ReaderPool | undefined = undefined;
-  #readersSqlite: Sqlite | undefined = undefined;
-  #group: WriteGroup | undefined = undefined;
+  #readerPool: ReaderPool | undefined = undefined;
+  #readerPoolSqlite: Sqlite | undefined = undefined;
+  #writeGroup: WriteGroup | undefined = undefined;
   /** The newest version that was handed to raft. */
   proposedVersion = 0;
   /** The newest version that this node has proposed and then committed as the leader. */
@@ -105,20 +105,20 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   /** The number of times that uncommitted versions were discarded. */
   undoCount = 0;
   /** Whether the last lock holder that ran on uncommitted versions got its response before they were committed. */
-  respondsEarly = false;
+  lastRespondedEarly = false;
   /** The newest version whose commit is awaited by a request that did not create it. */
   #awaitedVersion = 0;
-  /** The number of users other than sessions, such as images, uploads, forks and feeds (`addUse`). */
-  #useCount = 0;
+  /** The number of users other than sessions, such as images, uploads, forks and feeds (`retain`). */
+  #refCount = 0;
 
   constructor(key: string, engine: DatabaseEngine<ReplicatedDatabase>) {
     this.key = key;
-    this.name = keyBytes(key);
+    this.name = keyToBytes(key);
     this.#engine = engine;
     this.store = new PageStore(engine.pool);
     this.changes = new ChangeHub(this.store);
     this.changes.listen({ published: () => this.#proposeLater(), committed: () => this.#afterCommit() });
-    this.sharedReaders = new SharedReaders(this.store, this.changes, () => engine.dropIfUnused(this));
+    this.sharedReaders = new InProcessReaders(this.store, this.changes, () => engine.dropIfUnused(this));
     this.lock = new WriteLock(engine.clock, engine.options.busyTimeoutMs, engine.pause, () => engine.observer);
     this.barrier = new LockBarrier(this.store, engine.lockBarriers, version => this.#proposeWithoutDelay(version));
     this.barrierShadow = new ShadowConnection(this.store, this.barrier);
@@ -126,24 +126,24 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   }
 
   /** Returns the connections for autocommit reads of all clients, which are opened at first use. */
-  readers(sqlite: Sqlite): ReaderPool {
+  readerPool(sqlite: Sqlite): ReaderPool {
     this.#engine.databaseUsed(this);
-    if (this.#readers === undefined || this.#readersSqlite !== sqlite) {
-      this.#readersSqlite = sqlite;
-      this.#readers = new ReaderPool(sqlite, this.store, this.#engine.options.maxRowBytes);
+    if (this.#readerPool === undefined || this.#readerPoolSqlite !== sqlite) {
+      this.#readerPoolSqlite = sqlite;
+      this.#readerPool = new ReaderPool(sqlite, this.store, this.#engine.options.maxRowBytes);
     }
-    return this.#readers;
+    return this.#readerPool;
   }
 
   /** Returns the write group of all clients, whose connection is opened at first use. Throws SqlError. */
-  group(sqlite: Sqlite): WriteGroup {
-    this.#group ??= new WriteGroup(this, sqlite, this.#engine.options);
-    return this.#group;
+  writeGroup(sqlite: Sqlite): WriteGroup {
+    this.#writeGroup ??= new WriteGroup(this, sqlite, this.#engine.options);
+    return this.#writeGroup;
   }
 
   /** Commits the open write group. Must be called before anything that needs the lock or the newest version. */
   commitGroup(): void {
-    this.#group?.close();
+    this.#writeGroup?.close();
   }
 
   groupBegan(): void {
@@ -162,7 +162,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
 
   /** Whether the open batch should wait for the transactions in the lock's queue (design rules, "Shared commits"). */
   get expectsMoreWrites(): boolean {
-    const isBusy = this.respondsEarly && this.lock.waiting > DELAY_QUEUE_LENGTH;
+    const isBusy = this.lastRespondedEarly && this.lock.waiting > DELAY_ABOVE_QUEUED;
     return isBusy && this.#awaitedVersion <= this.proposedVersion && !this.hasBacklog;
   }
 
@@ -180,7 +180,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   }
 
   get hasGroup(): boolean {
-    return this.#group?.isOpen === true;
+    return this.#writeGroup?.isOpen === true;
   }
 
   get hasBatch(): boolean {
@@ -188,7 +188,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   }
 
   /** Whether some parts of a batch were proposed, but not the last one. */
-  get isSplit(): boolean {
+  get isProposingParts(): boolean {
     return this.#splitProgress !== undefined;
   }
 
@@ -227,12 +227,12 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     if (version === 1) return 0;
     const pages = store.sizeAt(version);
     if (pages !== 1) return pages * PAGE_SIZE;
-    return sizeField(store.firstPage(version)) === 0 ? 0 : PAGE_SIZE;
+    return rawPageCount(store.firstPage(version)) === 0 ? 0 : PAGE_SIZE;
   }
 
   /** Whether nothing reads or writes the database, or has it open. */
   get isIdle(): boolean {
-    const hasUsers = this.sessions.size + this.#useCount + this.sharedReaders.size > 0;
+    const hasUsers = this.sessions.size + this.#refCount + this.sharedReaders.size > 0;
     return !hasUsers && this.#appliedParts === undefined && !this.hasUncommitted;
   }
 
@@ -243,17 +243,17 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
 
   closeSharedConnections(): void {
     const hasShadow = this.barrierShadow.isOpen || this.committedShadow.isOpen;
-    const isOpen = hasShadow || (this.#readers ?? this.#group) !== undefined;
+    const isOpen = hasShadow || (this.#readerPool ?? this.#writeGroup) !== undefined;
     if (isOpen && !this.hasGroup) this.#retireSharedConnections();
   }
 
-  /** Prevents the engine from dropping this database until the matching `removeUse`. */
-  addUse(): void {
-    this.#useCount++;
+  /** Prevents the engine from dropping this database until the matching `release`. */
+  retain(): void {
+    this.#refCount++;
   }
 
-  removeUse(): void {
-    this.#useCount--;
+  release(): void {
+    this.#refCount--;
     this.#engine.dropIfUnused(this);
   }
 
@@ -326,7 +326,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
       pageNumber: index => batch.pages[from + index]!,
       pageData: index => this.store.page(batch.pages[from + index]!, batch.version, scratchPage),
     };
-    const part = isPartial(slice) ? { pagesBefore: from, isLast: isLastSlice(slice) } : undefined;
+    const part = isPartialSlice(slice) ? { pagesBefore: from, isLast: isLastSlice(slice) } : undefined;
     writeFrames(target, 0, this.name, pages, part);
     writeReceipts(target, framesSize(this.name, pages.count), slice.receipts);
   }
@@ -360,7 +360,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
       else this.#engine.whenSendable(response.callback);
     }
     this.barrier.afterCommit();
-    return incompatibilityOf(shrinks, isPartial(slice));
+    return incompatibilityOf(shrinks, isPartialSlice(slice));
   }
 
   /**
@@ -395,7 +395,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     const bytes = set.firstPage;
     if (bytes !== undefined) {
       // A size field of 0 in a single page 1 deletes the database.
-      const isDeletion = sizeField(bytes) === 0 && set.pageCount === 1;
+      const isDeletion = rawPageCount(bytes) === 0 && set.pageCount === 1;
       // The leader may have dropped the deleted database and restarted its schema cookie at 0.
       if (isDeletion || store.size === 1) this.#invalidateSchema();
       set.truncate(isDeletion ? 1 : (headerPageCount(bytes) ?? set.size));
@@ -441,11 +441,11 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   }
 
   #retireSharedConnections(): void {
-    const readers = this.#readers;
-    const group = this.#group;
-    this.#readers = undefined;
-    this.#readersSqlite = undefined;
-    this.#group = undefined;
+    const readers = this.#readerPool;
+    const group = this.#writeGroup;
+    this.#readerPool = undefined;
+    this.#readerPoolSqlite = undefined;
+    this.#writeGroup = undefined;
     this.#engine.guard(() => {
       readers?.retire();
       group?.dispose();
@@ -459,7 +459,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   }
 
   #afterCommit(): void {
-    const readers = this.#readers;
+    const readers = this.#readerPool;
     if (readers !== undefined) this.#engine.guard(() => readers.afterCommit());
     this.#engine.flusher.flushIfNeeded();
   }
@@ -496,8 +496,8 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     this.receipts.drain();
     this.#sealedBatches.drain();
     this.#sealedBytes = 0;
-    const members = this.#group?.dispose() ?? [];
-    this.#group = undefined;
+    const members = this.#writeGroup?.dispose() ?? [];
+    this.#writeGroup = undefined;
     this.#engine.guard(() => this.#closeShadows());
     this.barrier.lower();
     this.#undoVersions(keepsParts ? this.#committedPart : undefined);
@@ -512,7 +512,8 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   /** Discards uncommitted versions. Keeps the pages up to and including the `committed` part, as a follower would. */
   #undoVersions(committed: BatchSlice | undefined): void {
     const { store } = this;
-    const parts = committed && store.beginWith(committed.batch.pages.slice(0, committed.to), committed.batch.version);
+    const parts =
+      committed && store.beginWithPages(committed.batch.pages.slice(0, committed.to), committed.batch.version);
     store.undo();
     this.#splitProgress = undefined;
     this.#committedPart = undefined;
@@ -523,10 +524,10 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   }
 
   /** Drops the shared connections of a broken SQLite instance. Writes in the open group fail with `error`. */
-  instanceLost(error: SqlError): void {
-    this.#readers = undefined;
-    const members = this.#group?.dispose() ?? [];
-    this.#group = undefined;
+  onSqliteCrash(error: SqlError): void {
+    this.#readerPool = undefined;
+    const members = this.#writeGroup?.dispose() ?? [];
+    this.#writeGroup = undefined;
     for (const member of members) member.groupLost(error);
   }
 
@@ -534,9 +535,9 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   close(): void {
     this.sharedReaders.close();
     this.#closeShadows();
-    this.#readers?.close();
-    this.#readers = undefined;
-    this.#group?.dispose();
-    this.#group = undefined;
+    this.#readerPool?.close();
+    this.#readerPool = undefined;
+    this.#writeGroup?.dispose();
+    this.#writeGroup = undefined;
   }
 }

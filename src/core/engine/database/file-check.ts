@@ -1,6 +1,6 @@
 /** Checks an uploaded file's integrity on a runner before it becomes a database. */
 
-import { encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
+import { encodeUtf8, ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_CORRUPT, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import type { SharedVersion } from '../../pages/index.ts';
 import { FrameParser, RowsReader, valueType } from '../../../protocol/wire/index.ts';
@@ -38,7 +38,7 @@ function quickCheck(
 ): void {
   const text = { sql: encodeUtf8(`PRAGMA quick_check(${maxErrors})`), key: '', strictNames: false };
   const job = { ...text, parameters: undefined, form: undefined, storedValues: false, wallMs, checksFile: true };
-  const rows = new Writer();
+  const rows = new ByteWriter();
   let error: SqlError | undefined;
   let isOver = false;
   let isReleased = false;
@@ -54,7 +54,7 @@ function quickCheck(
   const result = runners.start(job, { shared: () => file, release });
   const next = (): void => {
     try {
-      if (!result.fill(rows)) return result.whenFilled(next);
+      if (!result.fill(rows)) return result.whenCanFill(next);
       error = firstCorruption(rows.written());
     } catch (failure) {
       if (!(failure instanceof SqlError)) throw failure;
@@ -65,7 +65,7 @@ function quickCheck(
     settle();
     return result.close();
   };
-  result.whenFilled(next);
+  result.whenCanFill(next);
 }
 
 /** Returns the first corruption error in the check's rows, which are encoded as client protocol messages. */

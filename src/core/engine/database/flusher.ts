@@ -4,7 +4,7 @@
  */
 
 import { PAGE_SIZE, pagesToRelocate, type Flush, type StoredVersion } from '../../pages/index.ts';
-import { bufferBytesOf } from '../options.ts';
+import { largeBufferBytes } from '../options.ts';
 import { DatabaseImage } from './database-image.ts';
 import type { DatabaseCatalog } from './catalog.ts';
 import type { EngineBase } from '../interfaces.ts';
@@ -45,7 +45,10 @@ export class Flusher {
   get maxBytes(): number {
     const { options } = this.#engine;
     // A small cache means that memory is scarce.
-    return Math.min(MEMORY_SLACK_FACTOR * options.flushBytes, Math.max(2 * bufferBytesOf(options), options.cacheBytes));
+    return Math.min(
+      MEMORY_SLACK_FACTOR * options.flushBytes,
+      Math.max(2 * largeBufferBytes(options), options.cacheBytes),
+    );
   }
 
   /** Starts a flush if changed pages use too much memory. Must be called after each commit. */

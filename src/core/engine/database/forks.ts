@@ -5,14 +5,21 @@
 
 import { DecodeError } from '../../../base/lib/bytes.ts';
 import { SQLITE_CANTOPEN, SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts';
-import { Flush, isSchemaEmpty, PAGE_SIZE, setValidSize, setSchemaCookie, headerPageCount } from '../../pages/index.ts';
+import {
+  Flush,
+  isSchemaEmpty,
+  PAGE_SIZE,
+  setHeaderPageCount,
+  setSchemaCookie,
+  headerPageCount,
+} from '../../pages/index.ts';
 import type { PageMapping } from '../../pages/index.ts';
 import { encodeFork, type FramesCommand } from '../../disk-format/index.ts';
 import { databasesFullText, pageFileError, SqlError, catchSqlError } from '../../sqlite/index.ts';
 import { databaseLocked, notLeader } from '../failure.ts';
 import type { EngineBase, DoneCallback, ProposedCommand, IncompatibilityKind } from '../interfaces.ts';
 import type { Permissions } from '../permissions.ts';
-import { bytesKey } from '../text/sql-text.ts';
+import { bytesToKey } from '../text/sql-text.ts';
 import type { ReplicatedDatabase } from './database.ts';
 import type { DatabaseCatalog } from './catalog.ts';
 import type { Proposer } from './proposer.ts';
@@ -37,18 +44,23 @@ export interface ForkRequest {
   readonly finished: (outcome: number | SqlError) => void;
 }
 
-interface Fork extends ForkRequest, LockOwner {
+interface PendingFork extends ForkRequest, LockOwner {
   readonly database: ReplicatedDatabase;
 }
 
-const LOCK_OWNER = { idleSince: undefined, isShortLived: false, abort() {}, describe: () => 'a fork has been running' };
+const FORK_LOCK_OWNER = {
+  idleSince: undefined,
+  isShortLived: false,
+  abort() {},
+  describe: () => 'a fork has been running',
+};
 
-export class Forks {
+export class ForkManager {
   readonly #engine: ForkEngine;
   /** Whether all members that receive the log can apply forks. */
   areSupported = true;
   /** The forks that this leader has proposed, by log index. */
-  readonly #proposedForks = new Map<number, Fork>();
+  readonly #proposedForks = new Map<number, PendingFork>();
 
   constructor(engine: ForkEngine) {
     this.#engine = engine;
@@ -60,7 +72,7 @@ export class Forks {
     this.#checkAllowed(request);
     const database = catalog.open(request.target);
     const { lock } = database;
-    const fork = { ...request, ...LOCK_OWNER, database };
+    const fork = { ...request, ...FORK_LOCK_OWNER, database };
     const settled: DoneCallback = error => {
       if (error === undefined && lock.owner === fork) this.#propose(fork);
       else this.#finish(fork, this.#engine.writeRejection() ?? notLeader());
@@ -72,7 +84,7 @@ export class Forks {
       );
     const expired = (): void =>
       this.#finish(fork, this.#engine.writeRejection() ?? databaseLocked(lock.describeOwner()));
-    database.addUse();
+    database.retain();
     this.#engine.guard(() => database.commitGroup());
     if (lock.request({ owner: fork, deadlineMs: 0, granted, expired })) granted();
   }
@@ -86,7 +98,7 @@ export class Forks {
     if (denial !== undefined) throw denial;
   }
 
-  #propose(fork: Fork): void {
+  #propose(fork: PendingFork): void {
     const replicator = this.#engine.proposer.replicator!;
     const outcome = catchSqlError(() => {
       this.#checkAllowed(fork);
@@ -98,7 +110,7 @@ export class Forks {
   }
 
   /** Returns the log command for a fork, or undefined if the client must copy the pages instead. Throws SqlError. */
-  #commandFor({ source: key, database: target }: Fork): ProposedCommand | undefined {
+  #commandFor({ source: key, database: target }: PendingFork): ProposedCommand | undefined {
     const { catalog, proposer } = this.#engine;
     if (!this.areSupported) return undefined;
     const source = catalog.find(key);
@@ -118,15 +130,15 @@ export class Forks {
       0,
     );
     if (!store.allowsSize(size + pendingPages)) throw new SqlError(SQLITE_FULL, databasesFullText(store));
-    setValidSize(firstPage, size);
+    setHeaderPageCount(firstPage, size);
     // Without a new cookie, SQLite would keep using its cached schema of the target.
     setSchemaCookie(firstPage, store.schemaCookieAt(store.newest) + 1);
     return { data: encodeFork(target.name, source.name, firstPage), shrinks };
   }
 
-  #finish(fork: Fork, outcome: number | SqlError): void {
+  #finish(fork: PendingFork, outcome: number | SqlError): void {
     fork.database.lock.release(fork);
-    fork.database.removeUse();
+    fork.database.release();
     fork.finished(outcome);
   }
 
@@ -140,9 +152,9 @@ export class Forks {
   /** Applies a committed fork. Throws DecodeError if the source does not match. */
   apply(index: number, command: FramesCommand): IncompatibilityKind {
     const { catalog } = this.#engine;
-    const [key, firstPage] = [bytesKey(command.name), command.pageData(0)];
-    const source = catalog.pagesOf(bytesKey(command.source!));
-    if (source === undefined || source.size !== headerPageCount(firstPage) || key === bytesKey(command.source!)) {
+    const [key, firstPage] = [bytesToKey(command.name), command.pageData(0)];
+    const source = catalog.pagesOf(bytesToKey(command.source!));
+    if (source === undefined || source.size !== headerPageCount(firstPage) || key === bytesToKey(command.source!)) {
       throw new DecodeError('the source of a fork is missing or has another size', 0);
     }
     catalog.dropDormant(key);

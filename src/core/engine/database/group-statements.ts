@@ -2,7 +2,7 @@
  * Runs single autocommit statements in a write group (`write-group.ts`). Each has the same outcome as if it ran alone:
  * a constraint violation undoes only that statement, and the counters are read as soon as it ends. Where SQLite does
  * not guarantee this, the statement must run alone:
- * - after every error that is not in `SELF_UNDOING_CODES` (`run-statement.ts`): inside a transaction SQLite may keep the rows
+ * - after every error that is not in `NO_CLEANUP_CODES` (`run-statement.ts`): inside a transaction SQLite may keep the rows
  *   that a failed statement has changed;
  * - after a constraint violation under FAIL, which keeps earlier changes: only a separate commit shows if any exist;
  * - if it is slow, so that it can move to another thread (`long-write.ts`).
@@ -19,7 +19,7 @@ import {
 import type { GroupDatabase } from '../interfaces.ts';
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
-import { runRequest, undoesItself, type RequestClient } from '../rows/run-statement.ts';
+import { runRequest, needsNoCleanup, type RequestClient } from '../rows/run-statement.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import { compile, type CompiledSql } from '../text/compile.ts';
 import { StatementCache } from '../text/statement-cache.ts';
@@ -56,7 +56,7 @@ export class GroupStatements {
   }
 
   /** Must be called when a group begins. */
-  groupBegins(): void {
+  onGroupBegin(): void {
     const { store } = this.#database;
     this.#schemaCookie = store.schemaCookieAt(store.newest);
   }
@@ -90,7 +90,7 @@ export class GroupStatements {
     statement.finish(this.#cache.isCacheable(request.key));
     const isLong = sqlite.timedOut;
     if (isLong) this.#database.slowWrites.add(request.key);
-    const mayDifferAlone = isLong || (error !== undefined && (!undoesItself(error) || this.#hasFailClause(request)));
+    const mayDifferAlone = isLong || (error !== undefined && (!needsNoCleanup(error) || this.#hasFailClause(request)));
     return { error, lastInsertId, changes, totalChanges, mayDifferAlone };
   }
 
@@ -102,14 +102,14 @@ export class GroupStatements {
     if (cached !== undefined) return cached;
     const { statement, tail } = compile(this.connection, request, offset, isCached);
     if (statement === undefined) return undefined;
-    const compiled = { statement, tail, cookie: this.#schemaCookie };
+    const compiled = { statement, tail, schemaCookie: this.#schemaCookie };
     if (isCached) this.#transactionCache.set(key, compiled);
     return compiled;
   }
 
   /** Resets a statement that `compile` has returned, and frees it unless it is cached. */
   finish(key: string, compiled: CompiledSql): void {
-    compiled.statement.finish(this.#transactionCache.holds(key, compiled));
+    compiled.statement.finish(this.#transactionCache.hasEntry(key, compiled));
   }
 
   /** Returns undefined if the statement cannot run in a group. */

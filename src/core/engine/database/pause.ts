@@ -41,7 +41,7 @@ export class LongStepPause {
   }
 
   /** Calls back in a later turn of the event loop, when no pause is active. */
-  whenOver(callback: () => void): void {
+  whenResumed(callback: () => void): void {
     if (this.isActive) this.#callbacks.push(callback);
     else this.#clock.defer(callback);
   }

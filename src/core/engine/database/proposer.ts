@@ -13,7 +13,7 @@ import { PAGE_SIZE } from '../../pages/index.ts';
 import type { ProposedCommand, ProposerEngine, Replicator } from '../interfaces.ts';
 import { APPEND_BYTES, SMALL_APPEND_BYTES } from '../options.ts';
 import type { ReplicatedDatabase } from './database.ts';
-import { isLastSlice, isPartial, type BatchSlice } from './batch-slice.ts';
+import { isLastSlice, isPartialSlice, type BatchSlice } from './batch-slice.ts';
 
 /** The maximum size of a part, as a fraction of the largest unsplit batch. Two parts fit in one log segment. */
 const MAX_PART_FRACTION = 0.49;
@@ -131,7 +131,7 @@ export class Proposer {
     const ms = nowMs - proposal.startMs;
     observer?.entryCommitted(ms);
     if (proposal.isSmallCommit) this.#partSizer.recordSmallCommit(ms);
-    if (isPartial(proposal.slice)) {
+    if (isPartialSlice(proposal.slice)) {
       this.#partSizer.recordPartCommit(ms);
       this.#isPartInFlight = false;
       this.#nextPartAtMs = nowMs + ms;
@@ -231,7 +231,7 @@ export class Proposer {
     }
     this.#isAppending = true;
     this.#endDelay();
-    this.#lastWasPart = slices.some(({ slice }) => isPartial(slice));
+    this.#lastWasPart = slices.some(({ slice }) => isPartialSlice(slice));
     this.#lastAppendBytes = bytes;
     this.allClientsWait = (this.#nonCommitResponses === 0 || !this.#hasSeveralClients) && !this.#hasRowsToSend;
     this.#nonCommitResponses = 0;
@@ -255,7 +255,7 @@ export class Proposer {
     let isOtherWaiting = false;
     for (const database of this.#queuedDatabases) {
       if (!database.isNextSlicePart) isOtherWaiting ||= database.hasBatch;
-      else if (next === undefined || database.isSplit) next = database;
+      else if (next === undefined || database.isProposingParts) next = database;
     }
     if (next === undefined || this.#lastWasPart) return isOtherWaiting ? undefined : next;
     const { clock } = this.#engine;
@@ -272,9 +272,9 @@ export class Proposer {
 const MIN_PART_PAGES = 16;
 const INITIAL_PART_PAGES = 64;
 /** Added to the target commit time of a part, because a delay of a few milliseconds is not noticeable. */
-const GRACE_MS = 4;
+const PART_GRACE_MS = 4;
 /** The weight of the newest commit time in the moving average. */
-const SMOOTHING = 0.2;
+const SMOOTHING_WEIGHT = 0.2;
 
 /**
  * Chooses the size of the parts of large transactions. Entries of other databases wait until a part is committed. So a
@@ -297,13 +297,13 @@ class PartSizer {
   /** Records the commit time of a small entry that did not queue behind a part. */
   recordSmallCommit(ms: number): void {
     this.#smallCommitMs =
-      this.#smallCommitMs === undefined ? ms : this.#smallCommitMs + (ms - this.#smallCommitMs) * SMOOTHING;
+      this.#smallCommitMs === undefined ? ms : this.#smallCommitMs + (ms - this.#smallCommitMs) * SMOOTHING_WEIGHT;
   }
 
   /** Records how long the last part took to be committed. */
   recordPartCommit(ms: number): void {
     if (this.#smallCommitMs === undefined || this.pages === this.#minPages) this.recordSmallCommit(ms);
-    const targetMs = 2 * this.#smallCommitMs! + GRACE_MS;
+    const targetMs = 2 * this.#smallCommitMs! + PART_GRACE_MS;
     if (ms <= targetMs) this.pages = Math.min(this.pages * 2, this.#maxPages);
     else if (ms > 1.5 * targetMs) this.pages = Math.max(this.pages >> 1, this.#minPages);
   }

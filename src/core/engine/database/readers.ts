@@ -11,8 +11,8 @@ import { SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import type { PageStore } from '../../pages/index.ts';
 import {
   STMT_INTEGRITY_CHECK,
-  STMT_LONG,
-  STMT_SESSION,
+  STMT_NEEDS_RUNNER,
+  STMT_DEDICATED,
   SqlError,
   SqlConnection,
   type Sqlite,
@@ -44,7 +44,7 @@ export interface ReadStatement {
    * Whether the statement reads a full-text table or checks the whole database. It then always runs on a runner, because a search
    * for many words cannot be interrupted.
    */
-  readonly isAlwaysLong: boolean;
+  readonly needsRunner: boolean;
   /** The size limit in bytes for values that the statement handles on the main thread. */
   readonly maxValueBytes: number;
 }
@@ -107,7 +107,7 @@ export class ReadConnection {
       return this.#compile(text);
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
-      return (this.connection.sqlFlags & STMT_SESSION) !== 0 ? { kind: 'session' } : { kind: 'error', error };
+      return (this.connection.sqlFlags & STMT_DEDICATED) !== 0 ? { kind: 'session' } : { kind: 'error', error };
     }
   }
 
@@ -123,8 +123,8 @@ export class ReadConnection {
     }
     const cached = this.#cache.isCacheable(key) && (statement.sqlFlags & STMT_INTEGRITY_CHECK) === 0;
     const encoder = new RowEncoder(statement, this.#maxRowBytes);
-    const isAlwaysLong = (statement.sqlFlags & STMT_LONG) !== 0;
-    const limits = { isLong: isAlwaysLong, isAlwaysLong, maxValueBytes: maxValueBytesOf(statement) };
+    const needsRunner = (statement.sqlFlags & STMT_NEEDS_RUNNER) !== 0;
+    const limits = { isLong: needsRunner, needsRunner, maxValueBytes: maxValueBytesOf(statement) };
     const read: ReadStatement = { reader: this, statement, encoder, key, tail, cached, ...limits };
     if (cached) this.#cache.set(key, read);
     return { kind: 'read', read };

@@ -3,7 +3,7 @@
  * They travel in the log entry that has the request's changes, and every node keeps the latest one of each writer.
  */
 
-import { Writer } from '../../../base/lib/bytes.ts';
+import { ByteWriter } from '../../../base/lib/bytes.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { writeFailure, writeResult } from '../../../protocol/wire/index.ts';
@@ -27,7 +27,7 @@ export class PendingReceipt {
   readonly version: number;
   readonly #tag: RequestTag;
   readonly #tail: number;
-  readonly #response = new Writer(32);
+  readonly #response = new ByteWriter(32);
 
   constructor(tag: RequestTag, version: number, tail: number, { lastInsertId, changes }: ClientCounters) {
     this.#tag = tag;
@@ -79,7 +79,7 @@ export class CommittedReceipts {
   readonly #maxBytes: number;
   #bytes = 0;
   /** Receipts of entries up to this one may be missing. */
-  #horizon = 0;
+  #horizonIndex = 0;
 
   constructor(maxBytes: number = MAX_TOTAL_BYTES) {
     this.#maxBytes = maxBytes;
@@ -94,7 +94,7 @@ export class CommittedReceipts {
     }
     while (this.#bytes > this.#maxBytes) {
       const [oldest] = this.#byWriter.values();
-      this.#horizon = oldest!.index;
+      this.#horizonIndex = oldest!.index;
       this.#remove(oldest!.writer);
     }
   }
@@ -111,13 +111,13 @@ export class CommittedReceipts {
     // The snapshot may cover later statements of a script whose first ones have a receipt here.
     this.#byWriter.clear();
     this.#bytes = 0;
-    this.#horizon = index;
+    this.#horizonIndex = index;
   }
 
   /** Looks up a request that was sent after the entry `since` was committed. */
   find(database: string, { writer, sequence }: RequestTag, since: number): LoggedReceipt | 'absent' | 'forgotten' {
     const stored = this.#byWriter.get(writer);
-    if (stored?.database !== database) return since >= this.#horizon ? 'absent' : 'forgotten';
+    if (stored?.database !== database) return since >= this.#horizonIndex ? 'absent' : 'forgotten';
     if (stored.sequence === sequence) return stored;
     return stored.sequence < sequence ? 'absent' : 'forgotten';
   }

@@ -9,7 +9,7 @@ import { SqlError, type SqlConnection } from '../../sqlite/index.ts';
 /** SQLite needs at most about this many bytes for each byte of a definition. */
 const BYTES_PER_CHARACTER = 8;
 
-export class SchemaSize {
+export class SchemaSizeLimiter {
   #bytes = 0;
   /** The bytes of new definitions that may be added before the schema is measured again. Measuring costs as much as CREATE TABLE. */
   #bytesUntilCheck = 0;

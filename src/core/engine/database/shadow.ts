@@ -4,7 +4,7 @@
  * counts as a difference.
  */
 
-import { Writer } from '../../../base/lib/bytes.ts';
+import { ByteWriter } from '../../../base/lib/bytes.ts';
 import type { PageStore } from '../../pages/index.ts';
 import {
   SqlConnection,
@@ -18,7 +18,7 @@ import type { EngineOptions } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { RowCursor, rowWriter } from '../rows/cursor.ts';
-import { maxValueBytesOf, tryFastRead } from '../rows/fast-read.ts';
+import { maxValueBytesOf, tryReadOnMainThread } from '../rows/fast-read.ts';
 import { countersOf, runRequest, type RequestClient } from '../rows/run-statement.ts';
 import { compile } from '../text/compile.ts';
 import { StatementCache } from '../text/statement-cache.ts';
@@ -34,10 +34,10 @@ export interface ShadowClient extends RequestClient {
 }
 
 export interface ShadowWrite extends ClientCounters {
-  readonly rows: Writer | undefined;
+  readonly rows: ByteWriter | undefined;
 }
 
-export const sameRows = (a: Writer | undefined, b: Writer | undefined): boolean =>
+export const sameRows = (a: ByteWriter | undefined, b: ByteWriter | undefined): boolean =>
   a === undefined || b === undefined ? a === b : Buffer.compare(a.written(), b.written()) === 0;
 
 /**
@@ -49,13 +49,13 @@ export function readForComparison(
   request: ExecutionRequest,
   { engine, storedValues }: ShadowClient,
   { maxMs = MAX_COMPARISON_MS, keepsTransaction = false }: { maxMs?: number; keepsTransaction?: boolean } = {},
-): Writer | undefined {
+): ByteWriter | undefined {
   const { maxRowBytes, maxStepMs, maxFastMs } = engine.options;
   bindParameters(statement, request);
   const cursor = new RowCursor(statement, rowWriter(statement, maxRowBytes, request.form), maxStepMs, storedValues);
-  const rows = new Writer(256);
+  const rows = new ByteWriter(256);
   const limits = { maxMs: Math.min(maxFastMs, maxMs), maxValueBytes: maxValueBytesOf(statement), keepsTransaction };
-  return tryFastRead(cursor, rows, limits) ? rows : undefined;
+  return tryReadOnMainThread(cursor, rows, limits) ? rows : undefined;
 }
 
 export class ShadowConnection {
@@ -71,7 +71,7 @@ export class ShadowConnection {
   }
 
   /** Repeats a read on this connection, and returns whether it produces the same `rows`. */
-  returnsSameRows(rows: Writer, request: ExecutionRequest, client: ShadowClient): boolean {
+  returnsSameRows(rows: ByteWriter, request: ExecutionRequest, client: ShadowClient): boolean {
     const shadowRows = this.#run(request, client, statement => readForComparison(statement, request, client));
     return shadowRows !== undefined && sameRows(rows, shadowRows);
   }
@@ -80,7 +80,7 @@ export class ShadowConnection {
   begin(sqlite: Sqlite, counters: ClientCounters): void {
     try {
       const connection = this.#open(sqlite);
-      connection.file.isPrivate = true;
+      connection.file.writesPrivately = true;
       connection.execute('BEGIN');
       connection.loadCounters(counters);
     } catch (error) {
@@ -142,7 +142,7 @@ export class ShadowConnection {
     if (this.isOpen) return this.#connection!;
     this.#cache = newCache();
     this.#connection = new SqlConnection(sqlite, this.#store, 'shared');
-    this.#connection.selectView(this.#view);
+    this.#connection.selectVersion(this.#view);
     return this.#connection;
   }
 

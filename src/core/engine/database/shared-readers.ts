@@ -3,16 +3,16 @@
  * shared memory is kept up to date (`core/pages/shared-table.ts`).
  */
 
-import { SharedTable, type HeldVersion, type PageStore } from '../../pages/index.ts';
+import { SharedPageTable, type HeldVersion, type PageStore } from '../../pages/index.ts';
 import type { ReaderPort } from '../interfaces.ts';
 import type { ChangeListener, ChangeHub } from './changes.ts';
 
-export class SharedReaders {
+export class InProcessReaders {
   readonly #store: PageStore;
   readonly #changes: ChangeHub;
   readonly #onLastRemoved: () => void;
   readonly #ports = new Set<ReaderPort>();
-  #table: SharedTable | undefined = undefined;
+  #table: SharedPageTable | undefined = undefined;
   readonly #listener: ChangeListener = {
     committed: ({ batch }) => this.#table!.publishCommit(batch),
     evicted: pages => this.#table!.publishEviction(pages),
@@ -32,7 +32,7 @@ export class SharedReaders {
 
   add(port: ReaderPort): void {
     if (this.#table === undefined) {
-      this.#table = new SharedTable(this.#store, notice => {
+      this.#table = new SharedPageTable(this.#store, notice => {
         for (const port of this.#ports) port.post(notice);
       });
       this.#changes.listen(this.#listener);

@@ -12,7 +12,7 @@ import {
   snapshotContentSize,
   type SnapshotSink,
 } from '../../disk-format/index.ts';
-import { bytesKey } from '../text/sql-text.ts';
+import { bytesToKey } from '../text/sql-text.ts';
 import { DatabaseImage } from './database-image.ts';
 import type { DatabaseCatalog } from './catalog.ts';
 import type { Flusher } from './flusher.ts';
@@ -46,8 +46,8 @@ export class EngineSnapshot {
     }
     for (const { name, stored } of this.#dormant) {
       yield encodeDatabaseHeader({ name, pageCount: stored.size });
-      yield withHeaderPageCount(this.#pool.coldPage(stored, 1), stored.size);
-      for (let page = 2; page <= stored.size; page++) yield this.#pool.coldPage(stored, page);
+      yield withHeaderPageCount(this.#pool.readColdPage(stored, 1), stored.size);
+      for (let page = 2; page <= stored.size; page++) yield this.#pool.readColdPage(stored, page);
     }
   }
 
@@ -82,12 +82,12 @@ export class SnapshotRestorer implements SnapshotSink {
   }
 
   adopt(database: StoredDatabase): void {
-    this.keys.add(bytesKey(database.name));
+    this.keys.add(bytesToKey(database.name));
     this.#databases.adopt(database);
   }
 
   beginDatabase(name: Uint8Array, mainPages: number): void {
-    this.#current = { key: bytesKey(name), set: new WriteSet(this.#pool) };
+    this.#current = { key: bytesToKey(name), set: new WriteSet(this.#pool) };
     this.#restoredPages += mainPages;
     if (this.#restoredPages <= this.#residentPages) this.#current.set.keepInMemory();
   }

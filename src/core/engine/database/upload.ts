@@ -24,7 +24,7 @@ import {
   isWalMode,
   LOCK_BYTE_PAGE,
   PAGE_SIZE,
-  setValidSize,
+  setHeaderPageCount,
   setFreePages,
   setSchemaCookie,
   headerPageCount,
@@ -39,7 +39,7 @@ import {
 } from '../../pages/index.ts';
 import { databasesFullText, pageFileError, transactionSizeError, SqlError } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database.ts';
-import { cannotShrink, clientClosed, databaseLocked } from '../failure.ts';
+import { cannotShrinkError, clientClosed, databaseLocked } from '../failure.ts';
 import { checkFileIntegrity } from './file-check.ts';
 import type { DoneCallback } from '../interfaces.ts';
 import type { LongReadExecutor } from '../runners/remote-read.ts';
@@ -137,15 +137,15 @@ export class Upload implements LockOwner {
     const { database, version } = this.#lastWritten;
     const { lock, store } = database;
     this.#lastWritten = undefined;
-    if (this.#isComplete) return database.removeUse();
+    if (this.#isComplete) return database.release();
     const remove = (): void => {
       if (version === store.newest && store.mayShrink && this.#options.writeRejection() === undefined) {
         database.deleteContent();
       }
       lock.release(this);
-      database.removeUse();
+      database.release();
     };
-    if (lock.request({ owner: this, deadlineMs: 0, granted: remove, expired: () => database.removeUse() })) remove();
+    if (lock.request({ owner: this, deadlineMs: 0, granted: remove, expired: () => database.release() })) remove();
   }
 
   /** Does nothing, because an upload holds the lock only while it publishes one chunk. */
@@ -198,7 +198,7 @@ export class Upload implements LockOwner {
     const rejection = this.#options.writeRejection() ?? this.#options.permissionError();
     if (rejection !== undefined) return rejection;
     if (!store.allowsSize(this.#headerPageCount)) return new SqlError(SQLITE_FULL, databasesFullText(store));
-    if ((replacesContent ? this.#headerPageCount : size) < store.size && !store.mayShrink) return cannotShrink();
+    if ((replacesContent ? this.#headerPageCount : size) < store.size && !store.mayShrink) return cannotShrinkError();
     if (replacesContent) return undefined;
     if (this.#lastWritten !== undefined) {
       if (this.#lastWritten.database === database && this.#lastWritten.version === store.newest) return undefined;
@@ -231,7 +231,7 @@ export class Upload implements LockOwner {
     const set = this.#stagedPages!;
     set.truncate(this.#receivedPages);
     toStoredForm(set.firstPage!, 0);
-    setValidSize(set.firstPage!, this.#receivedPages);
+    setHeaderPageCount(set.firstPage!, this.#receivedPages);
     return this.#baseImage?.shared(set) ?? shareVersion(this.#options.pool, 1, set.preview());
   }
 
@@ -285,7 +285,7 @@ export class Upload implements LockOwner {
 
   #afterPublish(database: ReplicatedDatabase, done: DoneCallback): void {
     const version = database.store.newest;
-    if (this.#lastWritten === undefined) database.addUse();
+    if (this.#lastWritten === undefined) database.retain();
     this.#lastWritten = { database, version };
     database.lock.release(this);
     database.whenSendable(version, true, done);
@@ -338,7 +338,7 @@ export class Upload implements LockOwner {
     writeEmptyFirstPage(first, 0);
     setSchemaCookie(first, store.schemaCookieAt(store.newest));
     setFreePages(first, this.#trunkPage, this.#freePageCount);
-    setValidSize(first, this.#receivedPages);
+    setHeaderPageCount(first, this.#receivedPages);
   }
 }
 

@@ -22,7 +22,7 @@ import { GroupStatements, type GroupOutcome } from './group-statements.ts';
 import type { LockOwner } from './write-lock.ts';
 
 /** A member of a group, such as an autocommit write. Exactly one of the last three methods is called, once. */
-export interface GroupMember {
+export interface GroupedRequest {
   /** Runs the member in the group's transaction. Returns undefined, without any change, if the member must run alone. */
   run(statements: GroupStatements): GroupOutcome | undefined;
   /**
@@ -37,12 +37,12 @@ export interface GroupMember {
 }
 
 interface GroupedWrite {
-  readonly member: GroupMember;
+  readonly member: GroupedRequest;
   readonly outcome: GroupOutcome;
 }
 
 /** A larger group would grow the journal and delay responses. */
-const MAX_MEMBERS = 1000;
+const MAX_GROUP_SIZE = 1000;
 
 export class WriteGroup implements LockOwner {
   readonly idleSince = undefined;
@@ -66,7 +66,7 @@ export class WriteGroup implements LockOwner {
     this.#sqlite = sqlite;
     this.#options = options;
     this.#connection = new SqlConnection(sqlite, database.store, 'shared');
-    this.#connection.selectView('newest');
+    this.#connection.selectVersion('newest');
     this.#begin = this.#connection.prepareInternal('BEGIN IMMEDIATE');
     this.#commit = this.#connection.prepareInternal('COMMIT');
     this.#rollback = this.#connection.prepareInternal('ROLLBACK');
@@ -77,7 +77,7 @@ export class WriteGroup implements LockOwner {
    * Runs a member. Returns false if it must run alone. Otherwise the member gets its outcome when the group ends,
    * possibly before this returns.
    */
-  run(member: GroupMember): boolean {
+  run(member: GroupedRequest): boolean {
     if (!this.isOpen && !this.#open()) return false;
     const connection = this.#connection;
     const outcome = member.run(this.#statements);
@@ -86,7 +86,8 @@ export class WriteGroup implements LockOwner {
     if (this.#results.length === 1) this.#database.groupBegan();
     const { writeSet } = connection.file;
     const isFull =
-      this.#results.length >= MAX_MEMBERS || (writeSet !== undefined && writeSet.pageCount * PAGE_SIZE >= BATCH_BYTES);
+      this.#results.length >= MAX_GROUP_SIZE ||
+      (writeSet !== undefined && writeSet.pageCount * PAGE_SIZE >= BATCH_BYTES);
     if (outcome.mayDifferAlone || connection.autocommit || connection.hasDeferredViolations) this.#rollBack();
     else if (isFull) this.close();
     return true;
@@ -113,7 +114,7 @@ export class WriteGroup implements LockOwner {
   }
 
   /** Closes the connection and discards the open group. Returns the members, on which the caller must call `groupLost`. */
-  dispose(): GroupMember[] {
+  dispose(): GroupedRequest[] {
     const members = this.#end().map(({ member }) => member);
     if (this.#sqlite.broken === undefined) this.#connection.close();
     this.#database.lock.release(this);
@@ -131,7 +132,7 @@ export class WriteGroup implements LockOwner {
     const { lock, store } = this.#database;
     if (!lock.tryAcquire(this)) return false;
     this.#baseVersion = store.newest;
-    this.#statements.groupBegins();
+    this.#statements.onGroupBegin();
     this.#connection.file.hasWritePermit = true;
     const code = this.#begin.step();
     this.#begin.reset();

@@ -51,7 +51,7 @@ export class WriteLock {
   grantCount = 0;
   #isGranting = false;
   /** Granting the lock is postponed until the pause after a long step is over. */
-  #isPostponed = false;
+  #isGrantPostponed = false;
   #timer: Timer | undefined = undefined;
   /** The lock is not granted while this set has entries. */
   readonly #pauseReasons = new Set<PauseReason>();
@@ -129,7 +129,7 @@ export class WriteLock {
     owner.abort(new SqlError(SQLITE_ABORT_ROLLBACK, cause));
   }
 
-  withdraw(waiter: LockWaiter): void {
+  removeWaiter(waiter: LockWaiter): void {
     this.#queue.remove(waiter);
   }
 
@@ -195,10 +195,10 @@ export class WriteLock {
   }
 
   #postponeGrant(): void {
-    if (this.#isPostponed) return;
-    this.#isPostponed = true;
-    this.#pause.whenOver(() => {
-      this.#isPostponed = false;
+    if (this.#isGrantPostponed) return;
+    this.#isGrantPostponed = true;
+    this.#pause.whenResumed(() => {
+      this.#isGrantPostponed = false;
       this.#grant();
     });
   }

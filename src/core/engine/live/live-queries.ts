@@ -11,12 +11,12 @@ import { SqlError, catchSqlError } from '../../sqlite/index.ts';
 import type { ChangeListener, CommittedChange } from '../database/changes.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';
-import { bytesKey, sqlText, type SqlSource } from '../text/sql-text.ts';
-import { hasPage, PageWatchers, watchBytes } from './page-watchers.ts';
+import { bytesToKey, toSqlSource, type SqlSource } from '../text/sql-text.ts';
+import { hasPage, PageWatchers, watchMemoryBytes } from './page-watchers.ts';
 import { rejectClockUse, runOnMainThread, runOnRunner, type LiveRunEngine, type LiveResult } from './run.ts';
 
 /** Limits the memory of all queries and subscriptions, and separately that of their results and page lists. */
-const MAX_BYTES = 32 * MIB;
+const MAX_MEMORY_BYTES = 32 * MIB;
 const QUERY_OVERHEAD_BYTES = 1000;
 const SUBSCRIBER_OVERHEAD_BYTES = 300;
 /** The size limit for a live query's SQL. Every run compiles it on the main thread, which is slow for long statements. */
@@ -74,7 +74,7 @@ interface DatabaseQueries {
   readonly listener: ChangeListener;
 }
 
-interface RemoteRun {
+interface RunnerQuery {
   readonly query: LiveQuery;
   /** The pages that have changed since the run started, or undefined if all pages count as changed. */
   changed: Set<number> | undefined;
@@ -88,7 +88,7 @@ export class LiveQueries {
   readonly #dueQueries = new Set<LiveQuery>();
   /** The queries that wait for a runner. Live queries use one runner at a time, so that ordinary reads can use the second. */
   readonly #runnerQueue = new Set<LiveQuery>();
-  #remoteRun: RemoteRun | undefined = undefined;
+  #runnerQuery: RunnerQuery | undefined = undefined;
   #isScheduled = false;
   #subscriptionBytes = 0;
   #resultBytes = 0;
@@ -113,18 +113,18 @@ export class LiveQueries {
       throw new SqlError(SQLITE_TOOBIG, `the SQL of a live query exceeds ${MAX_SQL_BYTES} bytes: use parameters`);
     }
     const values = parameters.bytes.subarray(parameters.start);
-    const key = `${Number(strictNames)}${parameters.schema}${bytesKey(sql)}\0${bytesKey(values)}`;
+    const key = `${Number(strictNames)}${parameters.schema}${bytesToKey(sql)}\0${bytesToKey(values)}`;
     let query = this.#groups.get(database)?.queries.get(key);
     if (query === undefined) rejectClockUse(sql);
     const bytes = SUBSCRIBER_OVERHEAD_BYTES + (query === undefined ? queryBytes(key) : 0);
-    if (this.#subscriptionBytes + bytes > MAX_BYTES) {
-      const message = `the live queries of this node would exceed ${MAX_BYTES} bytes: end some, or use another node`;
+    if (this.#subscriptionBytes + bytes > MAX_MEMORY_BYTES) {
+      const message = `the live queries of this node would exceed ${MAX_MEMORY_BYTES} bytes: end some, or use another node`;
       throw new SqlError(SQLITE_NOMEM, message);
     }
     this.#subscriptionBytes += bytes;
     if (query === undefined) {
       // Copy the bytes, because a view would keep the whole receive buffer alive.
-      const request = executionRequest(sqlText(new Uint8Array(sql), strictNames), 'query', parameters.copy());
+      const request = executionRequest(toSqlSource(new Uint8Array(sql), strictNames), 'query', parameters.copy());
       query = new LiveQuery(this.#groupOf(database), key, request);
       query.group.queries.set(key, query);
     }
@@ -165,9 +165,9 @@ export class LiveQueries {
     this.#subscriptionBytes -= queryBytes(query.key);
     this.#dueQueries.delete(query);
     this.#runnerQueue.delete(query);
-    if (this.#remoteRun?.query === query) {
-      this.#remoteRun.cancel();
-      this.#remoteRun = undefined;
+    if (this.#runnerQuery?.query === query) {
+      this.#runnerQuery.cancel();
+      this.#runnerQuery = undefined;
       this.#schedule();
     }
     const { database, queries, listener } = query.group;
@@ -184,7 +184,7 @@ export class LiveQueries {
     // Page 1 changes with the size of the database. Queries use only its schema, which the cookie covers.
     const pages = Array.from(batch.pages).filter(page => page !== 1);
     for (const query of group.watchers.watchersOf(pages)) this.#invalidate(query);
-    const remote = this.#remoteRun;
+    const remote = this.#runnerQuery;
     if (remote?.query.group !== group || remote.changed === undefined) return;
     if (remote.changed.size + pages.length > MAX_CHANGED_PAGES) remote.changed = undefined;
     else for (const page of pages) remote.changed.add(page);
@@ -192,7 +192,7 @@ export class LiveQueries {
 
   #invalidateAll(group: DatabaseQueries): void {
     for (const query of group.queries.values()) this.#invalidate(query);
-    if (this.#remoteRun?.query.group === group) this.#remoteRun.changed = undefined;
+    if (this.#runnerQuery?.query.group === group) this.#runnerQuery.changed = undefined;
   }
 
   /** Drops the query's result, and schedules a run if a subscriber is waiting. */
@@ -200,7 +200,7 @@ export class LiveQueries {
     query.group.watchers.delete(query);
     this.#resultBytes -= query.cachedResult?.bytes ?? 0;
     query.cachedResult = undefined;
-    if (query.waiting.size === 0 || this.#remoteRun?.query === query || this.#runnerQueue.has(query)) return;
+    if (query.waiting.size === 0 || this.#runnerQuery?.query === query || this.#runnerQueue.has(query)) return;
     this.#dueQueries.add(query);
     this.#schedule();
   }
@@ -224,14 +224,14 @@ export class LiveQueries {
     if (this.#engine.isInstalling) return;
     const [waiting] = this.#runnerQueue;
     // Validate the queued query again, because the schema may have changed while it waited.
-    if (waiting !== undefined && this.#remoteRun === undefined) this.#run(waiting);
+    if (waiting !== undefined && this.#runnerQuery === undefined) this.#run(waiting);
     const endMs = clock.monotonicMs() + SLICE_MS;
     for (const query of this.#dueQueries) {
       if (sqlite.broken !== undefined) break;
       this.#run(query);
       if (clock.monotonicMs() >= endMs) break;
     }
-    if (this.#dueQueries.size > 0 || (this.#runnerQueue.size > 0 && this.#remoteRun === undefined)) this.#schedule();
+    if (this.#dueQueries.size > 0 || (this.#runnerQueue.size > 0 && this.#runnerQuery === undefined)) this.#schedule();
   }
 
   #run(query: LiveQuery): void {
@@ -246,17 +246,17 @@ export class LiveQueries {
     });
     if (outcome !== undefined) return this.#finish(query, outcome, version, []);
     query.isLong = true;
-    if (this.#remoteRun !== undefined || !isNext) {
+    if (this.#runnerQuery !== undefined || !isNext) {
       this.#runnerQueue.add(query);
       return;
     }
     const cancel = runOnRunner(engine, database, query.request, result => {
-      const { changed } = this.#remoteRun!;
-      this.#remoteRun = undefined;
+      const { changed } = this.#runnerQuery!;
+      this.#runnerQuery = undefined;
       this.#finish(query, result, version, changed && [...changed]);
       this.#schedule();
     });
-    this.#remoteRun = { query, changed: new Set(), cancel };
+    this.#runnerQuery = { query, changed: new Set(), cancel };
   }
 
   /** Delivers the outcome of a run at `version`. `changed` has the pages that changed since, if they are known. */
@@ -282,10 +282,10 @@ export class LiveQueries {
 
   /** Caches a result's rows and page list if they fit in memory. Without them the query stays correct but runs more often. */
   #cacheResult(query: LiveQuery, { rows, digest, pages }: LiveResult): void {
-    const hasPageList = this.#resultBytes + watchBytes(pages) <= MAX_BYTES;
+    const hasPageList = this.#resultBytes + watchMemoryBytes(pages) <= MAX_MEMORY_BYTES;
     // Page lists save more runs per byte, so rows may use only half of the memory.
-    const hasRows = hasPageList && this.#resultBytes + watchBytes(pages) + rows.length <= MAX_BYTES / 2;
-    const bytes = (hasPageList ? watchBytes(pages) : 0) + (hasRows ? rows.length : 0);
+    const hasRows = hasPageList && this.#resultBytes + watchMemoryBytes(pages) + rows.length <= MAX_MEMORY_BYTES / 2;
+    const bytes = (hasPageList ? watchMemoryBytes(pages) : 0) + (hasRows ? rows.length : 0);
     this.#resultBytes += bytes;
     query.cachedResult = { digest, rows: hasRows ? rows : undefined, bytes };
     query.group.watchers.add(query, hasPageList ? pages : undefined);

@@ -21,7 +21,7 @@ export function hasPage(pages: Uint32Array | undefined, page: number): boolean {
 const isIndexed = (pages: Uint32Array): boolean => pages.length <= MAX_INDEXED_PAGES;
 
 /** Returns about how much memory it takes to watch these pages. */
-export const watchBytes = (pages: Uint32Array | undefined): number =>
+export const watchMemoryBytes = (pages: Uint32Array | undefined): number =>
   pages === undefined ? 0 : isIndexed(pages) ? pages.length * INDEX_ENTRY_BYTES : pages.byteLength;
 
 export class PageWatchers<Watcher> {

@@ -1,6 +1,6 @@
 /** Runs a live query once on the committed version, and records what its result depends on. */
 
-import { Reader, Writer } from '../../../base/lib/bytes.ts';
+import { ByteReader, ByteWriter } from '../../../base/lib/bytes.ts';
 import { fingerprint } from '../../../base/lib/fingerprint.ts';
 import { tokensOf } from '../../../base/sql/tokens.ts';
 import { SQLITE_ERROR, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
@@ -17,15 +17,15 @@ import {
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ReadStatement } from '../database/readers.ts';
-import { FAST_READ_BYTES, type EngineOptions } from '../options.ts';
-import { readJobOf, rejectTail, type ExecutionRequest } from '../request.ts';
+import { MAX_MAIN_THREAD_BYTES, type EngineOptions } from '../options.ts';
+import { readJobOf, checkNoTail, type ExecutionRequest } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { RowCursor } from '../rows/cursor.ts';
-import { tryFastRead } from '../rows/fast-read.ts';
+import { tryReadOnMainThread } from '../rows/fast-read.ts';
 import type { ReadRunners } from '../runners/read-runners.ts';
 import { StatementMeter } from '../statistics/meter.ts';
 import type { StatisticsStore } from '../statistics/store.ts';
-import { bytesKey } from '../text/sql-text.ts';
+import { bytesToKey } from '../text/sql-text.ts';
 
 /** The size limit for a result. It is low because every change resends the result, and the main thread computes its digest. */
 const MAX_RESULT_BYTES = 8 * 1024 * 1024;
@@ -61,7 +61,7 @@ const CLOCK_PATTERN =
  * row evaluates them, which may be long after the application was tested.
  */
 export function rejectClockUse(sql: Uint8Array): void {
-  const text = bytesKey(sql).toLowerCase();
+  const text = bytesToKey(sql).toLowerCase();
   const words = Array.from(tokensOf(text), ({ start, end }) => text.slice(start, end).replaceAll(' ', '_'));
   if (CLOCK_PATTERN.test(` ${words.join(' ')} `)) throw clockUseError();
 }
@@ -76,13 +76,13 @@ export function runOnMainThread(
   request: ExecutionRequest,
   isLong: boolean,
 ): LiveResult | undefined {
-  const compiled = database.readers(sqlite).compile(request);
+  const compiled = database.readerPool(sqlite).compile(request);
   if (compiled.kind === 'error') throw compiled.error;
   if (compiled.kind === 'write') throw liveQueryError('cannot write: use a SELECT statement');
   if (compiled.kind !== 'read')
     throw liveQueryError('must be a SELECT statement that uses no PRAGMA or connection state');
   const { read } = compiled;
-  const { statement, reader, encoder, maxValueBytes, isAlwaysLong } = read;
+  const { statement, reader, encoder, maxValueBytes, needsRunner } = read;
   const mayMove = readRunners?.isAvailable === true;
   const readSet = new ReadSet();
   const meter = new StatementMeter(statistics, database.key, request, NO_CHANGES);
@@ -91,14 +91,14 @@ export function runOnMainThread(
   reader.busy = true;
   try {
     validateLiveQuery(read, request);
-    if (mayMove && (isLong || isAlwaysLong)) return undefined;
+    if (mayMove && (isLong || needsRunner)) return undefined;
     bindParameters(statement, request);
     reader.connection.releaseMemory();
     sqlite.vfs.readSet = readSet;
     const cursor = new RowCursor(statement, encoder, options.maxStepMs, true);
-    const writer = new Writer(512);
+    const writer = new ByteWriter(512);
     const maxMs = mayMove ? options.maxFastMs : options.maxStepMs || Infinity;
-    if (!tryFastRead(cursor, writer, { maxMs, maxValueBytes })) {
+    if (!tryReadOnMainThread(cursor, writer, { maxMs, maxValueBytes })) {
       if (mayMove) return undefined;
       throw liveQueryError('that is this slow or large needs worker threads, which this node cannot start');
     }
@@ -106,7 +106,7 @@ export function runOnMainThread(
     hasEnded = true;
     const result = resultOf(writer.written(), readSet.dependencies, false);
     // A full-text table caches its structure outside the page cache, so this connection may not have read it.
-    return isAlwaysLong ? { ...result, pages: undefined } : result;
+    return needsRunner ? { ...result, pages: undefined } : result;
   } catch (error) {
     hasEnded = true;
     meter.fail();
@@ -123,7 +123,7 @@ export function runOnMainThread(
 }
 
 function validateLiveQuery({ statement: { sqlFlags }, tail }: ReadStatement, request: ExecutionRequest): void {
-  rejectTail(request, tail);
+  checkNoTail(request, tail);
   if ((sqlFlags & STMT_INTEGRITY_CHECK) !== 0) throw liveQueryError('cannot run an integrity check');
   if ((sqlFlags & STMT_RANDOM) !== 0) {
     throw liveQueryError('cannot use random() or randomblob(), because its rows would change without a commit');
@@ -141,7 +141,7 @@ export function runOnRunner(
   const job = { ...readJobOf(request, true, 0), recordsReads: true };
   const meter = new StatementMeter(statistics, database.key, request, NO_CHANGES);
   const read = readRunners!.start(job, new DatabaseImage(database), meter);
-  const writer = new Writer();
+  const writer = new ByteWriter();
   const take = (): LiveResult | undefined => {
     const isComplete = read.fill(writer);
     if (writer.offset > MAX_RESULT_BYTES) {
@@ -149,13 +149,13 @@ export function runOnRunner(
       throw new SqlError(SQLITE_TOOBIG, message);
     }
     if (!isComplete) return undefined;
-    const isLong = read.computedMs >= options.maxFastMs / 2 || read.bytes >= FAST_READ_BYTES / 2;
+    const isLong = read.computedMs >= options.maxFastMs / 2 || read.bytes >= MAX_MAIN_THREAD_BYTES / 2;
     return resultOf(writer.written(), read.dependencies!, isLong);
   };
   const filled = (): void => {
     if (read.isClosed) return;
     const outcome = catchSqlError(take);
-    if (outcome === undefined) return read.whenFilled(filled);
+    if (outcome === undefined) return read.whenCanFill(filled);
     read.close();
     if (outcome instanceof SqlError) meter.fail();
     meter.end();
@@ -163,7 +163,7 @@ export function runOnRunner(
   };
   // If no runner can start, the read has already failed. Defer the callback in that case.
   if (read.canFill) readRunners!.clock.defer(filled);
-  else read.whenFilled(filled);
+  else read.whenCanFill(filled);
   return () => read.close();
 }
 
@@ -172,7 +172,7 @@ function resultOf(messages: Uint8Array, { pages, usedClock }: ReadDependencies, 
   if (usedClock) throw clockUseError();
   const parser = new FrameParser(Infinity);
   parser.push(messages);
-  const writer = new Writer(messages.length);
+  const writer = new ByteWriter(messages.length);
   for (let frame = parser.next(); frame !== undefined; frame = parser.next()) {
     writer.raw(frame.body.subarray(writer.offset === 0 ? 0 : columnBytes(frame.body), -MARKER_BYTES));
   }
@@ -183,7 +183,7 @@ function resultOf(messages: Uint8Array, { pages, usedClock }: ReadDependencies, 
 
 /** Returns the size of the column names and declared types that start each message. */
 function columnBytes(body: Uint8Array): number {
-  const reader = new Reader(body);
+  const reader = new ByteReader(body);
   for (let texts = 2 * reader.safeUint64('column count'); texts > 0; texts--) reader.textBytes('column');
   return reader.offset;
 }

@@ -3,11 +3,11 @@
  * holds only one chunk in memory.
  */
 
-import { Writer } from '../../../base/lib/bytes.ts';
+import { ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_DONE, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { beginMessage, endMessage, responseType, writeColumns, writeRowsEnd } from '../../../protocol/wire/index.ts';
 import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
-import { FAST_READ_BYTES, SLICE_MS } from '../options.ts';
+import { MAX_MAIN_THREAD_BYTES, SLICE_MS } from '../options.ts';
 import { RowEncoder, type RowWriter } from './row-encoder.ts';
 import type { JsonFormat } from './form.ts';
 import { JsonRowWriter } from './json/rows.ts';
@@ -16,8 +16,8 @@ import { JsonRowWriter } from './json/rows.ts';
 const FULL_MESSAGE_BYTES = 4096;
 
 /** Returns a ROWS message without columns. */
-export function noRows(): Writer {
-  const rows = new Writer(32);
+export function emptyRowsMessage(): ByteWriter {
+  const rows = new ByteWriter(32);
   const start = beginMessage(rows, responseType.rows);
   writeColumns(rows, []);
   writeRowsEnd(rows, true);
@@ -51,7 +51,7 @@ export class RowCursor {
    * is complete. Throws SqlError or InstanceBroken. After SqlError, `writer` has the complete messages, and the
    * caller must reset the statement.
    */
-  fill(writer: Writer, size: number, maxStepMs: number = this.#maxStepMs, grantedMs?: number): boolean {
+  fill(writer: ByteWriter, size: number, maxStepMs: number = this.#maxStepMs, grantedMs?: number): boolean {
     const { sqlite } = this.statement.connection;
     const readSlice = (startMs: number): boolean => {
       const sliceEndMs = startMs + SLICE_MS;
@@ -68,7 +68,7 @@ export class RowCursor {
    * Writes the whole result, if it is small and takes less than `maxMs`. Otherwise writes nothing and returns false: the
    * statement must start again on a runner. Throws SqlError or InstanceBroken.
    */
-  tryFillAll(writer: Writer, maxMs: number, keepsTransaction: boolean): boolean {
+  tryFillAll(writer: ByteWriter, maxMs: number, keepsTransaction: boolean): boolean {
     const { sqlite } = this.statement.connection;
     const start = writer.offset;
     const timeoutScope = keepsTransaction ? 'nothing' : 'pages';
@@ -77,7 +77,7 @@ export class RowCursor {
       try {
         // Apply the size limit only from the second message on, because a single row may have any size.
         for (let messages = 1; !this.#writeMessage(writer, Infinity); messages++) {
-          if (messages > 1 && writer.offset - start >= FAST_READ_BYTES) return false;
+          if (messages > 1 && writer.offset - start >= MAX_MAIN_THREAD_BYTES) return false;
         }
       } catch (error) {
         if (error instanceof SqlError && sqlite.timedOut) return false;
@@ -110,12 +110,12 @@ export class RowCursor {
   }
 
   /** Writes one message, with at least one row if any remain. Returns whether the result is complete. */
-  #writeMessage(writer: Writer, sliceEndMs: number): boolean {
+  #writeMessage(writer: ByteWriter, sliceEndMs: number): boolean {
     const { sqlite } = this.statement.connection;
     if (!this.#started) {
       this.#firstStepCode = this.statement.step();
       this.#started = true;
-      this.#encoder.refresh(this.#storedValues, this.rows);
+      this.#encoder.refreshColumns(this.#storedValues, this.rows);
     }
     const start = this.#encoder.begin(writer);
     let rows = 0;

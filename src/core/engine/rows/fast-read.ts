@@ -4,10 +4,10 @@
  * they handle. This module therefore limits the size of values (design rules, "Long statements").
  */
 
-import type { Writer } from '../../../base/lib/bytes.ts';
+import type { ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
-import type { RemoteRead } from '../runners/remote-read.ts';
+import type { RunnerRead } from '../runners/remote-read.ts';
 import type { RowCursor } from './cursor.ts';
 
 /**
@@ -27,9 +27,9 @@ export function maxValueBytesOf({ programSize }: SqlStatement): number {
  * Writes a whole result, if that takes less than `maxMs` and no value is too large. Otherwise writes nothing and returns
  * false: the statement must start again on a runner. Throws SqlError or InstanceBroken.
  */
-export function tryFastRead(
+export function tryReadOnMainThread(
   cursor: RowCursor,
-  writer: Writer,
+  writer: ByteWriter,
   { maxMs, maxValueBytes, keepsTransaction = false }: Omit<RunnerFallback, 'run'>,
 ): boolean {
   if (maxMs === 0) return false;
@@ -70,5 +70,5 @@ export interface RunnerFallback {
   /** The statement is part of a transaction, which must not end when the statement is stopped. */
   readonly keepsTransaction?: boolean;
   /** Restarts the read on a runner. */
-  run(): RemoteRead;
+  run(): RunnerRead;
 }

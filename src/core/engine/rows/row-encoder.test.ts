@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { before, test } from 'node:test';
-import { WORD_SIZE, Writer } from '../../../base/lib/bytes.ts';
+import { WORD_SIZE, ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { VALUE_FLAGS, VALUE_INTEGER, VALUE_TEXT, type SqlStatement } from '../../sqlite/index.ts';
 import { column, prepare, run, World, type Value } from '../../sqlite/sqlite.test.helpers.ts';
@@ -19,8 +19,8 @@ const ZEROS = 0x400;
 /** Encodes the statement's current row, and decodes it again. */
 function encoded(statement: SqlStatement): WireValue[] {
   const encoder = new RowEncoder(statement, 1e6);
-  encoder.refresh(false);
-  const writer = new Writer();
+  encoder.refreshColumns(false);
+  const writer = new ByteWriter();
   const start = encoder.begin(writer);
   encoder.writeRow(writer);
   encoder.end(writer, start, true);

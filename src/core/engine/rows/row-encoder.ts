@@ -5,7 +5,7 @@
  */
 
 import { assert } from '../../../base/lib/assert.ts';
-import { WORD_SIZE, Writer, encodeUtf8, pad8 } from '../../../base/lib/bytes.ts';
+import { WORD_SIZE, ByteWriter, encodeUtf8, pad8 } from '../../../base/lib/bytes.ts';
 import { SQLITE_NOMEM, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import {
   SqlError,
@@ -58,13 +58,13 @@ export interface RowWriter {
    * Must be called after the first step, when SQLite has detected any schema change. `storedValues` requests values as they
    * are stored. `rows` is the number of rows that the client already has.
    */
-  refresh(storedValues: boolean, rows: number): void;
+  refreshColumns(storedValues: boolean, rows: number): void;
   /** Begins a chunk of the result. Returns its offset. */
-  begin(writer: Writer): number;
+  begin(writer: ByteWriter): number;
   /** Writes the current row of the statement. Throws SqlError if it is too large. */
-  writeRow(writer: Writer): void;
+  writeRow(writer: ByteWriter): void;
   /** Ends the chunk that began at `start`. `isLast` marks the end of the result. */
-  end(writer: Writer, start: number, isLast: boolean): void;
+  end(writer: ByteWriter, start: number, isLast: boolean): void;
 }
 
 export class RowEncoder implements RowWriter {
@@ -94,7 +94,7 @@ export class RowEncoder implements RowWriter {
     return this.#columnCount;
   }
 
-  refresh(storedValues: boolean): void {
+  refreshColumns(storedValues: boolean): void {
     const { recompileCount, columnCount } = this.#statement;
     const isSame =
       recompileCount === this.#recompileCount &&
@@ -113,23 +113,23 @@ export class RowEncoder implements RowWriter {
       if (storedValues) types.push(encodeUtf8(type ?? ''));
       this.#declaredKinds.push(storedValues ? declaredKind.other : declaredKindOf(type));
     }
-    const writer = new Writer();
+    const writer = new ByteWriter();
     writeColumns(writer, names, types);
     this.#columns = writer.copy();
   }
 
-  begin(writer: Writer): number {
+  begin(writer: ByteWriter): number {
     const start = beginMessage(writer, responseType.rows, this.#storedValues ? STORED_ROWS_SCHEMA : 0);
     writer.raw(this.#columns);
     return start;
   }
 
-  end(writer: Writer, start: number, isLast: boolean): void {
+  end(writer: ByteWriter, start: number, isLast: boolean): void {
     writeRowsEnd(writer, isLast);
     endMessage(writer, start);
   }
 
-  writeRow(writer: Writer): void {
+  writeRow(writer: ByteWriter): void {
     const { exports, heap } = this.#sqlite;
     const { size, flags } = this.#layout;
     const header = beginRow(writer, this.#columnCount);
@@ -150,7 +150,7 @@ export class RowEncoder implements RowWriter {
   }
 
   /** Writes a value and returns its type on the wire. `words` is SQLite's heap. */
-  #writeValue(writer: Writer, column: number, words: Int32Array, value: Pointer, kind: number): ValueType {
+  #writeValue(writer: ByteWriter, column: number, words: Int32Array, value: Pointer, kind: number): ValueType {
     const { number, pointer, length } = this.#layout;
     const declared = this.#declaredKinds[column]!;
     switch (kind) {
@@ -213,7 +213,7 @@ function isSingleTypeFlag(kind: number): boolean {
 }
 
 /** Writes text up to its first NUL, which terminates it on the wire. Returns whether the whole text was written. */
-function writeText(writer: Writer, heap: Heap, text: Pointer, size: number): boolean {
+function writeText(writer: ByteWriter, heap: Heap, text: Pointer, size: number): boolean {
   const { bytes: source, view } = heap;
   if (size > SHORT_TEXT_BYTES) {
     const end = source.subarray(text, text + size).indexOf(0);
@@ -241,7 +241,7 @@ function writeText(writer: Writer, heap: Heap, text: Pointer, size: number): boo
   return length === size;
 }
 
-function writeBlob(writer: Writer, heap: Heap, blob: Pointer, size: number): void {
+function writeBlob(writer: ByteWriter, heap: Heap, blob: Pointer, size: number): void {
   writer.reserve(WORD_SIZE + pad8(size));
   writer.safeUint64(size);
   writer.raw(heap.bytes.subarray(blob, blob + size));

@@ -4,7 +4,7 @@
  * slow reader cannot hold the write lock (design rules, "Slow clients").
  */
 
-import { Writer } from '../../../base/lib/bytes.ts';
+import { ByteWriter } from '../../../base/lib/bytes.ts';
 import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import {
   SQLITE_CONSTRAINT,
@@ -33,7 +33,7 @@ import {
   type SqlStatement,
   type TimeLimits,
 } from '../../sqlite/index.ts';
-import { foreignKeysStayOn, rowsFromExec } from '../failure.ts';
+import { foreignKeyActionError, rowsFromExecError } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
 import type { UnreadResponses } from '../unread.ts';
 import { bindParameters } from './bind.ts';
@@ -102,17 +102,17 @@ export function runRequest(
   client: RequestClient,
   rules: RequestRules,
   unread?: UnreadResponses,
-): StepOutcome<Writer | undefined> {
+): StepOutcome<ByteWriter | undefined> {
   const { form, mode } = request;
   const { kind, inTransaction } = rules;
   const hasColumns = statement.columnCount > 0;
   const hasRows = form === undefined ? mode === 'query' : hasColumns;
   const bind = (): void => bindParameters(statement, request, parameters);
-  const step = hasRows ? (): Writer => bufferRows(statement, form, client, rules, unread) : stepWithoutRows;
+  const step = hasRows ? (): ByteWriter => bufferRows(statement, form, client, rules, unread) : stepWithoutRows;
   // A write with RETURNING has made all its changes before its first row. If its rows are rejected, resetting the
   // statement would commit them. Pragmas return rows too, but some cannot run inside a savepoint.
   const isAtomic = !statement.isReadOnly && ((hasColumns && kind !== 'pragma') || (inTransaction && kind === 'change'));
-  return runStatement<Writer | undefined>(statement, client, rules, bind, step, isAtomic);
+  return runStatement<ByteWriter | undefined>(statement, client, rules, bind, step, isAtomic);
 }
 
 function stepWithoutRows(statement: SqlStatement): undefined {
@@ -121,7 +121,7 @@ function stepWithoutRows(statement: SqlStatement): undefined {
     if (code === SQLITE_DONE) return undefined;
     if (code !== SQLITE_ROW) throw statement.connection.error(code);
     // `PRAGMA incremental_vacuum` returns SQLITE_ROW, although it has no columns.
-    if (statement.columnCount > 0) throw rowsFromExec();
+    if (statement.columnCount > 0) throw rowsFromExecError();
   }
 }
 
@@ -131,13 +131,13 @@ function bufferRows(
   { storedValues }: RequestClient,
   { maxSpoolBytes, maxStepMs, grantedMs }: RequestRules,
   unread: UnreadResponses | undefined,
-): Writer {
+): ByteWriter {
   const { sqlite } = statement.connection;
   const cursor = new RowCursor(statement, rowWriter(statement, maxSpoolBytes, form), maxStepMs, storedValues);
   // Keep message boundaries independent of timing, because a replay compares these bytes.
   cursor.splitsByTime = false;
   const endMs = maxStepMs === 0 ? Infinity : sqlite.clockCheckedMs + maxStepMs;
-  const rows = new Writer(512);
+  const rows = new ByteWriter(512);
   while (!cursor.fill(rows, maxSpoolBytes, maxStepMs, grantedMs)) {
     if (rows.offset > maxSpoolBytes) {
       throw new SqlError(SQLITE_TOOBIG, `a write returned more than ${maxSpoolBytes} bytes of rows`);
@@ -173,9 +173,9 @@ function inSavepoint<T>(
   // Some errors end the whole transaction, and the savepoint with it.
   if (failure !== undefined && connection.autocommit) throw failure;
   try {
-    if (failure !== undefined && !undoesItself(failure)) throw failure;
+    if (failure !== undefined && !needsNoCleanup(failure)) throw failure;
     // `changes` counts only the statement's direct changes, including the rows that DROP TABLE deletes.
-    if (guardsForeignKeys && after.totalChanges - before.totalChanges > after.changes) throw foreignKeysStayOn();
+    if (guardsForeignKeys && after.totalChanges - before.totalChanges > after.changes) throw foreignKeyActionError();
     // In autocommit mode, RELEASE commits. The commit fails if a deferred foreign key is violated.
     connection.savepoint('release');
     connection.loadCounters(after);
@@ -205,7 +205,7 @@ export const countersOf = ({ lastInsertId, changes, totalChanges }: ClientCounte
  * Other errors can leave partial changes in a transaction, because SQLite keeps a statement journal only if it expects
  * a failure. SQLITE_CONSTRAINT_DATATYPE (a wrong type in a STRICT table) is such an error, so it is not listed.
  */
-const SELF_UNDOING_CODES: ReadonlySet<number> = new Set([
+const NO_CLEANUP_CODES: ReadonlySet<number> = new Set([
   SQLITE_CONSTRAINT, // R-Tree tables
   SQLITE_CONSTRAINT_CHECK,
   SQLITE_CONSTRAINT_FOREIGNKEY,
@@ -216,7 +216,7 @@ const SELF_UNDOING_CODES: ReadonlySet<number> = new Set([
 ]);
 
 /** Whether a statement that fails with this error has the same effect inside a transaction as outside one. */
-export const undoesItself = ({ code }: SqlError): boolean => SELF_UNDOING_CODES.has(code);
+export const needsNoCleanup = ({ code }: SqlError): boolean => NO_CLEANUP_CODES.has(code);
 
 /** Returns the first value of an internal query. Throws SqlError. */
 function firstValue(connection: SqlConnection, sql: string): string {

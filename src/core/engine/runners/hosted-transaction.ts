@@ -3,7 +3,7 @@
  * steps, while the runner serves other writes.
  */
 
-import { Writer } from '../../../base/lib/bytes.ts';
+import { ByteWriter } from '../../../base/lib/bytes.ts';
 import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
@@ -18,8 +18,8 @@ import {
   type Sqlite,
   type SqlStatement,
 } from '../../sqlite/index.ts';
-import { SchemaSize } from '../database/schema-size.ts';
-import { rejectTail } from '../request.ts';
+import { SchemaSizeLimiter } from '../database/schema-size.ts';
+import { checkNoTail } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { describeStatement } from '../rows/form.ts';
 import { countersOf } from '../rows/run-statement.ts';
@@ -28,7 +28,7 @@ import { permissionError } from '../text/rejections.ts';
 import { mayActWhenCompiled, statementKind, statementName } from '../text/sql-text.ts';
 import { CHUNK_SIZE, type ReadJob } from './read-messages.ts';
 import {
-  isComparable,
+  isReproducible,
   replay,
   requestOf,
   runInTransaction,
@@ -64,14 +64,14 @@ interface OpenQuery {
   computedMs: number;
 }
 
-type Reply = { -readonly [Key in keyof StepResult]?: StepResult[Key] };
+type StepReply = { -readonly [Key in keyof StepResult]?: StepResult[Key] };
 
 export class HostedTransaction {
   readonly #host: TransactionHost;
   readonly #store: RunnerStore;
-  readonly #meter: Uint32Array;
+  readonly #progressCounters: Uint32Array;
   readonly #hasSmallCache: boolean;
-  readonly #schemaSize = new SchemaSize();
+  readonly #schemaSize = new SchemaSizeLimiter();
   #connection: SqlConnection | undefined = undefined;
   /** The request of the latest statement. */
   #job: ReadJob | undefined = undefined;
@@ -79,44 +79,44 @@ export class HostedTransaction {
   /** The time limit of each statement in the current step; 0 means none. */
   #maxMs = 0;
   /** Whether a maintenance statement has removed the time limit. */
-  #isUnlimited = false;
+  #hasNoTimeLimit = false;
   #usesTemporaryObjects = false;
   /** Whether an error has made it unsafe to continue or commit the transaction. */
-  #isDoomed = false;
+  #mustRollBack = false;
   #cpuTimeMs = 0;
 
   constructor(host: TransactionHost, store: RunnerStore, meter: Uint32Array, hasSmallCache: boolean) {
     this.#host = host;
     this.#store = store;
-    this.#meter = meter;
+    this.#progressCounters = meter;
     this.#hasSmallCache = hasSmallCache;
   }
 
   step(action: TransactionAction, maxMs: number): StepResult {
     const { sqlite, clock } = this.#host;
     const startMs = clock.monotonicMs();
-    const reply: Reply = {};
-    sqlite.vfs.ioCounters = this.#meter;
+    const reply: StepReply = {};
+    sqlite.vfs.ioCounters = this.#progressCounters;
     this.#maxMs = maxMs;
-    if (this.#isUnlimited) this.#liftTimeLimit();
+    if (this.#hasNoTimeLimit) this.#liftTimeLimit();
     if (action.kind !== 'more') this.#endQuery();
     try {
       sqlite.withTimeLimits({ maxStepMs: this.#maxMs, timeoutScope: 'pages' }, () => this.#perform(action, reply));
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
       reply.failure = failureOf(error);
-      this.#isDoomed ||= action.kind === 'replay';
+      this.#mustRollBack ||= action.kind === 'replay';
     }
     if (reply.hasMore !== true) this.#endQuery();
     const connection = this.#connection;
     const counters = connection === undefined ? NO_COUNTERS : countersOf(connection);
-    const isOpen = !this.#isDoomed && connection?.autocommit === false;
+    const isOpen = !this.#mustRollBack && connection?.autocommit === false;
     const flags = connection?.flags ?? 0;
     // The pages of a doomed transaction are never read again, so SQLite need not roll them back.
-    if (this.#isDoomed && connection !== undefined) connection.file.doomed = true;
+    if (this.#mustRollBack && connection !== undefined) connection.file.hasRejectedWrite = true;
     const changed = isOpen
       ? undefined
-      : sqlite.withTimeLimits({ maxStepMs: 0 }, () => this.#store.close(!this.#isDoomed));
+      : sqlite.withTimeLimits({ maxStepMs: 0 }, () => this.#store.close(!this.#mustRollBack));
     // The runner's clock returns Infinity after a step is canceled.
     const ms = clock.monotonicMs() - startMs;
     if (Number.isFinite(ms)) this.#cpuTimeMs += ms;
@@ -124,12 +124,12 @@ export class HostedTransaction {
     return { ...defaults, ...reply, counters, flags, isOpen, changed, computedMs: this.#cpuTimeMs };
   }
 
-  #perform(action: TransactionAction, reply: Reply): void {
+  #perform(action: TransactionAction, reply: StepReply): void {
     switch (action.kind) {
       case 'replay':
         if (action.opens !== undefined) this.#open(action.opens.needsBegin);
         for (const recorded of action.statements) {
-          this.#exemptMaintenance(recorded.job.sql, recorded.offset);
+          this.#liftLimitIfMaintenance(recorded.job.sql, recorded.offset);
           replay(this.#connection!, recorded, this.#limits);
         }
         return;
@@ -139,7 +139,7 @@ export class HostedTransaction {
         // A query that uses random() is not repeatable past its first chunk, because other connections share the generator.
         return this.#fill(reply, (this.#query!.rows.cursor.statement.sqlFlags & STMT_RANDOM) === 0);
       case 'close':
-        this.#isDoomed = true;
+        this.#mustRollBack = true;
     }
   }
 
@@ -154,23 +154,23 @@ export class HostedTransaction {
     return { maxStepMs: this.#maxMs, maxSpoolBytes, maxRowBytes };
   }
 
-  #exemptMaintenance(sql: Uint8Array, offset: number): void {
-    if (!this.#isUnlimited && this.#host.settings.exemptsMaintenance && isMaintenance(sql, offset))
+  #liftLimitIfMaintenance(sql: Uint8Array, offset: number): void {
+    if (!this.#hasNoTimeLimit && this.#host.settings.exemptsMaintenance && isMaintenance(sql, offset))
       this.#liftTimeLimit();
   }
 
   #liftTimeLimit(): void {
-    this.#isUnlimited = true;
+    this.#hasNoTimeLimit = true;
     this.#maxMs = 0;
     this.#host.clock.liftTimeLimit();
   }
 
   /** Compiles and runs the client's next statement. Throws SqlError. */
-  #run(action: RunAction, job: ReadJob, reply: Reply): void {
+  #run(action: RunAction, job: ReadJob, reply: StepReply): void {
     const connection = this.#connection!;
     const { mode, offset, mayHaveTail } = action;
     const kind = statementKind(job.sql, offset);
-    beginStatement(this.#meter, offset);
+    beginStatement(this.#progressCounters, offset);
     connection.flags = action.flags;
     connection.loadCounters(action.counters);
     const compiled = compile(connection, job, offset, false);
@@ -187,12 +187,12 @@ export class HostedTransaction {
         statement.finalize();
         statement = connection.prepareInternal("SELECT 'wal' AS journal_mode");
       }
-      if (mode === 'prepare' || mode === 'query') rejectTail({ mode, sql: job.sql, mayHaveTail }, compiled.tail);
+      if (mode === 'prepare' || mode === 'query') checkNoTail({ mode, sql: job.sql, mayHaveTail }, compiled.tail);
       if (mode === 'prepare') reply.description = job.form && describeStatement(statement);
       else if (isQuery) this.#beginQuery(statement, action, job, reply);
       else this.#execute(statement, action, job, kind, reply);
     } finally {
-      reply.work ??= statement.takeWork();
+      reply.work ??= statement.takeCost();
       if (this.#query === undefined) statement.finalize();
     }
   }
@@ -206,7 +206,7 @@ export class HostedTransaction {
     const name = statementName(sql, offset);
     if ((sqlFlags & STMT_DELETE_DATABASE) !== 0 || mayActWhenCompiled(sql, offset) || /^(?:AT|DE)TACH/.test(name)) {
       // A pragma may already have taken effect during compilation, so the transaction cannot continue.
-      this.#isDoomed = true;
+      this.#mustRollBack = true;
       throw new SqlError(
         SQLITE_ERROR,
         `${MOVED_TO_WORKER_MESSAGE}, where this ${name} cannot run. Run it after the COMMIT`,
@@ -216,7 +216,7 @@ export class HostedTransaction {
     return true;
   }
 
-  #execute(statement: SqlStatement, action: RunAction, job: ReadJob, kind: StatementKind, reply: Reply): void {
+  #execute(statement: SqlStatement, action: RunAction, job: ReadJob, kind: StatementKind, reply: StepReply): void {
     const { connection, needsLock, sqlFlags } = statement;
     const { offset, rejection } = action;
     if (rejection !== undefined && (needsLock || kind === 'commit' || kind === 'release')) {
@@ -227,15 +227,15 @@ export class HostedTransaction {
       denial ??= this.#schemaSize.limitError(connection, reply.tail! - offset, this.#host.settings.maxSchemaBytes);
     }
     if (denial !== undefined) throw denial;
-    if (needsLock) this.#exemptMaintenance(job.sql, offset);
+    if (needsLock) this.#liftLimitIfMaintenance(job.sql, offset);
     // A failed allocation or page read would roll back the transaction, which only a write may do.
     const limits = { ...this.#limits, timeoutScope: needsLock || !statement.isReadOnly ? 'pages' : 'nothing' } as const;
     const { result, error } = runInTransaction(statement, { ...action, job }, limits);
     reply.hasRun = true;
     reply.rows = result?.copy();
     // SQLite may have continued after the time limit made an allocation or a page read fail.
-    this.#isDoomed = connection.sqlite.timedOut && (limits.timeoutScope === 'pages' || kind !== 'pragma');
-    if (this.#isDoomed) throw new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE);
+    this.#mustRollBack = connection.sqlite.timedOut && (limits.timeoutScope === 'pages' || kind !== 'pragma');
+    if (this.#mustRollBack) throw new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE);
     reply.hasNoEffect = settleFailedWrite(statement, error);
     if (error !== undefined) throw error;
     if (connection.autocommit && this.#usesTemporaryObjects) this.#rejectTemporaryObjects(connection);
@@ -243,7 +243,7 @@ export class HostedTransaction {
 
   /** Throws SqlError if temporary objects outlive the transaction. They would be lost, and their names could resolve to other tables. */
   #rejectTemporaryObjects(connection: SqlConnection): void {
-    this.#isDoomed = true;
+    this.#mustRollBack = true;
     const probe = connection.prepareInternal("SELECT name FROM sqlite_temp_master WHERE name NOT GLOB 'sqlite_*'");
     if (probe.step() === SQLITE_ROW) {
       const advice = `Drop "${probe.text(0)}" before the COMMIT, or create it afterwards`;
@@ -252,23 +252,23 @@ export class HostedTransaction {
         `${MOVED_TO_WORKER_MESSAGE}, where temporary objects cannot outlive it. ${advice}`,
       );
     }
-    this.#isDoomed = false;
+    this.#mustRollBack = false;
   }
 
-  #beginQuery(statement: SqlStatement, { timeAndSeed, mode }: RunAction, job: ReadJob, reply: Reply): void {
+  #beginQuery(statement: SqlStatement, { timeAndSeed, mode }: RunAction, job: ReadJob, reply: StepReply): void {
     const maxMs = this.#maxMs === 0 ? 0 : timeLimitOf(job.sql, this.#maxMs);
     const rows = new VerifiableQuery(statement, job, { ...this.#limits, maxStepMs: maxMs });
     this.#query = { rows, maxMs, wallMs: timeAndSeed.wallMs, computedMs: 0 };
-    setQuerying(this.#meter, true);
+    setQuerying(this.#progressCounters, true);
     bindParameters(statement, requestOf(job, mode));
     this.#host.sqlite.withTimeAndSeed(timeAndSeed, () => this.#fill(reply, true));
   }
 
-  #fill(reply: Reply, isRepeatable: boolean): void {
+  #fill(reply: StepReply, isRepeatable: boolean): void {
     const { sqlite, clock, settings } = this.#host;
     const query = this.#query!;
     const { cursor } = query.rows;
-    const chunk = new Writer(512);
+    const chunk = new ByteWriter(512);
     const startMs = clock.monotonicMs();
     clock.wallMs = query.wallMs;
     try {
@@ -277,12 +277,13 @@ export class HostedTransaction {
       reply.hasMore = !sqlite.withTimeLimits(limits, () => cursor.fill(chunk, CHUNK_SIZE));
     } finally {
       reply.rows = chunk.copy();
-      reply.work = cursor.statement.takeWork();
+      reply.work = cursor.statement.takeCost();
     }
     query.computedMs += clock.monotonicMs() - startMs;
     // A replay may run on the main thread, so record only the rows produced within half of that thread's time limit.
     const isFast = query.computedMs < (settings.maxStepMs || Infinity) / 2;
-    if (isRepeatable && isFast && isComparable(cursor.statement)) reply.read = query.rows.resultDigest(!reply.hasMore);
+    if (isRepeatable && isFast && isReproducible(cursor.statement))
+      reply.read = query.rows.resultDigest(!reply.hasMore);
   }
 
   #endQuery(): void {

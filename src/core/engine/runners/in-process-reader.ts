@@ -3,21 +3,21 @@
  * messages that the node would send, so the client handles both the same way.
  */
 
-import { Writer } from '../../../base/lib/bytes.ts';
+import { ByteWriter } from '../../../base/lib/bytes.ts';
 import type { ParameterTuple } from '../../../protocol/wire/index.ts';
 import {
   STMT_INTEGRITY_CHECK,
-  STMT_LONG,
+  STMT_NEEDS_RUNNER,
   SqlError,
   type SqlConnection,
   type SqlStatement,
 } from '../../sqlite/index.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { RowCursor } from '../rows/cursor.ts';
-import { maxValueBytesOf, tryFastRead } from '../rows/fast-read.ts';
+import { maxValueBytesOf, tryReadOnMainThread } from '../rows/fast-read.ts';
 import { RowEncoder } from '../rows/row-encoder.ts';
 import { compile } from '../text/compile.ts';
-import { hasStatement, sqlText, type SqlSource } from '../text/sql-text.ts';
+import { hasStatement, toSqlSource, type SqlSource } from '../text/sql-text.ts';
 import { LocalStatementCache, type ReadableReplica } from './local-statement-cache.ts';
 
 /** The time limit for a read in the client's thread. Slower reads run on the node. */
@@ -29,7 +29,7 @@ const MAX_KEPT_BUFFER_BYTES = 1024 * 1024;
 /** Statements with larger rows run on the node instead. */
 const MAX_ROW_BYTES = 1024 * 1024;
 
-interface Replica extends ReadableReplica {
+interface ClosableReplica extends ReadableReplica {
   close(): void;
 }
 
@@ -41,11 +41,11 @@ interface CachedRead {
 }
 
 export class InProcessReader {
-  readonly #replica: Replica;
-  readonly #writer = new Writer();
+  readonly #replica: ClosableReplica;
+  readonly #writer = new ByteWriter();
   readonly #statements: LocalStatementCache<CachedRead>;
 
-  constructor(replica: Replica) {
+  constructor(replica: ClosableReplica) {
     this.#replica = replica;
     this.#statements = new LocalStatementCache(replica);
   }
@@ -54,7 +54,7 @@ export class InProcessReader {
    * Returns a statement's rows as messages, which are valid until the next call. Returns undefined if the node must run the statement.
    */
   query(sql: Uint8Array, strictNames: boolean, parameters: ParameterTuple): Uint8Array | undefined {
-    const text = sqlText(sql, strictNames);
+    const text = toSqlSource(sql, strictNames);
     if (!this.#statements.isCacheable(text.key)) return undefined;
     const run = (): 'done' | 'new' | 'elsewhere' | undefined =>
       this.#replica.read(connection => this.#run(connection, text.key, parameters));
@@ -86,7 +86,7 @@ export class InProcessReader {
     try {
       bindParameters(statement, { parameters, form: undefined, mode: 'query' });
       const cursor = new RowCursor(statement, encoder, MAX_STEP_MS, true);
-      return tryFastRead(cursor, writer, { maxMs: MAX_READ_MS, maxValueBytes }) ? 'done' : 'elsewhere';
+      return tryReadOnMainThread(cursor, writer, { maxMs: MAX_READ_MS, maxValueBytes }) ? 'done' : 'elsewhere';
     } finally {
       if (connection.sqlite.broken === undefined) statement.finish(true);
     }
@@ -115,4 +115,4 @@ function compileRead(connection: SqlConnection, text: SqlSource): CachedRead {
 }
 
 const isShortRead = ({ isReadOnly, sqlFlags, columnCount }: SqlStatement): boolean =>
-  isReadOnly && (sqlFlags & (STMT_LONG | STMT_INTEGRITY_CHECK)) === 0 && columnCount > 0;
+  isReadOnly && (sqlFlags & (STMT_NEEDS_RUNNER | STMT_INTEGRITY_CHECK)) === 0 && columnCount > 0;

@@ -1,6 +1,6 @@
 /** The messages between a node's main thread and its read runners (worker threads). */
 
-import type { ReadDependencies, SqliteLimits, StatementWork } from '../../sqlite/index.ts';
+import type { ReadDependencies, SqliteLimits, StatementCost } from '../../sqlite/index.ts';
 import type { SharedVersion } from '../../pages/index.ts';
 import type { JsonFormat } from '../rows/form.ts';
 import type { ScanEvidence } from '../statistics/index-advice.ts';
@@ -77,7 +77,7 @@ export interface RunnerFailure {
 }
 
 /** A runner sends this if its SQLite instance is broken. The node then terminates the thread. */
-export interface BrokenMessage {
+export interface SqliteCrashMessage {
   readonly kind: 'broken';
   readonly message: string;
 }
@@ -95,7 +95,7 @@ export type FromReadRunner =
       /** Running the statement again at the same version returns the same rows in the same order. */
       readonly isRepeatable: boolean;
       readonly dependencies: ReadDependencies | undefined;
-      readonly work?: StatementWork | undefined;
+      readonly work?: StatementCost | undefined;
     }
-  | ({ readonly kind: 'failed'; readonly work?: StatementWork | undefined } & RunnerFailure)
+  | ({ readonly kind: 'failed'; readonly work?: StatementCost | undefined } & RunnerFailure)
   | { readonly kind: 'dropped' };

@@ -5,7 +5,7 @@
 
 import type { ThreadHost, ThreadMain, ThreadPort } from '../../../base/host/types.ts';
 import { assert } from '../../../base/lib/assert.ts';
-import { decodeUtf8, encodeUtf8, Reader, Writer } from '../../../base/lib/bytes.ts';
+import { decodeUtf8, encodeUtf8, ByteReader, ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_ERROR, SQLITE_NOTADB } from '../../../base/lib/sqlite-codes.ts';
 import { attachPool, PinnedPages } from '../../pages/index.ts';
 import { ParameterTuple } from '../../../protocol/wire/index.ts';
@@ -13,7 +13,7 @@ import {
   SqlConnection,
   STMT_INTEGRITY_CHECK,
   STMT_RANDOM,
-  InstanceBroken,
+  SqliteCrashError,
   ReadSet,
   Sqlite,
   SqlError,
@@ -27,7 +27,7 @@ import { RowCursor, rowWriter } from '../rows/cursor.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
 import { TIME_LIMIT_ADVICE } from './time-limit.ts';
 import { CHUNK_SIZE } from './read-messages.ts';
-import type { BrokenMessage, FromReadRunner, ReadJob, ReadStart, ToReadRunner } from './read-messages.ts';
+import type { SqliteCrashMessage, FromReadRunner, ReadJob, ReadStart, ToReadRunner } from './read-messages.ts';
 
 /** The thread's entry point. The first message is always `begin`. */
 export const main: ThreadMain = (port, host) => {
@@ -54,7 +54,7 @@ class ReadProgram {
   readonly #maxRowBytes: number;
   readonly #clock: RunnerClock;
   readonly #jobs = new Map<number, RunningRead>();
-  readonly #writer = new Writer(CHUNK_SIZE);
+  readonly #writer = new ByteWriter(CHUNK_SIZE);
 
   constructor(port: ThreadPort, host: ThreadHost, begin: ToReadRunner & { kind: 'begin' }) {
     this.#port = port;
@@ -76,12 +76,12 @@ class ReadProgram {
         this.#send({ kind: 'dropped' });
       }
     } catch (error) {
-      if (error instanceof InstanceBroken) {
+      if (error instanceof SqliteCrashError) {
         this.#send({ kind: 'broken', message: error.message });
         return;
       }
       if (!(error instanceof SqlError)) throw error;
-      const work = this.#jobs.get(job)?.cursor.statement.takeWork();
+      const work = this.#jobs.get(job)?.cursor.statement.takeCost();
       this.#endJob(job);
       this.#send({ kind: 'failed', work, ...failureOf(error, TIME_LIMIT_ADVICE) });
     }
@@ -104,7 +104,7 @@ class ReadProgram {
     const limits = { maxStepMs: maxMs, timeoutScope: timeoutScopeOf(cursor.statement) };
     const isLast = this.#sqlite.withTimeLimits(limits, () => cursor.fill(writer, CHUNK_SIZE, maxMs));
     const { rows } = cursor;
-    const work = cursor.statement.takeWork();
+    const work = cursor.statement.takeCost();
     if (isLast) this.#endJob(number);
     const bytes = writer.copy();
     if (writer.bytes.length > 16 * CHUNK_SIZE) writer.replaceBuffer();
@@ -127,7 +127,9 @@ class ReadProgram {
         job.checksFile === true ? compileFileCheck(connection, job.sql) : compile(connection, job, 0, false);
       assert(statement !== undefined && statement.isReadOnly, 'a runner runs reads');
       const tuple =
-        parameters === undefined ? undefined : ParameterTuple.decode(new Reader(parameters.bytes), parameters.schema);
+        parameters === undefined
+          ? undefined
+          : ParameterTuple.decode(new ByteReader(parameters.bytes), parameters.schema);
       bindParameters(statement, { parameters: tuple, form, mode: 'query' });
       const cursor = new RowCursor(statement, rowWriter(statement, this.#maxRowBytes, form), maxMs, storedValues);
       const isRepeatable = (statement.sqlFlags & STMT_RANDOM) === 0;
@@ -172,7 +174,7 @@ class ReadProgram {
     if (running !== undefined) this.#sqlite.run(() => running.connection.close());
   }
 
-  #send(message: FromReadRunner | BrokenMessage, transferred?: readonly ArrayBuffer[]): void {
+  #send(message: FromReadRunner | SqliteCrashMessage, transferred?: readonly ArrayBuffer[]): void {
     this.#port.post(message, transferred);
   }
 }

@@ -11,7 +11,7 @@ import type { EngineOptions } from '../options.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import type { UnreadResponses } from '../unread.ts';
 import type { FromReadRunner, ReadJob, ToReadRunner } from './read-messages.ts';
-import { RemoteRead, type LongReadExecutor, type PinnedVersion, type ResultScheduler } from './remote-read.ts';
+import { RunnerRead, type LongReadExecutor, type PinnedVersion, type ReadScheduler } from './remote-read.ts';
 import { RunnerPool } from './runner-pool.ts';
 import { main } from './read-program.ts';
 import { RunnerThread } from './runner-thread.ts';
@@ -28,11 +28,11 @@ const PROGRAM = {
 class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   readonly #owner: ReadRunners;
   /** The results whose statements are open on this runner. */
-  readonly results: Set<RemoteRead> = new Set();
+  readonly results: Set<RunnerRead> = new Set();
   /** The result that the runner is working on. */
-  running: RemoteRead | undefined = undefined;
+  running: RunnerRead | undefined = undefined;
   /** The result that each unanswered message refers to, in order. */
-  readonly #pendingReplies = new Queue<RemoteRead>();
+  readonly #pendingReplies = new Queue<RunnerRead>();
 
   constructor(threads: Threads, owner: ReadRunners) {
     super(threads, PROGRAM, owner.clock);
@@ -43,7 +43,7 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   }
 
   /** Asks the runner for the next chunk of a result. */
-  run(result: RemoteRead): void {
+  run(result: RunnerRead): void {
     assert(this.running === undefined, 'a runner computes for one result at a time');
     this.running = result;
     const { jobNumber, job, rows, computedMs } = result;
@@ -60,7 +60,7 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   }
 
   /** Tells the runner to close a result's statement, and interrupts the statement if it is running. */
-  drop(result: RemoteRead): void {
+  drop(result: RunnerRead): void {
     this.#pendingReplies.push(result);
     this.post({ kind: 'drop', job: result.jobNumber });
     if (this.running === result) this.interrupt(result.jobNumber);
@@ -99,7 +99,7 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   }
 
   /** Releases the version of a result, because the runner no longer reads its pages. */
-  #releaseResult(result: RemoteRead): void {
+  #releaseResult(result: RunnerRead): void {
     this.results.delete(result);
     result.version.release();
   }
@@ -108,29 +108,29 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
 /** Each runner may use half as much memory as SQL on the main thread, so the pool at most doubles memory use. */
 const MAX_RUNNERS = 2;
 
-export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecutor, ResultScheduler {
+export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecutor, ReadScheduler {
   readonly unread: UnreadResponses;
   /** Results that are waiting for their next chunk, in request order. */
-  readonly #queuedResults = new Set<RemoteRead>();
+  readonly #queuedResults = new Set<RunnerRead>();
 
   constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger, unread: UnreadResponses) {
     super(threads, clock, options, logger);
     this.unread = unread;
   }
 
-  start(job: ReadJob, version: PinnedVersion, meter?: StatementMeter): RemoteRead {
-    const result = new RemoteRead(this.nextJobNumber(), job, version, this);
+  start(job: ReadJob, version: PinnedVersion, meter?: StatementMeter): RunnerRead {
+    const result = new RunnerRead(this.nextJobNumber(), job, version, this);
     result.meter = meter;
     result.requestChunk();
     return result;
   }
 
-  scheduleChunk(result: RemoteRead): void {
+  scheduleChunk(result: RunnerRead): void {
     this.#queuedResults.add(result);
     this.dispatch();
   }
 
-  drop(result: RemoteRead): void {
+  drop(result: RunnerRead): void {
     this.#queuedResults.delete(result);
     const runner = this.#runnerOf(result);
     if (runner === undefined) result.version.release();
@@ -157,7 +157,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReadExecu
     this.dispatch();
   }
 
-  #runnerOf(result: RemoteRead): ReadRunner | undefined {
+  #runnerOf(result: RunnerRead): ReadRunner | undefined {
     for (const runner of this.runners) if (runner.results.has(result)) return runner;
     return undefined;
   }

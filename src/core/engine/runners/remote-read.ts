@@ -1,7 +1,7 @@
 /** The rows of one read that runs on a runner, as they arrive. */
 
 import type { Clock } from '../../../base/host/types.ts';
-import type { Writer } from '../../../base/lib/bytes.ts';
+import type { ByteWriter } from '../../../base/lib/bytes.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { SQLITE_NOMEM } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type ReadDependencies } from '../../sqlite/index.ts';
@@ -28,26 +28,26 @@ export interface LongReadExecutor {
   /** False if threads cannot be started. Long reads then stay on the main thread, under its limits. */
   readonly isAvailable: boolean;
   /** Runs a read at a version, which is released when the read is over. */
-  start(job: ReadJob, version: PinnedVersion, meter?: StatementMeter): RemoteRead;
+  start(job: ReadJob, version: PinnedVersion, meter?: StatementMeter): RunnerRead;
 }
 
-/** The members of `ReadRunners` that a `RemoteRead` uses. */
-export interface ResultScheduler<Version = PinnedVersion> {
+/** The members of `ReadRunners` that a `RunnerRead` uses. */
+export interface ReadScheduler<Version = PinnedVersion> {
   readonly clock: Clock;
   /** Accounts for the memory of responses that clients have not read yet. */
   readonly unread: UnreadResponses;
   /** Produces the next chunk when a runner is free. */
-  scheduleChunk(result: RemoteRead<Version>): void;
-  drop(result: RemoteRead<Version>): void;
+  scheduleChunk(result: RunnerRead<Version>): void;
+  drop(result: RunnerRead<Version>): void;
 }
 
-export class RemoteRead<Version = PinnedVersion> {
+export class RunnerRead<Version = PinnedVersion> {
   /** Identifies the statement to runners. */
   readonly jobNumber: number;
   readonly job: ReadJob;
   /** Keeps the version readable until no runner needs it. A transaction that has moved to a runner holds its version itself. */
   readonly version: Version;
-  readonly #scheduler: ResultScheduler<Version>;
+  readonly #scheduler: ReadScheduler<Version>;
   /** The number of rows and bytes received so far. */
   rows = 0;
   bytes = 0;
@@ -70,7 +70,7 @@ export class RemoteRead<Version = PinnedVersion> {
   #isClosed = false;
   #onFilled: (() => void) | undefined = undefined;
 
-  constructor(jobNumber: number, job: ReadJob, version: Version, scheduler: ResultScheduler<Version>) {
+  constructor(jobNumber: number, job: ReadJob, version: Version, scheduler: ReadScheduler<Version>) {
     this.jobNumber = jobNumber;
     this.job = job;
     this.version = version;
@@ -91,14 +91,14 @@ export class RemoteRead<Version = PinnedVersion> {
   }
 
   /** Calls back, possibly synchronously, once `canFill` is true. */
-  whenFilled(callback: () => void): void {
+  whenCanFill(callback: () => void): void {
     if (this.canFill) return callback();
     this.#onFilled = callback;
     this.requestChunk();
   }
 
   /** Writes the next chunk, if it has arrived. Returns whether the result is complete. Throws SqlError. */
-  fill(writer: Writer): boolean {
+  fill(writer: ByteWriter): boolean {
     const chunk = this.#chunks.shift();
     if (chunk !== undefined) {
       this.#unread.set(this.#unread.bytes - chunk.length);

@@ -1,19 +1,19 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { nodeHost, silentLogger } from '../../../base/host/index.ts';
-import { Writer } from '../../../base/lib/bytes.ts';
+import { nodejsHost, silentLogger } from '../../../base/host/index.ts';
+import { ByteWriter } from '../../../base/lib/bytes.ts';
 import { UnreadResponses } from '../unread.ts';
 import type { ReadJob } from './read-messages.ts';
-import { RemoteRead } from './remote-read.ts';
+import { RunnerRead } from './remote-read.ts';
 
 const MIB = 1024 * 1024;
-const { clock } = nodeHost();
+const { clock } = nodejsHost();
 
-function start(unread: UnreadResponses): { readonly result: RemoteRead; readonly wanted: () => number } {
+function start(unread: UnreadResponses): { readonly result: RunnerRead; readonly wanted: () => number } {
   let wanted = 0;
   const scheduler = { clock, unread, scheduleChunk: () => void wanted++, drop() {} };
   const version = { shared: () => assert.fail('it is not read'), release() {} };
-  const result = new RemoteRead(1, {} as ReadJob, version, scheduler);
+  const result = new RunnerRead(1, {} as ReadJob, version, scheduler);
   result.requestChunk();
   return { result, wanted: () => wanted };
 }
@@ -25,13 +25,13 @@ test('produces only small result chunks until the client has consumed the previo
   assert.equal(wanted(), 2);
   result.received(new Uint8Array(4 * MIB), false);
   assert.equal(unread.bytes, 4 * MIB + 1000);
-  const writer = new Writer();
+  const writer = new ByteWriter();
   result.fill(writer);
   result.fill(writer);
   assert.equal(unread.bytes, 0);
   assert.equal(wanted(), 2, 'the client has not taken the large piece yet');
   let isFilled = false;
-  result.whenFilled(() => (isFilled = true));
+  result.whenCanFill(() => (isFilled = true));
   assert.equal(wanted(), 3);
   result.received(new Uint8Array(8), true);
   assert.equal(isFilled, true);
@@ -44,7 +44,7 @@ test('a result fails with an error if there is no memory for its next chunk', ()
   first.received(new Uint8Array(8 * MIB), false);
   const { result } = start(unread);
   result.received(new Uint8Array(4 * MIB), false);
-  assert.throws(() => result.fill(new Writer()), /maxUnreadBytes/);
+  assert.throws(() => result.fill(new ByteWriter()), /maxUnreadBytes/);
   first.close();
   assert.equal(unread.bytes, 0);
 });

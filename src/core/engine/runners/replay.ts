@@ -1,6 +1,6 @@
 /** Runs the recorded statements of a transaction again, on any thread (design rules, "Long transactions"). */
 
-import { Reader, Writer } from '../../../base/lib/bytes.ts';
+import { ByteReader, ByteWriter } from '../../../base/lib/bytes.ts';
 import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import { fingerprint, Fingerprint } from '../../../base/lib/fingerprint.ts';
 import {
@@ -33,7 +33,7 @@ import type { ReadJob } from './read-messages.ts';
 import type { ReadDigest, RecordedStatement, TransactionStatement } from './write-messages.ts';
 
 export type ReplayLimits = Pick<EngineOptions, 'maxStepMs' | 'maxSpoolBytes' | 'maxRowBytes'>;
-export type EncodedRowsOutcome = StepOutcome<Writer | undefined>;
+export type EncodedRowsOutcome = StepOutcome<ByteWriter | undefined>;
 
 /** The recorded result of a write that a replay skips (`settleFailedWrite`). */
 export const NO_EFFECT = 'no effect';
@@ -50,7 +50,7 @@ export function digestOf({ result: rows, error }: EncodedRowsOutcome, { changes 
 }
 
 /** Whether a query returns the same rows on every connection. */
-export const isComparable = ({ isExplain, sqlFlags }: SqlStatement): boolean =>
+export const isReproducible = ({ isExplain, sqlFlags }: SqlStatement): boolean =>
   !isExplain && (sqlFlags & STMT_INTROSPECTS) === 0;
 
 /** A query whose rows a replay can verify. */
@@ -80,16 +80,16 @@ export class VerifiableQuery {
     const { statement } = this.cursor;
     const { connection } = statement;
     const digest = this.#digest;
-    const row = new Writer(512);
+    const row = new ByteWriter(512);
     while (digest.rows < maxRows) {
       const code = statement.step();
       if (code === SQLITE_DONE) break;
       if (code !== SQLITE_ROW) throw connection.error(code);
-      if (digest.rows === 0) digest.refresh(this.#storedValues, 0);
+      if (digest.rows === 0) digest.refreshColumns(this.#storedValues, 0);
       row.offset = 0;
       digest.writeRow(row);
       // As for a streamed result, the time limit does not cover all rows together.
-      connection.sqlite.restartClock();
+      connection.sqlite.resetDeadline();
     }
     return digest.fingerprint.text;
   }
@@ -140,7 +140,7 @@ export function requestOf(
   mode: ExecutionMode,
 ): Pick<ExecutionRequest, 'parameters' | 'mode' | 'form'> {
   return {
-    parameters: parameters && ParameterTuple.decode(new Reader(parameters.bytes), parameters.schema),
+    parameters: parameters && ParameterTuple.decode(new ByteReader(parameters.bytes), parameters.schema),
     mode,
     form,
   };
@@ -178,7 +178,7 @@ export function replay(connection: SqlConnection, recorded: RecordedStatement, l
       const outcome = runInTransaction(statement, recorded, limits);
       error = outcome.error;
       resultDigest = digestOf(outcome, connection);
-    } else resultDigest = repeatQuery(statement, recorded, maxRows, limits);
+    } else resultDigest = replayQuery(statement, recorded, maxRows, limits);
   } catch (thrown) {
     if (!(thrown instanceof SqlError)) throw thrown;
     error = thrown;
@@ -194,7 +194,7 @@ export function replay(connection: SqlConnection, recorded: RecordedStatement, l
   );
 }
 
-function repeatQuery(
+function replayQuery(
   statement: SqlStatement,
   from: TransactionStatement,
   maxRows: number,
@@ -225,22 +225,22 @@ class RowDigest implements RowWriter {
     return this.#encoder.columnCount;
   }
 
-  refresh(storedValues: boolean, rows: number): void {
-    this.#encoder.refresh(storedValues, rows);
+  refreshColumns(storedValues: boolean, rows: number): void {
+    this.#encoder.refreshColumns(storedValues, rows);
   }
 
-  begin(writer: Writer): number {
+  begin(writer: ByteWriter): number {
     return this.#encoder.begin(writer);
   }
 
-  writeRow(writer: Writer): void {
+  writeRow(writer: ByteWriter): void {
     const start = writer.offset;
     this.#encoder.writeRow(writer);
     this.fingerprint.add(writer.bytes, start, writer.offset);
     this.rows++;
   }
 
-  end(writer: Writer, start: number, isLast: boolean): void {
+  end(writer: ByteWriter, start: number, isLast: boolean): void {
     this.#encoder.end(writer, start, isLast);
   }
 }

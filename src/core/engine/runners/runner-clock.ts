@@ -17,7 +17,7 @@ export function failureOf({ code, message, offset }: SqlError, advice: string = 
 /** How often the thread's CPU time is sampled. Between samples, it is extrapolated from elapsed time. */
 const CPU_SAMPLE_INTERVAL_MS = 100;
 /** The oldest sample from which a job may start. The thread was idle since then, which must not count as CPU time. */
-const START_SAMPLE_MS = 2;
+const MAX_START_SAMPLE_AGE_MS = 2;
 
 /** SQLite's clocks on a runner. The monotonic clock is CPU time, and the wall clock is set by the current job. */
 export class RunnerClock {
@@ -51,7 +51,7 @@ export class RunnerClock {
   begin(job: number): number {
     this.#jobNumber = job;
     Atomics.store(this.#control, CONTROL_SLOT.currentJob, job);
-    return this.#cpuTimeMs(START_SAMPLE_MS);
+    return this.#cpuTimeMs(MAX_START_SAMPLE_AGE_MS);
   }
 
   /** Tells the node's watchdog that the current job has no time limit. */

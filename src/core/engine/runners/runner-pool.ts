@@ -8,7 +8,7 @@ import type { EngineOptions } from '../options.ts';
 import type { SpillOptions } from './read-messages.ts';
 
 /** Threads stop after this much idle time. Each one frees 19 MiB, plus the memory that its statements used. */
-const IDLE_MS = 60_000;
+const IDLE_TIMEOUT_MS = 60_000;
 
 export class RunnerPool<Runner extends { stop(): void }> {
   readonly clock: Clock;
@@ -36,7 +36,8 @@ export class RunnerPool<Runner extends { stop(): void }> {
   /** Must be called whenever a runner starts or finishes its work. */
   protected updateIdleTimer(isIdle: (runner: Runner) => boolean): void {
     if (![...this.runners].every(isIdle)) this.#cancelIdleTimer();
-    else if (this.runners.size > 0) this.#idleTimer ??= this.clock.setTimer(IDLE_MS, () => this.stopIdleThreads());
+    else if (this.runners.size > 0)
+      this.#idleTimer ??= this.clock.setTimer(IDLE_TIMEOUT_MS, () => this.stopIdleThreads());
   }
 
   /** Stops the threads now, unless one of them has work. */

@@ -28,7 +28,7 @@ export class RunnerStore {
   /** Opens a connection that may write to the private store. Throws SqlError. */
   connect(sqlite: Sqlite): SqlConnection {
     const connection = (this.#connection = new SqlConnection(sqlite, this.#store, 'session'));
-    connection.selectView('newest');
+    connection.selectVersion('newest');
     connection.useJournalFiles();
     connection.file.hasWritePermit = true;
     return connection;

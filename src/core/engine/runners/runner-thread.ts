@@ -7,7 +7,7 @@ import type { Clock, Thread, ThreadProgram, Threads, Timer } from '../../../base
 import { messageOf } from '../../../base/lib/errors.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError } from '../../sqlite/index.ts';
-import { CONTROL_SLOT, type BrokenMessage } from './read-messages.ts';
+import { CONTROL_SLOT, type SqliteCrashMessage } from './read-messages.ts';
 
 /** The watchdog's interval. A runner counts as unresponsive if it has not read its clock since the last check. */
 const WATCHDOG_INTERVAL_MS = 500;
@@ -16,7 +16,7 @@ const STOP_GRACE_MS = 3000;
 /** The watchdog terminates a runner that has not started its statement after this time. */
 const START_TIMEOUT_MS = 60_000;
 
-const DID_NOT_START = 'a worker thread did not start the statement within 60 s: check the load on the machine';
+const DID_NOT_START_MESSAGE = 'a worker thread did not start the statement within 60 s: check the load on the machine';
 const DID_NOT_STOP_MESSAGE =
   'the statement exceeded its time limit (maxStatementMs) and did not stop, so its worker thread was terminated';
 
@@ -35,7 +35,7 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
     this.#thread = threads.start(program, {
       received: message => {
         this.hasReplied = true;
-        const reply = message as BrokenMessage;
+        const reply = message as SqliteCrashMessage;
         if (reply.kind === 'broken') this.#terminate(new SqlError(SQLITE_ERROR, reply.message));
         else this.received(message as Reply);
       },
@@ -94,7 +94,7 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
           ? this.#clock.monotonicMs() - requestedMs >= START_TIMEOUT_MS
           : computedMs - beganMs >= limitMs + STOP_GRACE_MS;
       const isResponsive = clockReads !== (clockReads = Atomics.load(this.control, CONTROL_SLOT.clockReads));
-      const message = beganMs === undefined ? DID_NOT_START : DID_NOT_STOP_MESSAGE;
+      const message = beganMs === undefined ? DID_NOT_START_MESSAGE : DID_NOT_STOP_MESSAGE;
       if (isLate && !isExempt && !isResponsive) this.#terminate(new SqlError(SQLITE_INTERRUPT, message));
       else this.#watchdog = this.#clock.setTimer(WATCHDOG_INTERVAL_MS, check);
     };

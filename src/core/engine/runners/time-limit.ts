@@ -21,12 +21,12 @@ const HINT_SEARCH_BYTES = 200;
 export function timeLimitOf(sql: Uint8Array, maxStatementMs: number): number {
   const hintMs = TIME_HINT.exec(decodeUtf8(sql.subarray(0, HINT_SEARCH_BYTES)))?.[1];
   if (hintMs === undefined) return maxStatementMs;
-  const maxHintMs = isAtLeastDefault(maxStatementMs) ? Math.max(MAX_HINT_MS, maxStatementMs) : maxStatementMs;
+  const maxHintMs = allowsLongerLimit(maxStatementMs) ? Math.max(MAX_HINT_MS, maxStatementMs) : maxStatementMs;
   return Math.min(Math.max(1, Number(hintMs)), maxHintMs);
 }
 
 /** Whether `maxStatementMs` is at least the default. A lower limit is deliberate, so neither hints nor maintenance may exceed it. */
-export function isAtLeastDefault(maxStatementMs: number): boolean {
+export function allowsLongerLimit(maxStatementMs: number): boolean {
   return maxStatementMs === 0 || maxStatementMs >= defaultEngineOptions.maxStatementMs;
 }
 

@@ -1,9 +1,9 @@
 /** The messages between a node's main thread and its write runners (worker threads). */
 
-import type { SlotClaim, PageLimits, StoredChange, WrittenPages } from '../../pages/index.ts';
-import type { ClientCounters, TimeAndSeed, SqlError, SqliteLimits, StatementWork } from '../../sqlite/index.ts';
+import type { SharedSlotState, PageLimits, StoredChange, PackedPages } from '../../pages/index.ts';
+import type { ClientCounters, TimeAndSeed, SqlError, SqliteLimits, StatementCost } from '../../sqlite/index.ts';
 import type { StatementDescription } from '../rows/form.ts';
-import type { ScriptWork } from '../statistics/meter.ts';
+import type { ScriptCost } from '../statistics/meter.ts';
 import type { RunnerFailure, ReadJob, ReadStart, SpillOptions } from './read-messages.ts';
 
 /** One autocommit write of a client, or a whole transaction in one SQL string. */
@@ -27,7 +27,7 @@ export interface WriteJob extends ReadJob {
 /** The version that a write starts from, and its limits. */
 export interface WriteBase extends Pick<ReadStart, 'version'> {
   /** The claim on free slots that lets the runner write to the page file. */
-  readonly claim: SlotClaim | undefined;
+  readonly claim: SharedSlotState | undefined;
   /** Where the runner reports its progress (`write-meter.ts`). */
   readonly meter: Uint32Array;
   readonly mayShrink: boolean;
@@ -55,12 +55,12 @@ export interface WriteResult {
   /** Undefined if the client gets no rows. */
   readonly rows: Uint8Array | undefined;
   /** Undefined if nothing was changed. With a FAIL clause a failed write can still have changes. */
-  readonly changed: WrittenPages | StoredChange | undefined;
+  readonly changed: PackedPages | StoredChange | undefined;
   readonly computedMs: number;
   /** The work counters of the last statement. Undefined if it did not compile. */
-  readonly work?: StatementWork | undefined;
+  readonly work?: StatementCost | undefined;
   /** The work counters of the transaction's earlier statements. */
-  readonly script?: ScriptWork;
+  readonly script?: ScriptCost;
 }
 
 /** A statement, and everything besides the database that its result depends on. */
@@ -189,7 +189,7 @@ export interface RunnerTransaction {
 }
 
 /** A write, or a step of a transaction, on a thread. Exactly one of `done` and `failed` is called, once. */
-export interface RemoteWrite {
+export interface RunnerWrite {
   readonly jobNumber: number;
   /** The transaction that this step belongs to. All its steps run on the same thread. */
   readonly transaction?: RunnerTransaction;
@@ -209,9 +209,9 @@ export interface LongWriteExecutor {
   /** Returns a number for a new write. */
   nextJobNumber(): number;
   /** Runs a write as soon as a thread is free. */
-  start(write: RemoteWrite): void;
+  start(write: RunnerWrite): void;
   /** Interrupts a running write and returns true, or drops a queued write without a callback and returns false. */
-  stop(write: RemoteWrite): boolean;
+  stop(write: RunnerWrite): boolean;
   /** Must be called when a thread has closed a transaction. */
   transactionClosed(transaction: RunnerTransaction): void;
 }

@@ -2,11 +2,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { IO_COUNTER_SLOT } from '../../sqlite/index.ts';
-import { beginStatement, newMeter, decodeWriteProgress } from './write-meter.ts';
+import { beginStatement, newProgressCounters, decodeWriteProgress } from './write-meter.ts';
 
 test('progress is estimated for both passes of a VACUUM, but not for other statements', () => {
   const sql = encodeUtf8('VACUUM; CREATE UNIQUE INDEX i ON t (a)');
-  const meter = newMeter(0);
+  const meter = newProgressCounters(0);
   const fractionAt = (readKib: number, writtenKib: number): number | undefined => {
     meter[IO_COUNTER_SLOT.read] = readKib;
     meter[IO_COUNTER_SLOT.written] = writtenKib;

@@ -20,7 +20,7 @@ const OFFSET_SLOT = IO_COUNTER_SLOT.size;
 /** Set by the runner if the current step of a transaction is a query. The node clears it before each step. */
 const QUERYING_SLOT = OFFSET_SLOT + 1;
 
-export function newMeter(offset: number): Uint32Array {
+export function newProgressCounters(offset: number): Uint32Array {
   const meter = new Uint32Array(new SharedArrayBuffer(4 * (QUERYING_SLOT + 1)));
   beginStatement(meter, offset);
   return meter;

@@ -5,7 +5,7 @@
  */
 
 import type { ThreadHost, ThreadMain, ThreadPort } from '../../../base/host/types.ts';
-import type { Writer } from '../../../base/lib/bytes.ts';
+import type { ByteWriter } from '../../../base/lib/bytes.ts';
 import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
@@ -14,25 +14,25 @@ import {
   STMT_DEFINES_SCHEMA,
   STMT_JOURNAL_MODE,
   FLAG_DEFER_FOREIGN_KEYS,
-  InstanceBroken,
+  SqliteCrashError,
   SharedMemoryBudget,
   Sqlite,
   SqlError,
   type SqlConnection,
   type SqlStatement,
-  type StatementWork,
+  type StatementCost,
 } from '../../sqlite/index.ts';
 import { parametersAfter } from '../rows/bind.ts';
 import { ScriptRecorder } from '../statistics/meter.ts';
 import { compile } from '../text/compile.ts';
 import { permissionError } from '../text/rejections.ts';
-import { rejectTail, type ExecutionRequest } from '../request.ts';
+import { checkNoTail, type ExecutionRequest } from '../request.ts';
 import { countersOf, runRequest } from '../rows/run-statement.ts';
-import { SchemaSize } from '../database/schema-size.ts';
+import { SchemaSizeLimiter } from '../database/schema-size.ts';
 import { isMaintenance } from './time-limit.ts';
 import { statementKind } from '../text/sql-text.ts';
 import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';
-import type { BrokenMessage, RunnerFailure } from './read-messages.ts';
+import type { SqliteCrashMessage, RunnerFailure } from './read-messages.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
 import { HostedTransaction } from './hosted-transaction.ts';
 import { requestOf } from './replay.ts';
@@ -94,7 +94,7 @@ class WriteProgram {
       const transferred = result.changed === undefined ? [] : [result.changed.pages.buffer as ArrayBuffer];
       this.#send({ kind: 'done', ...result }, transferred);
     } catch (error) {
-      if (!(error instanceof InstanceBroken)) throw error;
+      if (!(error instanceof SqliteCrashError)) throw error;
       this.#send({ kind: 'broken', message: error.message });
     }
   }
@@ -168,7 +168,7 @@ class WriteProgram {
     );
     const { statement, tail } = compiled;
     if (statement === undefined || (isTransaction && needsMainThread(statement))) return false;
-    if (mode !== 'script') rejectTail(start, tail);
+    if (mode !== 'script') checkNoTail(start, tail);
     const rejection = this.#writeRejection(start, statement, kind, tail - offset);
     if (rejection !== undefined) throw rejection;
     if (this.#settings.exemptsMaintenance && isMaintenance(sql, offset)) {
@@ -193,7 +193,7 @@ class WriteProgram {
     progress.counters = countersOf(connection);
     progress.parameterCount += statement.parameterCount;
     progress.rows = result;
-    progress.work = statement.takeWork();
+    progress.work = statement.takeCost();
     if (error !== undefined) throw error;
     // In autocommit mode, a timeout has already failed the commit. In a transaction, stop before the next statement.
     if (this.#sqlite.timedOut && !connection.autocommit) throw new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE);
@@ -217,10 +217,10 @@ class WriteProgram {
     const { connection, sqlFlags, needsLock } = statement;
     const rejection = needsLock ? permissionError(start, statement, kind) : undefined;
     if (rejection !== undefined || (sqlFlags & STMT_DEFINES_SCHEMA) === 0) return rejection;
-    return new SchemaSize().limitError(connection, length, this.#settings.maxSchemaBytes);
+    return new SchemaSizeLimiter().limitError(connection, length, this.#settings.maxSchemaBytes);
   }
 
-  #send(message: FromWriteRunner | BrokenMessage, transferred?: readonly ArrayBuffer[]): void {
+  #send(message: FromWriteRunner | SqliteCrashMessage, transferred?: readonly ArrayBuffer[]): void {
     this.#port.post(message, transferred);
   }
 }
@@ -232,8 +232,8 @@ class WriteProgress {
   parameterCount = 0;
   wantsForeignKeysOff = false;
   /** The rows of the last statement. */
-  rows: Writer | undefined = undefined;
-  work: StatementWork | undefined = undefined;
+  rows: ByteWriter | undefined = undefined;
+  work: StatementCost | undefined = undefined;
   readonly script = new ScriptRecorder();
   readonly request: Pick<ExecutionRequest, 'parameters' | 'mode' | 'form'>;
   /** The parameters that are left for the next statements. */

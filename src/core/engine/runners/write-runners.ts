@@ -7,17 +7,17 @@ import type { Clock, Logger, Threads } from '../../../base/host/types.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { assert } from '../../../base/lib/assert.ts';
 import type { SqliteLimits } from '../../sqlite/index.ts';
-import { bufferBytesOf, type EngineOptions } from '../options.ts';
+import { largeBufferBytes, type EngineOptions } from '../options.ts';
 import { RunnerPool } from './runner-pool.ts';
 import type {
   FromWriteRunner,
   RunnerTransaction,
   LongWriteExecutor,
-  RemoteWrite,
+  RunnerWrite,
   ToWriteRunner,
 } from './write-messages.ts';
 import { RunnerThread } from './runner-thread.ts';
-import { isAtLeastDefault } from './time-limit.ts';
+import { allowsLongerLimit } from './time-limit.ts';
 import { main } from './write-program.ts';
 
 const PROGRAM = {
@@ -34,7 +34,7 @@ class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
   readonly #owner: WriteRunners;
   /** This thread's slot in `tempUsed`. */
   readonly #slot: number;
-  running: RemoteWrite | undefined = undefined;
+  running: RunnerWrite | undefined = undefined;
   /** The transactions that are open on this thread. */
   readonly transactions: Set<RunnerTransaction> = new Set();
 
@@ -45,11 +45,11 @@ class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
     const { maxSpoolBytes, maxRowBytes, maxSchemaBytes, maxStatementMs, maxStepMs } = owner.options;
     const { limits, spill, tempUsed } = owner;
     const options = { limits, spill, maxSpoolBytes, maxRowBytes, maxSchemaBytes, maxStepMs };
-    const exemptsMaintenance = isAtLeastDefault(maxStatementMs);
+    const exemptsMaintenance = allowsLongerLimit(maxStatementMs);
     this.post({ kind: 'begin', ...options, exemptsMaintenance, control: this.control, tempUsed, slot });
   }
 
-  run(write: RemoteWrite): void {
+  run(write: RunnerWrite): void {
     assert(this.running === undefined, 'a thread runs one write at a time');
     this.running = write;
     const { jobNumber, transaction, maxMs = this.#owner.options.maxStatementMs } = write;
@@ -64,14 +64,14 @@ class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
     this.running = undefined;
     write.done(message);
     const { changed, computedMs } = message;
-    this.#owner.threadFree(this, changed !== undefined && 'stored' in changed && computedMs >= LARGE_WRITE_MS);
+    this.#owner.onRunnerFree(this, changed !== undefined && 'stored' in changed && computedMs >= LARGE_WRITE_MS);
   }
 
   protected ended(error: Error | undefined): void {
     Atomics.store(this.#owner.tempUsed, this.#slot, 0);
     const write = this.running;
     this.running = undefined;
-    this.#owner.threadEnded(this, error);
+    this.#owner.runnerEnded(this, error);
     if (write?.transaction === undefined) write?.failed(this.exitError(error));
     for (const transaction of this.transactions) transaction.threadLost(this.exitError(error));
   }
@@ -90,7 +90,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteEx
   readonly limits: SqliteLimits;
   /** The size of each thread's temporary files (`SharedMemoryBudget`). */
   readonly tempUsed: Int32Array = new Int32Array(new SharedArrayBuffer(4 * THREAD_SLOTS));
-  readonly #queuedWrites = new Queue<RemoteWrite>();
+  readonly #queuedWrites = new Queue<RunnerWrite>();
   #lastSlot = 0;
   readonly #closeWaiters: (() => void)[] = [];
 
@@ -98,19 +98,22 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteEx
     super(threads, clock, options, logger);
     const { sqlite } = options;
     const heapBytes = sqlite.heapBytes / MAX_BUSY_THREADS;
-    const cacheBytes = Math.min(heapBytes / 4, Math.max(bufferBytesOf(options), options.cacheBytes / MAX_BUSY_THREADS));
+    const cacheBytes = Math.min(
+      heapBytes / 4,
+      Math.max(largeBufferBytes(options), options.cacheBytes / MAX_BUSY_THREADS),
+    );
     // With a small cache, a write that changes pages in random order would read and write each one many times.
     const cacheKib = Math.max(sqlite.cacheKib, cacheBytes / 1024);
     // The journal of a write contains every page that it changes.
     this.limits = { ...sqlite, heapBytes, tempBytesPerConnection: sqlite.tempBytes, cacheKib };
   }
 
-  start(write: RemoteWrite): void {
+  start(write: RunnerWrite): void {
     this.#queuedWrites.push(write);
     this.#dispatch();
   }
 
-  stop(write: RemoteWrite): boolean {
+  stop(write: RunnerWrite): boolean {
     this.#queuedWrites.remove(write);
     const thread = [...this.runners].find(({ running }) => running === write);
     thread?.interrupt(write.jobNumber);
@@ -127,30 +130,30 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteEx
     super.close();
     return new Promise(resolve => {
       this.#closeWaiters.push(resolve);
-      this.#settleClose();
+      this.#resolveCloseIfIdle();
     });
   }
 
-  #settleClose(): void {
+  #resolveCloseIfIdle(): void {
     if ([...this.runners].some(({ running }) => running !== undefined)) return;
     for (const resolve of this.#closeWaiters.splice(0)) resolve();
   }
 
-  threadFree(thread: WriteRunner, isLarge: boolean): void {
+  onRunnerFree(thread: WriteRunner, isLarge: boolean): void {
     // Stop the thread after a large write, because replication needs the memory.
     if (isLarge && isIdle(thread) && this.#queuedWrites.length === 0) {
       this.runners.delete(thread);
       thread.stop();
     }
-    if (this.isClosed) this.#settleClose();
+    if (this.isClosed) this.#resolveCloseIfIdle();
     this.#dispatch();
   }
 
-  threadEnded(thread: WriteRunner, error: Error | undefined): void {
+  runnerEnded(thread: WriteRunner, error: Error | undefined): void {
     this.runners.delete(thread);
     // Drop the queued steps of the thread's transactions. `WriteRunner.ended` notifies those transactions.
-    this.#takeWaiting(({ transaction }) => transaction !== undefined && thread.transactions.has(transaction));
-    if (this.isClosed) return this.#settleClose();
+    this.#takeQueued(({ transaction }) => transaction !== undefined && thread.transactions.has(transaction));
+    if (this.isClosed) return this.#resolveCloseIfIdle();
     if (!thread.hasReplied && error !== undefined) this.#disable(error);
     this.clock.defer(() => this.#dispatch());
   }
@@ -165,7 +168,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteEx
   }
 
   /** Returns the first waiting write that a thread can take now. */
-  #nextAssignment(): { write: RemoteWrite; thread: WriteRunner } | undefined {
+  #nextAssignment(): { write: RunnerWrite; thread: WriteRunner } | undefined {
     if (this.isClosed) return undefined;
     for (const write of this.#queuedWrites) {
       const thread = this.#threadOf(write) ?? this.#findIdleThread();
@@ -174,11 +177,11 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteEx
     return undefined;
   }
 
-  #threadOf({ transaction }: RemoteWrite): WriteRunner | undefined {
+  #threadOf({ transaction }: RunnerWrite): WriteRunner | undefined {
     return transaction && [...this.runners].find(({ transactions }) => transactions.has(transaction));
   }
 
-  #takeWaiting(isTaken: (write: RemoteWrite) => boolean): RemoteWrite[] {
+  #takeQueued(isTaken: (write: RunnerWrite) => boolean): RunnerWrite[] {
     const taken = [...this.#queuedWrites].filter(isTaken);
     for (const write of taken) this.#queuedWrites.remove(write);
     return taken;
@@ -189,7 +192,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteEx
     this.disable(
       error,
       'writes',
-      this.#takeWaiting(write => this.#threadOf(write) === undefined),
+      this.#takeQueued(write => this.#threadOf(write) === undefined),
     );
   }
 

@@ -15,7 +15,7 @@ import {
   STMT_INTEGRITY_CHECK,
   STMT_DEFINES_SCHEMA,
   STMT_INTROSPECTS,
-  STMT_SESSION,
+  STMT_DEDICATED,
   STMT_SETTING,
   STMT_LEAVES_STATE,
   type ClientCounters,
@@ -39,7 +39,7 @@ import type { TransactionRecord } from './transaction-record.ts';
 const MAX_CACHED_STATEMENTS = 64;
 /** Integrity checks cannot be cached, because they start during compilation (`SqlConnection.prepare`). */
 const CACHEABLE_FLAGS =
-  (STMT_SESSION | STMT_INTROSPECTS | STMT_DEFINES_SCHEMA | CONNECTION_INDEPENDENT_FLAGS) & ~STMT_INTEGRITY_CHECK;
+  (STMT_DEDICATED | STMT_INTROSPECTS | STMT_DEFINES_SCHEMA | CONNECTION_INDEPENDENT_FLAGS) & ~STMT_INTEGRITY_CHECK;
 
 /** The state of the client's open transaction. A fresh object replaces it when the transaction ends. */
 class TransactionState {
@@ -50,7 +50,7 @@ class TransactionState {
   /** The client has shipped pages in the open transaction (`shipped-pages.ts`). */
   hasShippedPages = false;
   /** The log index on which shipped pages are based by default: the index that READINDEX returned in this transaction. */
-  assumedBase: number | undefined = undefined;
+  defaultBaseIndex: number | undefined = undefined;
   /**
    * Whether SQLite must discard its parsed schema when the transaction ends, as after shipped pages that change the schema. Some
    * statements, such as ALTER TABLE, do not check whether the schema is current.
@@ -142,27 +142,27 @@ export class ClientState implements ClientCounters {
    */
   whenSendable(version: number, isCreator: boolean, sendable: DoneCallback, nowMs?: number): void {
     const { meter } = this;
-    const callback = meter?.untilSendable(sendable) ?? sendable;
+    const callback = meter?.wrapSendable(sendable) ?? sendable;
     const isPrivate = this.optimistic !== undefined && version === 0;
     if (this.isLocal || isPrivate) callback(undefined);
     else if (!this.#isLocked) this.database.whenSendable(version, isCreator, callback);
     else {
-      if (version > this.database.store.committed) this.database.respondsEarly = false;
+      if (version > this.database.store.committed) this.database.lastRespondedEarly = false;
       this.#confirmation().whenSendable(version, callback);
     }
-    meter?.waitUnlessSendable(nowMs);
+    meter?.beginCommitWait(nowMs);
   }
 
-  requestStarts(): void {
+  onRequestStart(): void {
     this.#proposedBeforeRequest = this.database.proposedVersion;
     this.#queuedConfirmation = undefined;
   }
 
   /** Must be called when a transaction joins the queue for the lock. */
   queuedForLock(): void {
-    if (!this.database.respondsEarly) return;
+    if (!this.database.lastRespondedEarly) return;
     this.#queuedConfirmation = this.#newConfirmation();
-    this.#queuedConfirmation.startInQueue();
+    this.#queuedConfirmation.startWhileQueued();
   }
 
   /** Decides which responses may be sent early. Defined only while the transaction holds the lock on an uncommitted version. */
@@ -193,7 +193,7 @@ export class ClientState implements ClientCounters {
   /** Starts recording the transaction that was just opened. */
   beginOptimistic(): void {
     const connection = this.#connection!;
-    connection.file.isPrivate = true;
+    connection.file.writesPrivately = true;
     this.optimistic = new OptimisticTransaction(this, connection);
   }
 
@@ -202,7 +202,7 @@ export class ClientState implements ClientCounters {
     if (this.optimistic === undefined) return;
     this.optimistic.end();
     this.optimistic = undefined;
-    if (this.#connection !== undefined) this.#connection.file.isPrivate = false;
+    if (this.#connection !== undefined) this.#connection.file.writesPrivately = false;
   }
 
   get abortCause(): string | undefined {
@@ -252,8 +252,8 @@ export class ClientState implements ClientCounters {
     const { key } = text;
     const connection = this.connection();
     const cacheable = offset === 0 && this.#cache.isCacheable(key);
-    const cookie = connection.file.schemaCookie;
-    const cached = cacheable ? this.#cache.get(key, cookie) : undefined;
+    const schemaCookie = connection.file.schemaCookie;
+    const cached = cacheable ? this.#cache.get(key, schemaCookie) : undefined;
     if (cached !== undefined) return cached;
     const { statement, tail } = compile(connection, text, offset, cacheable);
     if (statement === undefined) return undefined;
@@ -261,7 +261,7 @@ export class ClientState implements ClientCounters {
       this.#hasConnectionState = true;
       if ((statement.sqlFlags & STMT_SETTING) === 0) this.#isThreadBound = true;
     }
-    const compiled = { statement, tail, cookie };
+    const compiled = { statement, tail, schemaCookie };
     // Do not cache a statement with any other STMT_* flag: it takes effect during compilation, or may compile
     // differently next time.
     if (cacheable && (statement.sqlFlags & ~CACHEABLE_FLAGS) === 0) this.#cache.set(key, compiled);
@@ -271,7 +271,7 @@ export class ClientState implements ClientCounters {
   /** Resets a statement that `compile` has returned, and frees it unless it is cached. */
   finish(key: string, compiled: CompiledSql): void {
     this.meter?.recordRun(compiled.statement, key);
-    compiled.statement.finish(this.#cache.holds(key, compiled));
+    compiled.statement.finish(this.#cache.hasEntry(key, compiled));
   }
 
   /** Copies the counters of a connection that has run a statement of the client. */
@@ -328,16 +328,16 @@ export class ClientState implements ClientCounters {
   }
 
   releaseLock(): void {
-    this.#leaveLock();
+    this.#clearLockState();
     this.database.lock.release(this.holder);
   }
 
-  passLock(owner: LockOwner): void {
-    this.#leaveLock();
+  transferLock(owner: LockOwner): void {
+    this.#clearLockState();
     this.database.lock.transfer(this.holder, owner);
   }
 
-  #leaveLock(): void {
+  #clearLockState(): void {
     if (this.#connection !== undefined) this.#connection.file.hasWritePermit = false;
     this.#lockConfirmation = undefined;
     this.#earlyResponses?.end();
@@ -388,7 +388,7 @@ class LockConfirmation {
   readonly #proposedBefore: number;
   #hasPassedBarrier = false;
   /** The responses that wait for the running read barrier. Undefined if none is running. */
-  #waiting: DoneCallback[] | undefined = undefined;
+  #waitingResponses: DoneCallback[] | undefined = undefined;
 
   constructor(engine: SessionEngine, database: ReplicatedDatabase, proposedBefore: number) {
     this.#engine = engine;
@@ -407,7 +407,7 @@ class LockConfirmation {
   }
 
   /** Starts a read barrier while the request waits for the lock, because early responses cannot wait for a commit. */
-  startInQueue(): void {
+  startWhileQueued(): void {
     this.#whenConfirmed(() => {});
   }
 
@@ -421,11 +421,11 @@ class LockConfirmation {
 
   #whenConfirmed(callback: DoneCallback): void {
     if (this.#isConfirmed) return callback(undefined);
-    if (this.#waiting !== undefined) return void this.#waiting.push(callback);
+    if (this.#waitingResponses !== undefined) return void this.#waitingResponses.push(callback);
     const waiting = [callback];
-    this.#waiting = waiting;
+    this.#waitingResponses = waiting;
     this.#engine.whenSendable(error => {
-      this.#waiting = undefined;
+      this.#waitingResponses = undefined;
       this.#hasPassedBarrier = error === undefined;
       for (const confirmed of waiting) confirmed(error);
     });

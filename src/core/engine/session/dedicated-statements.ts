@@ -16,11 +16,11 @@ import {
   SqlError,
   type SqlConnection,
 } from '../../sqlite/index.ts';
-import { emptyStatement, statementTail, transactionAborted } from '../failure.ts';
+import { emptyStatement, statementTailError, transactionAborted } from '../failure.ts';
 import { SLICE_MS } from '../options.ts';
-import { needsRows, rejectTail, type ExecutionRequest } from '../request.ts';
-import { LEVEL } from '../permissions.ts';
-import { noRows } from '../rows/cursor.ts';
+import { expectsRows, checkNoTail, type ExecutionRequest } from '../request.ts';
+import { PERMISSION_LEVEL } from '../permissions.ts';
+import { emptyRowsMessage } from '../rows/cursor.ts';
 import { describeStatement } from '../rows/form.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import { commitRejection, deletionRejection, permissionError, writeRejection } from '../text/rejections.ts';
@@ -32,14 +32,14 @@ import {
   statementKind,
 } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
-import { LockWait, type LockedWork, type LockedWrite } from './lock-wait.ts';
+import { LockWait, type LockContinuation, type QueuedWrite } from './lock-wait.ts';
 import { MovedWrite } from './moved-write.ts';
 import { OptimisticStatements } from './optimistic-statements.ts';
 import type { PendingResponse } from './response.ts';
 import { stepStatement, type NextAction, type RunningRequest } from './statement-step.ts';
 import { SqlPosition } from './sql-position.ts';
 
-export class DedicatedStatements implements LockedWork {
+export class DedicatedStatements implements LockContinuation {
   readonly #client: ClientState;
   readonly #request: ExecutionRequest;
   readonly #response: PendingResponse;
@@ -120,7 +120,7 @@ export class DedicatedStatements implements LockedWork {
     const { mode, sql } = this.#request;
     const { offset } = this.#position;
     const kind = statementKind(sql, offset);
-    response.statementBegins();
+    response.onStatementStart();
     if (client.abortCause !== undefined && mode !== 'prepare') {
       if (kind === 'rollback') return this.#acknowledgeAbort();
       throw abortedError(client, client.abortCause);
@@ -138,12 +138,12 @@ export class DedicatedStatements implements LockedWork {
     }
     // This statement may change a setting. Take the lock and replay the optimistic transaction first, so that its
     // earlier statements run with the old setting.
-    if (client.optimistic !== undefined && mayActWhenCompiled(sql, offset)) return this.#takeLockEarly(kind);
+    if (client.optimistic !== undefined && mayActWhenCompiled(sql, offset)) return this.#takeLockForReplay(kind);
     const connection = client.connection();
     const { inTransaction } = client;
     // A read-only client gets a deferred transaction instead of an optimistic one.
     const isConcurrent =
-      kind === 'begin' && client.level >= LEVEL.write && parseBeginConcurrent(sql, offset) !== undefined;
+      kind === 'begin' && client.level >= PERMISSION_LEVEL.write && parseBeginConcurrent(sql, offset) !== undefined;
     const waitsForBarrier = response.mustWaitForBarrier && !isConcurrent && kind !== 'commit' && kind !== 'rollback';
     // An optimistic transaction takes its snapshot with its first statement, and can only read a committed version.
     if (waitsForBarrier && client.optimistic !== undefined && connection.file.pin === undefined) {
@@ -153,7 +153,7 @@ export class DedicatedStatements implements LockedWork {
     // The whole script runs on the newest version, because its first write needs that version.
     const isBegin = (kind === 'begin' && !isConcurrent) || kind === 'savepoint';
     const onNewest = inTransaction || (mode === 'script' && !isConcurrent) || isBegin || waitsForBarrier;
-    if (!inTransaction) connection.selectView(onNewest ? 'newest' : 'committed');
+    if (!inTransaction) connection.selectVersion(onNewest ? 'newest' : 'committed');
     const compiled = this.#compile(kind, onNewest);
     if (compiled === 'retry') return 'stop';
     if (compiled === undefined) {
@@ -209,7 +209,7 @@ export class DedicatedStatements implements LockedWork {
     if (this.#client.earlyResponses?.isEligible(compiled.statement, kind) === true) this.#response.dependOnCommitted();
     this.#request.form?.compiled?.(describeStatement(compiled.statement));
     this.#finish(compiled);
-    rejectTail(this.#request, compiled.tail);
+    checkNoTail(this.#request, compiled.tail);
     this.#response.prepared(parameterCount, compiled.tail);
     return 'stop';
   }
@@ -219,14 +219,14 @@ export class DedicatedStatements implements LockedWork {
     const { mode, sql } = this.#request;
     const { statement, tail } = compiled;
     const { connection } = statement;
-    if (mode === 'query' && hasStatement(sql, tail)) this.#reject(compiled, statementTail());
+    if (mode === 'query' && hasStatement(sql, tail)) this.#reject(compiled, statementTailError());
     if ((statement.sqlFlags & STMT_DELETE_DATABASE) !== 0) {
       this.#finish(compiled);
       return this.#deleteDatabase(connection, tail);
     }
     const { optimistic } = client;
     const progress = optimistic === undefined ? 'as usual' : this.#optimistic.run(optimistic, compiled, kind);
-    if (progress === 'needs lock') return this.#takeLockEarly(kind);
+    if (progress === 'needs lock') return this.#takeLockForReplay(kind);
     if (progress !== 'as usual') return progress;
     if (statement.needsLock) return this.#runWithLock(compiled, kind);
     if (!onNewest) this.#response.dependOnCommitted();
@@ -259,22 +259,23 @@ export class DedicatedStatements implements LockedWork {
   #runUncompiled(kind: StatementKind): NextAction {
     const { database, engine, level } = this.#client;
     const rejection =
-      engine.writeRejection() ?? (level < LEVEL.write ? engine.permissions.denial(database.key, 'write') : undefined);
+      engine.writeRejection() ??
+      (level < PERMISSION_LEVEL.write ? engine.permissions.deniedError(database.key, 'write') : undefined);
     if (rejection !== undefined) throw rejection;
     return this.#takeLock({ compiled: undefined, kind });
   }
 
-  #takeLock(write: LockedWrite): NextAction {
-    return this.#lockWait.take(write) ? this.#runGranted(write) : 'stop';
+  #takeLock(write: QueuedWrite): NextAction {
+    return this.#lockWait.take(write) ? this.#runAfterGrant(write) : 'stop';
   }
 
   /** Takes the lock for an optimistic transaction, which then replays its recorded statements. */
-  #takeLockEarly(kind: StatementKind): NextAction {
+  #takeLockForReplay(kind: StatementKind): NextAction {
     return this.#takeLock({ compiled: undefined, kind, isConversion: true });
   }
 
-  lockGranted(write: LockedWrite): void {
-    if (this.#runGranted(write) === 'next') this.run();
+  lockGranted(write: QueuedWrite): void {
+    if (this.#runAfterGrant(write) === 'next') this.run();
   }
 
   restart(): void {
@@ -283,7 +284,7 @@ export class DedicatedStatements implements LockedWork {
   }
 
   /** Runs a write once the client holds the lock. */
-  #runGranted({ compiled, kind, isConversion = false }: LockedWrite): NextAction {
+  #runAfterGrant({ compiled, kind, isConversion = false }: QueuedWrite): NextAction {
     if (isConversion) return this.#optimistic.convertToLocked(kind);
     if (compiled === undefined) {
       this.#movedWrite.begin(kind);
@@ -302,11 +303,11 @@ export class DedicatedStatements implements LockedWork {
       client.statementEnded(kind, undefined);
       throw rejection;
     }
-    if (connection.autocommit) connection.selectView('newest');
+    if (connection.autocommit) connection.selectVersion('newest');
     connection.file.hasWritePermit = true;
     // The previous lock owner may have created newer versions while this write waited.
     this.#response.dependOnNewest();
-    const isCurrent = compiled.cookie === connection.file.schemaCookie;
+    const isCurrent = compiled.schemaCookie === connection.file.schemaCookie;
     return stepStatement(this.#running, isCurrent ? compiled : this.#recompile(compiled, kind), kind);
   }
 
@@ -342,11 +343,11 @@ export class DedicatedStatements implements LockedWork {
   /** Answers the ROLLBACK of a transaction that the server has already rolled back. */
   #acknowledgeAbort(): NextAction {
     const client = this.#client;
-    client.connection().selectView('committed');
+    client.connection().selectVersion('committed');
     const compiled = client.compile(this.#request, this.#position.offset);
     if (compiled === undefined) throw emptyStatement();
     this.#finish(compiled);
-    if (this.#request.mode === 'query') rejectTail(this.#request, compiled.tail);
+    if (this.#request.mode === 'query') checkNoTail(this.#request, compiled.tail);
     client.acknowledgeAbort();
     if (this.#position.advance(compiled.tail)) return 'next';
     this.#succeedWithoutRows(true);
@@ -355,7 +356,7 @@ export class DedicatedStatements implements LockedWork {
 
   /** Sends RESULT, or ROWS without columns if the request is a QUERY. */
   #succeedWithoutRows(atOnce: boolean): void {
-    if (needsRows(this.#request)) this.#response.deliverRows(noRows(), atOnce);
+    if (expectsRows(this.#request)) this.#response.deliverRows(emptyRowsMessage(), atOnce);
     else this.#response.succeed(atOnce);
   }
 }
@@ -365,5 +366,5 @@ export class DedicatedStatements implements LockedWork {
  * succeed.
  */
 function abortedError({ database: { key }, engine: { permissions } }: ClientState, cause: string): SqlError {
-  return permissions.isFrozen(key) ? permissions.denial(key, 'write') : transactionAborted(cause);
+  return permissions.isFrozen(key) ? permissions.deniedError(key, 'write') : transactionAborted(cause);
 }

@@ -4,7 +4,7 @@
  * whether its response waits.
  */
 
-import type { Writer } from '../../../base/lib/bytes.ts';
+import type { ByteWriter } from '../../../base/lib/bytes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { STMT_FOREIGN_KEY_ACTION, STMT_RANDOM, type ClientCounters, type SqlStatement } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
@@ -33,10 +33,10 @@ export class EarlyResponses {
   /** The client's counters before the first of `#writes`. */
   readonly #countersBefore: ClientCounters;
   /** Whether the transaction wrote before it got the lock. If so, `#writes` is incomplete. */
-  readonly #hadWritten: boolean;
+  readonly #wroteBeforeLock: boolean;
   readonly #writes: ExecutionRequest[] = [];
   /** How many of `#writes` the shadow transaction has run. Undefined until it begins. */
-  #repeatedCount: number | undefined = undefined;
+  #replayedCount: number | undefined = undefined;
   /** Whether an inserted row got a different rowid in the shadow transaction, so that the two transactions' rows differ. */
   #hasDiverged = false;
 
@@ -44,7 +44,7 @@ export class EarlyResponses {
   constructor(client: LockHoldingClient) {
     this.#client = client;
     this.#countersBefore = countersOf(client);
-    this.#hadWritten = client.transaction.mayHaveWritten;
+    this.#wroteBeforeLock = client.transaction.mayHaveWritten;
   }
 
   /** Returns whether a statement can be answered early at all. */
@@ -55,20 +55,20 @@ export class EarlyResponses {
   }
 
   /** Returns whether the rows of a read may be sent now. */
-  allowsRead(statement: SqlStatement, request: ExecutionRequest, rows: Writer): boolean {
-    if (this.#passesPageTest(statement)) return true;
+  allowsRead(statement: SqlStatement, request: ExecutionRequest, rows: ByteWriter): boolean {
+    if (this.#sawOnlyCommittedPages(statement)) return true;
     const client = this.#client;
-    if (this.#hasDiverged || !this.#catchUp(this.#writes.length)) return false;
+    if (this.#hasDiverged || !this.#replayWrites(this.#writes.length)) return false;
     return client.database.committedShadow.returnsSameRows(rows, request, client);
   }
 
   /** Returns whether the response to a successful write may be sent now. The client's counters must be up to date. */
-  allowsWrite(statement: SqlStatement, request: ExecutionRequest, rows: Writer | undefined): boolean {
+  allowsWrite(statement: SqlStatement, request: ExecutionRequest, rows: ByteWriter | undefined): boolean {
     this.#record(request);
-    if (this.#passesPageTest(statement)) return true;
-    if (!this.#catchUp(this.#writes.length - 1)) return false;
+    if (this.#sawOnlyCommittedPages(statement)) return true;
+    if (!this.#replayWrites(this.#writes.length - 1)) return false;
     const client = this.#client;
-    const shadow = this.#repeatNext();
+    const shadow = this.#replayNextWrite();
     if (shadow === undefined || shadow.changes !== client.changes || !sameRows(rows, shadow.rows)) return false;
     if (shadow.lastInsertId === client.lastInsertId && !this.#hasDiverged) return true;
     // The rowids differ. That is acceptable if SQLite only skipped rowids that are also unused in the committed
@@ -80,8 +80,8 @@ export class EarlyResponses {
     return statement.insertsOneRow && rows === undefined && skipped >= 0 && skipped <= MAX_SKIPPED_ROWIDS;
   }
 
-  #passesPageTest({ connection }: SqlStatement): boolean {
-    return connection.file.newestSeen <= this.#client.database.store.committed;
+  #sawOnlyCommittedPages({ connection }: SqlStatement): boolean {
+    return connection.file.newestSeenVersion <= this.#client.database.store.committed;
   }
 
   #record(request: ExecutionRequest): void {
@@ -91,26 +91,26 @@ export class EarlyResponses {
   }
 
   /** Runs the first `count` writes in the shadow transaction. Returns false if it cannot reproduce the client's transaction. */
-  #catchUp(count: number): boolean {
+  #replayWrites(count: number): boolean {
     const client = this.#client;
     // The shadow connection has neither the client's settings nor its temporary triggers.
-    if (client.hasConnectionState || this.#hadWritten || this.#writes.length !== client.transaction.writes)
+    if (client.hasConnectionState || this.#wroteBeforeLock || this.#writes.length !== client.transaction.writes)
       return false;
-    if (this.#repeatedCount === undefined) {
-      this.#repeatedCount = 0;
+    if (this.#replayedCount === undefined) {
+      this.#replayedCount = 0;
       client.database.committedShadow.begin(client.engine.sqlite, this.#countersBefore);
     }
-    while (this.#repeatedCount < count) if (this.#repeatNext() === undefined) return false;
+    while (this.#replayedCount < count) if (this.#replayNextWrite() === undefined) return false;
     return client.database.committedShadow.inTransaction;
   }
 
-  #repeatNext(): ShadowWrite | undefined {
-    return this.#client.database.committedShadow.write(this.#writes[this.#repeatedCount!++]!, this.#client);
+  #replayNextWrite(): ShadowWrite | undefined {
+    return this.#client.database.committedShadow.write(this.#writes[this.#replayedCount!++]!, this.#client);
   }
 
   /** Must be called when the client gives up the lock. */
   end(): void {
     const { engine, database } = this.#client;
-    if (this.#repeatedCount !== undefined) engine.guard(() => database.committedShadow.rollBack());
+    if (this.#replayedCount !== undefined) engine.guard(() => database.committedShadow.rollBack());
   }
 }

@@ -2,14 +2,14 @@
 
 import type { SqlError } from '../../sqlite/index.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
-import type { GroupMember } from '../database/write-group.ts';
-import { noDatabase } from '../failure.ts';
+import type { GroupedRequest } from '../database/write-group.ts';
+import { noDatabaseError } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
-import { LEVEL } from '../permissions.ts';
+import { PERMISSION_LEVEL } from '../permissions.ts';
 import type { ClientState } from './client-state.ts';
 import type { PendingResponse } from './response.ts';
 
-export abstract class GroupRequest implements GroupMember {
+export abstract class GroupRequest implements GroupedRequest {
   protected readonly client: ClientState;
   protected readonly response: PendingResponse;
   readonly #runAlone: () => void;
@@ -29,15 +29,15 @@ export abstract class GroupRequest implements GroupMember {
     const { database, engine } = this.client;
     // Enter this state first: if the request ends the group, `run` calls this member back before it returns.
     this.response.transitionTo('inGroup');
-    const hasJoined = database.group(engine.sqlite).run(this);
+    const hasJoined = database.writeGroup(engine.sqlite).run(this);
     if (!hasJoined) this.response.transitionTo('running');
-    else if (this.response.state === 'inGroup') this.response.meter.beginWait('commit', engine.sqlite.timedUntilMs);
+    else if (this.response.state === 'inGroup') this.response.meter.beginWait('commit', engine.sqlite.lastRunEndMs);
     return hasJoined;
   }
 
   groupRolledBack(): void {
     this.response.transitionTo('running');
-    if (this.client.isClosed) this.response.failNow(noDatabase());
+    if (this.client.isClosed) this.response.failNow(noDatabaseError());
     else this.response.guard(this.#runAlone);
   }
 
@@ -59,12 +59,12 @@ export class GroupWrite extends GroupRequest {
   join(): boolean {
     const { engine, level } = this.client;
     // A statement that will be rejected runs alone, because that path reports the reason.
-    if (level < LEVEL.write || engine.writeRejection() !== undefined || this.#isLong) return false;
+    if (level < PERMISSION_LEVEL.write || engine.writeRejection() !== undefined || this.#isKnownSlow) return false;
     return this.joinGroup();
   }
 
   /** Whether the statement is known to be slow, so that it should skip the group and start on a runner. */
-  get #isLong(): boolean {
+  get #isKnownSlow(): boolean {
     const { database, engine } = this.client;
     const { writeRunners, options } = engine;
     return writeRunners !== undefined && (options.maxFastWriteMs === 0 || database.slowWrites.has(this.#request.key));

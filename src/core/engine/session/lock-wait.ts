@@ -9,7 +9,7 @@ import type { ClientState } from './client-state.ts';
 import type { PendingResponse } from './response.ts';
 import type { Timer } from '../../../base/host/types.ts';
 
-export interface LockedWrite {
+export interface QueuedWrite {
   /** Undefined if another thread compiles the write, or it is recompiled later. */
   readonly compiled: CompiledSql | undefined;
   readonly kind: StatementKind;
@@ -18,9 +18,9 @@ export interface LockedWrite {
 }
 
 /** How a request continues once it has the lock. */
-export interface LockedWork {
+export interface LockContinuation {
   /** Runs the write. Throws SqlError. */
-  lockGranted(write: LockedWrite): void;
+  lockGranted(write: QueuedWrite): void;
   /** Restarts the request from the current statement, because its connection was closed. */
   restart(): void;
 }
@@ -32,8 +32,8 @@ export class LockWait implements LockWaiter {
   readonly #client: ClientState;
   readonly #request: ExecutionRequest;
   readonly #response: PendingResponse;
-  readonly #work: LockedWork;
-  #pendingWrite: LockedWrite | undefined = undefined;
+  readonly #work: LockContinuation;
+  #pendingWrite: QueuedWrite | undefined = undefined;
   /** The deadline, if the client has set its own lock timeout. */
   #clientDeadlineMs = 0;
   /** The monotonic time and the lock's grant count when the write joined the queue. */
@@ -41,7 +41,7 @@ export class LockWait implements LockWaiter {
   #grantCountAtEnqueue = 0;
   #timer: Timer | undefined = undefined;
 
-  constructor(client: ClientState, request: ExecutionRequest, response: PendingResponse, work: LockedWork) {
+  constructor(client: ClientState, request: ExecutionRequest, response: PendingResponse, work: LockContinuation) {
     this.owner = client.holder;
     this.#client = client;
     this.#request = request;
@@ -49,8 +49,8 @@ export class LockWait implements LockWaiter {
     this.#work = work;
   }
 
-  /** Requests the lock, and returns whether it was granted immediately. A later grant calls `LockedWork.lockGranted`. */
-  take(write: LockedWrite): boolean {
+  /** Requests the lock, and returns whether it was granted immediately. A later grant calls `LockContinuation.lockGranted`. */
+  take(write: QueuedWrite): boolean {
     const { database, engine, isHalfClosed, lockTimeoutMs } = this.#client;
     database.lock.abortIdleOwner(engine.options.transactionIdleTimeoutMs, this.owner);
     // A write group may have opened while a script yielded to other clients between two statements.
@@ -73,7 +73,7 @@ export class LockWait implements LockWaiter {
   }
 
   #timeOut(): void {
-    this.#client.database.lock.withdraw(this);
+    this.#client.database.lock.removeWaiter(this);
     this.#fail();
   }
 
@@ -110,7 +110,7 @@ export class LockWait implements LockWaiter {
   /** Leaves the queue. */
   stop(): void {
     this.#discardWrite();
-    this.#client.database.lock.withdraw(this);
+    this.#client.database.lock.removeWaiter(this);
   }
 
   #discardWrite(): void {

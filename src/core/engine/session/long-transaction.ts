@@ -12,7 +12,7 @@ import type { ReadJob } from '../runners/read-messages.ts';
 import type {
   RunnerTransaction,
   LongWriteExecutor,
-  RemoteWrite,
+  RunnerWrite,
   RunAction,
   StepResult,
   TransactionAction,
@@ -44,7 +44,7 @@ export class LongTransaction implements RunnerTransaction {
   readonly #record: TransactionRecord;
   readonly #transactionNumber: number;
   readonly #steps = new Queue<RunnerStep>();
-  #currentStep: { readonly step: RunnerStep; readonly write: RemoteWrite } | undefined = undefined;
+  #currentStep: { readonly step: RunnerStep; readonly write: RunnerWrite } | undefined = undefined;
   /** Whether all earlier versions are committed, so that the runner may read them. */
   #mayStart = false;
   /** A runner has the transaction open, or is about to open it. */
@@ -175,7 +175,7 @@ export class LongTransaction implements RunnerTransaction {
       : this.#steps.shift();
     if (step === undefined) return;
     const { maxStatementMs, maxStepMs } = this.#client.engine.options;
-    const write: RemoteWrite = {
+    const write: RunnerWrite = {
       jobNumber: this.#runners.nextJobNumber(),
       transaction: this,
       // Moving to a runner must not shorten the time limit.
@@ -185,14 +185,14 @@ export class LongTransaction implements RunnerTransaction {
       failed: error => this.threadLost(error),
     };
     this.#currentStep = { step, write };
-    this.pages.stepStarts();
+    this.pages.onStepStart();
     this.#runners.start(write);
   }
 
   #start(action: TransactionAction): TransactionAction {
     if (action.kind === 'replay' && !this.#isOpenOnRunner) {
       this.#isOpenOnRunner = true;
-      return { ...action, opens: { pages: this.pages.lendVersion(0), needsBegin: this.#record.needsBegin } };
+      return { ...action, opens: { pages: this.pages.shareVersion(0), needsBegin: this.#record.needsBegin } };
     }
     if (action.kind !== 'run') return action;
     if (action.job === this.#job) return { ...action, job: undefined };

@@ -12,7 +12,7 @@ import type { LockOwner } from '../database/write-lock.ts';
 import { RunnerPages } from './runner-pages.ts';
 import { readJobOf, type ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
-import type { RemoteWrite, WriteJob, WriteResult, WriteStart } from '../runners/write-messages.ts';
+import type { RunnerWrite, WriteJob, WriteResult, WriteStart } from '../runners/write-messages.ts';
 import type { WriteReport } from '../runners/write-meter.ts';
 import { isLongDml, statementName } from '../text/sql-text.ts';
 
@@ -82,7 +82,7 @@ export function writeJobOf(
   };
 }
 
-export class LongWrite implements RemoteWrite, LockOwner {
+export class LongWrite implements RunnerWrite, LockOwner {
   readonly idleSince = undefined;
   readonly isShortLived = false;
   readonly jobNumber: number;
@@ -90,7 +90,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
   readonly #job: WriteJob;
   readonly #onEnded: (outcome: LongWriteOutcome) => void;
   readonly #pages: RunnerPages;
-  #isOver = false;
+  #hasEnded = false;
 
   /** `ended` is called once, unless `cancel` is called before. */
   constructor(client: ClientState, job: WriteJob, ended: (outcome: LongWriteOutcome) => void) {
@@ -106,7 +106,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
     const { database, engine } = this.#client;
     // Wait for the commit, because the runner reads these versions for a long time and an undo must not remove them.
     database.whenAllCommitted(error => {
-      if (this.#isOver) return;
+      if (this.#hasEnded) return;
       if (error === undefined && database.lock.owner === this) engine.writeRunners!.start(this);
       else this.abort(engine.writeRejection() ?? notLeader());
     });
@@ -124,8 +124,8 @@ export class LongWrite implements RemoteWrite, LockOwner {
 
   /** Cancels the write without calling `ended`. The database stays unchanged. */
   cancel(): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
+    if (this.#hasEnded) return;
+    this.#hasEnded = true;
     const { database, engine } = this.#client;
     engine.writeRunners!.stop(this);
     database.lock.release(this);
@@ -133,7 +133,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
 
   /** Cancels the write and passes `error` to `ended`. The database stays unchanged. */
   abort(error: SqlError): void {
-    if (this.#isOver) return;
+    if (this.#hasEnded) return;
     this.cancel();
     const { counters, flags, isTransaction, offset } = this.#job;
     const emptyOutcome = { isRefused: false, tail: offset, parameterCount: 0, rows: undefined, version: 0 };
@@ -144,21 +144,21 @@ export class LongWrite implements RemoteWrite, LockOwner {
 
   start(): WriteStart {
     this.#client.meter?.runnerStarted();
-    return { ...this.#job, ...this.#pages.lendVersion(this.#job.offset) };
+    return { ...this.#job, ...this.#pages.shareVersion(this.#job.offset) };
   }
 
   done(result: WriteResult): void {
     const { changed } = result;
-    const isWanted = !this.#isOver && changed !== undefined;
+    const isWanted = !this.#hasEnded && changed !== undefined;
     const rejection = isWanted ? this.#pages.publish(changed, result.rows) : undefined;
     this.#pages.release();
     const version = isWanted && rejection === undefined ? this.#client.database.store.newest : 0;
-    if (!this.#isOver) this.#finish(result, rejection, version);
+    if (!this.#hasEnded) this.#finish(result, rejection, version);
   }
 
   /** Responds before releasing the lock, so that responses follow the order of their versions. */
   #finish({ failure, ...result }: WriteResult, rejection: SqlError | undefined, version: number): void {
-    this.#isOver = true;
+    this.#hasEnded = true;
     let error = rejection;
     if (error === undefined && failure !== undefined) {
       error = new SqlError(failure.code, failure.message, failure.offset);

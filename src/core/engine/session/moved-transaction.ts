@@ -5,7 +5,7 @@
  */
 
 import { assert } from '../../../base/lib/assert.ts';
-import { Writer } from '../../../base/lib/bytes.ts';
+import { ByteWriter } from '../../../base/lib/bytes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_INTERRUPT, SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
 import { STMT_SETTING, SqlError, type SqlConnection } from '../../sqlite/index.ts';
@@ -14,14 +14,14 @@ import { defaultEngineOptions, SLICE_MS } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import type { RunnerFailure } from '../runners/read-messages.ts';
-import { RemoteRead } from '../runners/remote-read.ts';
+import { RunnerRead } from '../runners/remote-read.ts';
 import { digestOf, isUnrepeatableFailure, NO_EFFECT, replay } from '../runners/replay.ts';
 import type { StepResult, TransactionStatement } from '../runners/write-messages.ts';
 import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';
 import type { ClientState } from './client-state.ts';
 import { unreadLimitError } from './runner-pages.ts';
 import { LongTransaction, type RunnerStep } from './long-transaction.ts';
-import { RemoteRows } from './moving-rows.ts';
+import { RunnerRows } from './moving-rows.ts';
 import type { PendingResponse } from './response.ts';
 import type { SqlPosition } from './sql-position.ts';
 import { hasEffect, TransactionRecord } from './transaction-record.ts';
@@ -85,7 +85,7 @@ export class MovedTransaction {
       connection.sqlite.withTimeLimits({ maxStepMs: 0 }, () => {
         connection.rollBack();
         if (reloadsStatistics) connection.invalidateSchema();
-        connection.selectView('newest');
+        connection.selectVersion('newest');
         if (needsBegin) connection.execute('BEGIN IMMEDIATE');
       });
     } catch (error) {
@@ -131,7 +131,7 @@ export class MovedTransaction {
       { kind: 'run', ...statement, ...permissions, mayHaveTail, mayMoveBack: long.mayMoveBack },
       reply => {
         if (reply !== 'return' && !(reply instanceof SqlError)) this.#response.meter.runnerReplied(reply.work);
-        this.#proceed(() => {
+        this.#continueRequest(() => {
           if (reply === 'return') this.#moveBack(long, kind);
           else if (!(reply instanceof SqlError)) this.#handleReply(long, statement, kind, reply);
           // The transaction was aborted while the ROLLBACK waited, which must still succeed.
@@ -177,7 +177,7 @@ export class MovedTransaction {
     this.#cancel = this.#step = this.#interruptTimer = undefined;
   }
 
-  #proceed(work: () => void): void {
+  #continueRequest(work: () => void): void {
     this.#stopWaiting();
     if (this.#response.state === 'ended') return;
     this.#response.transitionTo('running');
@@ -201,7 +201,7 @@ export class MovedTransaction {
     const rows = result.rows && writerOf(result.rows);
     const error = this.#applyEffects(long, statement, kind, result, rows);
     if (isOpen && traits?.isQuery === true && mode === 'query' && (result.hasMore === true || error !== undefined)) {
-      return response.stream(new RemoteRows(client.engine, this.#remainingRows(long, statement, result)), () => {});
+      return response.stream(new RunnerRows(client.engine, this.#remainingRows(long, statement, result)), () => {});
     }
     if (error !== undefined) return this.#fail(error);
     if (traits === undefined) {
@@ -224,7 +224,7 @@ export class MovedTransaction {
     statement: TransactionStatement,
     kind: StatementKind,
     result: StepResult,
-    rows: Writer | undefined,
+    rows: ByteWriter | undefined,
   ): SqlError | undefined {
     const client = this.#client;
     const connection = client.connection();
@@ -277,7 +277,7 @@ export class MovedTransaction {
   }
 
   /** Returns the result of a query whose first chunk has arrived. */
-  #remainingRows(long: LongTransaction, { job }: TransactionStatement, first: StepResult): RemoteRead<undefined> {
+  #remainingRows(long: LongTransaction, { job }: TransactionStatement, first: StepResult): RunnerRead<undefined> {
     const { engine, record } = this.#client;
     const { clock, unread } = engine;
     let step: RunnerStep | undefined;
@@ -291,7 +291,7 @@ export class MovedTransaction {
       if (failure === undefined) read.received(rows!, hasMore !== true);
       else read.failAfterChunk(rows, errorOf(failure));
     };
-    const read: RemoteRead<undefined> = new RemoteRead(0, job, undefined, {
+    const read: RunnerRead<undefined> = new RunnerRead(0, job, undefined, {
       clock,
       unread,
       scheduleChunk: () => void (step = long.send({ kind: 'more' }, receive)),
@@ -322,7 +322,7 @@ export class MovedTransaction {
       try {
         for (const recorded of statements) {
           replay(connection, recorded, engine.options);
-          if (engine.clock.monotonicMs() - startMs >= SLICE_MS) return this.#yield(startMs, replaySlice);
+          if (engine.clock.monotonicMs() - startMs >= SLICE_MS) return this.#yieldToClients(startMs, replaySlice);
         }
         // Keep reading this version, even if no statement has written and the lock is released.
         connection.execute('SELECT 1 FROM sqlite_schema LIMIT 0');
@@ -338,17 +338,17 @@ export class MovedTransaction {
   }
 
   /** Lets other clients run. A partly replayed transaction is aborted if its request ends meanwhile. */
-  #yield(startMs: number, next: () => void): void {
+  #yieldToClients(startMs: number, next: () => void): void {
     const { engine, holder } = this.#client;
     this.#response.transitionTo('inLongWrite');
     this.#cancel = () => holder.abort(statementCanceled());
     engine.pause.recordStep(startMs);
-    engine.pause.whenOver(() => this.#response.whenReady(() => this.#proceed(next)));
+    engine.pause.whenResumed(() => this.#response.whenReady(() => this.#continueRequest(next)));
   }
 }
 
-export function writerOf(bytes: Uint8Array): Writer {
-  const writer = new Writer(bytes.length);
+export function writerOf(bytes: Uint8Array): ByteWriter {
+  const writer = new ByteWriter(bytes.length);
   writer.raw(bytes);
   return writer;
 }

@@ -15,7 +15,7 @@ import type { PendingResponse } from './response.ts';
 import type { SqlPosition } from './sql-position.ts';
 
 /** A longer INSERT, REPLACE, UPDATE or DELETE can take a second to compile, which justifies moving its transaction. */
-const HUGE_WRITE_BYTES = 4 * 1024 * 1024;
+const SLOW_COMPILE_BYTES = 4 * 1024 * 1024;
 
 export class MovedWrite {
   readonly #client: ClientState;
@@ -70,8 +70,8 @@ export class MovedWrite {
     if (!this.#client.inTransaction) return mayCompileOnRunner(this.#client, this.#request, offset);
     const { sql, mode } = this.#request;
     if (this.#transaction?.mayMoveToRunner('change', offset) === true) return isLongDml(sql, offset);
-    if (sql.length - offset <= HUGE_WRITE_BYTES || mode === 'prepare') return false;
-    return mayMoveTransaction(this.#client) && isLongDml(sql, offset, HUGE_WRITE_BYTES);
+    if (sql.length - offset <= SLOW_COMPILE_BYTES || mode === 'prepare') return false;
+    return mayMoveTransaction(this.#client) && isLongDml(sql, offset, SLOW_COMPILE_BYTES);
   }
 
   /** Must be called after each autocommit statement, and each BEGIN. */
@@ -104,7 +104,7 @@ export class MovedWrite {
     const job = writeJobOf(client, this.#request, offset, usedParameters, isTransaction);
     const long = new LongWrite(client, job, outcome => this.#onWriteEnded(outcome, isTransaction));
     this.#longWrite = long;
-    client.passLock(long);
+    client.transferLock(long);
     // End the statement on this thread first, because the write may fail before `begin` returns.
     ended();
     long.begin();

@@ -3,14 +3,14 @@
  * if it is fast, and otherwise restarts on a runner before the client has received any rows.
  */
 
-import type { Writer } from '../../../base/lib/bytes.ts';
+import type { ByteWriter } from '../../../base/lib/bytes.ts';
 import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type SqlConnection } from '../../sqlite/index.ts';
 import type { DoneCallback, StreamEngine } from '../interfaces.ts';
 import type { RowCursor } from '../rows/cursor.ts';
-import { tryFastRead, type RunnerFallback } from '../rows/fast-read.ts';
-import type { RemoteRead } from '../runners/remote-read.ts';
+import { tryReadOnMainThread, type RunnerFallback } from '../rows/fast-read.ts';
+import type { RunnerRead } from '../runners/remote-read.ts';
 
 /** Produces rows, one chunk at a time, for a statement that can only run on the node's main thread. */
 export class DedicatedRows {
@@ -27,7 +27,7 @@ export class DedicatedRows {
   }
 
   /** Writes the next chunk and returns whether it is the last. Throws SqlError or InstanceBroken. */
-  fill(writer: Writer, size: number): boolean {
+  fill(writer: ByteWriter, size: number): boolean {
     const { connection } = this.#cursor.statement;
     rejectIfClosed(connection);
     const { clock, pause } = this.#engine;
@@ -43,12 +43,12 @@ export class DedicatedRows {
     }
   }
 
-  whenFilled(callback: () => void): void {
+  whenCanFill(callback: () => void): void {
     callback();
   }
 
   whenMore(callback: () => void): void {
-    this.#engine.pause.whenOver(callback);
+    this.#engine.pause.whenResumed(callback);
   }
 
   /** Returns true, because the statement is still open on the main thread and the caller must reset it. */
@@ -61,18 +61,18 @@ function rejectIfClosed({ closed }: SqlConnection): void {
   if (closed) throw new SqlError(SQLITE_ERROR, 'the result is no longer available: its connection was closed');
 }
 
-type RemoteResult = Omit<RemoteRead, 'version'>;
+type RunnerResult = Omit<RunnerRead, 'version'>;
 
 /** The rows of a read on a runner. */
-export class RemoteRows {
+export class RunnerRows {
   readonly #engine: StreamEngine;
   /** Undefined while the statement runs on this thread. */
-  protected remote: RemoteResult | undefined;
+  protected remote: RunnerResult | undefined;
   /** The last `fill` wrote rows from the runner. */
-  #hadRows = false;
+  #lastFillHadRows = false;
   readonly heapBytes = 0;
 
-  constructor(engine: StreamEngine, remote: RemoteResult | undefined) {
+  constructor(engine: StreamEngine, remote: RunnerResult | undefined) {
     this.#engine = engine;
     this.remote = remote;
   }
@@ -88,21 +88,21 @@ export class RemoteRows {
   }
 
   /** Writes the next chunk, if it has arrived. Returns whether the result is complete. Throws SqlError or InstanceBroken. */
-  fill(writer: Writer): boolean {
-    this.#hadRows = this.remote!.canFill;
+  fill(writer: ByteWriter): boolean {
+    this.#lastFillHadRows = this.remote!.canFill;
     return this.remote!.fill(writer);
   }
 
-  whenFilled(callback: () => void): void {
+  whenCanFill(callback: () => void): void {
     if (this.remote === undefined) callback();
-    else this.remote.whenFilled(callback);
+    else this.remote.whenCanFill(callback);
   }
 
   whenMore(callback: () => void): void {
     // Send a runner's first rows in the same event loop turn as the leadership check. By a later turn, this node may
     // have lost leadership.
-    if (this.canFill && this.#hadRows) this.#engine.clock.defer(callback);
-    else this.whenFilled(callback);
+    if (this.canFill && this.#lastFillHadRows) this.#engine.clock.defer(callback);
+    else this.whenCanFill(callback);
   }
 
   /** Stops the read on the runner, if any. Returns whether the statement is still open on the main thread. */
@@ -112,7 +112,7 @@ export class RemoteRows {
   }
 }
 
-export class RowsWithRunnerFallback extends RemoteRows {
+export class RowsWithRunnerFallback extends RunnerRows {
   readonly #cursor: RowCursor;
   readonly #runnerFallback: RunnerFallback;
   /** Resets the statement on the main thread once the read has moved to a runner. */
@@ -125,10 +125,10 @@ export class RowsWithRunnerFallback extends RemoteRows {
     this.#statementEnded = statementEnded;
   }
 
-  override fill(writer: Writer): boolean {
+  override fill(writer: ByteWriter): boolean {
     if (this.remote !== undefined) return super.fill(writer);
     rejectIfClosed(this.#cursor.statement.connection);
-    if (tryFastRead(this.#cursor, writer, this.#runnerFallback)) return true;
+    if (tryReadOnMainThread(this.#cursor, writer, this.#runnerFallback)) return true;
     this.remote = this.#runnerFallback.run();
     this.#statementEnded(new SqlError(SQLITE_INTERRUPT, STEP_TIMEOUT_MESSAGE));
     return false;

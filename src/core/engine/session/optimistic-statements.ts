@@ -3,7 +3,7 @@
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { nestedBegin } from '../failure.ts';
-import { needsRows } from '../request.ts';
+import { expectsRows } from '../request.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import { commitRejection, permissionError } from '../text/rejections.ts';
 import { hasStatement } from '../text/sql-text.ts';
@@ -18,7 +18,7 @@ import type { PendingResponse } from './response.ts';
 export class OptimisticStatements {
   readonly #running: RunningRequest;
   /** The COMMIT has already been attempted in a write group. */
-  #commitsAlone = false;
+  #hasTriedGroup = false;
 
   constructor(running: RunningRequest) {
     this.#running = running;
@@ -124,12 +124,12 @@ export class OptimisticStatements {
   #commitInGroup(transaction: OptimisticTransaction, tail: number): boolean {
     const { client, request, response, position } = this.#running;
     const { lock, store } = client.database;
-    const isOnlyStatement = position.offset === 0 && !hasStatement(request.sql, tail) && !needsRows(request);
+    const isOnlyStatement = position.offset === 0 && !hasStatement(request.sql, tail) && !expectsRows(request);
     // If no other client has written since the transaction began, its private pages can be published as they are.
     const isNewest = lock.owner === undefined && client.connection().file.version === store.newest;
-    if (!isOnlyStatement || isNewest || this.#commitsAlone) return false;
+    if (!isOnlyStatement || isNewest || this.#hasTriedGroup) return false;
     return new OptimisticCommit(client, transaction, response, () => {
-      this.#commitsAlone = true;
+      this.#hasTriedGroup = true;
       this.#running.resume();
     }).join();
   }

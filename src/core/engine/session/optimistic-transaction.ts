@@ -9,7 +9,7 @@
  * it had begun with BEGIN IMMEDIATE.
  */
 
-import { Writer } from '../../../base/lib/bytes.ts';
+import { ByteWriter } from '../../../base/lib/bytes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, type PageStore } from '../../pages/index.ts';
@@ -17,7 +17,7 @@ import {
   STMT_FOREIGN_KEY_ACTION,
   STMT_RANDOM,
   STMT_INTROSPECTS,
-  STMT_SESSION,
+  STMT_DEDICATED,
   SqlError,
   type ClientCounters,
   type SqlConnection,
@@ -35,13 +35,13 @@ import { digestOf, isRepeatableError, type EncodedRowsOutcome } from '../runners
 import type { CompiledSql } from '../text/compile.ts';
 import type { TransactionRecord } from './transaction-record.ts';
 
-interface Compiler {
+interface StatementCompiler {
   compile(request: ExecutionRequest, offset: number): CompiledSql | undefined;
   finish(key: string, compiled: CompiledSql): void;
 }
 
 /** The members of `ClientState` that an optimistic transaction uses. */
-interface OptimisticClient extends ClientCounters, Compiler {
+interface OptimisticClient extends ClientCounters, StatementCompiler {
   readonly engine: SessionEngine;
   readonly database: { readonly store: PageStore };
   readonly storedValues: boolean;
@@ -73,7 +73,7 @@ interface RecordEntry {
 }
 
 /** Statements with any other flag are not recorded. */
-const RECORDABLE_FLAGS = STMT_SESSION | STMT_INTROSPECTS | STMT_RANDOM | STMT_FOREIGN_KEY_ACTION;
+const RECORDABLE_FLAGS = STMT_DEDICATED | STMT_INTROSPECTS | STMT_RANDOM | STMT_FOREIGN_KEY_ACTION;
 const RECORDABLE_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'other', 'savepoint', 'release', 'rollbackTo']);
 
 /** The memory for one recorded statement, in addition to its text and parameters. */
@@ -94,13 +94,13 @@ export class OptimisticTransaction {
   /** For each request that was answered with RESULT, the length of the record at that point. */
   readonly #resultPositions: number[] = [];
   /** The number of leading `#resultPositions` whose rowid the application may have seen. */
-  #seenResults = Infinity;
+  #seenResultCount = Infinity;
   /** The memory for the record and the private pages. */
   #bytes = 0;
   #pageBytes = 0;
   /** The request that was recorded last, and the copy of it that outlives its message. */
   #lastRequest: ExecutionRequest | undefined = undefined;
-  #lastCopy: ExecutionRequest | undefined = undefined;
+  #lastRequestCopy: ExecutionRequest | undefined = undefined;
   /** The total run time of the statements. */
   #executionMs = 0;
   /** Whether a statement uses connection state, such as `changes()` or a savepoint. */
@@ -109,7 +109,7 @@ export class OptimisticTransaction {
    * Set to the version that the transaction read if an interrupted statement has damaged or rolled back the private
    * pages. The transaction can then continue only through a replay.
    */
-  #tornVersion: number | undefined = undefined;
+  #replayFromVersion: number | undefined = undefined;
   /** The position in the record during a replay. */
   #replayPosition: number | undefined = undefined;
   /** The client ran an unrecorded read, so COMMIT requires that the version it read is still the newest. */
@@ -125,8 +125,8 @@ export class OptimisticTransaction {
   /** Runs a statement on the private version and records it. Returns undefined if it cannot be recorded. */
   run(statement: SqlStatement, part: RequestStatement): EncodedRowsOutcome | undefined {
     const { connection, sqlFlags, isReadOnly } = statement;
-    if ((sqlFlags & STMT_SESSION) !== 0) this.#needsConnection = true;
-    if (this.#tornVersion !== undefined || !RECORDABLE_KINDS.has(part.kind)) return undefined;
+    if ((sqlFlags & STMT_DEDICATED) !== 0) this.#needsConnection = true;
+    if (this.#replayFromVersion !== undefined || !RECORDABLE_KINDS.has(part.kind)) return undefined;
     if ((sqlFlags & ~RECORDABLE_FLAGS) !== 0) return undefined;
     const { engine } = this.#client;
     const { maxFastMs, maxFastWriteMs } = engine.options;
@@ -144,7 +144,7 @@ export class OptimisticTransaction {
     );
     this.#executionMs += engine.clock.monotonicMs() - startMs;
     if (outcome === undefined) {
-      if (!isReadOnly || connection.autocommit) this.#markTorn(connection, version);
+      if (!isReadOnly || connection.autocommit) this.#requireReplay(connection, version);
       return undefined;
     }
     this.hasWritten ||= !isReadOnly;
@@ -156,8 +156,8 @@ export class OptimisticTransaction {
     return outcome;
   }
 
-  #markTorn(connection: SqlConnection, version: number): void {
-    this.#tornVersion = version;
+  #requireReplay(connection: SqlConnection, version: number): void {
+    this.#replayFromVersion = version;
     this.hasWritten = true;
     // If the lock is not granted, the client continues its transaction, so the connection needs an open one.
     if (connection.autocommit) connection.execute('BEGIN');
@@ -179,12 +179,12 @@ export class OptimisticTransaction {
    */
   allowNewRowids({ parameters }: ExecutionRequest): void {
     const [count, seen] = leadingIntegersOf(parameters);
-    if (count === this.#resultPositions.length && seen !== undefined && seen >= 0) this.#seenResults = seen;
+    if (count === this.#resultPositions.length && seen !== undefined && seen >= 0) this.#seenResultCount = seen;
   }
 
   /** The final rowids of the results that the application has not read; undefined if the replay has changed none. */
   get newRowids(): bigint[] | undefined {
-    const unseen = this.#resultPositions.slice(this.#seenResults).map(length => this.#entries[length - 1]!);
+    const unseen = this.#resultPositions.slice(this.#seenResultCount).map(length => this.#entries[length - 1]!);
     const isSame = unseen.every(({ rowid, replayedRowid }) => rowid === replayedRowid);
     return isSame ? undefined : unseen.map(({ replayedRowid }) => replayedRowid);
   }
@@ -203,18 +203,18 @@ export class OptimisticTransaction {
     const { engine, database } = this.#client;
     const { file } = connection;
     if (this.#replayPosition === undefined) {
-      const isNewest = !connection.autocommit && (this.#tornVersion ?? file.version) === database.store.newest;
+      const isNewest = !connection.autocommit && (this.#replayFromVersion ?? file.version) === database.store.newest;
       if (!isNewest && this.hasUnrecordedRead) throw conflictError();
-      const keepsPages = isNewest && connection.isWriting && this.#tornVersion === undefined;
+      const keepsPages = isNewest && connection.isWriting && this.#replayFromVersion === undefined;
       if (!keepsPages && !connection.autocommit) connection.rollBack();
-      file.isPrivate = false;
+      file.writesPrivately = false;
       file.hasWritePermit = true;
       if (keepsPages) {
         // A replay in a write group that was rolled back may have assigned other rowids.
         for (const recorded of this.#entries) recorded.replayedRowid = recorded.rowid;
         return true;
       }
-      connection.selectView('newest');
+      connection.selectVersion('newest');
       connection.execute('BEGIN IMMEDIATE');
       // The rollback has reset `defer_foreign_keys`.
       connection.flags = this.#flags;
@@ -280,7 +280,7 @@ export class OptimisticTransaction {
   }
 
   /** Runs a recorded statement again. Returns whether its result is the same. */
-  #replay(connection: SqlConnection, position: number, compiler: Compiler = this.#client): boolean {
+  #replay(connection: SqlConnection, position: number, compiler: StatementCompiler = this.#client): boolean {
     const recorded = this.#entries[position]!;
     const { statement, timeAndSeed, resultDigest, hasFailed } = recorded;
     const { request, offset } = statement;
@@ -307,12 +307,12 @@ export class OptimisticTransaction {
     const isSame = outcome !== undefined && digestOf(outcome, connection) === resultDigest;
     recorded.replayedRowid = connection.lastInsertId;
     compiler.finish(request.key, compiled);
-    return isSame && (hasFailed || recorded.replayedRowid === recorded.rowid || position >= this.#seenStatements);
+    return isSame && (hasFailed || recorded.replayedRowid === recorded.rowid || position >= this.#seenStatementCount);
   }
 
   /** The number of leading recorded statements whose rowids must not change in a replay. */
-  get #seenStatements(): number {
-    return this.#seenResults === 0 ? 0 : (this.#resultPositions[this.#seenResults - 1] ?? Infinity);
+  get #seenStatementCount(): number {
+    return this.#seenResultCount === 0 ? 0 : (this.#resultPositions[this.#seenResultCount - 1] ?? Infinity);
   }
 
   /**
@@ -337,9 +337,9 @@ export class OptimisticTransaction {
       if (!isRead) return runRequest(statement, request, parameters, client, rules);
       const encoder = rowWriter(statement, maxRowBytes, request.form);
       const cursor = new RowCursor(statement, encoder, maxStepMs, client.storedValues);
-      const rows = new Writer(512);
+      const rows = new ByteWriter(512);
       const bind = (): void => bindParameters(statement, request, parameters);
-      const read = (): Writer | undefined => (cursor.tryFillAll(rows, grantedMs, true) ? rows : undefined);
+      const read = (): ByteWriter | undefined => (cursor.tryFillAll(rows, grantedMs, true) ? rows : undefined);
       return runStatement(statement, client, rules, bind, read);
     });
     if (sqlite.timedOut) return undefined;
@@ -363,13 +363,13 @@ export class OptimisticTransaction {
   }
 
   #copyOf(request: ExecutionRequest): ExecutionRequest {
-    if (this.#lastRequest === request) return this.#lastCopy!;
+    if (this.#lastRequest === request) return this.#lastRequestCopy!;
     const { sql, key, strictNames, mode, parameters } = request;
     this.#addBytes(sql.length + (parameters?.bytes.length ?? 0));
     this.#lastRequest = request;
     const text = { sql: sql.slice(), key, strictNames };
-    this.#lastCopy = executionRequest(text, mode, parameters?.copy(), request);
-    return this.#lastCopy;
+    this.#lastRequestCopy = executionRequest(text, mode, parameters?.copy(), request);
+    return this.#lastRequestCopy;
   }
 
   #addBytes(bytes: number): void {

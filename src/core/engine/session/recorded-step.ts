@@ -1,17 +1,17 @@
 /** Records the statements that a transaction runs on the main thread, and decides when it may move to a runner. */
 
-import { Writer } from '../../../base/lib/bytes.ts';
+import { ByteWriter } from '../../../base/lib/bytes.ts';
 import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { STMT_EDITS_SCHEMA, STMT_MAY_WRITE, type SqlConnection, type SqlStatement } from '../../sqlite/index.ts';
-import { MAX_TRANSACTION_RECORD_BYTES, TRANSACTION_TIME_FACTOR } from '../options.ts';
+import { MAX_TRANSACTION_RECORD_BYTES, TRANSACTION_MOVE_FACTOR } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { countersOf, runStatement } from '../rows/run-statement.ts';
 import {
   digestOf,
-  isComparable,
+  isReproducible,
   isUnrepeatableFailure,
   NO_EFFECT,
   settleFailedWrite,
@@ -40,14 +40,14 @@ export function moveAfterMs({ client, request }: StatementContext, kind: Stateme
   const { maxFastWriteMs, maxStepMs } = client.engine.options;
   // A statement with huge parameters gets the full time limit: it is slow because of its size, and a move would copy it twice.
   if ((request.parameters?.bytes.length ?? 0) > MAX_TRANSACTION_RECORD_BYTES / 2) return maxStepMs || undefined;
-  return Math.min(TRANSACTION_TIME_FACTOR * maxFastWriteMs, maxStepMs || Infinity);
+  return Math.min(TRANSACTION_MOVE_FACTOR * maxFastWriteMs, maxStepMs || Infinity);
 }
 
 /**
  * Whether a movable transaction must move to a runner before this statement. A connection keeps its loaded ANALYZE statistics,
  * even if outdated, until a schema change is rolled back. After that rollback, no thread could reproduce the earlier query plans.
  */
-export function mustMoveBefore({ connection, isReadOnly, sqlFlags }: SqlStatement, kind: StatementKind): boolean {
+export function mustMoveToRunner({ connection, isReadOnly, sqlFlags }: SqlStatement, kind: StatementKind): boolean {
   const changesSchema = (kind === 'other' && !isReadOnly) || (sqlFlags & STMT_EDITS_SCHEMA) !== 0;
   return changesSchema && connection.mayHaveOldStatistics;
 }
@@ -115,7 +115,7 @@ export function runRecorded(
  * against what the client has seen. Returns `long` if it is slow. Returns undefined if the query must be
  * streamed instead: the transaction cannot move, the result is large, or the client must get the rows that precede an error.
  */
-export function readRecorded(
+export function queryAndRecord(
   running: StatementContext,
   statement: SqlStatement,
   kind: StatementKind,
@@ -127,14 +127,14 @@ export function readRecorded(
   const { maxStepMs } = options;
   if (maxMs === 0) return 'long';
   const query = new VerifiableQuery(statement, { form: request.form, storedValues: client.storedValues }, options);
-  const rows = new Writer(512);
+  const rows = new ByteWriter(512);
   const bind = (): void => bindParameters(statement, request, position.parameters);
-  const read = (): Writer | undefined => (query.cursor.tryFillAll(rows, maxMs, false) ? rows : undefined);
+  const read = (): ByteWriter | undefined => (query.cursor.tryFillAll(rows, maxMs, false) ? rows : undefined);
   const run = (): EncodedRowsOutcome => runStatement(statement, client, { maxStepMs }, bind, read);
   const record = (client.record ??= new TransactionRecord(client, true));
   const startMs = clock.monotonicMs();
   const outcome = runAndRecord(running, record, statement, run, ({ result }) =>
-    result !== undefined && isComparable(statement) ? { ...query.resultDigest(true), rowid: undefined } : undefined,
+    result !== undefined && isReproducible(statement) ? { ...query.resultDigest(true), rowid: undefined } : undefined,
   );
   pause.recordStep(startMs);
   if (outcome.result !== undefined) return outcome;

@@ -10,12 +10,12 @@
 
 import { SqlError } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
-import { clientClosed, databaseLocked, emptyStatement, needsLeader, statementTail } from '../failure.ts';
+import { clientClosed, databaseLocked, emptyStatement, needsLeaderError, statementTailError } from '../failure.ts';
 import { GroupWrite } from './group-request.ts';
 import { mayCompileOnRunner } from './long-write.ts';
 import { DedicatedStatements } from './dedicated-statements.ts';
 import type { ReadStatement } from '../database/readers.ts';
-import { needsRows, rejectTail, type ResponseSink, type ExecutionRequest } from '../request.ts';
+import { expectsRows, checkNoTail, type ResponseSink, type ExecutionRequest } from '../request.ts';
 import { PendingResponse } from './response.ts';
 import { readBeforeBarrier, stepRead, streamRead } from './shared-read.ts';
 import { parseBeginConcurrent, hasStatement } from '../text/sql-text.ts';
@@ -58,7 +58,7 @@ export class RequestRouter {
   }
 
   #runDedicated(): void {
-    if (this.#client.isLocal) throw needsLeader();
+    if (this.#client.isLocal) throw needsLeaderError();
     this.#dedicated ??= new DedicatedStatements(this.#client, this.#request, this.response, () => this.start());
     this.#dedicated.run();
   }
@@ -73,19 +73,19 @@ export class RequestRouter {
     if (isLongText && mayCompileOnRunner(this.#client, request, 0)) return this.#runDedicated();
     if (isLongText && engine.pause.isActive) return response.retryAfterPause(() => this.start());
     const startMs = isLongText ? engine.clock.monotonicMs() : undefined;
-    const compiled = database.readers(engine.sqlite).compile(request);
+    const compiled = database.readerPool(engine.sqlite).compile(request);
     if (startMs !== undefined) engine.pause.recordStep(startMs);
-    if (this.#client.isLocal && (compiled.kind === 'write' || compiled.kind === 'session')) throw needsLeader();
+    if (this.#client.isLocal && (compiled.kind === 'write' || compiled.kind === 'session')) throw needsLeaderError();
     switch (compiled.kind) {
       case 'read':
         this.#runRead(compiled.read);
         return;
       case 'write':
-        rejectTail(request, compiled.tail);
+        checkNoTail(request, compiled.tail);
         if (mode === 'prepare') {
           response.dependOnCommitted();
           response.prepared(compiled.parameterCount, compiled.tail);
-        } else if (needsRows(request) || !compiled.mayJoinGroup || !this.#joinGroup()) {
+        } else if (expectsRows(request) || !compiled.mayJoinGroup || !this.#joinGroup()) {
           this.#runDedicated();
         }
         return;
@@ -112,7 +112,7 @@ export class RequestRouter {
     const response = this.response;
     if (hasStatement(request.sql, read.tail) && !request.mayHaveTail) {
       read.reader.abandon(read);
-      if (mode !== 'script') throw statementTail();
+      if (mode !== 'script') throw statementTailError();
       this.#runDedicated();
     } else if (mode === 'prepare') {
       const { parameterCount } = read.statement;
@@ -156,7 +156,7 @@ export class RequestRouter {
    * runs to completion (design rules, "Clients that leave").
    */
   failPendingWrite(): void {
-    // Let a moved transaction's statement finish, since most are short. `Session.endResult` stops the long ones.
+    // Let a moved transaction's statement finish, since most are short. `Session.cancelResult` stops the long ones.
     if (!this.#isStoppable || (this.#client.longTransaction !== undefined && !this.#client.isDisconnected)) return;
     const isWaiting = this.response.state === 'waitingForLock';
     this.#dedicated!.stop();

@@ -8,7 +8,7 @@
  * (`LockConfirmation`), and may respond early (`early-responses.ts`).
  */
 
-import type { Writer } from '../../../base/lib/bytes.ts';
+import type { ByteWriter } from '../../../base/lib/bytes.ts';
 import { AssertionError } from '../../../base/lib/assert.ts';
 import {
   SQLITE_ERROR,
@@ -16,7 +16,7 @@ import {
   SQLITE_IOERR_NOT_LEADER,
   SQLITE_READONLY,
 } from '../../../base/lib/sqlite-codes.ts';
-import { InstanceBroken, SqlError } from '../../sqlite/index.ts';
+import { SqliteCrashError, SqlError } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
 import { PendingReceipt } from '../database/receipts.ts';
 import type { RowCursor } from '../rows/cursor.ts';
@@ -25,7 +25,7 @@ import type { DoneCallback, StreamResponse } from '../interfaces.ts';
 import type { ResponseSink, ExecutionRequest } from '../request.ts';
 import type { RunnerFallback } from '../rows/fast-read.ts';
 import { StatementMeter } from '../statistics/meter.ts';
-import type { RemoteRows } from './moving-rows.ts';
+import type { RunnerRows } from './moving-rows.ts';
 import { RowProducer } from './row-stream.ts';
 
 export type RequestState =
@@ -59,7 +59,7 @@ export class PendingResponse implements StreamResponse {
   readonly #client: ClientState;
   readonly #sink: ResponseSink;
   readonly meter: StatementMeter;
-  readonly #onlyCompiles: boolean;
+  readonly #isPrepareOnly: boolean;
   #state: RequestState = 'running';
   /** Whether the request has ever been in the queue for the write lock. */
   hasWaitedForLock = false;
@@ -86,7 +86,7 @@ export class PendingResponse implements StreamResponse {
     this.#client = client;
     this.#sink = sink;
     this.meter = client.meter = new StatementMeter(client.engine.statistics, client.database.key, request, client);
-    this.#onlyCompiles = request.mode === 'prepare';
+    this.#isPrepareOnly = request.mode === 'prepare';
     this.#version = client.isLocal ? 0 : client.database.store.newest;
     this.#undoCount = client.database.undoCount;
   }
@@ -111,7 +111,7 @@ export class PendingResponse implements StreamResponse {
   end(): void {
     if (this.#state === 'ended') return;
     this.#state = 'ended';
-    this.meter.end(this.#onlyCompiles);
+    this.meter.end(this.#isPrepareOnly);
     this.#client.meter = undefined;
     this.#client.holder.requestEnded();
   }
@@ -122,8 +122,8 @@ export class PendingResponse implements StreamResponse {
     try {
       engine.sqlite.run(work);
     } catch (error) {
-      if (error instanceof InstanceBroken) {
-        engine.instanceBroken(error);
+      if (error instanceof SqliteCrashError) {
+        engine.onSqliteCrash(error);
         // If the connection had state, the session has ended, and has answered this request.
         if (this.#state !== 'ended') this.failNow(new SqlError(SQLITE_ERROR, error.message));
       } else if (error instanceof SqlError) {
@@ -154,10 +154,10 @@ export class PendingResponse implements StreamResponse {
   /** Lets a lock holder's response leave before the newest version is committed (`early-responses.ts`). */
   respondEarly(): void {
     this.dependOnCommitted();
-    this.#client.database.respondsEarly = true;
+    this.#client.database.lastRespondedEarly = true;
   }
 
-  statementBegins(): void {
+  onStatementStart(): void {
     this.#createdVersion = false;
     this.#hasEarlierWrite = this.#hasPublished;
     this.#receipt = undefined;
@@ -215,7 +215,7 @@ export class PendingResponse implements StreamResponse {
    * Sends buffered rows. Pass `atOnce` only if they reveal nothing about the database, and `isInterruptible` only if their
    * statement has changed nothing.
    */
-  deliverRows(rows: Writer, atOnce: boolean, isInterruptible = false): void {
+  deliverRows(rows: ByteWriter, atOnce: boolean, isInterruptible = false): void {
     this.transitionTo('waitingForCommit');
     this.#receipt?.recordRows(rows.written());
     let isSent = false;
@@ -233,7 +233,7 @@ export class PendingResponse implements StreamResponse {
   }
 
   /** Streams rows as the client reads them. `statementEnded` must reset the statement. `move` restarts a slow read on a runner. */
-  stream(cursor: RowCursor | RemoteRows, statementEnded: DoneCallback, move?: RunnerFallback): void {
+  stream(cursor: RowCursor | RunnerRows, statementEnded: DoneCallback, move?: RunnerFallback): void {
     this.transitionTo('streaming');
     this.#stream = new RowProducer(this.#client.engine, cursor, this, statementEnded, move);
     if (this.#client.isDisconnected) this.#stream.terminate(resultCanceled());
@@ -259,7 +259,7 @@ export class PendingResponse implements StreamResponse {
       this.#client.whenSendable(this.#version, false, callback, nowMs);
       return;
     }
-    stream.isHeldBack = true;
+    stream.waitsForCommit = true;
     this.#client.whenSendable(this.#version, false, error => {
       stream.releaseFirstChunk();
       callback(error);
@@ -345,7 +345,7 @@ export class PendingResponse implements StreamResponse {
 
   /** Restarts the request from the current statement when the pause is over (`pause.ts`). */
   retryAfterPause(start: () => void): void {
-    this.#client.engine.pause.whenOver(this.#waitToRetry(start));
+    this.#client.engine.pause.whenResumed(this.#waitToRetry(start));
   }
 
   /** Suspends the request. Returns the callback that restarts it, or fails it with an error. */

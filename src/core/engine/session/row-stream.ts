@@ -3,28 +3,28 @@
  * read, on a runner (`moving-rows.ts`).
  */
 
-import type { Writer } from '../../../base/lib/bytes.ts';
+import type { ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
-import { InstanceBroken, SqlError } from '../../sqlite/index.ts';
+import { SqliteCrashError, SqlError } from '../../sqlite/index.ts';
 import type { RowCursor } from '../rows/cursor.ts';
 import type { DoneCallback, VersionHolder, StreamEngine, StreamResponse } from '../interfaces.ts';
 import type { RowSource } from '../request.ts';
 import type { RunnerFallback } from '../rows/fast-read.ts';
-import { DedicatedRows, RowsWithRunnerFallback, RemoteRows } from './moving-rows.ts';
+import { DedicatedRows, RowsWithRunnerFallback, RunnerRows } from './moving-rows.ts';
 
 export class RowProducer implements RowSource, VersionHolder {
   readonly isInterruptible = true;
   readonly #engine: StreamEngine;
   readonly #response: StreamResponse;
   readonly #cursor: RowCursor | undefined;
-  readonly #rows: DedicatedRows | RemoteRows;
+  readonly #rows: DedicatedRows | RunnerRows;
   /** Resets the statement; not called if its connection is closed. */
   readonly #statementEnded: DoneCallback;
   /** When the first and the latest chunk were produced, on the monotonic clock; 0 if the first chunk was the whole result. */
   #firstFillMs = 0;
   #lastFillMs = 0;
   /** Whether the first chunk is waiting for a commit, so that the client cannot read it yet. */
-  isHeldBack = false;
+  waitsForCommit = false;
   #isFinished = false;
   #hasRows = false;
   /** False if the result consists only of the time limit error. */
@@ -35,7 +35,7 @@ export class RowProducer implements RowSource, VersionHolder {
   /** `move` is undefined if the statement cannot run on a runner. */
   constructor(
     engine: StreamEngine,
-    source: RowCursor | RemoteRows,
+    source: RowCursor | RunnerRows,
     response: StreamResponse,
     statementEnded: DoneCallback,
     move: RunnerFallback | undefined,
@@ -43,7 +43,7 @@ export class RowProducer implements RowSource, VersionHolder {
     this.#engine = engine;
     this.#response = response;
     this.#statementEnded = statementEnded;
-    if (source instanceof RemoteRows) {
+    if (source instanceof RunnerRows) {
       this.#rows = source;
       return;
     }
@@ -54,7 +54,7 @@ export class RowProducer implements RowSource, VersionHolder {
         : new RowsWithRunnerFallback(engine, source, move, statementEnded);
   }
 
-  fill(writer: Writer, size: number): boolean {
+  fill(writer: ByteWriter, size: number): boolean {
     if (this.#terminationError !== undefined) throw this.#terminationError;
     const start = writer.offset;
     try {
@@ -64,11 +64,11 @@ export class RowProducer implements RowSource, VersionHolder {
       else if (this.#firstFillMs === 0 || writer.offset > start) this.#recordChunk();
       return isComplete;
     } catch (error) {
-      if (error instanceof InstanceBroken) {
+      if (error instanceof SqliteCrashError) {
         this.#isFinished = true;
         this.#response.meter.fail();
         this.#engine.streams.delete(this);
-        this.#engine.instanceBroken(error);
+        this.#engine.onSqliteCrash(error);
         throw new SqlError(SQLITE_ERROR, error.message);
       }
       if (error instanceof SqlError) {
@@ -85,8 +85,8 @@ export class RowProducer implements RowSource, VersionHolder {
 
   whenSendable(callback: DoneCallback): void {
     // If this thread has just produced the rows, the wait starts where the statement's timing ended.
-    const nowMs = this.#hasRows ? this.#cursor?.statement.connection.sqlite.timedUntilMs : undefined;
-    this.#rows.whenFilled(() => {
+    const nowMs = this.#hasRows ? this.#cursor?.statement.connection.sqlite.lastRunEndMs : undefined;
+    this.#rows.whenCanFill(() => {
       // Send the time limit error without waiting for a commit. If leadership were lost during the wait, the client
       // would get "not leader" instead and retry the statement.
       if (this.#revealsData && !this.#rows.isInterrupted) this.#response.whenSendable(callback, nowMs);
@@ -103,7 +103,7 @@ export class RowProducer implements RowSource, VersionHolder {
 
   /** When the result began waiting for the client. Undefined while the client waits for this node. */
   get idleSince(): number | undefined {
-    const isWaiting = this.isHeldBack || this.#firstFillMs === 0 || this.waitsForRunner;
+    const isWaiting = this.waitsForCommit || this.#firstFillMs === 0 || this.waitsForRunner;
     return isWaiting ? undefined : this.#lastFillMs;
   }
 
@@ -117,7 +117,7 @@ export class RowProducer implements RowSource, VersionHolder {
 
   /** Records that the first chunk, held back until now, is being sent. */
   releaseFirstChunk(): void {
-    this.isHeldBack = false;
+    this.waitsForCommit = false;
     if (this.#firstFillMs > 0) this.#lastFillMs = this.#engine.clock.monotonicMs();
   }
 

@@ -1,14 +1,26 @@
 /** Lends a database version to a write runner, and publishes the pages that the runner changes. */
 
 import { SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts';
-import { freePageCount, unpackPages, type SlotClaim, type WriteSet, type WrittenPages } from '../../pages/index.ts';
+import {
+  freePageCount,
+  unpackPages,
+  type SharedSlotState,
+  type WriteSet,
+  type PackedPages,
+} from '../../pages/index.ts';
 import { databasesFullText, SqlError, catchSqlError } from '../../sqlite/index.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
-import { cannotShrink } from '../failure.ts';
+import { cannotShrinkError } from '../failure.ts';
 import type { SessionEngine } from '../interfaces.ts';
 import type { WriteBase, WriteResult } from '../runners/write-messages.ts';
-import { isQuerying, newMeter, decodeWriteProgress, setQuerying, type WriteReport } from '../runners/write-meter.ts';
+import {
+  isQuerying,
+  newProgressCounters,
+  decodeWriteProgress,
+  setQuerying,
+  type WriteReport,
+} from '../runners/write-meter.ts';
 
 /** The client that a runner writes for. */
 export interface RunnerClient {
@@ -24,8 +36,8 @@ export class RunnerPages {
   /** Pins the version that the write starts from, for as long as a thread reads it. */
   #image: DatabaseImage | undefined = undefined;
   /** Protects the slots of the page file that the thread writes, until they are published or the thread has stopped. */
-  #claim: SlotClaim | undefined = undefined;
-  #meter: Uint32Array | undefined = undefined;
+  #claim: SharedSlotState | undefined = undefined;
+  #progressCounters: Uint32Array | undefined = undefined;
 
   constructor(client: RunnerClient) {
     this.#client = client;
@@ -33,17 +45,17 @@ export class RunnerPages {
   }
 
   /** Lends the committed version to a runner until `release`. `offset` is the position of its first statement. */
-  lendVersion(offset: number): WriteBase {
+  shareVersion(offset: number): WriteBase {
     const { database } = this.#client;
     const { store } = database;
     const { pool } = store;
     this.#image = new DatabaseImage(database);
     this.#claim = pool.file?.slots.openClaim();
-    this.#meter = newMeter(offset);
+    this.#progressCounters = newProgressCounters(offset);
     return {
       version: this.#image.shared(),
       claim: this.#claim,
-      meter: this.#meter,
+      meter: this.#progressCounters,
       mayShrink: store.mayShrink,
       otherDatabasePages: pool.databasePages - store.size,
       limits: pool.limits,
@@ -52,17 +64,17 @@ export class RunnerPages {
 
   /** Returns the progress of the write, or undefined until a runner has started it. */
   report(sql: Uint8Array): WriteReport | undefined {
-    if (this.#meter === undefined) return undefined;
+    if (this.#progressCounters === undefined) return undefined;
     const { store } = this.#client.database;
-    return decodeWriteProgress(this.#meter, sql, store.size - freePageCount(store.firstPage(store.newest)));
+    return decodeWriteProgress(this.#progressCounters, sql, store.size - freePageCount(store.firstPage(store.newest)));
   }
 
-  stepStarts(): void {
-    if (this.#meter !== undefined) setQuerying(this.#meter, false);
+  onStepStart(): void {
+    if (this.#progressCounters !== undefined) setQuerying(this.#progressCounters, false);
   }
 
   get isQuerying(): boolean {
-    return this.#meter !== undefined && isQuerying(this.#meter);
+    return this.#progressCounters !== undefined && isQuerying(this.#progressCounters);
   }
 
   /** Makes the runner's changes the newest version, or returns why that is not possible. Needs the write lock. */
@@ -73,7 +85,7 @@ export class RunnerPages {
     return rejection;
   }
 
-  #toWriteSet({ pages, size }: WrittenPages): WriteSet {
+  #toWriteSet({ pages, size }: PackedPages): WriteSet {
     const set = this.#client.database.store.begin();
     set.keepInMemory();
     unpackPages(pages, set);
@@ -87,8 +99,8 @@ export class RunnerPages {
     const { store } = database;
     const rejection = engine.writeRejection();
     if (rejection !== undefined) return rejection;
-    if (level < this.#permissionLevel) return engine.permissions.denial(database.key, 'write');
-    if (size < store.size && !store.mayShrink) return cannotShrink();
+    if (level < this.#permissionLevel) return engine.permissions.deniedError(database.key, 'write');
+    if (size < store.size && !store.mayShrink) return cannotShrinkError();
     if (!store.allowsSize(size)) return new SqlError(SQLITE_FULL, databasesFullText(store));
     return unreadLimitError(this.#client, rows);
   }

@@ -12,11 +12,11 @@ import type { TransactionStatus } from '../../../protocol/wire/index.ts';
 import { ClientState } from './client-state.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { RequestRouter } from './request-router.ts';
-import { noDatabase, noStatement, resultCanceled } from '../failure.ts';
+import { noDatabaseError, noStatementError, resultCanceled } from '../failure.ts';
 import type { ConnectionHolder, DatabaseSession, SessionEngine } from '../interfaces.ts';
 import type { ResponseSink, ExecutionRequest } from '../request.ts';
-import { LEVEL, accessDenied } from '../permissions.ts';
-import { sqlText, type SqlSource } from '../text/sql-text.ts';
+import { PERMISSION_LEVEL, accessDenied } from '../permissions.ts';
+import { toSqlSource, type SqlSource } from '../text/sql-text.ts';
 
 /** The options that a client negotiated in the handshake. */
 export interface HandshakeOptions {
@@ -55,7 +55,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   readonly #preparedSql: (SqlSource | undefined)[] = [];
   #preparedCount = 0;
   #preparedBytes = 0;
-  #execution: RequestRouter | undefined = undefined;
+  #router: RequestRouter | undefined = undefined;
   /** When the last response was sent while the client held the write lock, on the monotonic clock. */
   #idleSinceMs = 0;
   /** The running request. Set only if the engine has an `observer`. */
@@ -121,8 +121,8 @@ export class Session implements DatabaseSession, ConnectionHolder {
   // --- Prepared statements --------------------------------------------------------------------------------------
 
   /** Wraps an SQL string with this client's rule for double-quoted names. */
-  text(sql: Uint8Array): SqlSource {
-    return sqlText(sql, this.#strictNames);
+  sqlSourceOf(sql: Uint8Array): SqlSource {
+    return toSqlSource(sql, this.#strictNames);
   }
 
   /** Returns the id of a new prepared statement. */
@@ -157,7 +157,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   /** Removes a prepared statement. Throws SqlError if the id is unknown. */
   finalize(id: number): void {
     const prepared = this.#preparedSql[id];
-    if (prepared === undefined) throw noStatement();
+    if (prepared === undefined) throw noStatementError();
     this.#countPrepared(-prepared.sql.length);
     this.#preparedSql[id] = undefined;
     this.#preparedCount--;
@@ -169,26 +169,26 @@ export class Session implements DatabaseSession, ConnectionHolder {
 
   /** Runs a request. The previous one must have ended. */
   execute(request: ExecutionRequest, sink: ResponseSink): void {
-    assert(this.#execution === undefined, 'a client has one request at a time');
-    if (this.client.level < LEVEL.read) return sink.failed(accessDenied(this.#database.key, 'read'));
+    assert(this.#router === undefined, 'a client has one request at a time');
+    if (this.client.level < PERMISSION_LEVEL.read) return sink.failed(accessDenied(this.#database.key, 'read'));
     if (this.#mustExist && this.#database.committedBytes === 0) {
-      this.terminate(noDatabase());
-      return sink.failed(noDatabase());
+      this.terminate(noDatabaseError());
+      return sink.failed(noDatabaseError());
     }
     if (this.#engine.observer !== undefined) {
       const startMs = this.#engine.clock.monotonicMs();
       this.#observedRequest = { sql: request.sql, startMs, changes: this.client.totalChanges };
     }
-    this.client.requestStarts();
-    this.#execution = new RequestRouter(this.client, request, sink);
-    // The heap limiter may end idle sessions. This session is safe, because setting `#execution` has marked it as busy.
+    this.client.onRequestStart();
+    this.#router = new RequestRouter(this.client, request, sink);
+    // The heap limiter may end idle sessions. This session is safe, because setting `#router` has marked it as busy.
     this.#engine.heapLimiter.reclaimIfNeeded();
-    this.#execution.start();
+    this.#router.start();
   }
 
   /** Adds shipped pages to the open transaction. Throws SqlError. */
   shipPages(request: Parameters<typeof shipPages>[1], commitIndex: number): void {
-    assert(this.#execution === undefined, 'a client has one request at a time');
+    assert(this.#router === undefined, 'a client has one request at a time');
     this.#idleSinceMs = this.#engine.clock.monotonicMs();
     try {
       shipPages(this.client, request, commitIndex);
@@ -199,8 +199,8 @@ export class Session implements DatabaseSession, ConnectionHolder {
   }
 
   requestEnded(): void {
-    const hasWaited = this.#execution?.response.hasWaitedForLock === true;
-    this.#execution = undefined;
+    const hasWaited = this.#router?.response.hasWaitedForLock === true;
+    this.#router = undefined;
     const { client } = this;
     this.#engine.proposer.responseSent(this);
     if (this.#observedRequest !== undefined) {
@@ -215,7 +215,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     if (connection === undefined) return;
     const { file } = connection;
     if (file.lockLevel !== LOCK_NONE && !client.inTransaction) this.#engine.guard(() => connection.endLeftoverRead());
-    if (file.unusable) {
+    if (file.isUnusable) {
       this.connectionLost(new SqlError(SQLITE_ERROR, 'its connection became unusable'));
     } else if (!client.inTransaction && (file.lockLevel !== LOCK_NONE || file.writeSet !== undefined)) {
       this.#engine.logError('a connection still held a lock after its request ended', undefined);
@@ -225,28 +225,28 @@ export class Session implements DatabaseSession, ConnectionHolder {
 
   /** Handles INTERRUPT. Returns `stopped` if the running request gets no response, or `executed` if it is too late to stop it. */
   interrupt(): 'stopped' | 'executed' {
-    return this.#execution?.interrupt() ?? 'executed';
+    return this.#router?.interrupt() ?? 'executed';
   }
 
   /** Makes writes fail instead of waiting for the lock. Called when the client half-closes or closes its connection. */
   halfClosed(): void {
     this.client.isHalfClosed = true;
-    this.#execution?.failPendingWrite();
+    this.#router?.failPendingWrite();
   }
 
   /** Must be called when the client disconnects. Cancels the current result and any later ones. */
   disconnected(): void {
     this.client.isDisconnected = true;
     this.halfClosed();
-    this.endResult();
+    this.cancelResult();
   }
 
   /** Cancels the result that is being streamed, or the statement of a moved transaction. */
-  endResult(): void {
+  cancelResult(): void {
     const { longTransaction: long, isDisconnected } = this.client;
-    if (long !== undefined && (isDisconnected || this.#execution?.mayCancelNow() === true))
-      this.#execution?.endLongWrite(resultCanceled());
-    this.#execution?.response.endStream(resultCanceled());
+    if (long !== undefined && (isDisconnected || this.#router?.mayCancelNow() === true))
+      this.#router?.endLongWrite(resultCanceled());
+    this.#router?.response.endStream(resultCanceled());
   }
 
   // --- Termination by the server --------------------------------------------------------------------------------
@@ -256,7 +256,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
    * client waits for this node. Accurate only if the client holds the write lock.
    */
   get idleSince(): number | undefined {
-    return this.#execution === undefined ? this.#idleSinceMs : this.#execution.response.idleSince;
+    return this.#router === undefined ? this.#idleSinceMs : this.#router.response.idleSince;
   }
 
   get keepsIdleLock(): boolean {
@@ -273,7 +273,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
 
   get #permissionLevel(): number {
     const level = this.#engine.permissions.sessionLevelOf(this.#user, this.#database.key);
-    return this.#isReadOnly ? Math.min(level, LEVEL.read) : level;
+    return this.#isReadOnly ? Math.min(level, PERMISSION_LEVEL.read) : level;
   }
 
   // The following members serve the activity report for operators (`activity.ts`).
@@ -294,21 +294,21 @@ export class Session implements DatabaseSession, ConnectionHolder {
   }
 
   get isInLongWrite(): boolean {
-    return this.#execution?.isInLongWrite === true;
+    return this.#router?.isInLongWrite === true;
   }
 
   get waitsForLock(): boolean {
-    return this.#execution?.waitsForLock === true;
+    return this.#router?.waitsForLock === true;
   }
 
   get isCommitting(): boolean {
-    return this.#execution?.response.isCommitting === true;
+    return this.#router?.response.isCommitting === true;
   }
 
   /** Aborts the client's transaction or its pending request. */
   cancelWork(cause: string): void {
     if (this.client.inTransaction && this.idleSince !== undefined) this.#abort(cause);
-    else this.#execution?.cancelWork(new SqlError(SQLITE_INTERRUPT, cause));
+    else this.#router?.cancelWork(new SqlError(SQLITE_INTERRUPT, cause));
   }
 
   /** Applies the client's new permissions immediately. Work that they forbid is aborted in the next event loop turn. */
@@ -323,29 +323,29 @@ export class Session implements DatabaseSession, ConnectionHolder {
     const error = this.#engine.epochs.fencingError(this.#epoch);
     if (error === undefined) return;
     // Revoke all permissions. Every write path checks the level, so this client's scheduled work cannot commit.
-    this.client.level = LEVEL.none;
-    this.#execution?.response.endStream(error);
+    this.client.level = PERMISSION_LEVEL.none;
+    this.#router?.response.endStream(error);
     this.terminate(error);
   }
 
   /** Ends a `mustExist` session, except the one that deletes. The client must send OPEN again, because the deletion may be undone. */
   databaseDeleted(): void {
-    if (this.#mustExist && !this.client.transaction.deleteOnCommit) this.terminate(noDatabase());
+    if (this.#mustExist && !this.client.transaction.deleteOnCommit) this.terminate(noDatabaseError());
   }
 
   #abortForbiddenWork(): void {
     const { client } = this;
-    if (client.level < LEVEL.read) {
+    if (client.level < PERMISSION_LEVEL.read) {
       const error = accessDenied(this.#database.key, 'read');
-      this.#execution?.response.endStream(error);
+      this.#router?.response.endStream(error);
       this.terminate(error);
     } else {
       const { permissions } = this.#engine;
       const { key } = this.#database;
       const error = permissions.isFrozen(key)
-        ? permissions.denial(key, 'write')
+        ? permissions.deniedError(key, 'write')
         : new SqlError(SQLITE_PERM, PERMISSIONS_CHANGED_MESSAGE);
-      this.#execution?.endLongWrite(error);
+      this.#router?.endLongWrite(error);
       if (client.ownsWriteLock) this.#abort(error.message);
     }
   }
@@ -373,7 +373,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
       return;
     }
     // The connection holds the client's temporary tables or settings, so it must stay open.
-    this.#execution?.response.endStream(new SqlError(SQLITE_ABORT_ROLLBACK, cause));
+    this.#router?.response.endStream(new SqlError(SQLITE_ABORT_ROLLBACK, cause));
     if (!client.rollBack(cause)) this.terminate(new SqlError(SQLITE_ERROR, cause));
   }
 
@@ -382,7 +382,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   }
 
   get isDisposable(): boolean {
-    return this.hasConnection && !this.client.needsDedicatedConnection && this.#execution === undefined;
+    return this.hasConnection && !this.client.needsDedicatedConnection && this.#router === undefined;
   }
 
   dispose(): void {
@@ -409,8 +409,8 @@ export class Session implements DatabaseSession, ConnectionHolder {
     this.#countPrepared(-this.#preparedBytes);
     this.#preparedSql.length = 0;
     this.#preparedCount = 0;
-    this.#execution?.failIfRunning(error);
-    this.#execution = undefined;
+    this.#router?.failIfRunning(error);
+    this.#router = undefined;
     this.client.dropConnection(error.message);
     this.#engine.connections.holderClosed(this);
     this.#database.removeSession(this);

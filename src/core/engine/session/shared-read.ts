@@ -3,20 +3,20 @@
  * If it takes a long time, it starts again on a runner, at the same version.
  */
 
-import { Writer } from '../../../base/lib/bytes.ts';
+import { ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_DONE, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError } from '../../sqlite/index.ts';
 import { readForComparison } from '../database/shadow.ts';
 import { bindParameters } from '../rows/bind.ts';
 import type { ClientState } from './client-state.ts';
 import { RowCursor, rowWriter } from '../rows/cursor.ts';
-import { rowsFromExec } from '../failure.ts';
-import { FAST_READ_BYTES } from '../options.ts';
-import { tryFastRead, type RunnerFallback } from '../rows/fast-read.ts';
+import { rowsFromExecError } from '../failure.ts';
+import { MAX_MAIN_THREAD_BYTES } from '../options.ts';
+import { tryReadOnMainThread, type RunnerFallback } from '../rows/fast-read.ts';
 import type { ReadStatement } from '../database/readers.ts';
 import { readJobOf, type ExecutionRequest } from '../request.ts';
 import type { PendingResponse } from './response.ts';
-import type { RemoteRead } from '../runners/remote-read.ts';
+import type { RunnerRead } from '../runners/remote-read.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 
 /** Runs a QUERY. Throws SqlError. */
@@ -63,7 +63,7 @@ export function readBeforeBarrier(
   const { database } = client;
   const { statement } = read;
   const isShortQuery = request.mode === 'query' && statement.columnCount > 0 && !read.isLong;
-  let rows: Writer | undefined;
+  let rows: ByteWriter | undefined;
   try {
     if (isShortQuery && database.hasCommittedSchema(database.barrier.version)) {
       rows = readForComparison(statement, request, client);
@@ -84,7 +84,7 @@ function finishRead(read: ReadStatement, { meter }: PendingResponse, hasFailed: 
   read.reader.finish(read, hasFailed);
 }
 
-function runOnRunner(read: ReadStatement, request: ExecutionRequest, client: ClientState): RemoteRead {
+function runOnRunner(read: ReadStatement, request: ExecutionRequest, client: ClientState): RunnerRead {
   const { database, engine, storedValues } = client;
   const version = new DatabaseImage(database, undefined, read.reader.connection.file.version);
   const result = engine.readRunners!.start(
@@ -96,7 +96,9 @@ function runOnRunner(read: ReadStatement, request: ExecutionRequest, client: Cli
   // Compare with half of each limit. Otherwise a statement near a limit would often run twice: on this thread, then on a runner.
   result.onCompleted = () => {
     read.isLong =
-      read.isAlwaysLong || result.computedMs >= engine.options.maxFastMs / 2 || result.bytes >= FAST_READ_BYTES / 2;
+      read.needsRunner ||
+      result.computedMs >= engine.options.maxFastMs / 2 ||
+      result.bytes >= MAX_MAIN_THREAD_BYTES / 2;
   };
   return result;
 }
@@ -118,7 +120,7 @@ export function stepRead(
     if (readRunners?.isAvailable === true) {
       const cursor = new RowCursor(statement, encoder, options.maxStepMs, false);
       const limits = { maxMs: read.isLong ? 0 : options.maxFastMs, maxValueBytes };
-      if (tryFastRead(cursor, new Writer(512), limits)) hasRows = cursor.rows > 0;
+      if (tryReadOnMainThread(cursor, new ByteWriter(512), limits)) hasRows = cursor.rows > 0;
       else stepOnRunner(read, request, client, response);
     } else {
       const code = sqlite.withTimeLimits(options, () => statement.step(), statement);
@@ -140,7 +142,7 @@ function stepOnRunner(
   response: PendingResponse,
 ): void {
   const result = runOnRunner(read, request, client);
-  result.whenFilled(() => {
+  result.whenCanFill(() => {
     const { failure, rows } = result;
     result.close();
     if (response.state === 'ended') return;
@@ -152,6 +154,6 @@ function stepOnRunner(
 }
 
 function respondToExec(hasRows: boolean, response: PendingResponse): void {
-  if (hasRows) throw rowsFromExec();
+  if (hasRows) throw rowsFromExecError();
   response.succeed(false);
 }

@@ -4,7 +4,7 @@
  * The pages become the write set of its connection here and take effect with the COMMIT.
  */
 
-import { Reader } from '../../../base/lib/bytes.ts';
+import { ByteReader } from '../../../base/lib/bytes.ts';
 import {
   SQLITE_ABORT_ROLLBACK,
   SQLITE_FULL,
@@ -16,7 +16,7 @@ import { LOCK_BYTE_PAGE, PAGE_SIZE, schemaCookie, toStoredForm, type WriteSet } 
 import type { WireRequest } from '../../../protocol/wire/index.ts';
 import { databasesFullText, transactionSizeError, SqlError, type MainFile } from '../../sqlite/index.ts';
 import { transactionAborted } from '../failure.ts';
-import { LEVEL } from '../permissions.ts';
+import { PERMISSION_LEVEL } from '../permissions.ts';
 import type { ClientState } from './client-state.ts';
 
 /** Adds pages to the open transaction. Throws SqlError. */
@@ -27,7 +27,8 @@ export function shipPages(
 ): void {
   const { database, engine, level } = client;
   const rejection =
-    engine.writeRejection() ?? (level < LEVEL.owner ? engine.permissions.denial(database.key, 'owner') : undefined);
+    engine.writeRejection() ??
+    (level < PERMISSION_LEVEL.owner ? engine.permissions.deniedError(database.key, 'owner') : undefined);
   if (rejection !== undefined) throw rejection;
   if (client.abortCause !== undefined) throw transactionAborted(client.abortCause);
   const file = client.openConnection?.file;
@@ -43,7 +44,7 @@ export function shipPages(
     throw new SqlError(SQLITE_MISUSE, message);
   }
   if (request.size > 0 || request.pages.length > 0)
-    checkBaseVersion(client, request.base ?? client.transaction.assumedBase, commitIndex);
+    checkBaseVersion(client, request.base ?? client.transaction.defaultBaseIndex, commitIndex);
   client.transaction.hasShippedPages = true;
   const { store } = file;
   writePages(file, file.writeSet, request.pages, engine.options.sqlite.maxTransactionBytes / PAGE_SIZE);
@@ -65,7 +66,7 @@ function checkBaseVersion({ database }: ClientState, base: number | undefined, c
 }
 
 function writePages(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: number): void {
-  const reader = new Reader(pages);
+  const reader = new ByteReader(pages);
   while (reader.remaining >= PAGE_SIZE) {
     const page = reader.safeUint64('page number');
     const content = reader.slice(PAGE_SIZE, 'page');

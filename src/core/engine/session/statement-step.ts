@@ -3,7 +3,7 @@
  * statement. A read streams its rows. A write runs to completion, or restarts on a runner thread if it is slow.
  */
 
-import type { Writer } from '../../../base/lib/bytes.ts';
+import type { ByteWriter } from '../../../base/lib/bytes.ts';
 import { STEP_TIMEOUT_MESSAGE } from '../../../base/lib/errors.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import {
@@ -11,14 +11,14 @@ import {
   SqlError,
   STMT_INTEGRITY_CHECK,
   STMT_EDITS_SCHEMA,
-  STMT_LONG,
+  STMT_NEEDS_RUNNER,
   STMT_MAY_WRITE,
   STMT_LEAVES_STATE,
   type SqlStatement,
 } from '../../sqlite/index.ts';
 import { readForComparison } from '../database/shadow.ts';
 import { readJobOf, type ExecutionRequest } from '../request.ts';
-import { LEVEL } from '../permissions.ts';
+import { PERMISSION_LEVEL } from '../permissions.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { RowCursor, rowWriter } from '../rows/cursor.ts';
 import { runRequest, type StepOutcome } from '../rows/run-statement.ts';
@@ -31,7 +31,7 @@ import type { ClientState } from './client-state.ts';
 import type { EarlyResponses } from './early-responses.ts';
 import { isKnownToBeSlow } from './long-write.ts';
 import type { MovedWrite } from './moved-write.ts';
-import { moveAfterMs, mustMoveBefore, readRecorded, runRecorded } from './recorded-step.ts';
+import { moveAfterMs, mustMoveToRunner, queryAndRecord, runRecorded } from './recorded-step.ts';
 import type { PendingResponse } from './response.ts';
 import type { SqlPosition } from './sql-position.ts';
 
@@ -56,15 +56,15 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   const { statement } = compiled;
   const isOptimistic = client.optimistic !== undefined;
   statement.connection.file.published = 0;
-  const isRead = onlyReads(running, statement, kind);
+  const isRead = isPureRead(running, statement, kind);
   const early = earlyResponsesFor(running, compiled, kind);
   if (client.inTransaction && !isRead) client.transaction.mayHaveWritten = true;
   const isQuery = isRead && request.mode === 'query' && statement.columnCount > 0;
   if (isQuery && client.earlyResponses !== undefined) {
-    if ((statement.sqlFlags & STMT_LONG) !== 0) return readAfterCommit(running, compiled);
-    if (early !== undefined && mayTryEarlyRead(client)) return readEarly(running, compiled, kind, early);
+    if ((statement.sqlFlags & STMT_NEEDS_RUNNER) !== 0) return readAfterCommit(running, compiled);
+    if (early !== undefined && mayTryEarlyRead(client)) return readAndRespondEarly(running, compiled, kind, early);
   }
-  const outcome = isQuery ? readRecorded(running, statement, kind) : runUnlessLong(running, statement, kind);
+  const outcome = isQuery ? queryAndRecord(running, statement, kind) : tryRunOnMainThread(running, statement, kind);
   if (outcome === undefined) return streamToClient(running, compiled, kind);
   if (outcome === 'long') {
     client.finish(request.key, compiled);
@@ -94,7 +94,7 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
 }
 
 /** Whether a statement is a read. PRAGMAs are not, except for integrity checks that can move to a runner. */
-function onlyReads({ client, request }: RunningRequest, statement: SqlStatement, kind: StatementKind): boolean {
+function isPureRead({ client, request }: RunningRequest, statement: SqlStatement, kind: StatementKind): boolean {
   const { sqlFlags, isReadOnly } = statement;
   if (!isReadOnly || (sqlFlags & STMT_MAY_WRITE) !== 0) return false;
   return (
@@ -122,10 +122,15 @@ const mayTryEarlyRead = ({ engine, hasConnectionState, transaction }: ClientStat
   engine.readRunners === undefined || (!hasConnectionState && !transaction.mayHaveWritten);
 
 /** Runs a read and responds early if possible. Buffers the rows, because only a complete result can be compared. Throws SqlError. */
-function readEarly(running: RunningRequest, compiled: CompiledSql, kind: StatementKind, early: EarlyResponses): 'stop' {
+function readAndRespondEarly(
+  running: RunningRequest,
+  compiled: CompiledSql,
+  kind: StatementKind,
+  early: EarlyResponses,
+): 'stop' {
   const { client, request, response } = running;
   const { statement } = compiled;
-  let rows: Writer | undefined;
+  let rows: ByteWriter | undefined;
   let failure: SqlError | undefined;
   try {
     rows = readForComparison(statement, request, client, { maxMs: Infinity, keepsTransaction: true });
@@ -178,11 +183,11 @@ function streamToClient(
 }
 
 /** Runs a statement on the main thread. Returns `long` if it has changed nothing and must restart on a runner. */
-function runUnlessLong(
+function tryRunOnMainThread(
   running: RunningRequest,
   statement: SqlStatement,
   kind: StatementKind,
-): StepOutcome<Writer | undefined> | 'long' {
+): StepOutcome<ByteWriter | undefined> | 'long' {
   const { client, request, position, movedWrite } = running;
   const { engine, database, inTransaction } = client;
   const { sqlite, clock, pause, unread } = engine;
@@ -191,7 +196,7 @@ function runUnlessLong(
   const fastMs = mayRestart ? maxFastWriteMs : moveAfterMs(running, kind);
   if (fastMs === 0 || (mayRestart && isKnownToBeSlow(client, statement, request, position.offset))) return 'long';
   const mayMove = fastMs !== undefined;
-  if (mayMove && !mayRestart && mustMoveBefore(statement, kind)) {
+  if (mayMove && !mayRestart && mustMoveToRunner(statement, kind)) {
     // Reload the statistics afterwards, so that the next transaction need not move.
     client.transaction.hasNewSchema = true;
     return 'long';
@@ -245,7 +250,7 @@ function applyEffects(
   const isConcurrent =
     kind === 'begin' && failure === undefined && parseBeginConcurrent(sql, position.offset) !== undefined;
   // A read-only client must never get the lock, so it gets a deferred transaction instead.
-  if (isConcurrent && client.level >= LEVEL.write) client.beginOptimistic();
+  if (isConcurrent && client.level >= PERMISSION_LEVEL.write) client.beginOptimistic();
   client.copyCounters(connection);
   client.finish(request.key, compiled);
   position.usedParameters += parameterCount;
@@ -282,7 +287,7 @@ function runnerFallbackFor(
   const { file } = connection;
   const { store } = database;
   const { maxFastMs } = options;
-  const isAlwaysLong = (sqlFlags & STMT_LONG) !== 0;
+  const isAlwaysLong = (sqlFlags & STMT_NEEDS_RUNNER) !== 0;
   // A runner needs the version that the transaction reads. If the transaction has not read anything yet, this statement
   // fixes its version.
   if (isAlwaysLong && file.pin === undefined) connection.execute('SELECT 1 FROM sqlite_schema LIMIT 1');

@@ -7,7 +7,7 @@
  */
 
 import { isBareIdentifier } from '../../../base/sql/keywords.ts';
-import { foldCase, quoteName, quoteText, unquoted } from '../../../base/sql/quote.ts';
+import { foldCase, quoteName, quoteText, unquote } from '../../../base/sql/quote.ts';
 import { tokensOf } from '../../../base/sql/tokens.ts';
 import type { Explanation, IndexAdvice, PlanStep } from '../../../base/lib/statement-statistics.ts';
 import { SqlError, type SqlConnection } from '../../sqlite/index.ts';
@@ -22,16 +22,16 @@ const MAX_MATCHED_FRACTION = 0.05;
 /** The largest fraction of the table that the most frequent value may match. */
 const MAX_TOP_VALUE_FRACTION = 0.2;
 /** The assumed number of values of an IN operator. The statistics do not record it. */
-const LIST_VALUES = 20;
+const ASSUMED_IN_VALUES = 20;
 const MAX_INDEX_TERMS = 4;
 /** The maximum average size of the columns that are added to make an index covering, in bytes. */
 const MAX_COVERED_BYTES = 32;
 /** The functions that are tried in expression indexes. */
 const INDEXABLE_FUNCTIONS = ['lower', 'upper', 'date'];
 
-const TEST_OPCODES = /^(?:Eq|Ne|Lt|Le|Gt|Ge|If|IfNot|NotNull|Found|NotFound)$/;
+const FILTER_OPCODES = /^(?:Eq|Ne|Lt|Le|Gt|Ge|If|IfNot|NotNull|Found|NotFound)$/;
 
-interface Table {
+interface SampledTable {
   readonly name: string;
   /** The table's row count, capped at `SAMPLE_ROWS`. */
   readonly rows: number;
@@ -46,7 +46,7 @@ interface Table {
 
 interface CandidateIndex {
   readonly name: string;
-  readonly table: Table;
+  readonly table: SampledTable;
   terms: readonly string[];
 }
 
@@ -61,10 +61,10 @@ interface IndexUse {
 
 /** Returns proposed indexes. `yieldRatio` is the ratio of returned or changed rows to scanned rows. Throws SqlError. */
 export function adviseIndexes(database: QueryPlanner, sql: string, yieldRatio: number | undefined): IndexAdvice[] {
-  return database.withSchemaCopy(copy => new Advisor(database, copy, sql, yieldRatio).advise());
+  return database.withSchemaCopy(copy => new IndexAdvisor(database, copy, sql, yieldRatio).advise());
 }
 
-class Advisor {
+class IndexAdvisor {
   readonly #database: QueryPlanner;
   readonly #schemaCopy: QueryPlanner;
   readonly #sql: string;
@@ -73,12 +73,12 @@ class Advisor {
   /** The columns that IN compares with several values, in lowercase. */
   readonly #listColumns: Set<string>;
   readonly #originalPlan: PlanStep[];
-  readonly #tables: Table[];
+  readonly #tables: SampledTable[];
   readonly #isWrite: boolean;
   /** The fraction of rows that satisfied the conditions of a single-table statement. Undefined if the statistics cannot show it. */
   readonly #matchedFraction: number | undefined;
   /** Whether the statistics show that few of the scanned rows satisfied the conditions. */
-  readonly #matchesFew: boolean;
+  readonly #matchesFewRows: boolean;
 
   constructor(database: QueryPlanner, copy: QueryPlanner, sql: string, yieldRatio: number | undefined) {
     this.#database = database;
@@ -99,14 +99,14 @@ class Advisor {
     this.#tables = copy.rows(names).map(([name]) => this.#describeTable(name!));
     const hidesMatches = has('AggStep') || this.#mentions('limit', 'distinct', 'group');
     this.#matchedFraction = hidesMatches || countTableSteps(this.#originalPlan) !== 1 ? undefined : yieldRatio;
-    this.#matchesFew = !hidesMatches && (yieldRatio ?? 1) <= MAX_MATCHED_FRACTION;
+    this.#matchesFewRows = !hidesMatches && (yieldRatio ?? 1) <= MAX_MATCHED_FRACTION;
   }
 
   #mentions(...words: string[]): boolean {
     return words.some(word => this.#words.has(word));
   }
 
-  #describeTable(name: string): Table {
+  #describeTable(name: string): SampledTable {
     const count = `SELECT count(*) FROM (SELECT 1 FROM ${quoteName(name)} LIMIT ${SAMPLE_ROWS})`;
     const all = this.#schemaCopy.rows(`SELECT name FROM pragma_table_xinfo(${quoteText(name)})`).flat();
     // A write also searches for the rows that refer to the changed ones.
@@ -165,7 +165,7 @@ class Advisor {
   /** Whether the compiled statement still filters the rows that the indexes find. Ignores the LIMIT test, which follows MustBeInt. */
   #filtersRows(indexes: readonly CandidateIndex[]): boolean {
     const opcodes = this.#withIndexes(indexes, () => this.#schemaCopy.rows(`EXPLAIN ${this.#sql}`)).map(row => row[1]!);
-    return opcodes.some((opcode, i) => TEST_OPCODES.test(opcode) && opcodes[i - 1] !== 'MustBeInt');
+    return opcodes.some((opcode, i) => FILTER_OPCODES.test(opcode) && opcodes[i - 1] !== 'MustBeInt');
   }
 
   /** Appends terms as long as the plan uses them, to narrow the search or to avoid a sort. */
@@ -208,14 +208,14 @@ class Advisor {
       if (isExact && matched !== undefined) return true;
       const isList = wordsOf(terms.slice(0, equalities).join()).some(word => this.#listColumns.has(word));
       if (equalities === 0 || this.#mayLookUpMostKeys(plan, isList)) return false;
-      return this.#isSelective(candidate, equalities, isList ? LIST_VALUES : 1);
+      return this.#isSelective(candidate, equalities, isList ? ASSUMED_IN_VALUES : 1);
     };
     return uses.length > 0 && uses.every(helps);
   }
 
   /** Whether an IN subquery or a new outer loop may return so many rows that a lookup for each is slower than one scan. */
   #mayLookUpMostKeys(plan: readonly PlanStep[], isList: boolean): boolean {
-    if (this.#matchesFew) return false;
+    if (this.#matchesFewRows) return false;
     return plan.some(({ parent, detail }) => {
       const isInList = isList && plan.some(step => step.id === parent && step.detail.startsWith('LIST SUBQUERY'));
       if (detail.startsWith('SCAN ')) return isInList && !detail.includes(' VIRTUAL TABLE ');
@@ -309,7 +309,7 @@ const definitionOf = ({ name, table, terms }: CandidateIndex): string =>
   `CREATE INDEX ${sqlName(name)} ON ${sqlName(table.name)} (${terms.join(', ')})`;
 
 const wordsOf = (sql: string): string[] =>
-  Array.from(tokensOf(sql), ({ start, end }) => foldCase(unquoted(sql.slice(start, end))));
+  Array.from(tokensOf(sql), ({ start, end }) => foldCase(unquote(sql.slice(start, end))));
 
 function listColumnsOf(sql: string): string[] {
   const words = wordsOf(sql).filter(word => word !== '(' && word !== ')');

@@ -5,32 +5,32 @@
  * as one call. The time of all attempts is added up, while the rows and SQLite's counters are those of the last one.
  */
 
-import type { ClientCounters, Sqlite, SqlError, SqlStatement, StatementWork } from '../../sqlite/index.ts';
-import { bytesKey, type SqlSource } from '../text/sql-text.ts';
-import { normalize, outline } from './normalize.ts';
+import type { ClientCounters, Sqlite, SqlError, SqlStatement, StatementCost } from '../../sqlite/index.ts';
+import { bytesToKey, type SqlSource } from '../text/sql-text.ts';
+import { normalize, verbAndTableOf } from './normalize.ts';
 import { StatisticsEntry, type StatisticsStore } from './store.ts';
 
 /** The statements that a runner has completed in one transaction. Stored in flat arrays, because they can be very numerous. */
-export interface ScriptWork {
+export interface ScriptCost {
   /** The distinct normalized texts. */
   readonly texts: string[];
-  /** `SAMPLE_SIZE` numbers for each statement, in the order of `ScriptRecorder.add`. */
+  /** `FIELDS_PER_SAMPLE` numbers for each statement, in the order of `ScriptRecorder.add`. */
   readonly samples: number[];
 }
 
 type Callback = (error: SqlError | undefined, nowMs?: number) => void;
 
-const SAMPLE_SIZE = 8;
+const FIELDS_PER_SAMPLE = 8;
 /** The maximum number of a script's statements for which a meter caches the statistics entry. */
 const MAX_CACHED_ENTRIES = 16;
 const MAX_CACHED_SQL_BYTES = 4096;
 
 /** Collects a script's statistics on a write runner, so that the main thread need not normalize a long script at once. */
 export class ScriptRecorder {
-  readonly work: ScriptWork = { texts: [], samples: [] };
+  readonly work: ScriptCost = { texts: [], samples: [] };
   readonly #textIndexes = new Map<string, number>();
 
-  add(request: SqlSource, offset: number, tail: number, totalChanges: number, work: StatementWork): void {
+  add(request: SqlSource, offset: number, tail: number, totalChanges: number, work: StatementCost): void {
     const { texts, samples } = this.work;
     const text = normalize(request, offset, tail);
     if (!this.#textIndexes.has(text)) this.#textIndexes.set(text, texts.push(text) - 1);
@@ -60,14 +60,14 @@ export class StatementMeter {
   #lockWaitMs = 0;
   #commitWaitMs = 0;
   /** The work counters of the last attempt. Undefined until the statement has compiled. */
-  #work: StatementWork | undefined = undefined;
+  #cost: StatementCost | undefined = undefined;
   /** The request's first statement, if it was compiled on this thread. Its statistics entry is cached on it. */
   #statement: SqlStatement | undefined = undefined;
   /** The entries of earlier statements of a script, by their original text. */
   #entryCache: Map<string, StatisticsEntry | undefined> | undefined = undefined;
   #hasFailed = false;
-  #waitsFor: 'lock' | 'commit' | 'runner' | undefined = undefined;
-  #waitsSinceMs = 0;
+  #waitReason: 'lock' | 'commit' | 'runner' | undefined = undefined;
+  #waitStartMs = 0;
   #isSendable = true;
   #hasEnded = false;
   /** The statement's statistics entry, set when the request ends. A pipelined read may add its commit wait to it later. */
@@ -91,11 +91,11 @@ export class StatementMeter {
 
   /** Collects the counters of a statement on this thread. Must be called before it is reset or freed. `key` is its SQL's cache key. */
   recordRun(statement: SqlStatement, key: string): void {
-    const work = statement.takeWork();
+    const work = statement.takeCost();
     this.#executionMs += work.computedMs;
     // Statements that an optimistic transaction replays from earlier requests add only their time to this request.
     if (key !== this.#request.key) return;
-    this.#work = work;
+    this.#cost = work;
     if (this.#offset === 0) this.#statement = statement;
   }
 
@@ -113,16 +113,16 @@ export class StatementMeter {
   }
 
   /** Records the work that a runner reports. `work` is undefined if the runner has not compiled the statement. */
-  runnerReplied(work: StatementWork | undefined): void {
-    if (this.#waitsFor === 'runner') this.#waitsFor = undefined;
+  runnerReplied(work: StatementCost | undefined): void {
+    if (this.#waitReason === 'runner') this.#waitReason = undefined;
     if (work === undefined) return;
     this.#executionMs += work.computedMs;
-    this.#work = work;
+    this.#cost = work;
   }
 
   /** Counts the statements that a runner has completed, except those that it only repeated and that are already counted. */
-  recordScript({ texts, samples }: ScriptWork): void {
-    for (let at = 0; at < samples.length; at += SAMPLE_SIZE) {
+  recordScript({ texts, samples }: ScriptCost): void {
+    for (let at = 0; at < samples.length; at += FIELDS_PER_SAMPLE) {
       const sample = (field: number): number => samples[at + field]!;
       if (sample(1) <= this.#offset) continue;
       const counts = { rows: sample(4), fullScanSteps: sample(5), sorts: sample(6), autoIndexRows: sample(7) };
@@ -135,38 +135,38 @@ export class StatementMeter {
 
   /** Starts timing a wait. Passing `nowMs` saves a clock read. */
   beginWait(reason: 'lock' | 'commit' | 'runner', nowMs?: number): void {
-    if (this.#waitsFor === reason) return;
+    if (this.#waitReason === reason) return;
     this.endWait();
-    this.#waitsFor = reason;
-    this.#waitsSinceMs = nowMs ?? this.#store.clock.monotonicMs();
+    this.#waitReason = reason;
+    this.#waitStartMs = nowMs ?? this.#store.clock.monotonicMs();
   }
 
   endWait(nowMs?: number): void {
-    const reason = this.#waitsFor;
+    const reason = this.#waitReason;
     if (reason === undefined) return;
-    this.#waitsFor = undefined;
+    this.#waitReason = undefined;
     // A wait can start after the shared clock read, in an earlier callback of the same commit.
-    const ms = Math.max(0, (nowMs ?? this.#store.clock.monotonicMs()) - this.#waitsSinceMs);
+    const ms = Math.max(0, (nowMs ?? this.#store.clock.monotonicMs()) - this.#waitStartMs);
     if (reason === 'lock') this.#lockWaitMs += ms;
     else if (reason === 'runner') this.#executionMs += ms;
     else if (this.#entry === undefined) this.#commitWaitMs += ms;
     else this.#entry.commitWaitMs += ms;
   }
 
-  /** Wraps the callback of a `whenSendable` call. `waitUnlessSendable` must follow that call. */
-  untilSendable(callback: Callback): Callback {
+  /** Wraps the callback of a `whenSendable` call. `beginCommitWait` must follow that call. */
+  wrapSendable(callback: Callback): Callback {
     this.#isSendable = false;
     return (error, nowMs) => {
       this.#isSendable = true;
-      if (this.#waitsFor === 'commit') this.endWait(nowMs);
+      if (this.#waitReason === 'commit') this.endWait(nowMs);
       if (error !== undefined) this.fail();
       callback(error);
     };
   }
 
   /** Starts timing a commit wait, unless the response was already sent (which saves clock reads) or a runner is still working. */
-  waitUnlessSendable(nowMs?: number): void {
-    if (!this.#isSendable && this.#waitsFor !== 'runner') this.beginWait('commit', nowMs);
+  beginCommitWait(nowMs?: number): void {
+    if (!this.#isSendable && this.#waitReason !== 'runner') this.beginWait('commit', nowMs);
   }
 
   // --- Outcome --------------------------------------------------------------------------------------------------
@@ -183,7 +183,7 @@ export class StatementMeter {
     if (tail <= this.#offset || this.#hasEnded) return;
     // A batch usually repeats a few statements, with different parameters.
     const text =
-      tail - this.#offset > MAX_CACHED_SQL_BYTES ? '' : bytesKey(this.#request.sql.subarray(this.#offset, tail));
+      tail - this.#offset > MAX_CACHED_SQL_BYTES ? '' : bytesToKey(this.#request.sql.subarray(this.#offset, tail));
     let entry = this.#entryCache?.get(text);
     if (entry?.sharedText === undefined) {
       entry = this.#entryOf(tail);
@@ -203,7 +203,7 @@ export class StatementMeter {
     if (this.#hasEnded) return;
     this.#hasEnded = true;
     if (onlyCompiles && !this.#hasFailed) return;
-    if (this.#isSendable || this.#waitsFor !== 'commit') this.endWait();
+    if (this.#isSendable || this.#waitReason !== 'commit') this.endWait();
     this.#entry = this.#entryOf(this.#request.sql.length);
     if (this.#entry !== undefined) this.#count(this.#entry, this.#counters.totalChanges);
   }
@@ -213,7 +213,7 @@ export class StatementMeter {
     this.#offset = tail;
     this.#changesBefore = totalChanges;
     this.#executionMs = this.#lockWaitMs = this.#commitWaitMs = 0;
-    this.#work = this.#statement = undefined;
+    this.#cost = this.#statement = undefined;
   }
 
   /** Returns undefined if the text has no statement. */
@@ -224,7 +224,7 @@ export class StatementMeter {
     const store = this.#store;
     let text = normalize(this.#request, this.#offset, end);
     if (text === '') return undefined;
-    if (this.#work === undefined && store.find(this.#database, text) === undefined) text = outline(text);
+    if (this.#cost === undefined && store.find(this.#database, text) === undefined) text = verbAndTableOf(text);
     const entry = store.entry(this.#database, text);
     if (statement !== undefined) statement.statistics = entry;
     return entry;
@@ -236,7 +236,7 @@ export class StatementMeter {
     entry.commitWaitMs += this.#commitWaitMs;
     entry.rowsChanged += Math.max(0, totalChanges - this.#changesBefore);
     if (this.#hasFailed) entry.errors++;
-    const work = this.#work;
+    const work = this.#cost;
     if (work === undefined) return;
     if (!this.#hasFailed) entry.rowsReturned += work.rows;
     entry.fullScanSteps += work.fullScanSteps;

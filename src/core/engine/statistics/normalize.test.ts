@@ -3,12 +3,12 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { quoteName, quoteText } from '../../../base/sql/quote.ts';
-import { keyBytes } from '../text/sql-text.ts';
-import { normalize, outline } from './normalize.ts';
+import { keyToBytes } from '../text/sql-text.ts';
+import { normalize, verbAndTableOf } from './normalize.ts';
 
 function normalized(text: string, { strictNames = true } = {}): string {
   const sql = encodeUtf8(text);
-  return decodeUtf8(keyBytes(normalize({ sql, strictNames }, 0, sql.length)));
+  return decodeUtf8(keyToBytes(normalize({ sql, strictNames }, 0, sql.length)));
 }
 
 test('normalization replaces literals but keeps everything that affects the query plan', () => {
@@ -64,7 +64,7 @@ test('normalization hides literal values that SQLite accepts without single quot
     ['CREATE VIRTUAL TABLE t USING fts5(a, content="secret")', 'CREATE VIRTUAL TABLE t USING fts5(a, content=?)'],
   ] as const) {
     assert.equal(normalized(sql), expected);
-    assert.doesNotMatch(outline(normalized(sql)) + normalized(sql, { strictNames: false }), /secret/);
+    assert.doesNotMatch(verbAndTableOf(normalized(sql)) + normalized(sql, { strictNames: false }), /secret/);
   }
 });
 
@@ -77,7 +77,7 @@ test('a statement that failed to compile is normalized to only its verb and tabl
     ['ALTER USER bob WITH PASSWORD secret', 'ALTER'],
     ['secret', '?'],
   ] as const) {
-    assert.equal(outline(normalized(sql)), `${expected} [not compiled]`);
+    assert.equal(verbAndTableOf(normalized(sql)), `${expected} [not compiled]`);
   }
 });
 

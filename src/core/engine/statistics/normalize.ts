@@ -4,7 +4,7 @@
  */
 
 import { tokenAt, type Token } from '../../../base/sql/tokens.ts';
-import { bytesKey, skipBlank, type SqlSource } from '../text/sql-text.ts';
+import { bytesToKey, skipBlank, type SqlSource } from '../text/sql-text.ts';
 
 /** The suffix of a normalized statement that was cut short. */
 export const TRUNCATED_SUFFIX = ' [truncated]';
@@ -42,7 +42,7 @@ export function normalize(
 ): string {
   const start = skipBlank(sql, offset, true);
   const readEnd = Math.min(end, start + MAX_READ_BYTES);
-  const source = bytesKey(sql.subarray(start, readEnd));
+  const source = bytesToKey(sql.subarray(start, readEnd));
   let text = new Normalizer(source, strictNames).run(readEnd < end);
   if (strictNames && UNRESOLVED_DEFINITION.test(text)) text = new Normalizer(source, false).run(readEnd < end);
   return text.replace(SAVEPOINT, '$1 ?').replace(FILE_ARGUMENTS, '$1 ?').replace(PRAGMA_ARGUMENT, '$1 = ?');
@@ -52,7 +52,7 @@ export function normalize(
  * Reduces a normalized text to its verb and first table. Used for statements that did not compile, where a missing quote can make
  * any value look like SQL.
  */
-export function outline(text: string): string {
+export function verbAndTableOf(text: string): string {
   const [, target] = /^[^?]*?\b((?:from|into|update) ["`]?\w{1,64}["`]?)(?:[ (]|$)/i.exec(text) ?? [];
   const verb = VERB.exec(text)?.[0] ?? '?';
   if (target === undefined) return verb + NOT_COMPILED_SUFFIX;

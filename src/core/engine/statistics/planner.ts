@@ -49,7 +49,7 @@ export class QueryPlanner {
   withSchemaCopy<T>(work: (copy: QueryPlanner) => T): T {
     const connection = new SqlConnection(this.#connection.sqlite, new PageStore(new PagePool()), 'session');
     try {
-      connection.file.isPrivate = true;
+      connection.file.writesPrivately = true;
       connection.execute('BEGIN');
       const copy = new QueryPlanner(connection, this.#deadlineMs);
       const objects = "SELECT sql FROM sqlite_schema WHERE sql NOT NULL AND name NOT GLOB 'sqlite_*'";

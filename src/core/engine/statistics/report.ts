@@ -1,6 +1,6 @@
 /** Reports the statistics of the databases that a client may read. */
 
-import { decodeUtf8, encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
+import { decodeUtf8, encodeUtf8, ByteWriter } from '../../../base/lib/bytes.ts';
 import { fingerprint } from '../../../base/lib/fingerprint.ts';
 import {
   DEFAULT_STATEMENT_LIMIT,
@@ -15,7 +15,7 @@ import { DatabaseImage } from '../database/database-image.ts';
 import type { Engine } from '../engine.ts';
 import { isSystemDatabase } from '../permissions.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
-import { bytesKey, keyBytes } from '../text/sql-text.ts';
+import { bytesToKey, keyToBytes } from '../text/sql-text.ts';
 import { NOT_COMPILED_SUFFIX, TRUNCATED_SUFFIX } from './normalize.ts';
 import { Totals, type DatabaseEntries, type StatisticsEntry } from './store.ts';
 
@@ -65,13 +65,13 @@ function readableDatabases(
     const all = [...statistics.databases.values()];
     return all.filter(({ key }) => !isSystemDatabase(key) && permissions.refusal(user, key, 'read') === undefined);
   }
-  const key = bytesKey(encodeUtf8(name));
+  const key = bytesToKey(encodeUtf8(name));
   permissions.check(user, key, 'read');
   const database = statistics.databases.get(key);
   return database === undefined ? [] : [database];
 }
 
-const textOf = (bytes: string): string => decodeUtf8(keyBytes(bytes));
+const textOf = (bytes: string): string => decodeUtf8(keyToBytes(bytes));
 
 function sortValueOf(entry: StatisticsEntry, order: StatisticsOrder): number {
   if (order === 'totalMs') return entry.executionMs + entry.lockWaitMs + entry.commitWaitMs;
@@ -79,8 +79,8 @@ function sortValueOf(entry: StatisticsEntry, order: StatisticsOrder): number {
 }
 
 function idOf({ database, sharedText }: StatisticsEntry): string {
-  sharedText!.digest ??= fingerprint(keyBytes(sharedText!.text));
-  const [, ...halves] = fingerprint(keyBytes(`${sharedText!.digest} ${database.key}`)).split(' ');
+  sharedText!.digest ??= fingerprint(keyToBytes(sharedText!.text));
+  const [, ...halves] = fingerprint(keyToBytes(`${sharedText!.digest} ${database.key}`)).split(' ');
   return halves.map(half => Number(half).toString(16).padStart(8, '0')).join('');
 }
 
@@ -118,8 +118,8 @@ async function explanationOf(
     if (database === undefined) return missing('the database does not exist');
     const read = readRunners.start(job, new DatabaseImage(database));
     try {
-      await new Promise<void>(resolve => read.whenFilled(resolve));
-      const json = new Writer();
+      await new Promise<void>(resolve => read.whenCanFill(resolve));
+      const json = new ByteWriter();
       if (!read.fill(json)) return missing('the node is shutting down');
       return JSON.parse(decodeUtf8(json.written())) as Explanation;
     } finally {

@@ -2,7 +2,7 @@
 
 import type { Clock } from '../../../base/host/types.ts';
 import type { StatementTotals } from '../../../base/lib/statement-statistics.ts';
-import { bytesKey, keyBytes } from '../text/sql-text.ts';
+import { bytesToKey, keyToBytes } from '../text/sql-text.ts';
 
 export const MAX_ENTRIES = 20_000;
 /** The total size limit for all distinct statement texts. Databases that run the same statement share its text. */
@@ -148,7 +148,7 @@ export class StatisticsStore {
     let shared = this.#texts.get(text);
     if (shared === undefined) {
       // Copy the text, because a substring would keep the original statement and its literals in memory.
-      shared = { text: bytesKey(keyBytes(text)), refCount: 0 };
+      shared = { text: bytesToKey(keyToBytes(text)), refCount: 0 };
       this.#texts.set(shared.text, shared);
       this.#textBytes += text.length;
     }

@@ -4,7 +4,7 @@ import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { foldCase } from '../../../base/sql/quote.ts';
 import { tokenAt, tokensOf } from '../../../base/sql/tokens.ts';
 import { SqlError, type SqlConnection, type SqlStatement } from '../../sqlite/index.ts';
-import { bytesKey, parseBeginConcurrent, keyBytes, type SqlSource } from './sql-text.ts';
+import { bytesToKey, parseBeginConcurrent, keyToBytes, type SqlSource } from './sql-text.ts';
 
 /** A statement compiled on the client's dedicated connection. */
 export interface CompiledSql {
@@ -12,7 +12,7 @@ export interface CompiledSql {
   /** Offset in the text after the statement. */
   readonly tail: number;
   /** The schema cookie at compile time. */
-  readonly cookie: number;
+  readonly schemaCookie: number;
 }
 
 /** The end of SQLite's error message for an unknown double-quoted name that may be meant as a string. */
@@ -80,7 +80,7 @@ function compileInternalTable(
   sql: Uint8Array,
   offset: number,
 ): { statement: SqlStatement; tail: number } | undefined {
-  const text = bytesKey(sql.subarray(offset, offset + MAX_INTERNAL_TABLE_BYTES));
+  const text = bytesToKey(sql.subarray(offset, offset + MAX_INTERNAL_TABLE_BYTES));
   const words: string[] = [];
   let end = text.length;
   for (const token of tokensOf(text)) {
@@ -90,12 +90,12 @@ function compileInternalTable(
   }
   const [, table] = /^create table (?:if not exists )?(.*)$/.exec(words.join(' ')) ?? [];
   if (table === undefined || !INTERNAL_TABLES.has(table)) return undefined;
-  return { statement: connection.prepareReserved(`CREATE TABLE IF NOT EXISTS ${table}`), tail: offset + end };
+  return { statement: connection.prepareInternalTable(`CREATE TABLE IF NOT EXISTS ${table}`), tail: offset + end };
 }
 
 /** Returns the text from `offset` on, with backticks instead of double quotes. */
 function requoteWithBackticks(sql: Uint8Array, offset: number): Uint8Array {
-  const text = bytesKey(sql.subarray(offset));
+  const text = bytesToKey(sql.subarray(offset));
   let result = '';
   let copied = 0;
   for (let position = 0; position < text.length;) {
@@ -110,5 +110,5 @@ function requoteWithBackticks(sql: Uint8Array, offset: number): Uint8Array {
     }
     position = end;
   }
-  return keyBytes(result + text.slice(copied));
+  return keyToBytes(result + text.slice(copied));
 }

@@ -6,14 +6,14 @@ import { freePageCount, PAGE_SIZE } from '../../pages/index.ts';
 import {
   STMT_DEFINES_SCHEMA,
   STMT_MAY_WRITE,
-  OLD_MEMBER_TEXT,
+  LEGACY_MEMBER_TEXT,
   SqlError,
   type SqlStatement,
 } from '../../sqlite/index.ts';
-import { cannotShrink } from '../failure.ts';
+import { cannotShrinkError } from '../failure.ts';
 import type { ClientState } from '../session/client-state.ts';
 import { RESIDENT_VACUUM_BYTES } from '../options.ts';
-import { LEVEL, accessDenied } from '../permissions.ts';
+import { PERMISSION_LEVEL, accessDenied } from '../permissions.ts';
 
 /** Checks a write that holds the lock. `length` is the size of its SQL. */
 export function writeRejection(
@@ -27,7 +27,7 @@ export function writeRejection(
   // The disk may have failed, or the client may have lost its permission, while the statement waited for the lock.
   const rejection = engine.writeRejection() ?? permissionError(client, statement, kind);
   if (rejection !== undefined) return rejection;
-  if (transaction.deleteOnCommit) return onlyStatementError();
+  if (transaction.deleteOnCommit) return deleteNotAloneError();
   // SQLite has not read the shipped pages and would overwrite them from its cache.
   if (transaction.hasShippedPages)
     return new SqlError(SQLITE_MISUSE, 'only COMMIT or ROLLBACK is allowed after pages have been shipped');
@@ -60,7 +60,7 @@ function vacuumRejection(client: ClientState): SqlError | undefined {
 
 /** Returns why a VACUUM would need memory in proportion to the database, or undefined. */
 function whyCannotSpill({ engine, isThreadBound }: ClientState): string | undefined {
-  if (!engine.membersHavePageFiles) return OLD_MEMBER_TEXT;
+  if (!engine.membersHavePageFiles) return LEGACY_MEMBER_TEXT;
   if (engine.writeRunners?.isAvailable !== true) return 'worker threads are not available';
   return isThreadBound
     ? 'this connection has temporary objects or settings that a worker thread cannot use'
@@ -84,9 +84,9 @@ export function permissionError(
   { sqlFlags }: SqlStatement,
   kind: StatementKind,
 ): SqlError | undefined {
-  if (level >= LEVEL.owner) return undefined;
-  if (level < LEVEL.write)
-    return engine?.permissions.denial(database.key, 'write') ?? accessDenied(database.key, 'write');
+  if (level >= PERMISSION_LEVEL.owner) return undefined;
+  if (level < PERMISSION_LEVEL.write)
+    return engine?.permissions.deniedError(database.key, 'write') ?? accessDenied(database.key, 'write');
   const changesOnlyRows = kind === 'change' && (sqlFlags & (STMT_DEFINES_SCHEMA | STMT_MAY_WRITE)) === 0;
   return changesOnlyRows || TRANSACTION_CONTROL.includes(kind) ? undefined : accessDenied(database.key, 'owner');
 }
@@ -94,9 +94,9 @@ export function permissionError(
 /** Checks the COMMIT of a transaction that has written. */
 export function commitRejection({ database, engine, level, transaction }: ClientState): SqlError | undefined {
   const { deleteOnCommit, shippingError } = transaction;
-  if (level < LEVEL.write) return engine.permissions.denial(database.key, 'write');
+  if (level < PERMISSION_LEVEL.write) return engine.permissions.deniedError(database.key, 'write');
   if (shippingError !== undefined) return shippingError;
-  return engine.writeRejection() ?? (deleteOnCommit && !database.store.mayShrink ? cannotShrink() : undefined);
+  return engine.writeRejection() ?? (deleteOnCommit && !database.store.mayShrink ? cannotShrinkError() : undefined);
 }
 
 /** Checks `PRAGMA delete_database` (wire spec section 5.12). `isWriting` is true if its transaction holds the lock. */
@@ -104,15 +104,15 @@ export function deletionRejection(
   { database, engine, transaction, level }: ClientState,
   isWriting: boolean,
 ): SqlError | undefined {
-  if (level < LEVEL.owner) return engine.permissions.denial(database.key, 'owner');
+  if (level < PERMISSION_LEVEL.owner) return engine.permissions.deniedError(database.key, 'owner');
   if (!isWriting) {
     const message = 'PRAGMA delete_database must be run in a write transaction. Use BEGIN IMMEDIATE to start one.';
     return new SqlError(SQLITE_ERROR, message);
   }
-  if (transaction.writes > 0) return onlyStatementError();
-  return database.store.mayShrink ? undefined : cannotShrink();
+  if (transaction.writes > 0) return deleteNotAloneError();
+  return database.store.mayShrink ? undefined : cannotShrinkError();
 }
 
-function onlyStatementError(): SqlError {
+function deleteNotAloneError(): SqlError {
   return new SqlError(SQLITE_ERROR, 'PRAGMA delete_database must be the only statement run in the transaction.');
 }

@@ -28,8 +28,8 @@ export const NO_KEY = '';
 /** SQL strings with more bytes than this are not cached. */
 const MAX_CACHED_SQL_BYTES = 16 * 1024;
 
-export function sqlText(sql: Uint8Array, strictNames: boolean): SqlSource {
-  const key = sql.length > MAX_CACHED_SQL_BYTES ? NO_KEY : bytesKey(sql);
+export function toSqlSource(sql: Uint8Array, strictNames: boolean): SqlSource {
+  const key = sql.length > MAX_CACHED_SQL_BYTES ? NO_KEY : bytesToKey(sql);
   // Without double quotes an SQL string means the same to all clients.
   if (!strictNames || !sql.includes(DOUBLE_QUOTE)) return { sql, key, strictNames: false };
   return { sql, key: key === NO_KEY ? NO_KEY : STRICT_PREFIX + key, strictNames: true };
@@ -96,7 +96,7 @@ export function mayActWhenCompiled(sql: Uint8Array, offset: number): boolean {
 /** Whether the statement at `offset` is about the page cache, which differs between connections. */
 export function isCachePragma(sql: Uint8Array, offset: number): boolean {
   const { text, end } = wordAt(sql, skipBlank(sql, offset, true));
-  return text === 'PRAGMA' && /^\s+(?:main\.)?cache_(?:size|spill)\b/i.test(bytesKey(sql.subarray(end, end + 40)));
+  return text === 'PRAGMA' && /^\s+(?:main\.)?cache_(?:size|spill)\b/i.test(bytesToKey(sql.subarray(end, end + 40)));
 }
 
 /** Returns the offset after the statement `BEGIN CONCURRENT [TRANSACTION]`; undefined for any other statement. */
@@ -176,11 +176,11 @@ const { latin1Slice } = Buffer.prototype as unknown as {
 };
 
 /** Returns a string with one character per byte: SQL strings and names need not be valid UTF-8. */
-export function bytesKey(bytes: Uint8Array): string {
+export function bytesToKey(bytes: Uint8Array): string {
   return latin1Slice.call(bytes, 0, bytes.length);
 }
 
-/** Converts a string from `bytesKey` back to bytes. */
-export function keyBytes(key: string): Uint8Array {
+/** Converts a string from `bytesToKey` back to bytes. */
+export function keyToBytes(key: string): Uint8Array {
   return new Uint8Array(Buffer.from(key, 'latin1'));
 }

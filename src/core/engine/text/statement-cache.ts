@@ -33,7 +33,7 @@ export class StatementCache<T> {
     return key !== NO_KEY;
   }
 
-  holds(key: string, value: T): boolean {
+  hasEntry(key: string, value: T): boolean {
     return this.#entries.get(key) === value;
   }
 

@@ -4,7 +4,7 @@
  * the header decides.
  */
 
-import { DecodeError, Reader } from '../../../base/lib/bytes.ts';
+import { DecodeError, ByteReader } from '../../../base/lib/bytes.ts';
 import {
   decodeConfiguration,
   type AppendEntries,
@@ -50,14 +50,14 @@ export interface InstallSnapshotHeader {
   readonly size: number;
 }
 
-export type Header =
+export type MessageHeader =
   | Exclude<RaftMessage, { readonly kind: 'appendEntries' | 'installSnapshot' }>
   | AppendEntriesHeader
   | InstallSnapshotHeader;
 
 /** Decodes a header. `type` is the lower 16 bits of the type field; the rest is reserved. Throws DecodeError with the header offset. */
-export function decodeHeader(type: number, bytes: Uint8Array): Header {
-  const reader = new Reader(bytes);
+export function decodeHeader(type: number, bytes: Uint8Array): MessageHeader {
+  const reader = new ByteReader(bytes);
   switch (type) {
     case messageType.appendEntries:
       return decodeAppendEntries(reader);
@@ -87,7 +87,7 @@ export function decodeDeltas(
   bases: BasePages,
   allocate: (size: number) => Uint8Array,
 ): AppendEntries {
-  const reader = new Reader(bytes);
+  const reader = new ByteReader(bytes);
   const header = decodeAppendEntries(reader);
   if (header.kind !== 'appendEntriesHeader') throw new DecodeError('a read probe cannot have deltas', 8);
   let total = 0;
@@ -102,7 +102,7 @@ export function decodeDeltas(
   return { kind: 'appendEntries', term, previousIndex, previousTerm, commitIndex, entries };
 }
 
-function decodeAppendEntries(reader: Reader): Header {
+function decodeAppendEntries(reader: ByteReader): MessageHeader {
   const term = reader.safeUint64('term');
   const number = readProbeNumber(reader);
   if (number === undefined) {
@@ -120,7 +120,7 @@ function decodeAppendEntries(reader: Reader): Header {
   return { kind: 'readProbe', term, number };
 }
 
-function decodeEntryHeaders(reader: Reader): EntryHeader[] {
+function decodeEntryHeaders(reader: ByteReader): EntryHeader[] {
   const countOffset = reader.offset;
   const count = reader.safeUint64('entry count');
   if (count > reader.remaining / ENTRY_HEADER_SIZE) {
@@ -144,7 +144,7 @@ function decodeEntryHeaders(reader: Reader): EntryHeader[] {
   return entries;
 }
 
-function decodeAppendEntriesResult(reader: Reader): Header {
+function decodeAppendEntriesResult(reader: ByteReader): MessageHeader {
   const term = reader.safeUint64('term');
   const number = readProbeNumber(reader);
   const rejected = number === undefined ? reader.safeUint64('rejected index') : 0;
@@ -155,7 +155,7 @@ function decodeAppendEntriesResult(reader: Reader): Header {
     : { kind: 'readProbeResult', term, number, lastIndex, features };
 }
 
-function decodeRequestVote(reader: Reader): Header {
+function decodeRequestVote(reader: ByteReader): MessageHeader {
   const term = reader.safeUint64('term');
   const candidateOffset = reader.offset;
   const candidate = reader.uint64('candidate');
@@ -174,14 +174,14 @@ function decodeRequestVote(reader: Reader): Header {
   };
 }
 
-function decodeRequestVoteResult(reader: Reader): Header {
+function decodeRequestVoteResult(reader: ByteReader): MessageHeader {
   const term = reader.safeUint64('term');
   const granted = reader.uint64('vote') === 1n;
   const preVote = reader.remaining >= 8 ? (reader.uint8('flags') & FLAG_RESULT_OF_PRE_VOTE) !== 0 : undefined;
   return { kind: 'requestVoteResult', term, granted, preVote };
 }
 
-function decodeInstallSnapshot(reader: Reader): Header {
+function decodeInstallSnapshot(reader: ByteReader): MessageHeader {
   const term = reader.safeUint64('term');
   const lastIndexOffset = reader.offset;
   const lastIndex = reader.safeUint64('last index');
@@ -205,7 +205,7 @@ function decodeInstallSnapshot(reader: Reader): Header {
 }
 
 /** Reads the number of a read probe. If the field holds an ordinary log index, consumes nothing and returns undefined. */
-function readProbeNumber(reader: Reader): number | undefined {
+function readProbeNumber(reader: ByteReader): number | undefined {
   const start = reader.offset;
   const low = reader.uint32('index');
   const high = reader.uint32('index');

@@ -5,7 +5,7 @@ import { DecodeError, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import type { AppendEntries, RaftEntry } from '../../raft/index.ts';
 import { damaged } from '../../../protocol/wire/arbitraries.test.helpers.ts';
 import { framesSize, writeFrames } from '../../disk-format/index.ts';
-import { BasePages, DeltaMismatch, encodeDeltas, encodeMessage, PeerParser, shouldUseDeltas } from './index.ts';
+import { BasePages, DeltaMismatchError, encodeDeltas, encodeMessage, PeerParser, shouldUseDeltas } from './index.ts';
 
 const PAGE_SIZE = 4096;
 const MIB = 1024 * 1024;
@@ -91,7 +91,7 @@ test('detects a delta applied to the wrong base page', () => {
       const message = append(frames('demo', [[2, filled(1).fill(0, position, position + 1)]]));
       // The receiver misses the first of two messages.
       encodeDeltas(message, bases);
-      assert.throws(() => receive(parser, encodeDeltas(message, bases)), DeltaMismatch);
+      assert.throws(() => receive(parser, encodeDeltas(message, bases)), DeltaMismatchError);
     }),
   );
 });

@@ -7,7 +7,7 @@
  * that share a slot only produce larger messages.
  */
 
-import { PAGE_SIZE, DecodeError, uint32At, type Reader, type Writer, viewOf } from '../../../base/lib/bytes.ts';
+import { PAGE_SIZE, DecodeError, uint32At, type ByteReader, type ByteWriter, viewOf } from '../../../base/lib/bytes.ts';
 import { crc32 } from '../../../base/lib/crc32.ts';
 import type { RaftEntry } from '../../raft/index.ts';
 import { tryDecodeFrames } from '../../disk-format/index.ts';
@@ -27,7 +27,7 @@ const ENTRY_SIZE_MAX = 1024 * 1024;
 const DATA_SIZE_MIN = PAGE_SIZE;
 
 /** A rebuilt entry has the wrong checksum, so the two ends of the connection have different bases. */
-export class DeltaMismatch extends DecodeError {}
+export class DeltaMismatchError extends DecodeError {}
 
 interface BasePage {
   readonly bytes: Uint8Array;
@@ -66,7 +66,7 @@ export function shouldUseDeltas(entries: readonly RaftEntry[]): boolean {
 }
 
 /** Writes the data of an entry, and updates `bases`. The receiver must get everything that this function writes. */
-export function writeEntryDelta(writer: Writer, { type, data }: RaftEntry, bases: BasePages): void {
+export function writeEntryDelta(writer: ByteWriter, { type, data }: RaftEntry, bases: BasePages): void {
   const frames = type === 'command' ? tryDecodeFrames(data) : undefined;
   const count = frames?.count ?? 0;
   const pagesOffset = frames?.pagesOffset ?? data.length;
@@ -96,8 +96,8 @@ export function writeEntryDelta(writer: Writer, { type, data }: RaftEntry, bases
   if (pagesEnd < data.length) writer.raw(data.subarray(pagesEnd));
 }
 
-/** Rebuilds the data of an entry in `data`, and updates `bases`. Throws `DeltaMismatch` or another `DecodeError`. */
-export function readEntryDelta(reader: Reader, data: Uint8Array, bases: BasePages): void {
+/** Rebuilds the data of an entry in `data`, and updates `bases`. Throws `DeltaMismatchError` or another `DecodeError`. */
+export function readEntryDelta(reader: ByteReader, data: Uint8Array, bases: BasePages): void {
   const start = reader.offset;
   const checksum = reader.uint32('entry checksum');
   const pagesOffset = reader.uint32('offset of the pages');
@@ -113,7 +113,7 @@ export function readEntryDelta(reader: Reader, data: Uint8Array, bases: BasePage
     data.set(base, offset);
   }
   if (pagesEnd < data.length) data.set(reader.slice(data.length - pagesEnd, 'bytes after the pages'), pagesEnd);
-  if (crc32(data) !== checksum) throw new DeltaMismatch('a rebuilt entry has the wrong checksum', start);
+  if (crc32(data) !== checksum) throw new DeltaMismatchError('a rebuilt entry has the wrong checksum', start);
 }
 
 /** Hashes a database name. Similar names get distant hashes, so that small databases rarely share slots. */
@@ -161,7 +161,7 @@ function encodePageDelta(
 }
 
 /** Copies the changed blocks of a page into its base. Adjacent blocks are copied together. */
-function applyPageDelta(reader: Reader, base: Uint8Array): void {
+function applyPageDelta(reader: ByteReader, base: Uint8Array): void {
   const bitmap = reader.skip(BITMAP_SIZE, 'bitmap');
   for (let word = 0; word < BITMAP_SIZE / 4; word++) {
     let bits = uint32At(reader.bytes, bitmap + 4 * word);

@@ -1,7 +1,7 @@
 /** Encodes messages in the forms that every version of C dqlite reads (raft and disk spec sections 1.4 and 2). */
 
 import { assert } from '../../../base/lib/assert.ts';
-import { Writer } from '../../../base/lib/bytes.ts';
+import { ByteWriter } from '../../../base/lib/bytes.ts';
 import { pooledCopy } from '../../../base/lib/small-bytes.ts';
 import { encodeConfiguration, type AppendEntries, type InstallSnapshot, type RaftMessage } from '../../raft/index.ts';
 import {
@@ -21,7 +21,7 @@ import { writeEntryDelta, type BasePages } from './deltas.ts';
 const COPIED_SIZE_MAX = 64 * 1024;
 
 /** Messages are encoded here and then copied, which is faster than allocating a buffer for each. */
-const scratch = new Writer();
+const scratch = new ByteWriter();
 
 /** Returns the buffers of a message, to be sent in order. Large entry data is returned as is, without copying. */
 export function encodeMessage(message: Exclude<RaftMessage, InstallSnapshot>): Uint8Array[] {
@@ -122,7 +122,7 @@ function encodeAppendEntries(message: AppendEntries): Uint8Array[] {
   return [pooledCopy(writer.written())];
 }
 
-function writeAppendHeader(writer: Writer, message: AppendEntries): void {
+function writeAppendHeader(writer: ByteWriter, message: AppendEntries): void {
   writer.safeUint64(message.term);
   writer.safeUint64(message.previousIndex);
   writer.safeUint64(message.previousTerm);
@@ -135,7 +135,7 @@ function writeAppendHeader(writer: Writer, message: AppendEntries): void {
   }
 }
 
-function beginMessage(type: number, headerSize: number): Writer {
+function beginMessage(type: number, headerSize: number): ByteWriter {
   scratch.clear();
   scratch.safeUint64(type);
   scratch.safeUint64(headerSize);
@@ -143,7 +143,7 @@ function beginMessage(type: number, headerSize: number): Writer {
 }
 
 /** Writes 2^62 + `number`, which a JavaScript number cannot represent. */
-function writeProbeIndex(writer: Writer, number: number): void {
+function writeProbeIndex(writer: ByteWriter, number: number): void {
   writer.uint32(number >>> 0);
   writer.uint32(READ_PROBE_INDEX_HIGH_BITS + Math.floor(number / 4294967296));
 }

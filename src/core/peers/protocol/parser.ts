@@ -38,7 +38,7 @@ const TYPE_MASK = 0xffff;
 
 interface PartialEntry {
   readonly data: Uint8Array;
-  filled: number;
+  filledBytes: number;
 }
 
 export class PeerParser {
@@ -52,7 +52,7 @@ export class PeerParser {
   #emittedEntries = 0;
   #entries: RaftEntry[] = [];
   #entriesBytes = 0;
-  #partial: PartialEntry | undefined = undefined;
+  #partialEntry: PartialEntry | undefined = undefined;
   /** The bytes of the snapshot that have not arrived yet; undefined if no snapshot is being received. */
   #snapshotBytesLeft: number | undefined = undefined;
 
@@ -64,7 +64,7 @@ export class PeerParser {
 
   /** The memory used by bytes received but not yet returned, and by the delta base pages. */
   get bufferedBytes(): number {
-    return this.#bytes.size + this.#entriesBytes + (this.#partial?.filled ?? 0) + this.#bases.bytes;
+    return this.#bytes.size + this.#entriesBytes + (this.#partialEntry?.filledBytes ?? 0) + this.#bases.bytes;
   }
 
   /** Adds a chunk of bytes. It must not change afterwards, because messages refer to it. */
@@ -161,19 +161,19 @@ export class PeerParser {
   }
 
   #takeData(size: number): Uint8Array | undefined {
-    if (this.#partial === undefined) {
+    if (this.#partialEntry === undefined) {
       if (this.#bytes.size >= size) return this.#bytes.take(size);
       if (size <= LARGE_ENTRY_SIZE) return undefined;
-      this.#partial = { data: this.#allocate(size), filled: 0 };
+      this.#partialEntry = { data: this.#allocate(size), filledBytes: 0 };
     }
-    const partial = this.#partial;
-    while (partial.filled < size) {
-      const bytes = this.#bytes.takeUpTo(size - partial.filled);
+    const partial = this.#partialEntry;
+    while (partial.filledBytes < size) {
+      const bytes = this.#bytes.takeUpTo(size - partial.filledBytes);
       if (bytes === undefined) return undefined;
-      partial.data.set(bytes, partial.filled);
-      partial.filled += bytes.length;
+      partial.data.set(bytes, partial.filledBytes);
+      partial.filledBytes += bytes.length;
     }
-    this.#partial = undefined;
+    this.#partialEntry = undefined;
     return partial.data;
   }
 }

@@ -1,11 +1,11 @@
 /** Keeps a two-voter configuration armed while this node leads: verifies the store, binds both voters, and renews the key. */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import type { Index, RaftPeer, Term } from '../../raft/index.ts';
+import type { LogIndex, RaftPeer, Term } from '../../raft/index.ts';
 import { describeFailure, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
 import type { WitnessExchange } from './exchange.ts';
 import { WitnessKey } from './key.ts';
-import { BINDING_KEY, readBinding, encodeBinding, voterIds, type Binding } from './notes.ts';
+import { BINDING_KEY, readBinding, encodeBinding, voterIds, type WitnessBinding } from './notes.ts';
 
 export class WitnessArming {
   readonly #context: WitnessContext;
@@ -14,7 +14,7 @@ export class WitnessArming {
   /** Settles when the current attempt has ended. */
   #running: Promise<unknown> = Promise.resolve();
   /** The index of the latest configuration, if this process appended it as leader. */
-  #appendedIndex: Index | undefined = undefined;
+  #appendedIndex: LogIndex | undefined = undefined;
   /** The key of the configuration that this node was last bound to. */
   lastKey: WitnessKey | undefined;
 
@@ -74,14 +74,14 @@ export class WitnessArming {
   /** Verifies that this node and `members` can use the store and all see the same store. Resolves with the store id. */
   async verifyStore(location: string, members: readonly RaftPeer[]): Promise<string> {
     const [store, { random }] = [this.#context.storeAt(location), this.#context.options];
-    const storeId = await store.establishId(random);
+    const storeId = await store.ensureId(random);
     await store.verifyStore(random);
     await Promise.all(members.map(member => this.#exchange.send(member, { kind: 'check', location, storeId })));
     return storeId;
   }
 
   /** Binds this node for the leader of `term`. Resolves when that is durable. Each configuration is bound only once. */
-  async bind(binding: Binding, term: Term): Promise<WitnessKey> {
+  async bind(binding: WitnessBinding, term: Term): Promise<WitnessKey> {
     const { node } = this.#context;
     const { witness, configuration } = node.raft;
     const isNew = witness.index !== binding.index && binding.voters === voterIds(configuration);
@@ -104,7 +104,7 @@ export class WitnessArming {
     const answer = this.#exchange.latestResponse(witness.peer!.id);
     if (setting?.location === undefined || answer === 'unsupported') return key !== undefined;
     if (key === undefined) return answer !== undefined;
-    return key.binding.version !== setting.version || key.lastReading === 'missing' || witness.decision === 'closed';
+    return key.binding.version !== setting.version || key.lastStatus === 'missing' || witness.decision === 'closed';
   }
 
   /** Whether exactly one of the two voters is bound. This state is repaired immediately, even if the store is down. */
@@ -134,7 +134,7 @@ export class WitnessArming {
     const key = await this.bind(binding, term);
     node.step({ kind: 'arm', index });
     await key.arming;
-    if (key.lastReading !== 'armed')
+    if (key.lastStatus !== 'armed')
       throw key.problem === undefined ? concurrentChangeError() : new DqliteError('IO', key.problem);
     await this.#exchange.send(peer, { kind: 'read' });
     node.logger.info({ location, peer: peer.address }, 'the witness is armed');

@@ -1,7 +1,7 @@
 /** Records each committed configuration in the store, so that an old copy of a directory can be recognized. */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import type { Index } from '../../raft/index.ts';
+import type { LogIndex } from '../../raft/index.ts';
 import type { WitnessArming } from './arming.ts';
 import { describeFailure, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
 import { ORIGIN_CLOSED_KEY, voterIds } from './notes.ts';
@@ -49,7 +49,7 @@ export class ConfigurationRecorder {
   }
 
   /** Resolves with the newest recorded configuration. Rejects with DqliteError if the store has none. */
-  async newestIndex(): Promise<Index> {
+  async newestIndex(): Promise<LogIndex> {
     const { setting, options } = this.#context;
     // Without a setting, any record in the store means that a witness was set up after this directory was last written.
     if (setting === undefined)

@@ -4,14 +4,14 @@ import { FileError, sleep, type Clock } from '../../../base/host/index.ts';
 import { backoffDelayMs, type Backoff } from '../../../base/lib/backoff.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { MembershipChange, RaftPeer, RaftErrorCode, ServerRole, RaftServer } from '../../raft/index.ts';
-import type { CoreLoop } from '../core-loop.ts';
+import type { RaftLoop } from '../core-loop.ts';
 import type { FinishCallback } from '../core-requests.ts';
-import type { LeaderWatchOptions } from '../leader-watch.ts';
-import { decodeSetting, encodeSetting, isNewer, SETTING_KEY, type NoteFile, type WitnessSetting } from './notes.ts';
+import type { LeaderMonitorOptions } from '../leader-watch.ts';
+import { decodeSetting, encodeSetting, isNewer, SETTING_KEY, type KeyValueFile, type WitnessSetting } from './notes.ts';
 import { WitnessStore, type OpenStore } from './store.ts';
 
 export interface WitnessOptions {
-  readonly file: NoteFile;
+  readonly file: KeyValueFile;
   readonly open: OpenStore;
   /** Sends WITNESSSYNC. Resolves with the response, 'unsupported', or undefined if there is none. Never rejects. */
   readonly sendSyncRequest: (address: string, json: string) => Promise<string | undefined>;
@@ -23,7 +23,7 @@ export interface WitnessOptions {
   readonly restoredFrom: () => string | undefined;
 }
 
-export interface WitnessedNode extends CoreLoop {
+export interface WitnessedNode extends RaftLoop {
   readonly identity: { readonly id: string | undefined };
   changeMembership(change: MembershipChange, finished: FinishCallback): void;
   renewConfiguration(finished: FinishCallback): void;
@@ -40,12 +40,12 @@ const CLUSTER_ID_WAIT_TICKS = 6;
 
 export class WitnessContext {
   readonly node: WitnessedNode;
-  readonly options: WitnessOptions & LeaderWatchOptions;
+  readonly options: WitnessOptions & LeaderMonitorOptions;
   setting: WitnessSetting | undefined;
   /** The open stores by location, least recently used first. */
   readonly #stores = new Map<string, WitnessStore>();
 
-  constructor(node: WitnessedNode, options: WitnessOptions & LeaderWatchOptions) {
+  constructor(node: WitnessedNode, options: WitnessOptions & LeaderMonitorOptions) {
     this.node = node;
     this.options = options;
     this.setting = decodeSetting(options.file.note(SETTING_KEY));
@@ -138,7 +138,7 @@ export function describeFailure(error: unknown): string {
 
 /** A background task whose runs never overlap, with a growing backoff after failures. */
 export class BackgroundTask {
-  readonly #node: Pick<CoreLoop, 'fail'> & { readonly clock: Clock };
+  readonly #node: Pick<RaftLoop, 'fail'> & { readonly clock: Clock };
   readonly #backoff: Backoff;
   #failures = 0;
   #isRunning = false;
@@ -146,7 +146,7 @@ export class BackgroundTask {
   /** Why the last run failed. */
   problem: string | undefined = undefined;
 
-  constructor(node: CoreLoop, backoff: Backoff) {
+  constructor(node: RaftLoop, backoff: Backoff) {
     this.#node = node;
     this.#backoff = backoff;
   }

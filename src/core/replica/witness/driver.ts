@@ -11,7 +11,7 @@ import { waitAtMost } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { voters, type RaftPeer, type ServerId } from '../../raft/index.ts';
 import { WitnessArming } from './arming.ts';
-import type { LeaderWatchOptions } from '../leader-watch.ts';
+import type { LeaderMonitorOptions } from '../leader-watch.ts';
 import {
   WitnessContext,
   describeFailure,
@@ -30,7 +30,7 @@ import {
 } from './exchange.ts';
 import { ConfigurationRecorder } from './configuration-recorder.ts';
 import { decodeBinding, decodeSetting, encodeSetting } from './notes.ts';
-import { PeerWatch } from './peer-watch.ts';
+import { PeerMonitor } from './peer-watch.ts';
 import { SecondVoterPromoter } from './second-voter.ts';
 import { WitnessSetup } from './setup.ts';
 import { describeWait, type WitnessState, type WitnessWait } from './state.ts';
@@ -50,7 +50,7 @@ export class WitnessDriver {
   readonly #recorder: ConfigurationRecorder;
   readonly #demotion: BackgroundTask;
   readonly #startMs: number;
-  #watch: PeerWatch | undefined = undefined;
+  #peerMonitor: PeerMonitor | undefined = undefined;
   #isLeaving = false;
   #takeovers = 0;
   /** The current problem, when it began, and whether it has been logged. */
@@ -58,7 +58,7 @@ export class WitnessDriver {
     undefined;
 
   /** Throws DqliteError CONFIGURATION if the node's file is invalid. */
-  constructor(node: WitnessedNode, options: WitnessOptions & LeaderWatchOptions) {
+  constructor(node: WitnessedNode, options: WitnessOptions & LeaderMonitorOptions) {
     const context = (this.#context = new WitnessContext(node, options));
     const exchange = (this.#exchange = new WitnessExchange(context));
     const arming = (this.#arming = new WitnessArming(context, exchange));
@@ -128,8 +128,8 @@ export class WitnessDriver {
     const { node, setting, options } = this.#context;
     if (setting === undefined && options.configuredLocation === undefined && this.#arming.lastKey === undefined) return;
     if (node.raft.witness.isHeld) this.#stalenessCheck.tick();
-    this.#updateWatch();
-    this.#watch?.tick();
+    this.#updatePeerMonitor();
+    this.#peerMonitor?.tick();
     this.#arming.key?.tick();
     this.#secondVoter.tick();
     this.advance();
@@ -172,18 +172,18 @@ export class WitnessDriver {
     const { node } = this.#context;
     const { raft } = node;
     this.#arming.configurationChanged();
-    const peer = this.#watch?.peer;
+    const peer = this.#peerMonitor?.peer;
     const isAlone = peer !== undefined && raft.isOnlyVoter && raft.role === 'leader';
-    if (isAlone && (this.#watch!.isLost || raft.witness.decision === raft.id)) {
+    if (isAlone && (this.#peerMonitor!.isLost || raft.witness.decision === raft.id)) {
       this.#takeovers++;
       this.#secondVoter.recordTakeover();
       node.logger.warn({ peer: peer.address }, 'this node continues without the other voter');
     }
-    this.#updateWatch();
+    this.#updatePeerMonitor();
   }
 
   onUnreachable(id: ServerId): void {
-    if (this.#watch?.peer.id === id) this.#watch.onUnreachable();
+    if (this.#peerMonitor?.peer.id === id) this.#peerMonitor.onUnreachable();
     this.#exchange.onUnreachable(id);
     this.#secondVoter.onUnreachable(id);
   }
@@ -218,7 +218,7 @@ export class WitnessDriver {
 
   /** Stops the peer watch and closes the stores. Never rejects. */
   stop(): Promise<void> {
-    this.#watch?.stop();
+    this.#peerMonitor?.stop();
     return this.#context.close();
   }
 
@@ -236,13 +236,13 @@ export class WitnessDriver {
       this.#demotion.run(() => key.decide('closed'));
   }
 
-  #updateWatch(): void {
+  #updatePeerMonitor(): void {
     const { node, setting } = this.#context;
     const { witness } = node.raft;
     const peer = setting?.location !== undefined || witness.isBound ? witness.peer : undefined;
-    if (peer?.id === this.#watch?.peer.id) return;
-    this.#watch?.stop();
-    this.#watch = peer && new PeerWatch(this.#context, peer, () => this.#peerLost(peer));
+    if (peer?.id === this.#peerMonitor?.peer.id) return;
+    this.#peerMonitor?.stop();
+    this.#peerMonitor = peer && new PeerMonitor(this.#context, peer, () => this.#peerLost(peer));
   }
 
   #peerLost(peer: RaftPeer): void {
@@ -337,7 +337,7 @@ export class WitnessDriver {
     if (!raft.isOnlyVoter) return address === undefined ? undefined : describeWait(address, raft, this.#arming.key);
     const reason = raft.witness.isHeld ? this.#stalenessCheck.problem : undefined;
     if (reason === undefined) return undefined;
-    const loses = this.#stalenessCheck.isOldCopy
+    const loses = this.#stalenessCheck.isStaleCopy
       ? 'every write since the copy was made'
       : 'nothing, unless this directory is an old copy';
     return { address: address ?? 'the current leader', reason, loses };

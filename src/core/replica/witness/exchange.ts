@@ -4,7 +4,7 @@
  */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import type { Index, RaftPeer, ServerId, Term } from '../../raft/index.ts';
+import type { LogIndex, RaftPeer, ServerId, Term } from '../../raft/index.ts';
 import { CHECK_INTERVAL_MS, BackgroundTask, type WitnessContext } from './context.ts';
 import { decodeSetting, encodeSetting } from './notes.ts';
 
@@ -31,9 +31,9 @@ export interface WitnessResponse {
   readonly error?: string | undefined;
   readonly setting?: string | undefined;
   /** The last entry that the member knows to be committed. */
-  readonly committed: Index;
+  readonly committed: LogIndex;
   /** The index of the configuration that the member is bound to. */
-  readonly bound: Index;
+  readonly bound: LogIndex;
   /** Why the member could not take over now. */
   readonly obstacle?: string | undefined;
   readonly uptimeMs: number;
@@ -42,7 +42,7 @@ export interface WitnessResponse {
 /** A response, with the member's start time converted to this node's clock. */
 export type TimedResponse = WitnessResponse & { readonly startedMs: number };
 
-interface Contact {
+interface MemberSyncState {
   readonly task: BackgroundTask;
   /** The term, configuration index and setting version at the time of the last answered request. */
   stateKey: string;
@@ -60,7 +60,7 @@ export const unsupportedError = ({ address }: RaftPeer): DqliteError =>
 
 export class WitnessExchange {
   readonly #context: WitnessContext;
-  readonly #contacts = new Map<ServerId, Contact>();
+  readonly #syncStates = new Map<ServerId, MemberSyncState>();
   #requestCount = 0;
 
   constructor(context: WitnessContext) {
@@ -70,9 +70,10 @@ export class WitnessExchange {
   /** Greets these members every minute, when the term, configuration or setting changes, and more often while they report an obstacle. */
   syncWith(members: readonly RaftPeer[]): void {
     const stateKey = this.#stateKey;
-    for (const id of this.#contacts.keys()) if (!members.some(member => member.id === id)) this.#contacts.delete(id);
+    for (const id of this.#syncStates.keys())
+      if (!members.some(member => member.id === id)) this.#syncStates.delete(id);
     for (const member of members) {
-      const contact = this.#contactOf(member.id);
+      const contact = this.#syncStateOf(member.id);
       if (contact.stateKey !== stateKey) {
         Object.assign(contact, { stateKey, answer: undefined, number: this.#requestCount });
         contact.task.reset();
@@ -92,13 +93,13 @@ export class WitnessExchange {
 
   /** Greets a member again soon, because it may have restarted with another version or directory. */
   onUnreachable(id: ServerId): void {
-    const task = this.#contacts.get(id)?.task;
+    const task = this.#syncStates.get(id)?.task;
     if (task?.problem === undefined) task?.reset();
   }
 
   /** Returns the member's latest response under the current term, configuration and setting. */
-  latestResponse(id: ServerId): Contact['answer'] {
-    const contact = this.#contacts.get(id);
+  latestResponse(id: ServerId): MemberSyncState['answer'] {
+    const contact = this.#syncStates.get(id);
     return contact?.stateKey === this.#stateKey ? contact.answer : undefined;
   }
 
@@ -114,7 +115,7 @@ export class WitnessExchange {
     const json = await options.sendSyncRequest(member.address, JSON.stringify({ ...action, ...sender }));
     if (json === undefined) throw new DqliteError('CONNECTION', `${member.address} is not responding`);
     const answer = json === 'unsupported' ? json : readResponse(member, json, this.#context.nowMs);
-    const contact = this.#contactOf(member.id);
+    const contact = this.#syncStateOf(member.id);
     if (number > contact.number && (answer === 'unsupported' || answer.error === undefined)) {
       Object.assign(contact, { stateKey, answer, number });
       if (answer !== 'unsupported' && answer.obstacle !== undefined) this.onUnreachable(member.id);
@@ -130,15 +131,15 @@ export class WitnessExchange {
     return `${node.raft.term} ${node.raft.configurationIndex} ${setting?.version}`;
   }
 
-  #contactOf(id: ServerId): Contact {
-    const known = this.#contacts.get(id);
+  #syncStateOf(id: ServerId): MemberSyncState {
+    const known = this.#syncStates.get(id);
     const contact = known ?? {
       task: new BackgroundTask(this.#context.node, SYNC_BACKOFF),
       stateKey: '',
       answer: undefined,
       number: 0,
     };
-    this.#contacts.set(id, contact);
+    this.#syncStates.set(id, contact);
     return contact;
   }
 }

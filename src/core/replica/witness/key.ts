@@ -3,8 +3,8 @@
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { WitnessDecision } from '../../raft/index.ts';
 import { CHECK_INTERVAL_MS, describeFailure, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
-import type { Binding } from './notes.ts';
-import type { WitnessReading } from './store.ts';
+import type { WitnessBinding } from './notes.ts';
+import type { WitnessKeyStatus } from './store.ts';
 
 /** The cluster is down while a claim fails, so it is retried more often than other requests. */
 const CLAIM_BACKOFF = { firstMs: 100, maxMs: 2000 };
@@ -12,14 +12,14 @@ const CLAIM_BACKOFF = { firstMs: 100, maxMs: 2000 };
 const ARMING_GRACE_MS = 10_000;
 
 export class WitnessKey {
-  readonly binding: Binding;
+  readonly binding: WitnessBinding;
   readonly #context: WitnessContext;
   readonly #checkTask: BackgroundTask;
   readonly #claimTask: BackgroundTask;
-  #rounds = 0;
+  #checkCount = 0;
   #hasWarned = false;
   /** The last response of the store; undefined before the first one. */
-  lastReading: WitnessReading['kind'] | undefined = undefined;
+  lastStatus: WitnessKeyStatus['kind'] | undefined = undefined;
   #readProblem: string | undefined = undefined;
   /** Why the last create request failed. Only a successful create clears it. */
   #createProblem: string | undefined = undefined;
@@ -31,7 +31,7 @@ export class WitnessKey {
   arming: Promise<void> = Promise.resolve();
 
   /** `isNew` is true if the configuration is about to be armed. */
-  constructor(context: WitnessContext, binding: Binding, isNew: boolean) {
+  constructor(context: WitnessContext, binding: WitnessBinding, isNew: boolean) {
     this.binding = binding;
     this.#context = context;
     this.#checkTask = new BackgroundTask(context.node, STORE_BACKOFF);
@@ -52,7 +52,7 @@ export class WitnessKey {
   /** Reads the key at the start and then every minute, to find a late claim, a lost record or a failing store. */
   tick(): void {
     this.#checkTask.run(async () => {
-      if (this.lastReading === 'armed' && this.problem === undefined && this.#isStoreVerified) {
+      if (this.lastStatus === 'armed' && this.problem === undefined && this.#isStoreVerified) {
         if (this.#context.node.raft.witness.decision !== undefined || (await this.#isUnchanged().catch(() => false)))
           return;
         this.#isStoreVerified = false;
@@ -69,7 +69,7 @@ export class WitnessKey {
     const probe = this.#probe;
     this.#probe = undefined;
     if (probe !== undefined) await store.removeProbe(probe).catch((error: unknown) => this.#warnProbeNotRemoved(error));
-    else if (this.#rounds++ % 2 === 1) return (await store.id()) === this.binding.storeId;
+    else if (this.#checkCount++ % 2 === 1) return (await store.id()) === this.binding.storeId;
     else this.#probe = await store.createProbe(this.#context.options.random);
     return true;
   }
@@ -103,7 +103,7 @@ export class WitnessKey {
   peerLost(): void {
     const { node } = this.#context;
     if (node.raft.witness.isArmed) node.guardedStep({ kind: 'peerLost' });
-    else if (this.lastReading === undefined) this.#claimTask.run(() => this.decide());
+    else if (this.lastStatus === undefined) this.#claimTask.run(() => this.decide());
   }
 
   /** Carries out a `witnessRequest` of the core. */
@@ -127,8 +127,8 @@ export class WitnessKey {
       // If this node is missing entries that it had when it claimed, its directory is an old copy.
       const isOldCopy =
         reading.kind === 'armed' && reading.decision === node.raft.id && reading.committed > node.raft.storedIndex;
-      this.lastReading = isOldCopy ? 'superseded' : reading.kind;
-      if (reading.kind !== 'armed' || isOldCopy) throw unusableKeyError(this.lastReading, location);
+      this.lastStatus = isOldCopy ? 'superseded' : reading.kind;
+      if (reading.kind !== 'armed' || isOldCopy) throw unusableKeyError(this.lastStatus, location);
       this.#readProblem = undefined;
       if (proposal !== undefined) this.#createProblem = undefined;
       if (this.#isStoreVerified && this.#createProblem === undefined)
@@ -165,7 +165,7 @@ export class WitnessKey {
   }
 }
 
-function unusableKeyError(kind: WitnessReading['kind'], location: string): DqliteError {
+function unusableKeyError(kind: WitnessKeyStatus['kind'], location: string): DqliteError {
   if (kind === 'missing') {
     return new DqliteError('IO', `the witness ${location} has no arming record for the current voters`, {
       hint: 'check that the share is mounted, and that no lifecycle rule deletes its objects',

@@ -1,7 +1,7 @@
 /** The lines of `dqlite-node-id` that concern the witness (raft and disk spec section 5.13). */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import { voters, type Configuration, type Index, type RaftPeer } from '../../raft/index.ts';
+import { voters, type Configuration, type LogIndex, type RaftPeer } from '../../raft/index.ts';
 
 /** The location of a cluster's witness. Members exchange their settings, and the newest setting wins. */
 export interface WitnessSetting {
@@ -14,8 +14,8 @@ export interface WitnessSetting {
 }
 
 /** Ties one two-voter configuration to one witness store. A binding never changes. */
-export interface Binding {
-  readonly index: Index;
+export interface WitnessBinding {
+  readonly index: LogIndex;
   /** The version of the setting. */
   readonly version: number;
   readonly storeId: string;
@@ -24,7 +24,7 @@ export interface Binding {
   readonly location: string;
 }
 
-export interface NoteFile {
+export interface KeyValueFile {
   note(key: string): string | undefined;
   write(self: RaftPeer, changes: Readonly<Record<string, string | undefined>>): Promise<void>;
 }
@@ -52,11 +52,11 @@ export function decodeSetting(line: string | undefined): WitnessSetting | undefi
   }));
 }
 
-export function encodeBinding({ index, version, storeId, voters, location }: Binding): string {
+export function encodeBinding({ index, version, storeId, voters, location }: WitnessBinding): string {
   return `${index} ${version} ${storeId} ${voters} ${encodeURI(location)}`;
 }
 
-export function decodeBinding(line: string | undefined): Binding | undefined {
+export function decodeBinding(line: string | undefined): WitnessBinding | undefined {
   return decodeLine(BINDING_KEY, BINDING_LINE, line, ([index, version, storeId, voters, location]) => ({
     index: Number(index),
     version: Number(version),
@@ -70,7 +70,7 @@ export function decodeBinding(line: string | undefined): Binding | undefined {
  * Returns the binding in a node's file. Returns undefined if the log ends before the bound configuration: such a node has lost
  * its log, and must not use an old decision when it receives that configuration again.
  */
-export function readBinding(file: NoteFile, lastIndex: Index): Binding | undefined {
+export function readBinding(file: KeyValueFile, lastIndex: LogIndex): WitnessBinding | undefined {
   const binding = decodeBinding(file.note(BINDING_KEY));
   return binding !== undefined && binding.index <= lastIndex ? binding : undefined;
 }

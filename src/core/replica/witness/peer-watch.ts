@@ -4,7 +4,7 @@
  */
 
 import type { Timer } from '../../../base/host/types.ts';
-import type { Index, RaftPeer } from '../../raft/index.ts';
+import type { LogIndex, RaftPeer } from '../../raft/index.ts';
 import { CONNECT_TIMEOUT_MS, CHECK_DELAY_MS, EXTRA_SILENCE_MS } from '../leader-watch.ts';
 import type { WitnessContext } from './context.ts';
 
@@ -17,20 +17,20 @@ const FOLLOWER_SILENCE_TIMEOUTS = 1.5;
 /** A follower that answers, but stores no entries for this many election timeouts, is lost too. Its disk may be full. */
 const STALL_TIMEOUTS = 2;
 
-export class PeerWatch {
+export class PeerMonitor {
   readonly peer: RaftPeer;
   readonly #context: WitnessContext;
   readonly #onLost: () => void;
   readonly #startMs: number;
   /** When the peer last showed that it works as a follower or leader. */
-  #heardMs: number;
-  /** The value of `#heardMs` when the peer was found to be lost. */
+  #lastHeardMs: number;
+  /** The value of `#lastHeardMs` when the peer was found to be lost. */
   #lostAtMs: number | undefined = undefined;
   #lastTickMs: number;
   /** How long this process was paused since it last heard from the peer. Only the first pause counts. */
   #pausedMs = 0;
   /** The follower's match index, and since when it has been behind the log at that index. */
-  #stall: { readonly match: Index; readonly sinceMs: number } | undefined = undefined;
+  #stall: { readonly match: LogIndex; readonly sinceMs: number } | undefined = undefined;
   /** Whether the peer's address has ever accepted a connection. Behind some proxies and firewalls it never does. */
   #hasAcceptedConnection = false;
   #isChecking = false;
@@ -42,12 +42,12 @@ export class PeerWatch {
     this.peer = peer;
     this.#context = context;
     this.#onLost = lost;
-    this.#startMs = this.#heardMs = this.#lastTickMs = context.nowMs;
+    this.#startMs = this.#lastHeardMs = this.#lastTickMs = context.nowMs;
     void this.#tryConnect();
   }
 
   get isLost(): boolean {
-    return this.#lostAtMs === this.#heardMs;
+    return this.#lostAtMs === this.#lastHeardMs;
   }
 
   tick(): void {
@@ -56,7 +56,7 @@ export class PeerWatch {
     this.#lastTickMs = nowMs;
     this.#updateHeardTime();
     if (lateMs > options.heartbeatMs && this.#pausedMs === 0) this.#pausedMs = lateMs;
-    const silentMs = nowMs - this.#heardMs - this.#pausedMs;
+    const silentMs = nowMs - this.#lastHeardMs - this.#pausedMs;
     const allowedTimeouts = this.#isLeader ? LEADER_SILENCE_TIMEOUTS : FOLLOWER_SILENCE_TIMEOUTS;
     if (this.isLost || silentMs >= allowedTimeouts * options.electionTimeoutMs) this.#declareLost();
     else if (silentMs >= 2 * options.heartbeatMs + EXTRA_SILENCE_MS) this.#checkPeerAlive(0, 2 * options.heartbeatMs);
@@ -83,11 +83,11 @@ export class PeerWatch {
     if (progress === undefined || progress.match >= node.raft.storedIndex) this.#stall = undefined;
     else if (this.#stall?.match !== progress.match) this.#stall = { match: progress.match, sinceMs: nowMs };
     const isStalled = nowMs - (this.#stall?.sinceMs ?? nowMs) >= STALL_TIMEOUTS * options.electionTimeoutMs;
-    if (progress?.isTrusted === true && !isStalled) heardMs = progress.lastReplyMs;
-    if (heardMs <= this.#heardMs) return;
+    if (progress?.countsForQuorum === true && !isStalled) heardMs = progress.lastReplyMs;
+    if (heardMs <= this.#lastHeardMs) return;
     // Test the address again, because the peer may have been down when this watch began.
-    if (!this.#hasAcceptedConnection && (this.isLost || this.#heardMs === this.#startMs)) void this.#tryConnect();
-    this.#heardMs = heardMs;
+    if (!this.#hasAcceptedConnection && (this.isLost || this.#lastHeardMs === this.#startMs)) void this.#tryConnect();
+    this.#lastHeardMs = heardMs;
     this.#pausedMs = 0;
   }
 
@@ -97,12 +97,12 @@ export class PeerWatch {
     this.#isChecking = true;
     this.#schedule(delayMs, () => {
       this.#updateHeardTime();
-      const heardMs = this.#heardMs;
+      const heardMs = this.#lastHeardMs;
       void this.#tryConnect().then(isAccepted =>
         this.#schedule(isAccepted || this.#isLeader ? 0 : headStartMs, () => {
           this.#isChecking = false;
           this.#updateHeardTime();
-          if (!isAccepted && this.#hasAcceptedConnection && this.#heardMs === heardMs) this.#declareLost();
+          if (!isAccepted && this.#hasAcceptedConnection && this.#lastHeardMs === heardMs) this.#declareLost();
         }),
       );
     });
@@ -115,7 +115,7 @@ export class PeerWatch {
   }
 
   #declareLost(): void {
-    this.#lostAtMs = this.#heardMs;
+    this.#lostAtMs = this.#lastHeardMs;
     this.#onLost();
   }
 

@@ -1,7 +1,7 @@
 /** What `recover` must tell the operator about the witness before it changes anything. */
 
 import type { Clock } from '../../../base/host/types.ts';
-import type { Index, RaftPeer } from '../../raft/index.ts';
+import type { LogIndex, RaftPeer } from '../../raft/index.ts';
 import { describeFailure } from './context.ts';
 import {
   BINDING_KEY,
@@ -10,12 +10,12 @@ import {
   encodeSetting,
   nextVersion,
   SETTING_KEY,
-  type NoteFile,
+  type KeyValueFile,
 } from './notes.ts';
 import { WitnessStore, type OpenStore } from './store.ts';
 
 /** Returns the witness location recorded in a directory's id file. Throws DqliteError CONFIGURATION if the line is invalid. */
-export const witnessLocationOf = (file: NoteFile): string | undefined =>
+export const witnessLocationOf = (file: KeyValueFile): string | undefined =>
   decodeSetting(file.note(SETTING_KEY))?.location;
 
 /**
@@ -23,9 +23,9 @@ export const witnessLocationOf = (file: NoteFile): string | undefined =>
  * `lastIndex`. It only reads the store. Resolves with undefined if there is no witness.
  */
 export async function describeWitness(
-  file: NoteFile,
+  file: KeyValueFile,
   self: RaftPeer,
-  lastIndex: Index,
+  lastIndex: LogIndex,
   open: OpenStore,
   clock: Clock,
 ): Promise<string | undefined> {
@@ -56,7 +56,7 @@ export async function describeWitness(
 }
 
 /** Turns the witness off in a copy of a directory, so that the copy never writes to the store of the original. */
-export async function detachWitness(file: NoteFile, self: RaftPeer, clock: Clock): Promise<void> {
+export async function detachWitness(file: KeyValueFile, self: RaftPeer, clock: Clock): Promise<void> {
   const setting = decodeSetting(file.note(SETTING_KEY));
   if (setting === undefined) return;
   const off = encodeSetting({ version: nextVersion(setting, clock.wallMs()), origin: 'command' });

@@ -1,7 +1,7 @@
 /** Stops former members from using the witness after `recover` or a restore has replaced their cluster. */
 
 import type { Clock } from '../../../base/host/types.ts';
-import type { Index, RaftPeer } from '../../raft/index.ts';
+import type { LogIndex, RaftPeer } from '../../raft/index.ts';
 import { describeFailure } from './context.ts';
 import {
   BINDING_KEY,
@@ -11,7 +11,7 @@ import {
   nextVersion,
   RECOVERED_KEY,
   SETTING_KEY,
-  type NoteFile,
+  type KeyValueFile,
 } from './notes.ts';
 import { WitnessStore, type OpenStore } from './store.ts';
 
@@ -23,9 +23,9 @@ const KEEP_STOPPED_ADVICE = 'make sure that the former members stay stopped';
  * Resolves with warnings. Rejects with FileError, or DqliteError if the file is invalid.
  */
 export async function retireWitness(
-  file: NoteFile,
+  file: KeyValueFile,
   self: RaftPeer,
-  index: Index,
+  index: LogIndex,
   open: OpenStore,
   clock: Clock,
 ): Promise<string[]> {

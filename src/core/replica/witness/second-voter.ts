@@ -8,7 +8,7 @@ import { STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts
 import type { WitnessExchange } from './exchange.ts';
 
 /** The minimum and maximum time that a standby must keep up before its promotion, in election timeouts. */
-const STEADY_TIMEOUTS = 1 / 3;
+const MIN_STEADY_TIMEOUTS = 1 / 3;
 const MAX_STEADY_TIMEOUTS = 100;
 /** The count of recent takeovers resets after this many election timeouts without a takeover. */
 const TAKEOVER_RESET_TIMEOUTS = 200;
@@ -79,7 +79,7 @@ export class SecondVoterPromoter {
   #isKeepingUp(id: ServerId): boolean {
     const { node, options, nowMs } = this.#context;
     const progress = node.raft.progress?.get(id);
-    if (progress?.state !== 'pipeline' || !progress.isTrusted || progress.isDamaged) return false;
+    if (progress?.state !== 'pipeline' || !progress.countsForQuorum || progress.isDamaged) return false;
     return progress.match >= this.#lastCommitIndex && nowMs - progress.lastReplyMs < 3 * options.heartbeatMs;
   }
 
@@ -89,7 +89,7 @@ export class SecondVoterPromoter {
     // A member that restarted since the last takeover was really down, so the takeover does not indicate a flapping link.
     const hasRestarted = typeof answer === 'object' && answer.startedMs > this.#takeoverMs;
     const isSuspect = this.#recentTakeovers > 1 && !hasRestarted;
-    const timeouts = isSuspect ? Math.min(2 ** this.#recentTakeovers, MAX_STEADY_TIMEOUTS) : STEADY_TIMEOUTS;
+    const timeouts = isSuspect ? Math.min(2 ** this.#recentTakeovers, MAX_STEADY_TIMEOUTS) : MIN_STEADY_TIMEOUTS;
     return nowMs - (this.#steadySinceMs.get(id) ?? Infinity) >= timeouts * options.electionTimeoutMs;
   }
 

@@ -68,7 +68,7 @@ export class WitnessSetup {
   /** Whether `recover` has retired this node's key. If both voters still commit, `recover` ran on a copy of a directory. */
   get #isRetired(): boolean {
     const { key } = this.#arming;
-    return key?.lastReading === 'retired' && key.binding.version === this.#context.setting?.version;
+    return key?.lastStatus === 'retired' && key.binding.version === this.#context.setting?.version;
   }
 
   async #change(location: string | undefined, origin: WitnessSetting['origin'], isAutomatic: boolean): Promise<void> {
@@ -85,7 +85,7 @@ export class WitnessSetup {
     const { setting } = context;
     // A new version uses new keys, so repeating the command also repairs a store with inconsistent records.
     const isUnusable =
-      this.#recorder.problem !== undefined || this.#isRetired || this.#arming.key?.lastReading === 'superseded';
+      this.#recorder.problem !== undefined || this.#isRetired || this.#arming.key?.lastStatus === 'superseded';
     if (setting === undefined || setting.location !== location || setting.origin !== origin || isUnusable) {
       await context.adoptSetting({ version: nextVersion(setting, context.node.clock.wallMs()), origin, location });
     }

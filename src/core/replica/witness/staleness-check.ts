@@ -35,7 +35,7 @@ export class StalenessCheck {
   }
 
   /** Whether the directory is known to be an old copy. The store's verdict expires when the setting changes. */
-  get isOldCopy(): boolean {
+  get isStaleCopy(): boolean {
     return this.#isBehindMember || this.#supersededVersion === this.#settingVersion;
   }
 
@@ -80,7 +80,7 @@ export class StalenessCheck {
     ]);
     if (verdicts[0] === 'old') this.#supersededVersion = version;
     this.#isBehindMember ||= verdicts.includes('old', 1);
-    if (this.isOldCopy)
+    if (this.isStaleCopy)
       throw new DqliteError('CONFIGURATION', 'its directory is an old copy: the cluster has committed later entries');
     if (version !== this.#settingVersion) return this.#check();
     // Do not wait after `recover`, without other members, or without a setting (probably the first start with the option).

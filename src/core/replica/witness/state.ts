@@ -33,7 +33,7 @@ export interface WitnessWait {
 export function describeWait(address: string, raft: Raft, key: WitnessKey | undefined): WitnessWait | undefined {
   const { peer, decision, hasCaughtUp } = raft.witness;
   const wait = (reason: string, loses: string): WitnessWait => ({ address, reason, loses });
-  if (peer === undefined || key?.lastReading === 'superseded' || (key !== undefined && decision === peer.id)) {
+  if (peer === undefined || key?.lastStatus === 'superseded' || (key !== undefined && decision === peer.id)) {
     return wait('that machine has continued without this one', `every write that ${address} has committed alone`);
   }
   const possibleLoss = `any writes that ${address} has committed alone, if it has continued without this node`;
@@ -43,5 +43,5 @@ export function describeWait(address: string, raft: Raft, key: WitnessKey | unde
   if (key.problem !== undefined) return wait(key.problem, possibleLoss);
   if (hasCaughtUp) return undefined;
   const reason = 'this node has not heard from it since its own start, so it cannot tell whether its data is current';
-  return wait(reason, key.lastReading === undefined ? possibleLoss : 'nothing, unless this directory is an old copy');
+  return wait(reason, key.lastStatus === undefined ? possibleLoss : 'nothing, unless this directory is an old copy');
 }

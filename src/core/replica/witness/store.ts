@@ -6,17 +6,17 @@
 import type { Clock, ObjectStore, Random } from '../../../base/host/types.ts';
 import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
-import type { WitnessDecision, Index } from '../../raft/index.ts';
+import type { WitnessDecision, LogIndex } from '../../raft/index.ts';
 import { newClusterId as randomId } from '../cluster-identity.ts';
-import type { Binding } from './notes.ts';
+import type { WitnessBinding } from './notes.ts';
 
 /** Opens the object store at `location`. Rejects with DqliteError if the location or its credentials are invalid. */
 export type OpenStore = (location: string) => Promise<ObjectStore>;
 
 /** What the store shows for a configuration. */
-export type WitnessReading =
+export type WitnessKeyStatus =
   /** `committed`: the commit index that the winner had when it claimed; 0 without a claim. */
-  | { readonly kind: 'armed'; readonly decision: WitnessDecision | undefined; readonly committed: Index }
+  | { readonly kind: 'armed'; readonly decision: WitnessDecision | undefined; readonly committed: LogIndex }
   /** The arming record or the store id is missing, so a decision may have been deleted too. */
   | { readonly kind: 'missing' }
   /** The cluster has committed a later configuration. */
@@ -25,7 +25,7 @@ export type WitnessReading =
   | { readonly kind: 'retired' };
 
 /** An index that no configuration reaches. A record with it supersedes all others. */
-const SUPERSEDING_INDEX: Index = Number.MAX_SAFE_INTEGER;
+const SUPERSEDING_INDEX: LogIndex = Number.MAX_SAFE_INTEGER;
 const REQUEST_TIMEOUT_MS = 5000;
 /** The number of configurations whose records are kept. */
 const KEPT_CONFIGURATIONS = 8;
@@ -35,7 +35,7 @@ const PROBE_EXPIRY_MS = 3_600_000;
 const RECORD_NAME = /^(\d{16})\.(armed|committed|decision)$/;
 
 const descendingName = (number: number): string => String(SUPERSEDING_INDEX - number).padStart(16, '0');
-const armingRecord = ({ storeId, voters }: Binding): string => `${storeId} ${voters}`;
+const armingRecord = ({ storeId, voters }: WitnessBinding): string => `${storeId} ${voters}`;
 
 /** A cluster's records in the witness store. Methods reject with DqliteError IO if the store fails or times out. */
 export class WitnessStore {
@@ -54,7 +54,7 @@ export class WitnessStore {
   }
 
   /** Resolves with the store's id. A store without an id gets a new one. */
-  async establishId(random: Random): Promise<string> {
+  async ensureId(random: Random): Promise<string> {
     const name = `${this.#root}id`;
     if ((await this.id()) === undefined) await this.#create(name, randomId(random));
     const id = await this.id();
@@ -89,7 +89,7 @@ export class WitnessStore {
     return this.#read(`${this.#root}id`);
   }
 
-  async arm(binding: Binding): Promise<void> {
+  async arm(binding: WitnessBinding): Promise<void> {
     await this.#create(this.#recordName(binding, 'armed'), armingRecord(binding));
   }
 
@@ -98,7 +98,11 @@ export class WitnessStore {
    * before and after, because a share can be unmounted at any time. The arming record is read last: if it still exists, no
    * earlier decision has been removed.
    */
-  async decide(binding: Binding, proposal: WitnessDecision | undefined, committed: Index): Promise<WitnessReading> {
+  async decide(
+    binding: WitnessBinding,
+    proposal: WitnessDecision | undefined,
+    committed: LogIndex,
+  ): Promise<WitnessKeyStatus> {
     const name = this.#recordName(binding, 'decision');
     if ((await this.id()) !== binding.storeId) return { kind: 'missing' };
     let failure: unknown;
@@ -125,14 +129,14 @@ export class WitnessStore {
   }
 
   /** Checks in one request that this is the newest configuration, that it can fail over, and that no voter has claimed it. */
-  async isUndecided({ version, index }: Binding): Promise<boolean> {
+  async isUndecided({ version, index }: WitnessBinding): Promise<boolean> {
     const records = (await this.#listRecords(version, KEPT_CONFIGURATIONS)).filter(record => record.index >= index);
     const isArmed = records.some(({ kind }) => kind === 'armed');
     return isArmed && records.every(record => record.index === index && record.kind !== 'decision');
   }
 
   /** Records that a configuration with these voters is committed, so that an old copy of a directory can be recognized. */
-  async recordCommitted(version: number, index: Index, voters: string): Promise<void> {
+  async recordCommitted(version: number, index: LogIndex, voters: string): Promise<void> {
     await this.#create(this.#recordName({ version, index }, 'committed'), voters);
   }
 
@@ -142,14 +146,14 @@ export class WitnessStore {
   }
 
   /** Resolves with the newest configuration that `recordCommitted` has recorded, and the ids of its voters. */
-  async newestCommitted(version: number): Promise<{ index: Index; voters: string[] } | undefined> {
+  async newestCommitted(version: number): Promise<{ index: LogIndex; voters: string[] } | undefined> {
     const records = await this.#listRecords(version, KEPT_CONFIGURATIONS);
     const newest = records.find(({ index, kind }) => kind === 'committed' && index !== SUPERSEDING_INDEX);
     return newest && { index: newest.index, voters: (await this.#read(newest.name))?.split(',') ?? [] };
   }
 
   /** Resolves with the index of the newest recorded configuration; 0 if there is none. */
-  async newestIndex(version: number): Promise<Index> {
+  async newestIndex(version: number): Promise<LogIndex> {
     return (await this.#listRecords(version, KEPT_CONFIGURATIONS))[0]?.index ?? 0;
   }
 
@@ -200,15 +204,15 @@ export class WitnessStore {
     await objects?.close?.();
   }
 
-  #recordName({ version, index }: Pick<Binding, 'version' | 'index'>, kind: string): string {
+  #recordName({ version, index }: Pick<WitnessBinding, 'version' | 'index'>, kind: string): string {
     return `${this.#root}${descendingName(version)}/${descendingName(index)}.${kind}`;
   }
 
-  async #isArmed(binding: Binding): Promise<boolean> {
+  async #isArmed(binding: WitnessBinding): Promise<boolean> {
     return (await this.#read(this.#recordName(binding, 'armed'))) === armingRecord(binding);
   }
 
-  async #listRecords(version: number, limit: number): Promise<{ name: string; index: Index; kind: string }[]> {
+  async #listRecords(version: number, limit: number): Promise<{ name: string; index: LogIndex; kind: string }[]> {
     const directory = `${this.#root}${descendingName(version)}/`;
     const listed = await this.#request(objects => objects.list(directory, { limit }));
     return listed.flatMap(({ name }) => {

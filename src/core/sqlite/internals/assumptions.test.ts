@@ -8,7 +8,7 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { SQLITE_DONE, SQLITE_INTERRUPT, SQLITE_NOMEM, SQLITE_OK, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { watchAllocations } from './allocations.ts';
-import { limitFullText, replaceBuiltIn, readWildcards } from './built-ins.ts';
+import { hookFts5Deadline, replaceBuiltIn, readWildcards } from './built-ins.ts';
 import { findCounters, readCounter, writeCounter } from './counters.ts';
 import {
   findValueLayout,
@@ -33,7 +33,7 @@ interface Prepared {
 
 /** The unmodified module, with an in-memory database. */
 class Build extends WasmInstance {
-  readonly #out: Pointer = this.out;
+  readonly #out: Pointer = this.outPointer;
   #db: Pointer = 0;
 
   get db(): Pointer {
@@ -230,7 +230,7 @@ assumption(8, 'LIKE and GLOB are registered with their wildcards', build => {
 
 assumption(9, 'full-text search offers its functions version 4 of their interface', build => {
   let isAsked = false;
-  limitFullText(build, build.heap, SQLITE_INTERRUPT, () => {
+  hookFts5Deadline(build, build.heap, SQLITE_INTERRUPT, () => {
     isAsked = true;
     return false;
   });

@@ -16,7 +16,7 @@ import type { Pointer } from './wasm.ts';
 export type SqlFunction = (context: Pointer, count: number, values: Pointer) => void;
 
 /** SQLite's static data is below this address. */
-const STATIC_END = 256 * 1024;
+const STATIC_DATA_END = 256 * 1024;
 /** Offsets in `FuncDef`, in words, and the flags of built-in functions for UTF-8. */
 const FLAGS_OFFSET = 1;
 const FUNCTION_OFFSET = 4;
@@ -62,8 +62,13 @@ const FTS5_INST = 9;
  * Makes FTS5's auxiliary functions fail as soon as `mayContinue` returns false. It hooks `xInst`, which `snippet` calls while
  * comparing every pair of occurrences of a phrase.
  */
-export function limitFullText(instance: WasmInstance, heap: Heap, errorCode: number, mayContinue: () => boolean): void {
-  const words = heap.words.subarray(0, STATIC_END / 4);
+export function hookFts5Deadline(
+  instance: WasmInstance,
+  heap: Heap,
+  errorCode: number,
+  mayContinue: () => boolean,
+): void {
+  const words = heap.words.subarray(0, STATIC_DATA_END / 4);
   const table = instance.exports.__indirect_function_table;
   const isMethod = (word: number): boolean => word > 0 && word < table.length;
   const tableIndexes: number[] = [];
@@ -83,8 +88,8 @@ export function limitFullText(instance: WasmInstance, heap: Heap, errorCode: num
 /** Returns the implementations of a SQL function, as indexes in the table of functions. */
 function findImplementations(heap: Heap, name: string): number[] {
   const text = encodeUtf8(`${name}\0`);
-  const bytes = heap.bytes.subarray(0, STATIC_END);
-  const words = heap.words.subarray(0, STATIC_END / 4);
+  const bytes = heap.bytes.subarray(0, STATIC_DATA_END);
+  const words = heap.words.subarray(0, STATIC_DATA_END / 4);
   const found: number[] = [];
   for (let start = bytes.indexOf(text[0]!); start >= 0; start = bytes.indexOf(text[0]!, start + 1)) {
     if (!text.every((byte, i) => bytes[start + i] === byte)) continue;

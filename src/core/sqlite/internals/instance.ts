@@ -69,7 +69,7 @@ export class WasmInstance {
   readonly exports: Exports;
   readonly heap: Heap;
   /** Memory for results that SQLite returns through pointers. */
-  readonly out: Pointer;
+  readonly outPointer: Pointer;
 
   /** Throws DqliteError if the module is missing or has the wrong version. */
   constructor() {
@@ -85,7 +85,7 @@ export class WasmInstance {
       });
     }
     this.exports.sqlite3_initialize();
-    this.out = this.exports.malloc(16);
+    this.outPointer = this.exports.malloc(16);
   }
 
   /** Copies a string into SQLite's heap and terminates it with NUL. The caller frees it. */

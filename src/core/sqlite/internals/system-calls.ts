@@ -4,7 +4,7 @@ import { realClock } from '../../../base/host/index.ts';
 import type { Heap } from './heap.ts';
 import { wasm, type WasmMemory, type Pointer } from './wasm.ts';
 
-interface GrowingMemory extends WasmMemory {
+interface GrowableMemory extends WasmMemory {
   grow(pages: number): number;
 }
 
@@ -56,7 +56,7 @@ function grow(memory: WasmMemory, size: number): number {
   // Growing memory is expensive, so allocate extra if possible.
   for (const wanted of [Math.max(size, Math.min(currentBytes * 1.2, size + MAX_SPARE_BYTES)), size]) {
     try {
-      (memory as GrowingMemory).grow(Math.ceil((wanted - currentBytes) / WASM_PAGE_BYTES));
+      (memory as GrowableMemory).grow(Math.ceil((wanted - currentBytes) / WASM_PAGE_BYTES));
       return 1;
     } catch {
       // If no attempt succeeds, SQLite reports that it is out of memory.

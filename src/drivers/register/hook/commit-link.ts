@@ -32,12 +32,12 @@ export class SupervisorLink {
   #lastId = 0;
 
   constructor({ port, token }: ServiceSettings) {
-    const { NodeThreads } = loadModule('../../../base/host/index.js') as typeof Host;
+    const { NodejsThreads } = loadModule('../../../base/host/index.js') as typeof Host;
     const ended = (): void => {
       Atomics.store(this.#status, 0, -1);
       for (const id of this.#waiting.keys()) this.#onReply(threadExitedReply(id));
     };
-    const thread = new NodeThreads().start({ module: import.meta.url, hasSmallHeap: true }, { received() {}, ended });
+    const thread = new NodejsThreads().start({ module: import.meta.url, hasSmallHeap: true }, { received() {}, ended });
     const { port1, port2 } = new MessageChannel();
     const start: StartMessage = { port, token, channel: port2, status: this.#status };
     thread.post(start, [port2]);

@@ -246,9 +246,9 @@ export class FileManager {
       process.env,
     );
     if (!isSupervised) (loadModule('../../sync/replicated/node.js') as typeof SyncNode).ensureNodeThread({});
-    const { NodeThreads, Rpc } = loadModule('../../../base/host/index.js') as typeof Host;
+    const { NodejsThreads, Rpc } = loadModule('../../../base/host/index.js') as typeof Host;
     const rpc = new Rpc<PublisherMethods>({ post: (...message) => thread.post(...message) });
-    const thread: Host.Thread = new NodeThreads().start(
+    const thread: Host.Thread = new NodejsThreads().start(
       { module: new URL('./publisher-thread.js', import.meta.url).href },
       { received: rpc.serve<PublisherCallbacks>({ stop: reason => this.#exitWithError(reason) }), ended: () => {} },
     );

@@ -9,7 +9,7 @@ import { syncBuiltinESMExports } from 'node:module';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { isMainThread, parentPort } from 'node:worker_threads';
-import { optionalVariable } from '../../../base/lib/environment.ts';
+import { readEnvOptional } from '../../../base/lib/environment.ts';
 import { dataDirectoryOf, DEFAULT_DIRECTORY } from '../../sync/replicated/options.ts';
 import { maxFileAgeOf, envList, mayDelete, withHook } from '../environment.ts';
 import { HookReports } from '../evidence.ts';
@@ -42,12 +42,12 @@ function install(env: NodeJS.ProcessEnv): void {
     );
   }
   const files = new ReplicatedFiles(envList(env, 'DQLITE_REPLICATE'), process.cwd(), envList(env, 'DQLITE_LOCAL'));
-  const service = optionalVariable(env, 'DQLITE_REPLICATE_SERVICE');
+  const service = readEnvOptional(env, 'DQLITE_REPLICATE_SERVICE');
   if (files.entries.length === 0 && service === undefined)
     throw new TypeError('no file to replicate: set DQLITE_REPLICATE, for example to data/app.db');
-  if (optionalVariable(env, 'DQLITE_REPLICATE_FILES') !== undefined && service === undefined)
+  if (readEnvOptional(env, 'DQLITE_REPLICATE_FILES') !== undefined && service === undefined)
     throw new TypeError('DQLITE_REPLICATE_FILES works only under "dqlite-node run"');
-  const instance = optionalVariable(env, 'DQLITE_INSTANCE');
+  const instance = readEnvOptional(env, 'DQLITE_INSTANCE');
   const hookReports = instance === undefined ? undefined : new HookReports(instance);
   const directory = path.resolve(dataDirectoryOf(env) ?? DEFAULT_DIRECTORY);
   const manager = new FileManager({
@@ -62,7 +62,7 @@ function install(env: NodeJS.ProcessEnv): void {
   env['DQLITE_REPLICATE'] = String(files);
   if (files.local.length > 0) env['DQLITE_LOCAL'] = files.local.join();
   env['DQLITE_DIRECTORY'] = directory;
-  const secretFile = optionalVariable(env, 'DQLITE_SECRET_FILE');
+  const secretFile = readEnvOptional(env, 'DQLITE_SECRET_FILE');
   if (secretFile !== undefined) env['DQLITE_SECRET_FILE'] = path.resolve(secretFile);
   env['NODE_OPTIONS'] = withHook(env)['NODE_OPTIONS'];
   keepHookInChildren();

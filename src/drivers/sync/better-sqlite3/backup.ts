@@ -6,7 +6,7 @@ import { nextTurn } from '../../../base/host/index.ts';
 import { SQLITE_NOTADB } from '../../../base/lib/sqlite-codes.ts';
 import { pageCountOf, sqliteFailure, writeBackup } from '../connection.ts';
 import { translateError } from './error.ts';
-import { attachedName, checkedOptions } from './options.ts';
+import { attachedOption, checkedOptions } from './options.ts';
 import { checkOpen, type DatabaseState } from './state.ts';
 
 export interface BackupProgress {
@@ -27,7 +27,7 @@ const SQLITE_FILE_HEADER = 'SQLite format 3\0';
 
 export async function backUpDatabase(state: DatabaseState, file: unknown, options: unknown): Promise<BackupProgress> {
   if (typeof file !== 'string') throw new TypeError('backup() requires a file name');
-  const attached = attachedName(options);
+  const attached = attachedOption(options);
   const { progress = null } = checkedOptions(options);
   const target = file.trim();
   if (target === '' || target === ':memory:') throw new TypeError('the destination of backup() must be a file');

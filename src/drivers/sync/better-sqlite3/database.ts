@@ -11,7 +11,7 @@ import { openConnection } from '../open.ts';
 import { backUpDatabase, type BackupOptions, type BackupProgress } from './backup.ts';
 import { parseAggregateOptions, parseFunctionArguments, parseTableModule } from './definitions.ts';
 import { SqliteError, withApiErrors, translateError } from './error.ts';
-import { attachedName, booleanOption, checkedOptions } from './options.ts';
+import { attachedOption, booleanOption, checkedOptions } from './options.ts';
 import {
   checkIdle,
   checkWriteAllowed,
@@ -52,7 +52,7 @@ interface OwnDefinition extends DefinitionOptions {
   readonly safeIntegers?: boolean | undefined;
 }
 
-const isMemory = (name: string): boolean => name === '' || name === ':memory:';
+const isMemoryName = (name: string): boolean => name === '' || name === ':memory:';
 
 function checkedTimeout(timeout: unknown): number {
   if (!Number.isInteger(timeout) || (timeout as number) < 0)
@@ -84,7 +84,7 @@ export class Database {
     if ('readOnly' in checked) throw new TypeError('the option is spelled "readonly"');
     if ('memory' in checked) throw new TypeError('the "memory" option is not supported: use the name ":memory:"');
     const file = givenName.trim();
-    const memory = isMemory(file);
+    const memory = isMemoryName(file);
     const readonly = booleanOption(checked, 'readonly');
     const mustExist = booleanOption(checked, 'fileMustExist');
     const { timeout, verbose = null } = checked;
@@ -214,7 +214,7 @@ export class Database {
 
   /** Returns the database as the contents of a SQLite file, in a Buffer. */
   serialize(options?: { readonly attached?: string }): OwnBuffer {
-    const attached = attachedName(options);
+    const attached = attachedOption(options);
     const state = this.#state;
     checkReady(state);
     checkNoIterators(state);

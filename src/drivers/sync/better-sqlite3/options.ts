@@ -9,7 +9,7 @@ export function checkedOptions(options: unknown): RawOptions {
 }
 
 /** Returns the `attached` option, which names the database to copy. */
-export function attachedName(options: unknown): string {
+export function attachedOption(options: unknown): string {
   const { attached = 'main' } = checkedOptions(options);
   if (typeof attached === 'string' && attached !== '') return attached;
   throw new TypeError('the "attached" option must be a database name');

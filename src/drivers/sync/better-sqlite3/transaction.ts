@@ -2,7 +2,7 @@
 
 import { isPromise } from '../connection.ts';
 
-interface Owner {
+interface TransactionOwner {
   readonly inTransaction: boolean;
 }
 
@@ -28,7 +28,7 @@ const MODES = { default: '', deferred: ' DEFERRED', immediate: ' IMMEDIATE', exc
 /** Nested savepoints can share a name, which then refers to the innermost one. */
 const SAVEPOINT = '"dqlite-node/sync"';
 
-export function wrapInTransaction<F extends Work, Database extends Owner>(
+export function wrapInTransaction<F extends Work, Database extends TransactionOwner>(
   database: Database,
   run: (sql: string) => void,
   work: F,

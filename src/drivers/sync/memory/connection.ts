@@ -8,7 +8,7 @@ import {
   NO_STATEMENT_MESSAGE,
   SEVERAL_STATEMENTS_MESSAGE,
   sqliteFailure,
-  type Changes,
+  type RunCounters,
   type ColumnOrigin,
   type DriverStatement,
   type Cursor,
@@ -88,7 +88,7 @@ class MemoryStatement implements DriverStatement {
   }
 
   /** Returns the current column names. They can change when SQLite recompiles the statement. */
-  names(): string[] {
+  columnNames(): string[] {
     const { exports: c, heap } = this.#sqlite;
     const length = c.sqlite3_column_count(this.pointer);
     return Array.from({ length }, (_, i) => heap.string(c.sqlite3_column_name(this.pointer, i))!);
@@ -98,7 +98,7 @@ class MemoryStatement implements DriverStatement {
     for (const [i, value] of values.entries()) bindValue(this.#sqlite, this.pointer, i + 1, value);
   }
 
-  expanded(values: readonly RawValue[]): string {
+  expandSql(values: readonly RawValue[]): string {
     const { exports: c, heap } = this.#sqlite;
     this.bind(values);
     const text = c.sqlite3_expanded_sql(this.pointer);
@@ -129,11 +129,13 @@ export class MemoryConnection implements SyncConnection {
     timeoutMs = 0,
     limits = {},
   }: MemoryOptions = {}) {
-    const { exports: c, heap, out } = this.#sqlite;
+    const { exports: c, heap, outPointer } = this.#sqlite;
     // This build has no shared cache, but the memdb VFS shares names that begin with a slash.
     const uri = sharedName === undefined ? ':memory:' : `file:/${encodeURIComponent(sharedName)}?vfs=memdb`;
-    const code = withText(this.#sqlite, uri, name => c.sqlite3_open_v2(name, out, READ_WRITE_CREATE | OPEN_URI, 0));
-    this.#db = heap.uint32(out);
+    const code = withText(this.#sqlite, uri, name =>
+      c.sqlite3_open_v2(name, outPointer, READ_WRITE_CREATE | OPEN_URI, 0),
+    );
+    this.#db = heap.uint32(outPointer);
     this.#checkCode(code);
     c.sqlite3_extended_result_codes(this.#db, 1);
     this.#configure(DBCONFIG_ENABLE_FKEY, true);
@@ -180,14 +182,14 @@ export class MemoryConnection implements SyncConnection {
 
   /** Compiles the first statement of a SQL string. The pointer is 0 if there is none. */
   #prepare(text: Pointer): { pointer: Pointer; tail: Pointer } {
-    const { exports: c, heap, out } = this.#sqlite;
-    this.#checkCode(c.sqlite3_prepare_v3(this.#db, text, -1, PREPARE_PERSISTENT, out, out + 4));
-    const pointer = heap.uint32(out);
+    const { exports: c, heap, outPointer } = this.#sqlite;
+    this.#checkCode(c.sqlite3_prepare_v3(this.#db, text, -1, PREPARE_PERSISTENT, outPointer, outPointer + 4));
+    const pointer = heap.uint32(outPointer);
     if (pointer !== 0) this.#statements.add(pointer);
-    return { pointer, tail: heap.uint32(out + 4) };
+    return { pointer, tail: heap.uint32(outPointer + 4) };
   }
 
-  run(statement: DriverStatement, values: readonly RawValue[]): Changes {
+  run(statement: DriverStatement, values: readonly RawValue[]): RunCounters {
     const { exports: c } = this.#sqlite;
     const { pointer } = this.#resetAndBind(statement, values);
     const before = c.sqlite3_total_changes(this.#db);
@@ -225,7 +227,7 @@ export class MemoryConnection implements SyncConnection {
     const next = (): RawValue[] | undefined => {
       if (!isOpen) return undefined;
       const code = c.sqlite3_step(pointer);
-      if (cursor.names.length === 0) cursor.names = memoryStatement.names();
+      if (cursor.names.length === 0) cursor.names = memoryStatement.columnNames();
       if (code === SQLITE_ROW) {
         const { length } = cursor.names;
         const row: RawValue[] = [];
@@ -278,9 +280,9 @@ export class MemoryConnection implements SyncConnection {
   }
 
   serialize(schema: string): Uint8Array {
-    const { exports: c, heap, out } = this.#sqlite;
-    const data = withText(this.#sqlite, schema, name => c.sqlite3_serialize(this.#db, name, out, 0));
-    const size = Number(heap.view.getBigInt64(out, true));
+    const { exports: c, heap, outPointer } = this.#sqlite;
+    const data = withText(this.#sqlite, schema, name => c.sqlite3_serialize(this.#db, name, outPointer, 0));
+    const size = Number(heap.view.getBigInt64(outPointer, true));
     if (data === 0) {
       if (size > 0) throw new RangeError('SQLite is out of memory');
       return new Uint8Array();

@@ -84,13 +84,13 @@ export class FunctionRegistry {
 
   /** Runs `work` and reports an exception as a SQL error. An exception that unwound through SQLite would skip SQLite's cleanup. */
   #runCatching<Kind extends FunctionOptions>(context: Pointer, work: (definition: Kind) => void): void {
-    const { exports: c, out } = this.#sqlite;
+    const { exports: c, outPointer } = this.#sqlite;
     const { definition, onError } = this.#definitions.get(c.sqlite3_user_data(context))!;
     try {
       work(definition as FunctionOptions as Kind);
     } catch (error) {
       onError(error);
-      c.sqlite3_result_error(context, out, 0);
+      c.sqlite3_result_error(context, outPointer, 0);
     }
   }
 

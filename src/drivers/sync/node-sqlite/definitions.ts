@@ -10,7 +10,7 @@ import {
 } from '../connection.ts';
 import { codedError, invalidTypeError } from './errors.ts';
 
-type Call = UserFunction['call'];
+type UserCallback = UserFunction['call'];
 type Options = Readonly<Record<string, unknown>>;
 
 function booleanOption(options: Options, name: string): boolean {
@@ -56,7 +56,7 @@ export function parseFunctionArguments(name: unknown, input: readonly unknown[])
     ...checked,
     call: (...values) => {
       checkArguments(values, checked);
-      return checkResult((call as Call)(...values), checked);
+      return checkResult((call as UserCallback)(...values), checked);
     },
   };
 }
@@ -74,7 +74,7 @@ export function parseAggregateOptions(name: unknown, input: unknown): UserAggreg
   const options = parseOptions(
     name,
     input,
-    () => Math.max(step.length, (inverse as Call | undefined)?.length ?? 0) - 1,
+    () => Math.max(step.length, (inverse as UserCallback | undefined)?.length ?? 0) - 1,
   );
   const call =
     (method: unknown) =>

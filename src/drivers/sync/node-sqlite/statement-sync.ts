@@ -63,7 +63,7 @@ export class StatementSync {
   /** The SQL, expanded with the values from its last run. */
   get expandedSQL(): string {
     this.#requireConnection();
-    return this.#compiled.expanded(this.#lastValues);
+    return this.#compiled.expandSql(this.#lastValues);
   }
 
   #requireConnection(): SyncConnection {

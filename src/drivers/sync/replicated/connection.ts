@@ -6,14 +6,14 @@
 import path from 'node:path';
 import { MessageChannel, type MessagePort } from 'node:worker_threads';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
-import { isTransactionControl, scanSql, type StatementText } from '../../../base/sql/statements.ts';
+import { isTransactionControl, scanSql, type StatementInfo } from '../../../base/sql/statements.ts';
 import { parsePragmaBoolean } from '../../../base/sql/pragma.ts';
 import { beginMode, findCounterFunction } from '../../../base/sql/words.ts';
 import {
   isPromise,
   SqlFailure,
   sqliteFailure,
-  type Changes,
+  type RunCounters,
   type DriverStatement,
   type Cursor,
   type UserDefinition,
@@ -23,11 +23,11 @@ import {
   type SyncConnection,
   type WatchFormat,
 } from '../connection.ts';
-import { checkWatchOptions, Watcher } from '../change-watcher.ts';
+import { checkWatchOptions, PortChangeWatcher } from '../change-watcher.ts';
 import type { ChangeWatcher, WatchOptions } from '../types.ts';
 import { lockSignal, newExpiry, type LockSignal } from '../lock-signal.ts';
 import { registerDefinition } from '../memory/connection.ts';
-import { targetQueryOf, VacuumTarget } from '../vacuum-into.ts';
+import { vacuumTargetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { ensureNodeThread } from './node.ts';
 import { DatabaseHandle } from './handle.ts';
 import { nodeOptionsOf, readModeOf, type ClusterOptions } from './options.ts';
@@ -37,7 +37,7 @@ import { ReplicatedStatement } from './statement.ts';
 import { INVALIDATED, LocalConnection } from './local-connection.ts';
 import { bufferedCursor, leaderCursor, toSafeNumbers } from './cursors.ts';
 import { LocalTransaction } from './local-transaction.ts';
-import { createsTemporary, StatementPlacement } from './placement.ts';
+import { createsTempObject, StatementPlacement } from './placement.ts';
 import { CREATE_DATABASE_SCRIPT, NO_ROWS, PragmaRunner, type ExecutionCallbacks } from './pragmas.ts';
 import {
   withUnknownOutcome,
@@ -49,9 +49,9 @@ import {
   readOnlyError,
   tooManyRowsError,
 } from './errors.ts';
-import { route, type ReplicaRead, type Route, type RouteStep } from './route.ts';
-import { joinBatchable, splitScript, type SqlPart } from './script.ts';
-import { PragmaState, withSchemaEdits } from './settings.ts';
+import { chooseRoute, type ReplicaRead, type Route, type RouteStep } from './route.ts';
+import { joinBatchable, splitScript, type ScriptPart } from './script.ts';
+import { PragmaState, rewriteWritableSchema } from './settings.ts';
 
 export interface OpenSettings extends ClusterOptions {
   readonly isReadOnly: boolean;
@@ -63,32 +63,32 @@ export class ReplicatedConnection implements SyncConnection {
   readonly openRequest: OpenRequest;
   readonly #handle: DatabaseHandle;
   readonly #schema: SchemaCopy;
-  readonly #settings: PragmaState;
+  readonly #pragmaState: PragmaState;
   readonly #localConnection: LocalConnection;
   readonly #transaction: LocalTransaction;
   readonly #pragmas: PragmaRunner;
   /** Where reads outside transactions run (the `reads` option). */
   readonly #readMode: 'local' | 'leader';
-  readonly #watchers = new Set<Watcher>();
+  readonly #watchers = new Set<PortChangeWatcher>();
   readonly #placement = new StatementPlacement(() => this.#schema.definitions);
   /** Whether the latest transaction began on the leader because the local replica was behind. */
   #beganWithStaleReplica = false;
   /** Whether the open transaction may have changed the schema. */
   #hasUncommittedSchema = false;
   /** The change counts and last inserted rowid that the previous statement reported. */
-  #latestChanges: Changes = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
+  #lastCounters: RunCounters = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
 
   constructor(file: string, options: OpenSettings) {
     const { database = path.basename(file), isReadOnly, timeoutMs } = options;
     this.#readMode = readModeOf(options, process.env);
     const thread = ensureNodeThread(nodeOptionsOf(options));
     this.openRequest = { database, timeoutMs, isReadOnly };
-    this.#settings = new PragmaState(timeoutMs, isReadOnly);
+    this.#pragmaState = new PragmaState(timeoutMs, isReadOnly);
     this.#handle = DatabaseHandle.open(thread, this.openRequest);
     this.#localConnection = new LocalConnection(port => thread.rpc.send('share', database, port as MessagePort));
     this.#transaction = new LocalTransaction(this.#handle, this.#localConnection);
     this.#schema = new SchemaCopy(isNewest => this.#readSchema(!isNewest), this.#readMode === 'local');
-    const parts = { handle: this.#handle, settings: this.#settings, schema: this.#schema };
+    const parts = { handle: this.#handle, settings: this.#pragmaState, schema: this.#schema };
     this.#pragmas = new PragmaRunner({ ...parts, local: this.#localConnection, transaction: this.#transaction });
   }
 
@@ -130,7 +130,7 @@ export class ReplicatedConnection implements SyncConnection {
 
   compile(sql: string): ReplicatedStatement {
     try {
-      return new ReplicatedStatement(withSchemaEdits(sql), this.#schema);
+      return new ReplicatedStatement(rewriteWritableSchema(sql), this.#schema);
     } catch (error) {
       // A transaction on the leader cannot see local temporary objects.
       const isOnLeader = error instanceof SqlFailure && this.inTransaction && !this.#transaction.isActive;
@@ -140,7 +140,7 @@ export class ReplicatedConnection implements SyncConnection {
     }
   }
 
-  run(compiled: DriverStatement, values: readonly RawValue[]): Changes {
+  run(compiled: DriverStatement, values: readonly RawValue[]): RunCounters {
     const statement = compiled as ReplicatedStatement;
     const { sql, info, pragma } = statement;
     if (pragma === undefined) return this.#run(sql, info, values);
@@ -153,11 +153,11 @@ export class ReplicatedConnection implements SyncConnection {
     return result;
   }
 
-  #callbacksForWrite(sql: string, values: readonly RawValue[]): ExecutionCallbacks<Changes> {
+  #callbacksForWrite(sql: string, values: readonly RawValue[]): ExecutionCallbacks<RunCounters> {
     return {
       local: () => this.#transaction.run(sql, values),
       onLeader: () => this.#handle.call('run', sql, values),
-      emulated: () => this.#noChanges,
+      emulated: () => this.#noOpCounters,
     };
   }
 
@@ -178,31 +178,31 @@ export class ReplicatedConnection implements SyncConnection {
     };
   }
 
-  get #noChanges(): Changes {
-    return { ...this.#latestChanges, changes: 0 };
+  get #noOpCounters(): RunCounters {
+    return { ...this.#lastCounters, changes: 0 };
   }
 
-  #run(sql: string, info: StatementText, values: readonly RawValue[]): Changes {
-    const query = info.verb === 'VACUUM' ? targetQueryOf(sql) : undefined;
+  #run(sql: string, info: StatementInfo, values: readonly RawValue[]): RunCounters {
+    const query = info.verb === 'VACUUM' ? vacuumTargetQueryOf(sql) : undefined;
     if (query !== undefined) return this.#vacuumInto(query, values);
     const changes = this.#runChecked(sql, info, () =>
       isTransactionControl(info)
         ? this.#runTransactionControl(sql, info)
         : this.#runRoute(this.#route(sql, info).steps, sql, info, this.#callbacksForWrite(sql, values)),
     );
-    this.#latestChanges = changes ?? this.#noChanges;
-    return this.#latestChanges;
+    this.#lastCounters = changes ?? this.#noOpCounters;
+    return this.#lastCounters;
   }
 
-  #vacuumInto(query: string, values: readonly RawValue[]): Changes {
+  #vacuumInto(query: string, values: readonly RawValue[]): RunCounters {
     const target = new VacuumTarget(this.rows(this.compile(query), values, false, 1).rows[0]?.[0], this.inTransaction);
     this.#handle.call('export', target.temporaryFile);
     target.finish();
-    return this.#noChanges;
+    return this.#noOpCounters;
   }
 
   /** Runs `work` with the checks and cleanup that all statements except lock-free local reads need. Returns undefined for a no-op. */
-  #runChecked<T>(sql: string, info: StatementText, work: () => T): T | undefined {
+  #runChecked<T>(sql: string, info: StatementInfo, work: () => T): T | undefined {
     if (this.#checkAllowed(sql, info) === 'skip') return undefined;
     this.#pragmas.flush();
     try {
@@ -213,7 +213,7 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   /** Runs a transaction control statement, including savepoint statements. */
-  #runTransactionControl(sql: string, info: StatementText): Changes {
+  #runTransactionControl(sql: string, info: StatementInfo): RunCounters {
     const { kind } = info;
     const isOrphaned = this.#transaction.isInOrphanedStatement();
     const begins = (kind === 'begin' || kind === 'savepoint') && !this.inTransaction;
@@ -221,14 +221,14 @@ export class ReplicatedConnection implements SyncConnection {
     const isConcurrent = kind === 'begin' && beginMode(sql) === 'concurrent';
     if (kind === 'begin' && !isConcurrent && !PLAIN_BEGIN.test(sql)) this.#schema.compileSchemaless(sql);
     if (begins) this.#beganWithStaleReplica = false;
-    const takesLock = begins && !this.#settings.isReadOnly && !isConcurrent;
+    const takesLock = begins && !this.#pragmaState.isReadOnly && !isConcurrent;
     const mayRunLocally = takesLock && this.#placement.temporaryObjectLocation !== 'leader' && !isOrphaned;
     if (mayRunLocally && this.#begin() === 'leader') {
       // If the statement is a SAVEPOINT, roll back and let the SAVEPOINT open the transaction, so that its RELEASE commits.
-      if (kind === 'begin') return this.#noChanges;
+      if (kind === 'begin') return this.#noOpCounters;
       this.#handle.call('run', 'ROLLBACK', []);
     }
-    if (this.#transaction.isActive) return this.#transaction.runControl(sql, info);
+    if (this.#transaction.isActive) return this.#transaction.runTransactionControl(sql, info);
     return this.#handle.call('run', sql, []);
   }
 
@@ -240,19 +240,19 @@ export class ReplicatedConnection implements SyncConnection {
     return location;
   }
 
-  #route(sql: string, info: StatementText, isQuery = false): Route {
+  #route(sql: string, info: StatementInfo, isQuery = false): Route {
     const transaction = this.#transaction.isActive ? 'local' : this.inTransaction ? 'leader' : 'none';
     const location = transaction === 'local' ? 'local' : this.#placement.locationOf(sql, info);
     if (this.#transaction.isInOrphanedStatement())
       return { steps: location === 'any' || location === 'leader' ? ['leader'] : [] };
-    return route({ isQuery, isDrop: info.verb === 'DROP', location }, transaction, this.#readMode);
+    return chooseRoute({ isQuery, isDrop: info.verb === 'DROP', location }, transaction, this.#readMode);
   }
 
   /** Tries the steps of a route until one can run the statement. */
   #runRoute<T>(
     steps: readonly RouteStep[],
     sql: string,
-    info: StatementText,
+    info: StatementInfo,
     { local, onLeader }: ExecutionCallbacks<T>,
   ): T {
     const runAt = (location: 'local' | 'leader', work: () => T): T => {
@@ -289,10 +289,10 @@ export class ReplicatedConnection implements SyncConnection {
    * Refuses to create the first temporary object while the replica is behind. Creating the object on the leader would
    * force all later transactions to run on the leader, which cannot call user functions.
    */
-  #checkFirstTemporaryObject(sql: string, info: StatementText): void {
+  #checkFirstTemporaryObject(sql: string, info: StatementInfo): void {
     const isTemporarilyBehind =
       this.#beganWithStaleReplica && !this.#handle.leaderRunsOldVersion && this.#placement.hasUserDefinitions;
-    if (isTemporarilyBehind && createsTemporary(sql) && this.#placement.locationOf(sql, info) === 'prefer local')
+    if (isTemporarilyBehind && createsTempObject(sql) && this.#placement.locationOf(sql, info) === 'prefer local')
       throw replicaBehindError(false);
   }
 
@@ -303,14 +303,14 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   /** Throws if the statement is not allowed to run now. Returns `skip` for a no-op on a read-only connection. */
-  #checkAllowed(sql: string, info: StatementText): 'run' | 'skip' {
+  #checkAllowed(sql: string, info: StatementInfo): 'run' | 'skip' {
     if (this.#localConnection.isReading) {
       this.#localConnection.abandonRead();
       throw busyError(
         'a user-defined function cannot write during a read: the query will be restarted in a transaction',
       );
     }
-    const { mayWrite, isQueryOnly } = this.#settings;
+    const { mayWrite, isQueryOnly } = this.#pragmaState;
     if (mayWrite || info.isRead || info.kind === 'pragma') return 'run';
     if (isQueryOnly && info.kind === 'begin' && /\b(?:IMMEDIATE|EXCLUSIVE)\b/i.test(sql)) throw readOnlyError();
     if (isTransactionControl(info)) return 'run';
@@ -346,7 +346,7 @@ export class ReplicatedConnection implements SyncConnection {
     bigints: boolean,
     limit: number,
   ): PartialRows {
-    const { read, steps } = this.#route(sql, info, !needsCounters(sql));
+    const { read, steps } = this.#route(sql, info, !callsCounterFunction(sql));
     const localRows = read && this.#readReplica(read, sql, values, bigints, limit);
     if (localRows !== undefined) return localRows;
     const execution = this.#callbacksForRead(sql, values, bigints, limit);
@@ -374,16 +374,16 @@ export class ReplicatedConnection implements SyncConnection {
     if (readKind === 'locked replica') return this.#readWithWritersBlocked(read);
     const mustBeLocal = readKind === 'replica only';
     this.#handle.catchUpWithSiblings();
-    if (mustBeLocal && (this.#handle.isBehind || !this.#localConnection.hasReplica)) this.#ensureReplica();
-    if (this.#handle.isBehind && !mustBeLocal) return undefined;
+    if (mustBeLocal && (this.#handle.isReplicaBehind || !this.#localConnection.hasReplica)) this.#ensureReplica();
+    if (this.#handle.isReplicaBehind && !mustBeLocal) return undefined;
     let result = read();
     // A replica may have become available since the last read.
-    if (result === undefined && !this.#handle.isBehind && !this.#localConnection.hasReplica) {
+    if (result === undefined && !this.#handle.isReplicaBehind && !this.#localConnection.hasReplica) {
       this.#ensureReplica();
       result = read();
     }
     if (result === undefined) return undefined;
-    if (result !== INVALIDATED && !this.#handle.isBehind) return result;
+    if (result !== INVALIDATED && !this.#handle.isReplicaBehind) return result;
     return mustBeLocal ? this.#readWithWritersBlocked(read) : undefined;
   }
 
@@ -402,10 +402,10 @@ export class ReplicatedConnection implements SyncConnection {
     try {
       // Commits that were already in flight can still invalidate the read.
       for (let attempt = 0; attempt < MAX_BLOCKED_READ_ATTEMPTS; attempt++) {
-        const result = this.#handle.isBehind ? INVALIDATED : read();
+        const result = this.#handle.isReplicaBehind ? INVALIDATED : read();
         if (result !== INVALIDATED) return result;
       }
-      throw this.#handle.isBehind
+      throw this.#handle.isReplicaBehind
         ? replicaBehindError(this.#handle.leaderRunsOldVersion)
         : busyError('this read was repeatedly invalidated by concurrent writes: try again');
     } finally {
@@ -418,7 +418,7 @@ export class ReplicatedConnection implements SyncConnection {
     if (!statement.info.isRead) return bufferedCursor(this.rows(compiled, values, bigints, Infinity));
     const { sql, info } = statement;
     if (this.#transaction.isActive) return this.#transaction.cursor(sql, values, bigints);
-    const { read } = this.#route(sql, info, !needsCounters(sql));
+    const { read } = this.#route(sql, info, !callsCounterFunction(sql));
     const firstRows = read && this.#readReplica(read, sql, values, bigints, MAX_LOCAL_CURSOR_ROWS);
     if (firstRows !== undefined && firstRows.rows.length < MAX_LOCAL_CURSOR_ROWS) return bufferedCursor(firstRows);
     const location = this.#placement.locationOf(sql, info);
@@ -441,7 +441,7 @@ export class ReplicatedConnection implements SyncConnection {
     const single = splitScript(sql);
     const parts = log === undefined ? joinBatchable(single) : single;
     let hasCommitted = false;
-    const onExecuted = ({ statements }: SqlPart): void => {
+    const onExecuted = ({ statements }: ScriptPart): void => {
       hasCommitted ||= !this.inTransaction && statements.some(({ isRead, kind }) => !isRead && kind !== 'rollback');
     };
     for (const [i, part] of parts.entries()) {
@@ -457,10 +457,10 @@ export class ReplicatedConnection implements SyncConnection {
     }
   }
 
-  #execute(part: SqlPart, onExecuted: (part: SqlPart) => void = () => {}): void {
+  #execute(part: ScriptPart, onExecuted: (part: ScriptPart) => void = () => {}): void {
     const { sql, statements } = part;
     const first = statements[0]!;
-    const { mayWrite } = this.#settings;
+    const { mayWrite } = this.#pragmaState;
     if (statements.length > 1 && mayWrite && !this.#transaction.isActive && this.#placement.allowsBatch(sql)) {
       const definition = statements.find(mayChangeSchema) ?? first;
       this.#runChecked(sql, definition, () => this.#handle.call('script', sql));
@@ -473,7 +473,7 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   /** Runs the script's COMMIT to end an aborted transaction, so that the application does not have to send ROLLBACK. */
-  #endLostTransaction(end: SqlPart): void {
+  #endLostTransaction(end: ScriptPart): void {
     try {
       this.#execute(end);
     } catch {
@@ -482,7 +482,7 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   /** Must be called after every statement except local reads, even if the statement failed. */
-  #afterStatement(info: StatementText): void {
+  #afterStatement(info: StatementInfo): void {
     if (info.kind !== 'pragma') this.#localConnection.defersForeignKeys = false;
     // Like ROLLBACK, an error can end the transaction and undo a schema change.
     const mayBeUndone = this.#hasUncommittedSchema && (info.kind === 'rollbackTo' || !this.inTransaction);
@@ -537,13 +537,13 @@ export class ReplicatedConnection implements SyncConnection {
 
   /** Only records the setting: applications can never write to SQLite's internal tables in a cluster. */
   setDefensive(isDefensive: boolean): void {
-    this.#settings.isDefensive = isDefensive;
+    this.#pragmaState.isDefensive = isDefensive;
   }
 
   watch(options: WatchOptions, format: WatchFormat): ChangeWatcher {
     checkWatchOptions(options);
     const { port1, port2 } = new MessageChannel();
-    const watcher: Watcher = new Watcher(port1, format, () => this.#watchers.delete(watcher));
+    const watcher: PortChangeWatcher = new PortChangeWatcher(port1, format, () => this.#watchers.delete(watcher));
     this.#watchers.add(watcher);
     try {
       this.#handle.call('watch', options, port2);
@@ -569,7 +569,7 @@ const MAX_BUFFERED_ROWS = 1_000_000;
 const MAX_BLOCKED_READ_ATTEMPTS = 10;
 
 /** Whether `sql` calls a counter such as `changes()`. Outside a transaction, only the leader connection has current values. */
-const needsCounters = (sql: string): boolean => findCounterFunction(sql) !== undefined;
+const callsCounterFunction = (sql: string): boolean => findCounterFunction(sql) !== undefined;
 const PLAIN_BEGIN = /^BEGIN(?: DEFERRED| IMMEDIATE| EXCLUSIVE)?$/i;
 
-const mayChangeSchema = ({ kind, isRead }: StatementText): boolean => kind === 'other' && !isRead;
+const mayChangeSchema = ({ kind, isRead }: StatementInfo): boolean => kind === 'other' && !isRead;

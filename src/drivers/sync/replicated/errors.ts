@@ -50,19 +50,21 @@ export const tooManyRowsError = (limit: number): SqlFailure =>
     `iterate() returns at most ${limit} rows if the query cannot run on the leader: call it inside a transaction`,
   );
 
-const functionError = (message: string): SqlFailure =>
+const userFunctionError = (message: string): SqlFailure =>
   sqliteFailure(SQLITE_ERROR, `${message}. End transactions outside of user-defined functions`);
 
 export const transactionEndedError = (): SqlFailure =>
-  functionError(
+  userFunctionError(
     'a function has ended the transaction, so this statement cannot run until the query that called the function finishes',
   );
 
 export const outdatedQueryError = (): SqlFailure =>
-  functionError('the query cannot continue: a user-defined function ended its transaction, and the data has changed');
+  userFunctionError(
+    'the query cannot continue: a user-defined function ended its transaction, and the data has changed',
+  );
 
 export const transactionLeftOpenError = (): SqlFailure =>
-  functionError(
+  userFunctionError(
     'a function committed changes and then left a transaction open: only the open transaction was rolled back',
   );
 

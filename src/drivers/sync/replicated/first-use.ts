@@ -15,13 +15,13 @@ import { getDriverMetadata } from './metadata.ts';
 import { importCommandOf } from './options.ts';
 import { STARTUP_TIMEOUT_MS } from '../thread/start.ts';
 
-const RECORD_OPENING = 'INSERT OR REPLACE INTO opening VALUES (?, ?, ?)';
-const SELECT_OPENINGS = 'SELECT address, file FROM opening WHERE database = ?';
-const IS_FILE_RECORDED = 'SELECT 1 FROM opening WHERE database = ? AND address = ? AND file = ?';
-const IS_NEW_CLUSTER = 'SELECT count(*) FROM start WHERE at > unixepoch() - 60';
+const RECORD_OPEN_SQL = 'INSERT OR REPLACE INTO opening VALUES (?, ?, ?)';
+const SELECT_OPENS_SQL = 'SELECT address, file FROM opening WHERE database = ?';
+const IS_FILE_RECORDED_SQL = 'SELECT 1 FROM opening WHERE database = ? AND address = ? AND file = ?';
+const IS_NEW_CLUSTER_SQL = 'SELECT count(*) FROM start WHERE at > unixepoch() - 60';
 /** In a new cluster, how long an instance waits for the others to report whether they have the file. */
 const PEER_WAIT_MS = 5000;
-const PAUSE_MS = 50;
+const POLL_MS = 50;
 
 const cannotOpenError = (message: string): SqlFailure => sqliteFailure(SQLITE_CANTOPEN, message);
 
@@ -44,8 +44,8 @@ export function reportUnusedFile(file: string, options: OpenSettings): void {
   const { address } = runningNodeOptions();
   const metadata = getDriverMetadata(options);
   const absolute = path.resolve(file);
-  if (metadata.rows(IS_FILE_RECORDED, database, address, absolute).length > 0) return;
-  metadata.run(RECORD_OPENING, database, address, absolute);
+  if (metadata.rows(IS_FILE_RECORDED_SQL, database, address, absolute).length > 0) return;
+  metadata.run(RECORD_OPEN_SQL, database, address, absolute);
   const advice = 'Move the file elsewhere if its data is already in the cluster; otherwise import it under a new name';
   console.error(`dqlite-node is using the cluster database ${database}, not the file ${absolute}. ${advice}`);
 }
@@ -57,12 +57,12 @@ export function createDatabase(connection: ReplicatedConnection, file: string, o
   if (!fileHasData && (mustExist || isReadOnly)) throw cannotOpenError(`the cluster has no database ${database}`);
   const { address, join = [address] } = runningNodeOptions();
   const metadata = getDriverMetadata(options);
-  metadata.run(RECORD_OPENING, database, address, fileHasData ? path.resolve(file) : null);
+  metadata.run(RECORD_OPEN_SQL, database, address, fileHasData ? path.resolve(file) : null);
   if (fileHasData) throw importRequiredError(database, file);
   const startMs = realClock.monotonicMs();
-  const isNew = metadata.rows(IS_NEW_CLUSTER)[0]![0] !== 0;
-  for (let isReported = false; !connection.exists; Atomics.wait(sleepCell, 0, 0, PAUSE_MS)) {
-    const openings = new Map(metadata.rows(SELECT_OPENINGS, database) as [string, string | null][]);
+  const isNew = metadata.rows(IS_NEW_CLUSTER_SQL)[0]![0] !== 0;
+  for (let isReported = false; !connection.exists; Atomics.wait(sleepCell, 0, 0, POLL_MS)) {
+    const openings = new Map(metadata.rows(SELECT_OPENS_SQL, database) as [string, string | null][]);
     const withFile = [...openings].find(([, file]) => file !== null);
     const waitedMs = realClock.monotonicMs() - startMs;
     if (withFile !== undefined) {

@@ -3,9 +3,9 @@
 import {
   ACTIVITY_SLOT,
   HANDLE_ID_SLOT,
-  type Arguments,
+  type DriverArguments,
   type CallReply,
-  type Method,
+  type DriverMethod,
   type OpenRequest,
   type MethodResult,
 } from './messages.ts';
@@ -35,7 +35,7 @@ export class DatabaseHandle {
   }
 
   /** Whether the local replica may be missing writes that the application made through any handle. */
-  get isBehind(): boolean {
+  get isReplicaBehind(): boolean {
     return this.#thread.isBehindByDatabase.get(this.#database)!;
   }
 
@@ -45,13 +45,13 @@ export class DatabaseHandle {
   }
 
   /** Blocks until the node's thread responds. Throws SqlFailure. */
-  call<M extends Method>(method: M, ...values: Arguments<M>): MethodResult<M> {
+  call<M extends DriverMethod>(method: M, ...values: DriverArguments<M>): MethodResult<M> {
     const reply = this.#thread.rpc.callSync(this.#thread.livenessCheck(), 'call', this.#id, method, ...values);
     return this.#receive(reply) as MethodResult<M>;
   }
 
   /** Like `call`, without blocking. */
-  async callAsync<M extends Method>(method: M, ...values: Arguments<M>): Promise<MethodResult<M>> {
+  async callAsync<M extends DriverMethod>(method: M, ...values: DriverArguments<M>): Promise<MethodResult<M>> {
     const reply = await this.#thread.request(rpc => rpc.call('call', this.#id, method, ...values));
     return this.#receive(reply) as MethodResult<M>;
   }
@@ -59,13 +59,13 @@ export class DatabaseHandle {
   #receive(reply: CallReply): unknown {
     this.inTransaction = reply.inTransaction;
     this.leaderRunsOldVersion = reply.leaderRunsOldVersion;
-    this.#thread.isBehindByDatabase.set(this.#database, reply.isBehind);
+    this.#thread.isBehindByDatabase.set(this.#database, reply.isReplicaBehind);
     if (reply.mayHaveCommitted === true) this.#thread.siblings?.recordCommit(this.#database);
     return unwrapReply(reply);
   }
 
   /** Acquires a distributed lock. Marks the replicas of other databases as stale: the previous owner may have written to them. */
-  lock(...values: Arguments<'lock'>): void {
+  lock(...values: DriverArguments<'lock'>): void {
     this.call('lock', ...values);
     const { isBehindByDatabase: behind } = this.#thread;
     for (const database of behind.keys()) if (database !== this.#database) behind.set(database, true);

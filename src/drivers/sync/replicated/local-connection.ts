@@ -4,13 +4,13 @@
  * application holds the write lock.
  */
 
-import { nodeHost } from '../../../base/host/index.ts';
+import { nodejsHost } from '../../../base/host/index.ts';
 import { compile, LocalStatementCache } from '../../../core/engine/local.ts';
 import {
   LocalSqlite,
   type HeldVersion,
   type InProcessReplica,
-  type WrittenPages,
+  type PackedPages,
 } from '../../../core/in-process/index.ts';
 import type { OpenBlockingFile } from '../../../base/lib/blocking-file.ts';
 import { scanSql } from '../../../base/sql/statements.ts';
@@ -25,7 +25,7 @@ import {
 } from '../../../core/sqlite/index.ts';
 import {
   sqliteFailure,
-  type Changes,
+  type RunCounters,
   type Cursor,
   type PartialRows,
   type RowSet,
@@ -80,7 +80,7 @@ export class LocalConnection {
 
   /** `share` sends a port to the node's thread. `openFile` is for simulated nodes, whose page file is not a real file. */
   constructor(share: Parameters<LocalSqlite['open']>[0], openFile?: OpenBlockingFile) {
-    sqlite ??= new LocalSqlite(nodeHost(), LIMITS);
+    sqlite ??= new LocalSqlite(nodejsHost(), LIMITS);
     // No time limit: a synchronous application expects to block until its read finishes.
     this.#replica = sqlite.open(share, { maxMs: Infinity, ownsConnection: true, openFile });
     this.#statementCache = new LocalStatementCache(this.#replica);
@@ -176,10 +176,10 @@ export class LocalConnection {
   serialize(): Uint8Array | typeof INVALIDATED | undefined {
     try {
       const bytes = this.#replica.read(connection => {
-        const { exports: c, heap, out } = connection.sqlite.instance;
-        const data = c.sqlite3_serialize(connection.pointer, connection.sqlite.mainSchema, out, 0);
+        const { exports: c, heap, outPointer } = connection.sqlite.instance;
+        const data = c.sqlite3_serialize(connection.pointer, connection.sqlite.mainSchema, outPointer, 0);
         if (data === 0) return null;
-        const bytes = heap.bytes.slice(data, data + Number(heap.view.getBigInt64(out, true)));
+        const bytes = heap.bytes.slice(data, data + Number(heap.view.getBigInt64(outPointer, true)));
         c.sqlite3_free(data);
         bytes.set(plainFirstPage(bytes.subarray(0, PAGE_SIZE), bytes.length / PAGE_SIZE));
         return bytes;
@@ -240,11 +240,11 @@ export class LocalConnection {
 
   /** Whether SQLite has committed locally, and the changed pages have yet to be shipped to the leader. */
   get hasUnshippedCommit(): boolean {
-    return this.#replica.hasCommitted;
+    return this.#replica.hasUnshippedCommit;
   }
 
   /** Whether a statement that began under the write lock is running, which means that the caller is a user function. */
-  get isRunning(): boolean {
+  get isInStatement(): boolean {
     return this.#nestingDepth > 0;
   }
 
@@ -259,14 +259,14 @@ export class LocalConnection {
   }
 
   /** Runs a statement in the transaction. Throws SqlFailure, or the exception of a user function. */
-  run(sql: string, values: readonly RawValue[]): Changes {
+  run(sql: string, values: readonly RawValue[]): RunCounters {
     return this.#runInTransaction(connection =>
       this.#withStatement(connection, sql, compiled => runToEnd(compiled, values, this.wantsForeignKeysOff)),
     );
   }
 
   /** Runs a statement that ends a transaction or a savepoint. Buffers the remaining rows of open cursors first. */
-  runControl(sql: string): Changes {
+  runTransactionControl(sql: string): RunCounters {
     for (const cursor of this.#cursors) cursor.readAhead();
     return this.run(sql, []);
   }
@@ -290,7 +290,7 @@ export class LocalConnection {
   }
 
   /** Ends the transaction. Returns the counters, and the changed pages if SQLite has committed. */
-  end(): { readonly written: WrittenPages | undefined; readonly counters: ClientCounters } {
+  end(): { readonly written: PackedPages | undefined; readonly counters: ClientCounters } {
     const before = this.#counters.totalChanges;
     this.wantsForeignKeysOff = false;
     // If an error ended the transaction, its cursors are still open and would keep the old database version pinned.

@@ -5,7 +5,7 @@ import { SQLITE_ABORT_ROLLBACK, SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../..
 import { SqlError, type SqlConnection, type SqlStatement } from '../../../core/sqlite/index.ts';
 import {
   sqliteFailure,
-  type Changes,
+  type RunCounters,
   type Cursor,
   type RowSet,
   type RawValue,
@@ -71,7 +71,11 @@ export function readRows(
 }
 
 /** Runs a statement to completion and discards its rows. For `guardsForeignKeys`, see `StatementRules`. Throws SqlError. */
-export function runToEnd(compiled: LocalStatement, values: readonly RawValue[], guardsForeignKeys: boolean): Changes {
+export function runToEnd(
+  compiled: LocalStatement,
+  values: readonly RawValue[],
+  guardsForeignKeys: boolean,
+): RunCounters {
   const { statement, connection } = compiled;
   const before = countersOf(connection);
   const step = (): void => {

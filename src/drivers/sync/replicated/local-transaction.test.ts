@@ -34,14 +34,14 @@ test('a COMMIT that detects a lost write lock ends the transaction', () => {
     inTransaction: true,
     begin: () => true,
     end: () => ({ written: undefined, counters: {} }),
-    runControl(sql: string) {
+    runTransactionControl(sql: string) {
       this.hasLostLock = sql === 'COMMIT';
       if (this.hasLostLock) throw new Error('a page is gone');
     },
   };
   const transaction = new LocalTransaction(handle, local as unknown as LocalConnection);
   transaction.begin(true);
-  const run = (sql: string): unknown => transaction.runControl(sql, scanSql(sql).statements[0]!);
+  const run = (sql: string): unknown => transaction.runTransactionControl(sql, scanSql(sql).statements[0]!);
   run('BEGIN');
   assert.equal(transaction.isActive, true);
   assert.throws(() => run('COMMIT'), { code: 'SQLITE_ABORT_ROLLBACK', committed: false });
@@ -55,9 +55,9 @@ test('a COMMIT that detects a lost write lock ends the transaction', () => {
 test('after the write lock is lost, the outermost RELEASE fails, even if the savepoints share a name', () => {
   const calls: string[] = [];
   const handle = { markActivity() {}, call: (method: string) => calls.push(method) };
-  const local = { hasLostLock: false, inTransaction: true, runControl() {}, end: () => ({}) };
+  const local = { hasLostLock: false, inTransaction: true, runTransactionControl() {}, end: () => ({}) };
   const transaction = new LocalTransaction(handle as unknown as DatabaseHandle, local as unknown as LocalConnection);
-  const run = (sql: string): unknown => transaction.runControl(sql, scanSql(sql).statements[0]!);
+  const run = (sql: string): unknown => transaction.runTransactionControl(sql, scanSql(sql).statements[0]!);
   run('SAVEPOINT s');
   run('SAVEPOINT s');
   local.hasLostLock = true;

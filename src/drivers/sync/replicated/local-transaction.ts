@@ -4,12 +4,12 @@
  * how many statements it has (design rules, "Transactions in the application's thread").
  */
 
-import type { StatementText } from '../../../base/sql/statements.ts';
+import type { StatementInfo } from '../../../base/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { SavepointStack } from '../../../base/sql/savepoints.ts';
 import {
   sqliteFailure,
-  type Changes,
+  type RunCounters,
   type Cursor,
   type RowSet,
   type SqlFailure,
@@ -57,7 +57,7 @@ export class LocalTransaction {
     }
   }
 
-  run(sql: string, values: readonly RawValue[]): Changes {
+  run(sql: string, values: readonly RawValue[]): RunCounters {
     this.#hasWritten = true;
     return this.#runTracked(() => this.#local.run(sql, values));
   }
@@ -71,11 +71,11 @@ export class LocalTransaction {
   }
 
   /** Runs a transaction control statement, including savepoint statements. COMMIT runs locally before its pages are shipped. */
-  runControl(sql: string, info: StatementText): Changes {
+  runTransactionControl(sql: string, info: StatementInfo): RunCounters {
     if (this.#local.hasLostLock) return this.#controlAfterLockLoss(sql, info);
-    let result: Changes;
+    let result: RunCounters;
     try {
-      result = this.#runTracked(() => this.#local.runControl(sql));
+      result = this.#runTracked(() => this.#local.runTransactionControl(sql));
     } catch (error) {
       // This statement may be the first to notice that the lock was lost.
       if (this.#local.hasLostLock) return this.#controlAfterLockLoss(sql, info);
@@ -91,7 +91,7 @@ export class LocalTransaction {
     if (this.#hasWritten) {
       throw sqliteFailure(SQLITE_ERROR, 'this statement must be the only one in its transaction');
     }
-    this.#close();
+    this.#endLocally();
   }
 
   /** Runs one statement in autocommit mode, so SQLite decides which changes survive a failure. Call `begin` first. */
@@ -121,7 +121,7 @@ export class LocalTransaction {
    */
   isInOrphanedStatement(): boolean {
     if (this.#isClosing) throw transactionEndedError();
-    return this.#local.isRunning && !this.isActive;
+    return this.#local.isInStatement && !this.isActive;
   }
 
   #runTracked<T>(work: () => T): T {
@@ -144,7 +144,7 @@ export class LocalTransaction {
    * Handles transaction control after the write lock was lost. The transaction cannot continue, but ROLLBACK TO
    * succeeds, because applications unwind their savepoints before they send ROLLBACK.
    */
-  #controlAfterLockLoss(sql: string, info: StatementText): Changes {
+  #controlAfterLockLoss(sql: string, info: StatementInfo): RunCounters {
     const isCommit = this.#savepoints.commitsTransaction(sql, info);
     if (isCommit || info.kind === 'rollback') this.#commitOrRollBack(isCommit);
     if (isCommit || info.kind === 'savepoint' || info.kind === 'begin') {
@@ -163,13 +163,13 @@ export class LocalTransaction {
     // During an autocommit statement, only a user-defined function can end a transaction. Keep the write lock, because
     // the statement that called the function is still running.
     if (this.#isAutocommit) return;
-    const { written, counters } = this.#close();
+    const { written, counters } = this.#endLocally();
     if (written === undefined) this.#handle.call('rollBack', counters, isFailedCommit);
     else this.#handle.call('commit', { size: written.size, pages: written.pages, ...counters });
   }
 
   /** Ends the local part of the transaction. The leader's part stays open and keeps the write lock. */
-  #close(): ReturnType<LocalConnection['end']> {
+  #endLocally(): ReturnType<LocalConnection['end']> {
     this.#isActive = false;
     this.#hasWritten = false;
     this.#savepoints.clear();

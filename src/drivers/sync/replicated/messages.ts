@@ -4,7 +4,7 @@ import type { MessagePort } from 'node:worker_threads';
 import type { ChangeEvent } from '../../../client/index.ts';
 import type { HeldVersion } from '../../../core/in-process/index.ts';
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
-import type { Changes, RowSet, RawValue } from '../connection.ts';
+import type { RunCounters, RowSet, RawValue } from '../connection.ts';
 import type { SharedExpiry } from '../lock-signal.ts';
 import type { ShippedPages } from '../thread/shipped-transactions.ts';
 import type { WatchOptions } from '../types.ts';
@@ -42,7 +42,7 @@ export interface FirstRowBatch extends RowBatch {
 
 /** The calls on an open database, and their results. */
 interface DriverCalls {
-  run(sql: string, values: readonly RawValue[]): Changes;
+  run(sql: string, values: readonly RawValue[]): RunCounters;
   rows(sql: string, values: readonly RawValue[], limit: number): RowSet;
   /** Starts reading rows in batches. Several cursors can be open at once. */
   iterate(sql: string, values: readonly RawValue[]): FirstRowBatch;
@@ -79,16 +79,16 @@ interface DriverCalls {
   close(): void;
 }
 
-export type Method = keyof DriverCalls;
-export type Arguments<M extends Method> = Parameters<DriverCalls[M]>;
-export type MethodResult<M extends Method> = ReturnType<DriverCalls[M]>;
+export type DriverMethod = keyof DriverCalls;
+export type DriverArguments<M extends DriverMethod> = Parameters<DriverCalls[M]>;
+export type MethodResult<M extends DriverMethod> = ReturnType<DriverCalls[M]>;
 
 export interface ThreadMethods {
   start(options: ThreadNodeOptions, threadStatus: Int32Array): Promise<CallReply>;
   /** The reply's value is the `id` for `call`. */
   open(request: OpenRequest): Promise<CallReply>;
   /** The values are separate arguments, because `Rpc` does not transfer a nested `MessagePort`. */
-  call(id: number, method: Method, ...values: readonly unknown[]): Promise<CallReply>;
+  call(id: number, method: DriverMethod, ...values: readonly unknown[]): Promise<CallReply>;
   /** Gives the application's thread direct read access to a database. */
   share(database: string, port: MessagePort): void;
   /** Signals that the application has finished starting up and returned to its event loop. */
@@ -115,7 +115,7 @@ export interface CallReply {
   readonly failed: CallError | undefined;
   readonly inTransaction: boolean;
   /** Whether the local replica may be missing the application's writes. If so, reads must go to the leader. */
-  readonly isBehind: boolean;
+  readonly isReplicaBehind: boolean;
   /** Whether the leader runs C dqlite or a version before 0.3.0. If so, statements cannot run on the application's replica. */
   readonly leaderRunsOldVersion: boolean;
   readonly mayHaveCommitted?: boolean;

@@ -8,7 +8,7 @@ import { isDeepStrictEqual } from 'node:util';
 import {
   nextTick,
   repeatEvery,
-  NodeThreads,
+  NodejsThreads,
   realClock,
   Rpc,
   type Thread,
@@ -40,7 +40,7 @@ export class NodeThreadProxy {
   #hasExited = false;
   /** Keeps the process alive while requests are pending. */
   #timer: Timer | undefined = undefined;
-  /** For each open database, whether the local replica may be missing the application's writes. See `DatabaseHandle.isBehind`. */
+  /** For each open database, whether the local replica may be missing the application's writes. See `DatabaseHandle.isReplicaBehind`. */
   readonly isBehindByDatabase: Map<string, boolean> = new Map();
   /** Tracks commits by this machine's other processes. Set only for unmodified applications, which expect to see every commit. */
   readonly siblings: SiblingProcesses | undefined;
@@ -48,7 +48,7 @@ export class NodeThreadProxy {
   /** Starts the node and blocks until it is ready. Throws SqlFailure. */
   constructor(options: ThreadNodeOptions) {
     this.rpc = new Rpc({ post: (...message) => thread.post(...message) });
-    const thread: Thread = new NodeThreads().start(
+    const thread: Thread = new NodejsThreads().start(
       { module: new URL('../thread/sync-thread.js', import.meta.url).href },
       {
         received: this.rpc.serve<ThreadCallbacks>({ print: notice => console.error(notice) }),

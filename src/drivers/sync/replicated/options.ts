@@ -2,7 +2,7 @@
 
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { addressList, strictVariable, optionalVariable, type Environment } from '../../../base/lib/environment.ts';
+import { readEnvAddresses, readEnvStrict, readEnvOptional, type Environment } from '../../../base/lib/environment.ts';
 import { withoutQuotes } from '../../../base/lib/user-text.ts';
 import { OPTION_NAMES, type NodeOptions } from '../../../node/options.ts';
 
@@ -78,7 +78,7 @@ function isMisspelling(name: string, known: string): boolean {
 
 /** Returns where reads outside transactions run. Throws TypeError. */
 export function readModeOf({ reads }: ClusterOptions, env: Environment): 'local' | 'leader' {
-  const chosen = reads ?? optionalVariable(env, 'DQLITE_READS') ?? 'local';
+  const chosen = reads ?? readEnvOptional(env, 'DQLITE_READS') ?? 'local';
   if (chosen === 'local' || chosen === 'leader') return chosen;
   throw new TypeError(`${reads === undefined ? 'DQLITE_READS' : 'reads'} must be local or leader, not ${chosen}`);
 }
@@ -89,7 +89,7 @@ export const directoryOf = (explicit: Partial<ThreadNodeOptions>, env: Environme
 
 /** Fills in omitted options from the environment. Throws TypeError if there is no address. */
 export function withEnvironmentDefaults(explicit: Partial<ThreadNodeOptions>, env: Environment): ThreadNodeOptions {
-  const address = explicit.address ?? strictVariable(env, 'DQLITE_ADDRESS');
+  const address = explicit.address ?? readEnvStrict(env, 'DQLITE_ADDRESS');
   if (address === undefined) {
     throw new TypeError(
       'the node needs an address, such as 10.0.0.1:9001: set DQLITE_ADDRESS or the "address" option (see ' +
@@ -101,11 +101,11 @@ export function withEnvironmentDefaults(explicit: Partial<ThreadNodeOptions>, en
     address,
     directory: directoryOf(explicit, env),
   };
-  const join = explicit.join ?? addressList(env, 'DQLITE_JOIN');
+  const join = explicit.join ?? readEnvAddresses(env, 'DQLITE_JOIN');
   if (join !== undefined) options.join = join;
   if (explicit.secret !== undefined || explicit.secretFile !== undefined || explicit.tls !== undefined) return options;
-  const secretFile = optionalVariable(env, 'DQLITE_SECRET_FILE');
-  if (optionalVariable(env, 'DQLITE_SECRET') !== undefined) options.secret = env['DQLITE_SECRET'];
+  const secretFile = readEnvOptional(env, 'DQLITE_SECRET_FILE');
+  if (readEnvOptional(env, 'DQLITE_SECRET') !== undefined) options.secret = env['DQLITE_SECRET'];
   else if (secretFile !== undefined) options.secretFile = secretFile;
   return options;
 }
@@ -133,7 +133,7 @@ export function dataDirectoryOf(env: Environment): string | undefined {
   const literal = env[name];
   if (literal === undefined) return undefined;
   const intended = withoutQuotes(literal);
-  if (intended === '') return literal !== '' && hasNodeData(literal) ? literal : strictVariable(env, name);
+  if (intended === '') return literal !== '' && hasNodeData(literal) ? literal : readEnvStrict(env, name);
   const spellings = new Set([intended, literal]);
   // The user may have corrected the variable after 0.3.0 created the directory.
   if (!hasNodeData(intended))
@@ -141,7 +141,7 @@ export function dataDirectoryOf(env: Environment): string | undefined {
   const [used, ...others] = new Map(
     [...spellings].filter(hasNodeData).map(text => [path.resolve(text), text]),
   ).values();
-  if (used === undefined) return strictVariable(env, name);
+  if (used === undefined) return readEnvStrict(env, name);
   const shown = (directory: string): string => JSON.stringify(path.resolve(directory));
   if (others.length > 0) {
     throw new TypeError(

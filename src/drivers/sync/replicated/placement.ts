@@ -4,7 +4,7 @@
  * connection that created the first temporary object (design rules, "Two connections, one state").
  */
 
-import type { StatementText } from '../../../base/sql/statements.ts';
+import type { StatementInfo } from '../../../base/sql/statements.ts';
 import { COPYABLE_MODULES } from '../../../base/sql/virtual-table.ts';
 import { foldCase } from '../../../base/sql/quote.ts';
 import { wordsOf } from '../../../base/sql/words.ts';
@@ -18,11 +18,11 @@ import { SqlFailure } from '../connection.ts';
 export type RunLocation = 'any' | 'prefer local' | 'local' | 'leader';
 
 /** Catalog tables and PRAGMAs whose results depend on the connection's temporary objects. */
-const TEMPORARY_CATALOG: ReadonlySet<string> = new Set([
+const TEMP_CATALOG_NAMES: ReadonlySet<string> = new Set([
   ...['sqlite_temp_master', 'sqlite_temp_schema', 'table_list', 'pragma_table_list'],
 ]);
 /** Catalog tables and PRAGMAs whose results depend on user-defined functions and modules. */
-const FUNCTION_CATALOG = ['function_list', 'pragma_function_list', 'module_list', 'pragma_module_list'];
+const FUNCTION_CATALOG_NAMES = ['function_list', 'pragma_function_list', 'module_list', 'pragma_module_list'];
 const MISSING_DEFINITION_ERROR =
   /(?:^|: )(?:no such (?:function|module)|unknown function|wrong number of arguments to function)\b/;
 const OBJECT_TYPES: ReadonlySet<string | undefined> = new Set(['table', 'view', 'index', 'trigger']);
@@ -53,14 +53,14 @@ function createdObjectOf(words: readonly string[]): CreatedObject | undefined {
 }
 
 /** A cheap filter that avoids tokenizing most statements. */
-const mayCreateTemporary = (sql: string): boolean => /temp/i.test(sql) && /create/i.test(sql);
+const mayCreateTempObject = (sql: string): boolean => /temp/i.test(sql) && /create/i.test(sql);
 
 /** Whether a statement creates a temporary table, view or trigger. */
-export const createsTemporary = (sql: string): boolean =>
-  mayCreateTemporary(sql) && createdObjectOf(tokenNamesOf(sql))?.isTemporary === true;
+export const createsTempObject = (sql: string): boolean =>
+  mayCreateTempObject(sql) && createdObjectOf(tokenNamesOf(sql))?.isTemporary === true;
 
 /** Caches the tokens, so that a prepared statement is tokenized only once. */
-const wordsByStatement = new WeakMap<StatementText, readonly string[]>();
+const wordsByStatement = new WeakMap<StatementInfo, readonly string[]>();
 
 export class StatementPlacement {
   /** Which connection has the temporary objects. Undefined until the first one is created. */
@@ -73,7 +73,7 @@ export class StatementPlacement {
   readonly #overriddenBuiltIns = new Set<string>();
   readonly #schema: () => readonly string[];
   /** Caches whether the schema (`definitions`) has an index, trigger, view or table that calls an overridden function. */
-  #overrideSearch: { readonly definitions: readonly string[]; readonly isFound: boolean } | undefined = undefined;
+  #schemaOverrideCache: { readonly definitions: readonly string[]; readonly isFound: boolean } | undefined = undefined;
 
   /** `schema` returns the SQL of all schema objects. It must return the same array until the schema changes. */
   constructor(schema: () => readonly string[]) {
@@ -86,9 +86,9 @@ export class StatementPlacement {
 
   /** Records a user-defined function or virtual table module. */
   define(name: string, isBuiltIn: boolean): void {
-    for (const word of [foldCase(name), ...FUNCTION_CATALOG]) this.#userDefinedNames.add(word);
+    for (const word of [foldCase(name), ...FUNCTION_CATALOG_NAMES]) this.#userDefinedNames.add(word);
     if (isBuiltIn) this.#overriddenBuiltIns.add(foldCase(name));
-    this.#overrideSearch = undefined;
+    this.#schemaOverrideCache = undefined;
   }
 
   /** Whether the leader rejected a statement because it needs a user-defined function or virtual table. */
@@ -102,14 +102,14 @@ export class StatementPlacement {
 
   /** Whether the leader can run these statements as one request, without routing each of them. */
   allowsBatch(sql: string): boolean {
-    return this.temporaryObjectLocation === undefined && !this.hasUserDefinitions && !mayCreateTemporary(sql);
+    return this.temporaryObjectLocation === undefined && !this.hasUserDefinitions && !mayCreateTempObject(sql);
   }
 
-  locationOf(sql: string, info: StatementText): RunLocation {
+  locationOf(sql: string, info: StatementInfo): RunLocation {
     if (this.allowsBatch(sql)) return 'any';
     const words = wordsByStatement.get(info) ?? tokenNamesOf(sql);
     wordsByStatement.set(info, words);
-    if (this.temporaryObjectLocation !== undefined && this.#usesTemporary(words, info))
+    if (this.temporaryObjectLocation !== undefined && this.#usesTempObject(words, info))
       return this.temporaryObjectLocation;
     if (this.#overriddenBuiltIns.size > 0) {
       if (this.#callsOverridden(words)) return 'local';
@@ -128,28 +128,28 @@ export class StatementPlacement {
 
   #isOverriddenInSchema(): boolean {
     const definitions = this.#schema();
-    if (this.#overrideSearch?.definitions !== definitions) {
-      this.#overrideSearch = {
+    if (this.#schemaOverrideCache?.definitions !== definitions) {
+      this.#schemaOverrideCache = {
         definitions,
         isFound: definitions.some(sql => this.#callsOverridden(tokenNamesOf(sql))),
       };
     }
-    return this.#overrideSearch.isFound;
+    return this.#schemaOverrideCache.isFound;
   }
 
-  #usesTemporary(words: readonly string[], { verb, kind, isRead }: StatementText): boolean {
+  #usesTempObject(words: readonly string[], { verb, kind, isRead }: StatementInfo): boolean {
     // ALTER TABLE rewrites the temporary views and triggers that refer to the table.
     if (verb === 'ALTER' || createdObjectOf(words)?.isTemporary === true) return true;
     if (this.#hasTemporaryTrigger && !isRead && (kind === 'change' || verb === 'DROP')) return true;
     return words.some(
       (word, i) =>
-        this.#temporaryNames.has(word) || TEMPORARY_CATALOG.has(word) || (word === 'temp' && words[i + 1] === '.'),
+        this.#temporaryNames.has(word) || TEMP_CATALOG_NAMES.has(word) || (word === 'temp' && words[i + 1] === '.'),
     );
   }
 
   /** Tracks the temporary objects that a statement creates or renames. Must be called after each successful CREATE or ALTER. */
   recordSchemaChange(sql: string, location: 'local' | 'leader'): void {
-    if (this.temporaryObjectLocation === undefined && !mayCreateTemporary(sql)) return;
+    if (this.temporaryObjectLocation === undefined && !mayCreateTempObject(sql)) return;
     const words = tokenNamesOf(sql);
     const created = createdObjectOf(words);
     if (created === undefined) {

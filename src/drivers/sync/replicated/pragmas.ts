@@ -23,7 +23,7 @@ export const NO_ROWS: RowSet = { names: [], rows: [] };
 
 /** Creates a database by writing to it. This matches SQLite, where a file exists as soon as it is opened. */
 export const CREATE_DATABASE_SCRIPT = 'BEGIN IMMEDIATE; CREATE TABLE first (a); DROP TABLE first; COMMIT';
-export const IS_NEW_DATABASE =
+export const IS_NEW_DATABASE_SQL =
   'SELECT schema_version = 2 AND NOT EXISTS (SELECT 1 FROM main.sqlite_schema) FROM pragma_schema_version';
 /** Applications detect a new database by checking that these PRAGMAs return 0. */
 const ZERO_WHEN_NEW_PRAGMAS: ReadonlySet<string> = new Set(['schema_version', 'page_count', 'freelist_count']);
@@ -114,8 +114,8 @@ export class PragmaRunner {
     if (this.#hasSchemaChanged) return false;
     const { handle, transaction } = this.#deps;
     const { rows } = transaction.isActive
-      ? transaction.rows(IS_NEW_DATABASE, [], true, 1)
-      : handle.call('rows', IS_NEW_DATABASE, [], 1);
+      ? transaction.rows(IS_NEW_DATABASE_SQL, [], true, 1)
+      : handle.call('rows', IS_NEW_DATABASE_SQL, [], 1);
     this.#hasSchemaChanged = rows[0]![0] !== 1n;
     return !this.#hasSchemaChanged;
   }

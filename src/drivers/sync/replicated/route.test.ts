@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RunLocation } from './placement.ts';
-import { route, type TransactionLocation } from './route.ts';
+import { chooseRoute, type TransactionLocation } from './route.ts';
 
 /** Statement | what it needs | open transaction | option `reads` | steps. `*` stands for every value. */
 const TABLE = `
@@ -35,7 +35,7 @@ test('routes every kind of statement in every state', () => {
         for (const reads of ['local', 'leader'] as const) {
           const state = [kind, location, transaction, reads];
           const expected = ROWS.filter(row => state.every((value, i) => row[i] === '*' || row[i] === value));
-          const { read, steps } = route(
+          const { read, steps } = chooseRoute(
             { isQuery: kind === 'query', isDrop: kind === 'drop', location },
             transaction,
             reads,

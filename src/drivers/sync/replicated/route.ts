@@ -33,7 +33,7 @@ export interface StatementTraits {
   readonly location: RunLocation;
 }
 
-export function route(
+export function chooseRoute(
   { isQuery, isDrop, location }: StatementTraits,
   transaction: TransactionLocation,
   reads: 'local' | 'leader',

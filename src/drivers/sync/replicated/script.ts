@@ -1,46 +1,46 @@
 /** Splits a script into statements. */
 
-import { isTransactionControl, scanSql, type StatementText } from '../../../base/sql/statements.ts';
+import { isTransactionControl, scanSql, type StatementInfo } from '../../../base/sql/statements.ts';
 import { splitStatements } from '../../../base/sql/words.ts';
 
-export interface SqlPart {
+export interface ScriptPart {
   readonly sql: string;
-  readonly statements: readonly StatementText[];
+  readonly statements: readonly StatementInfo[];
 }
 
-export const toSqlPart = (sql: string): SqlPart => ({ sql, statements: scanSql(sql).statements });
+export const toScriptPart = (sql: string): ScriptPart => ({ sql, statements: scanSql(sql).statements });
 
 /** Caches short scripts, because applications pass BEGIN, COMMIT and savepoint statements to `exec` for each transaction. */
-const shortScriptCache = new Map<string, readonly SqlPart[]>();
+const shortScriptCache = new Map<string, readonly ScriptPart[]>();
 const MAX_SHORT_SCRIPTS = 32;
 const MAX_SHORT_LENGTH = 64;
 
 /** Splits a script into statements. Each statement keeps the comments that precede it. */
-export function splitScript(sql: string): readonly SqlPart[] {
-  if (sql.length > MAX_SHORT_LENGTH) return split(sql);
+export function splitScript(sql: string): readonly ScriptPart[] {
+  if (sql.length > MAX_SHORT_LENGTH) return splitUncached(sql);
   let parts = shortScriptCache.get(sql);
   if (parts === undefined) {
     if (shortScriptCache.size === MAX_SHORT_SCRIPTS) shortScriptCache.clear();
-    shortScriptCache.set(sql, (parts = split(sql)));
+    shortScriptCache.set(sql, (parts = splitUncached(sql)));
   }
   return parts;
 }
 
-function split(sql: string): SqlPart[] {
-  return Array.from(splitStatements(sql), ({ text }) => toSqlPart(text.trim())).filter(
+function splitUncached(sql: string): ScriptPart[] {
+  return Array.from(splitStatements(sql), ({ text }) => toScriptPart(text.trim())).filter(
     ({ statements }) => statements.length > 0,
   );
 }
 
 /** Whether a statement can be batched with others: it returns no rows, and the driver has nothing to do for it. */
-const isBatchable = ({ statements }: SqlPart): boolean =>
+const isBatchable = ({ statements }: ScriptPart): boolean =>
   statements.every(
     statement => !statement.returnsRows && !isTransactionControl(statement) && statement.verb !== 'VACUUM',
   );
 
-export function joinBatchable(parts: readonly SqlPart[]): readonly SqlPart[] {
+export function joinBatchable(parts: readonly ScriptPart[]): readonly ScriptPart[] {
   if (parts.length === 1) return parts;
-  const groups: SqlPart[][] = [];
+  const groups: ScriptPart[][] = [];
   for (const part of parts) {
     const last = groups.at(-1);
     if (last !== undefined && isBatchable(last[0]!) && isBatchable(part)) last.push(part);

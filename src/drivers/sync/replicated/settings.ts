@@ -5,7 +5,7 @@
 
 import { parsePragmaBoolean, pragmaOf, type Pragma } from '../../../base/sql/pragma.ts';
 
-interface Setting {
+interface EmulatedPragma {
   /** The default value, or undefined if the PRAGMA returns no row. */
   readonly initial: string | number | undefined;
   /** Whether the statement that sets the value also returns it. */
@@ -18,7 +18,7 @@ interface Setting {
   readonly words?: readonly string[];
 }
 
-const SETTINGS: Readonly<Record<string, Setting>> = {
+const EMULATED_PRAGMAS: Readonly<Record<string, EmulatedPragma>> = {
   // The driver implements these.
   busy_timeout: { initial: 5000, returnsValue: true, column: 'timeout' },
   query_only: { initial: 0 },
@@ -90,8 +90,8 @@ function parseNumber(value: string): number {
 export function emulatedColumnsOf({ schema = 'main', name, value }: Pragma): readonly string[] | undefined {
   if (schema !== 'main' && schema !== 'temp') return undefined;
   if (name === 'wal_checkpoint') return ['busy', 'log', 'checkpointed'];
-  if (!Object.hasOwn(SETTINGS, name)) return undefined;
-  const { initial, returnsValue, column = name } = SETTINGS[name]!;
+  if (!Object.hasOwn(EMULATED_PRAGMAS, name)) return undefined;
+  const { initial, returnsValue, column = name } = EMULATED_PRAGMAS[name]!;
   return initial !== undefined && (value === undefined || returnsValue) ? [column] : [];
 }
 
@@ -125,7 +125,7 @@ export class PragmaState {
       const frames = (this.#values.get('journal_mode') ?? 'wal') === 'wal' ? 0 : -1;
       return [0, frames, frames];
     }
-    const { initial = 0, isFixed } = SETTINGS[name]!;
+    const { initial = 0, isFixed } = EMULATED_PRAGMAS[name]!;
     const key = schema === 'temp' && name !== 'busy_timeout' && name !== 'query_only' ? `temp.${name}` : name;
     const next = value === undefined || isFixed ? undefined : this.#parseValue(name, value);
     if (next !== undefined) this.#values.set(key, next);
@@ -138,7 +138,7 @@ export class PragmaState {
       return JOURNAL_MODES.has(text) && !(text === 'off' && this.isDefensive) ? text : undefined;
     }
     if (name === 'query_only') return Number(parsePragmaBoolean(text));
-    const word = SETTINGS[name]!.words?.indexOf(text) ?? -1;
+    const word = EMULATED_PRAGMAS[name]!.words?.indexOf(text) ?? -1;
     if (word !== -1) return word;
     return name === 'busy_timeout' ? Math.min(Math.max(parseNumber(text), 0), 2 ** 31 - 1) : parseNumber(text);
   }
@@ -150,7 +150,7 @@ let hasWarned = false;
  * The server ignores `PRAGMA writable_schema`. If the operator has opted in, returns the statement with the server's
  * checked pragma in its place (design rules, "Schema edits").
  */
-export function withSchemaEdits(sql: string): string {
+export function rewriteWritableSchema(sql: string): string {
   if (!/writable_schema/i.test(sql)) return sql;
   const { name, value } = pragmaOf(sql) ?? {};
   if (name !== 'writable_schema' || value === undefined) return sql;

@@ -1,6 +1,6 @@
 /** A prepared statement for a replicated database. */
 
-import { isTransactionControl, scanSql, type StatementText } from '../../../base/sql/statements.ts';
+import { isTransactionControl, scanSql, type StatementInfo } from '../../../base/sql/statements.ts';
 import { pragmaOf, type Pragma } from '../../../base/sql/pragma.ts';
 import {
   NO_STATEMENT_MESSAGE,
@@ -15,7 +15,7 @@ import { emulatedColumnsOf, changesConnection } from './settings.ts';
 
 export class ReplicatedStatement implements DriverStatement {
   readonly sql: string;
-  readonly info: StatementText;
+  readonly info: StatementInfo;
   readonly pragma: Pragma | undefined;
   /** The result columns, if this is a PRAGMA that the driver emulates. */
   readonly emulatedColumns: readonly string[] | undefined;
@@ -57,10 +57,10 @@ export class ReplicatedStatement implements DriverStatement {
     return this.#compile()?.columns() ?? [];
   }
 
-  expanded(values: readonly RawValue[]): string {
+  expandSql(values: readonly RawValue[]): string {
     const select = this.#schema.compileSchemaless('SELECT ?');
     return expandParameters(this.sql, this.parameters, values, value =>
-      select.expanded([value]).slice('SELECT '.length),
+      select.expandSql([value]).slice('SELECT '.length),
     );
   }
 }

@@ -8,7 +8,7 @@ import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { sqliteFailure } from '../connection.ts';
 import { CallbackReply, type Callback } from './callbacks.ts';
 import type { AsyncConnection } from './connection.ts';
-import { INTERNALS, type Owner } from './scheduler.ts';
+import { INTERNALS, type SchedulerOwner } from './scheduler.ts';
 
 export class Backup extends EventEmitter {
   completed = false;
@@ -18,12 +18,12 @@ export class Backup extends EventEmitter {
   pageCount = -1;
   /** Has no effect, because writers never block a backup. */
   retryErrors: number[] = [SQLITE_BUSY, SQLITE_LOCKED];
-  readonly #database: Owner;
+  readonly #database: SchedulerOwner;
   readonly #file: string;
   #runningCount = 0;
   #isFinished = false;
 
-  constructor(database: Owner, file: string, ...rest: [string?, string?, boolean?, Callback?]) {
+  constructor(database: SchedulerOwner, file: string, ...rest: [string?, string?, boolean?, Callback?]) {
     super();
     const [target = 'main', source = 'main', isToFile = true, callback] = rest;
     if (typeof file !== 'string') throw new TypeError('Filename expected');

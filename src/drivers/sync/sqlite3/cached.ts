@@ -4,13 +4,13 @@ import path from 'node:path';
 import { nextTick } from '../../../base/host/index.ts';
 import type { Database } from './database.ts';
 
-export interface Cached {
+export interface DatabaseCache {
   /** Returns the same database for the same path. */
   Database(filename: string, ...rest: unknown[]): Database;
   objects: Record<string, Database>;
 }
 
-export function createDatabaseCache(databaseClass: () => typeof Database): Cached {
+export function createDatabaseCache(databaseClass: () => typeof Database): DatabaseCache {
   // This is not an arrow function, because applications call it with and without `new`.
   function cachedDatabase(filename: string, ...rest: unknown[]): Database {
     const create = (name: string): Database => new (databaseClass())(name, ...(rest as []));
@@ -24,6 +24,6 @@ export function createDatabaseCache(databaseClass: () => typeof Database): Cache
     else database.once('open', opened);
     return database;
   }
-  const cached: Cached = { Database: cachedDatabase, objects: {} };
+  const cached: DatabaseCache = { Database: cachedDatabase, objects: {} };
   return cached;
 }

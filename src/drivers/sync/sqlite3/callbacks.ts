@@ -32,7 +32,7 @@ function toSqlite3Error(error: unknown): Sqlite3Error {
 }
 
 /** Runs application code. An exception is rethrown on the next tick as uncaught, so that it does not interrupt the driver. */
-export function runIsolated(work: () => unknown): void {
+export function runUserCallback(work: () => unknown): void {
   try {
     work();
   } catch (error) {
@@ -60,7 +60,7 @@ export class CallbackReply {
 
   call(...values: unknown[]): void {
     const callback = this.#callback as ((...values: unknown[]) => unknown) | undefined;
-    if (callback !== undefined) runIsolated(() => this.#context.runInAsyncScope(callback, this.#target, ...values));
+    if (callback !== undefined) runUserCallback(() => this.#context.runInAsyncScope(callback, this.#target, ...values));
   }
 
   /** Passes the error to the callback. If there is no callback, the target emits an `error` event. */
@@ -70,7 +70,7 @@ export class CallbackReply {
     if (origin !== undefined)
       error.stack += `\n--> in ${origin.message}\n${origin.stack!.replace(/^[^]*?\n(?= +at )/, '')}`;
     if (this.#callback !== undefined) this.call(error);
-    else runIsolated(() => this.#target.emit('error', error));
+    else runUserCallback(() => this.#target.emit('error', error));
   }
 }
 

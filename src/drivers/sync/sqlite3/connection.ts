@@ -1,8 +1,8 @@
 /** The asynchronous connection behind the API of the `sqlite3` package. */
 
 import { SQLITE_MISUSE } from '../../../base/lib/sqlite-codes.ts';
-import { sqliteFailure, type Changes, type RowSet, type SqlFailure, type RawValue } from '../connection.ts';
-import type { SqlPart } from '../replicated/script.ts';
+import { sqliteFailure, type RunCounters, type RowSet, type SqlFailure, type RawValue } from '../connection.ts';
+import type { ScriptPart } from '../replicated/script.ts';
 
 export interface AsyncCursor {
   /** The column names. Available after the first call to `next`. */
@@ -15,10 +15,10 @@ export interface AsyncCursor {
 /** Calls run one at a time, in the order in which they were made. They reject with SqlFailure. */
 export interface AsyncConnection {
   /** Rejects if the statement does not compile. */
-  check(statement: SqlPart): Promise<void>;
-  run(statement: SqlPart, values: readonly RawValue[]): Promise<Changes>;
-  rows(statement: SqlPart, values: readonly RawValue[]): Promise<RowSet>;
-  cursor(statement: SqlPart, values: readonly RawValue[]): Promise<AsyncCursor>;
+  check(statement: ScriptPart): Promise<void>;
+  run(statement: ScriptPart, values: readonly RawValue[]): Promise<RunCounters>;
+  rows(statement: ScriptPart, values: readonly RawValue[]): Promise<RowSet>;
+  cursor(statement: ScriptPart, values: readonly RawValue[]): Promise<AsyncCursor>;
   exec(sql: string): Promise<void>;
   /** Returns the database as the contents of a SQLite file. */
   serialize(): Promise<Uint8Array>;

@@ -15,12 +15,12 @@ import { isUri } from '../location.ts';
 import { openConnection } from '../open.ts';
 import type { MemoryConnection } from '../memory/connection.ts';
 import { Backup } from './backup.ts';
-import { runIsolated, CallbackReply, splitCallback, type Callback } from './callbacks.ts';
+import { runUserCallback, CallbackReply, splitCallback, type Callback } from './callbacks.ts';
 import type { AsyncConnection } from './connection.ts';
 import { OPEN_CREATE, OPEN_FULLMUTEX, OPEN_READWRITE, OPEN_READONLY, OPEN_SHAREDCACHE } from './constants.ts';
 import { AsyncMemoryConnection } from './in-memory.ts';
 import { AsyncReplicatedConnection } from './replicated.ts';
-import { INTERNALS, CallScheduler, type Internals } from './scheduler.ts';
+import { INTERNALS, CallScheduler, type DatabaseInternals } from './scheduler.ts';
 import { Statement } from './statement.ts';
 
 export interface DatabaseOptions extends Omit<ClusterOptions, 'reads'> {
@@ -28,7 +28,7 @@ export interface DatabaseOptions extends Omit<ClusterOptions, 'reads'> {
   readonly mode?: number;
 }
 
-type Done = (error: Error | null) => void;
+type DoneCallback = (error: Error | null) => void;
 type RunCallback = (this: Statement<Database>, error: Error | null) => void;
 type ResultCallback<T> = (this: Statement<Database>, error: Error | null, result: T) => void;
 
@@ -37,17 +37,17 @@ const DEFAULT_MODE = OPEN_READWRITE | OPEN_CREATE | OPEN_FULLMUTEX;
 function errorOnlyCallback(callback: unknown): Callback | undefined {
   if (callback === undefined) return undefined;
   return function (this: unknown, error: Error | null): void {
-    if (error !== null) (callback as Done).call(this, error);
+    if (error !== null) (callback as DoneCallback).call(this, error);
   };
 }
 
 export class Database extends EventEmitter {
   declare readonly filename: string;
   declare readonly mode: number;
-  readonly #internals: Internals = { scheduler: new CallScheduler(), interrupts: 0 };
+  readonly #internals: DatabaseInternals = { scheduler: new CallScheduler(), interruptCount: 0 };
 
-  constructor(filename: string, callback?: Done);
-  constructor(filename: string, mode?: number | DatabaseOptions, callback?: Done);
+  constructor(filename: string, callback?: DoneCallback);
+  constructor(filename: string, mode?: number | DatabaseOptions, callback?: DoneCallback);
   constructor(filename: string, ...rest: unknown[]) {
     super();
     if (typeof filename !== 'string') throw new TypeError('String expected');
@@ -60,7 +60,7 @@ export class Database extends EventEmitter {
     const { scheduler } = this.#internals;
     const announce = (): void => {
       reply.call(null);
-      runIsolated(() => this.emit('open'));
+      runUserCallback(() => this.emit('open'));
     };
     void open(filename, mode, options).then(
       connection => scheduler.setConnection(connection, announce),
@@ -73,7 +73,7 @@ export class Database extends EventEmitter {
   }
 
   /** @internal */
-  get [INTERNALS](): Internals {
+  get [INTERNALS](): DatabaseInternals {
     return this.#internals;
   }
 
@@ -151,25 +151,25 @@ export class Database extends EventEmitter {
     return values.length > 0 ? statement.bind(...values) : statement;
   }
 
-  exec(sql: string, callback?: Done): this {
+  exec(sql: string, callback?: DoneCallback): this {
     if (typeof sql !== 'string') throw new TypeError('Argument 0 must be a string');
     return this.#submitExclusive('exec', callback, async connection => {
       const isObserved = this.listenerCount('trace') + this.listenerCount('profile') > 0;
       for (const { sql: text } of isObserved ? splitScript(sql) : [{ sql }]) {
-        runIsolated(() => this.emit('trace', text));
+        runUserCallback(() => this.emit('trace', text));
         const startMs = realClock.monotonicMs();
         await connection.exec(text);
-        runIsolated(() => this.emit('profile', text, Math.round(realClock.monotonicMs() - startMs)));
+        runUserCallback(() => this.emit('profile', text, Math.round(realClock.monotonicMs() - startMs)));
       }
     });
   }
 
   /** Closes the database, even if some statements have not been finalized. */
-  close(callback?: Done): this {
+  close(callback?: DoneCallback): this {
     const succeed = (reply: CallbackReply): void =>
       this.#internals.scheduler.setConnection('closed', () => {
         reply.call(null);
-        runIsolated(() => this.emit('close'));
+        runUserCallback(() => this.emit('close'));
       });
     return this.#submitExclusive('close', callback, connection => connection.close(), succeed);
   }
@@ -214,20 +214,20 @@ export class Database extends EventEmitter {
   /** Stops the `each` calls that are running. */
   interrupt(): this {
     if (!this.open) throw new Error('Database is not open');
-    this.#internals.interrupts++;
+    this.#internals.interruptCount++;
     return this;
   }
 
-  loadExtension(file: string, callback?: Done): this {
+  loadExtension(file: string, callback?: DoneCallback): this {
     const failure = sqliteFailure(SQLITE_ERROR, `cannot load ${file}: native extensions are not supported`);
     return this.#submitExclusive('loadExtension', callback, () => Promise.reject(failure));
   }
 
-  backup(file: string, callback?: Done): Backup;
-  backup(file: string, target: string, source: string, isToFile: boolean, callback?: Done): Backup;
+  backup(file: string, callback?: DoneCallback): Backup;
+  backup(file: string, target: string, source: string, isToFile: boolean, callback?: DoneCallback): Backup;
   backup(file: string, ...rest: unknown[]): Backup {
-    if (rest.length <= 1) return new Backup(this, file, 'main', 'main', true, rest[0] as Done | undefined);
-    return new Backup(this, file, ...(rest as [string, string, boolean, Done?]));
+    if (rest.length <= 1) return new Backup(this, file, 'main', 'main', true, rest[0] as DoneCallback | undefined);
+    return new Backup(this, file, ...(rest as [string, string, boolean, DoneCallback?]));
   }
 }
 

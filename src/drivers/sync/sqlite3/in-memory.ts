@@ -1,8 +1,8 @@
 /** An in-memory database, which runs in the application's thread. */
 
 import { nextTurn } from '../../../base/host/index.ts';
-import type { SqlPart } from '../replicated/script.ts';
-import type { Changes, DriverStatement, RowSet, RawValue } from '../connection.ts';
+import type { ScriptPart } from '../replicated/script.ts';
+import type { RunCounters, DriverStatement, RowSet, RawValue } from '../connection.ts';
 import type { MemoryConnection } from '../memory/connection.ts';
 import type { AsyncConnection, AsyncCursor } from './connection.ts';
 
@@ -16,7 +16,7 @@ export class AsyncMemoryConnection implements AsyncConnection {
     this.#connection = connection;
   }
 
-  #withStatement<T>({ sql }: SqlPart, work: (statement: DriverStatement) => T): Promise<T> {
+  #withStatement<T>({ sql }: ScriptPart, work: (statement: DriverStatement) => T): Promise<T> {
     return nextTurn().then(() => {
       const statement = this.#connection.compile(sql);
       try {
@@ -27,19 +27,19 @@ export class AsyncMemoryConnection implements AsyncConnection {
     });
   }
 
-  check(statement: SqlPart): Promise<void> {
+  check(statement: ScriptPart): Promise<void> {
     return this.#withStatement(statement, () => {});
   }
 
-  run(statement: SqlPart, values: readonly RawValue[]): Promise<Changes> {
+  run(statement: ScriptPart, values: readonly RawValue[]): Promise<RunCounters> {
     return this.#withStatement(statement, compiled => this.#connection.run(compiled, values));
   }
 
-  rows(statement: SqlPart, values: readonly RawValue[]): Promise<RowSet> {
+  rows(statement: ScriptPart, values: readonly RawValue[]): Promise<RowSet> {
     return this.#withStatement(statement, compiled => this.#connection.rows(compiled, values, false, Infinity));
   }
 
-  async cursor({ sql }: SqlPart, values: readonly RawValue[]): Promise<AsyncCursor> {
+  async cursor({ sql }: ScriptPart, values: readonly RawValue[]): Promise<AsyncCursor> {
     await nextTurn();
     const statement = this.#connection.compile(sql);
     const cursor = this.#connection.cursor(statement, values, false);

@@ -1,7 +1,7 @@
 /** The callback API of the `sqlite3` package (docs/guides/sqlite3.md). */
 
 import { Backup } from './backup.ts';
-import { createDatabaseCache, type Cached } from './cached.ts';
+import { createDatabaseCache, type DatabaseCache } from './cached.ts';
 import { enableVerbose } from './callbacks.ts';
 import * as constants from './constants.ts';
 import { Database } from './database.ts';
@@ -11,11 +11,11 @@ type Sqlite3 = typeof constants & {
   Database: typeof Database;
   Statement: typeof Statement;
   Backup: typeof Backup;
-  cached: Cached;
+  cached: DatabaseCache;
   verbose: typeof verbose;
 };
 
-export const cached: Cached = createDatabaseCache(() => sqlite3.Database);
+export const cached: DatabaseCache = createDatabaseCache(() => sqlite3.Database);
 
 /** Makes the stack trace of each error include the call that caused the error. */
 export function verbose(): Sqlite3 {

@@ -8,13 +8,13 @@ import { SQLITE_ABORT_ROLLBACK, SQLITE_BUSY } from '../../../base/lib/sqlite-cod
 import { isTransactionControl } from '../../../base/sql/statements.ts';
 import { pragmaOf } from '../../../base/sql/pragma.ts';
 import { DatabaseHandle } from '../replicated/handle.ts';
-import type { Arguments, Method, OpenRequest, MethodResult } from '../replicated/messages.ts';
+import type { DriverArguments, DriverMethod, OpenRequest, MethodResult } from '../replicated/messages.ts';
 import type { NodeThreadProxy } from '../replicated/node.ts';
-import { enablesAutoVacuum, ignoreShrinkError, IS_NEW_DATABASE, NO_ROWS } from '../replicated/pragmas.ts';
-import { joinBatchable, splitScript, type SqlPart } from '../replicated/script.ts';
-import { emulatedColumnsOf, PragmaState, withSchemaEdits } from '../replicated/settings.ts';
-import { SqlFailure, type Changes, type RowSet, type RawValue } from '../connection.ts';
-import { targetQueryOf, VacuumTarget } from '../vacuum-into.ts';
+import { enablesAutoVacuum, ignoreShrinkError, IS_NEW_DATABASE_SQL, NO_ROWS } from '../replicated/pragmas.ts';
+import { joinBatchable, splitScript, type ScriptPart } from '../replicated/script.ts';
+import { emulatedColumnsOf, PragmaState, rewriteWritableSchema } from '../replicated/settings.ts';
+import { SqlFailure, type RunCounters, type RowSet, type RawValue } from '../connection.ts';
+import { vacuumTargetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { closedError, type AsyncConnection, type AsyncCursor } from './connection.ts';
 
 /** The result codes for a transaction that a failover aborted, and for a cluster without a leader. */
@@ -22,10 +22,10 @@ const TRANSIENT_CODES: readonly unknown[] = [SQLITE_ABORT_ROLLBACK, SQLITE_BUSY]
 
 export class AsyncReplicatedConnection implements AsyncConnection {
   readonly #handle: DatabaseHandle;
-  readonly #settings: PragmaState;
+  readonly #pragmaState: PragmaState;
   #lastCall: Promise<unknown> = Promise.resolve();
   #isClosed = false;
-  #latestChanges: Changes = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
+  #lastCounters: RunCounters = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
 
   static async open(thread: NodeThreadProxy, request: OpenRequest): Promise<AsyncReplicatedConnection> {
     const opened = await thread.request(rpc => rpc.call('open', { ...request, isAsync: true }));
@@ -41,10 +41,10 @@ export class AsyncReplicatedConnection implements AsyncConnection {
 
   private constructor(handle: DatabaseHandle, { timeoutMs, isReadOnly }: OpenRequest) {
     this.#handle = handle;
-    this.#settings = new PragmaState(timeoutMs, isReadOnly);
+    this.#pragmaState = new PragmaState(timeoutMs, isReadOnly);
   }
 
-  #call<M extends Method>(method: M, ...values: Arguments<M>): Promise<MethodResult<M>> {
+  #call<M extends DriverMethod>(method: M, ...values: DriverArguments<M>): Promise<MethodResult<M>> {
     if (this.#isClosed) return Promise.reject(closedError());
     this.#isClosed = method === 'close';
     return this.#handle.callAsync(method, ...values);
@@ -57,11 +57,11 @@ export class AsyncReplicatedConnection implements AsyncConnection {
   }
 
   /** Returns the result of a PRAGMA that the driver emulates, or undefined if the leader must run the statement. */
-  async #emulatePragma({ sql, statements }: SqlPart): Promise<RowSet | undefined> {
-    const settings = this.#settings;
+  async #emulatePragma({ sql, statements }: ScriptPart): Promise<RowSet | undefined> {
+    const settings = this.#pragmaState;
     const pragma = statements[0]!.kind === 'pragma' ? pragmaOf(sql) : undefined;
     if (pragma === undefined || (pragma.name === 'query_only' && !settings.isReadOnly)) return undefined;
-    const edits = withSchemaEdits(sql);
+    const edits = rewriteWritableSchema(sql);
     if (edits !== sql) return this.#call('rows', edits, [], Infinity);
     if (enablesAutoVacuum(pragma) && !this.#handle.inTransaction && !settings.isReadOnly)
       return this.#enableAutoVacuum(sql);
@@ -75,7 +75,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
 
   /** Enables `auto_vacuum`. Even a new database needs a VACUUM for this, because its creation wrote a table. */
   async #enableAutoVacuum(pragma: string): Promise<RowSet> {
-    const isNew = Number((await this.#call('rows', IS_NEW_DATABASE, [], 1)).rows[0]![0]) === 1;
+    const isNew = Number((await this.#call('rows', IS_NEW_DATABASE_SQL, [], 1)).rows[0]![0]) === 1;
     await this.#call('run', pragma, []);
     if (isNew) await this.#call('run', 'VACUUM', []).catch(ignoreShrinkError);
     return NO_ROWS;
@@ -88,29 +88,29 @@ export class AsyncReplicatedConnection implements AsyncConnection {
     target.finish();
   }
 
-  async #run(statement: SqlPart, values: readonly RawValue[]): Promise<Changes> {
-    const query = statement.statements[0]!.verb === 'VACUUM' ? targetQueryOf(statement.sql) : undefined;
+  async #run(statement: ScriptPart, values: readonly RawValue[]): Promise<RunCounters> {
+    const query = statement.statements[0]!.verb === 'VACUUM' ? vacuumTargetQueryOf(statement.sql) : undefined;
     if (query !== undefined) await this.#vacuumInto(query, values);
     else if ((await this.#emulatePragma(statement)) === undefined)
-      this.#latestChanges = await this.#call('run', statement.sql, values);
-    return this.#latestChanges;
+      this.#lastCounters = await this.#call('run', statement.sql, values);
+    return this.#lastCounters;
   }
 
-  async #rows(statement: SqlPart, values: readonly RawValue[]): Promise<RowSet> {
+  async #rows(statement: ScriptPart, values: readonly RawValue[]): Promise<RowSet> {
     if (statement.statements[0]!.returnsRows)
       return (await this.#emulatePragma(statement)) ?? this.#call('rows', statement.sql, values, Infinity);
     await this.#run(statement, values);
     return NO_ROWS;
   }
 
-  check({ sql, statements: [statement] }: SqlPart): Promise<void> {
+  check({ sql, statements: [statement] }: ScriptPart): Promise<void> {
     const { kind, verb, parameterCount } = statement!;
     // Skip PRAGMAs, which SQLite applies at compile time, and transaction control, which must work after a failover.
     const isCompiled = kind !== 'pragma' && verb !== 'EXPLAIN' && !isTransactionControl(statement!);
     const values = Array.from({ length: parameterCount }, () => null);
     return this.#enqueue(async () => {
       try {
-        if (isCompiled) await this.#call('rows', `EXPLAIN QUERY PLAN ${targetQueryOf(sql) ?? sql}`, values, 0);
+        if (isCompiled) await this.#call('rows', `EXPLAIN QUERY PLAN ${vacuumTargetQueryOf(sql) ?? sql}`, values, 0);
       } catch (error) {
         // Ignore failover errors here, because a statement that fails to prepare never runs. Running it reports them.
         if (!(error instanceof SqlFailure) || !TRANSIENT_CODES.includes(error.sqliteCode)) throw error;
@@ -118,15 +118,15 @@ export class AsyncReplicatedConnection implements AsyncConnection {
     });
   }
 
-  run(statement: SqlPart, values: readonly RawValue[]): Promise<Changes> {
+  run(statement: ScriptPart, values: readonly RawValue[]): Promise<RunCounters> {
     return this.#enqueue(() => this.#run(statement, values));
   }
 
-  rows(statement: SqlPart, values: readonly RawValue[]): Promise<RowSet> {
+  rows(statement: ScriptPart, values: readonly RawValue[]): Promise<RowSet> {
     return this.#enqueue(() => this.#rows(statement, values));
   }
 
-  async cursor(statement: SqlPart, values: readonly RawValue[]): Promise<AsyncCursor> {
+  async cursor(statement: ScriptPart, values: readonly RawValue[]): Promise<AsyncCursor> {
     const first = await this.#enqueue(async () =>
       statement.statements[0]!.isRead
         ? this.#call('iterate', statement.sql, values)

@@ -99,12 +99,12 @@ export class CallScheduler {
 
 export const INTERNALS: unique symbol = Symbol('internals');
 
-export interface Internals {
+export interface DatabaseInternals {
   readonly scheduler: CallScheduler;
-  interrupts: number;
+  interruptCount: number;
 }
 
-export interface Owner extends EventEmitter {
+export interface SchedulerOwner extends EventEmitter {
   /** @internal */
-  readonly [INTERNALS]: Internals;
+  readonly [INTERNALS]: DatabaseInternals;
 }

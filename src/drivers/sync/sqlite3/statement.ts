@@ -5,21 +5,21 @@ import { inspect } from 'node:util';
 import { realClock } from '../../../base/host/index.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { SQLITE_INTERRUPT, SQLITE_MISUSE } from '../../../base/lib/sqlite-codes.ts';
-import { splitScript, type SqlPart } from '../replicated/script.ts';
+import { splitScript, type ScriptPart } from '../replicated/script.ts';
 import { sqliteFailure, type RawValue } from '../connection.ts';
 import { parametersOf, expandParameters } from '../parameter-text.ts';
-import { runIsolated, CallbackReply, splitCallback, type Callback } from './callbacks.ts';
+import { runUserCallback, CallbackReply, splitCallback, type Callback } from './callbacks.ts';
 import { closedError, type AsyncConnection, type AsyncCursor } from './connection.ts';
-import { INTERNALS, type Owner } from './scheduler.ts';
+import { INTERNALS, type SchedulerOwner } from './scheduler.ts';
 import { bind, bindingsOf, literalOf, rowOf, type Bindings } from './values.ts';
 
 type Row = Record<string, unknown>;
 /** The work of one call. Resolves with the arguments for the callback, or with undefined if it has already called the callback. */
-type Work = (connection: AsyncConnection, reply: CallbackReply) => Promise<unknown[] | undefined>;
+type StatementWork = (connection: AsyncConnection, reply: CallbackReply) => Promise<unknown[] | undefined>;
 
 const finalizedError = (): Error => sqliteFailure(SQLITE_MISUSE, 'Statement is already finalized');
 
-export class Statement<Database extends Owner = Owner> extends EventEmitter {
+export class Statement<Database extends SchedulerOwner = SchedulerOwner> extends EventEmitter {
   declare readonly sql: string;
   /** The connection's `last_insert_rowid()` and `changes()` after `run`. */
   declare lastID: number;
@@ -27,9 +27,9 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
   readonly #database: Database;
   readonly #databaseMethod: string | undefined;
   /** The first statement of the SQL. The rest is ignored. */
-  readonly #statement: SqlPart | undefined;
+  readonly #statement: ScriptPart | undefined;
   readonly #parameters: readonly (string | undefined)[];
-  readonly #calls = new Queue<readonly [CallbackReply, Work]>();
+  readonly #calls = new Queue<readonly [CallbackReply, StatementWork]>();
   #connection: AsyncConnection | undefined = undefined;
   #state: 'preparing' | 'idle' | 'busy' | 'failed' = 'preparing';
   #isFinalized = false;
@@ -78,7 +78,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     return new CallbackReply(this, this.#database[INTERNALS].scheduler.wrapCallback(callback), call);
   }
 
-  #enqueue(method: string, callback: unknown, work: Work): this {
+  #enqueue(method: string, callback: unknown, work: StatementWork): this {
     const owner = this.#databaseMethod === undefined ? 'Statement' : 'Database';
     const reply = this.#createReply(callback, () => `${owner}#${method}(${inspect(this.sql)})`);
     if (this.#state !== 'failed') this.#calls.push([reply, work]);
@@ -93,7 +93,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     this.#database[INTERNALS].scheduler.track(this.#perform(...call));
   }
 
-  async #perform(reply: CallbackReply, work: Work): Promise<void> {
+  async #perform(reply: CallbackReply, work: StatementWork): Promise<void> {
     try {
       const values = await (this.#isFinalized ? Promise.reject(finalizedError()) : work(this.#connection!, reply));
       if (values !== undefined) reply.call(...values);
@@ -118,7 +118,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
   }
 
   /** Queues a call whose arguments are parameters and a callback. */
-  #withParameters(method: string, values: readonly unknown[], work: Work): this {
+  #withParameters(method: string, values: readonly unknown[], work: StatementWork): this {
     const [parameters, callback] = splitCallback(values);
     const bindings = bindingsOf(parameters);
     return this.#enqueue(method, callback, async (connection, reply) => {
@@ -129,15 +129,17 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
   }
 
   /** Runs the statement from its beginning. Resolves with undefined if the SQL has no statement. */
-  async #execute<T>(work: (part: SqlPart, values: readonly RawValue[]) => Promise<T>): Promise<T | undefined> {
+  async #execute<T>(work: (part: ScriptPart, values: readonly RawValue[]) => Promise<T>): Promise<T | undefined> {
     this.#rewind();
     const [database, part] = [this.#database, this.#statement];
     if (part === undefined) return undefined;
     if (database.listenerCount('trace') > 0)
-      runIsolated(() => database.emit('trace', expandParameters(part.sql, this.#parameters, this.#values, literalOf)));
+      runUserCallback(() =>
+        database.emit('trace', expandParameters(part.sql, this.#parameters, this.#values, literalOf)),
+      );
     const startMs = realClock.monotonicMs();
     const result = await work(part, this.#values);
-    runIsolated(() => database.emit('profile', part.sql, Math.round(realClock.monotonicMs() - startMs)));
+    runUserCallback(() => database.emit('profile', part.sql, Math.round(realClock.monotonicMs() - startMs)));
     return result;
   }
 
@@ -202,12 +204,12 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     const complete = this.#createReply(hasComplete ? values.pop() : undefined, () => 'Statement#each');
     return this.#withParameters('each', values, async (connection, reply) => {
       const internals = this.#database[INTERNALS];
-      const { interrupts } = internals;
+      const { interruptCount } = internals;
       let count = 0;
       try {
         this.#rewind();
         for (let row; (row = await this.#nextRow(connection)) !== undefined; count++) {
-          if (internals.interrupts !== interrupts) throw sqliteFailure(SQLITE_INTERRUPT, 'interrupted');
+          if (internals.interruptCount !== interruptCount) throw sqliteFailure(SQLITE_INTERRUPT, 'interrupted');
           reply.call(null, row);
         }
       } catch (error) {

@@ -12,19 +12,19 @@ import type {
   BeginResult,
   CallError,
   OpenRequest,
-  Arguments,
-  Method,
+  DriverArguments,
+  DriverMethod,
   MethodResult,
 } from '../replicated/messages.ts';
 import type { WatchOptions } from '../types.ts';
-import { Replicas, type ReplicasAccess } from './replicas.ts';
+import { ReplicaSelector, type ReplicaSource } from './replicas.ts';
 import { toCallError } from './failures.ts';
 import { startFeed } from './feed.ts';
-import type { ReplicaPin, DriverReplica } from './driver-replica.ts';
+import type { PinnedReplicaVersion, DriverReplica } from './driver-replica.ts';
 import { DriverSession, type CallEffects, type SessionHost } from './session.ts';
 import { STARTUP_TIMEOUT_MS } from './start.ts';
 
-const PAUSE_MS = 50;
+const RETRY_MS = 50;
 /** The minimum wait for a leader. It applies even if the application does not want to wait for locks. */
 const MIN_LEADER_WAIT_MS = 5000;
 /** Only databases with at least this timeout get the long startup wait. With a shorter one, the application expects lock errors. */
@@ -35,11 +35,11 @@ const MIN_CATCH_UP_WAIT_MS = 1000;
 const FEED_LEADER_WAIT_MS = 30_000;
 
 /** Access to this machine's node, from a primary or a secondary process. */
-export interface NodeAccess extends SessionHost, ReplicasAccess {
+export interface NodeAccess extends SessionHost, ReplicaSource {
   /** Returns undefined if the node runs in another process or thread. */
   node(): Node | undefined;
   /** Keeps calling `takeOver` while no leader responds. Returns a function that stops the attempts. */
-  takeOverIfLost(): () => void;
+  startNodeIfLost(): () => void;
   /** Streams a database from the leader to a new file. Simulated processes have no files. */
   export?(database: string, path: string): Promise<void>;
 }
@@ -50,23 +50,25 @@ interface OpenDatabase {
   readonly database: string;
   readonly isAsync: boolean;
   /** The version that is pinned for the application's transaction. */
-  pinned: ReplicaPin | undefined;
+  pinnedVersion: PinnedReplicaVersion | undefined;
 }
 
-type CallHandlers = { [M in Method]: (opened: OpenDatabase, ...values: Arguments<M>) => Promise<MethodResult<M>> };
+type CallHandlers = {
+  [M in DriverMethod]: (opened: OpenDatabase, ...values: DriverArguments<M>) => Promise<MethodResult<M>>;
+};
 
 export class OpenDatabases {
   readonly #access: NodeAccess;
   readonly #clock: NodeAccess['clock'];
   readonly #databases = new Map<number, OpenDatabase>();
-  readonly #replicas: Replicas;
+  readonly #replicas: ReplicaSelector;
   #lastId = 0;
   #isStarting = true;
 
   constructor(access: NodeAccess) {
     this.#access = access;
     this.#clock = access.clock;
-    this.#replicas = new Replicas(access);
+    this.#replicas = new ReplicaSelector(access);
   }
 
   /** Replaces the long startup timeouts with the normal ones, because the application may now be serving requests. */
@@ -79,7 +81,7 @@ export class OpenDatabases {
   keepAlive(id: number): void {
     const opened = this.#databases.get(id);
     // If this fails, the application gets an error at COMMIT.
-    if (opened?.pinned !== undefined) opened.session.keepAlive().catch(() => {});
+    if (opened?.pinnedVersion !== undefined) opened.session.keepAlive().catch(() => {});
   }
 
   /** Closes the port if this process has no replica. The application then sends its reads to the leader. */
@@ -100,19 +102,19 @@ export class OpenDatabases {
     run: ({ session }, sql, values) => session.run(sql, values),
     rows: ({ session }, sql, values, limit) => session.rows(sql, values, limit),
     iterate: ({ session }, sql, values) => session.iterate(sql, values),
-    more: ({ session }, cursor) => session.more(cursor),
-    stop: ({ session }, cursor) => session.stop(cursor),
+    more: ({ session }, cursor) => session.fetchBatch(cursor),
+    stop: ({ session }, cursor) => session.closeCursor(cursor),
     script: ({ session }, sql) => session.script(sql),
     ensureReplica: opened => this.#ensureReplica(opened),
     refresh: ({ database }) => this.#refresh(database),
     setLockTimeout: (opened, timeoutMs) => this.#setLockTimeout(opened, timeoutMs),
     begin: (opened, needsReplica) => this.#begin(opened, needsReplica),
-    commit: ({ session, pinned }, shipped) => session.commit(shipped, pinned!.index),
+    commit: ({ session, pinnedVersion }, shipped) => session.commit(shipped, pinnedVersion!.index),
     rollBack: ({ session }, counters, isFailedCommit) => session.rollBack(counters, isFailedCommit),
     blockWriters: ({ session }) => session.blockWriters(),
     unblockWriters: ({ session }) => session.unblockWriters(),
     lock: ({ session }, name, expiry) =>
-      session.lock(name, expiry).then(() => this.#replicas.refresh(MIN_CATCH_UP_WAIT_MS)),
+      session.lock(name, expiry).then(() => this.#replicas.catchUpMirrors(MIN_CATCH_UP_WAIT_MS)),
     unlock: ({ session }, name) => session.unlock(name),
     file: ({ session, database }) => session.file(database),
     watch: (opened, options, port) => this.#watch(opened, options, port),
@@ -121,7 +123,7 @@ export class OpenDatabases {
   };
 
   /** Handles one call from the application's thread. Never rejects. */
-  call<M extends Method>(id: number, method: M, ...values: Arguments<M>): Promise<CallReply> {
+  call<M extends DriverMethod>(id: number, method: M, ...values: DriverArguments<M>): Promise<CallReply> {
     const opened = this.#databases.get(id)!;
     const { database, isAsync } = opened;
     const work = (): Promise<unknown> => this.#handlers[method](opened, ...values);
@@ -135,7 +137,7 @@ export class OpenDatabases {
   async respond(work: () => Promise<unknown>, opened?: OpenDatabase): Promise<CallReply> {
     const access = this.#access;
     const startMs = this.#clock.monotonicMs();
-    const stop = access.node() === undefined ? access.takeOverIfLost() : undefined;
+    const stop = access.node() === undefined ? access.startNodeIfLost() : undefined;
     let value: unknown;
     let failed: CallError | undefined;
     let effects: CallEffects | undefined;
@@ -146,12 +148,12 @@ export class OpenDatabases {
       failed = toCallError(error, effects?.outcome);
       // The process that ran the node may have exited, and no other process may have taken over yet.
       const isRetryable = failed.code === 'SQLITE_BUSY' && failed.hasNoLeader && access.node() === undefined;
-      if (isRetryable && (await access.takeOver())) return this.respond(work, opened);
+      if (isRetryable && (await access.tryStartNode())) return this.respond(work, opened);
     } finally {
       stop?.();
     }
     if (opened === undefined)
-      return { value, failed, inTransaction: false, isBehind: true, leaderRunsOldVersion: false };
+      return { value, failed, inTransaction: false, isReplicaBehind: true, leaderRunsOldVersion: false };
     const { inTransaction, leaderRunsOldVersion } = opened.session;
     effects ??= opened.session.takeEffects();
     const mayHaveCommitted = effects.needsCatchUp === true && !inTransaction;
@@ -162,7 +164,7 @@ export class OpenDatabases {
       value,
       failed,
       inTransaction,
-      isBehind: replica?.isBehind ?? true,
+      isReplicaBehind: replica?.isBehind ?? true,
       leaderRunsOldVersion,
       mayHaveCommitted,
     };
@@ -200,8 +202,14 @@ export class OpenDatabases {
     if (begun === undefined || replica === undefined) return undefined;
     if (replica.isBehind && !needsReplica && (await replica.isStalled())) return undefined;
     await replica.catchUp(Math.max(endMs, this.#clock.monotonicMs() + MIN_CATCH_UP_WAIT_MS), begun.index);
-    opened.pinned = replica.isBehind ? undefined : replica.pinNewest(database);
-    return opened.pinned && { table: opened.pinned.table, version: opened.pinned.version, counters: begun.counters };
+    opened.pinnedVersion = replica.isBehind ? undefined : replica.pinNewest(database);
+    return (
+      opened.pinnedVersion && {
+        table: opened.pinnedVersion.table,
+        version: opened.pinnedVersion.version,
+        counters: begun.counters,
+      }
+    );
   }
 
   async #ensureReplica({ database, session }: OpenDatabase): Promise<void> {
@@ -210,8 +218,8 @@ export class OpenDatabases {
     const isDone = async (): Promise<boolean> =>
       (await this.#replicas.waitForMirror(database, endMs)) || this.#replicas.replicaFor(database) !== undefined;
     // The process that ran the node may have exited. If so, this process or another one takes over.
-    while (!(await isDone()) && !(await this.#access.takeOver()) && this.#clock.monotonicMs() < endMs) {
-      await sleep(this.#clock, PAUSE_MS, true);
+    while (!(await isDone()) && !(await this.#access.tryStartNode()) && this.#clock.monotonicMs() < endMs) {
+      await sleep(this.#clock, RETRY_MS, true);
     }
     const waitMs = Math.max(session.timeoutMs, MIN_CATCH_UP_WAIT_MS);
     await this.#replicaOf(database)?.catchUp(this.#clock.monotonicMs() + waitMs, undefined);
@@ -233,8 +241,8 @@ export class OpenDatabases {
   }
 
   #unpin(opened: OpenDatabase): void {
-    opened.pinned?.release();
-    opened.pinned = undefined;
+    opened.pinnedVersion?.release();
+    opened.pinnedVersion = undefined;
   }
 
   async open({ database, timeoutMs, isReadOnly, isAsync = false }: OpenRequest): Promise<number> {
@@ -245,7 +253,7 @@ export class OpenDatabases {
     session.minLeaderWaitMs = MIN_LEADER_WAIT_MS;
     if (this.#isStarting && timeoutMs >= STARTUP_WAIT_THRESHOLD_MS) session.minWaitMs = STARTUP_TIMEOUT_MS;
     const id = ++this.#lastId;
-    this.#databases.set(id, { id, session, database, isAsync, pinned: undefined });
+    this.#databases.set(id, { id, session, database, isAsync, pinnedVersion: undefined });
     return id;
   }
 

@@ -4,7 +4,7 @@ import type { MessagePort } from '../../../base/host/mailbox.ts';
 import type { HeldVersion } from '../../../core/in-process/index.ts';
 
 /** A version that is pinned for the application's transaction until `release` is called. */
-export interface ReplicaPin extends HeldVersion {
+export interface PinnedReplicaVersion extends HeldVersion {
   /** The last log index that the version includes. */
   readonly index: number;
   readonly release: () => void;
@@ -27,6 +27,6 @@ export interface DriverReplica {
   isStalled(): Promise<boolean>;
   /** Gives the application's thread read access to a database. `port` comes from `LocalSqlite.open`. */
   share(database: string, port: MessagePort): void;
-  pinNewest(database: string): ReplicaPin | undefined;
+  pinNewest(database: string): PinnedReplicaVersion | undefined;
   close(): Promise<void>;
 }

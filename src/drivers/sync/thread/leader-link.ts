@@ -13,7 +13,7 @@ import { feature, FrameParser, outcomeState } from '../../../protocol/wire/index
 
 /** Older tags are renewed before a write. A new leader needs all receipts since the tag's index, and snapshots drop old ones. */
 const MAX_TAG_AGE_MS = 1000;
-const PAUSE_MS = 20;
+const RETRY_MS = 20;
 const CHECK_INTERVAL_MS = 1000;
 /** The timeout for the leader check. A healthy leader responds immediately, even if its other threads are busy. */
 const CHECK_TIMEOUT_MS = 3000;
@@ -31,9 +31,9 @@ export interface LinkOwner {
 }
 
 /** The values of `last_insert_rowid()` and `changes()`. */
-export type Counters = Omit<ClientCounters, 'totalChanges'>;
+export type ConnectionCounters = Omit<ClientCounters, 'totalChanges'>;
 
-interface CommitProgress extends Counters {
+interface CommitProgress extends ConnectionCounters {
   /** A committed log index, at or after every write acknowledged on this connection. */
   readonly index: number;
 }
@@ -73,7 +73,7 @@ export class LeaderLink {
   /** The tag of the next write, or undefined if the leader does not support receipts. */
   #tag: WriteTag | undefined = undefined;
   /** How many times the link had to ask a leader for the outcome of a write whose response was lost. */
-  recoveryCount = 0;
+  lostResponseCount = 0;
 
   constructor(client: Client, host: LinkHost, owner: LinkOwner) {
     this.client = client;
@@ -116,12 +116,12 @@ export class LeaderLink {
       const connection = (this.connection = await this.client.reserve());
       await this.call(async () => {
         await this.#owner.prepare(connection);
-        if (connection.session.supports(feature.receipts)) await this.#retag(connection);
+        if (connection.session.supports(feature.receipts)) await this.#renewTag(connection);
       });
       return connection;
     } catch (error) {
       await this.disconnect();
-      throw asUnsent(error);
+      throw asUnsentError(error);
     }
   }
 
@@ -141,7 +141,7 @@ export class LeaderLink {
     return { tag: { ...tag, since: progress.index, sinceMs: clock.monotonicMs() }, progress };
   }
 
-  async #retag(connection: Reserved, sent = this.#sendTag(connection)): Promise<CommitProgress> {
+  async #renewTag(connection: Reserved, sent = this.#sendTag(connection)): Promise<CommitProgress> {
     const { tag, progress } = await sent;
     this.#tag = tag;
     return progress;
@@ -210,7 +210,9 @@ export class LeaderLink {
   async #ensureFreshTag(): Promise<WriteTag | undefined> {
     if (this.connection === undefined) await this.#connect();
     else if (this.#tag !== undefined && this.#host.clock.monotonicMs() - this.#tag.sinceMs > MAX_TAG_AGE_MS) {
-      await this.call(connection => this.#retag(connection)).catch((error: unknown) => Promise.reject(asUnsent(error)));
+      await this.call(connection => this.#renewTag(connection)).catch((error: unknown) =>
+        Promise.reject(asUnsentError(error)),
+      );
     }
     return this.#tag;
   }
@@ -218,7 +220,7 @@ export class LeaderLink {
   /** Sets the tag for the next write. If that fails, closes the connection, because no two writes may share a tag. */
   async #advanceTag(sent: Promise<TagResponse> | undefined): Promise<void> {
     try {
-      this.#owner.onProgress(await this.call(connection => this.#retag(connection, sent)));
+      this.#owner.onProgress(await this.call(connection => this.#renewTag(connection, sent)));
     } catch {
       await this.disconnect();
     }
@@ -232,11 +234,11 @@ export class LeaderLink {
     const ask = async (connection: Reserved): ReturnType<typeof requestOutcome> =>
       connection.session.supports(feature.receipts) ? requestOutcome(connection, tag, sql) : 'forgotten';
     let outcome: Awaited<ReturnType<typeof ask>> | undefined;
-    this.recoveryCount++;
+    this.lostResponseCount++;
     do {
       if (this.connection !== undefined) abortConnection(this.connection, 'the response to a write was lost');
       await this.disconnect();
-      outcome = await this.call(ask).catch(() => sleep(clock, PAUSE_MS, true).then(() => undefined));
+      outcome = await this.call(ask).catch(() => sleep(clock, RETRY_MS, true).then(() => undefined));
     } while (outcome === undefined && clock.monotonicMs() < endMs);
     if (outcome === undefined) throw unknownOutcomeError(lost, 'no leader has responded since then');
     if (outcome === 'forgotten')
@@ -277,7 +279,7 @@ async function requestOutcome(
 }
 
 /** Sets `committed: false` on an error that occurred before the write was sent. */
-const asUnsent = (error: unknown): unknown =>
+const asUnsentError = (error: unknown): unknown =>
   error instanceof DqliteError ? withOutcome(error, { committed: false }) : error;
 
 const unknownOutcomeError = (lost: DqliteError, reason: string): DqliteError =>

@@ -10,8 +10,8 @@ import {
   iteratePackedPages,
   PagePool,
   PageStore,
-  SharedTable,
-  SparseTable,
+  SharedPageTable,
+  PartialMirrorTable,
   unpackPages,
   type HeldVersion,
   type TableNotice,
@@ -35,15 +35,15 @@ export interface PageSupplier {
   onStall(): void;
 }
 
-class FullCopy {
+class FullMirror {
   readonly store = new PageStore(new PagePool());
   readonly #changes = new ChangeHub(this.store);
-  readonly table: SharedTable;
+  readonly table: SharedPageTable;
   /** The pages received so far for an update that is still incomplete. */
   #pendingPages: WriteSet | undefined = undefined;
 
   constructor(post: (notice: TableNotice) => void) {
-    this.table = new SharedTable(this.store, post);
+    this.table = new SharedPageTable(this.store, post);
     this.#changes.listen({ committed: ({ batch }) => this.table.publishCommit(batch) });
   }
 
@@ -64,8 +64,8 @@ export class MirrorPages {
   readonly #postNotice = (notice: TableNotice): void => {
     for (const port of this.#ports) port.postMessage(notice);
   };
-  #fullCopy: FullCopy | undefined = new FullCopy(this.#postNotice);
-  #table: SharedTable | SparseTable = this.#fullCopy!.table;
+  #fullMirror: FullMirror | undefined = new FullMirror(this.#postNotice);
+  #table: SharedPageTable | PartialMirrorTable = this.#fullMirror!.table;
   /** The page that the application's thread is blocked on. */
   #awaitedPage: { readonly page: number; readonly timer: Timer } | undefined = undefined;
   #lastFetch = { end: 0, count: 1 };
@@ -75,18 +75,20 @@ export class MirrorPages {
   }
 
   applyUpdate(update: MirrorUpdate): void {
-    if (update.changed === undefined) this.#fullCopy!.applyUpdate(update);
+    if (update.changed === undefined) this.#fullMirror!.applyUpdate(update);
     else this.#applyPartial(update, update.changed);
   }
 
   #applyPartial({ size, hasNewSchema, pages }: MirrorUpdate, changed: readonly number[] | 'all'): void {
     const old = this.#table;
     const table =
-      old instanceof SparseTable ? old : new SparseTable(this.#postNotice, this.#supplier.maxBytes, old.newest.table);
+      old instanceof PartialMirrorTable
+        ? old
+        : new PartialMirrorTable(this.#postNotice, this.#supplier.maxBytes, old.newest.table);
     table.publishChange(hasNewSchema ? 'all' : changed, size);
-    if (old instanceof SharedTable) old.abandon();
+    if (old instanceof SharedPageTable) old.abandon();
     this.#table = table;
-    this.#fullCopy = undefined;
+    this.#fullMirror = undefined;
     const missing = this.#awaitedPage;
     let hasArrived = missing !== undefined && missing.page > size;
     for (const [page, content] of iteratePackedPages(pages)) {
@@ -119,10 +121,10 @@ export class MirrorPages {
   }
 
   /** Keeps the newest version readable until `release`. Returns undefined if no connection is reading. */
-  hold(): (HeldVersion & { readonly release: () => void }) | undefined {
+  pinNewest(): (HeldVersion & { readonly release: () => void }) | undefined {
     if (this.#ports.size === 0) return undefined;
     // A partial mirror needs no pin, because readers copy from the cache and then verify the copy.
-    const store = this.#fullCopy?.store;
+    const store = this.#fullMirror?.store;
     const pin = store?.pin(store.committed);
     return { ...this.#table.newest, release: () => pin && store!.unpin(pin) };
   }

@@ -84,7 +84,7 @@ export class MirrorStream {
   }
 
   /** Asks the node to send an update as soon as it has applied this log index. */
-  requestIndex(index: number): void {
+  requestUpdateAt(index: number): void {
     this.#connection.writer.uint64(BigInt(index));
     this.#connection.sendOneWay();
   }

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { nodeHost } from '../../../base/host/index.ts';
+import { nodejsHost } from '../../../base/host/index.ts';
 import { Mirror } from './mirror.ts';
 
 test('a mirror that has received no data yet blocks calls and is reported as behind', async () => {
-  const { clock } = nodeHost();
+  const { clock } = nodejsHost();
   const unused = (): never => assert.fail('the entry is known');
   const copy = new Mirror({ clock, maxBytes: 4096, follow: unused, client: unused }, () => {});
   // The mirror's timers do not keep the process alive.

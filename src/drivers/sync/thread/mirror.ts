@@ -33,8 +33,8 @@ export class Mirror implements DriverReplica {
   #stream: MirrorStream | undefined = undefined;
   readonly #pages: MirrorPages;
   /** The last log index that the mirror has applied, or 0 until the initial transfer is complete. */
-  #index = 0;
-  readonly #applied: AppliedIndexWaiters;
+  #appliedIndex = 0;
+  readonly #appliedWaiters: AppliedIndexWaiters;
   #updateCount = 0;
   /** Counts calls of `catchUp`. Only the latest call may mark the mirror as up to date. */
   #catchUpGeneration = 0;
@@ -50,7 +50,7 @@ export class Mirror implements DriverReplica {
   constructor(source: MirrorSource, onEnded: () => void) {
     this.#clock = source.clock;
     this.#source = source;
-    this.#applied = new AppliedIndexWaiters(source.clock, () => (this.#isClosed ? 0 : this.#index));
+    this.#appliedWaiters = new AppliedIndexWaiters(source.clock, () => (this.#isClosed ? 0 : this.#appliedIndex));
     this.#onEnded = onEnded;
     this.#pages = new MirrorPages({
       clock: source.clock,
@@ -74,8 +74,8 @@ export class Mirror implements DriverReplica {
     }
     if (this.#isClosed) return this.#stream.close();
     // Some calls may already be waiting for an index.
-    const { highestAwaited: index } = this.#applied;
-    if (index > 0) this.#stream.requestIndex(index);
+    const { highestAwaited: index } = this.#appliedWaiters;
+    if (index > 0) this.#stream.requestUpdateAt(index);
   }
 
   #applyUpdate(update: MirrorUpdate): void {
@@ -84,14 +84,18 @@ export class Mirror implements DriverReplica {
     this.#pages.applyUpdate(update);
     if (!update.isLast) return;
     this.member = update.member;
-    this.#index = update.index;
-    this.#applied.notifyAdvanced();
+    this.#appliedIndex = update.index;
+    this.#appliedWaiters.notifyAdvanced();
   }
 
   /** Resolves when the initial transfer completes or fails. After `endMs`, it also resolves if the node has stopped sending. */
-  async waitForTransfer(endMs: number): Promise<void> {
+  async waitForInitialCopy(endMs: number): Promise<void> {
     let seen = -1;
-    while (!this.#isClosed && this.#index === 0 && (this.#updateCount > seen || this.#clock.monotonicMs() < endMs)) {
+    while (
+      !this.#isClosed &&
+      this.#appliedIndex === 0 &&
+      (this.#updateCount > seen || this.#clock.monotonicMs() < endMs)
+    ) {
       seen = this.#updateCount;
       await this.waitForIndex(1, STALL_TIMEOUT_MS);
     }
@@ -104,14 +108,14 @@ export class Mirror implements DriverReplica {
     const leftMs = (): number => Math.max(1, Math.ceil(endMs - this.#clock.monotonicMs()));
     const needed = index ?? (await this.#committedIndex(leftMs()));
     const isReached = needed !== undefined && (await this.waitForIndex(needed, leftMs()));
-    if (!isReached && this.#index >= this.#timedOutIndex) this.#timedOutIndex = needed ?? 0;
+    if (!isReached && this.#appliedIndex >= this.#timedOutIndex) this.#timedOutIndex = needed ?? 0;
     if (generation !== this.#catchUpGeneration) return;
     this.isBehind = !isReached;
     this.isCatchingUp = false;
   }
 
   async isStalled(): Promise<boolean> {
-    return this.#index < this.#timedOutIndex;
+    return this.#appliedIndex < this.#timedOutIndex;
   }
 
   async #committedIndex(timeoutMs: number): Promise<number | undefined> {
@@ -124,18 +128,18 @@ export class Mirror implements DriverReplica {
 
   waitForIndex(index: number, timeoutMs: number): Promise<boolean> {
     const needed = Math.max(1, index);
-    if (needed > this.#index && !this.#isClosed) this.#stream?.requestIndex(needed);
-    return new Promise(resolve => this.#applied.wait(needed, this.#isClosed ? 0 : timeoutMs, resolve));
+    if (needed > this.#appliedIndex && !this.#isClosed) this.#stream?.requestUpdateAt(needed);
+    return new Promise(resolve => this.#appliedWaiters.wait(needed, this.#isClosed ? 0 : timeoutMs, resolve));
   }
 
   share(_database: string, port: MessagePort): void {
-    if (this.#isClosed || this.#index === 0) return port.close();
+    if (this.#isClosed || this.#appliedIndex === 0) return port.close();
     this.#pages.share(port);
   }
 
   pinNewest(): ReturnType<DriverReplica['pinNewest']> {
-    const held = this.#pages.hold();
-    return held && { ...held, index: this.#index };
+    const held = this.#pages.pinNewest();
+    return held && { ...held, index: this.#appliedIndex };
   }
 
   async close(): Promise<void> {
@@ -143,7 +147,7 @@ export class Mirror implements DriverReplica {
     this.#isClosed = true;
     this.isBehind = true;
     this.#pages.close();
-    this.#applied.close();
+    this.#appliedWaiters.close();
     this.#stream?.close();
     this.#onEnded();
   }

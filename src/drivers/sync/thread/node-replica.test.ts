@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { nodeHost } from '../../../base/host/index.ts';
+import { nodejsHost } from '../../../base/host/index.ts';
 import { DqliteError, type ErrorCode } from '../../../base/lib/errors.ts';
 import type { Node } from '../../../node/index.ts';
 import { NodeReplica } from './node-replica.ts';
 
-const { clock } = nodeHost();
+const { clock } = nodejsHost();
 
 /** Polls a leader that responds with an error, for up to 200 ms. Returns the number of requests and the elapsed time. */
 async function catchUp(code: ErrorCode): Promise<{ asked: number; ms: number }> {

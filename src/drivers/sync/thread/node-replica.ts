@@ -79,7 +79,7 @@ export class NodeReplica implements DriverReplica {
   }
 
   pinNewest(database: string): ReturnType<DriverReplica['pinNewest']> {
-    return runningNodeOf(this.#node).hold(database);
+    return runningNodeOf(this.#node).pinVersion(database);
   }
 
   async close(): Promise<void> {

@@ -19,17 +19,17 @@ const REJECTION_BACKOFF_MS = 2000;
 /** How long a mirror is kept after its database is closed. Some applications reopen the database for each request. */
 const UNUSED_MIRROR_MS = 60_000;
 
-export interface ReplicasAccess extends Omit<MirrorSource, 'client' | 'maxBytes'> {
+export interface ReplicaSource extends Omit<MirrorSource, 'client' | 'maxBytes'> {
   /** The option `engine.cacheBytes`, which also limits each mirror. */
   readonly cacheBytes?: number | undefined;
   /** Starts the node in this thread unless it runs elsewhere. Resolves with true if it runs here. Never rejects. */
-  takeOver(): Promise<boolean>;
+  tryStartNode(): Promise<boolean>;
   connect(database: string, options: Omit<ConnectOptions, 'servers' | 'database'>): Promise<Client>;
 }
 
-export class Replicas {
-  readonly #access: ReplicasAccess;
-  readonly #clock: ReplicasAccess['clock'];
+export class ReplicaSelector {
+  readonly #source: ReplicaSource;
+  readonly #clock: ReplicaSource['clock'];
   #nodeReplica: NodeReplica | undefined = undefined;
   readonly #mirrors = new Map<string, Mirror>();
   readonly #callCounts = new Map<string, number>();
@@ -40,8 +40,8 @@ export class Replicas {
   #client: Promise<Client> | undefined = undefined;
   #isClosed = false;
 
-  constructor(access: ReplicasAccess) {
-    this.#access = access;
+  constructor(access: ReplicaSource) {
+    this.#source = access;
     this.#clock = access.clock;
   }
 
@@ -56,7 +56,7 @@ export class Replicas {
   }
 
   /** Marks all mirrors as behind until they have applied everything committed so far. */
-  refresh(limitMs: number): void {
+  catchUpMirrors(limitMs: number): void {
     for (const mirror of this.#mirrors.values()) void mirror.catchUp(this.#clock.monotonicMs() + limitMs, undefined);
   }
 
@@ -87,13 +87,13 @@ export class Replicas {
    */
   async waitForMirror(database: string, endMs: number): Promise<boolean> {
     this.#startMirror(database);
-    await this.#mirrors.get(database)?.waitForTransfer(endMs);
+    await this.#mirrors.get(database)?.waitForInitialCopy(endMs);
     return this.#rejectedDatabases.has(database);
   }
 
   #startMirror(database: string): void {
     if (this.#nodeReplica !== undefined || this.#mirrors.has(database) || this.#rejectedDatabases.has(database)) return;
-    const access = this.#access;
+    const access = this.#source;
     const maxPages = Math.floor(Math.min(MAX_MIRROR_BYTES, access.cacheBytes ?? Infinity) / PAGE_SIZE);
     const source: MirrorSource = {
       clock: this.#clock,
@@ -104,7 +104,7 @@ export class Replicas {
     const mirror = new Mirror(source, () => {
       this.#mirrors.delete(database);
       // The mirror failed to start or has closed, so the process that runs the node may have exited.
-      if (!this.#isClosed) void access.takeOver();
+      if (!this.#isClosed) void access.tryStartNode();
       if (!mirror.isRejected) return;
       this.#rejectedDatabases.add(database);
       this.#clock.setTimer(REJECTION_BACKOFF_MS, () => this.#rejectedDatabases.delete(database), true);
@@ -114,7 +114,7 @@ export class Replicas {
   }
 
   #clientFor(database: string): Promise<Client> {
-    this.#client ??= this.#access.connect(database, { maxConnections: 2 }).catch((error: unknown) => {
+    this.#client ??= this.#source.connect(database, { maxConnections: 2 }).catch((error: unknown) => {
       this.#client = undefined;
       throw error;
     });

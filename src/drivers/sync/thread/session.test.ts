@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Client } from '../../../client/index.ts';
-import { nodeHost } from '../../../base/host/index.ts';
+import { nodejsHost } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
 import { OpenDatabases, type NodeAccess } from './databases.ts';
@@ -24,7 +24,7 @@ function fakeClient(ran: string[]): Client {
 
 test('after losing its leader, a transaction rejects all statements until it is rolled back', async () => {
   const ran: string[] = [];
-  const session = new DriverSession(fakeClient(ran), nodeHost(), 1000, false);
+  const session = new DriverSession(fakeClient(ran), nodejsHost(), 1000, false);
   await session.run('BEGIN', []);
   await session.run('INSERT INTO a VALUES (1)', []);
   await assert.rejects(session.run('INSERT INTO lost VALUES (2)', []), /the connection broke/);
@@ -51,12 +51,12 @@ test('BEGIN is retried when its connection breaks, and reports no effect if it t
     return { rowsAffected: 0, lastInsertId: 0n };
   };
   const client = { reserve: async () => ({ exec, session: leader, release: async () => {} }) } as unknown as Client;
-  const session = new DriverSession(client, nodeHost(), 1000, false);
+  const session = new DriverSession(client, nodejsHost(), 1000, false);
   await session.run('BEGIN', []);
   assert.equal(session.inTransaction, true);
   await session.run('COMMIT', []);
   losses = Infinity;
-  const hasty = new DriverSession(client, nodeHost(), 1, false);
+  const hasty = new DriverSession(client, nodejsHost(), 1, false);
   await assert.rejects(hasty.run('BEGIN', []), { code: 'CONNECTION', committed: false });
   await assert.rejects(hasty.run('INSERT INTO a VALUES (1)', []), { committed: 'unknown' });
 });
@@ -68,7 +68,7 @@ test('a statement that fails midway is treated as a possible write', async () =>
   ];
   const exec = (): Promise<never> => Promise.reject(failures.shift());
   const client = { reserve: async () => ({ exec, session: leader, release: async () => {} }) } as unknown as Client;
-  const session = new DriverSession(client, nodeHost(), 1, false);
+  const session = new DriverSession(client, nodejsHost(), 1, false);
   await assert.rejects(session.script('INSERT INTO a VALUES (1); INSERT INTO a VALUES (1)'), /UNIQUE/);
   assert.ok(session.takeEffects().needsCatchUp);
   // Without a leader there is no way to know when the write has reached this replica, and reads must continue.
@@ -78,9 +78,9 @@ test('a statement that fails midway is treated as a possible write', async () =>
 
 test('an error after a lost transaction does not report that rollback again', async () => {
   const databases = new OpenDatabases({
-    clock: nodeHost().clock,
+    clock: nodejsHost().clock,
     node() {},
-    takeOverIfLost() {},
+    startNodeIfLost() {},
     connect: async () => fakeClient([]),
     export: () => Promise.reject(new DqliteError('IO', 'the disk is full')),
   } as unknown as NodeAccess);

@@ -11,20 +11,20 @@ import { DqliteError, messageOf, type ErrorCode } from '../../../base/lib/errors
 import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
 import { pragmaOf } from '../../../base/sql/pragma.ts';
 import { SavepointStack } from '../../../base/sql/savepoints.ts';
-import type { StatementText } from '../../../base/sql/statements.ts';
+import type { StatementInfo } from '../../../base/sql/statements.ts';
 import { beginMode } from '../../../base/sql/words.ts';
 import { real, type Client, type Parameter, type Value, type Reserved } from '../../../client/index.ts';
-import { holdLock, STORED_ROWS, withOutcome, isBusy, type RowIterator } from '../../../client/internal.ts';
+import { holdLock, STORED_ROW_OPTIONS, withOutcome, isBusy, type RowIterator } from '../../../client/internal.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
 import { sessionOption, feature } from '../../../protocol/wire/index.ts';
 import type { RowBatch, FirstRowBatch } from '../replicated/messages.ts';
-import { createsTemporary } from '../replicated/placement.ts';
-import { toSqlPart, type SqlPart } from '../replicated/script.ts';
+import { createsTempObject } from '../replicated/placement.ts';
+import { toScriptPart, type ScriptPart } from '../replicated/script.ts';
 import { changesConnection, withSetting } from '../replicated/settings.ts';
-import type { Changes, RowSet, RawValue } from '../connection.ts';
+import type { RunCounters, RowSet, RawValue } from '../connection.ts';
 import { setExpiry, type SharedExpiry } from '../lock-signal.ts';
-import { isConnectionLoss, LeaderLink, type Counters, type LinkHost, type Receipt } from './leader-link.ts';
+import { isConnectionLoss, LeaderLink, type ConnectionCounters, type LinkHost, type Receipt } from './leader-link.ts';
 import {
   beginShipped,
   commitShipped,
@@ -66,12 +66,12 @@ interface StatementResult {
 const BACKOFF = { firstMs: 2, maxMs: 200 };
 const BATCH_ROWS = 1000;
 /** If a call blocks for longer than this, the driver prints the reason. */
-const REPORT_AFTER_MS = 3000;
+const REPORT_WAIT_AFTER_MS = 3000;
 /** How many lost leaders one call survives: it limits the restarts of a statement's timeout, and the resends of pages. */
-const MAX_RECOVERIES = 3;
-const NO_SQL = toSqlPart('');
-const BEGIN = toSqlPart('BEGIN IMMEDIATE');
-const COUNTERS_QUERY = toSqlPart('SELECT last_insert_rowid(), changes()');
+const MAX_LOST_RESPONSES = 3;
+const NO_SQL = toScriptPart('');
+const BEGIN = toScriptPart('BEGIN IMMEDIATE');
+const COUNTERS_QUERY = toScriptPart('SELECT last_insert_rowid(), changes()');
 
 export class DriverSession {
   readonly #link: LeaderLink;
@@ -143,21 +143,21 @@ export class DriverSession {
     return effects;
   }
 
-  async run(sql: string, values: readonly RawValue[]): Promise<Changes> {
-    const part = toSqlPart(sql);
+  async run(sql: string, values: readonly RawValue[]): Promise<RunCounters> {
+    const part = toScriptPart(sql);
     const [statement] = part.statements;
     if (statement!.returnsRows) {
       const { rows } = await this.#query(part, values);
       if (this.#areCountersStale) await this.#fetchCounters(statement!, rows.length);
-      return this.#changesResult(statement!.returning ? this.#latestChanges : 0);
+      return this.#runCounters(statement!.returning ? this.#latestChanges : 0);
     }
     if (ROLLBACK_KINDS.has(statement!.kind)) {
       await this.#rollBackOrRelease(part);
-      return this.#changesResult(0);
+      return this.#runCounters(0);
     }
     const rewritten = this.#asImmediate(sql, statement!);
     const { rowsAffected } = await this.#execute(part, connection => this.#exec(connection, rewritten, values));
-    return this.#changesResult(statement!.kind === 'change' ? rowsAffected : 0);
+    return this.#runCounters(statement!.kind === 'change' ? rowsAffected : 0);
   }
 
   async #exec(connection: Reserved, sql: string, values: readonly RawValue[] = []): Promise<StatementResult> {
@@ -168,10 +168,10 @@ export class DriverSession {
   }
 
   /** Fetches the counters after a statement that returned rows. In autocommit mode, the statement has already committed. */
-  async #fetchCounters({ returning, verb }: StatementText, rowCount: number): Promise<void> {
+  async #fetchCounters({ returning, verb }: StatementInfo, rowCount: number): Promise<void> {
     const link = this.#link;
     const fetch = (connection: Reserved): Promise<StatementResult> =>
-      connection.query(COUNTERS_QUERY.sql, [], STORED_ROWS).result();
+      connection.query(COUNTERS_QUERY.sql, [], STORED_ROW_OPTIONS).result();
     let result: StatementResult | void = undefined;
     if (this.#hasTransaction) result = await this.#execute(COUNTERS_QUERY, fetch);
     // Fetch the counters now, because they are lost if the connection closes.
@@ -188,18 +188,18 @@ export class DriverSession {
     throw new DqliteError('CONNECTION', message, { committed: 'unknown' });
   }
 
-  #changesResult(changes: number): Changes {
+  #runCounters(changes: number): RunCounters {
     return { changes, latestChanges: this.#latestChanges, lastInsertRowid: this.#lastInsertRowid };
   }
 
   async rows(sql: string, values: readonly RawValue[], limit: number): Promise<RowSet> {
-    const { columns, rows } = await this.#query(toSqlPart(sql), values);
+    const { columns, rows } = await this.#query(toScriptPart(sql), values);
     return { names: columns.map(({ name }) => name), rows: rows.slice(0, limit) as RawValue[][] };
   }
 
-  async #query(part: SqlPart, values: readonly RawValue[]): Promise<StatementResult> {
+  async #query(part: ScriptPart, values: readonly RawValue[]): Promise<StatementResult> {
     const result = await this.#execute(part, connection =>
-      connection.query(part.sql, values.map(toClientParameter), STORED_ROWS).result(),
+      connection.query(part.sql, values.map(toClientParameter), STORED_ROW_OPTIONS).result(),
     );
     // `index` is set only if the counters have arrived, because the same response carries both.
     this.#areCountersStale ||= this.#effects.index === undefined && part.statements[0]!.returning;
@@ -209,16 +209,16 @@ export class DriverSession {
   async iterate(sql: string, values: readonly RawValue[]): Promise<FirstRowBatch> {
     const cursor = ++this.#lastCursorId;
     const open = async (connection: Reserved): Promise<FirstRowBatch> => {
-      const rows = connection.query(sql, values.map(toClientParameter), STORED_ROWS)[Symbol.asyncIterator]();
+      const rows = connection.query(sql, values.map(toClientParameter), STORED_ROW_OPTIONS)[Symbol.asyncIterator]();
       this.#cursors.set(cursor, rows);
       this.#isStreaming = true;
       const batch = await this.#readBatch(cursor);
       return { ...batch, cursor, names: (rows as RowIterator).columns.map(({ name }) => name) };
     };
-    return this.#runWithRetries(toSqlPart(sql), () => this.#link.call(open));
+    return this.#runWithRetries(toScriptPart(sql), () => this.#link.call(open));
   }
 
-  async more(cursor: number): Promise<RowBatch> {
+  async fetchBatch(cursor: number): Promise<RowBatch> {
     this.#checkNotLost(NO_SQL);
     try {
       return await this.#readBatch(cursor);
@@ -250,7 +250,7 @@ export class DriverSession {
     return { rows, isLast: false };
   }
 
-  async stop(cursor: number): Promise<void> {
+  async closeCursor(cursor: number): Promise<void> {
     const source = this.#cursors.get(cursor);
     this.#cursors.delete(cursor);
     await source?.return?.();
@@ -258,9 +258,9 @@ export class DriverSession {
 
   /** Runs one statement that returns no rows, or a batch of such statements without transaction control. */
   async script(sql: string): Promise<void> {
-    const run = async (part: SqlPart): Promise<SqlPart> =>
-      toSqlPart((await this.#execute(part, connection => this.#exec(connection, part.sql))).rest ?? '');
-    let rest = await run(toSqlPart(sql));
+    const run = async (part: ScriptPart): Promise<ScriptPart> =>
+      toScriptPart((await this.#execute(part, connection => this.#exec(connection, part.sql))).rest ?? '');
+    let rest = await run(toScriptPart(sql));
     try {
       while (rest.statements.length > 0) rest = await run(rest);
     } catch (error) {
@@ -283,7 +283,7 @@ export class DriverSession {
   async commit(shipped: ShippedPages, base: number): Promise<void> {
     this.#setCounters(shipped);
     try {
-      await this.#ship(shipped, base);
+      await this.#shipPages(shipped, base);
       this.#effects.needsCatchUp = true;
       this.#endTransaction('none');
     } catch (error) {
@@ -297,7 +297,7 @@ export class DriverSession {
   }
 
   /** Ships the pages. After a failover, resends them to the new leader, which accepts them if nothing else has committed since. */
-  async #ship(shipped: ShippedPages, base: number): Promise<void> {
+  async #shipPages(shipped: ShippedPages, base: number): Promise<void> {
     const link = this.#link;
     const send = (commit: typeof commitShipped): Promise<void> =>
       link.write(
@@ -306,7 +306,7 @@ export class DriverSession {
         () => {},
       );
     let lost: DqliteError | undefined;
-    for (let attempt = 0; attempt <= MAX_RECOVERIES; attempt++) {
+    for (let attempt = 0; attempt <= MAX_LOST_RESPONSES; attempt++) {
       try {
         return await send(attempt === 0 && link.connection !== undefined ? commitShipped : recommitShipped);
       } catch (error) {
@@ -338,27 +338,27 @@ export class DriverSession {
   }
 
   /** Tracks the connection state that SQL has changed: the transaction, settings and temporary tables. */
-  #recordSuccess({ sql, statements }: SqlPart): void {
+  #recordSuccess({ sql, statements }: ScriptPart): void {
     if (statements.length === 1) this.#trackTransaction(sql, statements[0]!);
     const pragma = statements[0]?.kind === 'pragma' ? pragmaOf(sql) : undefined;
     const isQueryOnly = pragma?.name === 'query_only' && pragma.value !== undefined;
     if (isQueryOnly || changesConnection(pragma, this.#hasTransaction))
       this.#settings = withSetting(this.#settings, sql);
-    this.#hasTemporaryTables ||= createsTemporary(sql);
+    this.#hasTemporaryTables ||= createsTempObject(sql);
   }
 
-  #trackTransaction(sql: string, statement: StatementText): void {
+  #trackTransaction(sql: string, statement: StatementInfo): void {
     const { kind } = statement;
     if (kind === 'rollback' || this.#savepoints.commitsTransaction(sql, statement)) return this.#endTransaction('none');
     if (kind === 'begin' || kind === 'savepoint') this.#phase = 'open';
     this.#savepoints.record(sql, statement);
   }
 
-  #commitsTransaction({ sql, statements }: SqlPart): boolean {
+  #commitsTransaction({ sql, statements }: ScriptPart): boolean {
     return statements.some(statement => this.#savepoints.commitsTransaction(sql, statement));
   }
 
-  #setCounters({ lastInsertId, changes }: Counters): void {
+  #setCounters({ lastInsertId, changes }: ConnectionCounters): void {
     this.#isNewConnection = false;
     this.#areCountersStale = false;
     this.#lastInsertRowid = lastInsertId;
@@ -384,7 +384,7 @@ export class DriverSession {
 
   async lock(name: string, expiry: SharedExpiry): Promise<void> {
     if (this.#locks.has(name)) throw new DqliteError('USAGE', `this application already holds the lock ${name}`);
-    const timer = this.#host.clock.setTimer(REPORT_AFTER_MS, () =>
+    const timer = this.#host.clock.setTimer(REPORT_WAIT_AFTER_MS, () =>
       this.#host.report?.(`dqlite-node is waiting for the lock ${name}, which another instance holds`),
     );
     try {
@@ -426,13 +426,13 @@ export class DriverSession {
    * Makes BEGIN take the write lock. Otherwise the first write could fail because another client wrote after the first
    * read, which an application written for a local SQLite file does not expect.
    */
-  #asImmediate(sql: string, { kind }: StatementText): string {
+  #asImmediate(sql: string, { kind }: StatementInfo): string {
     if (kind !== 'begin' || this.#keepsBeginDeferred) return sql;
     return ['immediate', 'exclusive', 'concurrent'].includes(beginMode(sql)) ? sql : BEGIN.sql;
   }
 
   /** Runs ROLLBACK, ROLLBACK TO or RELEASE. A lost transaction has nothing to undo, but stays open until the application ends it. */
-  async #rollBackOrRelease(part: SqlPart): Promise<void> {
+  async #rollBackOrRelease(part: ScriptPart): Promise<void> {
     const [sql, statement] = [part.sql, part.statements[0]!];
     const { kind } = statement;
     const isDone = this.#phase === 'lost' || (this.#phase === 'commit failed' && kind === 'rollback');
@@ -449,7 +449,7 @@ export class DriverSession {
   }
 
   /** Runs `work`, which sends the SQL of `part` to the leader. Retries are safe: the SQL takes effect at most once. */
-  #execute(part: SqlPart, work: (connection: Reserved) => Promise<StatementResult>): Promise<StatementResult> {
+  #execute(part: ScriptPart, work: (connection: Reserved) => Promise<StatementResult>): Promise<StatementResult> {
     const { sql, statements } = part;
     const mayCommit = this.#hasTransaction
       ? this.#commitsTransaction(part)
@@ -460,11 +460,11 @@ export class DriverSession {
   }
 
   /** Runs `work`, and records its success. Retries failed attempts that definitely had no effect, until the timeout expires. */
-  async #runWithRetries<T>(part: SqlPart, work: () => Promise<T>): Promise<T> {
+  async #runWithRetries<T>(part: ScriptPart, work: () => Promise<T>): Promise<T> {
     const { statements } = part;
     const link = this.#link;
     const lockMs = Math.max(this.timeoutMs, this.minWaitMs);
-    const lastRecovery = link.recoveryCount + MAX_RECOVERIES;
+    const lastRecovery = link.lostResponseCount + MAX_LOST_RESPONSES;
     let startMs = this.#host.clock.monotonicMs();
     let isReported = false;
     // A script can take several requests, and the index of an earlier one does not cover this one.
@@ -472,7 +472,7 @@ export class DriverSession {
     this.#checkNotLost(part);
     const isWrite = !statements.every(({ isRead }) => isRead);
     for (let attempt = 0; ; attempt++) {
-      const { recoveryCount } = link;
+      const { lostResponseCount } = link;
       try {
         if (isWrite && this.#isStreaming) await this.#bufferCursors();
         const result = await work();
@@ -490,11 +490,11 @@ export class DriverSession {
         if (isConnectionLoss(error)) await link.disconnect();
         const nowMs = this.#host.clock.monotonicMs();
         // Restart the timeout after a failover, because detecting a hung leader can use up all of it.
-        if (link.recoveryCount > recoveryCount && link.recoveryCount <= lastRecovery) startMs = nowMs;
+        if (link.lostResponseCount > lostResponseCount && link.lostResponseCount <= lastRecovery) startMs = nowMs;
         if (!isRetryable(error, statements)) throw error;
         const limitMs = isBusy(error as DqliteError) ? lockMs : Math.max(lockMs, this.minLeaderWaitMs);
         if (nowMs - startMs >= limitMs) throw asUncommitted(error as DqliteError, statements);
-        if (!isReported && nowMs - startMs >= REPORT_AFTER_MS) {
+        if (!isReported && nowMs - startMs >= REPORT_WAIT_AFTER_MS) {
           this.#host.report?.(`dqlite-node is waiting up to ${limitMs / 1000} s: ${messageOf(error)}`);
           isReported = true;
         }
@@ -537,7 +537,7 @@ export class DriverSession {
   }
 
   /** Rejects the statements of a lost transaction. COMMIT fails too, but ends the transaction. */
-  #checkNotLost(part: SqlPart): void {
+  #checkNotLost(part: ScriptPart): void {
     if (this.#phase !== 'lost') return;
     if (this.#commitsTransaction(part)) this.#endTransaction('commit failed');
     const message = `the transaction was rolled back: ${this.#lossReason}. Run ROLLBACK, then retry it from the beginning`;
@@ -545,7 +545,7 @@ export class DriverSession {
   }
 
   /** After an error in a transaction, finds out whether the transaction has ended. */
-  async #checkTransactionAfterError(error: unknown, part: SqlPart): Promise<void> {
+  async #checkTransactionAfterError(error: unknown, part: ScriptPart): Promise<void> {
     if (isConnectionLoss(error)) await this.#link.disconnect();
     if (!(await this.#hasTransactionEnded())) return;
     const isEnd = this.#commitsTransaction(part);
@@ -591,15 +591,15 @@ const toClientParameter = (value: RawValue): Parameter => {
 const RETRYABLE_CODES: ReadonlySet<ErrorCode> = new Set(['NOT_LEADER', 'NO_LEADER', 'CONNECTION', 'LEADERSHIP_LOST']);
 
 /** Beginning a transaction changes no data, so it is safe to retry even without a response. */
-const beginsTransaction = (statements: readonly StatementText[]): boolean =>
+const beginsTransaction = (statements: readonly StatementInfo[]): boolean =>
   statements.every(({ kind }) => kind === 'begin' || kind === 'savepoint');
 
-function asUncommitted(error: DqliteError, statements: readonly StatementText[]): DqliteError {
+function asUncommitted(error: DqliteError, statements: readonly StatementInfo[]): DqliteError {
   if (error.committed !== 'unknown' || !beginsTransaction(statements)) return error;
   return new DqliteError(error.code, error.message, { cause: error, committed: false });
 }
 
-function isRetryable(error: unknown, statements: readonly StatementText[]): boolean {
+function isRetryable(error: unknown, statements: readonly StatementInfo[]): boolean {
   if (!(error instanceof DqliteError)) return false;
   if (error.committed === 'unknown' && !beginsTransaction(statements)) return false;
   if (error.code !== 'SQLITE') return RETRYABLE_CODES.has(error.code);

@@ -42,7 +42,7 @@ const PAGES_PER_REQUEST = 256;
 const ALL_COUNTERS_QUERY = plainSql('SELECT last_insert_rowid(), changes(), total_changes()');
 
 /** Returns the index that a member must apply to be up to date, or undefined if it does not replicate data. */
-async function readIndex({ connection }: LeaderSession, member: bigint): Promise<number | undefined> {
+async function requestReadIndex({ connection }: LeaderSession, member: bigint): Promise<number | undefined> {
   try {
     return expectKind('readIndex', await connection.call({ kind: 'readIndex', id: member })).index;
   } catch (error) {
@@ -79,7 +79,7 @@ export async function beginShipped(
     const [, { rows }, index] = await awaitAll([
       locked,
       session.execute(ALL_COUNTERS_QUERY, STORED_FORMAT),
-      readIndex(session, member),
+      requestReadIndex(session, member),
     ]);
     if (index === undefined) return undefined;
     const [lastInsertId, changes, totalChanges] = rows[0] as [bigint, bigint, bigint];

@@ -8,9 +8,9 @@ import { DqliteError, type ErrorCode } from '../../../base/lib/errors.ts';
 import type { Client } from '../../../client/index.ts';
 
 export const STARTUP_TIMEOUT_MS = 60_000;
-const REPORT_AFTER_MS = 3000;
-const REPORT_SILENCE_AFTER_MS = 2 * REPORT_AFTER_MS;
-const PAUSE_MS = 50;
+const REPORT_WAIT_AFTER_MS = 3000;
+const REPORT_SILENCE_AFTER_MS = 2 * REPORT_WAIT_AFTER_MS;
+const POLL_MS = 50;
 
 const TRANSIENT_CODES: ReadonlySet<ErrorCode> = new Set([
   'SQLITE',
@@ -71,7 +71,7 @@ export async function waitForLeader({ clock, connect, bootstrapNode, servers, re
       reportOnce('dqlite-node is waiting while a node restores the cluster from the archive');
     };
     try {
-      client = await connect(Math.max(1, Math.min(leftMs, REPORT_AFTER_MS)));
+      client = await connect(Math.max(1, Math.min(leftMs, REPORT_WAIT_AFTER_MS)));
       if (bootstrapNode !== undefined) await client.cluster.bootstrap({ timeoutMs: Math.max(1, leftMs), onWait });
       await client.cluster.leader();
       return;
@@ -85,6 +85,6 @@ export async function waitForLeader({ clock, connect, bootstrapNode, servers, re
       silenceTimer.cancel();
       await client?.close();
     }
-    await sleep(clock, PAUSE_MS, true);
+    await sleep(clock, POLL_MS, true);
   }
 }

@@ -3,9 +3,9 @@
  * application is blocked, so applications that wait for each other's nodes cannot deadlock.
  */
 
-import { createClientHost, nodeHost, Rpc, type ThreadHost, type ThreadPort } from '../../../base/host/index.ts';
+import { createClientHost, nodejsHost, Rpc, type ThreadHost, type ThreadPort } from '../../../base/host/index.ts';
 import { backoffDelayMs } from '../../../base/lib/backoff.ts';
-import { optionalVariable } from '../../../base/lib/environment.ts';
+import { readEnvOptional } from '../../../base/lib/environment.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { connect, type Client } from '../../../client/index.ts';
 import { fencingOptions, LeaderAccess } from '../../../client/internal.ts';
@@ -14,8 +14,8 @@ import {
   HEARTBEAT_SLOT,
   ACTIVITY_SLOT,
   HANDLE_ID_SLOT,
-  type Arguments,
-  type Method,
+  type DriverArguments,
+  type DriverMethod,
   type ThreadMethods,
   type ThreadCallbacks,
 } from '../replicated/messages.ts';
@@ -40,7 +40,7 @@ export function main(port: ThreadPort, host: ThreadHost): (message: unknown) => 
       return thread.databases.respond(() => thread.start());
     },
     open: request => thread.databases.respond(() => thread.databases.open(request)),
-    call: (id, method, ...values) => thread.databases.call(id, method, ...(values as Arguments<Method>)),
+    call: (id, method, ...values) => thread.databases.call(id, method, ...(values as DriverArguments<DriverMethod>)),
     share: (database, end) => thread.databases.share(database, end),
     started: () => thread.databases.markStarted(),
     end: () => thread.databases.respond(() => thread.end()),
@@ -52,8 +52,8 @@ class SyncThread implements NodeAccess {
   readonly random: ThreadHost['random'];
   readonly databases: OpenDatabases;
   /** Whether this process runs under `dqlite-node run`. If so, the supervisor runs the node and bootstraps the cluster. */
-  readonly #isSupervised = optionalVariable(process.env, 'DQLITE_SUPERVISED') === '1';
-  readonly #application: Rpc<ThreadCallbacks>;
+  readonly #isSupervised = readEnvOptional(process.env, 'DQLITE_SUPERVISED') === '1';
+  readonly #applicationRpc: Rpc<ThreadCallbacks>;
   readonly #threadStatus: Int32Array;
   readonly #options: ThreadNodeOptions;
   #node: Node | undefined = undefined;
@@ -71,7 +71,7 @@ class SyncThread implements NodeAccess {
   ) {
     this.clock = clock;
     this.random = random;
-    this.#application = application;
+    this.#applicationRpc = application;
     this.#threadStatus = threadStatus;
     this.#options = options;
     this.databases = new OpenDatabases(this);
@@ -96,7 +96,7 @@ class SyncThread implements NodeAccess {
     await this.#startNodeOnce();
     const connect = async (acquireTimeoutMs: number): Promise<Client> => {
       // The process that ran the node may have exited in the meantime.
-      await this.takeOver();
+      await this.tryStartNode();
       return this.connect('dqlite-node-sync', { acquireTimeoutMs });
     };
     const { join, address } = this.#options;
@@ -112,7 +112,7 @@ class SyncThread implements NodeAccess {
 
   /** The application's thread prints the notice, because a worker cannot print while that thread is blocked. */
   report(notice: string): void {
-    this.#application.sendToBlocked('print', notice);
+    this.#applicationRpc.sendToBlocked('print', notice);
   }
 
   get cacheBytes(): number | undefined {
@@ -123,12 +123,12 @@ class SyncThread implements NodeAccess {
     return this.#node;
   }
 
-  takeOver(): Promise<boolean> {
+  tryStartNode(): Promise<boolean> {
     return this.#startNodeOnce().catch(() => false);
   }
 
   /** If the primary process exits, a secondary process must start the node, or its calls might never find a leader. */
-  takeOverIfLost(): () => void {
+  startNodeIfLost(): () => void {
     if (this.#isSupervised) return () => {};
     let isDone = false;
     let attempt = 0;
@@ -142,7 +142,7 @@ class SyncThread implements NodeAccess {
     };
     const check = async (): Promise<void> => {
       const hasLeader = await checkForLeader();
-      if (isDone || (!hasLeader && (await this.takeOver()))) return;
+      if (isDone || (!hasLeader && (await this.tryStartNode()))) return;
       timer = this.clock.setTimer(backoffDelayMs(TAKEOVER_BACKOFF, ++attempt), check);
     };
     let timer = this.clock.setTimer(TAKEOVER_BACKOFF.firstMs, check);
@@ -199,6 +199,6 @@ class SyncThread implements NodeAccess {
   }
 
   #createClientHost(): ReturnType<typeof createClientHost> {
-    return createClientHost(nodeHost(), this.#options);
+    return createClientHost(nodejsHost(), this.#options);
   }
 }

@@ -1,12 +1,12 @@
 /** Downloads and uploads databases as SQLite files. */
 
 import type { IncomingMessage } from 'node:http';
-import { Writer } from '../../../base/lib/bytes.ts';
+import { ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
 import { UnreadResponse, UPLOAD_CHUNK_BYTES, type Engine } from '../../../core/engine/index.ts';
-import { RequestReservation, type HttpMemory } from '../body.ts';
-import { parametersOf, READ_TOKEN_HEADER, sendChunk, sendText, type HttpExchange } from '../exchange.ts';
-import { Failure, uploadInterrupted } from '../failure.ts';
+import { RequestReservation, type HttpMemoryBudget } from '../body.ts';
+import { searchParamsOf, READ_TOKEN_HEADER, sendChunk, sendText, type HttpExchange } from '../exchange.ts';
+import { HttpFailure, uploadInterruptedError } from '../failure.ts';
 import { waitUntilSendable } from '../statement.ts';
 
 const CHUNK_SIZE = 256 * 1024;
@@ -22,11 +22,11 @@ export async function sendFile(
   await new Promise<void>(resolve => engine.whenCurrent(resolve, database));
   await waitUntilSendable(engine);
   const image = engine.pinImage(database, user);
-  if (image === undefined) throw new Failure('NOT_FOUND', 'no such database', 404);
+  if (image === undefined) throw new HttpFailure('NOT_FOUND', 'no such database', 404);
   try {
     response.writeHead(200, { 'content-type': 'application/vnd.sqlite3', 'content-length': image.size });
     if (request.method === 'HEAD') return void response.end();
-    const writer = new Writer(CHUNK_SIZE);
+    const writer = new ByteWriter(CHUNK_SIZE);
     const unread = new UnreadResponse(engine.unread, () => response.destroy());
     for (const page of image.plainPages()) {
       writer.raw(page);
@@ -50,7 +50,7 @@ const WAL_NOTE =
 export async function receiveFile(
   exchange: HttpExchange,
   engine: Engine,
-  memory: HttpMemory,
+  memory: HttpMemoryBudget,
   database: string,
 ): Promise<void> {
   const { request, response, user, readToken } = exchange;
@@ -63,7 +63,7 @@ export async function receiveFile(
       await new Promise<void>((resolve, reject) =>
         upload.add(piece, isLast, error => {
           if (error === undefined) resolve();
-          else reject(isLast || !LEADER_LOST_CODES.includes(error.code) ? error : uploadInterrupted());
+          else reject(isLast || !LEADER_LOST_CODES.includes(error.code) ? error : uploadInterruptedError());
         }),
       );
     }
@@ -77,7 +77,7 @@ export async function receiveFile(
 
 /** Returns whether the URL enables the `replace` parameter. */
 function hasReplaceParameter(exchange: HttpExchange): boolean {
-  const value = parametersOf(exchange).get('replace');
+  const value = searchParamsOf(exchange).get('replace');
   return value !== null && value !== '0' && value !== 'false';
 }
 

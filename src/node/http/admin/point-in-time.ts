@@ -1,7 +1,7 @@
 /** Historical queries and undo. Reading the archive is slow, so the response starts with progress lines. */
 
 import type { Engine } from '../../../core/engine/index.ts';
-import { parseRestorePoint, realClock, timeText } from '../../../base/host/index.ts';
+import { parseRestorePoint, realClock, formatLocalTime } from '../../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type {
   RestorePointText,
@@ -9,9 +9,9 @@ import type {
   RestorePointTask,
 } from '../../../recovery/point-in-time/restore-point-tasks.ts';
 import type { HttpExchange } from '../exchange.ts';
-import { Failure, invalidRequest } from '../failure.ts';
+import { HttpFailure, invalidRequest } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
-import { integerField, flagOrTrue, listField, stringField, type JsonFields } from '../shape.ts';
+import { integerField, booleanFieldOrTrue, listField, stringField, type JsonFields } from '../shape.ts';
 
 /** The allowed clock skew: the browser computes restore points with its own clock, which may be ahead. */
 const CLOCK_SKEW_MS = 5 * 60_000;
@@ -38,10 +38,10 @@ export async function handleHistory(
   const task = parseTask(database, fields);
   permissions.check(user, databaseKey(database), ['read', 'changes', 'compare'].includes(task.kind) ? 'read' : 'owner');
   if (reader === undefined) {
-    throw new Failure('NO_ARCHIVE', 'this node has no archive: start it with --archive', 404);
+    throw new HttpFailure('NO_ARCHIVE', 'this node has no archive: start it with --archive', 404);
   }
   const at = ['read', 'compare', 'undo'].includes(task.kind) ? restorePointField(fields, 'at') : undefined;
-  const resolvedTime = typeof at === 'string' ? `,"at":"${timeText(new Date(at))}"` : '';
+  const resolvedTime = typeof at === 'string' ? `,"at":"${formatLocalTime(new Date(at))}"` : '';
   response.writeHead(200, { 'content-type': 'application/x-ndjson' });
   try {
     const answer = await reader.runTask(at, task, ({ entry, last }) =>
@@ -77,7 +77,7 @@ function parseTask(database: string, fields: JsonFields): RestorePointTask {
   }
   if (kind !== 'compare' && kind !== 'undo')
     throw invalidRequest('"do" must be "history", "rows", "compare", "changes" or "undo"');
-  const flag = (name: string): boolean => fields[name] !== undefined && flagOrTrue(fields, name);
+  const flag = (name: string): boolean => fields[name] !== undefined && booleanFieldOrTrue(fields, name);
   if (fields['entry'] !== undefined) {
     if (fields['at'] !== undefined || flag('missing')) {
       throw invalidRequest('"entry" cannot be combined with "at" or "missing"');

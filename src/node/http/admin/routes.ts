@@ -1,12 +1,12 @@
 /** Serves the administrative requests of the console and of scripts. */
 
 import { decodeUtf8 } from '../../../base/lib/bytes.ts';
-import { filterError, type StatisticsFilter } from '../../../base/lib/statement-statistics.ts';
+import { statisticsFilterError, type StatisticsFilter } from '../../../base/lib/statement-statistics.ts';
 import { SqlError, ActivityMonitor, reportStatistics, type Engine } from '../../../core/engine/index.ts';
-import { Failure, invalidRequest } from '../failure.ts';
+import { HttpFailure, invalidRequest } from '../failure.ts';
 import { changeMembers, authorize, type AdministeredNode } from './membership.ts';
-import { withJsonBody, type HttpMemory } from '../body.ts';
-import { parametersOf, sendText, type HttpExchange } from '../exchange.ts';
+import { withJsonBody, type HttpMemoryBudget } from '../body.ts';
+import { searchParamsOf, sendText, type HttpExchange } from '../exchange.ts';
 import { NO_BODY, type LeaderRouter, type LeadershipNode } from '../forwarding/leadership.ts';
 import { stringField, type JsonFields } from '../shape.ts';
 import { waitUntilSendable } from '../statement.ts';
@@ -15,7 +15,7 @@ import { waitUntilSendable } from '../statement.ts';
 export interface AdminNode extends LeadershipNode {
   addressOf(id: bigint): string | undefined;
   /** Returns this node's metrics since a given time, as JSON. */
-  history(afterMs: number): string;
+  metricHistory(afterMs: number): string;
   /** Returns this node's log messages with a sequence number greater than `after`, as JSON. */
   events(after: number): string;
   administration(): AdministeredNode;
@@ -23,13 +23,13 @@ export interface AdminNode extends LeadershipNode {
 
 export class AdminRoutes {
   readonly #node: AdminNode;
-  readonly #leadership: LeaderRouter;
-  readonly #memory: HttpMemory;
+  readonly #leaderRouter: LeaderRouter;
+  readonly #memory: HttpMemoryBudget;
   readonly #activities: ActivityMonitor;
 
-  constructor(node: AdminNode, leadership: LeaderRouter, memory: HttpMemory) {
+  constructor(node: AdminNode, leadership: LeaderRouter, memory: HttpMemoryBudget) {
     this.#node = node;
-    this.#leadership = leadership;
+    this.#leaderRouter = leadership;
     this.#memory = memory;
     this.#activities = new ActivityMonitor(node.engine);
   }
@@ -38,23 +38,23 @@ export class AdminRoutes {
   route(exchange: HttpExchange, method: string, name: string): Promise<void> | undefined {
     const { engine } = this.#node;
     const atLeader = (runLocally: () => Promise<void>): Promise<void> =>
-      this.#leadership.run(exchange, { ...NO_BODY, runLocally });
+      this.#leaderRouter.run(exchange, { ...NO_BODY, runLocally });
     switch (`${method} ${name}`) {
       case 'GET databases':
         return atLeader(() => handleDatabases(exchange, engine));
       case 'GET running':
-        return atLeader(async () => handleRunning(exchange, engine, this.#activities));
+        return atLeader(async () => handleActivities(exchange, engine, this.#activities));
       case 'GET statements':
       case 'DELETE statements': {
         const runLocally = (): Promise<void> =>
           method === 'GET'
             ? handleStatements(exchange, engine, this.#node.addressOf(this.#node.id) ?? '')
             : resetStatements(exchange, engine);
-        return memberOf(exchange) === '' ? atLeader(runLocally) : this.#serveAtMember(exchange, runLocally);
+        return memberParameterOf(exchange) === '' ? atLeader(runLocally) : this.#serveOnMember(exchange, runLocally);
       }
       case 'POST running':
         return this.#serveOnLeader(exchange, true, async fields =>
-          cancelRunning(exchange, engine, this.#activities, fields),
+          cancelActivity(exchange, engine, this.#activities, fields),
         );
       case 'POST cluster':
         return this.#serveOnLeader(exchange, false, fields =>
@@ -67,7 +67,7 @@ export class AdminRoutes {
           moveApplication(exchange, this.#node.administration(), fields),
         );
       case 'GET history':
-        return this.#serveNewItems(exchange, after => this.#node.history(after));
+        return this.#serveNewItems(exchange, after => this.#node.metricHistory(after));
       case 'GET events':
         return this.#serveNewItems(exchange, after => {
           // Require the admin permission, because log messages can contain SQL with user data.
@@ -85,30 +85,30 @@ export class AdminRoutes {
     serve: (fields: JsonFields) => Promise<void>,
   ): Promise<void> {
     return withJsonBody(exchange, this.#memory, ({ fields, body }) =>
-      this.#leadership.run(exchange, { body, runLocally: () => serve(fields), isRetryable: () => isRepeatable }),
+      this.#leaderRouter.run(exchange, { body, runLocally: () => serve(fields), isRetryable: () => isRepeatable }),
     );
   }
 
   /** Responds with the items newer than `?after`, which identifies the newest item that the client has. */
   #serveNewItems(exchange: HttpExchange, answer: (after: number) => string): Promise<void> {
-    const after = Number(parametersOf(exchange).get('after') ?? 0);
-    return this.#serveAtMember(exchange, async () => sendText(exchange, 200, answer(after), 'application/json'));
+    const after = Number(searchParamsOf(exchange).get('after') ?? 0);
+    return this.#serveOnMember(exchange, async () => sendText(exchange, 200, answer(after), 'application/json'));
   }
 
   /** Responds with data from this node, or from the member in `?node`. */
-  async #serveAtMember(exchange: HttpExchange, runLocally: () => Promise<void>): Promise<void> {
-    const member = memberOf(exchange);
+  async #serveOnMember(exchange: HttpExchange, runLocally: () => Promise<void>): Promise<void> {
+    const member = memberParameterOf(exchange);
     if (member !== '' && member !== String(this.#node.id) && !exchange.isForwarded) {
       const address = /^\d{1,20}$/.test(member) ? this.#node.addressOf(BigInt(member)) : undefined;
-      if (address === undefined) throw new Failure('NOT_FOUND', `no member has the id ${member}`, 404);
-      if (await this.#leadership.forward(exchange, address, NO_BODY.body)) return;
-      throw new Failure('NO_ANSWER', `${address} is not responding`, 502);
+      if (address === undefined) throw new HttpFailure('NOT_FOUND', `no member has the id ${member}`, 404);
+      if (await this.#leaderRouter.forward(exchange, address, NO_BODY.body)) return;
+      throw new HttpFailure('NO_ANSWER', `${address} is not responding`, 502);
     }
     await runLocally();
   }
 }
 
-const memberOf = (exchange: HttpExchange): string => parametersOf(exchange).get('node') ?? '';
+const memberParameterOf = (exchange: HttpExchange): string => searchParamsOf(exchange).get('node') ?? '';
 
 /** Lists the databases that the client may read. */
 async function handleDatabases(exchange: HttpExchange, engine: Engine): Promise<void> {
@@ -139,12 +139,12 @@ async function moveApplication(exchange: HttpExchange, node: AdministeredNode, f
 const CANCEL_REASON = 'an operator canceled it';
 
 /** Lists client activity on the leader. Restricted to administrators, because SQL can contain data. */
-function handleRunning(exchange: HttpExchange, { permissions }: Engine, activities: ActivityMonitor): void {
+function handleActivities(exchange: HttpExchange, { permissions }: Engine, activities: ActivityMonitor): void {
   permissions.check(exchange.user, '', 'admin');
   sendText(exchange, 200, JSON.stringify(activities.list()), 'application/json');
 }
 
-function cancelRunning(
+function cancelActivity(
   exchange: HttpExchange,
   { permissions }: Engine,
   activities: ActivityMonitor,
@@ -152,9 +152,10 @@ function cancelRunning(
 ): void {
   permissions.check(exchange.user, '', 'admin');
   const outcome = activities.cancel(stringField(fields, 'end'), CANCEL_REASON);
-  if (outcome === 'finished') throw new Failure('NOT_FOUND', 'the statement or transaction has already finished', 404);
+  if (outcome === 'finished')
+    throw new HttpFailure('NOT_FOUND', 'the statement or transaction has already finished', 404);
   if (outcome === 'committing') {
-    throw new Failure('COMMITTING', 'the write is already being committed, so it cannot be canceled', 409);
+    throw new HttpFailure('COMMITTING', 'the write is already being committed, so it cannot be canceled', 409);
   }
   sendText(exchange, 200, '{"ended":true}', 'application/json');
 }
@@ -168,7 +169,7 @@ const BOOLEAN_VALUES: ReadonlyMap<string, boolean> = new Map([
 ]);
 
 async function handleStatements(exchange: HttpExchange, engine: Engine, address: string): Promise<void> {
-  const { database, id, sort, limit, explain } = Object.fromEntries(parametersOf(exchange));
+  const { database, id, sort, limit, explain } = Object.fromEntries(searchParamsOf(exchange));
   const filter = {
     database,
     id,
@@ -176,7 +177,7 @@ async function handleStatements(exchange: HttpExchange, engine: Engine, address:
     limit: /^\d+$/.test(limit ?? '') ? Number(limit) : limit,
     explain: BOOLEAN_VALUES.get(explain ?? '0') ?? explain,
   };
-  const error = filterError(filter);
+  const error = statisticsFilterError(filter);
   if (error !== undefined) throw invalidRequest(error);
   const report = await reportStatistics(engine, exchange.user, filter as StatisticsFilter, address);
   sendText(exchange, 200, JSON.stringify(report), 'application/json');
@@ -184,7 +185,7 @@ async function handleStatements(exchange: HttpExchange, engine: Engine, address:
 
 async function resetStatements(exchange: HttpExchange, { permissions, statistics }: Engine): Promise<void> {
   permissions.check(exchange.user, '', 'admin');
-  if (parametersOf(exchange).has('database')) {
+  if (searchParamsOf(exchange).has('database')) {
     throw invalidRequest('a reset applies to all databases: remove "database"');
   }
   statistics.reset();

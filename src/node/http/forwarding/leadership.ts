@@ -4,7 +4,14 @@ import { sleep, type Clock, type Net, type Timer } from '../../../base/host/inde
 import { SqlError, type Engine } from '../../../core/engine/index.ts';
 import type { RaftPeer } from '../../../core/raft/index.ts';
 import { endResponse, sendHead, type HttpExchange } from '../exchange.ts';
-import { uploadInterrupted, LeaderLost, MisdirectedRequest, Failure, failureOf, outcomeUnknown } from '../failure.ts';
+import {
+  uploadInterruptedError,
+  LeaderLost,
+  MisdirectedRequest,
+  HttpFailure,
+  failureOf,
+  outcomeUnknownError,
+} from '../failure.ts';
 import { MemberAgent, sendToMember, type Body } from './member-agent.ts';
 
 export interface LeadershipNode {
@@ -38,8 +45,8 @@ const RETRY_MS = 50;
 /** How long a forwarded request still waits for the old leader, whose machine may be down, once a new leader is known. */
 const OLD_LEADER_GRACE_MS = 1000;
 
-const noLeader = (): Failure =>
-  new Failure('NO_LEADER', 'the cluster has no leader: a majority of the voters must be running', 503);
+const noLeaderError = (): HttpFailure =>
+  new HttpFailure('NO_LEADER', 'the cluster has no leader: a majority of the voters must be running', 503);
 
 export class LeaderRouter {
   readonly #node: LeadershipNode;
@@ -55,7 +62,7 @@ export class LeaderRouter {
    * a leader. Rejects with MisdirectedRequest if the request was forwarded and this node is not the leader, so that the
    * forwarding member looks up the leader itself.
    */
-  async find(isForwarded: boolean, limitMs: number = LEADER_WAIT_MS): Promise<'here' | RaftPeer> {
+  async findLeader(isForwarded: boolean, limitMs: number = LEADER_WAIT_MS): Promise<'here' | RaftPeer> {
     const { clock, engine, id } = this.#node;
     const endMs = clock.monotonicMs() + limitMs;
     for (;;) {
@@ -68,7 +75,7 @@ export class LeaderRouter {
       } else if (leader !== undefined) {
         return leader;
       }
-      if (clock.monotonicMs() > endMs) throw noLeader();
+      if (clock.monotonicMs() > endMs) throw noLeaderError();
       await sleep(clock, RETRY_MS);
     }
   }
@@ -92,7 +99,7 @@ export class LeaderRouter {
     let endMs = clock.monotonicMs() + limitMs;
     let hasRetried = false;
     while (!exchange.response.destroyed) {
-      const leader = await this.find(exchange.isForwarded, endMs - clock.monotonicMs());
+      const leader = await this.findLeader(exchange.isForwarded, endMs - clock.monotonicMs());
       try {
         if (leader === 'here') return await runLocally();
         if (await this.forward(exchange, leader.address, body, outcome)) return;
@@ -104,8 +111,8 @@ export class LeaderRouter {
           endMs = clock.monotonicMs() + limitMs;
         } else if (!(error instanceof MisdirectedRequest || isUnknown) || exchange.isForwarded) throw error;
       }
-      if (!(body instanceof Uint8Array) && body.readableDidRead) throw uploadInterrupted();
-      if (clock.monotonicMs() > endMs) throw noLeader();
+      if (!(body instanceof Uint8Array) && body.readableDidRead) throw uploadInterruptedError();
+      if (clock.monotonicMs() > endMs) throw noLeaderError();
       await sleep(clock, RETRY_MS);
     }
   }
@@ -161,9 +168,9 @@ export class LeaderRouter {
   }
 }
 
-const OUTCOME_UNKNOWN_ERROR = outcomeUnknown('the leader changed');
+const OUTCOME_UNKNOWN_ERROR = outcomeUnknownError('the leader changed');
 /** The statuses that settle the outcome: the key is stored for this request (200) or for a different one (422). */
-const SETTLED_STATUSES = [200, 422];
+const CONCLUSIVE_STATUSES = [200, 422];
 
 /**
  * Remembers that an attempt with an idempotency key may have taken effect. If the retry then fails, the client must get
@@ -174,28 +181,30 @@ class OutcomeTracker {
 
   /** Records the error of an attempt. Returns whether that error leaves the outcome unknown. */
   recordError(error: unknown): boolean {
-    const isUnknown = isExpected(error) && failureOf(error).code === OUTCOME_UNKNOWN_ERROR.code;
+    const isUnknown = isExpectedError(error) && failureOf(error).code === OUTCOME_UNKNOWN_ERROR.code;
     this.#mayHaveCommitted ||= isUnknown;
     return isUnknown;
   }
 
   /** Returns the error that replaces a leader's response with this status, or undefined to pass the response on. */
-  errorForStatus(status: number): Failure | undefined {
+  errorForStatus(status: number): HttpFailure | undefined {
     if (status === OUTCOME_UNKNOWN_ERROR.status) return OUTCOME_UNKNOWN_ERROR;
     // `finalError` converts this to OUTCOME_UNKNOWN. Returning that code here would trigger another retry.
-    return this.#hidesOutcome(status) ? new Failure('RETRY_FAILED', `status ${status}`, status) : undefined;
+    return this.#isInconclusive(status) ? new HttpFailure('RETRY_FAILED', `status ${status}`, status) : undefined;
   }
 
   /** Returns the error that the client gets after the last attempt. */
   finalError(error: unknown): unknown {
-    if (!isExpected(error)) return error;
+    if (!isExpectedError(error)) return error;
     const { status, message } = failureOf(error);
-    return this.#hidesOutcome(status) ? outcomeUnknown(`the leader changed, and the retry failed (${message})`) : error;
+    return this.#isInconclusive(status)
+      ? outcomeUnknownError(`the leader changed, and the retry failed (${message})`)
+      : error;
   }
 
-  #hidesOutcome(status: number): boolean {
-    return this.#mayHaveCommitted && status !== OUTCOME_UNKNOWN_ERROR.status && !SETTLED_STATUSES.includes(status);
+  #isInconclusive(status: number): boolean {
+    return this.#mayHaveCommitted && status !== OUTCOME_UNKNOWN_ERROR.status && !CONCLUSIVE_STATUSES.includes(status);
   }
 }
 
-const isExpected = (error: unknown): boolean => error instanceof Failure || error instanceof SqlError;
+const isExpectedError = (error: unknown): boolean => error instanceof HttpFailure || error instanceof SqlError;

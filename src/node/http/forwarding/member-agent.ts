@@ -4,7 +4,7 @@ import http from 'node:http';
 import type { Duplex } from 'node:stream';
 import type { Host } from '../../../base/host/index.ts';
 import type { Connection, ConnectionHandlers } from '../../../base/host/types.ts';
-import { DecodeError, Writer } from '../../../base/lib/bytes.ts';
+import { DecodeError, ByteWriter } from '../../../base/lib/bytes.ts';
 import {
   decodeResponse,
   encodeRequest,
@@ -85,7 +85,7 @@ function attachStream(stream: ConnectionStream, connection: Connection, greeting
 }
 
 function encodeMessage(request: WireRequest, isFirst: boolean): Uint8Array {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   if (isFirst) writer.uint64(protocolVersion.current);
   encodeRequest(writer, request);
   return writer.copy();

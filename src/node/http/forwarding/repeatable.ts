@@ -1,6 +1,6 @@
 /** Classifies a request without running it. A read-only request can run on a follower, or be retried on the next leader. */
 
-import { isTransactionControl, scanSql, type StatementText } from '../../../base/sql/statements.ts';
+import { isTransactionControl, scanSql, type StatementInfo } from '../../../base/sql/statements.ts';
 import { listField, requireObject, type JsonFields } from '../shape.ts';
 
 /** Returns whether a request is read-only. Applies only to requests without a Hrana baton, which start a new stream. */
@@ -29,7 +29,7 @@ const STATELESS_TYPES: readonly string[] = ['execute', 'batch', 'close'];
 export const endsTransaction = (request: JsonFields): boolean =>
   statementsIn(request).some(({ kind }) => ['begin', 'commit', 'rollback'].includes(kind));
 
-const statementsIn = (request: JsonFields): StatementText[] =>
+const statementsIn = (request: JsonFields): StatementInfo[] =>
   sqlStringsIn(request).flatMap(sql => scanSql(sql).statements);
 
 /** Returns whether a Hrana request runs statements, rather than only describing them or closing its stream. */

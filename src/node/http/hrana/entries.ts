@@ -1,9 +1,9 @@
 /** Buffers the entries of a cursor until the client fetches them over its WebSocket. */
 
 import type { Clock } from '../../../base/host/types.ts';
-import { decodeUtf8, Writer } from '../../../base/lib/bytes.ts';
+import { decodeUtf8, ByteWriter } from '../../../base/lib/bytes.ts';
 import type { UnreadResponse } from '../../../core/engine/index.ts';
-import { Failure } from '../failure.ts';
+import { HttpFailure } from '../failure.ts';
 import type { JsonOutput } from '../statement.ts';
 
 /** When this many entries are buffered, the statement pauses until the client fetches some. */
@@ -17,7 +17,7 @@ interface EntryChunk {
 export class CursorBuffer {
   readonly output: JsonOutput;
   /** The buffered entries, each as a JSON string. */
-  #buffered: string[] = [];
+  #entries: string[] = [];
   #isDone = false;
   #failure: unknown = undefined;
   /** Settles when the latest fetch has finished. Concurrent fetches are chained on it, so that they are answered in order. */
@@ -26,14 +26,14 @@ export class CursorBuffer {
   #wakeWriter: () => void = () => {};
   #isClosed = false;
 
-  readonly #unread: UnreadResponse;
+  readonly #unreadResponse: UnreadResponse;
   readonly #clock: Clock;
 
   /** `unread` accounts for the memory of the buffered entries. */
   constructor(unread: UnreadResponse, clock: Clock) {
-    this.#unread = unread;
+    this.#unreadResponse = unread;
     this.#clock = clock;
-    this.output = { writer: new Writer(), flush: () => this.#flush() };
+    this.output = { writer: new ByteWriter(), flush: () => this.#flush() };
   }
 
   /** Must be called when the batch ends. `failure` is the error that ended it, if any. */
@@ -47,48 +47,48 @@ export class CursorBuffer {
   /** Must be called when the client wants no more entries. */
   close(): void {
     this.#isClosed = true;
-    this.#unread.set(0);
+    this.#unreadResponse.set(0);
     this.#wakeWriter();
     this.#wakeReader();
   }
 
   /** Resolves with up to `count` entries, waiting for at least one unless the batch has ended. Rejects if the batch failed. */
   fetch(count: number): Promise<EntryChunk> {
-    const chunk = this.#lastFetch.then(() => this.#next(count));
+    const chunk = this.#lastFetch.then(() => this.#takeEntries(count));
     this.#lastFetch = chunk.catch(() => {});
     return chunk;
   }
 
-  async #next(count: number): Promise<EntryChunk> {
-    while (this.#buffered.length === 0 && !this.#isDone && !this.#isClosed) {
+  async #takeEntries(count: number): Promise<EntryChunk> {
+    while (this.#entries.length === 0 && !this.#isDone && !this.#isClosed) {
       await new Promise<void>(resolve => (this.#wakeReader = resolve));
     }
-    if (this.#buffered.length === 0 && this.#failure !== undefined) throw this.#failure;
-    const entries = this.#buffered.splice(0, Math.max(1, count));
+    if (this.#entries.length === 0 && this.#failure !== undefined) throw this.#failure;
+    const entries = this.#entries.splice(0, Math.max(1, count));
     this.#updateUnreadBytes();
-    if (this.#buffered.length < MAX_BUFFERED_ENTRIES) this.#wakeWriter();
-    return { entries, isDone: this.#isDone && this.#buffered.length === 0 && this.#failure === undefined };
+    if (this.#entries.length < MAX_BUFFERED_ENTRIES) this.#wakeWriter();
+    return { entries, isDone: this.#isDone && this.#entries.length === 0 && this.#failure === undefined };
   }
 
   async #flush(): Promise<void> {
     const { writer } = this.output;
     try {
-      this.#unread.grow(this.#unread.bytes + writer.offset);
+      this.#unreadResponse.grow(this.#unreadResponse.bytes + writer.offset);
     } catch (error) {
       writer.clear();
       throw error;
     }
     this.#collectOutput();
-    while (this.#buffered.length >= MAX_BUFFERED_ENTRIES && !this.#isClosed) {
+    while (this.#entries.length >= MAX_BUFFERED_ENTRIES && !this.#isClosed) {
       await new Promise<void>(resolve => (this.#wakeWriter = resolve));
     }
-    if (this.#isClosed) throw new Failure('CLOSED', 'the cursor was closed');
+    if (this.#isClosed) throw new HttpFailure('CLOSED', 'the cursor was closed');
   }
 
   #collectOutput(): void {
     const { writer } = this.output;
     if (writer.offset === 0) return;
-    this.#buffered.push(...decodeUtf8(writer.written()).trimEnd().split('\n'));
+    this.#entries.push(...decodeUtf8(writer.written()).trimEnd().split('\n'));
     writer.clear();
     this.#updateUnreadBytes();
     // Wake the reader in a later turn of the event loop. By then a short result is complete, and one fetch returns all of it.
@@ -97,6 +97,6 @@ export class CursorBuffer {
 
   #updateUnreadBytes(): void {
     if (this.#isClosed) return;
-    this.#unread.set(this.#buffered.reduce((size, entry) => size + entry.length, 0));
+    this.#unreadResponse.set(this.#entries.reduce((size, entry) => size + entry.length, 0));
   }
 }

@@ -3,21 +3,21 @@
  * their last baton until they get a new one, so a request with a stale baton must eventually succeed.
  */
 
-import type { StatementText } from '../../../base/sql/statements.ts';
-import { Failure } from '../failure.ts';
+import type { StatementInfo } from '../../../base/sql/statements.ts';
+import { HttpFailure } from '../failure.ts';
 
 /** State that a new stream would not have: an open transaction, or temporary tables, settings and stored SQL. */
 export type StreamState = 'none' | 'transaction' | 'settings';
 
 export interface StreamLoss {
-  readonly failure: Failure;
+  readonly failure: HttpFailure;
   readonly state: StreamState;
   /** Whether an earlier request already used the baton, in which case this request may be a duplicate. */
-  readonly wasUsed: boolean;
+  readonly wasBatonUsed: boolean;
 }
 
 /** An error that fails the whole HTTP request, not just one statement. */
-export class StreamLost extends Failure {}
+export class StreamLost extends HttpFailure {}
 
 /**
  * Decides how to handle a statement on a lost stream. `acknowledge`: treat a ROLLBACK as a no-op. `run`: run it on a
@@ -25,13 +25,13 @@ export class StreamLost extends Failure {}
  * ROLLBACK, because the statement may belong to the lost transaction or depend on the lost settings.
  */
 export function lostStreamAction(
-  { state, wasUsed }: StreamLoss,
-  [first, ...more]: readonly StatementText[],
+  { state, wasBatonUsed }: StreamLoss,
+  [first, ...more]: readonly StatementInfo[],
 ): 'acknowledge' | 'run' | 'refuse' | 'fail' {
   const kind = first?.kind;
   if (kind === 'rollback' && more.length === 0) return 'acknowledge';
   if (state === 'settings') return 'fail';
-  if (state === 'none') return wasUsed ? 'refuse' : 'run';
-  if (kind === 'begin') return wasUsed ? 'refuse' : 'run';
+  if (state === 'none') return wasBatonUsed ? 'refuse' : 'run';
+  if (kind === 'begin') return wasBatonUsed ? 'refuse' : 'run';
   return kind === 'commit' ? 'refuse' : 'fail';
 }

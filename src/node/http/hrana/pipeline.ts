@@ -1,8 +1,8 @@
 /** Hrana over HTTP: a pipeline answers several requests at once, and a cursor streams the results of a batch. */
 
-import { Writer } from '../../../base/lib/bytes.ts';
+import { ByteWriter } from '../../../base/lib/bytes.ts';
 import { UnreadResponse, type UnreadResponses } from '../../../core/engine/index.ts';
-import { Failure, clientDisconnected } from '../failure.ts';
+import { HttpFailure, clientDisconnected } from '../failure.ts';
 import { toErrorBody, type HranaStream } from './requests.ts';
 import { writeAscii, writeJson } from '../../../base/lib/json-text.ts';
 import type { StreamState } from './loss.ts';
@@ -14,9 +14,9 @@ import type { TimeSlicer } from '../time-slicer.ts';
 /** Keeps the stream of a request for the next request of the same client. */
 export interface StreamHolder {
   /** Throws Failure if there are too many streams. Must be called before the first statement runs. */
-  admit(): void;
+  checkStreamLimit(): void;
   /** Keeps the stream and returns its baton. `interrupt` is called if the next request arrives while this one is still running. */
-  keep(state: StreamState, interrupt?: () => void): string;
+  issueBaton(state: StreamState, interrupt?: () => void): string;
   readonly baseUrl: string | undefined;
   readonly slicer: TimeSlicer;
   /** Tracks the memory of responses that clients have not read. */
@@ -38,8 +38,8 @@ export async function servePipeline(
 ): Promise<void> {
   const requests = listField(fields, 'requests');
   const closes = requests.some(isClose);
-  if (!closes) holder.admit();
-  if (requests.length === 0) stream.checkLoss();
+  if (!closes) holder.checkStreamLimit();
+  if (requests.length === 0) stream.checkNotLost();
   const output = BufferedOutput.for(exchange, holder.unread);
   const { writer } = output;
   let isClosed = false;
@@ -50,13 +50,14 @@ export async function servePipeline(
     const start = writer.offset;
     try {
       const request = requireObject(value, 'requests');
-      if (isClosed) throw new Failure('STREAM_EXPIRED', 'the stream was closed by an earlier request');
+      if (isClosed) throw new HttpFailure('STREAM_EXPIRED', 'the stream was closed by an earlier request');
       writeAscii(writer, '{"type":"ok","response":');
       if (isClose(request)) {
         isClosed = true;
         // The `libsql` package misses a BEGIN if the statement was prepared before that BEGIN, and closes the
         // stream right after the write. That rolls the write back, so the client must get an error.
-        if (position > 0 && stream.ownsWriteLock) throw new Failure('STREAM_EXPIRED', CLOSED_IN_TRANSACTION_MESSAGE);
+        if (position > 0 && stream.ownsWriteLock)
+          throw new HttpFailure('STREAM_EXPIRED', CLOSED_IN_TRANSACTION_MESSAGE);
         writeAscii(writer, '{"type":"close"}');
       } else await stream.serve(request, output);
       writeAscii(writer, '}');
@@ -68,7 +69,7 @@ export async function servePipeline(
     if (exchange.response.destroyed) return;
   }
   writeAscii(writer, '],"baton":');
-  writeJson(writer, closes || stream.isFinished ? null : holder.keep(stream.state));
+  writeJson(writer, closes || stream.isFinished ? null : holder.issueBaton(stream.state));
   writeAscii(writer, ',"base_url":');
   writeJson(writer, holder.baseUrl ?? null);
   writeAscii(writer, '}');
@@ -94,8 +95,8 @@ export async function serveCursor(
   holder: StreamHolder,
 ): Promise<void> {
   const batch = requireObject(fields['batch'], 'batch');
-  holder.admit();
-  const writer = new Writer(1024);
+  holder.checkStreamLimit();
+  const writer = new ByteWriter(1024);
   const unread = new UnreadResponse(holder.unread, () => response.destroy());
   let isComplete = false;
   let hasBegun = false;
@@ -106,7 +107,7 @@ export async function serveCursor(
     hasBegun = true;
     // Issue the baton before the batch ends, so the client can already send its next request. Remaining steps may add state.
     const state = isComplete || listField(batch, 'steps').length <= 1 ? stream.state : 'settings';
-    const baton = stream.isFinished ? null : holder.keep(state, () => response.destroy());
+    const baton = stream.isFinished ? null : holder.issueBaton(state, () => response.destroy());
     response.once('close', onClose);
     // Send a read token only if the batch is complete, because its remaining statements may write.
     if (isComplete) response.setHeader(READ_TOKEN_HEADER, readToken());
@@ -131,7 +132,7 @@ export async function serveCursor(
     if (writer.offset >= CHUNK_SIZE) await send();
   };
   try {
-    await stream.writeEntries(batch, { writer, flush });
+    await stream.writeCursorEntries(batch, { writer, flush });
   } finally {
     response.off('close', onClose);
   }

@@ -2,8 +2,8 @@
 
 import type { Clock } from '../../../base/host/types.ts';
 import {
-  headOf,
-  noDatabase,
+  jsonBeforeRows,
+  noDatabaseError,
   SqlError,
   type Engine,
   type Parameters,
@@ -13,28 +13,28 @@ import {
 } from '../../../core/engine/index.ts';
 import { scanSql } from '../../../base/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
-import type { HttpMemory } from '../body.ts';
-import { Failure, failureOf, MisdirectedRequest, needsLeader, invalidRequest, type ErrorBody } from '../failure.ts';
+import type { HttpMemoryBudget } from '../body.ts';
+import { HttpFailure, failureOf, MisdirectedRequest, needsLeader, invalidRequest, type ErrorBody } from '../failure.ts';
 import { StreamLost, lostStreamAction, type StreamLoss, type StreamState } from './loss.ts';
 import { cursorStyle, NO_COLUMNS, RESULT_WITHOUT_ROWS, resultStyle } from './style.ts';
 import { decodeBase64 } from '../base64.ts';
 import { writeAscii, writeJson } from '../../../base/lib/json-text.ts';
-import { integerField, flagOrTrue, listField, requireObject, stringField, type JsonFields } from '../shape.ts';
+import { integerField, booleanFieldOrTrue, listField, requireObject, stringField, type JsonFields } from '../shape.ts';
 import { NO_PARAMETERS, runSql, type StatementEffect, type JsonOutput, type StatementRequest } from '../statement.ts';
 import { StoredSql } from './stored-texts.ts';
 import { TimeSlicer } from '../time-slicer.ts';
 
 /** The error for closing a session. It is created once, because creating an error costs more than a short request. */
-const SESSION_CLOSED_ERROR = noDatabase();
+const SESSION_CLOSED_ERROR = noDatabaseError();
 /** An idle write transaction is rolled back after this long, because it blocks other writers. */
-export const WRITER_IDLE_MS = 4000;
+export const WRITE_IDLE_TIMEOUT_MS = 4000;
 /** The maximum nesting depth of conditions in a batch. */
 const MAX_CONDITION_DEPTH = 100;
 
 export interface HranaStreamOptions {
   readonly engine: Engine;
   readonly clock: Clock;
-  readonly memory: HttpMemory;
+  readonly memory: HttpMemoryBudget;
   /** The name of the database as a byte string. */
   readonly database: string;
   /** The client's identity, for permission checks. */
@@ -93,7 +93,7 @@ export class HranaStream {
     const { state } = this;
     this.#session = undefined;
     this.#hasRun = false;
-    if (state !== 'none') this.#loss = { failure: leaderChangedError(), state, wasUsed: false };
+    if (state !== 'none') this.#loss = { failure: leaderChangedError(), state, wasBatonUsed: false };
   }
 
   /** How the previous stream was lost, if this stream replaces one. */
@@ -102,7 +102,7 @@ export class HranaStream {
   }
 
   /** Throws StreamLost if this stream replaces a lost one. */
-  checkLoss(): void {
+  checkNotLost(): void {
     if (this.#loss !== undefined) throw streamLostError(this.#loss);
   }
 
@@ -135,7 +135,7 @@ export class HranaStream {
 
   /** Ends the result that the client is reading. */
   endResult(): void {
-    this.#session?.endResult();
+    this.#session?.cancelResult();
   }
 
   /** Runs a request and writes its response. Rejects with MisdirectedRequest if it must be retried on the leader. */
@@ -171,14 +171,14 @@ export class HranaStream {
   }
 
   /** Runs a batch and writes its results as entries of a cursor, one per line. */
-  async writeEntries(batch: JsonFields, { writer, flush }: JsonOutput): Promise<void> {
-    const output: JsonOutput = { writer, flush: () => this.#awaitReader(flush()) };
+  async writeCursorEntries(batch: JsonFields, { writer, flush }: JsonOutput): Promise<void> {
+    const output: JsonOutput = { writer, flush: () => this.#awaitClientRead(flush()) };
     await this.#runSteps(batch, async (step, statement) => {
       const style = wantsRows(statement) ? cursorStyle(step) : { ...cursorStyle(step), isWithoutRows: true };
       let hasFailed = false;
       try {
         const { hasRows, affectedRows, lastInsertId } = await this.#executeStatement(statement, style, output);
-        if (!hasRows) writeAscii(writer, headOf(style, []));
+        if (!hasRows) writeAscii(writer, jsonBeforeRows(style, []));
         const counters = { affected_row_count: affectedRows, last_insert_rowid: String(lastInsertId) };
         writeJson(writer, { type: 'step_end', ...counters });
       } catch (error) {
@@ -192,11 +192,11 @@ export class HranaStream {
   }
 
   /** Waits for the client to read a chunk of a result. Rolls back the client's write transaction on timeout. */
-  async #awaitReader(flushed: Promise<void> | void): Promise<void> {
+  async #awaitClientRead(flushed: Promise<void> | void): Promise<void> {
     if (!this.ownsWriteLock) return flushed;
-    const cause = `the client did not read any rows for ${WRITER_IDLE_MS / 1000} s inside a write transaction`;
+    const cause = `the client did not read any rows for ${WRITE_IDLE_TIMEOUT_MS / 1000} s inside a write transaction`;
     const error = new SqlError(SQLITE_ABORT_ROLLBACK, cause);
-    const timer = this.#options.clock.setTimer(WRITER_IDLE_MS, () => this.#session?.abort(error));
+    const timer = this.#options.clock.setTimer(WRITE_IDLE_TIMEOUT_MS, () => this.#session?.abort(error));
     try {
       return await flushed;
     } finally {
@@ -273,7 +273,7 @@ export class HranaStream {
 
   #evaluateCondition(condition: JsonFields, succeeded: readonly (boolean | undefined)[], depth: number): boolean {
     if (depth > MAX_CONDITION_DEPTH)
-      throw new Failure('LIMIT', `conditions are nested more than ${MAX_CONDITION_DEPTH} levels deep`);
+      throw new HttpFailure('LIMIT', `conditions are nested more than ${MAX_CONDITION_DEPTH} levels deep`);
     const holds = (inner: unknown): boolean =>
       this.#evaluateCondition(requireObject(inner, 'condition'), succeeded, depth + 1);
     switch (condition['type']) {
@@ -379,9 +379,9 @@ export class HranaStream {
   }
 }
 
-const leaderChangedError = (): Failure => {
+const leaderChangedError = (): HttpFailure => {
   const reason = 'the stream was closed because the leader changed: any open transaction was rolled back';
-  return new Failure('STREAM_EXPIRED', reason);
+  return new HttpFailure('STREAM_EXPIRED', reason);
 };
 
 function streamLostError({ failure: { code, message, status }, state }: StreamLoss): StreamLost {
@@ -391,7 +391,7 @@ function streamLostError({ failure: { code, message, status }, state }: StreamLo
 
 const NO_EFFECT: StatementEffect = { hasRows: false, affectedRows: 0, lastInsertId: 0n };
 
-const wantsRows = (statement: JsonFields): boolean => flagOrTrue(statement, 'want_rows');
+const wantsRows = (statement: JsonFields): boolean => booleanFieldOrTrue(statement, 'want_rows');
 
 /** Converts an error to a response field. Rethrows errors that apply to the whole HTTP request. */
 export function toErrorBody(error: unknown): ErrorBody {

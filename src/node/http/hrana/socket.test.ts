@@ -1,30 +1,31 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { WebSocket } from 'ws';
-import { noDatabase, UnreadResponses, type ResponseSink, type Engine } from '../../../core/engine/index.ts';
-import { nodeHost, silentLogger } from '../../../base/host/index.ts';
-import { HttpMemory } from '../body.ts';
+import { noDatabaseError, UnreadResponses, type ResponseSink, type Engine } from '../../../core/engine/index.ts';
+import { nodejsHost, silentLogger } from '../../../base/host/index.ts';
+import { HttpMemoryBudget } from '../body.ts';
 import { HranaSocket } from './socket.ts';
 
 const MIB = 1024 * 1024;
 
 test('batches queued behind the first cursor count as pending requests until they finish', async () => {
-  const { clock } = nodeHost();
+  const { clock } = nodejsHost();
   const running: ResponseSink[] = [];
   let isGone = false;
   const session = {
     counters: {},
     text: (sql: Uint8Array) => ({ sql }),
-    execute: (_request: unknown, answer: ResponseSink) => (isGone ? answer.failed(noDatabase()) : running.push(answer)),
+    execute: (_request: unknown, answer: ResponseSink) =>
+      isGone ? answer.failed(noDatabaseError()) : running.push(answer),
     disconnected: () => {
       isGone = true;
-      for (const answer of running) answer.failed(noDatabase());
+      for (const answer of running) answer.failed(noDatabaseError());
     },
     terminate: () => {},
   };
   const unread = new UnreadResponses(MIB, clock, silentLogger);
   const engine = { unread, refusal: () => undefined, open: () => session } as unknown as Engine;
-  const memory = new HttpMemory(clock);
+  const memory = new HttpMemoryBudget(clock);
   const turn = (): Promise<void> => new Promise(resolve => clock.defer(resolve));
   const open = (): { ask: (request: object, size: number) => Promise<void>; codes: number[]; closed: () => void } => {
     const codes: number[] = [];
@@ -57,9 +58,9 @@ test('batches queued behind the first cursor count as pending requests until the
 });
 
 test('pending requests are limited per WebSocket and in total', () => {
-  const { clock } = nodeHost();
+  const { clock } = nodejsHost();
   const engine = { unread: new UnreadResponses(MIB, clock, silentLogger) } as Engine;
-  const memory = new HttpMemory(clock);
+  const memory = new HttpMemoryBudget(clock);
   const open = (): { received: () => void; events: unknown[]; closed: () => void } => {
     const events: unknown[] = [];
     let closed = (): void => {};

@@ -5,7 +5,7 @@ import { UnreadResponse } from '../../../core/engine/index.ts';
 import { RequestReservation, MAX_BODY_BYTES } from '../body.ts';
 import { BufferedOutput } from '../buffered.ts';
 import { CursorBuffer } from './entries.ts';
-import { Failure, failureOf, MisdirectedRequest, invalidRequest } from '../failure.ts';
+import { HttpFailure, failureOf, MisdirectedRequest, invalidRequest } from '../failure.ts';
 import { HranaStream, type HranaStreamOptions } from './requests.ts';
 import { writeAscii, writeJson } from '../../../base/lib/json-text.ts';
 import { integerField, requireObject, type JsonFields } from '../shape.ts';
@@ -36,14 +36,14 @@ const CLOSE_INTERNAL_ERROR = 1011;
 export const CLOSE_SERVICE_RESTART = 1012;
 export const CLOSE_TRY_AGAIN_LATER = 1013;
 
-interface Stream {
+interface SocketStream {
   readonly hrana: HranaStream;
   /** Settles when the stream's latest request has finished. */
   lastRequest: Promise<void>;
 }
 
 interface OpenCursor {
-  readonly stream: Stream;
+  readonly stream: SocketStream;
   readonly entries: CursorBuffer;
   /** Settles when the batch has ended. */
   readonly ended: Promise<void>;
@@ -56,12 +56,12 @@ export class HranaSocket {
   readonly #host: SocketHost;
   readonly #storedSql: StoredSql;
   /** The open streams, keyed by stream id. */
-  readonly #streams = new Map<number, Stream>();
+  readonly #streams = new Map<number, SocketStream>();
   /** Open streams, and those that will close when their last request ends. */
-  readonly #liveStreams = new Set<Stream>();
+  readonly #liveStreams = new Set<SocketStream>();
   readonly #cursors = new Map<number, OpenCursor>();
   /** Maps the request that opened a cursor to a promise that settles when its batch ends. */
-  readonly #batches = new WeakMap<JsonFields, Promise<void>>();
+  readonly #cursorBatches = new WeakMap<JsonFields, Promise<void>>();
   #runningCount = 0;
   #runningBytes = 0;
   #timer: Timer;
@@ -69,7 +69,7 @@ export class HranaSocket {
   #receivedCount = 0;
   /** The value of `#receivedCount` at the last ping, if no request was running at that time. */
   #countAtIdlePing: number | undefined = undefined;
-  #respondsWhenIdle = false;
+  #sendsIdlePongs = false;
 
   constructor(socket: WebSocket, host: SocketHost) {
     this.#socket = socket;
@@ -77,7 +77,7 @@ export class HranaSocket {
     this.#storedSql = new StoredSql(host.memory);
     socket.on('pong', () => {
       this.#isAlive = true;
-      if (this.#countAtIdlePing === this.#receivedCount) this.#respondsWhenIdle = true;
+      if (this.#countAtIdlePing === this.#receivedCount) this.#sendsIdlePongs = true;
     });
     socket.on('close', () => this.#onClose());
     this.#timer = host.clock.setTimer(PING_INTERVAL_MS, () => this.#ping());
@@ -114,7 +114,7 @@ export class HranaSocket {
     void this.#respond(id, request, output).finally(() => {
       output.release();
       // `open_cursor` is answered before its batch has run, so keep counting the request's memory until the batch ends.
-      void (this.#batches.get(request) ?? Promise.resolve()).then(() => reservation.release());
+      void (this.#cursorBatches.get(request) ?? Promise.resolve()).then(() => reservation.release());
       this.#runningCount--;
       this.#runningBytes -= size;
       if (this.#isFull || !this.#socket.isPaused) return;
@@ -135,7 +135,7 @@ export class HranaSocket {
       writeAscii(writer, '}');
     } catch (error) {
       writer.clear();
-      let failure: Failure;
+      let failure: HttpFailure;
       try {
         failure = failureOf(error);
       } catch {
@@ -199,7 +199,7 @@ export class HranaSocket {
   }
 
   /** Runs `work` after all earlier requests of the stream. */
-  #enqueue(stream: Stream, work: () => Promise<void>): Promise<void> {
+  #enqueue(stream: SocketStream, work: () => Promise<void>): Promise<void> {
     const result = stream.lastRequest.then(work);
     stream.lastRequest = result.catch(() => {});
     return result;
@@ -208,7 +208,7 @@ export class HranaSocket {
   #openStream(id: number): void {
     if (this.#streams.has(id)) throw invalidRequest(`stream ${id} is already open`);
     if (this.#streams.size >= MAX_STREAMS)
-      throw new Failure('LIMIT', `too many open streams: the limit is ${MAX_STREAMS}`);
+      throw new HttpFailure('LIMIT', `too many open streams: the limit is ${MAX_STREAMS}`);
     const hrana = new HranaStream(this.#host, this.#storedSql);
     const stream = { hrana, lastRequest: Promise.resolve() };
     this.#streams.set(id, stream);
@@ -216,7 +216,7 @@ export class HranaSocket {
   }
 
   /** Closes a stream when its last request has ended. */
-  async #closeStream(stream: Stream): Promise<void> {
+  async #closeStream(stream: SocketStream): Promise<void> {
     await stream.lastRequest;
     stream.hrana.close();
     this.#liveStreams.delete(stream);
@@ -226,7 +226,7 @@ export class HranaSocket {
     const id = integerField(request, 'cursor_id');
     if (this.#cursors.has(id)) throw invalidRequest(`cursor ${id} is already open`);
     if (this.#cursors.size >= MAX_CURSORS)
-      throw new Failure('LIMIT', `too many open cursors: the limit is ${MAX_CURSORS}`);
+      throw new HttpFailure('LIMIT', `too many open cursors: the limit is ${MAX_CURSORS}`);
     const stream = this.#streamOf(request);
     const batch = requireObject(request['batch'], 'batch');
     const unread = new UnreadResponse(this.#host.engine.unread, () => this.#socket.terminate());
@@ -234,7 +234,7 @@ export class HranaSocket {
     let isRunning = false;
     const run = (): Promise<void> => {
       isRunning = true;
-      return stream.hrana.writeEntries(batch, entries.output);
+      return stream.hrana.writeCursorEntries(batch, entries.output);
     };
     const finished = (error?: unknown): void => {
       isRunning = false;
@@ -246,7 +246,7 @@ export class HranaSocket {
       if (isRunning) stream.hrana.endResult();
     };
     this.#cursors.set(id, { stream, entries, ended, close });
-    this.#batches.set(request, ended);
+    this.#cursorBatches.set(request, ended);
   }
 
   /** Ends the batch of a cursor. Resolves when it has ended. */
@@ -257,7 +257,7 @@ export class HranaSocket {
     return cursor?.ended;
   }
 
-  #streamOf(request: JsonFields): Stream {
+  #streamOf(request: JsonFields): SocketStream {
     const id = integerField(request, 'stream_id');
     const stream = this.#streams.get(id);
     if (stream === undefined) throw invalidRequest(`no such stream: ${id}`);
@@ -266,7 +266,7 @@ export class HranaSocket {
 
   /** Detects clients that vanish while holding the write lock, so that others can write again. */
   #ping(): void {
-    if (!this.#isAlive && this.#respondsWhenIdle && !this.#socket.isPaused) return this.#socket.terminate();
+    if (!this.#isAlive && this.#sendsIdlePongs && !this.#socket.isPaused) return this.#socket.terminate();
     if ([...this.#liveStreams].some(({ hrana }) => hrana.ownsWriteLock)) {
       this.#isAlive = false;
       this.#countAtIdlePing = this.#runningCount === 0 ? this.#receivedCount : undefined;

@@ -5,12 +5,12 @@ import type { AddressInfo } from 'node:net';
 import { test } from 'node:test';
 import { WebSocket } from 'ws';
 import { UnreadResponses, type Engine } from '../../../core/engine/index.ts';
-import { nodeHost, silentLogger, type Net } from '../../../base/host/index.ts';
-import { HttpMemory } from '../body.ts';
+import { nodejsHost, silentLogger, type Net } from '../../../base/host/index.ts';
+import { HttpMemoryBudget } from '../body.ts';
 import { HranaSocketServer } from './sockets.ts';
 
 test('an unsolicited pong is harmless while the leader is unresponsive', async t => {
-  const { clock } = nodeHost();
+  const { clock } = nodejsHost();
   const engine = { unread: new UnreadResponses(1000, clock, silentLogger) } as Engine;
   let connecting = (): void => {};
   const isConnecting = new Promise<void>(resolve => (connecting = resolve));
@@ -21,7 +21,7 @@ test('an unsolicited pong is harmless while the leader is unresponsive', async t
   const sockets = new HranaSocketServer({
     engine,
     clock,
-    memory: new HttpMemory(clock),
+    memory: new HttpMemoryBudget(clock),
     net: { connect } as unknown as Net,
     logInternalError: () => {},
   });

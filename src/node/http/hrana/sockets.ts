@@ -7,8 +7,8 @@ import { UnreadResponse } from '../../../core/engine/index.ts';
 import type { Net } from '../../../base/host/types.ts';
 import type { RaftPeer } from '../../../core/raft/index.ts';
 import { CLIENT_HEADER, PEER_HEADER, peerOf, forwardedUser, type HttpAuthenticator } from '../access.ts';
-import { RequestReservation, MAX_BODY_BYTES, type HttpMemory } from '../body.ts';
-import { Failure, failureOf, HttpUnsupported } from '../failure.ts';
+import { RequestReservation, MAX_BODY_BYTES, type HttpMemoryBudget } from '../body.ts';
+import { HttpFailure, failureOf, HttpUnsupported } from '../failure.ts';
 import {
   HranaSocket,
   CLOSE_PROTOCOL_ERROR,
@@ -93,7 +93,7 @@ export class HranaSocketServer {
           .then(found => {
             if (client.readyState !== client.OPEN) return;
             if (found === 'here') this.#serve(client, state, { database, user, peer });
-            else this.#relay(client, state, { address: found.address, url: request.url ?? '/', user, peer });
+            else this.#relayToLeader(client, state, { address: found.address, url: request.url ?? '/', user, peer });
           })
           .catch((error: unknown) => inbox.close(CLOSE_TRY_AGAIN_LATER, failureOf(error).message));
       });
@@ -109,7 +109,8 @@ export class HranaSocketServer {
   /** Closes connections whose token has been revoked. */
   closeRevoked(access: HttpAuthenticator): void {
     for (const { inbox, user } of this.#openSockets.values()) {
-      if (user !== undefined && !access.isAccepted(user)) inbox.close(CLOSE_POLICY_VIOLATION, 'the token was revoked');
+      if (user !== undefined && !access.isStillValid(user))
+        inbox.close(CLOSE_POLICY_VIOLATION, 'the token was revoked');
     }
   }
 
@@ -158,7 +159,7 @@ export class HranaSocketServer {
     });
   }
 
-  #relay(
+  #relayToLeader(
     client: WebSocket,
     state: SocketState,
     { address, url, user, peer }: { address: string; url: string; user: string; peer: string | undefined },
@@ -221,7 +222,7 @@ export class HranaSocketServer {
 const CONTROL_HEADER_BYTES = 6;
 
 /** Accounts for the memory of partially received messages. Must be called before other listeners are added. */
-function trackPartialMessages(client: WebSocket, socket: Duplex, memory: HttpMemory): void {
+function trackPartialMessages(client: WebSocket, socket: Duplex, memory: HttpMemoryBudget): void {
   const reservation = new RequestReservation(memory, () => client.terminate());
   const count = (size: number): void => {
     try {
@@ -287,7 +288,7 @@ function parseMessage(data: Buffer, isBinary: boolean): JsonFields | undefined {
   try {
     return requireObject(JSON.parse(data.toString()), 'message');
   } catch (error) {
-    if (error instanceof SyntaxError || error instanceof Failure) return undefined;
+    if (error instanceof SyntaxError || error instanceof HttpFailure) return undefined;
     throw error;
   }
 }

@@ -1,8 +1,8 @@
 /** The SQL strings that a Hrana client stores by id, so that it need not resend them. */
 
 import { GUARANTEED_SHARES } from '../../../core/server/index.ts';
-import type { HttpMemory } from '../body.ts';
-import { Failure, invalidRequest } from '../failure.ts';
+import type { HttpMemoryBudget } from '../body.ts';
+import { HttpFailure, invalidRequest } from '../failure.ts';
 import { integerField, stringField, type JsonFields } from '../shape.ts';
 
 /** Limits per client: the number of strings, and their total length in characters. */
@@ -16,11 +16,11 @@ const toStandardSql = (sql: string): string =>
   sql.length < 20 && /^BEGIN READONLY;?$/i.test(sql) ? 'BEGIN TRANSACTION READONLY' : sql;
 
 export class StoredSql {
-  readonly #memory: HttpMemory;
+  readonly #memory: HttpMemoryBudget;
   readonly #sqlById = new Map<number, string>();
   #length = 0;
 
-  constructor(memory: HttpMemory) {
+  constructor(memory: HttpMemoryBudget) {
     this.#memory = memory;
   }
 
@@ -29,14 +29,14 @@ export class StoredSql {
     const sql = stringField(request, 'sql');
     if (this.#sqlById.has(id)) throw invalidRequest(`SQL id ${id} is already in use`);
     if (this.#sqlById.size >= MAX_SQL_COUNT || this.#length + sql.length > MAX_LENGTH_PER_CLIENT) {
-      throw new Failure(
+      throw new HttpFailure(
         'LIMIT',
         `too much stored SQL: the limit is ${MAX_SQL_COUNT} strings or ${MAX_LENGTH_PER_CLIENT} characters`,
       );
     }
     const isFull = this.#memory.storedSqlLength + sql.length > MAX_TOTAL_LENGTH;
     if (isFull && this.#length + sql.length > MAX_TOTAL_LENGTH / GUARANTEED_SHARES) {
-      throw new Failure('LIMIT', 'stored SQL strings on this node exceed the memory limit', 503);
+      throw new HttpFailure('LIMIT', 'stored SQL strings on this node exceed the memory limit', 503);
     }
     this.#memory.storedSqlLength += sql.length;
     this.#sqlById.set(id, sql);

@@ -6,18 +6,18 @@
 
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { Clock, Timer } from '../../../base/host/types.ts';
-import { Failure } from '../failure.ts';
-import { WRITER_IDLE_MS, type HranaStream } from './requests.ts';
+import { HttpFailure } from '../failure.ts';
+import { WRITE_IDLE_TIMEOUT_MS, type HranaStream } from './requests.ts';
 import type { StreamLoss, StreamState } from './loss.ts';
 
-/** How long an idle stream is kept. A stream in a write transaction uses `WRITER_IDLE_MS` instead. */
+/** How long an idle stream is kept. A stream in a write transaction uses `WRITE_IDLE_TIMEOUT_MS` instead. */
 const IDLE_TIMEOUT_MS = 10_000;
 const MAX_STREAMS = 10_000;
 /** How many expired batons are remembered, so that their clients get an accurate error. */
 const MAX_EXPIRED_BATONS = 10_000;
 
 /** A stream that is kept for the next request. The current request must call `release` when it finishes. */
-export interface StreamLease {
+export interface IssuedBaton {
   readonly baton: string;
   release(): void;
 }
@@ -46,14 +46,14 @@ export class StreamRegistry {
   }
 
   /** Throws Failure if a new stream would exceed the limit. */
-  admit({ hasRun }: HranaStream): void {
+  checkStreamLimit({ hasRun }: HranaStream): void {
     if (!hasRun && this.#idleStreams.size >= MAX_STREAMS) {
-      throw new Failure('LIMIT', `too many open streams on this node: the limit is ${MAX_STREAMS}`, 503);
+      throw new HttpFailure('LIMIT', `too many open streams on this node: the limit is ${MAX_STREAMS}`, 503);
     }
   }
 
   /** Keeps a stream until the client sends the baton. If the client does that before the stream is released, `interrupt` is called. */
-  keep(stream: HranaStream, database: string, state: StreamState, interrupt: () => void): StreamLease {
+  issueBaton(stream: HranaStream, database: string, state: StreamState, interrupt: () => void): IssuedBaton {
     const name = `${this.#nodePrefix}.${(++this.#lastSequence).toString(36)}-${state}`;
     const baton = `${name}.${this.#sign(name)}`;
     const kept: IdleStream = { stream, database, interrupt, timer: undefined, onReleased: undefined };
@@ -61,7 +61,7 @@ export class StreamRegistry {
     const release = (): void => {
       // The next request has already claimed the stream, or the node is stopping.
       if (!this.#idleStreams.has(baton)) return kept.onReleased?.();
-      const idleMs = stream.ownsWriteLock ? WRITER_IDLE_MS : IDLE_TIMEOUT_MS;
+      const idleMs = stream.ownsWriteLock ? WRITE_IDLE_TIMEOUT_MS : IDLE_TIMEOUT_MS;
       kept.timer = this.#clock.setTimer(idleMs, () => this.#expire(baton, stream));
     };
     return { baton, release };
@@ -81,13 +81,13 @@ export class StreamRegistry {
    * Resolves with the baton's stream, or with a StreamLoss if this node does not have it. Each baton can be used once.
    * `user`: the required owner of the stream; undefined if permissions are not enforced. Rejects with Failure.
    */
-  async take(baton: string, database: string, user?: string): Promise<HranaStream | StreamLoss> {
+  async redeemBaton(baton: string, database: string, user?: string): Promise<HranaStream | StreamLoss> {
     const kept = this.#idleStreams.get(baton);
     if (kept === undefined) return this.#lossOf(baton);
     const { stream, timer } = kept;
-    if (kept.database !== database) throw new Failure('BATON_INVALID', 'the baton belongs to another database');
+    if (kept.database !== database) throw new HttpFailure('BATON_INVALID', 'the baton belongs to another database');
     if (user !== undefined && user !== stream.user) {
-      throw new Failure('BATON_INVALID', 'the baton belongs to another client', 403);
+      throw new HttpFailure('BATON_INVALID', 'the baton belongs to another client', 403);
     }
     this.#idleStreams.delete(baton);
     if (timer !== undefined) timer.cancel();
@@ -108,11 +108,11 @@ export class StreamRegistry {
     const given = Buffer.from(signature);
     // The signature also fails for batons from before a restart, because the node then has a new key.
     if (given.length !== expected.length || !timingSafeEqual(given, expected))
-      return remoteLoss(baton, UNKNOWN_BATON_MESSAGE);
+      return remoteStreamLoss(baton, UNKNOWN_BATON_MESSAGE);
     const state = this.#expiredBatons.get(baton);
-    if (state === undefined) return { failure: batonReusedError(), state: batonState(baton), wasUsed: true };
+    if (state === undefined) return { failure: batonReusedError(), state: batonState(baton), wasBatonUsed: true };
     this.#expiredBatons.delete(baton);
-    return { failure: idleExpiredError(), state, wasUsed: false };
+    return { failure: idleExpiredError(), state, wasBatonUsed: false };
   }
 
   close(): void {
@@ -130,26 +130,26 @@ export class StreamRegistry {
 
 const UNKNOWN_BATON_MESSAGE = 'the baton does not match any stream on this node: any open transaction was rolled back';
 
-const idleExpiredError = (): Failure => {
-  const limits = `${WRITER_IDLE_MS / 1000} s in a write transaction, otherwise ${IDLE_TIMEOUT_MS / 1000} s`;
-  return new Failure(
+const idleExpiredError = (): HttpFailure => {
+  const limits = `${WRITE_IDLE_TIMEOUT_MS / 1000} s in a write transaction, otherwise ${IDLE_TIMEOUT_MS / 1000} s`;
+  return new HttpFailure(
     'STREAM_EXPIRED',
     `the stream expired after being idle (limit: ${limits}): any open transaction was rolled back`,
   );
 };
 
 /** The error for a reused baton. It says nothing about the stream, which may be open or may have closed after a COMMIT. */
-const batonReusedError = (): Failure =>
-  new Failure(
+const batonReusedError = (): HttpFailure =>
+  new HttpFailure(
     'BATON_REUSED',
     'the baton was already used, so this request was not executed: the response to the request that first used the baton reports the outcome',
   );
 
 /** Describes the loss of a stream whose node is unreachable or does not have the stream. */
-export const remoteLoss = (baton: string, message: string, status?: number): StreamLoss => ({
-  failure: new Failure('STREAM_EXPIRED', message, status),
+export const remoteStreamLoss = (baton: string, message: string, status?: number): StreamLoss => ({
+  failure: new HttpFailure('STREAM_EXPIRED', message, status),
   state: batonState(baton),
-  wasUsed: false,
+  wasBatonUsed: false,
 });
 
 /** Returns the stream's state when the baton was issued. Batons from older versions do not record it. */

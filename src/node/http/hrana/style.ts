@@ -1,7 +1,7 @@
 /** The JSON in which Hrana encodes results. */
 
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
-import { delimiters, headOf, type RowStyle, type ValueStyle } from '../../../core/engine/index.ts';
+import { delimiters, jsonBeforeRows, type RowStyle, type ValueStyle } from '../../../core/engine/index.ts';
 
 const VALUE_STYLE: ValueStyle = {
   integer: delimiters('{"type":"integer","value":"', '"}'),
@@ -29,7 +29,7 @@ const RESULT_STYLE_V3: RowStyle = { ...RESULT_STYLE, values: VALUE_STYLE_V3 };
 export const resultStyle = (version: number): RowStyle => (version < 3 ? RESULT_STYLE : RESULT_STYLE_V3);
 export const RESULT_WITHOUT_ROWS: RowStyle = { ...RESULT_STYLE, isWithoutRows: true };
 /** The columns and rows of a StmtResult for a statement that has none. */
-export const NO_COLUMNS: string = headOf(RESULT_STYLE, []) + RESULT_STYLE.end;
+export const NO_COLUMNS: string = jsonBeforeRows(RESULT_STYLE, []) + RESULT_STYLE.end;
 
 /** The entries of a cursor, one per line. Cursors exist from version 3 on. */
 export const cursorStyle = (step: number): RowStyle => ({

@@ -1,7 +1,7 @@
 /** Sends a change feed as server-sent events. */
 
 import { SqlError, UnreadResponse, type Engine } from '../../../core/engine/index.ts';
-import type { Feeds, FeedSink } from '../../../core/feed/index.ts';
+import type { ChangeFeeds, FeedSink } from '../../../core/feed/index.ts';
 import { realClock } from '../../../base/host/index.ts';
 import { feedOptionsError, type FeedOptions } from '../../../protocol/feed-position.ts';
 import { SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
@@ -21,7 +21,7 @@ const PARAMETERS = ['tables', 'after', 'initial'];
 /** Resolves when the stream has ended. Rejects if the request is invalid or not permitted. */
 export async function streamChanges(
   exchange: HttpExchange,
-  feeds: Feeds,
+  feeds: ChangeFeeds,
   engine: Engine,
   database: string,
 ): Promise<void> {

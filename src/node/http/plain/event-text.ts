@@ -9,7 +9,7 @@ import {
   type DiffTable,
   type TableChanges,
 } from '../../../core/feed/index.ts';
-import { encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
+import { encodeUtf8, ByteWriter } from '../../../base/lib/bytes.ts';
 import { writeAscii, writeJson, writeReal } from '../../../base/lib/json-text.ts';
 
 /** The slice size for large values. It is a multiple of 3, so that base64 slices need no padding between them. */
@@ -18,16 +18,16 @@ const SLICE_BYTES = 3 * 64 * 1024;
 /** Either encoded bytes, or a large value that is encoded later as the content of a JSON string. */
 type TextChunk = Uint8Array | { readonly large: string | Uint8Array | LargeValue };
 
-class EventText {
+class ServerSentEvent {
   readonly pieces: TextChunk[] = [];
-  writer: Writer = new Writer(1024);
+  writer: ByteWriter = new ByteWriter(1024);
   /** The size of the values that are not encoded yet. */
   largeBytes = 0;
 
   add(piece: TextChunk): void {
     if (piece instanceof Uint8Array) return this.writer.raw(piece);
     this.finish().pieces.push(piece);
-    this.writer = new Writer(1024);
+    this.writer = new ByteWriter(1024);
     this.largeBytes += piece.large.length;
   }
 
@@ -37,9 +37,9 @@ class EventText {
   }
 }
 
-export const encodeEvent: (event: FeedEvent) => Pick<EventText, 'pieces' | 'largeBytes'> = memoize(
+export const encodeEvent: (event: FeedEvent) => Pick<ServerSentEvent, 'pieces' | 'largeBytes'> = memoize(
   ({ tables, ...event }: FeedEvent) => {
-    const text = new EventText();
+    const text = new ServerSentEvent();
     writeAscii(text.writer, `id: ${event.position}\ndata: `);
     writeJson(text.writer, event);
     text.writer.offset--; // Remove the closing brace, to add more fields.
@@ -67,7 +67,7 @@ const base64 = ({ buffer, byteOffset, length }: Uint8Array): string =>
   Buffer.from(buffer, byteOffset, length).toString('base64');
 
 const tableChunks = memoize(({ before, after, changes }: TableChanges) => {
-  const text = new EventText();
+  const text = new ServerSentEvent();
   for (const [i, change] of changes.entries()) {
     writeAscii(text.writer, i === 0 ? '{"table":' : ',{"table":');
     writeJson(text.writer, after.name);
@@ -85,7 +85,7 @@ const tableChunks = memoize(({ before, after, changes }: TableChanges) => {
   return text.finish().pieces;
 });
 
-function writeRow(text: EventText, { columns }: DiffTable, values: readonly FeedValue[] | undefined): void {
+function writeRow(text: ServerSentEvent, { columns }: DiffTable, values: readonly FeedValue[] | undefined): void {
   if (values === undefined) return writeAscii(text.writer, 'null');
   for (const [column, value] of values.entries()) {
     writeAscii(text.writer, column === 0 ? '{' : ',');
@@ -97,7 +97,7 @@ function writeRow(text: EventText, { columns }: DiffTable, values: readonly Feed
 }
 
 /** Writes a value as `/query` does. */
-function writeValue(text: EventText, value: FeedValue): void {
+function writeValue(text: ServerSentEvent, value: FeedValue): void {
   const { writer } = text;
   if (typeof value === 'number') writeReal(writer, value);
   else if (typeof value === 'bigint')

@@ -8,10 +8,10 @@ import type { IncomingMessage } from 'node:http';
 import type { Clock } from '../../../base/host/index.ts';
 import { SqlError, type BoundValue } from '../../../core/engine/index.ts';
 import { DEFAULT_KEY_RETENTION_SECONDS, missingPermissionError, ONCE_SQL } from '../../../client/coordination/index.ts';
-import { decodeUtf8, encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
+import { decodeUtf8, encodeUtf8, ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_PERM } from '../../../base/lib/sqlite-codes.ts';
 import type { JsonBody } from '../body.ts';
-import { Failure, failureOf, MisdirectedRequest, invalidRequest } from '../failure.ts';
+import { HttpFailure, failureOf, MisdirectedRequest, invalidRequest } from '../failure.ts';
 import { TimeSlicer } from '../time-slicer.ts';
 import { parametersOf, statementOf, type JsonSqlRunner } from './requests.ts';
 import { endsTransaction, isReadOnlyRequest } from '../forwarding/repeatable.ts';
@@ -66,7 +66,7 @@ async function runOrReplay(sql: JsonSqlRunner, request: IdempotentRequest, outpu
     if (fingerprint !== null && fingerprint !== (await fingerprintOf(request))) {
       const message =
         'this Idempotency-Key was already used with a different request, so nothing was executed: use a new key';
-      throw new Failure('IDEMPOTENCY_KEY_REUSED', message, 422);
+      throw new HttpFailure('IDEMPOTENCY_KEY_REUSED', message, 422);
     }
     writer.raw(encodeUtf8(String(response)));
     return;
@@ -79,7 +79,7 @@ async function runOrReplay(sql: JsonSqlRunner, request: IdempotentRequest, outpu
 }
 
 async function queryRows(sql: JsonSqlRunner, text: string, ...args: (string | number)[]): Promise<unknown[][]> {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   await sql.queryInTransaction({ sql: text, args }, { writer, flush() {} });
   return (JSON.parse(decodeUtf8(writer.written())) as { readonly rows?: unknown[][] }).rows ?? [];
 }
@@ -92,11 +92,11 @@ async function withKeyTable<T>(sql: JsonSqlRunner, work: () => Promise<T>): Prom
     if (!(error instanceof SqlError) || !error.message.includes(`no such table: ${ONCE_SQL.table}`)) throw error;
   }
   try {
-    await sql.execute({ sql: ONCE_SQL.definition }, { writer: new Writer(), flush() {} });
+    await sql.execute({ sql: ONCE_SQL.definition }, { writer: new ByteWriter(), flush() {} });
   } catch (error) {
     if (!(error instanceof SqlError) || error.code !== SQLITE_PERM) throw error;
     const { message, hint } = missingPermissionError(ONCE_SQL.table, ONCE_SQL.definition);
-    throw new Failure('SQLITE_PERM', `${message}: ${hint}`, 403);
+    throw new HttpFailure('SQLITE_PERM', `${message}: ${hint}`, 403);
   }
   return work();
 }

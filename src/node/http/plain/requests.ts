@@ -11,7 +11,7 @@ import {
   type Session,
   type BoundValue,
 } from '../../../core/engine/index.ts';
-import { Failure, failureOf, MisdirectedRequest, needsLeader, invalidRequest } from '../failure.ts';
+import { HttpFailure, failureOf, MisdirectedRequest, needsLeader, invalidRequest } from '../failure.ts';
 import { writeAscii } from '../../../base/lib/json-text.ts';
 import { listField, requireObject, stringField, requireWellFormed, type JsonFields } from '../shape.ts';
 import { NO_PARAMETERS, runSql, type JsonOutput } from '../statement.ts';
@@ -95,7 +95,7 @@ export class JsonSqlRunner {
         await this.queryInTransaction(statement, output);
       } catch (error) {
         const { code, message, status, extendedCode } = failureOf(error);
-        throw new Failure(code, `statement ${position + 1}: ${message}; nothing was changed`, status, extendedCode);
+        throw new HttpFailure(code, `statement ${position + 1}: ${message}; nothing was changed`, status, extendedCode);
       }
       if (!this.#session.inTransaction) {
         const message = `statement ${position + 1} ended the batch's transaction, so the remaining statements were not executed`;

@@ -1,8 +1,8 @@
 /** Streams the rows of a statement as they are produced, one per line. */
 
 import type { Clock } from '../../../base/host/types.ts';
-import { encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
-import { noDatabase, UnreadResponse, type Engine, type RowStyle } from '../../../core/engine/index.ts';
+import { encodeUtf8, ByteWriter } from '../../../base/lib/bytes.ts';
+import { noDatabaseError, UnreadResponse, type Engine, type RowStyle } from '../../../core/engine/index.ts';
 import { peerOf } from '../access.ts';
 import { sendChunk, type HttpExchange } from '../exchange.ts';
 import { failureOf, MisdirectedRequest, needsLeader, invalidRequest, clientDisconnected } from '../failure.ts';
@@ -22,7 +22,7 @@ const JSON_LINES_STYLE: RowStyle = {
 };
 
 /** Whether the request permits its statement to write. */
-export const allowsChanges = (fields: JsonFields): boolean => fields['changes'] === true;
+export const allowsWrites = (fields: JsonFields): boolean => fields['changes'] === true;
 
 /**
  * The first line contains the columns, and the last contains the change counters or the error. If an error occurs
@@ -37,18 +37,18 @@ export async function streamRows(
   json: string,
 ): Promise<void> {
   const { response, user } = exchange;
-  if (allowsChanges(fields) && idempotencyKeyOf(exchange.request, fields) !== undefined) {
+  if (allowsWrites(fields) && idempotencyKeyOf(exchange.request, fields) !== undefined) {
     const message =
       '/rows does not support Idempotency-Key, because streamed responses are not stored: send the write to /query';
     throw invalidRequest(message);
   }
-  const dialect = { storedValues: true, strictNames: true, isReader: !allowsChanges(fields) };
+  const dialect = { storedValues: true, strictNames: true, isReader: !allowsWrites(fields) };
   const request = { sql: stringField(fields, 'sql'), mode: 'query', style: JSON_LINES_STYLE } as const;
   const parameters = parametersOf(fields, json);
   const session = engine.open(databaseKey(database), dialect, user, peerOf(exchange.request, exchange.isForwarded));
   const onClose = (): void => session.disconnected();
   response.once('close', onClose);
-  const writer = new Writer(1024);
+  const writer = new ByteWriter(1024);
   const unread = new UnreadResponse(engine.unread, () => response.destroy());
   const flush = async (): Promise<void> => {
     if (response.destroyed) throw clientDisconnected();
@@ -65,7 +65,7 @@ export async function streamRows(
     writeLastLine({ error: failureOf(error).report });
   } finally {
     response.off('close', onClose);
-    session.terminate(noDatabase());
+    session.terminate(noDatabaseError());
   }
   await flush();
   response.end();

@@ -1,19 +1,19 @@
 /** Finds the commands of one database that are a `Boundary`. Tracks the database size in the same way as `Database.apply`. */
 
-import { sizeField, headerPageCount } from '../../../core/pages/index.ts';
+import { rawPageCount, headerPageCount } from '../../../core/pages/index.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';
-import type { Index } from '../../../core/raft/index.ts';
-import type { Boundary } from './merged-index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
+import type { MergeBoundary } from './merged-index.ts';
 
 export class BoundaryFinder {
   /** The database size in pages, if it is known from an earlier command. */
   #pageCount: number | undefined = undefined;
 
   /** Returns undefined if the command only overwrites pages and grows its database. */
-  boundaryOf(entry: Index, command: FramesCommand): Boundary | undefined {
+  boundaryOf(entry: LogIndex, command: FramesCommand): MergeBoundary | undefined {
     const { part, count, lastPage, firstPageIndex, source } = command;
     const header = firstPageIndex < 0 ? undefined : command.pageData(firstPageIndex);
-    const isDeletion = header !== undefined && part === undefined && count === 1 && sizeField(header) === 0;
+    const isDeletion = header !== undefined && part === undefined && count === 1 && rawPageCount(header) === 0;
     const stated = header && headerPageCount(header);
     const known = this.#pageCount;
     const isPlain =

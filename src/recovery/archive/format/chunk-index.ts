@@ -3,9 +3,9 @@
  * object's index, with the whole chunk as its only block. The commit table comes last, so 0.5.0 readers skip it.
  */
 
-import { Reader } from '../../../base/lib/bytes.ts';
+import { ByteReader } from '../../../base/lib/bytes.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';
-import type { Index } from '../../../core/raft/index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import { BoundaryFinder } from './boundaries.ts';
 import { ENTRY_TYPES, tryDecodeFrames, databaseKey, pageNumbersOf, type Chunk } from './chunk.ts';
 import { concatParts } from './merged-builder.ts';
@@ -16,7 +16,7 @@ import {
   encodeIndex,
   FIRST_DATABASE_KIND,
   readIndex,
-  type Boundary,
+  type MergeBoundary,
   type CommitTable,
   type MergedIndex,
 } from './merged-index.ts';
@@ -29,7 +29,7 @@ const MIN_INDEXED_PAGES = 256;
 
 interface ChunkDatabase {
   readonly name: Uint8Array;
-  readonly commands: [Index, FramesCommand][];
+  readonly commands: [LogIndex, FramesCommand][];
 }
 
 /** Returns the commands of each database, in the order in which the index lists the databases. */
@@ -54,7 +54,9 @@ export function encodeChunkIndex(chunk: Chunk, size: number): Uint8Array | undef
   const contents = groupByDatabase(chunk);
   const databases = contents.map(({ name, commands }) => {
     const [finder, written] = [new BoundaryFinder(), new Set<number>()];
-    const boundaries = commands.flatMap(([entry, command]): Boundary | [] => finder.boundaryOf(entry, command) ?? []);
+    const boundaries = commands.flatMap(
+      ([entry, command]): MergeBoundary | [] => finder.boundaryOf(entry, command) ?? [],
+    );
     for (const [, command] of commands) for (let i = 0; i < command.count; i++) written.add(command.pageNumber(i));
     const pages = [...written].sort((a, b) => a - b);
     return { name, boundaries, pages, blocks: pages.map(() => 0) };
@@ -67,7 +69,7 @@ export function encodeChunkIndex(chunk: Chunk, size: number): Uint8Array | undef
     terms.values.push(term);
   }
   const last = first + entries.length - 1;
-  const index = { first, last, sum: 0, lastSum: 0, terms, commitsSize: 0, blockSizes: [size], databases };
+  const index = { first, last, sum: 0, lastEntryChecksum: 0, terms, commitTableSize: 0, blockSizes: [size], databases };
   return concatParts([encodeIndex(index), encodeCommits(buildCommitTable(chunk, contents))]);
 }
 
@@ -89,7 +91,7 @@ export interface ChunkIndex {
 
 /** Throws DecodeError if the index is invalid or does not match its name. */
 export function decodeChunkIndex(name: LogRange, content: Uint8Array): ChunkIndex {
-  const reader = new Reader(content);
+  const reader = new ByteReader(content);
   const index = checkRange(name, readIndex(reader));
   if (reader.remaining === 0) return { index, commits: undefined };
   return { index, commits: checkCommits(name, decodeCommits(content.subarray(reader.offset))) };

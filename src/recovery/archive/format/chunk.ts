@@ -1,11 +1,11 @@
 /** A log chunk: consecutive committed entries and their commit times. It is packed as a whole (`base/host/packing.ts`). */
 
-import { DecodeError, Reader, Writer } from '../../../base/lib/bytes.ts';
-import { isFork, decodeCommand, type FramesCommand } from '../../../core/disk-format/index.ts';
-import type { RaftEntry, RaftEntryType, Index, Term } from '../../../core/raft/index.ts';
+import { DecodeError, ByteReader, ByteWriter } from '../../../base/lib/bytes.ts';
+import { isForkCommand, decodeCommand, type FramesCommand } from '../../../core/disk-format/index.ts';
+import type { RaftEntry, RaftEntryType, LogIndex, Term } from '../../../core/raft/index.ts';
 
-const FORMAT = 1;
-/** Has the same layout as `FORMAT`. The number keeps version 0.4.0 from reading the chunk, because it would drop forks when merging. */
+const FORMAT_VERSION = 1;
+/** Has the same layout as `FORMAT_VERSION`. The number keeps version 0.4.0 from reading the chunk, because it would drop forks when merging. */
 const FORMAT_WITH_FORKS = 3;
 /** Readers rely on this limit to find the chunk that contains an entry. */
 export const MAX_CHUNK_ENTRIES = 2048;
@@ -13,12 +13,12 @@ export const ENTRY_TYPES: readonly RaftEntryType[] = ['command', 'barrier', 'cha
 
 /** The commit time of all entries from `index` up to the index of the next `CommitTime`. */
 export interface CommitTime {
-  readonly index: Index;
+  readonly index: LogIndex;
   readonly ms: number;
 }
 
 export interface Chunk {
-  readonly first: Index;
+  readonly first: LogIndex;
   readonly previousTerm: Term;
   /** The commit times in ascending order, starting at the first entry. */
   readonly times: readonly CommitTime[];
@@ -28,8 +28,10 @@ export interface Chunk {
 /** The result has its own buffer, which can be transferred to another thread. */
 export function encodeChunk({ first, previousTerm, times, entries }: Chunk): Uint8Array {
   const dataSize = entries.reduce((sum, { data }) => sum + data.length + 24, 0);
-  const writer = new Writer(dataSize + 16 * times.length + 40);
-  const format = entries.some(({ type, data }) => type === 'command' && isFork(data)) ? FORMAT_WITH_FORKS : FORMAT;
+  const writer = new ByteWriter(dataSize + 16 * times.length + 40);
+  const format = entries.some(({ type, data }) => type === 'command' && isForkCommand(data))
+    ? FORMAT_WITH_FORKS
+    : FORMAT_VERSION;
   for (const value of [format, first, previousTerm, times.length, entries.length]) writer.safeUint64(value);
   for (const { index, ms } of times) {
     writer.safeUint64(index);
@@ -46,9 +48,9 @@ export function encodeChunk({ first, previousTerm, times, entries }: Chunk): Uin
 
 /** Throws DecodeError. */
 export function decodeChunk(bytes: Uint8Array): Chunk {
-  const reader = new Reader(bytes);
+  const reader = new ByteReader(bytes);
   const format = reader.safeUint64('format');
-  if (format !== FORMAT && format !== FORMAT_WITH_FORKS)
+  if (format !== FORMAT_VERSION && format !== FORMAT_WITH_FORKS)
     throw new DecodeError(`log chunk format ${format} requires a newer version of dqlite-node`, 0);
   const first = reader.safeUint64('first entry');
   const previousTerm = reader.safeUint64('term');
@@ -70,7 +72,7 @@ export function decodeChunk(bytes: Uint8Array): Chunk {
 }
 
 /** Reads a count of items that take at least `size` bytes each. */
-function readCount(reader: Reader, size: number, what: string): number {
+function readCount(reader: ByteReader, size: number, what: string): number {
   const start = reader.offset;
   const count = reader.safeUint64(`number of ${what}`);
   if (count * size > reader.remaining) throw new DecodeError(`not enough data for ${count} ${what}`, start);
@@ -78,12 +80,12 @@ function readCount(reader: Reader, size: number, what: string): number {
 }
 
 /** Returns the term of an entry in a chunk, or of the entry before its first one. */
-export function termInChunk({ first, previousTerm, entries }: Chunk, index: Index): Term | undefined {
+export function termInChunk({ first, previousTerm, entries }: Chunk, index: LogIndex): Term | undefined {
   return index === first - 1 ? previousTerm : entries[index - first]?.term;
 }
 
 /** Returns a function that looks up an entry's commit time. It is fastest for nearly sequential lookups. */
-export function commitTimeLookup(times: readonly CommitTime[]): (index: Index) => number {
+export function commitTimeLookup(times: readonly CommitTime[]): (index: LogIndex) => number {
   let position = 0;
   return index => {
     while (position > 0 && times[position]!.index > index) position--;

@@ -1,6 +1,6 @@
 /** Encodes the difference between two equally long byte strings as moves and runs (docs/internals/archive-format.md, "Deltas"). */
 
-import { DecodeError, type Reader, type Writer, viewOf } from '../../../base/lib/bytes.ts';
+import { DecodeError, type ByteReader, type ByteWriter, viewOf } from '../../../base/lib/bytes.ts';
 import { readVarint, writeVarint } from './varint.ts';
 
 /** For fewer unchanged bytes than this, extending a run is cheaper than starting a new one. */
@@ -16,7 +16,7 @@ const CELL_POINTER_SHIFTS = [2, -2];
 const MIN_MOVE_BYTES = 12;
 
 /** Writes the delta from `image` to `next`, and applies it to `image`. */
-export function writeDelta(writer: Writer, image: Uint8Array, next: Uint8Array): void {
+export function writeDelta(writer: ByteWriter, image: Uint8Array, next: Uint8Array): void {
   let runs = changedRuns(image, next);
   if (writeMoves(writer, image, next, runs)) runs = changedRuns(image, next);
   let done = 0;
@@ -30,13 +30,13 @@ export function writeDelta(writer: Writer, image: Uint8Array, next: Uint8Array):
   image.set(next);
 }
 
-type Run = readonly [start: number, end: number];
+type ByteRun = readonly [start: number, end: number];
 
-function changedRuns(image: Uint8Array, next: Uint8Array): Run[] {
+function changedRuns(image: Uint8Array, next: Uint8Array): ByteRun[] {
   const before = viewOf(image);
   const after = viewOf(next);
   const { length } = next;
-  const runs: Run[] = [];
+  const runs: ByteRun[] = [];
   for (let start = 0; ; start = runs.at(-1)![1]) {
     while (start + 4 <= length && before.getInt32(start, true) === after.getInt32(start, true)) start += 4;
     while (start < length && image[start] === next[start]) start++;
@@ -50,7 +50,7 @@ function changedRuns(image: Uint8Array, next: Uint8Array): Run[] {
 }
 
 /** Looks for a shifted byte range around the middle of each run and applies the move. Returns true if it found any. */
-function writeMoves(writer: Writer, image: Uint8Array, next: Uint8Array, runs: readonly Run[]): boolean {
+function writeMoves(writer: ByteWriter, image: Uint8Array, next: Uint8Array, runs: readonly ByteRun[]): boolean {
   const before = writer.offset;
   for (const [start, end] of runs) {
     for (const shift of end - start < MIN_MOVE_BYTES ? [] : CELL_POINTER_SHIFTS) {
@@ -68,7 +68,7 @@ function writeMoves(writer: Writer, image: Uint8Array, next: Uint8Array, runs: r
 }
 
 /** Throws DecodeError. */
-export function applyDelta(reader: Reader, image: Uint8Array): void {
+export function applyDelta(reader: ByteReader, image: Uint8Array): void {
   const check = (offset: number, size: number): void => {
     if (offset < 0 || offset + size > image.length)
       throw new DecodeError('a delta extends beyond its page', reader.offset);

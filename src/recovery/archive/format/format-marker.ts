@@ -6,7 +6,7 @@
  */
 
 import { pack, type ObjectStore } from '../../../base/host/index.ts';
-import { Writer } from '../../../base/lib/bytes.ts';
+import { ByteWriter } from '../../../base/lib/bytes.ts';
 import { ARCHIVE_FORMAT, FORMAT_MARKER_NAME } from './names.ts';
 
 const markerPath = (cluster: string): string => `${cluster}/log/${FORMAT_MARKER_NAME}`;
@@ -17,7 +17,7 @@ export async function hasFormatMarker(objects: ObjectStore, cluster: string): Pr
 
 /** The marker must be durable before any format 2 object is written. */
 export function writeFormatMarker(objects: ObjectStore, cluster: string): Promise<void> {
-  const content = new Writer();
+  const content = new ByteWriter();
   content.safeUint64(ARCHIVE_FORMAT);
   return objects.write(markerPath(cluster), pack(content.written(), 0), { mayUseReserve: true });
 }

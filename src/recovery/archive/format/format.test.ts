@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { pack, unpack } from '../../../base/host/index.ts';
-import { DecodeError, Reader, Writer } from '../../../base/lib/bytes.ts';
+import { DecodeError, ByteReader, ByteWriter } from '../../../base/lib/bytes.ts';
 import { decodeChunk, encodeChunk, type Chunk } from './chunk.ts';
 import { applyDelta, writeDelta } from './delta.ts';
 import {
@@ -83,9 +83,9 @@ test('object names encode their metadata and sort by log index', () => {
 test('a series of integers round-trips', () => {
   fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 2 ** 51 })), values => {
-      const writer = new Writer();
+      const writer = new ByteWriter();
       writeDeltaList(writer, values);
-      assert.deepEqual(readDeltaList(new Reader(writer.written()), 'values'), values);
+      assert.deepEqual(readDeltaList(new ByteReader(writer.written()), 'values'), values);
     }),
   );
 });
@@ -98,13 +98,13 @@ test('applying a delta reproduces the target bytes, and a small change encodes t
         Uint8Array,
         Uint8Array,
       ];
-      const writer = new Writer();
+      const writer = new ByteWriter();
       writeDelta(writer, before.slice(), after);
-      applyDelta(new Reader(writer.written()), before);
+      applyDelta(new ByteReader(writer.written()), before);
       assert.deepEqual(before, after);
     }),
   );
-  const writer = new Writer();
+  const writer = new ByteWriter();
   writeDelta(writer, new Uint8Array(4096), new Uint8Array(4096).fill(1, 4000, 4010));
   assert.equal(writer.offset, 14);
 });
@@ -117,9 +117,9 @@ test('a delta encodes an insertion or removal in an array as a move', () => {
         new Uint8Array(Uint16Array.from({ length: 200 }, (_, i) => array[i] ?? 0).buffer);
       const [longer, shorter] = [bytesOf(values), bytesOf(values.toSpliced(position, 1))];
       const [before, after] = isInsert ? [shorter, longer] : [longer, shorter];
-      const writer = new Writer();
+      const writer = new ByteWriter();
       writeDelta(writer, before.slice(), after);
-      applyDelta(new Reader(writer.written()), before);
+      applyDelta(new ByteReader(writer.written()), before);
       assert.deepEqual(before, after);
       assert.ok(writer.offset < 30, `${writer.offset} bytes`);
     }),
@@ -149,7 +149,7 @@ test('unpacking detects any changed byte, with or without encryption, and reject
 test('the delta encoder joins two long changed ranges across a few unchanged bytes, but not two short ranges', () => {
   const isWhole = (run: number): boolean => {
     const cell = Buffer.concat([Buffer.alloc(run, 1), Buffer.alloc(8), Buffer.alloc(run, 2)]);
-    const writer = new Writer();
+    const writer = new ByteWriter();
     writeDelta(writer, new Uint8Array(cell.length), cell);
     return Buffer.from(writer.written()).includes(cell);
   };

@@ -1,10 +1,10 @@
 /** Builds one merged object from consecutive entries, losslessly and in bounded memory. */
 
-import { freeBuffers, largeBuffers, pack } from '../../../base/host/index.ts';
-import { Reader, Writer } from '../../../base/lib/bytes.ts';
+import { freeBuffers, findLargeBuffers, pack } from '../../../base/host/index.ts';
+import { ByteReader, ByteWriter } from '../../../base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { framesSize, type FramesCommand } from '../../../core/disk-format/index.ts';
-import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
+import type { RaftEntry, LogIndex, Term } from '../../../core/raft/index.ts';
 import { BoundaryFinder } from './boundaries.ts';
 import { ENTRY_TYPES, databaseKey, tryDecodeFrames, type CommitTime } from './chunk.ts';
 import { applyDelta, writeDelta } from './delta.ts';
@@ -13,7 +13,7 @@ import {
   encodeIndex,
   entryChecksum,
   FIRST_DATABASE_KIND,
-  type Boundary,
+  type MergeBoundary,
   type DatabaseIndex,
 } from './merged-index.ts';
 import type { MergedObjectName } from './names.ts';
@@ -32,7 +32,7 @@ const EXTENDED_BLOCK_BYTES = 1024 * 1024;
 /** The Brotli quality level. Higher levels save a few percent but take several times as long. */
 const BROTLI_QUALITY = 5;
 
-export interface BuiltObject {
+export interface BuiltMergedObject {
   readonly name: Omit<MergedObjectName, 'node' | 'writtenMs'>;
   readonly bytes: Uint8Array;
 }
@@ -40,17 +40,17 @@ export interface BuiltObject {
 interface PageHistory {
   /** The newest version, set only once the page is written a second time. A bulk load writes most pages only once. */
   image?: Uint8Array;
-  readonly entries: Index[];
-  readonly deltas: Writer;
+  readonly entries: LogIndex[];
+  readonly deltas: ByteWriter;
 }
 
 class DatabaseHistory {
   readonly position: number;
   readonly name: Uint8Array;
   readonly pages = new Map<number, PageHistory>();
-  readonly boundaries: Boundary[] = [];
+  readonly boundaries: MergeBoundary[] = [];
   /** The previous command without its page numbers and pages. */
-  envelope: Uint8Array = new Uint8Array();
+  commandHeader: Uint8Array = new Uint8Array();
   readonly boundaryFinder = new BoundaryFinder();
 
   constructor(position: number, name: Uint8Array) {
@@ -59,28 +59,28 @@ class DatabaseHistory {
   }
 }
 
-export class MergedBuilder {
-  readonly #firstIndex: Index;
-  readonly #terms: { starts: Index[]; values: Term[] };
+export class MergedObjectBuilder {
+  readonly #firstIndex: LogIndex;
+  readonly #terms: { starts: LogIndex[]; values: Term[] };
   readonly #databases = new Map<string, DatabaseHistory>();
   readonly #commitTimes: CommitTime[] = [];
   readonly #entryKinds: number[] = [];
   readonly #pageCounts: number[] = [];
   readonly #pageNumbers: number[] = [];
-  readonly #otherBytes = new Writer();
-  readonly #scratch = { image: new Uint8Array(PAGE_SIZE), delta: new Writer() };
+  readonly #otherBytes = new ByteWriter();
+  readonly #scratch = { image: new Uint8Array(PAGE_SIZE), delta: new ByteWriter() };
   #lastEntryChecksum = 0;
   #checksum = 0;
   #isLate = false;
   #pageCount = 0;
   #deltaBytes = 0;
 
-  constructor(firstIndex: Index, previousTerm: Term) {
+  constructor(firstIndex: LogIndex, previousTerm: Term) {
     this.#firstIndex = firstIndex;
     this.#terms = { starts: [firstIndex - 1], values: [previousTerm] };
   }
 
-  get lastIndex(): Index {
+  get lastIndex(): LogIndex {
     return this.#firstIndex + this.#entryKinds.length - 1;
   }
 
@@ -123,7 +123,7 @@ export class MergedBuilder {
     writeBytes(this.#otherBytes, entry.data);
   }
 
-  #addFrames(index: Index, command: FramesCommand, data: Uint8Array): void {
+  #addFrames(index: LogIndex, command: FramesCommand, data: Uint8Array): void {
     const { name, count } = command;
     const key = databaseKey(name);
     const database = this.#databases.get(key) ?? new DatabaseHistory(this.#databases.size, name);
@@ -133,9 +133,9 @@ export class MergedBuilder {
     this.#entryKinds.push(FIRST_DATABASE_KIND + database.position);
     this.#pageCounts.push(count);
     const envelope = concatParts([data.subarray(0, framesSize(name, 0)), data.subarray(framesSize(name, count))]);
-    if (envelope.length !== database.envelope.length) database.envelope = new Uint8Array(envelope.length);
+    if (envelope.length !== database.commandHeader.length) database.commandHeader = new Uint8Array(envelope.length);
     writeVarint(this.#otherBytes, envelope.length);
-    writeDelta(this.#otherBytes, database.envelope, envelope);
+    writeDelta(this.#otherBytes, database.commandHeader, envelope);
     for (let i = 0; i < count; i++) {
       const page = command.pageNumber(i);
       this.#pageNumbers.push(page);
@@ -143,15 +143,15 @@ export class MergedBuilder {
     }
   }
 
-  #addVersion({ pages }: DatabaseHistory, page: number, index: Index, content: Uint8Array): void {
+  #addVersion({ pages }: DatabaseHistory, page: number, index: LogIndex, content: Uint8Array): void {
     const { image, delta } = this.#scratch;
     let history = pages.get(page);
     if (history !== undefined && history.image === undefined)
-      applyDelta(new Reader(history.deltas.written()), (history.image = new Uint8Array(PAGE_SIZE)));
+      applyDelta(new ByteReader(history.deltas.written()), (history.image = new Uint8Array(PAGE_SIZE)));
     delta.clear();
     writeDelta(delta, history?.image ?? image.fill(0), content);
     if (history === undefined) {
-      pages.set(page, (history = { entries: [], deltas: new Writer(delta.offset) }));
+      pages.set(page, (history = { entries: [], deltas: new ByteWriter(delta.offset) }));
       this.#pageCount++;
     }
     history.entries.push(index);
@@ -160,7 +160,7 @@ export class MergedBuilder {
   }
 
   /** Requires at least one entry. Frees the pages, so it can be called only once. */
-  finish(key: Uint8Array | undefined): BuiltObject {
+  finish(key: Uint8Array | undefined): BuiltMergedObject {
     const [first, last, terms, times] = [this.#firstIndex, this.lastIndex, this.#terms, this.#commitTimes];
     const table = {
       times,
@@ -171,11 +171,11 @@ export class MergedBuilder {
     };
     const commits = pack(encodeCommits(table), BROTLI_QUALITY, key);
     const { databases, blocks } = this.#packPages(key);
-    const sums = { sum: this.#checksum, lastSum: this.#lastEntryChecksum };
-    const sizes = { commitsSize: commits.length, blockSizes: blocks.map(({ length }) => length) };
+    const sums = { sum: this.#checksum, lastEntryChecksum: this.#lastEntryChecksum };
+    const sizes = { commitTableSize: commits.length, blockSizes: blocks.map(({ length }) => length) };
     const index = pack(encodeIndex({ first, last, terms, databases, ...sums, ...sizes }), BROTLI_QUALITY, key);
     const bytes = concatParts([index, commits, ...blocks]);
-    freeBuffers(largeBuffers(blocks));
+    freeBuffers(findLargeBuffers(blocks));
     return {
       bytes,
       name: {
@@ -189,7 +189,7 @@ export class MergedBuilder {
 
   #packPages(key: Uint8Array | undefined): { databases: DatabaseIndex[]; blocks: Uint8Array[] } {
     const blocks: Uint8Array[] = [];
-    const block = new Writer();
+    const block = new ByteWriter();
     let pageCount = 0;
     const copied: ArrayBuffer[] = [];
     const endBlock = (): void => {
@@ -219,7 +219,7 @@ export class MergedBuilder {
 }
 
 export function concatParts(parts: readonly Uint8Array[]): Uint8Array {
-  const writer = new Writer(parts.reduce((sum, { length }) => sum + length, 0));
+  const writer = new ByteWriter(parts.reduce((sum, { length }) => sum + length, 0));
   for (const part of parts) writer.raw(part);
   return writer.bytes;
 }

@@ -1,9 +1,9 @@
 /** Decodes a merged object: into the original entries, or into fewer entries with the same effect. */
 
-import { DecodeError, Reader } from '../../../base/lib/bytes.ts';
+import { DecodeError, ByteReader } from '../../../base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { framesSize, writeFrames } from '../../../core/disk-format/index.ts';
-import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
+import type { RaftEntry, LogIndex, Term } from '../../../core/raft/index.ts';
 import { ENTRY_TYPES } from './chunk.ts';
 import { applyDelta } from './delta.ts';
 import {
@@ -11,7 +11,7 @@ import {
   decodeIndex,
   entryChecksum,
   FIRST_DATABASE_KIND,
-  type Boundary,
+  type MergeBoundary,
   type CommitTable,
   type DatabaseIndex,
   type MergedIndex,
@@ -25,17 +25,17 @@ const MAX_COMBINED_PAGES = 256;
 const PAGE_NUMBER_SIZE = 8;
 
 /** The state of one database during a pass over the entries. */
-interface DatabaseState {
+interface DatabaseCursor {
   readonly name: Uint8Array;
-  readonly boundaries: ReadonlyMap<Index, Boundary>;
+  readonly boundaries: ReadonlyMap<LogIndex, MergeBoundary>;
   readonly cursors: Map<number, PageCursor>;
-  envelope: Uint8Array;
+  commandHeader: Uint8Array;
 }
 
 /** An entry that has not been applied to the page cursors yet. The consumer must call `advanceCursors` or `rebuildEntry`. */
-type PendingEntry = { readonly index: Index; readonly term: Term } & (
+type PendingEntry = { readonly index: LogIndex; readonly term: Term } & (
   | { readonly database: undefined; readonly entry: RaftEntry }
-  | { readonly database: DatabaseState; readonly pages: readonly number[] }
+  | { readonly database: DatabaseCursor; readonly pages: readonly number[] }
 );
 
 /** The constructor and all methods throw DecodeError. */
@@ -62,9 +62,9 @@ export class MergedContent {
   }
 
   static decode(name: MergedObjectName, bytes: Uint8Array, unpack: (packed: Uint8Array) => Uint8Array): MergedContent {
-    const reader = new Reader(bytes);
+    const reader = new ByteReader(bytes);
     const index = decodeAndCheckIndex(name, unpack(reader.slice(name.indexSize, 'index')));
-    const commits = decodeCommits(unpack(reader.slice(index.commitsSize, 'commit table')));
+    const commits = decodeCommits(unpack(reader.slice(index.commitTableSize, 'commit table')));
     const blocks = index.blockSizes.map(size => decodeBlock(unpack(reader.slice(size, 'page block'))));
     return new MergedContent(index, commits, blocks);
   }
@@ -76,7 +76,7 @@ export class MergedContent {
     if (sum !== this.index.sum) throw new DecodeError('the entries differ from those that were merged', 0);
   }
 
-  *entries(first: Index, last: Index): Generator<RaftEntry> {
+  *entries(first: LogIndex, last: LogIndex): Generator<RaftEntry> {
     for (const step of this.#pendingEntries(first, last)) yield rebuildEntry(step);
   }
 
@@ -84,8 +84,8 @@ export class MergedContent {
    * Returns commands that have the same effect on the databases as the entries from `first` to `last`. Overwritten page
    * versions are skipped, so restore time depends on the amount of changed data, not on the number of commits.
    */
-  *combined(first: Index, last: Index): Generator<RaftEntry> {
-    const changed = new Map<DatabaseState, Set<number>>();
+  *combined(first: LogIndex, last: LogIndex): Generator<RaftEntry> {
+    const changed = new Map<DatabaseCursor, Set<number>>();
     let term = 0;
     for (const step of this.#pendingEntries(first, last)) {
       const { index, database } = step;
@@ -95,7 +95,7 @@ export class MergedContent {
       } else if (database.boundaries.has(index)) {
         // A fork also depends on the pages of its source.
         for (const due of database.boundaries.get(index)!.source === undefined ? [database] : [...changed.keys()]) {
-          yield* newestVersions(due, changed.get(due) ?? [], term);
+          yield* newestPageCommands(due, changed.get(due) ?? [], term);
           changed.delete(due);
         }
         yield rebuildEntry(step);
@@ -105,14 +105,14 @@ export class MergedContent {
         for (const page of step.pages) changed.get(database)!.add(page);
       }
     }
-    for (const [database, pages] of changed) yield* newestVersions(database, pages, term);
+    for (const [database, pages] of changed) yield* newestPageCommands(database, pages, term);
   }
 
-  *#pendingEntries(first: Index, last: Index): Generator<PendingEntry> {
+  *#pendingEntries(first: LogIndex, last: LogIndex): Generator<PendingEntry> {
     const { kinds, counts, pages } = this.commits;
     const { starts, values } = this.index.terms;
     const databases = this.index.databases.map((database, number) => this.#createDatabaseState(database, number));
-    const rest = new Reader(this.commits.rest);
+    const rest = new ByteReader(this.commits.rest);
     let [termRun, command, pageOffset] = [0, 0, 0];
     for (let index = this.index.first; index <= last; index++) {
       if (starts[termRun + 1] === index) termRun++;
@@ -126,8 +126,8 @@ export class MergedContent {
         step = { index, term, database, entry: { term, type, data: readBytes(rest, 'entry data') } };
       } else {
         const size = readVarint(rest, 'command size');
-        if (size !== database.envelope.length) database.envelope = new Uint8Array(size);
-        applyDelta(rest, database.envelope);
+        if (size !== database.commandHeader.length) database.commandHeader = new Uint8Array(size);
+        applyDelta(rest, database.commandHeader);
         const written = pages.slice(pageOffset, (pageOffset += counts[command++] ?? 0));
         if (this.#onlyDatabase === undefined) step = { index, term, database, pages: written };
         else if (this.#onlyDatabase !== kind - FIRST_DATABASE_KIND) {
@@ -141,7 +141,7 @@ export class MergedContent {
   }
 
   /** Looks up pages through the index, like `PageIndex`, so that `verify` also checks the index. */
-  #createDatabaseState({ name, boundaries, pages, blocks }: DatabaseIndex, number: number): DatabaseState {
+  #createDatabaseState({ name, boundaries, pages, blocks }: DatabaseIndex, number: number): DatabaseCursor {
     const cursors = new Map<number, PageCursor>();
     const blockOfPage = new Map(pages.map((page, position) => [page, blocks[position]]));
     for (const block of new Set(blocks)) {
@@ -150,7 +150,12 @@ export class MergedContent {
         if (database === number && blockOfPage.get(page) === block) cursors.set(page, new PageCursor(versions));
       }
     }
-    return { name, boundaries: new Map(boundaries.map(one => [one.entry, one])), cursors, envelope: new Uint8Array() };
+    return {
+      name,
+      boundaries: new Map(boundaries.map(one => [one.entry, one])),
+      cursors,
+      commandHeader: new Uint8Array(),
+    };
   }
 }
 
@@ -170,7 +175,7 @@ export function checkCommits({ first, last }: Pick<LogRange, 'first' | 'last'>, 
   return commits;
 }
 
-function cursorOf({ cursors }: DatabaseState, page: number): PageCursor {
+function cursorOf({ cursors }: DatabaseCursor, page: number): PageCursor {
   const cursor = cursors.get(page);
   if (cursor === undefined) throw new DecodeError(`page ${page} is missing`, 0);
   return cursor;
@@ -184,11 +189,12 @@ function rebuildEntry(step: PendingEntry): RaftEntry {
   if (step.database === undefined) return step.entry;
   const { index, term, database, pages } = step;
   const headerSize = framesSize(database.name, 0);
-  if (database.envelope.length < headerSize) throw new DecodeError(`the command in entry ${index} is truncated`, 0);
-  const data = new Uint8Array(database.envelope.length + pages.length * (PAGE_NUMBER_SIZE + PAGE_SIZE));
+  if (database.commandHeader.length < headerSize)
+    throw new DecodeError(`the command in entry ${index} is truncated`, 0);
+  const data = new Uint8Array(database.commandHeader.length + pages.length * (PAGE_NUMBER_SIZE + PAGE_SIZE));
   const view = new DataView(data.buffer);
-  data.set(database.envelope.subarray(0, headerSize));
-  data.set(database.envelope.subarray(headerSize), framesSize(database.name, pages.length));
+  data.set(database.commandHeader.subarray(0, headerSize));
+  data.set(database.commandHeader.subarray(headerSize), framesSize(database.name, pages.length));
   const pagesOffset = headerSize + pages.length * PAGE_NUMBER_SIZE;
   for (const [i, page] of pages.entries()) {
     view.setUint32(headerSize + i * PAGE_NUMBER_SIZE, page, true);
@@ -199,7 +205,7 @@ function rebuildEntry(step: PendingEntry): RaftEntry {
 }
 
 /** Pages are in ascending order, so page 1 sets the database size before later commands write the other pages. */
-function* newestVersions(database: DatabaseState, changed: Iterable<number>, term: Term): Generator<RaftEntry> {
+function* newestPageCommands(database: DatabaseCursor, changed: Iterable<number>, term: Term): Generator<RaftEntry> {
   const all = [...changed].toSorted((a, b) => a - b);
   for (let start = 0; start < all.length; start += MAX_COMBINED_PAGES) {
     const pages = all.slice(start, start + MAX_COMBINED_PAGES);

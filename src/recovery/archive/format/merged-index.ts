@@ -1,8 +1,8 @@
 /** A merged object's index and commit table (docs/internals/archive-format.md, "Merged objects"). Decoders throw DecodeError. */
 
-import { DecodeError, Reader, Writer } from '../../../base/lib/bytes.ts';
+import { DecodeError, ByteReader, ByteWriter } from '../../../base/lib/bytes.ts';
 import { crc32 } from '../../../core/disk-format/index.ts';
-import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
+import type { RaftEntry, LogIndex, Term } from '../../../core/raft/index.ts';
 import { ENTRY_TYPES, type CommitTime } from './chunk.ts';
 import {
   readBytes,
@@ -16,7 +16,7 @@ import {
   writeVarint,
 } from './varint.ts';
 
-const FORMAT = 2;
+const FORMAT_VERSION = 2;
 /** Adds the source of each boundary. Only objects with a fork have this format, which version 0.4.0 rejects. */
 const FORMAT_WITH_FORKS = 3;
 
@@ -24,8 +24,8 @@ const FORMAT_WITH_FORKS = 3;
  * A command that does more than overwrite pages and grow its database: it may shrink or delete the database, or it is
  * a fork or part of a large transaction. Between two such commands, only the newest version of each page matters.
  */
-export interface Boundary {
-  readonly entry: Index;
+export interface MergeBoundary {
+  readonly entry: LogIndex;
   /** `isFirst` and `isLast` are both true if the command is a complete transaction. */
   readonly isFirst: boolean;
   readonly isLast: boolean;
@@ -37,7 +37,7 @@ export interface Boundary {
 
 export interface DatabaseIndex {
   readonly name: Uint8Array;
-  readonly boundaries: readonly Boundary[];
+  readonly boundaries: readonly MergeBoundary[];
   /** The page numbers stored in this object, in ascending order. `blocks` has the block that holds each page. */
   readonly pages: readonly number[];
   readonly blocks: readonly number[];
@@ -45,21 +45,21 @@ export interface DatabaseIndex {
 
 /** Entries from `starts[i]` onward have the term `values[i]`. `starts[0]` is the entry just before the object. */
 export interface TermRanges {
-  readonly starts: readonly Index[];
+  readonly starts: readonly LogIndex[];
   readonly values: readonly Term[];
 }
 
 export interface MergedIndex {
   /** The log indexes of the object's first and last entry. */
-  readonly first: Index;
-  readonly last: Index;
+  readonly first: LogIndex;
+  readonly last: LogIndex;
   /** The running `entryChecksum` of all entries, computed from the source objects before encoding. */
   readonly sum: number;
   /** `entryChecksum` of the last entry alone. */
-  readonly lastSum: number;
+  readonly lastEntryChecksum: number;
   readonly terms: TermRanges;
   /** The stored sizes of the commit table and of the page blocks, which follow the index in this order. */
-  readonly commitsSize: number;
+  readonly commitTableSize: number;
   readonly blockSizes: readonly number[];
   readonly databases: readonly DatabaseIndex[];
 }
@@ -82,8 +82,8 @@ export function* commandsOf(
   { first }: MergedIndex,
   { kinds, counts, pages }: CommitTable,
   databases: ReadonlySet<number>,
-  range: { readonly first: Index; readonly last: Index },
-): Generator<[Index, number[], number]> {
+  range: { readonly first: LogIndex; readonly last: LogIndex },
+): Generator<[LogIndex, number[], number]> {
   for (let entry = first, command = 0, offset = 0; entry <= range.last; entry++) {
     const kind = kinds[entry - first]!;
     if (kind < FIRST_DATABASE_KIND) continue;
@@ -95,24 +95,24 @@ export function* commandsOf(
 }
 
 export function entryChecksum({ term, type, data }: RaftEntry, previous = 0): number {
-  const header = new Writer(16);
+  const header = new ByteWriter(16);
   header.safeUint64(term);
   header.safeUint64(ENTRY_TYPES.indexOf(type));
   return crc32(data, crc32(header.written(), previous));
 }
 
-export function termIn({ starts, values }: TermRanges, index: Index): Term | undefined {
+export function termIn({ starts, values }: TermRanges, index: LogIndex): Term | undefined {
   return values[starts.findLastIndex(start => start <= index)];
 }
 
 export function encodeIndex(index: MergedIndex): Uint8Array {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   const hasForks = index.databases.some(({ boundaries }) => boundaries.some(({ source }) => source !== undefined));
-  const format = hasForks ? FORMAT_WITH_FORKS : FORMAT;
-  for (const value of [format, index.first, index.last, index.sum, index.lastSum]) writeVarint(writer, value);
+  const format = hasForks ? FORMAT_WITH_FORKS : FORMAT_VERSION;
+  for (const value of [format, index.first, index.last, index.sum, index.lastEntryChecksum]) writeVarint(writer, value);
   writeDeltaList(writer, index.terms.starts);
   writeList(writer, index.terms.values);
-  writeVarint(writer, index.commitsSize);
+  writeVarint(writer, index.commitTableSize);
   writeList(writer, index.blockSizes);
   writeVarint(writer, index.databases.length);
   for (const { name, boundaries, pages, blocks } of index.databases) {
@@ -130,25 +130,25 @@ export function encodeIndex(index: MergedIndex): Uint8Array {
   return writer.written();
 }
 
-export const decodeIndex = (bytes: Uint8Array): MergedIndex => readIndex(new Reader(bytes));
+export const decodeIndex = (bytes: Uint8Array): MergedIndex => readIndex(new ByteReader(bytes));
 
-export function readIndex(reader: Reader): MergedIndex {
+export function readIndex(reader: ByteReader): MergedIndex {
   const format = readVarint(reader, 'format');
-  if (format !== FORMAT && format !== FORMAT_WITH_FORKS)
+  if (format !== FORMAT_VERSION && format !== FORMAT_WITH_FORKS)
     throw new DecodeError(`merged object format ${format} requires a newer version of dqlite-node`, 0);
   return {
     first: readVarint(reader, 'first entry'),
     last: readVarint(reader, 'last entry'),
     sum: readVarint(reader, 'checksum'),
-    lastSum: readVarint(reader, 'checksum of the last entry'),
+    lastEntryChecksum: readVarint(reader, 'checksum of the last entry'),
     terms: { starts: readDeltaList(reader, 'term start indexes'), values: readList(reader, 'terms') },
-    commitsSize: readVarint(reader, 'size of the commit table'),
+    commitTableSize: readVarint(reader, 'size of the commit table'),
     blockSizes: readList(reader, 'block sizes'),
     databases: Array.from({ length: readCount(reader, 'databases') }, () => readDatabase(reader, format)),
   };
 }
 
-function readDatabase(reader: Reader, format: number): DatabaseIndex {
+function readDatabase(reader: ByteReader, format: number): DatabaseIndex {
   const name = readBytes(reader, 'database name');
   const entries = readDeltaList(reader, 'boundaries');
   const boundaries = readList(reader, 'boundaries').map((detail, i) => ({
@@ -159,13 +159,13 @@ function readDatabase(reader: Reader, format: number): DatabaseIndex {
   return { name, boundaries, pages: readDeltaList(reader, 'pages'), blocks: readDeltaList(reader, 'blocks') };
 }
 
-function readSource(reader: Reader): Pick<Boundary, 'source'> {
+function readSource(reader: ByteReader): Pick<MergeBoundary, 'source'> {
   const source = readBytes(reader, 'source of a fork');
   return source.length === 0 ? {} : { source };
 }
 
 export function encodeCommits({ times, kinds, counts, pages, rest }: CommitTable): Uint8Array {
-  const writer = new Writer();
+  const writer = new ByteWriter();
   writeDeltaList(
     writer,
     times.map(({ index }) => index),
@@ -180,7 +180,7 @@ export function encodeCommits({ times, kinds, counts, pages, rest }: CommitTable
 }
 
 export function decodeCommits(bytes: Uint8Array): CommitTable {
-  const reader = new Reader(bytes);
+  const reader = new ByteReader(bytes);
   const indexes = readDeltaList(reader, 'moments');
   return {
     times: readDeltaList(reader, 'times').map((ms, i) => ({ index: indexes[i] ?? 0, ms })),

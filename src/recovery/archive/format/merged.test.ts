@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { test } from 'node:test';
 import { framesEntry, headerPage, Model, Workload } from '../../../../test/support/archive/model.ts';
 import { freshSeed } from '../../../../test/support/fresh-seed.ts';
-import { nodeHost, pack, unpack } from '../../../base/host/index.ts';
+import { nodejsHost, pack, unpack } from '../../../base/host/index.ts';
 import { DecodeError } from '../../../base/lib/bytes.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { SeededRandom } from '../../../base/lib/random.ts';
@@ -12,7 +12,7 @@ import type { RaftEntry } from '../../../core/raft/index.ts';
 import { replay } from '../../index.ts';
 import { PackerJobs } from '../jobs.ts';
 import { encodeChunk, tryDecodeFrames } from './chunk.ts';
-import { MergedBuilder } from './merged-builder.ts';
+import { MergedObjectBuilder } from './merged-builder.ts';
 import { MergedContent } from './merged-content.ts';
 import type { ChunkName, MergedObjectName } from './names.ts';
 import { decodeBlock } from './page-block.ts';
@@ -24,7 +24,7 @@ function merged(
   first = 1,
   key?: Uint8Array,
 ): { name: MergedObjectName; bytes: Uint8Array } {
-  const builder = new MergedBuilder(first, 0);
+  const builder = new MergedObjectBuilder(first, 0);
   for (const [i, entry] of entries.entries()) builder.add(entry, 1000 + (i >> 1), false);
   const { name, bytes } = builder.finish(key);
   return { name: { ...name, node: 1n, writtenMs: 0 }, bytes };
@@ -42,7 +42,7 @@ function randomLog(random: SeededRandom, length: number): RaftEntry[] {
 
 /** Returns the databases that result from applying the entries to an engine. */
 async function applied(entries: readonly RaftEntry[]): Promise<Model> {
-  const engine = await replay(nodeHost(), {
+  const engine = await replay(nodejsHost(), {
     ...{ snapshot: undefined, lastIndex: entries.length, bytesAfter: () => 0 },
     readSnapshot: async () => {},
     readEntries: async () => [...entries],
@@ -106,7 +106,7 @@ test('a merged object stores small changes in a few bytes each, and combines the
 });
 
 test('a merged object is full when it reaches its limit of distinct pages', () => {
-  const builder = new MergedBuilder(1, 0);
+  const builder = new MergedObjectBuilder(1, 0);
   const page = headerPage(1);
   while (!builder.isFull) builder.add(framesEntry(1, 'a', [[builder.lastIndex + 1, page]]), 0, false);
   assert.equal(builder.lastIndex, 8192);
@@ -130,7 +130,7 @@ test('merging a bulk load stops before the size limit, and yields an object that
 test('merging a bulk load keeps only one copy of each page in memory', () => {
   const pages = Array.from({ length: 4000 }, (_, i): [number, Uint8Array] => [i + 2, randomBytes(4096)]);
   const entry = framesEntry(1, 'a', pages);
-  const builder = new MergedBuilder(1, 0);
+  const builder = new MergedObjectBuilder(1, 0);
   const before = process.memoryUsage().arrayBuffers;
   builder.add(entry, 0, false);
   const grown = process.memoryUsage().arrayBuffers - before;
@@ -172,7 +172,7 @@ test('the entries of one database can be decoded without decoding those of other
   const entries = randomLog(new SeededRandom(seed), 200);
   const object = merged(entries);
   const { index, commits } = contentOf(object);
-  let end = object.name.indexSize + index.commitsSize;
+  let end = object.name.indexSize + index.commitTableSize;
   const all = index.blockSizes.map(size => decodeBlock(unpack(object.bytes.subarray(end, (end += size)), 'block', [])));
   for (const [only, { name }] of index.databases.entries()) {
     const own = (some: Iterable<RaftEntry>): (Buffer | undefined)[] =>

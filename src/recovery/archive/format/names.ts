@@ -1,11 +1,11 @@
 /** Object names (docs/internals/archive-format.md, "Names"). Each begins with a log index, so a listing can start at any entry. */
 
-import type { Index, ServerId, Term } from '../../../core/raft/index.ts';
+import type { LogIndex, ServerId, Term } from '../../../core/raft/index.ts';
 
 /** Consecutive log entries. */
 export interface LogRange {
-  readonly first: Index;
-  readonly last: Index;
+  readonly first: LogIndex;
+  readonly last: LogIndex;
   /** The term of the entry before the first one. It shows whether two objects belong to the same history. */
   readonly previousTerm: Term;
   readonly term: Term;
@@ -32,7 +32,7 @@ export interface MergedObjectName extends LogRange {
 }
 
 export interface BaseSnapshotName {
-  readonly index: Index;
+  readonly index: LogIndex;
   readonly term: Term;
   /** A time at which the entry was already committed. */
   readonly timeMs: number;
@@ -40,7 +40,7 @@ export interface BaseSnapshotName {
 }
 
 /** Format 1 snapshots consist of `part` and `last` objects, and format 2 snapshots of `pages` and `index` objects. */
-export type PartKind = 'part' | 'last' | 'pages' | 'index';
+export type SnapshotPartKind = 'part' | 'last' | 'pages' | 'index';
 
 /** The newest archive format that this version reads and writes. */
 export const ARCHIVE_FORMAT = 2;
@@ -50,7 +50,7 @@ const PART_NUMBER_DIGITS = 5;
 const CHUNK_NAME_PATTERN = /^(\d{16})-(\d{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)\.(log|late)$/;
 const MERGED_NAME_PATTERN = /^(\d{16})-(\d{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)\.(log|late)$/;
 
-export const sortKey = (index: Index): string => String(index).padStart(INDEX_DIGITS, '0');
+export const sortKey = (index: LogIndex): string => String(index).padStart(INDEX_DIGITS, '0');
 export const padNumber = (number: number): string => String(number).padStart(PART_NUMBER_DIGITS, '0');
 
 /** Version 0.3.0 parses this name as a chunk that contains every entry: see `format-marker.ts`. */
@@ -85,7 +85,7 @@ export function parseMergedName(name: string): MergedObjectName | undefined {
   return { kind: 'merged', ...range, node: BigInt(match[7]!), writtenMs, load, indexSize };
 }
 
-function parseRange(match: RegExpExecArray, first: Index, last: Index): LogRange | undefined {
+function parseRange(match: RegExpExecArray, first: LogIndex, last: LogIndex): LogRange | undefined {
   if (first < 1 || last < first) return undefined;
   const [previousTerm, term, fromMs, toMs] = [Number(match[3]), Number(match[4]), Number(match[5]), Number(match[6])];
   return { first, last, previousTerm, term, fromMs, toMs, isLate: match.at(-1) === 'late' };
@@ -102,4 +102,4 @@ export function parseBaseSnapshotName(name: string): BaseSnapshotName | undefine
   return { index: Number(match[1]), term: Number(match[2]), timeMs: Number(match[3]), node: BigInt(match[4]!) };
 }
 
-export const formatPartName = (number: number, kind: PartKind): string => `${padNumber(number)}.${kind}`;
+export const formatPartName = (number: number, kind: SnapshotPartKind): string => `${padNumber(number)}.${kind}`;

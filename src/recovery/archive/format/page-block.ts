@@ -1,8 +1,8 @@
 /** A page block of a merged object. It stores each page's versions as a chain of deltas from an all-zero page. */
 
-import { DecodeError, Reader, type Writer } from '../../../base/lib/bytes.ts';
+import { DecodeError, ByteReader, type ByteWriter } from '../../../base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
-import type { Index } from '../../../core/raft/index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import { applyDelta } from './delta.ts';
 import { readBytes, readDeltaList, readVarint, writeBytes, writeDeltaList, writeVarint } from './varint.ts';
 
@@ -11,11 +11,11 @@ export interface PageVersions {
   readonly database: number;
   readonly page: number;
   /** The entry that wrote each version. */
-  readonly entries: readonly Index[];
+  readonly entries: readonly LogIndex[];
   readonly deltas: Uint8Array;
 }
 
-export function writeVersions(writer: Writer, { database, page, entries, deltas }: PageVersions): void {
+export function writeVersions(writer: ByteWriter, { database, page, entries, deltas }: PageVersions): void {
   writeVarint(writer, database);
   writeVarint(writer, page);
   writeDeltaList(writer, entries);
@@ -24,7 +24,7 @@ export function writeVersions(writer: Writer, { database, page, entries, deltas 
 
 /** Throws DecodeError. */
 export function decodeBlock(bytes: Uint8Array): PageVersions[] {
-  const reader = new Reader(bytes);
+  const reader = new ByteReader(bytes);
   const pages: PageVersions[] = [];
   while (reader.remaining > 0) {
     pages.push({
@@ -40,13 +40,13 @@ export function decodeBlock(bytes: Uint8Array): PageVersions[] {
 /** Steps through the versions of one page. */
 export class PageCursor {
   #image: Uint8Array | undefined = undefined;
-  readonly #entries: readonly Index[];
-  readonly #deltas: Reader;
+  readonly #entries: readonly LogIndex[];
+  readonly #deltas: ByteReader;
   #position = 0;
 
   constructor({ entries, deltas }: PageVersions) {
     this.#entries = entries;
-    this.#deltas = new Reader(deltas);
+    this.#deltas = new ByteReader(deltas);
   }
 
   /** The current version. `advance` changes it in place. */
@@ -55,17 +55,17 @@ export class PageCursor {
   }
 
   /** Advances to the next version. Throws DecodeError if that version was not written by `entry`. */
-  advance(entry: Index): Uint8Array {
+  advance(entry: LogIndex): Uint8Array {
     return this.#apply(entry, this.image);
   }
 
   /** Like `advance`, but writes into the zero-filled `target`. If the page has only one version, `image` is not updated. */
-  advanceInto(entry: Index, target: Uint8Array): void {
+  advanceInto(entry: LogIndex, target: Uint8Array): void {
     if (this.#entries.length === 1) this.#apply(entry, target);
     else target.set(this.advance(entry));
   }
 
-  #apply(entry: Index, image: Uint8Array): Uint8Array {
+  #apply(entry: LogIndex, image: Uint8Array): Uint8Array {
     if (this.#entries[this.#position++] !== entry) throw new DecodeError(`no page version for entry ${entry}`, 0);
     applyDelta(this.#deltas, image);
     return image;

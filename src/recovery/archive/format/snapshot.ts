@@ -3,13 +3,13 @@
  * consecutive slots. Each part holds a fixed number of slots, in blocks that can be read independently. Decoders throw DecodeError.
  */
 
-import { freeBuffers, largeBuffers, pack } from '../../../base/host/index.ts';
-import { DecodeError, Reader, uint32At, Writer } from '../../../base/lib/bytes.ts';
+import { freeBuffers, findLargeBuffers, pack } from '../../../base/host/index.ts';
+import { DecodeError, ByteReader, uint32At, ByteWriter } from '../../../base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { concatParts } from './merged-builder.ts';
 import { readBytes, readCount, readList, readVarint, writeBytes, writeList, writeVarint } from './varint.ts';
 
-const FORMAT = 2;
+const FORMAT_VERSION = 2;
 export const SLOTS_PER_BLOCK = 64;
 const BLOCKS_PER_PART = 64;
 export const SLOTS_PER_PART: number = SLOTS_PER_BLOCK * BLOCKS_PER_PART;
@@ -27,8 +27,8 @@ export interface SnapshotDatabase {
 export const slotCount = ({ mainPages, walPages }: SnapshotDatabase): number => mainPages + walPages.length;
 
 export function encodeSnapshotIndex(databases: readonly SnapshotDatabase[]): Uint8Array {
-  const writer = new Writer();
-  writeVarint(writer, FORMAT);
+  const writer = new ByteWriter();
+  writeVarint(writer, FORMAT_VERSION);
   writeVarint(writer, databases.length);
   for (const { name, mainPages, walPages, pageCount } of databases) {
     writeBytes(writer, name);
@@ -40,9 +40,9 @@ export function encodeSnapshotIndex(databases: readonly SnapshotDatabase[]): Uin
 }
 
 export function decodeSnapshotIndex(bytes: Uint8Array): SnapshotDatabase[] {
-  const reader = new Reader(bytes);
+  const reader = new ByteReader(bytes);
   const format = readVarint(reader, 'format');
-  if (format !== FORMAT)
+  if (format !== FORMAT_VERSION)
     throw new DecodeError(`base snapshot format ${format} requires a newer version of dqlite-node`, 0);
   return Array.from({ length: readCount(reader, 'databases') }, () => ({
     name: readBytes(reader, 'database name'),
@@ -54,9 +54,9 @@ export function decodeSnapshotIndex(bytes: Uint8Array): SnapshotDatabase[] {
 
 /** `number` is the 1-based part number. */
 export function packPart(number: number, pages: Uint8Array, quality: number, key: Uint8Array | undefined): Uint8Array {
-  const table = new Writer(BLOCK_TABLE_SIZE);
+  const table = new ByteWriter(BLOCK_TABLE_SIZE);
   const blocks: Uint8Array[] = [];
-  const content = new Writer(8 + SLOTS_PER_BLOCK * PAGE_SIZE);
+  const content = new ByteWriter(8 + SLOTS_PER_BLOCK * PAGE_SIZE);
   for (let slot = 0; slot * PAGE_SIZE < pages.length; slot += SLOTS_PER_BLOCK) {
     content.clear();
     content.safeUint64((number - 1) * SLOTS_PER_PART + slot);
@@ -65,7 +65,7 @@ export function packPart(number: number, pages: Uint8Array, quality: number, key
     table.uint32(blocks.at(-1)!.length);
   }
   const part = concatParts([table.bytes, ...blocks]);
-  freeBuffers(largeBuffers(blocks));
+  freeBuffers(findLargeBuffers(blocks));
   return part;
 }
 
@@ -79,7 +79,7 @@ export function blockRanges(table: Uint8Array): { offset: number; size: number }
 
 /** Returns the pages of an unpacked block, which must begin at `slot`. */
 export function pagesOfBlock(content: Uint8Array, slot: number): Uint8Array {
-  const reader = new Reader(content);
+  const reader = new ByteReader(content);
   if (reader.safeUint64('slot') !== slot || reader.remaining % PAGE_SIZE !== 0) {
     throw new DecodeError(`expected the block for slot ${slot}`, 0);
   }

@@ -8,14 +8,14 @@ import { backoffDelayMs } from '../../../base/lib/backoff.ts';
 import type { ArchiveReport } from '../../../client/cluster/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
-import type { Index } from '../../../core/raft/index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import { updateClusterRecord, type Origin } from '../cluster-record.ts';
 import { hasFormatMarker, writeFormatMarker } from '../format/format-marker.ts';
 import { ARCHIVE_FORMAT } from '../format/names.ts';
 import type { MemberFormats } from '../member-formats.ts';
-import { Packer } from '../packer.ts';
-import { findRestoreBasis } from '../read/archived-log.ts';
+import { PackerThread } from '../packer.ts';
+import { findSnapshotAndLog } from '../read/archived-log.ts';
 import { gapsIn } from '../read/chain.ts';
 import { newestExtent } from '../read/clusters.ts';
 import { ArchiveReader } from '../read/reader.ts';
@@ -62,15 +62,15 @@ export class ArchiveMaintenance {
   readonly #cloneDetector: CloneDetector;
   readonly #unreadablePaths = new Set<string>();
   #merger: Merger | undefined = undefined;
-  #packer: Packer | undefined = undefined;
+  #packer: PackerThread | undefined = undefined;
   #running: Promise<void> | undefined = undefined;
   #isStopped = false;
   /** The archive needs a base snapshot of this entry or a later one. */
-  #wantedSnapshotIndex: Index | undefined = undefined;
+  #wantedSnapshotIndex: LogIndex | undefined = undefined;
   #recordedAddresses: string | undefined = undefined;
   /** The end of the log at the previous cycle, which listings must show by now. */
-  #previousCycle: { readonly end: Index; readonly ms: number } | undefined = undefined;
-  #suspectedGap: { readonly first: Index; readonly sinceMs: number } | undefined = undefined;
+  #previousCycle: { readonly end: LogIndex; readonly ms: number } | undefined = undefined;
+  #suspectedGap: { readonly first: LogIndex; readonly sinceMs: number } | undefined = undefined;
   /** Deadlines on the monotonic clock. */
   #nextCycleMs = 0;
   #nextHourlyMs = 0;
@@ -110,7 +110,7 @@ export class ArchiveMaintenance {
   }
 
   /** Any node may call this, even if it is not responsible for archiving. */
-  requestSnapshot(index: Index): void {
+  requestSnapshot(index: LogIndex): void {
     this.#wantedSnapshotIndex = Math.max(this.#wantedSnapshotIndex ?? 0, index);
     this.#deps.wake();
   }
@@ -135,7 +135,7 @@ export class ArchiveMaintenance {
     const isUrgent = this.#hasWantedSnapshot || (isOnDuty && this.#addresses.join() !== this.#recordedAddresses);
     // New entries cut the hour-long idle wait short.
     if (this.#failure === undefined && node.appliedIndex !== this.#previousCycle?.end) {
-      this.#nextCycleMs = Math.min(this.#nextCycleMs, this.#nextPeriodMs);
+      this.#nextCycleMs = Math.min(this.#nextCycleMs, this.#nextMergeMs);
     }
     const dueMs = isUrgent && this.#failure === undefined ? nowMs : isOnDuty || isUrgent ? this.#nextCycleMs : Infinity;
     if (dueMs > nowMs) return isAwaited ? nowMs : dueMs;
@@ -166,14 +166,14 @@ export class ArchiveMaintenance {
   }
 
   /** The monotonic time at which the next five-minute period can be merged. */
-  get #nextPeriodMs(): number {
+  get #nextMergeMs(): number {
     const { clock } = this.#options;
     return clock.monotonicMs() + SHORTEST_PERIOD_MS - ((clock.wallMs() - MERGE_DELAY_MS) % SHORTEST_PERIOD_MS);
   }
 
   async #runCycle(): Promise<void> {
     const { clock, threads, logger } = this.#options;
-    const packer = (this.#packer = new Packer(threads));
+    const packer = (this.#packer = new PackerThread(threads));
     try {
       this.#nextCycleMs = await this.#runSteps(packer);
       this.#failure = undefined;
@@ -194,7 +194,7 @@ export class ArchiveMaintenance {
   }
 
   /** Returns when the next cycle is due. A step that fails does not keep the others from running. */
-  async #runSteps({ run }: Packer): Promise<number> {
+  async #runSteps({ run }: PackerThread): Promise<number> {
     const { objects, clock } = this.#options;
     const { timeline } = this.#writer;
     const [later, { current: key, all: keys }] = await Promise.all([
@@ -202,7 +202,7 @@ export class ArchiveMaintenance {
       this.#writer.keys(true),
     ]);
     if (later.length > 0) {
-      this.#writer.invalidateEnd();
+      this.#writer.invalidateArchiveEnd();
       throw new DqliteError('CONFIGURATION', 'another node has started a new timeline in the archive');
     }
     if (clock.monotonicMs() >= this.#retryUnreadableMs) {
@@ -235,7 +235,7 @@ export class ArchiveMaintenance {
     if (outcome === 'interrupted') return nowMs;
     if (this.#suspectedGap !== undefined) return nowMs + GAP_CONFIRMATION_MS;
     if (outcome === 'waiting') return nowMs + REMOVAL_GRACE_MS;
-    return nowMs < this.#busyUntilMs ? this.#nextPeriodMs : Math.max(this.#nextPeriodMs, this.#nextHourlyMs);
+    return nowMs < this.#busyUntilMs ? this.#nextMergeMs : Math.max(this.#nextMergeMs, this.#nextHourlyMs);
   }
 
   async #updateClusterRecord(): Promise<void> {
@@ -268,7 +268,7 @@ export class ArchiveMaintenance {
   async #checkRestorable({ reader, timeline }: CycleContext): Promise<void> {
     const { node, clock, days, logger } = this.#options;
     const [previous, end, nowMs] = [this.#previousCycle, this.#writer.lastArchivedIndex!, clock.monotonicMs()];
-    const basis = await findRestoreBasis(reader, timeline, Infinity);
+    const basis = await findSnapshotAndLog(reader, timeline, Infinity);
     if (end !== previous?.end) this.#busyUntilMs = nowMs + SHORTEST_PERIOD_MS + MERGE_DELAY_MS;
     this.#previousCycle = { end, ms: nowMs };
     const base = basis.snapshot?.index ?? 0;
@@ -276,7 +276,7 @@ export class ArchiveMaintenance {
     const entryRefs = basis.chain.map(({ object }) => lastEntryRef(object));
     const foreign = entryRefs.find(entryRef => relationByTerm(node, entryRef) === 'foreign');
     const isLost = previous !== undefined && last < previous.end && nowMs - previous.ms >= REMOVAL_GRACE_MS;
-    if (foreign !== undefined || isLost || last > node.appliedIndex) this.#writer.invalidateEnd(foreign);
+    if (foreign !== undefined || isLost || last > node.appliedIndex) this.#writer.invalidateArchiveEnd(foreign);
     const suspected = this.#suspectedGap;
     this.#suspectedGap = undefined;
     if (foreign !== undefined || this.#wantedSnapshotIndex !== undefined) return;

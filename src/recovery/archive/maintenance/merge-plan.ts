@@ -1,6 +1,6 @@
 /** Decides which log objects to merge and which are redundant. These are pure functions of the object names. */
 
-import type { Index } from '../../../core/raft/index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../archived-node.ts';
 import type { MergedObjectName } from '../format/names.ts';
 import { buildChain, clipChain, gapsIn, type LogObject, type LogObjectSlice } from '../read/chain.ts';
@@ -13,7 +13,7 @@ export const MERGE_DELAY_MS: number = MINUTE_MS;
 /** Objects that are fuller than this percentage are never merged again. Any two objects at or below it fit into one. */
 const MAX_MERGEABLE_FILL_PERCENT = 50;
 
-export interface Replacement {
+export interface ReplacedObject {
   readonly object: LogObject;
   /** The merged objects that together contain all entries of `object`. The last of them contains its last entry. */
   readonly replacedBy: readonly StoredObject<MergedObjectName>[];
@@ -22,7 +22,7 @@ export interface Replacement {
 /** Groups slices by elapsed day, hour or five minutes. No group spans a base snapshot, so retention can remove all that precedes one. */
 export function planMerges(
   chain: readonly LogObjectSlice[],
-  snapshots: readonly Index[],
+  snapshots: readonly LogIndex[],
   nowMs: number,
 ): LogObjectSlice[][] {
   const groups: LogObjectSlice[][] = [];
@@ -60,9 +60,9 @@ function periodOf(timeMs: number, nowMs: number): string | undefined {
 export function findReplacedObjects(
   objects: readonly LogObject[],
   merged: readonly StoredObject<MergedObjectName>[],
-): Replacement[] {
+): ReplacedObject[] {
   const cover = buildChain(merged);
-  const replaced = objects.flatMap((object): Replacement[] => {
+  const replaced = objects.flatMap((object): ReplacedObject[] => {
     if (object.kind === 'merged') {
       const greater = cover
         .map(slice => slice.object as StoredObject<MergedObjectName>)

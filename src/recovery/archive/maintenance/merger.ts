@@ -6,11 +6,11 @@
  * decoded completely.
  */
 
-import { freeBuffers, largeBuffers } from '../../../base/host/index.ts';
+import { freeBuffers, findLargeBuffers } from '../../../base/host/index.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
-import type { Index } from '../../../core/raft/index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import { DAY_MS, type ArchiverOptions } from '../archived-node.ts';
-import type { BuiltObject } from '../format/merged-builder.ts';
+import type { BuiltMergedObject } from '../format/merged-builder.ts';
 import { termIn, type TermRanges } from '../format/merged-index.ts';
 import { formatMergedName, type MergedObjectName } from '../format/names.ts';
 import { buildChain, type LogObject, type LogObjectSlice } from '../read/chain.ts';
@@ -44,7 +44,7 @@ export class Merger {
   readonly #remover: ObjectRemover;
   /** Where an interrupted pass continues. */
   #resumeAt: string | 0 = 0;
-  #firstRecentIndex: Index = 0;
+  #firstRecentIndex: LogIndex = 0;
   /** Objects whose entries differ from those of the merged object that covers them. */
   readonly #divergentPaths = new Set<string>();
 
@@ -58,7 +58,7 @@ export class Merger {
     await this.#remover.retry();
     let firstWaiting: string | 0 | undefined;
     for (let start = this.#resumeAt; ;) {
-      const { items: chunks, next } = await this.timeline.chunks.page(start, MAX_WINDOW_CHUNKS);
+      const { items: chunks, next } = await this.timeline.chunks.listPage(start, MAX_WINDOW_CHUNKS);
       const usable = chunks.filter(({ path }) => !pass.reader.unreadable.has(path));
       const first = Math.min(
         usable[0]?.first ?? Infinity,
@@ -77,7 +77,7 @@ export class Merger {
     return firstWaiting === undefined ? 'done' : 'waiting';
   }
 
-  async #findFirstRecentIndex(): Promise<Index> {
+  async #findFirstRecentIndex(): Promise<LogIndex> {
     const sinceMs = this.#options.clock.wallMs() - RECENT_MS;
     const near = await this.timeline.merged.listAround(({ toMs }) => toMs < sinceMs, this.#firstRecentIndex);
     const recent = near.find(({ toMs }) => toMs >= sinceMs);
@@ -86,7 +86,12 @@ export class Merger {
   }
 
   /** Processes `chunks` and the merged objects from `first` to `last`. Returns whether any sources await removal. */
-  async #processWindow(pass: MergePass, chunks: readonly LogObject[], first: Index, last: Index): Promise<boolean> {
+  async #processWindow(
+    pass: MergePass,
+    chunks: readonly LogObject[],
+    first: LogIndex,
+    last: LogIndex,
+  ): Promise<boolean> {
     if (first === Infinity) return false;
     const { clock } = this.#options;
     const isWanted = (object: MergedObjectName): boolean => object.first <= last;
@@ -123,7 +128,7 @@ export class Merger {
         continue;
       const name = formatMergedName({ ...built.name, node: node.id, writtenMs: Math.floor(clock.wallMs()) });
       await objects.write(this.timeline.merged.path + name, built.bytes, { mayUseReserve: true });
-      freeBuffers(largeBuffers(built.bytes));
+      freeBuffers(findLargeBuffers(built.bytes));
       hasWritten = true;
       if (shouldYield()) break;
     }
@@ -159,7 +164,7 @@ export class Merger {
       else if (this.#divergentPaths.size < MAX_WINDOW_CHUNKS) this.#divergentPaths.add(object.path);
     }
     if (removable.length === 0) return;
-    const indexes = await this.timeline.indexesOf(removable);
+    const indexes = await this.timeline.chunkIndexesOf(removable);
     await this.#remover.remove(removable.flatMap(({ path }) => [indexes.get(path)?.path ?? [], path].flat()));
   }
 
@@ -192,7 +197,7 @@ export async function* mergeSlices(
   slices: readonly LogObjectSlice[],
   key: Uint8Array | undefined,
   maySkip: (slice: LogObjectSlice, error: unknown) => boolean = () => false,
-): AsyncGenerator<BuiltObject> {
+): AsyncGenerator<BuiltMergedObject> {
   if (slices.length === 0) return;
   // Discard any leftovers from an interrupted merge.
   await reader.run('finishMerge', undefined);

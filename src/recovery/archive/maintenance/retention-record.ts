@@ -5,12 +5,12 @@
  */
 
 import type { ObjectStore } from '../../../base/host/types.ts';
-import type { Index } from '../../../core/raft/index.ts';
-import { DAY_MS, HOUR_MS, MINUTE_MS, type MemberResponse } from '../archived-node.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS, type MemberArchiveInfo } from '../archived-node.ts';
 import { VersionedRecord } from '../records.ts';
 
 /** The snapshots up to `index` of `timeline`, and all earlier timelines, existed at running time `seenMs`. */
-export type SnapshotSighting = readonly [timeline: number, index: Index, seenMs: number];
+export type SnapshotFirstSeen = readonly [timeline: number, index: LogIndex, seenMs: number];
 
 /** A reading of both clocks by one process. */
 export interface ClockReading {
@@ -24,15 +24,15 @@ export interface RetentionRecord extends ClockReading {
   /** The last known retention period of each member, by ID. 0 if the member has responded without one. */
   readonly days: Readonly<Record<string, number>>;
   /** When each snapshot was first seen, oldest first. */
-  readonly sightings: readonly SnapshotSighting[];
+  readonly sightings: readonly SnapshotFirstSeen[];
 }
 
 /** A restore from the oldest point in the retention period has at least this long to finish. */
-const GRACE_MS = HOUR_MS;
+const RESTORE_GRACE_MS = HOUR_MS;
 /** The longest gap between processes that counts as running time. Writes are hourly, so it covers a restart or leader change. */
 const MAX_HANDOVER_GAP_MS = 90 * MINUTE_MS;
 /** Bounds the size of the record, however long the retention period is. */
-const SIGHTINGS_PER_PERIOD = 1000;
+const FIRST_SEEN_PER_PERIOD = 1000;
 
 export function retentionRecords(objects: ObjectStore, cluster: string): VersionedRecord<RetentionRecord> {
   return new VersionedRecord(objects, `${cluster}/retention/`, record => {
@@ -47,15 +47,15 @@ export function nextRetentionRecord(
   record: RetentionRecord | undefined,
   now: ClockReading,
   days: RetentionRecord['days'],
-  newest: readonly [timeline: number, index: Index],
+  newest: readonly [timeline: number, index: LogIndex],
 ): RetentionRecord {
   const runningMs = record === undefined ? 0 : record.runningMs + elapsedMs(record, now);
   const next = { ...now, runningMs, days, sightings: record?.sightings ?? [] };
-  const expired = expiredSighting(next);
+  const expired = newestExpired(next);
   const sightings = next.sightings.slice(expired === undefined ? 0 : next.sightings.indexOf(expired));
   const [timeline, index, seenMs] = sightings.at(-1) ?? [-1, 0, -Infinity];
   const isNew = (newest[0] - timeline || newest[1] - index) > 0;
-  if (isNew && runningMs - seenMs >= retentionPeriodMs(next) / SIGHTINGS_PER_PERIOD)
+  if (isNew && runningMs - seenMs >= retentionPeriodMs(next) / FIRST_SEEN_PER_PERIOD)
     sightings.push([...newest, runningMs]);
   return { ...next, sightings };
 }
@@ -76,8 +76,8 @@ export function clockStepMs(from: ClockReading, to: ClockReading): number {
 }
 
 /** Returns each member's retention period, or its recorded period if it reports none. Omits members that have never responded. */
-export function daysByMember(
-  members: readonly MemberResponse[],
+export function retentionDaysByMember(
+  members: readonly MemberArchiveInfo[],
   recorded: RetentionRecord['days'],
 ): RetentionRecord['days'] {
   return Object.fromEntries(
@@ -90,11 +90,11 @@ export function daysByMember(
 
 /** The age at which a snapshot expires: the longest retention period among the members, plus the grace period. */
 export function retentionPeriodMs({ days }: RetentionRecord): number {
-  return Math.max(...Object.values(days)) * DAY_MS + GRACE_MS;
+  return Math.max(...Object.values(days)) * DAY_MS + RESTORE_GRACE_MS;
 }
 
 /** Returns the newest sighting that is older than the retention period. */
-export function expiredSighting(record: RetentionRecord): SnapshotSighting | undefined {
+export function newestExpired(record: RetentionRecord): SnapshotFirstSeen | undefined {
   const limitMs = record.runningMs - retentionPeriodMs(record);
   return record.sightings.findLast(([, , seenMs]) => seenMs <= limitMs);
 }

@@ -7,8 +7,8 @@
 import { encodeHex } from '../../../base/lib/bytes.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
-import type { Index } from '../../../core/raft/index.ts';
-import { DAY_MS, HOUR_MS, randomBytes, type ArchiverOptions, type MemberResponse } from '../archived-node.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
+import { DAY_MS, HOUR_MS, randomBytes, type ArchiverOptions, type MemberArchiveInfo } from '../archived-node.ts';
 import type { BaseSnapshotName } from '../format/names.ts';
 import { chainAfterSnapshot } from '../read/archived-log.ts';
 import { checkSnapshot } from '../read/base-snapshot.ts';
@@ -20,8 +20,8 @@ import { ObjectRemover } from './remover.ts';
 import {
   nextRetentionRecord,
   clockStepMs,
-  daysByMember,
-  expiredSighting,
+  retentionDaysByMember,
+  newestExpired,
   retentionPeriodMs,
   retentionRecords,
   type RetentionRecord,
@@ -37,7 +37,7 @@ export class ArchiveRetention {
   /** Timelines below this number are known to be empty. */
   #oldestTimeline = 0;
   /** The members that reported no retention period in the last run. `days` is the period recorded for them earlier. */
-  #membersWithoutPeriod: readonly { readonly address: string; readonly days: number | undefined }[] = [];
+  #membersWithoutRetention: readonly { readonly address: string; readonly days: number | undefined }[] = [];
   #clockStep: { readonly ms: number; readonly seenMs: number } | undefined = undefined;
 
   constructor(options: ArchiverOptions) {
@@ -47,7 +47,7 @@ export class ArchiveRetention {
 
   get findings(): Finding[] {
     const { clock, days: own } = this.#options;
-    const findings = this.#membersWithoutPeriod.flatMap(({ address, days }): Finding[] => {
+    const findings = this.#membersWithoutRetention.flatMap(({ address, days }): Finding[] => {
       if (days !== undefined && days <= own) return [];
       const message =
         days === undefined
@@ -65,14 +65,18 @@ export class ArchiveRetention {
   }
 
   /** Removes one day or one snapshot per run, so a period that was shortened by mistake can be corrected in time. */
-  async run(reader: ArchiveReader, timelines: readonly Timeline[], members: readonly MemberResponse[]): Promise<void> {
+  async run(
+    reader: ArchiveReader,
+    timelines: readonly Timeline[],
+    members: readonly MemberArchiveInfo[],
+  ): Promise<void> {
     const record = await this.#updateRecord(timelines.at(-1)!, members);
-    const expired = expiredSighting(record);
-    if (expired === undefined || this.#membersWithoutPeriod.some(({ days }) => days === undefined)) return;
+    const expired = newestExpired(record);
+    if (expired === undefined || this.#membersWithoutRetention.some(({ days }) => days === undefined)) return;
     await this.#remover.retry();
     const [number, index] = expired;
     for (const timeline of timelines.slice(this.#oldestTimeline, number + 1).toReversed()) {
-      const base = await this.#findNewBase(
+      const base = await this.#findNewBaseSnapshot(
         reader,
         timeline,
         timeline.number < number ? Infinity : index,
@@ -90,14 +94,14 @@ export class ArchiveRetention {
     }
   }
 
-  async #updateRecord(timeline: Timeline, members: readonly MemberResponse[]): Promise<RetentionRecord> {
+  async #updateRecord(timeline: Timeline, members: readonly MemberArchiveInfo[]): Promise<RetentionRecord> {
     const { objects, node, clock, random, days: own } = this.#options;
     const process = (this.#processId ??= encodeHex(randomBytes(random, 8)));
     const newest = (await timeline.snapshots.listAround(() => true)).at(-1)?.index ?? 0;
     return retentionRecords(objects, timeline.cluster).update(record => {
       const now = { process, monotonicMs: Math.floor(clock.monotonicMs()), wallMs: Math.floor(clock.wallMs()) };
-      const days = { ...daysByMember(members, record?.days ?? {}), [String(node.id)]: own };
-      this.#membersWithoutPeriod = members
+      const days = { ...retentionDaysByMember(members, record?.days ?? {}), [String(node.id)]: own };
+      this.#membersWithoutRetention = members
         .filter(member => member.days === undefined)
         .map(({ id, address }) => ({ address, days: days[String(id)] }));
       const stepMs = record === undefined ? 0 : clockStepMs(record, now);
@@ -108,14 +112,14 @@ export class ArchiveRetention {
   }
 
   /** Returns an intact snapshot up to `expired` that has removable objects before it. */
-  async #findNewBase(
+  async #findNewBaseSnapshot(
     reader: ArchiveReader,
     timeline: Timeline,
-    expired: Index,
+    expired: LogIndex,
     keepMs: number,
   ): Promise<BaseSnapshot | undefined> {
     const { clock, logger } = this.#options;
-    const { items: names } = await timeline.snapshots.page();
+    const { items: names } = await timeline.snapshots.listPage();
     // A restore by time needs a snapshot dated before that time. A snapshot dated far in the future counts as old.
     const isRecent = (ageMs: number): boolean => ageMs > -DAY_MS && ageMs < keepMs;
     const old = names.filter(({ index, timeMs }) => index <= expired && !isRecent(clock.wallMs() - timeMs));
@@ -124,7 +128,7 @@ export class ArchiveRetention {
     for (const name of sortByPreference(old)) {
       const isPreceded = names[0]!.index < name.index || log.some(({ last }) => last <= name.index);
       if ((!isPreceded && timeline.number === this.#oldestTimeline) || reader.unreadable.has(name.path)) continue;
-      const snapshot = await timeline.completeSnapshot(name);
+      const snapshot = await timeline.snapshotIfComplete(name);
       if (
         snapshot === undefined ||
         (await chainAfterSnapshot(reader, timeline, snapshot, snapshot.index + 1)) === undefined
@@ -143,7 +147,10 @@ export class ArchiveRetention {
   }
 
   /** Removes earlier snapshots, and log objects that end at or before `index`. Returns the number removed. */
-  async #removeBefore({ objects, snapshots, chunks, chunkIndexes, merged }: Timeline, index: Index): Promise<number> {
+  async #removeBefore(
+    { objects, snapshots, chunks, chunkIndexes, merged }: Timeline,
+    index: LogIndex,
+  ): Promise<number> {
     let removed = 0;
     const remove = async (paths: readonly string[]): Promise<void> => {
       await this.#remover.remove(paths);

@@ -1,6 +1,6 @@
 /** Decides when a base snapshot is due, and uploads the node's local snapshot as one. This does not involve the engine and uses little memory. */
 
-import { freeBuffers, largeBuffers } from '../../../base/host/index.ts';
+import { freeBuffers, findLargeBuffers } from '../../../base/host/index.ts';
 import type { Timer } from '../../../base/host/types.ts';
 import { assert } from '../../../base/lib/assert.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
@@ -8,13 +8,18 @@ import type { SnapshotStream } from '../../../core/log/index.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { SnapshotContentReader, type SnapshotSink } from '../../../core/disk-format/index.ts';
 import { HOUR_MS, DAY_MS, type ArchiverOptions } from '../archived-node.ts';
-import { formatPartName, formatBaseSnapshotName, type PartKind, type BaseSnapshotName } from '../format/names.ts';
+import {
+  formatPartName,
+  formatBaseSnapshotName,
+  type SnapshotPartKind,
+  type BaseSnapshotName,
+} from '../format/names.ts';
 import { encodeSnapshotIndex, SLOTS_PER_PART, type SnapshotDatabase } from '../format/snapshot.ts';
 import type { RunJob } from '../jobs.ts';
-import type { RestoreBasis } from '../read/archived-log.ts';
+import type { SnapshotAndLog } from '../read/archived-log.ts';
 import type { StoredObject } from '../read/sorted-listing.ts';
 import type { Timeline } from '../read/timeline.ts';
-import { RESERVE_BYTES } from '../write/queue.ts';
+import { DISK_RESERVE_BYTES } from '../write/queue.ts';
 
 const PART_BYTES = SLOTS_PER_PART * PAGE_SIZE;
 const BROTLI_QUALITY = 3;
@@ -22,7 +27,7 @@ const BROTLI_QUALITY = 3;
 const MAX_UPLOAD_STALL_MS = HOUR_MS;
 const PAUSED_CHECK_INTERVAL_MS = 2000;
 /** How many of the newest snapshots are checked for abandoned uploads. Retention removes older ones. */
-const CHECKED_SNAPSHOTS = 8;
+const ABANDONED_SCAN_LIMIT = 8;
 
 export interface SnapshotUpload {
   readonly timeline: Timeline;
@@ -33,7 +38,7 @@ export interface SnapshotUpload {
 
 interface UploadPart {
   readonly number: number;
-  readonly kind: PartKind;
+  readonly kind: SnapshotPartKind;
   readonly content: Uint8Array;
 }
 
@@ -88,7 +93,7 @@ export class SnapshotWriter {
     const check = async (): Promise<void> => {
       const free = (await freeBytes?.().catch(() => undefined)) ?? Infinity;
       if (this.#pausedUpload?.timer !== timer) return;
-      if (free < RESERVE_BYTES || clock.monotonicMs() - progress.lastWriteMs! >= MAX_UPLOAD_STALL_MS)
+      if (free < DISK_RESERVE_BYTES || clock.monotonicMs() - progress.lastWriteMs! >= MAX_UPLOAD_STALL_MS)
         await this.close();
       else this.#pause(progress);
     };
@@ -122,10 +127,10 @@ export class SnapshotWriter {
       const isResumed =
         begun !== undefined &&
         begun.path !== this.#unusableDirectory &&
-        (await timeline.completeSnapshot(begun)) === undefined;
+        (await timeline.snapshotIfComplete(begun)) === undefined;
       const name = isResumed ? begun : { index, term, timeMs: Math.floor(clock.wallMs()), node: node.id };
       const existingParts = new Set(isResumed ? (await objects.list(begun.path)).map(part => part.name) : []);
-      const earlier = listed.filter(other => other.index < index).slice(-CHECKED_SNAPSHOTS);
+      const earlier = listed.filter(other => other.index < index).slice(-ABANDONED_SCAN_LIMIT);
       // Only warn on failure, because the node may not have permission to delete.
       await this.#removeAbandoned(timeline, earlier).catch((error: unknown) =>
         logger.warn({ error: messageOf(error) }, 'an unfinished base snapshot could not be removed'),
@@ -154,9 +159,9 @@ export class SnapshotWriter {
             : run('pack', content, BROTLI_QUALITY, key)),
         };
         await objects.write(directory + formatPartName(number, kind), progress.unsentPart.content);
-        freeBuffers(largeBuffers(progress.unsentPart.content));
+        freeBuffers(findLargeBuffers(progress.unsentPart.content));
         progress.unsentPart = undefined;
-      } else if (!(await this.#isStored(progress, directory, part, upload))) {
+      } else if (!(await this.#isPartStored(progress, directory, part, upload))) {
         this.#unusableDirectory = directory;
         return undefined;
       }
@@ -166,7 +171,7 @@ export class SnapshotWriter {
   }
 
   /** Whether the archive has exactly this part. An earlier upload may have ordered its databases differently, or used a lost key. */
-  async #isStored(
+  async #isPartStored(
     progress: UploadProgress,
     directory: string,
     part: UploadPart,
@@ -236,26 +241,26 @@ async function* splitIntoParts(stream: SnapshotStream, format: number): AsyncGen
 class PartSplitter {
   readonly fullParts: Uint8Array[] = [];
   #part: Uint8Array;
-  #used = 0;
+  #usedBytes = 0;
 
   constructor(maxSize: number) {
     this.#part = new Uint8Array(Math.min(PART_BYTES, maxSize));
   }
 
   get lastPart(): Uint8Array {
-    return this.#part.subarray(0, this.#used);
+    return this.#part.subarray(0, this.#usedBytes);
   }
 
   push(bytes: Uint8Array): void {
     for (let offset = 0; offset < bytes.length;) {
-      if (this.#used === PART_BYTES) {
+      if (this.#usedBytes === PART_BYTES) {
         this.fullParts.push(this.#part);
-        [this.#part, this.#used] = [new Uint8Array(PART_BYTES), 0];
+        [this.#part, this.#usedBytes] = [new Uint8Array(PART_BYTES), 0];
       }
-      const taken = bytes.subarray(offset, offset + this.#part.length - this.#used);
+      const taken = bytes.subarray(offset, offset + this.#part.length - this.#usedBytes);
       assert(taken.length > 0, 'a snapshot has its announced size');
-      this.#part.set(taken, this.#used);
-      this.#used += taken.length;
+      this.#part.set(taken, this.#usedBytes);
+      this.#usedBytes += taken.length;
       offset += taken.length;
     }
   }
@@ -301,7 +306,7 @@ const DAILY_SNAPSHOT_LOG_RATIO = 1 / 8;
  * bounds restore time. Retention can remove only objects that precede a snapshot, so one is also due daily if that is
  * cheap, and otherwise once per retention period. Daily snapshots can take eight times the space of the log.
  */
-export function isSnapshotDue({ snapshot, chain }: RestoreBasis, nowMs: number, days: number): boolean {
+export function isSnapshotDue({ snapshot, chain }: SnapshotAndLog, nowMs: number, days: number): boolean {
   if (chain.length === 0) return false;
   const size = snapshot?.size ?? 0;
   const logBytes = chain.reduce(

@@ -10,7 +10,7 @@ import { sleep } from '../../../base/host/index.ts';
 import type { Clock } from '../../../base/host/types.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { SnapshotContentReader } from '../../../core/disk-format/index.ts';
-import type { Index } from '../../../core/raft/index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import type { PinnedDatabases } from '../archived-node.ts';
 import { readClusterRecord } from '../cluster-record.ts';
 import { withDamageErrors } from '../jobs.ts';
@@ -21,9 +21,9 @@ import { isConfigurationError, type ArchiveReader } from '../read/reader.ts';
 import { oldestObjects } from '../read/spans.ts';
 import { readTimelines, type BaseSnapshot, type SnapshotPart, type Timeline } from '../read/timeline.ts';
 
-/** Checksum this many bytes at a time (about a millisecond of work), then pause for `PAUSE_MS`. */
+/** Checksum this many bytes at a time (about a millisecond of work), then pause for `SLICE_PAUSE_MS`. */
 const SLICE_BYTES = 1024 * 1024;
-const PAUSE_MS = 10;
+const SLICE_PAUSE_MS = 10;
 /** How long to wait for the entry to be archived. The polling interval doubles up to `MAX_POLL_MS`. */
 const ARCHIVE_WAIT_MS = 120_000;
 const MIN_POLL_MS = 500;
@@ -60,7 +60,7 @@ export async function verifyRestore(
   const paced = (bytes: number): Promise<void> | void => {
     if ((size += bytes) < SLICE_BYTES) return;
     size = 0;
-    return pause(options, PAUSE_MS);
+    return pause(options, SLICE_PAUSE_MS);
   };
   const own = new PageChecksums();
   try {
@@ -78,7 +78,7 @@ export async function verifyRestore(
 }
 
 /** Computes the archive's page checksums. The worker gets one object at a time, so pages do not pile up if it is short of CPU. */
-async function checksumArchive(options: VerificationOptions, index: Index): Promise<PageChecksums> {
+async function checksumArchive(options: VerificationOptions, index: LogIndex): Promise<PageChecksums> {
   const { reader, sampleNumber } = options;
   const sums = new PageChecksums();
   const log = await openLog(reader, await waitForEntry(options, index), index);
@@ -107,12 +107,13 @@ function pause({ clock, isStopped }: VerificationOptions, ms: number): Promise<v
 }
 
 /** Waits until the current timeline has the entry. */
-async function waitForEntry(options: VerificationOptions, index: Index): Promise<Timeline> {
+async function waitForEntry(options: VerificationOptions, index: LogIndex): Promise<Timeline> {
   const { reader, cluster, clock, isOnTimeline, onEntryMissing } = options;
   const endMs = clock.monotonicMs() + ARCHIVE_WAIT_MS;
   for (let pollMs = MIN_POLL_MS; ; pollMs = Math.min(MAX_POLL_MS, 2 * pollMs)) {
     const timeline = isOnTimeline() ? (await readTimelines(reader.objects, cluster)).at(-1) : undefined;
-    const isReady = timeline !== undefined && (await hasEntry(timeline, index)) && !(await awaitsSnapshot(timeline));
+    const isReady =
+      timeline !== undefined && (await hasEntry(timeline, index)) && !(await awaitsFirstSnapshot(timeline));
     if (isReady) return timeline;
     if (clock.monotonicMs() > endMs) {
       throw new DqliteError('TIMEOUT', `entry ${index} has not been archived yet: "dqlite-node status" shows why`);
@@ -123,7 +124,7 @@ async function waitForEntry(options: VerificationOptions, index: Index): Promise
 }
 
 /** Whether the first base snapshot is still being uploaded. A restored cluster already archives entries during that upload. */
-async function awaitsSnapshot(timeline: Timeline): Promise<boolean> {
+async function awaitsFirstSnapshot(timeline: Timeline): Promise<boolean> {
   if ((await timeline.newestSnapshot()) !== undefined) return false;
   const [[oldest], record] = await Promise.all([
     oldestObjects(timeline),
@@ -133,18 +134,18 @@ async function awaitsSnapshot(timeline: Timeline): Promise<boolean> {
   return oldest?.first !== 1 && (record === undefined || record.origin?.kind === 'restored');
 }
 
-async function hasEntry(timeline: Timeline, index: Index): Promise<boolean> {
+async function hasEntry(timeline: Timeline, index: LogIndex): Promise<boolean> {
   if (((await timeline.newestLogObject(index))?.last ?? 0) >= index) return true;
   return (await timeline.newestSnapshot(index))?.index === index;
 }
 
 /** The entry is in the archive, so a missing base snapshot means that the archive is damaged. */
-async function openLog(reader: ArchiveReader, timeline: Timeline, index: Index): Promise<ArchivedLog> {
+async function openLog(reader: ArchiveReader, timeline: Timeline, index: LogIndex): Promise<ArchivedLog> {
   try {
     return await ArchivedLog.open(reader, timeline, index);
   } catch (error) {
     if (!isConfigurationError(error)) throw error;
-    const [oldest] = (await timeline.snapshots.page(0, 1)).items;
+    const [oldest] = (await timeline.snapshots.listPage(0, 1)).items;
     if (oldest !== undefined && oldest.index > index) {
       throw new DqliteError('IO', `the first base snapshot was taken after entry ${index}: try again`);
     }

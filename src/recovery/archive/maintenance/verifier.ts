@@ -4,11 +4,11 @@ import type { ArchiveVerification } from '../../../client/index.ts';
 import type { Timer } from '../../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
-import type { Index } from '../../../core/raft/index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import type { RunJob } from '../jobs.ts';
 import { decryptionKeys } from '../keys.ts';
-import { Packer } from '../packer.ts';
+import { PackerThread } from '../packer.ts';
 import { ArchiveReader, isDamageError, isConfigurationError } from '../read/reader.ts';
 import { readTimelines } from '../read/timeline.ts';
 import { verifyRestore, type VerificationResult } from './verification.ts';
@@ -27,13 +27,13 @@ export interface VerifierDependencies {
   /** Called while the archive does not have the entry that is being verified. */
   readonly onEntryMissing: () => void;
   /** Called with the index that cannot be restored because an object is damaged or missing. */
-  readonly onUnreadable: (index: Index) => void;
+  readonly onUnreadable: (index: LogIndex) => void;
 }
 
 export class Verifier {
   readonly #options: ArchiverOptions;
   readonly #deps: VerifierDependencies;
-  #packer: Packer | undefined = undefined;
+  #packer: PackerThread | undefined = undefined;
   #timer: Timer | undefined = undefined;
   #running: Promise<ArchiveVerification> | undefined = undefined;
   #isSampling = false;
@@ -146,7 +146,7 @@ export class Verifier {
     const { objects, clock, logger, node, secrets, threads } = this.#options;
     const { isOnTimeline, onEntryMissing, onUnreadable } = this.#deps;
     const cluster = node.clusterId ?? node.provisionalId;
-    const pinned = node.pin();
+    const pinned = node.pinDatabases();
     if (cluster === undefined || pinned === undefined) {
       pinned?.release();
       throw new DqliteError('IO', "this node's databases are temporarily incomplete: try again");
@@ -156,7 +156,7 @@ export class Verifier {
     let defect: string | undefined;
     let verification: VerificationResult | undefined;
     // Use a dedicated thread, so that decoding large objects does not delay new chunks.
-    const packer = (this.#packer = new Packer(threads));
+    const packer = (this.#packer = new PackerThread(threads));
     try {
       this.#lastBasePath = await this.#newestBasePath();
       const keys = await decryptionKeys(objects, cluster, secrets());

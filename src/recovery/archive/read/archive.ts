@@ -5,10 +5,10 @@
 
 import type { Clock, ObjectStore } from '../../../base/host/types.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
-import type { Index, Term } from '../../../core/raft/index.ts';
+import type { LogIndex, Term } from '../../../core/raft/index.ts';
 import type { RestoredFrom } from '../archived-node.ts';
 import { readClusterRecord } from '../cluster-record.ts';
-import { localRunner } from '../jobs.ts';
+import { inThreadRunner } from '../jobs.ts';
 import { decryptionKeys } from '../keys.ts';
 import { ArchivedLog } from './archived-log.ts';
 import { changesBetween, type Change, type DatabaseSelector } from './changes.ts';
@@ -33,7 +33,7 @@ export interface AbandonedHistory {
 
 export interface RestorePoint {
   readonly timeline: Timeline;
-  readonly lastIndex: Index;
+  readonly lastIndex: LogIndex;
 }
 
 /** At 100 ms per request, this is enough to read all unmerged chunks in about a second. */
@@ -82,7 +82,7 @@ export class Archive {
       decryptionKeys(objects, cluster, secrets),
       readTimelines(objects, cluster),
     ]);
-    const options = { objects, clock, keys, run: localRunner(), parallel: PARALLEL_REQUESTS };
+    const options = { objects, clock, keys, run: inThreadRunner(), parallel: PARALLEL_REQUESTS };
     return new Archive(cluster, new ArchiveReader(options), timelines, openOptions);
   }
 
@@ -124,7 +124,7 @@ export class Archive {
     target: number | Date,
     database: string,
     spool: SpoolOptions,
-    last?: Index,
+    last?: LogIndex,
   ): AsyncGenerator<CommitVersions> {
     const base = await this.logsAt(target);
     const later = await this.laterLog(base.at(-1)!, database);
@@ -137,7 +137,7 @@ export class Archive {
   /** Like `commitsAfter`, but for any timeline. Skips a commit if retention has removed the state before it. */
   async *commitsIn(
     { timeline, lastIndex }: RestorePoint,
-    last: Index,
+    last: LogIndex,
     database: DatabaseSelector,
     spool: SpoolOptions,
     onPages?: (count: number) => void,
@@ -200,7 +200,7 @@ export class Archive {
     return { spans: await listSpans(this.#timelines.at(-1)!), abandoned };
   }
 
-  async #resolveEntry(timeline: Timeline, target: RestoreTarget): Promise<Index | undefined> {
+  async #resolveEntry(timeline: Timeline, target: RestoreTarget): Promise<LogIndex | undefined> {
     return target instanceof Date
       ? entryAtTime(this.reader, timeline, target.getTime(), this.#openOptions.clock.wallMs())
       : target;
@@ -245,7 +245,7 @@ export class Archive {
     if (from !== undefined && target instanceof Date && target.getTime() < from.untilMs) {
       return (await this.#openPredecessor(from)).#locate(target);
     }
-    if (from !== undefined && target instanceof Date) await this.#checkAfterRestore(from, target.getTime());
+    if (from !== undefined && target instanceof Date) await this.#checkTimeAfterRestore(from, target.getTime());
     if (from?.timeline !== undefined && typeof target === 'number' && target < from.entry) {
       return (await this.#openPredecessor(from)).#locate(target, from.timeline);
     }
@@ -253,7 +253,7 @@ export class Archive {
   }
 
   /** Rejects a time that is after the restore but before the commit of the restored entry, which happens only if a clock was wrong. */
-  async #checkAfterRestore(from: Predecessor, timeMs: number): Promise<void> {
+  async #checkTimeAfterRestore(from: Predecessor, timeMs: number): Promise<void> {
     const end = await newestExtent(this.reader.objects, from.cluster);
     const isFuture = (ms: number): boolean => ms > this.#openOptions.clock.wallMs() + MAX_CLOCK_SKEW_MS;
     if (end?.last !== from.entry || end.toMs <= timeMs + MAX_CLOCK_SKEW_MS || isFuture(end.toMs)) return;
@@ -270,7 +270,7 @@ export class Archive {
     return timelineAt(this.reader, this.#timelines, target.getTime(), this.#openOptions.clock.wallMs());
   }
 
-  #timelineOf(index: Index, lastTimeline = Infinity): Timeline {
+  #timelineOf(index: LogIndex, lastTimeline = Infinity): Timeline {
     return this.#timelines.slice(0, lastTimeline + 1).findLast(({ start }) => start.firstEntry <= index)!;
   }
 
@@ -279,7 +279,7 @@ export class Archive {
     const from = await this.#loadPredecessor();
     if (from?.timeline === undefined) return undefined;
     const [oldest] = await oldestObjects(timeline);
-    const first = oldest?.first ?? ((await timeline.snapshots.page(0, 1)).items[0]?.index ?? from.entry) + 1;
+    const first = oldest?.first ?? ((await timeline.snapshots.listPage(0, 1)).items[0]?.index ?? from.entry) + 1;
     return first === from.entry + 1 ? from : undefined;
   }
 

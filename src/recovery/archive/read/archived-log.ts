@@ -5,7 +5,7 @@
  */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import type { Index, Term } from '../../../core/raft/index.ts';
+import type { LogIndex, Term } from '../../../core/raft/index.ts';
 import type { PackedObject, ReplayResult } from '../jobs.ts';
 import { buildChain, clipChain, gapsIn, type LogGap, type LogObjectSlice } from './chain.ts';
 import { isDamageError, MissingObjectError, type ArchiveReader } from './reader.ts';
@@ -13,19 +13,23 @@ import { readExtent, oldestObjects } from './spans.ts';
 import type { BaseSnapshot, Timeline } from './timeline.ts';
 
 export interface ReadProgress {
-  readonly entry: Index;
+  readonly entry: LogIndex;
   /** The fraction of the stored bytes read so far, from 0 to 1. */
   readonly fraction: number;
 }
 
 /** The newest usable snapshot up to an entry, and the log after it. Without a snapshot, the log must start at 1. */
-export interface RestoreBasis {
+export interface SnapshotAndLog {
   readonly snapshot: BaseSnapshot | undefined;
   readonly chain: readonly LogObjectSlice[];
 }
 
 /** With `last` = Infinity, the chain ends with the newest entry. */
-export async function findRestoreBasis(reader: ArchiveReader, timeline: Timeline, last: Index): Promise<RestoreBasis> {
+export async function findSnapshotAndLog(
+  reader: ArchiveReader,
+  timeline: Timeline,
+  last: LogIndex,
+): Promise<SnapshotAndLog> {
   for await (const snapshot of timeline.snapshotsUpTo(last)) {
     const chain = reader.unreadable.has(snapshot.path)
       ? undefined
@@ -45,7 +49,7 @@ export async function chainAfterSnapshot(
   reader: ArchiveReader,
   timeline: Timeline,
   { index, term }: BaseSnapshot,
-  last: Index,
+  last: LogIndex,
 ): Promise<LogObjectSlice[] | undefined> {
   const objects = await timeline.logBetween(index, last);
   const chain = buildChain(objects, reader.unreadable);
@@ -63,13 +67,18 @@ export async function chainAfterSnapshot(
 
 export class ArchivedLog {
   readonly timeline: Timeline;
-  readonly lastIndex: Index;
+  readonly lastIndex: LogIndex;
   readonly snapshot: BaseSnapshot | undefined;
   /** The log after the snapshot, as it was listed. It has no gaps. */
   readonly chain: readonly LogObjectSlice[];
   readonly reader: ArchiveReader;
 
-  private constructor(reader: ArchiveReader, timeline: Timeline, { snapshot, chain }: RestoreBasis, lastIndex: Index) {
+  private constructor(
+    reader: ArchiveReader,
+    timeline: Timeline,
+    { snapshot, chain }: SnapshotAndLog,
+    lastIndex: LogIndex,
+  ) {
     this.timeline = timeline;
     this.lastIndex = lastIndex;
     this.snapshot = snapshot;
@@ -78,10 +87,10 @@ export class ArchivedLog {
   }
 
   /** Opens the log up to `entry` (default: newest). Rejects with CONFIGURATION if it is outside the archive, or DAMAGED on a gap. */
-  static open(reader: ArchiveReader, timeline: Timeline, entry?: Index): Promise<ArchivedLog> {
+  static open(reader: ArchiveReader, timeline: Timeline, entry?: LogIndex): Promise<ArchivedLog> {
     let last = entry;
     return reader.withRetries(async () => {
-      const basis = await findRestoreBasis(reader, timeline, last ?? Infinity);
+      const basis = await findSnapshotAndLog(reader, timeline, last ?? Infinity);
       const { snapshot, chain } = basis;
       const base = snapshot?.index ?? 0;
       // The first listing sets the target. Otherwise retries would chase a cluster that keeps writing.
@@ -106,7 +115,12 @@ export class ArchivedLog {
   }
 
   /** Opens only the entries after `base`, for a caller that already has the state at `base`. Rejects like `open`. */
-  static async openAfter(reader: ArchiveReader, timeline: Timeline, base: Index, last: Index): Promise<ArchivedLog> {
+  static async openAfter(
+    reader: ArchiveReader,
+    timeline: Timeline,
+    base: LogIndex,
+    last: LogIndex,
+  ): Promise<ArchivedLog> {
     const chain = last > base ? await reader.withRetries(() => listWithoutGaps(reader, timeline, base + 1, last)) : [];
     return new ArchivedLog(reader, timeline, { snapshot: undefined, chain }, last);
   }
@@ -115,7 +129,7 @@ export class ArchivedLog {
   async relist(): Promise<ArchivedLog> {
     const { reader, timeline, snapshot, lastIndex } = this;
     if (snapshot !== undefined && reader.unreadable.has(snapshot.path)) {
-      const earlier = await findRestoreBasis(reader, timeline, lastIndex);
+      const earlier = await findSnapshotAndLog(reader, timeline, lastIndex);
       const isComplete = gapsIn(earlier.chain, (earlier.snapshot?.index ?? 0) + 1, lastIndex).length === 0;
       if (isComplete) return new ArchivedLog(reader, timeline, earlier, lastIndex);
     }
@@ -159,8 +173,8 @@ export class ArchivedLog {
 async function listWithoutGaps(
   reader: ArchiveReader,
   timeline: Timeline,
-  first: Index,
-  last: Index,
+  first: LogIndex,
+  last: LogIndex,
 ): Promise<LogObjectSlice[]> {
   const chain = clipChain(await reader.listChain(timeline, first, last), first, last);
   const [gap] = gapsIn(chain, first, last);
@@ -168,7 +182,7 @@ async function listWithoutGaps(
   return chain;
 }
 
-export function missingEntriesError(location: string, first: Index, last: Index): MissingObjectError {
+export function missingEntriesError(location: string, first: LogIndex, last: LogIndex): MissingObjectError {
   const entries = first === last ? `entry ${first} is` : `entries ${first} to ${last} are`;
   return new MissingObjectError('DAMAGED', `${entries} missing from ${location}`, {
     hint: `--at ${first - 1} restores the state before the gap; restore --list shows all restore points`,

@@ -96,7 +96,7 @@ export function checkSnapshot(reader: ArchiveReader, snapshot: BaseSnapshot): Pr
   );
 }
 
-interface Slot {
+interface SnapshotSlot {
   readonly database: SnapshotDatabase;
   /** The position among the slots of its database. */
   readonly position: number;
@@ -113,8 +113,8 @@ class SlotIterator {
   }
 
   /** Returns fewer than `count` slots at the end of the snapshot. */
-  take(count: number): Slot[] {
-    const slots: Slot[] = [];
+  take(count: number): SnapshotSlot[] {
+    const slots: SnapshotSlot[] = [];
     while (slots.length < count && this.#database < this.#databases.length) {
       const [database, position] = [this.#databases[this.#database]!, this.#position++];
       const { mainPages, walPages } = database;
@@ -130,7 +130,7 @@ class SlotIterator {
 }
 
 /** Calls `put`, and begins or ends the slot's database if this is its first or last slot. */
-function writeSlot(sink: SnapshotSink, { database, position }: Slot, put: () => void): void {
+function writeSlot(sink: SnapshotSink, { database, position }: SnapshotSlot, put: () => void): void {
   if (position === 0) sink.beginDatabase(database.name, database.mainPages);
   put();
   if (position + 1 >= slotCount(database)) sink.endDatabase(database.pageCount);

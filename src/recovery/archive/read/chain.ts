@@ -3,7 +3,7 @@
  * objects coexist with their sources. The choice uses names only; readers check the terms in the content again.
  */
 
-import type { Index, Term } from '../../../core/raft/index.ts';
+import type { LogIndex, Term } from '../../../core/raft/index.ts';
 import type { ChunkName, LogRange, MergedObjectName } from '../format/names.ts';
 import type { StoredObject } from './sorted-listing.ts';
 
@@ -12,13 +12,13 @@ export type LogObject = StoredObject<ChunkName> | StoredObject<MergedObjectName>
 /** The range of entries to read from one object. */
 export interface LogObjectSlice {
   readonly object: LogObject;
-  readonly first: Index;
-  readonly last: Index;
+  readonly first: LogIndex;
+  readonly last: LogIndex;
 }
 
 export interface LogGap {
-  readonly first: Index;
-  readonly last: Index;
+  readonly first: LogIndex;
+  readonly last: LogIndex;
 }
 
 /** Returns ascending slices that cover each entry exactly once. Objects in `avoided` are used only as a last resort. */
@@ -88,25 +88,25 @@ const rangeKey = ({ first, last, previousTerm, term }: LogRange): string => `${f
 
 function termsConflict(a: LogRange, b: LogRange): boolean {
   return [a.first - 1, a.last, b.first - 1, b.last].some(index => {
-    const [termOfA, termOfB] = [termByName(a, index), termByName(b, index)];
+    const [termOfA, termOfB] = [termFromObjectName(a, index), termFromObjectName(b, index)];
     return termOfA !== undefined && termOfB !== undefined && termOfA !== termOfB;
   });
 }
 
 /** Returns the term of an entry if it can be derived from the object's name. */
-export function termByName({ first, last, previousTerm, term }: LogRange, index: Index): Term | undefined {
+export function termFromObjectName({ first, last, previousTerm, term }: LogRange, index: LogIndex): Term | undefined {
   if (index === first - 1) return previousTerm;
   return index === last || (index >= first && index < last && previousTerm === term) ? term : undefined;
 }
 
-export function clipChain(chain: readonly LogObjectSlice[], first: Index, last: Index): LogObjectSlice[] {
+export function clipChain(chain: readonly LogObjectSlice[], first: LogIndex, last: LogIndex): LogObjectSlice[] {
   return chain
     .map(slice => ({ ...slice, first: Math.max(slice.first, first), last: Math.min(slice.last, last) }))
     .filter(slice => slice.first <= slice.last);
 }
 
 /** Returns the ranges between `first` and `last` that are missing from a chain. */
-export function gapsIn(chain: readonly LogObjectSlice[], first: Index, last: Index): LogGap[] {
+export function gapsIn(chain: readonly LogObjectSlice[], first: LogIndex, last: LogIndex): LogGap[] {
   const gaps: LogGap[] = [];
   let next = first;
   for (const slice of clipChain(chain, first, last)) {

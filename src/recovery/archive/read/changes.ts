@@ -4,7 +4,7 @@ import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { headerPageCount } from '../../../core/pages/index.ts';
-import type { Index } from '../../../core/raft/index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import { commitTimeLookup, databaseKey, pageNumbersOf, tryDecodeFrames, type Chunk } from '../format/chunk.ts';
 import { commandsOf, type CommitTable, type MergedIndex } from '../format/merged-index.ts';
 import type { ChunkName } from '../format/names.ts';
@@ -38,14 +38,14 @@ export interface Change {
 }
 
 /** A large transaction is reported at its last part, where it takes effect, with the page count of all its parts. */
-export interface Commit {
+export interface ArchivedCommit {
   readonly name: Uint8Array;
-  readonly entry: Index;
+  readonly entry: LogIndex;
   readonly timeMs: number;
   readonly pageNumbers: readonly number[];
 }
 
-interface Command extends Commit {
+interface ArchivedCommand extends ArchivedCommit {
   readonly isFirst: boolean;
   readonly isLast: boolean;
 }
@@ -58,17 +58,17 @@ const LISTING_GROWTH = 8;
 export async function* commitsBetween(
   reader: ArchiveReader,
   timeline: Timeline,
-  after: Index,
-  last: Index,
+  after: LogIndex,
+  last: LogIndex,
   selection: DatabaseSelector,
-): AsyncGenerator<Commit> {
-  const joinParts = (parts: readonly Command[]): Commit => {
+): AsyncGenerator<ArchivedCommit> {
+  const joinParts = (parts: readonly ArchivedCommand[]): ArchivedCommit => {
     const { name, entry, timeMs } = parts[0]!;
     return { name, entry, timeMs, pageNumbers: parts.toReversed().flatMap(({ pageNumbers }) => pageNumbers) };
   };
   // To keep the order, commits of other databases are held back until all parts of a large transaction have been read.
-  const waiting = new Queue<Command[]>();
-  const incomplete = new Map<string, Command[]>();
+  const waiting = new Queue<ArchivedCommand[]>();
+  const incomplete = new Map<string, ArchivedCommand[]>();
   for await (const command of commandsBetween(reader, timeline, after, last, toNamePredicate(selection))) {
     const key = databaseKey(command.name);
     const parts = command.isLast ? [] : incomplete.get(key);
@@ -93,9 +93,9 @@ export async function* changesBetween(...range: Parameters<typeof commitsBetween
 export async function startOfTransaction(
   reader: ArchiveReader,
   timeline: Timeline,
-  last: Index,
+  last: LogIndex,
   isWanted: NamePredicate,
-): Promise<Index> {
+): Promise<LogIndex> {
   for await (const { entry, isFirst } of commandsBetween(reader, timeline, 0, last, isWanted)) {
     if (isFirst) return entry;
   }
@@ -105,10 +105,10 @@ export async function startOfTransaction(
 async function* commandsBetween(
   reader: ArchiveReader,
   timeline: Timeline,
-  after: Index,
-  last: Index,
+  after: LogIndex,
+  last: LogIndex,
   isWanted: NamePredicate,
-): AsyncGenerator<Command> {
+): AsyncGenerator<ArchivedCommand> {
   let [end, reach] = [last, 0];
   const retry = reader.createRetrier(() => end);
   while (end > after) {
@@ -125,7 +125,7 @@ async function* commandsBetween(
         (end + 1 - slices.at(-1)!.first) * Math.min(LISTING_GROWTH, MAX_LISTED_OBJECTS / slices.length),
       );
       const indexes = await reader.chunkIndexes(timeline, slices);
-      const read = (slice: LogObjectSlice): Promise<Command[]> =>
+      const read = (slice: LogObjectSlice): Promise<ArchivedCommand[]> =>
         commandsIn(reader, slice, indexes.get(slice.object.path), isWanted);
       for (const [slice, commands] of reader.prefetched(slices, estimateMemory, read)) {
         yield* (await commands).toReversed();
@@ -145,7 +145,7 @@ async function commandsIn(
   slice: LogObjectSlice,
   chunkIndex: StoredObject<ChunkName> | undefined,
   isWanted: NamePredicate,
-): Promise<Command[]> {
+): Promise<ArchivedCommand[]> {
   const { object } = slice;
   if (object.kind === 'merged') {
     const index = await reader.readMergedIndex(object);
@@ -163,8 +163,8 @@ async function commandsIn(
   return commandsInChunk(await reader.readChunk(object), isWanted, slice);
 }
 
-function commandsInChunk(chunk: Chunk, isWanted: NamePredicate, { first, last }: LogObjectSlice): Command[] {
-  const commands: Command[] = [];
+function commandsInChunk(chunk: Chunk, isWanted: NamePredicate, { first, last }: LogObjectSlice): ArchivedCommand[] {
+  const commands: ArchivedCommand[] = [];
   const timeOf = commitTimeLookup(chunk.times);
   for (let entry = first; entry <= last; entry++) {
     const command = tryDecodeFrames(chunk.entries[entry - chunk.first]!);
@@ -190,7 +190,7 @@ function commandsInTable(
   commits: CommitTable,
   positions: number[],
   slice: LogObjectSlice,
-): Command[] {
+): ArchivedCommand[] {
   const boundaries = new Map(positions.flatMap(i => index.databases[i]!.boundaries).map(one => [one.entry, one]));
   const timeOf = commitTimeLookup(commits.times);
   return Array.from(commandsOf(index, commits, new Set(positions), slice), ([entry, pages, position]) => {

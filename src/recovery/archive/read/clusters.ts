@@ -1,8 +1,8 @@
 /** Lists the clusters that have an archive in one location. It needs no secret, and reads no log or snapshot data. */
 
 import type { ObjectStore } from '../../../base/host/types.ts';
-import { bytesText } from '../../../base/lib/bytes-text.ts';
-import type { Index } from '../../../core/raft/index.ts';
+import { formatBytes } from '../../../base/lib/bytes-text.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import { readClusterRecord, type Origin } from '../cluster-record.ts';
 import type { LogRange } from '../format/names.ts';
 import type { SortedListing } from './sorted-listing.ts';
@@ -69,8 +69,8 @@ async function describeCluster(objects: ObjectStore, cluster: string): Promise<A
   };
 }
 
-async function logBytes(directory: SortedListing<LogRange>, last: Index): Promise<number> {
-  const { items, next } = await directory.page();
+async function logBytes(directory: SortedListing<LogRange>, last: LogIndex): Promise<number> {
+  const { items, next } = await directory.listPage();
   const bytes = items.reduce((sum, { size }) => sum + size, 0);
   if (next === undefined || items.length === 0) return bytes;
   const first = items[0]!.first;
@@ -78,7 +78,7 @@ async function logBytes(directory: SortedListing<LogRange>, last: Index): Promis
 }
 
 async function snapshotBytes(timeline: Timeline): Promise<number> {
-  const [{ items }, newest] = await Promise.all([timeline.snapshots.page(), timeline.newestSnapshot()]);
+  const [{ items }, newest] = await Promise.all([timeline.snapshots.listPage(), timeline.newestSnapshot()]);
   return items.length * (newest?.size ?? 0);
 }
 
@@ -101,7 +101,7 @@ function clusterLines(
     `cluster ${cluster}${isFirst && extent !== undefined ? ' (most recent)' : ''}`,
     extent === undefined
       ? '  no entries'
-      : `  entries ${extent.first} to ${extent.last}, from ${from} to ${to}, about ${bytesText(approximateBytes)}`,
+      : `  entries ${extent.first} to ${extent.last}, from ${from} to ${to}, about ${formatBytes(approximateBytes)}`,
     `  ${source ?? 'origin unknown'}; members ${addresses?.join(', ') ?? 'unknown'}`,
   ];
 }

@@ -1,13 +1,13 @@
 /** What the archive's indexes reveal about one database, from its base snapshot up to a restore point. */
 
 import { IntTable } from '../../../base/lib/int-table.ts';
-import type { Index } from '../../../core/raft/index.ts';
-import type { Boundary } from '../format/merged-index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
+import type { MergeBoundary } from '../format/merged-index.ts';
 import type { DatabaseSlots } from './snapshot-pages.ts';
 
 /** A transaction that set the size of the database, and thereby dropped all pages after it. */
 interface Truncation {
-  readonly entry: Index;
+  readonly entry: LogIndex;
   readonly size: number;
 }
 
@@ -19,9 +19,9 @@ export class IndexedDatabase {
   /** The live database: this object or, if this is the copy taken for a fork, the database that it was copied from. */
   readonly live: IndexedDatabase;
   /** The last entry that applies to this state of the database. Later entries are ignored. */
-  readonly untilIndex: Index;
+  readonly lastEntry: LogIndex;
   /** The entry of the last fork that copied this database, or 0. */
-  lastForkIndex: Index = 0;
+  lastForkIndex: LogIndex = 0;
   /** If this database is a fork, the state of its source when it was forked. */
   #forkSource: IndexedDatabase | undefined = undefined;
   /** The size in the base snapshot, if the database is in it. */
@@ -29,22 +29,22 @@ export class IndexedDatabase {
   /** The location of the pages in the base snapshot. Set only if the snapshot has format 2. */
   snapshotSlots: DatabaseSlots | undefined = undefined;
   /** The entry that created the database, or 0 if it is from the snapshot. */
-  createdAtIndex: Index = 0;
+  createdAtIndex: LogIndex = 0;
   /** Ascending in entry and size. A new truncation replaces earlier truncations to the same or a larger size. */
   #truncations: Truncation[] = [];
-  #transactionParts: Boundary[] = [];
+  #transactionParts: MergeBoundary[] = [];
   /** The entries that hold parts of uncommitted transactions. */
-  #uncommittedEntries: Set<Index> | undefined = undefined;
+  #uncommittedEntries: Set<LogIndex> | undefined = undefined;
 
-  constructor(databaseKey: string, live?: IndexedDatabase, untilIndex: Index = Infinity) {
+  constructor(databaseKey: string, live?: IndexedDatabase, untilIndex: LogIndex = Infinity) {
     this.databaseKey = databaseKey;
     this.live = live ?? this;
     this.newestRecords = live?.newestRecords ?? new IntTable();
-    this.untilIndex = untilIndex;
+    this.lastEntry = untilIndex;
   }
 
   /** Returns a copy of this state for a fork at `entry`, which must come after all boundaries added so far. */
-  copyForFork(entry: Index): IndexedDatabase {
+  copyForFork(entry: LogIndex): IndexedDatabase {
     const copy = new IndexedDatabase(this.databaseKey, this, entry);
     copy.snapshotSlots = this.snapshotSlots;
     copy.#forkSource = this.#forkSource;
@@ -57,7 +57,7 @@ export class IndexedDatabase {
   /** If a page is inherited from the source of a fork, returns that source. Call it for pages that this database has not written. */
   forkSourceOf(page: number): IndexedDatabase | undefined {
     const origin = this.#forkSource;
-    return origin !== undefined && this.droppedAt(page) < origin.untilIndex ? origin : undefined;
+    return origin !== undefined && this.lastTruncationOf(page) < origin.lastEntry ? origin : undefined;
   }
 
   /** The size in pages set by the last boundary, or by the snapshot if there is none. Undefined if the database never existed. */
@@ -71,7 +71,7 @@ export class IndexedDatabase {
   }
 
   /** Boundaries must be added in the order of the log. A fork has an `origin`, the result of `copyForFork`. */
-  addBoundary(boundary: Boundary, origin?: IndexedDatabase): void {
+  addBoundary(boundary: MergeBoundary, origin?: IndexedDatabase): void {
     if (boundary.isFirst) this.#transactionParts = [];
     this.#transactionParts.push(boundary);
     if (!boundary.isLast) {
@@ -93,7 +93,7 @@ export class IndexedDatabase {
   }
 
   /** Returns the last entry that dropped a page, or 0. */
-  droppedAt(page: number): Index {
+  lastTruncationOf(page: number): LogIndex {
     let [low, high] = [0, this.#truncations.length];
     while (low < high) {
       const middle = (low + high) >> 1;
@@ -104,7 +104,7 @@ export class IndexedDatabase {
   }
 
   /** Whether an entry's pages count: false after `untilIndex`, and for part of a transaction that was uncommitted at the restore point. */
-  hasTakenEffect(entry: Index): boolean {
-    return entry <= this.untilIndex && this.#uncommittedEntries?.has(entry) !== true;
+  hasTakenEffect(entry: LogIndex): boolean {
+    return entry <= this.lastEntry && this.#uncommittedEntries?.has(entry) !== true;
   }
 }

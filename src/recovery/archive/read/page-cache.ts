@@ -2,7 +2,7 @@
 
 import { assert } from '../../../base/lib/assert.ts';
 import { IntTable } from '../../../base/lib/int-table.ts';
-import { PAGE_SIZE, setValidSize, headerPageCount } from '../../../core/pages/index.ts';
+import { PAGE_SIZE, setHeaderPageCount, headerPageCount } from '../../../core/pages/index.ts';
 import type { PageRun, PageSink } from './page-lookup.ts';
 import type { ArchivedVersionPages } from './page-overlay.ts';
 import type { PageReader } from './page-reader.ts';
@@ -63,7 +63,7 @@ export class ArchivePageCache {
         fetched = reader.read(windows[position + 1] ?? [], cache.#sink);
         // Avoid an unhandled rejection if the consumer stops first.
         fetched.catch(() => {});
-        for (const run of runs) yield* cache.#consume(run);
+        for (const run of runs) yield* cache.#takePageRanges(run);
       }
     } finally {
       cache.close();
@@ -107,7 +107,7 @@ export class ArchivePageCache {
     const state = pageStates.get(page);
     if (state === ZEROS) target.fill(0);
     else this.#spool.read(state - FIRST_SLOT, target);
-    if (page === 1 && headerPageCount(target) !== size) setValidSize(target, size);
+    if (page === 1 && headerPageCount(target) !== size) setHeaderPageCount(target, size);
     return true;
   }
 
@@ -159,7 +159,7 @@ export class ArchivePageCache {
     }
   }
 
-  *#consume({ key, first, count }: PageRun): Generator<PageRange> {
+  *#takePageRanges({ key, first, count }: PageRun): Generator<PageRange> {
     const { pageStates } = this.#databases.get(key)!;
     for (let start = first; start < first + count; start += MAX_RANGE_PAGES) {
       const bytes = new Uint8Array(Math.min(MAX_RANGE_PAGES, first + count - start) * PAGE_SIZE);

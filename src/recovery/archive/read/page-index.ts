@@ -11,11 +11,11 @@ import { DecodeError } from '../../../base/lib/bytes.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { IntTable } from '../../../base/lib/int-table.ts';
 import { decodeCommand, type FramesCommand, type SnapshotSink } from '../../../core/disk-format/index.ts';
-import type { Index, Term } from '../../../core/raft/index.ts';
+import type { LogIndex, Term } from '../../../core/raft/index.ts';
 import { BoundaryFinder } from '../format/boundaries.ts';
 import { termInChunk, databaseKey, type Chunk } from '../format/chunk.ts';
 import { decodeAndCheckIndex } from '../format/merged-content.ts';
-import { termIn, type Boundary, type MergedIndex } from '../format/merged-index.ts';
+import { termIn, type MergeBoundary, type MergedIndex } from '../format/merged-index.ts';
 import type { ChunkName } from '../format/names.ts';
 import { decodeSnapshotIndex, slotCount } from '../format/snapshot.ts';
 import { decodeAndCheckChunk, withDamageErrors } from '../jobs.ts';
@@ -34,8 +34,8 @@ import type { BaseSnapshot } from './timeline.ts';
 interface MergedSlice {
   readonly reader: ArchiveReader;
   readonly object: LogObject;
-  readonly first: Index;
-  readonly last: Index;
+  readonly first: LogIndex;
+  readonly last: LogIndex;
   /** The object's databases, in the order of the object's index. */
   readonly databases: readonly IndexedDatabase[];
 }
@@ -51,7 +51,7 @@ export class PageIndex {
   snapshot: SnapshotPages | undefined = undefined;
   readonly #spool: PageSpool;
   /** The entry that wrote the page in each slot of the spool. */
-  readonly #spooledEntries: Index[] = [];
+  readonly #spooledEntries: LogIndex[] = [];
   readonly #blocks: MergedBlock[] = [];
   /** For each record, the next older one of the same page, or 0. */
   readonly #olderRecords = new IntTable();
@@ -76,7 +76,7 @@ export class PageIndex {
     const chunkIndexes = await chunkIndexesOf(logs);
     const bytesToRead = ({ object }: LogObjectSlice): number => indexRange(object, chunkIndexes)?.size ?? object.size;
     const total = logs.flatMap(({ chain }) => chain).reduce((sum, slice) => sum + bytesToRead(slice), snapshotBytes);
-    const report = (entry: Index, bytes: number): void =>
+    const report = (entry: LogIndex, bytes: number): void =>
       onProgress({ entry, fraction: bytes >= total ? 1 : bytes / total });
     try {
       if (snapshot !== undefined) await index.#addSnapshot(reader, snapshot, bytes => report(snapshot.index, bytes));
@@ -97,12 +97,12 @@ export class PageIndex {
    */
   findRecord(database: IndexedDatabase, page: number, after = 0): number {
     let record = after === 0 ? database.newestRecords.get(page) : this.#olderRecords.get(after);
-    const droppedAt = record === 0 ? 0 : database.droppedAt(page);
+    const droppedAt = record === 0 ? 0 : database.lastTruncationOf(page);
     for (; record !== 0; record = this.#olderRecords.get(record)) {
       const location = this.#locations.get(record);
       const entry = location < 0 ? this.#spooledEntries[~location]! : this.#blocks[location]!.slice.last;
       if (entry <= droppedAt) return 0;
-      if (location < 0 ? database.hasTakenEffect(entry) : this.#blocks[location]!.slice.first <= database.untilIndex)
+      if (location < 0 ? database.hasTakenEffect(entry) : this.#blocks[location]!.slice.first <= database.lastEntry)
         return record;
     }
     return 0;
@@ -137,7 +137,7 @@ export class PageIndex {
     onRead(0);
   }
 
-  #spoolingSink(entry: Index): SnapshotSink {
+  #spoolingSink(entry: LogIndex): SnapshotSink {
     let database: IndexedDatabase;
     return {
       beginDatabase: name => void (database = this.#getDatabase(name)),
@@ -164,7 +164,7 @@ export class PageIndex {
       await reader.withDamageTracking((location ?? object).path, async () => {
         const packed = await fetched;
         const content = await reader.run('unpack', packed);
-        const checkTerms = (termAt: (index: Index) => Term | undefined): void => {
+        const checkTerms = (termAt: (index: LogIndex) => Term | undefined): void => {
           if (term !== undefined && termAt(first - 1) !== term) {
             throw new DqliteError('DAMAGED', `${packed.source} belongs to a different history than entry ${first - 1}`);
           }
@@ -201,7 +201,7 @@ export class PageIndex {
       databases: index.databases.map(({ name }) => this.#getDatabase(name)),
     };
     const firstBlock = this.#blocks.length;
-    let offset = indexSize + index.commitsSize;
+    let offset = indexSize + index.commitTableSize;
     for (const size of index.blockSizes) {
       // Use the listed size: a chunk that was written twice may not have the size that its index records.
       const stored = object.kind === 'chunk' ? object.size : size;
@@ -237,7 +237,7 @@ export class PageIndex {
     }
   }
 
-  #addBoundary(database: IndexedDatabase, boundary: Boundary): void {
+  #addBoundary(database: IndexedDatabase, boundary: MergeBoundary): void {
     const source = boundary.source && this.#getDatabase(boundary.source);
     if (source !== undefined && source.lastSize === undefined) {
       throw new DecodeError(`the source of the fork in entry ${boundary.entry} is missing`, 0);
@@ -246,7 +246,7 @@ export class PageIndex {
   }
 
   /** Spools a page version. If `isFinal` (committed), it overwrites the previous spooled version, unless a fork needs that version. */
-  #addSpooled(database: IndexedDatabase, page: number, bytes: Uint8Array, entry: Index, isFinal: boolean): void {
+  #addSpooled(database: IndexedDatabase, page: number, bytes: Uint8Array, entry: LogIndex, isFinal: boolean): void {
     let slot = ~this.#locations.get(database.newestRecords.get(page));
     if (isFinal && slot >= 0 && this.#spooledEntries[slot]! > database.lastForkIndex) this.#spool.write(slot, bytes);
     else {
@@ -288,7 +288,7 @@ function indexRange(object: LogObject, chunkIndexes: ChunkIndexes): BlockRange |
   return index && { path: index.path, offset: 0, size: index.size };
 }
 
-function decodeFrames(entry: Index, data: Uint8Array): FramesCommand | undefined {
+function decodeFrames(entry: LogIndex, data: Uint8Array): FramesCommand | undefined {
   try {
     const command = decodeCommand(data);
     return command.kind === 'frames' ? command : undefined;

@@ -2,7 +2,7 @@
 
 import { DecodeError } from '../../../base/lib/bytes.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE } from '../../../core/pages/index.ts';
-import type { Index } from '../../../core/raft/index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import { groupByDatabase } from '../format/chunk-index.ts';
 import { decodeBlock, PageCursor } from '../format/page-block.ts';
 import { decodeAndCheckChunk } from '../jobs.ts';
@@ -28,7 +28,7 @@ export interface PageSink {
 interface BlockPageVersions {
   readonly database: number;
   readonly page: number;
-  readonly entries: readonly Index[];
+  readonly entries: readonly LogIndex[];
   image(position: number): Uint8Array;
 }
 
@@ -85,7 +85,7 @@ function locate(index: PageIndex, target: IndexedDatabase, page: number, tried?:
 }
 
 const snapshotSlot = (database: IndexedDatabase, page: number): number | undefined =>
-  database.droppedAt(page) > 0 ? undefined : database.snapshotSlots?.slotOf(page);
+  database.lastTruncationOf(page) > 0 ? undefined : database.snapshotSlots?.slotOf(page);
 
 /** Reads pages from log blocks. Returns the pages whose block had no version in effect, each with its next older record. */
 async function readFromLogBlocks(
@@ -144,7 +144,7 @@ function versionsIn({ slice: { object } }: MergedBlock, content: Uint8Array): Bl
     }));
   }
   return groupByDatabase(decodeAndCheckChunk(object, content)).flatMap(({ commands }, database) => {
-    const pages = new Map<number, { entries: Index[]; images: Uint8Array[] }>();
+    const pages = new Map<number, { entries: LogIndex[]; images: Uint8Array[] }>();
     for (const [entry, command] of commands) {
       for (let i = 0; i < command.count; i++) {
         const versions = pages.get(command.pageNumber(i)) ?? { entries: [], images: [] };
@@ -168,7 +168,7 @@ function newestImage(
   database: IndexedDatabase,
   versions: BlockPageVersions,
 ): Uint8Array | undefined {
-  const first = Math.max(slice.first, database.droppedAt(versions.page) + 1);
+  const first = Math.max(slice.first, database.lastTruncationOf(versions.page) + 1);
   const { entries } = versions;
   const newest = entries.findLastIndex(
     entry => entry >= first && entry <= slice.last && database.hasTakenEffect(entry),

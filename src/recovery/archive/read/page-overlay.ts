@@ -2,7 +2,7 @@
 
 import { assert } from '../../../base/lib/assert.ts';
 import { IntTable } from '../../../base/lib/int-table.ts';
-import { PAGE_SIZE, sizeField, headerPageCount } from '../../../core/pages/index.ts';
+import { PAGE_SIZE, rawPageCount, headerPageCount } from '../../../core/pages/index.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';
 import { PageSpool, type SpoolOptions } from './page-spool.ts';
 
@@ -100,14 +100,18 @@ export class PageOverlay {
   }
 
   /** The base version and the last committed one. */
-  get cumulativeVersions(): VersionPair {
-    return this.#pair(this.#view(this.#base.size), this.#view(this.#size, this.#committed), this.#committed);
+  get baseAndCommitted(): VersionPair {
+    return this.#versionPair(
+      this.#layeredVersion(this.#base.size),
+      this.#layeredVersion(this.#size, this.#committed),
+      this.#committed,
+    );
   }
 
   /** The versions before and after the staged transaction. */
   get stagedVersions(): VersionPair {
-    const after = this.#view(this.#stagedSize, this.#staged, this.#committed);
-    return this.#pair(this.#view(this.#size, this.#committed), after, this.#staged);
+    const after = this.#layeredVersion(this.#stagedSize, this.#staged, this.#committed);
+    return this.#versionPair(this.#layeredVersion(this.#size, this.#committed), after, this.#staged);
   }
 
   /** Whether a page of the last committed version comes from a commit instead of the base. */
@@ -131,7 +135,7 @@ export class PageOverlay {
     if (part?.isLast === false) return false;
     const first = firstPageIndex >= 0 ? command.pageData(firstPageIndex) : this.#read(1, [this.#staged]);
     if (first === undefined) return true;
-    const isDeletion = sizeField(first) === 0 && this.#staged.size === 1;
+    const isDeletion = rawPageCount(first) === 0 && this.#staged.size === 1;
     this.resize(isDeletion ? 0 : (headerPageCount(first) ?? this.#stagedSize));
     return true;
   }
@@ -167,11 +171,11 @@ export class PageOverlay {
     this.#spool.close();
   }
 
-  #pair(before: ArchivedVersionPages, after: ArchivedVersionPages, changed: OverlayPages): VersionPair {
+  #versionPair(before: ArchivedVersionPages, after: ArchivedVersionPages, changed: OverlayPages): VersionPair {
     return { before, after, changed, fetchMissingPage: () => this.#base.fetch(this.#lastMissingPage) };
   }
 
-  #view(size: number, ...layers: PageSlots[]): ArchivedVersionPages {
+  #layeredVersion(size: number, ...layers: PageSlots[]): ArchivedVersionPages {
     return {
       size,
       page: page => this.#read(page, layers) ?? this.#readBase(page),

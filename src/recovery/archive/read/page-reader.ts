@@ -4,7 +4,7 @@
  */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import { sizeField, headerPageCount } from '../../../core/pages/index.ts';
+import { rawPageCount, headerPageCount } from '../../../core/pages/index.ts';
 import type { ArchivedLog, ReadProgress } from './archived-log.ts';
 import type { IndexedDatabase } from './indexed-database.ts';
 import { PageIndex } from './page-index.ts';
@@ -122,7 +122,7 @@ export class PageReader {
 }
 
 function sizeOf(index: PageIndex, database: IndexedDatabase, first: Uint8Array | undefined): number {
-  if (first === undefined || (sizeField(first) === 0 && database.mayBeDeleted)) return 0;
+  if (first === undefined || (rawPageCount(first) === 0 && database.mayBeDeleted)) return 0;
   const stated = headerPageCount(first);
   if (stated !== undefined) return stated;
   // Without a valid size in page 1, the database ends with the last page that was written.

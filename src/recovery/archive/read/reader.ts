@@ -3,14 +3,14 @@
 import { sleep } from '../../../base/host/index.ts';
 import type { ByteRange, Clock, ObjectStore } from '../../../base/host/types.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
-import type { Index, Term } from '../../../core/raft/index.ts';
+import type { LogIndex, Term } from '../../../core/raft/index.ts';
 import { decodeChunkIndex, type ChunkIndex } from '../format/chunk-index.ts';
 import { termInChunk, type Chunk, type CommitTime } from '../format/chunk.ts';
 import { decodeAndCheckIndex } from '../format/merged-content.ts';
 import { decodeCommits, termIn, type CommitTable, type MergedIndex } from '../format/merged-index.ts';
 import type { ChunkName, MergedObjectName } from '../format/names.ts';
 import { decodeAndCheckChunk, withDamageErrors, type PackedObject, type RunJob } from '../jobs.ts';
-import { buildChain, termByName, type LogObject, type LogObjectSlice } from './chain.ts';
+import { buildChain, termFromObjectName, type LogObject, type LogObjectSlice } from './chain.ts';
 import type { StoredObject } from './sorted-listing.ts';
 import type { Timeline } from './timeline.ts';
 
@@ -56,7 +56,7 @@ export class ArchiveReader {
   readonly #parallel: number;
   readonly #clock: Clock;
   readonly #keys: readonly Uint8Array[];
-  #failures = 0;
+  #failureCount = 0;
 
   constructor({
     objects,
@@ -75,7 +75,7 @@ export class ArchiveReader {
   }
 
   /** Returns a chain that covers the entries from `first` to `last`, and possibly some neighboring entries. */
-  async listChain(timeline: Timeline, first: Index, last: Index): Promise<LogObjectSlice[]> {
+  async listChain(timeline: Timeline, first: LogIndex, last: LogIndex): Promise<LogObjectSlice[]> {
     return buildChain(await timeline.logBetween(first, last), this.unreadable);
   }
 
@@ -133,7 +133,7 @@ export class ArchiveReader {
     if (this.unreadable.has(path)) return;
     if (this.unreadable.size >= MAX_UNREADABLE) this.unreadable.delete(this.unreadable.values().next().value!);
     this.unreadable.add(path);
-    this.#failures++;
+    this.#failureCount++;
   }
 
   /**
@@ -141,12 +141,12 @@ export class ArchiveReader {
    * and otherwise rejects with the error. The backoff restarts whenever `position` changes. Do not call `createRetrier` again to
    * restart it: the new function would miss the objects that read-ahead has found unreadable.
    */
-  createRetrier(position: () => Index = () => 0): (error: unknown) => Promise<void> {
-    let [failures, pauses, failedAt] = [this.#failures, 0, position()];
+  createRetrier(position: () => LogIndex = () => 0): (error: unknown) => Promise<void> {
+    let [failures, pauses, failedAt] = [this.#failureCount, 0, position()];
     return async error => {
       if (position() !== failedAt) [pauses, failedAt] = [0, position()];
-      const hasLearned = this.#failures > failures && this.unreadable.size < MAX_UNREADABLE;
-      failures = this.#failures;
+      const hasLearned = this.#failureCount > failures && this.unreadable.size < MAX_UNREADABLE;
+      failures = this.#failureCount;
       if (isDamageError(error) && hasLearned) return;
       const pauseMs = RELIST_PAUSES_MS[pauses++];
       if (!isMissingObjectError(error) || pauseMs === undefined) throw error;
@@ -187,7 +187,7 @@ export class ArchiveReader {
     timeline: Timeline,
     slices: readonly LogObjectSlice[],
   ): Promise<Map<string, StoredObject<ChunkName>>> {
-    const listed = await timeline.indexesOf(slices.map(({ object }) => object));
+    const listed = await timeline.chunkIndexesOf(slices.map(({ object }) => object));
     return new Map([...listed].filter(([, index]) => !this.unreadable.has(index.path)));
   }
 
@@ -201,8 +201,8 @@ export class ArchiveReader {
     );
   }
 
-  readCommitTable(object: StoredObject<MergedObjectName>, { commitsSize }: MergedIndex): Promise<CommitTable> {
-    return this.readDecoded(object.path, { offset: object.indexSize, size: commitsSize }, decodeCommits);
+  readCommitTable(object: StoredObject<MergedObjectName>, { commitTableSize }: MergedIndex): Promise<CommitTable> {
+    return this.readDecoded(object.path, { offset: object.indexSize, size: commitTableSize }, decodeCommits);
   }
 
   async readCommitTimes(object: LogObject): Promise<readonly CommitTime[]> {
@@ -214,8 +214,8 @@ export class ArchiveReader {
   }
 
   /** Returns the term of an entry in the object, or of the entry just before the object. */
-  async termAt(object: LogObject, index: Index): Promise<Term | undefined> {
-    const term = termByName(object, index);
+  async termAt(object: LogObject, index: LogIndex): Promise<Term | undefined> {
+    const term = termFromObjectName(object, index);
     if (term !== undefined) return term;
     return object.kind === 'chunk'
       ? termInChunk(await this.readChunk(object), index)

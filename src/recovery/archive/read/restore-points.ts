@@ -1,7 +1,7 @@
 /** Finds the last entry that was committed at or before a given time. */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import type { Index } from '../../../core/raft/index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import { MINUTE_MS } from '../archived-node.ts';
 import { missingEntriesError } from './archived-log.ts';
 import { buildChain, type LogObjectSlice } from './chain.ts';
@@ -11,9 +11,9 @@ import type { Timeline } from './timeline.ts';
 
 /** Consecutive entries that were all committed on the same side of the target time. */
 interface TimeSegment {
-  readonly first: Index;
-  readonly last: Index;
-  readonly isBefore: boolean;
+  readonly first: LogIndex;
+  readonly last: LogIndex;
+  readonly isBeforeTarget: boolean;
   /** The commit time nearest to the target time. */
   readonly ms: number;
 }
@@ -32,7 +32,12 @@ export const MAX_CLOCK_SKEW_MS: number = MINUTE_MS;
  * ambiguous because a clock was set back. The search examines several hundred objects on each side, so it does not
  * detect a clock change outside that window.
  */
-export function entryAtTime(reader: ArchiveReader, timeline: Timeline, timeMs: number, nowMs: number): Promise<Index> {
+export function entryAtTime(
+  reader: ArchiveReader,
+  timeline: Timeline,
+  timeMs: number,
+  nowMs: number,
+): Promise<LogIndex> {
   const time = new Date(timeMs).toISOString();
   return reader.withRetries(async () => {
     const isBefore = ({ toMs }: { toMs: number }): boolean => toMs <= timeMs;
@@ -42,7 +47,7 @@ export function entryAtTime(reader: ArchiveReader, timeline: Timeline, timeMs: n
       segments = segments.concat(await timeSegmentsOf(reader, slice, timeMs));
     const all = segments.flatMap((before, i): TimeCrossing[] => {
       const after = segments[i + 1];
-      return before.isBefore && after?.isBefore !== true ? [{ before, after }] : [];
+      return before.isBeforeTarget && after?.isBeforeTarget !== true ? [{ before, after }] : [];
     });
     const crossings = (all.length > 1 ? await dropImpossibleCrossings(all, timeline, timeMs, nowMs) : all).map(
       ({ before, after }) => ({ entry: before.last, next: after?.first }),
@@ -92,14 +97,14 @@ async function timeSegmentsOf(
   { object, first, last }: LogObjectSlice,
   timeMs: number,
 ): Promise<TimeSegment[]> {
-  if (object.toMs <= timeMs) return [{ first, last, isBefore: true, ms: object.toMs }];
-  if (object.fromMs > timeMs) return [{ first, last, isBefore: false, ms: object.fromMs }];
+  if (object.toMs <= timeMs) return [{ first, last, isBeforeTarget: true, ms: object.toMs }];
+  if (object.fromMs > timeMs) return [{ first, last, isBeforeTarget: false, ms: object.fromMs }];
   const all = await reader.readCommitTimes(object);
   return all
     .map(({ index, ms }, i) => ({
       first: Math.max(first, index),
       last: Math.min(last, (all[i + 1]?.index ?? Infinity) - 1),
-      isBefore: ms <= timeMs,
+      isBeforeTarget: ms <= timeMs,
       ms,
     }))
     .filter(segment => segment.first <= segment.last);

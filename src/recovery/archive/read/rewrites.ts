@@ -2,11 +2,11 @@
 
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { LOCK_BYTE_PAGE } from '../../../core/pages/index.ts';
-import type { Index } from '../../../core/raft/index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import type { Archive } from './archive.ts';
 import { ArchivedLog } from './archived-log.ts';
 import type { LogObjectSlice } from './chain.ts';
-import { commitsBetween, isSameName, type Commit } from './changes.ts';
+import { commitsBetween, isSameName, type ArchivedCommit } from './changes.ts';
 import type { ArchivedVersionPages } from './page-overlay.ts';
 import type { SpoolOptions } from './page-spool.ts';
 import { openVersion, type DatabaseLog } from './versions.ts';
@@ -15,7 +15,7 @@ import { openVersion, type DatabaseLog } from './versions.ts';
 const MIN_REWRITE_PAGES = 1024;
 
 export interface DatabaseRewrite {
-  readonly entry: Index;
+  readonly entry: LogIndex;
   /** The database after that entry. Its pages are fetched on demand. */
   readonly version: ArchivedVersionPages;
   close(): void;
@@ -42,7 +42,7 @@ export async function openLastRewrite(
 }
 
 /** Returns the greatest N for which a commit wrote all of the pages 1 to N. */
-function leadingPagesWritten({ pageNumbers }: Commit): number {
+function leadingPagesWritten({ pageNumbers }: ArchivedCommit): number {
   const isWritten = new Uint8Array(pageNumbers.length + 2);
   for (const page of pageNumbers) isWritten[page] = 1;
   let count = 0;

@@ -5,7 +5,7 @@
  */
 
 import type { ObjectStore } from '../../../base/host/types.ts';
-import type { Index } from '../../../core/raft/index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import { sortKey } from '../format/names.ts';
 
 /** The maximum number of names that S3 returns per request. */
@@ -13,7 +13,7 @@ const NAMES_PER_PAGE = 1000;
 
 export type StoredObject<Name> = Name & { readonly path: string; readonly size: number };
 
-export interface Page<Name> {
+export interface SortedListingPage<Name> {
   /** Excludes names that the parser does not recognize. */
   readonly items: StoredObject<Name>[];
   /** Where the next page starts; undefined if this is the last one. */
@@ -32,7 +32,7 @@ export class SortedListing<Name> {
   }
 
   /** Lists one page of names. `start` is the lowest index to list, or the `next` of the previous page. */
-  async page(start: Index | string = 0, limit: number = NAMES_PER_PAGE): Promise<Page<Name>> {
+  async listPage(start: LogIndex | string = 0, limit: number = NAMES_PER_PAGE): Promise<SortedListingPage<Name>> {
     const after = typeof start === 'string' ? start : sortKey(Math.max(0, start));
     const listed = await this.#objects.list(this.path, { after, limit });
     const items = listed.flatMap(({ name, size }) => {
@@ -42,16 +42,16 @@ export class SortedListing<Name> {
     return { items, next: listed.length < limit ? undefined : listed.at(-1)!.name };
   }
 
-  async *pages(start: Index | string = 0): AsyncGenerator<StoredObject<Name>[]> {
-    for (let next: Index | string | undefined = start; next !== undefined;) {
-      const page: Page<Name> = await this.page(next);
+  async *pages(start: LogIndex | string = 0): AsyncGenerator<StoredObject<Name>[]> {
+    for (let next: LogIndex | string | undefined = start; next !== undefined;) {
+      const page: SortedListingPage<Name> = await this.listPage(next);
       yield page.items;
       ({ next } = page);
     }
   }
 
   /** Returns the items of whole pages from `start` onward. Stops after a page whose last item fails `isWanted`. */
-  async listFrom(start: Index, isWanted: (item: Name) => boolean = () => true): Promise<StoredObject<Name>[]> {
+  async listFrom(start: LogIndex, isWanted: (item: Name) => boolean = () => true): Promise<StoredObject<Name>[]> {
     const found: StoredObject<Name>[] = [];
     for await (const items of this.pages(start)) {
       found.push(...items);
@@ -61,30 +61,30 @@ export class SortedListing<Name> {
   }
 
   /** Returns the items around the point where `isBefore` becomes false, including the nearest item on each side. */
-  async listAround(isBefore: (item: Name) => boolean, start: Index = 0): Promise<StoredObject<Name>[]> {
-    const continues = (page: Page<Name>): page is Page<Name> & { next: string } =>
+  async listAround(isBefore: (item: Name) => boolean, start: LogIndex = 0): Promise<StoredObject<Name>[]> {
+    const continues = (page: SortedListingPage<Name>): page is SortedListingPage<Name> & { next: string } =>
       page.next !== undefined && (page.items.length === 0 || isBefore(page.items.at(-1)!));
-    let page = await this.page(start);
+    let page = await this.listPage(start);
     let earlier: StoredObject<Name>[] = [];
     if (continues(page) && page.items.length > 0) {
       const [first, last] = [this.#keyOf(page.items[0]!), this.#keyOf(page.items.at(-1)!)];
       const span = Math.max(1, last - first);
       const near = (await this.#search(isBefore, last, span)) - Math.floor(span / 2);
-      if (near > last) page = await this.page(near);
+      if (near > last) page = await this.listPage(near);
     }
     while (continues(page)) {
       if (page.items.length > 0) earlier = page.items;
-      page = await this.page(page.next);
+      page = await this.listPage(page.next);
     }
     return [...earlier, ...page.items];
   }
 
   /** Returns the index of an item at most `span` before the point where `isBefore` becomes false, after `start`. */
-  async #search(isBefore: (item: Name) => boolean, start: Index, span: number): Promise<Index> {
+  async #search(isBefore: (item: Name) => boolean, start: LogIndex, span: number): Promise<LogIndex> {
     let [low, high, step] = [start, Infinity, span];
     while (high - low > span) {
       const probe = high === Infinity ? low + step : low + Math.ceil((high - low) / 2);
-      const [item] = probe > Number.MAX_SAFE_INTEGER ? [] : (await this.page(probe, 1)).items;
+      const [item] = probe > Number.MAX_SAFE_INTEGER ? [] : (await this.listPage(probe, 1)).items;
       if (item !== undefined && isBefore(item)) low = this.#keyOf(item);
       else high = probe;
       step *= 4;
@@ -92,7 +92,7 @@ export class SortedListing<Name> {
     return low;
   }
 
-  #keyOf({ path }: StoredObject<Name>): Index {
+  #keyOf({ path }: StoredObject<Name>): LogIndex {
     return Number.parseInt(path.slice(this.path.length), 10);
   }
 }

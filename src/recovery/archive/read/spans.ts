@@ -1,6 +1,6 @@
 /** Determines which entries of a timeline can be restored. */
 
-import type { Index } from '../../../core/raft/index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import type { BaseSnapshotName } from '../format/names.ts';
 import { buildChain, type LogObject } from './chain.ts';
 import type { BaseSnapshot, Timeline } from './timeline.ts';
@@ -19,8 +19,8 @@ export interface Span {
 
 /** The oldest and newest entries of a timeline, ignoring any gaps between them. */
 export interface Extent {
-  readonly first: Index;
-  readonly last: Index;
+  readonly first: LogIndex;
+  readonly last: LogIndex;
   readonly fromMs: number;
   readonly toMs: number;
 }
@@ -31,7 +31,7 @@ type EntryRun = { -readonly [Field in keyof Extent]: Extent[Field] } & { isLate:
 const OLDEST_LISTING_LIMIT = 20;
 
 export async function oldestObjects({ chunks, merged }: Timeline): Promise<LogObject[]> {
-  const pages = await Promise.all([chunks.page(0, OLDEST_LISTING_LIMIT), merged.page(0, OLDEST_LISTING_LIMIT)]);
+  const pages = await Promise.all([chunks.listPage(0, OLDEST_LISTING_LIMIT), merged.listPage(0, OLDEST_LISTING_LIMIT)]);
   return [...pages[0].items, ...pages[1].items].toSorted((a, b) => a.first - b.first);
 }
 
@@ -40,7 +40,7 @@ export async function readExtent(timeline: Timeline): Promise<Extent | undefined
   const [[oldest], head, { items: early }, late] = await Promise.all([
     oldestObjects(timeline),
     timeline.newestLogObject(),
-    timeline.snapshots.page(0, OLDEST_LISTING_LIMIT),
+    timeline.snapshots.listPage(0, OLDEST_LISTING_LIMIT),
     timeline.snapshots.listAround(() => true),
   ]);
   // The first restore point of a log that does not start at 1 is a snapshot.
@@ -81,7 +81,7 @@ export async function listSpans(timeline: Timeline): Promise<Span[]> {
     }
     let base: BaseSnapshot | undefined;
     for (const name of snapshots.filter(({ index }) => index >= run.first - 1 && index <= run.last)) {
-      base ??= await timeline.completeSnapshot(name);
+      base ??= await timeline.snapshotIfComplete(name);
     }
     if (base === undefined) continue;
     const fromMs = Math.min(base.timeMs, base.index < run.first ? run.fromMs : run.toMs);
@@ -89,7 +89,8 @@ export async function listSpans(timeline: Timeline): Promise<Span[]> {
   }
   for (const name of snapshots) {
     if (spans.some(({ first, last }) => name.index >= first && name.index <= last)) continue;
-    if ((await timeline.completeSnapshot(name)) !== undefined) spans.push({ ...extentOfSnapshot(name), isLate: false });
+    if ((await timeline.snapshotIfComplete(name)) !== undefined)
+      spans.push({ ...extentOfSnapshot(name), isLate: false });
   }
   return spans.toSorted((a, b) => a.first - b.first);
 }

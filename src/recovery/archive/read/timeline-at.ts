@@ -19,13 +19,13 @@ export async function timelineAt(
 ): Promise<Timeline> {
   let chosen = timelines[0]!;
   for (const later of timelines.slice(1)) {
-    if (await reader.withRetries(() => hasReplaced(reader, chosen, later, timeMs, nowMs))) chosen = later;
+    if (await reader.withRetries(() => hasSuperseded(reader, chosen, later, timeMs, nowMs))) chosen = later;
   }
   return chosen;
 }
 
 /** Returns whether `later` had replaced `earlier` at `timeMs`. */
-async function hasReplaced(
+async function hasSuperseded(
   reader: ArchiveReader,
   earlier: Timeline,
   later: Timeline,
@@ -34,26 +34,31 @@ async function hasReplaced(
 ): Promise<boolean> {
   const { beganMs } = later.start;
   const [endMs, laterEndMs = beganMs] = await Promise.all([earlier, later].map(async t => (await readExtent(t))?.toMs));
-  if (endMs === undefined) return beganMs <= timeMs || (await lastCommitBy(reader, later, timeMs)) > -Infinity;
+  if (endMs === undefined) return beganMs <= timeMs || (await lastCommitTimeUpTo(reader, later, timeMs)) > -Infinity;
   // A date in the reader's future is wrong, unless `timeMs` comes from the same wrong clock.
   const isFuture = (ms: number): boolean => timeMs <= nowMs && ms > nowMs + MAX_CLOCK_SKEW_MS;
   if (timeMs < beganMs) {
     const isDatedAhead = isFuture(beganMs) || beganMs > laterEndMs + MAX_CLOCK_SKEW_MS;
     if (!isDatedAhead || timeMs <= endMs) return false;
-    if ((await lastCommitBy(reader, later, timeMs)) > endMs) return true;
+    if ((await lastCommitTimeUpTo(reader, later, timeMs)) > endMs) return true;
     throw ambiguousTimeError(earlier, later, timeMs, endMs);
   }
   if (endMs <= beganMs || isFuture(endMs)) return true;
-  const laterMs = Math.max(beganMs, await lastCommitBy(reader, later, Math.max(timeMs, endMs)));
+  const laterMs = Math.max(beganMs, await lastCommitTimeUpTo(reader, later, Math.max(timeMs, endMs)));
   if (laterMs > endMs) return true;
   // If the later timeline's commits skip the rest of the earlier timeline, its clock was corrected in between.
-  const isSkipped = timeMs <= Math.max(endMs, laterEndMs) && (await lastCommitBy(reader, earlier, timeMs)) > laterMs;
+  const isSkipped =
+    timeMs <= Math.max(endMs, laterEndMs) && (await lastCommitTimeUpTo(reader, earlier, timeMs)) > laterMs;
   if (isSkipped || timeMs === endMs) return false;
   throw ambiguousTimeError(earlier, later, timeMs, endMs);
 }
 
 /** Returns the latest commit time that is not after `timeMs`, or -Infinity. */
-async function lastCommitBy(reader: ArchiveReader, { chunks, merged }: Timeline, timeMs: number): Promise<number> {
+async function lastCommitTimeUpTo(
+  reader: ArchiveReader,
+  { chunks, merged }: Timeline,
+  timeMs: number,
+): Promise<number> {
   const isBefore = ({ toMs }: { toMs: number }): boolean => toMs <= timeMs;
   let latestMs = -Infinity;
   for (const object of [...(await chunks.listAround(isBefore)), ...(await merged.listAround(isBefore))]) {

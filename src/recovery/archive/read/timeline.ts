@@ -8,7 +8,7 @@
 import type { ObjectStore } from '../../../base/host/types.ts';
 import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
-import type { Index } from '../../../core/raft/index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import { MIN_INDEXED_BYTES } from '../format/chunk-index.ts';
 import { MAX_CHUNK_ENTRIES } from '../format/chunk.ts';
 import {
@@ -19,7 +19,7 @@ import {
   parseBaseSnapshotName,
   type ChunkName,
   type MergedObjectName,
-  type PartKind,
+  type SnapshotPartKind,
   type BaseSnapshotName,
 } from '../format/names.ts';
 import { buildChain, type LogObject, type LogObjectSlice } from './chain.ts';
@@ -29,7 +29,7 @@ export interface TimelineStart {
   /** Restore points before this time belong to the previous timeline, unless a clock was wrong (`timelineAt`). */
   readonly beganMs: number;
   /** Entries before this index exist only in previous timelines. */
-  readonly firstEntry: Index;
+  readonly firstEntry: LogIndex;
 }
 
 export interface SnapshotPart {
@@ -100,14 +100,14 @@ export class Timeline {
   }
 
   /** Returns the objects with entries from `first` to `last`, and some of their neighbors. */
-  async logBetween(first: Index, last: Index): Promise<LogObject[]> {
+  async logBetween(first: LogIndex, last: LogIndex): Promise<LogObject[]> {
     // List chunks first: a merge writes its object before it removes chunks, so no entry is missed by both listings.
     const chunks = await this.chunks.listFrom(first - MAX_CHUNK_ENTRIES, chunk => chunk.first <= last);
     return [...chunks, ...(await this.merged.listFrom(first, object => object.first <= last))];
   }
 
   /** Returns the existing indexes of these objects, by chunk path. */
-  async indexesOf(objects: readonly LogObject[]): Promise<Map<string, StoredObject<ChunkName>>> {
+  async chunkIndexesOf(objects: readonly LogObject[]): Promise<Map<string, StoredObject<ChunkName>>> {
     const large = objects.filter(({ kind, size }) => kind === 'chunk' && size >= MIN_INDEXED_BYTES);
     if (large.length === 0) return new Map();
     const firsts = large.map(({ first }) => first).sort((a, b) => a - b);
@@ -116,7 +116,7 @@ export class Timeline {
   }
 
   /** Returns the last slices of the log. `hint` is an index that is probably just before the newest entry. */
-  async lastSlices(hint: Index = 0): Promise<LogObjectSlice[]> {
+  async lastSlices(hint: LogIndex = 0): Promise<LogObjectSlice[]> {
     const newest = await Promise.all([
       this.chunks.listAround(() => true, hint),
       this.merged.listAround(() => true, hint),
@@ -126,36 +126,37 @@ export class Timeline {
   }
 
   /** Returns the object with the newest entry. */
-  async newestLogObject(hint: Index = 0): Promise<LogObject | undefined> {
+  async newestLogObject(hint: LogIndex = 0): Promise<LogObject | undefined> {
     return (await this.lastSlices(hint)).at(-1)?.object;
   }
 
   /** Yields the complete snapshots taken at or before `last`, newest first. */
-  async *snapshotsUpTo(last: Index): AsyncGenerator<BaseSnapshot> {
+  async *snapshotsUpTo(last: LogIndex): AsyncGenerator<BaseSnapshot> {
     for (let limit = last; ;) {
       const isEarly = ({ index }: BaseSnapshotName): boolean => index <= limit;
       const names = (await this.snapshots.listAround(isEarly)).filter(isEarly);
       if (names.length === 0) return;
       for (const name of names.toReversed()) {
-        const snapshot = await this.completeSnapshot(name);
+        const snapshot = await this.snapshotIfComplete(name);
         if (snapshot !== undefined) yield snapshot;
       }
       limit = names[0]!.index - 1;
     }
   }
 
-  async newestSnapshot(last: Index = Infinity): Promise<BaseSnapshot | undefined> {
+  async newestSnapshot(last: LogIndex = Infinity): Promise<BaseSnapshot | undefined> {
     return (await this.snapshotsUpTo(last).next()).value;
   }
 
   /** Returns undefined if the snapshot's upload has not finished, or if retention has begun to remove it. */
-  async completeSnapshot(name: StoredObject<BaseSnapshotName>): Promise<BaseSnapshot | undefined> {
+  async snapshotIfComplete(name: StoredObject<BaseSnapshotName>): Promise<BaseSnapshot | undefined> {
     const sizes = new Map((await this.objects.list(name.path)).map(listed => [listed.name, listed.size]));
     for (const ending of ['index', 'last'] as const) {
       const final = [...sizes.keys()].find(part => new RegExp(`^\\d{5,}\\.${ending}$`).test(part));
       const count = Number.parseInt(final ?? '', 10);
       if (final === undefined || count > sizes.size) continue;
-      const kindOf = (number: number): PartKind => (ending === 'index' ? 'pages' : number === count ? 'last' : 'part');
+      const kindOf = (number: number): SnapshotPartKind =>
+        ending === 'index' ? 'pages' : number === count ? 'last' : 'part';
       const names = Array.from({ length: count }, (_, i) => formatPartName(i + 1, kindOf(i + 1)));
       if (!names.every(part => sizes.has(part))) continue;
       const parts = names.map((part, i) => ({ number: i + 1, path: name.path + part, size: sizes.get(part)! }));

@@ -2,7 +2,7 @@
 
 import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';
-import type { Index, Term } from '../../../core/raft/index.ts';
+import type { LogIndex, Term } from '../../../core/raft/index.ts';
 import { pageNumbersOf, tryDecodeFrames, databaseKey } from '../format/chunk.ts';
 import { MergedContent } from '../format/merged-content.ts';
 import { commandsOf, type MergedIndex } from '../format/merged-index.ts';
@@ -30,7 +30,7 @@ import type { Timeline } from './timeline.ts';
 
 /** The database before and after one commit. Both versions are valid until the next commit is requested. */
 export interface CommitVersions extends VersionPair {
-  readonly entry: Index;
+  readonly entry: LogIndex;
   readonly term: Term;
   /** The commit time, in milliseconds since the Unix epoch. */
   readonly timeMs: number;
@@ -41,12 +41,12 @@ export interface DatabaseLog<Databases extends DatabaseSelector = string> {
   readonly reader: ArchiveReader;
   readonly timeline: Timeline;
   readonly database: Databases;
-  readonly after: Index;
-  readonly last: Index;
+  readonly after: LogIndex;
+  readonly last: LogIndex;
 }
 
 interface LoggedCommand {
-  readonly entry: Index;
+  readonly entry: LogIndex;
   readonly term: Term;
   readonly timeMs: number;
   readonly command: FramesCommand;
@@ -72,7 +72,7 @@ export async function* walkCommits(
   const walk = new VersionCursor(await openCache(base, spool), spool);
   try {
     for await (const batch of batchesOf(log, false)) {
-      const small = batch.flatMap(({ command }) => (isLarge(command) ? [] : [command]));
+      const small = batch.flatMap(({ command }) => (isLargeCommand(command) ? [] : [command]));
       await walk.prefetchPages(small);
       onPages(small.reduce((sum, { count }) => sum + count, 0));
       for (const { command, ...commit } of batch) {
@@ -80,26 +80,26 @@ export async function* walkCommits(
         const state = await walk.stateOf(key);
         const { overlay } = state;
         onPages(command.count);
-        state.isIncomplete = command.source === undefined && !overlay.stageCommand(command);
+        state.hasStagedParts = command.source === undefined && !overlay.stageCommand(command);
         if (command.source !== undefined) {
           // A fork does not contain its pages, so continue from the restore point after it.
           const later = await ArchivedLog.openAfter(log.reader, log.timeline, log.after, commit.entry);
           walk.continueFrom(await openCache([...base, later], spool));
           yield {
             ...fullyChangedPair(
-              overlay.cumulativeVersions.after,
-              (await walk.stateOf(key)).overlay.cumulativeVersions.after,
+              overlay.baseAndCommitted.after,
+              (await walk.stateOf(key)).overlay.baseAndCommitted.after,
             ),
             ...about,
           };
           walk.closeUnused();
-        } else if (!state.isIncomplete) {
+        } else if (!state.hasStagedParts) {
           const fetchEarlier = async (pages: readonly number[]): Promise<void> => {
             await state.base.cache.fetchPages([[key, new Set(pages.filter(page => !overlay.hasCommittedPage(page)))]]);
             onPages(pages.length);
           };
           yield {
-            ...(isLarge(command) ? withBulkFetch(overlay.stagedVersions, fetchEarlier) : overlay.stagedVersions),
+            ...(isLargeCommand(command) ? withBulkFetch(overlay.stagedVersions, fetchEarlier) : overlay.stagedVersions),
             ...about,
           };
           overlay.commit();
@@ -112,43 +112,43 @@ export async function* walkCommits(
 }
 
 /** A restore point, and the spool for the pages that later commits have written. */
-interface BaseVersion extends OpenCache {
+interface BaseVersion extends PageCacheHandle {
   readonly writtenPages: PageSpool;
 }
 
-interface DatabaseState {
+interface DatabaseOverlay {
   readonly base: BaseVersion;
   readonly overlay: PageOverlay;
   /** Whether some parts of a transaction are staged. */
-  isIncomplete: boolean;
+  hasStagedParts: boolean;
 }
 
 /** The current versions of the databases, which share one restore point so that the archive is indexed only once. */
 class VersionCursor {
   readonly #spool: SpoolOptions;
-  readonly #states = new Map<string, DatabaseState>();
+  readonly #states = new Map<string, DatabaseOverlay>();
   /** The open restore points, oldest first. */
   #bases: BaseVersion[] = [];
 
-  constructor(first: OpenCache, spool: SpoolOptions) {
+  constructor(first: PageCacheHandle, spool: SpoolOptions) {
     this.#spool = spool;
     this.continueFrom(first);
   }
 
   /** Moves the databases to a later restore point, except for those inside a transaction. */
-  continueFrom(next: OpenCache): void {
+  continueFrom(next: PageCacheHandle): void {
     this.#bases.push({ ...next, writtenPages: new PageSpool(this.#spool) });
-    for (const [key, { isIncomplete }] of this.#states) if (!isIncomplete) this.#states.delete(key);
+    for (const [key, { hasStagedParts }] of this.#states) if (!hasStagedParts) this.#states.delete(key);
   }
 
-  async stateOf(key: string): Promise<DatabaseState> {
+  async stateOf(key: string): Promise<DatabaseOverlay> {
     let state = this.#states.get(key);
     if (state === undefined) {
       const base = this.#bases.at(-1)!;
       state = {
         base,
         overlay: new PageOverlay(await base.cache.openVersion(key), base.writtenPages),
-        isIncomplete: false,
+        hasStagedParts: false,
       };
       this.#states.set(key, state);
     }
@@ -182,7 +182,7 @@ class VersionCursor {
 
 const closeBase = (base: BaseVersion): void => [base.writtenPages, base].forEach(part => part.close());
 
-const isLarge = ({ part, count }: FramesCommand): boolean => part !== undefined || count > BATCH_PAGES;
+const isLargeCommand = ({ part, count }: FramesCommand): boolean => part !== undefined || count > BATCH_PAGES;
 
 function withBulkFetch(pair: VersionPair, fetchEarlier: (pages: readonly number[]) => Promise<void>): VersionPair {
   let fetches = 0;
@@ -196,12 +196,12 @@ function withBulkFetch(pair: VersionPair, fetchEarlier: (pages: readonly number[
   return { ...pair, fetchMissingPage };
 }
 
-interface OpenCache {
+interface PageCacheHandle {
   readonly cache: ArchivePageCache;
   readonly close: () => void;
 }
 
-async function openCache(logs: readonly ArchivedLog[], spool: SpoolOptions): Promise<OpenCache> {
+async function openCache(logs: readonly ArchivedLog[], spool: SpoolOptions): Promise<PageCacheHandle> {
   const pages = await PageReader.open(logs, spool);
   const cache = new ArchivePageCache(pages);
   return { cache, close: () => [cache, pages].forEach(part => part.close()) };
@@ -212,7 +212,7 @@ export async function openVersion(
   logs: readonly ArchivedLog[],
   database: string,
   spool: SpoolOptions,
-): Promise<OpenCache & { readonly version: ArchivedVersionPages }> {
+): Promise<PageCacheHandle & { readonly version: ArchivedVersionPages }> {
   const opened = await openCache(logs, spool);
   try {
     return { ...opened, version: await opened.cache.openVersion(databaseKey(encodeUtf8(database))) };
@@ -350,7 +350,7 @@ async function readNeededBlocks(
   const { pages, blocks } = index.databases[database]!;
   const needed = new Set(blocks.filter((_, position) => written.has(pages[position]!)));
   if (2 * needed.size > index.blockSizes.length) return undefined;
-  let end = object.indexSize + index.commitsSize;
+  let end = object.indexSize + index.commitTableSize;
   const ranges = index.blockSizes.map((size, number) => ({ number, path, size, offset: (end += size) - size }));
   const decoded: PageVersions[][] = [];
   await readBlocks(

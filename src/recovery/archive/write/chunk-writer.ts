@@ -9,7 +9,7 @@
 import type { ArchiveReport } from '../../../client/cluster/index.ts';
 import { wrappingKeyId } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
-import type { Index, Term } from '../../../core/raft/index.ts';
+import type { LogIndex, Term } from '../../../core/raft/index.ts';
 import type { ArchiverOptions } from '../archived-node.ts';
 import { encodeChunkIndex } from '../format/chunk-index.ts';
 import { encodeChunk, MAX_CHUNK_ENTRIES } from '../format/chunk.ts';
@@ -34,19 +34,19 @@ export class ChunkWriter {
   readonly cluster: string;
   /** All timelines of the cluster, oldest first. The last element is the current timeline. */
   readonly timelines: Timeline[];
-  /** The last archived entry; undefined until the first `findEnd`. */
-  lastArchivedIndex: Index | undefined = undefined;
+  /** The last archived entry; undefined until the first `findArchiveEnd`. */
+  lastArchivedIndex: LogIndex | undefined = undefined;
   /** A wall-clock time at or before the commits of all entries after `lastArchivedIndex`, if one is known. */
   commitTimeFloorMs: number | undefined = undefined;
-  /** Whether `findEnd` must run before the next `write`. */
-  isEndStale = true;
+  /** Whether `findArchiveEnd` must run before the next `write`. */
+  isArchiveEndStale = true;
   gap: ArchiveReport['gap'] = undefined;
   readonly #options: ArchiverOptions;
   readonly #timestamps: CommitTimestamps;
   readonly #runJob: RunJob;
-  readonly #requestSnapshot: (index: Index) => void;
-  #endTerm: Term = 0;
-  #endSearchHint: Index | undefined = undefined;
+  readonly #requestSnapshot: (index: LogIndex) => void;
+  #lastArchivedTerm: Term = 0;
+  #endSearchHint: LogIndex | undefined = undefined;
   /** Archived entries that must be compared with the log before the next chunk is written. */
   #uncheckedEntries: EntryRef[] = [];
   #suspectEntry: EntryRef | undefined = undefined;
@@ -59,7 +59,7 @@ export class ChunkWriter {
     cluster: string,
     timestamps: CommitTimestamps,
     runJob: RunJob,
-    requestSnapshot: (index: Index) => void,
+    requestSnapshot: (index: LogIndex) => void,
   ) {
     this.cluster = cluster;
     this.timelines = [new Timeline(options.objects, cluster)];
@@ -82,9 +82,9 @@ export class ChunkWriter {
     );
   }
 
-  /** Forces `findEnd` to run before the next write. `suspect` is an entry that may belong to another history. */
-  invalidateEnd(suspect?: EntryRef): void {
-    this.isEndStale = true;
+  /** Forces `findArchiveEnd` to run before the next write. `suspect` is an entry that may belong to another history. */
+  invalidateArchiveEnd(suspect?: EntryRef): void {
+    this.isArchiveEndStale = true;
     this.#suspectEntry ??= suspect;
   }
 
@@ -100,7 +100,7 @@ export class ChunkWriter {
   }
 
   /** Finds the index at which to resume archiving. Takes a few requests to list the newest objects. */
-  async findEnd(): Promise<void> {
+  async findArchiveEnd(): Promise<void> {
     const { node } = this.#options;
     const hint = this.#endSearchHint ?? Math.max(0, node.appliedIndex - END_SEARCH_LOOKBACK_ENTRIES);
     const [later, known] = await Promise.all([
@@ -110,7 +110,7 @@ export class ChunkWriter {
     ]);
     const timeline = later.at(-1) ?? this.timeline;
     const tail = later.length === 0 ? known : await timeline.lastSlices(hint);
-    const isInLog = (index: Index): boolean => index >= node.log.firstIndex - 1;
+    const isInLog = (index: LogIndex): boolean => index >= node.log.firstIndex - 1;
     // A node that caught up from a snapshot leaves a gap in the archive. Resume there if this log can fill it.
     const continued = tail.find(({ last }, i) => tail[i + 1]?.first !== last + 1 && isInLog(last))?.object;
     const head = tail.at(-1)?.object;
@@ -125,9 +125,9 @@ export class ChunkWriter {
     )?.object.toMs;
     this.#uncheckedEntries = [head && lastEntryRef(head), snapshot, suspect].filter(entryRef => entryRef !== undefined);
     this.lastArchivedIndex = end?.last ?? 0;
-    this.#endTerm = end?.term ?? 0;
+    this.#lastArchivedTerm = end?.term ?? 0;
     this.#endSearchHint = (continued ?? head)?.first ?? 0;
-    [this.isEndStale, this.#suspectEntry] = [false, undefined];
+    [this.isArchiveEndStale, this.#suspectEntry] = [false, undefined];
     if (!node.isLeading) this.#timestamps.forgetUpTo(Math.min(this.lastArchivedIndex, node.appliedIndex));
   }
 
@@ -163,7 +163,7 @@ export class ChunkWriter {
   async #startNewTimeline(foreign: EntryRef): Promise<true> {
     const { objects, node, clock, logger } = this.#options;
     if (this.#hasBranched || !node.isLeading || !(await node.confirmLeadership())) {
-      this.invalidateEnd(foreign);
+      this.invalidateArchiveEnd(foreign);
       throw new DqliteError(
         'CONFIGURATION',
         `entry ${foreign.last} in ${objects.name} belongs to a different history of this cluster`,
@@ -180,7 +180,7 @@ export class ChunkWriter {
     this.timelines.push(
       await this.timeline.branch({ firstEntry, beganMs: this.#timestamps.firstMs ?? Math.floor(clock.wallMs()) }),
     );
-    this.lastArchivedIndex = this.#endTerm = this.#endSearchHint = 0;
+    this.lastArchivedIndex = this.#lastArchivedTerm = this.#endSearchHint = 0;
     this.#uncheckedEntries = [];
     this.#hasBranched = true;
     logger.warn(
@@ -199,10 +199,10 @@ export class ChunkWriter {
       logger.warn(this.gap, 'log entries were compacted before they were archived: writing a new base snapshot');
     }
     this.#requestSnapshot(index);
-    [this.lastArchivedIndex, this.#endTerm] = [index, term];
+    [this.lastArchivedIndex, this.#lastArchivedTerm] = [index, term];
   }
 
-  async #writeChunk(first: Index): Promise<void> {
+  async #writeChunk(first: LogIndex): Promise<void> {
     const { objects, node, clock } = this.#options;
     const timestamps = this.#timestamps;
     const isLate = first < timestamps.firstIndex;
@@ -219,7 +219,7 @@ export class ChunkWriter {
     const cut = seen.findIndex(({ ms }, position) => position > 0 && ms < seen[position - 1]!.ms);
     const times = cut === -1 ? seen : seen.slice(0, cut);
     const entries = cut === -1 ? all : all.slice(0, seen[cut]!.index - first);
-    const [last, previousTerm] = [first + entries.length - 1, this.#endTerm];
+    const [last, previousTerm] = [first + entries.length - 1, this.#lastArchivedTerm];
     const name: ChunkName = {
       ...{ kind: 'chunk', first, last, previousTerm, term: entries.at(-1)!.term, isLate },
       ...{ fromMs: times[0]!.ms, toMs: times.at(-1)!.ms, node: node.id },
@@ -233,7 +233,7 @@ export class ChunkWriter {
       await objects.write(this.timeline.chunkIndexes.path + formatChunkName(name), bytes);
     }
     await objects.write(this.timeline.chunks.path + formatChunkName(name), packed);
-    [this.lastArchivedIndex, this.#endTerm, this.#endSearchHint] = [last, name.term, first];
+    [this.lastArchivedIndex, this.#lastArchivedTerm, this.#endSearchHint] = [last, name.term, first];
     timestamps.forgetUpTo(last);
   }
 }

@@ -9,7 +9,7 @@
 import { encodeHex } from '../../../base/lib/bytes.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
 import type { ServerId, Term } from '../../../core/raft/index.ts';
-import { MINUTE_MS, randomBytes, type ArchiverOptions, type MemberResponse } from '../archived-node.ts';
+import { MINUTE_MS, randomBytes, type ArchiverOptions, type MemberArchiveInfo } from '../archived-node.ts';
 import { ARCHIVE_FORMAT } from '../format/names.ts';
 import type { MemberFormats } from '../member-formats.ts';
 
@@ -94,7 +94,7 @@ export class ArchiveDeputy {
   }
 
   /** Partitioned members may have chosen different IDs. They converge on the lowest. */
-  async #agreeOnId(members: readonly MemberResponse[], mayCreate: boolean): Promise<void> {
+  async #agreeOnId(members: readonly MemberArchiveInfo[], mayCreate: boolean): Promise<void> {
     const { node, random } = this.#options;
     const real = members.find(({ clusterId }) => clusterId !== undefined)?.clusterId;
     let id = real ?? members.flatMap(({ provisionalId }) => provisionalId ?? []).toSorted()[0];

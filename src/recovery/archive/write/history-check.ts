@@ -1,6 +1,6 @@
 /** Decides whether the newest entry of an archive belongs to this node's history. */
 
-import type { Index, Term } from '../../../core/raft/index.ts';
+import type { LogIndex, Term } from '../../../core/raft/index.ts';
 import type { ArchivedNode } from '../archived-node.ts';
 import { entryChecksum } from '../format/merged-index.ts';
 import type { LogObject } from '../read/chain.ts';
@@ -8,7 +8,7 @@ import { isUnreadableError, type ArchiveReader } from '../read/reader.ts';
 
 /** An archived entry to compare with the node's log: the last entry of `object`, or of a base snapshot if `object` is undefined. */
 export interface EntryRef {
-  readonly last: Index;
+  readonly last: LogIndex;
   readonly term: Term;
   readonly object?: LogObject | undefined;
 }
@@ -54,7 +54,7 @@ async function contentDiffers(
   try {
     const archived =
       object.kind === 'merged'
-        ? (await reader.readMergedIndex(object)).lastSum
+        ? (await reader.readMergedIndex(object)).lastEntryChecksum
         : entryChecksum((await reader.readChunk(object)).entries.at(-1)!);
     return archived !== entryChecksum(entry);
   } catch (error) {

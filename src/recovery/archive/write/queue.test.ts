@@ -2,15 +2,15 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import type { Clock } from '../../../base/host/types.ts';
-import { ArchiveQueue } from './queue.ts';
+import { ArchiveBacklog } from './queue.ts';
 
 const MIB = 1024 ** 2;
 
 /** The log has entries of 1 MiB, from 1 to `lastIndex`. */
-async function queueOf(lastIndex: number, freeMib: number): Promise<ArchiveQueue> {
+async function queueOf(lastIndex: number, freeMib: number): Promise<ArchiveBacklog> {
   const log = { firstIndex: 1, lastIndex, bytesAfter: (index: number) => Math.max(0, lastIndex - index) * MIB };
   const clock = { monotonicMs: () => 0 } as Clock;
-  const queue = new ArchiveQueue({ node: { log }, clock, freeBytes: async () => freeMib * MIB });
+  const queue = new ArchiveBacklog({ node: { log }, clock, freeBytes: async () => freeMib * MIB });
   queue.measureFreeSpace();
   await setImmediate();
   return queue;

@@ -2,32 +2,32 @@
 
 import { MIB } from '../../../base/lib/bytes.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
-import type { Index } from '../../../core/raft/index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import type { ArchivedNode, ArchiverOptions } from '../archived-node.ts';
 
-const MAX_BYTES = 1024 * MIB;
+const MAX_BACKLOG_BYTES = 1024 * MIB;
 /** The log retains about this much without an archive, so a smaller queue would lose restore points and free nothing. */
-const MIN_BYTES = 80 * MIB;
+const MIN_BACKLOG_BYTES = 80 * MIB;
 /** Disk space kept free for the next snapshot and the log before it, because entries can be removed only up to a snapshot. */
-export const RESERVE_BYTES: number = 256 * MIB;
+export const DISK_RESERVE_BYTES: number = 256 * MIB;
 const MEASURE_INTERVAL_MS = 1000;
 
-type ArchiveQueueOptions = Pick<ArchiverOptions, 'clock' | 'freeBytes'> & {
+type BacklogOptions = Pick<ArchiverOptions, 'clock' | 'freeBytes'> & {
   readonly node: { readonly log: Pick<ArchivedNode['log'], 'firstIndex' | 'lastIndex' | 'bytesAfter'> };
 };
 
-export class ArchiveQueue {
-  readonly #options: ArchiveQueueOptions;
+export class ArchiveBacklog {
+  readonly #options: BacklogOptions;
   /** The log's size plus the free space. Appends do not change this sum, so it stays valid under any write load. */
   #logCapacityBytes = Infinity;
   #nextMeasureMs = -Infinity;
 
-  constructor(options: ArchiveQueueOptions) {
+  constructor(options: BacklogOptions) {
     this.#options = options;
   }
 
   /** Returns the first entry to keep, given the last archived entry `end` (possibly outdated or 0). Over the limit, keeps the newest. */
-  firstIndexToKeep(end: Index): Index {
+  firstIndexToKeep(end: LogIndex): LogIndex {
     const { log } = this.#options.node;
     const limit = this.#limitBytes;
     this.measureFreeSpace();
@@ -43,7 +43,7 @@ export class ArchiveQueue {
 
   get outageFindings(): Finding[] {
     const limit = this.#limitBytes;
-    if (limit === MAX_BYTES) return [];
+    if (limit === MAX_BACKLOG_BYTES) return [];
     const message = `only ${Math.floor(limit / MIB)} MiB of log can wait for the archive before restore points are lost: free disk space`;
     return [{ kind: 'archive-queue-limited', severity: 'warning', message }];
   }
@@ -64,6 +64,6 @@ export class ArchiveQueue {
   }
 
   get #limitBytes(): number {
-    return Math.max(MIN_BYTES, Math.min(MAX_BYTES, this.#logCapacityBytes - RESERVE_BYTES));
+    return Math.max(MIN_BACKLOG_BYTES, Math.min(MAX_BACKLOG_BYTES, this.#logCapacityBytes - DISK_RESERVE_BYTES));
   }
 }

@@ -9,11 +9,11 @@
 
 import type { Timer } from '../../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
-import type { Index, Term } from '../../../core/raft/index.ts';
+import type { LogIndex, Term } from '../../../core/raft/index.ts';
 import { MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import { decodeSnapshotIndex } from '../format/snapshot.ts';
 import type { RunJob } from '../jobs.ts';
-import { findRestoreBasis, type RestoreBasis } from '../read/archived-log.ts';
+import { findSnapshotAndLog, type SnapshotAndLog } from '../read/archived-log.ts';
 import { gapsIn, type LogGap } from '../read/chain.ts';
 import { ArchiveReader, isMissingObjectError, isUnreadableError } from '../read/reader.ts';
 import type { ChunkWriter } from './chunk-writer.ts';
@@ -31,9 +31,9 @@ const RETRY_MS = 2000;
 export interface RestoreCheckDependencies {
   readonly run: RunJob;
   readonly isSnapshotWanted: () => boolean;
-  readonly requestSnapshot: (index: Index) => void;
+  readonly requestSnapshot: (index: LogIndex) => void;
   /** Called when the writer must find the end of the archive again. */
-  readonly invalidateEnd: (suspect?: EntryRef) => void;
+  readonly invalidateArchiveEnd: (suspect?: EntryRef) => void;
   readonly onObjectsLost: () => void;
 }
 
@@ -49,11 +49,12 @@ export class RestoreCheck {
   #generation = 0;
   #checkedMs = -Infinity;
   /** The last check, if it found nothing wrong. */
-  #lastSuccess: { readonly end: Index; readonly startMs: number } | undefined = undefined;
+  #lastSuccess: { readonly end: LogIndex; readonly startMs: number } | undefined = undefined;
   #failure: string | undefined = undefined;
   /** The last entry that a listing has shown. If an entry up to this index is missing later, a lagging listing is not the cause. */
-  #listedIndex: Index = 0;
-  #suspectedGap: { readonly first: Index; readonly sinceMs: number; isRewriteTried?: boolean } | undefined = undefined;
+  #listedIndex: LogIndex = 0;
+  #suspectedGap: { readonly first: LogIndex; readonly sinceMs: number; isRewriteTried?: boolean } | undefined =
+    undefined;
   /** The path of the base snapshot (or first log object) that was last decrypted successfully. */
   #decryptedBasePath: string | undefined = undefined;
   #timer: Timer | undefined = undefined;
@@ -80,7 +81,7 @@ export class RestoreCheck {
     this.#invalidate();
   }
 
-  recordSkipped(missingRange: LogGap): void {
+  recordGap(missingRange: LogGap): void {
     this.missingRange ??= missingRange;
     this.#invalidate();
   }
@@ -96,7 +97,7 @@ export class RestoreCheck {
   tick(): void {
     const writer = this.#writer;
     if (this.#term === undefined || this.#timer !== undefined || this.#isRunning) return;
-    if (!writer.isEndStale && writer.isOnTimeline) void this.#run();
+    if (!writer.isArchiveEndStale && writer.isOnTimeline) void this.#run();
   }
 
   #invalidate(): void {
@@ -116,7 +117,7 @@ export class RestoreCheck {
     [this.#isRunning, this.#lastSuccess] = [true, undefined];
     let delayMs = 0;
     try {
-      const basis = await this.#usableBasis();
+      const basis = await this.#usableSnapshotAndLog();
       if (generation === this.#generation) delayMs = this.#evaluate(basis, end, startMs);
       [this.#failure, this.#retryDelayMs] = [undefined, 0];
     } catch (error) {
@@ -135,7 +136,7 @@ export class RestoreCheck {
   }
 
   /** Returns what a restore of the newest entry would read, without the objects that it could not use. */
-  async #usableBasis(): Promise<RestoreBasis> {
+  async #usableSnapshotAndLog(): Promise<SnapshotAndLog> {
     const { objects, clock, node } = this.#options;
     const { timeline, timelines } = this.#writer;
     // `keys` and `ensureRecord` also rewrite the keys and the timeline records if they are missing.
@@ -145,7 +146,7 @@ export class RestoreCheck {
       timeline.laterTimelines(),
     ]);
     const reader = new ArchiveReader({ objects, clock, keys, run: this.#deps.run });
-    const basis = await findRestoreBasis(reader, timeline, Infinity);
+    const basis = await findSnapshotAndLog(reader, timeline, Infinity);
     const { snapshot, chain } = basis;
     const entryRefs = chain.map(({ object }) => lastEntryRef(object));
     if (snapshot !== undefined) entryRefs.push({ last: snapshot.index, term: snapshot.term });
@@ -155,7 +156,7 @@ export class RestoreCheck {
     const foreign = entryRefs.find(isForeign);
     if (later.length > 0 || foreign !== undefined) {
       this.#checkedMs = -Infinity;
-      this.#deps.invalidateEnd(foreign);
+      this.#deps.invalidateArchiveEnd(foreign);
       throw new DqliteError('CONFIGURATION', `${objects.name} ends with a different history of this cluster`);
     }
     if (!(await this.#isBaseUsable(reader, basis))) return { snapshot: undefined, chain: [] };
@@ -163,7 +164,7 @@ export class RestoreCheck {
   }
 
   /** Decrypts one object of each new base snapshot, because names do not show that a lost key was replaced. */
-  async #isBaseUsable(reader: ArchiveReader, { snapshot, chain }: RestoreBasis): Promise<boolean> {
+  async #isBaseUsable(reader: ArchiveReader, { snapshot, chain }: SnapshotAndLog): Promise<boolean> {
     const { indexPath, parts = [] } = snapshot ?? {};
     const path = snapshot?.path ?? chain[0]?.object.path;
     if (parts.some(({ size }) => size === 0)) return false;
@@ -185,7 +186,7 @@ export class RestoreCheck {
   }
 
   /** `end`: the last archived entry when the check began. Returns the time until the next check. */
-  #evaluate({ snapshot, chain }: RestoreBasis, end: Index, startMs: number): number {
+  #evaluate({ snapshot, chain }: SnapshotAndLog, end: LogIndex, startMs: number): number {
     const { node, logger } = this.#options;
     const base = snapshot?.index ?? 0;
     const last = Math.max(end, chain.at(-1)?.last ?? base);
@@ -209,7 +210,7 @@ export class RestoreCheck {
     [this.#checkedMs, this.missingRange] = [startMs, gap];
     if (this.#deps.isSnapshotWanted()) return INTERVAL_MS;
     // Let the writer refill the gap from the log first, because that is cheaper than a base snapshot.
-    this.#deps.invalidateEnd();
+    this.#deps.invalidateArchiveEnd();
     if (isConfirmed && this.#suspectedGap.isRewriteTried) this.#deps.requestSnapshot(node.appliedIndex);
     this.#suspectedGap.isRewriteTried = true;
     return GAP_CONFIRMATION_MS;

@@ -1,6 +1,6 @@
 /** Records the time at which this node observed each commit, and computes from it how far the archive is behind. */
 
-import type { Index } from '../../../core/raft/index.ts';
+import type { LogIndex } from '../../../core/raft/index.ts';
 import type { ArchiverOptions } from '../archived-node.ts';
 import type { CommitTime } from '../format/chunk.ts';
 
@@ -10,16 +10,16 @@ const MAX_COMMIT_TIMES = 100_000;
 export class CommitTimestamps {
   #commitTimes: CommitTime[] = [];
   /** The newest entry whose commit was observed. */
-  #lastIndex: Index;
+  #lastIndex: LogIndex;
   /** Commits in one interval all get its latest time, so a restore may omit a just-earlier commit but never includes a later one. */
   #intervalMs = 1;
 
   /** `known` is the end of the log when this node started. The commit times up to there are unknown. */
-  constructor(known: Index) {
+  constructor(known: LogIndex) {
     this.#lastIndex = known;
   }
 
-  record(index: Index, wallMs: number): void {
+  record(index: LogIndex, wallMs: number): void {
     if (index <= this.#lastIndex) return;
     this.#append({ index: this.#lastIndex + 1, ms: Math.floor(wallMs) });
     this.#lastIndex = index;
@@ -40,7 +40,7 @@ export class CommitTimestamps {
   }
 
   /** The first entry whose time is known. */
-  get firstIndex(): Index {
+  get firstIndex(): LogIndex {
     return this.#commitTimes[0]?.index ?? this.#lastIndex + 1;
   }
 
@@ -50,7 +50,7 @@ export class CommitTimestamps {
   }
 
   /** Returns the commit times of the entries from `first` to `last`. All of them must have been observed. */
-  between(first: Index, last: Index): CommitTime[] {
+  between(first: LogIndex, last: LogIndex): CommitTime[] {
     const before = this.#commitTimes.findLastIndex(({ index }) => index <= first);
     return this.#commitTimes
       .slice(Math.max(before, 0))
@@ -59,13 +59,13 @@ export class CommitTimestamps {
   }
 
   /** Returns the last entry committed at or before a time, or 0 if no such entry is recorded. */
-  lastCommittedBy(wallMs: number): Index {
+  lastCommittedBy(wallMs: number): LogIndex {
     const next = this.#commitTimes.findIndex(({ ms }) => ms > wallMs);
     return next === -1 ? this.#lastIndex : this.#commitTimes[next]!.index - 1;
   }
 
   /** Forgets the entries up to `index`, which are archived. */
-  forgetUpTo(index: Index): void {
+  forgetUpTo(index: LogIndex): void {
     const kept = this.#commitTimes.findLastIndex(commitTime => commitTime.index <= index);
     if (kept > 0) this.#commitTimes = this.#commitTimes.slice(kept);
     if (this.#commitTimes.length < MAX_COMMIT_TIMES / 4) this.#intervalMs = 1;
@@ -75,7 +75,7 @@ export class CommitTimestamps {
 export interface EntryAge {
   readonly ms: number;
   /** If false, the entry may be older than `ms` by any amount. */
-  readonly isKnown: boolean;
+  readonly isExact: boolean;
 }
 
 /** Determines how long ago an unarchived entry was committed. When in doubt, it overestimates. */
@@ -85,7 +85,7 @@ export class ArchiveLag {
   readonly #appliedTimes: CommitTimestamps;
   readonly #startMs: number;
   /** Entries up to this one may have been committed long before this node applied them, while it was down or cut off. */
-  #lastInheritedIndex: Index = Infinity;
+  #lastCatchUpIndex: LogIndex = Infinity;
 
   constructor(options: ArchiverOptions) {
     this.#options = options;
@@ -93,27 +93,27 @@ export class ArchiveLag {
     this.#startMs = options.clock.monotonicMs();
   }
 
-  onApplied(index: Index): void {
+  onApplied(index: LogIndex): void {
     this.#appliedTimes.record(index, this.#options.clock.monotonicMs());
   }
 
-  onArchived(index: Index): void {
+  onArchived(index: LogIndex): void {
     this.#appliedTimes.forgetUpTo(index);
   }
 
   onBecameWriter(): void {
-    this.#lastInheritedIndex = this.#options.node.appliedIndex;
+    this.#lastCatchUpIndex = this.#options.node.appliedIndex;
   }
 
   /** Returns the time since an entry's commit. If this node did not observe it, `floorMs` is a wall-clock lower bound for the commit. */
-  ageOf(index: Index, floorMs: number | undefined): EntryAge {
+  ageOf(index: LogIndex, floorMs: number | undefined): EntryAge {
     const { node, clock } = this.#options;
-    if (index > node.appliedIndex) return { ms: 0, isKnown: true };
+    if (index > node.appliedIndex) return { ms: 0, isExact: true };
     const [seen] = index < this.#appliedTimes.firstIndex ? [] : this.#appliedTimes.between(index, index);
     const ms = Math.floor(clock.monotonicMs() - (seen?.ms ?? this.#startMs));
-    const isWitnessed = index > this.#lastInheritedIndex || (node.isLeading && node.termAt(index) === node.term);
-    if (seen !== undefined && isWitnessed) return { ms, isKnown: true };
+    const isWitnessed = index > this.#lastCatchUpIndex || (node.isLeading && node.termAt(index) === node.term);
+    if (seen !== undefined && isWitnessed) return { ms, isExact: true };
     const sinceFloorMs = Math.floor(clock.wallMs() - (floorMs ?? Infinity));
-    return { ms: Math.max(ms, sinceFloorMs), isKnown: sinceFloorMs >= 0 };
+    return { ms: Math.max(ms, sinceFloorMs), isExact: sinceFloorMs >= 0 };
   }
 }

@@ -9,7 +9,7 @@ import {
   encodeConfiguration,
   Raft,
   type Configuration,
-  type Index,
+  type LogIndex,
   type RaftInput,
   type RaftOutput,
   type RaftPeer,
@@ -22,8 +22,8 @@ export type Message = Extract<RaftOutput, { kind: 'send' }>['message'];
 
 /** A request outside the Raft protocol. It may take effect at any later time, even after its sender has crashed. */
 export type Call =
-  | { readonly kind: 'arm' | 'claim' | 'close'; readonly index: Index; readonly node: number }
-  | { readonly kind: 'bind' | 'bound'; readonly index: Index; readonly term: Term; readonly node: number };
+  | { readonly kind: 'arm' | 'claim' | 'close'; readonly index: LogIndex; readonly node: number }
+  | { readonly kind: 'bind' | 'bound'; readonly index: LogIndex; readonly term: Term; readonly node: number };
 
 export type DiskQueue = 'term' | 'log';
 
@@ -32,7 +32,7 @@ export type Event =
   | { readonly kind: 'timeout' | 'crash' | 'loseEntry' | 'startArming' }
   | { readonly kind: 'read'; readonly isStale: boolean }
   | { readonly kind: 'sync'; readonly queue: DiskQueue }
-  | { readonly kind: 'bind' | 'bound'; readonly index: Index; readonly term: Term };
+  | { readonly kind: 'bind' | 'bound'; readonly index: LogIndex; readonly term: Term };
 
 export interface Effects {
   readonly sent: { readonly to: number; readonly message: Message }[];
@@ -66,8 +66,8 @@ export class Machine {
   logWrites: Write[] = [];
   hasStaleRead = false;
   readonly #options: MachineOptions;
-  #witnessIndex: Index = 0;
-  #applied: Index = 0;
+  #witnessIndex: LogIndex = 0;
+  #applied: LogIndex = 0;
   #nowMs = START_MS;
   #effects: Effects = { sent: [], calls: [], written: new Set() };
 
@@ -129,7 +129,7 @@ export class Machine {
     }
   }
 
-  #callPeer(kind: 'bind' | 'bound', index: Index, term: Term): void {
+  #callPeer(kind: 'bind' | 'bound', index: LogIndex, term: Term): void {
     const { peer } = this.raft.witness;
     if (peer !== undefined) this.#effects.calls.push({ kind, index, term, node: Number(peer.id) });
   }
@@ -208,7 +208,7 @@ export class Machine {
     }
   }
 
-  #apply(commitIndex: Index): RaftInput[] {
+  #apply(commitIndex: LogIndex): RaftInput[] {
     const inputs: RaftInput[] = [];
     while (this.#applied < commitIndex) {
       const entry = this.disk.entries[this.#applied++];

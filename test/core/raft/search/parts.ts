@@ -4,7 +4,7 @@
  */
 
 import { createHash } from 'node:crypto';
-import type { WitnessDecision, Index, Term } from '../../../../src/core/raft/index.ts';
+import type { WitnessDecision, LogIndex, Term } from '../../../../src/core/raft/index.ts';
 import { SafetyError } from '../checker.ts';
 import {
   describe,
@@ -41,7 +41,7 @@ export class NodeState {
   readonly mayRead: boolean;
   readonly mayArm: boolean;
   readonly hasStaleRead: boolean;
-  readonly commitIndex: Index;
+  readonly commitIndex: LogIndex;
   readonly waitingQueues: readonly DiskQueue[];
   readonly log: readonly { readonly term: Term; readonly text: string }[];
   readonly #options: MachineOptions;
@@ -125,7 +125,7 @@ export class Link {
 /** The witness's records by configuration index, and the calls that have not taken effect yet. */
 export class Store {
   readonly id: number;
-  readonly records: ReadonlyMap<Index, WitnessDecision | undefined>;
+  readonly records: ReadonlyMap<LogIndex, WitnessDecision | undefined>;
   readonly calls: ReadonlyMap<string, Call>;
   readonly #all: Map<string, Store>;
   readonly #with = new Map<Call, Store>();

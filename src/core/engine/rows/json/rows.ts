@@ -1,6 +1,6 @@
 /** Writes the rows of a statement as JSON, directly from SQLite's memory, without JavaScript values in between. */
 
-import { decodeUtf8, encodeUtf8, type Writer } from '../../../../base/lib/bytes.ts';
+import { decodeUtf8, encodeUtf8, type ByteWriter } from '../../../../base/lib/bytes.ts';
 import { writeAscii, writeInteger, writeReal, writeShortBytes, writeString } from '../../../../base/lib/json-text.ts';
 import { SQLITE_NOMEM, SQLITE_TOOBIG } from '../../../../base/lib/sqlite-codes.ts';
 import { SqlError, TYPE_BLOB, TYPE_FLOAT, TYPE_INTEGER, TYPE_TEXT } from '../../../sqlite/index.ts';
@@ -60,7 +60,7 @@ export function columnsOf(statement: SqlStatement): ResultColumn[] {
 }
 
 /** Returns the JSON before the first row. */
-export function headOf({ head }: Pick<RowStyle, 'head'>, columns: readonly ResultColumn[]): string {
+export function jsonBeforeRows({ head }: Pick<RowStyle, 'head'>, columns: readonly ResultColumn[]): string {
   return head
     .map(part => {
       if (typeof part === 'string') return part;
@@ -86,24 +86,24 @@ export class JsonRowWriter implements RowWriter {
     this.#style = style;
   }
 
-  refresh(_storedValues: boolean, rows: number): void {
+  refreshColumns(_storedValues: boolean, rows: number): void {
     this.columnCount = this.#statement.columnCount;
     this.#hasBegun = rows > 0;
     this.#hasRows = rows > 0;
   }
 
-  begin(writer: Writer): number {
+  begin(writer: ByteWriter): number {
     const start = writer.offset;
-    if (!this.#hasBegun) writer.raw(encodeUtf8(headOf(this.#style, columnsOf(this.#statement))));
+    if (!this.#hasBegun) writer.raw(encodeUtf8(jsonBeforeRows(this.#style, columnsOf(this.#statement))));
     this.#hasBegun = true;
     return start;
   }
 
-  end(writer: Writer, _start: number, isLast: boolean): void {
+  end(writer: ByteWriter, _start: number, isLast: boolean): void {
     if (isLast) writeAscii(writer, this.#style.end);
   }
 
-  writeRow(writer: Writer): void {
+  writeRow(writer: ByteWriter): void {
     const { beforeRow, afterRow, betweenRows, isWithoutRows } = this.#style;
     if (isWithoutRows === true) return;
     const start = writer.offset;
@@ -120,7 +120,7 @@ export class JsonRowWriter implements RowWriter {
     writeShortBytes(writer, afterRow);
   }
 
-  #writeValue(writer: Writer, column: number): void {
+  #writeValue(writer: ByteWriter, column: number): void {
     const { pointer, connection } = this.#statement;
     const { values } = this.#style;
     const { exports, heap } = this.#sqlite;
