@@ -1,6 +1,6 @@
 /**
- * The file for all threads of a program that is bundled: `dqlite-node/thread`. The bundler writes it as
- * `dqlite-node-thread.js` beside the bundle.
+ * The entry point of all threads in a bundled application: `dqlite-node/thread`. The bundler writes it as
+ * `dqlite-node-thread.js` next to the bundle.
  */
 
 import { packerMain as packer } from './recovery/archive/index.ts';

@@ -102,7 +102,7 @@ async function main(args: string[]): Promise<number> {
       return 0;
     }
     if (!(error instanceof UsageError)) throw error;
-    // The list of options would push the error message off the screen.
+    // Print only the synopsis, because the list of options would push the error message off the screen.
     const [synopsis] = command.USAGE.split('\n\n');
     console.error(`${error.message}\n\n${synopsis}\n\nRun "dqlite-node ${name} --help" for details.`);
     return 2;

@@ -30,7 +30,6 @@ interface ClientValues extends CredentialValues {
   readonly servers?: string[] | undefined;
 }
 
-/** The options of a command that connects to a cluster. */
 export const CONNECTION_OPTIONS: OptionTable<ClientValues> = section('Connection', {
   servers: {
     ...repeated('LIST')`comma-separated server addresses; one reachable server is enough (or DQLITE_SERVERS)`,

@@ -17,7 +17,6 @@ const INTERRUPTED_EXIT_CODE = 130;
 const PROGRESS_LINE_INTERVAL_MS = 5000;
 
 interface PerDatabaseTask<T> {
-  /** The label of the progress bar. */
   readonly title: string;
   /** Tells the user how to finish an incomplete run. */
   readonly resumeHint: string;

@@ -66,7 +66,7 @@ export async function run(args: string[]): Promise<number> {
 
 const MOVE_FAILURE_HINT = 'check "dqlite-node status" and the log of that machine';
 
-/** Returns whether the application runs on `address`. `firstEpoch` precedes the move. Throws DqliteError if the move failed. */
+/** Returns whether the application runs on `address`. `firstEpoch` is the epoch before the move. Throws DqliteError if the move failed. */
 function isMoveComplete(
   { name, epoch, active, movingTo, machines }: ApplicationStatus,
   address: string,

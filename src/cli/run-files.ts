@@ -39,7 +39,7 @@ import { UsageError } from './usage.ts';
 const WEEK_SECONDS = 7 * 86_400;
 /** How long a start waits for the database copies to be refreshed. The hook also refreshes a copy that the application inspects. */
 const REFRESH_TIMEOUT_MS = 200;
-/** How long the machine keeps its lease after the application exits, to record a suspension. On timeout, it is recorded later. */
+/** How long the lease is kept after the application exits, to store a suspension. After a timeout, the suspension is stored later. */
 const SUSPEND_TIMEOUT_MS = 10_000;
 /** How long the application may take to load the hook before the supervisor reports a problem. */
 const HOOK_LOAD_TIMEOUT_MS = 2000;

@@ -103,7 +103,7 @@ const withFlagNames = (text: string): string =>
     )
     .replaceAll(/--at\b/g, '--to');
 
-/** Previews and runs an undo. `command`, the same command line with `--yes`, is set if the user must confirm. */
+/** Previews and runs an undo. `command` is set if the user must confirm, and holds the same command line with `--yes`. */
 async function undo(past: Past, database: string, options: UndoOptions, command: string | undefined): Promise<number> {
   const { tables, missing = false } = options;
   const preview = await past.preview(database, options);

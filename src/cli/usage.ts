@@ -4,7 +4,6 @@ import { parseArgs, type ParseArgsConfig } from 'node:util';
 import { parseTime } from '../base/host/index.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 
-/** The command line is invalid. */
 export class UsageError extends Error {
   override readonly name = 'UsageError';
 }
@@ -33,7 +32,6 @@ export function readArguments<O extends Options>(
   return parsed;
 }
 
-/** Shortens an error message from Node's argument parser. */
 function shortenParserError(message: string, names: readonly string[]): string {
   const [, unknown] = /^Unknown option '(.*?)'/s.exec(message) ?? [];
   const long = names.map(name => `--${name}`);

@@ -468,7 +468,7 @@ export class Client extends Executor implements AsyncDisposable {
   protected override checkAllowed(plan: ParsedSql, isInBatch = false): void {
     if (!isInBatch) this.#checkPoolSafety(plan);
     if (plan.lastTransactionControl === undefined) return;
-    // Reject SQL that is certain to leave a transaction open before any of it runs. Other scripts are checked afterwards.
+    // Reject SQL up front if it is certain to leave a transaction open. Other scripts are checked after they have run.
     if (plan.firstStatement.verb !== 'BEGIN' || impliedTransactionStatus(plan, 'idle', true) === 'open')
       throw transactionLeftOpenError(plan, false);
   }

@@ -68,7 +68,7 @@ export class TransactionScopes {
     return this.#endScopesThrough(name, scope => scope.commit());
   }
 
-  /** As in SQL, the savepoint itself stays. */
+  /** Rolls back to a savepoint. As in SQL, the savepoint stays open. */
   async rollBackTo(name: string): Promise<void> {
     await this.#endScopesThrough(name, scope => scope.rollBack());
     await this.savepoint(name);

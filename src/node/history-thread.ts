@@ -32,7 +32,7 @@ const WORKER_PROGRAM = {
 
 const IDLE_TIMEOUT_MS = 60_000;
 const MAX_PENDING_QUERIES = 100;
-/** A query needs `MEMORY_PER_DATABASE_BYTE` times the size of the databases in free memory, but never more than this. */
+/** A query needs free memory of `MEMORY_PER_DATABASE_BYTE` times the size of the databases, capped at this amount. */
 const MAX_MEMORY_BYTES = 192 * 1024 * 1024;
 const MEMORY_PER_DATABASE_BYTE = 2.5;
 /** The maximum amount of memory to use instead of a temporary file when the disk is nearly full. */
@@ -56,7 +56,7 @@ export class HistoryThread implements HistoryReader {
   #worker: { readonly thread: Thread; readonly rpc: WorkerRpc } | undefined = undefined;
   /** The restore point that the thread has loaded. */
   #restorePoint: RestorePointText | undefined = undefined;
-  /** Another name for that restore point, usually its last log index. Queries that use it need no new restore. */
+  /** An alias of `#restorePoint`, usually its last log index. A query for the alias needs no new restore. */
   #restorePointAlias: RestorePointText | undefined = undefined;
   readonly #progressListeners = new Set<OnProgress>();
   #idleTimer: Timer | undefined = undefined;

@@ -82,7 +82,7 @@ export class LocalNode implements RunningNode {
       node.#hasFailed = true;
       logger.fatal({ error }, 'the node stops');
       options.onFailure?.(error);
-      // If the application also calls `close`, it gets the same error.
+      // If the application also calls `close`, that call rejects with the same error.
       node
         .close()
         .catch((reason: unknown) => logger.error({ error: messageOf(reason) }, 'the node did not shut down cleanly'));

@@ -469,7 +469,7 @@ export function engineOptionsOf(given: PartialEngineOptions = {}, usableBytes?: 
   return { ...all, sqlite: withDefaults(sqlite, defaultEngineOptions.sqlite) };
 }
 
-/** Returns the statement time limit. If unset, it is raised to `maxStepMs` when that exceeds the default. */
+/** Returns `maxStatementMs` if set, else `maxStepMs` if that is 0 or exceeds the default statement limit, else undefined. */
 function statementLimitMs({ maxStatementMs, maxStepMs }: PartialEngineOptions): number | undefined {
   if (maxStatementMs !== undefined || maxStepMs === undefined) return maxStatementMs;
   return maxStepMs === 0 || maxStepMs > defaultEngineOptions.maxStatementMs ? maxStepMs : undefined;

@@ -43,8 +43,8 @@ const PEER_CONNECT_TIMEOUT_MS = 2000;
  */
 const PEER_SILENCE_MS = 3000;
 /**
- * The default number of entries kept on disk from before a snapshot. That is more than 64 MiB of log holds, so the log usually
- * reaches back to the previous snapshot (design rules, "Damage").
+ * The default number of entries from before a snapshot that are kept on disk. 64 MiB of log holds fewer entries than this,
+ * so the log usually reaches back to the previous snapshot (design rules, "Damage").
  */
 const DEFAULT_TRAILING_ENTRIES = 20_000;
 const DEFAULT_MAX_CONNECTIONS = 10_000;

@@ -52,7 +52,6 @@ export interface NodeReport {
   readonly version: string;
   readonly id: bigint;
   readonly address: string;
-  /** The node's cluster id. */
   readonly cluster?: string | undefined;
   /** Why the node has not joined a cluster yet, or undefined if it has. */
   readonly waits?: string | undefined;

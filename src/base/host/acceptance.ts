@@ -22,7 +22,7 @@ export function accepts(address: string, timeoutMs: number): Promise<boolean> {
       socket.destroy();
       resolve(accepted);
     };
-    // After this process was paused, timers run before socket events, so let a completed connection be reported first.
+    // Defer the timeout so that a completed connection is reported first. After a pause, timers run before socket events.
     const onTimeout = (): void => realClock.defer(() => realClock.defer(() => end(!isDialling)));
     const timer = realClock.setTimer(timeoutMs, onTimeout, true);
     socket.once('connect', () => end(true));

@@ -26,7 +26,7 @@ export function parseAddress(address: string): ParsedAddress {
  */
 const NUMERIC_HOST = /^(?!0+:)(?:\d+|0x[0-9a-f]+)(?::\d+)?$/i;
 
-/** Returns whether the host part is a bare number, so that connecting would reach an unintended machine. */
+/** Returns whether the host is a bare number. Connecting to such a host would reach an unintended machine. */
 export function hasNumericHost(address: string): boolean {
   return NUMERIC_HOST.test(address);
 }

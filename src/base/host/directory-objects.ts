@@ -90,7 +90,7 @@ export class DirectoryObjectStore implements ObjectStore {
   async read(name: string, range?: ByteRange): Promise<Uint8Array | undefined> {
     const bytes = await this.#read(name, range).catch(ignoreMissingFile);
     if (bytes !== undefined) return bytes;
-    // An NFS client remembers for up to a minute that a name is missing. Opening the directory makes it ask the server.
+    // Open the directory and retry. That clears an NFS client's cache, which remembers a missing name for up to a minute.
     const directory = await opendir(this.#path(directoryOf(name))).catch(() => undefined);
     await directory?.close();
     return this.#read(name, range).catch(ignoreMissingFile);

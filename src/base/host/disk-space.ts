@@ -41,8 +41,8 @@ function capacityFromStatfs(path: string, statfs: Statfs): DiskCapacity {
 }
 
 /**
- * Returns the unit of the block counts. On Linux that is `frsize`, and `bsize` is only the preferred transfer size.
- * virtiofs reports 256 times the unit there, but ZFS and NFS really count in large blocks, so a cap would be wrong too.
+ * Returns the unit of the block counts. On Linux the unit is `frsize`; `bsize` is only the preferred transfer size, which on
+ * virtiofs is 256 times the unit. Capping `bsize` would be wrong too, because ZFS and NFS really use large blocks.
  */
 function blockSize(path: string, { type, bsize, frsize = 0 }: Statfs): number {
   if (frsize > 0) return frsize;

@@ -2,7 +2,6 @@
 
 import { FileError, ignoreMissingFile, type File, type Files } from './types.ts';
 
-/** The part of `File` that reading needs. */
 export type ReadableFile = Pick<File, 'path' | 'read' | 'size'>;
 
 /** Returns a small file's bytes; undefined if it does not exist. */

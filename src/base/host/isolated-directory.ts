@@ -1,7 +1,7 @@
 /**
- * An object store in a directory that may hang, like an NFS mount without its server. A helper process makes the file
- * system calls. In this process, a hung call would occupy the thread pool that the log needs, or a worker thread, and
- * Node.js waits for both when it exits. A process can be killed (design rules, "Hung archives").
+ * An object store in a directory that may hang, like an NFS mount without its server. A helper process makes the file system
+ * calls, because it can be killed (design rules, "Hung archives"). In this process, a hung call would occupy a worker thread
+ * or the thread pool that the log needs, and Node.js waits for both when it exits.
  */
 
 import { spawn, type ChildProcessByStdio } from 'node:child_process';
@@ -199,7 +199,7 @@ type HelperChild = ChildProcessByStdio<Socket, Socket, null>;
 /** Returns undefined if this process cannot or may not start Node.js. */
 function startChild(directory: string): HelperChild | undefined {
   try {
-    // In these cases, `execPath` is not Node.js, and may start the application again.
+    // In these runtimes and in a single executable, `execPath` is not Node.js, so running it may start the application again.
     const isOtherRuntime = ['electron', 'bun', 'deno', 'pkg'].some(name => name in process.versions);
     if (isOtherRuntime || process.getBuiltinModule('node:sea').isSea()) return undefined;
     const script = fileURLToPath(entryModuleUrl());

@@ -4,7 +4,7 @@ import type { Outbox, OutboxConnection } from './outbox.ts';
 import type { DirectWrite } from './socket-writer.ts';
 import type { ByteStream, Connection, ConnectionHandlers, PeerKind } from './types.ts';
 
-/** While a socket holds at most this many unsent bytes, they are copied, so that the sender may continue at once. */
+/** Data is copied while a socket holds at most this many unsent bytes, so that the sender can reuse its buffer at once. */
 const MAX_COPIED_BYTES = 64 * 1024;
 /** The largest write that may bypass the stream through `directWrite`. */
 const MAX_DIRECT_WRITE_BYTES = 64 * 1024;

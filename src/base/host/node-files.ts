@@ -56,7 +56,7 @@ export function absolutePath(target: string): string {
 
 /** Larger writes never block this thread, because other requests would wait too long. */
 const MAX_BLOCKING_BYTES = 1024 * 1024;
-/** If a write blocks for longer than this, no further write blocks for `SLOW_PAUSE_FACTOR` times as long. */
+/** After a blocking write slower than this, writes use the thread pool for `SLOW_PAUSE_FACTOR` times its duration. */
 const SLOW_WRITE_MS = 5;
 const SLOW_PAUSE_FACTOR = 20;
 

@@ -262,9 +262,9 @@ async function isFlocked(file: string): Promise<boolean> {
 }
 
 async function isOwnerAlive(owner: LockFileOwner, self: LockFileOwner, lockPath: string): Promise<boolean> {
-  // This process has locked `dqlite-lock`. If somebody has replaced that file, the owner still has its lock on `dqlite-node-lock`.
+  // Test the lock on `dqlite-node-lock`: this process may have locked `dqlite-lock` only because that file was replaced.
   if (owner.flock && self.flock && owner.boot === self.boot) return isFlocked(lockPath);
-  // A container or machine can get a new host name at each start. No other machine writes to a local disk.
+  // On a local disk, an owner from another boot is dead. Ignore the host name, which can change at each start.
   if (owner.boot !== self.boot && (await isOnLocalDisk(lockPath))) return false;
   // The directory is shared with another machine, whose processes cannot be checked.
   if (owner.host !== self.host) return true;

@@ -23,7 +23,7 @@ interface QueuedRange {
 
 /** Messages up to this size are copied and wait. Larger ones are written at once. */
 const MAX_MESSAGE_BYTES = 64 * 1024;
-/** The limit for a message whose header is already queued. Sent alone, the header would wake the receiver in vain. */
+/** The size limit for a message whose header is already queued. Sent alone, the header would wake the receiver needlessly. */
 const MAX_CONTINUATION_BYTES = 256 * 1024;
 const CAPACITY_BYTES = 512 * 1024;
 
@@ -33,7 +33,7 @@ export class Outbox {
   #ranges: QueuedRange[] = [];
   /** The writes that the current flush has yet to perform. */
   readonly #pendingWrites = new Queue<{ readonly member: OutboxConnection; readonly bytes: Uint8Array }>();
-  /** The number of writes after which a socket still needed the memory. */
+  /** The number of writes after which the socket still referenced the outbox's buffer. */
   #writesUsingBuffer = 0;
   #flushedConnections: OutboxConnection[] = [];
   /** Whether `#endTurn` will be called. */
@@ -87,7 +87,7 @@ export class Outbox {
       if (!write.member.writeNow(write.bytes)) this.#writesUsingBuffer++;
       this.#flushedConnections.push(write.member);
     }
-    // If a socket still refers to this memory, the next messages need new memory.
+    // Reuse the buffer only if no socket still references it.
     if (this.#writesUsingBuffer === heldBefore) this.#buffer ??= memory;
   }
 }

@@ -13,7 +13,7 @@ import { runInNewContext } from 'node:vm';
 import { MessageChannel } from 'node:worker_threads';
 import type { Clock, Timer } from './types.ts';
 
-// These references are safe from fakes that are installed later. Fakes that are installed already need the fallbacks.
+// Capture the timers now, so that fake timers installed later have no effect. Fakes installed earlier need the fallbacks.
 const { setTimeout, clearTimeout, setImmediate } = timers;
 
 /** Detects fakes: Vitest and Jest add a `clock` or mock property, and node:test marks its Date and binds its timers. */

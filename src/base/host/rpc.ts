@@ -115,7 +115,7 @@ export class Rpc<Remote = object> {
       if (reply?.error !== undefined) throw unpackError(reply.error);
       if (reply !== undefined) return reply.value as MethodResult<Remote[Name]>;
       check(waitedMs, hasExited);
-      // Counts steps instead of reading a clock, so that the time during which the process is suspended does not count.
+      // Count timeouts instead of reading a clock, to exclude the time during which the process is suspended.
       if (Atomics.wait(flags, SENT_COUNT_INDEX, sent, CHECK_INTERVAL_MS) === 'timed-out') waitedMs += CHECK_INTERVAL_MS;
     }
   }

@@ -117,7 +117,7 @@ export class S3Client {
     this.#closeController.abort(new DqliteError('CLOSED', `the archive ${this.#name} was closed`));
   }
 
-  /** Sends a request with retries, which are safe because a name always has the same content. Rejects with DqliteError. */
+  /** Sends a request with retries, which are safe because an object's content never changes. Rejects with DqliteError. */
   async run<T>(operation: S3Operation<T>): Promise<T> {
     const { pastTense, parse, body } = operation;
     const digests = await digestHeaders(body, this.#clock);

@@ -165,7 +165,7 @@ const isMissing = (response: HttpResponse): boolean =>
 const isDenied = (response: HttpResponse): boolean =>
   response.status === 403 && errorField(response, 'Code') === 'AccessDenied';
 
-/** Returns true if S3 reports success. Rejects HTML, because a login page at the endpoint answers 200 but stores nothing. */
+/** Returns true if S3 reports success. HTML is a failure: a login page at the endpoint returns 200 but stores nothing. */
 const parseSuccess = ({ status, body }: HttpResponse): true | undefined =>
   (status < 300 && !/<(?:Error|html|!doctype html)/i.test(body.toString())) || undefined;
 

@@ -34,7 +34,7 @@ export function stderrLogger(level: LogLevel, name?: string): Logger {
 function writeLine(line: string): void {
   let rest = Buffer.from(`${line}\n`);
   try {
-    // A worker's `console` writes through the main thread, which the synchronous driver blocks.
+    // Bypass `console` in a worker: it writes through the main thread, which the synchronous driver blocks.
     if (!isMainThread) rest = rest.subarray(writeSync(2, rest));
   } catch {
     // The pipe is full or closed. Fall back to `console` below.

@@ -63,8 +63,9 @@ export interface File {
   /** Reads up to `target.length` bytes, fewer only at the end of the file. Returns their number. */
   read(target: Uint8Array, offset: number): Promise<number>;
   /**
-   * Writes the buffers consecutively. The data is durable when this resolves, if the file was opened as durable;
-   * otherwise after `sync`. `blocking`: no other work waits, so the write may block this thread if that is faster.
+   * Writes the buffers consecutively. The data is durable when this resolves if the file was opened as durable, and
+   * otherwise after `sync`. Set `blocking` if no other work is waiting: the write may then block this thread if that is
+   * faster.
    */
   write(pieces: readonly Uint8Array[], offset: number, blocking?: boolean): Promise<void>;
   sync(): Promise<void>;
@@ -355,9 +356,9 @@ export interface Credentials {
   /** Identifies the peer of a `tls.TLSSocket`. Throws an Error with the reason if the peer must be rejected. */
   identify(socket: object): Pick<Connection, 'kind' | 'client'>;
   /**
-   * During a rotation, the file has several secrets, and a server may know only some of them. Returns the credentials
-   * of the secret whose certificate the server presented, because the server accepts those. Returns undefined if they
-   * are the current ones. Call this after `identify`.
+   * Returns the credentials of the secret whose certificate the server presented, or undefined if they are the current ones.
+   * During a rotation the file has several secrets, and a server may know only some of them, but it always accepts the one
+   * that it presents. Call this after `identify`.
    */
   credentialsForServer(server: object): Credentials | undefined;
   /**

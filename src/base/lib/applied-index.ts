@@ -14,7 +14,7 @@ export class AppliedIndexWaiters {
   readonly #currentIndex: () => number;
   readonly #waiters = new Set<Waiter>();
 
-  /** `current` returns the last applied index. */
+  /** `currentIndex` returns the last applied index. */
   constructor(clock: Timers, currentIndex: () => number) {
     this.#clock = clock;
     this.#currentIndex = currentIndex;

@@ -43,7 +43,6 @@ export function encodeHex(bytes: Uint8Array): string {
   return text;
 }
 
-/** Decodes pairs of hexadecimal digits. */
 export function decodeHex(text: string): Uint8Array {
   return Uint8Array.from({ length: text.length / 2 }, (_, i) => Number.parseInt(text.slice(2 * i, 2 * i + 2), 16));
 }

@@ -4,5 +4,5 @@ export const LOCK_TABLE = 'dqlite_lock';
 export const MESSAGE_TABLE = 'dqlite_message';
 export const ONCE_TABLE = 'dqlite_once';
 
-/** Excludes `dqlite_migration`, because its row may be the only row that a migration changes. */
+/** The tables that hold no application data. Excludes `dqlite_migration`, because a migration may change no other row. */
 export const HELPER_TABLES: ReadonlySet<string> = new Set([LOCK_TABLE, MESSAGE_TABLE, ONCE_TABLE]);

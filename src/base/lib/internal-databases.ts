@@ -5,5 +5,5 @@ export const INTERNAL_PREFIX = 'dqlite-node-';
 export const PERMISSIONS_DATABASE = 'dqlite-node-rights';
 /** The database with the epoch of each supervised application. Only `advanceEpoch` writes to it. */
 export const EPOCHS_DATABASE = 'dqlite-node-run';
-/** Precedes an application's name in the database of `run --replicate-files`. It contains keys, so only owners have access. */
+/** The name prefix of the databases of `run --replicate-files`. They contain keys, so access needs the `owner` permission. */
 export const FILES_PREFIX = 'dqlite-node-files-';

@@ -63,10 +63,10 @@ export function writeInteger(writer: ByteWriter, value: number): void {
   for (let small = rest | 0; end > offset; small = (small / 10) | 0) bytes[--end] = ZERO + (small % 10);
 }
 
-/** Appends a double as a JSON number that readers do not mistake for an integer. JSON has no infinity: readers convert 1e999 to it. */
+/** Appends a double as a JSON number that cannot be mistaken for an integer. JSON has no infinity, so that becomes ±1e999. */
 export function writeReal(writer: ByteWriter, value: number): void {
   const hundredths = Math.round(value * 100);
-  // This division rounds like a decimal parser, so parsing these digits returns exactly this value.
+  // Fast path for up to two decimals. The division rounds like a decimal parser, so the digits parse back to this exact value.
   if (hundredths / 100 === value && Number.isSafeInteger(hundredths) && !Object.is(value, -0)) {
     return writeHundredths(writer, hundredths);
   }

@@ -22,7 +22,6 @@ import type { Wire } from './wire.ts';
 /** How many bytes the system accepts before the peer has read them. */
 const WINDOW_BYTES = 256 * 1024;
 
-/** The process that owns this end. */
 export interface ConnectionOwner {
   readonly random: SeededRandom;
   /** Runs a callback as the next event, unless the process has ended. */
@@ -54,7 +53,7 @@ export class SimulatedConnection implements Connection {
   #otherEnd: SimulatedConnection | undefined = undefined;
   #handlers: ConnectionHandlers | undefined = undefined;
 
-  /** Sent data that the system has not accepted yet. Copy it with a constructor, because `Buffer.slice` returns a view. */
+  /** Sent data that the system has not accepted yet. Each `copy` is made with a constructor: `Buffer.slice` returns a view. */
   readonly #pendingWrites: PendingWrite[] = [];
   #pendingWriteBytes = 0;
   /** The number of bytes that the system has accepted and the other end has not read. */

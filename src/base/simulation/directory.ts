@@ -20,7 +20,6 @@ export type ContentMapper = (content: FileContent) => FileContent;
 export class Directory {
   readonly #visible = new Map<string, FileContent>();
   readonly #durable = new Map<string, FileContent>();
-  /** The changes that are not durable yet. */
   #changes: DirectoryChange[] = [];
   #changeCount = 0;
 

@@ -37,7 +37,6 @@ export interface DiskFault {
   readonly repeat?: boolean;
 }
 
-/** Returns whether an operation can fail with ENOSPC. */
 export function needsSpace(kind: OperationKind): boolean {
   return KINDS_NEEDING_SPACE.includes(kind);
 }
@@ -54,7 +53,6 @@ const KINDS_NEEDING_SPACE: readonly OperationKind[] = [
 
 export class FaultPlan {
   #faults: { readonly fault: DiskFault; countdown: number }[] = [];
-  /** The number of operations that have failed. */
   failureCount = 0;
 
   add(fault: DiskFault): void {

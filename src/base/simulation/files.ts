@@ -41,7 +41,6 @@ export interface SimulatedFilesOptions {
   readonly random?: SeededRandom;
   /** With a scheduler, operations take time: `latencyMs`, half of it before they take effect. */
   readonly scheduler?: Scheduler;
-  /** The CPU that runs the completion callbacks of operations. */
   readonly processor?: SimulatedCpu;
   readonly latencyMs?: (kind: OperationKind, size: number) => number;
 }

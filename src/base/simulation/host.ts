@@ -40,7 +40,6 @@ export interface SimulatedHostOptions {
   readonly objects?: SimulatedObjectStore;
   /** The disk of the machine, such as a copy of another one. By default it is empty. */
   readonly disk?: Disk | undefined;
-  /** Returns the time that a file operation takes. */
   readonly fileLatencyMs?: (random: SeededRandom) => number;
 }
 

@@ -32,7 +32,6 @@ export interface NetworkView extends SimulatedRoutes {
   isIncomingBlocked(machine: string): boolean;
   readonly random: SeededRandom;
   isUp(machine: string): boolean;
-  /** Cuts the power of a machine. */
   powerOff(machine: string): void;
   freePort(): number;
   /** Registers a listener for the address `key`. Returns false if another process already listens there. */

@@ -15,7 +15,6 @@ export class SimulatedThreads implements Threads {
   clockReadMs: () => number = () => 0;
   /** Returns whether a thread hangs on a message until it is stopped. Not called for the first message, which initializes the thread. */
   shouldHang: () => boolean = () => false;
-  /** Decides which operations on temporary files fail. */
   nextFault: NextFault = () => undefined;
   blockingFile: OpenBlockingFile = ({ path }) => {
     throw new Error(`${path} is not open in this process`);
@@ -54,7 +53,7 @@ export class SimulatedThreads implements Threads {
       temporaryFile: (directory: string) => simulatedTemporaryFile(directory, kind => this.nextFault(kind)),
     };
     assert(program.main !== undefined, 'the simulator has the code of a thread');
-    // Timers can fire out of order around a pause of the process, but a port keeps the order of its messages.
+    // Queue the messages to keep them in order, as a port does. Timers can fire out of order around a pause of the process.
     const inbox: unknown[] = [];
     const receive = program.main({ post }, host);
     return {

@@ -101,7 +101,6 @@ export interface StatementInfo {
   readonly parameterCount: number;
   /** The names of parameters with their prefixes, in the order of their indexes. */
   readonly parameterNames: ReadonlySet<string>;
-  /** Whether the statement has a RETURNING clause. */
   readonly returning: boolean;
 }
 
@@ -120,7 +119,6 @@ class StatementScanner {
   #kind: StatementKind = 'other';
   #hasReturning = false;
   #depth = 0;
-  /** Whether the last token was a closing parenthesis. */
   #followsCloseParen = false;
   #parameterCount = 0;
   #parameterNames: Set<string> | undefined = undefined;

@@ -71,7 +71,7 @@ export function beginMode(statement: string): string {
 
 const COUNTER_FUNCTIONS: ReadonlySet<string> = new Set(['last_insert_rowid', 'changes', 'total_changes']);
 
-/** Returns the first function that the SQL calls whose result depends on the connection's earlier writes. */
+/** Returns the name of the first called function whose result depends on the connection's earlier writes, such as `changes`. */
 export function findCounterFunction(sql: string): string | undefined {
   if (!/changes|last_insert_rowid/i.test(sql)) return undefined;
   const words = wordsOf(sql);

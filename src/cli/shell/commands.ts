@@ -28,7 +28,6 @@ import { displayWidth, onOneLine, padEnd } from './width.ts';
 interface Command {
   readonly usage: string;
   readonly help: string;
-  /** Additional lines of help text. */
   readonly details?: readonly string[];
   readonly argumentCount: readonly [min: number, max: number];
   /** The names of the command's flags. If undefined, words that start with a dash are ordinary arguments. */

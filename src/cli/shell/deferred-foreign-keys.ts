@@ -56,7 +56,7 @@ export class DeferredForeignKeyCheck {
     this.#initialViolations = before;
   }
 
-  /** Starts a postponed check. First rolls back any open transaction, which the caller must replay, to turn foreign keys off. */
+  /** Turns foreign keys off and starts a deferred check. This rolls back any open transaction, which the caller must replay. */
   static async begin(shell: SqlRunner, blocked: BlockedStatement): Promise<DeferredForeignKeyCheck> {
     await shell.rollback();
     const before = await findViolations(shell.query);
@@ -74,7 +74,6 @@ export class DeferredForeignKeyCheck {
     return this.#scriptSavepoints.isOpen;
   }
 
-  /** Runs a statement of the script. */
   async run(sql: string, isSilent: boolean): Promise<void> {
     const { kind } = new ParsedSql(sql).firstStatement;
     const shell = this.#shell;

@@ -78,7 +78,7 @@ export class SqlDump {
     const { patterns, dataOnly, noSystem } = this.#options;
     const chosen = likeAny(['tbl_name'], patterns);
     const tables = await this.#selectTables(chosen);
-    // Applications join FTS5 and R-Tree tables by rowid, so new rowids would attach their entries to other rows.
+    // Preserve rowids: applications join FTS5 and R-Tree tables by rowid, so new rowids would match the wrong rows.
     const hasJoins = !dataOnly && tables.some(({ module }) => module !== undefined);
     await this.#writeSchema('PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n');
     let isSchemaWritable = false;

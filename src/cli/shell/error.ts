@@ -96,7 +96,6 @@ const HINTS: readonly (readonly [message: RegExp, hint: string])[] = [
   ],
 ];
 
-/** Returns the hint for an SQLite error message. */
 export function hintFor(message: string): string | undefined {
   return HINTS.find(([pattern]) => pattern.test(message))?.[1];
 }

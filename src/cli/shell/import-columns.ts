@@ -11,7 +11,6 @@ export interface HeaderOptions extends Pick<CsvOptions, 'separator'> {
   readonly header: boolean;
   /** The decimal separator. Without it, numbers that SQLite cannot parse are rejected. */
   readonly decimal?: DecimalSign | undefined;
-  /** Prints a notice. */
   readonly notify: (text: string) => void;
 }
 
@@ -110,7 +109,7 @@ export class ImportColumns {
   }
 }
 
-/** Derives a new table's columns from the header after `skipped` records. Throws DqliteError USAGE if it looks like a title. */
+/** Derives a new table's columns from the header, which follows `skipped` records. Throws DqliteError USAGE for a title line. */
 export function columnsForNewTable(
   table: string,
   { fields, line }: CsvRecord,

@@ -62,6 +62,6 @@ export function isForeignKeyError(error: unknown): error is DqliteError {
   if (sqliteCode === SQLITE_CONSTRAINT_FOREIGNKEY) return true;
   // ON DELETE RESTRICT fails with the error code for trigger constraints.
   if (sqliteCode === SQLITE_CONSTRAINT_TRIGGER) return message.includes('FOREIGN KEY');
-  // SQLite prefixes a missing parent table with "main.". The server reports a PRAGMA ignored inside a transaction.
+  // SQLite prefixes a missing parent table with "main.". The last pattern is the server's error for that PRAGMA in a transaction.
   return /no such table: main\.|foreign key mismatch|REFERENCES column|foreign_keys=OFF/.test(message);
 }

@@ -56,12 +56,12 @@ export class ScriptForeignKeys {
   #requestedSetting: boolean | undefined = undefined;
   #definesTables = false;
   #deferredCheck: DeferredForeignKeyCheck | undefined = undefined;
-  /** The violations that existed before the script disabled foreign keys. `isDump` is set at its first change. */
+  /** The violations that existed before the script disabled foreign keys. `isDump` is set at the script's first change after that. */
   #uncheckedState: { readonly before: ViolationCounts; isDump?: boolean } | undefined = undefined;
   /** The steps of the open transaction, for replay. Undefined if the transaction cannot be replayed. */
   #replaySteps: ReplayStep[] | undefined = undefined;
   #replaySqlLength = 0;
-  /** `last_insert_rowid()` before `#replaySteps`, and whether any step uses it. A rollback does not restore this value. */
+  /** The value of `last_insert_rowid()` before `#replaySteps`, which a rollback does not restore, and whether any step uses it. */
   #rowidBeforeSteps: { readonly value: string; isUsed: boolean } | undefined = undefined;
   /** The `foreign_keys` setting to restore as soon as no transaction is open. */
   #settingToRestore: boolean | undefined = undefined;

@@ -24,7 +24,7 @@ const MAX_BATCH_LENGTH = 64 * 1024;
 function isBatchable(sql: string, inTransaction: boolean): boolean {
   const [verb, or, action] = firstWords(sql, 3).map(({ keyword }) => keyword);
   const verbs = inTransaction ? ['insert', 'replace', 'update', 'delete'] : ['insert', 'replace'];
-  // Functions such as changes() depend on the previous statement, which would run twice if its batch failed.
+  // Exclude calls such as changes(): they depend on the previous statement, which would run twice if its batch failed.
   return (
     verbs.includes(verb ?? '') && !(or === 'or' && action === 'rollback') && findCounterFunction(sql) === undefined
   );
@@ -152,7 +152,6 @@ export class ShellScript {
     return false;
   }
 
-  /** Runs a statement, or adds it to the batch. */
   async #runOrBatch(statement: SplitStatement): Promise<boolean> {
     if (!this.#mayBatch(statement.sql)) return (await this.#flush()) && this.#run(statement);
     this.#batch.push(statement);
@@ -168,7 +167,6 @@ export class ShellScript {
     return !/\bRETURNING\b/i.test(sql) || scanSql(sql).statements[0]?.returning === false;
   }
 
-  /** Runs the batched statements. */
   async #flush(): Promise<boolean> {
     const statements = this.#batch;
     if (statements.length === 0) return true;

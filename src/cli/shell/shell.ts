@@ -59,7 +59,6 @@ const FLUSH_INTERVAL_MS = 300;
 /** The shell prints a notice if a statement is still running this long after Ctrl-C. */
 const INTERRUPT_NOTICE_MS = 1000;
 
-/** Hints for the user, by error code. */
 const HINTS: ReadonlyMap<number, string> = new Map([
   [SQLITE_BUSY, 'another client is writing'],
   [SQLITE_BUSY_SNAPSHOT, 'another client wrote after this transaction started reading: run ROLLBACK and retry'],
@@ -73,7 +72,6 @@ const NO_SUCH_TABLE_ERROR = /^no such table: /;
 export class Shell {
   readonly options: ShellOptions;
   readonly #leaderAccess: LeaderAccess;
-  /** The name of the database that is open. */
   database: string;
   format: FormatSettings;
   /** Where results are printed: standard output, or the file set by `.output`. */
@@ -81,7 +79,6 @@ export class Shell {
   /** Whether `output` was set by `.once`. */
   isOutputOnce = false;
   isTimerOn = false;
-  /** Whether `.quit` was run. */
   hasQuit = false;
   /** The exit code if there was no error. */
   exitCode = 0;
@@ -98,7 +95,6 @@ export class Shell {
   #lastAddress: string | undefined = undefined;
   isRunning = false;
   #interruptCount = 0;
-  /** Aborts the running command. */
   #abortController = new AbortController();
   #interruptTimer: NodeJS.Timeout | undefined = undefined;
 
@@ -235,7 +231,6 @@ export class Shell {
     this.isOutputOnce = once;
   }
 
-  /** Prints an error or a notice. */
   notify(text: string): void {
     this.options.notify(escapeControls(text));
   }
@@ -343,7 +338,7 @@ export class Shell {
     try {
       return await session.run(sql);
     } catch (error) {
-      // The statement had no effect, because the connection to the server broke. Run it on the new leader.
+      // Retry on the new leader if the connection broke or the leader changed, and the statement is known to have had no effect.
       const mayRunElsewhere =
         session.isFatalError(error) && error instanceof DqliteError && error.committed !== 'unknown';
       if (!mayRunElsewhere || this.inTransaction || this.#interruptCount > 0) throw error;

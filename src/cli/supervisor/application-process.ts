@@ -29,7 +29,7 @@ export interface InstanceMonitor {
   readonly env: NodeJS.ProcessEnv;
   /** Called just before the command runs. */
   onStart(): void;
-  /** Returns whether the instance may get connections, or throws if it must be killed. Polled, with a `peer` if `--to` is set. */
+  /** Returns whether the instance may get connections. Throws if it must be killed. Called repeatedly; `peer` is set with `--to`. */
   mayServe(peer: ResolvedEndpoint | undefined): boolean;
   /** Called when all processes have exited. The supervisor holds the lease until the promise resolves. Must not reject. */
   ended(): Promise<void>;
@@ -39,7 +39,7 @@ export interface ProcessOptions {
   /** The parent directory of the per-instance directories. */
   readonly instancesDirectory: string;
   readonly command: readonly string[];
-  /** The path of the supervisor's working directory at its start. A deployment may have put another directory there. */
+  /** The path of the supervisor's initial working directory. A deployment may since have replaced the directory at this path. */
   readonly cwd: string;
   readonly env: NodeJS.ProcessEnv;
   /** The address where the application listens, if any. */
@@ -164,7 +164,7 @@ export class ApplicationProcess implements ApplicationInstance {
     const env = { ...this.#options.env, ...monitor?.env, DQLITE_INSTANCE: this.#directory };
     const child = spawn(command[0]!, command.slice(1), {
       env,
-      // A directory that cannot be entered would look like a missing command, which ends the supervisor.
+      // Omit a `cwd` that cannot be entered. The spawn error would look like a missing command, which ends the supervisor.
       cwd: existsSync(`${cwd}/.`) ? cwd : undefined,
       detached: true,
       stdio: ['ignore', 'inherit', 'inherit'],
@@ -225,7 +225,7 @@ async function cleanUpInstance(directory: string, group: number | undefined): Pr
   rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
 }
 
-/** Converts a spawn error to an `ProcessExit` with the exit code that a shell would use. */
+/** Converts a spawn error to a `ProcessExit` with the exit code that a shell would use. */
 export function spawnFailure(program: string, { code, message }: NodeJS.ErrnoException): ProcessExit {
   if (code === 'ENOENT') return { code: 127, text: `could not be started: ${program} was not found`, isFinal: true };
   if (code === 'EACCES')

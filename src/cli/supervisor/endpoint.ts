@@ -25,7 +25,6 @@ export const addressText = ({ host = '', port }: Endpoint): string =>
 export const connectTo = ({ host = 'localhost', port }: Endpoint): net.Socket =>
   net.connect({ host, port, allowHalfOpen: true, noDelay: true });
 
-/** An IP address and a port. */
 export interface ResolvedEndpoint {
   readonly host: string;
   readonly port: number;

@@ -68,7 +68,7 @@ export class Machine {
     return this.#supervisor?.lease?.epoch !== 0;
   }
 
-  /** Whether a load balancer may send traffic as soon as the state is `running`. */
+  /** Whether `--health` is set. A load balancer may then send traffic as soon as the state is `running`. */
   get servesHealth(): boolean {
     return this.#options.health !== undefined;
   }
@@ -110,7 +110,7 @@ export class Machine {
     if (JSON.stringify(before) === JSON.stringify(concerns)) return;
     this.#concerns.set(source, concerns);
     this.#supervisor?.setConcerns([...this.#concerns.values()].flat());
-    // Do not log during the first import, which logs what it is waiting for itself.
+    // Do not log while waiting for the first import, because the import logs its own reasons for waiting.
     if (isWaiting()) return;
     for (const { severity, message: reason } of concerns) {
       if (before.some(({ message }) => message === reason)) continue;

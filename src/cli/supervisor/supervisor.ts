@@ -182,7 +182,7 @@ export class Supervisor {
       const nowMs = this.#clock.monotonicMs();
       if (state === 'leaving') {
         leftMs ??= nowMs;
-        // If the release does not commit, a leader notices later that this process is gone.
+        // Stop waiting for the release after `expireMs`. A leader then notices later that this process has exited.
         if (this.lease?.isHolder !== true || nowMs - leftMs > expireMs) this.#resolveFinished(this.#lastExit);
       }
       if (this.state !== state) continue;

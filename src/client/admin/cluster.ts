@@ -102,7 +102,7 @@ export class Cluster {
     let endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
     for (;;) {
       if (await isAnyTrue(servers.map(server => this.#hasMembers(server, options)))) return false;
-      // If DNS gave each of two nodes only its own address, they would bootstrap two separate clusters.
+      // Reject addresses from DNS: two nodes that each resolved only their own address would bootstrap two separate clusters.
       if (isFromDns)
         throw new DqliteError(
           'USAGE',
@@ -122,7 +122,7 @@ export class Cluster {
           const [message, hint] = error.message.split('\n');
           throw new DqliteError('CONFIGURATION', message!, { cause: error, hint });
         }
-        // Keep waiting: if the caller gave up and restarted its process, the restore would start over.
+        // Extend the deadline during a restore. If the caller gave up and restarted its process, the restore would start over.
         if (error.sqliteCode === SQLITE_BUSY) endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
         else if (clock.monotonicMs() >= endMs) throw error;
         options?.onWait?.(error);
@@ -252,14 +252,14 @@ export class Cluster {
    */
   async verifyArchive(address?: string, options?: CallOptions): Promise<ArchiveVerification> {
     const verifier = address ?? (await this.#followerOrLeader(options));
-    // A follower learns of the latest commit only with the leader's next message.
+    // Wait for the follower to catch up, because it learns of the latest commit only with the leader's next message.
     const latest = address === undefined ? await this.#appliedIndex(undefined, options) : 0;
     for (let polls = 0; polls < MAX_CATCH_UP_POLLS && latest > 0; polls++) {
       if ((await this.#appliedIndex(verifier, options)) >= latest) break;
       await sleep(this.#host.clock, CATCH_UP_POLL_MS, true);
     }
     const result = await this.#verifyArchiveOn(verifier, options);
-    // The request may have joined a verification that was already running.
+    // Verify again if the result is too old, because the request may have joined a verification that was already running.
     return result.entry < latest && result.defect === undefined ? this.#verifyArchiveOn(verifier, options) : result;
   }
 

@@ -100,7 +100,6 @@ export class DumpReader implements RawReceiver {
     return new DqliteError('PROTOCOL', `${this.#connection.address} sent an invalid response to DUMP`, { cause });
   }
 
-  /** Resolves when more bytes arrive. */
   async #waitForBytes(): Promise<void> {
     if (this.#error !== undefined) throw this.#error;
     await new Promise<void>(resolve => (this.#wake = resolve));

@@ -98,7 +98,7 @@ async function* streamEvents(
       // Try another node before accepting a reset: a node that has restarted retains fewer database versions.
       if (event.reset && after !== undefined && stream.tryAnotherNode()) continue;
       stream.keepCurrentNode();
-      // Only a complete event at a new position counts as progress. A damaged node can still send the other kinds.
+      // Only a complete event at a new position counts as progress. A damaged node can still send partial or repeated events.
       if (!event.partial && event.position !== after) stream.clearDamagedNodes();
       // A position with a dot is in the middle of a multi-event change. Deliver its last event even if it is empty.
       const hasData = event.changes.length + event.schema.length > 0 || event.reset || after?.includes('.') === true;

@@ -46,14 +46,13 @@ export class NodeStream {
   readonly #context: StreamContext;
   readonly #options: NodeStreamOptions;
   #connection: WireConnection | undefined = undefined;
-  /** The connection on which the request was last sent. */
   #requestConnection: WireConnection | undefined = undefined;
   #queue = new Queue<{ readonly reply: WireReply; readonly bytes: number }>();
   #queuedBytes = 0;
   /** The addresses that remain to be tried in this round. `#errors` has the errors of the addresses that failed. */
   #untriedAddresses: string[] = [];
   readonly #errors = new Map<string, DqliteError>();
-  /** The nodes that failed to read their pages since `reportProgress`. They are skipped, because they would fail again. */
+  /** The nodes that failed to read their pages since `clearDamagedNodes`. They are skipped, because they would fail again. */
   readonly #damagedNodes = new Map<string, DqliteError>();
   #searchRounds = 0;
   /** When the search for a responding node began. Undefined while a node responds. */
@@ -71,7 +70,6 @@ export class NodeStream {
     options.signal?.addEventListener('abort', this.close);
   }
 
-  /** Aborted when the stream is closed. */
   get closeSignal(): AbortSignal {
     return this.#closeController.signal;
   }
@@ -100,7 +98,7 @@ export class NodeStream {
     }
   }
 
-  /** Drops the last response to ask another node. Does nothing and returns false if all nodes were tried since the last `keepCurrentNode`. */
+  /** Discards the last response and switches to another node. Returns false instead if all nodes were tried since `keepCurrentNode`. */
   tryAnotherNode(): boolean {
     if (this.#alternativeSearch === 'exhausted') return false;
     if (this.#alternativeSearch === 'unused')
@@ -146,7 +144,7 @@ export class NodeStream {
   /** Closes the connection if it stays silent while the application is waiting. */
   #startSilenceTimer(connection: WireConnection, wasSilent = false): void {
     const { receivedBytes } = connection;
-    // Two checks in a row, because a timer that fires after a blocked event loop has not seen the waiting bytes yet.
+    // Require two silent checks in a row: after a blocked event loop, the timer fires before the pending bytes are read.
     this.#silenceTimer = this.#context.host.clock.setTimer(SILENCE_TIMEOUT_MS / 2, () => {
       this.#silenceTimer = undefined;
       if (this.#queue.length > 0) return;

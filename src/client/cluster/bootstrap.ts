@@ -83,7 +83,7 @@ export class Bootstrap {
       this.#checkIdle();
       if (question === 0) return await this.#attempt(true);
       if (question !== CONSENT_REQUEST || archive === undefined) return;
-      // Check the archive for the requesting node: it has none, runs version 0.3.0, or wants this node to report the error too.
+      // Check the archive for the requester, which has no archive, runs version 0.3.0, or wants this node to report the error too.
       if ((await this.#checkArchiveForPeer(archive, await resolveServers(host, servers))) === undefined) return;
       throw rejectionError('it will restore the cluster from the archive');
     } catch (error) {

@@ -73,7 +73,7 @@ function memberIssues(
   const report = reportOf(replies, { id });
   const { pageDamage, findings } = report ?? {};
   const software = report === undefined ? 'C dqlite or an early version' : `version ${report.version}`;
-  // The leader's report may predate a restart in which the member lost its log.
+  // Check the member's own report, because the leader's report may predate a restart in which the member lost its log.
   const isEmpty = state === 'upToDate' && report?.metrics.lastIndex === 0;
   return [
     ...withSeverity('unsafe-restart', isEmpty ? [`${address} is behind: its log is empty`] : []),
@@ -109,9 +109,9 @@ function memberProblems(member: MemberStatus): string[] {
   const { address, role, state, lag, answer, hasAnswered, isFollowing, version } = member;
   if (state === 'gone') return [`${address} is gone: ${hasAnswered ? 'the leader gets no response from it' : answer}`];
   if (state === 'behind') return [`${address} is behind${lag === undefined ? '' : ` by ${lag.entries} entries`}`];
-  // The leader's report may predate a crash.
+  // The leader may still report a member as up to date after it has crashed.
   if (!hasAnswered) return [`${address} is not responding: ${answer}`];
-  // C dqlite names the leader only if it is a voter.
+  // A C dqlite node reports the leader's address only if the node is a voter.
   const namesLeader = role === 'voter' || (role === 'standby' && version !== undefined);
   if (!isFollowing && namesLeader) return [`${address} is not following the leader: it ${answer}`];
   return [];
@@ -186,7 +186,7 @@ function databaseMismatchProblems({ name, machines }: ApplicationStatus): string
   ];
 }
 
-/** Reports standbys whose command or paths match no machine that has run the application. Only a run shows which files it opens. */
+/** Reports standbys whose command or paths match no machine that has run the application. Only running it shows which files it opens. */
 function unverifiedStandbyProblems({ name, machines }: ApplicationStatus): string[] {
   const active = machines.find(({ state }) => state === 'running');
   const known = machines.flatMap(({ state, setup }) => (state === 'running' || setup?.isVerified ? (setup ?? []) : []));

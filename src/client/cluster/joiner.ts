@@ -72,7 +72,6 @@ export class Joiner {
   readonly #nonces = new Map<bigint, boolean>();
   /** Whether an ADD may have been committed. */
   #mayBeAdded = false;
-  /** The member whose removal was logged last. */
   #lastRemovedId: bigint | undefined = undefined;
   #startMs = 0;
   /** When the leader first rejected a change. */
@@ -304,8 +303,8 @@ export class Joiner {
     const nowMs = host.clock.monotonicMs();
     this.#lastFailure = error.message;
     if (nowMs - this.#lastReportMs < REPORT_INTERVAL_MS) return;
-    // At first the leader may reject a change, because another node is joining or because it has just assigned this
-    // node a role. The time that the node has spent waiting for a leader does not count.
+    // Do not log the first rejections: another node may be joining, or the leader may have just assigned this node a role.
+    // Measure from the first rejection, so that the time spent waiting for a leader does not count.
     if (error.code === 'SQLITE' && nowMs - (this.#firstRejectionMs ??= nowMs) < REPORT_INTERVAL_MS) return;
     const isEarly = nowMs - this.#startMs < REPORT_INTERVAL_MS;
     this.#lastReportMs = nowMs;

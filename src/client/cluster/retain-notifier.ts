@@ -10,7 +10,7 @@ const RESPONSE_TIMEOUT_MS = 3000;
 const MAX_LISTENER_WAIT_MS = 300;
 
 interface MemberConnection {
-  /** Resolves with the connection, or with undefined if the member has no change feeds. It stays open, to detect an upgrade. */
+  /** Resolves with the connection, or with undefined if the member has no change feeds. Even then it stays open, to detect an upgrade. */
   readonly ready: Promise<WireConnection | undefined>;
   readonly opened: Promise<WireConnection>;
 }

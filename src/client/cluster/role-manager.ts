@@ -118,12 +118,11 @@ export class RoleManager {
     }
   }
 
-  /** Asks all members for their state. */
   async #probeMembers(): Promise<readonly (RoleMember & { readonly address: string })[]> {
     const { host, node, roles } = this.#options;
     const { replaceAfterMs = REPLACE_AFTER_MS, removeAfterMs = Infinity } = roles;
     const nowMs = host.clock.monotonicMs();
-    // If this process was paused, it cannot tell whether the others were silent during the pause.
+    // Cap the elapsed time: if this process was paused, it cannot know whether the others were silent during the pause.
     const elapsedMs = Math.min(nowMs - this.#lastCheckMs, 2 * this.#checkIntervalMs);
     this.#lastCheckMs = nowMs;
     const members = node.members ?? [];

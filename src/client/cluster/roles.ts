@@ -154,7 +154,6 @@ function removeLostMember(members: readonly RoleMember[]): RoleChange | undefine
   return lost && { id: lost.id, role: undefined, reason: 'it has been offline for too long' };
 }
 
-/** Returns the largest odd number up to `count`. */
 function roundDownToOdd(count: number): number {
   return count % 2 === 1 ? count : count - 1;
 }

@@ -142,7 +142,7 @@ function memberStatus(
   const hasAnswered = reply !== undefined && reply.error === undefined && otherNode === undefined;
   const following = leaderReply?.report?.members.find(member => member.id === id)?.following;
   const reached = hasAnswered ? 'reachable' : 'gone';
-  // The leader takes a few seconds to notice that a member has stopped.
+  // Trust this survey's evidence first, because the leader takes a few seconds to notice that a member has stopped.
   const seen = reply?.isRefused === true || otherNode !== undefined ? 'gone' : following?.state;
   return {
     id,

@@ -30,7 +30,7 @@ const RESPONSE_TIMEOUT_MS = 2000;
 /** The maximum number of servers to query, in case one keeps reporting new ones. */
 const MAX_SERVERS = 100;
 
-/** Queries `servers` and every server that they mention. With `localReport`, the calling node's report, `servers` count as discovered too. */
+/** Queries `servers` and every server they mention. If the caller is a node (`localReport`), `servers` count as discovered too. */
 export async function surveyCluster(
   host: ClientHost,
   servers: readonly string[],
@@ -46,7 +46,7 @@ export async function surveyCluster(
     const reply =
       address === localReport?.address ? replyFromReport(address, localReport) : await queryServer(host, address);
     replies.set(address, { ...reply, isDiscovered });
-    // A node that lost its directory is briefly not a member, but the others still list it in `join`.
+    // Also query each server's `join` list, because a node that lost its directory is briefly not a member.
     const named = [...(reply.members ?? []).map(member => member.address), ...(reply.report?.servers ?? [])];
     await Promise.all(named.map(other => ask(other, true)));
   };

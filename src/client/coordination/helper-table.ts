@@ -46,7 +46,6 @@ async function createTable(db: Pick<StatementExecutor, 'exec'>, table: string, d
   }
 }
 
-/** Returns the error for a client that may not create a table. */
 export const missingPermissionError = (
   table: string,
   definition: string,

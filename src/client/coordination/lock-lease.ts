@@ -94,7 +94,7 @@ export class LockLease {
     else this.#schedule('renewal', this.#clock.monotonicMs() + RETRY_MS, () => void this.#renew());
   }
 
-  /** Extends the lease with a read. This is safe during a long write, which blocks a waiter's claim as well as renewals. */
+  /** Extends the lease with a read. This is safe: a long write that blocks renewals also blocks a waiter's claim. */
   async #extendByRead(): Promise<void> {
     const sentMs = this.#clock.monotonicMs();
     this.#schedule('read', sentMs + LEASE_FRACTIONS.step * this.#leaseMs, () => void this.#extendByRead());

@@ -23,8 +23,8 @@ const RECORD_SILENCE_SQL = `INSERT INTO ${TABLE} SELECT CAST(name AS BLOB), owne
 const RELEASE_SQL = `DELETE FROM ${TABLE} WHERE name IN (?1, CAST(?1 AS BLOB)) AND (SELECT owner FROM ${TABLE} WHERE name = ?1) = ?2`;
 
 /**
- * Lock timings, as fractions of the lease (design rules, "Locks"). Waiters act at `claim` and at 1. The owner gives up
- * a tenth of the lease earlier, to allow for late timers and clock drift.
+ * Lock timings, as fractions of the lease (design rules, "Locks"). A waiter stores a claim at `claim`, and takes the lock at
+ * 1. The owner gives up the lock a tenth of the lease before that, to allow for late timers and clock drift.
  */
 export const LEASE_FRACTIONS: Readonly<Record<'renewal' | 'claim' | 'afterRenewal' | 'afterRead' | 'step', number>> = {
   /** The interval between renewals. */

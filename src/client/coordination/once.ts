@@ -50,7 +50,7 @@ class OnceCall<Transaction extends StatementExecutor> {
   readonly #retentionSeconds: number;
   readonly #options: CallOptions;
   readonly #startMs: number;
-  /** Whether the latest attempt has reached its COMMIT. An earlier error does not reveal whether the key exists. */
+  /** Whether the latest attempt has reached its COMMIT. An error before COMMIT does not reveal whether the key exists. */
   #isCommitting = false;
   /**
    * The error from a COMMIT whose outcome is unknown. Only a later successful COMMIT can resolve the outcome, because a

@@ -74,7 +74,7 @@ export async function listMatching(cluster: Cluster, match: string, options?: Ca
   return (await cluster.databases(options)).filter(({ name }) => matches(name));
 }
 
-/** Whether the error shows that the database was deleted. A name that is not valid UTF-8 gets the same error, and is excluded. */
+/** Whether the error shows that the database was deleted. False for a name with invalid UTF-8, which causes the same error. */
 const wasDeleted = (database: string, error: unknown): boolean =>
   error instanceof DqliteError &&
   error.sqliteCode === SQLITE_CANTOPEN &&

@@ -134,7 +134,7 @@ export class PerNodeSockets implements Connector {
       leader => ({ channel, leader }),
       () => 'failed' as const,
     );
-    // The request may be queued behind those of other channels, whose responses show that the socket works.
+    // Keep waiting while the socket receives data, because the request may be queued behind those of other channels.
     for (let [waitedMs, receivedBytes] = [0, -1]; waitedMs < this.#timeoutMs; waitedMs += LAST_LEADER_HEAD_START_MS) {
       if (socket.receivedBytes === receivedBytes) break;
       receivedBytes = socket.receivedBytes;

@@ -119,7 +119,7 @@ export class ClientLiveQueries {
     const earlier = this.#position;
     try {
       const token = await this.#source.token(signal);
-      // Take the leader's token even if it is older than the known position: a recovery has then lost log entries.
+      // Use the leader's token even if it is older than the known position, which means that a recovery has lost log entries.
       if (this.#position === earlier) this.#position = token;
       else this.#advancePosition(token);
     } catch (error) {

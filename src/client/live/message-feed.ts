@@ -54,7 +54,6 @@ export class MessageFeed {
   endReason: { readonly error: unknown } | undefined = undefined;
   /** Resolves when the feed has started or ended. */
   readonly started: Promise<void>;
-  /** The number of open subscriptions. */
   subscriberCount = 0;
 
   constructor(source: MessageSource) {
@@ -130,7 +129,7 @@ export class MessageFeed {
   async #followChanges(started: () => void): Promise<void> {
     let isComplete = false;
     for await (const event of this.#source.changes(MESSAGE_TABLE, this.#controller.signal)) {
-      // Only the last event of a large commit has a read token.
+      // Treat a partial event as a gap in the buffer, because only the last event of a large commit has a read token.
       isComplete &&= !event.partial && !event.reset && event.schema.length === 0;
       if (isComplete && event.changes.length > 0) {
         await this.#source.requireReadsAfter(event.position);

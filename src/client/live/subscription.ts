@@ -72,7 +72,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
         if (this.#isClosed) throw this.#error ?? new DqliteError('CLOSED', 'the subscription was closed');
       },
     );
-    // The loop reports the error too, so the application need not await `ready`.
+    // Ignore the rejection here: `next` throws the error too, so the application need not await `ready`.
     this.#lastNextCall = this.ready.catch(() => {});
   }
 
@@ -83,7 +83,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     return messagePosition && formatPosition(messagePosition);
   }
 
-  /** Advances past messages on other channels. A subscription that resumed before them would report a gap once they are pruned. */
+  /** Advances past messages on other channels. Resuming from an earlier position would report a gap once they are pruned. */
   #skipOtherChannels(): void {
     const feed = this.#feed;
     if (this.#isClosed || this.#pending.length > 0 || this.#bufferGeneration !== feed.generation) return;

@@ -137,7 +137,6 @@ export class LocalReplica {
     return this.isFresh && (this.#hasReached(token) || isForged());
   }
 
-  /** Whether the replica has reached a read token. */
   #hasReached(token: ReadToken): boolean {
     const { index, clusterId } = this.#position;
     return isFromOtherCluster(token, clusterId) || token.index <= index;
@@ -256,7 +255,7 @@ export class LocalReplica {
     }
   }
 
-  /** Whether the leader supports READINDEX, on which C dqlite hangs and leaks the connection. Rejects if a C server has stopped leading. */
+  /** Whether the leader supports READINDEX. C dqlite hangs on it and leaks the connection. Rejects if a C leader has stepped down. */
   async #supportsReadIndex(leader: WireConnection): Promise<boolean> {
     if (this.#readIndexConnection === leader) return true;
     const { clock } = this.#host;

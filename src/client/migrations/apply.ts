@@ -123,8 +123,8 @@ async function chooseForeignKeySettings(
 ): Promise<readonly [ForeignKeysSetting, ForeignKeysSetting?]> {
   if (foreignKeys !== undefined) return [foreignKeys];
   if (format === 'plain' || format === 'Prisma') return ['on'];
-  // The other tools leave foreign keys off by default. But running with foreign keys off requires checking the whole
-  // database afterwards, which can usually be avoided if the migration triggers no foreign key actions.
+  // The other tools leave foreign keys off by default, but that requires checking the whole database afterwards. To avoid
+  // the check, try with foreign keys on first if the migration can trigger no foreign key action.
   const has = async (inFile: RegExp, inSchema: string): Promise<boolean> =>
     inFile.test(sql) || (await db.query(inSchema, [], { ...call, rows: 'array' })).length > 0;
   const mayTriggerAction =

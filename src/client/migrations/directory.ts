@@ -321,7 +321,7 @@ function classifyUnrecognized(entry: DirEntry, isWrangler: boolean, migrations: 
   return nonSqlMigration(entry, 'plain', { reason, hint: 'rename its SQL file, or move it out of the directory' });
 }
 
-/** Whether a subdirectory may be a migration. One like `2025-retired` is not, if it has numbered files or an out-of-sequence number. */
+/** Whether a subdirectory may be a migration. False if it has numbered SQL files or an out-of-sequence number (`2025-retired`). */
 function mayBeMigration({ name, children }: DirEntry, migrations: readonly Migration[]): boolean {
   if (children!.some(child => SQL_FILE.test(child) && leadingNumber(child) !== undefined)) return false;
   const number = leadingNumber(name)!;

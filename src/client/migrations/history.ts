@@ -34,7 +34,6 @@ export interface AppliedHistory {
   readonly tools: readonly ToolHistory[];
   /** Other evidence that migrations have run: nonempty history tables in an unknown format, and `user_version`. */
   readonly unknownSources: readonly string[];
-  /** The names of all tables. */
   readonly tables: readonly string[];
 }
 

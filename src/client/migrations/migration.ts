@@ -48,7 +48,6 @@ export interface Migration {
 export const hexDigest = (algorithm: string, content: Uint8Array | string): string =>
   createHash(algorithm).update(content).digest('hex');
 
-/** Returns the number at the start of a name. */
 export function leadingNumber(name: string): bigint | undefined {
   const digits = /^\d+/.exec(name)?.[0];
   return digits === undefined ? undefined : BigInt(digits);

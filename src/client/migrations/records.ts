@@ -54,7 +54,6 @@ export class MigrationRecorder {
     ].join('\n');
   }
 
-  /** Returns the closing statements of a migration's transaction. */
   epilogueSql(migration: Migration): string {
     const targets = this.#targets.filter(target => !touchesHistoryTable(migration, target));
     return targets.map(target => toolRecordSql(target, migration)).join('\n');

@@ -178,7 +178,7 @@ const formerRowsTableSql = ({ table, columns, nonKeyColumns }: ParentKey, n: num
     ${joinColumns(nonKeyColumns, ', ', (name, i) => `${name} AS c${i}`)} FROM ${quoteName(table)} WHERE ${condition};
   CREATE INDEX ${STATE_TABLE}_${n}_key ON ${STATE_TABLE}_${n} (${joinColumns(columns, ', ', (_, i) => `k${i}`)});`;
 
-/** Returns triggers that compare new rows with the first row that lost each key. They use no child table, since it may be dropped. */
+/** Returns triggers that compare each new row with the first row that had its key. They avoid child tables, which may be dropped. */
 function trackingTriggersSql(key: ParentKey, n: number): string {
   const { table, columns, nonKeyColumns } = key;
   const [parent, former] = [quoteName(table), `${STATE_TABLE}_${n}`];

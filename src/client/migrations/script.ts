@@ -17,13 +17,13 @@ export interface MigrationScript {
   readonly statements: readonly MigrationStatement[];
   /** The setting that the script requests: `off` if any of its PRAGMAs turns foreign keys off. */
   readonly foreignKeys: 'on' | 'off' | undefined;
-  /** Whether it may delete rows, which can trigger foreign key actions. */
+  /** Whether the script may delete rows, which can trigger foreign key actions. */
   readonly mayDelete: boolean;
   readonly mayUpdate: boolean;
   readonly mayInsert: boolean;
   /** VACUUM cannot run in a transaction, so it runs after the commit. */
   readonly hasVacuum: boolean;
-  /** The PRAGMAs that are left out. */
+  /** The PRAGMAs that are left out of the transaction. */
   readonly omittedPragmas: readonly string[];
   readonly rejection: MigrationRejection | undefined;
 }

@@ -43,7 +43,7 @@ const OTHER_DOWN_MARKER =
 const DOWN_LABEL = /^--\W*(?:down\s*[:(]|(?:undo|rollback|revert)\s*:)/i;
 const UNDO_VERB = /^(?:DROP|DELETE|ALTER|UPDATE)$/i;
 
-/** A hint for error messages. It also works for a file that is already applied, because a renamed file keeps its checksum. */
+/** An error hint. The advice is also safe for an applied migration, because a renamed file keeps its checksum. */
 const RUN_WHOLE_FILE_HINT = 'rename the file to end in .up.sql, which runs all of it';
 
 /** Unsupported directives that would change which statements run. */

@@ -203,7 +203,7 @@ const flywayDescription = (name: string): string => (/__(.*)\.\w+$/.exec(name)?.
 const flywayChecksum = (text: string): string => String(crc32(text.replaceAll(/[\r\n]/g, '')) | 0);
 /** The SQL for a row's key: its version or, for a repeatable migration, its description. */
 const FLYWAY_KEY = "coalesce(version, 'R ' || description)";
-/** Returns a condition for each migration's last row, which alone counts, because it may record an undo, a deletion or a rerun. */
+/** Returns a condition that selects each migration's last row. It may record an undo, deletion or rerun, so it alone counts. */
 const flywayCurrentRowSql = (
   id: string,
 ): string => `type NOT IN ('SCHEMA', 'DELETE') AND NOT (type LIKE 'UNDO%' AND ${isTrueSql('success')})

@@ -27,12 +27,11 @@ export interface ObjectUse {
 }
 
 const OBJECT_TYPES: ReadonlySet<string> = new Set(['table', 'view', 'index', 'trigger']);
-/** Keywords that end a FROM clause. After one of them, a comma no longer separates tables. */
+/** After one of these keywords, a comma no longer separates tables. */
 const FROM_CLAUSE_TERMINATORS: ReadonlySet<string> = new Set(
   'select values set where group order limit returning ;'.split(' '),
 );
 
-/** Returns the objects that each statement of the SQL uses. */
 export function objectUses(sql: string): ObjectUse[] {
   return Array.from(splitStatements(sql), ({ text, start }) => analyzeStatement(statementWords(text), start));
 }

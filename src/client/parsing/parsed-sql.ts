@@ -39,7 +39,6 @@ export class ParsedSql {
   needsLeader = false;
   /** Whether this is a read that was fast last time, and so may share a connection. */
   isFastRead = false;
-  /** Columns of the last result. */
   lastRowShape: RowShape | undefined = undefined;
 
   constructor(sql: string, { prepared = false, isAtomic = false, keepsComments = false }: ParsedSqlOptions = {}) {
@@ -115,7 +114,7 @@ function altersConnection(statement: StatementInfo): boolean {
   return !statement.isRead && statement.kind !== 'change' && !isTransactionControl(statement);
 }
 
-/** A plan with its parameter values. */
+/** Parsed SQL with its parameter values. */
 export interface BoundSql {
   readonly plan: ParsedSql;
   readonly parameters: readonly Parameter[];
@@ -131,7 +130,7 @@ const MAX_CACHED_SQL_LENGTH = 10_000;
 
 export class ParsedSqlCache {
   readonly #bySql = new Map<string, ParsedSql>();
-  /** The plans of templates without fragments, which always produce the same SQL. */
+  /** The parsed SQL of templates without fragments. Such a template always produces the same SQL. */
   #byTemplate = new WeakMap<readonly string[], ParsedSql>();
 
   of(sql: string): ParsedSql {
@@ -147,7 +146,7 @@ export class ParsedSqlCache {
     return plan;
   }
 
-  /** Returns the plan and the parameters of a tagged template. Throws DqliteError USAGE. */
+  /** Returns the parsed SQL and the parameters of a tagged template. Throws DqliteError USAGE. */
   ofTemplate(strings: readonly string[], values: readonly TemplateValue[]): BoundSql {
     const cached = this.#byTemplate.get(strings);
     if (cached !== undefined && values.every(isParameter)) return { plan: cached, parameters: values as Parameter[] };
@@ -156,7 +155,7 @@ export class ParsedSqlCache {
     return bound;
   }
 
-  /** Returns the plan of a fragment. Throws DqliteError USAGE if its placeholders do not match its values. */
+  /** Returns the parsed SQL and the parameters of a fragment. Throws DqliteError USAGE if placeholders and values mismatch. */
   ofFragment({ sql, parameters }: Fragment): BoundSql {
     const plan = this.of(sql);
     const expected = plan.statements.reduce((sum, { parameterCount }) => sum + parameterCount, 0);
@@ -184,7 +183,7 @@ const STATUS_AFTER_SUCCESS: Readonly<Partial<Record<StatementKind, TransactionSt
   rollback: 'idle',
 };
 
-/** Returns the transaction status after `plan` has run, or undefined if only the server knows it. */
+/** Returns the transaction status after the SQL has run, or undefined if only the server knows it. */
 export function impliedTransactionStatus(
   { lastTransactionControl }: ParsedSql,
   before: TransactionStatus | undefined,

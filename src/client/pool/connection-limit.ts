@@ -49,13 +49,13 @@ export class ConnectionLimit {
     }
   }
 
-  /** Must be called when a connection becomes idle. */
+  /** Must be called when one of the pool's connections becomes idle. */
   markIdle(pool: LimitedPool): void {
     this.#idlePools.delete(pool);
     this.#idlePools.add(pool);
   }
 
-  /** Returns whether a pool must close a connection that a call has returned, because another pool needs it more. */
+  /** Returns whether a pool must close a released connection, because another pool is waiting to open one. */
   isNeededElsewhere(pool: LimitedPool, hasWaiters: boolean): boolean {
     for (const other of this.#waitingPools) {
       if (!other.needsConnection) this.#waitingPools.delete(other);

@@ -162,7 +162,6 @@ export class Pool implements LimitedPool {
     });
   }
 
-  /** The error for a call that has waited too long. */
   #timeoutError(): DqliteError {
     const { acquireTimeoutMs, maxConnections, limit } = this.#settings;
     if (this.#openingCount > 0) {
@@ -228,7 +227,7 @@ export class Pool implements LimitedPool {
     this.grow();
   }
 
-  /** If the failed statement needs the connection that was set aside, puts it back in the pool and returns true. */
+  /** Returns true, and moves the parked connection back into the pool, if the failed statement needs its temporary objects. */
   tryUnpark(error: unknown): boolean {
     const parked = this.#parkedSession;
     if (parked?.isBroken !== false || this.#settings.singleCaller?.tryAdoptParked(parked, error) !== true) return false;
@@ -295,7 +294,7 @@ export class Pool implements LimitedPool {
     for (const session of idle) if (isUnwanted(session)) this.#remove(session);
   }
 
-  /** Frees the plan's prepared statement on every connection. */
+  /** Frees the prepared statement for this SQL on every connection. */
   finalize(plan: ParsedSql): void {
     for (const session of this.#sessions) session.finalize(plan);
   }
@@ -344,7 +343,7 @@ export class Pool implements LimitedPool {
       } catch (error) {
         this.#lastOpenError = error;
         if (error instanceof DqliteError && error.sqliteCode === SQLITE_CANTOPEN) {
-          // The database was missing for every call that began before this attempt. A later call may follow its creation.
+          // Reject only calls that began before this attempt. The database may have been created before a later call began.
           while ((this.#waiters.peek()?.sequence ?? Infinity) <= sequence)
             this.#waiters.shift()!.reject(withOutcome(error, { committed: false }));
         } else if (!isRetryable(error)) this.#waiters.shift()?.reject(error);
@@ -468,7 +467,7 @@ export class Pool implements LimitedPool {
     }
   }
 
-  /** Whether the server was unreachable while this connection was silent. TCP's backoff can then delay the response by as long again. */
+  /** Whether the server was unreachable during this connection's silence. TCP's backoff can then double the outage. */
   #wasUnreachable({ connection, bytesAtLastCheck, silentSinceMs }: PooledSession): boolean {
     return (
       connection.receivedBytes === bytesAtLastCheck &&

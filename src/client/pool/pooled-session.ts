@@ -25,7 +25,7 @@ const MAX_TEMPORARY_OBJECTS = 100;
 
 export class PooledSession extends LeaderSession {
   readonly #options: PooledSessionOptions;
-  /** Whether a statement with `altersConnection` in its plan has run since a caller reserved this connection. */
+  /** Whether a statement with `ParsedSql.altersConnection` has run since a caller reserved this connection. */
   hasAlteredState = false;
   isReserved = false;
   /** The temporary objects that this session's statements may have created, up to the latest `MAX_TEMPORARY_OBJECTS`. */

@@ -5,7 +5,6 @@ import type { ClientHost } from '../host.ts';
 import type { WireConnection } from '../transport/connection.ts';
 import { LAST_LEADER_HEAD_START_MS, requestLeaderAddress, type ServerFinder } from '../transport/leader.ts';
 
-/** Opens the connections of pools. */
 export interface Connector {
   /** Returns a connection to the leader. Rejects like `ServerFinder.connect`. */
   connect(): Promise<WireConnection>;

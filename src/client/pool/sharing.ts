@@ -27,7 +27,6 @@ export class ReadSharing {
     return session;
   }
 
-  /** Makes this session the shared connection. */
   startSharing(session: PooledSession): void {
     session.sharedCallCount = 1;
     this.#sharedSession = session;

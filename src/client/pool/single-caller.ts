@@ -26,7 +26,6 @@ export class SingleCallerGuard {
     if (this.#hasOverlappingCalls) this.#lastWriter = 'unknown';
   }
 
-  /** Returns whether this is the connection that holds the client's temporary objects. */
   holdsTempObjects(connection: TempObjectOwner): boolean {
     return connection === this.#temporaryObjects.ownerConnection;
   }
@@ -49,7 +48,7 @@ export class SingleCallerGuard {
     return true;
   }
 
-  /** Must be called before a statement outside of a transaction runs on a pooled connection. Throws DqliteError USAGE. */
+  /** Call before each statement outside a transaction. Throws DqliteError USAGE if it would see another caller's state. */
   checkStatement(connection: TempObjectOwner, { stateUse: { hazard }, sql }: ParsedSql): void {
     const { ownerConnection } = this.#temporaryObjects;
     const isTemporary = hazard?.state === 'temporary';

@@ -62,7 +62,7 @@ export class TemporaryObjects {
     this.#hasOneConnection = maxConnections === 1;
   }
 
-  /** The home connection, which holds the temporary objects. Objects that were created on any other connection count as lost. */
+  /** The connection that holds the temporary objects. Objects that were created on any other connection count as lost. */
   get ownerConnection(): TempObjectOwner | undefined {
     if (this.#ownerConnection?.isBroken === true) this.#ownerConnection = undefined;
     return this.#ownerConnection;
@@ -73,7 +73,7 @@ export class TemporaryObjects {
     return this.#objects.size > 0;
   }
 
-  /** Makes this the home connection. `objects` are the temporary objects that already exist on it. */
+  /** Makes this the `ownerConnection`. `objects` are the temporary objects that already exist on it. */
   adopt(connection: TempObjectOwner, objects: readonly ObjectName[] = []): void {
     this.#ownerConnection = connection;
     for (const object of objects) {
@@ -150,10 +150,11 @@ export class TemporaryObjects {
         const message = `the temporary object ${name} belongs to a single connection, but calls share a connection pool`;
         throw poolHazardError({ message, hint: TEMPORARY_HINT }, plan.sql);
       }
-      // Any write might reach the trigger's table through a cascade, so the first write always reports that the trigger was lost.
+      // Skip a lost trigger on another table only once it was reported, because any write might reach it through a cascade.
       if (isTrigger && isReported === true && use.writtenTable !== table) continue;
       if (!isTrigger && use.created?.name === name) continue;
-      // A setup script may write before it creates a trigger, and may create views and triggers before their tables.
+      // Allow the use if this script recreates the object: it may write before it creates a trigger, and may create views
+      // and triggers before their tables.
       const isDeferred =
         use.created?.type === 'view' || (use.created?.type === 'trigger' && use.created.table !== name);
       if ((isTrigger || isDeferred) && created.some(other => keyOf(other) === keyOf(object))) continue;
@@ -185,7 +186,7 @@ export class TemporaryObjects {
         added.push({ ...object, table: undefined });
       }
     }
-    // An object that the same script has just dropped counts as new, and stays tracked.
+    // If the same script has just dropped a tracked object of this name, track the new object too.
     const isNew =
       known === undefined &&
       created !== undefined &&

@@ -90,7 +90,6 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
     return DONE;
   }
 
-  /** Ends the stream because a row cannot be decoded. */
   async #failDecoding(error: unknown): Promise<never> {
     await this.#stop();
     if (error instanceof RangeError) throw error;

@@ -19,7 +19,7 @@ export class CallTracer {
     this.#leader = leader;
   }
 
-  /** Traces a statement or script. `run` receives the statement with the trace attached. */
+  /** Traces a statement or script. `run` receives `bound` with the trace attached. */
   query<T>(bound: BoundSql, run: (bound: BoundSql) => Promise<T>): Promise<T> {
     if (!queryChannel.hasSubscribers) return run(bound);
     return traced(queryChannel, this.#createTrace(bound.plan), trace => run({ ...bound, trace }));

@@ -44,7 +44,7 @@ export async function runTransaction<T>(
   try {
     for (let count = 1; ; count++) {
       const startMs = clock.monotonicMs();
-      // BEGIN is always retried, because the function has not run yet.
+      // BEGIN can always be retried, because the callback has not run yet.
       const session = await client.retries.run(BEGIN.plan, cancellation, begin, budget);
       trace?.setServer(session.address);
       const lazy = mode === 'lazy' ? new LazyBegin(session, client.retries, budget) : undefined;
@@ -82,7 +82,7 @@ async function runAttempt<T>(
   const ids = transaction.session.provisionalIds;
   try {
     const result = await raceCancellation(work(transaction), cancellation, false);
-    // Fix all rowids, because a statement that the function did not await may read its rowid after COMMIT is sent.
+    // Pin all rowids, because a statement that the callback did not await may read its rowid after COMMIT is sent.
     if (transaction.isBusy) ids?.pinAll();
     await transaction.waitForStatements();
     transaction.close(undefined);
@@ -96,8 +96,8 @@ async function runAttempt<T>(
     const { session } = transaction;
     const isOpen = lazy?.state !== 'failed' && session.inTransaction;
     if (isOpen) await session.rollback();
-    // Any error is retryable if it may stem from a conflict that the callback caught, or from a deposed leader's stale
-    // data. An optimistic transaction detects stale data by its ROLLBACK, to which only a leader responds.
+    // Retry after any error if the callback may have caught a conflict, or read stale data from a deposed leader. In an
+    // optimistic transaction, a failed ROLLBACK reveals the second case, because only a leader accepts it.
     const mayBeStale = ids !== undefined && isOpen && (session.isBroken || hadNoEffect(transaction.abortCause));
     const needsLock = ids?.wasRead === true && (isConflict(failure) || isConflict(transaction.abortCause));
     return { isCommitted: false, failure, mayRetry: mayBeStale || hadNoEffect(failure), needsLock };

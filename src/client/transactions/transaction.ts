@@ -438,7 +438,7 @@ export class Transaction extends Executor {
   }
 }
 
-/** Stands in for an error when the caller broke out of a loop, because the INTERRUPT may have rolled back the transaction. */
+/** Passed as the error when the caller broke out of a row loop, because the INTERRUPT may have rolled back the transaction. */
 const ABANDONED_STREAM_ERROR = new DqliteError('ABORTED', 'a row stream was not read to the end');
 
 export class Reserved extends Transaction implements AsyncDisposable {

@@ -13,7 +13,6 @@ import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
 import { lazyResult, withToJson } from '../values/result.ts';
 import type { Column, ExecResult, Integers } from '../types.ts';
 
-/** How a call ended. */
 export type CallOutcome =
   | { readonly kind: 'done' }
   /** Ended by an INTERRUPT. If `tookEffect`, the server completed the statement and the client only discarded rows. */
@@ -23,7 +22,6 @@ export type CallOutcome =
   | { readonly kind: 'unreadable'; readonly error: RangeError }
   /** An earlier call on the shared connection is slow. The response to this one will be discarded. */
   | { readonly kind: 'abandoned' }
-  /** The connection broke. */
   | { readonly kind: 'broken'; readonly error: DqliteError };
 
 const ABANDONED: CallOutcome = { kind: 'abandoned' };
@@ -48,7 +46,6 @@ export abstract class StatementCall implements ResponseReceiver {
   protected readonly decoder: RowDecoder;
   /** How the call ended. After an INTERRUPT, the connection must still receive the EMPTY that acknowledges it. */
   #outcome: CallOutcome | undefined = undefined;
-  /** The connection on which INTERRUPT was sent, if any. */
   #interruptedConnection: WireConnection | undefined = undefined;
   /** Whether rows were discarded after the INTERRUPT, which leaves the result incomplete. */
   #hasDroppedRows = false;
@@ -88,7 +85,6 @@ export abstract class StatementCall implements ResponseReceiver {
     return this.#hasInserted ? (this.provisionalRowid?.() ?? this.#lastInsertId) : 0n;
   }
 
-  /** The statement's change counts, as returned to the caller. */
   get result(): ExecResult {
     if (this.provisionalRowid !== undefined && this.#hasInserted) {
       return withToJson(lazyResult(this.rowsAffected, this.provisionalRowid), this.#integers);
@@ -195,7 +191,6 @@ export abstract class StatementCall implements ResponseReceiver {
   }
 }
 
-/** Collects all rows. */
 export class CollectingCall extends StatementCall {
   readonly rows: unknown[] = [];
 

@@ -67,7 +67,10 @@ export class Cancellation {
   }
 }
 
-/** Settles like `work`, unless the call is canceled first. The work then continues, and the cancellation's error gets `committed`. */
+/**
+ * Settles like `work`, unless the call is canceled first. Then it rejects with an error that has the given `committed`, and
+ * `work` keeps running.
+ */
 export function raceCancellation<T>(
   work: Promise<T>,
   cancellation: Cancellation | undefined,

@@ -120,7 +120,10 @@ const AMBIGUOUS_CODES = new Set<number>([SQLITE_ABORT, SQLITE_IOERR]);
  */
 const OR_FAIL_CLAUSE = /\bOR\s+FAIL\b/i;
 
-/** Returns `unknown` if a statement that failed after it was sent may have taken effect, false if it has not, undefined for reads. */
+/**
+ * Returns `committed` for a statement that failed after it was sent: `unknown` if it may have taken effect, false if it has
+ * not, and undefined for a read.
+ */
 export function committedAfterFailure(
   sent: SentStatement,
   failure: WireFailure | undefined,
@@ -206,7 +209,6 @@ export function withOutcome(
   });
 }
 
-/** Returns the error for a statement that was not sent. */
 export function notSentError(error: DqliteError, { sql, isRead }: Pick<SentStatement, 'sql' | 'isRead'>): DqliteError {
   return withOutcome(error, { sql, committed: isRead ? undefined : false });
 }

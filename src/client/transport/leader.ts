@@ -84,7 +84,6 @@ export class LeaderFinder implements ServerFinder {
   readonly #timeoutMs: number;
   /** The addresses of the members, as the leader returned them. */
   #knownMembers: readonly string[] = [];
-  /** When `#knownMembers` was last requested. */
   #membersRequestedMs = -Infinity;
   #leader: Leader | undefined = undefined;
   /** The id of the cluster that the client has been using. Leaders of other clusters are rejected. */
@@ -157,11 +156,11 @@ export class LeaderFinder implements ServerFinder {
     let pending: Promise<LeaderReply> | undefined;
     if (leader !== undefined) {
       const request = this.#askForLeader(leader.address);
-      // After an error, the search that follows asks this server again and reports its response.
+      // Ignore errors: the search that follows asks this server again and reports its response.
       const reply = await waitAtMost(this.#host.clock, LAST_LEADER_HEAD_START_MS, request, false).catch(() => null);
       if (reply === undefined) pending = request;
       else if (reply?.connection !== undefined) {
-        // A C dqlite cluster has no id until all its servers are upgraded.
+        // The id may still be unset, because a C dqlite cluster has none until all its servers are upgraded.
         this.clusterId ??= reply.connection.clusterId;
         return reply.connection;
       }
@@ -428,7 +427,6 @@ export async function requestLeaderAddress(connection: WireConnection): Promise<
 
 export const ROLES: readonly ServerRole[] = ['voter', 'standby', 'spare'];
 
-/** Returns the server's member list. */
 export async function requestMembers(connection: WireConnection): Promise<Server[] | undefined> {
   const reply = await connection.call({ kind: 'cluster', format: 1 });
   if (reply.kind !== 'servers') return undefined;
@@ -436,8 +434,8 @@ export async function requestMembers(connection: WireConnection): Promise<Server
 }
 
 /**
- * Returns the members to ask next, voters first. Returns none for a voter without a cluster id, which will name the leader
- * itself: its members could not be distinguished from another cluster's servers at the same addresses.
+ * Returns the members to ask next, voters first. Returns none if the server is a voter without a cluster id: another
+ * cluster's servers at the same addresses would be indistinguishable, and a voter will name the leader itself.
  */
 function membersToAsk({ address: dialed, clusterId }: WireConnection, members: readonly Server[]): string[] {
   const self = members.find(({ address }) => isSameAddress(address, dialed));

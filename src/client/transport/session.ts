@@ -51,7 +51,7 @@ export const STORED_FORMAT: RowFormat = {
   booleans: false,
 };
 
-/** A script that is sent with the values 7 and 8. It succeeds only on dqlite 1.18.2 or later, which binds each statement separately. */
+/** Detects dqlite 1.18.2 or later. Sent with the values 7 and 8, it succeeds only if each statement is bound separately. */
 const MODERN_SERVER_PROBE_SQL = 'SELECT 1 WHERE ? IS NOT 7; SELECT 1 WHERE ? IS NOT 8';
 
 export interface SessionConfig extends FencingOptions {
@@ -215,7 +215,7 @@ export class LeaderSession {
     if (this.#needsPreparation(bound)) await this.#prepareToSend(bound, format, cancellation);
     const stream = this.#startStream(bound, format, true);
     if (bound.plan.firstStatement.verb !== 'PRAGMA') return stream;
-    // Some PRAGMAs return no rows, and the SQL alone does not reveal which.
+    // Some PRAGMAs return no rows, and the SQL does not show which. Try a query, and resend if the server rejects it.
     const unwatch = cancellation === undefined ? undefined : this.interruptOnCancel(stream, cancellation);
     await stream.waitForFirstRows();
     unwatch?.();
@@ -258,7 +258,7 @@ export class LeaderSession {
       sql: plan.sql,
       isRead: plan.isRead,
       isAtomic: plan.isAtomic,
-      // A COMMIT whose response was lost may have taken effect.
+      // Exclude COMMIT, because it may have taken effect even if its response was lost.
       inTransaction: this.inTransaction && plan.firstStatement.kind !== 'commit',
       reportsKeptRows: this.supports(feature.keptRows),
     };
@@ -477,7 +477,7 @@ export class LeaderSession {
     this.#finalizeAll();
   }
 
-  /** Sends FINALIZE unless an interruptible statement is running, because both responses would be an EMPTY. */
+  /** Sends FINALIZE, but not during an interruptible statement: the EMPTY response would look like that of an INTERRUPT. */
   #finalizeAll(): void {
     if (this.#pendingCalls.length > 0 && !this.isShared) return;
     for (let plan = this.#toFinalize.shift(); plan !== undefined; plan = this.#toFinalize.shift()) {
@@ -491,9 +491,9 @@ export class LeaderSession {
   // --- Transactions ---------------------------------------------------------------------------------------------
 
   /**
-   * Begins a transaction. Optimistic mode falls back to the write lock on C dqlite, and on 0.3.0, where it could
-   * produce different results. On other servers, BEGIN CONCURRENT is pipelined with the first statement. If it fails,
-   * the server rejects all statements until ROLLBACK.
+   * Begins a transaction. In optimistic mode, BEGIN CONCURRENT is pipelined with the first statement; if it fails, the
+   * server rejects all statements until ROLLBACK. That mode falls back to the write lock on C dqlite, and on 0.3.0, where it
+   * could produce different results.
    */
   async begin(mode: BeginMode, cancellation: Cancellation | undefined): Promise<void> {
     if (mode === 'concurrent' && this.supports(feature.provisionalIds)) {
@@ -571,7 +571,10 @@ export class LeaderSession {
     return this.#transactionStatus === 'idle';
   }
 
-  /** Returns the transaction status after the last statement has ended. A broken connection gives `aborted` unless idle. Never rejects. */
+  /**
+   * Returns the transaction status once the last statement has ended. Returns `aborted` if the connection broke and was not
+   * idle. Never rejects.
+   */
   async transactionStatus(cancellation?: Cancellation): Promise<TransactionStatus> {
     // Wait for BEGIN CONCURRENT first, because callers do not await it.
     await this.#beginResponse.catch(() => {});

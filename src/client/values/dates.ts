@@ -76,8 +76,8 @@ export function numberToEpochMs(value: number): number {
 }
 
 /**
- * Whether the number, read as seconds, is the first or last day of a distant year, such as 9999-12-31 for "never". Read
- * as milliseconds, it could be a date of birth from 1970 to 1978, so values that would be midnight in some time zone are excluded.
+ * Whether the number, read as seconds, is the first or last day of a distant year, such as 9999-12-31 for "never". Excludes
+ * values that, read as milliseconds, are midnight in some time zone: those could be dates of birth from 1970 to 1978.
  */
 function isFarFutureSentinel(value: number): boolean {
   const isDistant = value >= MAX_TIMESTAMP_SECONDS && value < END_OF_9999_SECONDS;

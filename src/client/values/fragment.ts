@@ -90,7 +90,6 @@ const helpers: SqlHelpers = {
   raw: sql => new Fragment(sql, []),
 };
 
-/** Adds the helpers to a template tag. */
 export function withHelpers<Tag extends object>(tag: Tag): Tag & SqlHelpers {
   return Object.assign(tag, helpers);
 }

@@ -36,7 +36,7 @@ export interface RowShape {
   /** The bytes that describe the columns at the beginning of each message with this `schema`. */
   readonly preamble: Uint8Array;
   readonly schema: number;
-  /** How the declared types of the columns change stored values; undefined if they change none. */
+  /** How each column's declared type converts its stored values; undefined if no column needs a conversion. */
   readonly declaredKinds: readonly DeclaredKind[] | undefined;
   /** Whether a column is named `__proto__`. A plain assignment would set the prototype of the row. */
   readonly hasProtoColumn: boolean;
@@ -58,7 +58,6 @@ export class RowDecoder {
   #bytes: Buffer = EMPTY_BUFFER;
   #position = 0;
   #end = 0;
-  /** Whether the current message is the last one of the result. */
   isLastMessage = false;
 
   /** `shape` describes the statement's previous result, which probably had the same columns. */

@@ -49,7 +49,7 @@ export function formatFileName(name: FileName): string {
 /** Parses the name of a segment, snapshot or temporary file. Returns undefined for any other name. */
 export function parseFileName(text: string): FileName | undefined {
   const name = matchFileName(text);
-  // If the formatted name differs, the text has leading zeros or too large numbers.
+  // The round trip rejects names with leading zeros or with numbers that are too large.
   return name !== undefined && formatFileName(name) === text ? name : undefined;
 }
 

@@ -42,7 +42,7 @@ const STORED_BLOCK_SIZE = 65536;
 const TRUNCATED_LENGTH_ERROR = 'truncated length';
 const SIZE_LIMIT_ERROR = 'content exceeds the size limit';
 
-/** Returns whether a file with this beginning is an LZ4 frame. */
+/** Returns whether a file that starts with these bytes is an LZ4 frame. */
 export function isLz4Frame(bytes: Uint8Array): boolean {
   return bytes.length >= WORD_SIZE && new ByteReader(bytes).uint32('magic') === MAGIC;
 }

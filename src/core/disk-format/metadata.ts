@@ -60,8 +60,8 @@ export function chooseMetadata(metadata1: Uint8Array | undefined, metadata2: Uin
   if (first.kind === 'damaged') return first;
   if (second.kind === 'damaged') return second;
 
-  // Writes overwrite in place, so only the first write to a file can leave it short. C dqlite accepts any short file.
-  // Here it is damage if the other file shows that the short file was once complete, because a vote may have been lost.
+  // Writes overwrite in place, so only the first write to a file can leave it short. C dqlite accepts any short file. This
+  // node reports damage if the other file proves that the short one was once complete, because a vote may have been lost.
   if (first.kind === 'short') return second.kind === 'brandNew' ? first : truncatedFileChoice('metadata1');
   if (second.kind === 'short') {
     const created = first.kind === 'current' && first.metadata.version === 1;

@@ -22,7 +22,7 @@ export const BATCH_ENTRIES_MAX = 262_144;
 export const CRCS_SIZE = 8;
 const DATA_SIZE_MAX = 0xffff_ffff;
 
-/** `command`: for the databases. `barrier`: has no effect. `change`: a new configuration of the cluster. */
+/** `command` changes the databases, `barrier` has no effect, and `change` holds a new cluster configuration. */
 export type EntryType = 'command' | 'barrier' | 'change';
 
 /** The position of each type is its code (raft and disk spec section 4.1). */
@@ -86,14 +86,14 @@ export function isBatchHeaderIntact(header: Uint8Array): boolean {
   return viewOf(header).getUint32(0, true) === crc32(header.subarray(CRCS_SIZE));
 }
 
-/** Returns the CRC that the data of all entries must have. */
+/** Returns the expected CRC of all the entries' data. */
 export function batchDataCrc(header: Uint8Array): number {
   return viewOf(header).getUint32(4, true);
 }
 
 /**
- * Returns the entries that a header describes. The header must be intact. `dataOffset`: where the data of the entries
- * begins. Throws DecodeError with the offset in the header.
+ * Returns the entries that an intact header describes. `dataOffset` is where their data begins. Throws DecodeError with the
+ * offset in the header.
  */
 export function decodeDescriptors(header: Uint8Array, dataOffset: number): StoredEntry[] {
   const view = viewOf(header);

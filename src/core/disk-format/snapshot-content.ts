@@ -18,7 +18,7 @@ const HEADER_SIZE = 16;
 /** The size of the two fields after a database's name: the sizes of its main file and of its WAL. */
 const SIZE_FIELDS_BYTES = 16;
 const WAL_FRAME_SIZE = WAL_FRAME_HEADER_SIZE + PAGE_SIZE;
-/** SQLite's limit for the pages of a database. */
+/** SQLite's limit on the number of pages in a database. */
 const PAGES_MAX = 4_294_967_294;
 
 export interface DatabaseHeader {
@@ -58,7 +58,7 @@ export function encodePageSources(sources: Int32Array): Uint8Array {
   return writer.written();
 }
 
-/** Returns the exact size of a snapshot of these databases. */
+/** Returns the exact size in bytes of a snapshot of these databases. */
 export function snapshotContentSize(databases: readonly DatabaseHeader[]): number {
   let size = HEADER_SIZE;
   for (const { name, pageCount } of databases) {

@@ -14,7 +14,7 @@ const VERSION = 3007000;
 
 export interface WalFrame {
   readonly pageNumber: number;
-  /** If the frame ends a transaction, the size of the database in pages after it, otherwise 0. */
+  /** For a commit frame, the database size in pages after the transaction. Otherwise 0. */
   readonly commitPages: number;
   /** The page content, as a view into the frame. */
   readonly page: Uint8Array;

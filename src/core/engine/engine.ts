@@ -186,7 +186,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return this.#maintenance.oldReadLimiter.heldSpace;
   }
 
-  /** Size of all databases, in bytes. */
+  /** The total size of all databases. */
   get databaseBytes(): number {
     return this.pool.databasePages * PAGE_SIZE;
   }
@@ -215,8 +215,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.#state = 'following';
     this.#undo(proposed, notLeader, true);
     for (const database of this.databases.values()) {
-      // Empty the queue for the lock before the sessions end. Otherwise an ended session would pass the lock to the
-      // next one, whose write would still run.
+      // Empty the lock's queue first. Otherwise a terminated session would pass the lock to the next one, whose write would still run.
       for (const waiter of database.lock.reset()) waiter.expired();
       for (const session of database.sessions) if (!session.isLocal) session.terminate(notLeader());
     }
@@ -263,7 +262,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.pool.limits.maxUnsplitPages = acceptsParts ? Infinity : Math.floor(this.options.maxEntryBytes / PAGE_SIZE);
   }
 
-  /** Whether all members that receive the log have a page file. Otherwise the default limits protect their memory. */
+  /** Whether all members that receive the log have a page file. If not, default size limits protect their memory. */
   set membersHavePageFiles(isPaged: boolean) {
     const isLimited = !isPaged && this.options.sqlite.maxTransactionBytes === Infinity;
     this.pool.limits.maxResidentPages = isLimited ? RESIDENT_TRANSACTION_BYTES / PAGE_SIZE : Infinity;
@@ -474,7 +473,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   #newDatabase(key: string): ReplicatedDatabase {
     const database = new ReplicatedDatabase(key, this);
-    // An earlier database with this name may have been deleted.
+    // Start at the applied index, because an earlier entry may have deleted a database with this name.
     database.changedIndex = this.#appliedIndex;
     database.store.mayShrink = this.#mayShrink;
     if (this.#isHandingOver) database.lock.pause('handover');
@@ -498,7 +497,6 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return new EngineSnapshot(this.pool, this.catalog, this.flusher);
   }
 
-  /** Whether any database has committed content. */
   get hasContent(): boolean {
     return this.catalog.sizes().some(({ bytes }) => bytes > 0);
   }

@@ -38,7 +38,7 @@ export class Epochs {
       const message = `this instance of the application is fenced: its epoch is ${formatEpoch(epoch)}, but the current one is ${now}`;
       return new SqlError(SQLITE_PERM_FENCED, message);
     }
-    // The next epoch may fail to commit, so the client must retry.
+    // Return a retryable error while the next epoch is pending, because that epoch may fail to commit.
     return current === undefined || this.pendingChanges.has(epoch.application) ? notLeader() : undefined;
   }
 

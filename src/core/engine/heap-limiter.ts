@@ -17,7 +17,6 @@ export class HeapLimiter {
   readonly #logger: Logger;
   readonly #reclaimThresholdBytes: number;
   readonly #limitBytes: number;
-  /** Bytes that were in use after the last attempt. */
   #usedAfterReclaim = 0;
 
   constructor(engine: HeapEngine, logger: Logger) {

@@ -26,7 +26,6 @@ export type LeadershipCallback = (isLeader: boolean, nowMs?: number) => void;
 
 // --- Outside the engine -----------------------------------------------------------------------------------------
 
-/** A command that the leader proposes for the Raft log. */
 export interface ProposedCommand {
   readonly data: Uint8Array;
   /** Whether the command shrinks or deletes a database. */
@@ -82,7 +81,7 @@ export interface EngineBase {
 export interface DatabaseEngine<Database> extends EngineBase {
   readonly flusher: { flushIfNeeded(): void };
   readonly splitTransactions: Set<SplitDatabase>;
-  /** The lock barriers that are up. */
+  /** The lock barriers that are raised. */
   readonly lockBarriers: Set<LockBarrier>;
   readonly proposer: { add(database: Database): void; responseWaitedForCommit(): void };
   /** Removes the database if it is empty and not in use any more. */
@@ -112,7 +111,6 @@ export interface DatabaseSession {
    * SQLite instance is broken.
    */
   connectionLost(cause: SqlError): void;
-  /** Ends the session. */
   terminate(error: SqlError): void;
   /** Must be called when the permissions of clients have changed. */
   permissionsChanged(): void;

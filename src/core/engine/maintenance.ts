@@ -26,7 +26,6 @@ export class EngineMaintenance {
   #isStopped = false;
   /** The page stores that have pages to recycle, served round-robin. */
   readonly #storesToRecycle = new Set<PageStore>();
-  /** Whether the next recycling step is scheduled. */
   #isRecycleScheduled = false;
   /** The databases that may have shared connections, the least recently used first. */
   readonly #openDatabases = new Set<ClosableDatabase>();

@@ -122,7 +122,7 @@ export function largeBufferBytes({ maxMemoryBytes }: Pick<EngineOptions, 'maxMem
   return Math.min(16, Math.max(8, Math.round((maxMemoryBytes || Infinity) / 64 / MIB))) * MIB;
 }
 
-/** The default size limits of a transaction and of VACUUM while a member (before version 0.5.0) must hold them in memory. */
+/** The default size limits of a transaction and of VACUUM, while any member predates 0.5.0 and so holds them in memory. */
 export const RESIDENT_TRANSACTION_BYTES: number = 1024 * MIB;
 export const RESIDENT_VACUUM_BYTES: number = 64 * MIB;
 /** A batch is sealed at this many bytes of pages. Later transactions go into the next one. */
@@ -138,12 +138,12 @@ export const SMALL_APPEND_BYTES: number = 64 * 1024;
  * take the write lock.
  */
 export const MAX_OPTIMISTIC_BYTES: number = 64 * MIB;
-/** Memory limits for recorded statements, per transaction and in total. A transaction without a record cannot move to a runner. */
+/** Memory limits for recorded statements, per transaction and in total. Beyond them, a transaction cannot move to a runner. */
 export const MAX_TRANSACTION_RECORD_BYTES: number = 16 * MIB;
 export const MAX_TOTAL_RECORD_BYTES: number = 64 * MIB;
 /**
- * A statement in an interactive transaction gets this many times `maxFastWriteMs` before it moves, because the move
- * repeats all earlier statements and slows down all later ones.
+ * In an interactive transaction, a statement may run this many times `maxFastWriteMs` before it moves to a runner, because
+ * the move replays all earlier statements and slows down all later ones.
  */
 export const TRANSACTION_MOVE_FACTOR = 5;
 /** A query or script yields to other clients after this time. */

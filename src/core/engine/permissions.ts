@@ -33,7 +33,6 @@ export type PermissionLevel = (typeof PERMISSIONS)[number];
 /** Numeric permission levels. Each level includes the lower ones. */
 export const PERMISSION_LEVEL = { none: 0, read: 1, write: 2, owner: 3, admin: 4 } as const;
 
-/** The verb for each permission level in error messages. */
 const ACTION_VERBS: Readonly<Record<PermissionLevel, string>> = {
   read: 'read',
   write: 'write to',
@@ -109,7 +108,7 @@ export class Permissions {
     return this.refusal(client, key, 'owner') ?? (this.isFrozen(key) ? this.deniedError(key, 'owner') : undefined);
   }
 
-  /** Returns the LEVEL of a client on a database. `key` is the database name as a byte string. */
+  /** Returns a client's `PERMISSION_LEVEL` on a database. `key` is the database name as a byte string. */
   levelOf(client: string, key: string): number {
     if (client === NODE_IDENTITY) return PERMISSION_LEVEL.admin;
     const isUnrestricted = !this.#state.isOn || client === MEMBER_IDENTITY;
@@ -138,8 +137,8 @@ export class Permissions {
   }
 
   /**
-   * Returns the error for a request without an open database: "access denied" if the client has lost read permission on
-   * `lastOpened`, which made the server close it, and otherwise "no database opened".
+   * Returns the error for a request without an open database. It is "access denied" if the server closed `lastOpened`
+   * because the client lost read permission, and otherwise "no database opened".
    */
   closedDatabaseError(client: string, lastOpened: string | undefined): SqlError {
     return (lastOpened === undefined ? undefined : this.refusal(client, lastOpened, 'read')) ?? noDatabaseError();

@@ -32,7 +32,6 @@ export class UnreadResponse {
     this.set(size);
   }
 
-  /** Replaces the recorded size. */
   set(size: number): void {
     this.#owner.recordSize(this, size);
   }

@@ -11,7 +11,7 @@ import { executionRequest, type ResponseSink, type ExecutionRequest } from './re
 import { NODE_IDENTITY } from './permissions.ts';
 import type { Session } from './session/session.ts';
 
-/** What the warm-up runs: typical first statements of an application. */
+/** Typical first statements of an application. */
 const STATEMENTS: readonly (readonly [ExecutionRequest['mode'], string])[] = [
   ['script', 'CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT)'],
   ['script', "INSERT INTO t (name) VALUES ('x')"],

@@ -26,8 +26,9 @@ export class AwaitedEntries {
   }
 
   /**
-   * Returns whether the entry that a client has awaited since `sinceMs` is lost, and this node has applied all committed entries.
-   * Must be called repeatedly. Throws SqlError if the entry is probably lost, but the leader is too old to confirm it.
+   * Returns true if the entry that a client has awaited since `sinceMs` is lost and this node has applied all committed
+   * entries. Call it repeatedly. Throws SqlError if the entry is probably lost, but the leader's version cannot confirm
+   * that.
    */
   isLost(index: number, sinceMs: number): boolean {
     const node = this.#node;

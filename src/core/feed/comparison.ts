@@ -10,13 +10,13 @@ import { partsOf, type FeedPart, type FeedStep } from './parts.ts';
 import type { TableFilter } from './table-filter.ts';
 import type { TimeSlice } from './time-slice.ts';
 
-/** Limits on the parts of large steps that all comparisons cache together. A listener further behind recomputes the diff. */
+/** Limits on the diff parts that all comparisons cache in total. A listener that falls further behind recomputes the diff. */
 const MAX_CACHED_PARTS = 64;
 const MAX_CACHED_BYTES = 16 * 1024 * 1024;
 /** The number of comparisons that later listeners can join. */
 const MAX_SHARED_COMPARISONS = 32;
 
-/** A part, with the events that were made from it for each filter. */
+/** A part of a diff, with the event that was built from it for each filter. */
 export interface SharedPart extends FeedPart {
   readonly events: Map<TableFilter, FeedEvent>;
 }
@@ -141,7 +141,6 @@ export class ComparisonCache {
     return latest?.key.from === from && latest.key.to === from.next ? latest.singlePartEvent(filter) : undefined;
   }
 
-  /** Creates a comparison that is not shared with other listeners. */
   createPrivate(key: ComparisonKey, hints: PageHints): VersionComparison {
     return new VersionComparison(key, compareVersions(key, hints, this.#slice), this.#retainedParts);
   }

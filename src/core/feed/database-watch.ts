@@ -15,7 +15,7 @@ import { positionAt } from './interfaces.ts';
 
 /** The connection of a subscriber. */
 export interface DatabaseWatchSink {
-  /** Whether the subscriber has not read earlier events. The owner calls `DatabaseWatch.wake` when it has. */
+  /** Whether earlier events are still unread. The owner calls `DatabaseWatch.wake` once the subscriber has read them. */
   readonly isFull: boolean;
   /** Sends an event, or a heartbeat if `event` is undefined. */
   send(event: DatabaseChanges | undefined): void;
@@ -65,7 +65,7 @@ export class DatabaseWatch {
     else this.wake();
   }
 
-  /** Delays the first event until the leader's commit index, so that it lists every database whose creation was acknowledged. */
+  /** Delays the first event until this node has applied the leader's commit index, so that it lists every acknowledged database. */
   async #startAtLeader(): Promise<void> {
     const index = await this.#feeds.node.fetchCommitIndex();
     if (index === undefined) return this.end(notLeader());

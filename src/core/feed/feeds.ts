@@ -1,4 +1,4 @@
-/** All change feeds of a node. Without a listener anywhere in the cluster, it has no timer and observes no database. */
+/** All change feeds of a node. While the cluster has no listener, they run no timer and observe no database. */
 
 import { keyToBytes, nameError, SqlError } from '../engine/index.ts';
 import type { Timer } from '../../base/host/types.ts';
@@ -91,7 +91,7 @@ export class ChangeFeeds implements HistoryOwner, SubscriptionOwner {
       : failoverError('this node has fallen behind the leader');
   }
 
-  /** Returns why this node accepts no further listener now, or undefined. */
+  /** Returns the error with which to reject a new listener now, or undefined. */
   admissionError(): SqlError | undefined {
     const isFull = this.#subscriptions.size + this.#heartbeatStreams.size >= MAX_LISTENERS;
     return isFull ? failoverError(`this node already has ${MAX_LISTENERS} listeners`) : this.unavailableError();
@@ -239,7 +239,7 @@ export class ChangeFeeds implements HistoryOwner, SubscriptionOwner {
     const { clock, engine } = this.node;
     // Near `maxOldVersionBytes` the engine would cancel other clients' reads, so release the versions of active listeners too.
     const isUrgent = usedBytes > 0.75 * engine.options.maxOldVersionBytes;
-    // Wait longer if only disk space is affected. Each old version can still keep a full copy of its database in the page file.
+    // Tolerate longer stalls while memory use is low, but not forever: an old version can keep a full copy in the page file.
     const stallLimitMs = usedBytes > maxBytes ? STALL_MS : Math.max(STALL_MS, engine.options.changeHistoryMs);
     const stalledMs = isUrgent ? Infinity : clock.monotonicMs() - stallLimitMs;
     const candidates = [...this.#subscriptions].filter(({ stalledSinceMs }) => stalledSinceMs <= stalledMs);

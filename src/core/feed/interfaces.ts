@@ -49,7 +49,7 @@ export interface FeedRequest extends FeedOptions {
 
 /** The connection of a listener. No method is called before `subscribe` has returned. */
 export interface FeedSink {
-  /** Whether the listener has not read earlier events. The owner calls `FeedSubscription.drained` when it has. */
+  /** Whether earlier events are still unread. The owner calls `FeedSubscription.drained` once the listener has read them. */
   readonly isFull: boolean;
   /**
    * Listeners of the same tables receive the same object, so an encoding can be cached (`memoize`). A `LargeValue` can be

@@ -36,7 +36,7 @@ export class KnownTerms {
     if (this.#lastIndexes.size > MAX_TERMS) this.#lastIndexes.delete(this.#lastIndexes.keys().next().value!);
   }
 
-  /** Returns whether an applied entry has this term, or undefined if this node cannot know. */
+  /** Returns whether the applied entry at `index` has this term, or undefined if this node cannot know. */
   matches(index: number, term: number): boolean | undefined {
     const actual = this.#node.termAt(index);
     if (actual !== undefined) return actual === term;

@@ -82,7 +82,7 @@ export function* partsOf(step: FeedStep): Generator<FeedPart | undefined, void> 
 const bytesOf = (row: DiffRow | undefined): number => row?.large?.recordBytes ?? row?.record.length ?? 0;
 const sizeOf = ({ before, after }: RowDelta): number => CHANGE_OVERHEAD_BYTES + bytesOf(before) + bytesOf(after);
 
-/** Moves changes to `taken` until they exceed `SINGLE_PART_BYTES`. Returns whether that was all of them. */
+/** Moves changes to `taken` until they exceed `SINGLE_PART_BYTES`. Returns true if all changes fit. */
 function* takeSinglePart(
   changes: Iterator<RowDelta | undefined, void>,
   taken: RowDelta[],

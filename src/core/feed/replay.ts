@@ -10,7 +10,7 @@ import type { TableFilter } from './table-filter.ts';
 export interface FeedReplayTask {
   readonly database: string;
   readonly kind: 'feed';
-  /** Tasks with the same id continue one replay. */
+  /** Tasks with the same id belong to the same replay. */
   readonly id: number;
   readonly tables: readonly string[] | undefined;
   /** `after`, `inside` and `term` make up the listener's position (`feed-position.ts`). */

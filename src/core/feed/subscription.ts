@@ -1,4 +1,4 @@
-/** The subscription of one listener. It has no queue: it stays at a version, and takes the next step when its connection has room. */
+/** The subscription of one listener. It queues no events: it stays at a version, and advances when its connection has room. */
 
 import { keyToBytes, SqlError } from '../engine/index.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
@@ -48,7 +48,7 @@ export class FeedSubscription implements FeedListener {
   readonly #filter: TableFilter;
   /** When the listener connected. */
   readonly #connectedMs: number;
-  /** The leader's commit index when the listener connected. A node that is catching up must not start before it. */
+  /** The leader's commit index when the listener connected. The feed does not start until this node has applied that entry. */
   readonly #leaderCommit: number;
   /** The position up to which the listener has received everything; undefined if it has no position yet. */
   #position: string | undefined;
@@ -193,7 +193,7 @@ export class FeedSubscription implements FeedListener {
   /** Records an event's position and sends the event, unless it only advances the position. */
   #send(event: FeedEvent): void {
     const hasChanges = event.tables.length + event.schema.length > 0 || event.reset;
-    // The last part of a step may be empty, but a listener that has seen earlier parts is waiting for it.
+    // Send the first event and the last part of a step even if they are empty, because the listener is waiting for them.
     const isAwaited = !this.#hasSent || this.#isInsideStep;
     this.#position = event.position;
     this.#hasSent = true;

@@ -94,7 +94,7 @@ async function loadContent(
     await segments.load(names, latest.snapshot?.index ?? 0, neededIndex);
     checkTerm(directory, metadata, latest.snapshot, segments);
   } catch (error) {
-    // Report the damaged snapshot instead, because it may cover the entries that the log is missing.
+    // If a snapshot is damaged, report that damage instead of this error: the snapshot may cover the entries that are missing.
     const [newest] = latest.damaged;
     throw newest !== undefined && error instanceof DqliteError ? unrecoverableError(newest) : error;
   }

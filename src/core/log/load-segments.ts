@@ -398,7 +398,7 @@ export class SegmentLoader {
   }
 }
 
-/** Returns the earliest offset where a valid batch could follow a torn write; undefined if the verdict is not a torn write. */
+/** Returns the earliest offset where a valid batch could follow a torn write; undefined if the scan found no torn write. */
 function tornWriteEnd(verdict: SegmentScanResult): number | undefined {
   switch (verdict.kind) {
     case 'truncated':

@@ -64,7 +64,7 @@ const PREPARE_NEXT_FRACTION = 0.25;
 
 /** Without `restore`, the caller must call `readSnapshot` later. Without `pages`, all new snapshots are in C dqlite's format. */
 export interface LogOptions extends LoadOptions {
-  /** Size of a full segment. Only tests change it. */
+  /** Size of a full segment in bytes. Only tests change it. */
   readonly segmentSize?: number | undefined;
   /** Called before any file is changed. If it rejects, so does `open`, and the directory stays as it was. */
   readonly approve?: ((found: ExistingLog) => Promise<void>) | undefined;
@@ -91,7 +91,7 @@ export class Log {
   readonly #options: LogOptions;
   readonly #files: LockedFiles;
   readonly #watchedFiles: WatchedFiles;
-  /** By file name, the function that rewrites a lost file. Only for files that a new snapshot cannot replace. */
+  /** Maps a file name to the function that rewrites the file if it is lost. Only for files that a new snapshot cannot replace. */
   readonly #restorers = new Map<string, () => Promise<void>>();
   #lastLoggedFiles = '';
   readonly #segmentSize: number;
@@ -365,7 +365,7 @@ export class Log {
     for (const [name, restore] of this.#restorers) if (this.#watchedFiles.isLost(name)) await restore();
   }
 
-  /** Returns whether a closed segment's content is intact, so that a mere `touch` causes no repair, which would drop needed entries. */
+  /** Returns whether a closed segment's content is intact. This keeps a mere `touch` from causing a repair that drops entries. */
   async #isSegmentUnchanged(name: string): Promise<boolean> {
     const segment = this.#segments.find(other => other.name === name);
     if (segment === undefined || parseFileName(name)?.kind !== 'closed') return false;
@@ -426,10 +426,10 @@ export class Log {
   }
 
   /**
-   * Appends entries as one batch, which is durable when the promise resolves. On rejection, none of the entries is in the log,
-   * and nothing can be appended until `recover` has resolved. The next startup may still find the entries, unless `isFailedBatchRemoved` is
-   * true. Rejects with `FileError`, or with DqliteError IO if the directory was deleted or replaced. `mayBlock` is called just
-   * before the write (see `blocking` of `File`).
+   * Appends entries as one batch, which is durable when the promise resolves. On rejection, none of the entries is in the
+   * log, and nothing can be appended until `recover` has resolved. The next startup may still find the entries, unless
+   * `isFailedBatchRemoved` is true. Rejects with `FileError`, or with DqliteError IO if the directory was deleted or
+   * replaced. `mayBlock` is called just before the write, and returns whether the write may block this thread (see `File`).
    */
   append(entries: readonly RaftEntry[], mayBlock = (): boolean => false): Promise<void> {
     assert(this.#state === 'idle', this.#state === 'failed' ? 'an append has failed' : 'one append at a time');
@@ -621,7 +621,7 @@ export class Log {
       const header = encodeBatchHeader(entries, checksum);
       const size = header.length + dataSize;
       if (this.#activeSegment?.writer.isTooFullFor(size) === true) {
-        // At most one older segment may still be closing. Otherwise open files would pile up on a slow disk.
+        // Wait until older segments are closed. Otherwise open files would pile up on a slow disk.
         const previous = this.#segmentCloser.idle;
         this.#retireActiveSegment();
         await previous;

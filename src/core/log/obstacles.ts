@@ -28,7 +28,7 @@ export class DatabaseSizes {
     this.#pageCounts.set(name, pages);
   }
 
-  /** Updates the sizes with the next log entry. Returns a description if the entry is an obstacle, otherwise undefined. */
+  /** Updates the sizes with the next log entry. Returns why some dqlite versions cannot apply the entry, or undefined if all can. */
   apply({ type, data }: Pick<RaftEntry, 'type' | 'data'>): EntryIncompatibility | undefined {
     const command = type === 'command' ? tryDecodeFrames(data) : undefined;
     if (command === undefined) return undefined;
@@ -50,7 +50,7 @@ function databaseSizeOf(command: FramesCommand): number | undefined {
   return undefined;
 }
 
-/** Returns the index of the last obstacle from `first` to `last`; 0 if there is none. */
+/** Returns the index of the last incompatible entry from `first` to `last`; 0 if there is none. */
 export async function findLastIncompatibleEntry(log: LogContent, first: LogIndex, last: LogIndex): Promise<LogIndex> {
   const sizes = new DatabaseSizes();
   let found = 0;

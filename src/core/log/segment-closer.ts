@@ -13,7 +13,7 @@ import { replaceFile } from './replace.ts';
 import type { SegmentLayout } from './segment-index.ts';
 import type { SegmentWriter } from './segment-writer.ts';
 
-/** A segment that entries are appended to, or were until it was full. */
+/** The active segment, or a formerly active segment that is not closed yet. */
 export interface WrittenSegment {
   readonly writer: SegmentWriter;
   readonly index: SegmentLayout;

@@ -135,8 +135,8 @@ export class SegmentWriter {
   }
 
   /**
-   * Returns false if another process has truncated the file or overwritten it with an older copy. Checks the header of the last
-   * batch, and also of the last batch at the previous call, because appends continue after the resulting gap.
+   * Returns false if another process has truncated the file or overwritten it with an older copy. Checks the headers of the
+   * last batch and of `#checkedBatch`: appends continue after the resulting gap, so the last batch alone could look intact.
    */
   areBatchesIntact(): Promise<boolean> {
     const batches = [this.#checkedBatch, this.#lastBatch].filter(batch => batch !== undefined);

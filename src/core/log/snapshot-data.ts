@@ -12,7 +12,7 @@ import { PAGE_FILE } from './file-names.ts';
 import { deduplicatedContent } from './shared-content.ts';
 import { contentChunks, contentSize } from './stored-content.ts';
 
-/** Bytes that are read and decoded at once, which takes a few milliseconds. */
+/** The number of bytes to read and decode at once. One such step takes a few milliseconds. */
 const READ_SIZE = 1024 * 1024;
 /** The number of leading bytes needed to detect a file's format and the content size of an LZ4 frame. */
 const FORMAT_PREFIX_BYTES = 32;

@@ -5,7 +5,7 @@ import type { File } from '../../base/host/types.ts';
 
 /** The size of each write. Every write is synced, so that a snapshot never builds up a large sync that delays the log. */
 const WRITE_SIZE = 256 * 1024;
-/** The content is framed in chunks of this size. The buffer has room for one more framed chunk than a write needs. */
+/** The content is framed in chunks of this size. The buffer holds a full write plus one more framed chunk. */
 const CHUNK_SIZE = 16 * 1024;
 const BUFFER_SIZE = WRITE_SIZE + 2 * CHUNK_SIZE;
 

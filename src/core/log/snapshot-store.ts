@@ -36,7 +36,6 @@ import { compareAge, dataFileOf, classifySnapshotFiles, describeLoss, metaFileOf
 import type { DamagedSnapshot, SnapshotLeftovers } from './snapshot-inventory.ts';
 import { SnapshotRoots } from './snapshot-roots.ts';
 
-/** The number of snapshots that stay on disk. */
 export const KEPT_SNAPSHOTS = 2;
 /** A received snapshot is synced in steps of this size, so that it does not delay the writes of the log. */
 const SYNC_INTERVAL_BYTES = 8 * 1024 * 1024;
@@ -149,7 +148,7 @@ export class SnapshotStore {
     return isUsed;
   }
 
-  /** Closes the page file. Removes it unless `isUsed`, which leaves the directory in C dqlite's format. */
+  /** Closes the page file. Unless `isUsed`, also removes it, which leaves the directory in C dqlite's format. */
   async closePages(isUsed: boolean = this.#roots?.names.length !== 0): Promise<void> {
     if (this.#roots === undefined) return;
     const isAtPath = await this.#roots.pages.isAtPath().catch(() => false);
@@ -199,14 +198,14 @@ export class SnapshotStore {
     }
   }
 
-  /** Renames damaged snapshots, so that a start ignores them. Returns the new names. */
+  /** Renames damaged snapshots, so that startup ignores them. Returns the new names. */
   async quarantine(snapshots: readonly DamagedSnapshot[]): Promise<string[]> {
     const names: string[] = [];
     for (const name of snapshots.flatMap(({ files }) => files)) {
       const aside = `${DAMAGED_PREFIX}${name}`;
       await this.#files.rename(this.#path(name), this.#path(aside));
-      // Make each rename durable before the next. The `.meta` file goes first, because alone it would look like an
-      // unfinished snapshot.
+      // Make each rename durable before the next. The `.meta` file is renamed first, because a lone `.meta` file would look
+      // like an unfinished snapshot.
       await this.#files.syncDirectory(this.#directory);
       this.#roots?.delete(name);
       names.push(aside);
@@ -296,7 +295,7 @@ export class SnapshotStore {
   async write(meta: Omit<Snapshot, 'timestampMs'>, content: SnapshotContent): Promise<Snapshot> {
     const snapshot = this.#withTimestamp(meta);
     try {
-      // Write a root file if pages are damaged too, because a full snapshot would have to read them.
+      // Prefer a root file also when pages are damaged, because writing a full snapshot would have to read those pages.
       const wantsRoots = this.#needsPageFile(content.size) || this.pages?.isDamaged === true;
       const stored = wantsRoots && (await this.pages!.isAtPath()) ? await content.writeToPageFile?.() : undefined;
       if (stored !== undefined) await this.#writeRootFile(snapshot, stored);
@@ -349,7 +348,7 @@ export class SnapshotStore {
     const { pages } = this;
     const isPaged = (isShared || this.#needsPageFile(size)) && (await pages?.isAtPath()) === true;
     if (isShared && !isPaged) throw new Error(`the file "${PAGE_FILE}" was removed or replaced: restart this node`);
-    // A full snapshot is compressed, so the space that it needs is unknown until an attempt has failed.
+    // A full snapshot is compressed, so its size on disk is unknown. Check its space only after ENOSPC or if pages are damaged.
     if (checksSpace && pages !== undefined && (isPaged || pages.isDamaged || this.#wasDiskFull)) {
       checkSpace(pages, size, isPaged);
     }
@@ -422,7 +421,7 @@ export class SnapshotStore {
   /** Removes all root files, and then the page file. The newest snapshot must not be one of them. */
   async removePageFile(): Promise<void> {
     const roots = await this.rootFiles();
-    // A start ignores and removes a data file without a `.meta` file, if there is a newer snapshot.
+    // Remove the `.meta` files first. Startup ignores and removes a lone data file if there is a newer snapshot.
     for (const name of [...roots.map(metaFileOf), ...roots.map(dataFileOf), PAGE_FILE, PAGES_SUSPECT_FILE]) {
       await removeIfExists(this.#files, this.#path(name));
       await this.#files.syncDirectory(this.#directory);
@@ -436,7 +435,7 @@ export class SnapshotStore {
 
   /** Removes a snapshot whose `publish` has rejected; durable when it resolves. Can be called again after a failure. */
   async unpublish({ snapshot }: ReceivedSnapshot): Promise<void> {
-    // Remove the data file first: without its `.meta` file it would count as damage.
+    // Remove the data file first, because startup would treat a data file without a `.meta` file as damage.
     for (const name of [dataFileOf(snapshot), metaFileOf(snapshot)]) {
       await removeIfExists(this.#files, this.#path(name));
       await this.#files.syncDirectory(this.#directory);
@@ -503,7 +502,7 @@ export class SnapshotStore {
 
   async #remove(snapshots: readonly SnapshotFileName[]): Promise<void> {
     for (const snapshot of snapshots) {
-      // Remove the data file first. Without the `.meta` file its removal would never be retried, and its slots would stay protected.
+      // Remove the `.meta` file last. A lone data file would never be removed again, and its slots would stay protected.
       const isRemoved = await this.#removeQuietly(this.#path(dataFileOf(snapshot)));
       if (isRemoved) await this.#removeQuietly(this.#path(metaFileOf(snapshot)));
     }

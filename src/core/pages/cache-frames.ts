@@ -17,7 +17,7 @@ export const allocateFrames = (count: number): Int32Array =>
 export class CacheFrames {
   readonly #words: Int32Array;
   readonly #count: number;
-  /** The word in which this thread last found a released frame. */
+  /** The bitmap word in which this thread last found a released frame. */
   #position = 0;
 
   constructor(words: Int32Array, count: number) {

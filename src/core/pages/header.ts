@@ -88,7 +88,6 @@ export function setFreePages(bytes: Uint8Array, trunk: number, count: number): v
   writeUint32(bytes, FREE_PAGES_OFFSET + 4, count);
 }
 
-/** Returns how many pages of the database are free. */
 export function freePageCount(bytes: Uint8Array): number {
   return readUint32(bytes, FREE_PAGES_OFFSET + 4);
 }

@@ -36,7 +36,7 @@ export class ImageChains {
     this.#slabs = slabs;
   }
 
-  /** Returns the image of a page at a pinned version, or COLD. */
+  /** Returns the image of a page at a pinned version, or `COLD_IMAGE`. */
   imageAt(page: number, version: number): number {
     return this.#imageAt(this.#heads.get(page) ?? NO_NODE, version);
   }
@@ -69,7 +69,7 @@ export class ImageChains {
     return images;
   }
 
-  /** Makes an image the content of a page from `version` on, which is the newest one. */
+  /** Makes `image` the content of a page from `version` on. `version` must be the newest version. */
   replace(page: number, image: number, version: number): void {
     const nodes = this.#nodes;
     const node = nodes.allocate();
@@ -127,7 +127,6 @@ export class ImageChains {
     }
   }
 
-  /** Frees all images. */
   destroy(): void {
     for (const head of this.#heads.values()) {
       for (let node = head; node !== NO_NODE; node = this.#nodes.older[node]!)

@@ -99,7 +99,7 @@ export class VersionPin {
     else nodes.retainedNext[previous] = next;
   }
 
-  /** Removes a node from the list and returns it; NONE if the list is empty. */
+  /** Removes a node from the list and returns it; `NO_NODE` if the list is empty. */
   take(): number {
     const node = this.#first;
     if (node !== NO_NODE) this.remove(node);

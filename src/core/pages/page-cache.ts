@@ -94,8 +94,8 @@ export class PageCache {
   }
 
   /**
-   * Records that a scan has read a slot, and returns whether the previous scan of that cache line read the same slot. For data of
-   * twice the cache's size or more, this is never true. The result is only a hint, so races are harmless.
+   * Records that a scan has read a slot, and returns whether the previous scan of that cache line read the same slot. The
+   * result is always false if the scanned data is at least twice the cache's size. It is only a hint, so races are harmless.
    */
   isRescanned(slot: number): boolean {
     const { lastScannedSlots } = this.memory;

@@ -40,7 +40,7 @@ export class PageFile {
   readonly #counters: Int32Array;
   readonly #readAhead: ReadAhead;
   #cache: PageCache | undefined = undefined;
-  /** The size of the cache, until it is allocated. Small databases never need it. */
+  /** The size with which to allocate the cache; 0 once it is allocated. Small databases never need the cache. */
   #cacheBytes = 0;
   /** Whether this thread fills only empty cache lines, so that its scans do not evict pages that other threads use. */
   avoidsCacheEviction = false;
@@ -124,7 +124,7 @@ export class PageFile {
     const hasWaited = content === undefined || hasAdvanced;
     if (content === undefined) this.#load(slot, checksum, (content = target.subarray(at, at + PAGE_SIZE)));
     else target.set(content, at);
-    // The cache never shrinks, so data that is scanned only once stays out of it.
+    // Cache a scanned page only when it is scanned again, because the cache never shrinks.
     if (fillsCache && (!isScan || this.#cache?.isRescanned(slot) === true)) this.#fillCache(slot, checksum, content);
     return hasWaited;
   }

@@ -161,7 +161,7 @@ export class PageStore implements SqlitePages {
   }
 
   unchangedSince(page: number, version: number): number {
-    // A cold page is known to be unchanged only since its base, because a spilled transaction's base may differ in any page.
+    // For a cold page, return the version of its base: a spilled transaction creates a base that may differ in any page.
     return this.#images.writeVersionOf(page, version) ?? this.#bases.at(version).from;
   }
 
@@ -192,7 +192,7 @@ export class PageStore implements SqlitePages {
     generations.push({ from: this.#lastIssuedVersion + 1, number: (generations.at(-1)!.number + 1) % MAX_GENERATIONS });
   }
 
-  /** Returns the image of a page, or COLD. Only the `pages` module may use it. */
+  /** Returns the image of a page, or `COLD_IMAGE`. Only the `pages` module may call this method. */
   imageAt(page: number, version: number): number {
     return this.#images.imageAt(page, version);
   }

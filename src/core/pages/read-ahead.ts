@@ -46,7 +46,7 @@ export class ReadAhead {
     return isNext && this.#sequentialMisses >= MIN_SCAN_PAGES;
   }
 
-  /** Starts a new window unless the current window covers the page. Returns true if it did, which may have read the disk. */
+  /** Opens a new window if the page is outside the current window. Returns whether it opened one, which may have read the disk. */
   advance(version: StoredVersion, page: number, slot: number): boolean {
     const isOutside = version !== this.#version || page < this.#firstPage || page >= this.#endPage;
     if (isOutside) this.#openWindow(version, page, slot);

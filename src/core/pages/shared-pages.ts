@@ -52,7 +52,7 @@ export class SharedPages implements SqlitePages {
   #sqliteVersion = 1;
   /** A version that the node has started to write into the table, and may not have finished. */
   #nextVersion = 0;
-  /** The positions of the page versions that this read relies on, and their values. */
+  /** For each page version that this read relies on, its position in the table and the value that was read. */
   #pageVersions = new Int32Array(64);
   #versionCount = 0;
   #isInvalidated = false;
@@ -251,7 +251,7 @@ export class SharedPages implements SqlitePages {
       const image = Atomics.load(cells, cellIndex(page)) - 1;
       if (!this.#isVisible(Atomics.load(cells, cellIndex(page) + 1))) break;
       if (Atomics.load(cells, NOTICES_CELL) === this.#seenNoticeCount) return image;
-      // More slabs or a new base do not invalidate the version.
+      // Notices of more slabs or a new base leave the held version valid. Only a new table invalidates it.
       this.#takeNotices();
       if (cells !== this.#cells) break;
     }
@@ -278,7 +278,7 @@ export class SharedPages implements SqlitePages {
     return this.#committedWrites?.size ?? this.#size;
   }
 
-  /** Also throws if a newer version has replaced the page. */
+  /** Like `SqlitePages.read`, but also throws if a newer version has replaced the page. */
   read(page: number, _version: number, target: Uint8Array, at: number, from: number, size: number): boolean {
     if (this.#outdatedPages === undefined) return this.#copy(page, target, at, from, size);
     this.#versionCount = 0;

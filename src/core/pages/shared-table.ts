@@ -135,7 +135,7 @@ export class SharedPageTable {
     const cells = this.#cells;
     this.#notify();
     for (const page of pages) Atomics.store(cells, cellIndex(page), 0);
-    // Count the notice again: a reader may have processed it and then read an image that was still in the table.
+    // Increment the count again: a reader may have processed the notice and then read an image before the loop cleared it.
     Atomics.add(cells, NOTICES_CELL, 1);
     memoryBarrier(cells);
   }

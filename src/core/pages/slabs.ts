@@ -27,7 +27,7 @@ export class PageSlabs {
   #highWaterMark = 0;
   readonly #spareBuffers: Uint8Array[];
 
-  /** `spare` is given on a thread that reads the node's slabs. It keeps one slab for reuse between transactions. */
+  /** Threads that read the node's slabs pass `spare`, an array in which one slab is kept for reuse between transactions. */
   constructor(spare?: Uint8Array[]) {
     this.#spareBuffers = spare ?? [];
     this.#firstImage = spare === undefined ? 0 : FIRST_PRIVATE_SLAB * IMAGES_PER_SLAB;

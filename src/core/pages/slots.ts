@@ -27,8 +27,8 @@ export interface SharedSlotState {
   readonly firstFree: number;
   readonly firstNew: number;
   /**
-   * The first slot and the size of each batch that was taken from the end of the file. The first slot is 0 if there is
-   * no such batch, and TAKING until it is known.
+   * The first slot and the size of each batch that was taken from the end of the file. The first slot is 0 if there is no
+   * such batch, and `BATCH_PENDING` until it is known.
    */
   readonly batches: Int32Array;
 }
@@ -92,7 +92,7 @@ export class SlotAllocator {
     return Math.max(0, slots.findLastIndex(slot => slot < limit) + 1 - Atomics.load(next, 0));
   }
 
-  /** Protects the slots of a version from reuse until `release`. The slots must still be protected when this is called. */
+  /** Protects the slots of a version from reuse until `release`. Call it before their current protection ends. */
   retain(version: StoredVersion): void {
     this.#retained.set(version, (this.#retained.get(version) ?? 0) + 1);
   }
@@ -224,7 +224,7 @@ export class SlotAllocator {
     for (let slot = 1, i = 0; i < slots.length; slot++) if (!used.has(slot)) slots[i++] = slot;
     this.#free = { slots, next: sharedWords(1) };
     this.#usedSlotsAfterSweep = count - 1 - slots.length;
-    // Slots that were left out because of a claim may be garbage.
+    // This sweep skipped the slots of open claims, so a later sweep may find garbage among them.
     if (claims.length > 1 || this.#claims.size > 0) this.hasGarbage = true;
   }
 
@@ -242,7 +242,7 @@ export class SlotAllocator {
   }
 }
 
-/** Adds the batches of a claim to `used`. Returns false if its thread is taking one right now. */
+/** Adds the batches of a claim to `used`. Returns false if the claim's thread is in the middle of taking a batch. */
 function markBatchesUsed({ batches }: SharedSlotState, used: PageSet): boolean {
   for (let at = 0; ; at += 2) {
     const first = Atomics.load(batches, at);

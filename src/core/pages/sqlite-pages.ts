@@ -24,7 +24,7 @@ export interface SqlitePages {
    * the version. Returns whether it had to wait for the disk. Throws `DamagedSlotError` or `FileError`.
    */
   read(page: number, version: number, target: Uint8Array, at: number, from: number, size: number): boolean;
-  /** Returns an earlier version since which the page is unchanged, up to `version`. If omitted, `version` is assumed. */
+  /** Returns a version from which the page is unchanged up to `version`. Without this method, callers assume `version`. */
   unchangedSince?(page: number, version: number): number;
   /** Returns a view of page 1, which is always in memory. */
   firstPage(version: number): Uint8Array;
@@ -37,6 +37,6 @@ export interface SqlitePages {
   begin(version: number): WriteSet;
   /** Makes a write set the newest version, and moves the writer's pin to it. */
   publish(set: WriteSet, writer: Pin): Pin | undefined;
-  /** Discards a version number that SQLite has used to label its cache, for a transaction that published nothing. */
+  /** Skips a version number after a transaction that published nothing, because SQLite has tagged its page cache with it. */
   skipVersion(): void;
 }

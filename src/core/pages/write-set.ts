@@ -100,7 +100,7 @@ export class WriteSet {
     if (page > this.size) this.size = page;
   }
 
-  /** Writes an unwritten page by referring to its slot in a stored version. Returns false if the disk fails. */
+  /** Sets a page that was not written yet to its content in `source`, by sharing the slot. Returns false if the disk fails. */
   link(page: number, source: StoredVersion): boolean {
     if (this.#writer === undefined && this.spillFailure === undefined) this.#trySpill();
     if (this.#writer === undefined) return false;

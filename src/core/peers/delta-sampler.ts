@@ -3,7 +3,7 @@
  * spread over more pages than the table of base pages holds.
  */
 
-/** The savings are evaluated after this much entry data, which equals the total size of the base pages. */
+/** The savings are evaluated after this much entry data. The value equals the total size of the base pages. */
 const SAMPLE_BYTES = 4 * 1024 * 1024;
 /** Deltas are worthwhile if they reduce the data to at most this fraction. */
 const MAX_RATIO = 0.75;

@@ -62,7 +62,7 @@ export class PeerLink {
   #connectedAtMs = 0;
   #connecting = false;
   #dialedAtMs = 0;
-  /** When the first message was sent since the peer was last heard from, and the size of all messages since then. */
+  /** When the oldest unanswered message was sent, and the bytes sent since. Any data from the peer counts as an answer. */
   #firstUnackedMs: number | undefined = undefined;
   #unackedBytes = 0;
   #silenceFactor = 1;

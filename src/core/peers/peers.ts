@@ -192,9 +192,9 @@ const CONNECT_TIMEOUT_MS = 5000;
 const MAX_PENDING_BYTES = 1024 * 1024;
 
 /**
- * Sends a snapshot on a separate connection, so that heartbeats never wait behind a gigabyte (design rules,
- * "Snapshots"). C nodes accept several connections from one peer. `connect` is this node's CONNECT message. Resolves
- * when the network has accepted everything. Rejects if the connection cannot be opened or is lost.
+ * Sends a snapshot on a separate connection, so that heartbeats never wait behind its data (design rules, "Snapshots"). C
+ * nodes accept several connections from one peer. `connect` is this node's CONNECT message. Resolves when the network has
+ * accepted everything. Rejects if the connection cannot be opened or is lost.
  */
 async function sendSnapshot(
   net: Net,

@@ -42,7 +42,7 @@ export class RaftState {
   readonly log: RaftLog;
   readonly configurations: Configurations;
   readonly witness: Witness;
-  /** The feature word that this node sends in its results. */
+  /** The feature word that this node sends in each AppendEntriesResult. */
   features: bigint;
   #wantsCommitAnnouncements = false;
   #isDamaged = false;
@@ -266,7 +266,7 @@ export class RaftState {
   /** Sets the last durable index. Returns whether it has grown. */
   onStored(index: LogIndex): boolean {
     let valid = index;
-    // The host answers in order, so this write happened before the unanswered truncations removed part of it.
+    // The host answers in order, so every unanswered truncation came after this write. Do not count the entries it removes.
     for (const truncation of this.#truncations) valid = Math.min(valid, truncation - 1);
     assert(valid <= this.log.lastIndex, `entry ${index} was stored but not appended`);
     if (valid <= this.storedIndex) return false;
@@ -277,7 +277,7 @@ export class RaftState {
   /** Handles a failed write by dropping all log entries that are not on disk. */
   dropUnstored(): void {
     this.storeFailed = true;
-    // `append`s that the host has not seen yet are dropped too. Truncations still have to be carried out.
+    // Also drop held `append` outputs, which the host has not seen. Keep the others: truncations must still be carried out.
     for (const output of this.#heldOutputs.drain()) if (output.kind !== 'append') this.#heldOutputs.push(output);
     const firstLost = this.storedIndex + 1;
     if (this.log.lastIndex >= firstLost) this.#dropFrom(firstLost);

@@ -89,7 +89,6 @@ export function isDamaged(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & IS_DAMAGED) !== 0n;
 }
 
-/** Returns whether a member wants each commit announced immediately. */
 export function wantsCommitAnnouncements(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & WANTS_COMMIT_ANNOUNCEMENTS) !== 0n;
 }

@@ -107,7 +107,7 @@ export class Follower {
     if (core.mayBeMember(from)) this.#sendResult(from, rejected, core.log.lastIndex);
   }
 
-  /** Returns the highest index below the previous index where the log may match the leader's. */
+  /** Returns the highest index below `previousIndex` at which this node's log may match the leader's. */
   #matchHint({ previousIndex, previousTerm }: AppendEntries): LogIndex {
     const { log, commitIndex } = this.#core;
     return Math.max(log.lastIndexOfTerm(Math.min(previousIndex - 1, log.lastIndex), previousTerm), commitIndex);
@@ -223,7 +223,7 @@ export class Follower {
     this.#incomingSnapshot = undefined;
     const isWanted =
       core.role === 'follower' && this.#installingSnapshot === undefined && !this.#hasLastEntryOf(message);
-    // Do not replace the log while writing to it fails.
+    // Discard the snapshot if it is not needed, or if log writes are failing: installing it would replace the log.
     if (!isWanted || core.storeFailed) {
       core.emit({ kind: 'discardSnapshot', from, message });
       if (isWanted) this.snapshotNotReceived(from, message);

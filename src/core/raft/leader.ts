@@ -392,8 +392,8 @@ export class Leader {
       if (role === 'spare' && this.#promotion?.server !== id) continue;
       const progress = new PeerProgress({ id, address }, core.log.lastIndex + 1);
       progress.lastReplyMs = core.nowMs;
-      // This member has not received the log so far, so earlier leaders may have appended entries that shrink a
-      // database, which C dqlite 1.11.1 cannot apply. Voters are exempt: they caught up before their promotion.
+      // Earlier leaders may have appended entries that shrink a database before this member received the log, and C dqlite
+      // 1.11.1 cannot apply those. Voters are exempt: they caught up before their promotion.
       const known = findServer(core.configurations.committed, id)?.role ?? 'spare';
       if (role !== 'voter' && known === 'spare') progress.maybeShrunkIndex = this.firstIndex - 1;
       this.#progress.set(id, progress);

@@ -146,7 +146,7 @@ export class PeerProgress {
     return this.rejectionsOfAckedEntry === 0;
   }
 
-  /** Whether the member lacks entries that it had acknowledged. */
+  /** Whether the member is missing entries that it had acknowledged. */
   get hasLostEntries(): boolean {
     return this.rejectionsOfAckedEntry >= LOST_ENTRY_REJECTIONS;
   }

@@ -1,6 +1,5 @@
 /** Majorities of voters. */
 
-/** Returns the smallest number of voters that is more than half of `count`. */
 export function majorityOf(count: number): number {
   return Math.floor(count / 2) + 1;
 }

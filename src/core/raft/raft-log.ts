@@ -82,7 +82,7 @@ export class RaftLog {
     this.#extend(term);
   }
 
-  /** Returns an entry with its data; undefined if that is not in memory. */
+  /** Returns an entry with its data; undefined if the data is not in memory. */
   entryAt(index: LogIndex): RaftEntry | undefined {
     const position = index - this.firstCachedIndex;
     return position < 0 ? undefined : this.#entries.at(position);

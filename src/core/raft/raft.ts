@@ -319,7 +319,7 @@ export class Raft {
         break;
       case 'storeRecovered':
         core.storeFailed = false;
-        // The barrier of this leadership may be among the entries that could not be written.
+        // Append the barrier again, because it may be among the entries that could not be written.
         this.#leader?.appendBarrier();
         break;
       case 'truncated':
@@ -330,7 +330,7 @@ export class Raft {
         this.#leader?.entriesRead(input.peer, input.firstIndex, input.entries);
         break;
       case 'demoted':
-        // Ignore a demotion from this node's current term as leader: it was recorded when it was appended.
+        // Ignore a demotion that this leader made in the current term: `core.demotion` was set when its barrier was appended.
         if (this.#leader === undefined || input.index < this.#leader.firstIndex) {
           core.demotion = { server: input.server, index: input.index };
         }
@@ -374,7 +374,7 @@ export class Raft {
     const core = this.#core;
     if (!core.witness.onStoreResponse(index, decision)) return;
     if (core.witness.isBound) this.#leader?.onWitnessCloseResult(decision === 'closed');
-    // The peer will take over, so clients need not wait for the quorum check.
+    // The peer has won the claim and will take over. Step down now, so that clients need not wait for the quorum check.
     if (this.#leader !== undefined && core.witness.isClaimed && !core.witness.hasWonClaim)
       this.#becomeFollower(core.term, undefined);
   }

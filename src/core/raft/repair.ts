@@ -16,8 +16,8 @@ const MAX_BACKOFF_DOUBLINGS = 7;
 const isInRepair = ({ repairIndex, match }: PeerProgress): boolean => repairIndex > match;
 
 /**
- * Whether the other voters can commit entries while this member receives none. A voter that is being probed counts only
- * during the transfer of the snapshot, which is too expensive to cancel for a reconnection.
+ * Whether the other voters can commit entries while `member` receives none. A voter in the probe state counts only while
+ * `member` is receiving its snapshot, because that transfer is too expensive to cancel whenever a voter reconnects.
  */
 function hasQuorumWithout(core: RaftState, members: ProgressMap, member: PeerProgress): boolean {
   const { voters } = core.configurations;

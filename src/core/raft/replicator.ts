@@ -117,7 +117,7 @@ export class LogReplicator {
 
   onUnreachable(progress: PeerProgress): void {
     progress.isVersionKnown = false;
-    // Snapshots have a separate connection. The host reports its end with `snapshotNotSent`.
+    // Ignore this during a snapshot transfer, which has its own connection. The host reports its failure with `snapshotNotSent`.
     if (progress.state === 'snapshot' && progress.snapshotDeadlineMs === Infinity) return;
     progress.enterProbeState(progress.resumeIndex);
     progress.isProbePaused = true;
@@ -201,7 +201,7 @@ export class LogReplicator {
     return Math.max(shrunk, part, fork, progress.repairIndex);
   }
 
-  /** Returns the entries before the first part of a transaction or fork that the member cannot apply. */
+  /** Returns the entries up to, but not including, the first transaction part or fork that the member cannot apply. */
   #applicableEntries(
     progress: PeerProgress,
     firstIndex: LogIndex,

@@ -22,7 +22,6 @@ export interface Demotion {
 const DEMOTION_MAGIC = 0x0065726f_74736572n;
 const DEMOTION_SIZE = 16;
 
-/** Returns the data of the barrier that records the demotion of `server`. */
 export function encodeDemotion(server: ServerId): Uint8Array {
   const data = new Uint8Array(DEMOTION_SIZE);
   const view = new DataView(data.buffer);

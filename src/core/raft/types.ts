@@ -184,12 +184,12 @@ export type RaftOutput =
    * them was committed. The next `append` starts at `firstIndex`.
    */
   | { readonly kind: 'truncate'; readonly firstIndex: LogIndex }
-  /** Apply all entries up to this index. `log.entryAt` has their data, or the disk if the core has dropped it. */
+  /** Apply all entries up to this index. Get their data from `log.entryAt`, or from the disk if the core has evicted it. */
   | { readonly kind: 'commit'; readonly index: LogIndex }
   | { readonly kind: 'send'; readonly to: RaftPeer; readonly message: Exclude<RaftMessage, InstallSnapshot> }
   /**
-   * Ask this peer, which the log of this node does not name, for the members of its cluster. Answer `membersRead`, or
-   * nothing if the peer does not reply: the core asks again when the peer sends its next message.
+   * Ask this peer, which this node's log does not list, for the members of its cluster. Answer `membersRead`, or nothing if
+   * the peer does not reply: the core asks again when the peer sends its next message.
    */
   | { readonly kind: 'readMembers'; readonly from: RaftPeer }
   /** Read entries for a peer: at least one, then as many as fit in `maxBytes` of data. Answer `entriesRead`. */
@@ -200,7 +200,7 @@ export type RaftOutput =
       readonly lastIndex: LogIndex;
       readonly maxBytes: number;
     }
-  /** Take a snapshot that covers this entry, as soon as that is applied. The core repeats this until it has one. */
+  /** Take a snapshot that covers this entry, as soon as the entry is applied. The core repeats this output until there is one. */
   | { readonly kind: 'takeSnapshot'; readonly index: LogIndex }
   /** Send the newest snapshot, described by `message`; answer `snapshotSent` or `snapshotNotSent`. */
   | { readonly kind: 'sendSnapshot'; readonly to: RaftPeer; readonly message: InstallSnapshot }
@@ -217,8 +217,9 @@ export type RaftOutput =
   | { readonly kind: 'installSnapshot'; readonly snapshot: SnapshotInfo }
 
   /**
-   * Create the arming record of the configuration at `index`, or its decision: this node for 'claim', 'closed' for
-   * 'close'. Then read both, and answer `witnessAnswered`. Only a 'close' needs a response if that fails: `closeFailed`.
+   * For 'arm', create the arming record of the configuration at `index`. Otherwise create its decision: this node for
+   * 'claim', 'closed' for 'close'. Then read both and answer `witnessAnswered`. On failure, answer only 'close', with
+   * `closeFailed`.
    */
   | { readonly kind: 'witnessRequest'; readonly action: 'arm' | 'claim' | 'close'; readonly index: LogIndex }
 
@@ -231,7 +232,7 @@ export type RaftOutput =
   | { readonly kind: 'finished'; readonly request: RequestId; readonly error: RaftErrorCode | undefined }
   /** Answers `read`. `confirmed`: this node was the leader at some time after the request. */
   | { readonly kind: 'readFinished'; readonly request: RequestId; readonly confirmed: boolean }
-  /** Leader: a voter lacks entries that it had acknowledged. The leader makes it a spare, and later a voter again. */
+  /** On a leader: a voter is missing entries that it had acknowledged. The leader demotes it to a spare, and later promotes it. */
   | { readonly kind: 'lostEntries'; readonly peer: ServerId }
   /** A peer sent a message that breaks the protocol. The core ignored it; log a warning. */
   | { readonly kind: 'violation'; readonly peer: ServerId; readonly reason: string };

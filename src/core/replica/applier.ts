@@ -10,7 +10,7 @@ import type { RaftLoop } from './core-loop.ts';
 const READ_BYTES = 4 * 1024 * 1024;
 
 export interface ApplierEvents {
-  /** Called after applying an obstacle: an entry that some dqlite versions cannot apply. */
+  /** Called after applying an entry that some dqlite versions cannot apply. */
   incompatibleEntryApplied(index: LogIndex, obstacle: IncompatibilityKind): void;
   /** Called when an entry needs a damaged slot of the page file. Resolves with true if a retry can succeed without the slot. */
   slotUnreadable(slot: number): Promise<boolean>;
@@ -28,12 +28,12 @@ export class Applier {
   /** An upper bound on the index of the last fork entry. */
   #lastForkIndex: LogIndex;
   #isApplying = false;
-  /** Whether the databases are about to be replaced by a snapshot of another node. */
+  /** Whether applying is paused, because a snapshot from another node is about to replace the databases. */
   #isPaused = false;
   #onPaused: (() => void) | undefined = undefined;
   /** Whether this node has been ready to serve as leader since its start. */
   hasBeenLeader = false;
-  /** Data of applied entries that the core does not need any more. */
+  /** The data buffers of applied entries that the core has evicted. */
   readonly dataToRecycle: Uint8Array[] = [];
 
   /** `lastIndex`: the last entry of the snapshot that the databases were filled from; 0 without a snapshot. */
@@ -99,7 +99,7 @@ export class Applier {
         if (error instanceof DamagedSlotError) return this.#continueAfter(Promise.reject(error));
         throw error;
       }
-      // One large entry can displace many small ones from the core's cache.
+      // Evict in a loop, because one large entry can displace many small ones from the core's cache.
       for (let unused; (unused = raft.evictOldestData(index)) !== undefined;) this.dataToRecycle.push(unused.data);
     }
     this.#isApplying = false;

@@ -30,7 +30,6 @@ export function newClusterId(random: Random): string {
   return encodeHex(bytes);
 }
 
-/** Returns the data of the log entry that carries the cluster's identity. */
 function encodeClusterEntry(id: string): Uint8Array {
   const data = new Uint8Array(ENTRY_MAGIC.length + ID_BYTES);
   data.set(ENTRY_MAGIC);

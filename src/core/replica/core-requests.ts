@@ -41,7 +41,6 @@ export class RaftRequests {
     this.#electionTimeoutMs = electionTimeoutMs;
   }
 
-  /** Called when the core has finished a request. */
   finish(id: RequestId, error: RaftErrorCode | undefined): void {
     const finished = this.#callbacks.get(id);
     this.#callbacks.delete(id);

@@ -14,7 +14,7 @@ import {
 } from '../raft/index.ts';
 import type { RaftLoop } from './core-loop.ts';
 
-/** How long a failure to store a snapshot is reported. A leader retries sooner, unless it has made this node a spare. */
+/** How long a failure to store a snapshot stays in the findings. A leader retries sooner, unless this node is now a spare. */
 const FAILURE_REPORT_MS = 15 * 60_000;
 
 /** The size of a snapshot without databases. */

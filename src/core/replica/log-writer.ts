@@ -1,6 +1,6 @@
 /**
- * Writes to the log in the order in which the core asks for them, one at a time (design rules, "One write at a time").
- * Entries that arrive during a write are written together after it.
+ * Performs log writes one at a time, in the order in which the core requests them (design rules, "One write at a time").
+ * Entries that arrive during a write are batched into the next write.
  */
 
 import { isOutOfResources, type Clock } from '../../base/host/types.ts';
@@ -9,12 +9,12 @@ import type { Log, ReceivedSnapshot } from '../log/index.ts';
 import type { RaftEntry, LogIndex } from '../raft/index.ts';
 
 export interface LogWriterEvents {
-  /** All entries up to `last` are durable. The next write has begun already. */
+  /** Called when all entries up to `last` are durable. The next write has already begun. */
   stored(entries: readonly RaftEntry[], last: LogIndex): void;
   truncated(): void;
   /** Called when the snapshot is installed and the log continues after it. */
   installed(received: ReceivedSnapshot): void;
-  /** Entries could not be written. None of them is in the log, and the queue is empty. */
+  /** Called when entries could not be written. None of them is in the log, and the queue is empty. */
   appendFailed(error: unknown): void;
   /** Called with an error that leaves the disk in an unknown state. */
   failed(error: unknown): void;

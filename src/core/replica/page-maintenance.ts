@@ -26,7 +26,7 @@ const MAX_SCRUB_TABLES_PER_TICK = 8;
 const FAILURE_PAUSE_MS = 10_000;
 /** The minimum interval between attempts to reread a damaged slot. */
 const RECHECK_MS = 10_000;
-/** The minimum time between handovers because of damage, in case the other voters are damaged too. */
+/** The minimum time between handovers caused by damage. The pause is needed in case the other voters are damaged too. */
 const HANDOVER_PAUSE_MS = 60_000;
 
 const REPAIR_HINT =
@@ -47,7 +47,6 @@ type PageTableRef = readonly [version: StoredVersion, number: number];
 export interface PageMaintenanceEvents {
   /** Requests snapshots that replace both root files on disk, so that the slots they refer to become free. */
   requestSnapshots(): void;
-  /** Requests a leadership transfer to another voter. */
   requestHandover(): void;
 }
 
@@ -59,7 +58,7 @@ export class PageMaintenance {
   #running: Promise<void> | undefined = undefined;
   /** A description of the page file's damage; undefined while the file is intact. */
   damage: string | undefined = undefined;
-  /** How often a snapshot from another node has replaced the databases. */
+  /** The number of times that a snapshot from another node has replaced the databases. */
   #replacementCount = 0;
   /** The slot that failed its last verification; undefined if the read error did not identify a slot. */
   #damagedSlot: number | undefined = undefined;
@@ -133,7 +132,7 @@ export class PageMaintenance {
     this.damage = undefined;
     raft.isDamaged = this.#pages.isDamaged = false;
     logger.info({}, message);
-    // The older root file may still have the damaged pages.
+    // Replace the snapshots on disk, because the older root file may still refer to the damaged pages.
     this.#events.requestSnapshots();
   }
 
@@ -214,9 +213,9 @@ export class PageMaintenance {
     const { slots } = this.#pages.file;
     if (this.#pages.trim()) return;
     const flushPages = this.#pages.flushBytes / PAGE_SIZE;
-    // Each database has at least one table.
+    // Count one extra slot per database, because each has at least one page table.
     const needed = engine.pool.databasePages + engine.catalog.count;
-    // Damaged pages cannot be moved.
+    // Do not shrink a damaged file, because damaged pages cannot be moved.
     const isSparse =
       this.damage === undefined && slots.count > SHRINK_ABOVE_RATIO * needed + SPARE_FLUSHES * flushPages;
     if (isSparse && this.#mayRelocate) return this.#relocate(Math.ceil(SHRINK_TARGET_RATIO * needed + flushPages));
@@ -290,7 +289,7 @@ export class PageMaintenance {
     logger.error({ error: reason, hint }, 'the page file is damaged');
   }
 
-  /** Whether the other voters have no majority without this node. They could not remove it, so it must remain able to start. */
+  /** Whether the other voters have no majority without this node. If so, they cannot remove it, so it must stay able to start. */
   get #isNeededForQuorum(): boolean {
     const { raft } = this.#loop;
     const voters = raft.configuration.servers.filter(({ role }) => role === 'voter');

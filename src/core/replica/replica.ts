@@ -193,8 +193,8 @@ export class Replica implements Replicator, RaftLoop {
     const isHeld = this.witness.needsStalenessCheck;
     this.step({ kind: 'start', isHeld });
     if (this.witness.hasWitnessSetting) this.step({ kind: 'witnessUsed' });
-    // A sole voter that is still a follower must wait for an election timeout before it can lead (`Election.start`).
-    // Requests wait for that, and so does the start of the node.
+    // A sole voter that is still a follower must wait an election timeout before it can lead (`Election.leadIfOnlyVoter`).
+    // Report the election as won, so that requests and the node's startup wait for it.
     if (this.raft.isOnlyVoter && this.raft.role === 'follower' && !isHeld) this.engine.electionWon();
     this.#leaderMonitor.start();
     this.witness.tick();
@@ -433,7 +433,7 @@ export class Replica implements Replicator, RaftLoop {
     this.transferLeadership(0n, () => {});
   }
 
-  /** Looks for the identity of a cluster that was bootstrapped without one. */
+  /** Tries to learn or propose an identity for a cluster that was bootstrapped without one. */
   #discoverIdentity(): void {
     const { identity, random } = this.#options;
     const data = identity.discover(this.raft, this.#peers, this.engine.isLeading, random);

@@ -19,7 +19,7 @@ const RETAINED_LOG_RATIO = 1.25;
 /** A node with a page file takes a snapshot when it stops, if its next start would otherwise replay this much log. */
 const SNAPSHOT_ON_STOP_BYTES = 4 * 1024 * 1024;
 /**
- * The pause after a snapshot before another one is taken only because of an obstacle or to free disk space:
+ * The pause after a snapshot before an incompatible entry or the need for disk space may trigger another:
  * `CLEANUP_PAUSE_MS`, or `CLEANUP_PAUSE_RATIO` times as long as the snapshot took, whichever is longer.
  */
 const CLEANUP_PAUSE_MS = 10_000;
@@ -63,11 +63,11 @@ export class SnapshotManager {
   #requestedIndex: LogIndex = 0;
   #logBytes: number;
   /**
-   * The index of the last applied obstacle: an entry that some dqlite versions cannot apply, and so must not find in the log
-   * (design rules, "Shrinking databases" and "Large transactions").
+   * The index of the last applied incompatible entry. Some dqlite versions cannot apply it, and so must not find it in the
+   * log (design rules, "Shrinking databases" and "Large transactions").
    */
   #incompatibleEntryIndex: LogIndex = 0;
-  /** The earliest time at which an obstacle may trigger another snapshot. */
+  /** The earliest time at which an incompatible entry may trigger another snapshot. */
   #cleanupPausedUntilMs = 0;
   #pausedUntilMs = 0;
   /** The number of snapshots to take even if nothing is written. */
@@ -116,8 +116,8 @@ export class SnapshotManager {
   }
 
   /**
-   * Whether the log has excess entries that the archive no longer needs. They must be removed without waiting for the next
-   * snapshot, which only new writes trigger: those writes fail if the excess entries have filled the disk.
+   * Whether the log has excess entries that the archive no longer needs. Their removal must not wait for the next snapshot:
+   * only new writes trigger a snapshot, and writes fail if the excess entries have filled the disk.
    */
   get #isArchivedRemovalDue(): boolean {
     const { clock, log } = this.#loop;
@@ -158,13 +158,13 @@ export class SnapshotManager {
     const { snapshotThreshold } = this.#options;
     const isDueByEntries = snapshotThreshold > 0 && lastIndex - this.#lastIndex >= snapshotThreshold;
     const isWanted = this.#lastIndex < this.#requestedIndex && lastIndex >= this.#requestedIndex;
-    // Without the page file, each snapshot copies all databases.
+    // While the page file is detached, each snapshot copies all databases, so take snapshots less often.
     const dueBytes =
       log.pages?.isDetached === true ? Math.max(SNAPSHOT_LOG_BYTES, engine.databaseBytes) : SNAPSHOT_LOG_BYTES;
     if (!isDueByEntries && !isWanted && this.#logBytes < dueBytes && !this.#isIncompatibleRemovalDue && !isReplacing)
       return;
     if (this.#isPaused) return;
-    // The newest committed configuration must be part of the snapshot.
+    // Wait until the newest committed configuration is applied, because the snapshot must include it.
     if (raft.committedConfigurationIndex > lastIndex) return;
     this.#writer.pendingSnapshot = this.#takeSnapshot();
   }
@@ -173,7 +173,7 @@ export class SnapshotManager {
   get #oldestNeededIndex(): LogIndex | undefined {
     const { engine, log, raft } = this.#loop;
     const needed = [raft.oldestNeededIndex, this.#loop.firstIndexForArchive()].filter(index => index !== undefined);
-    // For large databases, even a long log is cheaper to send than a snapshot.
+    // Retain the entries that lagging members need: for large databases, even a long log is cheaper to send than a snapshot.
     for (const { resumeIndex: first } of this.#needsRootFile ? (raft.progress?.values() ?? []) : []) {
       const isReachable = first >= log.firstIndex;
       if (isReachable && log.bytesAfter(first - 1) <= RETAINED_LOG_RATIO * engine.databaseBytes) needed.push(first);
@@ -232,17 +232,17 @@ export class SnapshotManager {
 
   // --- Entries that some versions of dqlite cannot apply ----------------------------------------------------------
 
-  /** Records that the entry at this index, which is applied, is an obstacle for some versions of dqlite. */
+  /** Records that some versions of dqlite cannot apply the entry at `index`, which this node has applied. */
   incompatibleEntryApplied(index: LogIndex): void {
     this.#incompatibleEntryIndex = index;
   }
 
-  /** Whether the log on disk still contains an obstacle. */
+  /** Whether the log on disk still contains an entry that some dqlite versions cannot apply. */
   get hasIncompatibleEntry(): boolean {
     return this.#loop.log.firstIndex <= this.#incompatibleEntryIndex;
   }
 
-  /** Whether it is time to take a snapshot in order to remove the obstacle. */
+  /** Whether it is time to take a snapshot in order to remove the incompatible entry. */
   get #isIncompatibleRemovalDue(): boolean {
     if (!this.hasIncompatibleEntry || this.#loop.clock.monotonicMs() < this.#cleanupPausedUntilMs) return false;
     return this.#lastIndex < this.#incompatibleEntryIndex || !this.#isIncompatibleEntryNeeded;
@@ -253,7 +253,7 @@ export class SnapshotManager {
     this.#cleanupPausedUntilMs = nowMs + Math.max(CLEANUP_PAUSE_MS, CLEANUP_PAUSE_RATIO * (nowMs - startMs));
   }
 
-  /** Removes unneeded entries, including obstacles, from before the last snapshot. Never rejects. */
+  /** Removes unneeded entries, including incompatible entries, from before the last snapshot. Never rejects. */
   async #removeEntries(): Promise<void> {
     const { clock, log, logger } = this.#loop;
     const startMs = clock.monotonicMs();
@@ -272,8 +272,8 @@ export class SnapshotManager {
   }
 
   /**
-   * Whether a member or the archive may still need the obstacle entry. While the node stops, only the archive counts, because a
-   * member can catch up from a snapshot.
+   * Whether a member or the archive may still need the incompatible entry. While the node stops, only the archive counts,
+   * because a member can catch up from a snapshot.
    */
   get #isIncompatibleEntryNeeded(): boolean {
     if ((this.#loop.firstIndexForArchive() ?? Infinity) <= this.#incompatibleEntryIndex) return true;
@@ -302,7 +302,7 @@ export class SnapshotManager {
   async #removeIncompatibleEntries(): Promise<void> {
     const { engine, log, logger, raft } = this.#loop;
     try {
-      // A killed process or an older version may have left an obstacle in the part of the log that this process did not apply.
+      // A killed process or an older version may have left an incompatible entry among those that this process did not apply.
       if (!this.hasIncompatibleEntry)
         this.#incompatibleEntryIndex = await findLastIncompatibleEntry(log, log.firstIndex, this.#startIndex);
     } catch (error) {

@@ -78,8 +78,8 @@ export class WriteRecovery {
     // Any error but a FileError means that the directory was deleted or replaced: nothing written there could be acknowledged.
     if (!(error instanceof FileError)) return this.#loop.fail(error);
     if (this.#isStartPending && !isOutOfResources(error)) return this.#loop.fail(error);
-    // If there are other voters, they may have the entries. Then the core steps down, which undoes everything that was
-    // executed. A sole voter continues leading, so undo it here.
+    // With other voters, the core steps down because they may have the entries, and that undoes all executed writes. A sole
+    // voter continues leading, so its writes are undone here.
     const isAlone = raft.isOnlyVoter;
     if (isOutOfResources(error)) {
       const isFull = error.code === 'ENOSPC';

@@ -43,7 +43,7 @@ export class OverflowChains {
     return targets;
   }
 
-  /** Unless the page is free, adds its chain to `heads`, and finds the ancestors of the chain's row. */
+  /** Unless the page is free, adds the first page of its chain to `headPages`, and finds the ancestors of the chain's row. */
   *find(page: number): Pausable<void> {
     if (this.#foundPages.has(page) || (yield* this.#traceToRow(page, false)) || (yield* this.#freelist.has(page)))
       return;
@@ -52,8 +52,9 @@ export class OverflowChains {
   }
 
   /**
-   * Follows a chain back to its row. Free pages keep stale pointers, so a chain is valid only if it leads to a table, or if none
-   * of its pages is free. The first check needs only hints. The second (`mayScan`) reads the whole freelist.
+   * Follows a chain back to its row. Returns whether it succeeded. Free pages keep stale pointers, so a chain found by hints
+   * must lead to a table. With `mayScan`, it suffices that none of its pages is free, but that check reads the whole
+   * freelist.
    */
   *#traceToRow(page: number, mayScan: boolean): Pausable<boolean> {
     const chain = new Set([page]);

@@ -65,7 +65,7 @@ function numberLiteral(sign: '' | '-', token: string, affinity: Affinity): Field
   return withAffinity(affinity === 'text' && typeof value === 'number' ? sign + text : value, affinity);
 }
 
-/** Returns the number that follows a minus sign. SQLite's parser drops parentheses and plus signs between them. */
+/** Returns the number literal after a minus sign, if any. Skips parentheses and plus signs, as SQLite's parser does. */
 function leadingNumberLiteral([first, ...rest]: readonly WordTree[]): string | undefined {
   if (first === undefined) return undefined;
   if (Array.isArray(first)) return leadingNumberLiteral(first);

@@ -86,7 +86,7 @@ function* diffTrees(old: TableCursor, now: TableCursor, affected: AffectedPages)
       old.skip();
       now.skip();
     } else if (typeof a === 'number' || typeof b === 'number') {
-      // Entering a shared subtree by mistake costs one path to a leaf. After that leaf, both sides are aligned again.
+      // Descend even if the subtree may be shared. That costs one path to a leaf, after which both sides are aligned again.
       if (typeof a === 'number') yield* old.descend();
       if (typeof b === 'number') yield* now.descend();
     } else {

@@ -1,8 +1,8 @@
 const CHUNK_PAGES = 1024;
 
 /**
- * Remembers where earlier diffs found a page: the root of a B-tree page, or the page before an overflow page. Every
- * hint is checked against the pages before it is used, so hints from any version are safe. Takes at most 4 bytes a page.
+ * Remembers where earlier diffs found a page: for a B-tree page, its tree's root; for an overflow page, its predecessor.
+ * Every hint is verified before it is used, so hints from any version are safe. Uses at most 4 bytes per page.
  */
 export class PageHints {
   readonly #chunks = new Map<number, Uint32Array>();

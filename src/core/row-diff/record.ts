@@ -37,7 +37,7 @@ function decodeField(type: number, bytes: Uint8Array): StoredField {
   return BigInt(value);
 }
 
-/** Returns the first fields of a record, or undefined if `record` does not hold them. */
+/** Returns up to `limit` fields from the start of a record, or undefined if `record` does not hold them. */
 export function decodeRecord(record: Uint8Array, limit: number = Infinity): StoredField[] | undefined {
   let position = endOfVarint(record, 0);
   const headerEnd = varint(record, 0, position);

@@ -46,7 +46,6 @@ interface ChannelCount {
 export class Acceptor {
   readonly #options: AcceptorOptions;
   readonly #connections = new Set<InboundStream>();
-  /** The number of open connections from rejected clients. */
   #rejectedCount = 0;
   /** The number of connections that have switched to raft or HTTP. */
   #peerCount = 0;

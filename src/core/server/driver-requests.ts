@@ -54,7 +54,7 @@ function handleOutcome(
   }
   engine.guard(() => database.commitGroup());
   database.whenSendable(database.store.newest, false, error => {
-    // An entry may survive a restart even though its disk write failed.
+    // Fail while writes are rejected: an entry may survive a restart even though its disk write failed.
     const rejection = error ?? engine.writeRejection();
     if (rejection !== undefined) return respond(rejection);
     const found = engine.receipts.find(database.key, request, request.since);

@@ -131,7 +131,7 @@ export function parseJson(json: string): object {
     const value: unknown = JSON.parse(json);
     if (typeof value === 'object' && value !== null) return value;
   } catch {
-    // Reported below.
+    // The error is thrown below.
   }
   throw new SqlError(SQLITE_MISUSE, 'the request does not contain a JSON object or array');
 }

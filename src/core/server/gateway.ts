@@ -27,7 +27,7 @@ import type { ClientStream } from './stream.ts';
 
 /** The approximate size of one chunk of rows or of a dump. Other connections are served between chunks. */
 const CHUNK_SIZE = 64 * 1024;
-/** Only large rows produce a larger chunk than this. Such a chunk is rejected while unread responses exceed their memory limit. */
+/** Only large rows produce a chunk above this size. Such a chunk is rejected while unread responses exceed their memory limit. */
 const MAX_SMALL_CHUNK = 2 * CHUNK_SIZE;
 /**
  * How long a half-closed connection keeps receiving rows. Most such clients have disconnected, and their queries would
@@ -137,7 +137,7 @@ export class Gateway implements Responder {
     if (this.#inbound.busy) this.#checkForInterrupt();
     else if (this.isDisconnected || this.#responses.holdsResponses) return;
     else if (this.#clientEnded) this.#inbound.finish();
-    // If the client has just sent a request, it takes this error as the response, which tells it that the request had
+    // Send "not leader". A client that has just sent a request reads it as the response, and so knows that the request had
     // no effect. A client that holds the write lock may finish its transaction first.
     else if (this.#isShuttingDown && this.#dispatcher.session?.ownsWriteLock !== true)
       this.#failAndFinish(SQLITE_IOERR_NOT_LEADER, 'this node is shutting down');

@@ -30,7 +30,6 @@ export interface ClientHandler {
   drained(): void;
   /** The client has half-closed the connection. The handler answers what has arrived and then calls `finish`. */
   ended(): void;
-  /** Called when the connection has closed. */
   closed(): void;
   /**
    * A message exceeds the size limit, or the requests of all connections hold too much memory. The handler sends the
@@ -99,7 +98,7 @@ export class InboundStream implements ConnectionHandlers, RequestSender {
   /** Whether the client is tracked for stalls, because it is still sending a large request or is not reading its response. */
   #isStallTracked = false;
   #protocolHandler: ProtocolHandler | undefined = undefined;
-  /** Drops a client that stalls during the handshake or the close, because the number of connections is limited. */
+  /** The timer that drops a client that stalls during the handshake or the close, because connections are limited. */
   #deadline: Timer;
   /** Whether the handler is busy. Further messages are buffered while it is. */
   busy = false;
@@ -196,7 +195,7 @@ export class InboundStream implements ConnectionHandlers, RequestSender {
     if (this.#finished) return;
     this.#parser.push(bytes);
     this.#updateMemoryUsage();
-    // Reject only large requests, because they fill the memory. Small ones are still served.
+    // At the memory limit, reject only large requests, because they are what fills the memory. Small requests are still served.
     if (!this.busy && this.#parser.bufferedBytes > READ_AHEAD_BYTES && !this.#hasMemory()) {
       this.#handler?.rejectRequest('pending requests on this node exceed the memory limit');
       return;

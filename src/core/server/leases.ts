@@ -32,8 +32,8 @@ export interface LeaseNode {
 }
 
 /**
- * A leader that has not granted the lease waits this long before it transfers leadership to the holder, and between
- * attempts. The holder may have given up leadership for a reason, such as a slow disk.
+ * A leader that did not grant the lease itself waits this long before transferring leadership to the holder, and between
+ * attempts. The holder may have had a reason to give up leadership, such as a slow disk.
  */
 const TRANSFER_PAUSE_MS = 30_000;
 
@@ -71,7 +71,7 @@ export class Leases {
       request.kind === 'renew' ? this.#renew(request) : this.#move(request.application, request.address),
     );
     if (answer instanceof SqlError) return respond(answer);
-    // A deposed leader must not extend a lease. An outdated response to a standby is harmless.
+    // Confirm leadership before responding, because a deposed leader must not extend a lease. A standby needs no such check.
     if (request.kind === 'renew' && !answer.isHolder) return respond(answer);
     return engine.whenSendable(error => respond(error ?? answer));
   }

@@ -128,7 +128,7 @@ export class MirrorSender implements ProtocolHandler {
     return this.#changedPages.size > 0 || this.#areAllPagesChanged || this.#requestedPages !== undefined;
   }
 
-  /** Parses the client's 8-byte words, each a log index or a page range that it waits for. Only the latest of each kind counts. */
+  /** Parses the client's 8-byte words. Each requests a log index or a page range, and replaces the previous request of its kind. */
   received(bytes: Uint8Array): void {
     for (const byte of bytes) {
       this.#incomingWord[this.#wordBytes++] = byte;

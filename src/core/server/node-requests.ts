@@ -82,8 +82,8 @@ export function handleNodeRequest(
   // A new leader must first learn which permissions are committed.
   return node.engine.whenReady(() => {
     const isRefused = !node.engine.permissions.mayAdminister(requester.user);
-    // Clients retry FOUND until all nodes are running, so it is logged only when it bootstraps the cluster.
-    // Supervisors send LEASE ten times per second, so `handleLease` logs only a move.
+    // Clients retry FOUND until all nodes are running, so it is logged only when it bootstraps the cluster. Supervisors send
+    // LEASE ten times per second, so `handleLease` logs only when the lease is moved.
     const isToBeLogged = request.kind === 'rights' ? request.change !== '' : !['found', 'lease'].includes(request.kind);
     if (isRefused || isToBeLogged) node.logAdminRequest(requester, request, isRefused);
     if (!isRefused) return dispatchRequest(request, node, requester, legacy, respond);

@@ -17,7 +17,6 @@ export const GUARANTEED_SHARES = 1024;
 /** When memory is short, a request is aborted if its client sends less than `MIN_PROGRESS_BYTES` in this time. */
 const STALL_TIMEOUT_MS = 10_000;
 const MIN_PROGRESS_BYTES = SMALL_REQUEST_BYTES;
-/** The error message for an aborted request. */
 export const STALLED_REQUEST_MESSAGE: string =
   `the client sent less than ${MIN_PROGRESS_BYTES / 1024} KiB in ${STALL_TIMEOUT_MS / 1000} s in the middle of ` +
   'a request, and other clients need the memory';
@@ -46,7 +45,7 @@ export class RequestMemory {
     this.#senders.set(sender, { size, sinceMs: nowMs });
   }
 
-  /** Must be called when the request has arrived or ended. */
+  /** Stops tracking a client's progress. Must be called when its request has arrived completely or has ended. */
   ended(sender: RequestSender): void {
     this.#senders.delete(sender);
   }

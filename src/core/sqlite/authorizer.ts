@@ -86,7 +86,7 @@ const SCHEMA_EDITS_PRAGMA = 'dqlite_writable_schema';
 export const CONNECTION_INDEPENDENT_FLAGS: number =
   STMT_RANDOM | STMT_NEEDS_RUNNER | STMT_INTEGRITY_CHECK | STMT_FOREIGN_KEY_ACTION;
 
-/** Actions that write nothing, or whose schema does not matter. */
+/** Actions that never count as a write to the database, regardless of the schema that they refer to. */
 const NON_WRITING_ACTIONS: ReadonlySet<number> = new Set([
   ACTION_READ,
   ACTION_SELECT,
@@ -207,7 +207,7 @@ export function authorize(heap: Heap, action: number, first: Pointer, second: Po
     case ACTION_READ:
       return authorizeTable(heap, first, schema, ALLOW_STATEFUL);
     case ACTION_INSERT:
-      // For `CREATE TRIGGER temp.name` on a main table, only the insert into the temp schema reveals a temporary trigger.
+      // `CREATE TRIGGER temp.name` on a main table can be recognized as temporary only by its insert into the temp schema.
       return isTemp(heap, schema) && readLowercase(heap, first) === 'sqlite_temp_master'
         ? ALLOW_TEMPORARY
         : authorizeTable(heap, first, schema, ALLOW_TEMPORARY);

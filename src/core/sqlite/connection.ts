@@ -95,7 +95,7 @@ const UTF16_MESSAGE =
   'the database is encoded in UTF-16, but only UTF-8 is supported: export it, convert it (sqlite3 old.db ' +
   '.dump | sqlite3 new.db) and import it under another name';
 
-/** Settings that allow strings in double quotes: in statements, and in definitions. */
+/** The options that allow double-quoted string literals in DML and in DDL. */
 const DOUBLE_QUOTED_STRINGS = [DBCONFIG_DQS_DML, DBCONFIG_DQS_DDL];
 
 /** The savepoint around a single statement. */
@@ -403,7 +403,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     }
   }
 
-  /** Whether the client has allowed schema edits. In defensive mode, SQLite's flag alone permits nothing. */
+  /** Whether the client has allowed schema edits. This reuses SQLite's writable-schema flag, which defensive mode ignores. */
   get mayEditSchema(): boolean {
     return (this.flags & FLAG_WRITABLE_SCHEMA) !== 0;
   }
@@ -460,7 +460,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
       this.#isCompilingEdit && isRowChange(action)
         ? authorizeSchemaEdit(heap, action, first, second)
         : authorize(heap, action, first, second, schema);
-    // Tables such as `pragma_user_version` read page 1, but go unflagged if only USING or NATURAL JOIN names their columns.
+    // Record a full read: pragma tables read page 1, but get no flag if only USING or NATURAL JOIN names their columns.
     if (action === ACTION_PRAGMA && !this.#compiling) this.file.recordFullRead();
     // SQLite compiles its internal statements (FTS5, VACUUM) while another statement is running. They never change a
     // connection setting, so deny any attempt to do so.
@@ -475,11 +475,11 @@ export class SqlConnection implements OpenConnection, StatementOwner {
       this.#analysis.addFlag(STMT_NEEDS_RUNNER);
   }
 
-  /** Returns the error of the last call. If a callback has recorded the cause, that replaces SQLite's message. */
+  /** Returns the error of the last call. A cause that a callback has recorded replaces SQLite's message. */
   error(code: number): SqlError {
     const { exports, heap, vfs } = this.sqlite;
     const primary = code & 0xff;
-    // Use the recorded cause only for codes that a callback can produce. Otherwise SQLite has already recovered from it.
+    // Use the recorded cause only for codes that a callback can produce. Any other code means that SQLite recovered from it.
     const isFromCallback = primary === SQLITE_IOERR || primary === SQLITE_FULL || primary === SQLITE_INTERRUPT;
     const isLate = vfs.failureCause === STEP_TIMEOUT_MESSAGE;
     const cause = isFromCallback ? vfs.failureCause : undefined;
@@ -537,7 +537,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     this.flags |= deferred;
   }
 
-  /** Whether a new connection could choose other query plans. SQLite does not notice another connection's ANALYZE. */
+  /** Whether the ANALYZE statistics have changed since this connection read them. SQLite misses another connection's ANALYZE. */
   get mayHaveOldStatistics(): boolean {
     return this.#statisticsDigest !== this.#readStatistics();
   }
@@ -572,8 +572,8 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   }
 
   /**
-   * Clears what full-text tables have cached from an earlier version. They do this themselves on a read, but not on an
-   * integrity check, which would then report corruption.
+   * Clears the data that full-text tables have cached from an earlier database version. The tables clear it themselves on a
+   * read, but not on an integrity check, which would then report corruption.
    */
   #resetFullTextCaches(): void {
     // Ignore errors: the integrity check will report what is wrong with the table.

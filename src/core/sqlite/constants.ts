@@ -15,8 +15,8 @@ export const OPEN_JOURNALS: number = 0x800 | 0x2000;
 export const FCNTL_COMMIT_PHASETWO = 22;
 
 /**
- * POWERSAFE_OVERWRITE and ATOMIC4K: SQLite needs no extra protection against torn writes. With UNDELETABLE_WHEN_OPEN, a
- * journal would stay open after a failed rollback, and the next transaction would play it back into a newer version.
+ * POWERSAFE_OVERWRITE and ATOMIC4K: SQLite needs no extra protection against torn writes. UNDELETABLE_WHEN_OPEN is omitted:
+ * a journal would stay open after a failed rollback, and the next transaction would play it back into a newer version.
  */
 export const DEVICE_CHARACTERISTICS: number = 0x1000 | 0x10;
 

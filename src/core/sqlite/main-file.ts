@@ -6,7 +6,7 @@
  * 1. `lockLevel` is at least SHARED if and only if `pin` is set. The connection reads that version until it unlocks.
  * 2. `lockLevel` is at least RESERVED if and only if `writeSet` is set and not yet published. Then `hasWritePermit` is set, and `pin` was
  *    the newest version. The engine grants this write permit to one connection per database at a time.
- * 3. While `isPrivate` is set, invariant 2 does not hold: any number of connections may write, each on the version of
+ * 3. While `writesPrivately` is set, invariant 2 does not hold: any number of connections may write, each on the version of
  *    its `pin`. Those writes cannot be published.
  */
 
@@ -14,7 +14,7 @@ import { headerError, isUtf16, schemaCookie, rawPageCount } from '../pages/index
 import type { Pin, SqlitePages, WriteSet } from '../pages/index.ts';
 import type { PageSource } from './page-source.ts';
 
-/** Which version a connection reads from its next SHARED lock on. */
+/** The version that a connection reads, starting with its next SHARED lock. */
 export type VersionSelector = 'committed' | 'newest' | Pin;
 
 /** The error for a transaction that makes a database smaller (design rules, "Shrinking databases"). */
@@ -39,11 +39,10 @@ export class MainFile {
   /** The version that this connection has published; 0 if none. The engine resets it before a statement. */
   published = 0;
   /**
-   * An upper bound on the uncommitted versions that changed a page (other than page 1) that this connection has read or written.
-   * It never decreases, because SQLite and its virtual tables cache what they have read.
+   * An upper bound on the newest uncommitted version that this connection depends on, through the pages other than page 1
+   * that it has read or written. It never decreases, because SQLite and its virtual tables cache what they have read.
    */
   newestSeenVersion = 0;
-  /** Whether SQLite has the file open. */
   isOpen = false;
   /** Whether the connection must be closed, because SQLite can no longer use it. */
   isUnusable = false;

@@ -175,7 +175,7 @@ function parseCharacterSet(codes: readonly number[], start: number): { set: Char
     ranges.push([CLOSING_BRACKET, CLOSING_BRACKET]);
     i++;
   }
-  // The first character of a possible range.
+  // The previous character, which starts a range if a hyphen follows. 0 if no range can start here.
   let prior = 0;
   for (; i < codes.length && codes[i] !== CLOSING_BRACKET; i++) {
     const code = codes[i]!;

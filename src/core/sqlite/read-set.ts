@@ -1,6 +1,6 @@
 /** What a statement's result depends on. The VFS fills it while it is set as `Vfs.readSet`. */
 
-/** Track at most 256 MiB of pages. A longer list would cost more memory than skipping query reruns is worth. */
+/** The most pages that a read set tracks (256 MiB). Beyond that, the list's memory cost outweighs the saved query reruns. */
 const MAX_PAGES = 65_536;
 
 export interface ReadDependencies {

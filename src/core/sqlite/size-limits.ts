@@ -6,7 +6,7 @@ import { DamagedSlotError, PAGE_SIZE, type PageLimits, type WriteSet } from '../
 import { SqlError } from './error.ts';
 import { isFileError } from './temp-file.ts';
 
-/** If it cannot spill, a transaction may keep this many times `spillPages` in memory: 64 MiB by default. */
+/** A transaction that cannot spill to disk may keep this multiple of `spillPages` in memory: 64 MiB by default. */
 const UNSPILLED_RATIO = 4;
 /** A large transaction checks the free disk space each time it has grown by this many pages. */
 const PAGES_PER_SPACE_CHECK = 1024;

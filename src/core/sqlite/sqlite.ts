@@ -32,7 +32,6 @@ const DISABLED_MODULES = ['bytecode', 'tables_used'];
 
 /** The methods that a `Sqlite` instance calls on its open connections. */
 export interface OpenConnection {
-  /** Returns the authorizer's decision. */
   authorize(action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer): number;
   /** Frees SQLite's nonessential memory. */
   releaseMemory(): void;
@@ -64,9 +63,9 @@ export interface SqliteLimits {
 }
 
 /**
- * Which operations fail once the time limit has expired. SQLite is also interrupted between instructions. `nothing` is
- * for transactions, which an I/O or memory error could roll back. `memory`, the default, fails allocations. `pages`
- * also fails page reads, which is the only way to stop one long instruction such as `count(*)`.
+ * Which operations fail after the time limit, in addition to the interrupt between instructions. `nothing` is for
+ * transactions, which an I/O or memory error could roll back. `memory`, the default, fails allocations. `pages` also fails
+ * page reads, which is the only way to stop one long instruction such as `count(*)`.
  */
 export type TimeoutScope = 'nothing' | 'memory' | 'pages';
 
@@ -108,10 +107,10 @@ export class Sqlite {
   readonly progressCallback: Pointer;
   readonly authorizerCallback: Pointer;
   readonly commitCallback: Pointer;
-  /** The position of the counters in a connection object, found with the first connection. */
+  /** The offsets of the counters in SQLite's connection struct. The first connection finds them by probing. */
   counterOffsets: CounterOffsets | undefined = undefined;
   quoteFlags: QuoteFlags | undefined = undefined;
-  /** The position of values in a result row, found with the first connection. */
+  /** The memory layout of the values in a result row. The first connection finds it by probing. */
   valueLayout: ValueLayout | undefined = undefined;
   readonly stringFunctions: StringFunctions;
   readonly #stackTop: Pointer;
@@ -204,7 +203,7 @@ export class Sqlite {
     );
   }
 
-  /** Runs `work`, which calls into WASM. Throws InstanceBroken after a trap or a stack overflow. Other errors pass unchanged. */
+  /** Runs `work`, which calls into WASM. Throws SqliteCrashError after a trap or a stack overflow. Rethrows other errors. */
   run<T>(work: () => T): T {
     if (this.broken !== undefined) throw new SqliteCrashError(this.broken);
     // The time limit of an earlier statement no longer applies.
@@ -370,8 +369,8 @@ export class Sqlite {
   #checkProgress(): number {
     try {
       this.onProgress();
-      // SQLite calls the progress handler once more after a statement has committed. If that call interrupted it, the
-      // client would get an error for a committed change.
+      // Never interrupt a statement that has published its transaction. SQLite calls the progress handler once more after a
+      // commit, and the client would get an error for a committed change.
       if (!this.#isPastDeadline() || this.vfs.hasPublished) return 0;
       this.vfs.failureCause = STEP_TIMEOUT_MESSAGE;
       this.timedOut = true;

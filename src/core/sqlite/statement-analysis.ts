@@ -31,7 +31,7 @@ export class StatementAnalysis {
   #sqlFlags = 0;
   /** The statement may write outside temporary tables. */
   #writesDatabase = false;
-  /** The number of changes to tables, with those of triggers and foreign keys. */
+  /** The number of table changes in the statement, including those made by triggers and foreign key actions. */
   #changeCount = 0;
   /** The name of the table that the statement changes. */
   #changedTable: Pointer = 0;
@@ -46,7 +46,6 @@ export class StatementAnalysis {
     this.#isSharedConnection = isShared;
   }
 
-  /** The statement's STMT_* flags. */
   get sqlFlags(): number {
     return this.#writesDatabase ? this.#sqlFlags & ~STMT_ONLY_TEMPORARY : this.#sqlFlags;
   }

@@ -48,7 +48,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   /** Whether the statement needs the write lock, because it may write outside temporary tables. */
   readonly needsLock: boolean;
   readonly parameterCount: number;
-  /** The statement is an INSERT of one row whose values cannot come from a table. Its triggers may do anything. */
+  /** Whether the statement is an INSERT of one row whose values cannot come from a table. Its triggers are not considered. */
   readonly insertsOneRow: boolean;
   /** The time spent compiling and running since the last `takeCost`. `Sqlite.withTimeLimits` adds to it. */
   computedMs = 0;

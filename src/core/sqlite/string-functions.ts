@@ -232,7 +232,7 @@ export class StringFunctions {
 
 const MAX_SQLITE_RANDOM_BYTES = 64 * 1024;
 
-/** Longer sequences of bytes cannot be characters. They are not checked for duplicates. */
+/** The maximum size of a character in bytes. A longer sequence is invalid, and is not checked for duplicates. */
 const MAX_CHARACTER_SIZE = 6;
 
 /** Returns the distinct characters of a text up to its first NUL, in order of their first occurrence. */

@@ -15,8 +15,8 @@ const ANY_ARGUMENT_COUNT = -1;
 const MISSING_FUNCTION_ERROR = /^(?:no such function: (.+)|unknown function: (.+)\(\))$/s;
 
 /**
- * Runs `work`. Whenever it fails on a missing function, defines that function as `call` and runs `work` again. `work`
- * throws SqlError, or DqliteError with that cause.
+ * Runs `work`. Each time it fails on a missing function, registers the stub `call` under that name and retries. `work` must
+ * report the failure as a SqlError, or as a DqliteError whose cause is a SqlError.
  */
 export function withStubFunctions<Result>(
   { exports, heap }: Pick<WasmInstance, 'exports' | 'heap'>,

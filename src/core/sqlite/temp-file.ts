@@ -71,7 +71,7 @@ export interface SpillTarget {
 
 export const isFileError = (error: unknown): error is FileError => error instanceof Error && error.name === 'FileError';
 
-/** Marks a chunk that is in the spill file, at its own offset. */
+/** Marks a chunk that is on disk. Its offset in the spill file is the same as in the temporary file. */
 const ON_DISK = Symbol('on disk');
 
 /** A pool of zeroed chunks. Each open interactive transaction needs a chunk for its journal, and allocating is slow. */

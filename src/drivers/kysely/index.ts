@@ -131,7 +131,7 @@ class KyselyConnection implements DatabaseConnection {
   /** Set if an error has ended the latest transaction on the reserved connection. */
   #rollbackError: DqliteError | undefined = undefined;
   #hasRunStatement = false;
-  /** Set while the connection has run exactly one statement, outside Kysely's transactions. */
+  /** The connection's only statement so far, if it ran outside Kysely's transactions. Undefined in all other cases. */
   #soleStatement: ParsedSql | undefined = undefined;
 
   constructor(client: Client, plans: ParsedSqlCache) {
@@ -210,7 +210,7 @@ class KyselyConnection implements DatabaseConnection {
     const reserved = this.#reserved;
     this.#isReadOnly = isReadOnly;
     this.#rollbackError = undefined;
-    // Kysely's migrator does not retry a transaction, and a reserved connection needs an explicit BEGIN.
+    // Use `preferred` only outside migrations, which Kysely never retries, and without a reserved connection, which needs BEGIN.
     const isPlain = reserved === undefined && this.lock === undefined;
     const mode = isReadOnly ? 'deferred' : isPlain ? preferred : 'immediate';
     this.#isOptimistic = mode === 'concurrent';

@@ -45,7 +45,7 @@ function mapError(error: DqliteError, inTransaction: boolean): MappedError | und
     case 'NOT_LEADER':
     case 'LEADERSHIP_LOST':
       if (error.committed === 'unknown') return { kind: 'ConnectionClosed' };
-      // The statement had no effect. Applications retry a transaction after this error.
+      // The statement had no effect. In a transaction, report a write conflict, which makes applications retry.
       return inTransaction ? { kind: 'TransactionWriteConflict' } : { kind: 'DatabaseNotReachable' };
     case 'NO_LEADER':
       return { kind: 'DatabaseNotReachable' };

@@ -53,7 +53,6 @@ export class PrismaDqlite implements SqlDriverAdapterFactory {
   }
 }
 
-/** Runs `work`, and converts the client's errors to Prisma's. */
 async function withPrismaErrors<T>(inTransaction: boolean, work: () => Promise<T>): Promise<T> {
   try {
     return await work();

@@ -74,7 +74,7 @@ export class Catalog {
     this.#client = client;
   }
 
-  /** Redoes the first start if this machine's paths changed while nothing is replicated yet, because the old paths were wrong. */
+  /** Redoes the first start if this machine's paths have changed and nothing is replicated yet: the old paths were wrong. */
   async resetIfPathsChanged(): Promise<void> {
     const { files, node } = this.#options;
     const sql = 'SELECT 1 FROM report WHERE entries = ? AND address = ? AND paths <> ?';

@@ -102,7 +102,7 @@ async function waitUntilClosed(
   }
 }
 
-/** Waits for other processes to close a file that must be imported, and rejects on timeout. Returns early if one is importing it. */
+/** Waits until other processes close a file that must be imported, or one of them starts the import. Rejects on timeout. */
 export async function requireClosed(catalog: Catalog, dbFile: ReplicatedFile): Promise<void> {
   for (
     const endMs = performance.now() + CLOSE_WAIT_MS;

@@ -114,7 +114,7 @@ export class PublishedFile {
     const published = record.read();
     const isTouched =
       published?.copies.some(copy => copy.fingerprint === fingerprint) === true && !hasContent(`${this.#file}-wal`);
-    // Accept the original file only before the first copy. Later it means a restore, which must not be ignored.
+    // Accept the imported file only before the first copy. If it appears later, someone restored it, which must not be ignored.
     const isImported = async (content: string): Promise<boolean> =>
       (published === undefined && (await catalog.hasImported(this.#database, content))) ||
       (await this.#databaseFingerprint()) === content;
@@ -137,7 +137,7 @@ export class PublishedFile {
     if (mustRetry) await this.verify(catalog, attemptsLeft - 1);
   }
 
-  /** Rejects with `FileChanged` if the disk cannot hold the export, because the file may have writes that the cluster does not. */
+  /** Exports the database to get its fingerprint. A disk error becomes `FileChanged`: the file may have unreplicated writes. */
   async #databaseFingerprint(): Promise<string> {
     try {
       return await this.#withExport(async (_temporary, copy) => copy.fingerprint);
@@ -224,7 +224,7 @@ export class PublishedFile {
     try {
       await this.#withExport(async (temporary, copy) => {
         const hadRecord = this.#options.hasCopies !== false && record.read() !== undefined;
-        // If a local process deletes the database after the `isDeleted` check, it also removes the record.
+        // Check the record too: a local process that deletes the database after the `isDeleted` check removes the record.
         const isDiscarded = (): boolean => hadRecord && record.read() === undefined;
         if (!(await isDeleted())) await record.withLock(() => isDiscarded() || replace(temporary, copy));
       });
@@ -289,7 +289,7 @@ export class PublishedFile {
 
   /**
    * Removes the local files of a deleted database. An unknown file is moved aside if it may be an old copy, and kept if it
-   * appeared after the deletion. With `isStarting`, its age is unknown, so it counts as possibly old.
+   * appeared after the deletion. With `isStarting`, the file's age is unknown, so it is treated as a possible old copy.
    */
   async discard(isStarting = false): Promise<void> {
     const { record } = this;

@@ -22,7 +22,7 @@ const PAUSE_FACTOR = 10;
 const SEARCH_INTERVAL_MS = 5000;
 /** How often to look for copies to remove if publishing is off. */
 const CLEANUP_INTERVAL_MS = 30_000;
-/** The limit on `CommitWatch`es, which each hold a connection. A database without one is copied after a commit to any database. */
+/** The maximum number of `CommitWatch`es, each of which holds a connection. Unwatched databases are copied after any commit. */
 const MAX_WATCHES = 256;
 
 export interface PublishOptions extends FilesOptions {
@@ -121,7 +121,7 @@ export class FilePublisher {
     this.#isFailing = false;
   }
 
-  /** Verifies each file that is `unknown` in two consecutive checks. One is not enough: the application may be copying a template. */
+  /** Verifies files that are `unknown` in two consecutive checks. After one, the application may still be copying a template. */
   async #checkFiles(): Promise<void> {
     for (const [database, entry] of this.#entries) {
       const wasSuspect = entry.isSuspect;
@@ -259,7 +259,7 @@ export class FilePublisher {
     const { file } = dbFile;
     const counter = headerOf(file).readUint32BE(CHANGE_COUNTER_OFFSET);
     const { appWriteTimeMs: placedMs = 0 } = new CopyRecord(this.#options.node.directory, dbFile);
-    // Ignore a changed counter if the application just wrote the file, because each new backup has a different one.
+    // Ignore a changed counter if the application has just written the file, because each new backup has a different counter.
     const isWritten =
       (counter !== before && placedMs < this.#lastSearchMs - SEARCH_INTERVAL_MS) || hasContent(`${file}-wal`);
     if (before === undefined || !isWritten) return counter;

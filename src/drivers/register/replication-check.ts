@@ -96,7 +96,7 @@ export class ReplicationCheck {
     return this.#hookReports.hasHook;
   }
 
-  /** Whether the instance has confirmed that the configured paths are correct. Undefined until it opens a database. */
+  /** Whether the instance uses the configured paths. False if it opened an unlisted database, and undefined until it opens any. */
   get usesListedPaths(): boolean | undefined {
     const { hasHook, hasOpenedReplicated, unlistedDatabases } = this.#hookReports;
     if (unlistedDatabases.length > 0) return false;

@@ -105,7 +105,7 @@ export class SetupVerifier {
       this.#acceptedVariables = (this.#acceptedVariables ?? '') + names.map(name => `${keyOf(name)}\n`).join('');
       writeOrRemove(`${this.#file}-variables`, this.#acceptedVariables);
     }
-    // Do not warn while an instance runs here, because it shows directly which files it opens.
+    // Do not warn while an instance runs here, because the files that it opens show directly whether the setup is correct.
     if (names.length === 0 || this.#hasRunVerified || isRunning) return [];
     const message = `these variables point to replicated data on another machine, but are different or unset here, so a failover may bypass replication: ${names.join(', ')}. Set them as on that machine, and restart this supervisor. A move sends live traffic here, so use it only to verify an intended difference: declare any local databases with --local, and run "dqlite-node move"`;
     // An unset variable is only a warning, because the application may get the same path from its own settings.

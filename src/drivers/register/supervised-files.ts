@@ -20,7 +20,7 @@ const RETRY_MS = 100;
 /** How often a machine checks whether another machine has suspended the application. It also checks before each start. */
 const POLL_MS = 1000;
 const SHARING_CHECK_MS = 10_000;
-/** Attempts are spaced by this multiple of their duration, because comparing a changed file exports the whole database. */
+/** The pause between attempts is this multiple of their duration: comparing a changed file exports the whole database. */
 const PAUSE_FACTOR = 20;
 const MAX_BACKOFF_FACTOR = 128;
 
@@ -239,7 +239,7 @@ export class SupervisedFiles {
     return work(catalog).finally(() => catalog.close());
   }
 
-  /** Must be called before each start. If there is an obstacle, it is reported before this resolves. */
+  /** Checks the files and the suspensions, and reports any obstacle before it resolves. Must be called before each start. */
   async beforeStart(): Promise<void> {
     await this.#withRetries(async () => Promise.all([this.publisher?.check(), this.#syncSuspensions()]));
     this.#options.changed();

@@ -22,7 +22,7 @@ async function withCatalog<T>(connect: Connect, work: (client: Client) => Promis
 const hasTable = async (client: Client, table: string): Promise<boolean> =>
   (await client.query('SELECT 1 FROM sqlite_schema WHERE name = ?', [table])).length > 0;
 
-/** Must be called only for a new cluster. In an existing one, a node that has files may be about to switch to `dqlite-node run`. */
+/** Records voting-only nodes. Only for a new cluster: in an existing one, a node with files may soon use `dqlite-node run`. */
 export async function recordVotingOnly(connect: Connect, voters: readonly VotingOnlyNode[]): Promise<void> {
   if (voters.length === 0) return;
   const sql = 'INSERT OR REPLACE INTO voting_only VALUES (?, ?)';
@@ -39,7 +39,7 @@ export async function machinesIn(connect: Connect, join: readonly string[]): Pro
     const others = ((await nodejsHost().serversAt(entry)) ?? []).filter(server => server !== entry);
     for (const server of others.length > 0 ? others : [entry]) machines.add(server);
   }
-  // Exclude any machine that has ever run a supervisor from the voting-only ones, because it may have files.
+  // A machine that has ever run a supervisor may have files, so it does not count as voting-only.
   const sql = 'SELECT listed FROM voting_only WHERE address NOT IN (SELECT address FROM machine)';
   const voters = await withCatalog(connect, async client =>
     (await hasTable(client, 'voting_only')) && (await hasTable(client, 'machine'))

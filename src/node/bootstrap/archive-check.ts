@@ -98,7 +98,7 @@ export function chooseCluster(
       clusters,
     );
   }
-  // Look for a cluster restored from `newest`. One exists if the cluster changed addresses or if clocks were out of order.
+  // Look for a cluster restored from `newest`. This can happen if the cluster changed addresses or if clocks disagreed.
   const successor = clusters.find(
     cluster =>
       cluster.origin?.kind === 'restored' &&

@@ -33,7 +33,7 @@ import { readInfoYaml, type InfoYaml } from './info-file.ts';
 import { formerIdentity, MOVING_STATE, changeAddressIfNeeded } from './moved-directory.ts';
 import { archiveOf, engineOptionsOf, timingOf, type NodeOptions } from '../options.ts';
 
-/** The key in `dqlite-node-id` whose value `NO_LEASES` records that no leader lease depends on the node's last run. */
+/** The key in `dqlite-node-id` that is set to `NO_LEASES` if no leader lease depends on the node's last run. */
 export const LEASES_KEY = 'leases';
 export const NO_LEASES = 'none';
 

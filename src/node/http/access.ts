@@ -16,8 +16,8 @@ const hasValidCertificate = (socket: object): socket is TLSSocket =>
   'authorized' in socket && socket.authorized === true;
 
 /**
- * Returns the identity of a client that presents a certificate. Browsers send the certificate on behalf of any web
- * page, so it cannot authenticate cross-origin requests.
+ * Returns the identity of a client that presents a certificate. A cross-origin request is never authenticated this way,
+ * because browsers send the certificate on behalf of any web page.
  */
 function userOfCertificate({ headers, socket }: IncomingMessage): string | undefined {
   if (!hasValidCertificate(socket) || isCrossOrigin(headers)) return undefined;
@@ -84,7 +84,7 @@ export class HttpAuthenticator {
     return !user.startsWith('token:') || this.#tokens.some(known => user === userOfTokenHash(known));
   }
 
-  /** Authenticates a WebSocket by its handshake, or else by the token in its first message. Returns the identity or throws Failure. */
+  /** Authenticates a WebSocket by its handshake, or else by the token in its first message. Returns the identity or throws HttpFailure. */
   authenticateWebSocket(request: IncomingMessage, token: unknown): string {
     const usesHandshakeAuth =
       this.#tokens.length === 0 ||
@@ -104,7 +104,7 @@ export class HttpAuthenticator {
     return isKnown ? userOfTokenHash(given) : undefined;
   }
 
-  /** Returns the client's identity, or throws Failure. `allowsLateToken` lets a WebSocket send its token in the first message. */
+  /** Returns the client's identity, or throws HttpFailure. `allowsLateToken` lets a WebSocket send its token in the first message. */
   authenticate(request: IncomingMessage, allowsLateToken = false): string {
     const { headers } = request;
     const certified = userOfCertificate(request);
@@ -127,7 +127,7 @@ export class HttpAuthenticator {
     return EVERYBODY;
   }
 
-  /** Rejects cross-origin browser requests. Also checks the Host header, to prevent DNS rebinding. Throws Failure. */
+  /** Rejects cross-origin browser requests. Also checks the Host header, to prevent DNS rebinding. Throws HttpFailure. */
   #checkBrowserRequest(headers: IncomingMessage['headers']): void {
     const sender = classifySender(headers);
     if (sender === 'otherPage') {

@@ -40,7 +40,7 @@ export class RequestReservation implements RequestSender {
     this.#disconnect = disconnect;
   }
 
-  /** Accounts for `size` more bytes of an incomplete request. Throws Failure if the shared memory limit is exceeded. */
+  /** Accounts for `size` more bytes of an incomplete request. Throws HttpFailure if the shared memory limit is exceeded. */
   grow(size: number): void {
     const { requests, clock } = this.#memory;
     this.#bytes += size;
@@ -77,7 +77,7 @@ export interface JsonBody {
   readonly body: Buffer;
 }
 
-/** Reads and parses a body, and calls `use` with it. Rejects with Failure if it is too large or invalid. */
+/** Reads and parses a body, and calls `use` with it. Rejects with HttpFailure if it is too large or invalid. */
 export async function withJsonBody(
   { request, response }: HttpExchange,
   memory: HttpMemoryBudget,
@@ -121,7 +121,6 @@ const BACKSLASH = 0x5c;
 const OPEN_BRACKET = 0x5b;
 const OPEN_BRACE = 0x7b;
 
-/** Returns whether the JSON contains more than `MAX_OBJECTS` objects and arrays. */
 function hasTooManyObjects(body: Buffer): boolean {
   // Each object or array takes at least two bytes.
   if (body.length <= 2 * MAX_OBJECTS) return false;
@@ -145,7 +144,7 @@ function endOfString(body: Buffer, start: number): number {
   return body.length;
 }
 
-/** Decodes a body. Throws Failure. */
+/** Throws HttpFailure. */
 function decodeBody(body: Buffer): string {
   try {
     return decodeText(body, { name: 'the body', hint: 'send the JSON as UTF-8' });
@@ -155,7 +154,7 @@ function decodeBody(body: Buffer): string {
   }
 }
 
-/** Parses a body, which must be a JSON object. Throws Failure. */
+/** Parses a body, which must be a JSON object. Throws HttpFailure. */
 export function parseBody(body: Buffer): JsonBody {
   if (hasTooManyObjects(body)) {
     throw new HttpFailure('LIMIT', `the request contains more than ${MAX_OBJECTS} objects and arrays`, 413);

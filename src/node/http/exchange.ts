@@ -89,7 +89,7 @@ export function rejectUpgrade(socket: Duplex, failure: HttpFailure): void {
 
 /**
  * Sends the writer's content as one chunk of a long body, and clears the writer. Resolves when the next chunk may be sent.
- * Rejects with SqlError, without sending, if unread responses use too much memory, or with Failure if the client disconnects.
+ * Rejects with SqlError, without sending, if unread responses use too much memory, or with HttpFailure on a disconnect.
  */
 export async function sendChunk(response: ServerResponse, writer: ByteWriter, unread: UnreadResponse): Promise<void> {
   unread.grow(writer.offset);
@@ -103,7 +103,7 @@ export async function sendChunk(response: ServerResponse, writer: ByteWriter, un
   }
 }
 
-/** Resolves when the operating system has accepted what was written. Rejects with Failure if the client disconnects. */
+/** Resolves when the operating system has accepted what was written. Rejects with HttpFailure if the client disconnects. */
 function whenFlushed(response: ServerResponse): Promise<void> {
   return new Promise((resolve, reject) => {
     const onClose = (): void => reject(clientDisconnected());

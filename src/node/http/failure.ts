@@ -38,7 +38,7 @@ export interface ErrorBody {
   readonly extended_code?: string;
 }
 
-/** This node is not the leader and the request had no effect, so it can be sent to the leader. */
+/** This node is not the leader. The request had no effect, so it can be sent to the leader. */
 export class MisdirectedRequest extends HttpFailure {
   constructor() {
     super('NOT_LEADER', 'this node is not the leader: the request was not executed', 421);
@@ -82,7 +82,7 @@ export const uploadInterruptedError = (): HttpFailure => {
   return new HttpFailure('NO_LEADER', message, 503);
 };
 
-/** Converts an engine error to a Failure. Rethrows unexpected errors. */
+/** Converts an engine error to an HttpFailure. Rethrows unexpected errors. */
 export function failureOf(error: unknown): HttpFailure {
   if (error instanceof HttpFailure) return error;
   if (!(error instanceof SqlError)) throw error;

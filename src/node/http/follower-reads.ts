@@ -68,7 +68,7 @@ export class FollowerReads {
   }
 }
 
-/** Returns whether the client asks for a local read. Throws Failure. */
+/** Returns whether the client asks for a local read. Throws HttpFailure. */
 export function wantsLocalRead({ headers }: IncomingMessage): boolean {
   const { [READS_HEADER]: reads = 'leader' } = headers;
   if (reads === 'local' || reads === 'leader') return reads === 'local';

@@ -58,7 +58,7 @@ const preflightHeaders = ({ headers }: IncomingMessage): OutgoingHttpHeaders => 
 });
 
 const SERVER_OPTIONS = {
-  // Java's client asks for HTTP/2 in each request. From Node 24.9 on, this option lets such requests be answered with HTTP/1.1.
+  // Java's client requests an HTTP/2 upgrade every time. On Node.js 24.9 and later, this option answers it with HTTP/1.1.
   shouldUpgradeCallback: (request: IncomingMessage) => isWebSocket(request),
   headersTimeout: HEADERS_TIMEOUT_MS,
   connectionsCheckingInterval: CONNECTION_CHECK_MS,

@@ -286,7 +286,7 @@ export class HttpService {
             return atLeader(found.loss);
           }
         }
-        // Serve a reused baton here, because the leader does not know that it was already used.
+        // Handle a reused baton on this node, because the leader does not know that the baton was already used.
         return found.wasBatonUsed && runsSql(fields) ? serveOnNew(found) : atLeader(found);
       }
       try {
@@ -392,7 +392,7 @@ export class HttpService {
   }
 }
 
-/** Returns the decoded parts of a path. Throws Failure. */
+/** Returns the decoded parts of a path. Throws HttpFailure. */
 function pathSegments(url: string): string[] {
   const [path = ''] = url.split('?', 1);
   try {
@@ -406,7 +406,7 @@ function pathSegments(url: string): string[] {
   }
 }
 
-/** Throws Failure if this part of the path cannot be the name of a database. */
+/** Throws HttpFailure if this part of the path cannot be the name of a database. */
 function checkDatabase(name: string): void {
   if (name === '' || /^v\d(?:-protobuf)?$/.test(name)) {
     const example = 'http://127.0.0.1:8081/app/';

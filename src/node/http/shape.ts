@@ -1,4 +1,4 @@
-/** Reads fields of a client's JSON. Each function throws Failure if the field has the wrong type. */
+/** Reads fields of a client's JSON. Each function throws HttpFailure if the field has the wrong type. */
 
 import { HttpFailure, invalidRequest } from './failure.ts';
 
@@ -30,14 +30,13 @@ export function stringField(fields: JsonFields, name: string): string {
   return requireWellFormed(value);
 }
 
-/** Returns the string unchanged. Throws Failure if it has an unpaired surrogate, which SQLite would store as U+FFFD. */
+/** Returns the string unchanged. Throws HttpFailure if it has an unpaired surrogate, which SQLite would store as U+FFFD. */
 export function requireWellFormed(value: string): string {
   // The type definitions for Node.js 20 omit `isWellFormed`.
   if ((value as unknown as { isWellFormed(): boolean }).isWellFormed()) return value;
   throw invalidRequest('a string in the request contains an unpaired surrogate, such as "\\ud83d"');
 }
 
-/** Returns a boolean field that defaults to true. */
 export function booleanFieldOrTrue(fields: JsonFields, name: string): boolean {
   const value = fields[name] ?? true;
   if (typeof value !== 'boolean') throw invalidFieldError(name, 'true or false');

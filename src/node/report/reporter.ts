@@ -128,7 +128,7 @@ function findingsOf(node: ReportedNode): Finding[] {
   ];
 }
 
-/** Returns the local witness findings. Whether the pair is protected takes both voters' reports: see `client/cluster/status.ts`. */
+/** Returns this node's witness findings. `client/cluster/status.ts` checks the pair's protection from both voters' reports. */
 function witnessFindings(
   { state, setupProblem, isTurnedOff }: Replica['witness'],
   option: string | undefined,

@@ -36,7 +36,7 @@ export class StorageMonitor {
       };
       this.#measuredPageFileBytes = pageFileBytes;
     } catch {
-      // Keep the previous values. The log reports a failing disk.
+      // Keep the previous values. The Raft log reports a failing disk itself.
     }
     if (!this.#isClosed) this.#timer = clock.setTimer(INTERVAL_MS, () => void this.start());
   }

@@ -38,7 +38,7 @@ export async function openPort(accept: (connection: Connection) => ConnectionHan
 /** Returns a host whose clients keep the process alive only while they wait for a node. */
 export function clientHost(find: (address: string) => TestMachine | undefined): ClientHost {
   const clients: { readonly isBusy: boolean }[] = [];
-  /** The connections that await a response. Those of `db.cluster` are outside the pool, so `isBusy` does not cover them. */
+  /** The connections that await a response. `isBusy` misses the connections of `db.cluster`, which are outside the pool. */
   const waiting = new Set<Connection>();
   let timer: Timer | undefined;
   const check = (): void => {

@@ -37,7 +37,7 @@ export class TestMachine {
   #run: NodeRun | undefined = undefined;
   #killing: Promise<void> = Promise.resolve();
 
-  /** `find` returns the machine of another member. */
+  /** `findMachine` returns the machine of another member. */
   constructor(address: string, findMachine: (address: string) => TestMachine | undefined = () => undefined) {
     this.address = address;
     this.#findMachine = findMachine;

@@ -51,7 +51,7 @@ export class LeaseArbiter {
     return undefined;
   }
 
-  /** Returns when the holder last reported, if it has been silent for so long that its process may be dead. */
+  /** Returns the time of the holder's last report if it has been silent for longer than `suspectMs`, or else undefined. */
   suspectSinceMs({ epoch, address, supervisor }: LeaseAssignment, nowMs: number): number | undefined {
     if (supervisor === '' || epoch === this.#unreachableEpoch) return undefined;
     const atMs = this.#lastReports.get(address)?.atMs ?? -Infinity;

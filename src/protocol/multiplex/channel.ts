@@ -42,7 +42,7 @@ export class Channel implements Connection {
   #isPaused = false;
   #state: 'open' | 'ending' | 'closed' = 'open';
 
-  /** `windowBytes` and `credit` are the initial credit of the other end and of this end. */
+  /** `windowBytes` is the initial credit of the other end, and `credit` that of this end. */
   constructor(
     transport: ChannelTransport,
     id: number,

@@ -20,7 +20,7 @@ import {
 
 /** DATA frames wait while the socket has this many unsent bytes, so that one large message cannot delay other channels. */
 const HIGH_WATER_BYTES = 256 * 1024;
-/** Control frames are written even to a full socket. This limit stops a peer that provokes them without reading. */
+/** A peer is disconnected above this many unsent bytes, because control frames are written even to a full socket. */
 const MAX_PENDING_BYTES = 2 * HIGH_WATER_BYTES;
 
 const CLIENT_WINDOWS = { windowBytes: MAX_WINDOW_BYTES, credit: REQUEST_WINDOW_BYTES };
@@ -45,7 +45,7 @@ export class Multiplexer implements ChannelTransport, FrameHandler {
   #header = new Uint8Array(HEADER_BYTES);
   #lastId = 0;
   #isClosed = false;
-  /** The nesting depth of frame reads and writes, during which an in-process stream can deliver bytes synchronously. */
+  /** The nesting depth of frame reads and writes. An in-process stream can deliver bytes synchronously during either. */
   #nestingDepth = 0;
   /** The number of reentrant deliveries that were postponed to the next turn of the event loop. */
   #postponedReads = 0;

@@ -111,7 +111,7 @@ export const feature = {
   changes: 512,
   /** The server accepts CHANGES with a base, and rejects pages that were built on an outdated version. */
   changesBase: 1024,
-  /** Optimistic transactions assign rowids in commit order, and their COMMIT may name rowids that can be reassigned. */
+  /** Optimistic transactions assign rowids in commit order. Their COMMIT may state which rowids the server can reassign. */
   provisionalIds: 2048,
   /** The server supports SESSION, TAG and OUTCOME. */
   receipts: 4096,
@@ -159,9 +159,9 @@ export const mirrorOption = {
   partial: 4,
 } as const;
 
-/** Set in the size of a FOLLOW request if the client accepts a partial mirror of a larger database. */
+/** Added to the even `maxBytes` of a FOLLOW request if the client accepts a partial mirror of a larger database. */
 export const FOLLOW_PARTIAL = 1;
-/** Set in the high half of a word that a partial mirror sends, if the word is a request for pages. */
+/** Marks a partial mirror's word as a page request. High half: this flag plus the page count. Low half: the first page. */
 export const FETCH_FLAG: number = 2 ** 31;
 
 /** The options of a SESSION request, as bits. */

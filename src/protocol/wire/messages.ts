@@ -10,7 +10,7 @@ import { beginMessage, endMessage } from './framing.ts';
 
 export type FieldList = Readonly<Record<string, keyof FieldTypes>>;
 
-/** A message as an object with its fields, without the unused ones. */
+/** The type of a decoded message: its kind and its fields, except the unused ones. */
 export type MessageOf<Kind extends string, List extends FieldList> = { readonly kind: Kind } & {
   readonly [Field in keyof List as List[Field] extends `unused${string}` ? never : Field]: FieldTypes[List[Field]];
 };
@@ -54,7 +54,6 @@ export class MessageCodec {
     return message;
   }
 
-  /** Writes the header and the body. */
   encode(writer: ByteWriter, message: Message): void {
     const schema = this.#schemaField?.codec.schemaOf?.(message[this.#schemaField.name]) ?? 0;
     const start = beginMessage(writer, this.type, schema);
@@ -63,7 +62,6 @@ export class MessageCodec {
   }
 }
 
-/** Returns a codec for each kind of message. */
 export function codecsOf<Kind extends string>(
   types: Readonly<Record<Kind, number>>,
   lists: Readonly<Record<Kind, FieldList>>,
@@ -73,7 +71,6 @@ export function codecsOf<Kind extends string>(
   return Object.fromEntries(codecs) as Record<Kind, MessageCodec>;
 }
 
-/** Returns the codecs, indexed by message type. */
 export function indexByType(codecs: readonly MessageCodec[]): readonly (MessageCodec | undefined)[] {
   const result: (MessageCodec | undefined)[] = [];
   for (const codec of codecs) result[codec.type] = codec;

@@ -15,7 +15,7 @@ export interface PinnedDatabases {
 export interface RestoredFrom {
   readonly cluster: string;
   readonly entry: LogIndex;
-  /** The timeline of `entry`. Undefined if version 0.3.0 did the restore, because it restarts log indexes at 1. */
+  /** The timeline of `entry`. Undefined after a restore by version 0.3.0, which restarts log indexes at 1. */
   readonly timeline?: number | undefined;
 }
 

@@ -38,7 +38,7 @@ const IDLE_END_CHECK_MS = 10 * MINUTE_MS;
 const MAX_ARCHIVE_AHEAD_MS = 2 * MINUTE_MS;
 /** A follower that has been archiving overdue entries for this long also takes over merging and retention. */
 const FOLLOWER_MAINTENANCE_AFTER_MS = 15 * MINUTE_MS;
-/** Several followers may take turns archiving. A follower assumes that the leader has resumed only after this long without a write. */
+/** A follower assumes that the leader archives again only after this long without a write, as followers may take turns. */
 const FOLLOWER_IDLE_MS = 5 * MINUTE_MS;
 /** After a failure, the pause before the next attempt doubles up to this time. */
 const MAX_RETRY_DELAY_MS = MINUTE_MS;
@@ -46,7 +46,7 @@ const MAX_RETRY_DELAY_MS = MINUTE_MS;
 const MAX_LAG_MS = MINUTE_MS;
 /** A request that the writer has waited for this long is reported as an outage. */
 const HUNG_REQUEST_MS = 30_000;
-/** How long the warning about lost objects stays. Without it, the automatic repair would hide the loss from operators. */
+/** How long the warning about lost objects stays. Without a warning, the automatic repair would hide the loss. */
 const OBJECT_LOSS_WARNING_MS = 24 * 60 * MINUTE_MS;
 /** How long a node keeps archiving during shutdown. */
 const SHUTDOWN_DRAIN_MS = 3000;
@@ -255,7 +255,7 @@ export class Archiver {
     const wasWriter = this.#writerTerm !== undefined;
     if (writer.isArchiveEndStale || (!wasWriter && writer.lastArchivedIndex! < node.appliedIndex))
       await writer.findArchiveEnd();
-    // A follower's log no longer has the next entry. Writing would leave a gap that the leader may be about to fill.
+    // Stop if this follower's log is missing the next entry. Writing would leave a gap that the leader may be about to fill.
     if (!wasWriter && !this.#isWriter && writer.lastArchivedIndex! < node.log.firstIndex - 1) return;
     this.#isDrained = (writer.isOnTimeline && writer.lastArchivedIndex! >= node.appliedIndex) || (await writer.write());
   }

@@ -83,7 +83,7 @@ export class PackerJobs {
     });
   }
 
-  /** Returns the page checksums of a range's commands. The pages themselves can be thousands of times the size of the object. */
+  /** Returns the page checksums of a range's commands, not the pages, which can be thousands of times the object's size. */
   sumLog(packed: PackedObject, wanted: EntryRange): ReplayResult<CommandChecksums[]> {
     return withDamageErrors(packed.source, () => {
       const { previousTerm, term, entries } = decodeRange(packed, wanted, 'combined');

@@ -52,7 +52,7 @@ export async function decryptionKeys(
   });
 }
 
-/** Reads each key under each secret, because the name of an object does not prove that it can be decrypted. */
+/** Decrypts each key with each secret, because an object's name does not prove that the object is intact. */
 async function readKeys(objects: ObjectStore, cluster: string, secrets: readonly Uint8Array[]): Promise<StoredKeys> {
   const directory = keyPrefix(cluster);
   const names = new Set((await objects.list(directory)).map(({ name }) => name));
@@ -76,8 +76,8 @@ async function readKeys(objects: ObjectStore, cluster: string, secrets: readonly
 }
 
 /**
- * Stores every readable key under each secret that does not have an intact copy of it. `known` keys are kept even if
- * the listing lags or their objects were lost. With `random`, creates a key if none is readable.
+ * Stores every readable key under each secret that does not have an intact copy of it. `known` keys are stored too, even if
+ * the listing lags or their objects were lost. If `random` is set and no key is readable, creates a key.
  */
 export async function storeKeys(
   objects: ObjectStore,

@@ -24,7 +24,7 @@ export class MemberFormats {
     this.#node = node;
   }
 
-  /** Warns if the members' retention periods differ. Followers report this, because their responses are at most five minutes old. */
+  /** Warns if the members' retention periods differ. Followers report this, because they query the members every five minutes. */
   get findings(): Finding[] {
     const { id: self, leaderId } = this.#node;
     const daysOf = (member: ServerId | undefined): number | undefined =>

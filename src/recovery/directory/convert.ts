@@ -37,7 +37,7 @@ export async function convertToFullSnapshot(
     return await convertNewestSnapshot(host, directory, undefined, onProgress);
   } catch (error) {
     if (!(error instanceof DqliteError) || error.code !== 'DAMAGED') throw error;
-    // Verifying the snapshots first makes the log fall back to an older one, if that loses nothing.
+    // Retry with verification, which makes the log fall back to an older snapshot if that loses nothing.
     await convertNewestSnapshot(host, directory, discardingSink, onProgress);
     return true;
   }

@@ -111,7 +111,7 @@ function segmentsAfter(snapshotIndex: LogIndex, surveyed: readonly SurveyedSegme
       segments.push(index);
       next = index.lastIndex + 1;
     }
-    // Entry indexes are unreliable after damage, unless it is in a closed segment that the snapshot covers.
+    // Entry indexes after damage are unreliable, unless the damage is in a closed segment that the snapshot covers.
     const isCoveredBySnapshot = index.lastIndex < snapshotIndex;
     if ((report.damage !== undefined || isDamagedEnd(report.end)) && !isCoveredBySnapshot) break;
   }

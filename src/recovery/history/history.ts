@@ -37,14 +37,14 @@ export interface HistoryFilter {
   readonly minRows?: number | undefined;
 }
 
-/** Consecutive commits. `entries` are those that match, newest first. */
+/** A window of consecutive commits. `entries` are the commits that match the filter, newest first. */
 export interface HistoryWindow {
   readonly entries: readonly HistoryEntry[];
   readonly oldestCommit: Change;
   readonly examinedCount: number;
   /** The tables of the filter that do not exist after the newest of these commits. */
   readonly absentTables: readonly string[];
-  /** The commit before `oldest`, if it is large. A caller that has enough entries should stop here. */
+  /** The commit before `oldestCommit`, if it is large. A caller that has enough entries should stop here. */
   readonly nextLarge?: Change | undefined;
 }
 
@@ -56,9 +56,9 @@ export interface HistoryWindow {
 const FIRST_WINDOW_COMMITS = 256;
 const MAX_WINDOW_COMMITS = 32_768;
 const WINDOW_GROWTH = 8;
-/** The average pages per commit that a window may hold. A commit that exceeds the budget starts a new window, which may never be read. */
+/** A window's page budget per commit. A commit that would exceed the total starts the next window, which may never be read. */
 const PAGES_PER_COMMIT = 16;
-/** A window also ends before a commit of more than this many pages (16 MiB) that would triple its work. */
+/** A window also ends before a commit of more than this many pages (16 MiB) that would triple the window's page count. */
 const LARGE_COMMIT_PAGES = FIRST_WINDOW_COMMITS * PAGES_PER_COMMIT;
 /** Each written page is read from the log, fetched in its earlier version, and compared. */
 const PROGRESS_STEPS_PER_PAGE = 3;
@@ -72,7 +72,7 @@ export interface HistorySource<Databases extends DatabaseSelector = string> {
   readonly onProgress?: ((share: number, largest: Change) => void) | undefined;
 }
 
-/** Covers the commits from `since` up to `until`, both inclusive. Rejects with DqliteError. */
+/** Yields the commits from `since` to `until`, both inclusive, in windows, newest first. Rejects with DqliteError. */
 export async function* readHistory(
   source: HistorySource<DatabaseSelector>,
   { since, until }: { readonly since: RestoreTarget; readonly until: RestoreTarget },
@@ -103,7 +103,7 @@ export async function* readHistory(
   if (current !== undefined) yield readWindow(source, current, changes, filter);
 }
 
-/** Throws DqliteError USAGE. */
+/** Returns a case-insensitive predicate on table names. Throws DqliteError USAGE. */
 export function tableFilter(tables: readonly string[] | undefined): (name: string) => boolean {
   if (tables === undefined) return () => true;
   if (!Array.isArray(tables) || tables.some(name => typeof name !== 'string')) {

@@ -170,7 +170,7 @@ export async function whenArchived<S extends ArchiveStatus>(
     const nowMs = clock.monotonicMs();
     if (entry !== undefined && entry > previous) progressMs = nowMs;
     previous = entry ?? previous;
-    // Require lag as well as progress: an up-to-date archive advances too, and the requested entry may not exist.
+    // Wait longer only if the archive both lags and advances. A current archive advances too, and the entry may not exist.
     const isCatchingUp = lagMs >= nowMs - startMs && nowMs - progressMs < ARCHIVE_WAIT_MS;
     if (nowMs - startMs >= (isCatchingUp ? CATCH_UP_TIMEOUT_MS : ARCHIVE_WAIT_MS)) {
       onTimeout?.(entry);

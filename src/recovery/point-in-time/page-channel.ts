@@ -21,7 +21,7 @@ export interface PageRequest {
   readonly memory: SharedArrayBuffer;
 }
 
-/** The memory begins with a status: 0 while waiting, then the number of pages or the negated length of an error message. */
+/** The shared memory starts with a status: 0 while waiting, then the page count or an error message's negated length. */
 const STATUS_BYTES = 8;
 const MAX_REPLY_PAGES = 64;
 /** Each query thread caches this many pages (16 MiB). */

@@ -74,7 +74,7 @@ export interface RestoreOptions {
   readonly onProgress?: ((entry: number, last: number, share: number) => void) | undefined;
 }
 
-/** Holds two windows of `ArchivePageCache.stream`, so a restore needs a temporary file only for scattered changes. */
+/** Enough for two windows of `ArchivePageCache.stream`, so a restore needs a temporary file only for scattered changes. */
 const SPOOL_MEMORY_BYTES = 36 * 1024 * 1024;
 
 export function createSpoolOptions(

@@ -31,7 +31,7 @@ export function indexedRowsSql(name: string, sql: string): string {
   return `${quoteName(name)} AS f WHERE ${mayBePartial ? isIndexed : '1'}`;
 }
 
-/** Returns why inserting the `indexedRowsSql` would not reproduce the table, or undefined if it would. */
+/** Returns why inserting the rows from `indexedRowsSql` would not reproduce the table, or undefined if it would. */
 export async function fts5CopyProblem(db: TextQueryConnection, name: string, sql: string): Promise<string | undefined> {
   const table = `the FTS5 table "${name}"`;
   const content = fts5OptionOf(sql, 'content');

@@ -139,7 +139,7 @@ class ImportRun {
       return { tables: this.#plan.tables.length, rows: this.#rowCount, notes: this.#plan.notes };
     } catch (error) {
       const failure = await this.#cleanUpAfterFailure(error);
-      // SQLite can reject a row that it has stored, for example if a generated column was added later.
+      // SQLite can reject the INSERT of a row that the file contains, for example if a generated column was added later.
       const isRejected = !this.#isCommitting && error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR;
       const imported = mayUpload && isRejected && this.#isOneTransaction ? await this.#uploadConverted() : undefined;
       if (imported === undefined) throw failure;
@@ -147,7 +147,10 @@ class ImportRun {
     }
   }
 
-  /** Whether the file's `auto_vacuum` setting may be uploaded. An import does not enable it, because shrinking fails on old members. */
+  /**
+   * Whether the file may be uploaded with its `auto_vacuum` setting. By default, an import never enables `auto_vacuum`,
+   * because shrinking fails on old members.
+   */
   async #mayKeepAutoVacuum(): Promise<boolean> {
     const { source, replace, keepsAutoVacuum } = this.#options;
     if (keepsAutoVacuum === true || !hasAutoVacuum(source)) return true;
@@ -282,7 +285,7 @@ class ImportRun {
     for (const { createSql, copy } of internalTables) {
       if (createSql !== undefined) await this.server.exec(createSql);
       else if (!(await this.#hasTable(copy.table))) continue;
-      // Replace only the rows that describe imported tables, and keep those that describe existing tables.
+      // Replace only the rows that describe imported tables, and keep the rows that describe existing tables.
       for (const [name] of this.#options.source.query(
         `SELECT DISTINCT ${firstColumn(copy)} FROM ${quoteName(copy.table)}`,
       )) {

@@ -120,7 +120,7 @@ function createTriggerReplays(
   index: UndoTable,
 ): [TriggerReplay, string][] {
   const triggers = result.writingTriggers(index);
-  // If no foreign key orders the tables, replay first the table whose trigger creates index entries from its own rows.
+  // Unless foreign keys dictate the order, start with the table whose trigger creates index entries from that table's rows.
   const createsEntries = (trigger: Trigger): boolean =>
     trigger.body.event === 'insert' &&
     tablesRead(result, index, trigger).every(name => name === trigger.owner) &&

@@ -15,7 +15,7 @@ import { toRowId, isSameRow, rowsById } from './rows.ts';
 import type { KeyColumn, UndoTable, DatabaseVersion } from './schema.ts';
 
 export interface RowidHistory {
-  /** The rowids that may have been unused at some point, so that a commit could have reused a lower rowid. */
+  /** The rowids that may have been free at some point. While they were, a commit could have reused a lower rowid. */
   readonly vacatedRowids: RowIds;
   /** The rowids that were deleted and then assigned to a row whose values differ from those at the restore point. */
   readonly reused: RowIds;
@@ -62,7 +62,10 @@ export class KeyHistory {
     this.#pages.close();
   }
 
-  /** Marks the reverted entry's rows as vacated. The revert changes them back, so a second run must not take them for untouched rows. */
+  /**
+   * Marks the reverted entry's rowids as vacated. The revert restores those rows, so a second run could mistake them for
+   * untouched rows.
+   */
   async #addRevertedEntry(entry: VersionPair): Promise<void> {
     const diff = await new CommitDiffer().diff(entry);
     for await (const batch of diff.rows(({ name }) => this.#tables.has(foldCase(name)))) {
@@ -93,7 +96,7 @@ export class KeyHistory {
       }
       if (returned.length > 0) await addReusedRowids(historical, original, returned, history.reused);
     }
-    // In one commit, a delete plus an insert looks like an update. It takes two such rows to free a lower rowid.
+    // Within one commit, a delete plus an insert looks like an update. Freeing a lower rowid takes at least two such rows.
     const suspects = [...updated].filter(([, ids]) => ids.length > 1);
     if (suspects.length === 0 || !(await removesReference(diff, historical, live))) return;
     for (const [name, ids] of suspects) for (const id of ids) this.#tables.get(name)!.vacatedRowids.add(id);

@@ -29,7 +29,10 @@ interface LogAfterRestorePoint {
 }
 
 export interface UndoTarget extends DatabaseAddress {
-  /** Resolves with undefined if the restore point is not in the cluster's history. `everyCommit` disables `rewrite` and combining. */
+  /**
+   * Opens the archived log after the restore point. Resolves with undefined if that point is not in the cluster's history.
+   * With `everyCommit`, no `rewrite` is used and commands are not combined.
+   */
   readonly laterLog?: ((everyCommit: boolean) => Promise<LogAfterRestorePoint | undefined>) | undefined;
   /** Where to store changed pages. By default, they stay in memory. */
   readonly spool?: SpoolOptions | undefined;
@@ -38,7 +41,7 @@ export interface UndoTarget extends DatabaseAddress {
 type OnCommit = (versions: VersionPair) => Promise<void>;
 
 const IN_MEMORY_SPOOL: SpoolOptions = { open: undefined, memoryBytes: Infinity, maxMemoryBytes: Infinity };
-/** Followers can commit an entry before the leader has stored it. The leader gets this long to catch up. */
+/** An entry can commit through the followers before the leader has stored it. The leader gets this long to store it. */
 const [STORE_PAUSE_MS, MAX_STORE_PAUSES] = [2, 1000];
 
 /** Methods reject with DqliteError. */
@@ -127,7 +130,7 @@ export class LivePages {
     this.#overlay = new PageOverlay(rewrite?.version ?? this.#source, this.#target.spool ?? IN_MEMORY_SPOOL);
   }
 
-  /** Applies the archived log. Returns the entry after which the leader's log continues it, if there is one. */
+  /** Applies the archived log. Returns the position from which to read the leader's log, or undefined if there is none. */
   async #replayArchivedLog(onCommit?: OnCommit): Promise<LogPosition | undefined> {
     const later = this.#server.canReadLog ? await this.#target.laterLog?.(onCommit !== undefined) : undefined;
     if (later?.rewrite !== undefined) this.#rebase(later.rewrite);

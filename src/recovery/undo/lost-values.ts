@@ -1,4 +1,4 @@
-/** Finds rows in other tables into which an entry copied the values of rows that are not being restored. */
+/** Finds the rows of other tables that hold copies, made by the reverted entry, of values that are not being restored. */
 
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
 import type { RowReader, UndoRow } from './reader.ts';
@@ -17,7 +17,7 @@ export class LostValues {
   readonly #versions: VersionReaders;
   /** For each lost string or BLOB, the number of rows that lost it. Numbers are not counted, because they often match by chance. */
   readonly #counts = new Map<string, number>();
-  /** For each value, the next value that the same row lost. */
+  /** For each lost value, the values that follow it in a row that lost it. */
   readonly #nextLostValues = new Map<string, Set<string>>();
 
   private constructor(source: string, versions: VersionReaders) {
@@ -34,7 +34,10 @@ export class LostValues {
     return lost;
   }
 
-  /** Returns the rows into which the entry wrote two values of one lost row, or a lost string that has no more copies than were lost. */
+  /**
+   * Returns the rows into which the entry may have copied lost values. Such a row received two adjacent values of one lost
+   * row, or a lost string that the entry wrote no more often than it was lost.
+   */
   async findCopiesIn(reversal: TableReversal): Promise<RowIds> {
     const holders = new RowIds();
     if (this.#counts.size + this.#nextLostValues.size === 0) return holders;

@@ -110,7 +110,7 @@ export class MissingRows {
     const { historical, live } = this.#comparison;
     const { inserted, deleted, updated } = await this.#comparison.changes(table.owner);
     const ids = RowIds.of(deleted, updated);
-    // Match by content: VACUUM, REPLACE or an earlier undo may have changed rowids, also in a trigger-filled index.
+    // Match rows by content. VACUUM, REPLACE or an earlier undo may have changed rowids, even in a trigger-filled index.
     const isIndex = table.kind !== 'ordinary' && historical.schema.sourceTablesOf(table).length > 0;
     if (!(table.hasImplicitRowid || isIndex) || ids.length === 0) return ids;
     const moved = new Map<string, number>();

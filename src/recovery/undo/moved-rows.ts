@@ -79,7 +79,7 @@ export class MovedRows {
     return rowsById(reader, this.#reversal.table, this.#nonKeyColumns, ids);
   }
 
-  /** Extracts from `rows` the updated rows that did not move, as shown by a unique string in a column that the entry never updated. */
+  /** Removes and returns the updated `rows` that did not move. The evidence is a unique string in a column that the entry never updated. */
   async #takeUnmoved(rows: Map<RowId, UndoRow>): Promise<Map<RowId, UndoRow>> {
     const { inserted, updated, columns: written } = this.#reversal.originalChanges;
     const isUnwritten = this.#nonKeyColumns.map(name => !written.has(foldCase(name)));
@@ -124,7 +124,10 @@ export class MovedRows {
     return copies;
   }
 
-  /** Removes from `rows` the deleted rows that a unique string identifies in both versions. Returns the rows that now have their values. */
+  /**
+   * Removes from `rows` each deleted row that has a string which is unique both before and after the entry. Returns the rows
+   * that now hold their values.
+   */
   async #takeEditedCopies(rows: Map<RowId, UndoRow>): Promise<RowIds> {
     const { inserted, deleted, updated } = this.#reversal.originalChanges;
     const holders = new RowIds();
@@ -164,7 +167,7 @@ export class MovedRows {
     return holders;
   }
 
-  /** Returns the candidates that gained a value which one of `rows` lost, or that are indistinguishable from a deleted row. */
+  /** Returns the candidates that gained a value lost by one of `rows`, or that are indistinguishable from a deleted row. */
   async #findSimilar(rows: ReadonlyMap<RowId, UndoRow>, candidates: RowIds): Promise<RowIds> {
     if (rows.size === 0 || candidates.length === 0) return new RowIds();
     const { inserted, deleted, columns: written } = this.#reversal.originalChanges;

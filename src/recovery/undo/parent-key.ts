@@ -62,7 +62,7 @@ export class ParentKey {
   #history: Promise<RowidHistory | undefined> | undefined = undefined;
   #newestUndeleted: UndoRow[] | undefined = undefined;
 
-  /** `state` is the state that defines the foreign key. The rows that `reversal` updates count as reverted. */
+  /** `state` selects the schema that defines the foreign key. The rows that `reversal` updates count as reverted. */
   constructor(
     comparison: DatabaseComparison,
     state: 'historical' | 'live',
@@ -99,7 +99,7 @@ export class ParentKey {
     return evidence.tables.get(this.#table);
   }
 
-  /** For each key in a batch, returns the values of one foreign key of its row. Undefined if it refers to nothing. */
+  /** Looks up the row of each key in a batch, and returns its values of a foreign key; undefined if it refers to nothing. */
   async foreignKeyValues({ columns }: ForeignKey, tuples: readonly UndoRow[]): Promise<(UndoRow | undefined)[]> {
     const rows = await lookUpParentRows(this.#parent, tuples, columns);
     return rows.map(row => (row?.values.includes(null) === false ? row.values : undefined));
@@ -173,7 +173,8 @@ export class ParentKey {
     const { table, key } = this.#parent!;
     const isReference = ({ name }: KeyColumn): boolean =>
       table.foreignKeys.some(({ columns }) => columns.some(column => foldCase(column) === foldCase(name)));
-    // A UUID is never reused, so it identifies the row, unless it is a foreign key: in (tenant UUID, number), the number can be reused.
+    // A UUID is never reused, so it identifies the row. A UUID foreign key does not: in (tenant UUID, number), the number
+    // can be reused.
     if (tuple.every(isUuid) || tuple.some((value, i) => isUuid(value) && !isReference(key[i]!))) return 'same';
     const values = kept.filter(name => !keyIncludes(key, name));
     const uniques = table.uniqueKeys.filter(unique => unique.every(({ name }) => values.includes(foldCase(name))));

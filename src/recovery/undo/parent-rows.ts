@@ -23,7 +23,7 @@ interface ParentRow {
   readonly tuple: UndoRow;
   id: RowId | undefined;
   similarity: RowSimilarity;
-  /** Whether the row that has the key in the other state has another rowid. */
+  /** Whether the row with this key has a different rowid in the other state. */
   isMoved: boolean;
   /** The parent rows that this row refers to in both states. */
   parents: [ForeignKey, ParentRow][];
@@ -77,7 +77,10 @@ export class ParentRows {
     return this.#keys.get(name)!;
   }
 
-  /** Loads the rows and their ancestors. Collecting ancestors needs no cluster request, so even long chains are compared in batches. */
+  /**
+   * Loads the rows and their ancestors. Ancestors are collected first, without cluster requests, so even long chains are
+   * compared in batches.
+   */
   async #load(first: ParentKey, tuples: readonly UndoRow[]): Promise<ParentRow[]> {
     const unread = new Map<ParentKey, ParentRow[]>();
     const added = new Map<ParentKey, ParentRow[]>();

@@ -73,7 +73,7 @@ export class TableReversal {
   /** `comparison.historical` is the state before the entry. */
   readonly #comparison: DatabaseComparison;
   readonly #afterReader: RowReader;
-  /** Rows to write with other values than they had before the entry, because they keep later changes or need a new hidden rowid. */
+  /** The rows whose reverted values differ from those before the entry, because they keep later changes or need a new hidden rowid. */
   readonly #rowOverrides = new Map<RowId, UndoRow>();
   readonly #updatedColumns = new Set<string>();
   /** The deleted and updated rows that are conflicts, and that `takeUnrestored` has not returned yet. */
@@ -132,7 +132,7 @@ export class TableReversal {
     return this.deleted.has(id) || this.updated.has(id);
   }
 
-  /** Returns a row's values in `columns` after the revert. `before` has its values in these columns before the entry. */
+  /** Returns a row's values in `columns` after the revert. `before` holds the same columns from before the entry. */
   revertedValues(id: RowId, columns: readonly string[], before: UndoRow): UndoRow {
     const override = this.#rowOverrides.get(id);
     if (override === undefined) return before;
@@ -236,7 +236,7 @@ export class TableReversal {
     }
   }
 
-  /** In a table without a key, skips deleted rows that have been reinserted, which only their values can show. */
+  /** In a table without a key, skips the deleted rows that have been reinserted. Only their values identify them. */
   async #skipDuplicates(): Promise<void> {
     if (this.deleted.length === 0) return;
     const { historical, live } = this.#comparison;

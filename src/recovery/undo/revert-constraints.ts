@@ -54,7 +54,7 @@ export class RevertConstraints {
     this.#reversals = new Map(reversals.map(reversal => [reversal.table.owner, reversal]));
   }
 
-  /** Resolves with notes. Unique indexes that are partial or on expressions are checked when the rows are written. */
+  /** Skips violating rows and resolves with notes. Partial and expression indexes are checked when rows are written. */
   static async enforce(
     comparison: DatabaseComparison,
     reversals: readonly TableReversal[],
@@ -119,7 +119,6 @@ export class RevertConstraints {
     } while (this.#skippedRows.length > 0);
   }
 
-  /** Returns the number of updates that are reverted in tables that a foreign key refers to. */
   #countParentUpdates(): number {
     const keys = this.#comparison.live.schema.tables.flatMap(({ foreignKeys }) => foreignKeys);
     return keys.reduce((sum, { parent }) => sum + (this.#reversals.get(parent)?.updated.length ?? 0), 0);
@@ -133,7 +132,7 @@ export class RevertConstraints {
 
   async #checkUnique(reversal: TableReversal, key: readonly KeyColumn[]): Promise<void> {
     const { reader } = this.#comparison.live;
-    // Track the rows that really release their unique value, because a merged row can keep a later value.
+    // Track the rows that really release their unique value: a reverted row can keep a value from a later commit.
     const moving = new RowIds();
     const claims: [SkippedRow, RowId][] = [];
     for await (const batch of reversal.valueChanges(namesOf(key))) {
@@ -184,7 +183,10 @@ export class RevertConstraints {
     );
   }
 
-  /** Skips a parent row whose key would be removed, unless the references to it are removed too or the key's earlier row is restored. */
+  /**
+   * Skips a parent row if reverting it would remove a referenced key. It is still reverted if the references are removed
+   * too, or if the row that had the key before is restored.
+   */
   async #checkChildren(child: UndoTable, foreignKey: ForeignKey): Promise<void> {
     const reversal = this.#reversals.get(foreignKey.parent);
     const key = reversal && referencedKey(reversal.table, foreignKey);
@@ -216,7 +218,10 @@ export class RevertConstraints {
     }
   }
 
-  /** Skips an apparent update that may be a delete plus an insert with the same key. The new row's children would get the old parent. */
+  /**
+   * Skips an update that may really be a delete plus an insert with the same key. Reverting it would give the new row's
+   * children the old parent.
+   */
   async #checkPossiblyReplaced(child: UndoTable, foreignKey: ForeignKey): Promise<void> {
     const reversal = this.#reversals.get(foreignKey.parent);
     const key = reversal && referencedKey(reversal.table, foreignKey);
@@ -249,7 +254,7 @@ export class RevertConstraints {
     }
   }
 
-  /** For each value of a referenced key, returns the row that had it before the entry, if that row is written back. */
+  /** For each value of a referenced key, returns the row that had it before the entry, if the revert restores that row. */
   async #previousKeyOwners(
     parents: TableReversal,
     foreignKey: ForeignKey,

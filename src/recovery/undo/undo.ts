@@ -36,7 +36,7 @@ export async function previewUndo(
 ): Promise<UndoPreview> {
   checkUndoOptions(options);
   const found = await withPlanner(source, target, options, comparison => planUndo(comparison, options), preview);
-  // A whole database is replaced page by page, which restores even indexes that SQL cannot, so no warnings apply.
+  // No warnings apply to a whole database: it is replaced page by page, which restores even the indexes that SQL cannot.
   return options.tables === undefined ? { ...found, notes: [], refusal: undefined } : found;
 }
 

@@ -36,7 +36,7 @@ export interface TableEffects {
   readonly changed: ReadonlySet<string>;
 }
 
-/** Returns whether `rebuild` fills an index through its triggers, which apply conditions and computed values. */
+/** Returns whether the `rebuild` method fills an index through its triggers, which apply conditions and computed values. */
 export function isFilledByTriggers(schema: UndoSchema, table: UndoTable): boolean {
   const owners = schema.writingTriggers(table).flatMap(({ owner, body }) => (body.event === 'insert' ? [owner] : []));
   if (schema.writingTriggers(table).some(trigger => needsOtherStatements(schema, table, trigger))) return false;
@@ -80,9 +80,9 @@ class SearchIndexPlanner {
   readonly #sourceTables: readonly string[];
   readonly #isRequested: boolean;
   readonly #isCreated: boolean;
-  /** Whether its definition after the undo matches the restore point. */
+  /** Whether the index's definition after the undo matches the restore point. */
   readonly #matchesRestorePoint: boolean;
-  /** Whether its triggers have been in place since the restore point, as far as the two schemas show. */
+  /** Whether the index's triggers have been in place since the restore point, as far as the two schemas show. */
   readonly #hasTriggersIntact: boolean;
   readonly #changedSources: readonly string[];
 
@@ -134,7 +134,7 @@ class SearchIndexPlanner {
     return isSuspect && !(await isEqual()) ? this.#planRebuild() : undefined;
   }
 
-  /** Rebuilds an index that is already corrupt if that cannot lose entries, and otherwise reports it. */
+  /** Returns the method to use. An index with stale entries is rebuilt if no entries can be lost, or else reported. */
   async withRepair(method: RestoreMethodOrError): Promise<RestoreMethodOrError> {
     const table = this.#table;
     const { name, kind } = table;

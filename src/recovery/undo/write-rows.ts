@@ -64,7 +64,7 @@ export async function writeRows(server: TransferConnection, plan: UndoPlan): Pro
   return written;
 }
 
-/** Missing rows keep their hidden rowids if all are free. Otherwise they are appended in order. */
+/** Maps missing rows to their rowids. They keep their hidden rowids if all are free, and are otherwise appended in order. */
 async function rowidsFor({ comparison }: UndoPlan, table: UndoTable, ids: RowIds): Promise<(id: RowId) => RowId> {
   const { updated: taken } = await comparison.changes(table.owner);
   const all = table.hasImplicitRowid && taken.length > 0 ? [...ids] : [];

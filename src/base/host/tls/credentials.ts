@@ -34,7 +34,7 @@ export class SecretCredentials implements Credentials {
   /** The peer's public key for each socket, cached because Node 20 returns a server's certificate only once. */
   readonly #peerKeys = new WeakMap<tls.TLSSocket, Buffer>();
 
-  /** `position` is the 0-based index, within the file, of the secret whose key this side presents. */
+  /** `secretIndex` is the 0-based index, within the file, of the secret whose key this side presents. */
   constructor(keys: SecretKeys, secretIndex = 0) {
     const { member, client, memberCertificates, authority } = keys;
     const own = member[secretIndex] ?? client[secretIndex]!;
@@ -139,7 +139,7 @@ export class CertificateCredentials implements Credentials {
       ...this.#contextOptions,
       rejectUnauthorized: true,
       ...(isIP(host) === 0 ? { servername: host } : {}),
-      // In a cluster with one certificate for all members, its first DNS name is valid for every address.
+      // Also accept the first DNS name of this side's certificate, because all members may share one certificate.
       checkServerIdentity: (_name, certificate) => {
         const { checkServerIdentity } = loadTls();
         const error = checkServerIdentity(host, certificate);

@@ -6,7 +6,6 @@ const UNTRUSTED_CA_TEXT = 'its certificate was issued by an untrusted CA (--tls-
 const CERTIFICATE_REJECTED_TEXT = 'it rejected the certificate that this process presented';
 const TLS_VERSION_TEXT = 'it uses an incompatible TLS version';
 
-/** The text for each error code of OpenSSL and Node. */
 const ERROR_TEXTS: Readonly<Record<string, string>> = {
   CERT_HAS_EXPIRED: 'its certificate has expired',
   CERT_NOT_YET_VALID: 'its certificate is not valid yet: check the clocks on both machines',

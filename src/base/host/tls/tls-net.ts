@@ -151,7 +151,7 @@ export class TlsNet implements EncryptedNet {
           if (credentials.identify(socket).kind !== 'member')
             throw new Error('it presented a client certificate instead of a member certificate');
         } catch (error) {
-          // Send this side's certificate first, so that the server can log the reason too.
+          // Close gracefully, so that the server receives this side's certificate and can log the reason too.
           socket.end(() => socket.destroy());
           const reasons = { cause: error, hint: WRONG_CREDENTIALS_HINT };
           return reject(connectError('CONFIGURATION', address, messageOf(error), reasons));

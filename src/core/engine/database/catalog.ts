@@ -82,7 +82,7 @@ export class DatabaseCatalog {
     return (this.#active.get(key)?.committedBytes ?? this.#dormant.get(key)?.stored.size ?? 0) > 0;
   }
 
-  /** Returns the size in pages, with the parts of a transaction that are applied so far; 0 if there is no database. */
+  /** Returns the size in pages, including the applied parts of a split transaction; 0 if there is no database. */
   sizeWithPartsOf(key: string): number {
     const dormant = this.#dormant.get(key);
     return this.#active.get(key)?.sizeWithParts ?? (dormant?.pending?.write ?? dormant?.stored)?.size ?? 0;

@@ -4,7 +4,7 @@
 const MAX_DELETED_DATABASES = 10_000;
 
 export class ChangedDatabases {
-  /** Changes up to this entry are not recorded. */
+  /** Changes up to this log index are not recorded. */
   horizonIndex = 0;
   readonly #lastIndexByKey = new Map<string, number>();
   readonly #listeners = new Set<(key: string) => void>();

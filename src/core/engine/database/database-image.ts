@@ -20,7 +20,7 @@ export class DatabaseImage implements VersionHolder {
   #terminationError: SqlError | undefined = undefined;
   readonly #permissionError: () => SqlError | undefined;
 
-  /** Holds the committed version, or an older pinned version. `permissionError` returns an error once the reader has lost its permission. */
+  /** Holds the committed version, or an older pinned one. `permissionError` returns an error once read access is revoked. */
   constructor(
     database: ReplicatedDatabase,
     engine?: StreamEngine,
@@ -75,9 +75,9 @@ export class DatabaseImage implements VersionHolder {
   }
 
   /**
-   * Writes the pages that are only in memory to the page file, and evicts them. The cold pages in `moved` get new slots.
-   * `write` must run the steps of the flush. Only one flush of a database may run at a time. The result stays intact
-   * until `release`. Rejects like `PageFile`.
+   * Writes the pages that are only in memory to the page file, evicts them, and gives the cold pages in `moved` new slots.
+   * `write` must run the steps of the flush. Only one flush of a database may run at a time. The returned version stays
+   * intact until `release`. Rejects with `PageFile` errors.
    */
   async flush(write: (flush: Flush) => Promise<void>, moved: readonly number[] = []): Promise<StoredVersion> {
     const { store, changes } = this.#database;

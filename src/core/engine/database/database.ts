@@ -57,7 +57,7 @@ interface WaitingResponse {
   readonly callback: DoneCallback;
 }
 
-/** An append waits for more transactions only if more than this many are queued: they run for about as long as a commit takes. */
+/** An append is delayed only if more transactions than this wait for the lock. That many take about as long as one commit. */
 const DELAY_ABOVE_QUEUED = 4;
 
 /** Holds a cold page while it is copied into a log entry. */
@@ -81,7 +81,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   readonly receipts: PendingReceipts = new PendingReceipts();
   readonly sessions: Set<DatabaseSession> = new Set();
   readonly #engine: DatabaseEngine<ReplicatedDatabase>;
-  /** In the order of their versions. */
+  /** Sorted by version. */
   readonly #waitingResponses = new Queue<WaitingResponse>();
   /** Batches that are full, and wait until the log has room. */
   readonly #sealedBatches = new Queue<PageBatch>();
@@ -100,7 +100,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   /** The newest version that this node has proposed and then committed as the leader. */
   acknowledgedVersion = 0;
   unusedSinceMs: number | undefined;
-  /** No committed log entry after this one has changed the database. Set by the engine. */
+  /** An upper bound on the index of the last committed log entry that changed the database. Set by the engine. */
   changedIndex = 0;
   /** The number of times that uncommitted versions were discarded. */
   undoCount = 0;
@@ -201,7 +201,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     return pages > (maxUnsplitPages === Infinity ? this.#engine.options.divideBytes / PAGE_SIZE : maxUnsplitPages);
   }
 
-  /** The size of the database in pages, with the parts of a transaction that are applied so far. */
+  /** The size of the database in pages, including the applied parts of a split transaction. */
   get sizeWithParts(): number {
     return this.#appliedParts?.size ?? this.store.size;
   }
@@ -394,7 +394,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     this.dropParts();
     const bytes = set.firstPage;
     if (bytes !== undefined) {
-      // A size field of 0 in a single page 1 deletes the database.
+      // A transaction deletes the database if it writes only page 1, with a size field of 0.
       const isDeletion = rawPageCount(bytes) === 0 && set.pageCount === 1;
       // The leader may have dropped the deleted database and restarted its schema cookie at 0.
       if (isDeletion || store.size === 1) this.#invalidateSchema();
@@ -482,9 +482,9 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   }
 
   /**
-   * Drops all uncommitted versions and the connections that could have seen them. Shared read connections stay open,
-   * because they see only committed versions. Pending responses fail with `proposed` if their version was proposed to
-   * raft, and otherwise with `executed`. `keepsParts` is true if a partly committed split transaction may still complete.
+   * Drops all uncommitted versions and the connections that could have seen them. Shared read connections stay open, because
+   * they see only committed versions. Pending responses fail with `proposed()` if their version was proposed to Raft, and
+   * otherwise with `executed()`. `keepsParts` is true if a partly committed split transaction may still complete.
    */
   undo(proposed: () => SqlError, executed: () => SqlError, keepsParts: boolean): void {
     this.undoCount++;

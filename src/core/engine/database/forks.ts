@@ -121,7 +121,7 @@ export class ForkManager {
     const size = source.store.sizeAt(version);
     const firstPage = source.store.firstPage(version).slice();
     const { store } = target;
-    // A source without a schema may be the target of an uncommitted fork.
+    // Fall back to a copy if the target has a schema, or the source has none (it may be the target of an uncommitted fork).
     if (isSchemaEmpty(firstPage) || !isSchemaEmpty(store.firstPage(store.newest))) return undefined;
     const shrinks = size < store.size;
     if (shrinks && !store.mayShrink) return undefined;

@@ -27,7 +27,7 @@ import { StatementCache } from '../text/statement-cache.ts';
 /** The result of one member of a write group: the client's counters afterwards, and the error, if any. */
 export interface GroupOutcome extends ClientCounters {
   readonly error: SqlError | undefined;
-  /** The outcome might differ if the member ran alone. */
+  /** Whether the outcome might differ if the member ran alone. */
   readonly mayDifferAlone: boolean;
 }
 
@@ -41,7 +41,7 @@ export class GroupStatements {
   readonly #cache = new StatementCache<SqlStatement>(statement => statement.finalize());
   /** Caches the statements of optimistic transactions, which may also be reads or have a RETURNING clause. */
   readonly #transactionCache = new StatementCache<CompiledSql>(({ statement }) => statement.finalize());
-  /** Schema cookie of the version that the group works on. */
+  /** The schema cookie of the version that the group works on. */
   #schemaCookie = 0;
   /** Returns a row if the schema has a FAIL clause. */
   #failClauseQuery: SqlStatement | undefined = undefined;

@@ -35,7 +35,7 @@ export class LongStepPause {
       const clock = this.#clock;
       clock.defer(() => clock.defer(() => clock.defer(() => this.#end(timer))));
     };
-    // The timer must keep the process alive, because a historical query has no socket to do so.
+    // The timer must keep the process alive, because a historical query has no open socket that would.
     const timer = this.#clock.setTimer(Math.min(tookMs, PAUSE_MS), endSoon, true);
     this.#timer = timer;
   }

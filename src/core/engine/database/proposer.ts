@@ -26,7 +26,7 @@ interface Proposal {
   readonly slice: BatchSlice;
   /** When it was proposed, on the monotonic clock. */
   readonly startMs: number;
-  /** The append was small, and no part of a transaction was in flight. */
+  /** Whether the append was small and no part of a split transaction was in flight. */
   readonly isSmallCommit: boolean;
 }
 
@@ -222,8 +222,8 @@ export class Proposer {
       bytes += slice.size;
       if (database.hasBatch || database.hasGroup) requeued.push(database);
     }
-    // Each append takes one batch per database, and the next batch queues behind the other databases. A group that
-    // opened while the previous one was closing also waits: it holds new requests from clients that were just answered.
+    // Requeue at the back, because each append takes only one batch per database. A write group that opened while the
+    // previous one was closing also waits: it holds new requests from clients that were just answered.
     for (const database of requeued) this.#queuedDatabases.add(database);
     if (commands.length === 0) {
       if (requeued.length > 0) this.#proposeSoon();
@@ -246,8 +246,8 @@ export class Proposer {
   }
 
   /**
-   * Returns the database whose next part should be proposed now, if any. Only one part is in flight at a time. Other
-   * entries are proposed between parts, so they wait for at most one part, and get as much time as that part took.
+   * Returns the database whose next part should be proposed now, if any. Only one part is in flight at a time. Other entries
+   * are proposed between parts, so they wait for at most one part. After each part, they get as much time as it took.
    */
   #nextPart(): ReplicatedDatabase | undefined {
     if (this.#isPartInFlight) return undefined;
@@ -277,8 +277,8 @@ const PART_GRACE_MS = 4;
 const SMOOTHING_WEIGHT = 0.2;
 
 /**
- * Chooses the size of the parts of large transactions. Entries of other databases wait until a part is committed. So a
- * part may take about twice as long as a small entry, on any disk and network and under any load.
+ * Sizes the parts of large transactions so that committing one takes about twice as long as a small entry, on any disk and
+ * network and under any load. This bounds the delay for other databases, whose entries wait until the part is committed.
  */
 class PartSizer {
   readonly #maxPages: number;

@@ -35,7 +35,7 @@ export interface ReadStatement {
   readonly statement: SqlStatement;
   readonly encoder: RowEncoder;
   readonly key: string;
-  /** Offset in the text after the statement. */
+  /** The offset in the SQL at which the statement ends. */
   readonly tail: number;
   readonly cached: boolean;
   /** The statement was slow last time, so it starts directly on a runner. */
@@ -143,8 +143,8 @@ export class ReadConnection {
       return;
     }
     read.statement.finish(read.cached);
-    // An error may have ended the read transaction. An old version would keep its pages in memory. In both cases begin
-    // a new transaction next time.
+    // Begin a new read transaction next time if an error may have ended this one, or if its version is old and would keep
+    // its pages in memory.
     if (failed || this.version !== this.connection.file.store.committed) this.release();
   }
 }

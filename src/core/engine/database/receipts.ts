@@ -108,13 +108,13 @@ export class CommittedReceipts {
 
   /** Must be called when a snapshot has replaced the entries up to `index`. Snapshots have no receipts. */
   restored(index: number): void {
-    // The snapshot may cover later statements of a script whose first ones have a receipt here.
+    // Drop all receipts: one may cover only the start of a script whose later statements are in the snapshot.
     this.#byWriter.clear();
     this.#bytes = 0;
     this.#horizonIndex = index;
   }
 
-  /** Looks up a request that was sent after the entry `since` was committed. */
+  /** Returns the receipt of a request sent after entry `since` was committed. `forgotten` means that the outcome is unknown. */
   find(database: string, { writer, sequence }: RequestTag, since: number): LoggedReceipt | 'absent' | 'forgotten' {
     const stored = this.#byWriter.get(writer);
     if (stored?.database !== database) return since >= this.#horizonIndex ? 'absent' : 'forgotten';

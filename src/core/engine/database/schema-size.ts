@@ -11,7 +11,7 @@ const BYTES_PER_CHARACTER = 8;
 
 export class SchemaSizeLimiter {
   #bytes = 0;
-  /** The bytes of new definitions that may be added before the schema is measured again. Measuring costs as much as CREATE TABLE. */
+  /** How many bytes of definitions may be added before the schema is measured again, which costs as much as a CREATE TABLE. */
   #bytesUntilCheck = 0;
 
   /** Returns an error if the schema is too large for a new object. `length` is the size of the object's definition. */

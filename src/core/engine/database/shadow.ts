@@ -41,8 +41,8 @@ export const sameRows = (a: ByteWriter | undefined, b: ByteWriter | undefined): 
   a === undefined || b === undefined ? a === b : Buffer.compare(a.written(), b.written()) === 0;
 
 /**
- * Returns all rows of a read, or undefined if it is too slow or too large. By default, a slow read can end the
- * connection's transaction. The caller must reset the statement. Throws SqlError.
+ * Returns all rows of a read, or undefined if it is too slow or too large. Unless `keepsTransaction` is set, a slow read can
+ * end the connection's transaction. The caller must reset the statement. Throws SqlError.
  */
 export function readForComparison(
   statement: SqlStatement,

@@ -54,7 +54,7 @@ export const UPLOAD_CHUNK_BYTES: number = CHUNK_PAGES * PAGE_SIZE;
 export interface FileUploadOptions {
   /** Whether the file replaces the database's contents. Otherwise the database must be empty. */
   readonly replacesContent: boolean;
-  /** Returns the database, which is created if it does not exist. */
+  /** Returns the database, and creates it if it does not exist. */
   readonly database: () => ReplicatedDatabase;
   readonly pool: PagePool;
   /** Undefined if this node has no worker threads. The file then cannot be checked. */

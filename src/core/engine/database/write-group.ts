@@ -56,7 +56,7 @@ export class WriteGroup implements LockOwner {
   readonly #rollback: SqlStatement;
   readonly #statements: GroupStatements;
   #results: GroupedWrite[] = [];
-  /** Newest version when the group began. */
+  /** The newest version when the group began. */
   #baseVersion = 0;
   isOpen = false;
 

@@ -17,7 +17,7 @@ export interface LockOwner {
   readonly idleSince: number | undefined;
   /** Whether the owner is a client transaction or similarly short-lived. C dqlite has only such owners. */
   readonly isShortLived: boolean;
-  /** The owner may stay idle indefinitely unless another writer wants the lock. */
+  /** Whether the owner may stay idle indefinitely, as long as no other writer wants the lock. */
   readonly keepsIdleLock?: boolean;
   /** Makes the owner release the lock. An owner that is about to release it anyway may ignore the call. */
   abort(cause: SqlError): void;
@@ -50,7 +50,7 @@ export class WriteLock {
   /** How many times the lock was granted to a waiter. */
   grantCount = 0;
   #isGranting = false;
-  /** Granting the lock is postponed until the pause after a long step is over. */
+  /** Whether granting the lock is postponed until the pause after a long step is over. */
   #isGrantPostponed = false;
   #timer: Timer | undefined = undefined;
   /** The lock is not granted while this set has entries. */
@@ -103,7 +103,7 @@ export class WriteLock {
     return this.#queue.length;
   }
 
-  /** Takes the lock, or puts the waiter into the queue. Returns whether its owner has the lock now. */
+  /** Takes the lock, or queues the waiter. Returns whether the lock was granted immediately. */
   request(waiter: LockWaiter): boolean {
     if (this.#owner === waiter.owner || this.tryAcquire(waiter.owner)) return true;
     waiter.deadlineMs = this.#clock.monotonicMs() + this.#timeoutMs;

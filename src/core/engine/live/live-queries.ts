@@ -15,7 +15,7 @@ import { bytesToKey, toSqlSource, type SqlSource } from '../text/sql-text.ts';
 import { hasPage, PageWatchers, watchMemoryBytes } from './page-watchers.ts';
 import { rejectClockUse, runOnMainThread, runOnRunner, type LiveRunEngine, type LiveResult } from './run.ts';
 
-/** Limits the memory of all queries and subscriptions, and separately that of their results and page lists. */
+/** The memory limit for all queries and subscriptions. Their results and page lists have a second limit of this size. */
 const MAX_MEMORY_BYTES = 32 * MIB;
 const QUERY_OVERHEAD_BYTES = 1000;
 const SUBSCRIBER_OVERHEAD_BYTES = 300;
@@ -259,7 +259,7 @@ export class LiveQueries {
     this.#runnerQuery = { query, changed: new Set(), cancel };
   }
 
-  /** Delivers the outcome of a run at `version`. `changed` has the pages that changed since, if they are known. */
+  /** Delivers the outcome of a run at `version`. `changed` lists the pages changed since then, or is undefined if unknown. */
   #finish(query: LiveQuery, outcome: LiveOutcome, version: number, changed: readonly number[] | undefined): void {
     if (outcome instanceof SqlError) {
       const subscribers = [...query.subscribers];

@@ -67,8 +67,8 @@ export function rejectClockUse(sql: Uint8Array): void {
 }
 
 /**
- * Returns the result, or undefined if the query must move to a runner. With `isLong`, only validates the statement if
- * runners are available. Throws SqlError or InstanceBroken.
+ * Returns the result, or undefined if the query must move to a runner. If `isLong` is set and runners are available, only
+ * validates the statement. Throws SqlError or SqliteCrashError.
  */
 export function runOnMainThread(
   { sqlite, options, readRunners, statistics }: LiveRunEngine,
@@ -105,7 +105,7 @@ export function runOnMainThread(
     hasFailed = false;
     hasEnded = true;
     const result = resultOf(writer.written(), readSet.dependencies, false);
-    // A full-text table caches its structure outside the page cache, so this connection may not have read it.
+    // Depend on all pages: a full-text table caches its structure outside the page cache, so the read set may miss it.
     return needsRunner ? { ...result, pages: undefined } : result;
   } catch (error) {
     hasEnded = true;
@@ -167,7 +167,7 @@ export function runOnRunner(
   return () => read.close();
 }
 
-/** Joins the messages of a result, because a runner splits them by time, and equal rows must have equal digests. */
+/** Joins a result's messages into one. A runner splits them by time, but equal rows must have equal digests. */
 function resultOf(messages: Uint8Array, { pages, usedClock }: ReadDependencies, isLong: boolean): LiveResult {
   if (usedClock) throw clockUseError();
   const parser = new FrameParser(Infinity);

@@ -64,7 +64,7 @@ function bindValues(statement: SqlStatement, cursor: ParameterCursor): void {
   }
 }
 
-/** QUERY and QUERY_SQL must have no more values than their statement has parameters. */
+/** Throws if values remain, because QUERY and QUERY_SQL must not have more values than their statement has parameters. */
 function rejectExtraParameters(cursor: ParameterCursor): void {
   let more = false;
   try {

@@ -47,9 +47,9 @@ export class RowCursor {
   }
 
   /**
-   * Appends whole messages to `writer` until it has `size` bytes or `SLICE_MS` have passed. Returns whether the result
-   * is complete. Throws SqlError or InstanceBroken. After SqlError, `writer` has the complete messages, and the
-   * caller must reset the statement.
+   * Appends whole messages to `writer` until it has `size` bytes or `SLICE_MS` have passed. Returns whether the result is
+   * complete. Throws SqlError or SqliteCrashError. After SqlError, `writer` has the complete messages, and the caller must
+   * reset the statement.
    */
   fill(writer: ByteWriter, size: number, maxStepMs: number = this.#maxStepMs, grantedMs?: number): boolean {
     const { sqlite } = this.statement.connection;
@@ -66,7 +66,7 @@ export class RowCursor {
 
   /**
    * Writes the whole result, if it is small and takes less than `maxMs`. Otherwise writes nothing and returns false: the
-   * statement must start again on a runner. Throws SqlError or InstanceBroken.
+   * statement must restart on a runner. Throws SqlError or SqliteCrashError.
    */
   tryFillAll(writer: ByteWriter, maxMs: number, keepsTransaction: boolean): boolean {
     const { sqlite } = this.statement.connection;
@@ -90,7 +90,6 @@ export class RowCursor {
     return isComplete;
   }
 
-  /** Restarts at the first row. */
   restart(): void {
     this.statement.reset();
     this.#started = false;

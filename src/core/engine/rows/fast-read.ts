@@ -25,7 +25,7 @@ export function maxValueBytesOf({ programSize }: SqlStatement): number {
 
 /**
  * Writes a whole result, if that takes less than `maxMs` and no value is too large. Otherwise writes nothing and returns
- * false: the statement must start again on a runner. Throws SqlError or InstanceBroken.
+ * false: the statement must restart on a runner. Throws SqlError or SqliteCrashError.
  */
 export function tryReadOnMainThread(
   cursor: RowCursor,

@@ -139,7 +139,7 @@ export class RowEncoder implements RowWriter {
       let kind = words[(value + flags) >> 2]! & VALUE_FLAGS;
       if (!isSingleTypeFlag(kind)) {
         kind = this.#loadValue(column);
-        // The heap may have grown.
+        // Get the view again, because the heap may have grown.
         ({ words } = heap);
       }
       setColumnType(writer, header, column, this.#writeValue(writer, column, words, value, kind));

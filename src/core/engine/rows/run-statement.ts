@@ -109,8 +109,8 @@ export function runRequest(
   const hasRows = form === undefined ? mode === 'query' : hasColumns;
   const bind = (): void => bindParameters(statement, request, parameters);
   const step = hasRows ? (): ByteWriter => bufferRows(statement, form, client, rules, unread) : stepWithoutRows;
-  // A write with RETURNING has made all its changes before its first row. If its rows are rejected, resetting the
-  // statement would commit them. Pragmas return rows too, but some cannot run inside a savepoint.
+  // A write with RETURNING needs a savepoint: it makes all its changes before its first row, so if its rows are rejected,
+  // the reset would commit them. Pragmas return rows too, but some cannot run inside a savepoint.
   const isAtomic = !statement.isReadOnly && ((hasColumns && kind !== 'pragma') || (inTransaction && kind === 'change'));
   return runStatement<ByteWriter | undefined>(statement, client, rules, bind, step, isAtomic);
 }
@@ -272,7 +272,7 @@ function editSchema<T>(statement: SqlStatement, step: (statement: SqlStatement) 
     );
   } finally {
     connection.mayEditSchema = true;
-    // The savepoint may be rolled back, and SQLite does not know that this changes the schema.
+    // Invalidate the schema, because SQLite does not know that a rollback of the savepoint would change it.
     connection.invalidateSchema();
   }
 }

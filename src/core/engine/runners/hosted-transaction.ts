@@ -112,7 +112,7 @@ export class HostedTransaction {
     const counters = connection === undefined ? NO_COUNTERS : countersOf(connection);
     const isOpen = !this.#mustRollBack && connection?.autocommit === false;
     const flags = connection?.flags ?? 0;
-    // The pages of a doomed transaction are never read again, so SQLite need not roll them back.
+    // Skip SQLite's rollback of the pages, because those of a failed transaction are never read again.
     if (this.#mustRollBack && connection !== undefined) connection.file.hasRejectedWrite = true;
     const changed = isOpen
       ? undefined
@@ -198,8 +198,8 @@ export class HostedTransaction {
   }
 
   /**
-   * Handles a statement that leaves state on the connection, which closes with this transaction. Returns true if it may run here,
-   * or false if the transaction should return to the client's dedicated connection. Throws SqlError if neither is possible.
+   * Decides where to run a statement that leaves state on the connection, which closes with this transaction. Returns true
+   * to run it here, or false to move back to the client's dedicated connection. Throws SqlError if neither is possible.
    */
   #mayRunOnRunner({ sqlFlags }: SqlStatement, { mayMoveBack, offset }: RunAction, { sql }: ReadJob): boolean {
     if (mayMoveBack) return false;
@@ -228,7 +228,7 @@ export class HostedTransaction {
     }
     if (denial !== undefined) throw denial;
     if (needsLock) this.#liftLimitIfMaintenance(job.sql, offset);
-    // A failed allocation or page read would roll back the transaction, which only a write may do.
+    // Only a write may be stopped by a failed allocation or page read, because that rolls back the transaction.
     const limits = { ...this.#limits, timeoutScope: needsLock || !statement.isReadOnly ? 'pages' : 'nothing' } as const;
     const { result, error } = runInTransaction(statement, { ...action, job }, limits);
     reply.hasRun = true;
@@ -280,7 +280,7 @@ export class HostedTransaction {
       reply.work = cursor.statement.takeCost();
     }
     query.computedMs += clock.monotonicMs() - startMs;
-    // A replay may run on the main thread, so record only the rows produced within half of that thread's time limit.
+    // Record a digest only for rows produced within half the main thread's time limit, because a replay may run there.
     const isFast = query.computedMs < (settings.maxStepMs || Infinity) / 2;
     if (isRepeatable && isFast && isReproducible(cursor.statement))
       reply.read = query.rows.resultDigest(!reply.hasMore);

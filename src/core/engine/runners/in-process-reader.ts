@@ -73,7 +73,7 @@ export class InProcessReader {
     }
   }
 
-  /** Encodes the rows of a statement, if it is cached. Throws SqlError. */
+  /** Encodes the rows of a cached statement. Returns `new` if not cached, `elsewhere` if the node must run it. Throws SqlError. */
   #run(connection: SqlConnection, key: string, parameters: ParameterTuple): 'done' | 'new' | 'elsewhere' {
     const cached = this.#statements.get(key, connection.file.schemaCookie);
     if (cached === undefined) return 'new';

@@ -92,7 +92,7 @@ export type FromReadRunner =
       readonly isLast: boolean;
       /** The CPU time spent on this chunk. */
       readonly computedMs: number;
-      /** Running the statement again at the same version returns the same rows in the same order. */
+      /** Whether running the statement again at the same version returns the same rows in the same order. */
       readonly isRepeatable: boolean;
       readonly dependencies: ReadDependencies | undefined;
       readonly work?: StatementCost | undefined;

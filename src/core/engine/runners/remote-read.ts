@@ -63,7 +63,6 @@ export class RunnerRead<Version = PinnedVersion> {
   readonly #chunks = new Queue<Uint8Array>();
   /** Accounts for the memory of the buffered chunks. */
   readonly #unread: UnreadResponse;
-  /** Whether the next chunk has been requested. */
   #isChunkRequested = false;
   #isComplete = false;
   #failure: SqlError | undefined = undefined;

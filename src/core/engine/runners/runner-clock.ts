@@ -16,7 +16,7 @@ export function failureOf({ code, message, offset }: SqlError, advice: string = 
 
 /** How often the thread's CPU time is sampled. Between samples, it is extrapolated from elapsed time. */
 const CPU_SAMPLE_INTERVAL_MS = 100;
-/** The oldest sample from which a job may start. The thread was idle since then, which must not count as CPU time. */
+/** The maximum age of the CPU sample at the start of a job. Extrapolating from an older one would count idle time. */
 const MAX_START_SAMPLE_AGE_MS = 2;
 
 /** SQLite's clocks on a runner. The monotonic clock is CPU time, and the wall clock is set by the current job. */

@@ -16,7 +16,7 @@ export class RunnerStore {
   readonly #store: PageStore;
   #connection: SqlConnection | undefined = undefined;
 
-  /** `spare` is the memory for changed pages, which `close` returns for the next write. */
+  /** `spare` holds reusable buffers for changed pages. `close` puts them back for the next write. */
   constructor(start: WriteBase, host: ThreadHost, spare: Uint8Array[]) {
     const pool = attachPool(start.version, host.blockingFile, spare, start.claim);
     pool.databasePages = start.otherDatabasePages;

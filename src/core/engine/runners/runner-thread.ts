@@ -87,7 +87,7 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
       const hasBegun = Atomics.load(this.control, CONTROL_SLOT.currentJob) === job;
       const computedMs = this.#thread.computedMs();
       if (hasBegun) beganMs ??= computedMs;
-      // A limit of 0 means that the job was canceled.
+      // A canceled job (`limitMs` 0) is never exempt.
       const isExempt = limitMs > 0 && Atomics.load(this.control, CONTROL_SLOT.unlimitedJob) === job;
       const isLate =
         beganMs === undefined

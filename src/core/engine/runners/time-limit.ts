@@ -31,8 +31,8 @@ export function allowsLongerLimit(maxStatementMs: number): boolean {
 }
 
 /**
- * Whether a statement is maintenance, whose run time grows with the data and which only owners can run. It lifts the time limit
- * for the rest of its transaction, because a table rebuild begins with CREATE TABLE and then copies the rows.
+ * Whether a statement is maintenance: only owners can run it, and its run time grows with the data. Maintenance lifts the
+ * time limit for the rest of the transaction, because a table rebuild begins with CREATE TABLE and then copies the rows.
  */
 export function isMaintenance(sql: Uint8Array, offset: number): boolean {
   return /^(?:VACUUM|REINDEX|ANALYZE|CREATE|ALTER|DROP)\b/.test(statementName(sql, offset));

@@ -17,7 +17,7 @@ export interface WriteJob extends ReadJob {
   /** `ExecutionMode` of the request. */
   readonly mode: 'prepare' | 'exec' | 'script' | 'query';
   readonly counters: ClientCounters;
-  /** The client's permission level (`LEVEL`), which the runner checks for each statement that it compiles (`rejections.ts`). */
+  /** The client's `PERMISSION_LEVEL`, which the runner checks for each statement that it compiles (`rejections.ts`). */
   readonly level: number;
   readonly database: { readonly key: string };
   /** The settings of the client's connection (`SqlConnection.flags`). */
@@ -38,7 +38,6 @@ export interface WriteBase extends Pick<ReadStart, 'version'> {
 
 export type WriteStart = WriteJob & WriteBase;
 
-/** The outcome of a write on a runner. */
 export interface WriteResult {
   readonly counters: ClientCounters;
   /** The settings of the client's connection after the write. */
@@ -48,7 +47,7 @@ export interface WriteResult {
   readonly isOpen: boolean;
   /** Whether the runner declined the transaction, without changes, because it needs the client's dedicated connection. */
   readonly isRefused: boolean;
-  /** Offset in the text after the last statement that has run. */
+  /** The offset in the SQL at which the last executed statement ends. */
   readonly tail: number;
   /** The number of parameters that the statements consumed. */
   readonly parameterCount: number;
@@ -101,7 +100,7 @@ export interface RunAction extends Omit<TransactionStatement, 'job'> {
   readonly job: ReadJob | undefined;
   readonly counters: ClientCounters;
   readonly mayHaveTail: boolean;
-  /** The client's permission level (`LEVEL`), which the runner checks (`rejections.ts`). */
+  /** The client's `PERMISSION_LEVEL`, which the runner checks (`rejections.ts`). */
   readonly level: number;
   readonly database: { readonly key: string };
   /** The error for writes, if the node currently rejects them. */
@@ -131,7 +130,7 @@ export interface TransactionStep {
 export interface RunnerStatementFlags {
   readonly sqlFlags: number;
   readonly isReadOnly: boolean;
-  /** The statement only returns rows, so it can be stopped without any effect on its transaction. */
+  /** Whether the statement only returns rows, so that it can be stopped without any effect on its transaction. */
   readonly isQuery: boolean;
 }
 
@@ -146,7 +145,7 @@ export interface StepResult extends WriteResult {
   readonly hasRun?: boolean;
   /** The digest of a query's rows so far. Undefined if a replay cannot verify them. */
   readonly read?: ReadDigest | undefined;
-  /** The statement is a failed write that a replay can skip (`settleFailedWrite`). */
+  /** Whether the statement is a failed write that a replay can skip (`settleFailedWrite`). */
   readonly hasNoEffect?: boolean;
   /** Set for `prepare` over HTTP. */
   readonly description?: StatementDescription | undefined;
@@ -206,7 +205,6 @@ export interface RunnerWrite {
 export interface LongWriteExecutor {
   /** False if threads cannot be started. Long writes then stay on the main thread, under its limits. */
   readonly isAvailable: boolean;
-  /** Returns a number for a new write. */
   nextJobNumber(): number;
   /** Runs a write as soon as a thread is free. */
   start(write: RunnerWrite): void;

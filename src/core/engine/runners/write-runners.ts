@@ -35,7 +35,6 @@ class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
   /** This thread's slot in `tempUsed`. */
   readonly #slot: number;
   running: RunnerWrite | undefined = undefined;
-  /** The transactions that are open on this thread. */
   readonly transactions: Set<RunnerTransaction> = new Set();
 
   constructor(threads: Threads, owner: WriteRunners, slot: number) {
@@ -79,7 +78,7 @@ class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
 
 /** The maximum number of busy write runners. Together they may use as much memory as SQL on the main thread. */
 const MAX_BUSY_THREADS = 4;
-/** The maximum number of threads, including those with idle transactions. At this limit, those also run other writes. */
+/** The maximum number of threads, counting those with idle transactions. At this limit, such threads also run other writes. */
 const MAX_TOTAL_THREADS = 8;
 /** The size of `tempUsed`. */
 const THREAD_SLOTS = 16;
@@ -104,7 +103,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteEx
     );
     // With a small cache, a write that changes pages in random order would read and write each one many times.
     const cacheKib = Math.max(sqlite.cacheKib, cacheBytes / 1024);
-    // The journal of a write contains every page that it changes.
+    // One connection may use all the temporary space, because a write's journal contains every page that it changes.
     this.limits = { ...sqlite, heapBytes, tempBytesPerConnection: sqlite.tempBytes, cacheKib };
   }
 

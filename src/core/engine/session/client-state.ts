@@ -37,13 +37,13 @@ import type { TransactionRecord } from './transaction-record.ts';
 
 /** The size of each client's statement cache. */
 const MAX_CACHED_STATEMENTS = 64;
-/** Integrity checks cannot be cached, because they start during compilation (`SqlConnection.prepare`). */
+/** The flags that a cached statement may have. Integrity checks are excluded: they start during compilation. */
 const CACHEABLE_FLAGS =
   (STMT_DEDICATED | STMT_INTROSPECTS | STMT_DEFINES_SCHEMA | CONNECTION_INDEPENDENT_FLAGS) & ~STMT_INTEGRITY_CHECK;
 
 /** The state of the client's open transaction. A fresh object replaces it when the transaction ends. */
 class TransactionState {
-  /** `PRAGMA delete_database` was run in the open transaction. */
+  /** Whether `PRAGMA delete_database` was run in the open transaction. */
   deleteOnCommit = false;
   /** The open transaction has tried to switch foreign keys off (`foreign-keys-pragma.ts`). */
   wantsForeignKeysOff = false;
@@ -79,14 +79,13 @@ export class ClientState implements ClientCounters {
   #schemaChanged = false;
   /** Whether the connection has client state, such as settings or temporary tables, that reopening it would lose. */
   #hasConnectionState = false;
-  /** Some connection state cannot move to another thread: temporary objects, or settings outside `SqlConnection.flags`. */
+  /** Whether the connection has state that cannot move to a runner: temporary objects, or settings outside its `flags`. */
   #isThreadBound = false;
   /** Why the server aborted the transaction. Set until the client sends ROLLBACK. */
   #abortCause: string | undefined = undefined;
   /** Sent in every RESULT, as is `changes`, even after statements that do not set them (wire spec section 5.10). */
   lastInsertId = 0n;
   changes = 0;
-  /** Rows changed by all statements of the client. */
   totalChanges = 0;
   #transactionSinceMs: number | undefined = undefined;
   /** The database's `proposedVersion` when the latest request started. */
@@ -103,7 +102,7 @@ export class ClientState implements ClientCounters {
   record: TransactionRecord | undefined = undefined;
   /** Set while the open transaction is on a runner. */
   longTransaction: LongTransaction | undefined = undefined;
-  /** The client's permission level on the database (`LEVEL`). */
+  /** The client's `PERMISSION_LEVEL` on the database. */
   level: number;
   /** How long a write waits for the lock; undefined means the engine's default. */
   lockTimeoutMs: number | undefined = undefined;
@@ -171,7 +170,7 @@ export class ClientState implements ClientCounters {
     return newest !== committed && this.#isLocked ? (this.#earlyResponses ??= new EarlyResponses(this)) : undefined;
   }
 
-  /** After BEGIN IMMEDIATE, confirms leadership while the response and the next request are in transit. */
+  /** If the client holds the lock, raises the lock barrier and confirms leadership while the response is in transit. */
   requestEnded(): void {
     if (!this.#isLocked) return;
     this.database.barrier.raise();
@@ -363,7 +362,7 @@ export class ClientState implements ClientCounters {
     this.releaseLock();
   }
 
-  /** Closes the client's dedicated connection. The next request that needs one opens a new one. */
+  /** Closes the client's dedicated connection. It is reopened on demand. */
   closeConnection(): void {
     const connection = this.#connection;
     this.#connection = undefined;

@@ -182,7 +182,7 @@ export class DedicatedStatements implements LockContinuation {
     if (compiled === undefined) return compiled;
     if (this.#movedWrite.staysOnMainThread && kind === 'begin')
       return this.#replaceStatement(compiled, 'BEGIN IMMEDIATE');
-    // Return "wal" to match C dqlite, which runs in WAL mode.
+    // Return "wal" for `PRAGMA journal_mode`, to match C dqlite, which runs in WAL mode.
     return (compiled.statement.sqlFlags & STMT_JOURNAL_MODE) === 0
       ? compiled
       : this.#replaceStatement(compiled, "SELECT 'wal' AS journal_mode");

@@ -12,12 +12,12 @@ import { sameRows, type ShadowClient, type ShadowWrite } from '../database/shado
 import { executionRequest, type ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 
-/** A statement with any other flag can depend on page 1 or on the connection, or can take a long time. */
+/** The flags that allow an early response. With any other, a statement can depend on page 1 or the connection, or be slow. */
 const ELIGIBLE_FLAGS = STMT_RANDOM | STMT_FOREIGN_KEY_ACTION;
 /** Limits on the number and size of the writes that are repeated on the shadow connection to compare results. */
 const MAX_WRITES = 16;
 const MAX_WRITE_BYTES = 64 * 1024;
-/** The maximum gap between the real and the shadow rowid. A larger gap would reveal an explicit rowid from an uncommitted transaction. */
+/** The maximum gap between the real and the shadow rowid. A larger gap would leak an uncommitted explicit rowid. */
 const MAX_SKIPPED_ROWIDS = 256;
 
 interface LockHoldingClient extends ShadowClient {
@@ -75,8 +75,8 @@ export class EarlyResponses {
     // version, as a sequence may.
     this.#hasDiverged = true;
     const skipped = client.lastInsertId - shadow.lastInsertId;
-    // Only for a single-row INSERT has SQLite certainly chosen the rowid. With several rows, a conflict could decide
-    // which is last.
+    // SQLite has certainly chosen the rowid only for a single-row INSERT. With several rows, a conflict could decide which
+    // one is inserted last.
     return statement.insertsOneRow && rows === undefined && skipped >= 0 && skipped <= MAX_SKIPPED_ROWIDS;
   }
 

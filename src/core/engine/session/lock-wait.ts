@@ -99,7 +99,7 @@ export class LockWait implements LockWaiter {
     this.#discardWrite();
     const { database, engine, storedValues } = this.#client;
     const { lock } = database;
-    // Applications written for C dqlite match the exact error message.
+    // Omit the details if C dqlite would fail the same way, because its applications match the exact error message.
     const isPlain = !storedValues && lock.owner?.isShortLived !== false;
     this.#response.fail(
       engine.writeRejection() ??
@@ -107,7 +107,7 @@ export class LockWait implements LockWaiter {
     );
   }
 
-  /** Leaves the queue. */
+  /** Leaves the lock's queue. */
   stop(): void {
     this.#discardWrite();
     this.#client.database.lock.removeWaiter(this);

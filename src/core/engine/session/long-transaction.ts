@@ -47,7 +47,7 @@ export class LongTransaction implements RunnerTransaction {
   #currentStep: { readonly step: RunnerStep; readonly write: RunnerWrite } | undefined = undefined;
   /** Whether all earlier versions are committed, so that the runner may read them. */
   #mayStart = false;
-  /** A runner has the transaction open, or is about to open it. */
+  /** Whether a runner has the transaction open, or is about to open it. */
   #isOpenOnRunner = false;
   /** The last request sent to the runner, which still has its SQL. */
   #job: ReadJob | undefined = undefined;

@@ -22,7 +22,7 @@ const LARGE_DATABASE_PAGES = 4096;
 
 export interface LongWriteOutcome extends Omit<WriteResult, 'failure' | 'changed'> {
   readonly error: SqlError | undefined;
-  /** The version that the write has made; 0 if none. */
+  /** The version that the write has created; 0 if none. */
   readonly version: number;
 }
 

@@ -98,8 +98,8 @@ export class MovedTransaction {
   run(kind: StatementKind): void {
     const { longTransaction: long, record } = this.#client;
     if (!long!.mayMoveBack) record!.drop();
-    // Move back before the record overflows, because it is needed to move back and no statement has been too slow for
-    // the main thread.
+    // If no statement has been too slow for the main thread, move back before the record overflows. Without the record, the
+    // transaction could not move back.
     const isEnding = kind === 'commit' || kind === 'rollback';
     if (!isEnding && long!.mayMoveBack && !record!.hasRoomFor(record!.jobOf(this.#request)))
       this.#moveBack(long!, kind);
@@ -134,7 +134,7 @@ export class MovedTransaction {
         this.#continueRequest(() => {
           if (reply === 'return') this.#moveBack(long, kind);
           else if (!(reply instanceof SqlError)) this.#handleReply(long, statement, kind, reply);
-          // The transaction was aborted while the ROLLBACK waited, which must still succeed.
+          // A ROLLBACK must succeed even if the transaction was aborted while it waited.
           else if (kind === 'rollback') this.#resume();
           else this.#fail(reply);
         });
@@ -147,7 +147,7 @@ export class MovedTransaction {
 
   /**
    * Handles an INTERRUPT. Returns true if the caller may cancel the request now. Canceling a write aborts its transaction,
-   * so a write first gets as much time as on the main thread, where it cannot be interrupted.
+   * so the write may first run for as long as it could on the main thread, where it cannot be interrupted.
    */
   interrupt(): boolean {
     if (this.#cancel === undefined) return true;

@@ -14,7 +14,7 @@ import { mayMoveTransaction } from './recorded-step.ts';
 import type { PendingResponse } from './response.ts';
 import type { SqlPosition } from './sql-position.ts';
 
-/** A longer INSERT, REPLACE, UPDATE or DELETE can take a second to compile, which justifies moving its transaction. */
+/** DML longer than this can take a second to compile, which justifies moving its transaction to a runner. */
 const SLOW_COMPILE_BYTES = 4 * 1024 * 1024;
 
 export class MovedWrite {
@@ -149,7 +149,7 @@ export class MovedWrite {
     if (version > 0) response.published(version, outcome.tail);
     if (!isTransaction && computedMs < maxFastWriteMs / 2) database.slowWrites.delete(this.#request.key);
     if (error === undefined) return this.#continueAfterWrite(outcome);
-    // The transaction was rolled back before it moved, and the connection may be closed by now. Still require a ROLLBACK.
+    // Require a ROLLBACK, although the transaction was rolled back before it moved and the connection may be closed by now.
     if (outcome.isOpen) client.rejectUntilRollback(error.message);
     // "Not leader" makes the client retry the request, so `failNow` checks that none of it took effect.
     if (error.code === SQLITE_IOERR_NOT_LEADER) response.failNow(error);

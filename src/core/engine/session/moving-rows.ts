@@ -26,7 +26,7 @@ export class DedicatedRows {
     this.#cursor = cursor;
   }
 
-  /** Writes the next chunk and returns whether it is the last. Throws SqlError or InstanceBroken. */
+  /** Writes the next chunk and returns whether it is the last. Throws SqlError or SqliteCrashError. */
   fill(writer: ByteWriter, size: number): boolean {
     const { connection } = this.#cursor.statement;
     rejectIfClosed(connection);
@@ -68,7 +68,7 @@ export class RunnerRows {
   readonly #engine: StreamEngine;
   /** Undefined while the statement runs on this thread. */
   protected remote: RunnerResult | undefined;
-  /** The last `fill` wrote rows from the runner. */
+  /** Whether the last `fill` wrote rows from the runner. */
   #lastFillHadRows = false;
   readonly heapBytes = 0;
 
@@ -87,7 +87,7 @@ export class RunnerRows {
     return this.remote?.failure?.code === SQLITE_INTERRUPT;
   }
 
-  /** Writes the next chunk, if it has arrived. Returns whether the result is complete. Throws SqlError or InstanceBroken. */
+  /** Writes the next chunk, if it has arrived. Returns whether the result is complete. Throws SqlError or SqliteCrashError. */
   fill(writer: ByteWriter): boolean {
     this.#lastFillHadRows = this.remote!.canFill;
     return this.remote!.fill(writer);

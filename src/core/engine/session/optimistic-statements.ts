@@ -17,7 +17,7 @@ import type { PendingResponse } from './response.ts';
 
 export class OptimisticStatements {
   readonly #running: RunningRequest;
-  /** The COMMIT has already been attempted in a write group. */
+  /** Whether the COMMIT has already been attempted in a write group. */
   #hasTriedGroup = false;
 
   constructor(running: RunningRequest) {

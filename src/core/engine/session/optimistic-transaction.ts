@@ -49,7 +49,6 @@ interface OptimisticClient extends ClientCounters, StatementCompiler {
   copyCounters(counters: ClientCounters): void;
 }
 
-/** One statement of a request. */
 export interface RequestStatement {
   readonly request: ExecutionRequest;
   /** The byte offset of the statement in the SQL string. */
@@ -72,7 +71,7 @@ interface RecordEntry {
   replayedRowid: bigint;
 }
 
-/** Statements with any other flag are not recorded. */
+/** Statements with any flag other than these are not recorded. */
 const RECORDABLE_FLAGS = STMT_DEDICATED | STMT_INTROSPECTS | STMT_RANDOM | STMT_FOREIGN_KEY_ACTION;
 const RECORDABLE_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'other', 'savepoint', 'release', 'rollbackTo']);
 
@@ -159,7 +158,7 @@ export class OptimisticTransaction {
   #requireReplay(connection: SqlConnection, version: number): void {
     this.#replayFromVersion = version;
     this.hasWritten = true;
-    // If the lock is not granted, the client continues its transaction, so the connection needs an open one.
+    // Keep a transaction open on the connection, because the client continues its transaction if the lock is not granted.
     if (connection.autocommit) connection.execute('BEGIN');
   }
 
@@ -216,7 +215,7 @@ export class OptimisticTransaction {
       }
       connection.selectVersion('newest');
       connection.execute('BEGIN IMMEDIATE');
-      // The rollback has reset `defer_foreign_keys`.
+      // Restore the settings, because the rollback has reset `defer_foreign_keys`.
       connection.flags = this.#flags;
       connection.loadCounters(this.#countersAtBegin);
       this.#replayPosition = 0;

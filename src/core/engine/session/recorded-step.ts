@@ -44,8 +44,8 @@ export function moveAfterMs({ client, request }: StatementContext, kind: Stateme
 }
 
 /**
- * Whether a movable transaction must move to a runner before this statement. A connection keeps its loaded ANALYZE statistics,
- * even if outdated, until a schema change is rolled back. After that rollback, no thread could reproduce the earlier query plans.
+ * Whether this is a schema change that must run on a runner because the connection may have outdated ANALYZE statistics.
+ * Rolling back a schema change reloads the statistics, after which no thread could reproduce the earlier query plans.
  */
 export function mustMoveToRunner({ connection, isReadOnly, sqlFlags }: SqlStatement, kind: StatementKind): boolean {
   const changesSchema = (kind === 'other' && !isReadOnly) || (sqlFlags & STMT_EDITS_SCHEMA) !== 0;
@@ -141,7 +141,7 @@ export function queryAndRecord(
   if (sqlite.timedOut) return 'long';
   if (statement.connection.autocommit) return outcome;
   statement.reset();
-  // A replay cannot compare a result this large. Forbid it if ANALYZE statistics could make earlier writes behave differently.
+  // A replay cannot verify a result this large. Drop the record if ANALYZE statistics could change the earlier writes.
   if (outcome.error === undefined && record.statements?.length !== 0 && hasStatistics(statement.connection))
     record.drop();
   position.goTo(position.offset, position.usedParameters);

@@ -70,9 +70,9 @@ export class PendingResponse implements StreamResponse {
   #version: number;
   /** Whether the last statement created `#version`. If so, that version's commit also confirms leadership. */
   #createdVersion = false;
-  /** A statement of the request has created a version. */
+  /** Whether a statement of the request has created a version. */
   #hasPublished = false;
-  /** A statement before the current one has created a version. */
+  /** Whether a statement before the current one has created a version. */
   #hasEarlierWrite = false;
   /** The database's `undoCount` when `#version` was set. If it has changed, `#version` may have been undone. */
   #undoCount: number;
@@ -124,7 +124,7 @@ export class PendingResponse implements StreamResponse {
     } catch (error) {
       if (error instanceof SqliteCrashError) {
         engine.onSqliteCrash(error);
-        // If the connection had state, the session has ended, and has answered this request.
+        // If the connection had state, `onSqliteCrash` has ended the session and already failed this request.
         if (this.#state !== 'ended') this.failNow(new SqlError(SQLITE_ERROR, error.message));
       } else if (error instanceof SqlError) {
         this.fail(error);
@@ -164,8 +164,9 @@ export class PendingResponse implements StreamResponse {
   }
 
   /**
-   * Records that the current statement, which ends at `tail`, has created `version`. The client's counters must be up
-   * to date. With `isQuery`, the client treats the statement as a read, so its tag belongs to the next write.
+   * Records that the current statement, which ends at `tail`, has created `version`. The client's counters must be up to
+   * date. With `isQuery`, no receipt is issued: the client treats the statement as a read, so its tag belongs to the next
+   * write.
    */
   published(version: number, tail: number, isQuery = false): void {
     this.#version = version;

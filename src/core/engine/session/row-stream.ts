@@ -84,7 +84,7 @@ export class RowProducer implements RowSource, VersionHolder {
   }
 
   whenSendable(callback: DoneCallback): void {
-    // If this thread has just produced the rows, the wait starts where the statement's timing ended.
+    // Save a clock read: if this thread has just produced the rows, the wait starts when the statement ended.
     const nowMs = this.#hasRows ? this.#cursor?.statement.connection.sqlite.lastRunEndMs : undefined;
     this.#rows.whenCanFill(() => {
       // Send the time limit error without waiting for a commit. If leadership were lost during the wait, the client

@@ -328,7 +328,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     this.terminate(error);
   }
 
-  /** Ends a `mustExist` session, except the one that deletes. The client must send OPEN again, because the deletion may be undone. */
+  /** Ends a `mustExist` session, unless it made the deletion. The client must send OPEN again, as the deletion may be undone. */
   databaseDeleted(): void {
     if (this.#mustExist && !this.client.transaction.deleteOnCommit) this.terminate(noDatabaseError());
   }

@@ -93,7 +93,7 @@ function runOnRunner(read: ReadStatement, request: ExecutionRequest, client: Cli
     client.meter,
   );
   read.isLong = true;
-  // Compare with half of each limit. Otherwise a statement near a limit would often run twice: on this thread, then on a runner.
+  // Keep `isLong` down to half of each limit. Otherwise a read near a limit would often run both here and on a runner.
   result.onCompleted = () => {
     read.isLong =
       read.needsRunner ||

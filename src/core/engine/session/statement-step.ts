@@ -85,8 +85,7 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   // of a script, because the earlier statements must commit first, and for the ROLLBACK of an optimistic transaction,
   // which confirms that transaction's reads.
   const revealsNothing = kind === 'begin' || kind === 'savepoint' || (kind === 'rollback' && !isOptimistic);
-  // Do not respond at once behind a backlog: the response raises the lock barrier, where other reads would wait for a
-  // large transaction.
+  // Wait if there is a backlog: the response raises the lock barrier, which would make other reads wait for a large transaction.
   const atOnce = position.offset === 0 && revealsNothing && !(client.database.hasBacklog && client.ownsWriteLock);
   if (outcome.result === undefined || request.mode !== 'query') response.succeed(atOnce);
   else response.deliverRows(outcome.result, atOnce, isQuery);
@@ -115,8 +114,8 @@ function earlyResponsesFor(
 }
 
 /**
- * Whether a read may be tried for an early response. That attempt cannot be stopped while it reads pages, which is acceptable
- * only if `runnerFallbackFor` would make the same attempt anyway, or if no runners exist.
+ * Whether a read may be attempted for an early response. The attempt cannot be stopped while it reads pages, so it is
+ * allowed only if `runnerFallbackFor` would make the same attempt anyway, or if no runners exist.
  */
 const mayTryEarlyRead = ({ engine, hasConnectionState, transaction }: ClientState): boolean =>
   engine.readRunners === undefined || (!hasConnectionState && !transaction.mayHaveWritten);
@@ -197,7 +196,7 @@ function tryRunOnMainThread(
   if (fastMs === 0 || (mayRestart && isKnownToBeSlow(client, statement, request, position.offset))) return 'long';
   const mayMove = fastMs !== undefined;
   if (mayMove && !mayRestart && mustMoveToRunner(statement, kind)) {
-    // Reload the statistics afterwards, so that the next transaction need not move.
+    // Reload the ANALYZE statistics when this transaction ends, so that the next one need not move.
     client.transaction.hasNewSchema = true;
     return 'long';
   }

@@ -37,7 +37,7 @@ export class TransactionRecord {
     this.#storedValues = storedValues;
   }
 
-  /** Returns a copy of a request, which all its statements share. The copy has no time, because each statement records its own. */
+  /** Returns a copy of a request, shared by all its statements. Its `wallMs` is 0, because each statement records its own. */
   jobOf(request: ExecutionRequest): ReadJob {
     if (this.#request !== request) this.#job = readJobOf(request, this.#storedValues, 0);
     this.#request = request;
@@ -90,7 +90,7 @@ export class TransactionRecord {
   }
 }
 
-/** Whether a statement that has left its transaction open may have changed it. Under OR FAIL, a failed write does. */
+/** Whether a statement may have changed its still-open transaction. A failed write can, under OR FAIL. */
 export function hasEffect(
   { sqlFlags, isReadOnly }: Omit<RunnerStatementFlags, 'isQuery'>,
   kind: StatementKind,

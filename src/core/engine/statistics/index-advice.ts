@@ -35,7 +35,7 @@ interface SampledTable {
   readonly name: string;
   /** The table's row count, capped at `SAMPLE_ROWS`. */
   readonly rows: number;
-  /** Returns a query that evaluates `results` for that many rows. */
+  /** Returns a query that evaluates the expressions in `results` on a sample of `rows` rows. */
   readonly sample: (results: string) => string;
   /** The columns that the statement may use, as SQL. */
   readonly columns: readonly string[];
@@ -109,7 +109,7 @@ class IndexAdvisor {
   #describeTable(name: string): SampledTable {
     const count = `SELECT count(*) FROM (SELECT 1 FROM ${quoteName(name)} LIMIT ${SAMPLE_ROWS})`;
     const all = this.#schemaCopy.rows(`SELECT name FROM pragma_table_xinfo(${quoteText(name)})`).flat();
-    // A write also searches for the rows that refer to the changed ones.
+    // Include foreign key columns, because a write also searches for the rows that refer to the changed ones.
     const keys = this.#isWrite
       ? this.#schemaCopy.rows(`SELECT "from" FROM pragma_foreign_key_list(${quoteText(name)})`).flat()
       : [];
@@ -186,7 +186,7 @@ class IndexAdvisor {
         if (longer.score > best.score) best = longer;
       }
     }
-    // Put a selective term first, so that the planner does not pick this index for other statements that it would slow down.
+    // Put a selective term first. Otherwise the planner could pick this index for other statements and slow them down.
     const first =
       best.terms.length > 1 && best.terms.find(term => this.#isSelective({ ...candidate, terms: [term] }, 1));
     const reordered = first ? [first, ...best.terms.filter(term => term !== first)] : best.terms;
@@ -238,7 +238,7 @@ class IndexAdvisor {
     );
   }
 
-  /** Returns whether `lookups` lookups match few rows of a sample, if values are searched as often as they occur. */
+  /** Whether `lookups` lookups match few rows of a sample, assuming that each value is searched as often as it occurs. */
   #isSelective({ table, terms }: Omit<CandidateIndex, 'name'>, equalities: number, lookups = 1): boolean {
     const keys = terms.slice(0, equalities).map(term => term.replace(/ DESC$/, ''));
     const aliases = keys.map((_, i) => `k${i}`);

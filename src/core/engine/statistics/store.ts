@@ -117,7 +117,7 @@ export class StatisticsStore {
   #entryCount = 0;
   #weighedAtMs: number;
 
-  /** `exists` returns whether a database has content. */
+  /** `databaseExists` returns whether a database has content. */
   constructor(clock: Clock, databaseExists: (key: string) => boolean) {
     this.clock = clock;
     this.#databaseExists = databaseExists;

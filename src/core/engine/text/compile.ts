@@ -9,7 +9,7 @@ import { bytesToKey, parseBeginConcurrent, keyToBytes, type SqlSource } from './
 /** A statement compiled on the client's dedicated connection. */
 export interface CompiledSql {
   readonly statement: SqlStatement;
-  /** Offset in the text after the statement. */
+  /** The offset in the SQL at which the statement ends. */
   readonly tail: number;
   /** The schema cookie at compile time. */
   readonly schemaCookie: number;
@@ -60,8 +60,8 @@ export function compile(
     const tail = CONCURRENT_SYNTAX_ERROR.test(error.message) ? parseBeginConcurrent(sql, offset) : undefined;
     if (tail !== undefined) return { statement: connection.prepare(BEGIN).statement, tail };
     if (!strictNames || !error.message.endsWith(STRING_LITERAL_HINT)) throw error;
-    // The name can be in the client's text, or in a view or trigger. A name in backticks is never a string. So if the
-    // text compiles with backticks, the name is in a view or trigger, and stays a string.
+    // Find out where the unknown name is. A name in backticks is never a string, so if the client's SQL compiles with
+    // backticks, the name is in a view or trigger, where it may stay a string.
     try {
       connection.prepare(requoteWithBackticks(sql, offset)).statement?.finalize();
     } catch (retryError) {

@@ -9,7 +9,7 @@ import { foreignKeysSetting } from '../../../base/sql/pragma.ts';
 
 const decoder = new TextDecoder();
 
-/** Returns whether the client expects foreign keys to be off after this PRAGMA. `before` is its expectation until now. */
+/** Returns whether the client expects foreign keys to be off after this PRAGMA. `before` is the previous expectation. */
 export function wantsForeignKeysOff(sql: Uint8Array, offset: number, tail: number, before: boolean): boolean {
   return !(foreignKeysSetting(decoder.decode(sql.subarray(offset, tail))) ?? !before);
 }

@@ -58,7 +58,7 @@ function vacuumRejection(client: ClientState): SqlError | undefined {
   return new SqlError(SQLITE_FULL, message);
 }
 
-/** Returns why a VACUUM would need memory in proportion to the database, or undefined. */
+/** Returns why a VACUUM cannot spill to disk and so would need memory in proportion to the database, or undefined. */
 function whyCannotSpill({ engine, isThreadBound }: ClientState): string | undefined {
   if (!engine.membersHavePageFiles) return LEGACY_MEMBER_TEXT;
   if (engine.writeRunners?.isAvailable !== true) return 'worker threads are not available';

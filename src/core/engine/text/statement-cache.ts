@@ -14,7 +14,7 @@ export class StatementCache<T> {
   readonly #maxEntries: number;
   #schemaCookie = -1;
 
-  /** `drop` is called with each value that leaves the cache. */
+  /** `onEvict` is called with each value that leaves the cache. */
   constructor(onEvict: (value: T) => void, maxEntries: number = SHARED_CACHE_ENTRIES) {
     this.#onEvict = onEvict;
     this.#maxEntries = maxEntries;

@@ -129,7 +129,7 @@ export class WitnessArming {
     if (!raft.witness.mayArm || raft.witness.peer?.id !== peer.id) throw concurrentChangeError();
     const { term, configurationIndex: index, configuration } = raft;
     const binding = { index, version, storeId, voters: voterIds(configuration), location };
-    // Bind the follower first. If it fails in between, this node is still unbound and can demote it without the store.
+    // Bind the follower first. If the follower then fails, this node is still unbound and can demote it without the store.
     await this.#exchange.send(peer, { kind: 'bind', term, binding: encodeBinding(binding) });
     const key = await this.bind(binding, term);
     node.step({ kind: 'arm', index });

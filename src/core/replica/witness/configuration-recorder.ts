@@ -48,7 +48,7 @@ export class ConfigurationRecorder {
     });
   }
 
-  /** Resolves with the newest recorded configuration. Rejects with DqliteError if the store has none. */
+  /** Resolves with the index of the newest recorded configuration. Rejects with DqliteError if the store has none. */
   async newestIndex(): Promise<LogIndex> {
     const { setting, options } = this.#context;
     // Without a setting, any record in the store means that a witness was set up after this directory was last written.

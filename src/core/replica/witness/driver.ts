@@ -153,7 +153,7 @@ export class WitnessDriver {
     this.#recorder.tick();
     this.#arming.tick();
     const { peer } = raft.witness;
-    // A voter cannot be repaired while every commit needs it (design rules, "Repair").
+    // Demote a damaged peer, because a voter cannot be repaired while every commit needs it (design rules, "Repair").
     const isDamaged = peer !== undefined && raft.progress?.get(peer.id)?.isDamaged === true;
     if (isDamaged && options.promotesSecondVoter && setting?.location !== undefined)
       this.#demotion.run(() => this.#context.assignRole(peer, 'standby'));
@@ -230,7 +230,7 @@ export class WitnessDriver {
     if (leader === undefined || this.#context.setting === undefined) return;
     this.#exchange.syncWith([leader]);
     const { key } = this.#arming;
-    // A leader on an older version changes the membership without closing, so close now to keep this node from claiming.
+    // A leader on an older version changes the membership without closing the key. Close it now, so that this node cannot claim.
     const isDowngraded = this.#exchange.latestResponse(leader.id) === 'unsupported';
     if (isDowngraded && key !== undefined && witness.decision === undefined)
       this.#demotion.run(() => key.decide('closed'));
@@ -249,7 +249,7 @@ export class WitnessDriver {
     const { raft } = this.#context.node;
     const { key } = this.#arming;
     if (key !== undefined && raft.witness.decision !== 'closed') {
-      // A downgraded leader may have changed the membership without closing.
+      // Do not claim if the peer was downgraded: as leader, it may have changed the membership without closing the key.
       if (this.#exchange.latestResponse(peer.id) !== 'unsupported') key.peerLost();
     } else if (raft.witness.mayArm && this.#context.options.promotesSecondVoter) {
       // If the configuration is closed or not armed, the leader can demote the peer without a claim.

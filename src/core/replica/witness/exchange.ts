@@ -67,7 +67,7 @@ export class WitnessExchange {
     this.#context = context;
   }
 
-  /** Greets these members every minute, when the term, configuration or setting changes, and more often while they report an obstacle. */
+  /** Greets these members every minute, on a new term, configuration or setting, and more often while they cannot take over. */
   syncWith(members: readonly RaftPeer[]): void {
     const stateKey = this.#stateKey;
     for (const id of this.#syncStates.keys())

@@ -6,7 +6,7 @@ import { CHECK_INTERVAL_MS, describeFailure, STORE_BACKOFF, BackgroundTask, type
 import type { WitnessBinding } from './notes.ts';
 import type { WitnessKeyStatus } from './store.ts';
 
-/** The cluster is down while a claim fails, so it is retried more often than other requests. */
+/** The cluster is down until a claim succeeds, so claims are retried more often than other requests. */
 const CLAIM_BACKOFF = { firstMs: 100, maxMs: 2000 };
 /** How long a follower gives the leader to arm a new binding before it reads the key on its own. */
 const ARMING_GRACE_MS = 10_000;

@@ -9,8 +9,8 @@ import { CONNECT_TIMEOUT_MS, CHECK_DELAY_MS, EXTRA_SILENCE_MS } from '../leader-
 import type { WitnessContext } from './context.ts';
 
 /**
- * A peer that accepts connections is lost after this many election timeouts of silence. The leader must claim before its
- * quorum check fails. The follower must lead before a supervisor gives up, after two election timeouts.
+ * The election timeouts of silence after which a peer that still accepts connections is lost. The leader must claim before
+ * its quorum check fails. The follower must become leader within two election timeouts, when a supervisor gives up.
  */
 const LEADER_SILENCE_TIMEOUTS = 2 / 3;
 const FOLLOWER_SILENCE_TIMEOUTS = 1.5;

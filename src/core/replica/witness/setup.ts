@@ -91,7 +91,7 @@ export class WitnessSetup {
     }
     const answers = await Promise.all(members.map(tryToGreet));
     await this.#arming.update();
-    // The previous key may still be needed: the peer can have claimed it meanwhile.
+    // Fail if this node is still bound to the previous key. That key may still be needed, because the peer may have claimed it.
     if (setting !== undefined && this.#arming.key?.binding.version === setting.version && setting !== context.setting) {
       throw retryableError('CONFIGURATION', 'the setting is saved, but the voters still use the previous witness');
     }

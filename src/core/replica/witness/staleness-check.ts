@@ -68,7 +68,7 @@ export class StalenessCheck {
         (error: unknown) => void describeFailure(error),
       ),
     );
-    // Once the store has answered, a machine that is switched off must not delay the start for long.
+    // Once the store has answered, wait only briefly for members, so that a machine that is off does not delay startup.
     const memberTimeout = fromStore.then(verdict =>
       verdict === undefined
         ? new Promise<never>(() => {})
@@ -90,7 +90,7 @@ export class StalenessCheck {
       throw new DqliteError('IO', `it cannot tell whether its directory is an old copy, because ${storeProblem}`);
     }
     node.step({ kind: 'release' });
-    // Requests wait for the election, as after any start of an only voter.
+    // Make requests wait for the election instead of failing, as after any start of a sole voter.
     if (raft.isOnlyVoter && raft.leader === undefined) node.engine.electionWon();
   }
 }

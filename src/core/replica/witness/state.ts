@@ -17,7 +17,7 @@ export interface WitnessState {
   /** Why the cluster is not protected, if this node knows. */
   readonly problem?: string | undefined;
   readonly waiting?: WitnessWait | undefined;
-  /** How often this node has taken over since its start. */
+  /** The number of times that this node has taken over since it started. */
   readonly takeovers: number;
 }
 

@@ -17,7 +17,7 @@ export type SqlFunction = (context: Pointer, count: number, values: Pointer) => 
 
 /** SQLite's static data is below this address. */
 const STATIC_DATA_END = 256 * 1024;
-/** Offsets in `FuncDef`, in words, and the flags of built-in functions for UTF-8. */
+/** Field offsets in `FuncDef`, in words. `BUILT_IN_FLAGS` holds the flags of a built-in UTF-8 function. */
 const FLAGS_OFFSET = 1;
 const FUNCTION_OFFSET = 4;
 const NAME_OFFSET = 8;

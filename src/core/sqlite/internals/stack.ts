@@ -3,9 +3,9 @@
 import type { Exports } from './wasm.ts';
 
 /**
- * The size of the new stack. The module's own stack has 512 KiB, and SQLite's static data is directly below it. In a
- * worker thread, 1,500 generated columns that depend on each other overflowed it, and overwrote that data without an
- * error. With SQLite's limits, no statement needs more than half of this size.
+ * The size of the new stack. With SQLite's limits, no statement needs more than half of it. The module's own 512 KiB stack
+ * is too small: in a worker thread, 1,500 generated columns that depend on each other overflow it, and silently overwrite
+ * SQLite's static data, which is directly below it.
  */
 const STACK_SIZE = 4 * 1024 * 1024;
 

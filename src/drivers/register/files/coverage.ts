@@ -59,7 +59,7 @@ export class CoverageHistory {
     return this.#coverages.find(({ globs }) => globs.nameOf(file, isDirectory) !== undefined);
   }
 
-  /** Whether the most recent change to this record was a call of `adopt` with these arguments. */
+  /** Whether this database and these globs are the newest set, and no baseline has been recorded since `adopt`. */
   isAdopted(database: string, id: string, globs: FileGlobs): boolean {
     const [latest] = this.#coverages;
     return latest?.id === id && latest.baseline === undefined && hasSameGlobs(latest, database, globs);

@@ -64,7 +64,7 @@ export async function isImported(client: Client, { entries, exceptions }: FileGl
   return entries.every(entry => started.some(row => row.entry === entry));
 }
 
-/** Must be called before each start. Marks only `globs` as imported: files outside them can now change unreplicated. */
+/** Marks only `globs` as imported, because other files can now change without replication. Must be called before each start. */
 export async function retireOtherGlobs(client: Client, globs: FileGlobs | undefined): Promise<void> {
   const { entries = [], exceptions = [] } = globs ?? {};
   const sql = 'INSERT INTO started SELECT value, ? FROM json_each(?)';
@@ -172,7 +172,7 @@ async function coveragePredicate({ client, globs }: ImportContext): Promise<Offe
     excepts: nameMatcher(exceptions),
   }));
   const { entries } = globs;
-  // For a current glob, test the path: a name can match although the file is behind a symbolic link.
+  // Match a current glob by path, not by name, because the name can match even if the file is behind a symbolic link.
   return (file, name, isDirectory) =>
     earlier.some(
       ({ entry, matches, excepts }) =>

@@ -43,7 +43,7 @@ export const parseGlobs = (
   reserved: reserved.map(file => canonicalPath(path.resolve(file))),
 });
 
-/** Returns why the globs do not mean what they meant when `parseGlobs` returned `settings`, or undefined if they still do. */
+/** Returns an error message if a glob no longer resolves to the root directory in `settings`, and otherwise undefined. */
 export function findGlobChange(globs: readonly string[], settings: GlobSettings): string | undefined {
   try {
     // Do not use `process.cwd()`, which is cached and misses a rename of the working directory.
@@ -176,8 +176,8 @@ export class FileGlobs {
   }
 
   /**
-   * The `--local` entries that can override a glob, and the pairs of overlapping globs that name a file differently, both in the
-   * machine-independent form of `entries`. Removing any exception makes a new import necessary.
+   * The exceptions to the globs, in the machine-independent form of `entries`: `--local` entries that can override a glob,
+   * and pairs of overlapping globs that name a file differently. Removing any exception makes a new import necessary.
    */
   get exceptions(): string[] {
     const exceptions = this.settings.local.flatMap(({ root, rest }) =>

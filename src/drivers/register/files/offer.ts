@@ -89,7 +89,7 @@ export async function buildOffer(options: OfferOptions): Promise<OfferItem[]> {
   return items;
 }
 
-/** Returns a predicate for files that may be outdated copies. The record alone would miss copies in a directory that has moved. */
+/** Returns a predicate for files that may be outdated copies. It matches names, because the record misses moved directories. */
 function outdatedCopyPredicate({ globs, record }: OfferOptions): (name: string, isDirectory: boolean) => boolean {
   const latest = record.all[0]?.globs;
   if (latest?.roots.some(root => globs.nameOf(root, true) === undefined) === true) return () => true;

@@ -146,7 +146,7 @@ class FilePlacer {
   }
 }
 
-/** If running as root, gives a file the owner of `owner` or of its directory, because the application may run as another user. */
+/** As root, copies the owner from `owner` or else the parent directory, because the application may run as another user. */
 function inheritOwner(file: string, owner?: fs.Stats): void {
   if (process.getuid?.() !== 0) return;
   const { uid, gid } = owner ?? fs.statSync(path.dirname(file));

@@ -41,7 +41,7 @@ export interface ServiceSettings extends GlobSettings {
 /** A request from the hook. `begin` announces a change, and `commit` completes it. `begun` is the id of the `begin` message. */
 export interface HookRequest extends FileChange {
   readonly id: number;
-  /** A `ReadKind` changes nothing, and asks whether the path is current. */
+  /** A `ReadKind` step changes nothing. It asks whether the local path is up to date. */
   readonly step: 'begin' | 'commit' | ReadKind;
   readonly begun?: number | undefined;
 }
@@ -234,8 +234,8 @@ export interface WithoutFilesOptions extends Pick<ServiceOptions, 'application' 
 }
 
 /**
- * Must be called before each start without `--replicate-files`. Such an instance can change files that the cluster has, so this
- * makes the next start with the option run an import.
+ * Makes the next start with `--replicate-files` run an import. Must be called before each start without that option, because
+ * such an instance can change the local copies of the cluster's files.
  */
 export async function beginWithoutFiles(
   { application, record, connect, cluster }: WithoutFilesOptions,

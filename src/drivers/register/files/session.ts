@@ -156,7 +156,7 @@ export class FileSession {
       fs.writeFileSync(this.#hashFile, hashes.map(hash => `${hash}\n`).join(''), { flag, mode: 0o600 });
       this.#isHashFileCompact = flag === 'w';
     } catch {
-      // Without the record, an outdated file is moved aside instead of deleted.
+      // Ignore the error. Without the record, an outdated file is only moved aside instead of deleted.
     }
   }
 

@@ -125,7 +125,7 @@ export class FileStore {
   #stagedContents: BatchStatement[] = [];
   #stagedBytes = 0;
 
-  /** `after` is the store that this one replaces after an error. Rejects with DqliteError or FilesDiverged. */
+  /** Opens the store. `after` is the previous store, if an error made it unusable. Rejects with DqliteError or FilesDiverged. */
   static async open(client: Client, address: string, after?: FileStore): Promise<FileStore> {
     const row = await readWriterRow(client);
     const { version } = row;

@@ -144,7 +144,7 @@ export class Uploader {
     for (const [file, signature] of changed) {
       const isMissing = signature === 'missing';
       const scans = isMissing && !isStable(file) ? 1 : (before.get(file)?.scans ?? 1);
-      // Wait for stable files: one that just changed may still be being written, or may be a missing file's new name.
+      // Wait until a file is stable, because it may be half written. A missing file waits for all others: it may have been renamed.
       const isDue = isLast || (isMissing ? areAllStable : isStable(file)) || scans >= MAX_UNSTABLE_SCANS;
       if (isDue) paths.push(file);
       this.#changedInLastScan.set(file, { signature, scans: isDue ? 1 : scans + 1 });
@@ -169,7 +169,7 @@ export class Uploader {
     this.#isBusy = false;
   }
 
-  /** Uploads and settles the requests. After a failure without `isFinal`, leaves them pending and returns false. */
+  /** Uploads the changes and settles the requests. On failure, rejects them if `isFinal` is set, and otherwise returns false. */
   async #uploadAndSettle(requests: readonly CommitRequest[], isFinal: boolean): Promise<boolean> {
     try {
       await this.#withStore(store => this.#upload(store, requests));
@@ -217,7 +217,7 @@ export class Uploader {
     }
   }
 
-  /** If an oversized file was renamed, moves its last replicated version to the new name, unless the cluster has that name. */
+  /** If an oversized file was renamed, moves its last replicated version to the new name, unless that name is already stored. */
   #renameOversized(
     store: FileStore,
     outcomes: Map<string, PathState>,
@@ -319,12 +319,12 @@ export class Uploader {
     return this.#changedInLastScan.get(file)?.signature !== 'missing' && statsOf(file) === undefined;
   }
 
-  /** Whether no pending call is changing the file. The scan skips other files, so that a rename commits in one transaction. */
+  /** Whether the scan may commit the file. It skips files with a pending call, so that a rename commits in one transaction. */
   #mayScan(file: string): boolean {
     return !this.#pending.some(change => covers(change, file));
   }
 
-  /** The calls that have begun, and whose commits come after the current one. */
+  /** The `node:fs` calls that have begun and will be committed after the current commit. */
   get #pending(): PendingChange[] {
     return [...this.#heldChanges, ...[...this.#retries, ...this.#queue].filter(({ isScan }) => !isScan)];
   }

@@ -1,4 +1,4 @@
-/** Notifies the hook of each child process exit before the application, because the child may have written to a replicated path. */
+/** Notifies the hook of a child process exit before the application sees it: the child may have written to a replicated path. */
 
 import childProcess from 'node:child_process';
 

@@ -128,7 +128,7 @@ class FileCommitter {
     patch('mkstemp', () => ({ onSuccess: (result, isSync) => this.#trackTemporary(result, isSync) }));
     for (const name of WRITE_FUNCTIONS) patch(name, ([descriptor]) => this.#planWrite(descriptor));
     patch('close', ([descriptor]) => this.#planClose(descriptor));
-    // The application's own files are always current, but a tool under `exec` may run on a standby.
+    // Check reads only outside the application. Its own files are always current, but a tool under `exec` may run on a standby.
     if (process.env['DQLITE_INSTANCE'] === undefined) {
       for (const [kind, ...names] of READ_FUNCTIONS)
         for (const name of names) patch(name, values => this.#checkRead(name, kind, values), true);

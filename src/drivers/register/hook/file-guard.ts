@@ -67,7 +67,7 @@ function kindOf(file: string): 'directory' | 'link' | 'file' | undefined {
   }
 }
 
-/** Whether the path represents a replicated database. A file that predates the first copy does not, so it may be moved. */
+/** Whether the path stands for a replicated database. False for a file that predates the first copy, so that it can be moved. */
 function isDatabasePath(manager: FileManager, dbFile: ReplicatedFile): boolean {
   const state = manager.verifiedStateOf(dbFile);
   return state !== 'unknown' && ((state === 'ours' && !manager.mayDelete) || manager.hasDatabase(dbFile));
@@ -251,7 +251,7 @@ function runWithSuccessHook(
   return call();
 }
 
-/** Returns the absolute path of the file or directory that a call writes or starts to write in full, if any. */
+/** Returns the absolute path of the file or directory whose entire content the call replaces, if any. */
 function writeTargetOf(name: string, values: readonly unknown[]): string | undefined {
   const isFirst = name === 'writeFile' || (name === 'open' && truncates(values[1]));
   const file = isFirst || PATH_USES[name]!.length === 2 ? pathOf(values[isFirst ? 0 : 1]) : undefined;

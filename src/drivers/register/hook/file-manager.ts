@@ -82,7 +82,7 @@ export class FileManager {
     return this.unguarded(() => new CopyRecord(this.#options.directory, dbFile).state);
   }
 
-  /** Like `stateOf`, but first compares the content if our copy has changed. Stops the application unless it was only touched. */
+  /** Like `stateOf`, but verifies our copy if it appears to have changed. Stops the application if its content differs. */
   verifiedStateOf(dbFile: ReplicatedFile): CopyRecord['state'] {
     const record = new CopyRecord(this.#options.directory, dbFile);
     return this.unguarded(() => {
@@ -142,7 +142,7 @@ export class FileManager {
 
   /** Returns the cluster's databases inside a directory, even if there are no files at their paths. */
   databasesBelow(directory: string): readonly ReplicatedFile[] {
-    // Rely on the copies if asking the cluster would start a node, because build tools inherit the hook.
+    // Build tools inherit the hook, so list the local copies if asking the cluster would start a node.
     const hasNode = this.#options.isSupervised || this.#rpc !== undefined;
     if (!hasNode && this.hasCopies && !this.mayDelete) return this.files.filesIn(directory);
     return this.#callPublisher('below', prefixOf(directory)) ?? [];

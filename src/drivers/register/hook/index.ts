@@ -31,7 +31,7 @@ function isCommandLine(): boolean {
   }
 }
 
-/** Whether this is npm or a similar tool. That it loaded the hook does not prove that the script that it starts will. */
+/** Whether this process is a package manager. Loading the hook here does not prove that the application will load it too. */
 const isPackageManager = (): boolean =>
   /^(?:npm|npx|pnpm|yarn|corepack)(?:-cli|-[\d.]+)?(?:\.[cm]?js)?$/.test(path.basename(process.argv[1] ?? ''));
 

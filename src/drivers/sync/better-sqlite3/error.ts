@@ -18,7 +18,6 @@ export class SqliteError extends Error {
 
 Object.defineProperty(SqliteError.prototype, 'name', { value: 'SqliteError', writable: true, configurable: true });
 
-/** Runs `work`, and converts its errors to those of better-sqlite3. */
 export const withApiErrors = <T>(work: () => T): T => runTranslatingErrors(work, translateError);
 
 export function translateError(error: unknown): unknown {

@@ -8,7 +8,7 @@ interface TransactionOwner {
 
 type Work = (...values: never[]) => unknown;
 
-/** Like `Parameters<F>`, which TypeScript would consider incompatible with the type in `@types/better-sqlite3`. */
+/** Replaces `Parameters<F>`, which TypeScript would consider incompatible with the type in `@types/better-sqlite3`. */
 type ValuesOf<F extends Work> = F extends (...values: infer Values) => unknown ? Values : never;
 
 /**

@@ -70,7 +70,7 @@ export class VirtualTableRegistry {
       xColumn: scanMethod(this.#column.bind(this)),
       xRowid: scanMethod(({ count }, out: Pointer) => sqlite.heap.view.setBigInt64(out, BigInt(count), true)),
     };
-    // A module is eponymous if xCreate is null or equal to xConnect. `allocateStruct` gives each member a distinct pointer.
+    // A null xCreate makes a module eponymous. So would xCreate == xConnect, but `allocateStruct` creates distinct pointers.
     this.#eponymousModule = sqlite.allocateStruct('sqlite3_module', methods);
     this.#ordinaryModule = sqlite.allocateStruct('sqlite3_module', { ...methods, xCreate: methods.xConnect });
   }

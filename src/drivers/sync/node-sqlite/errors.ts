@@ -12,7 +12,6 @@ export function codedError(kind: ErrorClass, code: string, message: string): Err
 export const invalidTypeError = (message: string): Error => codedError(TypeError, 'ERR_INVALID_ARG_TYPE', message);
 export const invalidStateError = (message: string): Error => codedError(Error, 'ERR_INVALID_STATE', message);
 
-/** Runs `work`, and converts its errors to those of node:sqlite. */
 export const withApiErrors = <T>(work: () => T): T => runTranslatingErrors(work, translateError);
 
 export function translateError(error: unknown): unknown {

@@ -224,7 +224,7 @@ export class ReplicatedConnection implements SyncConnection {
     const takesLock = begins && !this.#pragmaState.isReadOnly && !isConcurrent;
     const mayRunLocally = takesLock && this.#placement.temporaryObjectLocation !== 'leader' && !isOrphaned;
     if (mayRunLocally && this.#begin() === 'leader') {
-      // If the statement is a SAVEPOINT, roll back and let the SAVEPOINT open the transaction, so that its RELEASE commits.
+      // A BEGIN is now done. For a SAVEPOINT, roll back and let it open the transaction itself, so that its RELEASE commits.
       if (kind === 'begin') return this.#noOpCounters;
       this.#handle.call('run', 'ROLLBACK', []);
     }
@@ -484,7 +484,7 @@ export class ReplicatedConnection implements SyncConnection {
   /** Must be called after every statement except local reads, even if the statement failed. */
   #afterStatement(info: StatementInfo): void {
     if (info.kind !== 'pragma') this.#localConnection.defersForeignKeys = false;
-    // Like ROLLBACK, an error can end the transaction and undo a schema change.
+    // An uncommitted schema change may be undone by ROLLBACK TO, by ROLLBACK, or by an error that ends the transaction.
     const mayBeUndone = this.#hasUncommittedSchema && (info.kind === 'rollbackTo' || !this.inTransaction);
     if (!mayChangeSchema(info) && !mayBeUndone && !this.#schema.isSchemaWritable) return;
     this.#schema.invalidate();

@@ -107,8 +107,8 @@ export class LocalTransaction {
 
   #endAutocommit(): void {
     const { inTransaction, hasUnshippedCommit } = this.#local;
-    // A user function may leave a transaction open. But if the function committed earlier, the committed pages must be
-    // shipped now, which rolls back the open transaction.
+    // A user function may leave a transaction open. If the function also committed an earlier transaction, those pages must
+    // be shipped now, and shipping them rolls back the open transaction.
     if (inTransaction && !hasUnshippedCommit) return;
     this.#commitOrRollBack();
     if (inTransaction) throw transactionLeftOpenError();

@@ -10,7 +10,7 @@ import type { ShippedPages } from '../thread/shipped-transactions.ts';
 import type { WatchOptions } from '../types.ts';
 import type { ThreadNodeOptions } from './options.ts';
 
-/** The indexes into the shared `threadStatus` array. This slot is incremented periodically while the node's thread is alive. */
+/** The slots of the shared `threadStatus` array. The node's thread increments this first slot periodically while it is alive. */
 export const HEARTBEAT_SLOT = 0;
 /** Incremented before and after each statement of a local transaction, so it is odd while a statement runs. */
 export const ACTIVITY_SLOT = 1;
@@ -85,7 +85,7 @@ export type MethodResult<M extends DriverMethod> = ReturnType<DriverCalls[M]>;
 
 export interface ThreadMethods {
   start(options: ThreadNodeOptions, threadStatus: Int32Array): Promise<CallReply>;
-  /** The reply's value is the `id` for `call`. */
+  /** Opens a database. The reply's value is the `id` to pass to `call`. */
   open(request: OpenRequest): Promise<CallReply>;
   /** The values are separate arguments, because `Rpc` does not transfer a nested `MessagePort`. */
   call(id: number, method: DriverMethod, ...values: readonly unknown[]): Promise<CallReply>;

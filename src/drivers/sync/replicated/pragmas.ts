@@ -31,7 +31,7 @@ const ZERO_WHEN_NEW_PRAGMAS: ReadonlySet<string> = new Set(['schema_version', 'p
 export const enablesAutoVacuum = ({ name, value }: Pragma): boolean =>
   name === 'auto_vacuum' && value !== undefined && !['0', 'none'].includes(value);
 
-/** Rethrows unless the VACUUM failed because a C dqlite member cannot shrink a database. `auto_vacuum` then stays off. */
+/** Ignores a VACUUM that failed because a C dqlite member cannot shrink a database (`auto_vacuum` stays off). Rethrows the rest. */
 export function ignoreShrinkError(error: unknown): void {
   if (!(error instanceof SqlFailure) || error.sqliteCode !== SQLITE_IOERR_WRITE) throw error;
 }

@@ -27,7 +27,7 @@ export interface Route {
 }
 
 export interface StatementTraits {
-  /** Whether the statement is a read whose rows the caller wants, and does not use `changes()` or `last_insert_rowid()`. */
+  /** Whether the statement is a read whose rows the caller needs. False if it calls `changes()` or `last_insert_rowid()`. */
   readonly isQuery: boolean;
   readonly isDrop: boolean;
   readonly location: RunLocation;

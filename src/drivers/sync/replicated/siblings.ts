@@ -10,7 +10,7 @@ import path from 'node:path';
 import { isMainThread } from 'node:worker_threads';
 import { realClock } from '../../../base/host/index.ts';
 
-/** How long a process caches that it has no siblings. A new sibling waits this long before its first statement. */
+/** How long a process assumes that it still has no siblings. A new sibling waits this long before its first statement. */
 const SIBLING_SCAN_INTERVAL_MS = 20;
 /** The number of token slots. A hash collision between databases is harmless: it only causes extra catch-ups. */
 const COMMIT_ID_SLOTS = 512;

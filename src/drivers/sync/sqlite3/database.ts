@@ -81,7 +81,7 @@ export class Database extends EventEmitter {
     return this.#internals.scheduler.isOpen;
   }
 
-  /** Queues an exclusive call. It ends before its callback runs, so that the callback's statements start before a waiting `close`. */
+  /** Queues an exclusive call. The call ends before its callback, so that the callback's statements precede a waiting `close`. */
   #submitExclusive(
     call: string,
     callback: unknown,

@@ -27,7 +27,7 @@ import { STARTUP_TIMEOUT_MS } from './start.ts';
 const RETRY_MS = 50;
 /** The minimum wait for a leader. It applies even if the application does not want to wait for locks. */
 const MIN_LEADER_WAIT_MS = 5000;
-/** Only databases with at least this timeout get the long startup wait. With a shorter one, the application expects lock errors. */
+/** The minimum `timeout` that enables the long startup wait. An application with a shorter timeout expects lock errors. */
 const STARTUP_WAIT_THRESHOLD_MS = 5000;
 /** The minimum time that a call waits for the replica, regardless of its `timeout`. */
 const MIN_CATCH_UP_WAIT_MS = 1000;
@@ -38,7 +38,7 @@ const FEED_LEADER_WAIT_MS = 30_000;
 export interface NodeAccess extends SessionHost, ReplicaSource {
   /** Returns undefined if the node runs in another process or thread. */
   node(): Node | undefined;
-  /** Keeps calling `takeOver` while no leader responds. Returns a function that stops the attempts. */
+  /** Keeps calling `tryStartNode` while no leader responds. Returns a function that stops the attempts. */
   startNodeIfLost(): () => void;
   /** Streams a database from the leader to a new file. Simulated processes have no files. */
   export?(database: string, path: string): Promise<void>;

@@ -11,7 +11,7 @@ import { withOutcome, expectKind, isBusy, CollectingCall, ParsedSql, STORED_FORM
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
 import { feature, FrameParser, outcomeState } from '../../../protocol/wire/index.ts';
 
-/** Older tags are renewed before a write. A new leader needs all receipts since the tag's index, and snapshots drop old ones. */
+/** An older tag is renewed before a write, because a new leader needs all receipts since its index, and snapshots drop them. */
 const MAX_TAG_AGE_MS = 1000;
 const RETRY_MS = 20;
 const CHECK_INTERVAL_MS = 1000;
@@ -51,7 +51,7 @@ interface WriteTag {
   /** A random id for the connection. */
   readonly writer: bigint;
   readonly sequence: number;
-  /** The commit index and the monotonic time when the tag was set. */
+  /** The commit index (`since`) and the monotonic time (`sinceMs`) at which the tag was set. */
   readonly since: number;
   readonly sinceMs: number;
 }

@@ -21,7 +21,7 @@ export class NodeReplica implements DriverReplica {
   readonly #client: Promise<Client>;
   /** Initially true, because the application may have written while another process ran the node. */
   isBehind = true;
-  /** Never observed as true, because each call waits for `catchUp`. */
+  /** Always false, because every call waits until `catchUp` has finished. */
   readonly isCatchingUp = false;
   /** The log index needed by the first wait that timed out since the replica was last up to date. */
   #timedOutIndex: number | undefined = undefined;

@@ -67,7 +67,7 @@ const BACKOFF = { firstMs: 2, maxMs: 200 };
 const BATCH_ROWS = 1000;
 /** If a call blocks for longer than this, the driver prints the reason. */
 const REPORT_WAIT_AFTER_MS = 3000;
-/** How many lost leaders one call survives: it limits the restarts of a statement's timeout, and the resends of pages. */
+/** The maximum number of failovers after which one call restarts its timeout or resends its pages. */
 const MAX_LOST_RESPONSES = 3;
 const NO_SQL = toScriptPart('');
 const BEGIN = toScriptPart('BEGIN IMMEDIATE');
@@ -275,7 +275,7 @@ export class DriverSession {
    * statements. `member` is the node whose replica the application reads.
    */
   begin(member: bigint | undefined): Promise<ShippedTransactionStart | undefined> {
-    // `BEGIN` is passed so that its success is recorded, which opens the transaction. `beginShipped` sends the SQL.
+    // `beginShipped` sends the SQL. Passing `BEGIN` only makes `#runWithRetries` record that the transaction is open.
     return this.#runWithRetries(BEGIN, () => this.#link.call(({ session }) => beginShipped(session, member)));
   }
 
@@ -467,7 +467,7 @@ export class DriverSession {
     const lastRecovery = link.lostResponseCount + MAX_LOST_RESPONSES;
     let startMs = this.#host.clock.monotonicMs();
     let isReported = false;
-    // A script can take several requests, and the index of an earlier one does not cover this one.
+    // Reset the effects: a script can take several requests, and an earlier request's log index does not cover this one.
     this.#effects = {};
     this.#checkNotLost(part);
     const isWrite = !statements.every(({ isRead }) => isRead);

@@ -27,7 +27,7 @@ export interface ShippedTransactionStart {
   readonly index: number;
 }
 
-/** At the end of a transaction, `totalChanges` counts only the rows that the transaction changed. */
+/** The changes of a local transaction. Here, `totalChanges` counts only the rows that this transaction changed. */
 export interface ShippedPages extends ClientCounters {
   /** The database size in pages. */
   readonly size: number;

@@ -29,7 +29,6 @@ let problem;
 let changes;
 /** Notes on anything that the last undo could not restore exactly. */
 let undoNotes = [];
-/** The databases that are being downloaded. */
 const downloading = new Set();
 
 /** Each response lists all databases, so a long list is polled less often. */

@@ -17,7 +17,7 @@ const MIN_ROWS = [1, 10, 100, 1000];
 let filter = { database: undefined, table: '', minRows: 1 };
 /** The current page of entries. Each request gets a new object, so a late response cannot overwrite a newer one. */
 let listing;
-/** The open entry, and the current page of its rows. */
+/** The expanded log entry, and the current page of its rows. */
 let openEntry;
 /** Notes on anything that the last revert left unchanged. */
 let revertNotes = [];

@@ -55,7 +55,6 @@ export async function* streamLines(path, body, signal) {
   }
 }
 
-/** Downloads a response as a file. */
 export async function download(path, name) {
   const content = await (await send(path, undefined, undefined)).blob();
   saveFile(content, name);

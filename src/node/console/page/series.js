@@ -31,7 +31,7 @@ export function totalSeries(histories, name) {
   for (const history of histories) {
     for (const [at, value] of memberSeries(history, name)) sums.set(at, (sums.get(at) ?? 0) + value);
   }
-  // A leader's samples are lost when it crashes. The followers' zeros then do not mean that the cluster was idle.
+  // Drop zero sums at times without a leader's sample. A crashed leader loses its samples, so the cluster may have been busy.
   const leaderSamples = histories.flatMap(({ columns, rows }) =>
     rows.filter(row => row[columns.indexOf('isLeader')] !== 0),
   );

@@ -75,7 +75,6 @@ export async function receiveFile(
   sendText(exchange, 201, `${size} bytes\n${upload.isWalMode ? WAL_NOTE : ''}`);
 }
 
-/** Returns whether the URL enables the `replace` parameter. */
 function hasReplaceParameter(exchange: HttpExchange): boolean {
   const value = searchParamsOf(exchange).get('replace');
   return value !== null && value !== '0' && value !== 'false';

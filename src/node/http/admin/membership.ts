@@ -25,7 +25,7 @@ export function authorize(exchange: HttpExchange, node: AdministeredNode, reques
   if (isRefused) throw accessDenied('', 'admin');
 }
 
-/** Makes one change, and responds when it is committed. Rejects with Failure or SqlError. */
+/** Makes one change, and responds when it is committed. Rejects with HttpFailure or SqlError. */
 export async function changeMembers(exchange: HttpExchange, node: AdministeredNode, fields: JsonFields): Promise<void> {
   const change = parseChange(fields);
   authorize(exchange, node, change);
@@ -48,7 +48,7 @@ export async function changeMembers(exchange: HttpExchange, node: AdministeredNo
   sendText(exchange, 200, '{"done":true}', 'application/json');
 }
 
-/** Parses a membership request. Throws Failure. */
+/** Parses a membership request. Throws HttpFailure. */
 function parseChange(fields: JsonFields): MemberChange {
   if (fields['witness'] !== undefined) {
     const location = stringField(fields, 'witness');

@@ -55,7 +55,7 @@ export async function handleHistory(
   }
 }
 
-/** Parses the body of a historical request. Throws Failure. */
+/** Parses the body of a historical request. Throws HttpFailure. */
 function parseTask(database: string, fields: JsonFields): RestorePointTask {
   if (fields['sql'] !== undefined) return { database, kind: 'read', sql: stringField(fields, 'sql') };
   const kind = stringField(fields, 'do');
@@ -95,7 +95,7 @@ function parseTask(database: string, fields: JsonFields): RestorePointTask {
   return { database, kind, tables, missing: flag('missing'), trustKeys: flag('trustKeys'), force: flag('force') };
 }
 
-/** Parses a restore point from the field `name`. Throws Failure. */
+/** Parses a restore point from the field `name`. Throws HttpFailure. */
 function restorePointField(fields: JsonFields, name: string): RestorePointText {
   const at = fields[name];
   if (typeof at === 'number' && Number.isSafeInteger(at) && at >= 0) return at;

@@ -89,7 +89,7 @@ export class AdminRoutes {
     );
   }
 
-  /** Responds with the items newer than `?after`, which identifies the newest item that the client has. */
+  /** Responds with the items newer than `?after`, the id or time of the newest item that the client has. */
   #serveNewItems(exchange: HttpExchange, answer: (after: number) => string): Promise<void> {
     const after = Number(searchParamsOf(exchange).get('after') ?? 0);
     return this.#serveOnMember(exchange, async () => sendText(exchange, 200, answer(after), 'application/json'));
@@ -125,7 +125,7 @@ function handleApplications(exchange: HttpExchange, { leases }: AdministeredNode
   sendText(exchange, 200, JSON.stringify(leases!.status() ?? []), 'application/json');
 }
 
-/** Starts moving an application, and responds without waiting for the move to finish. Rejects with Failure or SqlError. */
+/** Starts moving an application, and responds without waiting for the move. Rejects with HttpFailure or SqlError. */
 async function moveApplication(exchange: HttpExchange, node: AdministeredNode, fields: JsonFields): Promise<void> {
   const application = fields['name'] === undefined ? undefined : stringField(fields, 'name');
   const move = { kind: 'move', application, address: stringField(fields, 'move') } as const;

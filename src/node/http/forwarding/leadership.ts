@@ -117,7 +117,7 @@ export class LeaderRouter {
     }
   }
 
-  /** Forwards a request and its response. Resolves with false if it had no effect, or rejects with LeaderLost if that is unknown. */
+  /** Forwards a request and its response. Resolves with false if it had no effect. Rejects with LeaderLost if the outcome is unknown. */
   async forward(exchange: HttpExchange, address: string, body: Body, outcome?: OutcomeTracker): Promise<boolean> {
     const { response } = exchange;
     const replaced = new AbortController();

@@ -150,8 +150,8 @@ export type Body = Uint8Array | http.IncomingMessage;
 
 /**
  * Sends a client's request to a member, and resolves with the response. Resolves with undefined if the request had no effect
- * because the member is unreachable or is not the leader. Rejects with LeaderLost if the connection breaks or the signal aborts,
- * and with another Failure otherwise.
+ * because the member is unreachable or is not the leader. Rejects with LeaderLost if the connection breaks or the signal
+ * aborts, and with another HttpFailure otherwise.
  */
 export function sendToMember(
   agent: MemberAgent,

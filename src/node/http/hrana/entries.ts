@@ -16,7 +16,7 @@ interface EntryChunk {
 
 export class CursorBuffer {
   readonly output: JsonOutput;
-  /** The buffered entries, each as a JSON string. */
+  /** Each entry is a JSON string. */
   #entries: string[] = [];
   #isDone = false;
   #failure: unknown = undefined;

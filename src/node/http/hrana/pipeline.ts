@@ -13,7 +13,7 @@ import type { TimeSlicer } from '../time-slicer.ts';
 
 /** Keeps the stream of a request for the next request of the same client. */
 export interface StreamHolder {
-  /** Throws Failure if there are too many streams. Must be called before the first statement runs. */
+  /** Throws HttpFailure if there are too many streams. Must be called before the first statement runs. */
   checkStreamLimit(): void;
   /** Keeps the stream and returns its baton. `interrupt` is called if the next request arrives while this one is still running. */
   issueBaton(state: StreamState, interrupt?: () => void): string;
@@ -54,8 +54,8 @@ export async function servePipeline(
       writeAscii(writer, '{"type":"ok","response":');
       if (isClose(request)) {
         isClosed = true;
-        // The `libsql` package misses a BEGIN if the statement was prepared before that BEGIN, and closes the
-        // stream right after the write. That rolls the write back, so the client must get an error.
+        // The `libsql` package overlooks a BEGIN if the statement was prepared before it, and closes the stream right after
+        // the write. Closing rolls the write back, so the client must get an error.
         if (position > 0 && stream.ownsWriteLock)
           throw new HttpFailure('STREAM_EXPIRED', CLOSED_IN_TRANSACTION_MESSAGE);
         writeAscii(writer, '{"type":"close"}');
@@ -105,7 +105,7 @@ export async function serveCursor(
     // Do not keep the stream for a client that has disconnected and will never receive the baton.
     if (response.destroyed) throw clientDisconnected();
     hasBegun = true;
-    // Issue the baton before the batch ends, so the client can already send its next request. Remaining steps may add state.
+    // Issue the baton before the batch ends, so the client can send its next request. Assume that remaining steps add state.
     const state = isComplete || listField(batch, 'steps').length <= 1 ? stream.state : 'settings';
     const baton = stream.isFinished ? null : holder.issueBaton(state, () => response.destroy());
     response.once('close', onClose);

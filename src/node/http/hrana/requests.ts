@@ -344,7 +344,7 @@ export class HranaStream {
     }
   }
 
-  /** Returns false if a statement on a lost stream has nothing to do. Throws Failure if it must not run. */
+  /** Returns whether to run a statement on a lost stream; false if it is a no-op. Throws HttpFailure if it must fail. */
   #mayRun(loss: StreamLoss, sql: string): boolean {
     if (this.#hasReportedLoss) throw loss.failure;
     switch (lostStreamAction(loss, scanSql(sql).statements)) {

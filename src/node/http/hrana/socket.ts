@@ -24,9 +24,9 @@ const MAX_CURSORS = 1000;
 const MAX_REQUESTS = 1000;
 const MAX_REQUEST_BYTES = MAX_BODY_BYTES;
 /**
- * The ping interval for a client that holds the write lock. A client is disconnected if it misses a ping after having
- * answered earlier ones while idle. Go clients answer pings only while they wait for a response, so
- * `transactionIdleTimeoutMs` ends their idle transactions instead.
+ * The ping interval for a client that holds the write lock. A missed ping disconnects the client only if it has answered a
+ * ping while idle before. Go clients answer pings only while they wait for a response, so `transactionIdleTimeoutMs` ends
+ * their idle transactions instead.
  */
 const PING_INTERVAL_MS = 2000;
 
@@ -55,7 +55,6 @@ export class HranaSocket {
   readonly #socket: WebSocket;
   readonly #host: SocketHost;
   readonly #storedSql: StoredSql;
-  /** The open streams, keyed by stream id. */
   readonly #streams = new Map<number, SocketStream>();
   /** Open streams, and those that will close when their last request ends. */
   readonly #liveStreams = new Set<SocketStream>();

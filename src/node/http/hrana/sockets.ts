@@ -208,7 +208,7 @@ export class HranaSocketServer {
     });
     leader.on('close', (code, reason) => {
       agent.destroy();
-      // Pass on only RESTART. Codes such as 1005 and 1006 mean that no close frame arrived, and must never be sent.
+      // Relay only CLOSE_SERVICE_RESTART. Codes such as 1005 and 1006 mean that no close frame arrived, and cannot be sent.
       inbox.close(code === CLOSE_SERVICE_RESTART ? CLOSE_SERVICE_RESTART : CLOSE_TRY_AGAIN_LATER, String(reason));
     });
     client.on('close', () => {

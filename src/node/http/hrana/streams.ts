@@ -45,7 +45,7 @@ export class StreamRegistry {
     this.#clock = clock;
   }
 
-  /** Throws Failure if a new stream would exceed the limit. */
+  /** Throws HttpFailure if a new stream would exceed the limit. */
   checkStreamLimit({ hasRun }: HranaStream): void {
     if (!hasRun && this.#idleStreams.size >= MAX_STREAMS) {
       throw new HttpFailure('LIMIT', `too many open streams on this node: the limit is ${MAX_STREAMS}`, 503);
@@ -79,7 +79,7 @@ export class StreamRegistry {
 
   /**
    * Resolves with the baton's stream, or with a StreamLoss if this node does not have it. Each baton can be used once.
-   * `user`: the required owner of the stream; undefined if permissions are not enforced. Rejects with Failure.
+   * `user`: the required owner of the stream; undefined if permissions are not enforced. Rejects with HttpFailure.
    */
   async redeemBaton(baton: string, database: string, user?: string): Promise<HranaStream | StreamLoss> {
     const kept = this.#idleStreams.get(baton);
@@ -138,7 +138,7 @@ const idleExpiredError = (): HttpFailure => {
   );
 };
 
-/** The error for a reused baton. It says nothing about the stream, which may be open or may have closed after a COMMIT. */
+/** The error for a reused baton. It does not claim that the stream was lost: it may be open, or closed after a COMMIT. */
 const batonReusedError = (): HttpFailure =>
   new HttpFailure(
     'BATON_REUSED',

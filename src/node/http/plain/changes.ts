@@ -97,7 +97,7 @@ function writeChunks(response: HttpExchange['response'], pieces: Iterator<Uint8A
 const errorBody = (error: SqlError): object =>
   error.code === SQLITE_IOERR_NOT_LEADER ? { message: error.message, code: 'NOT_READY' } : failureOf(error).report;
 
-/** Parses the feed options from the query string and `Last-Event-ID`. Throws Failure. */
+/** Parses the feed options from the query string and `Last-Event-ID`. Throws HttpFailure. */
 function parseFeedOptions({ request }: HttpExchange): FeedOptions {
   const query = new URLSearchParams(/\?(.*)$/s.exec(request.url ?? '')?.[1]);
   const unknown = [...query.keys()].find(name => !PARAMETERS.includes(name));

@@ -18,7 +18,7 @@ import { endsTransaction, isReadOnlyRequest } from '../forwarding/repeatable.ts'
 import { listField, stringField, type JsonFields } from '../shape.ts';
 import type { JsonOutput } from '../statement.ts';
 
-/** Returns the request's `Idempotency-Key`, or undefined if it has none or is read-only. Throws Failure. */
+/** Returns the request's `Idempotency-Key`, or undefined if it has none or is read-only. Throws HttpFailure. */
 export function idempotencyKeyOf({ headers }: IncomingMessage, fields: JsonFields): string | undefined {
   const { 'idempotency-key': key } = headers;
   if (key === undefined || isReadOnlyRequest(fields)) return undefined;
@@ -102,8 +102,9 @@ async function withKeyTable<T>(sql: JsonSqlRunner, work: () => Promise<T>): Prom
 }
 
 /**
- * Hashes a request's endpoint, SQL and argument values, to detect a reused key. The formatting of the JSON makes no difference.
- * Fingerprints are stored, so their encoding must never change. Rejects with Failure if the request is malformed.
+ * Hashes a request's endpoint, SQL and argument values, to detect a reused key. The formatting of the JSON makes no
+ * difference. Fingerprints are stored, so their encoding must never change. Rejects with HttpFailure if the request is
+ * malformed.
  */
 async function fingerprintOf({ endpoint, fields, json, clock }: IdempotentRequest): Promise<string> {
   const slicer = new TimeSlicer(clock);

@@ -41,7 +41,7 @@ export class JsonSqlRunner {
   readonly #requestJson: string;
   #hasRun = false;
 
-  /** `json` is the raw request body. */
+  /** `requestJson` is the raw request body. */
   constructor(session: Session, clock: Clock, requestJson: string) {
     this.#session = session;
     this.#clock = clock;

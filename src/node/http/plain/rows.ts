@@ -25,8 +25,8 @@ const JSON_LINES_STYLE: RowStyle = {
 export const allowsWrites = (fields: JsonFields): boolean => fields['changes'] === true;
 
 /**
- * The first line contains the columns, and the last contains the change counters or the error. If an error occurs
- * before anything has been sent, the promise rejects instead. `json` is the raw request body.
+ * Streams a result as JSON lines: the columns, the rows, and then the change counters or the error. Rejects instead if an
+ * error occurs before anything has been sent. `json` is the raw request body.
  */
 export async function streamRows(
   exchange: HttpExchange,

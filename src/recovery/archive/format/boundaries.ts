@@ -1,4 +1,4 @@
-/** Finds the commands of one database that are a `Boundary`. Tracks the database size in the same way as `Database.apply`. */
+/** Finds the commands of one database that are a `MergeBoundary`. Tracks the database size like `ReplicatedDatabase.apply`. */
 
 import { rawPageCount, headerPageCount } from '../../../core/pages/index.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';

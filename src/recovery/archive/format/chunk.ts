@@ -5,7 +5,7 @@ import { isForkCommand, decodeCommand, type FramesCommand } from '../../../core/
 import type { RaftEntry, RaftEntryType, LogIndex, Term } from '../../../core/raft/index.ts';
 
 const FORMAT_VERSION = 1;
-/** Has the same layout as `FORMAT_VERSION`. The number keeps version 0.4.0 from reading the chunk, because it would drop forks when merging. */
+/** The same layout as `FORMAT_VERSION`, under a number that version 0.4.0 rejects. That version would drop forks when merging. */
 const FORMAT_WITH_FORKS = 3;
 /** Readers rely on this limit to find the chunk that contains an entry. */
 export const MAX_CHUNK_ENTRIES = 2048;

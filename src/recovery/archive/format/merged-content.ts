@@ -93,7 +93,7 @@ export class MergedContent {
       if (database === undefined) {
         if (step.entry.type === 'command') yield step.entry;
       } else if (database.boundaries.has(index)) {
-        // A fork also depends on the pages of its source.
+        // At a fork, flush the changed pages of all databases, because the fork also depends on the pages of its source.
         for (const due of database.boundaries.get(index)!.source === undefined ? [database] : [...changed.keys()]) {
           yield* newestPageCommands(due, changed.get(due) ?? [], term);
           changed.delete(due);

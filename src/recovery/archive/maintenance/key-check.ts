@@ -127,7 +127,7 @@ export class KeyCheck {
     [this.#storedWrappingKeyIds, this.#unreadableKeys] = [secrets.map(wrappingKeyId), unreadable];
   }
 
-  /** The operator may delete the archive of an earlier cluster. Writing its keys back would recreate it. */
+  /** Returns an ancestor's cached keys, unless its archive was deleted: writing the keys back would recreate it. */
   async #knownKeysOf(cluster: string): Promise<Keyring | undefined> {
     const known = this.#ancestorKeys.get(cluster);
     if (known === undefined) return undefined;

@@ -68,7 +68,7 @@ export class ArchiveMaintenance {
   /** The archive needs a base snapshot of this entry or a later one. */
   #wantedSnapshotIndex: LogIndex | undefined = undefined;
   #recordedAddresses: string | undefined = undefined;
-  /** The end of the log at the previous cycle, which listings must show by now. */
+  /** The previous cycle. `end` was the end of the log then, so listings must show that entry by now. */
   #previousCycle: { readonly end: LogIndex; readonly ms: number } | undefined = undefined;
   #suspectedGap: { readonly first: LogIndex; readonly sinceMs: number } | undefined = undefined;
   /** Deadlines on the monotonic clock. */
@@ -109,7 +109,7 @@ export class ArchiveMaintenance {
     return [...this.#deps.formats.findings, ...onDuty];
   }
 
-  /** Any node may call this, even if it is not responsible for archiving. */
+  /** Requests a base snapshot at `index` or later. Any node may call this, even if it is not responsible for archiving. */
   requestSnapshot(index: LogIndex): void {
     this.#wantedSnapshotIndex = Math.max(this.#wantedSnapshotIndex ?? 0, index);
     this.#deps.wake();
@@ -224,7 +224,7 @@ export class ArchiveMaintenance {
     const isCurrent = timeline === this.#writer.timeline && this.#writer.isOnTimeline;
     await step(this.#hasWantedSnapshot && isCurrent, () => this.#uploadSnapshot(cycle));
     await step(isResponsible() && isRecordDue, async () => {
-      // The responses are remembered, in case a member is down when the first merge or base snapshot is due.
+      // `formats` remembers the responses, in case a member is down when the first merge or base snapshot is due.
       const { members } = await this.#deps.formats.queryMembers();
       await this.#retention.run(reader, this.#writer.timelines, members);
       this.#nextHourlyMs = clock.monotonicMs() + HOUR_MS;

@@ -19,7 +19,10 @@ export interface ReplacedObject {
   readonly replacedBy: readonly StoredObject<MergedObjectName>[];
 }
 
-/** Groups slices by elapsed day, hour or five minutes. No group spans a base snapshot, so retention can remove all that precedes one. */
+/**
+ * Groups slices by completed day, hour or five-minute period. No group spans a base snapshot, so retention can remove
+ * everything before a snapshot.
+ */
 export function planMerges(
   chain: readonly LogObjectSlice[],
   snapshots: readonly LogIndex[],

@@ -174,7 +174,7 @@ export class Merger {
         reader.run('verify', await reader.fetch(object.path), object),
       );
     } catch (error) {
-      // Fail the pass to back off, in case the store corrupts every object. The next pass redoes the merge.
+      // On damage, fail the pass to back off, in case the store corrupts every object. The next pass redoes the merge.
       if (!this.#skipUnreadable(reader, object, error) || (isDamageError(error) && !isMissingObjectError(error)))
         throw error;
       return undefined;
@@ -205,7 +205,7 @@ export async function* mergeSlices(
   const fetch = ({ object }: LogObjectSlice): ReturnType<ArchiveReader['fetch']> => reader.fetch(object.path);
   for (const [slice, prefetch] of reader.prefetched(slices, sizeOf, fetch, PREFETCH_BYTES)) {
     try {
-      // A job may take ownership of the bytes, so the rest of a slice is fetched again.
+      // A job may take ownership of the bytes, so fetch the object again to merge the rest of the slice.
       for (let { first } = slice, fetched = prefetch; ; fetched = fetch(slice)) {
         const wanted = { ...slice, first };
         first =

@@ -29,7 +29,7 @@ export interface RetentionRecord extends ClockReading {
 
 /** A restore from the oldest point in the retention period has at least this long to finish. */
 const RESTORE_GRACE_MS = HOUR_MS;
-/** The longest gap between processes that counts as running time. Writes are hourly, so it covers a restart or leader change. */
+/** The longest gap between processes that counts as running time. It covers the hourly write plus a restart or leader change. */
 const MAX_HANDOVER_GAP_MS = 90 * MINUTE_MS;
 /** Bounds the size of the record, however long the retention period is. */
 const FIRST_SEEN_PER_PERIOD = 1000;
@@ -60,7 +60,7 @@ export function nextRetentionRecord(
   return { ...next, sightings };
 }
 
-/** Negative differences count too, so that the offset between two members' clocks cancels out when they alternate. */
+/** Returns the running time between two readings. It may be negative, so that members' clock offsets cancel out. */
 function elapsedMs(from: ClockReading, to: ClockReading): number {
   if (from.process === to.process) return to.monotonicMs - from.monotonicMs;
   const ms = to.wallMs - from.wallMs;

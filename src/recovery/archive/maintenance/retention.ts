@@ -64,7 +64,7 @@ export class ArchiveRetention {
     return findings;
   }
 
-  /** Removes one day or one snapshot per run, so a period that was shortened by mistake can be corrected in time. */
+  /** Removes about one day or one snapshot per run, which leaves time to fix a mistakenly shortened retention period. */
   async run(
     reader: ArchiveReader,
     timelines: readonly Timeline[],
@@ -84,7 +84,7 @@ export class ArchiveRetention {
       );
       if (base === undefined) continue;
       let removed = await this.#removeBefore(timeline, base.index);
-      // Earlier timelines were abandoned before the expired sighting.
+      // Earlier timelines have expired entirely: they were abandoned before the expired snapshot was first seen.
       for (const earlier of timelines.slice(this.#oldestTimeline, timeline.number))
         removed += await this.#removeBefore(earlier, Infinity);
       this.#oldestTimeline = timeline.number;

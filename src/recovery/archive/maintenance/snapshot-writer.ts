@@ -188,7 +188,7 @@ export class SnapshotWriter {
     return run('hasContent', packed, content, kind === 'pages' ? number : undefined);
   }
 
-  /** Removes this node's unfinished snapshots. Other nodes may still be uploading, so theirs must be a day old and superseded. */
+  /** Removes unfinished snapshots. Another node may still be uploading, so its snapshot must be a day old and superseded. */
   async #removeAbandoned(timeline: Timeline, names: readonly StoredObject<BaseSnapshotName>[]): Promise<void> {
     const { objects, node, clock } = this.#options;
     let isSuperseded = false;

@@ -28,7 +28,7 @@ const SLICE_PAUSE_MS = 10;
 const ARCHIVE_WAIT_MS = 120_000;
 const MIN_POLL_MS = 500;
 const MAX_POLL_MS = 8000;
-/** A sample is about this many stored bytes, or more if `MAX_SAMPLES` of them would not cover the snapshot. */
+/** A sample is about this many stored bytes, or more if `MAX_SAMPLES` samples would not cover the snapshot. */
 const SAMPLE_BYTES = 32 * 1024 * 1024;
 const MAX_SAMPLES = 30;
 
@@ -139,7 +139,7 @@ async function hasEntry(timeline: Timeline, index: LogIndex): Promise<boolean> {
   return (await timeline.newestSnapshot(index))?.index === index;
 }
 
-/** The entry is in the archive, so a missing base snapshot means that the archive is damaged. */
+/** Opens the log up to `index`. That entry is known to be archived, so a missing base snapshot is reported as damage. */
 async function openLog(reader: ArchiveReader, timeline: Timeline, index: LogIndex): Promise<ArchivedLog> {
   try {
     return await ArchivedLog.open(reader, timeline, index);

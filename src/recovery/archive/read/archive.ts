@@ -49,7 +49,7 @@ interface OpenOptions {
   /** See `archiveWrappingKeys`. */
   readonly secrets: readonly Uint8Array[];
   readonly clock: Clock;
-  /** Comes from a running node, in case it is not archived yet. */
+  /** The cluster's origin as reported by a running node, in case the archive does not record it yet. */
   readonly restoredFrom?: RestoredFrom | undefined;
   /** The restored clusters whose origins were followed to reach this cluster. Used to detect cycles. */
   readonly successors?: readonly string[];
@@ -252,7 +252,7 @@ export class Archive {
     return [this, await this.#timelineAt(target, lastTimeline)];
   }
 
-  /** Rejects a time that is after the restore but before the commit of the restored entry, which happens only if a clock was wrong. */
+  /** Rejects a time after the restore but before the commit of the restored entry. Only a wrong clock makes that possible. */
   async #checkTimeAfterRestore(from: Predecessor, timeMs: number): Promise<void> {
     const end = await newestExtent(this.reader.objects, from.cluster);
     const isFuture = (ms: number): boolean => ms > this.#openOptions.clock.wallMs() + MAX_CLOCK_SKEW_MS;

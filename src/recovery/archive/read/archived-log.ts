@@ -24,7 +24,7 @@ export interface SnapshotAndLog {
   readonly chain: readonly LogObjectSlice[];
 }
 
-/** With `last` = Infinity, the chain ends with the newest entry. */
+/** Finds the newest usable snapshot up to `last` and the log after it. Pass Infinity to end at the newest entry. */
 export async function findSnapshotAndLog(
   reader: ArchiveReader,
   timeline: Timeline,

@@ -17,7 +17,7 @@ interface ContentReader {
   finish(): void;
 }
 
-/** `onRead` receives the number of stored bytes processed so far, and can pause reading. Rejects with DqliteError. */
+/** Streams a snapshot to `sink`. `onRead` gets the stored bytes read so far and can pause. Rejects with DqliteError. */
 export function readSnapshot(
   reader: ArchiveReader,
   { path, parts, indexPath }: BaseSnapshot,
@@ -112,7 +112,7 @@ class SlotIterator {
     this.#databases = databases;
   }
 
-  /** Returns fewer than `count` slots at the end of the snapshot. */
+  /** Returns the next `count` slots, or fewer at the end of the snapshot. */
   take(count: number): SnapshotSlot[] {
     const slots: SnapshotSlot[] = [];
     while (slots.length < count && this.#database < this.#databases.length) {

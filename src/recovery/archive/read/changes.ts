@@ -50,7 +50,7 @@ interface ArchivedCommand extends ArchivedCommit {
   readonly isLast: boolean;
 }
 
-/** Each listing reaches further back in the log than the previous listing, until it covers about this many objects. */
+/** Each listing spans more of the log than the previous listing, up to about this many objects. */
 const MAX_LISTED_OBJECTS = 4000;
 const LISTING_GROWTH = 8;
 

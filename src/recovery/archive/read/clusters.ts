@@ -25,7 +25,7 @@ export interface ArchivedCluster {
   readonly copies?: readonly string[];
 }
 
-/** Returns the cluster IDs. Makes one request per 1,000 clusters. */
+/** Makes one request per 1,000 clusters. */
 export async function listClusterIds(objects: ObjectStore): Promise<string[]> {
   return (await objects.list('')).flatMap(({ name }) => /^([\da-f]{32})\/$/.exec(name)?.[1] ?? []);
 }

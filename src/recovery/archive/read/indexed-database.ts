@@ -16,7 +16,7 @@ export class IndexedDatabase {
   readonly databaseKey: string;
   /** For each page, its newest record in the `PageIndex`, or 0. */
   readonly newestRecords: IntTable;
-  /** The live database: this object or, if this is the copy taken for a fork, the database that it was copied from. */
+  /** The live database. It is `this`, except in a copy from `copyForFork`, where it is the database that was copied. */
   readonly live: IndexedDatabase;
   /** The last entry that applies to this state of the database. Later entries are ignored. */
   readonly lastEntry: LogIndex;
@@ -30,7 +30,7 @@ export class IndexedDatabase {
   snapshotSlots: DatabaseSlots | undefined = undefined;
   /** The entry that created the database, or 0 if it is from the snapshot. */
   createdAtIndex: LogIndex = 0;
-  /** Ascending in entry and size. A new truncation replaces earlier truncations to the same or a larger size. */
+  /** Ascending by both entry and size, because a new truncation replaces earlier ones to the same or a larger size. */
   #truncations: Truncation[] = [];
   #transactionParts: MergeBoundary[] = [];
   /** The entries that hold parts of uncommitted transactions. */
@@ -85,7 +85,7 @@ export class IndexedDatabase {
     if (this.lastSize === undefined || this.mayBeDeleted) this.createdAtIndex = boundary.entry;
     if (origin !== undefined) {
       this.#forkSource = origin;
-      // A fork drops all earlier pages. Date that one entry earlier, so that the page 1 written by the fork survives.
+      // A fork drops all earlier pages. Record the truncation one entry earlier, so that the fork's own page 1 survives.
       this.#truncations = [{ entry: boundary.entry - 1, size: 0 }];
     }
     while ((this.#truncations.at(-1)?.size ?? 0) >= size) this.#truncations.pop();
@@ -103,7 +103,7 @@ export class IndexedDatabase {
     return low === 0 ? 0 : this.#truncations[low - 1]!.entry;
   }
 
-  /** Whether an entry's pages count: false after `untilIndex`, and for part of a transaction that was uncommitted at the restore point. */
+  /** Whether an entry's pages count. False after `lastEntry`, and for part of a transaction uncommitted at the restore point. */
   hasTakenEffect(entry: LogIndex): boolean {
     return entry <= this.lastEntry && this.#uncommittedEntries?.has(entry) !== true;
   }

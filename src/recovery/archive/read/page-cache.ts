@@ -13,7 +13,7 @@ const WINDOW_PAGES = 4096;
 /** A stream yields at most this many pages at a time. */
 const MAX_RANGE_PAGES = 256;
 
-/** The state of a page. Values from `FIRST_SLOT` on stand for the slots of the spool. */
+/** The states of a page. A value of `FIRST_SLOT + n` means that the page is in slot n of the spool. */
 const [ABSENT, ZEROS, CONSUMED, FIRST_SLOT] = [0, 1, 2, 3];
 
 /** Consecutive pages of a database. The consumer may keep and modify `bytes`. */

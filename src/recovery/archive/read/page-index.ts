@@ -30,7 +30,7 @@ import { DatabaseSlots, SnapshotPages } from './snapshot-pages.ts';
 import type { StoredObject } from './sorted-listing.ts';
 import type { BaseSnapshot } from './timeline.ts';
 
-/** The part of an object with an index that lies between the snapshot and the restore point. */
+/** The entries of an indexed object that lie between the snapshot and the restore point. */
 interface MergedSlice {
   readonly reader: ArchiveReader;
   readonly object: LogObject;

@@ -39,7 +39,7 @@ export class MissingObjectError extends DqliteError {
 
 export const isDamageError = (error: unknown): error is DqliteError =>
   error instanceof DqliteError && error.code === 'DAMAGED';
-/** Reading an object fails with CONFIGURATION if no key decrypts it. So does a restore point that the archive does not cover. */
+/** Whether an error is CONFIGURATION: no key decrypts an object, or the archive does not cover a restore point. */
 export const isConfigurationError = (error: unknown): error is DqliteError =>
   error instanceof DqliteError && error.code === 'CONFIGURATION';
 

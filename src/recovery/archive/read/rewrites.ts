@@ -16,7 +16,7 @@ const MIN_REWRITE_PAGES = 1024;
 
 export interface DatabaseRewrite {
   readonly entry: LogIndex;
-  /** The database after that entry. Its pages are fetched on demand. */
+  /** The database after `entry`. Its pages are fetched on demand. */
   readonly version: ArchivedVersionPages;
   close(): void;
 }

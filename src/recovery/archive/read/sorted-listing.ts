@@ -79,7 +79,7 @@ export class SortedListing<Name> {
     return [...earlier, ...page.items];
   }
 
-  /** Returns the index of an item at most `span` before the point where `isBefore` becomes false, after `start`. */
+  /** Searches from `start` for where `isBefore` becomes false. Returns an item's index at most `span` before that. */
   async #search(isBefore: (item: Name) => boolean, start: LogIndex, span: number): Promise<LogIndex> {
     let [low, high, step] = [start, Infinity, span];
     while (high - low > span) {

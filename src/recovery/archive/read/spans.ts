@@ -43,7 +43,7 @@ export async function readExtent(timeline: Timeline): Promise<Extent | undefined
     timeline.snapshots.listPage(0, OLDEST_LISTING_LIMIT),
     timeline.snapshots.listAround(() => true),
   ]);
-  // The first restore point of a log that does not start at 1 is a snapshot.
+  // If the log does not start at 1, the first restore point is a snapshot.
   const start = oldest?.first === 1 || early[0] === undefined ? oldest : extentOfSnapshot(early[0]);
   const newest = late.at(-1);
   const end =

@@ -92,7 +92,6 @@ export class Timeline {
     if ((record?.length ?? 0) === 0) await this.objects.write(path, encodeUtf8(JSON.stringify(this.start)));
   }
 
-  /** Begins the next timeline. */
   async branch(start: TimelineStart): Promise<Timeline> {
     const { objects, cluster, number } = this;
     await objects.write(recordPath(cluster, number + 1), encodeUtf8(JSON.stringify(start)));
@@ -125,7 +124,6 @@ export class Timeline {
     return chain.length === 0 && hint > 0 ? this.lastSlices() : chain;
   }
 
-  /** Returns the object with the newest entry. */
   async newestLogObject(hint: LogIndex = 0): Promise<LogObject | undefined> {
     return (await this.lastSlices(hint)).at(-1)?.object;
   }

@@ -54,7 +54,7 @@ interface LoggedCommand {
 
 /** The earlier versions of this many written pages are fetched together. */
 const BATCH_PAGES = 1024;
-/** Old versions of a large transaction's pages are bulk-fetched only after this many single fetches. Many readers need only a few. */
+/** A large transaction's old pages are fetched in bulk only after this many single fetches, as many readers need only a few. */
 const MAX_SINGLE_FETCHES = 8;
 /** The page cache of the base version is cleared at this size, so that a long walk does not fill the disk. */
 const MAX_CACHE_BYTES = 1024 * 1024 * 1024;
@@ -227,7 +227,7 @@ export async function* readCommands(log: DatabaseLog, isCombined: boolean): Asyn
   for await (const batch of batchesOf(log, isCombined)) for (const { command } of batch) yield command;
 }
 
-/** If the log begins inside a large transaction, the batches begin with its first part. */
+/** Yields the commands of a log in batches. If the log begins inside a large transaction, starts at its first part. */
 async function* batchesOf(log: DatabaseLog<DatabaseSelector>, isCombined: boolean): AsyncGenerator<LoggedCommand[]> {
   const { reader, timeline, after, database } = log;
   const seen = new Set<string>();
@@ -303,7 +303,7 @@ async function fetchSlice(
   return reader.withDamageTracking(object.path, () => reader.fetch(object.path));
 }
 
-/** Combined commands have no meaningful `entry`, `term` and `timeMs`. Throws DecodeError or DqliteError. */
+/** With `isCombined`, the commands have no meaningful `entry`, `term` and `timeMs`. Throws DecodeError or DqliteError. */
 function* batchesIn(
   fetched: FetchedObject,
   slice: LogObjectSlice,

@@ -36,7 +36,7 @@ export class ChunkWriter {
   readonly timelines: Timeline[];
   /** The last archived entry; undefined until the first `findArchiveEnd`. */
   lastArchivedIndex: LogIndex | undefined = undefined;
-  /** A wall-clock time at or before the commits of all entries after `lastArchivedIndex`, if one is known. */
+  /** A wall-clock lower bound for the commit times of all entries after `lastArchivedIndex`, if one is known. */
   commitTimeFloorMs: number | undefined = undefined;
   /** Whether `findArchiveEnd` must run before the next `write`. */
   isArchiveEndStale = true;
@@ -111,7 +111,7 @@ export class ChunkWriter {
     const timeline = later.at(-1) ?? this.timeline;
     const tail = later.length === 0 ? known : await timeline.lastSlices(hint);
     const isInLog = (index: LogIndex): boolean => index >= node.log.firstIndex - 1;
-    // A node that caught up from a snapshot leaves a gap in the archive. Resume there if this log can fill it.
+    // A node that caught up from a snapshot leaves a gap in the archive. Resume at the gap if this node's log can fill it.
     const continued = tail.find(({ last }, i) => tail[i + 1]?.first !== last + 1 && isInLog(last))?.object;
     const head = tail.at(-1)?.object;
     const isRoutine = continued !== undefined && this.#endSearchHint !== undefined && later.length === 0;

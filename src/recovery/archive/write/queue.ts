@@ -6,7 +6,7 @@ import type { LogIndex } from '../../../core/raft/index.ts';
 import type { ArchivedNode, ArchiverOptions } from '../archived-node.ts';
 
 const MAX_BACKLOG_BYTES = 1024 * MIB;
-/** The log retains about this much without an archive, so a smaller queue would lose restore points and free nothing. */
+/** The log retains about this much even without an archive, so a lower limit would lose restore points and free nothing. */
 const MIN_BACKLOG_BYTES = 80 * MIB;
 /** Disk space kept free for the next snapshot and the log before it, because entries can be removed only up to a snapshot. */
 export const DISK_RESERVE_BYTES: number = 256 * MIB;
@@ -26,7 +26,10 @@ export class ArchiveBacklog {
     this.#options = options;
   }
 
-  /** Returns the first entry to keep, given the last archived entry `end` (possibly outdated or 0). Over the limit, keeps the newest. */
+  /**
+   * Returns the first entry to keep, given the last archived entry `end` (possibly outdated or 0). If the backlog exceeds
+   * the limit, only its newest entries are kept.
+   */
   firstIndexToKeep(end: LogIndex): LogIndex {
     const { log } = this.#options.node;
     const limit = this.#limitBytes;

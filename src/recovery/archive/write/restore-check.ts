@@ -150,7 +150,7 @@ export class RestoreCheck {
     const { snapshot, chain } = basis;
     const entryRefs = chain.map(({ object }) => lastEntryRef(object));
     if (snapshot !== undefined) entryRefs.push({ last: snapshot.index, term: snapshot.term });
-    // Unapplied entries are foreign only to the leader. A deputy may just be behind the node that archived them.
+    // Only the leader treats an unapplied entry as foreign. A deputy may just be behind the node that archived the entry.
     const isForeign = (entryRef: EntryRef): boolean =>
       (node.isLeading || entryRef.last <= node.appliedIndex) && relationByTerm(node, entryRef) !== 'own';
     const foreign = entryRefs.find(isForeign);

@@ -11,7 +11,10 @@ export class CommitTimestamps {
   #commitTimes: CommitTime[] = [];
   /** The newest entry whose commit was observed. */
   #lastIndex: LogIndex;
-  /** Commits in one interval all get its latest time, so a restore may omit a just-earlier commit but never includes a later one. */
+  /**
+   * The resolution of the times. Commits get the latest time in their interval, so a restore may omit a slightly earlier
+   * commit but never includes a later one.
+   */
   #intervalMs = 1;
 
   /** `known` is the end of the log when this node started. The commit times up to there are unknown. */
@@ -105,7 +108,7 @@ export class ArchiveLag {
     this.#lastCatchUpIndex = this.#options.node.appliedIndex;
   }
 
-  /** Returns the time since an entry's commit. If this node did not observe it, `floorMs` is a wall-clock lower bound for the commit. */
+  /** Returns the time since an entry's commit. `floorMs`, a wall-clock lower bound, is used if this node did not observe the commit. */
   ageOf(index: LogIndex, floorMs: number | undefined): EntryAge {
     const { node, clock } = this.#options;
     if (index > node.appliedIndex) return { ms: 0, isExact: true };
