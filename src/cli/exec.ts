@@ -7,9 +7,9 @@ import path from 'node:path';
 import type { Logger } from '../base/host/index.ts';
 import { readEnvStrict, readEnvOptional } from '../base/lib/environment.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
-import { pathWithShim, withHook } from '../drivers/register/index.ts';
+import { pathWithShim, envWithHook } from '../drivers/register/index.ts';
 import { text, optionsHelp, parseArguments } from './options.ts';
-import { parseEndpoint, probe, spawnFailure } from './supervisor/index.ts';
+import { parseEndpoint, probeEndpoint, spawnFailure } from './supervisor/index.ts';
 import { withUsageErrors, UsageError } from './usage.ts';
 
 const OPTIONS = { dir: text('PATH')`data directory of "dqlite-node run" (or DQLITE_DIRECTORY; default: dqlite-data)` };
@@ -73,12 +73,17 @@ async function loadEnvironment(directory: string): Promise<NodeJS.ProcessEnv> {
   }
   const address = settings.env['DQLITE_ADDRESS'] ?? '';
   const endpoint = parseEndpoint(address);
-  if (endpoint !== undefined && !(await probe(endpoint))) throw fail(`its node ${address} is down`, notReady);
+  if (endpoint !== undefined && !(await probeEndpoint(endpoint))) throw fail(`its node ${address} is down`, notReady);
   const secret = settings.needsSecret ? readEnvOptional(process.env, 'DQLITE_SECRET') : undefined;
   if (settings.needsSecret && secret === undefined)
     throw fail('DQLITE_SECRET is not set', 'set it to the value that "dqlite-node run" has');
   const own = Object.entries(process.env).filter(([name]) => !SUPERVISOR_VARIABLES.test(name));
-  return withHook({ ...settings.env, ...Object.fromEntries(own), DQLITE_DIRECTORY: directory, DQLITE_SECRET: secret });
+  return envWithHook({
+    ...settings.env,
+    ...Object.fromEntries(own),
+    DQLITE_DIRECTORY: directory,
+    DQLITE_SECRET: secret,
+  });
 }
 
 export async function run(args: string[]): Promise<number> {

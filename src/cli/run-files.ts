@@ -6,12 +6,12 @@ import { messageOf } from '../base/lib/errors.ts';
 import type { Cluster } from '../client/index.ts';
 import {
   beginWithoutFiles,
-  CoverageHistory,
+  GlobHistory,
   maxFileAgeOf,
   FileGlobs,
   FileService,
   findGlobChange,
-  hookOption,
+  hookRequireFlag,
   ReplicationCheck,
   mayDelete,
   parseGlobs,
@@ -27,20 +27,20 @@ import type { OptionValues } from './options.ts';
 import type { RUN_OPTIONS } from './run-options.ts';
 import {
   addressText,
-  probe,
+  probeEndpoint,
   type Endpoint,
   type Machine,
   type InstanceMonitor,
-  type InstanceStart,
+  type StartingInstance,
 } from './supervisor/index.ts';
 import { durationOption } from './units.ts';
 import { UsageError } from './usage.ts';
 
 const WEEK_SECONDS = 7 * 86_400;
 /** How long a start waits for the database copies to be refreshed. The hook also refreshes a copy that the application inspects. */
-const REFRESH_TIMEOUT_MS = 200;
+const COPY_REFRESH_TIMEOUT_MS = 200;
 /** How long the lease is kept after the application exits, to store a suspension. After a timeout, the suspension is stored later. */
-const SUSPEND_TIMEOUT_MS = 10_000;
+const RECORD_SUSPENSION_MS = 10_000;
 /** How long the application may take to load the hook before the supervisor reports a problem. */
 const HOOK_LOAD_TIMEOUT_MS = 2000;
 
@@ -61,7 +61,7 @@ interface LaunchOptions {
   /** The node's data directory. */
   readonly directory: string;
   /** The node's own files, which no glob may match. */
-  readonly reserved: readonly string[];
+  readonly reservedPaths: readonly string[];
 }
 
 const splitLists = (lists: readonly string[]): string[] =>
@@ -75,14 +75,14 @@ const storeOptionsOf = (
 ): WithoutFilesOptions => ({
   application,
   cluster,
-  record: new CoverageHistory(nodeOptions.directory, files),
+  record: new GlobHistory(nodeOptions.directory, files),
   connect: (database, epoch) => node.connect(database, { epoch }),
 });
 
 /** Runs before each start of an application that has neither `--replicate` nor `--replicate-files`. */
 export async function prepareWithoutFiles(
   context: FileStoreContext,
-  { epoch, signal }: InstanceStart,
+  { epoch, signal }: StartingInstance,
 ): Promise<undefined> {
   await beginWithoutFiles(storeOptionsOf(context, new ReplicatedFiles([])), epoch, signal);
 }
@@ -104,7 +104,7 @@ export class FileReplication {
   /** Resolves with undefined if no files are to be replicated. Rejects with UsageError. */
   static async open(
     values: OptionValues<typeof RUN_OPTIONS>,
-    { reserved, ...launch }: LaunchOptions,
+    { reservedPaths, ...launch }: LaunchOptions,
   ): Promise<FileReplication | undefined> {
     const { env } = process;
     const lists = values.replicate ?? [readEnvOptional(env, 'DQLITE_REPLICATE') ?? []].flat();
@@ -123,7 +123,7 @@ export class FileReplication {
     try {
       const databases = new ReplicatedFiles(patterns, process.cwd(), local);
       const fileGlobs =
-        globs.length === 0 ? undefined : new FileGlobs(parseGlobs(globs, databases.local, reserved), databases);
+        globs.length === 0 ? undefined : new FileGlobs(parseGlobs(globs, databases.local, reservedPaths), databases);
       const service = fileGlobs && new FileService(fileGlobs);
       const setup = new SetupVerifier({ ...launch, files: databases, globs: fileGlobs, env });
       const files = new FileReplication(databases, service, setup, age ?? env['DQLITE_FILE_AGE']);
@@ -146,7 +146,7 @@ export class FileReplication {
     this.#service = service;
     this.#files = files;
     this.env = {
-      NODE_OPTIONS: `${process.env['NODE_OPTIONS'] ?? ''} ${hookOption()}`.trim(),
+      NODE_OPTIONS: `${process.env['NODE_OPTIONS'] ?? ''} ${hookRequireFlag()}`.trim(),
       DQLITE_REPLICATE: String(files),
       DQLITE_LOCAL: files.local.join(),
       DQLITE_FILE_AGE: age,
@@ -180,9 +180,9 @@ export class FileReplication {
       connect: database => node.connect(database),
       report: text => logger.warn({}, text),
       isMember,
-      mustKeepNode: () => machine.mayHaveRun,
+      mustKeepNode: () => machine.mayAppHaveRun,
       findApplication: async () =>
-        to && (await probe(to)) ? `another process listens on ${addressText(to)}` : undefined,
+        to && (await probeEndpoint(to)) ? `another process listens on ${addressText(to)}` : undefined,
     });
     this.#running = { supervised, machine, store };
     changed();
@@ -195,15 +195,17 @@ export class FileReplication {
   }
 
   /** Runs before each start of the application. */
-  async prepare(start: InstanceStart): Promise<InstanceMonitor> {
+  async prepare(start: StartingInstance): Promise<InstanceMonitor> {
     const { supervised, machine, store } = this.#running!;
     await supervised.beforeStart();
     if (this.#service === undefined) await beginWithoutFiles(store, start.epoch, start.signal);
     const session = await this.#service?.beginSession(start.epoch!, start.signal);
     // Ignore errors, because the publisher reports them at its next check.
-    await waitAtMost(this.#clock, REFRESH_TIMEOUT_MS, Promise.resolve(supervised.publisher?.refresh())).catch(() => {});
+    await waitAtMost(this.#clock, COPY_REFRESH_TIMEOUT_MS, Promise.resolve(supervised.publisher?.refresh())).catch(
+      () => {},
+    );
     await supervised.createStubs();
-    const check = new ReplicationCheck(this.#files, start.directory, () => start.processes());
+    const check = new ReplicationCheck(this.#files, start.directory, () => start.listPids());
     const reportMs = this.#clock.monotonicMs() + HOOK_LOAD_TIMEOUT_MS;
     return {
       env: { PATH: pathWithShim(start.directory, process.env) ?? process.env['PATH'] },
@@ -219,11 +221,11 @@ export class FileReplication {
         if (mayServe && usesListedPaths !== undefined) this.setup.setVerified(usesListedPaths);
         return mayServe;
       },
-      ended: async () => {
-        machine.reportConcerns('instance', check.lastingConcerns);
+      onEnded: async () => {
+        machine.reportConcerns('instance', check.concernsAfterExit);
         await waitAtMost(
           this.#clock,
-          SUSPEND_TIMEOUT_MS,
+          RECORD_SUSPENSION_MS,
           Promise.all([supervised.onEnded(), session?.scan(true)]),
         ).catch(() => {});
       },

@@ -59,7 +59,7 @@ type PrepareInstance = Parameters<Machine['run']>[1];
 const BOOTSTRAP_TIMEOUT_MS = 3000;
 const POLL_MS = 50;
 /** How often a spare asks the other members for the leader's address. */
-const SPARE_POLL_MS = 1000;
+const SPARE_LEADER_POLL_MS = 1000;
 
 export async function run(args: string[]): Promise<number> {
   const { values, command } = parseCommandLine(args);
@@ -75,11 +75,11 @@ export async function run(args: string[]): Promise<number> {
     thread: true,
   };
   const protection = protectionOf(values);
-  const reserved = reservedPathsOf(options, protection);
-  const files = await FileReplication.open(values, { command, directory: options.directory, reserved });
+  const reservedPaths = reservedPathsOf(options, protection);
+  const files = await FileReplication.open(values, { command, directory: options.directory, reservedPaths });
   const host = createClientHost(nodejsHost(), protection);
   const times = leaseTimeouts(timingOf(options).electionTimeoutMs);
-  const env = { ...environmentOf(options, protection), ...files?.env };
+  const env = { ...applicationEnvOf(options, protection), ...files?.env };
   if (files === undefined)
     logger.warn({}, "without --replicate, only databases of dqlite-node's own drivers are replicated");
   const machine = new Machine({
@@ -161,7 +161,7 @@ function parseCommandLine(args: string[]): { readonly values: RunValues; readonl
 }
 
 /** Returns the application's environment. Its children may change their working directory, so paths are absolute. */
-function environmentOf(
+function applicationEnvOf(
   { address, join, directory }: NodeOptions,
   { secret, secretFile }: Protection,
 ): NodeJS.ProcessEnv {
@@ -226,8 +226,8 @@ function leaderLookup(node: Node, host: Host): () => string | undefined {
       host,
       node.configuration.servers.map(({ address }) => address),
     );
-    lastKnownLeader = (await cluster.leader({ timeoutMs: SPARE_POLL_MS }).catch(() => undefined))?.address;
-    nextMs = host.clock.monotonicMs() + SPARE_POLL_MS;
+    lastKnownLeader = (await cluster.leader({ timeoutMs: SPARE_LEADER_POLL_MS }).catch(() => undefined))?.address;
+    nextMs = host.clock.monotonicMs() + SPARE_LEADER_POLL_MS;
   };
   return () => {
     if (node.role !== 'spare') return node.leader?.address;

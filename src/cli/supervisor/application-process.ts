@@ -7,20 +7,20 @@ import { constants } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Logger } from '../../base/host/index.ts';
-import { addressText, probe, type Endpoint, type ResolvedEndpoint } from './endpoint.ts';
+import { addressText, probeEndpoint, type Endpoint, type ResolvedEndpoint } from './endpoint.ts';
 import type { ProcessGuard } from './guard.ts';
 import type { ProcessExit, ApplicationInstance } from './supervisor.ts';
 import { killInstance, processesOf, sendSignal } from './survivors.ts';
 
 /** Describes an instance of the application that is about to start. */
-export interface InstanceStart {
+export interface StartingInstance {
   /** An empty directory that is removed when the instance ends. The instance receives the path in DQLITE_INSTANCE. */
   readonly directory: string;
   /** The epoch of the lease. Undefined if the application runs on every machine. */
   readonly epoch: string | undefined;
   /** Aborted when the instance has ended, even if its command was never run. */
   readonly signal: AbortSignal;
-  processes(): number[];
+  listPids(): number[];
 }
 
 /** Monitors one instance of the application, and decides whether it may serve requests. */
@@ -32,7 +32,7 @@ export interface InstanceMonitor {
   /** Returns whether the instance may get connections. Throws if it must be killed. Called repeatedly; `peer` is set with `--to`. */
   mayServe(peer: ResolvedEndpoint | undefined): boolean;
   /** Called when all processes have exited. The supervisor holds the lease until the promise resolves. Must not reject. */
-  ended(): Promise<void>;
+  onEnded(): Promise<void>;
 }
 
 export interface ProcessOptions {
@@ -48,14 +48,14 @@ export interface ProcessOptions {
   readonly guard: ProcessGuard;
   readonly logger: Logger;
   /** Runs before the command is spawned. A rejection counts as a failed start. */
-  readonly prepare: (start: InstanceStart) => Promise<InstanceMonitor | undefined>;
+  readonly prepare: (start: StartingInstance) => Promise<InstanceMonitor | undefined>;
 }
 
 const POLL_MS = 20;
 /** How often a running instance is rechecked, because it may replace its listening process. */
 const RECHECK_INTERVAL_MS = 500;
 /** How long to wait for the application's port before logging a warning. */
-const SLOW_START_MS = 60_000;
+const SLOW_START_WARNING_MS = 60_000;
 /** How long to wait for killed processes to disappear. Without an init process, they remain as zombies. */
 const KILL_TIMEOUT_MS = 500;
 
@@ -126,17 +126,17 @@ export class ApplicationProcess implements ApplicationInstance {
     for (const name of readdirSync(instancesDirectory))
       await cleanUpInstance(path.join(instancesDirectory, name), undefined);
     // If the port is taken, the supervisor would forward connections to an unrelated process.
-    if (to !== undefined && (await probe(to))) throw new Error(`another process listens on ${addressText(to)}`);
+    if (to !== undefined && (await probeEndpoint(to))) throw new Error(`another process listens on ${addressText(to)}`);
     mkdirSync(directory);
     // The application may run as another user, so its directory is world-writable. The random name keeps other users out.
     chmodSync(instancesDirectory, 0o711);
     chmodSync(directory, 0o1777);
     const canceled = new Promise<undefined>(resolve => (this.#cancelStart = () => resolve(undefined)));
-    const start: InstanceStart = {
+    const start: StartingInstance = {
       directory,
       epoch: env['DQLITE_EPOCH'],
       signal: this.#endController.signal,
-      processes: () => processesOf(directory),
+      listPids: () => processesOf(directory),
     };
     const monitor = this.#stopDeadlineMs === undefined ? await Promise.race([prepare(start), canceled]) : undefined;
     if (this.#stopDeadlineMs !== undefined) return { code: 0, text: 'was not started' };
@@ -146,16 +146,16 @@ export class ApplicationProcess implements ApplicationInstance {
     while (performance.now() < (this.#stopDeadlineMs ?? 0) && this.#signalGroup(0)) await sleep(POLL_MS);
     // Signal the processes that have left the group, which the group signal did not reach.
     if (performance.now() < (this.#stopDeadlineMs ?? 0))
-      for (const pid of start.processes()) sendSignal(pid, this.stopSignal);
-    while (performance.now() < (this.#stopDeadlineMs ?? 0) && start.processes().length > 0) await sleep(POLL_MS);
+      for (const pid of start.listPids()) sendSignal(pid, this.stopSignal);
+    while (performance.now() < (this.#stopDeadlineMs ?? 0) && start.listPids().length > 0) await sleep(POLL_MS);
     clearTimeout(this.#stopTimer);
     // The loops above can reach the deadline before the stop timer fires.
     if (this.#stopDeadlineMs && performance.now() >= this.#stopDeadlineMs) this.#onStopTimeout();
     this.#stopDeadlineMs = 0;
     await cleanUpInstance(directory, this.#pid);
     this.#pid = undefined;
-    guard.forget();
-    await monitor?.ended();
+    guard.unwatch();
+    await monitor?.onEnded();
     return this.#killReason === undefined ? exit : { code: 1, text: `was stopped: ${this.#killReason}` };
   }
 
@@ -171,7 +171,7 @@ export class ApplicationProcess implements ApplicationInstance {
     });
     this.#pid = child.pid;
     this.killAfter(this.#deadlineMs - performance.now());
-    this.#watch(monitor).catch((error: Error) => {
+    this.#pollReadiness(monitor).catch((error: Error) => {
       this.#killReason = error.message;
       this.kill();
     });
@@ -190,9 +190,9 @@ export class ApplicationProcess implements ApplicationInstance {
     };
   }
 
-  async #watch(monitor: InstanceMonitor | undefined): Promise<void> {
+  async #pollReadiness(monitor: InstanceMonitor | undefined): Promise<void> {
     const { to, logger } = this.#options;
-    let warnMs = performance.now() + SLOW_START_MS;
+    let warnMs = performance.now() + SLOW_START_WARNING_MS;
     const isActive = (): boolean => this.#pid !== undefined && this.#stopDeadlineMs === undefined;
     let peer: ResolvedEndpoint | undefined;
     for (
@@ -200,7 +200,7 @@ export class ApplicationProcess implements ApplicationInstance {
       isActive();
       await sleep(isServing ? RECHECK_INTERVAL_MS : POLL_MS, undefined, { ref: false })
     ) {
-      peer ??= to && (await probe(to));
+      peer ??= to && (await probeEndpoint(to));
       if (to !== undefined && peer === undefined) {
         if (performance.now() < warnMs) continue;
         logger.warn({ to: addressText(to) }, 'the application does not accept connections yet: check --to');

@@ -31,7 +31,7 @@ export interface ResolvedEndpoint {
 }
 
 /** Tries to connect. Resolves with the address that accepted the connection, or with undefined on failure. */
-export function probe(endpoint: Endpoint): Promise<ResolvedEndpoint | undefined> {
+export function probeEndpoint(endpoint: Endpoint): Promise<ResolvedEndpoint | undefined> {
   const socket = connectTo(endpoint).setTimeout(CONNECT_TIMEOUT_MS);
   return new Promise<ResolvedEndpoint | undefined>(resolve => {
     socket.on('error', () => resolve(undefined)).on('timeout', () => resolve(undefined));

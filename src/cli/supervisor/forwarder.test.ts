@@ -58,7 +58,7 @@ test('the forwarder resets its connections to a machine that is down', async t =
   );
   forwarder.setTarget({ machine: 'lost', endpoint });
   await within(once(client, 'data'), 'the response');
-  forwarder.dropMachine('lost');
+  forwarder.resetTunnelsTo('lost');
   await assert.rejects(within(once(client, 'end'), 'the reset'), { code: 'ECONNRESET' });
 });
 

@@ -27,12 +27,12 @@ interface Tunnel {
 
 export class Forwarder {
   readonly #server: net.Server;
-  readonly #holdMs: number;
+  readonly #targetWaitMs: number;
   readonly #tunnels = new Set<Tunnel>();
   #target: ForwardTarget | undefined = undefined;
 
   constructor(holdMs: number) {
-    this.#holdMs = holdMs;
+    this.#targetWaitMs = holdMs;
     const keepAlive = { keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS };
     const options = { allowHalfOpen: true, pauseOnConnect: true, noDelay: true, ...keepAlive };
     this.#server = net.createServer(options, client => this.#onConnection(client));
@@ -52,8 +52,8 @@ export class Forwarder {
   }
 
   /** Resets the connections to a lost machine, because TCP would take minutes to detect the loss. */
-  dropMachine(machine: string): void {
-    for (const link of this.#tunnels) if (link.machine === machine) reset(link.client);
+  resetTunnelsTo(machine: string): void {
+    for (const link of this.#tunnels) if (link.machine === machine) resetSocket(link.client);
   }
 
   /** Stops accepting connections. Resolves when the existing ones have ended. */
@@ -67,7 +67,7 @@ export class Forwarder {
   }
 
   #onConnection(client: net.Socket): void {
-    const holdTimer = setTimeout(() => client.destroy(), this.#holdMs);
+    const holdTimer = setTimeout(() => client.destroy(), this.#targetWaitMs);
     const link: Tunnel = { client, holdTimer, retryTimer: undefined, upstream: undefined, machine: undefined };
     this.#tunnels.add(link);
     client.on('error', () => {});
@@ -92,7 +92,7 @@ export class Forwarder {
     if (target === undefined || client.destroyed) return;
     const upstream = (link.upstream = connectTo(target.endpoint));
     upstream.on('error', () => {
-      if (link.machine !== undefined) reset(client);
+      if (link.machine !== undefined) resetSocket(client);
       else if (link.upstream === upstream) link.retryTimer = setTimeout(() => this.#connect(link), RETRY_MS);
     });
     upstream.once('connect', () => {
@@ -104,7 +104,7 @@ export class Forwarder {
 }
 
 /** Resets the connection, so that the client knows the response is incomplete. A closing socket can only be destroyed. */
-function reset(client: net.Socket): void {
+function resetSocket(client: net.Socket): void {
   if (client.destroyed || client.writableEnded) client.destroy();
   else client.resetAndDestroy();
 }

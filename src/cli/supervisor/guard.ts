@@ -39,7 +39,7 @@ interface WatchedInstance {
 }
 
 export class ProcessGuard {
-  #input: Writable | undefined = undefined;
+  #guardStdin: Writable | undefined = undefined;
   #instance: WatchedInstance | null = null;
   #deadlineMs = Infinity;
   #isClosed = false;
@@ -57,7 +57,7 @@ export class ProcessGuard {
       env: { ...process.env, NODE_OPTIONS: '' },
     });
     child.on('error', () => {}).once('close', () => setTimeout(() => this.#start(), RESTART_DELAY_MS).unref());
-    this.#input = child.stdin?.on('error', () => {}).on('drain', () => this.#send());
+    this.#guardStdin = child.stdin?.on('error', () => {}).on('drain', () => this.#send());
     this.#send();
   }
 
@@ -69,18 +69,18 @@ export class ProcessGuard {
   }
 
   /** Stops watching. Must be called once the process group has exited, because the OS may reuse its id. */
-  forget(): void {
+  unwatch(): void {
     this.watch(null, Infinity);
   }
 
   #send(): void {
-    const input = this.#input;
+    const input = this.#guardStdin;
     if (input?.writable !== true || input.writableNeedDrain) return;
     input.write(`${JSON.stringify([this.#instance, Math.max(0, Math.ceil(this.#deadlineMs - performance.now()))])}\n`);
   }
 
   close(): void {
     this.#isClosed = true;
-    this.#input?.end();
+    this.#guardStdin?.end();
   }
 }

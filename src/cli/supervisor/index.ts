@@ -1,4 +1,4 @@
-export { spawnFailure, type InstanceMonitor, type InstanceStart } from './application-process.ts';
-export { addressText, parseEndpoint, probe, type Endpoint } from './endpoint.ts';
+export { spawnFailure, type InstanceMonitor, type StartingInstance } from './application-process.ts';
+export { addressText, parseEndpoint, probeEndpoint, type Endpoint } from './endpoint.ts';
 export { requestLease } from './lease-client.ts';
 export { Machine, type MachineOptions } from './machine.ts';

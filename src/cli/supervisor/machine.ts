@@ -7,9 +7,9 @@ import { addressText, type Endpoint } from './endpoint.ts';
 import { Forwarder } from './forwarder.ts';
 import { ProcessGuard } from './guard.ts';
 import { serveHealth, type Health } from './health.ts';
-import { Routes } from './routes.ts';
+import { LeaseRouter } from './routes.ts';
 import { Supervisor, type SupervisorOptions } from './supervisor.ts';
-import { versionOf } from './version.ts';
+import { applicationVersionOf } from './version.ts';
 
 export interface MachineOptions extends Pick<
   SupervisorOptions,
@@ -45,7 +45,7 @@ export class Machine {
   readonly #options: MachineOptions;
   readonly #forwarder: Forwarder;
   readonly #directory = process.cwd();
-  readonly #stopping = new AbortController();
+  readonly #stopController = new AbortController();
   readonly #cleanUps: (() => void)[] = [];
   /** The current concerns, keyed by the component that reported them. */
   readonly #concerns = new Map<string, readonly Concern[]>();
@@ -60,11 +60,11 @@ export class Machine {
 
   /** Aborted when the machine has been asked to stop. */
   get stopping(): AbortSignal {
-    return this.#stopping.signal;
+    return this.#stopController.signal;
   }
 
   /** False only if a leader has reported that the application has never started in this cluster. */
-  get mayHaveRun(): boolean {
+  get mayAppHaveRun(): boolean {
     return this.#supervisor?.lease?.epoch !== 0;
   }
 
@@ -121,7 +121,7 @@ export class Machine {
 
   /** Makes `run` stop the application and hand it over to another machine. */
   stop(): void {
-    this.#stopping.abort();
+    this.#stopController.abort();
     this.#supervisor?.leave();
   }
 
@@ -135,7 +135,7 @@ export class Machine {
     const { host, address, listen, to, env } = options;
     const guard = new ProcessGuard();
     this.#cleanUps.push(() => guard.close());
-    const routes = listen && new Routes(this.#forwarder, address, to!);
+    const routes = listen && new LeaseRouter(this.#forwarder, address, to!);
     const supervisor: Supervisor = (this.#supervisor = new Supervisor({
       ...options,
       listen: listen?.advertised,
@@ -167,7 +167,7 @@ export class Machine {
     const { version, command, env, host } = this.#options;
     const readMs = host.clock.monotonicMs();
     if (readMs - this.#version.readMs >= maxAgeMs)
-      this.#version = { text: version ?? versionOf(command, this.#directory, env), readMs };
+      this.#version = { text: version ?? applicationVersionOf(command, this.#directory, env), readMs };
     return this.#version.text;
   }
 

@@ -5,11 +5,11 @@ import { parseEndpoint, type Endpoint } from './endpoint.ts';
 import type { Forwarder, ForwardTarget } from './forwarder.ts';
 
 /** How long a machine may be missing from the lease before it counts as lost. A new leader needs time to hear from all. */
-const MISSING_GRACE_MS = 1000;
+const MACHINE_LOSS_GRACE_MS = 1000;
 
-export class Routes {
+export class LeaseRouter {
   readonly #forwarder: Forwarder;
-  readonly #local: ForwardTarget;
+  readonly #localTarget: ForwardTarget;
   /** For each remote machine that was a target: the time at which it went missing from the lease, or undefined if present. */
   readonly #missingSinceMs = new Map<string, number | undefined>();
   #lease: ApplicationStatus | undefined = undefined;
@@ -17,21 +17,21 @@ export class Routes {
   /** `address` is the address of this machine's node, and `to` is the address of its application. */
   constructor(forwarder: Forwarder, address: string, to: Endpoint) {
     this.#forwarder = forwarder;
-    this.#local = { machine: address, endpoint: to };
+    this.#localTarget = { machine: address, endpoint: to };
   }
 
   update(state: MachineState, lease: ApplicationStatus | undefined, nowMs: number): void {
     const remote = lease && this.#remoteTarget(lease);
-    this.#forwarder.setTarget(state === 'running' ? this.#local : remote);
+    this.#forwarder.setTarget(state === 'running' ? this.#localTarget : remote);
     if (remote !== undefined) this.#missingSinceMs.set(remote.machine, undefined);
     if (lease === undefined || lease === this.#lease) return;
     this.#lease = lease;
     for (const [machine, sinceMs = nowMs] of this.#missingSinceMs) {
       const isPresent = machine === lease.active || lease.machines.some(({ address }) => address === machine);
       this.#missingSinceMs.set(machine, isPresent ? undefined : sinceMs);
-      if (isPresent || nowMs - sinceMs < MISSING_GRACE_MS) continue;
+      if (isPresent || nowMs - sinceMs < MACHINE_LOSS_GRACE_MS) continue;
       this.#missingSinceMs.delete(machine);
-      this.#forwarder.dropMachine(machine);
+      this.#forwarder.resetTunnelsTo(machine);
     }
   }
 
@@ -41,7 +41,7 @@ export class Routes {
    */
   #remoteTarget({ isEverywhere, active, machines }: ApplicationStatus): ForwardTarget | undefined {
     const holder = machines.find(({ address }) => address === active);
-    if (isEverywhere || holder?.state !== 'running' || holder.address === this.#local.machine) return undefined;
+    if (isEverywhere || holder?.state !== 'running' || holder.address === this.#localTarget.machine) return undefined;
     const endpoint = parseEndpoint(holder.listen ?? '');
     return endpoint && { machine: holder.address, endpoint };
   }

@@ -101,7 +101,7 @@ export class Supervisor {
   readonly #id: string;
   #running: RunningInstance | undefined = undefined;
   #releasedEpoch = 0;
-  #prefersThisMachine = false;
+  #wantsNextEpoch = false;
   /** Failures since the last stable run on this machine. */
   #failureCount = 0;
   #lastFailure: string | undefined = undefined;
@@ -212,7 +212,7 @@ export class Supervisor {
       ...{
         state: this.state,
         released: this.#releasedEpoch,
-        stays: this.#prefersThisMachine,
+        stays: this.#wantsNextEpoch,
         setup: this.#options.setup?.(),
       },
       ...truncateTexts({ failure, version, concerns: [...this.#concerns, ...this.#startupConcerns] }),
@@ -288,7 +288,7 @@ export class Supervisor {
     if (this.#options.isEverywhere) {
       // The instance has finished its migrations, so release the lease and let the next machine start.
       this.#releasedEpoch = running.epoch;
-      this.#prefersThisMachine = false;
+      this.#wantsNextEpoch = false;
       this.#setDeadline(running, Infinity);
     }
     this.#notifyChange();
@@ -328,7 +328,7 @@ export class Supervisor {
     const hasExpired = nowMs >= deadlineMs;
     const hasFailed = state !== 'stopping' && !hasExpired;
     // Prefer to restart on this machine, because files next to the database are not replicated.
-    this.#prefersThisMachine = hasExpired || (hasFailed && nowMs - startMs >= STABLE_RUN_MS);
+    this.#wantsNextEpoch = hasExpired || (hasFailed && nowMs - startMs >= STABLE_RUN_MS);
     if (hasFailed) this.#recordFailure(exit, nowMs);
     else this.#options.logger.info({ epoch, exit: exit.text }, 'the application has stopped');
     if (this.#isLeaving) this.#lastExit = exit;
@@ -337,7 +337,7 @@ export class Supervisor {
 
   #recordFailure(exit: ProcessExit, nowMs: number): void {
     const { logger, maxRestarts } = this.#options;
-    const backoffMs = this.#prefersThisMachine ? 0 : backoffDelayMs(BACKOFF, this.#failureCount);
+    const backoffMs = this.#wantsNextEpoch ? 0 : backoffDelayMs(BACKOFF, this.#failureCount);
     this.#failureCount++;
     this.#lastFailure = exit.text;
     this.#backoffEndMs = nowMs + backoffMs;

@@ -5,7 +5,7 @@ import path from 'node:path';
 
 /** Programs that only launch the application. Their versions are ignored. */
 const LAUNCHERS = /^(?:npm|npx|pnpm|yarn|corepack|node|nodejs)$/;
-const MAX_LENGTH = 200;
+const MAX_VERSION_LENGTH = 200;
 
 /** Returns `name@version` from the package.json in a directory. */
 function readPackageVersion(directory: string): string | undefined {
@@ -35,7 +35,7 @@ function findPackageVersion(candidates: readonly string[]): string | undefined {
 }
 
 /** Returns the package versions of the working directory and of the files in the command, or undefined if none is found. */
-export function versionOf(
+export function applicationVersionOf(
   command: readonly string[],
   cwd: string,
   { PATH = '' }: NodeJS.ProcessEnv,
@@ -49,5 +49,5 @@ export function versionOf(
     );
   });
   const text = [...new Set([readPackageVersion(cwd), ...packages])].filter(Boolean).join(' with ');
-  return text.slice(0, MAX_LENGTH) || undefined;
+  return text.slice(0, MAX_VERSION_LENGTH) || undefined;
 }

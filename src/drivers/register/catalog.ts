@@ -8,7 +8,7 @@ import { openSource } from '../../recovery/source/index.ts';
 import type { CallOptions, Client, DatabaseSummary } from '../../client/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { CREATE_DATABASE_SCRIPT } from '../sync/replicated/pragmas.ts';
-import { targetOf, type FilesOptions } from './options.ts';
+import { transferTargetOf, type FilesOptions } from './options.ts';
 import type { ReplicatedFile } from './patterns.ts';
 
 export const CATALOG_DATABASE = 'dqlite-node-register';
@@ -25,13 +25,13 @@ const END_DELETION_SQL =
   'INSERT OR REPLACE INTO deletion SELECT NULL, database, 1 FROM deletion WHERE database = ? AND is_done = 0';
 const NEW_DELETIONS_SQL = 'SELECT * FROM deletion WHERE sequence > ? UNION SELECT * FROM deletion WHERE is_done = 0';
 /** Reads a database's state. `objects` excludes SQLite's internal tables, because a failed import cannot drop them. */
-const STATE_QUERY = `SELECT schema_version > 0 AS isWritten, page_count AS pages,
+const DATABASE_STATE_SQL = `SELECT schema_version > 0 AS isWritten, page_count AS pages,
   (SELECT count(*) FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*') AS objects,
   EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?) AS isPartial FROM pragma_schema_version, pragma_page_count`;
 /** How long a machine that refuses to start waits for the other machines to refuse too. */
-const REFUSAL_WAIT_MS = 30_000;
+const START_FAILURE_WAIT_MS = 30_000;
 const STATEMENT_TIMEOUT_MS = 5000;
-const PAUSE_MS = 100;
+const POLL_MS = 100;
 /** The assumed speed of a slow disk. It scales the lease of the import lock to the size of the file. */
 const SLOW_DISK_BYTES_PER_MS = 30_000;
 const MIN_SCALED_LEASE_MS = 15_000;
@@ -48,20 +48,20 @@ interface ImportRecord {
   readonly isDone: number;
 }
 
-export class Catalog {
+export class FileCatalog {
   readonly #options: FilesOptions;
   readonly #client: Client;
   readonly #knownToExist = new Set<string>();
   /** The sequence number of the last deletion that `newDeletions` has returned. */
   #lastDeletionSequence: number;
 
-  static async open(options: FilesOptions): Promise<Catalog> {
+  static async open(options: FilesOptions): Promise<FileCatalog> {
     const client = await options.connect(CATALOG_DATABASE);
     try {
       const tables = await client.query("SELECT 1 FROM sqlite_schema WHERE name = 'deletion'");
       if (tables.length === 0) await client.batch(SCHEMA);
       const { sequence } = (await client.query<{ sequence: number }>(LAST_DELETION_SQL).first())!;
-      return new Catalog(options, client, sequence);
+      return new FileCatalog(options, client, sequence);
     } catch (error) {
       await client.close();
       throw error;
@@ -115,15 +115,15 @@ export class Catalog {
    * Records that this machine refuses to start, and keeps its node in the quorum until the other machines have refused too. Then
    * deletes the reports, so that the next start does not use them.
    */
-  async refuseToStart(): Promise<void> {
+  async recordStartFailure(): Promise<void> {
     const client = this.#client;
     const options = { timeoutMs: STATEMENT_TIMEOUT_MS };
-    const endMs = performance.now() + REFUSAL_WAIT_MS;
+    const endMs = performance.now() + START_FAILURE_WAIT_MS;
     try {
       await client.exec('UPDATE report SET has_refused = 1 WHERE address = ?', [this.#options.node.address], options);
       const sql = 'SELECT 1 FROM report WHERE entries = ? AND NOT has_refused';
       const isOpen = async (): Promise<boolean> => (await client.query(sql, [this.#reportKey], options)).length > 0;
-      while (performance.now() < endMs && (await isOpen())) await sleep(PAUSE_MS);
+      while (performance.now() < endMs && (await isOpen())) await sleep(POLL_MS);
       await client.exec('DELETE FROM report', [], options);
     } catch (error) {
       // Ignore cluster errors, which mean that the other machines have already stopped.
@@ -171,7 +171,7 @@ export class Catalog {
     const sequence = this.#lastDeletionSequence;
     const { isWritten, pages, objects, isPartial } = await this.#withClient(
       database,
-      async client => (await client.query(STATE_QUERY, [UNFINISHED_IMPORT]).first())!,
+      async client => (await client.query(DATABASE_STATE_SQL, [UNFINISHED_IMPORT]).first())!,
     );
     if (isWritten === 0 || isPartial === 1) return false;
     // A deleted database keeps its schema version and one page for as long as it is open.
@@ -227,7 +227,7 @@ export class Catalog {
   }
 
   create(database: string): Promise<void> {
-    return this.#unlessExists(database, {}, async () => {
+    return this.#createUnderLock(database, {}, async () => {
       const unfinished = await this.importRecordOf(database);
       if (unfinished?.isDone === 0) {
         throw new DqliteError('CONFIGURATION', `the import of ${unfinished.source} did not finish`, {
@@ -245,7 +245,7 @@ export class Catalog {
     // Extend the lease for large files: counting rows and converting pages block this thread, so it cannot renew.
     const blockedMs = (statSync(file, { throwIfNoEntry: false })?.size ?? 0) / SLOW_DISK_BYTES_PER_MS;
     const leaseMs = blockedMs > MIN_SCALED_LEASE_MS ? blockedMs : undefined;
-    return this.#unlessExists(database, { signal, leaseMs }, async lost => {
+    return this.#createUnderLock(database, { signal, leaseMs }, async lost => {
       const files = openSource(file);
       let source: SourceDatabase | undefined;
       try {
@@ -254,7 +254,7 @@ export class Catalog {
         await this.#client.exec(sql, [database, fingerprint, `${file} on ${node.address}`]);
         report(`dqlite-node is importing ${file} as the database ${database}`);
         const { notes } = await importDatabase({
-          ...{ source, target: targetOf(this.#options, database), sourceName: path.basename(file) },
+          ...{ source, target: transferTargetOf(this.#options, database), sourceName: path.basename(file) },
           ...{
             add: false,
             restart: true,
@@ -282,7 +282,7 @@ export class Catalog {
     });
   }
 
-  async #unlessExists(
+  async #createUnderLock(
     database: string,
     options: { readonly signal?: AbortSignal | undefined; readonly leaseMs?: number | undefined },
     work: (lost: AbortSignal) => Promise<void>,

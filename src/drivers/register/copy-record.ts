@@ -11,7 +11,7 @@ import { hasContent, type ReplicatedFile } from './patterns.ts';
 
 /** A lock older than this was left by a dead process, because the lock is only ever held for a few system calls. */
 const STALE_LOCK_MS = 30_000;
-const LOCK_PAUSE_MS = 10;
+const LOCK_RETRY_MS = 10;
 /** The offset of the write version field in a SQLite file header. */
 export const WRITE_VERSION_OFFSET = 18;
 export const TEMP_PREFIX = '.dqlite-copy-';
@@ -50,12 +50,12 @@ export function syncDirectory(directory: string): void {
   }
 }
 
-const pathFor = (directory: string, key: string): string =>
+const hashedPath = (directory: string, key: string): string =>
   path.join(directory, createHash('sha256').update(key).digest('hex').slice(0, 32));
 
 /** Returns the database that was replicated at this path before its configured path changed. `file` must be canonical. */
 export function formerDatabaseAt(nodeDirectory: string, file: string): string | undefined {
-  const marker = `${pathFor(path.resolve(nodeDirectory, 'published'), file)}.former`;
+  const marker = `${hashedPath(path.resolve(nodeDirectory, 'published'), file)}.former`;
   return fs.existsSync(marker) ? fs.readFileSync(marker, 'utf8') : undefined;
 }
 
@@ -72,24 +72,24 @@ export class CopyRecord {
   readonly directory: string;
   readonly #database: string;
   readonly file: string;
-  readonly #path: string;
+  readonly #recordPath: string;
 
   constructor(nodeDirectory: string, { database, file }: ReplicatedFile) {
     this.directory = path.resolve(nodeDirectory, 'published');
     this.file = file;
     this.#database = database;
-    this.#path = pathFor(this.directory, database);
+    this.#recordPath = hashedPath(this.directory, database);
   }
 
   read(): PublishRecord | undefined {
-    const latest = readRecord(this.#path);
+    const latest = readRecord(this.#recordPath);
     if (latest?.file === undefined || latest.file === this.file) return latest;
     // The latest record is for another path. Prefer an earlier record for this path, if there is one.
-    return readRecord(this.#formerRecordOf(this.file)) ?? latest;
+    return readRecord(this.#formerRecordPath(this.file)) ?? latest;
   }
 
-  #formerRecordOf(file: string): string {
-    return `${pathFor(this.directory, `${this.#database}\0${file}`)}.former-record`;
+  #formerRecordPath(file: string): string {
+    return `${hashedPath(this.directory, `${this.#database}\0${file}`)}.former-record`;
   }
 
   /** Classifies the file at the path without reading it. An `unknown` file may be our copy with a new modification time. */
@@ -106,43 +106,43 @@ export class CopyRecord {
 
   /** Replaces the record atomically. Must be called inside `withLock`. */
   write(published: PublishRecord): void {
-    fs.writeFileSync(`${this.#path}.new`, JSON.stringify({ ...published, file: this.file }), { flush: true });
-    fs.renameSync(`${this.#path}.new`, this.#path);
+    fs.writeFileSync(`${this.#recordPath}.new`, JSON.stringify({ ...published, file: this.file }), { flush: true });
+    fs.renameSync(`${this.#recordPath}.new`, this.#recordPath);
     syncDirectory(this.directory);
   }
 
   /** If the latest copy is at another path, records that an outdated copy remains there. Must be called inside `withLock`. */
   markFormerPath(): void {
-    const latest = readRecord(this.#path);
+    const latest = readRecord(this.#recordPath);
     if (latest?.file === undefined || latest.file === this.file) return;
-    fs.writeFileSync(`${pathFor(this.directory, latest.file)}.former`, this.#database);
-    fs.writeFileSync(this.#formerRecordOf(latest.file), JSON.stringify(latest));
+    fs.writeFileSync(`${hashedPath(this.directory, latest.file)}.former`, this.#database);
+    fs.writeFileSync(this.#formerRecordPath(latest.file), JSON.stringify(latest));
   }
 
   /** The permissions of the imported file, which its copies inherit. */
   get mode(): number | undefined {
-    return fs.statSync(`${this.#path}.mode`, { throwIfNoEntry: false })?.mode;
+    return fs.statSync(`${this.#recordPath}.mode`, { throwIfNoEntry: false })?.mode;
   }
 
   setMode(mode: number): void {
-    fs.closeSync(fs.openSync(`${this.#path}.mode`, fs.constants.O_CREAT));
-    fs.chmodSync(`${this.#path}.mode`, mode);
+    fs.closeSync(fs.openSync(`${this.#recordPath}.mode`, fs.constants.O_CREAT));
+    fs.chmodSync(`${this.#recordPath}.mode`, mode);
   }
 
   /** When the application last wrote the file through `node:fs`, as it does for a backup or a template. */
   get appWriteTimeMs(): number | undefined {
-    return fs.statSync(`${this.#path}.placed`, { throwIfNoEntry: false })?.mtimeMs;
+    return fs.statSync(`${this.#recordPath}.placed`, { throwIfNoEntry: false })?.mtimeMs;
   }
 
   setAppWritten(isAppWritten: boolean): void {
-    if (!isAppWritten) return fs.rmSync(`${this.#path}.placed`, { force: true });
+    if (!isAppWritten) return fs.rmSync(`${this.#recordPath}.placed`, { force: true });
     fs.mkdirSync(this.directory, { recursive: true, mode: 0o700 });
-    fs.writeFileSync(`${this.#path}.placed`, this.file);
+    fs.writeFileSync(`${this.#recordPath}.placed`, this.file);
   }
 
   /** Returns a sparse file that stands in for the database in `stat` and `access` if there is no copy. */
   createPlaceholder(bytes: number): string {
-    const file = `${this.#path}.placeholder`;
+    const file = `${this.#recordPath}.placeholder`;
     fs.mkdirSync(this.directory, { recursive: true, mode: 0o700 });
     fs.closeSync(fs.openSync(file, 'a'));
     fs.truncateSync(file, bytes);
@@ -151,7 +151,7 @@ export class CopyRecord {
 
   /** Returns the path of a duplicate of our copy that SQLite cannot write to, even as root. */
   readOnlyCopy(): string {
-    const file = `${this.#path}.readonly`;
+    const file = `${this.#recordPath}.readonly`;
     const { mtime } = fs.statSync(this.file);
     if (fs.statSync(file, { throwIfNoEntry: false })?.mtime.getTime() === mtime.getTime()) return file;
     const temporary = path.join(this.directory, TEMP_PREFIX + randomUUID());
@@ -172,18 +172,18 @@ export class CopyRecord {
 
   /** Deletes the record and the read-only duplicate. Must be called inside `withLock`. */
   remove(): void {
-    fs.rmSync(`${this.#path}.readonly`, { force: true });
-    fs.rmSync(this.#path, { force: true });
+    fs.rmSync(`${this.#recordPath}.readonly`, { force: true });
+    fs.rmSync(this.#recordPath, { force: true });
   }
 
   /** Runs `work` while no other process or thread changes the record or the published file. */
   async withLock<T>(work: () => T): Promise<T> {
-    const lock = `${this.#path}.lock`;
+    const lock = `${this.#recordPath}.lock`;
     fs.mkdirSync(this.directory, { recursive: true, mode: 0o700 });
     while (fs.mkdirSync(lock, { recursive: true }) === undefined) {
       const takenMs = fs.statSync(lock, { throwIfNoEntry: false })?.mtimeMs ?? Date.now();
       if (Math.abs(Date.now() - takenMs) > STALE_LOCK_MS) fs.rmSync(lock, { recursive: true, force: true });
-      await sleep(LOCK_PAUSE_MS);
+      await sleep(LOCK_RETRY_MS);
     }
     try {
       return work();

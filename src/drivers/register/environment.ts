@@ -24,17 +24,17 @@ export function mayDelete(env: Environment): boolean {
 }
 
 /** Returns the option for NODE_OPTIONS that loads the hook. Unlike `--import`, it reaches every worker thread. */
-export const hookOption = (): string =>
+export const hookRequireFlag = (): string =>
   `--require ${JSON.stringify(fileURLToPath(new URL('./hook/index.js', import.meta.url)))}`;
 
 /** Returns `env` with the hook in NODE_OPTIONS. An `env` without the replication variables, as in a sandbox, is left unchanged. */
-export function withHook(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
+export function envWithHook(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
   const { NODE_OPTIONS: options = '', DQLITE_REPLICATE: databases, DQLITE_REPLICATE_SERVICE: files } = env;
-  if (!(databases || files) || options.includes(hookOption())) return env;
+  if (!(databases || files) || options.includes(hookRequireFlag())) return env;
   const all: NodeJS.ProcessEnv = {};
   // oxlint-disable-next-line guard-for-in -- Node.js passes on inherited properties too
   for (const name in env) all[name] = env[name];
-  return { ...all, NODE_OPTIONS: `${options} ${hookOption()}`.trim() };
+  return { ...all, NODE_OPTIONS: `${options} ${hookRequireFlag()}`.trim() };
 }
 
 /** Returns the comma-separated entries of a variable. */

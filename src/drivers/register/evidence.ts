@@ -21,7 +21,7 @@ export class HookReports {
   }
 
   /** Must be called once in each process. */
-  recordHook(): void {
+  recordHookLoaded(): void {
     // Open the file read-only, because it may belong to another user.
     createMarker(this.hookFile);
     ignoringErrors(() => fs.openSync(this.hookFile, 'r'));

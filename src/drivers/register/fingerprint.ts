@@ -8,7 +8,7 @@ import { openSource } from '../../recovery/source/index.ts';
 
 const CHUNK_BYTES = 2 ** 20;
 /** The header fields that an import or export rewrites: format versions, counters, schema cookie, library version. */
-const VOLATILE_RANGES = [
+const VOLATILE_HEADER_RANGES = [
   [18, 20],
   [24, 32],
   [40, 44],
@@ -38,7 +38,7 @@ export async function fingerprintOf(file: string): Promise<string> {
     for (let offset = 0; offset < content.size; offset += CHUNK_BYTES) {
       const chunk = buffer.subarray(0, Math.min(CHUNK_BYTES, content.size - offset));
       content.read(chunk, offset);
-      if (offset === 0) for (const [start, end] of VOLATILE_RANGES) chunk.fill(0, start, end);
+      if (offset === 0) for (const [start, end] of VOLATILE_HEADER_RANGES) chunk.fill(0, start, end);
       hash.update(chunk);
       await setImmediate();
     }

@@ -6,18 +6,18 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { findProcessWithOpenFile } from '../../base/host/processes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { Catalog, type ReportedFile } from './catalog.ts';
+import { FileCatalog, type ReportedFile } from './catalog.ts';
 import { CopyRecord } from './copy-record.ts';
-import { signatureOf, statsOf } from './files/disk.ts';
+import { statSignatureOf, statsOf } from './files/disk.ts';
 import { fingerprintOf } from './fingerprint.ts';
 import type { FilesOptions } from './options.ts';
 import type { ReplicatedFile } from './patterns.ts';
 import { PublishedFile } from './published-file.ts';
-import { machinesIn } from './voting-only.ts';
+import { machinesWithFiles } from './voting-only.ts';
 
-const PAUSE_MS = 100;
+const POLL_MS = 100;
 /** A wait is reported to the user only after it has lasted this long. */
-const REPORT_AFTER_MS = 1000;
+const REPORT_WAIT_AFTER_MS = 1000;
 const TRANSIENT_CODES: readonly unknown[] = ['CONNECTION', 'NO_LEADER', 'NOT_LEADER', 'LEADERSHIP_LOST', 'TIMEOUT'];
 /** How long an application waits for another process to close a file that it wants to import. */
 const CLOSE_WAIT_MS = 10_000;
@@ -43,15 +43,15 @@ export async function importFiles(options: ImportFilesOptions): Promise<void> {
   let reported = '';
   const startMs = performance.now();
   const onWait = (what: string): void => {
-    if (performance.now() - startMs < REPORT_AFTER_MS) return;
+    if (performance.now() - startMs < REPORT_WAIT_AFTER_MS) return;
     options.onWait?.(what);
     if (what !== reported) options.report(`dqlite-node is waiting for ${what}`);
     reported = what;
   };
   for (;;) {
-    let catalog: Catalog | undefined;
+    let catalog: FileCatalog | undefined;
     try {
-      catalog = await Catalog.open(options);
+      catalog = await FileCatalog.open(options);
       await catalog.resetIfPathsChanged();
       for (const dbFile of await catalog.filterDeleted(options.files.candidateFiles()))
         await new PublishedFile(options, dbFile).discard(true);
@@ -73,13 +73,13 @@ export async function importFiles(options: ImportFilesOptions): Promise<void> {
     } finally {
       await catalog?.close();
     }
-    await sleep(PAUSE_MS, undefined, { signal: options.signal });
+    await sleep(POLL_MS, undefined, { signal: options.signal });
   }
 }
 
 /** Returns a string that changes when one of the files is written, replaced or removed. */
 export const signatureOfFiles = (files: readonly ReplicatedFile[]): string =>
-  files.map(({ file }) => signatureOf(statsOf(file))).join();
+  files.map(({ file }) => statSignatureOf(statsOf(file))).join();
 
 function describeOpenFile(files: readonly ReplicatedFile[]): string | undefined {
   const open = findProcessWithOpenFile(files.map(({ file }) => file));
@@ -103,11 +103,11 @@ async function waitUntilClosed(
 }
 
 /** Waits until other processes close a file that must be imported, or one of them starts the import. Rejects on timeout. */
-export async function requireClosed(catalog: Catalog, dbFile: ReplicatedFile): Promise<void> {
+export async function requireClosed(catalog: FileCatalog, dbFile: ReplicatedFile): Promise<void> {
   for (
     const endMs = performance.now() + CLOSE_WAIT_MS;
     !(await catalog.exists(dbFile.database));
-    await sleep(PAUSE_MS)
+    await sleep(POLL_MS)
   ) {
     const blocker = describeOpenFile([dbFile]);
     if (blocker === undefined || (await catalog.importRecordOf(dbFile.database)) !== undefined) return;
@@ -119,7 +119,7 @@ export async function requireClosed(catalog: Catalog, dbFile: ReplicatedFile): P
 /** Imports a local file if the cluster has no database for it. Then verifies that the file does not differ from the database. */
 export async function importOrVerify(
   options: ImportFilesOptions,
-  catalog: Catalog,
+  catalog: FileCatalog,
   dbFile: ReplicatedFile,
 ): Promise<void> {
   if (!(await catalog.exists(dbFile.database))) {
@@ -130,7 +130,7 @@ export async function importOrVerify(
 
 async function reportLocalFiles(
   options: ImportFilesOptions,
-  catalog: Catalog,
+  catalog: FileCatalog,
   localFiles: () => ReplicatedFile[],
   onWait: (what: string) => void,
 ): Promise<{ readonly files: ReportedFile[]; readonly signatures: string }> {
@@ -148,7 +148,7 @@ async function reportLocalFiles(
 
 async function runFirstStart(
   options: ImportFilesOptions,
-  catalog: Catalog,
+  catalog: FileCatalog,
   entries: readonly string[],
   onWait: (what: string) => void,
 ): Promise<void> {
@@ -166,7 +166,7 @@ async function runFirstStart(
       own = await reportLocalFiles(options, catalog, localFiles, onWait);
     const reports = await catalog.filesByMachine();
     if (!reports.has(address)) await catalog.reportFiles(own.files);
-    const machines = await machinesIn(options.connect, join);
+    const machines = await machinesWithFiles(options.connect, join);
     // Compare counts rather than addresses, because the join list may spell the addresses differently.
     if (reports.size < machines.length) {
       const silent = machines.filter(other => !reports.has(other));
@@ -177,7 +177,7 @@ async function runFirstStart(
     if (difference !== undefined) {
       if (options.mustKeepNode?.() === true)
         return `a choice: ${difference.message}. Keep the file on the machine with the correct data, and move it elsewhere on the others, with its -wal file`;
-      await catalog.refuseToStart();
+      await catalog.recordStartFailure();
       throw difference;
     }
     await waitUntilClosed(options, own.files, onWait);
@@ -190,13 +190,13 @@ async function runFirstStart(
   };
   for (let missing = await step(); missing !== undefined; missing = await step()) {
     onWait(missing);
-    await sleep(PAUSE_MS, undefined, { signal: options.signal });
+    await sleep(POLL_MS, undefined, { signal: options.signal });
   }
   await catalog.markStarted();
 }
 
 /** Whether a database was imported manually or created without the hook. If so, the operator has already chosen the data. */
-async function hasManualImport(catalog: Catalog, isNew: (dbFile: ReplicatedFile) => boolean): Promise<boolean> {
+async function hasManualImport(catalog: FileCatalog, isNew: (dbFile: ReplicatedFile) => boolean): Promise<boolean> {
   for (const { database } of (await catalog.listReplicated()).filter(isNew))
     if ((await catalog.importRecordOf(database)) === undefined) return true;
   return false;

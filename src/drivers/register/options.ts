@@ -19,7 +19,7 @@ export interface FilesOptions {
 }
 
 /** Returns the target for imports and exports, which open their own connections. */
-export function targetOf(
+export function transferTargetOf(
   { node: { address, join = [], secret, secretFile, tls }, epoch }: FilesOptions,
   database: string,
 ): DatabaseAddress {

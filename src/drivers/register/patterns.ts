@@ -95,14 +95,14 @@ function parsePattern(given: string, cwd: string, verb = 'replicate'): Pattern {
   };
 }
 
-function databaseIn({ root, name, glob }: Pattern, file: string): string | undefined {
+function databaseForFile({ root, name, glob }: Pattern, file: string): string | undefined {
   if (glob === undefined) return canonicalPath(root) === file ? name : undefined;
   const relative = path.relative(canonicalPath(root), file).split(path.sep).join('/');
   if (!glob.test(relative) || NEVER_REPLICATED.test(relative)) return undefined;
   return name + relative.replaceAll('%', '%25').replaceAll('/', '%2F');
 }
 
-function fileIn({ root, name, glob }: Pattern, database: string): string {
+function fileForDatabase({ root, name, glob }: Pattern, database: string): string {
   const relative = database.slice(name.length).replaceAll('%2F', '/').replaceAll('%25', '%');
   return glob === undefined ? canonicalPath(root) : path.join(canonicalPath(root), relative);
 }
@@ -143,7 +143,7 @@ export class ReplicatedFiles {
   get exceptions(): string[] {
     const overlaps = (glob: Pattern, local: Pattern): boolean =>
       local.glob === undefined
-        ? databaseIn(glob, canonicalPath(local.root)) !== undefined
+        ? databaseForFile(glob, canonicalPath(local.root)) !== undefined
         : prefixOf(local.root).startsWith(prefixOf(glob.root)) ||
           (local.depth > 1 && prefixOf(glob.root).startsWith(prefixOf(local.root)));
     const exceptions = this.#patterns.flatMap(glob =>
@@ -156,12 +156,12 @@ export class ReplicatedFiles {
 
   /** Returns the entry that matches the file of a `ReplicatedFile`. */
   entryOf(file: string): string | undefined {
-    return this.#patterns.find(pattern => databaseIn(pattern, file) !== undefined)?.entry;
+    return this.#patterns.find(pattern => databaseForFile(pattern, file) !== undefined)?.entry;
   }
 
   /** Whether a file is listed by its own path, and not only by a glob. */
   isListedByPath(file: string): boolean {
-    return this.#patterns.some(pattern => pattern.glob === undefined && databaseIn(pattern, file) !== undefined);
+    return this.#patterns.some(pattern => pattern.glob === undefined && databaseForFile(pattern, file) !== undefined);
   }
 
   /** A cheap prefilter that tests only the base name. False means that the file is certainly not replicated. */
@@ -185,14 +185,14 @@ export class ReplicatedFiles {
 
   /** Returns the database name of a canonical path. Unlike `find`, this never throws. */
   nameOf(file: string): string | undefined {
-    const pattern = this.#patterns.find(item => databaseIn(item, file) !== undefined);
+    const pattern = this.#patterns.find(item => databaseForFile(item, file) !== undefined);
     return pattern === undefined || (pattern.glob !== undefined && this.#isLocal(file))
       ? undefined
-      : databaseIn(pattern, file);
+      : databaseForFile(pattern, file);
   }
 
   #isLocal(file: string): boolean {
-    return this.#localPatterns.some(pattern => databaseIn(pattern, file) !== undefined);
+    return this.#localPatterns.some(pattern => databaseForFile(pattern, file) !== undefined);
   }
 
   /** Whether a file is neither replicated nor declared as local. */
@@ -209,7 +209,9 @@ export class ReplicatedFiles {
   fileOf(database: string): string | undefined {
     if (database.startsWith(INTERNAL_PREFIX)) return undefined;
     // Mapping the path back to its database name also rejects names that would escape the root directory.
-    return this.#patterns.map(pattern => fileIn(pattern, database)).find(file => this.nameOf(file) === database);
+    return this.#patterns
+      .map(pattern => fileForDatabase(pattern, database))
+      .find(file => this.nameOf(file) === database);
   }
 
   mayContain(given: string): boolean {

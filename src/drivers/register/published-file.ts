@@ -11,7 +11,7 @@ import { openSource } from '../../recovery/source/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { parseToken } from '../../protocol/read-token.ts';
 import { importCommandOf } from '../sync/replicated/options.ts';
-import type { Catalog } from './catalog.ts';
+import type { FileCatalog } from './catalog.ts';
 import {
   CopyRecord,
   statSignature,
@@ -21,13 +21,13 @@ import {
   type CopyIdentity,
 } from './copy-record.ts';
 import { fingerprintOf, headerOf } from './fingerprint.ts';
-import { targetOf, type FilesOptions } from './options.ts';
+import { transferTargetOf, type FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
 
 /** A leader that sends nothing for this long is frozen or unreachable. */
 const STALL_TIMEOUT_MS = 15_000;
 /** A temporary file that has not been written for this long is assumed to be left over from a crash. */
-const ABANDONED_MS = 600_000;
+const ABANDONED_TEMP_AGE_MS = 600_000;
 /** How many times to verify a file that changes during verification. The change may have been only a `touch`. */
 const VERIFY_ATTEMPTS = 3;
 
@@ -61,12 +61,12 @@ async function hasRows(file: string): Promise<boolean> {
   }
 }
 
-function isSameOrLater(token: string, other: string): boolean {
+function isTokenAtLeast(token: string, other: string): boolean {
   const [one, two] = [parseToken(token), parseToken(other)];
   return one !== undefined && two !== undefined && one.clusterId === two.clusterId && one.index >= two.index;
 }
 
-const asidePathOf = (file: string, fingerprint: string): string => `${file}.imported-${fingerprint.slice(0, 8)}`;
+const importedPathOf = (file: string, fingerprint: string): string => `${file}.imported-${fingerprint.slice(0, 8)}`;
 
 /** Whether the file is a stub: an empty placeholder for a copy. A stub has modification time 0, which any write would change. */
 function isStub(file: string): boolean {
@@ -78,7 +78,7 @@ function removeAbandonedTempFiles(directory: string): void {
   for (const name of fs.readdirSync(directory).filter(entry => entry.startsWith(TEMP_PREFIX))) {
     const file = path.join(directory, name);
     const writtenMs = fs.statSync(file, { throwIfNoEntry: false })?.mtimeMs ?? Infinity;
-    if (Date.now() - writtenMs > ABANDONED_MS) fs.rmSync(file, { force: true });
+    if (Date.now() - writtenMs > ABANDONED_TEMP_AGE_MS) fs.rmSync(file, { force: true });
   }
 }
 
@@ -102,7 +102,7 @@ export class PublishedFile {
    * Ensures that the path holds our copy or no file. Any other file is moved aside if the cluster has its content. The database
    * must exist. Rejects with `FileChanged` if the file has different content.
    */
-  async verify(catalog: Catalog, attemptsLeft: number = VERIFY_ATTEMPTS): Promise<void> {
+  async verify(catalog: FileCatalog, attemptsLeft: number = VERIFY_ATTEMPTS): Promise<void> {
     const { record } = this;
     if (hasContent(`${this.#file}-wal`) && !fs.existsSync(this.#file)) await this.#resumeSetAside(catalog);
     if (record.state !== 'unknown') return;
@@ -150,7 +150,7 @@ export class PublishedFile {
 
   #setAside(fingerprint: string): void {
     const file = this.#file;
-    const target = asidePathOf(file, fingerprint);
+    const target = importedPathOf(file, fingerprint);
     this.record.setAppWritten(false);
     this.record.setMode(fs.statSync(file).mode);
     // Deleting the journal is safe: a file with a hot journal would have had no fingerprint.
@@ -161,9 +161,9 @@ export class PublishedFile {
   }
 
   /** Finishes an interrupted `#setAside`: a crash between its two renames leaves the write-ahead log at the old path. */
-  async #resumeSetAside(catalog: Catalog): Promise<void> {
+  async #resumeSetAside(catalog: FileCatalog): Promise<void> {
     const file = this.#file;
-    const target = asidePathOf(file, (await catalog.importRecordOf(this.#database))?.fingerprint ?? '');
+    const target = importedPathOf(file, (await catalog.importRecordOf(this.#database))?.fingerprint ?? '');
     await this.record.withLock(() => {
       const isHalfMoved = fs.existsSync(target) && !fs.existsSync(`${target}-wal`) && fs.existsSync(`${file}-wal`);
       if (isHalfMoved && this.record.read() === undefined) fs.renameSync(`${file}-wal`, `${target}-wal`);
@@ -190,7 +190,7 @@ export class PublishedFile {
 
   /** Whether the path has a copy with all commits up to a read token. */
   coversReadToken(token: string): boolean {
-    return this.record.state === 'ours' && isSameOrLater(this.record.read()?.token ?? '', token);
+    return this.record.state === 'ours' && isTokenAtLeast(this.record.read()?.token ?? '', token);
   }
 
   /**
@@ -241,7 +241,7 @@ export class PublishedFile {
     const temporary = path.join(this.#tempDirectory, TEMP_PREFIX + randomUUID());
     try {
       await exportDatabase({
-        ...targetOf(this.#options, this.#database),
+        ...transferTargetOf(this.#options, this.#database),
         path: temporary,
         force: true,
         onProgress: () => {},

@@ -1,7 +1,7 @@
 /** Keeps the files at the replicated paths up to date, and notices when something else writes to them. */
 
 import { messageOf } from '../../base/lib/errors.ts';
-import { Catalog } from './catalog.ts';
+import { FileCatalog } from './catalog.ts';
 import { CommitWatch } from './commit-watch.ts';
 import { CopyRecord } from './copy-record.ts';
 import { headerOf } from './fingerprint.ts';
@@ -17,7 +17,7 @@ const CHANGE_COUNTER_OFFSET = 24;
 /** The other nodes may be stopping too, so an exiting process waits only briefly for a leader. */
 const EXIT_TIMEOUT_MS = 2000;
 /** Publishing rounds start at least this multiple of their duration apart, so that large databases do not keep the disk busy. */
-const PAUSE_FACTOR = 10;
+const THROTTLE_FACTOR = 10;
 /** How often to look for files that have appeared since the last round. */
 const SEARCH_INTERVAL_MS = 5000;
 /** How often to look for copies to remove if publishing is off. */
@@ -58,12 +58,15 @@ export async function publishFiles(options: PublishOptions): Promise<FilePublish
 
 export class FilePublisher {
   /** Files that have no database. `backups` are those that the application wrote through `node:fs` next to a database. */
-  strays: { readonly foreign: readonly string[]; readonly backups: readonly string[] } = { foreign: [], backups: [] };
+  orphanFiles: { readonly foreign: readonly string[]; readonly backups: readonly string[] } = {
+    foreign: [],
+    backups: [],
+  };
   readonly #options: PublishOptions;
-  readonly #catalog: Catalog;
+  readonly #catalog: FileCatalog;
   readonly #entries = new Map<string, PublishedDatabase>();
   /** The change counters of files that have no database, as of the previous search. */
-  #strayChangeCounters = new Map<string, number>();
+  #orphanChangeCounters = new Map<string, number>();
   #lastSearchMs = Date.now();
   readonly #timers = new Map<unknown, NodeJS.Timeout>();
   #deletionQueue: Promise<unknown> = Promise.resolve();
@@ -71,10 +74,10 @@ export class FilePublisher {
   #isStopped = false;
 
   static async open(options: PublishOptions): Promise<FilePublisher> {
-    return new FilePublisher(options, await Catalog.open(options));
+    return new FilePublisher(options, await FileCatalog.open(options));
   }
 
-  private constructor(options: PublishOptions, catalog: Catalog) {
+  private constructor(options: PublishOptions, catalog: FileCatalog) {
     this.#options = options;
     this.#catalog = catalog;
   }
@@ -95,7 +98,7 @@ export class FilePublisher {
         (error: unknown) => this.#handleFailure(error),
       );
       const tookMs = performance.now() - startMs;
-      this.#repeat(isDone ? Math.max(periodMs, PAUSE_FACTOR * tookMs) - tookMs : periodMs, periodMs, work);
+      this.#repeat(isDone ? Math.max(periodMs, THROTTLE_FACTOR * tookMs) - tookMs : periodMs, periodMs, work);
     };
     if (!this.#isStopped) this.#timers.set(work, setTimeout(() => void run(), delayMs).unref());
   }
@@ -213,7 +216,7 @@ export class FilePublisher {
         // Skip our own copies, so that only other files cost a request to the cluster.
         if (new CopyRecord(this.#options.node.directory, dbFile).state === 'ours') continue;
         if (await this.exists(dbFile)) await this.#entryOf(dbFile).file.verify(this.#catalog);
-        else if (hasContent(dbFile.file)) this.#checkStray(dbFile, this.#strayChangeCounters.get(dbFile.file));
+        else if (hasContent(dbFile.file)) this.#checkOrphanFile(dbFile, this.#orphanChangeCounters.get(dbFile.file));
       }
     } catch (error) {
       if (!(error instanceof FileChanged)) throw error;
@@ -232,19 +235,19 @@ export class FilePublisher {
       if (await this.#catalog.exists(database)) this.#entryOf(dbFile);
       // A file that is being imported may have a write-ahead log.
       if (this.#entries.has(database) || (await this.#catalog.importRecordOf(database)) !== undefined) continue;
-      const before = this.#strayChangeCounters.get(file);
-      counters.set(file, this.#checkStray(dbFile, before));
+      const before = this.#orphanChangeCounters.get(file);
+      counters.set(file, this.#checkOrphanFile(dbFile, before));
       strays.push(dbFile);
       if (before !== undefined) continue;
       this.#options.report(
         `dqlite-node: ${file} is not replicated yet, because the application has not opened it with a supported driver`,
       );
     }
-    this.#strayChangeCounters = counters;
+    this.#orphanChangeCounters = counters;
     this.#lastSearchMs = startMs;
     const sorted = { foreign: [] as string[], backups: [] as string[] };
     for (const dbFile of strays) sorted[this.#isBackup(dbFile) ? 'backups' : 'foreign'].push(dbFile.file);
-    this.strays = sorted;
+    this.orphanFiles = sorted;
   }
 
   /** Whether a stray file looks like a backup. A write through `node:fs` is not enough, because sql.js saves its database that way. */
@@ -255,7 +258,7 @@ export class FilePublisher {
   }
 
   /** Returns the change counter of a file that has no database. Throws FileChanged if SQLite is writing to it. */
-  #checkStray(dbFile: ReplicatedFile, before: number | undefined): number {
+  #checkOrphanFile(dbFile: ReplicatedFile, before: number | undefined): number {
     const { file } = dbFile;
     const counter = headerOf(file).readUint32BE(CHANGE_COUNTER_OFFSET);
     const { appWriteTimeMs: placedMs = 0 } = new CopyRecord(this.#options.node.directory, dbFile);
@@ -341,7 +344,7 @@ export class FilePublisher {
     const entry = this.#entryOf(dbFile);
     const done = entry.queue.then(async () => {
       const isCurrent = (): boolean => this.#entries.get(dbFile.database) === entry;
-      if (isCurrent()) await this.#unlessDeleted(dbFile.database, () => this.#update(entry, allowedMs, isWanted));
+      if (isCurrent()) await this.#unlessDeleted(dbFile.database, () => this.#updateCopy(entry, allowedMs, isWanted));
       // If the database was deleted during the update, the new copy is stale and must be removed or replaced.
       if (!isCurrent() && !this.#isStopped && (await this.exists(dbFile))) await this.#refresh(dbFile, 0, isWanted);
     });
@@ -349,7 +352,7 @@ export class FilePublisher {
     return done;
   }
 
-  async #update(entry: PublishedDatabase, allowedMs: number, isWanted: boolean): Promise<void> {
+  async #updateCopy(entry: PublishedDatabase, allowedMs: number, isWanted: boolean): Promise<void> {
     if (this.#isStopped) return;
     const { file, watch } = entry;
     if (this.#options.maxAgeMs === undefined && !isWanted) return file.removeCopy();

@@ -11,7 +11,7 @@ import {
   type ListeningSocket,
 } from '../../base/host/processes.ts';
 import type { Concern } from '../../protocol/lease/index.ts';
-import { hookOption } from './environment.ts';
+import { hookRequireFlag } from './environment.ts';
 import { HookReports } from './evidence.ts';
 import { headerOf } from './fingerprint.ts';
 import type { ReplicatedFiles } from './patterns.ts';
@@ -19,7 +19,7 @@ import type { ReplicatedFiles } from './patterns.ts';
 export const HOOK_ADVICE =
   'If a start script sets NODE_OPTIONS, keep the inherited value: NODE_OPTIONS="$NODE_OPTIONS --more"';
 const WILDCARD_HOSTS = ['0.0.0.0', '::'];
-const MAX_LISTED = 3;
+const MAX_LISTED_FILES = 3;
 /** How often to look for databases that native code has opened, while no replicated one is in use. */
 const SEARCH_INTERVAL_MS = 5000;
 /** How long a process that has inherited its listening socket may take to load the hook. */
@@ -28,7 +28,7 @@ const HOOK_LOAD_TIMEOUT_MS = 30_000;
 const shellQuote = (text: string): string => `'${text.replaceAll("'", String.raw`'\''`)}'`;
 
 export const formatList = (files: readonly string[]): string =>
-  files.slice(0, MAX_LISTED).join(', ') + (files.length > MAX_LISTED ? ' and more' : '');
+  files.slice(0, MAX_LISTED_FILES).join(', ') + (files.length > MAX_LISTED_FILES ? ' and more' : '');
 
 /**
  * Creates a `node` shim in the instance's `directory`, and returns PATH with the shim in front. The shim restores the hook,
@@ -37,7 +37,7 @@ export const formatList = (files: readonly string[]): string =>
 export function pathWithShim(directory: string, { PATH = '' }: NodeJS.ProcessEnv): string | undefined {
   const bin = path.join(directory, 'bin');
   if (bin.includes(':') || !PATH.split(':').some(item => fs.existsSync(path.join(item, 'node')))) return undefined;
-  const option = shellQuote(hookOption());
+  const option = shellQuote(hookRequireFlag());
   const script = [
     // Unlike dash, bash passes on variables with names such as "a.b". With -p, it reads no startup file.
     fs.existsSync('/bin/bash') ? '#!/bin/bash -p' : '#!/bin/sh',
@@ -59,19 +59,19 @@ export function pathWithShim(directory: string, { PATH = '' }: NodeJS.ProcessEnv
 export class ReplicationCheck {
   readonly #files: ReplicatedFiles;
   readonly #hookReports: HookReports;
-  readonly #processes: () => readonly number[];
+  readonly #listPids: () => readonly number[];
   /** The listening sockets whose processes have passed the check. */
   #checkedSockets = '';
   /** For each listening process that is still loading the hook, the deadline by which it must have loaded it. */
   readonly #loadDeadlines = new Map<number, number>();
   #nextSearchMs = 0;
   /** The concerns that still apply to this machine after the instance has ended, as of the last read of `concerns`. */
-  lastingConcerns: Concern[] = [];
+  concernsAfterExit: Concern[] = [];
 
   constructor(files: ReplicatedFiles, directory: string, processes: () => readonly number[]) {
     this.#files = files;
     this.#hookReports = new HookReports(fs.realpathSync(directory));
-    this.#processes = processes;
+    this.#listPids = processes;
   }
 
   /** Whether connections may go to this IP address and port. Throws if a Node.js process serves them without the hook. */
@@ -84,8 +84,8 @@ export class ReplicationCheck {
       const direct = exact.length > 0 ? exact : onPort.filter(item => WILDCARD_HOSTS.includes(item.host));
       if (!this.#requireHook(otherProcessIds(), direct)) return false;
       // Behind a proxy, any listener may be the application, so check them all until one opens a replicated database.
-      const mayBeAny = !this.#hookReports.hasOpenedReplicated && !this.#isServedByNode(direct);
-      if (mayBeAny && !this.#requireHook(this.#processes(), all)) return false;
+      const mayBeAny = !this.#hookReports.hasOpenedReplicated && !this.#isServedByNodejs(direct);
+      if (mayBeAny && !this.#requireHook(this.#listPids(), all)) return false;
       this.#loadDeadlines.clear();
       this.#checkedSockets = key;
     }
@@ -103,8 +103,8 @@ export class ReplicationCheck {
     return hasHook && (hasOpenedReplicated || this.#files.entries.length === 0) ? true : undefined;
   }
 
-  #isServedByNode(sockets: readonly ListeningSocket[]): boolean {
-    return this.#processes().some(pid => isNodejsProcess(pid) && listenerOf(openFilesOf(pid), sockets) !== undefined);
+  #isServedByNodejs(sockets: readonly ListeningSocket[]): boolean {
+    return this.#listPids().some(pid => isNodejsProcess(pid) && listenerOf(openFilesOf(pid), sockets) !== undefined);
   }
 
   /** Throws if a listening Node.js process does not have the hook. Returns false while a process is still loading it. */
@@ -127,7 +127,7 @@ export class ReplicationCheck {
   /** Whether a process may still be loading the hook. With an inherited socket, a process listens before it has run any code. */
   #isLoading(pid: number): boolean {
     const options = environmentOf(pid).find(entry => entry.startsWith('NODE_OPTIONS='));
-    if (options?.includes(hookOption()) !== true) return false;
+    if (options?.includes(hookRequireFlag()) !== true) return false;
     if (!this.#loadDeadlines.has(pid)) this.#loadDeadlines.set(pid, performance.now() + HOOK_LOAD_TIMEOUT_MS);
     return performance.now() < this.#loadDeadlines.get(pid)!;
   }
@@ -146,7 +146,7 @@ export class ReplicationCheck {
     if (!hasOpenedReplicated) this.#findUnlistedDatabases();
     const { unlistedDatabases } = evidence;
     const lasting = `its last instance here used ${formatList(unlistedDatabases)}, and no replicated database: correct the application or --replicate, and restart this machine's supervisor`;
-    this.lastingConcerns =
+    this.concernsAfterExit =
       unlistedDatabases.length === 0 || hasOpenedReplicated ? [] : [{ severity: 'problem', message: lasting }];
     if (unlistedDatabases.length === 0) return [];
     const message = hasOpenedReplicated
@@ -159,7 +159,7 @@ export class ReplicationCheck {
   #findUnlistedDatabases(): void {
     if (performance.now() < this.#nextSearchMs) return;
     this.#nextSearchMs = performance.now() + SEARCH_INTERVAL_MS;
-    for (const file of new Set(this.#processes().flatMap(openFilesOf))) {
+    for (const file of new Set(this.#listPids().flatMap(openFilesOf))) {
       if (isDatabase(file) && this.#files.isUnlisted(file)) this.#hookReports.recordUnlisted(file);
     }
   }

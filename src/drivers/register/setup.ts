@@ -29,14 +29,14 @@ export interface SetupOptions {
 }
 
 /** Identifies the replicated data that a variable points to. The result is published, so it must not reveal the variable's value. */
-function variableTarget(name: string, { files, globs, env }: SetupOptions): string | undefined {
+function dataNamedByVariable(name: string, { files, globs, env }: SetupOptions): string | undefined {
   const value = env[name]?.replace(/^(?:file|sqlite3?):([^?]*).*/s, '$1');
   // Skip values that do not look like paths, because a word such as a host name may coincide with a directory name.
   if (!value || (!/[./]/.test(value) && !/DIR|FOLDER|PATH|FILE/i.test(name))) return undefined;
   const file = canonicalPath(path.resolve(value));
   if (files.nameOf(file) !== undefined) return digestOf(files.entryOf(file));
   const roots = [...files.paths.map(text => canonicalPath(text.replace(LABELED_ENTRY, '$2'))), ...(globs?.roots ?? [])];
-  return roots.some(root => isWithin(root, file)) || globs?.nameOf(file, false) ? OTHER_DATA_TARGET : undefined;
+  return roots.some(root => isWithin(root, file)) || globs?.clusterNameOf(file, false) ? OTHER_DATA_TARGET : undefined;
 }
 
 export class SetupVerifier {
@@ -45,7 +45,7 @@ export class SetupVerifier {
   /** The digest of this setup. The `verified-setup` file contains it once the application has run with this setup. */
   readonly #digest: string;
   readonly #env: NodeJS.ProcessEnv;
-  /** For each environment variable, the replicated data that it points to (see `variableTarget`). */
+  /** For each environment variable, the replicated data that it points to (see `dataNamedByVariable`). */
   readonly #variableTargets = new Map<string, string | undefined>();
   /**
    * Digests of the variables that differ from another machine's but were accepted because the application has run here with them.
@@ -59,7 +59,7 @@ export class SetupVerifier {
     const { files, globs, command, directory, env } = options;
     this.#env = env;
     const cwd = process.cwd();
-    const paths = [...files.paths, ...(globs?.namedRoots ?? [])];
+    const paths = [...files.paths, ...(globs?.labeledRoots ?? [])];
     const relative = (text: string): string => (text === cwd ? '.' : text.replaceAll(`${cwd}/`, './'));
     // Include variables that mention the working directory, because the application may find its data through them.
     const variables = Object.entries(env).flatMap(([name, value = '']) =>
@@ -70,7 +70,7 @@ export class SetupVerifier {
     this.#acceptedVariables = unlessMissing(() => fs.readFileSync(`${this.#file}-variables`, 'utf8'));
     for (const name of Object.keys(env).toSorted())
       if (/^(?!DQLITE_|npm_|INIT_CWD)[\w.-]{1,100}$/.test(name) && !SHELL_VARIABLES.test(name))
-        this.#variableTargets.set(name, variableTarget(name, options));
+        this.#variableTargets.set(name, dataNamedByVariable(name, options));
     // Ignore variables that name the working directory or one of its parents, because many unrelated variables do.
     const pointers = [...this.#variableTargets].filter(
       ([name, target]) => target && !isWithin(cwd, canonicalPath(path.resolve(env[name]!))),

@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { backoffDelayMs } from '../../base/lib/backoff.ts';
 import type { Concern } from '../../protocol/lease/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
-import { Catalog } from './catalog.ts';
+import { FileCatalog } from './catalog.ts';
 import { importFiles, isTransient, signatureOfFiles, type ImportFilesOptions } from './first-start.ts';
 import { formatList } from './replication-check.ts';
 import { MachineTable, type MachineRow } from './machines.ts';
@@ -19,9 +19,9 @@ import { publishFiles, type FilePublisher } from './publisher.ts';
 const RETRY_MS = 100;
 /** How often a machine checks whether another machine has suspended the application. It also checks before each start. */
 const POLL_MS = 1000;
-const SHARING_CHECK_MS = 10_000;
+const SHARED_DB_CHECK_MS = 10_000;
 /** The pause between attempts is this multiple of their duration: comparing a changed file exports the whole database. */
-const PAUSE_FACTOR = 20;
+const RETRY_THROTTLE_FACTOR = 20;
 const MAX_BACKOFF_FACTOR = 128;
 
 export interface SupervisedOptions extends Omit<ImportFilesOptions, 'signal' | 'onWait' | 'onLaterStart'> {
@@ -40,7 +40,7 @@ export class SupervisedFiles {
   publisher: FilePublisher | undefined = undefined;
   awaitsFirstImport = true;
   readonly #options: SupervisedOptions;
-  readonly #closing = new AbortController();
+  readonly #closeController = new AbortController();
   #machineTable: MachineTable | undefined = undefined;
   #isFirstStart = true;
   /** When the current attempt last finished waiting for a leader or another machine. A wait does not count toward its duration. */
@@ -50,12 +50,12 @@ export class SupervisedFiles {
   #externalChange: FileChanged | undefined = undefined;
   /** Whether the application may have written since the files were last checked. */
   #hasRun = false;
-  /** The reason why this machine suspends the application, if it does. `#storedSuspension` is the value in the cluster. */
-  #suspension: string | null = null;
-  #storedSuspension: string | null = null;
+  /** The reason why this machine suspends the application, if it does. `#storedSuspendReason` is the value in the cluster. */
+  #suspendReason: string | null = null;
+  #storedSuspendReason: string | null = null;
   #syncQueue: Promise<unknown> = Promise.resolve();
-  #sharingConcerns: Concern[] = [];
-  #nextSharingCheckMs = 0;
+  #sharedDbConcerns: Concern[] = [];
+  #nextSharedDbCheckMs = 0;
 
   constructor(options: SupervisedOptions) {
     this.#options = options;
@@ -64,7 +64,7 @@ export class SupervisedFiles {
   get concerns(): Concern[] {
     const obstacle = this.#blockingConcern;
     if (obstacle !== undefined) return [obstacle];
-    const { foreign, backups } = this.publisher!.strays;
+    const { foreign, backups } = this.publisher!.orphanFiles;
     const concernOf = (severity: Concern['severity'], files: readonly string[]): Concern[] => {
       const message = `${formatList(files)} matches --replicate, but is not replicated, because the application has not opened it with a supported driver. If it is a backup, declare it with --local`;
       return files.length === 0 ? [] : [{ severity, message }];
@@ -72,13 +72,13 @@ export class SupervisedFiles {
     return [
       ...concernOf(this.#hasRun ? 'problem' : 'warning', foreign),
       ...concernOf('warning', backups),
-      ...this.#sharingConcerns,
+      ...this.#sharedDbConcerns,
     ];
   }
 
   get #blockingConcern(): Concern | undefined {
     const obstacle = (message: string): Concern => ({ severity: 'obstacle', message });
-    if (this.#suspension !== null) return obstacle(`suspended on all machines: ${this.#suspension}`);
+    if (this.#suspendReason !== null) return obstacle(`suspended on all machines: ${this.#suspendReason}`);
     if (this.#externalChange !== undefined) return obstacle(`withdrawn: ${this.#externalChange.message}`);
     const other = this.#peers.find(row => row.application === this.#options.application && row.suspension !== null);
     if (other !== undefined) return obstacle(`suspended by ${other.address}: ${other.suspension!.split('\n', 1)[0]}`);
@@ -87,13 +87,13 @@ export class SupervisedFiles {
 
   /** Runs until `close`. Rejects if the files cannot be imported at the first start. */
   async run(): Promise<void> {
-    const { signal } = this.#closing;
+    const { signal } = this.#closeController;
     try {
       const table = (this.#machineTable = await this.#withRetries(() =>
         MachineTable.open(this.#options, this.#options.application),
       ));
       const own = (await this.#withRetries(() => table.rows())).find(row => row.address === this.#options.node.address);
-      this.#suspension = this.#storedSuspension = own?.suspension ?? null;
+      this.#suspendReason = this.#storedSuspendReason = own?.suspension ?? null;
       await Promise.all([this.#keepPublishing(), this.#keepPolling()]);
     } catch (error) {
       if (!signal.aborted) throw error;
@@ -112,7 +112,7 @@ export class SupervisedFiles {
   }
 
   #sleep(ms: number): Promise<void> {
-    return sleep(ms, undefined, { signal: this.#closing.signal });
+    return sleep(ms, undefined, { signal: this.#closeController.signal });
   }
 
   async #keepPublishing(): Promise<never> {
@@ -122,23 +122,23 @@ export class SupervisedFiles {
       this.#workStartMs = performance.now();
       if (this.publisher !== undefined) continue;
       const isUnresolved =
-        failures > 0 ? this.#signature() === failedSignature : existsSync(this.#externalChange?.file ?? '');
+        failures > 0 ? this.#filesSignature() === failedSignature : existsSync(this.#externalChange?.file ?? '');
       if (this.#workStartMs < nextMs && isUnresolved) continue;
       try {
         await this.#withRetries(() => this.#open());
         failures = 0;
       } catch (error) {
-        let pauseMs = PAUSE_FACTOR * (performance.now() - this.#workStartMs);
+        let pauseMs = RETRY_THROTTLE_FACTOR * (performance.now() - this.#workStartMs);
         if (error instanceof FileChanged) {
           this.#onFileChanged(error);
           failures = 0;
         } else {
           // Exit only during the first import. Later, the cluster may depend on this node's vote.
           const mayExit = this.awaitsFirstImport && this.#isFirstStart && !this.#options.mustKeepNode?.();
-          if (mayExit || this.#closing.signal.aborted) throw error;
+          if (mayExit || this.#closeController.signal.aborted) throw error;
           this.#waitReason = `the database files: ${messageOf(error)}`;
           // Back off until the files change, because each failed import can write a whole database to the log.
-          failedSignature = this.#signature();
+          failedSignature = this.#filesSignature();
           pauseMs = backoffDelayMs({ firstMs: pauseMs, maxMs: MAX_BACKOFF_FACTOR * pauseMs }, failures++);
         }
         nextMs = this.#workStartMs + pauseMs;
@@ -148,7 +148,7 @@ export class SupervisedFiles {
     }
   }
 
-  #signature(): string {
+  #filesSignature(): string {
     try {
       return signatureOfFiles(this.#options.files.nonEmptyFiles());
     } catch (error) {
@@ -173,13 +173,13 @@ export class SupervisedFiles {
       this.#isFirstStart = false;
       this.#workStartMs = performance.now();
     };
-    await importFiles({ ...options, signal: this.#closing.signal, onWait, onLaterStart });
+    await importFiles({ ...options, signal: this.#closeController.signal, onWait, onLaterStart });
     options.onReady();
     const publisher = await publishFiles({ ...options, onChanged: error => this.#onFileChanged(error) });
-    if (this.#closing.signal.aborted) return publisher.close();
+    if (this.#closeController.signal.aborted) return publisher.close();
     this.publisher = publisher;
     this.#externalChange = undefined;
-    this.#suspension = null;
+    this.#suspendReason = null;
     // Clear the stored suspension now, or other machines would grant a lease that no machine can use.
     await this.#syncSuspensions().catch(() => {});
   }
@@ -188,7 +188,7 @@ export class SupervisedFiles {
     void this.publisher?.close().catch(() => {});
     this.publisher = undefined;
     this.#externalChange = change;
-    if (this.#hasRun) this.#suspension = change.message;
+    if (this.#hasRun) this.#suspendReason = change.message;
     this.#options.changed();
   }
 
@@ -204,11 +204,11 @@ export class SupervisedFiles {
   /** Stores this machine's suspension, and reads those of the others. */
   #syncSuspensions(): Promise<void> {
     const work = async (): Promise<void> => {
-      const suspension = this.#suspension;
-      if (suspension !== this.#storedSuspension) await this.#machineTable!.setSuspension(suspension);
+      const suspension = this.#suspendReason;
+      if (suspension !== this.#storedSuspendReason) await this.#machineTable!.setSuspension(suspension);
       const { node } = this.#options;
       const rows = await this.#machineTable!.rows();
-      this.#storedSuspension = rows.find(({ address }) => address === node.address)?.suspension ?? null;
+      this.#storedSuspendReason = rows.find(({ address }) => address === node.address)?.suspension ?? null;
       this.#peers = rows.filter(({ address }) => address !== node.address && this.#options.isMember(address));
     };
     const done = this.#syncQueue.then(work);
@@ -218,12 +218,13 @@ export class SupervisedFiles {
 
   async #findSharedDatabases(): Promise<void> {
     const others = this.#peers.filter(({ application }) => application !== this.#options.application);
-    if (others.length === 0) this.#sharingConcerns = [];
-    if (others.length === 0 || performance.now() < this.#nextSharingCheckMs) return;
+    if (others.length === 0) this.#sharedDbConcerns = [];
+    if (others.length === 0 || performance.now() < this.#nextSharedDbCheckMs) return;
     const startMs = performance.now();
     const replicated = await this.#withCatalog(catalog => catalog.listReplicated());
     if (replicated.length > 0)
-      this.#nextSharingCheckMs = startMs + Math.max(SHARING_CHECK_MS, PAUSE_FACTOR * (performance.now() - startMs));
+      this.#nextSharedDbCheckMs =
+        startMs + Math.max(SHARED_DB_CHECK_MS, RETRY_THROTTLE_FACTOR * (performance.now() - startMs));
     const messages = others.flatMap(({ application, paths }) => {
       const files = new ReplicatedFiles(paths.split(',').filter(Boolean));
       const shared = replicated.map(({ database }) => database).filter(database => files.fileOf(database));
@@ -231,11 +232,11 @@ export class SupervisedFiles {
         ? []
         : `the application "${application}" uses the database ${formatList(shared)} too. To keep their data apart, name the entries, as in --replicate blog=data/app.db`;
     });
-    this.#sharingConcerns = [...new Set(messages)].map(message => ({ severity: 'warning', message }));
+    this.#sharedDbConcerns = [...new Set(messages)].map(message => ({ severity: 'warning', message }));
   }
 
-  async #withCatalog<T>(work: (catalog: Catalog) => Promise<T>): Promise<T> {
-    const catalog = await Catalog.open(this.#options);
+  async #withCatalog<T>(work: (catalog: FileCatalog) => Promise<T>): Promise<T> {
+    const catalog = await FileCatalog.open(this.#options);
     return work(catalog).finally(() => catalog.close());
   }
 
@@ -259,11 +260,11 @@ export class SupervisedFiles {
   async onEnded(): Promise<void> {
     await this.publisher?.check();
     this.#hasRun = false;
-    if (this.#suspension !== this.#storedSuspension) await this.#syncSuspensions();
+    if (this.#suspendReason !== this.#storedSuspendReason) await this.#syncSuspensions();
   }
 
   async close(): Promise<void> {
-    this.#closing.abort();
+    this.#closeController.abort();
     await this.publisher?.close();
     await this.#machineTable?.close();
   }

@@ -33,7 +33,7 @@ export async function recordVotingOnly(connect: Connect, voters: readonly Voting
 }
 
 /** Returns one address for each machine that may have files. A DNS name can stand for several. */
-export async function machinesIn(connect: Connect, join: readonly string[]): Promise<string[]> {
+export async function machinesWithFiles(connect: Connect, join: readonly string[]): Promise<string[]> {
   const machines = new Set<string>();
   for (const entry of join) {
     const others = ((await nodejsHost().serversAt(entry)) ?? []).filter(server => server !== entry);

@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { clusterStatus } from '../../../src/client/cluster/index.ts';
 import { nodejsHost } from '../../../src/base/host/index.ts';
-import { DELETED_HASH, ImportOffers } from '../../../src/drivers/register/files/offer.ts';
+import { DELETED_HASH, ImportManifests } from '../../../src/drivers/register/files/offer.ts';
 import { Child, completeLines, run } from '../../support/child.ts';
 import { MAIN } from '../../support/paths.ts';
 import { freePort } from '../../support/ports.ts';
@@ -90,7 +90,7 @@ test('the application starts once an unreadable path is excluded from replicatio
 });
 
 test("a file changed on one machine and deleted on another requires an operator's decision", () => {
-  const offers = new ImportOffers();
+  const offers = new ImportManifests();
   offers.add('a', [['key', 'hash', 'changed']]);
   offers.add('b', [['key', DELETED_HASH, 'changed']]);
   assert.match(offers.conflict ?? '', /key exists on a, but may have been deleted on b/);
@@ -249,7 +249,7 @@ test('status exits with 1 while a standby has another database path in its envir
 
 test('the advice for different copies of a file resolves the conflict', () => {
   const conflictOf = (...hashes: string[]): string | undefined => {
-    const offers = new ImportOffers();
+    const offers = new ImportManifests();
     for (const [i, hash] of hashes.entries()) offers.add(`m${i}`, [['key', hash, 'copy']]);
     return offers.conflict;
   };

@@ -5,12 +5,12 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { connect, type Client } from '../../../src/client/index.ts';
-import { CoverageHistory } from '../../../src/drivers/register/files/coverage.ts';
+import { GlobHistory } from '../../../src/drivers/register/files/coverage.ts';
 import { MAX_FILE_BYTES } from '../../../src/drivers/register/files/disk.ts';
-import { advanceImport, retireOtherGlobs } from '../../../src/drivers/register/files/first-import.ts';
+import { advanceImport, unmarkOtherGlobs } from '../../../src/drivers/register/files/first-import.ts';
 import { FileGlobs, parseGlobs } from '../../../src/drivers/register/files/globs.ts';
 import { createTables, FileStore } from '../../../src/drivers/register/files/store.ts';
-import { Uploader, type FileChange } from '../../../src/drivers/register/files/uploader.ts';
+import { FileUploader, type FileChange } from '../../../src/drivers/register/files/uploader.ts';
 import { ReplicatedFiles } from '../../../src/drivers/register/patterns.ts';
 import { serve } from '../../support/cluster/serve.ts';
 import { freePort } from '../../support/ports.ts';
@@ -41,8 +41,8 @@ class Disk {
     return new FileGlobs(parseGlobs([`${label}=${this.root}/**`], [], []), NO_DATABASES);
   }
 
-  get record(): CoverageHistory {
-    return new CoverageHistory(this.nodeDirectory, NO_DATABASES);
+  get record(): GlobHistory {
+    return new GlobHistory(this.nodeDirectory, NO_DATABASES);
   }
 
   rename(from: string, to: string): FileChange {
@@ -76,7 +76,7 @@ test('replicated files are committed consistently across renames, scans and impo
     /** The cluster's files after each commit, which is what a failover would find. */
     const states: Record<string, unknown>[] = [];
     const hooks = { afterWork: (): void => {} };
-    const uploader = new Uploader(
+    const uploader = new FileUploader(
       disk.globs('x'),
       async work => {
         const result = await work(store);
@@ -94,7 +94,7 @@ test('replicated files are committed consistently across renames, scans and impo
   await suite.test('a commit that overlaps a rename removes the old name and stores the new name together', async t => {
     const { disk, uploader, states } = await uploading(t, { a: 'a', 'd/e': 'e' });
     const touch = (name: string): Promise<void> => uploader.commit({ kind: 'entry', paths: [disk.at(name)] });
-    const holds = [uploader.hold(disk.rename('a', 'b')), uploader.hold(disk.rename('b', 'c'))];
+    const holds = [uploader.beginChange(disk.rename('a', 'b')), uploader.beginChange(disk.rename('b', 'c'))];
     await touch('a');
     assert.deepEqual(states.splice(0), [{ c: 'a', 'd/e': 'e' }]);
     for (const hold of holds) uploader.release(hold);
@@ -189,10 +189,10 @@ test('replicated files are committed consistently across renames, scans and impo
     const importAs = async (label: string, order: readonly Disk[] = disks): Promise<void> => {
       for (const disk of [...order, ...order]) await step(disk, label);
       for (const disk of order) assert.equal(await step(disk, label), undefined);
-      await retireOtherGlobs(client, disks[0].globs(label));
+      await unmarkOtherGlobs(client, disks[0].globs(label));
     };
     const startWithoutFiles = async (disk: Disk): Promise<void> => {
-      await retireOtherGlobs(client, undefined);
+      await unmarkOtherGlobs(client, undefined);
       await disk.record.recordBaselines(undefined);
     };
     await importAs('x');

@@ -5,7 +5,7 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { Node } from '../../../src/node/index.ts';
-import { Catalog } from '../../../src/drivers/register/catalog.ts';
+import { FileCatalog } from '../../../src/drivers/register/catalog.ts';
 import { fingerprintOf } from '../../../src/drivers/register/fingerprint.ts';
 import { importFiles, publishFiles, ReplicatedFiles, type FilesOptions } from '../../../src/drivers/register/index.ts';
 import Database from '../../../src/drivers/sync/index.ts';
@@ -41,7 +41,7 @@ async function start(t: TestContext) {
   };
   /** Leaves the record of an import of 0/app.db that has failed. */
   const failImport = async (): Promise<void> => {
-    await (await Catalog.open(machine())).close();
+    await (await FileCatalog.open(machine())).close();
     const sql = "INSERT INTO import VALUES ('app.db', ?, 'app.db', 0)";
     await run('dqlite-node-register', sql, [await fingerprintOf(at('0/app.db'))]);
   };
@@ -93,7 +93,7 @@ for (const [change, before, after] of [
     await using cluster = await start(t);
     const both = (pattern: string): FilesOptions[] => [0, 1].map(i => cluster.machine([pattern], i, 2));
     await Promise.all(both(before).map(importFiles));
-    const catalog = await Catalog.open(cluster.machine());
+    const catalog = await FileCatalog.open(cluster.machine());
     await catalog.create('app.db').finally(() => catalog.close());
     fs.writeFileSync(cluster.at('0/jobs.db'), fileWith('outdated'));
     fs.writeFileSync(cluster.at('1/jobs.db'), fileWith('current'));
@@ -112,7 +112,7 @@ test('startup does not wait for all machines again when a replicated file moves 
   await Promise.all([0, 1].map(i => importFiles(cluster.machine(['app.db'], i, 2))));
   await cluster.publish(cluster.machine(['next/app.db'], 0, 2));
   assert.deepEqual(valuesIn(cluster.at('0/next/app.db')), ['kept']);
-  const catalog = await Catalog.open(cluster.machine());
+  const catalog = await FileCatalog.open(cluster.machine());
   assert.equal((await catalog.filesByMachine().finally(() => catalog.close())).size, 2);
 });
 
@@ -183,7 +183,7 @@ test('writes that bypass the supported drivers are detected within seconds, rega
 
 test('each deletion of a database is reported to the other machines, even if it is deleted repeatedly', async t => {
   await using cluster = await start(t);
-  const [active, standby] = [await Catalog.open(cluster.machine()), await Catalog.open(cluster.machine())];
+  const [active, standby] = [await FileCatalog.open(cluster.machine()), await FileCatalog.open(cluster.machine())];
   try {
     for (let round = 0; round < 3; round++) {
       await active.create('app.db');
@@ -222,7 +222,7 @@ test('a database file on another machine does not bring back a deleted database'
   for (const name of ['ada.db', 'bob.db']) await cluster.run(name, "CREATE TABLE t AS SELECT 'private' AS a");
   for (const machine of [running, stopped, unrecorded]) await cluster.publish(machine);
   const publisher = await publishFiles({ ...running, maxAgeMs: WEEK_MS, onChanged: assert.fail });
-  const catalog = await Catalog.open(running);
+  const catalog = await FileCatalog.open(running);
   try {
     for (const name of ['ada.db', 'bob.db']) await catalog.delete(name);
     await cluster.run('bob.db', "CREATE TABLE t AS SELECT 'new' AS a");

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
-import { Catalog } from '../../../src/drivers/register/catalog.ts';
+import { FileCatalog } from '../../../src/drivers/register/catalog.ts';
 import { MachineTable } from '../../../src/drivers/register/machines.ts';
 import { PublishedFile } from '../../../src/drivers/register/published-file.ts';
 import { Node } from '../../../src/node/index.ts';
@@ -167,7 +167,7 @@ for (const awaited of ['a leader', 'the old application']) {
     t.mock.method(performance, 'now', () => now() + waitedMs);
     const wait = async (): Promise<string | undefined> =>
       waitedMs < 20_000 ? ((waitedMs += 10_000), 'busy') : undefined;
-    if (awaited === 'a leader') t.mock.method(Catalog.prototype, 'resetIfPathsChanged', wait);
+    if (awaited === 'a leader') t.mock.method(FileCatalog.prototype, 'resetIfPathsChanged', wait);
     const attempts = t.mock.method(PublishedFile.prototype, 'verify', async () => assert.fail('damaged')).mock;
     fs.writeFileSync(cluster.fileOf(0), fileWith('other'));
     cluster.supervise(0, 'app', awaited === 'a leader' ? undefined : wait);
@@ -212,7 +212,7 @@ test(
       const check = new ReplicationCheck(new ReplicatedFiles(['app.db']), directory, () => [child.pid, proxy]);
       const peer = { host: '127.0.0.1', port };
       assert.equal(check.mayServe(peer), false);
-      new HookReports(directory).recordHook();
+      new HookReports(directory).recordHookLoaded();
       assert.equal(check.mayServe(peer), true);
       child.signal('SIGUSR2');
       await child.line(/^behind$/);
@@ -231,7 +231,7 @@ test('an unlisted database is reported as a problem until a listed one is in use
     const evidence = new HookReports(instance);
     const files = new ReplicatedFiles(['app.db'], directory, local);
     const cache = path.join(directory, 'cache/pages.db');
-    evidence.recordHook();
+    evidence.recordHookLoaded();
     if (hasReplicated) evidence.recordReplicatedOpen();
     if (files.isUnlisted(cache)) evidence.recordUnlisted(cache);
     return new ReplicationCheck(files, instance, () => []).concerns.map(({ severity }) => severity);

@@ -7,84 +7,84 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { syncDirectory } from '../copy-record.ts';
 import type { ReplicatedFiles } from '../patterns.ts';
-import { skipReason, identityOf, listFiles, readEntry, statsOf, unlessMissing, yieldIfDue } from './disk.ts';
+import { skipReason, fileIdOf, listFiles, readEntry, statsOf, unlessMissing, yieldIfDue } from './disk.ts';
 import { FileGlobs, isWithin, type GlobSettings } from './globs.ts';
 
 /** What was on disk when the application first started here without replicating the paths. */
-interface Baseline {
+interface DiskBaseline {
   /** Content hashes by path. Null for a directory. */
   readonly hashes: Record<string, string | null>;
   /** File modes by path. Missing in records that older supervisors wrote. */
   readonly modes?: Record<string, number>;
-  /** The identity (see `identityOf`) of each glob root, by path. */
+  /** The identity (see `fileIdOf`) of each glob root, by path. */
   readonly roots: Record<string, string | undefined>;
 }
 
 /** A set of globs that this machine has used. */
-export interface GlobCoverage {
+export interface UsedGlobs {
   readonly database: string;
   /** The database's id (see `databaseIdOf`). If the database was recreated since, a missing row does not mean a deleted file. */
   readonly id: string;
   readonly globs: FileGlobs;
-  baseline?: Baseline;
+  baseline?: DiskBaseline;
 }
 
-type StoredCoverage = Omit<GlobCoverage, 'globs'> & { readonly globs: GlobSettings };
+type StoredGlobs = Omit<UsedGlobs, 'globs'> & { readonly globs: GlobSettings };
 
 /** Whether a glob root above `file` was removed, unmounted or recreated. If so, a missing file does not imply a deletion. */
-export const isRootReplaced = ({ roots }: Baseline, file: string): boolean =>
-  Object.entries(roots).some(([root, identity]) => isWithin(file, root) && identityOf(statsOf(root)) !== identity);
+export const isRootReplaced = ({ roots }: DiskBaseline, file: string): boolean =>
+  Object.entries(roots).some(([root, identity]) => isWithin(file, root) && fileIdOf(statsOf(root)) !== identity);
 
-const hasSameGlobs = (set: GlobCoverage, database: string, globs: FileGlobs): boolean =>
+const hasSameGlobs = (set: UsedGlobs, database: string, globs: FileGlobs): boolean =>
   set.database === database && JSON.stringify(set.globs.settings) === JSON.stringify(globs.settings);
 
-export class CoverageHistory {
+export class GlobHistory {
   readonly #file: string;
-  #coverages: GlobCoverage[];
+  #usedGlobs: UsedGlobs[];
 
   /** `directory` is the node's data directory. */
   constructor(directory: string, databases: ReplicatedFiles) {
     this.#file = path.join(directory, 'files', 'coverage.json');
-    const stored = JSON.parse(unlessMissing(() => fs.readFileSync(this.#file, 'utf8')) ?? '[]') as StoredCoverage[];
-    this.#coverages = stored.map(set => ({ ...set, globs: new FileGlobs(set.globs, databases) }));
+    const stored = JSON.parse(unlessMissing(() => fs.readFileSync(this.#file, 'utf8')) ?? '[]') as StoredGlobs[];
+    this.#usedGlobs = stored.map(set => ({ ...set, globs: new FileGlobs(set.globs, databases) }));
   }
 
   /** All glob sets that this machine has used, newest first. */
-  get all(): readonly GlobCoverage[] {
-    return this.#coverages;
+  get all(): readonly UsedGlobs[] {
+    return this.#usedGlobs;
   }
 
   /** Returns the newest glob set that replicated a path, or undefined if the path was never replicated. */
-  coverageOf(file: string, isDirectory: boolean): GlobCoverage | undefined {
-    return this.#coverages.find(({ globs }) => globs.nameOf(file, isDirectory) !== undefined);
+  usedGlobsFor(file: string, isDirectory: boolean): UsedGlobs | undefined {
+    return this.#usedGlobs.find(({ globs }) => globs.clusterNameOf(file, isDirectory) !== undefined);
   }
 
   /** Whether this database and these globs are the newest set, and no baseline has been recorded since `adopt`. */
-  isAdopted(database: string, id: string, globs: FileGlobs): boolean {
-    const [latest] = this.#coverages;
+  isCurrent(database: string, id: string, globs: FileGlobs): boolean {
+    const [latest] = this.#usedGlobs;
     return latest?.id === id && latest.baseline === undefined && hasSameGlobs(latest, database, globs);
   }
 
   /** Makes these globs the newest set. Must be called when the cluster has this machine's files for them. */
   adopt(database: string, id: string, globs: FileGlobs): void {
-    const [latest] = this.#coverages;
+    const [latest] = this.#usedGlobs;
     if (latest?.globs === globs && latest.id === id) return;
-    this.#coverages = [{ database, id, globs }, ...this.#coverages.filter(set => !hasSameGlobs(set, database, globs))];
+    this.#usedGlobs = [{ database, id, globs }, ...this.#usedGlobs.filter(set => !hasSameGlobs(set, database, globs))];
     this.save();
   }
 
   /** Must be called before each start. Records the hashes of files that earlier globs replicated but `current` omits. */
   async recordBaselines(current: FileGlobs | undefined): Promise<void> {
-    for (const coverage of this.#coverages) {
+    for (const coverage of this.#usedGlobs) {
       if (coverage.globs === current || coverage.baseline !== undefined) continue;
-      const hashes: Baseline['hashes'] = {};
+      const hashes: DiskBaseline['hashes'] = {};
       const modes: Record<string, number> = {};
       // Skip unreadable paths, because the operator may have excluded a path for exactly that reason.
       for (const found of (await listFiles(coverage.globs, '/', true)).values()) {
         await yieldIfDue();
         if (
           skipReason(found.stats) !== undefined ||
-          this.coverageOf(found.file, found.stats.isDirectory()) !== coverage
+          this.usedGlobsFor(found.file, found.stats.isDirectory()) !== coverage
         )
           continue;
         try {
@@ -94,16 +94,16 @@ export class CoverageHistory {
           if ((error as NodeJS.ErrnoException).code !== 'EACCES') throw error;
         }
       }
-      const roots = Object.fromEntries(coverage.globs.roots.map(root => [root, identityOf(statsOf(root))]));
+      const roots = Object.fromEntries(coverage.globs.roots.map(root => [root, fileIdOf(statsOf(root))]));
       coverage.baseline = { hashes, modes, roots };
       this.save();
     }
   }
 
-  /** Writes the record to disk. Must be called after a change to a `GlobCoverage`. */
+  /** Writes the record to disk. Must be called after a change to a `UsedGlobs`. */
   save(): void {
     const directory = path.dirname(this.#file);
-    const stored: StoredCoverage[] = this.#coverages.map(set => ({ ...set, globs: set.globs.settings }));
+    const stored: StoredGlobs[] = this.#usedGlobs.map(set => ({ ...set, globs: set.globs.settings }));
     fs.mkdirSync(directory, { recursive: true, mode: 0o700 });
     fs.writeFileSync(`${this.#file}.new`, JSON.stringify(stored), { mode: 0o600, flush: true });
     fs.renameSync(`${this.#file}.new`, this.#file);

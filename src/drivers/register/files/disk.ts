@@ -56,7 +56,8 @@ export function findLocalFile(globs: FileGlobs, file: string): LocalFile | undef
   const stats = statsOf(file);
   if (stats === undefined) return undefined;
   const isLinkedDirectory = stats.isSymbolicLink() && leadsToDirectory(file);
-  const name = globs.nameOf(file, stats.isDirectory()) ?? (isLinkedDirectory ? globs.nameOf(file, true) : undefined);
+  const name =
+    globs.clusterNameOf(file, stats.isDirectory()) ?? (isLinkedDirectory ? globs.clusterNameOf(file, true) : undefined);
   // Ignore sockets, pipes and devices, which have no content to replicate.
   const hasData = stats.isFile() || stats.isDirectory() || stats.isSymbolicLink();
   return name === undefined || !hasData ? undefined : { file, name, stats };
@@ -104,14 +105,14 @@ export function skipReason(stats: fs.Stats): SkipReason | undefined {
 }
 
 /** Returns a string built from a file's metadata that changes whenever the file changes. */
-export function signatureOf(stats: fs.Stats | undefined): string {
+export function statSignatureOf(stats: fs.Stats | undefined): string {
   if (stats === undefined) return 'missing';
   const { ino, mode, size, mtimeMs, ctimeMs } = stats;
   return stats.isDirectory() ? String(mode) : [ino, mode, size, mtimeMs, ctimeMs].join();
 }
 
 /** Returns an id for a file. It survives a rename, and changes if the file is deleted and created again. */
-export const identityOf = (stats: fs.Stats | undefined): string | undefined =>
+export const fileIdOf = (stats: fs.Stats | undefined): string | undefined =>
   stats && `${stats.ino} ${stats.birthtimeMs}`;
 
 /** Whether the file's timestamp is old enough that any further change is certain to alter its signature. */

@@ -4,17 +4,17 @@
  */
 
 import type { Client } from '../../../client/index.ts';
-import { machinesIn } from '../voting-only.ts';
-import type { CoverageHistory } from './coverage.ts';
+import { machinesWithFiles } from '../voting-only.ts';
+import type { GlobHistory } from './coverage.ts';
 import { readEntry } from './disk.ts';
 import { nameMatcher, type FileGlobs } from './globs.ts';
 import {
   DELETED_HASH,
-  buildOffer,
-  ImportOffers,
-  type FileClaim,
-  type OfferItem,
-  type OfferOptions,
+  findImportCandidates,
+  ImportManifests,
+  type ManifestEntry,
+  type ImportCandidate,
+  type ManifestOptions,
   type StoredFiles,
 } from './offer.ts';
 import {
@@ -28,9 +28,9 @@ import {
   unlessNoTables,
 } from './store.ts';
 
-interface OfferRow {
+interface ManifestRow {
   readonly address: string;
-  /** The machine's `FileClaim`s, as a JSON array. */
+  /** The machine's `ManifestEntry`s, as a JSON array. */
   readonly hashes: string;
   readonly isImported: number;
 }
@@ -46,7 +46,7 @@ export interface ImportContext {
   readonly database: string;
   readonly client: Client;
   readonly globs: FileGlobs;
-  readonly record: CoverageHistory;
+  readonly record: GlobHistory;
   /** False if the previous call of `advanceImport` found that the import was complete. */
   readonly wasWaiting: boolean;
 }
@@ -65,7 +65,7 @@ export async function isImported(client: Client, { entries, exceptions }: FileGl
 }
 
 /** Marks only `globs` as imported, because other files can now change without replication. Must be called before each start. */
-export async function retireOtherGlobs(client: Client, globs: FileGlobs | undefined): Promise<void> {
+export async function unmarkOtherGlobs(client: Client, globs: FileGlobs | undefined): Promise<void> {
   const { entries = [], exceptions = [] } = globs ?? {};
   const sql = 'INSERT INTO started SELECT value, ? FROM json_each(?)';
   const parameters = [JSON.stringify(exceptions), JSON.stringify(entries)];
@@ -90,14 +90,14 @@ async function importWithFormerDatabases(subject: ImportContext, options: Import
   try {
     for (const { database: former } of record.all)
       if (!clients.has(former)) clients.set(former, await options.connect(former));
-    return await offerAndImport(subject, clients, options);
+    return await submitAndImport(subject, clients, options);
   } finally {
     for (const item of clients.values()) if (item !== client) await item.close({ timeoutMs: 0 });
   }
 }
 
 /** `clients` maps each database name, current or former, to a client. */
-async function offerAndImport(
+async function submitAndImport(
   subject: ImportContext,
   clients: ReadonlyMap<string, Client>,
   options: ImportOptions,
@@ -110,13 +110,13 @@ async function offerAndImport(
   // it is updated first, and this machine may have crashed before it marked the offer as imported.
   const id = (await databaseIdOf(client))!;
   const done = 'SELECT 1 FROM offer WHERE address = ? AND globs = ? AND (is_imported OR ?)';
-  const isDone = (await client.query(done, [address, key, Number(record.isAdopted(database, id, globs))])).length > 0;
-  const ownItems = isDone ? [] : await submitOffer(subject, clients, address, key);
+  const isDone = (await client.query(done, [address, key, Number(record.isCurrent(database, id, globs))])).length > 0;
+  const ownItems = isDone ? [] : await submitManifest(subject, clients, address, key);
   const sql = 'SELECT address, hashes, is_imported AS isImported FROM offer WHERE globs = ? ORDER BY address';
-  const rows = (await client.query<OfferRow>(sql, [key])).filter(row => options.isMember(row.address));
-  const offers = new ImportOffers();
-  for (const row of rows) offers.add(row.address, JSON.parse(row.hashes) as FileClaim[]);
-  const machines = await machinesIn(options.connect, join);
+  const rows = (await client.query<ManifestRow>(sql, [key])).filter(row => options.isMember(row.address));
+  const offers = new ImportManifests();
+  for (const row of rows) offers.add(row.address, JSON.parse(row.hashes) as ManifestEntry[]);
+  const machines = await machinesWithFiles(options.connect, join);
   const { conflict: choice } = offers;
   if (choice !== undefined) return choice;
   // Compare counts rather than addresses, because the join list may spell the addresses differently.
@@ -126,11 +126,11 @@ async function offerAndImport(
   }
   if (rows.some(row => row.address === address && row.isImported === 0)) {
     const accepted = ownItems.filter(({ claim }) => offers.accepts(claim));
-    await importItems(client, accepted, offers.modes, clients, address);
+    await importCandidates(client, accepted, offers.modes, clients, address);
     // Retire the former database's globs, so that switching back to the former application name needs an import too.
     for (const [former, other] of clients)
       if (other !== client && ownItems.some(({ source }) => source === former))
-        await retireOtherGlobs(other, undefined);
+        await unmarkOtherGlobs(other, undefined);
     // Update the record now: this machine may stop before the import ends, and its files would then become outdated.
     record.adopt(database, id, globs);
     await client.exec('UPDATE offer SET is_imported = 1 WHERE address = ?', [address]);
@@ -144,19 +144,19 @@ async function offerAndImport(
   return undefined;
 }
 
-async function submitOffer(
+async function submitManifest(
   subject: ImportContext,
   clients: ReadonlyMap<string, Client>,
   address: string,
   key: string,
-): Promise<OfferItem[]> {
+): Promise<ImportCandidate[]> {
   const stored = new Map<string, StoredFiles>();
   for (const [database, client] of clients)
     stored.set(database, {
       id: await databaseIdOf(client),
       entries: (await unlessNoTables(readEntries(client))) ?? new Map(),
     });
-  const items = await buildOffer({ ...subject, stored, isCovered: await coveragePredicate(subject) });
+  const items = await findImportCandidates({ ...subject, stored, wasReplicated: await replicatedPredicate(subject) });
   await subject.client.exec(
     `INSERT INTO offer VALUES (?, ?, ?, 0) ON CONFLICT DO UPDATE SET globs = excluded.globs, hashes = excluded.hashes, is_imported = 0
       WHERE globs <> excluded.globs OR hashes <> excluded.hashes`,
@@ -165,7 +165,7 @@ async function submitOffer(
   return items;
 }
 
-async function coveragePredicate({ client, globs }: ImportContext): Promise<OfferOptions['isCovered']> {
+async function replicatedPredicate({ client, globs }: ImportContext): Promise<ManifestOptions['wasReplicated']> {
   const earlier = (await importedGlobs(client)).map(({ entry, exceptions }) => ({
     entry,
     matches: nameMatcher([entry]),
@@ -181,9 +181,9 @@ async function coveragePredicate({ client, globs }: ImportContext): Promise<Offe
     );
 }
 
-async function importItems(
+async function importCandidates(
   client: Client,
-  items: readonly OfferItem[],
+  items: readonly ImportCandidate[],
   modes: ReadonlyMap<string, number>,
   clients: ReadonlyMap<string, Client>,
   address: string,

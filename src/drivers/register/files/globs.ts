@@ -57,11 +57,11 @@ export function findGlobChange(globs: readonly string[], settings: GlobSettings)
   }
 }
 
-function linksIn(directory: string): string[] {
+function symlinksInPath(directory: string): string[] {
   if (directory === '/') return [];
   const file = path.join(canonicalPath(path.dirname(directory)), path.basename(directory));
   const isLink = lstatSync(file, { throwIfNoEntry: false })?.isSymbolicLink() === true;
-  return [...linksIn(path.dirname(directory)), ...(isLink ? [file] : [])];
+  return [...symlinksInPath(path.dirname(directory)), ...(isLink ? [file] : [])];
 }
 
 function parseGlob(given: string, cwd: string): Glob {
@@ -79,7 +79,7 @@ function parseGlob(given: string, cwd: string): Glob {
   const name = isPortable ? path.relative(cwd, directory) || '.' : directory;
   return {
     root: canonicalPath(directory),
-    links: linksIn(directory),
+    links: symlinksInPath(directory),
     name: label === undefined ? name : `${label}=`,
     rest: segments.slice(wild),
   };
@@ -142,14 +142,14 @@ export class FileGlobs {
   readonly #globs: readonly GlobMatcher[];
   readonly #localGlobs: readonly GlobMatcher[];
   /** Paths that are never replicated: the reserved paths, and symbolic links that appear in a glob as the operator wrote it. */
-  readonly #excluded: readonly string[];
+  readonly #excludedPaths: readonly string[];
   readonly #databases: ReplicatedFiles;
 
   /** Throws TypeError if two directories share a name, or if a glob is inside a reserved path. */
   constructor(settings: GlobSettings, databases: ReplicatedFiles) {
     this.settings = settings;
     this.#databases = databases;
-    this.#excluded = [
+    this.#excludedPaths = [
       ...settings.reserved,
       ...[...settings.globs, ...settings.local].flatMap(({ links = [] }) => links),
     ];
@@ -171,7 +171,7 @@ export class FileGlobs {
   }
 
   /** The root directories of labeled globs, such as `state=/srv/a/*.json`. An unlabeled glob is named after its path. */
-  get namedRoots(): string[] {
+  get labeledRoots(): string[] {
     return this.#globs.filter(({ name }) => name.endsWith('=')).map(({ root }) => root);
   }
 
@@ -195,18 +195,18 @@ export class FileGlobs {
   }
 
   /** Returns a path's name in the cluster, or undefined if it is not replicated. A directory counts if it can contain a match. */
-  nameOf(file: string, isDirectory: boolean): string | undefined {
+  clusterNameOf(file: string, isDirectory: boolean): string | undefined {
     const glob = this.#globs.find(part => part.matches(file, isDirectory));
     if (glob === undefined || this.#isExcluded(file, isDirectory)) return undefined;
     return path.join(glob.name, relativeTo(glob.root, file));
   }
 
   /** Returns the local path for a name in the cluster, or undefined if no glob produces that name. */
-  pathOf(name: string, isDirectory: boolean): string | undefined {
+  localPathOf(name: string, isDirectory: boolean): string | undefined {
     // Mapping the path back to its name also rejects names that would escape the root directory.
     return this.#globs
       .map(glob => path.join(glob.root, glob.name === '.' ? name : name.slice(glob.name.length), '.'))
-      .find(file => this.nameOf(file, isDirectory) === name);
+      .find(file => this.clusterNameOf(file, isDirectory) === name);
   }
 
   /** Returns the entries that match a path. */
@@ -216,7 +216,7 @@ export class FileGlobs {
 
   /** Whether a change at the path can affect a replicated file or directory. */
   isAffectedBy(file: string): boolean {
-    return (this.nameOf(file, false) ?? this.nameOf(file, true)) !== undefined || this.isAboveRoot(file);
+    return (this.clusterNameOf(file, false) ?? this.clusterNameOf(file, true)) !== undefined || this.isAboveRoot(file);
   }
 
   isAboveRoot(file: string): boolean {
@@ -224,7 +224,7 @@ export class FileGlobs {
   }
 
   #isExcluded(file: string, isDirectory: boolean): boolean {
-    if (this.#excluded.some(excluded => isWithin(file, excluded)) || PUBLISHER_TEMP_FILE.test(file)) return true;
+    if (this.#excludedPaths.some(excluded => isWithin(file, excluded)) || PUBLISHER_TEMP_FILE.test(file)) return true;
     if (this.#localGlobs.some(glob => glob.matchesAllIn(file) || (!isDirectory && glob.matches(file, false))))
       return true;
     return !isDirectory && (this.#isDatabase(file) || this.#isDatabase(file.replace(DATABASE_SUFFIX, '')));

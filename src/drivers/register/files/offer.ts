@@ -1,6 +1,6 @@
 /** Decides what a machine contributes to an import, and whether the machines agree (design rules, "Importing files"). */
 
-import { isRootReplaced, type GlobCoverage, type CoverageHistory } from './coverage.ts';
+import { isRootReplaced, type UsedGlobs, type GlobHistory } from './coverage.ts';
 import { skipReason, listFiles, readEntry, yieldIfDue, type FileEntry, type LocalFile } from './disk.ts';
 import { nameMatcher, type FileGlobs } from './globs.ts';
 
@@ -12,16 +12,16 @@ import { nameMatcher, type FileGlobs } from './globs.ts';
  * - `renamed`: the cluster has the path under another name, or in another database.
  * - `conflict`: the file does not derive from the cluster's version.
  */
-type ClaimKind = 'new' | 'copy' | 'changed' | 'kept' | 'renamed' | 'conflict';
+type FileStatus = 'new' | 'copy' | 'changed' | 'kept' | 'renamed' | 'conflict';
 
 /** The placeholder hash in a claim for a deleted file. */
 export const DELETED_HASH = 'deleted';
 
 /** A machine's statement about one file. Older supervisors omit `kind` or `mode`. For a conflict, `hash` holds advice instead. */
-export type FileClaim = readonly [name: string, hash: string | null, kind?: ClaimKind, mode?: number];
+export type ManifestEntry = readonly [name: string, hash: string | null, kind?: FileStatus, mode?: number];
 
-export interface OfferItem {
-  readonly claim: FileClaim;
+export interface ImportCandidate {
+  readonly claim: ManifestEntry;
   /** The row to store in the cluster, if any. */
   readonly entry?: FileEntry | undefined;
   /** The local file, or the database that has the content. */
@@ -33,18 +33,18 @@ export interface StoredFiles {
   readonly entries: ReadonlyMap<string, FileEntry>;
 }
 
-export interface OfferOptions {
+export interface ManifestOptions {
   readonly database: string;
   readonly globs: FileGlobs;
-  readonly record: CoverageHistory;
+  readonly record: GlobHistory;
   /** The stored files by database name, for `database` and for every former database in `record`. */
   readonly stored: ReadonlyMap<string, StoredFiles>;
   /** Whether the latest instance has replicated the path. */
-  isCovered(file: string, name: string, isDirectory: boolean): boolean;
+  wasReplicated(file: string, name: string, isDirectory: boolean): boolean;
 }
 
 /** Returns what this machine contributes to the import, in a stable order. */
-export async function buildOffer(options: OfferOptions): Promise<OfferItem[]> {
+export async function findImportCandidates(options: ManifestOptions): Promise<ImportCandidate[]> {
   const { database, globs, record, stored } = options;
   const local = await listFiles(globs);
   /** Maps each candidate path to whether it is a directory. */
@@ -52,37 +52,37 @@ export async function buildOffer(options: OfferOptions): Promise<OfferItem[]> {
   for (const coverage of [...record.all, { database, globs }]) {
     for (const { name, hash } of stored.get(coverage.database)!.entries.values()) {
       await yieldIfDue();
-      const file = coverage.globs.pathOf(name, hash === null);
+      const file = coverage.globs.localPathOf(name, hash === null);
       if (file !== undefined) paths.set(file, hash === null);
     }
   }
   for (const { file, stats } of local.values()) paths.set(file, stats.isDirectory());
   const mayBeCopy = outdatedCopyPredicate(options);
-  const items: OfferItem[] = [];
+  const items: ImportCandidate[] = [];
   for (const file of [...paths.keys()].toSorted()) {
     await yieldIfDue();
     const isDirectory = paths.get(file)!;
-    const name = globs.nameOf(file, isDirectory);
+    const name = globs.clusterNameOf(file, isDirectory);
     if (name === undefined) continue;
-    const coverage = record.coverageOf(file, isDirectory);
+    const coverage = record.usedGlobsFor(file, isDirectory);
     const isKnown = coverage !== undefined && coverage.id === stored.get(coverage.database)!.id;
-    const formerName = isKnown ? coverage.globs.nameOf(file, isDirectory) : undefined;
+    const formerName = isKnown ? coverage.globs.clusterNameOf(file, isDirectory) : undefined;
     const isRenamed = formerName !== undefined && (formerName !== name || coverage!.database !== database);
-    if (!isRenamed && options.isCovered(file, name, isDirectory)) continue;
+    if (!isRenamed && options.wasReplicated(file, name, isDirectory)) continue;
     const found = local.get(file);
     const target = stored.get(database)!.entries.get(name);
     if (formerName === undefined) {
       const entry = found && skipReason(found.stats) === undefined ? readEntry(found)?.entry : undefined;
       if (entry === undefined) continue;
       const kind = coverage !== undefined || mayBeCopy(name, isDirectory) ? 'copy' : 'new';
-      if (target !== undefined && target.hash !== entry.hash) items.push(conflictItem(name, database, target));
+      if (target !== undefined && target.hash !== entry.hash) items.push(conflictCandidate(name, database, target));
       else items.push({ claim: [name, entry.hash, kind, entry.mode], entry, source: found });
       continue;
     }
     const row = stored.get(coverage!.database)!.entries.get(formerName);
-    items.push(...localChangeClaims({ file, name, found, row, record, coverage: coverage! }));
+    items.push(...localChangeCandidates({ file, name, found, row, record, coverage: coverage! }));
     if (isRenamed && (row ?? target) !== undefined) {
-      const claim: FileClaim = [name, row === undefined ? DELETED_HASH : row.hash, 'renamed'];
+      const claim: ManifestEntry = [name, row === undefined ? DELETED_HASH : row.hash, 'renamed'];
       items.push({ claim, entry: row && { ...row, name }, source: coverage!.database });
     }
   }
@@ -90,14 +90,14 @@ export async function buildOffer(options: OfferOptions): Promise<OfferItem[]> {
 }
 
 /** Returns a predicate for files that may be outdated copies. It matches names, because the record misses moved directories. */
-function outdatedCopyPredicate({ globs, record }: OfferOptions): (name: string, isDirectory: boolean) => boolean {
+function outdatedCopyPredicate({ globs, record }: ManifestOptions): (name: string, isDirectory: boolean) => boolean {
   const latest = record.all[0]?.globs;
-  if (latest?.roots.some(root => globs.nameOf(root, true) === undefined) === true) return () => true;
+  if (latest?.roots.some(root => globs.clusterNameOf(root, true) === undefined) === true) return () => true;
   const [matches, excepts] = [nameMatcher(latest?.entries ?? []), nameMatcher(latest?.exceptions ?? [])];
   return (name, isDirectory) => matches(name, isDirectory) && !excepts(name, isDirectory);
 }
 
-function conflictItem(name: string, database: string, row: FileEntry): OfferItem {
+function conflictCandidate(name: string, database: string, row: FileEntry): ImportCandidate {
   const sql = `DELETE FROM file WHERE name = '${row.name.replaceAll("'", "''")}'`;
   return { claim: [name, `run "${sql}" in the database ${database}`, 'conflict'] };
 }
@@ -108,12 +108,12 @@ interface ReplicatedPath {
   readonly found: LocalFile | undefined;
   /** The cluster's version. */
   readonly row: FileEntry | undefined;
-  readonly coverage: GlobCoverage;
-  readonly record: CoverageHistory;
+  readonly coverage: UsedGlobs;
+  readonly record: GlobHistory;
 }
 
 /** Returns the claims that describe how the application changed a path on this machine since it was last replicated. */
-function localChangeClaims({ file, name, found, row, coverage, record }: ReplicatedPath): OfferItem[] {
+function localChangeCandidates({ file, name, found, row, coverage, record }: ReplicatedPath): ImportCandidate[] {
   const { baseline, database } = coverage;
   if (baseline === undefined || (found !== undefined && skipReason(found.stats) !== undefined)) return [];
   const entry = found && readEntry(found)?.entry;
@@ -133,43 +133,43 @@ function localChangeClaims({ file, name, found, row, coverage, record }: Replica
     Reflect.deleteProperty(baseline.hashes, file);
     record.save();
   }
-  return [conflictItem(name, database, row)];
+  return [conflictCandidate(name, database, row)];
 }
 
-interface MachineClaim {
+interface MachineFile {
   readonly address: string;
   readonly hash: string | null;
-  readonly kind: ClaimKind;
+  readonly kind: FileStatus;
 }
 
-const isLocalContent = ({ hash, kind }: MachineClaim): boolean =>
+const isLocalContent = ({ hash, kind }: MachineFile): boolean =>
   hash !== DELETED_HASH && (kind === 'new' || kind === 'copy' || kind === 'changed');
 
-export class ImportOffers {
-  readonly #claimsByName = new Map<string, MachineClaim[]>();
+export class ImportManifests {
+  readonly #filesByName = new Map<string, MachineFile[]>();
   /** File modes by name. If machines disagree, the mode is the intersection of their permission bits. */
   readonly modes: Map<string, number> = new Map();
   readonly #machinesWithCopies = new Set<string>();
 
-  add(address: string, claims: readonly FileClaim[]): void {
+  add(address: string, claims: readonly ManifestEntry[]): void {
     for (const [name, hash, kind = 'new', mode] of claims) {
       if (mode !== undefined) this.modes.set(name, mode & (this.modes.get(name) ?? mode));
-      this.#claimsByName.set(name, [...(this.#claimsByName.get(name) ?? []), { address, hash, kind }]);
+      this.#filesByName.set(name, [...(this.#filesByName.get(name) ?? []), { address, hash, kind }]);
       if (kind === 'copy') this.#machinesWithCopies.add(address);
     }
   }
 
   /** A description of the first conflict that the operator must resolve, or undefined if the machines agree. */
   get conflict(): string | undefined {
-    for (const [name, all] of this.#claimsByName) {
+    for (const [name, all] of this.#filesByName) {
       const choice = this.#describeConflict(all);
       if (choice !== undefined) return `a choice: ${name} ${choice}`;
     }
     return undefined;
   }
 
-  #describeConflict(all: readonly MachineClaim[]): string | undefined {
-    const first = (wanted: ClaimKind): MachineClaim | undefined => all.find(({ kind }) => kind === wanted);
+  #describeConflict(all: readonly MachineFile[]): string | undefined {
+    const first = (wanted: FileStatus): MachineFile | undefined => all.find(({ kind }) => kind === wanted);
     const [clash, changed, copy] = [first('conflict'), first('changed'), first('copy')];
     if (clash !== undefined)
       return `differs between the cluster and ${clash.address}. To keep the cluster's version, move the file away. To import the file, ${clash.hash}`;
@@ -198,8 +198,8 @@ export class ImportOffers {
   }
 
   /** Whether the import applies a claim. A local file overrides a deletion, and both override a renamed row. */
-  accepts([name, hash, kind, mode]: FileClaim): boolean {
-    const all = this.#claimsByName.get(name) ?? [];
+  accepts([name, hash, kind, mode]: ManifestEntry): boolean {
+    const all = this.#filesByName.get(name) ?? [];
     if (kind === 'kept') return mode !== undefined && !all.some(claim => isLocalContent(claim));
     if (kind !== 'renamed' && hash !== DELETED_HASH) return true;
     return !all.some(claim => isLocalContent(claim) || (kind === 'renamed' && claim.kind === 'changed'));

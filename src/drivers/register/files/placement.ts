@@ -15,7 +15,7 @@ import {
 import { isWithin, type FileGlobs } from './globs.ts';
 import { batchesOf, type FileStore } from './store.ts';
 
-export interface PlacementOptions {
+export interface CheckoutOptions {
   readonly globs: FileGlobs;
   readonly store: FileStore;
   readonly lastRanHere: boolean;
@@ -27,20 +27,20 @@ export interface PlacementOptions {
 }
 
 /** Writes the cluster's files to disk, and returns the paths that were moved aside. Safe to repeat after an interruption. */
-export function placeFiles(options: PlacementOptions): Promise<string[]> {
-  return new FilePlacer(options).run();
+export function checkOutFiles(options: CheckoutOptions): Promise<string[]> {
+  return new FileCheckout(options).run();
 }
 
-class FilePlacer {
-  readonly #options: PlacementOptions;
+class FileCheckout {
+  readonly #options: CheckoutOptions;
   /** The cluster's files and directories, by local path. */
   readonly #clusterFiles = new Map<string, FileEntry>();
   readonly #movedAside: string[] = [];
 
-  constructor(options: PlacementOptions) {
+  constructor(options: CheckoutOptions) {
     this.#options = options;
     for (const entry of options.store.entries.values()) {
-      const file = options.globs.pathOf(entry.name, entry.hash === null);
+      const file = options.globs.localPathOf(entry.name, entry.hash === null);
       if (file !== undefined) this.#clusterFiles.set(file, entry);
     }
   }
@@ -89,7 +89,7 @@ class FilePlacer {
   /** Removes a path that the cluster does not have. A file that cannot be replicated stays in place, and `status` reports it. */
   #removeUnwanted({ file, stats }: LocalFile): void {
     if (!stats.isDirectory()) {
-      if (skipReason(stats) === undefined) this.#freePath(file);
+      if (skipReason(stats) === undefined) this.#clearPath(file);
     } else if (!this.#options.globs.isAboveRoot(file) && fs.readdirSync(file).length === 0) {
       fs.rmdirSync(file);
     }
@@ -102,7 +102,7 @@ class FilePlacer {
   }
 
   /** Frees a path. Deletes an outdated copy or an empty directory, and moves anything else to `asideDirectory`. */
-  #freePath(file: string): void {
+  #clearPath(file: string): void {
     const { asideDirectory, committedHashes } = this.#options;
     const stats = statsOf(file);
     if (stats === undefined) return;
@@ -130,7 +130,7 @@ class FilePlacer {
     if (stats?.isDirectory() === true) return;
     if (stats !== undefined && !this.#options.globs.roots.some(root => isWithin(directory, root)))
       throw new Error(`${directory} is not a directory`);
-    this.#freePath(directory);
+    this.#clearPath(directory);
     fs.mkdirSync(directory, this.#clusterFiles.has(directory) ? 0o700 : 0o777);
     inheritOwner(directory);
   }
@@ -139,7 +139,7 @@ class FilePlacer {
     if (content === undefined || hashOf(content) !== entry.hash)
       throw new Error(`the cluster's content of ${entry.name} does not match its hash`);
     const owner = statsOf(file);
-    this.#freePath(file);
+    this.#clearPath(file);
     fs.writeFileSync(file, content, { flag: 'wx', mode: 0o600 });
     inheritOwner(file, owner);
     setAttributes(file, entry);

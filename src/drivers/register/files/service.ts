@@ -13,22 +13,22 @@ import type { Client, Cluster } from '../../../client/index.ts';
 import type { Concern } from '../../../protocol/lease/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import { isTransient } from '../first-start.ts';
-import type { CoverageHistory } from './coverage.ts';
+import type { GlobHistory } from './coverage.ts';
 import { skipReason, hashOf, listFiles } from './disk.ts';
-import { advanceImport, retireOtherGlobs, type ImportOptions } from './first-import.ts';
+import { advanceImport, unmarkOtherGlobs, type ImportOptions } from './first-import.ts';
 import type { FileGlobs, GlobSettings } from './globs.ts';
 import { FileSession, skipConcerns } from './session.ts';
 import { findStalePath, type ReadKind } from './staleness.ts';
-import { databaseOf } from './store.ts';
+import { filesDatabaseOf } from './store.ts';
 import type { FileChange, PendingChange } from './uploader.ts';
 
 /** How often a standby checks whether an import is due, and looks for files that cannot be replicated. */
 const STANDBY_POLL_MS = 5000;
 const IMPORT_POLL_MS = 200;
 /** A wait is reported to the user only after it has lasted this long. */
-const REPORT_AFTER_MS = 1000;
+const REPORT_WAIT_AFTER_MS = 1000;
 /** The pause between polls is at least this multiple of the time that a poll keeps the event loop busy. */
-const PAUSE_FACTOR = 3;
+const POLL_THROTTLE_FACTOR = 3;
 const RETRY_MS = 50;
 const AUTH_TIMEOUT_MS = 10_000;
 
@@ -54,7 +54,7 @@ export interface HookReply {
 export interface ServiceOptions extends ImportOptions {
   readonly application: string;
   readonly node: ImportOptions['node'] & { readonly directory: string };
-  readonly record: CoverageHistory;
+  readonly record: GlobHistory;
   readonly connect: (database: string, epoch?: string) => Promise<Client>;
   report(text: string): void;
   /** Called when the concerns may have changed. */
@@ -66,7 +66,7 @@ export class FileService {
   readonly #globs: FileGlobs;
   readonly #token = randomBytes(16).toString('hex');
   readonly #server = net.createServer({ noDelay: true }, socket => this.#authenticate(socket));
-  readonly #closing = new AbortController();
+  readonly #closeController = new AbortController();
   #options: ServiceOptions | undefined = undefined;
   #client: Client | undefined = undefined;
   #waitReason: string | undefined = 'the import of the files';
@@ -106,9 +106,9 @@ export class FileService {
     this.#options = options;
     this.#reportConcerns();
     const { record } = options;
-    const [database, globs] = [databaseOf(options.application), this.#globs];
-    const { signal } = this.#closing;
-    const reportMs = performance.now() + REPORT_AFTER_MS;
+    const [database, globs] = [filesDatabaseOf(options.application), this.#globs];
+    const { signal } = this.#closeController;
+    const reportMs = performance.now() + REPORT_WAIT_AFTER_MS;
     let wasWaiting = true;
     for (let reported = this.#waitReason; !signal.aborted;) {
       const { active } = performance.eventLoopUtilization();
@@ -132,7 +132,7 @@ export class FileService {
       else if (this.#waitReason !== reported && performance.now() > reportMs && !signal.aborted)
         options.report(`dqlite-node is waiting for ${(reported = this.#waitReason)}`);
       this.#reportConcerns();
-      const restMs = PAUSE_FACTOR * (performance.eventLoopUtilization().active - active);
+      const restMs = POLL_THROTTLE_FACTOR * (performance.eventLoopUtilization().active - active);
       const pauseMs = Math.max(this.#waitReason === undefined ? STANDBY_POLL_MS : IMPORT_POLL_MS, restMs);
       const timer = setInterval(() => this.#session === undefined && this.#wake(), pauseMs);
       await woken;
@@ -147,7 +147,7 @@ export class FileService {
     const session = new FileSession({
       ...{ globs: this.#globs, signal, address: options.node.address },
       directory: path.join(options.node.directory, 'files'),
-      connect: () => options.connect(databaseOf(options.application), epoch),
+      connect: () => options.connect(filesDatabaseOf(options.application), epoch),
       changed: () => this.#reportConcerns(),
     });
     // Wake the import loop when the instance ends: a missing import may have made it fail.
@@ -166,7 +166,7 @@ export class FileService {
   }
 
   close(): void {
-    this.#closing.abort();
+    this.#closeController.abort();
     this.#server.close();
     this.#wake();
   }
@@ -209,7 +209,7 @@ export class FileService {
       if (session === undefined || (held !== undefined && held.session !== session))
         return { id, error: { code: 'EROFS', message: 'the application is not running on this machine' } };
       try {
-        if (step === 'begin') holds.set(id, { session, hold: session.uploader.hold({ paths, kind }) });
+        if (step === 'begin') holds.set(id, { session, hold: session.uploader.beginChange({ paths, kind }) });
         else await session.uploader.commit({ paths, kind }, held?.hold);
         return { id };
       } catch (error) {
@@ -224,7 +224,7 @@ export class FileService {
       .on('line', line => void respond(line).catch(() => socket.destroy()))
       .on('error', () => {});
     socket.on('close', () => {
-      for (const { session, hold } of holds.values()) session.uploader.abandon(hold);
+      for (const { session, hold } of holds.values()) session.uploader.abandonChange(hold);
     });
   }
 }
@@ -242,12 +242,12 @@ export async function beginWithoutFiles(
   epoch: string | undefined,
   signal: AbortSignal,
 ): Promise<void> {
-  const database = databaseOf(application);
+  const database = filesDatabaseOf(application);
   for (; ; await sleep(RETRY_MS, undefined, { signal })) {
     try {
       if (!(await cluster.databases()).some(({ name }) => name === database)) break;
       const client = await connect(database, epoch);
-      await retireOtherGlobs(client, undefined).finally(() => client.close({ timeoutMs: 0 }));
+      await unmarkOtherGlobs(client, undefined).finally(() => client.close({ timeoutMs: 0 }));
       break;
     } catch (error) {
       // A leader that cannot list its databases predates `--replicate-files`, so there is nothing to retire.

@@ -9,16 +9,16 @@ import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import { isTransient } from '../first-start.ts';
 import { formatList } from '../replication-check.ts';
 import { MAX_FILE_BYTES, unlessMissing, type SkipReason } from './disk.ts';
-import { isImported, retireOtherGlobs } from './first-import.ts';
+import { isImported, unmarkOtherGlobs } from './first-import.ts';
 import type { FileGlobs } from './globs.ts';
-import { placeFiles } from './placement.ts';
+import { checkOutFiles } from './placement.ts';
 import { FileStore, FilesDiverged } from './store.ts';
-import { Uploader } from './uploader.ts';
+import { FileUploader } from './uploader.ts';
 
 const RETRY_MS = 50;
 const SCAN_INTERVAL_MS = 1000;
 /** The pause between scans is at least this multiple of the time that a scan keeps the event loop busy. */
-const PAUSE_FACTOR = 5;
+const SCAN_THROTTLE_FACTOR = 5;
 
 const concernFor = (severity: Concern['severity'], items: readonly string[], text: string, advice = ''): Concern[] =>
   items.length === 0 ? [] : [{ severity, message: `${text}: ${formatList(items)}${advice}` }];
@@ -48,9 +48,9 @@ export interface SessionOptions {
 }
 
 export class FileSession {
-  readonly uploader: Uploader;
+  readonly uploader: FileUploader;
   readonly #options: SessionOptions;
-  readonly #hashFile: string;
+  readonly #committedHashFile: string;
   readonly #asideDir: string;
   #client: Client | undefined = undefined;
   #store: FileStore | undefined = undefined;
@@ -63,9 +63,9 @@ export class FileSession {
 
   constructor(options: SessionOptions) {
     this.#options = options;
-    this.#hashFile = path.join(options.directory, 'committed');
+    this.#committedHashFile = path.join(options.directory, 'committed');
     this.#asideDir = path.join(options.directory, 'aside');
-    this.uploader = new Uploader(
+    this.uploader = new FileUploader(
       options.globs,
       work => this.#withStore(work),
       hashes => this.#recordHashes(hashes, 'a'),
@@ -99,14 +99,14 @@ export class FileSession {
   /** Puts the cluster's files in place, and begins to scan. */
   async open(): Promise<void> {
     const { globs, address, signal } = this.#options;
-    const committedHashes = new Set(unlessMissing(() => fs.readFileSync(this.#hashFile, 'utf8'))?.split('\n'));
+    const committedHashes = new Set(unlessMissing(() => fs.readFileSync(this.#committedHashFile, 'utf8'))?.split('\n'));
     let lastRanHere: boolean | undefined;
     await this.#withStore(async store => {
       // Do not place files before the import is complete: an empty database would move every local file aside.
       if (!(await isImported(this.#client!, globs))) throw new FilesDiverged();
-      await retireOtherGlobs(this.#client!, globs);
+      await unmarkOtherGlobs(this.#client!, globs);
       lastRanHere ??= store.previousWriter === address;
-      this.#movedAside = await placeFiles({
+      this.#movedAside = await checkOutFiles({
         globs,
         store,
         lastRanHere,
@@ -144,7 +144,7 @@ export class FileSession {
       const { active } = performance.eventLoopUtilization();
       await this.scan(false);
       // Measure event loop time, not elapsed time, so that waiting for a leader does not make scans less frequent.
-      pauseMs = Math.max(SCAN_INTERVAL_MS, PAUSE_FACTOR * (performance.eventLoopUtilization().active - active));
+      pauseMs = Math.max(SCAN_INTERVAL_MS, SCAN_THROTTLE_FACTOR * (performance.eventLoopUtilization().active - active));
     }
   }
 
@@ -153,7 +153,7 @@ export class FileSession {
     if (flag === 'a' && hashes.length === 0) return;
     try {
       fs.mkdirSync(this.#options.directory, { recursive: true, mode: 0o700 });
-      fs.writeFileSync(this.#hashFile, hashes.map(hash => `${hash}\n`).join(''), { flag, mode: 0o600 });
+      fs.writeFileSync(this.#committedHashFile, hashes.map(hash => `${hash}\n`).join(''), { flag, mode: 0o600 });
       this.#isHashFileCompact = flag === 'w';
     } catch {
       // Ignore the error. Without the record, an outdated file is only moved aside instead of deleted.

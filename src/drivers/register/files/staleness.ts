@@ -17,10 +17,10 @@ export async function findStalePath(
   kind: ReadKind,
 ): Promise<string | undefined> {
   const isListing = kind === 'names' || kind === 'tree';
-  const name = globs.nameOf(top, false) ?? globs.nameOf(top, true);
+  const name = globs.clusterNameOf(top, false) ?? globs.clusterNameOf(top, true);
   if (name === undefined && kind !== 'tree') return undefined;
   const entries = (await unlessNoTables(readEntries(client, isListing ? undefined : name)))?.values() ?? [];
-  const hashes = new Map([...entries].map(entry => [globs.pathOf(entry.name, entry.hash === null), entry.hash]));
+  const hashes = new Map([...entries].map(entry => [globs.localPathOf(entry.name, entry.hash === null), entry.hash]));
   const files = new Set([top, ...hashes.keys(), ...(isListing ? (await listFiles(globs, top)).keys() : [])]);
   return [...files].find(file => {
     if (file === undefined || !isWithin(file, top)) return false;

@@ -18,12 +18,12 @@ const SCHEMA = [
 ];
 const ENTRIES_FROM_JSON_SQL = `SELECT value ->> 'name', value ->> 'mode', value ->> 'modifiedMs', value ->> 'size', value ->> 'hash' FROM json_each(?)`;
 /** A SQL condition that keeps a delayed import request from changing files after the import has finished. */
-const IS_IMPORTING = 'EXISTS (SELECT 1 FROM offer WHERE address = ? AND NOT is_imported)';
+const IS_IMPORTING_SQL = 'EXISTS (SELECT 1 FROM offer WHERE address = ? AND NOT is_imported)';
 /** The content size at which a batch is sent as one request. */
 const BATCH_BYTES = 4 * 2 ** 20;
 const BATCH_FILES = 200;
 
-export const databaseOf = (application: string): string => FILES_PREFIX + application;
+export const filesDatabaseOf = (application: string): string => FILES_PREFIX + application;
 
 /** Thrown if the local files no longer match the cluster's. The instance must be restarted with the cluster's files. */
 export class FilesDiverged extends Error {
@@ -94,7 +94,7 @@ export async function importEntries(
   exact: readonly string[],
   address: string,
 ): Promise<void> {
-  const sql = `INSERT INTO file ${ENTRIES_FROM_JSON_SQL} WHERE ${IS_IMPORTING}
+  const sql = `INSERT INTO file ${ENTRIES_FROM_JSON_SQL} WHERE ${IS_IMPORTING_SQL}
     ON CONFLICT DO UPDATE SET
       mode = excluded.mode & iif(hash IS excluded.hash AND name NOT IN (SELECT value FROM json_each(?)), mode, -1),
       modified_ms = excluded.modified_ms, size = excluded.size, hash = excluded.hash`;
@@ -105,7 +105,7 @@ export async function importEntries(
 }
 
 export async function importDeletions(client: Client, names: readonly string[], address: string): Promise<void> {
-  const sql = `DELETE FROM file WHERE name IN (SELECT value FROM json_each(?)) AND ${IS_IMPORTING}`;
+  const sql = `DELETE FROM file WHERE name IN (SELECT value FROM json_each(?)) AND ${IS_IMPORTING_SQL}`;
   await client.exec(sql, [JSON.stringify(names), address]);
 }
 

@@ -9,11 +9,11 @@ import {
   findLocalFile,
   skipReason,
   hasLinkedParent,
-  identityOf,
+  fileIdOf,
   hasStableTimestamp,
   listFiles,
   readEntry,
-  signatureOf,
+  statSignatureOf,
   statsOf,
   yieldIfDue,
   type FileEntry,
@@ -23,7 +23,7 @@ import { isWithin, type FileGlobs } from './globs.ts';
 import { FilesDiverged, type FileStore } from './store.ts';
 
 /** How long the scan ignores a truncated file that is still open. There is a limit because the application may never close it. */
-const MAX_HOLD_MS = 10_000;
+const MAX_OPEN_STREAM_MS = 10_000;
 /** How long a commit waits for a concurrent call that is overwriting the same file. */
 const OVERWRITE_WAIT_MS = 250;
 /** A file that keeps changing is uploaded anyway after this many consecutive scans. */
@@ -54,7 +54,7 @@ interface CommitRequest extends PendingChange {
 }
 
 interface PathState {
-  /** The file's id (see `identityOf`), or undefined if the path is missing or is a symbolic link. */
+  /** The file's id (see `fileIdOf`), or undefined if the path is missing or is a symbolic link. */
   readonly identity: string | undefined;
   /** The file's signature, or undefined if the file is too recent for an equal signature to prove that it is unchanged. */
   readonly signature: string | undefined;
@@ -64,10 +64,10 @@ interface PathState {
 /** Runs `work` on the store, and retries it after a transient error. */
 export type WithStore = <T>(work: (store: FileStore) => Promise<T>) => Promise<T>;
 
-const covers = ({ paths, kind }: FileChange, file: string): boolean =>
+const affectsPath = ({ paths, kind }: FileChange, file: string): boolean =>
   paths.some(item => (kind === 'tree' ? isWithin(file, item) : item === file));
 
-export class Uploader {
+export class FileUploader {
   /** The paths that cannot be replicated. */
   readonly skippedPaths: Map<string, SkipReason> = new Map();
   /** The glob entries that matched no file in the last scan. */
@@ -75,18 +75,18 @@ export class Uploader {
   readonly #globs: FileGlobs;
   readonly #withStore: WithStore;
   readonly #onCommitted: (hashes: readonly string[]) => void;
-  readonly #heldChanges = new Set<PendingChange>();
+  readonly #openChanges = new Set<PendingChange>();
   /** For each path, the signature of the local file when it was last committed. */
   readonly #signatures = new Map<string, string>();
   /** For each path, the identity of the local file when it was last committed. */
-  readonly #identities = new Map<string, string>();
+  readonly #fileIds = new Map<string, string>();
   /** For each path that the last scan found changed: its signature, and the number of consecutive scans that saw it change. */
   #changedInLastScan = new Map<string, { readonly signature: string; readonly scans: number }>();
   readonly #pathByEntry = new WeakMap<FileEntry, string | undefined>();
   /** For each glob root, the device id of its file system. */
-  readonly #devices = new Map<string, number>();
+  readonly #deviceByRoot = new Map<string, number>();
   #queue: CommitRequest[] = [];
-  #retries: CommitRequest[] = [];
+  #retryQueue: CommitRequest[] = [];
   #isBusy = false;
 
   /** `committed` is called with the content hashes of each commit, before the application's calls complete. */
@@ -97,29 +97,29 @@ export class Uploader {
   }
 
   /** Must be called before a change, so that the scan does not commit half of it. */
-  hold(change: FileChange): PendingChange {
+  beginChange(change: FileChange): PendingChange {
     const hold = { ...change, startMs: performance.now() };
-    if (change.kind !== 'open') this.#heldChanges.add(hold);
+    if (change.kind !== 'open') this.#openChanges.add(hold);
     return hold;
   }
 
   release(hold: PendingChange): void {
-    this.#heldChanges.delete(hold);
+    this.#openChanges.delete(hold);
   }
 
   /** Must be called if a process dies during a change. The partial file stays held, so the cluster keeps the last complete version. */
-  abandon(hold: PendingChange): void {
+  abandonChange(hold: PendingChange): void {
     if (hold.kind === 'stream') return;
     this.release(hold);
-    if (hold.kind === 'content') this.hold({ ...hold, kind: 'stream' });
+    if (hold.kind === 'content') this.beginChange({ ...hold, kind: 'stream' });
   }
 
   /** Resolves when the cluster has the current content of the paths, or a newer version. */
   commit(change: FileChange, hold?: PendingChange): Promise<void> {
-    return this.#request(change, hold?.startMs ?? Infinity, false);
+    return this.#enqueueCommit(change, hold?.startMs ?? Infinity, false);
   }
 
-  #request(change: FileChange, startMs: number, isScan: boolean): Promise<void> {
+  #enqueueCommit(change: FileChange, startMs: number, isScan: boolean): Promise<void> {
     return new Promise((resolve, reject) => {
       this.#queue.push({ ...change, startMs, isScan, resolve, reject });
       if (!this.#isBusy) void this.#drain();
@@ -129,10 +129,10 @@ export class Uploader {
   /** Commits changes that the hook has not reported. Unless `isLast` is set, a change waits until the next scan confirms it. */
   async scan(isLast: boolean): Promise<void> {
     const globs = this.#globs;
-    for (const hold of isLast ? [] : this.#heldChanges)
-      if (hold.kind === 'stream' && performance.now() - hold.startMs > MAX_HOLD_MS) this.release(hold);
+    for (const hold of isLast ? [] : this.#openChanges)
+      if (hold.kind === 'stream' && performance.now() - hold.startMs > MAX_OPEN_STREAM_MS) this.release(hold);
     const local = await listFiles(globs);
-    const signatures = new Map([...local].map(([file, { stats }]) => [file, signatureOf(stats)]));
+    const signatures = new Map([...local].map(([file, { stats }]) => [file, statSignatureOf(stats)]));
     const stored = await this.#withStore(store => this.#storedPaths(store, '/'));
     for (const file of [...stored, ...this.skippedPaths.keys()]) if (!local.has(file)) signatures.set(file, 'missing');
     const before = this.#changedInLastScan;
@@ -154,7 +154,7 @@ export class Uploader {
     );
     // Skip this for the scan at startup, when the application may not have created its files yet.
     if (!isLast) this.unmatchedGlobs = globs.entries.filter(entry => !matched.has(entry));
-    await this.#request({ paths, kind: 'entry' }, Infinity, true);
+    await this.#enqueueCommit({ paths, kind: 'entry' }, Infinity, true);
   }
 
   async #drain(): Promise<void> {
@@ -163,7 +163,7 @@ export class Uploader {
       const requests = this.#queue.splice(0);
       if (await this.#uploadAndSettle(requests, requests.length === 1)) continue;
       // Retry the requests one by one, so that one unreadable file does not fail the calls for other files.
-      this.#retries = requests;
+      this.#retryQueue = requests;
       while (requests.length > 0) await this.#uploadAndSettle(requests.splice(0, 1), true);
     }
     this.#isBusy = false;
@@ -202,15 +202,17 @@ export class Uploader {
         outcomes.set(file, outcome);
       }
       // A concurrent rename may have moved these files. Its source and target must be committed together.
-      const renames = this.#pending.filter(item => item.paths.length === 2 && fresh.some(file => covers(item, file)));
+      const renames = this.#pendingChanges.filter(
+        item => item.paths.length === 2 && fresh.some(file => affectsPath(item, file)),
+      );
       reported = await this.#pathsAffectedBy(store, renames);
     }
     this.#renameOversized(store, outcomes, changes);
     await store.commit(changes);
     this.#onCommitted([...changes.values()].flatMap(entry => entry?.hash ?? []));
     for (const [file, { identity, signature, reasonSkipped }] of outcomes) {
-      if (identity === undefined) this.#identities.delete(file);
-      else this.#identities.set(file, identity);
+      if (identity === undefined) this.#fileIds.delete(file);
+      else this.#fileIds.set(file, identity);
       if (reasonSkipped === undefined) this.skippedPaths.delete(file);
       else this.skippedPaths.set(file, reasonSkipped);
       if (signature !== undefined) this.#signatures.set(file, signature);
@@ -224,10 +226,10 @@ export class Uploader {
     changes: Map<string, FileEntry | undefined>,
   ): void {
     for (const [file, { identity, reasonSkipped }] of outcomes) {
-      const name = reasonSkipped === 'size' ? this.#globs.nameOf(file, false) : undefined;
+      const name = reasonSkipped === 'size' ? this.#globs.clusterNameOf(file, false) : undefined;
       if (name === undefined || store.entries.has(name)) continue;
-      const source = [...outcomes.keys()].find(other => this.#identities.get(other) === identity);
-      const row = source === undefined ? undefined : store.entries.get(this.#globs.nameOf(source, false) ?? '');
+      const source = [...outcomes.keys()].find(other => this.#fileIds.get(other) === identity);
+      const row = source === undefined ? undefined : store.entries.get(this.#globs.clusterNameOf(source, false) ?? '');
       if (row?.hash) changes.set(name, { ...row, name });
     }
   }
@@ -246,25 +248,26 @@ export class Uploader {
   /** Throws if another program removed or replaced a root. It was probably unmounted, so its files must not be deleted from the cluster. */
   async #checkRoot(store: FileStore, root: string): Promise<void> {
     const stats = statsOf(root);
-    const isSame = stats?.isDirectory() === true && stats.dev === (this.#devices.get(root) ?? stats.dev);
-    const wasStored = store.entries.has(this.#globs.nameOf(root, true)!);
+    const isSame = stats?.isDirectory() === true && stats.dev === (this.#deviceByRoot.get(root) ?? stats.dev);
+    const wasStored = store.entries.has(this.#globs.clusterNameOf(root, true)!);
     if (!isSame && wasStored && this.#mayScan(root) && (await this.#storedPaths(store, root)).length > 1)
       throw new FilesDiverged(`another program has removed or replaced ${root}, which has replicated files`);
-    if (stats === undefined) this.#devices.delete(root);
-    else this.#devices.set(root, stats.dev);
+    if (stats === undefined) this.#deviceByRoot.delete(root);
+    else this.#deviceByRoot.set(root, stats.dev);
   }
 
   async #addAffectedPaths(store: FileStore, top: string, kind: FileChange['kind'], paths: Set<string>): Promise<void> {
     const globs = this.#globs;
-    const isStored = (directory: string): boolean => store.entries.get(globs.nameOf(directory, true)!)?.hash === null;
+    const isStored = (directory: string): boolean =>
+      store.entries.get(globs.clusterNameOf(directory, true)!)?.hash === null;
     paths.add(top);
-    for (let file = top; file !== '/' && globs.nameOf((file = path.dirname(file)), true) !== undefined;)
+    for (let file = top; file !== '/' && globs.clusterNameOf((file = path.dirname(file)), true) !== undefined;)
       if (!isStored(file)) paths.add(file);
     if (kind !== 'tree' || !(statsOf(top)?.isDirectory() === true || isStored(top) || globs.isAboveRoot(top))) return;
     for (const [file, { stats }] of await listFiles(globs, top))
-      if (this.#signatures.get(file) !== signatureOf(stats)) paths.add(file);
+      if (this.#signatures.get(file) !== statSignatureOf(stats)) paths.add(file);
     for (const file of await this.#storedPaths(store, top))
-      if (this.#signatures.get(file) !== signatureOf(statsOf(file))) paths.add(file);
+      if (this.#signatures.get(file) !== statSignatureOf(statsOf(file))) paths.add(file);
   }
 
   async #storedPaths(store: FileStore, top: string): Promise<string[]> {
@@ -272,7 +275,7 @@ export class Uploader {
     for (const entry of store.entries.values()) {
       if (!this.#pathByEntry.has(entry)) {
         await yieldIfDue();
-        this.#pathByEntry.set(entry, this.#globs.pathOf(entry.name, entry.hash === null));
+        this.#pathByEntry.set(entry, this.#globs.localPathOf(entry.name, entry.hash === null));
       }
       const file = this.#pathByEntry.get(entry);
       if (file !== undefined && isWithin(file, top)) paths.push(file);
@@ -285,15 +288,15 @@ export class Uploader {
     // A commit that reports an error may still have taken effect, so the old signature proves nothing from here on.
     this.#signatures.delete(file);
     const found = hasLinkedParent(file) ? undefined : findLocalFile(this.#globs, file);
-    const signature = found !== undefined && hasStableTimestamp(found.stats) ? signatureOf(found.stats) : undefined;
+    const signature = found !== undefined && hasStableTimestamp(found.stats) ? statSignatureOf(found.stats) : undefined;
     const reasonSkipped = found && skipReason(found.stats);
     // Drop earlier results for this path, because one commit may compare it twice.
-    for (const isDirectory of [false, true]) changes.delete(this.#globs.nameOf(file, isDirectory) ?? '');
-    if (reasonSkipped === 'size') return { identity: identityOf(found?.stats), signature, reasonSkipped };
+    for (const isDirectory of [false, true]) changes.delete(this.#globs.clusterNameOf(file, isDirectory) ?? '');
+    if (reasonSkipped === 'size') return { identity: fileIdOf(found?.stats), signature, reasonSkipped };
     const { entry, content } =
       (found !== undefined && reasonSkipped === undefined ? readEntry(found) : undefined) ?? {};
     for (const isDirectory of [false, true]) {
-      const name = this.#globs.nameOf(file, isDirectory);
+      const name = this.#globs.clusterNameOf(file, isDirectory);
       const stored = name === undefined ? undefined : store.entries.get(name);
       if (stored !== undefined && (stored.hash === null) === isDirectory && name !== entry?.name)
         changes.set(name!, undefined);
@@ -303,12 +306,12 @@ export class Uploader {
     if (stored?.hash !== entry.hash || stored.mode !== entry.mode || stored.modifiedMs !== entry.modifiedMs)
       changes.set(entry.name, entry);
     if (content !== undefined) await store.stage(entry.hash!, content);
-    return { identity: identityOf(found?.stats), signature, reasonSkipped };
+    return { identity: fileIdOf(found?.stats), signature, reasonSkipped };
   }
 
   /** Whether another call is writing the file. Streams opened before `sinceMs` are ignored: one may be waiting for this commit. */
   #isBeingOverwritten(file: string, sinceMs: number): boolean {
-    return [...this.#heldChanges].some(
+    return [...this.#openChanges].some(
       ({ kind, paths, startMs }) =>
         (kind === 'content' || (kind === 'stream' && startMs > sinceMs)) && paths.includes(file),
     );
@@ -321,11 +324,11 @@ export class Uploader {
 
   /** Whether the scan may commit the file. It skips files with a pending call, so that a rename commits in one transaction. */
   #mayScan(file: string): boolean {
-    return !this.#pending.some(change => covers(change, file));
+    return !this.#pendingChanges.some(change => affectsPath(change, file));
   }
 
   /** The `node:fs` calls that have begun and will be committed after the current commit. */
-  get #pending(): PendingChange[] {
-    return [...this.#heldChanges, ...[...this.#retries, ...this.#queue].filter(({ isScan }) => !isScan)];
+  get #pendingChanges(): PendingChange[] {
+    return [...this.#openChanges, ...[...this.#retryQueue, ...this.#queue].filter(({ isScan }) => !isScan)];
   }
 }

@@ -4,7 +4,7 @@ import { splitStatements, wordsOf, type Word } from '../../../base/sql/words.ts'
 import { parseLocation } from '../../sync/location.ts';
 import { implementationOf, type Class } from './combine-classes.ts';
 import { interceptPath } from './file-guard.ts';
-import type { FileManager } from './file-manager.ts';
+import type { DatabaseFileManager } from './file-manager.ts';
 
 type Method = (this: object, ...values: unknown[]) => unknown;
 /** Checks a file name in SQL. Returns the name to use in its place, or throws EROFS. */
@@ -14,7 +14,7 @@ type FileNameCheck = (name: string) => string;
 const SQL_METHODS = ['exec', 'prepare', 'run', 'get', 'all', 'each'];
 const PARAMETER_METHODS = ['bind', 'run', 'get', 'all', 'each', 'iterate'];
 
-function nameCheckFor(manager: FileManager, verb: string): FileNameCheck {
+function nameCheckFor(manager: DatabaseFileManager, verb: string): FileNameCheck {
   return name =>
     manager.unguarded(() => {
       const { file } = parseLocation(name);
@@ -42,7 +42,7 @@ interface CheckedSql {
   readonly rechecks: (() => unknown)[];
 }
 
-function checkSql(manager: FileManager, sql: string): CheckedSql {
+function checkSql(manager: DatabaseFileManager, sql: string): CheckedSql {
   const result: CheckedSql = { sql, rechecks: [] };
   for (const { text, start } of [...splitStatements(sql)].toReversed()) {
     const words = /\b(?:attach|vacuum)\b/i.test(text) ? wordsOf(text) : [];
@@ -76,7 +76,7 @@ function wrapMethods(target: object, names: readonly string[], wrapper: (origina
 }
 
 /** Checks the file names in SQL that goes to the native driver. `Database` is the class that `combineClasses` returned. */
-export function guardSql(manager: FileManager, Database: Class, Real: Class): void {
+export function guardSql(manager: DatabaseFileManager, Database: Class, Real: Class): void {
   wrapMethods(Database.prototype, SQL_METHODS, original => {
     return function (...values) {
       const [given, ...rest] = values;

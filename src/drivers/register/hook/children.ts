@@ -2,7 +2,7 @@
 
 import childProcess from 'node:child_process';
 import threads from 'node:worker_threads';
-import { withHook } from '../environment.ts';
+import { envWithHook } from '../environment.ts';
 
 type Options = { readonly env?: NodeJS.ProcessEnv | symbol } | null | undefined;
 
@@ -10,8 +10,8 @@ type Options = { readonly env?: NodeJS.ProcessEnv | symbol } | null | undefined;
 function withHookInOptions(values: unknown[], position: number): unknown[] {
   const options = values[position] as Options;
   const env = options?.env ?? process.env;
-  if (typeof env !== 'object' || withHook(env) === env) return values;
-  return Object.assign([...values], { [position]: { ...options, env: withHook(env) } });
+  if (typeof env !== 'object' || envWithHook(env) === env) return values;
+  return Object.assign([...values], { [position]: { ...options, env: envWithHook(env) } });
 }
 
 export function keepHookInChildren(): void {
@@ -20,7 +20,7 @@ export function keepHookInChildren(): void {
   prototype.spawn = new Proxy(prototype.spawn, {
     apply(spawn, self, [options]: [{ envPairs?: string[] }]) {
       const env = Object.fromEntries((options.envPairs ?? []).map(pair => pair.split(/=(.*)/s, 2) as [string, string]));
-      const kept = withHook(env);
+      const kept = envWithHook(env);
       if (kept !== env) options.envPairs = Object.entries(kept).map(pair => pair.join('='));
       return Reflect.apply(spawn, self, [options]);
     },

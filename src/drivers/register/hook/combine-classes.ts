@@ -4,10 +4,10 @@ export type Class = (new (...values: never[]) => object) & { readonly prototype:
 
 const implementations = new WeakMap<object, Class>();
 /** The class whose constructor is running. Constructors may call methods. */
-let constructing: Class | undefined;
+let constructingClass: Class | undefined;
 
 export const implementationOf = (instance: unknown): Class | undefined =>
-  implementations.get(instance as object) ?? constructing;
+  implementations.get(instance as object) ?? constructingClass;
 
 function* membersOf({ prototype }: Class): Generator<[PropertyKey, PropertyDescriptor]> {
   for (let current = prototype; current !== Object.prototype; current = Object.getPrototypeOf(current) as object) {
@@ -26,14 +26,14 @@ export function combineClasses(
   function Database(...given: unknown[]): object {
     const [Chosen, values] = choose(given);
     const target = (new.target as unknown as Class | undefined) ?? Database;
-    const outer = constructing;
-    constructing = Chosen;
+    const outer = constructingClass;
+    constructingClass = Chosen;
     try {
       const instance = construct(() => Reflect.construct(Chosen, values, target) as object);
       implementations.set(instance, Chosen);
       return instance;
     } finally {
-      constructing = outer;
+      constructingClass = outer;
     }
   }
   // Inherit from the real class, because its native code checks the prototype chain of each instance.

@@ -11,7 +11,7 @@ import type * as Sqlite3 from '../../sync/sqlite3/index.ts';
 import { guardSql } from './attach.ts';
 import { combineClasses, implementationOf, unionClass, type Class } from './combine-classes.ts';
 import { afterWrite, interceptPath, pathOf } from './file-guard.ts';
-import { loadModule, type FileManager } from './file-manager.ts';
+import { loadModule, type DatabaseFileManager } from './file-manager.ts';
 
 type Exports = Readonly<Record<string, unknown>>;
 /** The real driver's exports, or the error from loading it. */
@@ -28,7 +28,7 @@ interface DriverAdapter {
   toOurArguments(values: readonly unknown[], options: ClusterOptions): unknown[];
 }
 
-function redirectClass(manager: FileManager, api: DriverAdapter): Class {
+function redirectClass(manager: DatabaseFileManager, api: DriverAdapter): Class {
   const { Ours, Real, real } = api;
   const choose = (values: unknown[]): readonly [Class, unknown[]] => {
     const name = api.nameOf(values[0]);
@@ -45,7 +45,7 @@ function redirectClass(manager: FileManager, api: DriverAdapter): Class {
         cause: real,
       });
     }
-    manager.onLocalOpen(file);
+    manager.onUnreplicatedOpen(file);
     return [Real, values];
   };
   const Database = combineClasses(Ours, Real, choose, work => manager.unguarded(work));
@@ -54,7 +54,7 @@ function redirectClass(manager: FileManager, api: DriverAdapter): Class {
 }
 
 /** Runs a backup unless its target is a replicated path. There it would overwrite only the copy, and not restore the database. */
-async function guardedBackup<T>(manager: FileManager, target: unknown, backup: () => T): Promise<Awaited<T>> {
+async function guardedBackup<T>(manager: DatabaseFileManager, target: unknown, backup: () => T): Promise<Awaited<T>> {
   const file = parseLocation(pathOf(target)?.trim() ?? '').file;
   if (file !== undefined) manager.unguarded(() => interceptPath(manager, 'backup', 'change', file, []));
   const result = await backup();
@@ -77,7 +77,7 @@ const withKnownOptions =
 const syncDriver = (): typeof Sync.default & typeof Sync =>
   loadModule('../../sync/index.js') as typeof Sync.default & typeof Sync;
 
-export function betterSqlite3(manager: FileManager, real: RealModule): unknown {
+export function betterSqlite3(manager: DatabaseFileManager, real: RealModule): unknown {
   const Ours = syncDriver();
   const Database = redirectClass(manager, {
     ...{ Ours, Real: exportsOf(real) as Class | undefined, real },
@@ -94,7 +94,7 @@ export function betterSqlite3(manager: FileManager, real: RealModule): unknown {
   });
 }
 
-export function libsql(manager: FileManager, real: RealModule): unknown {
+export function libsql(manager: DatabaseFileManager, real: RealModule): unknown {
   if (real instanceof Error) throw real;
   const { Database: Ours } = loadModule('../../sync/libsql/index.js') as typeof Libsql;
   const Database = redirectClass(manager, {
@@ -121,7 +121,7 @@ const NODE_SQLITE_OPTIONS = [
   ...['readBigInts', 'returnArrays', 'allowBareNamedParameters', 'allowUnknownNamedParameters', 'defensive', 'limits'],
 ];
 
-export function nodeSqlite(manager: FileManager, real: RealModule): unknown {
+export function nodeSqlite(manager: DatabaseFileManager, real: RealModule): unknown {
   const { DatabaseSync: Ours, StatementSync, backup } = syncDriver();
   const native = exportsOf(real);
   const Real = native?.['DatabaseSync'] as Class | undefined;
@@ -156,7 +156,7 @@ export const SQLITE3_EXPORTS: readonly string[] = [
   'verbose',
 ];
 
-export function sqlite3(manager: FileManager, real: RealModule): unknown {
+export function sqlite3(manager: DatabaseFileManager, real: RealModule): unknown {
   const ours = loadModule('../../sync/sqlite3/index.js') as typeof Sqlite3.default;
   const native = exportsOf(real) as typeof ours | undefined;
   const modeOf = ([, mode]: readonly unknown[]): number | undefined => (typeof mode === 'number' ? mode : undefined);

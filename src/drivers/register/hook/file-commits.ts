@@ -11,8 +11,8 @@ import type { ReadKind } from '../files/staleness.ts';
 import type { FileChange } from '../files/uploader.ts';
 import { canonicalPath } from '../patterns.ts';
 import { SupervisorLink } from './commit-link.ts';
-import { pathOf, throwIfError, truncates, type CallStyle, type FileFunction } from './file-guard.ts';
-import type { FileManager } from './file-manager.ts';
+import { pathOf, throwIfError, hasTruncateFlag, type CallStyle, type FileFunction } from './file-guard.ts';
+import type { DatabaseFileManager } from './file-manager.ts';
 import { print } from './print.ts';
 
 /** How a path argument is resolved. `target` follows a final symbolic link and may be a descriptor. `link` does not follow it. */
@@ -56,7 +56,7 @@ interface CommitPlan {
   onSuccess?(result: unknown, isSync: boolean): boolean;
 }
 
-interface Descriptor {
+interface OpenFileState {
   readonly file: string;
   readonly begun: number | undefined;
   /** Whether the descriptor was opened by a synchronous call. */
@@ -73,13 +73,13 @@ interface FinishingStream {
 
 const { O_WRONLY, O_RDWR, O_CREAT, O_TRUNC, O_DSYNC } = fs.constants;
 
-const isWriting = (flags: unknown): boolean =>
+const hasWriteFlags = (flags: unknown): boolean =>
   typeof flags === 'number'
     ? (flags & (O_WRONLY | O_RDWR | O_CREAT | O_TRUNC)) !== 0
     : typeof flags === 'string' && /[wa+]/.test(flags);
 
 /** Whether each write must be durable. O_SYNC includes O_DSYNC. */
-const isDurable = (flags: unknown): boolean =>
+const hasSyncFlags = (flags: unknown): boolean =>
   typeof flags === 'number' ? (flags & O_DSYNC) !== 0 : typeof flags === 'string' && flags.includes('s');
 
 function descriptorOf(value: unknown): number | undefined {
@@ -93,17 +93,17 @@ function errorOf({ error }: HookReply, name: string, { paths }: FileChange, verb
 }
 
 class FileCommitter {
-  readonly #manager: FileManager;
+  readonly #manager: DatabaseFileManager;
   readonly #settings: ServiceSettings;
   readonly #globs: FileGlobs;
   /** The descriptors that are open for writing. Any of them may be renamed to a replicated path. */
-  readonly #descriptors = new Map<number, Descriptor>();
+  readonly #descriptors = new Map<number, OpenFileState>();
   readonly #patchedPrototypes = new WeakSet<object>();
   #link: SupervisorLink | undefined = undefined;
   /** Functions of `node:fs` call each other, and only the outer one commits. */
-  #isNested = false;
+  #isInsideFsCall = false;
 
-  constructor(manager: FileManager, settings: ServiceSettings) {
+  constructor(manager: DatabaseFileManager, settings: ServiceSettings) {
     this.#manager = manager;
     this.#settings = settings;
     this.#globs = new FileGlobs(settings, manager.files);
@@ -186,7 +186,7 @@ class FileCommitter {
 
   /** Throws if the call would read a stale file. Also prints the error, because tools often treat any error as a missing file. */
   #checkRead(name: string, kind: ReadKind, [value, options]: unknown[]): undefined {
-    if (descriptorOf(value) !== undefined || (name === 'open' && isWriting(options))) return;
+    if (descriptorOf(value) !== undefined || (name === 'open' && hasWriteFlags(options))) return;
     const read = this.#replicatedChange('entry', [this.#resolve(value)]);
     const step = (options as fs.OpenDirOptions | undefined)?.recursive === true ? 'tree' : kind;
     const error = read && errorOf(this.#supervisorLink.call({ ...read, step }), name, read, 'read');
@@ -213,14 +213,14 @@ class FileCommitter {
   }
 
   #planOpen(value: unknown, flags: unknown): CommitPlan | undefined {
-    const file = isWriting(flags) ? this.#resolve(value) : undefined;
-    const plan = this.#planChange('open', truncates(flags) ? 'stream' : 'open', [file]);
+    const file = hasWriteFlags(flags) ? this.#resolve(value) : undefined;
+    const plan = this.#planChange('open', hasTruncateFlag(flags) ? 'stream' : 'open', [file]);
     return {
       ...plan,
       onSuccess: (opened, isSync) =>
         this.#trackOpen(
           opened,
-          file === undefined ? file : { file, begun: plan?.begun, isSync, isDurable: isDurable(flags) },
+          file === undefined ? file : { file, begun: plan?.begun, isSync, isDurable: hasSyncFlags(flags) },
         ),
     };
   }
@@ -231,7 +231,7 @@ class FileCommitter {
   }
 
   /** Tracks a newly opened descriptor or FileHandle. `state` is undefined if the file is open only for reading. */
-  #trackOpen(opened: unknown, state: Descriptor | undefined): boolean {
+  #trackOpen(opened: unknown, state: OpenFileState | undefined): boolean {
     const descriptor = descriptorOf(opened)!;
     if (state === undefined) this.#descriptors.delete(descriptor);
     else this.#descriptors.set(descriptor, state);
@@ -283,7 +283,7 @@ class FileCommitter {
     if (typeof original !== 'function') return;
     const name = key.replace(/Sync$/, '');
     const apply = (target: FileFunction, self: unknown, values: unknown[]): unknown => {
-      if (this.#isNested || (isRead && this.#manager.isUnguarded)) return Reflect.apply(target, self, values);
+      if (this.#isInsideFsCall || (isRead && this.#manager.isUnguarded)) return Reflect.apply(target, self, values);
       let plan: CommitPlan | undefined;
       try {
         plan = this.#manager.unguarded(() => planOf(values, self));
@@ -296,7 +296,7 @@ class FileCommitter {
       if (plan === undefined) return Reflect.apply(target, self, values);
       const call = (given: unknown[]): unknown => {
         // Keep intercepting during a `cp` with a filter, which is application code and may write files.
-        this.#isNested =
+        this.#isInsideFsCall =
           plan.change !== undefined && (name !== 'cp' || !(given[2] as fs.CopyOptions | undefined)?.filter);
         try {
           return Reflect.apply(target, self, given);
@@ -305,7 +305,7 @@ class FileCommitter {
             this.#supervisorLink.call({ ...plan.change, step: 'commit', begun: plan.begun });
           throw error;
         } finally {
-          this.#isNested = false;
+          this.#isInsideFsCall = false;
         }
       };
       if (style === 'sync') return this.#completeSync(name, plan, call(values));
@@ -357,6 +357,6 @@ class FileCommitter {
 }
 
 /** `settings` is the value of DQLITE_REPLICATE_SERVICE. */
-export function installFileCommitter(manager: FileManager, settings: string): void {
+export function installFileCommitter(manager: DatabaseFileManager, settings: string): void {
   new FileCommitter(manager, JSON.parse(settings) as ServiceSettings).install();
 }

@@ -9,7 +9,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { prefixOf, type ReplicatedFile } from '../patterns.ts';
-import type { FileManager } from './file-manager.ts';
+import type { DatabaseFileManager } from './file-manager.ts';
 
 /** How a function uses a path. `tree` reads a file or directory, `remove` deletes or moves it, and `merge` copies onto it. */
 type PathUse = 'test' | 'stat' | 'read' | 'merge' | 'tree' | 'open' | 'change' | 'remove';
@@ -46,10 +46,10 @@ export function pathOf(value: unknown): string | undefined {
 }
 
 /** Whether `open` flags truncate the file. Other write modes are allowed: applications use them to check that a file is writable. */
-export const truncates = (flags: unknown): boolean =>
+export const hasTruncateFlag = (flags: unknown): boolean =>
   typeof flags === 'number' ? (flags & fs.constants.O_TRUNC) !== 0 : typeof flags === 'string' && flags.includes('w');
 
-const appends = (flags: unknown): boolean => typeof flags === 'string' && flags.includes('a');
+const hasAppendFlag = (flags: unknown): boolean => typeof flags === 'string' && flags.includes('a');
 
 /** Whether `open` can write to an existing file. */
 const opensForWriting = (flags: unknown): boolean =>
@@ -68,7 +68,7 @@ function kindOf(file: string): 'directory' | 'link' | 'file' | undefined {
 }
 
 /** Whether the path stands for a replicated database. False for a file that predates the first copy, so that it can be moved. */
-function isDatabasePath(manager: FileManager, dbFile: ReplicatedFile): boolean {
+function isDatabasePath(manager: DatabaseFileManager, dbFile: ReplicatedFile): boolean {
   const state = manager.verifiedStateOf(dbFile);
   return state !== 'unknown' && ((state === 'ours' && !manager.mayDelete) || manager.hasDatabase(dbFile));
 }
@@ -113,7 +113,7 @@ function isCertainDeletion(name: string, given: string, values: readonly unknown
 
 /** If the call is an allowed deletion, deletes the databases of the affected files. Otherwise throws EROFS if any is a database. */
 function guardChange(
-  manager: FileManager,
+  manager: DatabaseFileManager,
   name: string,
   given: string,
   values: readonly unknown[],
@@ -138,7 +138,7 @@ function guardChange(
 }
 
 /** Must be called after the application writes a file or directory. Imports files that replace deleted databases before returning. */
-export function afterWrite(manager: FileManager, given: string): void {
+export function afterWrite(manager: DatabaseFileManager, given: string): void {
   const { files } = manager;
   if (!manager.mayDelete) return;
   manager.unguarded(() => {
@@ -150,7 +150,7 @@ export function afterWrite(manager: FileManager, given: string): void {
 const copyOptionsOf = (values: readonly unknown[]): fs.CopyOptions => values[2] ?? {};
 
 /** Wraps the filter of a `cp` call to check each file that it accepts, because only the filter knows which files are copied. */
-function guardCopyFilter(manager: FileManager, values: unknown[]): void {
+function guardCopyFilter(manager: DatabaseFileManager, values: unknown[]): void {
   const options = copyOptionsOf(values);
   const { filter } = options;
   if (typeof filter !== 'function') return;
@@ -168,7 +168,7 @@ function guardCopyFilter(manager: FileManager, values: unknown[]): void {
 
 /** Returns the replicated files that a call deletes or overwrites. */
 function filesAffectedBy(
-  manager: FileManager,
+  manager: DatabaseFileManager,
   use: PathUse,
   given: string,
   values: readonly unknown[],
@@ -187,14 +187,14 @@ function filesAffectedBy(
 
 /** Checks one path argument. Returns a replacement for `given`, or undefined. May change the flags of `open` in `values`. */
 export function interceptPath(
-  manager: FileManager,
+  manager: DatabaseFileManager,
   name: string,
   use: PathUse,
   given: string,
   values: unknown[],
 ): string | undefined {
   const { files } = manager;
-  if (use === 'open' && truncates(values[1])) return interceptPath(manager, name, 'change', given, values);
+  if (use === 'open' && hasTruncateFlag(values[1])) return interceptPath(manager, name, 'change', given, values);
   const dbFile = files.mayMatch(given) ? files.find(given) : undefined;
   if (use === 'change' || use === 'remove' || use === 'merge') {
     const { force = true, filter } = name === 'cp' ? copyOptionsOf(values) : {};
@@ -210,7 +210,7 @@ export function interceptPath(
   } else {
     // Open a database's copy read-only, so that writes fail instead of changing only the copy.
     const isWriter = use === 'open' && opensForWriting(values[1]) && isDatabasePath(manager, dbFile);
-    const isProbe = use === 'test' || use === 'stat' || (use === 'open' && appends(values[1]));
+    const isProbe = use === 'test' || use === 'stat' || (use === 'open' && hasAppendFlag(values[1]));
     if (isWriter) values[1] = 'r';
     // Without copies, show a placeholder, or the application would initialize a new database.
     if (!manager.hasCopies && isProbe) return use === 'open' && !isWriter ? undefined : manager.placeholderOf(dbFile);
@@ -253,7 +253,7 @@ function runWithSuccessHook(
 
 /** Returns the absolute path of the file or directory whose entire content the call replaces, if any. */
 function writeTargetOf(name: string, values: readonly unknown[]): string | undefined {
-  const isFirst = name === 'writeFile' || (name === 'open' && truncates(values[1]));
+  const isFirst = name === 'writeFile' || (name === 'open' && hasTruncateFlag(values[1]));
   const file = isFirst || PATH_USES[name]!.length === 2 ? pathOf(values[isFirst ? 0 : 1]) : undefined;
   return file && path.resolve(file);
 }
@@ -261,14 +261,14 @@ function writeTargetOf(name: string, values: readonly unknown[]): string | undef
 /** The paths of the open files that may replace a deleted database. */
 const openWrittenFiles = new Map<unknown, string>();
 
-function afterOpen(manager: FileManager, file: string, opened: unknown): void {
+function afterOpen(manager: DatabaseFileManager, file: string, opened: unknown): void {
   if (typeof opened === 'number') return void openWrittenFiles.set(opened, file);
   const handle = opened as fs.promises.FileHandle;
   const close = handle.close.bind(handle);
   handle.close = () => close().then(() => afterWrite(manager, file));
 }
 
-function guardedClose(manager: FileManager, original: FileFunction, style: CallStyle): FileFunction {
+function guardedClose(manager: DatabaseFileManager, original: FileFunction, style: CallStyle): FileFunction {
   return new Proxy(original, {
     apply(target, self, values: unknown[]) {
       const file = openWrittenFiles.get(values[0]);
@@ -281,7 +281,12 @@ function guardedClose(manager: FileManager, original: FileFunction, style: CallS
 }
 
 /** Wraps a `node:fs` function with the checks. Their errors are thrown, rejected or passed to the callback, like the original's. */
-function guardFunction(manager: FileManager, name: string, original: FileFunction, style: CallStyle): FileFunction {
+function guardFunction(
+  manager: DatabaseFileManager,
+  name: string,
+  original: FileFunction,
+  style: CallStyle,
+): FileFunction {
   return new Proxy(original, {
     apply(target, self, values: unknown[]) {
       // Without a callback, the call throws before it does anything.
@@ -316,7 +321,7 @@ function guardFunction(manager: FileManager, name: string, original: FileFunctio
   });
 }
 
-export function guardFiles(manager: FileManager): void {
+export function guardFiles(manager: DatabaseFileManager): void {
   const patch = (api: object, key: string, name: string, style: CallStyle): void => {
     const original: unknown = Reflect.get(api, key);
     if (typeof original === 'function')

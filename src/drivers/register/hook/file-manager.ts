@@ -42,7 +42,7 @@ const abortOnExitOrTimeout =
     if (hasExited || waitedMs >= limitMs) throw new Error("dqlite-node's file thread has exited");
   };
 
-export class FileManager {
+export class DatabaseFileManager {
   readonly files: ReplicatedFiles;
   readonly mayDelete: boolean;
   readonly #options: FileManagerOptions;
@@ -50,7 +50,7 @@ export class FileManager {
   readonly #preparedDatabases = new Set<string>();
   readonly #recentFiles = new Map<string, ReplicatedFile>();
   readonly #warnedFiles = new Set<string>();
-  readonly #unlisted = new Set<string>();
+  readonly #unlistedFiles = new Set<string>();
   /** Whether our own code is running. Its file accesses are not intercepted. */
   isUnguarded = false;
   #isStopping = false;
@@ -112,9 +112,9 @@ export class FileManager {
   }
 
   /** Must be called when a native driver opens a file that is not replicated. Throws if it is an outdated copy. */
-  onLocalOpen(given: string): void {
+  onUnreplicatedOpen(given: string): void {
     const file = path.resolve(given);
-    if (this.#unlisted.has(file) || this.#unlisted.size >= MAX_UNLISTED_FILES) return;
+    if (this.#unlistedFiles.has(file) || this.#unlistedFiles.size >= MAX_UNLISTED_FILES) return;
     this.unguarded(() => {
       if (!this.files.isUnlisted(file)) return;
       this.#options.hookReports?.recordUnlisted(file);
@@ -126,7 +126,7 @@ export class FileManager {
         print(`dqlite-node: ${message}`);
         throw new Error(message);
       }
-      this.#unlisted.add(file);
+      this.#unlistedFiles.add(file);
       print(`dqlite-node: ${file} is not in DQLITE_REPLICATE, so it stays on this machine`);
     });
   }

@@ -11,14 +11,14 @@ import { fileURLToPath } from 'node:url';
 import { isMainThread, parentPort } from 'node:worker_threads';
 import { readEnvOptional } from '../../../base/lib/environment.ts';
 import { dataDirectoryOf, DEFAULT_DIRECTORY } from '../../sync/replicated/options.ts';
-import { maxFileAgeOf, envList, mayDelete, withHook } from '../environment.ts';
+import { maxFileAgeOf, envList, mayDelete, envWithHook } from '../environment.ts';
 import { HookReports } from '../evidence.ts';
 import { ReplicatedFiles } from '../patterns.ts';
 import { onChildExit } from './child-exits.ts';
 import { keepHookInChildren } from './children.ts';
 import { installFileCommitter } from './file-commits.ts';
 import { guardFiles } from './file-guard.ts';
-import { FileManager } from './file-manager.ts';
+import { DatabaseFileManager } from './file-manager.ts';
 import { redirectDrivers } from './loader.ts';
 import { guardAddons } from './native-guard.ts';
 
@@ -50,7 +50,7 @@ function install(env: NodeJS.ProcessEnv): void {
   const instance = readEnvOptional(env, 'DQLITE_INSTANCE');
   const hookReports = instance === undefined ? undefined : new HookReports(instance);
   const directory = path.resolve(dataDirectoryOf(env) ?? DEFAULT_DIRECTORY);
-  const manager = new FileManager({
+  const manager = new DatabaseFileManager({
     files,
     directory,
     hookReports,
@@ -64,7 +64,7 @@ function install(env: NodeJS.ProcessEnv): void {
   env['DQLITE_DIRECTORY'] = directory;
   const secretFile = readEnvOptional(env, 'DQLITE_SECRET_FILE');
   if (secretFile !== undefined) env['DQLITE_SECRET_FILE'] = path.resolve(secretFile);
-  env['NODE_OPTIONS'] = withHook(env)['NODE_OPTIONS'];
+  env['NODE_OPTIONS'] = envWithHook(env)['NODE_OPTIONS'];
   keepHookInChildren();
   redirectDrivers(manager, envList(env, 'DQLITE_SQLITE3_PACKAGES'));
   guardAddons(manager);
@@ -72,7 +72,7 @@ function install(env: NodeJS.ProcessEnv): void {
   guardFiles(manager);
   if (service !== undefined) installFileCommitter(manager, service);
   syncBuiltinESMExports();
-  if (isMainThread && !isPackageManager()) hookReports?.recordHook();
+  if (isMainThread && !isPackageManager()) hookReports?.recordHookLoaded();
 }
 
 // Node.js 20 runs resolve hooks on a thread without a parent port, and loads this module there too.

@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import Module, { createRequire } from 'node:module';
 import path from 'node:path';
 import { betterSqlite3, libsql, nodeSqlite, sqlite3, SQLITE3_EXPORTS, type RealModule } from './drivers.ts';
-import type { FileManager } from './file-manager.ts';
+import type { DatabaseFileManager } from './file-manager.ts';
 
 const SQLITE3_PACKAGES = ['sqlite3', '@louislam/sqlite3', '@vscode/sqlite3'];
 const GLOBAL_KEY = 'dqlite-node/register';
@@ -66,7 +66,7 @@ function resultOrError<T>(work: () => T): T | Error {
   }
 }
 
-export function redirectDrivers(manager: FileManager, morePackages: readonly string[]): void {
+export function redirectDrivers(manager: DatabaseFileManager, morePackages: readonly string[]): void {
   const exported: Readonly<Record<string, readonly string[]>> = {
     ...Object.fromEntries([...SQLITE3_PACKAGES, ...morePackages].map(name => [name, SQLITE3_EXPORTS])),
     'better-sqlite3': ['SqliteError'],

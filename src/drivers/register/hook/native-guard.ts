@@ -5,7 +5,7 @@
 
 import path from 'node:path';
 import { parseLocation } from '../../sync/location.ts';
-import type { FileManager } from './file-manager.ts';
+import type { DatabaseFileManager } from './file-manager.ts';
 import { print } from './print.ts';
 
 type Constructor = new (...values: unknown[]) => object;
@@ -15,11 +15,11 @@ const DRIVER_ADVICE =
   'mark it as external. If it is a fork of sqlite3, add its package name to DQLITE_SQLITE3_PACKAGES';
 const PRISMA_ADVICE = "Prisma's native engine. Use a driver adapter, such as @prisma/adapter-better-sqlite3";
 
-function rejectIfReplicated(manager: FileManager, name: unknown, advice = DRIVER_ADVICE): void {
+function rejectIfReplicated(manager: DatabaseFileManager, name: unknown, advice = DRIVER_ADVICE): void {
   if (typeof name !== 'string') return;
   const { file } = parseLocation(name);
   if (file === undefined) return;
-  if (manager.unguarded(() => manager.files.find(file)) === undefined) return manager.onLocalOpen(file);
+  if (manager.unguarded(() => manager.files.find(file)) === undefined) return manager.onUnreplicatedOpen(file);
   const message = `${file} would not be replicated, because the application opens it with ${advice}`;
   // Print the message too, because the application may swallow the exception.
   print(`dqlite-node: ${message}`);
@@ -51,7 +51,7 @@ function guardClass(exports: Record<string, unknown>, name: string, check: (valu
   Reflect.set(exports, name, guarded);
 }
 
-export function guardAddons(manager: FileManager): void {
+export function guardAddons(manager: DatabaseFileManager): void {
   process.dlopen = new Proxy(process.dlopen.bind(process), {
     apply(dlopen, _self, values: [{ exports?: Record<string, unknown> }, ...unknown[]]) {
       Reflect.apply(dlopen, process, values);
