@@ -127,7 +127,8 @@ export class FileReplication {
       const service = fileGlobs && new FileService(fileGlobs);
       const setup = new SetupVerifier({ ...launch, files: databases, globs: fileGlobs, env });
       const files = new FileReplication(databases, service, setup, age ?? env['DQLITE_FILE_AGE']);
-      files.#findGlobChange = fileGlobs && (() => findGlobChange(globs, fileGlobs.settings));
+      const cwd = process.cwd();
+      files.#findGlobChange = fileGlobs && (() => findGlobChange(globs, fileGlobs.settings, cwd));
       files.env['DQLITE_REPLICATE_SERVICE'] = await service?.listen();
       if (values['allow-delete'] === true || mayDelete(env)) files.env['DQLITE_ALLOW_DELETE'] = '1';
       return files;

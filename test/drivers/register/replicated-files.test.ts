@@ -237,6 +237,18 @@ test('a replaced working directory is reported, and the next instance starts in 
   await until(async () => (await machine.stored('data/release')) === 'new', 'the new release has written its file');
 });
 
+test('a replaced working directory is reported for an absolute glob inside it', async t => {
+  const machine = await Machine.create(t);
+  machine.write('data/key', '');
+  const glob = path.join(machine.directory, 'data/*');
+  await machine.run('', ['--dir', temporaryDirectory(t), '--replicate-files', glob]);
+  const [old, next] = [path.join(temporaryDirectory(t), 'old'), path.join(temporaryDirectory(t), 'next')];
+  fs.cpSync(machine.directory, next, { recursive: true });
+  fs.renameSync(machine.directory, old);
+  fs.renameSync(next, machine.directory);
+  await machine.shows(/data\/\*" leads to another directory/);
+});
+
 test('rejects invalid globs', async t => {
   const machine = await Machine.create(t);
   machine.write('data/a', '');

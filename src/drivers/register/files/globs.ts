@@ -43,11 +43,16 @@ export const parseGlobs = (
   reserved: reserved.map(file => canonicalPath(path.resolve(file))),
 });
 
-/** Returns an error message if a glob no longer resolves to the root directory in `settings`, and otherwise undefined. */
-export function findGlobChange(globs: readonly string[], settings: GlobSettings): string | undefined {
+/** Returns an error message if a glob no longer resolves to its root directory in `settings`, which were parsed in `startCwd`. */
+export function findGlobChange(globs: readonly string[], settings: GlobSettings, startCwd: string): string | undefined {
   try {
     // Do not use `process.cwd()`, which is cached and misses a rename of the working directory.
-    const moved = globs.find((glob, i) => parseGlob(glob, canonicalPath('.')).root !== settings.globs[i]!.root);
+    const cwd = canonicalPath('.');
+    const moved = globs.find((glob, i) => {
+      const { root } = settings.globs[i]!;
+      // Even if the glob is absolute, the application's relative paths lead to the old working directory.
+      return parseGlob(glob, cwd).root !== root || (cwd !== startCwd && isWithin(root, startCwd));
+    });
     return (
       moved &&
       `--replicate-files "${moved}" leads to another directory than at the start, and files there are not replicated: restart this machine's supervisor`
