@@ -172,7 +172,7 @@ function fileMismatchProblems({ name, machines }: ApplicationStatus): string[] {
   });
   if (groups.length < 2) return [];
   return [
-    `the machines of the application "${name}" have different --replicate-files or exceptions in --local, so a failover can lose files: ${groups.join('; ')}`,
+    `the machines of the application "${name}" have different --replicate-files or exceptions in --local, so a failover can lose files: ${groups.join('; ')}. Restart them with the same flags`,
   ];
 }
 

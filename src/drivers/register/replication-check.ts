@@ -145,13 +145,13 @@ export class ReplicationCheck {
     const { hasOpenedReplicated } = evidence;
     if (!hasOpenedReplicated) this.#findUnlistedDatabases();
     const { unlistedDatabases } = evidence;
-    const lasting = `its last instance here used ${formatList(unlistedDatabases)}, and no replicated database: correct the application or --replicate, and restart this machine's supervisor`;
+    const lasting = `its last instance here used ${formatList(unlistedDatabases)}, and no replicated database: correct the application or --replicate, and restart this machine's supervisor. Its writes are only in that file`;
     this.concernsAfterExit =
       unlistedDatabases.length === 0 || hasOpenedReplicated ? [] : [{ severity: 'problem', message: lasting }];
     if (unlistedDatabases.length === 0) return [];
     const message = hasOpenedReplicated
       ? `a failover loses the data in ${formatList(unlistedDatabases)}: add it to --replicate, or declare it with --local`
-      : `the application uses ${formatList(unlistedDatabases)}, which is not replicated, and does not use ${formatList(String(this.#files).split(',')) || 'a replicated database'}: correct the application's database path (check its environment variables), or declare the file with --local. If --replicate is wrong, stop the standbys, then this machine, and start all with the correct path`;
+      : `the application uses ${formatList(unlistedDatabases)}, which is not replicated, and does not use ${formatList(String(this.#files).split(',')) || 'a replicated database'}: correct the application's database path (check its environment variables), or declare the file with --local. If --replicate is wrong, stop the standbys, then this machine, and start all with the correct path. Correcting the application's path does not import what it has written to that file: merge those rows by hand`;
     return [{ severity: hasOpenedReplicated ? 'warning' : 'problem', message }];
   }
 

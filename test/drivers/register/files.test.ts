@@ -96,7 +96,8 @@ test('run imports a template database, keeps the local file up to date, and stop
   const running = machine.start(SHOW + STAY);
   await running.line(/^rows template,one/, 60_000);
   fs.copyFileSync(machine.at('one.db'), machine.file);
-  const refusal = /was written or replaced outside the cluster[^]* run: npx dqlite-node (import .* --replace)$/m;
+  const refusal =
+    /was written or replaced outside the cluster[^]* DISCARDS every commit.*: dqlite-node (import .* --replace)$/m;
   const output = await outputOf(running, 1);
   assert.match(output, refusal);
   assert.match(output, /If several machines share this directory.* do not import it/);

@@ -33,7 +33,7 @@ export const hasData = (file: string): boolean => existsSync(file) && statSync(f
 export function importRequiredError(database: string, file: string): SqlFailure {
   const message = `${file} has data, but the cluster has no database ${database} yet`;
   return cannotOpenError(
-    `${message}: load it with "${importCommandOf(runningNodeOptions(), database, file)}", or move the file elsewhere`,
+    `${message}: load it with "npx ${importCommandOf(runningNodeOptions(), database, file)}", or move the file elsewhere`,
   );
 }
 

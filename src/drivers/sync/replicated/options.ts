@@ -115,7 +115,7 @@ export function importCommandOf(options: ThreadNodeOptions, database: string, fi
   const { address, directory, join = [address], secretFile } = options;
   const secret = secretFile === undefined ? [] : ['--secret-file', secretFile];
   const words = ['--dir', directory, '--address', address, '-s', join.join(), ...secret, database, file];
-  return `npx dqlite-node import ${words.map(word => (/^[\w./:,@%+-]+$/.test(word) ? word : `'${word}'`)).join(' ')}`;
+  return `dqlite-node import ${words.map(word => (/^[\w./:,@%+-]+$/.test(word) ? word : `'${word}'`)).join(' ')}`;
 }
 
 export const DEFAULT_DIRECTORY = 'dqlite-data';
