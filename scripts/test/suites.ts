@@ -42,7 +42,7 @@ const SLOW = [
   'src/core/sqlite/broken',
   'src/core/sqlite/fault-sweep',
   'src/core/sqlite/limits',
-  'src/base/host/node-lock',
+  'src/base/host/nodejs-lock',
   'src/base/simulation/host',
 ];
 

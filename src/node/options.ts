@@ -168,7 +168,7 @@ export interface NodeOptions extends Protection {
   readonly host?: Host | undefined;
 }
 
-/** Half of C dqlite's interval. After two missed heartbeats, a follower checks whether the leader is down (`leader-watch.ts`). */
+/** Half of C dqlite's interval. After two missed heartbeats, a follower checks whether the leader is down (`leader-monitor.ts`). */
 const DEFAULT_HEARTBEAT_MS = 250;
 const DEFAULT_ELECTION_TIMEOUT_MS = 3000;
 const HEARTBEAT_PER_LATENCY = 1.5;

@@ -3,7 +3,7 @@
 import { DatabaseCatalog } from '../../src/core/engine/database/catalog.ts';
 import { Flusher } from '../../src/core/engine/database/flusher.ts';
 import { PageStorage } from '../../src/core/log/page-storage.ts';
-import { PageFileSink } from '../../src/core/log/received-pages.ts';
+import { PageFileSink } from '../../src/core/log/page-file-sink.ts';
 import { SnapshotRoots } from '../../src/core/log/snapshot-roots.ts';
 import { Log } from '../../src/core/log/index.ts';
 import { Flush, PageStore, PinnedPages, SharedPages, WriteSet } from '../../src/core/pages/index.ts';

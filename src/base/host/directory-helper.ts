@@ -4,7 +4,7 @@ import { randomInt } from 'node:crypto';
 import { diskSpace } from './disk-space.ts';
 import { DirectoryObjectStore } from './directory-objects.ts';
 import { frameReader, writeFrame } from './frames.ts';
-import { NodejsFiles } from './node-files.ts';
+import { NodejsFiles } from './nodejs-files.ts';
 import {
   toObjectFailure,
   performObjectRequest,

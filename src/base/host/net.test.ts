@@ -6,7 +6,7 @@ import { describe, test } from 'node:test';
 import { DqliteError, type ErrorCode } from '../lib/errors.ts';
 import { SeededRandom } from '../lib/random.ts';
 import { Scheduler, SimulatedNetwork } from '../simulation/index.ts';
-import { NodejsNet } from './node-net.ts';
+import { NodejsNet } from './nodejs-net.ts';
 import { streamReader } from './socket-reader.ts';
 import { SecretCredentials } from './tls/credentials.ts';
 import { formatClientFile, createSecret, parseSecretFile } from './tls/secret.ts';

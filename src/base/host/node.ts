@@ -3,8 +3,8 @@
 import { randomFillSync } from 'node:crypto';
 import { totalmem } from 'node:os';
 import { accepts } from './acceptance.ts';
-import { serversAt, NodejsNet } from './node-net.ts';
-import { NodejsFiles } from './node-files.ts';
+import { serversAt, NodejsNet } from './nodejs-net.ts';
+import { NodejsFiles } from './nodejs-files.ts';
 import { currentOsThreadId, cpuTimeMs } from './cpu-time.ts';
 import { objectsAt } from './objects.ts';
 import { NodejsBlockingFile } from './blocking-file.ts';

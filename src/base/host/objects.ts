@@ -1,6 +1,6 @@
 /** Opens an archive location: a directory or an S3 bucket. */
 
-import { absolutePath } from './node-files.ts';
+import { absolutePath } from './nodejs-files.ts';
 import type { Clock, ObjectStore, ObjectStoreLocation } from './types.ts';
 
 let openThroughParent: ((directory: string) => ObjectStore) | undefined;
@@ -18,6 +18,6 @@ export async function objectsAt(clock: Clock, location: ObjectStoreLocation): Pr
       new (await import('./isolated-directory.ts')).IsolatedDirectory(directory, clock)
     );
   }
-  const { S3ObjectStore } = await import('./s3-objects.ts');
+  const { S3ObjectStore } = await import('./s3/objects.ts');
   return new S3ObjectStore(location, clock);
 }

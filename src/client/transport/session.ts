@@ -23,7 +23,7 @@ import type { ClientHost } from '../host.ts';
 import { ParsedSql, impliedTransactionStatus, type BoundSql } from '../parsing/parsed-sql.ts';
 import type { DateParameters, TransactionOptions } from '../types.ts';
 import { MAX_SCHEMA_0_PARAMETERS, rejectNul, writeParameters } from '../values/parameters.ts';
-import { ProvisionalRowids } from '../values/provisional-ids.ts';
+import { ProvisionalRowids } from '../values/provisional-rowids.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import { CollectingCall, type StatementCall, type CallOutcome } from './call.ts';
 import type { Cancellation } from './cancellation.ts';

@@ -17,7 +17,7 @@ import { PAGE_SIZE, PagePool, type HeldVersion, type PageFile } from '../pages/i
 import { SqliteCrashError, Sqlite, SqlError, type SqliteEnvironment } from '../sqlite/index.ts';
 import { decodeCommand, isForkCommand, type FramesCommand } from '../disk-format/index.ts';
 import { ReplicatedDatabase } from './database/database.ts';
-import { ChangedDatabases } from './database/change-index.ts';
+import { ChangedDatabases } from './database/changed-databases.ts';
 import { DatabaseImage } from './database/database-image.ts';
 import { DatabaseCatalog, type DatabaseSize } from './database/catalog.ts';
 import { Flusher } from './database/flusher.ts';
@@ -44,7 +44,7 @@ import { DedicatedConnections } from './dedicated-connections.ts';
 import type { RetainedDiskSpace } from './old-reads.ts';
 import { LongStepPause } from './database/pause.ts';
 import { isLastSlice, SplitTransactions } from './database/batch-slice.ts';
-import type { InProcessReaders } from './database/shared-readers.ts';
+import type { InProcessReaders } from './database/in-process-readers.ts';
 import { Proposer } from './database/proposer.ts';
 import { CommittedReceipts } from './database/receipts.ts';
 import { isSystemDatabase, Permissions } from './permissions.ts';

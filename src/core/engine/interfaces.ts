@@ -14,7 +14,7 @@ import type { SlowWrites } from './text/statement-cache.ts';
 import type { EngineOptions } from './options.ts';
 import type { LockBarrier } from './database/lock-barrier.ts';
 import type { LongStepPause } from './database/pause.ts';
-import type { LongReadExecutor } from './runners/remote-read.ts';
+import type { LongReadExecutor } from './runners/runner-read.ts';
 import type { LongWriteExecutor } from './runners/write-messages.ts';
 import type { StatisticsStore } from './statistics/store.ts';
 import type { UnreadResponses } from './unread.ts';

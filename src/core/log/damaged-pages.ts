@@ -5,7 +5,7 @@ import { DecodeError, decodeUtf8 } from '../../base/lib/bytes.ts';
 import { DamagedSlotError, PAGE_SIZE, PAGES_PER_TABLE, withHeaderPageCount } from '../pages/index.ts';
 import type { StoredDatabase, StoredVersion } from '../pages/index.ts';
 import type { SnapshotFileName, SnapshotSink } from '../disk-format/index.ts';
-import type { CapturedFiles } from './frozen-files.ts';
+import type { CapturedFiles } from './captured-files.ts';
 import { openPageFile, openSnapshotData } from './snapshot-data.ts';
 import { dataFileOf } from './snapshot-inventory.ts';
 import { readSlots, readTable, readTablePages } from './stored-content.ts';

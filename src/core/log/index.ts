@@ -1,13 +1,13 @@
 export { omitsSharedPages } from '../disk-format/index.ts';
 export { addDamagedPage, readSkippingDamage, readRootFile, type DamagedPages } from './damaged-pages.ts';
-export { CapturedFiles, isSnapshotReplaced } from './frozen-files.ts';
+export { CapturedFiles, isSnapshotReplaced } from './captured-files.ts';
 export { describeScanResult } from './load-segments.ts';
 export { type ExistingLog, Log } from './log.ts';
 export { isLoadedAtStartup, PAGE_FILE, PAGES_SUSPECT_FILE, UNFINISHED_FILE } from './file-names.ts';
 export { runScan } from './segment-reader.ts';
 export { ReadOnlyLog, type LogContent } from './read-only-log.ts';
 export type { LogRetention } from './retention.ts';
-export { SegmentLayout } from './segment-index.ts';
+export { SegmentLayout } from './segment-layout.ts';
 export { SegmentReader } from './segment-reader.ts';
 export { DatabaseSizes, findLastIncompatibleEntry } from './obstacles.ts';
 export {

@@ -19,10 +19,10 @@ import { readExactly, type File, type Files, type Logger } from '../../base/host
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { LogIndex, Term } from '../raft/index.ts';
 import { damageError } from './damage.ts';
-import { lowestFirstIndex } from './next-segment.ts';
+import { lowestFirstIndex } from './segment-preparer.ts';
 import { DAMAGED_PREFIX } from './file-names.ts';
 import { runScan } from './segment-reader.ts';
-import { SegmentLayout } from './segment-index.ts';
+import { SegmentLayout } from './segment-layout.ts';
 import { removeNewestFirst } from './truncation.ts';
 
 const TORN_PREFIX = 'torn-';

@@ -12,7 +12,7 @@ import {
   type Term,
 } from '../raft/index.ts';
 import { damageError } from './damage.ts';
-import type { SegmentLayout } from './segment-index.ts';
+import type { SegmentLayout } from './segment-layout.ts';
 import type { Snapshot } from './snapshot-store.ts';
 
 export interface StoredLogState {

@@ -37,13 +37,13 @@ import { loadDirectory, type LoadedDirectory, type LoadOptions } from './load-di
 import { hasSameEntries, type SegmentLoader } from './load-segments.ts';
 import { loadState } from './load-state.ts';
 import type { MetadataStore } from './metadata-store.ts';
-import { SegmentPreparer } from './next-segment.ts';
+import { SegmentPreparer } from './segment-preparer.ts';
 import { LockedFiles } from './locked-files.ts';
 import { isQuarantined, METADATA_FILES, PAGE_FILE, PAGES_SUSPECT_FILE, UNEXPECTED_PREFIX } from './file-names.ts';
 import type { PageStorage } from './page-storage.ts';
 import { firstRetainedIndex, ObsoleteSegments, type LogRetention } from './retention.ts';
 import { SegmentCloser, type WrittenSegment } from './segment-closer.ts';
-import { SegmentLayout, findSegment } from './segment-index.ts';
+import { SegmentLayout, findSegment } from './segment-layout.ts';
 import { SegmentReader } from './segment-reader.ts';
 import { dataFileOf, metaFileOf } from './snapshot-inventory.ts';
 import {
@@ -469,7 +469,7 @@ export class Log {
 
   async #truncate(from: LogIndex): Promise<void> {
     await this.#closeAll();
-    // Discard the prepared segment, because its name says that it follows the entries being removed (`next-segment.ts`).
+    // Discard the prepared segment, because its name says that it follows the entries being removed (`segment-preparer.ts`).
     await this.#preparer.discard();
     const { directory } = this.#options;
     const cut = this.#segments.filter(({ lastIndex }) => lastIndex >= from);

@@ -6,10 +6,10 @@
 import type { SnapshotSink } from '../disk-format/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { decodeConfiguration, type Configuration, type RaftEntry, type LogIndex, type Term } from '../raft/index.ts';
-import { CapturedFiles } from './frozen-files.ts';
+import { CapturedFiles } from './captured-files.ts';
 import { loadDirectory, type LoadedDirectory, type LoadOptions } from './load-directory.ts';
 import { isLoadedAtStartup } from './file-names.ts';
-import { findSegment, type SegmentLayout } from './segment-index.ts';
+import { findSegment, type SegmentLayout } from './segment-layout.ts';
 import { SegmentReader } from './segment-reader.ts';
 import { discardingSink, type Snapshot } from './snapshot-store.ts';
 

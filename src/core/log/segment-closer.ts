@@ -10,7 +10,7 @@ import { isOutOfResources, ignoreMissingFile, type Files, type Logger } from '..
 import { messageOf } from '../../base/lib/errors.ts';
 import { removeIfExists } from '../../base/host/index.ts';
 import { replaceFile } from './replace.ts';
-import type { SegmentLayout } from './segment-index.ts';
+import type { SegmentLayout } from './segment-layout.ts';
 import type { SegmentWriter } from './segment-writer.ts';
 
 /** The active segment, or a formerly active segment that is not closed yet. */

@@ -8,7 +8,7 @@ import { readExactly, isMissingFile, type File, type Files, type ReadableFile } 
 import { findLaterBatch, type FileScan } from '../disk-format/index.ts';
 import type { LogIndex, RaftEntry } from '../raft/index.ts';
 import { damageError } from './damage.ts';
-import type { SegmentLayout } from './segment-index.ts';
+import type { SegmentLayout } from './segment-layout.ts';
 
 interface RequestedEntry {
   readonly segment: SegmentLayout;

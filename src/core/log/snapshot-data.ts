@@ -9,7 +9,7 @@ import { DecodeError } from '../../base/lib/bytes.ts';
 import type { StoredDatabase } from '../pages/index.ts';
 import { decodeRootFile, isLz4Frame, isRootFile, lz4ContentSize, Lz4FrameDecoder } from '../disk-format/index.ts';
 import { PAGE_FILE } from './file-names.ts';
-import { deduplicatedContent } from './shared-content.ts';
+import { deduplicatedContent } from './deduplicated-content.ts';
 import { contentChunks, contentSize } from './stored-content.ts';
 
 /** The number of bytes to read and decode at once. One such step takes a few milliseconds. */

@@ -20,10 +20,10 @@ import { DecodeError } from '../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { DamagedSlotError, PAGE_SIZE, type StoredDatabase } from '../pages/index.ts';
 import { damageError } from './damage.ts';
-import { CapturedFiles } from './frozen-files.ts';
+import { CapturedFiles } from './captured-files.ts';
 import { DAMAGED_PREFIX, PAGE_FILE, PAGES_SUSPECT_FILE } from './file-names.ts';
 import { PageStorage, type PageStorageOptions } from './page-storage.ts';
-import { PageFileSink } from './received-pages.ts';
+import { PageFileSink } from './page-file-sink.ts';
 import {
   isFullSnapshot,
   missingPageFileError,

@@ -15,7 +15,7 @@ import type { Files } from '../../base/host/types.ts';
 import type { RaftEntry, LogIndex } from '../raft/index.ts';
 import { removeIfExists } from '../../base/host/index.ts';
 import { replaceFile } from './replace.ts';
-import { SegmentLayout } from './segment-index.ts';
+import { SegmentLayout } from './segment-layout.ts';
 
 /** Writes entries, the first at `firstIndex`, as a closed segment of one batch. Durable when it resolves. */
 export async function writeClosedSegment(

@@ -18,7 +18,7 @@ export { SharedPageTable, type HeldVersion, type TableNotice } from './shared-ta
 export { attachPool, shareVersion, type SharedVersion } from './shared-version.ts';
 export { PAGE_SIZE } from './slabs.ts';
 export type { SharedSlotState } from './slots.ts';
-export { PartialMirrorTable } from './sparse-table.ts';
+export { PartialMirrorTable } from './partial-mirror-table.ts';
 export type { Pin, SqlitePages } from './sqlite-pages.ts';
 export {
   checksumOf,
@@ -29,4 +29,4 @@ export {
 } from './stored-version.ts';
 export { VersionWriter } from './version-writer.ts';
 export { sortedPages, WriteSet, type StoredChange } from './write-set.ts';
-export { iteratePackedPages, packPages, unpackPages, type PackedPages } from './written-pages.ts';
+export { iteratePackedPages, packPages, unpackPages, type PackedPages } from './packed-pages.ts';

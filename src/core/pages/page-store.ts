@@ -31,7 +31,7 @@ import { shareVersion, type SharedVersion } from './shared-version.ts';
 import type { Pin, SqlitePages } from './sqlite-pages.ts';
 import { EMPTY_STORED_VERSION, type StoredVersion } from './stored-version.ts';
 import { WriteSet, type StoredChange } from './write-set.ts';
-import { packPages, type PackedPages } from './written-pages.ts';
+import { packPages, type PackedPages } from './packed-pages.ts';
 
 /** The changes from one version to a later one, sealed to become one FRAMES entry. */
 export interface PageBatch {

@@ -14,11 +14,11 @@ import { COLD_IMAGE, PagePool, type PageLimits } from './page-pool.ts';
 import { NOTICES_CELL, cellIndex, memoryBarrier, SIZE_PSEUDO_PAGE, VERSION_CELL } from './shared-table.ts';
 import type { HeldVersion, PageLocations, MirrorPageCache, TableNotice } from './shared-table.ts';
 import { PAGE_SIZE, PageSlabs } from './slabs.ts';
-import { cacheKey } from './sparse-table.ts';
+import { cacheKey } from './partial-mirror-table.ts';
 import type { Pin, SqlitePages } from './sqlite-pages.ts';
 import { EMPTY_STORED_VERSION } from './stored-version.ts';
 import { WriteSet } from './write-set.ts';
-import { packPages, type PackedPages } from './written-pages.ts';
+import { packPages, type PackedPages } from './packed-pages.ts';
 
 /** Maximum spins while waiting for the node to finish publishing a version, which takes a few microseconds. */
 const MAX_SPINS = 10_000;

@@ -43,7 +43,7 @@ export interface PageLocations {
   readonly memories: readonly SharedArrayBuffer[];
   readonly base: StoredVersion;
   readonly file: SharedPageFile | undefined;
-  /** Set if the cold pages are in another process (`sparse-table.ts`). */
+  /** Set if the cold pages are in another process (`partial-mirror-table.ts`). */
   readonly remote?: MirrorPageCache;
 }
 

@@ -34,7 +34,7 @@ export const checksumOf = (slot: Uint8Array): number => crc32(slot) | 0;
 
 /** Thrown when a slot's content does not match its checksum. */
 export class DamagedSlotError extends Error {
-  override readonly name = 'DamagedSlot';
+  override readonly name = 'DamagedSlotError';
   readonly slot: number;
 
   constructor(slot: number) {

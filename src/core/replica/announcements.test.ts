@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { CommitAnnouncer } from './announcements.ts';
-import type { RaftLoop } from './core-loop.ts';
+import type { RaftLoop } from './raft-loop.ts';
 
 /** Commits one entry after each pause, and returns how long the leader waits before it announces each commit. */
 function waitsAfter(pausesMs: readonly number[], hasNextEntry = false): number[] {

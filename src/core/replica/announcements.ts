@@ -3,7 +3,7 @@
  * Otherwise the commit index travels with the next entries or the next heartbeat.
  */
 
-import type { RaftLoop } from './core-loop.ts';
+import type { RaftLoop } from './raft-loop.ts';
 
 /** How long to delay an announcement. A busy leader sends more entries within this time, and they carry the commit index. */
 const ANNOUNCE_DELAY_MS = 1;

@@ -4,7 +4,7 @@ import { commandError, isForkCommand, type IncompatibilityKind } from '../engine
 import { DamagedSlotError } from '../pages/index.ts';
 import { decodeDemotion, type AppendEntries, type RaftEntry, type LogIndex } from '../raft/index.ts';
 import type { ClusterIdentity } from './cluster-identity.ts';
-import type { RaftLoop } from './core-loop.ts';
+import type { RaftLoop } from './raft-loop.ts';
 
 /** Maximum bytes of entry data per disk read. */
 const READ_BYTES = 4 * 1024 * 1024;

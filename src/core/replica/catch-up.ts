@@ -3,7 +3,7 @@
 import { messageOf } from '../../base/lib/errors.ts';
 import type { Peers } from '../peers/index.ts';
 import type { RaftEntry, InstallSnapshot, RaftPeer, RaftOutput } from '../raft/index.ts';
-import type { RaftLoop } from './core-loop.ts';
+import type { RaftLoop } from './raft-loop.ts';
 
 type ReadEntries = Extract<RaftOutput, { kind: 'readEntries' }>;
 

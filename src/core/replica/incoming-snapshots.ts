@@ -12,7 +12,7 @@ import {
   type PeerSender,
   type Term,
 } from '../raft/index.ts';
-import type { RaftLoop } from './core-loop.ts';
+import type { RaftLoop } from './raft-loop.ts';
 
 /** How long a failure to store a snapshot stays in the findings. A leader retries sooner, unless this node is now a spare. */
 const FAILURE_REPORT_MS = 15 * 60_000;

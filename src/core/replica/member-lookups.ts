@@ -4,7 +4,7 @@
  */
 
 import type { RaftPeer } from '../raft/index.ts';
-import type { RaftLoop } from './core-loop.ts';
+import type { RaftLoop } from './raft-loop.ts';
 
 const INTERVAL_MS = 1000;
 /** Maximum number of addresses queried per second. The limit is needed because a peer can claim any address. */

@@ -7,7 +7,7 @@ import { FileError } from '../../base/host/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import type { PageStorage } from '../log/index.ts';
 import { DamagedSlotError, PAGE_SIZE, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
-import type { RaftLoop } from './core-loop.ts';
+import type { RaftLoop } from './raft-loop.ts';
 
 /** A sweep is due when this share of the data has been written since the last one. */
 const SWEEP_AFTER_FRACTION = 1 / 8;

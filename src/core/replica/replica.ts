@@ -5,7 +5,7 @@
  * The loop calls these parts: `applier.ts` applies committed entries, `log-writer.ts` writes the log,
  * `write-recovery.ts` handles a disk that rejects writes, `snapshots.ts` takes snapshots, `incoming-snapshots.ts`
  * receives them, `page-maintenance.ts` maintains the page file, `catch-up.ts` serves members that are behind, and
- * `core-requests.ts` keeps requests to the core until they are finished. `witness/` drives failover between two voters.
+ * `raft-requests.ts` keeps requests to the core until they are finished. `witness/` drives failover between two voters.
  */
 
 import type { Clock, Connection, Host, Logger, Random, Timer } from '../../base/host/types.ts';
@@ -43,13 +43,13 @@ import { CommitAnnouncer } from './announcements.ts';
 import { Applier } from './applier.ts';
 import { readOldEntries, sendSnapshot } from './catch-up.ts';
 import type { ClusterIdentity } from './cluster-identity.ts';
-import type { RaftLoop } from './core-loop.ts';
-import { RaftRequests, type FinishCallback } from './core-requests.ts';
+import type { RaftLoop } from './raft-loop.ts';
+import { RaftRequests, type FinishCallback } from './raft-requests.ts';
 import type { FollowerMonitor } from './followers.ts';
-import { FileMonitor } from './file-watch.ts';
+import { FileMonitor } from './file-monitor.ts';
 import { IncomingSnapshots } from './incoming-snapshots.ts';
 import { MemberLookups, type ReadMembers } from './member-lookups.ts';
-import { LeaderMonitor } from './leader-watch.ts';
+import { LeaderMonitor } from './leader-monitor.ts';
 import { LogWriter } from './log-writer.ts';
 import { PageMaintenance } from './page-maintenance.ts';
 import { SnapshotManager, type SnapshotOptions } from './snapshots.ts';

@@ -6,7 +6,7 @@ import { messageOf } from '../../base/lib/errors.ts';
 import { findLastIncompatibleEntry, KEPT_SNAPSHOTS, type ReceivedSnapshot, type LogRetention } from '../log/index.ts';
 import type { RaftEntry, LogIndex } from '../raft/index.ts';
 import type { Applier } from './applier.ts';
-import type { RaftLoop } from './core-loop.ts';
+import type { RaftLoop } from './raft-loop.ts';
 import type { LogWriter } from './log-writer.ts';
 
 /** A snapshot is due when the log since the last one has this many bytes (design rules, "Snapshots"). */

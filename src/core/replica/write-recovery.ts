@@ -9,7 +9,7 @@ import { SQLITE_CANTOPEN, SQLITE_FULL, SQLITE_IOERR } from '../../base/lib/sqlit
 import { SqlError } from '../engine/index.ts';
 import type { ServerId, Term } from '../raft/index.ts';
 import type { Applier } from './applier.ts';
-import type { RaftLoop } from './core-loop.ts';
+import type { RaftLoop } from './raft-loop.ts';
 
 const WRITE_RETRY_INTERVAL_MS = 1000;
 

@@ -169,7 +169,7 @@ describe('a crashed SQLite instance', () => {
     const { sqlite } = world;
     exhaust(sqlite, writer);
     assert.ok(sqlite.broken instanceof RangeError);
-    assert.throws(() => sqlite.run(() => 'anything'), { name: 'InstanceBroken', cause: sqlite.broken });
+    assert.throws(() => sqlite.run(() => 'anything'), { name: 'SqliteCrashError', cause: sqlite.broken });
     sqlite.abandon();
     for (const { file, closed } of [writer, reader]) {
       assert.ok(closed && file.writeSet === undefined && file.pin === undefined && !file.isOpen);

@@ -29,7 +29,7 @@ export function catchSqlError<T>(work: () => T): T | SqlError {
  * pages survive, because they are stored outside the instance (design rules, "Broken WASM instances").
  */
 export class SqliteCrashError extends Error {
-  override readonly name = 'InstanceBroken';
+  override readonly name = 'SqliteCrashError';
 
   constructor(cause: unknown) {
     super('the SQL engine failed and was restarted; the statement had no effect', { cause });

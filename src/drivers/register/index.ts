@@ -1,7 +1,7 @@
 /** Keeps an application's database files in sync with the cluster (docs/guides/register.md). The hook is `hook/index.ts`. */
 
 export { maxFileAgeOf, hookRequireFlag, mayDelete, envWithHook } from './environment.ts';
-export { GlobHistory } from './files/coverage.ts';
+export { GlobHistory } from './files/glob-history.ts';
 export { FileGlobs, findGlobChange, parseGlobs } from './files/globs.ts';
 export { beginWithoutFiles, FileService, type WithoutFilesOptions } from './files/service.ts';
 export { importFiles } from './first-start.ts';

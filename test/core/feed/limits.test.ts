@@ -8,7 +8,7 @@ import { connect, type Client } from '../../../src/client/index.ts';
 import { UnreadResponse } from '../../../src/core/engine/index.ts';
 import { VersionComparison } from '../../../src/core/feed/comparison.ts';
 import { ChangeFeeds, type FeedEvent, type FeedRequest } from '../../../src/core/feed/index.ts';
-import { encodeEvent, expandChunks } from '../../../src/node/http/plain/event-text.ts';
+import { encodeEvent, expandChunks } from '../../../src/node/http/plain/server-sent-event.ts';
 import { BtreeFile } from '../../../src/core/row-diff/file.ts';
 import { eventMessage } from '../../../src/core/server/event-message.ts';
 import { FeedSender } from '../../../src/core/server/feed-sender.ts';

@@ -5,7 +5,7 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { connect, type Client } from '../../../src/client/index.ts';
-import { GlobHistory } from '../../../src/drivers/register/files/coverage.ts';
+import { GlobHistory } from '../../../src/drivers/register/files/glob-history.ts';
 import { MAX_FILE_BYTES } from '../../../src/drivers/register/files/disk.ts';
 import { advanceImport, unmarkOtherGlobs } from '../../../src/drivers/register/files/first-import.ts';
 import { FileGlobs, parseGlobs } from '../../../src/drivers/register/files/globs.ts';

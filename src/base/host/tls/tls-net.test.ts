@@ -7,7 +7,7 @@ import { after, test } from 'node:test';
 import tls from 'node:tls';
 import { fileURLToPath } from 'node:url';
 import { DqliteError } from '../../lib/errors.ts';
-import { NodejsNet } from '../node-net.ts';
+import { NodejsNet } from '../nodejs-net.ts';
 import type { Connection, ConnectionHandlers, Credentials, Listener, Protection } from '../types.ts';
 import { createSelfSigned } from './certificate.ts';
 import { credentialsOf } from './protection.ts';

@@ -44,7 +44,7 @@ import { ReaderPool } from './readers.ts';
 import { PendingReceipts } from './receipts.ts';
 import { SchemaSizeLimiter } from './schema-size.ts';
 import { ShadowConnection } from './shadow.ts';
-import { InProcessReaders } from './shared-readers.ts';
+import { InProcessReaders } from './in-process-readers.ts';
 import { keyToBytes } from '../text/sql-text.ts';
 import { WriteGroup } from './write-group.ts';
 import { WriteLock } from './write-lock.ts';

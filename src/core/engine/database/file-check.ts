@@ -6,7 +6,7 @@ import type { SharedVersion } from '../../pages/index.ts';
 import { FrameParser, RowsReader, valueType } from '../../../protocol/wire/index.ts';
 import { SqlError } from '../../sqlite/index.ts';
 import type { DoneCallback } from '../interfaces.ts';
-import type { LongReadExecutor } from '../runners/remote-read.ts';
+import type { LongReadExecutor } from '../runners/runner-read.ts';
 
 const MAX_ERRORS = 20;
 /** The heading that SQLite puts above structural errors. Row-level errors, such as a failed CHECK, are harmless. */

@@ -42,7 +42,7 @@ import type { ReplicatedDatabase } from './database.ts';
 import { cannotShrinkError, clientClosed, databaseLocked } from '../failure.ts';
 import { checkFileIntegrity } from './file-check.ts';
 import type { DoneCallback } from '../interfaces.ts';
-import type { LongReadExecutor } from '../runners/remote-read.ts';
+import type { LongReadExecutor } from '../runners/runner-read.ts';
 import { DatabaseImage } from './database-image.ts';
 import type { LockOwner, LockWaiter } from './write-lock.ts';
 

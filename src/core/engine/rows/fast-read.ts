@@ -7,7 +7,7 @@
 import type { ByteWriter } from '../../../base/lib/bytes.ts';
 import { SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
-import type { RunnerRead } from '../runners/remote-read.ts';
+import type { RunnerRead } from '../runners/runner-read.ts';
 import type { RowCursor } from './cursor.ts';
 
 /**

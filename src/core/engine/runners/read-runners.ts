@@ -11,7 +11,7 @@ import type { EngineOptions } from '../options.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import type { UnreadResponses } from '../unread.ts';
 import type { FromReadRunner, ReadJob, ToReadRunner } from './read-messages.ts';
-import { RunnerRead, type LongReadExecutor, type PinnedVersion, type ReadScheduler } from './remote-read.ts';
+import { RunnerRead, type LongReadExecutor, type PinnedVersion, type ReadScheduler } from './runner-read.ts';
 import { RunnerPool } from './runner-pool.ts';
 import { main } from './read-program.ts';
 import { RunnerThread } from './runner-thread.ts';

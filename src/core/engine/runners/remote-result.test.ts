@@ -4,7 +4,7 @@ import { nodejsHost, silentLogger } from '../../../base/host/index.ts';
 import { ByteWriter } from '../../../base/lib/bytes.ts';
 import { UnreadResponses } from '../unread.ts';
 import type { ReadJob } from './read-messages.ts';
-import { RunnerRead } from './remote-read.ts';
+import { RunnerRead } from './runner-read.ts';
 
 const MIB = 1024 * 1024;
 const { clock } = nodejsHost();

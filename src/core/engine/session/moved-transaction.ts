@@ -14,7 +14,7 @@ import { defaultEngineOptions, SLICE_MS } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import type { RunnerFailure } from '../runners/read-messages.ts';
-import { RunnerRead } from '../runners/remote-read.ts';
+import { RunnerRead } from '../runners/runner-read.ts';
 import { digestOf, isUnrepeatableFailure, NO_EFFECT, replay } from '../runners/replay.ts';
 import type { StepResult, TransactionStatement } from '../runners/write-messages.ts';
 import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';

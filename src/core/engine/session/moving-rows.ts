@@ -10,7 +10,7 @@ import { SqlError, type SqlConnection } from '../../sqlite/index.ts';
 import type { DoneCallback, StreamEngine } from '../interfaces.ts';
 import type { RowCursor } from '../rows/cursor.ts';
 import { tryReadOnMainThread, type RunnerFallback } from '../rows/fast-read.ts';
-import type { RunnerRead } from '../runners/remote-read.ts';
+import type { RunnerRead } from '../runners/runner-read.ts';
 
 /** Produces rows, one chunk at a time, for a statement that can only run on the node's main thread. */
 export class DedicatedRows {

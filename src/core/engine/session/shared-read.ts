@@ -16,7 +16,7 @@ import { tryReadOnMainThread, type RunnerFallback } from '../rows/fast-read.ts';
 import type { ReadStatement } from '../database/readers.ts';
 import { readJobOf, type ExecutionRequest } from '../request.ts';
 import type { PendingResponse } from './response.ts';
-import type { RunnerRead } from '../runners/remote-read.ts';
+import type { RunnerRead } from '../runners/runner-read.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 
 /** Runs a QUERY. Throws SqlError. */

@@ -4,9 +4,9 @@ import { FileError, sleep, type Clock } from '../../../base/host/index.ts';
 import { backoffDelayMs, type Backoff } from '../../../base/lib/backoff.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { MembershipChange, RaftPeer, RaftErrorCode, ServerRole, RaftServer } from '../../raft/index.ts';
-import type { RaftLoop } from '../core-loop.ts';
-import type { FinishCallback } from '../core-requests.ts';
-import type { LeaderMonitorOptions } from '../leader-watch.ts';
+import type { RaftLoop } from '../raft-loop.ts';
+import type { FinishCallback } from '../raft-requests.ts';
+import type { LeaderMonitorOptions } from '../leader-monitor.ts';
 import { decodeSetting, encodeSetting, isNewer, SETTING_KEY, type KeyValueFile, type WitnessSetting } from './notes.ts';
 import { WitnessStore, type OpenStore } from './store.ts';
 

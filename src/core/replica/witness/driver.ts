@@ -3,7 +3,7 @@
  * Without a setting or an option, it does nothing.
  *
  * `setup.ts` changes the setting, `arming.ts` keeps a two-voter configuration armed, and `key.ts` claims and closes it.
- * `peer-watch.ts` detects a lost peer, and `second-voter.ts` promotes a returning one. `configuration-recorder.ts` and
+ * `peer-monitor.ts` detects a lost peer, and `second-voter.ts` promotes a returning one. `configuration-recorder.ts` and
  * `staleness-check.ts` keep an old copy of a directory from leading alone.
  */
 
@@ -11,7 +11,7 @@ import { waitAtMost } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { voters, type RaftPeer, type ServerId } from '../../raft/index.ts';
 import { WitnessArming } from './arming.ts';
-import type { LeaderMonitorOptions } from '../leader-watch.ts';
+import type { LeaderMonitorOptions } from '../leader-monitor.ts';
 import {
   WitnessContext,
   describeFailure,
@@ -30,7 +30,7 @@ import {
 } from './exchange.ts';
 import { ConfigurationRecorder } from './configuration-recorder.ts';
 import { decodeBinding, decodeSetting, encodeSetting } from './notes.ts';
-import { PeerMonitor } from './peer-watch.ts';
+import { PeerMonitor } from './peer-monitor.ts';
 import { SecondVoterPromoter } from './second-voter.ts';
 import { WitnessSetup } from './setup.ts';
 import { describeWait, type WitnessState, type WitnessWait } from './state.ts';

@@ -5,7 +5,7 @@
 
 import type { Client } from '../../../client/index.ts';
 import { machinesWithFiles } from '../voting-only.ts';
-import type { GlobHistory } from './coverage.ts';
+import type { GlobHistory } from './glob-history.ts';
 import { readEntry } from './disk.ts';
 import { nameMatcher, type FileGlobs } from './globs.ts';
 import {
@@ -16,7 +16,7 @@ import {
   type ImportCandidate,
   type ManifestOptions,
   type StoredFiles,
-} from './offer.ts';
+} from './import-manifests.ts';
 import {
   batchesOf,
   readContents,

@@ -13,7 +13,7 @@ import type { Client, Cluster } from '../../../client/index.ts';
 import type { Concern } from '../../../protocol/lease/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import { isTransient } from '../first-start.ts';
-import type { GlobHistory } from './coverage.ts';
+import type { GlobHistory } from './glob-history.ts';
 import { skipReason, hashOf, listFiles } from './disk.ts';
 import { advanceImport, unmarkOtherGlobs, type ImportOptions } from './first-import.ts';
 import type { FileGlobs, GlobSettings } from './globs.ts';

@@ -11,7 +11,7 @@ import { formatList } from '../replication-check.ts';
 import { MAX_FILE_BYTES, unlessMissing, type SkipReason } from './disk.ts';
 import { isImported, unmarkOtherGlobs } from './first-import.ts';
 import type { FileGlobs } from './globs.ts';
-import { checkOutFiles } from './placement.ts';
+import { checkOutFiles } from './checkout.ts';
 import { FileStore, FilesDiverged } from './store.ts';
 import { FileUploader } from './uploader.ts';
 

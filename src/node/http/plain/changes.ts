@@ -8,7 +8,7 @@ import { SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
 import type { HttpExchange } from '../exchange.ts';
 import { failureOf, invalidRequest } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
-import { encodeEvent, expandChunks } from './event-text.ts';
+import { encodeEvent, expandChunks } from './server-sent-event.ts';
 
 /** The response headers. `x-accel-buffering` stops nginx from buffering the events. */
 const HEADERS = { 'content-type': 'text/event-stream', 'cache-control': 'no-store', 'x-accel-buffering': 'no' };

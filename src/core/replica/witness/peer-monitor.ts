@@ -5,7 +5,7 @@
 
 import type { Timer } from '../../../base/host/types.ts';
 import type { LogIndex, RaftPeer } from '../../raft/index.ts';
-import { CONNECT_TIMEOUT_MS, CHECK_DELAY_MS, EXTRA_SILENCE_MS } from '../leader-watch.ts';
+import { CONNECT_TIMEOUT_MS, CHECK_DELAY_MS, EXTRA_SILENCE_MS } from '../leader-monitor.ts';
 import type { WitnessContext } from './context.ts';
 
 /**

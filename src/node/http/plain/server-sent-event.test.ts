@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { DiffTable } from '../../../core/feed/index.ts';
-import { encodeEvent, expandChunks } from './event-text.ts';
+import { encodeEvent, expandChunks } from './server-sent-event.ts';
 
 test('large values are encoded in bounded slices that concatenate to the same JSON as unsliced encoding', () => {
   const table = { name: 't', columns: [{ name: 'text' }, { name: 'blob' }] } as unknown as DiffTable;

@@ -1,8 +1,8 @@
 /** Turns an `s3://` URL and its options into the host and path of requests. */
 
 import { isIP } from 'node:net';
-import { DqliteError } from '../lib/errors.ts';
-import type { S3Location } from './types.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import type { S3Location } from '../types.ts';
 
 type EndpointSettings = Pick<S3Location, 'endpoint' | 'region' | 'addressing'>;
 

@@ -2,11 +2,11 @@ import assert from 'node:assert/strict';
 import { rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { beforeEach, test, type TestContext } from 'node:test';
-import { FakeS3, hastyClock, s3Error, type Reply } from '../../../test/support/archive/fake-s3.ts';
-import { temporaryDirectory } from '../../../test/support/temporary.ts';
-import { until } from '../../../test/support/wait.ts';
-import { selectKeySource, s3LocationOf, webIdentityOf, type S3Options } from './s3-keys.ts';
-import { S3ObjectStore } from './s3-objects.ts';
+import { FakeS3, hastyClock, s3Error, type Reply } from '../../../../test/support/archive/fake-s3.ts';
+import { temporaryDirectory } from '../../../../test/support/temporary.ts';
+import { until } from '../../../../test/support/wait.ts';
+import { selectKeySource, s3LocationOf, webIdentityOf, type S3Options } from './keys.ts';
+import { S3ObjectStore } from './objects.ts';
 
 const MINUTE_MS = 60_000;
 

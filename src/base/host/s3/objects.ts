@@ -1,8 +1,8 @@
 /** An object store in a bucket of S3 or an S3-compatible server. */
 
-import { S3Client } from './s3-client.ts';
-import { xmlText, errorField, escapeXml, type HttpResponse } from './s3-http.ts';
-import type { ByteRange, Clock, ListedObject, ListOptions, ObjectStore, S3Location } from './types.ts';
+import { S3Client } from './client.ts';
+import { xmlText, errorField, escapeXml, type HttpResponse } from './http.ts';
+import type { ByteRange, Clock, ListedObject, ListOptions, ObjectStore, S3Location } from '../types.ts';
 
 /** S3's limit for one listing and for one bulk delete. */
 const MAX_KEYS_PER_REQUEST = 1000;

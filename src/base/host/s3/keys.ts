@@ -5,13 +5,13 @@
 
 import { statSync } from 'node:fs';
 import path from 'node:path';
-import { DqliteError } from '../lib/errors.ts';
-import { withoutQuotes } from '../lib/user-text.ts';
-import { resolveS3Address, amazonEndpoint, endpointUrl, parseS3Url } from './s3-address.ts';
-import { validateCredentials } from './s3-credentials.ts';
-import { readKeyFile, readToken } from './s3-key-file.ts';
-import type { WebIdentity } from './s3-web-identity.ts';
-import type { Clock, S3Keys, S3KeySource, S3Location } from './types.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { withoutQuotes } from '../../lib/user-text.ts';
+import { resolveS3Address, amazonEndpoint, endpointUrl, parseS3Url } from './address.ts';
+import { validateCredentials } from './credentials.ts';
+import { readKeyFile, readToken } from './key-file.ts';
+import type { WebIdentity } from './web-identity.ts';
+import type { Clock, S3Keys, S3KeySource, S3Location } from '../types.ts';
 
 /** S3 connection options (docs/operations/s3.md). */
 export interface S3Options {
@@ -59,7 +59,7 @@ export function s3LocationOf(url: string, options: S3Options, clock: Clock): S3L
   if (identity !== undefined) {
     readToken(identity.tokenFile);
     // Import lazily, because most applications never need `node:http`.
-    return { ...place, keys: async () => (await import('./s3-web-identity.ts')).assumeRole(identity, clock) };
+    return { ...place, keys: async () => (await import('./web-identity.ts')).assumeRole(identity, clock) };
   }
   const { file, keys } = selectKeySource(options.keysFile, options.profile);
   const first = [keys()];

@@ -1,12 +1,12 @@
 /** Exchanges a web identity token, such as that of a Kubernetes service account, for temporary credentials. */
 
-import { DqliteError } from '../lib/errors.ts';
-import { validateCredentials } from './s3-credentials.ts';
-import { xmlText, errorField, errorText, sendHttpRequest, type HttpResponse } from './s3-http.ts';
-import { readToken } from './s3-key-file.ts';
-import { systemErrorText } from './system-text.ts';
-import { sleep } from './timers.ts';
-import type { Clock, S3Keys } from './types.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { validateCredentials } from './credentials.ts';
+import { xmlText, errorField, errorText, sendHttpRequest, type HttpResponse } from './http.ts';
+import { readToken } from './key-file.ts';
+import { systemErrorText } from '../system-text.ts';
+import { sleep } from '../timers.ts';
+import type { Clock, S3Keys } from '../types.ts';
 
 export interface WebIdentity {
   readonly tokenFile: string;

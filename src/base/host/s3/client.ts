@@ -3,13 +3,13 @@
 import { createHash } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
 import aws4 from 'aws4';
-import { DqliteError } from '../lib/errors.ts';
-import { resolveS3Address, encodeSegment, type S3Address } from './s3-address.ts';
-import { CredentialsCache } from './s3-credentials.ts';
-import { errorField, errorText, sendHttpRequest, type HttpRequest, type HttpResponse } from './s3-http.ts';
-import { errorCodeOf, systemErrorText } from './system-text.ts';
-import { sleep } from './timers.ts';
-import type { Clock, S3Keys, S3Location } from './types.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { resolveS3Address, encodeSegment, type S3Address } from './address.ts';
+import { CredentialsCache } from './credentials.ts';
+import { errorField, errorText, sendHttpRequest, type HttpRequest, type HttpResponse } from './http.ts';
+import { errorCodeOf, systemErrorText } from '../system-text.ts';
+import { sleep } from '../timers.ts';
+import type { Clock, S3Keys, S3Location } from '../types.ts';
 
 /** Pauses between attempts. After the last one the error is reported. */
 const RETRY_DELAYS_MS = [200, 500, 1000, 2000, 4000];

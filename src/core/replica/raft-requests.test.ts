@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RaftInput } from '../raft/index.ts';
-import type { RaftLoop } from './core-loop.ts';
-import { RaftRequests } from './core-requests.ts';
+import type { RaftLoop } from './raft-loop.ts';
+import { RaftRequests } from './raft-requests.ts';
 
 /** A loop whose core responds only when the test triggers it. */
 function setUp() {

@@ -1,8 +1,8 @@
 /** Keeps the credentials for S3 fresh, wherever they come from. */
 
-import { DqliteError, messageOf } from '../lib/errors.ts';
-import { waitAtMost } from './timers.ts';
-import type { Clock, S3Keys, S3KeySource } from './types.ts';
+import { DqliteError, messageOf } from '../../lib/errors.ts';
+import { waitAtMost } from '../timers.ts';
+import type { Clock, S3Keys, S3KeySource } from '../types.ts';
 
 /** Credentials are renewed this long before they expire, or after half of their lifetime if that is later. */
 const RENEWAL_MARGIN_MS = 5 * 60_000;

@@ -1,6 +1,6 @@
 /** Decides what a machine contributes to an import, and whether the machines agree (design rules, "Importing files"). */
 
-import { isRootReplaced, type UsedGlobs, type GlobHistory } from './coverage.ts';
+import { isRootReplaced, type UsedGlobs, type GlobHistory } from './glob-history.ts';
 import { skipReason, listFiles, readEntry, yieldIfDue, type FileEntry, type LocalFile } from './disk.ts';
 import { nameMatcher, type FileGlobs } from './globs.ts';
 
@@ -14,7 +14,7 @@ import { nameMatcher, type FileGlobs } from './globs.ts';
  */
 type FileStatus = 'new' | 'copy' | 'changed' | 'kept' | 'renamed' | 'conflict';
 
-/** The placeholder hash in a claim for a deleted file. */
+/** The placeholder hash in a manifest entry for a deleted file. */
 export const DELETED_HASH = 'deleted';
 
 /** A machine's statement about one file. Older supervisors omit `kind` or `mode`. For a conflict, `hash` holds advice instead. */
@@ -112,7 +112,7 @@ interface ReplicatedPath {
   readonly record: GlobHistory;
 }
 
-/** Returns the claims that describe how the application changed a path on this machine since it was last replicated. */
+/** Returns the manifest entries that describe how the application changed a path on this machine since it was last replicated. */
 function localChangeCandidates({ file, name, found, row, coverage, record }: ReplicatedPath): ImportCandidate[] {
   const { baseline, database } = coverage;
   if (baseline === undefined || (found !== undefined && skipReason(found.stats) !== undefined)) return [];

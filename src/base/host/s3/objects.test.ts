@@ -4,10 +4,10 @@ import dns from 'node:dns';
 import { once } from 'node:events';
 import { createServer, type AddressInfo, type Socket } from 'node:net';
 import { test, type TestContext } from 'node:test';
-import { FakeS3, hastyClock, listing, s3Error, type Reply } from '../../../test/support/archive/fake-s3.ts';
-import { resolveS3Address } from './s3-address.ts';
-import { signedRequest } from './s3-client.ts';
-import { S3ObjectStore } from './s3-objects.ts';
+import { FakeS3, hastyClock, listing, s3Error, type Reply } from '../../../../test/support/archive/fake-s3.ts';
+import { resolveS3Address } from './address.ts';
+import { signedRequest } from './client.ts';
+import { S3ObjectStore } from './objects.ts';
 
 const keys = { id: 'id', secret: 'secret' };
 const TRUNCATED = '<IsTruncated>true</IsTruncated>';

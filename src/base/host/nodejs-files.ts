@@ -7,7 +7,7 @@ import { NodejsBlockingFile } from './blocking-file.ts';
 import { retryWhileBusy } from './busy-files.ts';
 import { diskSpace } from './disk-space.ts';
 import { fileError } from './system-text.ts';
-import { lockDirectory } from './node-lock.ts';
+import { lockDirectory } from './nodejs-lock.ts';
 import { realClock } from './real-clock.ts';
 import {
   FileError,

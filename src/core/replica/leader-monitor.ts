@@ -9,7 +9,7 @@
 
 import type { Random, Timer } from '../../base/host/types.ts';
 import type { RaftPeer } from '../raft/index.ts';
-import type { RaftLoop } from './core-loop.ts';
+import type { RaftLoop } from './raft-loop.ts';
 
 export interface LeaderMonitorOptions {
   readonly heartbeatMs: number;

@@ -8,7 +8,7 @@ import {
   type RequestId,
   type ServerId,
 } from '../raft/index.ts';
-import type { RaftLoop } from './core-loop.ts';
+import type { RaftLoop } from './raft-loop.ts';
 
 /** How long open transactions get to finish before a leadership transfer. */
 const HANDOVER_GRACE_MS = 500;

@@ -4,7 +4,7 @@ import { promises as dns } from 'node:dns';
 import net from 'node:net';
 import { DqliteError } from '../lib/errors.ts';
 import { parseAddress, parseServerAddress, isSrvName } from './address.ts';
-import { NodejsConnection } from './node-connection.ts';
+import { NodejsConnection } from './nodejs-connection.ts';
 import { Outbox } from './outbox.ts';
 import { nextTurn } from './real-clock.ts';
 import { boundAddress, connectHint, listenError, peerAddress, socketTarget } from './socket-address.ts';

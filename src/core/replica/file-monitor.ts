@@ -2,7 +2,7 @@
 
 import { messageOf } from '../../base/lib/errors.ts';
 import type { Finding } from '../../base/lib/finding.ts';
-import type { RaftLoop } from './core-loop.ts';
+import type { RaftLoop } from './raft-loop.ts';
 
 const INTERVAL_MS = 2000;
 /** Checks that keep failing or hanging for this long are reported as a finding. */

@@ -1,10 +1,10 @@
 /** Reads S3 credentials from the files that Amazon, other servers and other tools write. Errors never contain a key. */
 
-import { DqliteError } from '../lib/errors.ts';
-import { parseValueLines, withoutQuotes } from '../lib/user-text.ts';
-import { validateCredentials } from './s3-credentials.ts';
-import { readCredentialFile } from './tls/secret-file.ts';
-import type { S3Keys } from './types.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { parseValueLines, withoutQuotes } from '../../lib/user-text.ts';
+import { validateCredentials } from './credentials.ts';
+import { readCredentialFile } from '../tls/secret-file.ts';
+import type { S3Keys } from '../types.ts';
 
 type CredentialField = 'id' | 'secret' | 'session';
 type Setting = readonly [name: string, value: string];
