@@ -1,13 +1,8 @@
 /** Lists the recent log entries that changed a database, so that users can find a restore point before a mistake. */
 
 import { countWithNoun } from '../base/lib/counted.ts';
-import {
-  listChanges,
-  listHistory,
-  type Change,
-  type HistoryEntry,
-  type PastOptions,
-} from '../recovery/point-in-time/index.ts';
+import { listChanges, listHistory } from '../recovery/point-in-time/index.ts';
+import type { Change, HistoryEntry, PastOptions } from '../recovery/point-in-time/index.ts';
 
 /** The number of changes to list, chosen to fit on one screen. */
 const DEFAULT_COUNT = 20;

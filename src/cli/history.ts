@@ -3,16 +3,8 @@
 import { countWithNoun } from '../base/lib/counted.ts';
 import { HELPER_TABLES } from '../base/lib/helper-tables.ts';
 import type { Change, HistoryEntry } from '../recovery/point-in-time/index.ts';
-import {
-  entryJson,
-  historyWindows,
-  openEntry,
-  rowJson,
-  type EntryRow,
-  type HistoryDatabases,
-  type HistoryOptions,
-  type PastOptions,
-} from '../recovery/point-in-time/internal.ts';
+import { entryJson, historyWindows, openEntry, rowJson } from '../recovery/point-in-time/internal.ts';
+import type { EntryRow, HistoryDatabases, HistoryOptions, PastOptions } from '../recovery/point-in-time/internal.ts';
 import { restorePointOptionsOf, ARCHIVE_READER_OPTIONS } from './archive-reader.ts';
 import { countsText, isoTime } from './changes.ts';
 import { CONNECTION_OPTIONS } from './connection-options.ts';

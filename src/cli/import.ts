@@ -4,13 +4,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { formatBytes } from '../base/lib/bytes-text.ts';
 import { countWithNoun } from '../base/lib/counted.ts';
-import {
-  importDatabase,
-  MAX_SINGLE_TRANSACTION_BYTES,
-  SourceDatabase,
-  type ImportResult,
-  type DatabaseImportOptions,
-} from '../recovery/index.ts';
+import { importDatabase, MAX_SINGLE_TRANSACTION_BYTES, SourceDatabase } from '../recovery/index.ts';
+import type { ImportResult, DatabaseImportOptions } from '../recovery/index.ts';
 import { openSource, type SourceFiles } from '../recovery/source/index.ts';
 import { addressOption, clusterTargetOf, CONNECTION_OPTIONS, clientProtectionOf } from './connection-options.ts';
 import { flag, text, optionsHelp, parseArguments } from './options.ts';

@@ -3,13 +3,8 @@
 import { nodejsHost, silentLogger } from '../base/host/index.ts';
 import { formatBytes } from '../base/lib/bytes-text.ts';
 import { toJson } from '../base/lib/json.ts';
-import {
-  assessDirectory,
-  dumpDatabase,
-  surveyDirectory,
-  type DirectoryDumpOptions,
-  type EntryReport,
-} from '../recovery/index.ts';
+import { assessDirectory, dumpDatabase, surveyDirectory } from '../recovery/index.ts';
+import type { DirectoryDumpOptions, EntryReport } from '../recovery/index.ts';
 import { entryText, inspectText, zeroedPagesText } from './inspect-text.ts';
 import { flag, optionsHelp, parseArguments, checkDependentOptions } from './options.ts';
 import { withProgress } from './progress.ts';

@@ -1,15 +1,8 @@
 /** `dqlite-node migrate`: applies migrations, for deployments. */
 
 import { countWithNoun } from '../base/lib/counted.ts';
-import {
-  connect,
-  connectMany,
-  type Client,
-  type Databases,
-  type MigrateOptions,
-  type ConnectOptions,
-  type MigrationStatus,
-} from '../client/index.ts';
+import { connect, connectMany } from '../client/index.ts';
+import type { Client, Databases, MigrateOptions, ConnectOptions, MigrationStatus } from '../client/index.ts';
 import { isProblem } from '../client/internal.ts';
 import { clientProtectionOf, CONNECTION_OPTIONS, serversOf } from './connection-options.ts';
 import { MATCH_OPTIONS, matchOption, printLine, runOnMatchingDatabases } from './match.ts';

@@ -1,25 +1,14 @@
 /** The options of `serve` and `run` that configure the node. */
 
-import {
-  readCredentialFile,
-  isSrvName,
-  LOG_LEVELS,
-  parseAddress,
-  type Logger,
-  type LogLevel,
-} from '../base/host/index.ts';
+import { readCredentialFile, isSrvName, LOG_LEVELS, parseAddress } from '../base/host/index.ts';
+import type { Logger, LogLevel } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { parseValueLines, withoutQuotes } from '../base/lib/user-text.ts';
 import type { NodeOptions } from '../node/index.ts';
 import { isClusterPrefix, isHttpToken, NODE_OPTION_RANGES } from '../node/options.ts';
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
-import {
-  addressOption,
-  checkMemberAddress,
-  serversOption,
-  TLS_OPTIONS,
-  type CredentialValues,
-} from './connection-options.ts';
+import { addressOption, checkMemberAddress, serversOption, TLS_OPTIONS } from './connection-options.ts';
+import type { CredentialValues } from './connection-options.ts';
 import {
   checkDependentOptions,
   choice,

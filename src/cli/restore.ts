@@ -5,13 +5,8 @@ import { nodejsHost } from '../base/host/index.ts';
 import { countWithNoun } from '../base/lib/counted.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { checkDirectory, checkOutput, clusterListText, shortId } from '../recovery/index.ts';
-import {
-  listClusters,
-  listMoments,
-  type PastOptions,
-  type PlaceOptions,
-  type Span,
-} from '../recovery/point-in-time/index.ts';
+import { listClusters, listMoments } from '../recovery/point-in-time/index.ts';
+import type { PastOptions, PlaceOptions, Span } from '../recovery/point-in-time/index.ts';
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
 import { openRestorePoint, withRestoreProgress } from './archive-reader.ts';
 import { showChanges, isoTime } from './changes.ts';

@@ -25,14 +25,8 @@ import {
 import type { Node } from '../node/index.ts';
 import type { OptionValues } from './options.ts';
 import type { RUN_OPTIONS } from './run-options.ts';
-import {
-  addressText,
-  probeEndpoint,
-  type Endpoint,
-  type Machine,
-  type InstanceMonitor,
-  type StartingInstance,
-} from './supervisor/index.ts';
+import { addressText, probeEndpoint } from './supervisor/index.ts';
+import type { Endpoint, Machine, InstanceMonitor, StartingInstance } from './supervisor/index.ts';
 import { durationOption } from './units.ts';
 import { UsageError } from './usage.ts';
 

@@ -1,15 +1,8 @@
 /** `dqlite-node run`: runs a node, and an application on the machine that holds its lease. */
 
 import path from 'node:path';
-import {
-  createClientHost,
-  nodejsHost,
-  sleep,
-  stderrLogger,
-  type Host,
-  type Logger,
-  type Protection,
-} from '../base/host/index.ts';
+import { createClientHost, nodejsHost, sleep, stderrLogger } from '../base/host/index.ts';
+import type { Host, Logger, Protection } from '../base/host/index.ts';
 import { readEnvAddresses, readEnvStrict, readEnvOptional } from '../base/lib/environment.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { surveyCluster } from '../client/cluster/index.ts';

@@ -1,14 +1,7 @@
 /** `dqlite-node serve`: runs one node until it receives SIGTERM or SIGINT. */
 
-import {
-  flushCompileCache,
-  isLoopback,
-  isWildcard,
-  stderrLogger,
-  terminate,
-  type Logger,
-  type Protection,
-} from '../base/host/index.ts';
+import { flushCompileCache, isLoopback, isWildcard, stderrLogger, terminate } from '../base/host/index.ts';
+import type { Logger, Protection } from '../base/host/index.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { Node, type NodeOptions } from '../node/index.ts';
 import { worldReadableKeyFiles, protectionOf } from './connection-options.ts';

@@ -3,16 +3,8 @@
 import { openRestorePoint, restorePointOptionsOf, ARCHIVE_READER_OPTIONS } from './archive-reader.ts';
 import { clusterTargetOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { atOption } from './restore-point.ts';
-import {
-  choice,
-  flag,
-  customOption,
-  text,
-  optionsHelp,
-  parseArguments,
-  checkDependentOptions,
-  type OptionValues,
-} from './options.ts';
+import { choice, flag, customOption, text, optionsHelp, parseArguments, checkDependentOptions } from './options.ts';
+import type { OptionValues } from './options.ts';
 import { runCommand } from './shell/commands.ts';
 import { TabCompleter } from './shell/completion.ts';
 import { LineEditor } from './shell/editor.ts';

@@ -1,12 +1,7 @@
 /** Prints the status of a cluster. */
 
-import {
-  REPLACE_AFTER_MS,
-  type ArchiveReport,
-  type ClusterStatus,
-  type MemberStatus,
-  type WitnessStatus,
-} from '../client/cluster/index.ts';
+import { REPLACE_AFTER_MS } from '../client/cluster/index.ts';
+import type { ArchiveReport, ClusterStatus, MemberStatus, WitnessStatus } from '../client/cluster/index.ts';
 import type { ApplicationStatus } from '../protocol/lease/index.ts';
 import { formatBytes } from '../base/lib/bytes-text.ts';
 import { countWithNoun } from '../base/lib/counted.ts';

@@ -1,13 +1,8 @@
 /** `dqlite-node top`: lists the statements that take the most time. */
 
 import { countWithNoun } from '../base/lib/counted.ts';
-import {
-  MAX_EXPLAINED_STATEMENTS,
-  MAX_STATEMENTS,
-  type StatementStatistics,
-  type StatementTotals,
-  type StatisticsReport,
-} from '../base/lib/statement-statistics.ts';
+import { MAX_EXPLAINED_STATEMENTS, MAX_STATEMENTS } from '../base/lib/statement-statistics.ts';
+import type { StatementStatistics, StatementTotals, StatisticsReport } from '../base/lib/statement-statistics.ts';
 import { checkDatabaseExists, LeaderAccess } from '../client/internal.ts';
 import { addressOption, CONNECTION_OPTIONS, clusterTargetOf } from './connection-options.ts';
 import { choice, flag, text, optionsHelp, parseArguments } from './options.ts';

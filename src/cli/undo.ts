@@ -2,14 +2,8 @@
 
 import { countWithNoun } from '../base/lib/counted.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import {
-  openEntry,
-  type Past,
-  type PastEntry,
-  type RevertOptions,
-  type TableDifference,
-  type UndoOptions,
-} from '../recovery/point-in-time/index.ts';
+import { openEntry } from '../recovery/point-in-time/index.ts';
+import type { Past, PastEntry, RevertOptions, TableDifference, UndoOptions } from '../recovery/point-in-time/index.ts';
 import { restorePointText } from '../recovery/point-in-time/restore-point-tasks.ts';
 import {
   openRestorePoint,

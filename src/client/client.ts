@@ -4,14 +4,8 @@ import { DqliteError } from '../base/lib/errors.ts';
 import { Cluster } from './admin/cluster.ts';
 import { openChangeFeed, type FeedSource } from './changes/feed.ts';
 import type { StreamContext } from './changes/node-stream.ts';
-import {
-  LockManager,
-  once,
-  type LockOptions,
-  type OnceOptions,
-  type KeyFor,
-  type OnceResult,
-} from './coordination/index.ts';
+import { LockManager, once } from './coordination/index.ts';
+import type { LockOptions, OnceOptions, KeyFor, OnceResult } from './coordination/index.ts';
 import type { PerNodeSockets } from './databases/node-sockets.ts';
 import type { ClientHost } from './host.ts';
 import { ClientLiveQueries } from './live/live-queries.ts';

@@ -1,12 +1,7 @@
 /** Connects the archiver to the other parts of this node. */
 
-import {
-  Archiver,
-  openArchiveLocation,
-  type ArchivedNode,
-  type ArchiveOptions,
-  type MemberArchiveInfo,
-} from '../recovery/archive/index.ts';
+import { Archiver, openArchiveLocation } from '../recovery/archive/index.ts';
+import type { ArchivedNode, ArchiveOptions, MemberArchiveInfo } from '../recovery/archive/index.ts';
 import type { NodeReport } from '../client/cluster/index.ts';
 import type { Replica } from '../core/replica/index.ts';
 import type { NodeParts } from './directory/open-directory.ts';

@@ -1,15 +1,8 @@
 /** The clients that `Node.connect` returns. They reach this node in-process, and other members with this node's credentials. */
 
 import type { Client, ConnectManyOptions, ConnectOptions, Databases } from '../client/index.ts';
-import {
-  createClientHost,
-  nodejsHost,
-  NodejsThreads,
-  withNet,
-  type Host,
-  type Net,
-  type Protection,
-} from '../base/host/index.ts';
+import { createClientHost, nodejsHost, NodejsThreads, withNet } from '../base/host/index.ts';
+import type { Host, Net, Protection } from '../base/host/index.ts';
 import type { InProcessReader } from '../core/engine/local.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import type { LocalSqlite } from '../core/in-process/index.ts';

@@ -1,14 +1,7 @@
 /** Runs historical queries on the archive in a worker thread. The thread exits after an idle minute to free its memory. */
 
-import {
-  withoutKeySource,
-  Rpc,
-  loadCredentials,
-  type Protection,
-  type S3KeySource,
-  type Thread,
-  type Timer,
-} from '../base/host/index.ts';
+import { withoutKeySource, Rpc, loadCredentials } from '../base/host/index.ts';
+import type { Protection, S3KeySource, Thread, Timer } from '../base/host/index.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { ReplayBatch, FeedReplayTask } from '../core/feed/index.ts';
 import type { ClusterIdentity } from '../core/replica/index.ts';

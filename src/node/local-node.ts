@@ -1,15 +1,7 @@
 /** A dqlite node that runs in the current thread. It wires together storage, replication and the client services. */
 
-import {
-  nodejsHost,
-  silentLogger,
-  waitAtMost,
-  type ByteStream,
-  type Logger,
-  type PeerKind,
-  type Protection,
-  type Timer,
-} from '../base/host/index.ts';
+import { nodejsHost, silentLogger, waitAtMost } from '../base/host/index.ts';
+import type { ByteStream, Logger, PeerKind, Protection, Timer } from '../base/host/index.ts';
 import { bytesToKey, nameError, SqlError, type Engine } from '../core/engine/index.ts';
 import { mailboxSender, type MessagePort } from '../base/host/mailbox.ts';
 import type { AppliedIndexWaiters } from '../base/lib/applied-index.ts';

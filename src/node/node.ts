@@ -2,15 +2,8 @@
 
 import type { Client, Databases } from '../client/index.ts';
 import type { ClusterStatus, NodeMetrics } from '../client/cluster/index.ts';
-import {
-  absolutePath,
-  checkRuntime,
-  HttpsPort,
-  stderrLogger,
-  type ByteStream,
-  type PeerKind,
-  type Protection,
-} from '../base/host/index.ts';
+import { absolutePath, checkRuntime, HttpsPort, stderrLogger } from '../base/host/index.ts';
+import type { ByteStream, PeerKind, Protection } from '../base/host/index.ts';
 import type { HttpOptions } from './http/options.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { withBigintToJson } from '../base/lib/json.ts';

@@ -3,18 +3,8 @@
 import type { ArchiveOptions, PlaceOptions } from '../recovery/archive/index.ts';
 import type { RoleOptions } from '../client/cluster/index.ts';
 import { largeBufferBytes, defaultEngineOptions, type EngineOptions } from '../core/engine/options.ts';
-import {
-  absolutePath,
-  LOG_LEVELS,
-  parseAddress,
-  validateServerAddresses,
-  type Dial,
-  type Host,
-  type HttpsServer,
-  type Logger,
-  type LogLevel,
-  type Protection,
-} from '../base/host/index.ts';
+import { absolutePath, LOG_LEVELS, parseAddress, validateServerAddresses } from '../base/host/index.ts';
+import type { Dial, Host, HttpsServer, Logger, LogLevel, Protection } from '../base/host/index.ts';
 import type { HttpOptions } from './http/options.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { witnessLocationError } from '../base/lib/witness-location.ts';

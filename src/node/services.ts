@@ -10,13 +10,8 @@ import { ChangeFeeds } from '../core/feed/index.ts';
 import { AppliedIndexWaiters } from '../base/lib/applied-index.ts';
 import { toJson } from '../base/lib/json.ts';
 import { Peers } from '../core/peers/index.ts';
-import {
-  ClusterIdentity,
-  FollowerMonitor,
-  Replica,
-  type ReplicaEvent,
-  type ReplicaOptions,
-} from '../core/replica/index.ts';
+import { ClusterIdentity, FollowerMonitor, Replica } from '../core/replica/index.ts';
+import type { ReplicaEvent, ReplicaOptions } from '../core/replica/index.ts';
 import { Acceptor, Gateway, RejectingHandler, Leases, type GatewayNode } from '../core/server/index.ts';
 import { makeJoiner } from './membership.ts';
 import { startArchiver } from './archive.ts';

@@ -5,12 +5,8 @@ import { diskSpace } from './disk-space.ts';
 import { DirectoryObjectStore } from './directory-objects.ts';
 import { frameReader, writeFrame } from './frames.ts';
 import { NodejsFiles } from './nodejs-files.ts';
-import {
-  toObjectFailure,
-  performObjectRequest,
-  type ObjectFailure,
-  type ObjectStoreRequest,
-} from './object-requests.ts';
+import { toObjectFailure, performObjectRequest } from './object-requests.ts';
+import type { ObjectFailure, ObjectStoreRequest } from './object-requests.ts';
 import { realClock } from './real-clock.ts';
 import type { ListedObject } from './types.ts';
 

@@ -5,16 +5,8 @@ import { DqliteError } from '../lib/errors.ts';
 import { RESERVED_FRACTION, reservedBytes, type DiskCapacity } from './disk-space.ts';
 import { fileError, errorCodeOf } from './system-text.ts';
 import { realClock } from './real-clock.ts';
-import {
-  ignoreMissingFile,
-  type ByteRange,
-  type Files,
-  type ListedObject,
-  type ListOptions,
-  type ObjectStore,
-  type Random,
-  type WriteOptions,
-} from './types.ts';
+import { ignoreMissingFile } from './types.ts';
+import type { ByteRange, Files, ListedObject, ListOptions, ObjectStore, Random, WriteOptions } from './types.ts';
 import { removeIfExists, writeAndClose } from './file-operations.ts';
 
 const MIN_RESERVED_INODES = 1000;

@@ -11,13 +11,8 @@ import { DqliteError } from '../lib/errors.ts';
 import { HELPER_ARGUMENT, openDirectory, type HelperResponse } from './directory-helper.ts';
 import type { DirectoryObjectStore } from './directory-objects.ts';
 import { frameReader, writeFrame } from './frames.ts';
-import {
-  fromObjectFailure,
-  performObjectRequest,
-  RemoteObjectStore,
-  type ObjectStoreRequest,
-  type ObjectStoreResult,
-} from './object-requests.ts';
+import { fromObjectFailure, performObjectRequest, RemoteObjectStore } from './object-requests.ts';
+import type { ObjectStoreRequest, ObjectStoreResult } from './object-requests.ts';
 import { entryModuleUrl } from './threads.ts';
 import { waitAtMost } from './timers.ts';
 import type { Clock, Timer } from './types.ts';

@@ -9,16 +9,8 @@ import { diskSpace } from './disk-space.ts';
 import { fileError } from './system-text.ts';
 import { lockDirectory } from './nodejs-lock.ts';
 import { realClock } from './real-clock.ts';
-import {
-  FileError,
-  ignoreMissingFile,
-  isMissingFile,
-  type DirectoryLock,
-  type File,
-  type Files,
-  type FileStamp,
-  type OpenOptions,
-} from './types.ts';
+import { FileError, ignoreMissingFile, isMissingFile } from './types.ts';
+import type { DirectoryLock, File, Files, FileStamp, OpenOptions } from './types.ts';
 
 /** Limit of buffers in one vectored write. Operating systems accept 1024. */
 const MAX_WRITEV_BUFFERS = 512;

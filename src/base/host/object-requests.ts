@@ -1,15 +1,8 @@
 /** The methods of `ObjectStore` and their errors as plain data, for another process or thread. */
 
 import { DqliteError, messageOf, type ErrorCode } from '../lib/errors.ts';
-import {
-  FileError,
-  type ByteRange,
-  type FileErrorCode,
-  type ListedObject,
-  type ListOptions,
-  type ObjectStore,
-  type WriteOptions,
-} from './types.ts';
+import { FileError } from './types.ts';
+import type { ByteRange, FileErrorCode, ListedObject, ListOptions, ObjectStore, WriteOptions } from './types.ts';
 
 export type ObjectStoreRequest =
   | { readonly kind: 'list'; readonly directory: string; readonly options: ListOptions }

@@ -4,15 +4,8 @@
  */
 
 import type { MessagePort } from 'node:worker_threads';
-import {
-  fromObjectFailure,
-  toObjectFailure,
-  performObjectRequest,
-  RemoteObjectStore,
-  type ObjectFailure,
-  type ObjectStoreRequest,
-  type ObjectStoreResult,
-} from './object-requests.ts';
+import { fromObjectFailure, toObjectFailure, performObjectRequest, RemoteObjectStore } from './object-requests.ts';
+import type { ObjectFailure, ObjectStoreRequest, ObjectStoreResult } from './object-requests.ts';
 import { Rpc } from './rpc.ts';
 import type { ObjectStore } from './types.ts';
 

@@ -2,13 +2,8 @@
 
 import { existsSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import {
-  MessageChannel,
-  Worker,
-  type MessagePort,
-  type TransferListItem,
-  type WorkerOptions,
-} from 'node:worker_threads';
+import { MessageChannel, Worker } from 'node:worker_threads';
+import type { MessagePort, TransferListItem, WorkerOptions } from 'node:worker_threads';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import { shareDirectories } from './shared-directories.ts';
 import { cpuTimeMs } from './cpu-time.ts';

@@ -18,14 +18,8 @@
 import type { BlockingFile, FileHandle } from '../lib/blocking-file.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { SeededRandom } from '../lib/random.ts';
-import {
-  FileError,
-  type DirectoryLock,
-  type File,
-  type Files,
-  type FileStamp,
-  type OpenOptions,
-} from '../host/types.ts';
+import { FileError } from '../host/types.ts';
+import type { DirectoryLock, File, Files, FileStamp, OpenOptions } from '../host/types.ts';
 import { Disk, resolvePath, splitPath } from './disk.ts';
 import { FaultPlan, type DiskFault, type OperationKind } from './faults.ts';
 import { FileContent } from './file-content.ts';

@@ -9,14 +9,8 @@
  *     const restarted = host.crash().restart(); // the power fails and comes back
  */
 
-import {
-  sameBytes,
-  type EncryptedNet,
-  type EncryptionOptions,
-  type Host,
-  type ObjectStore,
-  type ObjectStoreLocation,
-} from '../host/index.ts';
+import { sameBytes } from '../host/index.ts';
+import type { EncryptedNet, EncryptionOptions, Host, ObjectStore, ObjectStoreLocation } from '../host/index.ts';
 import type { SeededRandom } from '../lib/random.ts';
 import { SimulatedClock } from './clock.ts';
 import { Disk } from './disk.ts';

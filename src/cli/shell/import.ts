@@ -7,13 +7,8 @@ import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import type { SqlSession } from './session.ts';
 import { csvRecords, type CsvOptions, type CsvRecord } from './csv.ts';
 import { queryStrings } from './dump.ts';
-import {
-  columnsForExistingTable,
-  columnsForNewTable,
-  type CsvColumn,
-  type HeaderOptions,
-  type ImportColumns,
-} from './import-columns.ts';
+import { columnsForExistingTable, columnsForNewTable } from './import-columns.ts';
+import type { CsvColumn, HeaderOptions, ImportColumns } from './import-columns.ts';
 
 export interface CsvImportOptions extends CsvOptions, HeaderOptions {
   /** The number of leading records to skip. */

@@ -1,14 +1,8 @@
 /** The shell's session with the leader. It runs one interruptible statement at a time, with explicit transactions. */
 
 import type { Value } from '../../client/index.ts';
-import {
-  Cancellation,
-  openBatches,
-  ParsedSql,
-  STORED_FORMAT,
-  type LeaderAccess,
-  type LeaderSession,
-} from '../../client/internal.ts';
+import { Cancellation, openBatches, ParsedSql, STORED_FORMAT } from '../../client/internal.ts';
+import type { LeaderAccess, LeaderSession } from '../../client/internal.ts';
 import type { Clock } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_INTERRUPT } from '../../base/lib/sqlite-codes.ts';

@@ -4,11 +4,8 @@ import { sleep } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { withBigintToJson } from '../../base/lib/json.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
-import {
-  statisticsFilterError,
-  type StatisticsFilter,
-  type StatisticsReport,
-} from '../../base/lib/statement-statistics.ts';
+import { statisticsFilterError } from '../../base/lib/statement-statistics.ts';
+import type { StatisticsFilter, StatisticsReport } from '../../base/lib/statement-statistics.ts';
 import { witnessLocationError } from '../../base/lib/witness-location.ts';
 import type { ArchiveVerification, Server, ServerRole } from '../../protocol/report.ts';
 import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
@@ -19,13 +16,8 @@ import { ROLES, type LeaderFinder, type LeaderWaitOptions } from '../transport/l
 import type { CallOptions } from '../types.ts';
 import { DumpReader } from './dump.ts';
 import { supportsReports, requestReport } from './requests.ts';
-import {
-  parseFrozenDatabases,
-  parsePermissions,
-  parseList,
-  type ClusterPermissions,
-  type Grant,
-} from './permissions.ts';
+import { parseFrozenDatabases, parsePermissions, parseList } from './permissions.ts';
+import type { ClusterPermissions, Grant } from './permissions.ts';
 
 export interface ClusterSettings extends LeaderWaitOptions {
   readonly connectTimeoutMs: number;

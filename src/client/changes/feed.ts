@@ -4,13 +4,8 @@ import { encodeUtf8, uint32At, WORD_SIZE } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { feedOptionsError } from '../../protocol/feed-position.ts';
 import { parseToken } from '../../protocol/read-token.ts';
-import {
-  feature,
-  responseType,
-  STORED_ROWS_SCHEMA,
-  type WireRequest,
-  type EventHeader,
-} from '../../protocol/wire/index.ts';
+import { feature, responseType, STORED_ROWS_SCHEMA } from '../../protocol/wire/index.ts';
+import type { WireRequest, EventHeader } from '../../protocol/wire/index.ts';
 import { OPTION_CHOICES } from '../options.ts';
 import { expectKind, type ReplyOf } from '../transport/connection.ts';
 import type { ChangeEvent, ChangesOptions, RowChange } from '../types.ts';

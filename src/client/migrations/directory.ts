@@ -4,16 +4,8 @@ import path from 'node:path';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { mayReverse } from './effects.ts';
 import { listEntries, nonSqlMigration, readMigration, readText, type DirEntry } from './files.ts';
-import {
-  compare,
-  compareNumbered,
-  compareVersions,
-  dieselVersion,
-  flywayVersion,
-  leadingNumber,
-  type ToolFormat,
-  type Migration,
-} from './migration.ts';
+import { compare, compareNumbered, compareVersions, dieselVersion, flywayVersion, leadingNumber } from './migration.ts';
+import type { ToolFormat, Migration } from './migration.ts';
 
 /** An entry that is not a migration. */
 export interface IgnoredEntry {

@@ -4,13 +4,8 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { foldCase, quoteText } from '../../base/sql/quote.ts';
 import type { StatementExecutor } from '../coordination/database.ts';
 import type { CallOptions } from '../types.ts';
-import {
-  HISTORY_TABLE_NAME,
-  UNSUPPORTED_HISTORY_TABLE_NAME,
-  TOOLS,
-  type ToolTable,
-  type MigrationTool,
-} from './tools.ts';
+import { HISTORY_TABLE_NAME, UNSUPPORTED_HISTORY_TABLE_NAME, TOOLS } from './tools.ts';
+import type { ToolTable, MigrationTool } from './tools.ts';
 
 export const RECORDS_TABLE = 'dqlite_migration';
 

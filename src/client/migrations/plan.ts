@@ -2,14 +2,8 @@
 
 import type { MigrationDirectory } from './directory.ts';
 import type { AppliedHistory, ToolHistory } from './history.ts';
-import {
-  compareVersions,
-  dieselVersion,
-  flywayVersion,
-  isRepeatable,
-  leadingNumber,
-  type Migration,
-} from './migration.ts';
+import { compareVersions, dieselVersion, flywayVersion, isRepeatable, leadingNumber } from './migration.ts';
+import type { Migration } from './migration.ts';
 import { parseScript } from './script.ts';
 import { FAILED_HINT, isFlywayBaseline, matchHistory, type ToolMatches } from './tool-history.ts';
 

@@ -1,14 +1,8 @@
 /** Matches the rows of another tool's history table to the migrations in a directory. */
 
 import type { ToolHistoryRow, ToolHistory } from './history.ts';
-import {
-  compareVersions,
-  hexDigest,
-  isRepeatable,
-  leadingNumber,
-  type Migration,
-  type MigrationRejection,
-} from './migration.ts';
+import { compareVersions, hexDigest, isRepeatable, leadingNumber } from './migration.ts';
+import type { Migration, MigrationRejection } from './migration.ts';
 import { drizzle } from './tools.ts';
 
 /** A migration's state according to a history table. `skipped` means that the tool has not run it and never will. */

@@ -2,15 +2,8 @@
 
 import { quoteText } from '../../base/sql/quote.ts';
 import { crc32 } from 'node:zlib';
-import {
-  dieselVersion,
-  flywayVersion,
-  hexDigest,
-  isRepeatable,
-  leadingNumber,
-  type ToolFormat,
-  type Migration,
-} from './migration.ts';
+import { dieselVersion, flywayVersion, hexDigest, isRepeatable, leadingNumber } from './migration.ts';
+import type { ToolFormat, Migration } from './migration.ts';
 
 export interface ToolTable {
   readonly name: string;

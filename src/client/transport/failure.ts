@@ -1,12 +1,7 @@
 /** Converts a FAILURE (wire spec section 4.6) into an error that reports whether anything was written. */
 
-import {
-  DqliteError,
-  STEP_TIMEOUT_MESSAGE,
-  STEP_TIMEOUT_HINT,
-  type DqliteErrorOptions,
-  type ErrorCode,
-} from '../../base/lib/errors.ts';
+import { DqliteError, STEP_TIMEOUT_MESSAGE, STEP_TIMEOUT_HINT } from '../../base/lib/errors.ts';
+import type { DqliteErrorOptions, ErrorCode } from '../../base/lib/errors.ts';
 import { scanSql } from '../../base/sql/statements.ts';
 import {
   LEGACY_IOERR_LEADERSHIP_LOST,

@@ -28,14 +28,8 @@ import type { RowFormat } from '../values/row-decoder.ts';
 import { CollectingCall, type StatementCall, type CallOutcome } from './call.ts';
 import type { Cancellation } from './cancellation.ts';
 import { expectKind, type WireConnection } from './connection.ts';
-import {
-  committedAfterFailure,
-  errorFromFailure,
-  notSentError,
-  RetryElsewhere,
-  withOutcome,
-  type SentStatement,
-} from './failure.ts';
+import { committedAfterFailure, errorFromFailure, notSentError, RetryElsewhere, withOutcome } from './failure.ts';
+import type { SentStatement } from './failure.ts';
 import { notifyIfFenced, sendEpoch, type FencingOptions } from './fencing.ts';
 import { RowStream } from './row-stream.ts';
 

@@ -16,14 +16,8 @@ import type { OpenBlockingFile } from '../../base/lib/blocking-file.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../base/lib/sqlite-codes.ts';
 import { SharedPages, type HeldVersion, type TableNotice, type PackedPages } from '../pages/index.ts';
-import {
-  SqlConnection,
-  SqliteCrashError,
-  Sqlite,
-  SqlError,
-  type ClientCounters,
-  type SqliteLimits,
-} from '../sqlite/index.ts';
+import { SqlConnection, SqliteCrashError, Sqlite, SqlError } from '../sqlite/index.ts';
+import type { ClientCounters, SqliteLimits } from '../sqlite/index.ts';
 
 export interface LocalSqliteOptions {
   /** The time limit of a read in milliseconds, or Infinity for none. Default: 10. */

@@ -8,14 +8,8 @@ import { assert } from '../../base/lib/assert.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { SnapshotFileName } from '../disk-format/index.ts';
 import { dataFileOf } from './snapshot-inventory.ts';
-import {
-  FileError,
-  isMissingFile,
-  type DirectoryLock,
-  type File,
-  type Files,
-  type OpenOptions,
-} from '../../base/host/types.ts';
+import { FileError, isMissingFile } from '../../base/host/types.ts';
+import type { DirectoryLock, File, Files, OpenOptions } from '../../base/host/types.ts';
 
 /** Maximum attempts to open a consistent set of files. Enough, because a node renames or removes one only every few ms. */
 const MAX_ATTEMPTS = 100;

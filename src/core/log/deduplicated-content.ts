@@ -4,13 +4,8 @@
  */
 
 import type { File } from '../../base/host/types.ts';
-import {
-  PAGE_SIZE,
-  PAGES_PER_TABLE,
-  withHeaderPageCount,
-  type StoredDatabase,
-  type StoredVersion,
-} from '../pages/index.ts';
+import { PAGE_SIZE, PAGES_PER_TABLE, withHeaderPageCount } from '../pages/index.ts';
+import type { StoredDatabase, StoredVersion } from '../pages/index.ts';
 import {
   encodeDatabaseHeader,
   encodePageSources,

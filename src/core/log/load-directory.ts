@@ -8,13 +8,8 @@ import { MetadataStore } from './metadata-store.ts';
 import { PAGE_FILE } from './file-names.ts';
 import type { PageStorageOptions } from './page-storage.ts';
 import type { DamagedSnapshot } from './snapshot-inventory.ts';
-import {
-  discardingSink,
-  SnapshotStore,
-  type LatestSnapshot,
-  type RestoreSinkFactory,
-  type Snapshot,
-} from './snapshot-store.ts';
+import { discardingSink, SnapshotStore } from './snapshot-store.ts';
+import type { LatestSnapshot, RestoreSinkFactory, Snapshot } from './snapshot-store.ts';
 
 export interface LoadedDirectory extends LatestSnapshot {
   /** All file names in the directory. */

@@ -1,16 +1,8 @@
 /** Reads the state that the consensus core starts with, from a log that was opened. */
 
 import { DecodeError } from '../../base/lib/bytes.ts';
-import {
-  decodeConfiguration,
-  RaftLog,
-  type Configuration,
-  type RaftEntry,
-  type LogIndex,
-  type LoadedState,
-  type ServerId,
-  type Term,
-} from '../raft/index.ts';
+import { decodeConfiguration, RaftLog } from '../raft/index.ts';
+import type { Configuration, RaftEntry, LogIndex, LoadedState, ServerId, Term } from '../raft/index.ts';
 import { damageError } from './damage.ts';
 import type { SegmentLayout } from './segment-layout.ts';
 import type { Snapshot } from './snapshot-store.ts';

@@ -15,22 +15,10 @@
 import { assert } from '../../base/lib/assert.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { encodeBatchHeader, OPEN_SEGMENT_SIZE, parseFileName, type SnapshotFileName } from '../disk-format/index.ts';
-import {
-  FileError,
-  isOutOfResources,
-  type DirectoryLock,
-  type FileErrorCode,
-  type Files,
-} from '../../base/host/types.ts';
-import {
-  encodeConfiguration,
-  type Configuration,
-  type RaftEntry,
-  type LogIndex,
-  type LoadedState,
-  type ServerId,
-  type Term,
-} from '../raft/index.ts';
+import { FileError, isOutOfResources } from '../../base/host/types.ts';
+import type { DirectoryLock, FileErrorCode, Files } from '../../base/host/types.ts';
+import { encodeConfiguration } from '../raft/index.ts';
+import type { Configuration, RaftEntry, LogIndex, LoadedState, ServerId, Term } from '../raft/index.ts';
 import type { StoredDatabase } from '../pages/index.ts';
 import { dataChecksum, CHECKSUM_SLICE_BYTES } from './segment-writer.ts';
 import { loadDirectory, type LoadedDirectory, type LoadOptions } from './load-directory.ts';

@@ -3,14 +3,8 @@
  * both files with the same term and vote. After that a change needs no more space, so it works on a full disk.
  */
 
-import {
-  chooseMetadata,
-  decodeMetadata,
-  encodeMetadata,
-  metadataFile,
-  type Metadata,
-  type MetadataFile,
-} from '../disk-format/index.ts';
+import { chooseMetadata, decodeMetadata, encodeMetadata, metadataFile } from '../disk-format/index.ts';
+import type { Metadata, MetadataFile } from '../disk-format/index.ts';
 import { isOutOfResources, readSmallFile, isMissingFile, type File, type Files } from '../../base/host/index.ts';
 import type { ServerId, Term } from '../raft/index.ts';
 import { damageError } from './damage.ts';

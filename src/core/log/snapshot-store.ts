@@ -24,13 +24,8 @@ import { CapturedFiles } from './captured-files.ts';
 import { DAMAGED_PREFIX, PAGE_FILE, PAGES_SUSPECT_FILE } from './file-names.ts';
 import { PageStorage, type PageStorageOptions } from './page-storage.ts';
 import { PageFileSink } from './page-file-sink.ts';
-import {
-  isFullSnapshot,
-  missingPageFileError,
-  openSnapshotData,
-  openRootFileContent,
-  type SnapshotStream,
-} from './snapshot-data.ts';
+import { isFullSnapshot, missingPageFileError, openSnapshotData, openRootFileContent } from './snapshot-data.ts';
+import type { SnapshotStream } from './snapshot-data.ts';
 import { SnapshotFile } from './snapshot-file.ts';
 import { compareAge, dataFileOf, classifySnapshotFiles, describeLoss, metaFileOf } from './snapshot-inventory.ts';
 import type { DamagedSnapshot, SnapshotLeftovers } from './snapshot-inventory.ts';

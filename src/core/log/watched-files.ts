@@ -3,14 +3,8 @@
  * file (design rules, "Lost files"). The node must make all its changes through this class.
  */
 
-import {
-  isMissingFile,
-  type DirectoryLock,
-  type File,
-  type Files,
-  type FileStamp,
-  type OpenOptions,
-} from '../../base/host/types.ts';
+import { isMissingFile } from '../../base/host/types.ts';
+import type { DirectoryLock, File, Files, FileStamp, OpenOptions } from '../../base/host/types.ts';
 import { isLogFile, isManagedFile, METADATA_FILES } from './file-names.ts';
 
 interface ExpectedFile {

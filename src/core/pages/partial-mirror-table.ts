@@ -5,15 +5,8 @@
  */
 
 import { allocateCache, PageCache } from './page-cache.ts';
-import {
-  NOTICES_CELL,
-  cellIndex,
-  memoryBarrier,
-  SIZE_PSEUDO_PAGE,
-  VERSION_CELL,
-  type HeldVersion,
-  type TableNotice,
-} from './shared-table.ts';
+import { NOTICES_CELL, cellIndex, memoryBarrier, SIZE_PSEUDO_PAGE, VERSION_CELL } from './shared-table.ts';
+import type { HeldVersion, TableNotice } from './shared-table.ts';
 import { EMPTY_STORED_VERSION } from './stored-version.ts';
 
 const MAX_PAGE_VERSION = 2 ** 31 - 1;

@@ -1,14 +1,7 @@
 /** The configurations in the log, and which membership changes are allowed (raft and disk spec section 6.11). */
 
-import {
-  findServer,
-  voters,
-  withoutServer,
-  withRole,
-  withServer,
-  type Configuration,
-  type RaftServer,
-} from './configuration.ts';
+import { findServer, voters, withoutServer, withRole, withServer } from './configuration.ts';
+import type { Configuration, RaftServer } from './configuration.ts';
 import type { MembershipChange, LogIndex, RaftPeer, RaftErrorCode, ServerId } from './types.ts';
 
 interface IndexedConfiguration {

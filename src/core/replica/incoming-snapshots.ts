@@ -4,14 +4,8 @@ import { messageOf } from '../../base/lib/errors.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import { omitsSharedPages, type ReceivedSnapshot } from '../log/index.ts';
 import type { PeerWarnings, SnapshotReceiver } from '../peers/index.ts';
-import {
-  findServer,
-  type LogIndex,
-  type InstallSnapshot,
-  type RaftPeer,
-  type PeerSender,
-  type Term,
-} from '../raft/index.ts';
+import { findServer } from '../raft/index.ts';
+import type { LogIndex, InstallSnapshot, RaftPeer, PeerSender, Term } from '../raft/index.ts';
 import type { RaftLoop } from './raft-loop.ts';
 
 /** How long a failure to store a snapshot stays in the findings. A leader retries sooner, unless this node is now a spare. */

@@ -1,13 +1,8 @@
 /** Requests that the consensus core finishes later: confirmations of leadership, membership changes and handovers. */
 
 import { type LeadershipCallback } from '../engine/index.ts';
-import {
-  PROBE_ALL_AFTER_MS,
-  type MembershipChange,
-  type RaftErrorCode,
-  type RequestId,
-  type ServerId,
-} from '../raft/index.ts';
+import { PROBE_ALL_AFTER_MS } from '../raft/index.ts';
+import type { MembershipChange, RaftErrorCode, RequestId, ServerId } from '../raft/index.ts';
 import type { RaftLoop } from './raft-loop.ts';
 
 /** How long open transactions get to finish before a leadership transfer. */

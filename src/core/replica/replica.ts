@@ -10,13 +10,8 @@
 
 import type { Clock, Connection, Host, Logger, Random, Timer } from '../../base/host/types.ts';
 import { assert } from '../../base/lib/assert.ts';
-import {
-  leadershipLost,
-  type Engine,
-  type LeadershipCallback,
-  type ProposedCommand,
-  type Replicator,
-} from '../engine/index.ts';
+import { leadershipLost } from '../engine/index.ts';
+import type { Engine, LeadershipCallback, ProposedCommand, Replicator } from '../engine/index.ts';
 import type { Log, ReceivedSnapshot } from '../log/index.ts';
 import { PeerWarnings, type PeerInbound, type Peers, type SnapshotReceiver } from '../peers/index.ts';
 import {

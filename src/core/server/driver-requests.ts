@@ -6,15 +6,8 @@
 import { outcomeState, sessionOption, uploadOption, type WireRequest } from '../../protocol/wire/index.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
-import {
-  bytesToKey,
-  nameError,
-  noDatabaseError,
-  Session,
-  SqlError,
-  type Engine,
-  type Upload,
-} from '../engine/index.ts';
+import { bytesToKey, nameError, noDatabaseError, Session, SqlError } from '../engine/index.ts';
+import type { Engine, Upload } from '../engine/index.ts';
 import type { GatewayNode, Respond } from './gateway-node.ts';
 
 type DriverRequest = Extract<WireRequest, { kind: 'session' | 'tag' | 'outcome' }>;

@@ -1,15 +1,7 @@
 /** Encodes a feed event (wire spec section 3.30). Large values are encoded in slices, as the listener reads them. */
 
-import {
-  LargeValue,
-  memoize,
-  slicesOfValue,
-  type FeedEvent,
-  type FeedValue,
-  type DiffTable,
-  type TableChanges,
-  type FieldValue,
-} from '../feed/index.ts';
+import { LargeValue, memoize, slicesOfValue } from '../feed/index.ts';
+import type { FeedEvent, FeedValue, DiffTable, TableChanges, FieldValue } from '../feed/index.ts';
 import { encodeUtf8, pad8, WORD_SIZE, ByteWriter } from '../../base/lib/bytes.ts';
 import { beginRow, encodeResponse, setColumnType, valueType, writeColumns } from '../../protocol/wire/index.ts';
 import { writeRowsEnd, writeValue, type EventHeader, type WireValue } from '../../protocol/wire/index.ts';

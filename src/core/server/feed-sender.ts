@@ -1,23 +1,13 @@
 /** Sends change feeds and changed database names (wire spec section 3.30), and answers RETAIN (section 3.31). */
 
 import type { Connection } from '../../base/host/types.ts';
-import {
-  databaseWatchError,
-  type DatabaseChanges,
-  type DatabaseWatchOptions,
-  type FeedOptions,
-} from '../../protocol/feed-position.ts';
+import { databaseWatchError } from '../../protocol/feed-position.ts';
+import type { DatabaseChanges, DatabaseWatchOptions, FeedOptions } from '../../protocol/feed-position.ts';
 import { SQLITE_MISUSE, SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
 import { type WireRequest } from '../../protocol/wire/index.ts';
 import { bytesToKey, SqlError } from '../engine/index.ts';
-import {
-  DatabaseWatch,
-  type DatabaseWatchSink,
-  type FeedEvent,
-  type ChangeFeeds,
-  type FeedSink,
-  type FeedSubscription,
-} from '../feed/index.ts';
+import { DatabaseWatch } from '../feed/index.ts';
+import type { DatabaseWatchSink, FeedEvent, ChangeFeeds, FeedSink, FeedSubscription } from '../feed/index.ts';
 import { eventMessage, slicesOf } from './event-message.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';
 import type { ProtocolHandler } from './stream.ts';

@@ -11,14 +11,8 @@
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { DQLITE_PARSE, SQLITE_IOERR_NOT_LEADER, SQLITE_TOOBIG } from '../../base/lib/sqlite-codes.ts';
 import { SqlError, type RowSource } from '../engine/index.ts';
-import {
-  decodeRequest,
-  requestType,
-  UnsupportedRequestError,
-  writeFailure,
-  type Frame,
-  type WireRequest,
-} from '../../protocol/wire/index.ts';
+import { decodeRequest, requestType, UnsupportedRequestError, writeFailure } from '../../protocol/wire/index.ts';
+import type { Frame, WireRequest } from '../../protocol/wire/index.ts';
 import { Dispatcher, type Responder } from './dispatcher.ts';
 import type { ChunkSource } from './dump.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';

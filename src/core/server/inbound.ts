@@ -3,23 +3,13 @@
  * `ClientHandler` takes the messages one by one. Reading pauses when too many bytes are buffered.
  */
 
-import {
-  STALLED_REQUEST_MESSAGE,
-  SMALL_REQUEST_BYTES,
-  type RequestMemory,
-  type RequestSender,
-} from './request-memory.ts';
+import { STALLED_REQUEST_MESSAGE, SMALL_REQUEST_BYTES } from './request-memory.ts';
+import type { RequestMemory, RequestSender } from './request-memory.ts';
 import type { Clock, Connection, ConnectionHandlers, Timer } from '../../base/host/types.ts';
 import { encodeUtf8, type ByteWriter } from '../../base/lib/bytes.ts';
 import { Channel } from '../../protocol/multiplex/index.ts';
-import {
-  FrameParser,
-  MessageTooLargeError,
-  protocolVersion,
-  type Frame,
-  type FrameHeader,
-  type TransactionStatus,
-} from '../../protocol/wire/index.ts';
+import { FrameParser, MessageTooLargeError, protocolVersion } from '../../protocol/wire/index.ts';
+import type { Frame, FrameHeader, TransactionStatus } from '../../protocol/wire/index.ts';
 import type { ProtocolHandler } from './stream.ts';
 
 /** Serves one client. */

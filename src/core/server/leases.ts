@@ -4,12 +4,8 @@
 
 import { advanceEpoch, notLeader, SqlError, catchSqlError, type Engine } from '../engine/index.ts';
 import type { Clock, Logger } from '../../base/host/types.ts';
-import {
-  LeaseArbiter,
-  type ApplicationStatus,
-  type LeaseAssignment,
-  type LeaseResponse,
-} from '../../protocol/lease/index.ts';
+import { LeaseArbiter } from '../../protocol/lease/index.ts';
+import type { ApplicationStatus, LeaseAssignment, LeaseResponse } from '../../protocol/lease/index.ts';
 import type { LeaseRequest, LeaseTimeouts, LeaseRenewal } from '../../protocol/lease/index.ts';
 import { SQLITE_BUSY, SQLITE_ERROR, SQLITE_MISUSE } from '../../base/lib/sqlite-codes.ts';
 

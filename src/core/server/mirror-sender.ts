@@ -5,15 +5,8 @@
  * that it requests (design rules, "Partial mirrors").
  */
 
-import {
-  bytesToKey,
-  DatabaseImage,
-  nameError,
-  SqlError,
-  type ReplicatedDatabase,
-  type Engine,
-  type Session,
-} from '../engine/index.ts';
+import { bytesToKey, DatabaseImage, nameError, SqlError } from '../engine/index.ts';
+import type { ReplicatedDatabase, Engine, Session } from '../engine/index.ts';
 import type { Connection } from '../../base/host/types.ts';
 import { uint32At } from '../../base/lib/bytes.ts';
 import { SQLITE_CANTOPEN, SQLITE_IOERR_NOT_LEADER, SQLITE_TOOBIG } from '../../base/lib/sqlite-codes.ts';

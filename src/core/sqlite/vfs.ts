@@ -30,15 +30,8 @@ import {
   SQLITE_NOTFOUND,
   SQLITE_OK,
 } from '../../base/lib/sqlite-codes.ts';
-import {
-  HEADER_SIZE,
-  PAGE_SIZE,
-  toPresentedForm,
-  sameHeader,
-  rawPageCount,
-  toStoredForm,
-  type WriteSet,
-} from '../pages/index.ts';
+import { HEADER_SIZE, PAGE_SIZE, toPresentedForm, sameHeader, rawPageCount, toStoredForm } from '../pages/index.ts';
+import type { WriteSet } from '../pages/index.ts';
 import {
   DEVICE_CHARACTERISTICS,
   FCNTL_COMMIT_PHASETWO,

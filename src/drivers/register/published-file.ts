@@ -12,14 +12,8 @@ import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { parseToken } from '../../protocol/read-token.ts';
 import { importCommandOf } from '../sync/replicated/options.ts';
 import type { FileCatalog } from './catalog.ts';
-import {
-  CopyRecord,
-  statSignature,
-  syncDirectory,
-  TEMP_PREFIX,
-  WRITE_VERSION_OFFSET,
-  type CopyIdentity,
-} from './copy-record.ts';
+import { CopyRecord, statSignature, syncDirectory, TEMP_PREFIX, WRITE_VERSION_OFFSET } from './copy-record.ts';
+import type { CopyIdentity } from './copy-record.ts';
 import { fingerprintOf, headerOf } from './fingerprint.ts';
 import { transferTargetOf, type FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';

@@ -4,13 +4,8 @@
  *     const io = new Server(httpServer, { adapter: createAdapter(db) });
  */
 
-import {
-  ClusterAdapterWithHeartbeat,
-  type Adapter,
-  type ClusterAdapterOptions,
-  type ClusterMessage,
-  type ClusterResponse,
-} from 'socket.io-adapter';
+import { ClusterAdapterWithHeartbeat } from 'socket.io-adapter';
+import type { Adapter, ClusterAdapterOptions, ClusterMessage, ClusterResponse } from 'socket.io-adapter';
 import type { Client } from '../../client/index.ts';
 import { PacketBus, type Packet } from './bus.ts';
 

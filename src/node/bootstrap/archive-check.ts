@@ -1,13 +1,7 @@
 /** Decides whether a node may bootstrap an empty cluster, given the clusters in its archive location (design rules, "Bootstrap"). */
 
-import {
-  listClusterIds,
-  listClusters,
-  openArchiveLocation,
-  shortId,
-  type ArchivedCluster,
-  type ArchiveOptions,
-} from '../../recovery/archive/index.ts';
+import { listClusterIds, listClusters, openArchiveLocation, shortId } from '../../recovery/archive/index.ts';
+import type { ArchivedCluster, ArchiveOptions } from '../../recovery/archive/index.ts';
 import { waitAtMost, type Host, type Logger, type ObjectStore } from '../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 

@@ -4,22 +4,10 @@ import { openArchiveLocation } from '../../recovery/archive/index.ts';
 import { FileError, type Host, type Logger } from '../../base/host/index.ts';
 import { uint32At } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import {
-  largeBufferBytes,
-  Engine,
-  isForkCommand,
-  isPartCommand,
-  warmUp,
-  type EngineOptions,
-} from '../../core/engine/index.ts';
-import {
-  type ExistingLog,
-  Log,
-  PAGE_FILE,
-  type PageStorage,
-  type RestoreSinkFactory,
-  UNFINISHED_FILE,
-} from '../../core/log/index.ts';
+import { largeBufferBytes, Engine, isForkCommand, isPartCommand, warmUp } from '../../core/engine/index.ts';
+import type { EngineOptions } from '../../core/engine/index.ts';
+import { Log, PAGE_FILE, UNFINISHED_FILE } from '../../core/log/index.ts';
+import type { ExistingLog, PageStorage, RestoreSinkFactory } from '../../core/log/index.ts';
 import { Raft, type Configuration, type LoadedState } from '../../core/raft/index.ts';
 import { readBinding, newClusterId } from '../../core/replica/index.ts';
 import { sqliteEnvironmentOf } from '../../recovery/directory/replay.ts';

@@ -1,14 +1,8 @@
 /** Connects clients to test nodes: in-process for this package's test clients, and through a loopback port for all others. */
 
 import type { ClientHost } from '../../client/internal.ts';
-import {
-  repeatEvery,
-  nodejsHost,
-  realClock,
-  type Connection,
-  type ConnectionHandlers,
-  type Timer,
-} from '../../base/host/index.ts';
+import { repeatEvery, nodejsHost, realClock } from '../../base/host/index.ts';
+import type { Connection, ConnectionHandlers, Timer } from '../../base/host/index.ts';
 import { ConnectionSet, withCloseListener } from '../connection-set.ts';
 import { TestMachine } from './machine.ts';
 

@@ -2,16 +2,8 @@
 
 import { AnonymousFiles } from '../../base/host/anonymous-files.ts';
 import { PairedConnection } from '../../base/host/connection-pair.ts';
-import {
-  nodejsHost,
-  stderrLogger,
-  temporaryDirectory,
-  type Connection,
-  type ConnectionHandlers,
-  type Host,
-  type Net,
-  type Thread,
-} from '../../base/host/index.ts';
+import { nodejsHost, stderrLogger, temporaryDirectory } from '../../base/host/index.ts';
+import type { Connection, ConnectionHandlers, Host, Net, Thread } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { ConnectionSet, rejectConnection } from '../connection-set.ts';
 import { LocalNode } from '../local-node.ts';

@@ -15,13 +15,8 @@ import {
 import { packError, unpackError } from '../../base/lib/packed-error.ts';
 import { LocalNode } from '../local-node.ts';
 import type { NodeState, NodeIdAndAddresses } from '../running-node.ts';
-import {
-  METRIC_ORDER,
-  type LogLine,
-  type NodeThreadData,
-  type NodeMethods,
-  type ApplicationMethods,
-} from './messages.ts';
+import { METRIC_ORDER } from './messages.ts';
+import type { LogLine, NodeThreadData, NodeMethods, ApplicationMethods } from './messages.ts';
 
 /** The interval at which the application gets new metrics. */
 const REFRESH_MS = 250;

@@ -33,14 +33,8 @@ import type { HttpOptions } from '../http/options.ts';
 import type { NodeOptions } from '../options.ts';
 import { EventStream } from '../report/event-stream.ts';
 import type { NodeIdAndAddresses, NodeState, RunningNode } from '../running-node.ts';
-import {
-  METRIC_ORDER,
-  STORE_OPTION_NAMES,
-  type SharedMetrics,
-  type StoreOptionName,
-  type NodeMethods,
-  type ApplicationMethods,
-} from './messages.ts';
+import { METRIC_ORDER, STORE_OPTION_NAMES } from './messages.ts';
+import type { SharedMetrics, StoreOptionName, NodeMethods, ApplicationMethods } from './messages.ts';
 
 /** The maximum time for which `renew` and `renewHttp` block the application. */
 const BLOCKING_CALL_MS = 10_000;

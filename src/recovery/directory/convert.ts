@@ -3,13 +3,8 @@
 import { silentLogger, type Host } from '../../base/host/index.ts';
 import { formatBytes } from '../../base/lib/bytes-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import {
-  discardingSink,
-  isLoadedAtStartup,
-  Log,
-  UNFINISHED_FILE,
-  type RestoreSinkFactory,
-} from '../../core/log/index.ts';
+import { discardingSink, isLoadedAtStartup, Log, UNFINISHED_FILE } from '../../core/log/index.ts';
+import type { RestoreSinkFactory } from '../../core/log/index.ts';
 
 /** The free space needed beyond the pages: a factor for the snapshot's framing, and a fixed amount for the next log segment. */
 const SPACE_MARGIN_RATIO = 1.001;

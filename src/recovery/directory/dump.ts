@@ -4,13 +4,8 @@ import { bytesToKey, NODE_IDENTITY } from '../../core/engine/index.ts';
 import { silentLogger, type Host, type TemporaryFile } from '../../base/host/index.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import {
-  addDamagedPage,
-  ReadOnlyLog,
-  isSnapshotReplaced,
-  type DamagedPages,
-  type LogContent,
-} from '../../core/log/index.ts';
+import { addDamagedPage, ReadOnlyLog, isSnapshotReplaced } from '../../core/log/index.ts';
+import type { DamagedPages, LogContent } from '../../core/log/index.ts';
 import { checkOutput, writeOutput } from '../output-file.ts';
 import { SingleDatabaseLog } from './one-database.ts';
 import { replay } from './replay.ts';

@@ -15,13 +15,8 @@ import {
   type Snapshot,
 } from '../../core/log/index.ts';
 import type { RaftEntry, LogIndex } from '../../core/raft/index.ts';
-import {
-  surveySegments,
-  type SegmentReport,
-  type SnapshotReport,
-  type DirectorySurvey,
-  type SurveyedSegment,
-} from './survey.ts';
+import { surveySegments } from './survey.ts';
+import type { SegmentReport, SnapshotReport, DirectorySurvey, SurveyedSegment } from './survey.ts';
 
 export class SalvagedLog implements LogContent {
   readonly snapshot: Snapshot | undefined;

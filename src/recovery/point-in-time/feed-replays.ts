@@ -2,15 +2,8 @@
 
 import { CommitDiffer } from '../index.ts';
 import type { Archive } from '../archive/index.ts';
-import {
-  MAX_REPLAYS,
-  partsOf,
-  TableFilter,
-  type ArchivedPart,
-  type ReplayBatch,
-  type ReplayEnd,
-  type FeedReplayTask,
-} from '../../core/feed/index.ts';
+import { MAX_REPLAYS, partsOf, TableFilter } from '../../core/feed/index.ts';
+import type { ArchivedPart, ReplayBatch, ReplayEnd, FeedReplayTask } from '../../core/feed/index.ts';
 import { realClock } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { PageHints } from '../../core/row-diff/index.ts';

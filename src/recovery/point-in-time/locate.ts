@@ -1,15 +1,8 @@
 /** Finds the archive of a cluster, and waits until it has a restore point. */
 
 import { openArchive, type UndoTarget } from '../index.ts';
-import {
-  openLastRewrite,
-  readCommands,
-  type Archive,
-  type PlaceOptions,
-  type RestorePoint,
-  type SpoolOptions,
-  type RestoreTarget,
-} from '../archive/index.ts';
+import { openLastRewrite, readCommands } from '../archive/index.ts';
+import type { Archive, PlaceOptions, RestorePoint, SpoolOptions, RestoreTarget } from '../archive/index.ts';
 import { clusterStatus, type ClusterStatus, type ArchiveReport } from '../../client/cluster/index.ts';
 import {
   archiveWrappingKeys,

@@ -6,28 +6,16 @@
  */
 
 import { defaultEngineOptions, Engine, keyToBytes, MEMBER_IDENTITY, type Replicator } from '../../core/engine/index.ts';
-import {
-  ChannelNet,
-  silentLogger,
-  type ByteStream,
-  type Clock,
-  type Connection,
-  type Host,
-  type Threads,
-} from '../../base/host/index.ts';
+import { ChannelNet, silentLogger } from '../../base/host/index.ts';
+import type { ByteStream, Clock, Connection, Host, Threads } from '../../base/host/index.ts';
 import { ByteWriter } from '../../base/lib/bytes.ts';
 import { sqliteEnvironmentOf } from '../directory/replay.ts';
 import type { RestorePointText } from './restore-point-tasks.ts';
 import { SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, setHeaderPageCount, setSchemaCookie } from '../../core/pages/index.ts';
 import type { Configuration } from '../../core/raft/index.ts';
-import {
-  Acceptor,
-  Gateway,
-  RejectingHandler,
-  type GatewayNode,
-  type ProtocolHandler,
-} from '../../core/server/index.ts';
+import { Acceptor, Gateway, RejectingHandler } from '../../core/server/index.ts';
+import type { GatewayNode, ProtocolHandler } from '../../core/server/index.ts';
 import { SqlError, type PageSource } from '../../core/sqlite/index.ts';
 
 export interface QuerySetup {

@@ -1,16 +1,8 @@
 /** The thread that serves the clients of a restore point (`restore-point-server.ts`). It blocks while pages are fetched. */
 
 import { runnerMain } from '../../core/engine/index.ts';
-import {
-  StreamProxy,
-  nodejsHost,
-  type Clock,
-  type StreamMessage,
-  type ThreadMain,
-  type ThreadPort,
-  type Threads,
-  type Timer,
-} from '../../base/host/index.ts';
+import { StreamProxy, nodejsHost } from '../../base/host/index.ts';
+import type { Clock, StreamMessage, ThreadMain, ThreadPort, Threads, Timer } from '../../base/host/index.ts';
 import { PageChannel, type PageRequest } from './page-channel.ts';
 import { QueryEngine, type QuerySetup } from './query-engine.ts';
 

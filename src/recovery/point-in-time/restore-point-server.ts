@@ -4,17 +4,8 @@
  */
 
 import { ArchivePageCache, type PageReader } from '../archive/index.ts';
-import {
-  ChannelNet,
-  StreamForwarder,
-  streamPair,
-  withNet,
-  type ByteStream,
-  type Host,
-  type Thread,
-  type ThreadPort,
-  type Timer,
-} from '../../base/host/index.ts';
+import { ChannelNet, StreamForwarder, streamPair, withNet } from '../../base/host/index.ts';
+import type { ByteStream, Host, Thread, ThreadPort, Timer } from '../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
 import type { PageSource } from '../../core/sqlite/index.ts';

@@ -1,15 +1,7 @@
 /** All databases of a cluster as of a restore point. Their pages are read from the archive on demand. */
 
-import {
-  listClusters as clustersOf,
-  openArchiveLocation,
-  type AbandonedHistory,
-  type Archive,
-  type ArchivedCluster,
-  type Change,
-  type PlaceOptions,
-  type Span,
-} from '../archive/index.ts';
+import { listClusters as clustersOf, openArchiveLocation } from '../archive/index.ts';
+import type { AbandonedHistory, Archive, ArchivedCluster, Change, PlaceOptions, Span } from '../archive/index.ts';
 import { Client, type ConnectOptions } from '../../client/index.ts';
 import { nodejsHost, parseAddress, temporaryDirectory, type Protection } from '../../base/host/index.ts';
 import { restorePointText } from './restore-point-tasks.ts';

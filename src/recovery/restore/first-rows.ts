@@ -1,14 +1,8 @@
 /** Reads the first rows of a query as JSON, for display. */
 
 import type { Value } from '../../client/index.ts';
-import {
-  Cancellation,
-  LeaderAccess,
-  openBatches,
-  ParsedSql,
-  STORED_FORMAT,
-  type ClientHost,
-} from '../../client/internal.ts';
+import { Cancellation, LeaderAccess, openBatches, ParsedSql, STORED_FORMAT } from '../../client/internal.ts';
+import type { ClientHost } from '../../client/internal.ts';
 
 const MAX_ROWS = 1000;
 const QUERY_TIMEOUT_MS = 60_000;

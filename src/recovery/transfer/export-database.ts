@@ -2,14 +2,8 @@
 
 import type { File, Host, Timer } from '../../base/host/index.ts';
 import type { EachOptions } from '../../client/index.ts';
-import {
-  checkDatabaseExists,
-  DumpReader,
-  eachDatabase,
-  LeaderAccess,
-  listMatching,
-  type WireConnection,
-} from '../../client/internal.ts';
+import { checkDatabaseExists, DumpReader, eachDatabase, LeaderAccess, listMatching } from '../../client/internal.ts';
+import type { WireConnection } from '../../client/internal.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import { missingDatabaseText } from '../../base/lib/name-pattern.ts';

@@ -16,15 +16,8 @@ import { SQLITE_BUSY, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import { CANNOT_SHRINK_MESSAGE } from '../../core/sqlite/index.ts';
 import { fts5CopyProblem } from './fts5-rows.ts';
-import {
-  hasAutoVacuum,
-  layoutNotes,
-  planImport,
-  findRejectedDefinition,
-  type ImportPlan,
-  type RowCopyPlan,
-  type ImportedObject,
-} from './import-plan.ts';
+import { hasAutoVacuum, layoutNotes, planImport, findRejectedDefinition } from './import-plan.ts';
+import type { ImportPlan, RowCopyPlan, ImportedObject } from './import-plan.ts';
 import { buildInserts } from './insert.ts';
 import { connectToLeader, type DatabaseAddress, type TransferConnection } from './server-connection.ts';
 import type { SourceDatabase } from './source-database.ts';

@@ -1,13 +1,7 @@
 /** A session with the leader, for imports and undo. */
 
-import {
-  supportsUpload,
-  LeaderAccess,
-  ParsedSql,
-  ParsedSqlCache,
-  STORED_FORMAT,
-  type LeaderSession,
-} from '../../client/internal.ts';
+import { supportsUpload, LeaderAccess, ParsedSql, ParsedSqlCache, STORED_FORMAT } from '../../client/internal.ts';
+import type { LeaderSession } from '../../client/internal.ts';
 import type { Value, Parameter } from '../../client/index.ts';
 import type { Host } from '../../base/host/index.ts';
 import { encodeUtf8, ByteReader } from '../../base/lib/bytes.ts';

@@ -2,13 +2,8 @@
 
 import { viewOf } from '../../base/lib/bytes.ts';
 import { foldCase } from '../../base/sql/quote.ts';
-import {
-  fieldsOf,
-  valuesOf,
-  type DiffRow,
-  type RowDelta,
-  type DiffTable as StoredTable,
-} from '../../core/row-diff/index.ts';
+import { fieldsOf, valuesOf } from '../../core/row-diff/index.ts';
+import type { DiffRow, RowDelta, DiffTable as StoredTable } from '../../core/row-diff/index.ts';
 import { virtualTableNameOf } from '../history/commit-differ.ts';
 import { SourceText, type SourceValue } from '../transfer/source-database.ts';
 import type { RowId } from './row-ids.ts';

@@ -1,13 +1,7 @@
 /** The pages of the live database, as the restore point plus the commits since then (design rules, "Undo"). */
 
-import {
-  PageOverlay,
-  fullyChangedPair,
-  type DatabaseRewrite,
-  type SpoolOptions,
-  type ArchivedVersionPages,
-  type VersionPair,
-} from '../archive/index.ts';
+import { PageOverlay, fullyChangedPair } from '../archive/index.ts';
+import type { DatabaseRewrite, SpoolOptions, ArchivedVersionPages, VersionPair } from '../archive/index.ts';
 import { DumpReader, LeaderAccess } from '../../client/internal.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { DQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';

@@ -8,14 +8,8 @@ import { readCounters, type UndoRow } from './reader.ts';
 import type { TableReversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
 import { toRowId, isSameValue, lookUpByKey, type StoredRow } from './rows.ts';
-import {
-  hasColumn,
-  referencedKey,
-  type ForeignKey,
-  type KeyColumn,
-  type UndoTable,
-  type DatabaseVersion,
-} from './schema.ts';
+import { hasColumn, referencedKey } from './schema.ts';
+import type { ForeignKey, KeyColumn, UndoTable, DatabaseVersion } from './schema.ts';
 
 /**
  * - `same`: a UUID or another unique value identifies the row, or neither state has one with this key.

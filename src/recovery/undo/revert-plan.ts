@@ -18,13 +18,8 @@ import { TableReversal, type ReversalOptions } from './reversal.ts';
 import { RevertConstraints, type UnrestoredData } from './revert-constraints.ts';
 import { RowIds } from './row-ids.ts';
 import { toRowId } from './rows.ts';
-import {
-  storesRows,
-  isSameDefinition,
-  type UndoSchema,
-  type UndoSchemaObject,
-  type DatabaseVersion,
-} from './schema.ts';
+import { storesRows, isSameDefinition } from './schema.ts';
+import type { UndoSchema, UndoSchemaObject, DatabaseVersion } from './schema.ts';
 import { isSameSql } from './sql-text.ts';
 import { planSearchIndexes } from './virtual-tables.ts';
 

@@ -19,14 +19,8 @@ import {
   type WriteSet,
 } from '../../pages/index.ts';
 import type { Sqlite, SqlError } from '../../sqlite/index.ts';
-import {
-  framesSize,
-  receiptsSize,
-  writeFrames,
-  writeReceipts,
-  type FramesCommand,
-  type PageImages,
-} from '../../disk-format/index.ts';
+import { framesSize, receiptsSize, writeFrames, writeReceipts } from '../../disk-format/index.ts';
+import type { FramesCommand, PageImages } from '../../disk-format/index.ts';
 import type {
   DoneCallback,
   DatabaseEngine,

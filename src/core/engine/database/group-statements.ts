@@ -9,13 +9,8 @@
  */
 
 import { SQLITE_DONE } from '../../../base/lib/sqlite-codes.ts';
-import {
-  CONNECTION_INDEPENDENT_FLAGS,
-  SqlError,
-  type ClientCounters,
-  type SqlConnection,
-  type SqlStatement,
-} from '../../sqlite/index.ts';
+import { CONNECTION_INDEPENDENT_FLAGS, SqlError } from '../../sqlite/index.ts';
+import type { ClientCounters, SqlConnection, SqlStatement } from '../../sqlite/index.ts';
 import type { GroupDatabase } from '../interfaces.ts';
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';

@@ -6,14 +6,8 @@
 
 import { ByteWriter } from '../../../base/lib/bytes.ts';
 import type { PageStore } from '../../pages/index.ts';
-import {
-  SqlConnection,
-  SqlError,
-  type ClientCounters,
-  type Sqlite,
-  type SqlStatement,
-  type VersionSelector,
-} from '../../sqlite/index.ts';
+import { SqlConnection, SqlError } from '../../sqlite/index.ts';
+import type { ClientCounters, Sqlite, SqlStatement, VersionSelector } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';

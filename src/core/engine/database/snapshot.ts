@@ -6,12 +6,8 @@
 import { assert } from '../../../base/lib/assert.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, withHeaderPageCount, WriteSet } from '../../pages/index.ts';
 import type { PagePool, StoredDatabase } from '../../pages/index.ts';
-import {
-  encodeDatabaseHeader,
-  encodeSnapshotHeader,
-  snapshotContentSize,
-  type SnapshotSink,
-} from '../../disk-format/index.ts';
+import { encodeDatabaseHeader, encodeSnapshotHeader, snapshotContentSize } from '../../disk-format/index.ts';
+import type { SnapshotSink } from '../../disk-format/index.ts';
 import { bytesToKey } from '../text/sql-text.ts';
 import { DatabaseImage } from './database-image.ts';
 import type { DatabaseCatalog } from './catalog.ts';

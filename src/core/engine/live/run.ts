@@ -5,15 +5,8 @@ import { fingerprint } from '../../../base/lib/fingerprint.ts';
 import { tokensOf } from '../../../base/sql/tokens.ts';
 import { SQLITE_ERROR, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { FrameParser, writeRowsEnd } from '../../../protocol/wire/index.ts';
-import {
-  STMT_INTEGRITY_CHECK,
-  STMT_RANDOM,
-  ReadSet,
-  SqlError,
-  catchSqlError,
-  type ReadDependencies,
-  type Sqlite,
-} from '../../sqlite/index.ts';
+import { STMT_INTEGRITY_CHECK, STMT_RANDOM, ReadSet, SqlError, catchSqlError } from '../../sqlite/index.ts';
+import type { ReadDependencies, Sqlite } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ReadStatement } from '../database/readers.ts';

@@ -24,15 +24,8 @@ import {
 } from '../../../base/lib/sqlite-codes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import type { ParameterCursor } from '../../../protocol/wire/index.ts';
-import {
-  SqlError,
-  STMT_EDITS_SCHEMA,
-  STMT_FOREIGN_KEY_ACTION,
-  type ClientCounters,
-  type SqlConnection,
-  type SqlStatement,
-  type TimeLimits,
-} from '../../sqlite/index.ts';
+import { SqlError, STMT_EDITS_SCHEMA, STMT_FOREIGN_KEY_ACTION } from '../../sqlite/index.ts';
+import type { ClientCounters, SqlConnection, SqlStatement, TimeLimits } from '../../sqlite/index.ts';
 import { foreignKeyActionError, rowsFromExecError } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
 import type { UnreadResponses } from '../unread.ts';

@@ -27,15 +27,8 @@ import { compile } from '../text/compile.ts';
 import { permissionError } from '../text/rejections.ts';
 import { mayActWhenCompiled, statementKind, statementName } from '../text/sql-text.ts';
 import { CHUNK_SIZE, type ReadJob } from './read-messages.ts';
-import {
-  isReproducible,
-  replay,
-  requestOf,
-  runInTransaction,
-  settleFailedWrite,
-  VerifiableQuery,
-  type ReplayLimits,
-} from './replay.ts';
+import { isReproducible, replay, requestOf, runInTransaction, settleFailedWrite, VerifiableQuery } from './replay.ts';
+import type { ReplayLimits } from './replay.ts';
 import { failureOf, type RunnerClock } from './runner-clock.ts';
 import { needsDedicatedConnection, type RunnerStore } from './runner-store.ts';
 import { isMaintenance, timeLimitOf } from './time-limit.ts';

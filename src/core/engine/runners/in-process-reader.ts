@@ -5,13 +5,8 @@
 
 import { ByteWriter } from '../../../base/lib/bytes.ts';
 import type { ParameterTuple } from '../../../protocol/wire/index.ts';
-import {
-  STMT_INTEGRITY_CHECK,
-  STMT_NEEDS_RUNNER,
-  SqlError,
-  type SqlConnection,
-  type SqlStatement,
-} from '../../sqlite/index.ts';
+import { STMT_INTEGRITY_CHECK, STMT_NEEDS_RUNNER, SqlError } from '../../sqlite/index.ts';
+import type { SqlConnection, SqlStatement } from '../../sqlite/index.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { RowCursor } from '../rows/cursor.ts';
 import { maxValueBytesOf, tryReadOnMainThread } from '../rows/fast-read.ts';

@@ -14,13 +14,8 @@ import {
   SQLITE_ROW,
 } from '../../../base/lib/sqlite-codes.ts';
 import { ParameterTuple } from '../../../protocol/wire/index.ts';
-import {
-  SqlError,
-  STMT_INTROSPECTS,
-  type ClientCounters,
-  type SqlConnection,
-  type SqlStatement,
-} from '../../sqlite/index.ts';
+import { SqlError, STMT_INTROSPECTS } from '../../sqlite/index.ts';
+import type { ClientCounters, SqlConnection, SqlStatement } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionMode, ExecutionRequest } from '../request.ts';
 import { bindParameters, parametersAfter } from '../rows/bind.ts';

@@ -2,14 +2,8 @@
 
 import type { ThreadHost } from '../../../base/host/types.ts';
 import { attachPool, PageStore } from '../../pages/index.ts';
-import {
-  SqlConnection,
-  STMT_DELETE_DATABASE,
-  STMT_SETTING,
-  STMT_LEAVES_STATE,
-  type Sqlite,
-  type SqlStatement,
-} from '../../sqlite/index.ts';
+import { SqlConnection, STMT_DELETE_DATABASE, STMT_SETTING, STMT_LEAVES_STATE } from '../../sqlite/index.ts';
+import type { Sqlite, SqlStatement } from '../../sqlite/index.ts';
 import type { WriteBase, WriteResult } from './write-messages.ts';
 
 export class RunnerStore {

@@ -9,13 +9,8 @@
 import { assert } from '../../../base/lib/assert.ts';
 import { isTransactionControl, type StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../../base/lib/sqlite-codes.ts';
-import {
-  STMT_DELETE_DATABASE,
-  STMT_JOURNAL_MODE,
-  LOCK_SHARED,
-  SqlError,
-  type SqlConnection,
-} from '../../sqlite/index.ts';
+import { STMT_DELETE_DATABASE, STMT_JOURNAL_MODE, LOCK_SHARED, SqlError } from '../../sqlite/index.ts';
+import type { SqlConnection } from '../../sqlite/index.ts';
 import { emptyStatement, statementTailError, transactionAborted } from '../failure.ts';
 import { SLICE_MS } from '../options.ts';
 import { expectsRows, checkNoTail, type ExecutionRequest } from '../request.ts';

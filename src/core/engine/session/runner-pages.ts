@@ -1,26 +1,16 @@
 /** Lends a database version to a write runner, and publishes the pages that the runner changes. */
 
 import { SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts';
-import {
-  freePageCount,
-  unpackPages,
-  type SharedSlotState,
-  type WriteSet,
-  type PackedPages,
-} from '../../pages/index.ts';
+import { freePageCount, unpackPages } from '../../pages/index.ts';
+import type { SharedSlotState, WriteSet, PackedPages } from '../../pages/index.ts';
 import { databasesFullText, SqlError, catchSqlError } from '../../sqlite/index.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { cannotShrinkError } from '../failure.ts';
 import type { SessionEngine } from '../interfaces.ts';
 import type { WriteBase, WriteResult } from '../runners/write-messages.ts';
-import {
-  isQuerying,
-  newProgressCounters,
-  decodeWriteProgress,
-  setQuerying,
-  type WriteReport,
-} from '../runners/write-meter.ts';
+import { isQuerying, newProgressCounters, decodeWriteProgress, setQuerying } from '../runners/write-meter.ts';
+import type { WriteReport } from '../runners/write-meter.ts';
 
 /** The client that a runner writes for. */
 export interface RunnerClient {

@@ -3,13 +3,8 @@
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_ERROR, SQLITE_FULL, SQLITE_MISUSE, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { freePageCount, PAGE_SIZE } from '../../pages/index.ts';
-import {
-  STMT_DEFINES_SCHEMA,
-  STMT_MAY_WRITE,
-  LEGACY_MEMBER_TEXT,
-  SqlError,
-  type SqlStatement,
-} from '../../sqlite/index.ts';
+import { STMT_DEFINES_SCHEMA, STMT_MAY_WRITE, LEGACY_MEMBER_TEXT, SqlError } from '../../sqlite/index.ts';
+import type { SqlStatement } from '../../sqlite/index.ts';
 import { cannotShrinkError } from '../failure.ts';
 import type { ClientState } from '../session/client-state.ts';
 import { RESIDENT_VACUUM_BYTES } from '../options.ts';

@@ -5,14 +5,8 @@
  */
 
 import { DecodeError, ByteReader } from '../../../base/lib/bytes.ts';
-import {
-  decodeConfiguration,
-  type AppendEntries,
-  type RaftEntryType,
-  type InstallSnapshot,
-  type RaftMessage,
-  type Term,
-} from '../../raft/index.ts';
+import { decodeConfiguration } from '../../raft/index.ts';
+import type { AppendEntries, RaftEntryType, InstallSnapshot, RaftMessage, Term } from '../../raft/index.ts';
 import {
   DELTA_DATA_MAX,
   ENTRY_HEADER_SIZE,

@@ -12,22 +12,11 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import { voters, type RaftPeer, type ServerId } from '../../raft/index.ts';
 import { WitnessArming } from './arming.ts';
 import type { LeaderMonitorOptions } from '../leader-monitor.ts';
-import {
-  WitnessContext,
-  describeFailure,
-  STORE_BACKOFF,
-  BackgroundTask,
-  type WitnessedNode,
-  type WitnessOptions,
-} from './context.ts';
+import { WitnessContext, describeFailure, STORE_BACKOFF, BackgroundTask } from './context.ts';
+import type { WitnessedNode, WitnessOptions } from './context.ts';
 import { StalenessCheck } from './staleness-check.ts';
-import {
-  WitnessExchange,
-  readMessage,
-  unsupportedError,
-  type WitnessResponse,
-  type WitnessMessage,
-} from './exchange.ts';
+import { WitnessExchange, readMessage, unsupportedError } from './exchange.ts';
+import type { WitnessResponse, WitnessMessage } from './exchange.ts';
 import { ConfigurationRecorder } from './configuration-recorder.ts';
 import { decodeBinding, decodeSetting, encodeSetting } from './notes.ts';
 import { PeerMonitor } from './peer-monitor.ts';

@@ -3,15 +3,8 @@
 import type { Clock } from '../../../base/host/types.ts';
 import type { LogIndex, RaftPeer } from '../../raft/index.ts';
 import { describeFailure } from './context.ts';
-import {
-  BINDING_KEY,
-  decodeBinding,
-  decodeSetting,
-  encodeSetting,
-  nextVersion,
-  SETTING_KEY,
-  type KeyValueFile,
-} from './notes.ts';
+import { BINDING_KEY, decodeBinding, decodeSetting, encodeSetting, nextVersion, SETTING_KEY } from './notes.ts';
+import type { KeyValueFile } from './notes.ts';
 import { WitnessStore, type OpenStore } from './store.ts';
 
 /** Returns the witness location recorded in a directory's id file. Throws DqliteError CONFIGURATION if the line is invalid. */

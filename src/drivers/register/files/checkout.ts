@@ -2,16 +2,8 @@
 
 import fs from 'node:fs';
 import path from 'node:path';
-import {
-  skipReason,
-  hashOf,
-  listFiles,
-  readEntry,
-  statsOf,
-  yieldIfDue,
-  type FileEntry,
-  type LocalFile,
-} from './disk.ts';
+import { skipReason, hashOf, listFiles, readEntry, statsOf, yieldIfDue } from './disk.ts';
+import type { FileEntry, LocalFile } from './disk.ts';
 import { isWithin, type FileGlobs } from './globs.ts';
 import { batchesOf, type FileStore } from './store.ts';
 

@@ -8,15 +8,8 @@ import { machinesWithFiles } from '../voting-only.ts';
 import type { GlobHistory } from './glob-history.ts';
 import { readEntry } from './disk.ts';
 import { nameMatcher, type FileGlobs } from './globs.ts';
-import {
-  DELETED_HASH,
-  findImportCandidates,
-  ImportManifests,
-  type ManifestEntry,
-  type ImportCandidate,
-  type ManifestOptions,
-  type StoredFiles,
-} from './import-manifests.ts';
+import { DELETED_HASH, findImportCandidates, ImportManifests } from './import-manifests.ts';
+import type { ManifestEntry, ImportCandidate, ManifestOptions, StoredFiles } from './import-manifests.ts';
 import {
   batchesOf,
   readContents,

@@ -12,15 +12,8 @@ import { backUpDatabase, type BackupOptions, type BackupProgress } from './backu
 import { parseAggregateOptions, parseFunctionArguments, parseTableModule } from './definitions.ts';
 import { SqliteError, withApiErrors, translateError } from './error.ts';
 import { attachedOption, booleanOption, checkedOptions } from './options.ts';
-import {
-  checkIdle,
-  checkWriteAllowed,
-  checkNoIterators,
-  checkOpen,
-  checkReady,
-  runOnConnection,
-  type DatabaseState,
-} from './state.ts';
+import { checkIdle, checkWriteAllowed, checkNoIterators, checkOpen, checkReady, runOnConnection } from './state.ts';
+import type { DatabaseState } from './state.ts';
 import { CONSTRUCTOR_KEY, Statement, type StatementPurpose } from './statement.ts';
 import { wrapInTransaction, type TransactionFunction } from './transaction.ts';
 

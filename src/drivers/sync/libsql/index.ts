@@ -2,15 +2,8 @@
 
 import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { wrapInTransaction } from '../better-sqlite3/transaction.ts';
-import {
-  SqlFailure,
-  sqliteFailure,
-  runTranslatingErrors,
-  type ColumnOrigin,
-  type DriverStatement,
-  type RawValue,
-  type SyncConnection,
-} from '../connection.ts';
+import { SqlFailure, sqliteFailure, runTranslatingErrors } from '../connection.ts';
+import type { ColumnOrigin, DriverStatement, RawValue, SyncConnection } from '../connection.ts';
 import { openConnection } from '../open.ts';
 import { readOnlyError } from '../replicated/errors.ts';
 

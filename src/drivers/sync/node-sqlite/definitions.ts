@@ -1,13 +1,8 @@
 /** Validates the arguments of `function` and `aggregate`. */
 
 import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
-import {
-  sqliteFailure,
-  type FunctionOptions,
-  type RawValue,
-  type UserAggregate,
-  type UserFunction,
-} from '../connection.ts';
+import { sqliteFailure } from '../connection.ts';
+import type { FunctionOptions, RawValue, UserAggregate, UserFunction } from '../connection.ts';
 import { codedError, invalidTypeError } from './errors.ts';
 
 type UserCallback = UserFunction['call'];

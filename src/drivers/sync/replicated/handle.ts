@@ -1,14 +1,7 @@
 /** A database that the application has opened in the node's thread. */
 
-import {
-  ACTIVITY_SLOT,
-  HANDLE_ID_SLOT,
-  type DriverArguments,
-  type CallReply,
-  type DriverMethod,
-  type OpenRequest,
-  type MethodResult,
-} from './messages.ts';
+import { ACTIVITY_SLOT, HANDLE_ID_SLOT } from './messages.ts';
+import type { DriverArguments, CallReply, DriverMethod, OpenRequest, MethodResult } from './messages.ts';
 import { unwrapReply, type NodeThreadProxy } from './node.ts';
 
 export class DatabaseHandle {

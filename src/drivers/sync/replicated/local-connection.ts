@@ -6,32 +6,15 @@
 
 import { nodejsHost } from '../../../base/host/index.ts';
 import { compile, LocalStatementCache } from '../../../core/engine/local.ts';
-import {
-  LocalSqlite,
-  type HeldVersion,
-  type InProcessReplica,
-  type PackedPages,
-} from '../../../core/in-process/index.ts';
+import { LocalSqlite } from '../../../core/in-process/index.ts';
+import type { HeldVersion, InProcessReplica, PackedPages } from '../../../core/in-process/index.ts';
 import type { OpenBlockingFile } from '../../../base/lib/blocking-file.ts';
 import { scanSql } from '../../../base/sql/statements.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
-import {
-  type WasmInstance,
-  SqlError,
-  type ClientCounters,
-  type SqlConnection,
-  type Pointer,
-  type SqlStatement,
-} from '../../../core/sqlite/index.ts';
-import {
-  sqliteFailure,
-  type RunCounters,
-  type Cursor,
-  type PartialRows,
-  type RowSet,
-  type RawValue,
-  type UserException,
-} from '../connection.ts';
+import { SqlError } from '../../../core/sqlite/index.ts';
+import type { WasmInstance, ClientCounters, SqlConnection, Pointer, SqlStatement } from '../../../core/sqlite/index.ts';
+import { sqliteFailure } from '../connection.ts';
+import type { RunCounters, Cursor, PartialRows, RowSet, RawValue, UserException } from '../connection.ts';
 import type { OnError } from '../memory/functions.ts';
 import { withSetting } from './settings.ts';
 import { LocalCursor, readRows, runToEnd, type LocalRows, type LocalStatement } from './local-statements.ts';

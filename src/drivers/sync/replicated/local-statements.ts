@@ -3,14 +3,8 @@
 import { countersOf, finalize, runStatement } from '../../../core/engine/local.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type SqlConnection, type SqlStatement } from '../../../core/sqlite/index.ts';
-import {
-  sqliteFailure,
-  type RunCounters,
-  type Cursor,
-  type RowSet,
-  type RawValue,
-  type UserException,
-} from '../connection.ts';
+import { sqliteFailure } from '../connection.ts';
+import type { RunCounters, Cursor, RowSet, RawValue, UserException } from '../connection.ts';
 import { bindValue, columnValue } from '../memory/values.ts';
 import { bufferedCursor } from './cursors.ts';
 

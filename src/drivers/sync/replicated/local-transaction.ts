@@ -7,14 +7,8 @@
 import type { StatementInfo } from '../../../base/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { SavepointStack } from '../../../base/sql/savepoints.ts';
-import {
-  sqliteFailure,
-  type RunCounters,
-  type Cursor,
-  type RowSet,
-  type SqlFailure,
-  type RawValue,
-} from '../connection.ts';
+import { sqliteFailure } from '../connection.ts';
+import type { RunCounters, Cursor, RowSet, SqlFailure, RawValue } from '../connection.ts';
 import type { LocalConnection } from './local-connection.ts';
 import type { DatabaseHandle } from './handle.ts';
 import { transactionEndedError, transactionLeftOpenError, outdatedQueryError } from './errors.ts';

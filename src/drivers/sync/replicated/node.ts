@@ -5,15 +5,8 @@
 
 import { existsSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
-import {
-  nextTick,
-  repeatEvery,
-  NodejsThreads,
-  realClock,
-  Rpc,
-  type Thread,
-  type Timer,
-} from '../../../base/host/index.ts';
+import { nextTick, repeatEvery, NodejsThreads, realClock, Rpc } from '../../../base/host/index.ts';
+import type { Thread, Timer } from '../../../base/host/index.ts';
 import { SqlFailure } from '../connection.ts';
 import { HEARTBEAT_SLOT, type CallReply, type ThreadMethods, type ThreadCallbacks } from './messages.ts';
 import { withEnvironmentDefaults, directoryOf, type ThreadNodeOptions } from './options.ts';

@@ -2,13 +2,8 @@
 
 import { isTransactionControl, scanSql, type StatementInfo } from '../../../base/sql/statements.ts';
 import { pragmaOf, type Pragma } from '../../../base/sql/pragma.ts';
-import {
-  NO_STATEMENT_MESSAGE,
-  SEVERAL_STATEMENTS_MESSAGE,
-  type ColumnOrigin,
-  type DriverStatement,
-  type RawValue,
-} from '../connection.ts';
+import { NO_STATEMENT_MESSAGE, SEVERAL_STATEMENTS_MESSAGE } from '../connection.ts';
+import type { ColumnOrigin, DriverStatement, RawValue } from '../connection.ts';
 import { parametersOf, expandParameters } from '../parameter-text.ts';
 import type { SchemaCopy } from './schema-copy.ts';
 import { emulatedColumnsOf, changesConnection } from './settings.ts';

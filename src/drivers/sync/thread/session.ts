@@ -25,14 +25,8 @@ import { changesConnection, withSetting } from '../replicated/settings.ts';
 import type { RunCounters, RowSet, RawValue } from '../connection.ts';
 import { setExpiry, type SharedExpiry } from '../lock-signal.ts';
 import { isConnectionLoss, LeaderLink, type ConnectionCounters, type LinkHost, type Receipt } from './leader-link.ts';
-import {
-  beginShipped,
-  commitShipped,
-  recommitShipped,
-  endWithoutPages,
-  type ShippedTransactionStart,
-  type ShippedPages,
-} from './shipped-transactions.ts';
+import { beginShipped, commitShipped, recommitShipped, endWithoutPages } from './shipped-transactions.ts';
+import type { ShippedTransactionStart, ShippedPages } from './shipped-transactions.ts';
 
 /**
  * `lost`: the cluster has rolled the transaction back, but the application has not ended it yet. Further statements

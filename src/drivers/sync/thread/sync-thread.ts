@@ -10,15 +10,8 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import { connect, type Client } from '../../../client/index.ts';
 import { fencingOptions, LeaderAccess } from '../../../client/internal.ts';
 import { Node } from '../../../node/index.ts';
-import {
-  HEARTBEAT_SLOT,
-  ACTIVITY_SLOT,
-  HANDLE_ID_SLOT,
-  type DriverArguments,
-  type DriverMethod,
-  type ThreadMethods,
-  type ThreadCallbacks,
-} from '../replicated/messages.ts';
+import { HEARTBEAT_SLOT, ACTIVITY_SLOT, HANDLE_ID_SLOT } from '../replicated/messages.ts';
+import type { DriverArguments, DriverMethod, ThreadMethods, ThreadCallbacks } from '../replicated/messages.ts';
 import type { ThreadNodeOptions } from '../replicated/options.ts';
 import { OpenDatabases, type NodeAccess } from './databases.ts';
 import { MirrorStream, type MirrorReceiver, type MirrorRequest } from './mirror-stream.ts';

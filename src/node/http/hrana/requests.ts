@@ -1,16 +1,8 @@
 /** Stream requests in Hrana, the protocol of libSQL clients (versions 1 to 3). They are the same over HTTP and WebSockets. */
 
 import type { Clock } from '../../../base/host/types.ts';
-import {
-  jsonBeforeRows,
-  noDatabaseError,
-  SqlError,
-  type Engine,
-  type Parameters,
-  type RowStyle,
-  type Session,
-  type BoundValue,
-} from '../../../core/engine/index.ts';
+import { jsonBeforeRows, noDatabaseError, SqlError } from '../../../core/engine/index.ts';
+import type { Engine, Parameters, RowStyle, Session, BoundValue } from '../../../core/engine/index.ts';
 import { scanSql } from '../../../base/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
 import type { HttpMemoryBudget } from '../body.ts';

@@ -9,13 +9,8 @@ import type { RaftPeer } from '../../../core/raft/index.ts';
 import { CLIENT_HEADER, PEER_HEADER, peerOf, forwardedUser, type HttpAuthenticator } from '../access.ts';
 import { RequestReservation, MAX_BODY_BYTES, type HttpMemoryBudget } from '../body.ts';
 import { HttpFailure, failureOf, HttpUnsupported } from '../failure.ts';
-import {
-  HranaSocket,
-  CLOSE_PROTOCOL_ERROR,
-  CLOSE_SERVICE_RESTART,
-  CLOSE_TRY_AGAIN_LATER,
-  type SocketHost,
-} from './socket.ts';
+import { HranaSocket, CLOSE_PROTOCOL_ERROR, CLOSE_SERVICE_RESTART, CLOSE_TRY_AGAIN_LATER } from './socket.ts';
+import type { SocketHost } from './socket.ts';
 import { MemberAgent } from '../forwarding/member-agent.ts';
 import { requireObject, type JsonFields } from '../shape.ts';
 

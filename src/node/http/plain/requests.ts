@@ -3,14 +3,8 @@
 import type { Clock } from '../../../base/host/types.ts';
 import { decodeBase64 } from '../base64.ts';
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
-import {
-  delimiters,
-  type ExecutionMode,
-  type Parameters,
-  type RowStyle,
-  type Session,
-  type BoundValue,
-} from '../../../core/engine/index.ts';
+import { delimiters } from '../../../core/engine/index.ts';
+import type { ExecutionMode, Parameters, RowStyle, Session, BoundValue } from '../../../core/engine/index.ts';
 import { HttpFailure, failureOf, MisdirectedRequest, needsLeader, invalidRequest } from '../failure.ts';
 import { writeAscii } from '../../../base/lib/json-text.ts';
 import { listField, requireObject, stringField, requireWellFormed, type JsonFields } from '../shape.ts';

@@ -1,14 +1,7 @@
 /** Encodes a feed event as a server-sent event. Large values are encoded in slices, as the listener reads them. */
 
-import {
-  LargeValue,
-  memoize,
-  slicesOfValue,
-  type FeedEvent,
-  type FeedValue,
-  type DiffTable,
-  type TableChanges,
-} from '../../../core/feed/index.ts';
+import { LargeValue, memoize, slicesOfValue } from '../../../core/feed/index.ts';
+import type { FeedEvent, FeedValue, DiffTable, TableChanges } from '../../../core/feed/index.ts';
 import { encodeUtf8, ByteWriter } from '../../../base/lib/bytes.ts';
 import { writeAscii, writeJson, writeReal } from '../../../base/lib/json-text.ts';
 

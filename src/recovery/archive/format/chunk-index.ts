@@ -10,16 +10,8 @@ import { BoundaryFinder } from './boundaries.ts';
 import { ENTRY_TYPES, tryDecodeFrames, databaseKey, pageNumbersOf, type Chunk } from './chunk.ts';
 import { concatParts } from './merged-builder.ts';
 import { checkCommits, checkRange } from './merged-content.ts';
-import {
-  decodeCommits,
-  encodeCommits,
-  encodeIndex,
-  FIRST_DATABASE_KIND,
-  readIndex,
-  type MergeBoundary,
-  type CommitTable,
-  type MergedIndex,
-} from './merged-index.ts';
+import { decodeCommits, encodeCommits, encodeIndex, FIRST_DATABASE_KIND, readIndex } from './merged-index.ts';
+import type { MergeBoundary, CommitTable, MergedIndex } from './merged-index.ts';
 import type { LogRange } from './names.ts';
 
 /** A chunk with a smaller stored size never has an index, so readers need not look for one. */

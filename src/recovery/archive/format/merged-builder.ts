@@ -8,14 +8,8 @@ import type { RaftEntry, LogIndex, Term } from '../../../core/raft/index.ts';
 import { BoundaryFinder } from './boundaries.ts';
 import { ENTRY_TYPES, databaseKey, tryDecodeFrames, type CommitTime } from './chunk.ts';
 import { applyDelta, writeDelta } from './delta.ts';
-import {
-  encodeCommits,
-  encodeIndex,
-  entryChecksum,
-  FIRST_DATABASE_KIND,
-  type MergeBoundary,
-  type DatabaseIndex,
-} from './merged-index.ts';
+import { encodeCommits, encodeIndex, entryChecksum, FIRST_DATABASE_KIND } from './merged-index.ts';
+import type { MergeBoundary, DatabaseIndex } from './merged-index.ts';
 import type { MergedObjectName } from './names.ts';
 import { writeVersions } from './page-block.ts';
 import { writeBytes, writeVarint } from './varint.ts';

@@ -6,16 +6,8 @@ import { framesSize, writeFrames } from '../../../core/disk-format/index.ts';
 import type { RaftEntry, LogIndex, Term } from '../../../core/raft/index.ts';
 import { ENTRY_TYPES } from './chunk.ts';
 import { applyDelta } from './delta.ts';
-import {
-  decodeCommits,
-  decodeIndex,
-  entryChecksum,
-  FIRST_DATABASE_KIND,
-  type MergeBoundary,
-  type CommitTable,
-  type DatabaseIndex,
-  type MergedIndex,
-} from './merged-index.ts';
+import { decodeCommits, decodeIndex, entryChecksum, FIRST_DATABASE_KIND } from './merged-index.ts';
+import type { MergeBoundary, CommitTable, DatabaseIndex, MergedIndex } from './merged-index.ts';
 import type { LogRange, MergedObjectName } from './names.ts';
 import { decodeBlock, PageCursor, type PageVersions } from './page-block.ts';
 import { readBytes, readVarint } from './varint.ts';

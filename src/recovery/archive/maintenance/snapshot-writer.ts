@@ -8,12 +8,8 @@ import type { SnapshotStream } from '../../../core/log/index.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { SnapshotContentReader, type SnapshotSink } from '../../../core/disk-format/index.ts';
 import { HOUR_MS, DAY_MS, type ArchiverOptions } from '../archived-node.ts';
-import {
-  formatPartName,
-  formatBaseSnapshotName,
-  type SnapshotPartKind,
-  type BaseSnapshotName,
-} from '../format/names.ts';
+import { formatPartName, formatBaseSnapshotName } from '../format/names.ts';
+import type { SnapshotPartKind, BaseSnapshotName } from '../format/names.ts';
 import { encodeSnapshotIndex, SLOTS_PER_PART, type SnapshotDatabase } from '../format/snapshot.ts';
 import type { RunJob } from '../jobs.ts';
 import type { SnapshotAndLog } from '../read/archived-log.ts';

@@ -2,14 +2,8 @@
 
 import { DecodeError } from '../../../base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
-import {
-  SLOTS_PER_BLOCK,
-  BLOCK_TABLE_SIZE,
-  blockRanges,
-  pagesOfBlock,
-  SLOTS_PER_PART,
-  type SnapshotDatabase,
-} from '../format/snapshot.ts';
+import { SLOTS_PER_BLOCK, BLOCK_TABLE_SIZE, blockRanges, pagesOfBlock, SLOTS_PER_PART } from '../format/snapshot.ts';
+import type { SnapshotDatabase } from '../format/snapshot.ts';
 import { withDamageErrors } from '../jobs.ts';
 import { readBlocks, type BlockRange } from './blocks.ts';
 import type { ArchiveReader } from './reader.ts';

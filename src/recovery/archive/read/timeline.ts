@@ -11,17 +11,8 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import type { LogIndex } from '../../../core/raft/index.ts';
 import { MIN_INDEXED_BYTES } from '../format/chunk-index.ts';
 import { MAX_CHUNK_ENTRIES } from '../format/chunk.ts';
-import {
-  formatPartName,
-  padNumber,
-  parseChunkName,
-  parseMergedName,
-  parseBaseSnapshotName,
-  type ChunkName,
-  type MergedObjectName,
-  type SnapshotPartKind,
-  type BaseSnapshotName,
-} from '../format/names.ts';
+import { formatPartName, padNumber, parseChunkName, parseMergedName, parseBaseSnapshotName } from '../format/names.ts';
+import type { ChunkName, MergedObjectName, SnapshotPartKind, BaseSnapshotName } from '../format/names.ts';
 import { buildChain, type LogObject, type LogObjectSlice } from './chain.ts';
 import { SortedListing, type StoredObject } from './sorted-listing.ts';
 

@@ -12,14 +12,8 @@ import { decodeMergedRange, decodeRange, withDamageErrors, type PackedObject } f
 import { ArchivedLog } from './archived-log.ts';
 import { readBlocks } from './blocks.ts';
 import type { LogObjectSlice } from './chain.ts';
-import {
-  isSameName,
-  toNamePredicate,
-  findDatabasePositions,
-  startOfTransaction,
-  type NamePredicate,
-  type DatabaseSelector,
-} from './changes.ts';
+import { isSameName, toNamePredicate, findDatabasePositions, startOfTransaction } from './changes.ts';
+import type { NamePredicate, DatabaseSelector } from './changes.ts';
 import { ArchivePageCache } from './page-cache.ts';
 import { PageOverlay, fullyChangedPair, type ArchivedVersionPages, type VersionPair } from './page-overlay.ts';
 import { PageReader } from './page-reader.ts';
