@@ -48,7 +48,7 @@ test('yields to the event loop between statements or requests after 10 ms', asyn
 
   const counters = { totalChanges: 0, changes: 0, lastInsertId: 0n };
   const execute: Session['execute'] = (_request, answer) => answer.result(0n, 0);
-  const session = { counters, inTransaction: true, text: () => ({}), execute } as unknown as Session;
+  const session = { counters, inTransaction: true, sqlSourceOf: () => ({}), execute } as unknown as Session;
   const statements = Array(COUNT).fill('SELECT 1');
   await new JsonSqlRunner(session, clock, '').batch({ statements }, { writer: new ByteWriter(), flush: () => {} });
   assert.equal(turns, 3 * COUNT);

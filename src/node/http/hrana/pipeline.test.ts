@@ -8,11 +8,13 @@ import type { HranaStream } from './requests.ts';
 test('a Hrana stream that cannot be kept open is rejected before its statements run', async () => {
   let served = 0;
   const stream = { serve: () => Promise.resolve(void served++) } as unknown as HranaStream;
-  const admit = (): never => {
+  const checkStreamLimit = (): never => {
     throw new HttpFailure('LIMIT', 'too many streams', 503);
   };
   const requests = [{ type: 'execute', stmt: { sql: 'INSERT INTO t VALUES (1)' } }];
-  const answer = servePipeline({} as HttpExchange, stream, { requests }, { admit } as unknown as StreamHolder);
+  const answer = servePipeline({} as HttpExchange, stream, { requests }, {
+    checkStreamLimit,
+  } as unknown as StreamHolder);
   await assert.rejects(answer, HttpFailure);
   assert.equal(served, 0);
 });

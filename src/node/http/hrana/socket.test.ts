@@ -14,7 +14,7 @@ test('batches queued behind the first cursor count as pending requests until the
   let isGone = false;
   const session = {
     counters: {},
-    text: (sql: Uint8Array) => ({ sql }),
+    sqlSourceOf: (sql: Uint8Array) => ({ sql }),
     execute: (_request: unknown, answer: ResponseSink) =>
       isGone ? answer.failed(noDatabaseError()) : running.push(answer),
     disconnected: () => {
