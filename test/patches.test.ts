@@ -16,7 +16,8 @@ test('the patches of all mutation tests apply', async t => {
   assert.ok(files.length > 10);
   const env = { ...process.env, NODE_TEST_CONTEXT: undefined, SUMMARY_FILE: undefined };
   for (const file of files) {
-    const args = ['--test-name-pattern=^$', path.join(STRESS, file)];
+    // This pattern matches no test.
+    const args = ['--test-name-pattern=(?!)', path.join(STRESS, file)];
     const { code, stdout, stderr } = await run(t, process.execPath, args, { env });
     assert.equal(code, 0, `${file}: ${stderr || stdout}`);
   }
