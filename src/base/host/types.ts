@@ -463,7 +463,7 @@ export interface Host {
   readonly random: Random;
   readonly files: Files;
   /** Creates a temporary file on the file system that contains `directory`. Throws `FileError`. */
-  readonly temporaryFile?: ((directory: string) => TemporaryFile) | undefined;
+  readonly temporaryFile: ((directory: string) => TemporaryFile) | undefined;
   /** Returns access to a file that another thread of this process keeps open. */
   readonly blockingFile: OpenBlockingFile;
   /** Opens an object store. Rejects with DqliteError CONFIGURATION. */

@@ -5,6 +5,7 @@ import fs from 'node:fs';
 import { test, type TestContext } from 'node:test';
 import type { Client } from '../../../src/client/index.ts';
 import { NodejsTemporaryFile } from '../../../src/base/host/temporary-file.ts';
+import { createSecret } from '../../../src/base/host/tls/secret.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
 import { freePort } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
@@ -17,12 +18,17 @@ const KEYS = `WITH RECURSIVE n (i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n LI
   SELECT printf('%08d%.1000c', i * 7919 % ${ROWS}, 'x') AS key FROM n`;
 const SORT = `SELECT CAST(key AS INTEGER) AS n FROM (${KEYS}) ORDER BY key`;
 
-async function start(t: TestContext, engine: NodeOptions['engine'] = {}): Promise<{ db: Client; directory: string }> {
+async function start(
+  t: TestContext,
+  engine: NodeOptions['engine'] = {},
+  options: Partial<NodeOptions> = {},
+): Promise<{ db: Client; directory: string }> {
   const directory = fs.realpathSync(temporaryDirectory({ after: work => process.once('exit', () => void work()) }));
   const sqlite = { tempBytes: 8 * MIB, heapBytes: 64 * MIB };
   const node = await Node.start({
     address: `127.0.0.1:${await freePort()}`,
     directory,
+    ...options,
     engine: { maxFastMs: 0, maxFastWriteMs: 0, tempSpillBytes: MIB, sqlite, ...engine },
   });
   const db = await node.connect('app.db');
@@ -59,9 +65,9 @@ test('an index build can exceed the memory limit for temporary files', async t =
   assert.deepEqual(await db.query('PRAGMA integrity_check'), [{ integrity_check: 'ok' }]);
 });
 
-test('an interactive transaction rebuilds a table that is larger than the heap and the memory for temporary files', async t => {
+async function rebuildLargeTable(t: TestContext, options: Partial<NodeOptions>): Promise<void> {
   const sqlite = { tempBytes: 8 * MIB, heapBytes: 16 * MIB };
-  const { db, directory } = await start(t, { sqlite, maxStepMs: 120_000, maxFastWriteMs: 120_000 });
+  const { db, directory } = await start(t, { sqlite, maxStepMs: 120_000, maxFastWriteMs: 120_000 }, options);
   await db.exec(`CREATE TABLE t AS ${KEYS}`);
   await db.transaction(async tx => {
     await tx.exec('CREATE TABLE next AS SELECT * FROM t');
@@ -75,7 +81,13 @@ test('an interactive transaction rebuilds a table that is larger than the heap a
   assert.deepEqual(await db.query("SELECT count(*) AS n FROM t WHERE key LIKE '0%'"), [{ n: ROWS }]);
   assert.deepEqual(await db.query('PRAGMA integrity_check'), [{ integrity_check: 'ok' }]);
   await until(() => unnamedFiles(directory) === 0, 'the temporary files are closed');
-});
+}
+
+test('an interactive transaction rebuilds a table that is larger than the heap and the memory for temporary files', t =>
+  rebuildLargeTable(t, {}));
+
+test('a node with a secret spills the temporary files of a transaction too', t =>
+  rebuildLargeTable(t, { secret: createSecret() }));
 
 test('a large sort fails if tempSpillBytes is above the memory limit', async t => {
   const { db } = await start(t, { tempSpillBytes: 1024 * MIB });
