@@ -33,3 +33,11 @@ for (const { name, run } of CASES) {
     assert.deepEqual(await outcomeOf(note => run(db, note, sync)), EXPECTED[name]);
   });
 }
+
+test('a parameter above the length limit fails instead of being stored as NULL', () => {
+  const db = new sync.DatabaseSync(':memory:', { limits: { length: 1000 } });
+  db.exec('CREATE TABLE t (v)');
+  const insert = db.prepare('INSERT INTO t VALUES (?)');
+  assert.throws(() => insert.run('x'.repeat(2000)), { errcode: 18, message: 'string or blob too big' });
+  assert.deepEqual(db.prepare('SELECT * FROM t').all(), []);
+});

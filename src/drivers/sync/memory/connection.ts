@@ -94,8 +94,13 @@ class MemoryStatement implements DriverStatement {
     return Array.from({ length }, (_, i) => heap.string(c.sqlite3_column_name(this.pointer, i))!);
   }
 
-  bind(values: readonly RawValue[]): void {
-    for (const [i, value] of values.entries()) bindValue(this.#sqlite, this.pointer, i + 1, value);
+  /** Returns the result code of the first value that cannot be bound, or SQLITE_OK. */
+  bind(values: readonly RawValue[]): number {
+    for (const [i, value] of values.entries()) {
+      const code = bindValue(this.#sqlite, this.pointer, i + 1, value);
+      if (code !== SQLITE_OK) return code;
+    }
+    return SQLITE_OK;
   }
 
   expandSql(values: readonly RawValue[]): string {
@@ -328,8 +333,10 @@ export class MemoryConnection implements SyncConnection {
 
   #resetAndBind(statement: DriverStatement, values: readonly RawValue[]): MemoryStatement {
     const memoryStatement = statement as MemoryStatement;
-    this.#sqlite.exports.sqlite3_reset(memoryStatement.pointer);
-    memoryStatement.bind(values);
+    const { exports: c, heap } = this.#sqlite;
+    c.sqlite3_reset(memoryStatement.pointer);
+    const code = memoryStatement.bind(values);
+    if (code !== SQLITE_OK) throw sqliteFailure(code, heap.string(c.sqlite3_errstr(code))!);
     return memoryStatement;
   }
 
