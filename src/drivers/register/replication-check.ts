@@ -11,6 +11,7 @@ import {
   type ListeningSocket,
 } from '../../base/host/processes.ts';
 import type { Concern } from '../../protocol/lease/index.ts';
+import { shellQuote } from '../sync/replicated/options.ts';
 import { hookRequireFlag } from './environment.ts';
 import { HookReports } from './evidence.ts';
 import { headerOf } from './fingerprint.ts';
@@ -24,8 +25,6 @@ const MAX_LISTED_FILES = 3;
 const SEARCH_INTERVAL_MS = 5000;
 /** How long a process that has inherited its listening socket may take to load the hook. */
 const HOOK_LOAD_TIMEOUT_MS = 30_000;
-
-const shellQuote = (text: string): string => `'${text.replaceAll("'", String.raw`'\''`)}'`;
 
 export const formatList = (files: readonly string[]): string =>
   files.slice(0, MAX_LISTED_FILES).join(', ') + (files.length > MAX_LISTED_FILES ? ' and more' : '');

@@ -110,12 +110,14 @@ export function withEnvironmentDefaults(explicit: Partial<ThreadNodeOptions>, en
   return options;
 }
 
+export const shellQuote = (text: string): string => `'${text.replaceAll("'", String.raw`'\''`)}'`;
+
 /** Returns the command that imports a file. It omits the secret, which the command reads from the environment. */
 export function importCommandOf(options: ThreadNodeOptions, database: string, file: string): string {
   const { address, directory, join = [address], secretFile } = options;
   const secret = secretFile === undefined ? [] : ['--secret-file', secretFile];
   const words = ['--dir', directory, '--address', address, '-s', join.join(), ...secret, database, file];
-  return `dqlite-node import ${words.map(word => (/^[\w./:,@%+-]+$/.test(word) ? word : `'${word}'`)).join(' ')}`;
+  return `dqlite-node import ${words.map(word => (/^[\w./:,@%+-]+$/.test(word) ? word : shellQuote(word))).join(' ')}`;
 }
 
 export const DEFAULT_DIRECTORY = 'dqlite-data';
