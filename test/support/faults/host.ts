@@ -228,6 +228,7 @@ export class TestHost implements Host {
   readonly sameBytes: Host['sameBytes'] = sameBytes;
   readonly threads: Host['threads'];
   readonly blockingFile: Host['blockingFile'] = nodejsHost().blockingFile;
+  readonly temporaryFile: Host['temporaryFile'] = undefined;
   readonly accepts: Host['accepts'] = nodejsHost().accepts;
   readonly objectsAt: Host['objectsAt'] = nodejsHost().objectsAt;
   readonly serversAt: Host['serversAt'] = nodejsHost().serversAt;
