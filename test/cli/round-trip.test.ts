@@ -7,7 +7,9 @@ import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
-import { fork, previewUndo, SourceDatabase, undo } from '../../src/recovery/index.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
+import { TransferConnection } from '../../src/recovery/transfer/server-connection.ts';
+import { fork, importDatabase, previewUndo, SourceDatabase, undo } from '../../src/recovery/index.ts';
 import { inMemoryFile } from '../../src/recovery/transfer/wal-overlay.ts';
 import { nodejsHost } from '../../src/base/host/index.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
@@ -202,4 +204,28 @@ test('.dump detects that a large full-text index differs from its content table,
   assert.equal(await notice(), '');
   assert.match(await notice('PRAGMA query_only = ON;'), /"s" cannot be compared/);
   assert.match(await notice("UPDATE p SET a = a || 'x' WHERE rowid = 599;"), /"s" indexes other text/);
+});
+
+test('a failed commit of import --add removes only the tables that the import created', async t => {
+  const { ok, targetOf } = await start(t);
+  await ok('sql', ['app', "CREATE TABLE mine (v); INSERT INTO mine VALUES ('kept')"]);
+  // A file above 16 MiB commits after each table, before the import reaches the name that is taken.
+  const file = fileOf('CREATE TABLE big AS SELECT zeroblob(17 << 20) AS v; CREATE TABLE mine (v)');
+  const source = await SourceDatabase.open({ main: inMemoryFile(file) });
+  t.after(() => source.close());
+  const exec = Reflect.get(TransferConnection.prototype, 'exec');
+  const lostCommit = t.mock.method(
+    TransferConnection.prototype,
+    'exec',
+    async function (this: TransferConnection, ...args: Parameters<typeof exec>) {
+      await exec.apply(this, args);
+      if (args[0] !== 'COMMIT') return;
+      lostCommit.mock.restore();
+      throw new DqliteError('CONNECTION', 'the response was lost');
+    },
+  );
+  const options = { source, target: targetOf('app'), sourceName: 'file', add: true, restart: false, replace: false };
+  await assert.rejects(importDatabase(options), /the response was lost; the partially imported data was removed/);
+  assert.equal(await ok('sql', ['app', 'SELECT name FROM sqlite_schema']), 'mine\n');
+  assert.equal(await ok('sql', ['app', 'SELECT v FROM mine']), 'kept\n');
 });

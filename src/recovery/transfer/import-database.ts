@@ -415,10 +415,8 @@ class ImportRun {
     );
     await this.server.exec('PRAGMA foreign_keys = OFF');
     await this.#begin();
-    // The marker was created first, so it is dropped last.
+    // The list includes the objects of a commit with an unknown outcome. The marker was created first, so it is dropped last.
     await this.#drop(this.#createdObjects.toReversed());
-    // A transaction with an unknown outcome may have created more objects.
-    if (this.#isCommitting) await this.#drop([...this.#plan.viewsAndTriggers.toReversed(), ...this.#plan.tables]);
     await this.#commit();
     // If the server refuses to release the freed pages, the next import reuses them.
     await this.server.shrink().catch((error: unknown) => {
