@@ -30,11 +30,11 @@ export const S3_OPTIONS: OptionTable<S3Values> = section(S3_HEADING, {
   's3-sts-endpoint': text('URL')`STS server that accepts the token (or AWS_ENDPOINT_URL_STS; default: AWS STS)`,
 });
 
-/** The options of the two authentication methods. A flag for one method disables the environment variables of the other. */
+/** The flags of the two authentication methods. A flag for one method disables the other's environment variables. */
 const ACCESS_KEY_FLAGS = ['s3-keys-file', 's3-profile'] as const;
 const WEB_IDENTITY_FLAGS = ['s3-token-file', 's3-role', 's3-sts-endpoint'] as const;
 
-/** Each `--s3-*` option defaults to its `DQLITE_S3_*` variable. Throws DqliteError CONFIGURATION. */
+/** Adds the S3 options to `to`. A `--s3-*` flag defaults to its `DQLITE_S3_*` variable. Throws CONFIGURATION. */
 export function archiveLocationOf<To extends string | undefined>(to: To, values: S3Values): { to: To } & S3Options {
   const isGiven = (name: keyof S3Values): boolean => values[name] !== undefined;
   const overridden: readonly string[] = ACCESS_KEY_FLAGS.some(isGiven)

@@ -7,7 +7,7 @@ import type { Change, HistoryEntry, PastOptions } from '../recovery/point-in-tim
 /** The number of changes to list, chosen to fit on one screen. */
 const DEFAULT_COUNT = 20;
 
-/** Prints recent changes and returns the exit code. `option` is the calling command's flag for a restore point. */
+/** Prints recent changes and returns the exit code. `option` is the restore point flag to suggest, such as `--to`. */
 export async function showChanges(
   options: PastOptions,
   database: string,

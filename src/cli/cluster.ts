@@ -202,7 +202,7 @@ interface ClusterTarget {
   readonly servers: readonly string[];
 }
 
-/** Runs the command. `argument` is a location, `off`, or undefined to only show the witness. */
+/** Runs `cluster witness`. `argument` is a location, `off`, or undefined to only show the witness. */
 async function runWitness(argument: string | undefined, target: ClusterTarget, isJson: boolean): Promise<void> {
   if (argument !== undefined) {
     const error = argument === 'off' ? undefined : witnessLocationError(argument);
@@ -219,7 +219,7 @@ async function runWitness(argument: string | undefined, target: ClusterTarget, i
   if (witness?.state === 'waiting') console.log(problems.join('\n'));
 }
 
-/** Returns the status after the promotion that a new witness triggers, so that the command shows the final state. */
+/** Waits for the standby promotion that a new witness triggers, then returns the final status. */
 async function statusAfterPromotion({ host, servers }: ClusterTarget): Promise<ClusterStatus> {
   const { clock } = host;
   for (const endMs = clock.monotonicMs() + PROMOTION_TIMEOUT_MS; ; await sleep(clock, POLL_MS, true)) {

@@ -41,8 +41,8 @@ export const CONNECTION_OPTIONS: OptionTable<ClientValues> = section('Connection
 });
 
 /**
- * Returns the servers and a host that connects with the given secret or certificates. It falls back to plaintext only
- * if `mayBePlain` returns true. Throws UsageError or DqliteError CONFIGURATION.
+ * Returns the servers, and a `Host` that connects with the given secret or certificates. It falls back to plain text only if
+ * `mayBePlain` returns true. Throws UsageError or DqliteError CONFIGURATION.
  */
 export function clusterTargetOf(
   values: ClientValues,
@@ -52,7 +52,7 @@ export function clusterTargetOf(
   return { servers, host: createClientHost(nodejsHost(), clientProtectionOf(values), mayBePlain) };
 }
 
-/** Reads the files specified in the options. Throws UsageError or DqliteError CONFIGURATION. */
+/** Loads the secret or certificates from the flags or DQLITE_SECRET. Throws UsageError or DqliteError CONFIGURATION. */
 export function protectionOf(values: CredentialValues & { readonly 'tls-member-ca'?: string }): Protection {
   const { 'secret-file': secretFile, 'tls-cert': cert, 'tls-key': key, 'tls-ca': ca } = values;
   const memberCa = values['tls-member-ca'];
@@ -69,7 +69,7 @@ export function protectionOf(values: CredentialValues & { readonly 'tls-member-c
   return { secret: secret === '' ? undefined : secret };
 }
 
-/** Like `protectionOf`, but falls back to DQLITE_SECRET_FILE. `serve` does not, because that would change who can connect. */
+/** Like `protectionOf`, but falls back to DQLITE_SECRET_FILE. `serve` ignores it, as it would change who can connect. */
 export function clientProtectionOf(values: ClientValues): Protection {
   const protection = protectionOf(values);
   if (Object.values(protection).some(value => value !== undefined)) return protection;

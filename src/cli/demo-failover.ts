@@ -1,4 +1,4 @@
-/** A client that inserts rows one at a time and records the outcome of each write. */
+/** The demo's failover test: a client that inserts rows one at a time and records the outcome of each write. */
 
 import { DqliteError, type Client } from '../client/index.ts';
 

@@ -33,7 +33,7 @@ const DATABASE = 'demo.db';
 const CLI_ENTRY_POINT = fileURLToPath(new URL('main.js', import.meta.url));
 const START_TIMEOUT_MS = 20_000;
 const POLL_MS = 50;
-/** How long to pause in each cluster state when someone is watching. */
+/** How long the demo pauses before and after the failover, so that a viewer can see each state in the console. */
 const VIEWING_PAUSE_MS = 8000;
 
 const PLANETS: readonly (readonly [name: string, discovered: number | null, radiusKm: number, moons: number])[] = [
@@ -186,7 +186,7 @@ async function waitForVoters(client: Client, count: number): Promise<void> {
   }
 }
 
-/** Kills the leader while a client writes, and prints what the client observed. For `pauseMs`, see `VIEWING_PAUSE_MS`. */
+/** Kills the leader while a client writes, and prints what the client saw. Pauses for `pauseMs` before and after. */
 async function demonstrateFailover(client: Client, nodes: readonly DemoNode[], pauseMs: number): Promise<void> {
   const byAddress = (address: string): DemoNode => nodes.find(node => node.address === address)!;
   const writer = await FailoverWriter.start(client);

@@ -34,7 +34,7 @@ interface ExecSettings {
   readonly needsSecret: boolean;
 }
 
-/** The variables that always come from the supervisor. Other variables may hold secrets, so `exec.json` omits them. */
+/** Variables that `exec` always takes from the supervisor. `exec.json` omits unlisted ones: they may be secret. */
 const SUPERVISOR_VARIABLES = /^DQLITE_(?:SUPERVISED|ADDRESS|JOIN|SECRET_FILE|REPLICATE\w*|LOCAL|FILE_AGE)$/;
 /** The variables that come from the supervisor unless the caller's environment sets them. */
 const OVERRIDABLE_VARIABLES = /^DQLITE_(?:ALLOW_DELETE|READS|SQLITE3_PACKAGES|WRITABLE_SCHEMA)$/;

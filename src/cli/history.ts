@@ -105,7 +105,7 @@ async function showCommits(
   if (count === 0 && !isJson) console.log(`the archive has no ${isFirst ? '' : 'matching '}commits to ${subject}`);
 }
 
-/** Yields the history window by window, and shows a progress bar while each window is computed. */
+/** Yields the history in windows (batches of commits), and shows a progress bar while each one is computed. */
 async function* windowsWithProgress(
   options: PastOptions,
   database: HistoryDatabases,

@@ -1,4 +1,4 @@
-/** Prints the result of `inspect`. */
+/** Formats the text report of `dqlite-node inspect`. */
 
 import path from 'node:path';
 import { countWithNoun } from '../base/lib/counted.ts';
@@ -17,7 +17,7 @@ type Configuration = DirectorySurvey['configurations'][number]['configuration'];
 
 const MAX_PAGES_SHOWN = 8;
 
-/** Labels for the text report, by file name. They replace the `what` field, whose values are fixed because `--json` prints them. */
+/** Labels for the text report, by file name. They override the `what` field, which cannot be reworded because `--json` prints it. */
 const FILE_LABELS: readonly (readonly [name: RegExp, label: string])[] = [
   [/^dqlite-lock$/, 'the file that C dqlite or dqlite-node locks while it runs'],
   [/^dqlite-node-id$/, 'identifies the node that owns this directory'],

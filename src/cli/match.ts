@@ -1,4 +1,4 @@
-/** Runs a command on the databases that `--match` selects: progress, interruption and the list of failures. */
+/** Runs a command on the databases that `--match` selects. Shows progress, handles Ctrl-C and lists the failures. */
 
 import { countWithNoun } from '../base/lib/counted.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
@@ -33,7 +33,7 @@ export function matchOption({ match, concurrency }: OptionValues<typeof MATCH_OP
   return match;
 }
 
-/** Prints a line without mixing it with the progress bar. */
+/** Erases the progress bar, then prints a line. */
 export function printLine(print: (line: string) => void, line: string): void {
   if (process.stderr.isTTY) process.stderr.write('\r\u001B[K');
   print(line);

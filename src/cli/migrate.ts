@@ -1,4 +1,4 @@
-/** `dqlite-node migrate`: applies migrations, for deployments. */
+/** `dqlite-node migrate`: applies schema migrations from a directory, typically during a deployment. */
 
 import { countWithNoun } from '../base/lib/counted.ts';
 import { connect, connectMany } from '../client/index.ts';
@@ -109,7 +109,7 @@ function migrateMatching(
   });
 }
 
-/** Prints only the migrations that are pending or have a problem. */
+/** Runs `migrate --status --match`. Prints only the migrations that are pending or have a problem. */
 async function printStatuses(
   databases: Databases,
   directory: string,

@@ -149,7 +149,7 @@ const ALL_OPTIONS = {
 };
 type AllValues = OptionValues<typeof ALL_OPTIONS>;
 
-/** The node options that `serve` and `run` read directly. The remaining options are private to this module. */
+/** The node flags that `serve` and `run` read directly. Only this module reads the others. */
 export interface NodeValues extends CredentialValues {
   readonly address?: string | undefined;
   readonly dir?: string | undefined;
@@ -214,7 +214,7 @@ function warnOfMissingPort(option: string, address: string, logger: Logger): voi
   );
 }
 
-/** Reads the files specified in the options. Throws UsageError or DqliteError CONFIGURATION. */
+/** Returns the HTTP options, with their token and PEM files read. Throws UsageError or DqliteError CONFIGURATION. */
 export function httpOptionsOf(given: NodeValues): NodeOptions['http'] {
   const values: AllValues = given;
   checkDependentOptions(values, 'http', Object.keys(HTTP_SECTION));
@@ -261,7 +261,7 @@ function archiveOptionsOf(values: AllValues): NodeOptions['archive'] {
   return { ...archiveLocationOf(values.archive, values), days, autoRestore, ignore };
 }
 
-/** Returns undefined if no role option is given. */
+/** Returns the role management options: false for --manual-roles, and undefined if no role flag is given. */
 function roleOptionsOf(values: AllValues): NodeOptions['roles'] {
   const { voters, standbys, 'replace-after-seconds': replaceAfter, 'remove-after-seconds': removeAfter } = values;
   if ((voters ?? standbys ?? replaceAfter ?? removeAfter) === undefined)

@@ -64,7 +64,7 @@ export const size: OptionBuilder<number> = customOption('SIZE', sizeOption);
 export const choice = <Word extends string>(placeholder: string, words: readonly Word[]): OptionBuilder<Word> =>
   customOption(placeholder, (name, value) => choiceOption(name, value, words));
 
-/** Lists the options under a heading in the help. */
+/** Returns the table with its options placed under `heading` in the help. */
 export function section<T extends AnyOptionTable>(heading: string, table: T): T {
   return Object.fromEntries(
     Object.entries(table).map(([name, option]) => [name, { section: heading, ...option }]),

@@ -51,7 +51,7 @@ export async function resolveClient(word: string, cluster: Pick<Cluster, 'permis
 /** Returns the client whose key, certificate or token is in the file. Throws DqliteError CONFIGURATION. */
 function readClientFile(word: string): NamedClient {
   const text = readCredentialFile(word);
-  // The client's certificate comes first, both in our files and in certificate chains.
+  // The client's certificate comes first, both in client files from `dqlite-node secret` and in certificate chains.
   const [block] = CERTIFICATE_PATTERN.exec(text) ?? [];
   if (block === undefined)
     return { client: `token:${createHash('sha256').update(parseSingleToken(text, word)).digest('hex')}` };

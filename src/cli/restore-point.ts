@@ -4,7 +4,7 @@ import { parseRestorePoint, formatLocalTime } from '../base/host/index.ts';
 import type { RestoreTarget } from '../recovery/index.ts';
 import { withUsageErrors } from './usage.ts';
 
-/** An entry number of this size may be a Unix time (2001 or later) given by mistake. Few clusters have that many entries. */
+/** An entry number this large may be a Unix time (2001 or later) given by mistake. Few clusters have that many entries. */
 const UNIX_TIME_THRESHOLD = 1e9;
 
 /** Parses an option that specifies a restore point. Throws UsageError. */

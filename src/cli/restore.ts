@@ -86,7 +86,7 @@ function databasesText(names: readonly string[]): string {
   return internal === 0 ? others : `${others} and ${countWithNoun(internal, 'internal database')}`;
 }
 
-/** Returns instructions for starting the restored node. --join keeps it from bootstrapping a second cluster after a disk loss. */
+/** Returns instructions for starting the restored node. Their --join prevents a second bootstrap after a disk loss. */
 function startInstructions(dir: string, address: string, secretFile: string | undefined): string {
   const secret = secretFile === undefined ? [] : ['--secret-file', secretFile];
   return `Start the node: ${commandText(['serve', ...secret, '--join', address, '--dir', dir, '--address', address])}

@@ -31,9 +31,9 @@ import { durationOption } from './units.ts';
 import { UsageError } from './usage.ts';
 
 const WEEK_SECONDS = 7 * 86_400;
-/** How long a start waits for the database copies to be refreshed. The hook also refreshes a copy that the application inspects. */
+/** How long starting the application waits for fresh database copies. The hook also refreshes a copy on access. */
 const COPY_REFRESH_TIMEOUT_MS = 200;
-/** How long the lease is kept after the application exits, to store a suspension. After a timeout, the suspension is stored later. */
+/** How long the lease is kept after the application exits, to record that it is suspended. On a timeout, that is recorded later. */
 const RECORD_SUSPENSION_MS = 10_000;
 /** How long the application may take to load the hook before the supervisor reports a problem. */
 const HOOK_LOAD_TIMEOUT_MS = 2000;
@@ -54,7 +54,7 @@ interface LaunchOptions {
   readonly command: readonly string[];
   /** The node's data directory. */
   readonly directory: string;
-  /** The node's own files, which no glob may match. */
+  /** The paths that the node itself uses. No `--replicate-files` glob may match them. */
   readonly reservedPaths: readonly string[];
 }
 
@@ -82,7 +82,7 @@ export async function prepareWithoutFiles(
 }
 
 export class FileReplication {
-  /** The variables that load the hook into the application. */
+  /** The environment variables that load the hook into the application. */
   readonly env: NodeJS.ProcessEnv;
   readonly setup: SetupVerifier;
   readonly #files: ReplicatedFiles;
@@ -195,7 +195,7 @@ export class FileReplication {
     await supervised.beforeStart();
     if (this.#service === undefined) await beginWithoutFiles(store, start.epoch, start.signal);
     const session = await this.#service?.beginSession(start.epoch!, start.signal);
-    // Ignore errors, because the publisher reports them at its next check.
+    // Ignore refresh errors, because `publisher` reports them at its next check.
     await waitAtMost(this.#clock, COPY_REFRESH_TIMEOUT_MS, Promise.resolve(supervised.publisher?.refresh())).catch(
       () => {},
     );

@@ -115,7 +115,7 @@ export async function run(args: string[]): Promise<number> {
   }
 }
 
-/** Returns the node's own files, which no glob may match. */
+/** Returns the paths that the node itself uses. No `--replicate-files` glob may match them. */
 function reservedPathsOf(options: NodeOptions, { secretFile }: Protection): string[] {
   const paths = [options.directory, secretFile, archiveOf(options)?.to, witnessOf(options)?.to];
   return paths.filter(file => file !== undefined);
@@ -201,7 +201,7 @@ async function recordVotingOnlyNodes(node: Node, join: readonly string[], host: 
     const voters = (await surveyCluster(host, join, undefined)).flatMap(({ address: listed, report }) =>
       report?.isStandalone === true ? { listed, address: report.address } : [],
     );
-    // If half or more of the nodes run `serve`, the operator may be switching them to `run` one at a time.
+    // Record nothing if half or more of the nodes run `serve`: the operator may be switching them to `run` one by one.
     if (2 * voters.length >= join.length) return;
     await recordVotingOnly(database => node.connect(database), voters);
   } catch (error) {
@@ -209,7 +209,7 @@ async function recordVotingOnlyNodes(node: Node, join: readonly string[], host: 
   }
 }
 
-/** Returns a function that returns the leader's address. A spare gets no heartbeats, so it asks the members. */
+/** Returns a getter for the leader's address. A spare receives no heartbeats, so it polls the other members. */
 function leaderLookup(node: Node, host: Host): () => string | undefined {
   let lastKnownLeader: string | undefined;
   let nextMs = 0;

@@ -101,7 +101,7 @@ function warnOfUnsafeAddress(address: string, boundAddress: string, protection: 
 /** Starts reloading certificate and token files periodically. Returns the timers. */
 function watchCredentials(values: NodeValues, node: Node, protection: Protection, logger: Logger): NodeJS.Timeout[] {
   const renewals: NodeJS.Timeout[] = [];
-  // The node reloads a secret file itself.
+  // Watch only certificate files, because the node reloads a secret file itself.
   if (protection.tls !== undefined) {
     const read = (): Protection => protectionOf(values);
     renewals.push(reloadOnChange(read, protection => node.renew(protection), logger));
@@ -139,8 +139,8 @@ function reloadOnChange<T>(read: () => T, renew: (read: T) => void, logger: Logg
 const STOP_SIGNALS = ['SIGTERM', 'SIGINT', ...(process.platform === 'win32' ? ['SIGBREAK', 'SIGHUP'] : [])];
 
 /**
- * Resolves on the first stop signal, or on the IPC message `shutdown`, because a parent process on Windows cannot send
- * a signal. A second signal terminates the process as usual.
+ * Resolves on the first stop signal or on the IPC message `shutdown`. The message is for Windows, where a parent process
+ * cannot send a signal. A second signal terminates the process as usual.
  */
 export function waitForStopSignal(): Promise<'stopped'> {
   return new Promise(resolve => {

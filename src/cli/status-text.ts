@@ -1,4 +1,4 @@
-/** Prints the status of a cluster. */
+/** Formats the text report of `dqlite-node status`. */
 
 import { REPLACE_AFTER_MS } from '../client/cluster/index.ts';
 import type { ArchiveReport, ClusterStatus, MemberStatus, WitnessStatus } from '../client/cluster/index.ts';
@@ -27,7 +27,7 @@ const WITNESS_STATE_LABELS: Readonly<Record<WitnessStatus['state'], string>> = {
 export const witnessText = ({ location, state }: WitnessStatus): string =>
   `${location}, ${WITNESS_STATE_LABELS[state]}`;
 
-/** Rewords `writes` and `problems` for the text report. Their values cannot change, because `--json` prints them. */
+/** Rewordings of `writes` and `problems` for the text report. The originals are fixed, as `--json` prints them. */
 const REWORDINGS: readonly (readonly [value: RegExp, text: string])[] = [
   [/^one more node may fail/, 'can tolerate 1 node failure'],
   [/^(\d+) more nodes may fail/, 'can tolerate $1 node failures'],
@@ -107,7 +107,7 @@ function storageRows({ address, storage }: MemberStatus): string[][] {
 }
 
 export function restartCheckText({ problems, restartBlockers, warnings, writes }: ClusterStatus): string {
-  // These problems do not block a restart, because restarting a supervisor is how most of them are fixed.
+  // Application problems do not block a restart, because restarting the supervisor fixes most of them.
   const caveat = problems.some(problem => problem.includes('the application "'))
     ? ', but the application is not healthy: fix the problems below before you restart its active machine'
     : '';
@@ -199,7 +199,7 @@ function encryptionText(members: readonly MemberStatus[]): string {
 function permissionsText({ rights: { isOn, obstacles }, members }: ClusterStatus): string {
   const [obstacle] = obstacles;
   if (isOn) return obstacle === undefined ? 'enforced' : `enforced, but not secure: ${obstacle}`;
-  // Permissions are not expected on an unencrypted cluster.
+  // An unencrypted cluster cannot enforce permissions, so do not report its obstacles.
   const isPlain = members.some(({ encryption }) => encryption?.isOn === false);
   return obstacle === undefined || isPlain ? 'not enforced: all clients have full access' : `unavailable: ${obstacle}`;
 }

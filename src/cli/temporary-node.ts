@@ -8,8 +8,8 @@ import { Node } from '../node/index.ts';
 /** How long to wait for a majority of the cluster. */
 const QUORUM_TIMEOUT_MS = 60_000;
 /**
- * How long to wait for the application to exit if it is running the node. An application that fails at startup exits
- * quickly and is restarted by its supervisor, which would break the command's connection.
+ * How long to wait for an application that holds the directory lock to exit. An application in a crash loop holds the lock
+ * only briefly, and connecting to its node would fail when it exits.
  */
 const LOCK_TIMEOUT_MS = 5000;
 const RETRY_DELAY_MS = 100;
@@ -21,7 +21,7 @@ export interface TemporaryNodeOptions extends Protection {
   readonly servers: readonly string[];
 }
 
-/** Waits for a leader, and returns a function that stops the node. Does nothing if the node is already running. */
+/** Starts the node, waits for a leader, and returns a function that stops the node. Does nothing if it already runs. */
 export async function startTemporaryNode({ servers, ...options }: TemporaryNodeOptions): Promise<() => Promise<void>> {
   const isAlone = servers.every(server => isSameAddress(server, options.address));
   const start = async (): Promise<Node> =>

@@ -97,7 +97,7 @@ const withFlagNames = (text: string): string =>
     )
     .replaceAll(/--at\b/g, '--to');
 
-/** Previews and runs an undo. `command` is set if the user must confirm, and holds the same command line with `--yes`. */
+/** Previews and runs an undo. If `command` (the command line with `--yes`) is set, asks for confirmation first. */
 async function undo(past: Past, database: string, options: UndoOptions, command: string | undefined): Promise<number> {
   const { tables, missing = false } = options;
   const preview = await past.preview(database, options);
@@ -134,7 +134,7 @@ async function undo(past: Past, database: string, options: UndoOptions, command:
   return 0;
 }
 
-/** Previews and reverts one commit. See `undo` for `command`. */
+/** Previews and reverts one commit. If `command` (the command line with `--yes`) is set, asks for confirmation first. */
 async function revert(
   commit: PastEntry,
   database: string,
@@ -167,7 +167,7 @@ function showPreview({ differences, refusal }: Awaited<ReturnType<Past['preview'
 
 function showNotes(notes: readonly string[], shown: Set<string>): void {
   for (const note of notes) {
-    // Deduplicate this warning without its row list, which can differ between the preview and the undo on a busy database.
+    // Compare reused-key warnings without their row lists, which can change between the preview and the undo.
     const identity = / would refer to (.*? may have been reused)/.exec(note)?.[1] ?? note;
     if (!shown.has(identity)) console.log(`note: ${withFlagNames(note)}`);
     shown.add(identity);

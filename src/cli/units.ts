@@ -20,7 +20,7 @@ const DEFAULT_UNITS = { ms: 'ms', seconds: 's', days: 'd' } as const;
 
 export type DurationName = `${string}-${keyof typeof DEFAULT_UNITS}`;
 
-/** Returns the value in multiples of `bare`, which is also the unit of a bare integer. NaN if the text is invalid. */
+/** Parses a number with an optional unit into multiples of `bare`, the default unit's size. Returns NaN if invalid. */
 function parseWithUnit(text: string, units: Readonly<Record<string, number>>, bare: number): number {
   if (/^\d+$/.test(text)) return Number(text);
   const [, whole, fraction = '', unit = ''] = /^(\d+)(?:\.(\d+))? ?([a-z]+)$/.exec(text.toLowerCase()) ?? [];

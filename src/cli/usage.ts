@@ -8,7 +8,7 @@ export class UsageError extends Error {
   override readonly name = 'UsageError';
 }
 
-/** The command line contains `--help`: print the usage instead of running the command. */
+/** Thrown if the command line contains `--help`, so that the usage is printed instead of running the command. */
 export class HelpRequest extends Error {}
 
 type Options = NonNullable<ParseArgsConfig['options']>;
@@ -84,7 +84,7 @@ export function numberOption(
   return value;
 }
 
-/** Converts the DqliteError that a parser throws to a UsageError. */
+/** Calls `parse`, and converts any DqliteError that it throws to a UsageError. */
 export function withUsageErrors<T>(parse: () => T): T {
   try {
     return parse();

@@ -56,7 +56,7 @@ const LOCK_POOL_SETTINGS = { minConnections: 0, maxConnections: 8, lockTimeoutMs
 export interface SharedResources {
   readonly finder: LeaderFinder;
   readonly sqlCache: ParsedSqlCache;
-  /** Undefined without multiplexing. */
+  /** The multiplexed socket to each node. Undefined if multiplexing is off. */
   readonly sockets: PerNodeSockets | undefined;
   readonly limit: ConnectionLimit;
   /** The separate limit for the connections of distributed locks. */
@@ -77,7 +77,7 @@ export class Client extends Executor implements AsyncDisposable {
   readonly #settings: ClientSettings;
   readonly #host: ClientHost;
   readonly #pool: Pool;
-  /** Guards connection state on pooled connections. Undefined if `maxConnections` is 1. */
+  /** Detects overlapping calls that rely on per-connection state. Undefined if `maxConnections` is 1. */
   readonly #singleCallerGuard: SingleCallerGuard | undefined;
   /** The local replica, if reads may use it. */
   readonly #replica: LocalReplica | undefined;
@@ -449,7 +449,7 @@ export class Client extends Executor implements AsyncDisposable {
   /** Throws DqliteError USAGE for a statement that cannot work on pooled connections, even if calls never overlap. */
   #checkPoolSafety(plan: ParsedSql): void {
     const { hazard } = plan.stateUse;
-    // With a shared connection limit, a setting can be lost even on a pool of one: another database can evict the connection.
+    // With a shared connection limit, even a pool of one can lose a PRAGMA setting: another database can evict its connection.
     if (hazard?.state === 'setting' && this.#shared !== undefined) throw poolHazardError(hazard, plan.sql);
     if (hazard === undefined || this.#singleCallerGuard === undefined) return;
     // Reads on the local replica would not see a temporary table.

@@ -136,8 +136,8 @@ export function checkCallOptions(options: QueryOptions): void {
 }
 
 /**
- * Validates server addresses, and throws DqliteError USAGE. If `isDirect`, this machine connects to them itself, so a bare number
- * is invalid. Otherwise a bare number is allowed, as a member's address or as input to a custom `dial`.
+ * Validates server addresses, and throws DqliteError USAGE. `isDirect` means that this machine dials them itself, which
+ * rules out a bare number. Otherwise a bare number is valid, as a member's address or as input to a custom `dial`.
  */
 export function checkServers(servers: readonly string[], isDirect = false): readonly string[] {
   if (!Array.isArray(servers) || servers.length === 0 || !servers.every(server => typeof server === 'string')) {

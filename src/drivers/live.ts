@@ -1,4 +1,4 @@
-/** What the live queries of the ORM drivers share. */
+/** Live query helpers shared by the Drizzle and Kysely drivers. */
 
 import type { CallOptions } from '../client/index.ts';
 import { abortableGenerator } from '../client/internal.ts';

@@ -7,14 +7,14 @@ import { DqliteError, type Transaction } from '../client/index.ts';
 
 /** A transaction or a savepoint that is open. */
 interface Scope {
-  /** Empty for the transaction itself. */
+  /** The savepoint name, or an empty string for the transaction itself. */
   readonly name: string;
   readonly transaction: Transaction;
   readonly commit: () => Promise<void>;
   readonly rollBack: () => Promise<void>;
 }
 
-/** One transaction at a time, with its savepoints. */
+/** Tracks one open transaction and its savepoints. */
 export class TransactionScopes {
   /** Outermost first. */
   #openScopes: Scope[] = [];
@@ -34,7 +34,7 @@ export class TransactionScopes {
     return this.begin(work => transaction.transaction(work), name);
   }
 
-  /** `run` calls the client's `transaction` with the desired options. `name` is set for a savepoint. */
+  /** Opens a transaction, or the savepoint `name`. `run` must pass `work` to the client's `transaction` method. */
   async begin(run: (work: (transaction: Transaction) => Promise<void>) => Promise<void>, name = ''): Promise<void> {
     const scope = await new Promise<Scope>((begun, reject) => {
       const finished = run(
@@ -88,7 +88,7 @@ export class TransactionScopes {
 /** The `transactionMode` option of the Kysely and Prisma drivers. */
 export type TransactionMode = 'immediate' | 'lazy' | 'concurrent';
 
-/** Returns the mode, or the default. Throws DqliteError USAGE. */
+/** Validates the `transactionMode` option, which defaults to `immediate`. Throws DqliteError USAGE. */
 export function transactionModeOf(mode: unknown = 'immediate'): TransactionMode {
   if (mode === 'immediate' || mode === 'lazy' || mode === 'concurrent') return mode;
   throw new DqliteError('USAGE', `transactionMode must be "immediate", "lazy" or "concurrent", not ${String(mode)}`);

@@ -145,7 +145,7 @@ export class NodeClients {
     return new InProcessReader(copy);
   }
 
-  /** Replaces the secret or certificates for new connections. The node must already have accepted them. */
+  /** Replaces the secret or certificates for new connections. Call this only after the node has switched to them. */
   renew(protection: Protection): void {
     this.#protection = protection;
     this.#net = undefined;

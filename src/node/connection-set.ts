@@ -1,9 +1,9 @@
-/** Tracks and rejects connections. */
+/** Helpers that track open connections and reject new ones. */
 
 import type { Connection, ConnectionHandlers } from '../base/host/index.ts';
 import type { ProtocolHandler } from '../core/server/index.ts';
 
-/** Open connections that can all be cut at once. */
+/** A set of open connections that can be destroyed together. */
 export class ConnectionSet extends Set<Connection> {
   /** Adds a connection until it closes. Returns the handlers to use in place of `handlers`. */
   track(connection: Connection, handlers: ConnectionHandlers): ConnectionHandlers {

@@ -39,7 +39,7 @@ const ENCRYPTION_KEY = 'encryption';
 const rejectDial: Dial = () => Promise.reject(new Error('this transport accepts only incoming connections'));
 
 export class ConnectionSecurity {
-  /** The node's host. Its network is `channels` if the `dial` option is set, or an encrypted network if there are credentials. */
+  /** The node's host. Its network is `channels` if the `dial` option is set, and otherwise encrypted if there are credentials. */
   readonly host: Host;
   /** Accepts streams from the application: those of in-process clients and, with the `dial` option, all connections. */
   readonly channels: ChannelNet;
@@ -192,7 +192,7 @@ export class ConnectionSecurity {
     }
   }
 
-  /** Rejects with DqliteError CONFIGURATION if a new node would be open to the network, unless it joins an unencrypted cluster. */
+  /** Rejects with DqliteError CONFIGURATION if a new node would be reachable unencrypted, unless its cluster is unencrypted too. */
   async checkNotExposed({ bind, address, insecure, join = [] }: NodeOptions): Promise<void> {
     const exposed = bind ?? address;
     if (this.isOn || insecure === true || isLoopback(exposed)) return;

@@ -1,4 +1,4 @@
-/** Exports many databases from an application. */
+/** The public `exportDatabases` function, which saves a cluster's databases as SQLite files. */
 
 import type { ExportedDatabase, ExportManyOptions } from '../recovery/index.ts';
 import { createClientHost, nodejsHost, type Protection } from '../base/host/index.ts';

@@ -9,13 +9,13 @@ import { receivesLog } from './gateway-node.ts';
 import { archiveOf, timingOf } from './options.ts';
 import { HistoryThread } from './history-thread.ts';
 
-/** A replay fails if the archive's thread returns nothing for this long. */
+/** A replay from the archive fails if its worker thread returns nothing for this long. */
 const REPLAY_TIMEOUT_MS = 30_000;
 
 export function asFeedNode(parts: NodeParts, replica: Replica): FeedNode {
   const { options, host, raft, engine, logger } = parts;
   const archive = archiveOf(options);
-  // Use a separate thread: the one for historical queries stops whenever a client asks for another restore point.
+  // Use a dedicated thread, because the one for historical queries restarts for each new restore point.
   const replayThread = archive && new HistoryThread(parts, replica.identity, archive);
   /** Asks other members to retain changes. Loaded on first use, because it imports the client. */
   let notices: Promise<FeedRetentionNotifier> | undefined;

@@ -28,7 +28,7 @@ const MAX_PENDING_QUERIES = 100;
 /** A query needs free memory of `MEMORY_PER_DATABASE_BYTE` times the size of the databases, capped at this amount. */
 const MAX_MEMORY_BYTES = 192 * 1024 * 1024;
 const MEMORY_PER_DATABASE_BYTE = 2.5;
-/** The maximum amount of memory to use instead of a temporary file when the disk is nearly full. */
+/** When the disk is nearly full, up to this much memory is used instead of a temporary file. */
 const MAX_SPOOL_BYTES = 64 * 1024 * 1024;
 
 /** The options for `openPast`. */
@@ -49,7 +49,7 @@ export class HistoryThread implements HistoryReader {
   #worker: { readonly thread: Thread; readonly rpc: WorkerRpc } | undefined = undefined;
   /** The restore point that the thread has loaded. */
   #restorePoint: RestorePointText | undefined = undefined;
-  /** An alias of `#restorePoint`, usually its last log index. A query for the alias needs no new restore. */
+  /** Another way to specify `#restorePoint`, usually its last log index. A query for it needs no new restore. */
   #restorePointAlias: RestorePointText | undefined = undefined;
   readonly #progressListeners = new Set<OnProgress>();
   #idleTimer: Timer | undefined = undefined;
@@ -95,7 +95,7 @@ export class HistoryThread implements HistoryReader {
     }
   }
 
-  /** Makes a call on the worker thread, starting it if needed. With `checksMemory`, starting it requires enough free memory. */
+  /** Makes a call on the worker thread, starting it if needed. If `checksMemory` is set, first checks that it fits in memory. */
   #run<T>(
     checksMemory: boolean,
     call: (rpc: WorkerRpc, source: HistorySource, hasKeyCallback: boolean) => Promise<T>,

@@ -91,7 +91,7 @@ export class HttpEndpoint {
   }
 }
 
-/** Checks the options before startup. Rejects with the DqliteError that `HttpEndpoint.listen` would reject with. */
+/** Checks the HTTP options before startup. Rejects with the same DqliteError as `HttpEndpoint.listen` would. */
 export async function checkHttpStart(options: HttpOptions | undefined, isInsecure: boolean): Promise<void> {
   if (options === undefined) return;
   const { HttpListener: Listener } = await import('./http/index.ts');

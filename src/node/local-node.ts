@@ -35,7 +35,7 @@ export class LocalNode implements RunningNode {
   #joined: Promise<void> = Promise.resolve();
   #roleManager: RoleManager | undefined = undefined;
   #leaseExpiryTimer: Timer | undefined = undefined;
-  /** Set if the node is stopping because of an error, in which case it skips the handover. */
+  /** Set if the node is stopping because of an error. It then does not transfer leadership. */
   #hasFailed = false;
   #closing: Promise<void> | undefined = undefined;
 
@@ -74,7 +74,7 @@ export class LocalNode implements RunningNode {
       node.#hasFailed = true;
       logger.fatal({ error }, 'the node stops');
       options.onFailure?.(error);
-      // If the application also calls `close`, that call rejects with the same error.
+      // Only log a shutdown error. If the application also calls `close`, that call rejects with the same error.
       node
         .close()
         .catch((reason: unknown) => logger.error({ error: messageOf(reason) }, 'the node did not shut down cleanly'));
@@ -226,8 +226,8 @@ export class LocalNode implements RunningNode {
   }
 
   /**
-   * Sets or removes the "leases" line. A stopping node removes it, because an older version may use the directory next and grant
-   * leases without updating the line.
+   * Sets or removes the "leases" line in `dqlite-node-id`. A stopping node removes it, because an older version may use the
+   * directory next and grant leases without updating the line.
    */
   async #recordLeases(value: string | undefined): Promise<void> {
     try {

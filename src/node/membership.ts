@@ -50,7 +50,7 @@ function asJoiningNode({ raft, idFile, engine }: NodeParts, replica: Replica): J
       replica.markAdmitted();
     },
     async bootstrap() {
-      // If the node crashes during the next step, its log shows whether the cluster was bootstrapped.
+      // Record the attempt first. After a crash during the bootstrap, the log shows whether it succeeded.
       await idFile.write(self, { state: 'founding' });
       replica.bootstrap();
       await new Promise<void>(resolve => engine.whenReady(resolve));

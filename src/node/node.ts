@@ -33,7 +33,7 @@ export class Node {
   readonly #node: RunningNode;
   readonly #ownsListener: boolean;
   readonly #clients: NodeClients;
-  /** The port of the application's HTTPS server, if the node uses it. */
+  /** The node's share of the application's HTTPS server, if the `server` option is set. */
   readonly #port: HttpsPort | undefined;
 
   /**

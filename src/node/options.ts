@@ -158,7 +158,7 @@ export interface NodeOptions extends Protection {
   readonly host?: Host | undefined;
 }
 
-/** Half of C dqlite's interval. After two missed heartbeats, a follower checks whether the leader is down (`leader-monitor.ts`). */
+/** Half of C dqlite's heartbeat interval. After two missed heartbeats, a follower probes the leader (`leader-monitor.ts`). */
 const DEFAULT_HEARTBEAT_MS = 250;
 const DEFAULT_ELECTION_TIMEOUT_MS = 3000;
 const HEARTBEAT_PER_LATENCY = 1.5;
@@ -295,8 +295,8 @@ export function checkOptions(options: NodeOptions): void {
 }
 
 /**
- * Returns the options with `address` and `join` normalized. With `dial`, they can be names that only the application
- * understands. Throws like `checkOptions`.
+ * Validates the options, and returns them with `address` and `join` normalized. With `dial`, `join` is left as is, because
+ * only the application understands its names. Throws like `checkOptions`.
  */
 export function checkedOptions(options: NodeOptions): NodeOptions {
   checkOptions(options);
@@ -352,7 +352,7 @@ const S3_OPTION_NAMES = [
   'stsEndpoint',
 ];
 
-/** Checks a location and its S3 options. The caller checks the options in `others`. */
+/** Checks a location and its S3 options. `others` names further allowed options, which the caller checks. */
 function checkLocation(option: string, value: unknown, others: readonly string[] = []): void {
   if (typeof value === 'string' && value !== '') return;
   if (typeof value !== 'object' || value === null)
@@ -387,7 +387,7 @@ function checkArchive(value: unknown): void {
 function checkWitness(value: unknown): void {
   checkLocation('witness', value);
   const { to } = witnessOf({ witness: value as NodeOptions['witness'] })!;
-  // A relative path is resolved at the start, but a mistyped URL must not become a local directory.
+  // Accept a relative path by resolving it. Do not resolve a mistyped URL, which must not become a local directory.
   const error = witnessLocationError(/^\w{2,}:/.test(to) ? to : absolutePath(to));
   if (error !== undefined) throwUsageError(error);
 }
@@ -449,7 +449,7 @@ function limitsForMemory(memoryBytes: number): Partial<EngineOptions> {
   };
 }
 
-/** Returns all limits of the engine: the given ones, and the defaults for a process with this much usable memory. */
+/** Returns all engine limits: the given ones, plus defaults that are scaled to `usableBytes` of memory. */
 export function engineOptionsOf(given: PartialEngineOptions = {}, usableBytes?: number): EngineOptions {
   const { sqlite = {}, ...limits } = given;
   const memoryBytes = limits.maxMemoryBytes || (usableBytes && usableBytes * MEMORY_BUDGET_FRACTION);
@@ -459,7 +459,7 @@ export function engineOptionsOf(given: PartialEngineOptions = {}, usableBytes?: 
   return { ...all, sqlite: withDefaults(sqlite, defaultEngineOptions.sqlite) };
 }
 
-/** Returns `maxStatementMs` if set, else `maxStepMs` if that is 0 or exceeds the default statement limit, else undefined. */
+/** Returns `maxStatementMs`. If it is unset, a `maxStepMs` that is 0 or above the default statement limit applies instead. */
 function statementLimitMs({ maxStatementMs, maxStepMs }: PartialEngineOptions): number | undefined {
   if (maxStatementMs !== undefined || maxStepMs === undefined) return maxStatementMs;
   return maxStepMs === 0 || maxStepMs > defaultEngineOptions.maxStatementMs ? maxStepMs : undefined;

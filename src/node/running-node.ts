@@ -40,7 +40,7 @@ export interface RunningNode {
   connect(timeoutMs: number): ReturnType<Net['connect']>;
   /** Lets another thread of this process read a database directly. `port` comes from `LocalSqlite.open`. */
   share(database: string, port: MessagePort): void;
-  /** Resolves when this node has applied a log entry, or after `timeoutMs`. */
+  /** Resolves when this node has applied the log entry at `index`, or after `timeoutMs`. */
   reach(index: number, timeoutMs: number): Promise<ReplicaPosition>;
   /** Asks the leader to announce each commit immediately, until the returned function is called. */
   addLocalReader(): () => void;

@@ -30,7 +30,7 @@ import { Reporter } from './report/reporter.ts';
 import { StorageMonitor } from './report/storage.ts';
 import { configuredWitness, openWitness } from './witness.ts';
 
-/** The timeout for connecting to a peer. TCP retransmits a lost SYN after 1 s and again after 3 s, so a new attempt after 2 s is faster. */
+/** The timeout for connecting to a peer. TCP resends a lost SYN after 1 s and 3 s, so reconnecting after 2 s is faster than waiting. */
 const PEER_CONNECT_TIMEOUT_MS = 2000;
 /**
  * A peer counts as down once it has been silent for an election timeout, but at least this long. A busy machine may be silent for
@@ -38,8 +38,8 @@ const PEER_CONNECT_TIMEOUT_MS = 2000;
  */
 const PEER_SILENCE_MS = 3000;
 /**
- * The default number of entries from before a snapshot that are kept on disk. 64 MiB of log holds fewer entries than this,
- * so the log usually reaches back to the previous snapshot (design rules, "Damage").
+ * The default number of entries from before a snapshot that are kept on disk. The 64 MiB of log between two snapshots holds
+ * fewer entries than this, so the log usually reaches back to the previous snapshot (design rules, "Damage").
  */
 const DEFAULT_TRAILING_ENTRIES = 20_000;
 const DEFAULT_MAX_CONNECTIONS = 10_000;
@@ -235,7 +235,7 @@ function createPeers(
   );
 }
 
-/** Connects the leases of supervised applications (`core/server/leases.ts`) with this node. */
+/** Creates the manager for the leases of supervised applications (`core/server/leases.ts`). */
 function createLeases(
   { options, host, logger, raft, engine }: NodeParts,
   replica: Replica,

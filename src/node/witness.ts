@@ -32,7 +32,7 @@ export async function openWitness(
   return openArchiveLocation(host, { ...settings, endpoint, region, addressing, to: location });
 }
 
-/** What `recover` does about the witness. */
+/** The witness step of `dqlite-node recover`. */
 export interface WitnessRecovery {
   /** Lines for the plan that the operator confirms. */
   readonly plan: readonly string[];

@@ -1,7 +1,7 @@
 /**
- * A position in a change feed. Between two events it is a read token: the cluster id and a log index. Within a step (a range of
- * log entries) that is sent in several parts, it also includes the end of the step and the next part. Its suffix is the term of
- * its last entry, if known. Positions are untrusted input.
+ * Parses and formats change feed positions, which are untrusted input. Between events, a position is a read token: the
+ * cluster id and a log index. If a step (a range of log entries) is sent in several parts, the position also holds the
+ * step's end and the next part. The term of the last entry is appended if it is known.
  */
 
 import { patternError } from '../base/lib/name-pattern.ts';
@@ -9,7 +9,7 @@ import { formatToken, parseToken, type ReadToken } from './read-token.ts';
 
 /** A position within a step (a range of log entries) whose changes are sent in several parts. */
 export interface PartPosition {
-  /** Whether the step delivers the initial rows. Then the position's index is the same as `to`. */
+  /** Whether the step delivers the initial rows. If so, the position's index equals `to`. */
   readonly isInitial: boolean;
   /** The index at which the step ends. */
   readonly to: number;
@@ -21,7 +21,7 @@ export interface PartPosition {
 
 export interface FeedPosition extends ReadToken {
   readonly inside: PartPosition | undefined;
-  /** The term of the entry at `index`. It detects reused indexes after a cluster was recovered from a lost quorum. */
+  /** The term of the entry at `index`. It detects an index that was reused after recovery from a lost quorum. */
   readonly term: number | undefined;
 }
 
@@ -60,7 +60,7 @@ export interface FeedOptions {
   readonly initial?: boolean | undefined;
 }
 
-/** Returns what is wrong with a listener's options, or undefined. */
+/** Returns an error message if the options of a change feed are invalid, or undefined. */
 export function feedOptionsError({
   tables,
   after,

@@ -9,7 +9,7 @@ export interface ReadToken {
   readonly index: number;
 }
 
-/** The position of a change event is a token with a suffix (`feed-position.ts`). */
+/** Also accepts the `_term` suffix, so that a change feed position works as a token (`feed-position.ts`). */
 const TOKEN_PATTERN = /^([0-9a-f]{32})?-([0-9]{1,15})(?:_[0-9]{1,16})?$/;
 
 /** Returns undefined for an invalid token. */

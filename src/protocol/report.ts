@@ -97,7 +97,7 @@ export interface ArchiveReport {
     | undefined;
   /** This node's retention period. The longest among the members applies. */
   readonly days?: number | undefined;
-  /** Whether this node writes the archive because the leader does not. */
+  /** Whether this node writes the archive in place of the leader. */
   readonly isDeputy?: boolean | undefined;
   /** The index of the last entry known to be archived. Undefined until the node has read the archive. */
   readonly entry?: number | undefined;
@@ -107,9 +107,9 @@ export interface ArchiveReport {
   readonly problem?: string | undefined;
   /** Why base snapshots, merging or retention have been failing for at least 15 minutes. */
   readonly upkeepProblem?: string | undefined;
-  /** The member that forces the archive to stay in format 1, which prevents merging. */
+  /** The member that supports only archive format 1, and so prevents log chunks from being merged. */
   readonly mergeWaitsFor?: string | undefined;
-  /** The newest entries that are missing, because the log had dropped them before they could be archived. */
+  /** The latest range of entries missing from the archive, because the log dropped them before they were archived. */
   readonly gap?: { readonly first: number; readonly last: number } | undefined;
   /** The node's last verification of the archive against its databases. Undefined if it has run none since it started. */
   readonly proof?: ArchiveVerification | undefined;

@@ -3,12 +3,12 @@
 import { FileError, type File, type Files, type Random } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 
-/** Suffixes of leftover journal files, which SQLite would apply to a new database of the same name and corrupt it. */
+/** Suffixes of journal files. SQLite would apply a leftover journal to a new database of the same name, and corrupt it. */
 const JOURNAL_SUFFIXES = ['-wal', '-journal'];
 /** SQLite overwrites and deletes any file named after a database plus one of these suffixes. */
 export const SIDECAR_SUFFIX: RegExp = /-(?:wal|journal|shm)$/i;
 const BASE_NAME = /[^/\\]*$/;
-/** The file name is truncated to this length in the temporary name, which must fit in 255 bytes. */
+/** The temporary file's name uses at most this many characters of the real name, so that it fits in 255 bytes. */
 const MAX_TEMPORARY_STEM_LENGTH = 60;
 /** Smaller chunks are batched into one write. */
 export const WRITE_BATCH_BYTES: number = 1024 * 1024;
@@ -49,7 +49,7 @@ export async function checkOutput({ files, path, force }: Omit<OutputOptions, 'r
 
 const directoryOf = (files: Files, path: string): string => files.join(path, '..');
 
-/** Lets `write` fill a temporary file, then renames it. A failure (`FileError`, CONFIGURATION, or from `write`) changes no file. */
+/** Lets `write` fill a temporary file, then renames it to `path`. Any failure (CONFIGURATION, `FileError`, `write`) changes no file. */
 export async function createOutput(options: OutputOptions, write: (file: File) => Promise<void>): Promise<void> {
   const { files, random, path, force } = options;
   const temporary = `${path.replace(BASE_NAME, name => name.slice(0, MAX_TEMPORARY_STEM_LENGTH))}.part-${random.uint32().toString(16)}`;

@@ -125,7 +125,7 @@ async function roundTrip(scene: Scene, name: string, layout: string, parts: read
   await check(`${name} loaded`);
 }
 
-test('random databases survive import, export, the first start, undo, fork, restore and .dump', async t => {
+test('random databases survive import, export, the automatic import of replicated files, undo, fork, restore and .dump', async t => {
   const scene = await start(t, temporaryDirectory(t));
   const first = freshSeed();
   for (let seed = first; seed < first + RUNS; seed++) {

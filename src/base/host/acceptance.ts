@@ -22,7 +22,7 @@ export function accepts(address: string, timeoutMs: number): Promise<boolean> {
       socket.destroy();
       resolve(accepted);
     };
-    // Defer the timeout so that a completed connection is reported first. After a pause, timers run before socket events.
+    // Defer the timeout so that a completed connection wins. After the thread was blocked, timers run before sockets.
     const onTimeout = (): void => realClock.defer(() => realClock.defer(() => end(!isDialling)));
     const timer = realClock.setTimer(timeoutMs, onTimeout, true);
     socket.once('connect', () => end(true));

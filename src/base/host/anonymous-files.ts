@@ -1,6 +1,6 @@
 /**
- * `Files` for a throwaway data directory. The names exist only in memory and the contents are in unlinked files, so the
- * operating system frees everything however the process ends. Nothing is synced.
+ * `Files` for a throwaway data directory. File names exist only in memory and the contents are in unlinked files, so the
+ * operating system frees everything even if the process is killed. Nothing is synced.
  */
 
 import fs from 'node:fs';

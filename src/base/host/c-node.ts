@@ -1,6 +1,6 @@
 /**
- * Finds the C dqlite node that is using a directory. It searches /proc, which does not show processes in other
- * containers. Read errors are ignored, because a process or file can disappear at any time.
+ * Finds the C dqlite node that is using a directory by searching /proc, so it misses processes in other containers. Read
+ * errors are ignored, because a process or file can disappear at any time.
  */
 
 import { fstat } from 'node:fs';

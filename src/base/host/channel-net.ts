@@ -61,7 +61,7 @@ export class ChannelNet implements Net {
     return Promise.resolve({ address, close });
   }
 
-  /** Serves a stream. `head` has the bytes that were already read from it. */
+  /** Accepts an incoming stream as a connection. `head` holds the bytes that were already read from the stream. */
   accept(stream: ByteStream, head: Uint8Array, kind: PeerKind): void {
     if (this.#accept === undefined) {
       stream.destroy();

@@ -61,7 +61,7 @@ export class PairedConnection implements Connection {
     this.kind = kind;
   }
 
-  /** Nothing is delivered until this is called. */
+  /** Sets the handlers and starts delivery. Data that arrives earlier waits in the inbox. */
   start(handlers: ConnectionHandlers): this {
     this.#handlers = handlers;
     this.#schedule();

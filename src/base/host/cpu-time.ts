@@ -3,7 +3,7 @@
 import { readFileSync, readlinkSync } from 'node:fs';
 import { realClock } from './real-clock.ts';
 
-/** Stands for a thread whose CPU time is unavailable. */
+/** The thread id that is used when a thread's CPU time is unavailable. */
 export const UNKNOWN_THREAD = 0;
 
 /** Returns a thread's CPU time in milliseconds, or 0 if it has exited. For `UNKNOWN_THREAD`, returns the elapsed time. */

@@ -1,4 +1,4 @@
-/** The helper process that accesses an archive directory for `isolated-directory.ts`. It uses stdin and stdout. */
+/** The helper process that accesses an archive directory for `isolated-directory.ts`, over stdin and stdout. */
 
 import { randomInt } from 'node:crypto';
 import { diskSpace } from './disk-space.ts';
@@ -10,14 +10,14 @@ import type { ObjectFailure, ObjectStoreRequest } from './object-requests.ts';
 import { realClock } from './real-clock.ts';
 import type { ListedObject } from './types.ts';
 
-/** The first argument of a helper process. The second is the directory. */
+/** The first command-line argument, which marks a process as a helper. The second argument is the directory. */
 export const HELPER_ARGUMENT = 'archive-helper';
 
 const HEARTBEAT_MS = 1000;
 /** Run the garbage collector after this many bytes. V8 would let 64 MiB of dead buffers pile up outside any memory budget. */
 const GC_THRESHOLD_BYTES = 8 * 1024 ** 2;
 
-/** A response without `id` is a heartbeat: the helper has started, or a long request has made progress. */
+/** A response without `id` is a heartbeat. It shows that the helper has started or a long request has progressed. */
 export interface HelperResponse {
   readonly id?: number;
   readonly listed?: ListedObject[] | undefined;

@@ -104,7 +104,7 @@ export class DirectoryObjectStore implements ObjectStore {
     await this.#writeAtomically(name, bytes, (temporary, path) => this.#files.rename(temporary, path));
   }
 
-  /** Skips the free-space check: the objects are small, and a full archive on the same disk must not prevent a failover. */
+  /** Skips the free-space check: witness objects are small, and a full archive on this disk must not block a failover. */
   async create(name: string, bytes: Uint8Array): Promise<boolean> {
     await this.#files.makeDirectory(this.#path(directoryOf(name)));
     let isCreated = true;
@@ -115,7 +115,7 @@ export class DirectoryObjectStore implements ObjectStore {
     return isCreated;
   }
 
-  /** Writes a temporary file and calls `move` to rename it into place, so that readers never see partial content. */
+  /** Writes a temporary file, then calls `move` to give it its final name, so that readers never see partial content. */
   async #writeAtomically(
     name: string,
     bytes: Uint8Array,

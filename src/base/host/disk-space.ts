@@ -14,7 +14,7 @@ export interface DiskCapacity {
 type Statfs = fs.StatsFs & { readonly frsize?: number };
 
 const USUAL_BLOCK_BYTES = 4096;
-/** The statfs type of FUSE. virtiofs on a macOS host reports this type, with the transfer size below. */
+/** The statfs type of FUSE. virtiofs on a macOS host reports this type and a `bsize` of `VIRTIOFS_TRANSFER_BYTES`. */
 const FUSE_STATFS_TYPE = 0x65735546;
 const VIRTIOFS_TRANSFER_BYTES = 1024 * 1024;
 const STAT_TIMEOUT_MS = 1000;

@@ -12,7 +12,7 @@ import { realClock } from './real-clock.ts';
 import { errorCodeOf, systemErrorText } from './system-text.ts';
 import { sleep } from './timers.ts';
 
-/** `unavailable`: the program is missing, this process may not start it, or the file system has no such locks. */
+/** `refused`: another process holds the lock. `unavailable`: `flock` cannot run, or the file system has no locks. */
 export type FlockResult = 'taken' | 'refused' | 'unavailable';
 
 export interface OpenedFile {
@@ -23,11 +23,11 @@ export interface OpenedFile {
 
 /** How a platform opens and locks a file in one call. */
 interface LockOnOpenSettings {
-  /** Flags of open(2) and of libuv, which `fs.constants` does not list. */
+  /** The open(2) or libuv flags that take the lock. `fs.constants` does not list them. */
   readonly flags: number;
   /** The error code that open returns if another process holds the lock. */
   readonly lockedCode: string;
-  /** The number of attempts. Windows also denies access while a virus scanner reads the file. */
+  /** How often to try while the file appears locked. On Windows, a virus scanner causes the same error. */
   readonly attempts: number;
 }
 
@@ -86,9 +86,9 @@ const PROGRAM_UNAVAILABLE_CODES: ReadonlySet<string> = new Set(['ENOENT', 'EACCE
 const FLOCK_TIMEOUT_MS = 10_000;
 
 /**
- * Takes an exclusive lock without waiting. The program `flock` inherits the open file, and the lock belongs to the open
- * file. So the lock stays when the program has ended, until this process closes the file. No other process has the file
- * open, because programs that Node starts inherit no files unless told to.
+ * Takes an exclusive lock without waiting, by passing the descriptor to the `flock` program. The lock belongs to the open
+ * file, so it outlasts the program and is held until this process closes the file. Other child processes cannot keep it,
+ * because Node passes them no descriptors by default.
  */
 function flock(descriptor: number): FlockResult {
   if (process.platform !== 'linux') return 'unavailable';

@@ -1,4 +1,4 @@
-/** Messages on a pipe: two 32-bit sizes, a JSON header, and a body that is never copied more than once. */
+/** Frames messages on a pipe: two 32-bit sizes, a JSON header, and a body. The body is copied at most once. */
 
 import type { Writable } from 'node:stream';
 

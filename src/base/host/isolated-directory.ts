@@ -19,9 +19,9 @@ import type { Clock, Timer } from './types.ts';
 
 /** Requests fail if none makes progress for this long. */
 const STALL_TIMEOUT_MS = 60_000;
-/** An idle helper exits after this time. A witness uses its helper every minute, so it is ready for a failover. */
+/** An idle helper exits after this time. A witness makes a request every minute, so its helper stays running. */
 const IDLE_TIMEOUT_MS = 90_000;
-/** How long `close` waits for a killed helper. The kernel cannot interrupt every call. */
+/** How long `close` waits for a killed helper to exit. Even SIGKILL cannot interrupt some system calls. */
 const EXIT_TIMEOUT_MS = 500;
 const NODE_OPTIONS = ['--expose-gc', '--max-semi-space-size=1', '--v8-pool-size=1'];
 /** Makes glibc return the memory of large objects to the system when they are freed. */
@@ -67,7 +67,7 @@ const closedError = (directory: string): DqliteError =>
   new DqliteError('CLOSED', `the archive ${directory} was closed`);
 
 /**
- * One run of a helper process. If the process cannot start, the calls run here instead, one at a time, so that they
+ * Manages one helper process. If the helper cannot start, the calls run in this process instead, one at a time, so that they
  * occupy only one thread of the pool.
  */
 class HelperProcess {
@@ -76,9 +76,9 @@ class HelperProcess {
   readonly #calls = new Map<number, PendingCall>();
   #child: HelperChild | undefined;
   #state: 'starting' | 'running' | 'in-process' = 'starting';
-  /** The error of a timeout. New calls are rejected with it until the hung calls have ended, so that calls do not pile up. */
+  /** Set after a timeout. New calls are rejected with this error until the hung calls end, so that none pile up. */
   #timeoutError: DqliteError | undefined = undefined;
-  /** Resolves when the process has exited, and all calls that run in this process have returned. */
+  /** Resolves when the helper has exited, or in `in-process` state when all calls have returned. */
   #ended: Promise<void> = Promise.resolve();
   #timer: Timer | undefined = undefined;
   #inProcessStore: DirectoryObjectStore | undefined = undefined;
@@ -191,7 +191,7 @@ class HelperProcess {
 
 type HelperChild = ChildProcessByStdio<Socket, Socket, null>;
 
-/** Returns undefined if this process cannot or may not start Node.js. */
+/** Spawns the helper. Returns undefined if this process cannot or may not start Node.js. */
 function startChild(directory: string): HelperChild | undefined {
   try {
     // In these runtimes and in a single executable, `execPath` is not Node.js, so running it may start the application again.

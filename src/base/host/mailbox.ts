@@ -18,8 +18,9 @@ export interface Mailbox {
 }
 
 /**
- * Creates a channel. `send` must send one end of it to another thread. Messages that are not taken arrive at `received`
- * in a later turn of the event loop. `closed` is called when the other side closes the channel or its thread exits.
+ * Creates a channel and passes one end to `send`, which must transfer it to another thread. Messages that `take` has not
+ * returned go to `received` in a later turn of the event loop. `closed` is called when the other side closes the channel or
+ * its thread exits.
  */
 export function openMailbox(
   send: (port: MessagePort) => void,

@@ -58,7 +58,7 @@ const unescapeMountPath = (text: string): string =>
 /** Returns the soft limits of `ulimit -d` and `ulimit -v`. */
 function resourceLimits(read: ReadFile): number[] {
   const [limits, status] = [read('proc/self/limits'), read('proc/self/status')];
-  // V8 reserves gigabytes of address space that it never uses.
+  // Subtract unused address space from the `-v` limit, because V8 reserves gigabytes that it never touches.
   const reserved = 1024 * (parseLimit(status, /^VmSize:\s+(\d+)/m) - parseLimit(status, /^VmRSS:\s+(\d+)/m));
   const addressSpace = parseLimit(limits, /^Max address space +(\d+)/m) - (Number.isFinite(reserved) ? reserved : 0);
   return [parseLimit(limits, /^Max data size +(\d+)/m), addressSpace];

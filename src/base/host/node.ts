@@ -1,4 +1,4 @@
-/** The real host: this process and its operating system. */
+/** The production `Host`, which uses Node.js and the operating system. */
 
 import { randomFillSync } from 'node:crypto';
 import { totalmem } from 'node:os';
@@ -51,7 +51,7 @@ export function nodejsHost(): Host {
 /** The lower bound for `usableMemory`. A smaller value would mean that the process is already at its limit. */
 const MIN_USABLE_BYTES = 64 * 2 ** 20;
 
-/** Returns the bytes that the machine has, or that the container, the service or the process may use. */
+/** Returns the machine's memory in bytes, or the limit of the container, service or process if that is lower. */
 function usableMemory(): number {
   // Node returns 0 or a huge number if there is no limit.
   return Math.max(MIN_USABLE_BYTES, Math.min(totalmem(), process.constrainedMemory() || Infinity, memoryLimit()));

@@ -11,7 +11,7 @@ const MAX_DIRECT_WRITE_BYTES = 64 * 1024;
 
 export interface ConnectionOptions extends Pick<Connection, 'peer' | 'kind' | 'client' | 'defect'> {
   readonly outbox: Outbox;
-  /** Whether the stream copies the data, as TLS does. It does not copy while an earlier write is pending. */
+  /** Whether the stream copies the data on write. TLS does so, except while an earlier write is pending. */
   readonly copiesData?: boolean;
   /** Whether the stream may keep a reference to the data indefinitely, so that it must get a copy. */
   readonly retainsData?: boolean;
@@ -75,7 +75,7 @@ export class NodejsConnection implements Connection, OutboxConnection {
     return this;
   }
 
-  /** Delivers bytes that the socket does not emit as `data` events. */
+  /** Passes bytes to the handlers directly, for data that does not arrive through the socket's `data` event. */
   received(bytes: Uint8Array): void {
     this.#handlers?.received(bytes);
   }
@@ -86,7 +86,7 @@ export class NodejsConnection implements Connection, OutboxConnection {
 
   send(bytes: Uint8Array, isAlone = false): boolean {
     if (this.#socket.destroyed) return true;
-    // In-process streams always use the outbox, because a direct write could deliver the response during this call.
+    // In-process streams always use the outbox, because an immediate write could deliver the response during `send`.
     const mayWait = !isAlone || this.#streamRetainsData;
     if (mayWait && !this.#isBufferInUse && this.#outbox.canQueue(bytes.length, this.#outboxBytes > 0)) {
       this.#outbox.add(this, bytes); // must precede the increment, because `add` may flush waiting bytes
@@ -103,7 +103,7 @@ export class NodejsConnection implements Connection, OutboxConnection {
   }
 
   #write(bytes: Uint8Array): boolean {
-    // Limit direct writes: the remainder of a partial write retains the whole buffer, which `pendingBytes` would miss.
+    // Only small buffers go direct: after a partial write, the rest pins more memory than `pendingBytes` shows.
     const written = bytes.length <= MAX_DIRECT_WRITE_BYTES ? (this.directWrite?.(bytes) ?? 0) : 0;
     if (written === bytes.length) return true;
     return this.#writeToStream(written === 0 ? bytes : bytes.subarray(written));
@@ -117,7 +117,7 @@ export class NodejsConnection implements Connection, OutboxConnection {
     const isCopied = this.#streamCopiesData && bytes.length + waiting <= MAX_COPIED_BYTES;
     const needsCopy = this.#streamRetainsData || (isCopied && waiting > 0);
     this.#socket.write(needsCopy ? Buffer.from(bytes) : bytes, this.#onWritten);
-    // libuv writes to the kernel at once. If the kernel took everything, the memory is free again.
+    // libuv writes to the kernel at once. The buffer stays in use only if the kernel did not accept all of it.
     if (this.#socket.writableLength > 0) this.#isBufferInUse = true;
     return !this.#isBufferInUse || isCopied;
   }

@@ -20,7 +20,7 @@ const DIRECTORY_MODE = 0o700;
 const isLinux = process.platform === 'linux';
 const isWindows = process.platform === 'win32';
 
-/** Calls a function of node:fs that takes a callback. */
+/** Runs a callback-style node:fs call as a promise. Errors become `FileError`s for the path `target`. */
 function callFs<T = void>(
   target: string,
   start: (done: (error: NodeJS.ErrnoException | null, value: T) => void) => void,
@@ -46,15 +46,15 @@ export function absolutePath(target: string): string {
   return path.resolve(target);
 }
 
-/** Larger writes never block this thread, because other requests would wait too long. */
+/** Larger writes always use the thread pool, because blocking this thread would delay other requests too long. */
 const MAX_BLOCKING_BYTES = 1024 * 1024;
-/** After a blocking write slower than this, writes use the thread pool for `SLOW_PAUSE_FACTOR` times its duration. */
+/** After a blocking write slower than this, writes use the thread pool for `SLOW_BACKOFF_FACTOR` times its duration. */
 const SLOW_WRITE_MS = 5;
 const SLOW_PAUSE_FACTOR = 20;
 
 /**
- * Writes on this thread. On a fast disk that is faster than Node's thread pool, where waking the other thread and being
- * woken by it take 50 to 150 µs each on a virtual machine.
+ * Writes synchronously. On a fast disk this beats Node's thread pool, which needs two thread wake-ups per write, each taking
+ * 50 to 150 µs on a virtual machine.
  */
 class BlockingWriter {
   #notBeforeMs = 0;
@@ -169,7 +169,7 @@ export class NodejsFiles implements Files {
   async open(target: string, { mode, durable = false }: OpenOptions): Promise<File> {
     const { O_RDONLY, O_RDWR, O_CREAT, O_EXCL, O_DSYNC } = fs.constants;
     let flags = mode === 'read' ? O_RDONLY : mode === 'write' ? O_RDWR : O_RDWR | O_CREAT | O_EXCL;
-    // A durable write with O_DSYNC is one system call instead of two. It is unreliable on macOS and missing on Windows.
+    // O_DSYNC makes a durable write one system call instead of two, but is unreliable on macOS and missing on Windows.
     if (durable && isLinux) flags |= O_DSYNC;
     const descriptor = await callFs<number>(target, done => fs.open(target, flags, FILE_MODE, done));
     return new NodejsFile(target, descriptor, durable && !isLinux, this.#blockingWriter);

@@ -1,13 +1,12 @@
 /**
- * Locks a data directory for one process (design rules, "Directory lock"). The lock is the same as C dqlite's, an `flock` on
- * `dqlite-lock`. The kernel keeps it while the process is stopped, even in another container, and releases it when the process ends.
- *
- * The file `dqlite-node-lock` identifies the owner. The owner holds an `flock` on this file too, in case `dqlite-lock` is
- * removed. Kernel locks are inconclusive if the owner is an earlier version that took none, if it ran under another kernel (a
- * shared directory, or before a reboot), or if the `flock` program is missing. In those cases only the file's content is used. An
- * owner from before a reboot counts as dead, even if its process id is in use again or the host name has changed. Without the
- * `flock` program, /proc is searched too. It does not show other containers, so the only process detected there is a dqlite-node
- * with a different host name.
+ * Locks a data directory for one process (design rules, "Directory lock"). Like C dqlite, it takes an `flock` on
+ * `dqlite-lock`. The kernel holds that lock while the process is suspended, enforces it across containers, and releases it
+ * when the process exits. The file `dqlite-node-lock` identifies the owner, who also holds an `flock` on it in case
+ * `dqlite-lock` is removed. Only this file's content is checked if kernel locks prove nothing: the owner is an earlier
+ * version that took none, it ran under another kernel (a shared directory, or before a reboot), or the `flock` program is
+ * missing. An owner from before a reboot counts as dead, even if its process id was reused or the host name has changed.
+ * Without the `flock` program, /proc is searched too. /proc does not show other containers, so a process in another
+ * container is detected only if it is a dqlite-node with a different host name.
  */
 
 import { randomUUID } from 'node:crypto';
@@ -33,7 +32,7 @@ const NO_HARD_LINK_CODES: ReadonlySet<string> = new Set(['EPERM', 'ENOTSUP', 'EO
 /** The delay before rechecking a missing lock file. A starting process may rename it briefly while replacing a stale file. */
 const RECHECK_DELAY_MS = 50;
 
-/** The start time that marks a process as exited. */
+/** The value that `startTicksOf` returns for a process that has exited but was not reaped yet. */
 const EXITED_START_TICKS = -1;
 
 /**
@@ -56,7 +55,7 @@ interface LockFileOwner {
   readonly host: string;
   /** The id of the owning thread; 0 is the main thread. */
   readonly thread: number;
-  /** Whether the process has the `flock`, which it then keeps until it ends. */
+  /** Whether the owner took the `flock`. If so, the lock is held until the owner exits. */
   readonly flock: boolean;
 }
 
@@ -74,8 +73,8 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
       result === 'refused' || (result === 'unavailable' && (await findFlockHolder(descriptor)) !== undefined);
     if (isFlocked) throw inUseError(directory, await describeFlockHolder(root, descriptor, self));
     const lockPath = path.join(root, LOCK_NAME);
-    // C dqlite before 1.16.5 takes no lock, so search for a process that writes to the log. If that process owns the
-    // lock file, `takeLockFile` checks it below.
+    // C dqlite before 1.16.5 takes no lock, so search for a process that writes to the log. If that process owns the lock
+    // file, it is a dqlite-node, and `takeLockFile` checks it below.
     const writer = await findLogWriter(root);
     const isOwner = writer !== undefined && parseOwner((await readText(lockPath)) ?? '')?.pid === writer;
     if (writer !== undefined && !isOwner) throw inUseError(directory, describeCNode(writer));
@@ -107,7 +106,7 @@ class NodejsLock implements DirectoryLock {
   readonly weakness: string | undefined;
   readonly #directory: string;
   readonly #file: LockFile;
-  /** The descriptors of the lock file and of the file with the `flock`. */
+  /** The open descriptors of `dqlite-node-lock` and `dqlite-lock`, in that order. */
   #descriptors: readonly number[];
 
   constructor(directory: string, file: LockFile, descriptors: readonly number[], result: FlockResult) {
@@ -151,8 +150,8 @@ class NodejsLock implements DirectoryLock {
 }
 
 /**
- * Removes the lock file of a thread of this process that exited without releasing it. Closing the thread's files has
- * released the `flock`. Without `flock`, however, only the file counts, and it names this process, which is alive.
+ * Removes the lock file left by an exited thread of this process. Its `flock` was released when its files closed. But where
+ * `flock` is unavailable, the file would still block the directory, because it names this live process.
  */
 export async function removeExitedThreadLock(directory: string, thread: number): Promise<void> {
   const lockPath = path.join(directory, LOCK_NAME);
@@ -262,11 +261,11 @@ async function isFlocked(file: string): Promise<boolean> {
 }
 
 async function isOwnerAlive(owner: LockFileOwner, self: LockFileOwner, lockPath: string): Promise<boolean> {
-  // Test the lock on `dqlite-node-lock`: this process may have locked `dqlite-lock` only because that file was replaced.
+  // Test the `flock` on `dqlite-node-lock`. Holding `dqlite-lock` proves nothing, because it may have been replaced.
   if (owner.flock && self.flock && owner.boot === self.boot) return isFlocked(lockPath);
   // On a local disk, an owner from another boot is dead. Ignore the host name, which can change at each start.
   if (owner.boot !== self.boot && (await isOnLocalDisk(lockPath))) return false;
-  // The directory is shared with another machine, whose processes cannot be checked.
+  // An owner on another machine cannot be checked, so assume that it is alive.
   if (owner.host !== self.host) return true;
   if (owner.boot !== self.boot || (self.boot === '' && (await isOlderThanBoot(lockPath)))) return false;
   try {
@@ -333,8 +332,8 @@ async function describeFlockHolder(root: string, descriptor: number | undefined,
 }
 
 /**
- * Returns field 22 of /proc/<pid>/stat. Returns `EXITED_START_TICKS` for a zombie process. Returns undefined if there is no such
- * process, or no /proc.
+ * Returns a process's start time in clock ticks since boot (field 22 of /proc/<pid>/stat). Returns `EXITED_START_TICKS` for
+ * a zombie, and undefined if there is no such process or no /proc.
  */
 async function startTicksOf(pid: number): Promise<number | undefined> {
   const text = await readText(`/proc/${pid}/stat`);

@@ -14,8 +14,8 @@ import { systemErrorText } from './system-text.ts';
 import type { Connection, ConnectionHandlers, Listener, Net } from './types.ts';
 
 /**
- * The listen backlog. C dqlite uses 128. When all clients reconnect at once, those beyond the limit lose seconds to
- * retransmissions. The system may lower it.
+ * The listen backlog, which the system may cap. With C dqlite's 128, clients beyond the limit lose seconds to
+ * retransmissions when all reconnect at once.
  */
 const BACKLOG = 4096;
 /** Idle time before the first keep-alive probe. */
@@ -27,7 +27,7 @@ export const ACCEPT_OPTIONS: net.ServerOpts = { allowHalfOpen: true, ...SOCKET_O
 /** Starts listening. `address` is used in the error message. Rejects with DqliteError IO. */
 export function listenOn(server: net.Server, target: net.ListenOptions, address: string): Promise<Listener> {
   const close = (): Promise<void> => {
-    // `close` calls back only when all connections have ended, but the port is free immediately.
+    // Do not wait for the `close` callback, which runs only after all connections end. The port is free immediately.
     server.close();
     return nextTurn();
   };
@@ -105,7 +105,7 @@ async function resolveSrvTargets(service: string): Promise<string[]> {
   return records.length === 0 ? [service] : records.map(({ name, port }) => `${name}:${port}`).toSorted();
 }
 
-/** Returns the address, then its IP addresses if it has several. The name is first because certificates list host names. */
+/** Returns `address`, then its IP addresses if it has several. The name is first because certificates list host names. */
 async function resolveHostName(address: string, { host, port }: { host: string; port: number }): Promise<string[]> {
   const all = await dns.lookup(host, { all: true });
   // Use one address family only, because a single machine usually has both an IPv4 and an IPv6 address.

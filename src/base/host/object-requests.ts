@@ -1,4 +1,4 @@
-/** The methods of `ObjectStore` and their errors as plain data, for another process or thread. */
+/** Represents `ObjectStore` calls, results and errors as plain data, to send them to another process or thread. */
 
 import { DqliteError, messageOf, type ErrorCode } from '../lib/errors.ts';
 import { FileError } from './types.ts';
@@ -22,7 +22,7 @@ export type ObjectFailure =
   | { readonly code: FileErrorCode; readonly message: string; readonly path: string }
   | { readonly code: ErrorCode; readonly message: string; readonly hint: string | undefined };
 
-/** `body` is the content of an object to write. */
+/** Sends a request to the remote store. `body` is the object's content for `write` and `create`. */
 type SendObjectRequest = (request: ObjectStoreRequest, body?: Uint8Array) => Promise<ObjectStoreResult>;
 
 /** Caps Infinity, which JSON cannot represent. */

@@ -5,7 +5,7 @@ import type { Clock, ObjectStore, ObjectStoreLocation } from './types.ts';
 
 let openThroughParent: ((directory: string) => ObjectStore) | undefined;
 
-/** Replaces how this thread opens directories: see `shared-directories.ts`. */
+/** Makes this thread open archive directories through its parent thread (`shared-directories.ts`). */
 export function setDirectoryOpener(open: (directory: string) => ObjectStore): void {
   openThroughParent = open;
 }

@@ -1,15 +1,15 @@
 /**
- * Collects the messages that connections send within one turn of the event loop, and writes them at the end of the
- * turn. Each write is a system call that may wake the receiver on another processor, which costs more than computing a
- * short answer. So several messages to one connection become one write, and the writes of a turn follow each other
- * closely, while the receiver is still awake.
+ * Collects the messages that connections send within one turn of the event loop, and writes them at the end of the turn.
+ * Each write is a system call that may wake the receiver on another CPU, which costs more than computing a short response.
+ * Batching merges the messages to one connection into one write, and issues all writes back to back, while the receiver is
+ * still awake.
  */
 
 import { Queue } from '../lib/queue.ts';
 import { realClock } from './real-clock.ts';
 
 export interface OutboxConnection {
-  /** Writes bytes that have waited in the outbox to the socket. Returns false if the socket still needs their memory. */
+  /** Writes queued bytes to the socket. Returns false if the socket still references them, so they cannot be reused. */
   writeNow(bytes: Uint8Array): boolean;
   /** Called at the end of each turn in which bytes of this connection were written. */
   onTurnEnd(): void;
@@ -21,9 +21,9 @@ interface QueuedRange {
   end: number;
 }
 
-/** Messages up to this size are copied and wait. Larger ones are written at once. */
+/** Messages up to this size are copied into the outbox. Larger ones are written at once. */
 const MAX_MESSAGE_BYTES = 64 * 1024;
-/** The size limit for a message whose header is already queued. Sent alone, the header would wake the receiver needlessly. */
+/** The size limit for a message that follows queued bytes, such as its header. This avoids sending the header alone. */
 const MAX_CONTINUATION_BYTES = 256 * 1024;
 const CAPACITY_BYTES = 512 * 1024;
 
@@ -33,10 +33,10 @@ export class Outbox {
   #ranges: QueuedRange[] = [];
   /** The writes that the current flush has yet to perform. */
   readonly #pendingWrites = new Queue<{ readonly member: OutboxConnection; readonly bytes: Uint8Array }>();
-  /** The number of writes after which the socket still referenced the outbox's buffer. */
+  /** Counts the writes that left a socket referencing the outbox's buffer. `flush` reuses the buffer only if none did. */
   #writesUsingBuffer = 0;
   #flushedConnections: OutboxConnection[] = [];
-  /** Whether `#endTurn` will be called. */
+  /** Whether a call to `#endTurn` is scheduled. */
   #isScheduled = false;
   readonly #endTurn = (): void => {
     this.#isScheduled = false;
@@ -51,9 +51,9 @@ export class Outbox {
     return size <= (continues ? MAX_CONTINUATION_BYTES : MAX_MESSAGE_BYTES);
   }
 
-  /** Copies a message. Call this only if `canQueue` has returned true. */
+  /** Copies a message into the outbox. Call this only if `canQueue` has returned true. */
   add(member: OutboxConnection, bytes: Uint8Array): void {
-    // A flush can trigger requests, whose responses fill the outbox again.
+    // Loop, because a flush can trigger in-process requests whose responses fill the outbox again.
     while (this.#usedBytes + bytes.length > CAPACITY_BYTES) this.flush();
     if (!this.#isScheduled) {
       this.#isScheduled = true;

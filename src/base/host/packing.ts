@@ -16,7 +16,7 @@ const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
 /** A 4 MiB window, so that the compressor finds a page's previous image within the same log chunk. */
 const WINDOW_BITS = 22;
-/** A block of pages fits into one output buffer of this size, which saves a copy. */
+/** Caps the estimated decompressed size. A block of pages fits into one such buffer, which saves a copy. */
 const MAX_CHUNK_BYTES = 272 * 1024;
 /** Extra output space, so that incompressible content fits into one buffer too. Additional buffers would linger as garbage. */
 const SLACK_BYTES = 16 * 1024;
@@ -81,8 +81,8 @@ export function findLargeBuffers(value: unknown): ArrayBuffer[] {
 let closedPort: MessagePort | undefined;
 
 /**
- * Frees buffers now and detaches them. The garbage collector lets more than 100 MiB of large buffers accumulate. Node.js
- * 20 has no `ArrayBuffer.prototype.transfer`, so they are sent to a closed port, which drops them.
+ * Frees buffers now and detaches them, because the garbage collector lets more than 100 MiB of them accumulate. Node.js 20
+ * has no `ArrayBuffer.prototype.transfer`, so they are sent to a closed port, which drops them.
  */
 export function freeBuffers(buffers: readonly ArrayBuffer[]): void {
   if (buffers.length === 0) return;

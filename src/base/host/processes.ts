@@ -1,4 +1,4 @@
-/** Inspects this machine's processes through /proc. Without it, or without permission, the functions find nothing. */
+/** Inspects this machine's processes through /proc. If /proc is missing or unreadable, the functions find nothing. */
 
 import { closeSync, openSync, readdirSync, readFileSync, readlinkSync, readSync, statSync } from 'node:fs';
 import { SocketAddress } from 'node:net';

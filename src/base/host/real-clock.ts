@@ -13,7 +13,7 @@ import { runInNewContext } from 'node:vm';
 import { MessageChannel } from 'node:worker_threads';
 import type { Clock, Timer } from './types.ts';
 
-// Capture the timers now, so that fake timers installed later have no effect. Fakes installed earlier need the fallbacks.
+// Capture the timers now, so that fakes installed later have no effect. `realClock` falls back if these are fakes.
 const { setTimeout, clearTimeout, setImmediate } = timers;
 
 /** Detects fakes: Vitest and Jest add a `clock` or mock property, and node:test marks its Date and binds its timers. */
@@ -22,7 +22,7 @@ const isMocked = (given: { readonly name: string }): boolean =>
 
 function nativeTimer(delayMs: number, callback: () => void, keepsProcess = false): Timer {
   const timer = setTimeout(callback, delayMs);
-  // By default a timer, such as a deadline of a client, must not keep the process alive. Open sockets do that.
+  // By default a timer, such as a client's deadline, does not keep the process alive; only open sockets do.
   if (!keepsProcess) timer.unref();
   return { cancel: () => clearTimeout(timer) };
 }
@@ -55,8 +55,8 @@ export const nextTick: (callback: () => void) => void = isMocked(process.nextTic
   ? callback => void Promise.resolve().then(callback)
   : process.nextTick;
 
-/** Resolves after the I/O events that are ready now. */
+/** Resolves after the event loop has handled the I/O events that are ready now. */
 export const nextTurn = (): Promise<void> => new Promise(resolve => realClock.defer(resolve));
 
-/** Nanoseconds on a clock that all threads share. */
+/** Returns the time in nanoseconds on a monotonic clock that all threads share. */
 export const sharedNanoseconds: () => bigint = process.hrtime.bigint;

@@ -16,7 +16,7 @@ interface SyncChannel {
   readonly flags: Int32Array;
 }
 
-/** Indexes into `flags`: the number of messages sent, and whether the sender has exited. */
+/** Indexes into `flags`. One slot counts the messages sent, and the other is 1 once the sender has exited. */
 const SENT_COUNT_INDEX = 0;
 const EXITED_FLAG_INDEX = 1;
 const CHECK_INTERVAL_MS = 1000;
@@ -27,7 +27,7 @@ interface RpcCall {
   readonly args: readonly unknown[];
   /** Undefined if the caller expects no reply. Negative if the caller is blocked in `callSync`. */
   readonly id: number | undefined;
-  /** Sent with the first blocking call. */
+  /** The channel for replies to a blocked caller. Only the first `callSync` includes it. */
   readonly channel?: SyncChannel;
 }
 
@@ -40,7 +40,7 @@ interface RpcReply {
 
 export type RpcMessage = RpcCall | RpcReply;
 
-/** `Remote` has the methods that the other thread serves. */
+/** One thread's end of an RPC connection. `Remote` is the interface that the other thread serves. */
 export class Rpc<Remote = object> {
   readonly #port: ThreadPort;
   readonly #findTransferables: ((value: unknown) => readonly ArrayBuffer[]) | undefined;
@@ -120,7 +120,7 @@ export class Rpc<Remote = object> {
     }
   }
 
-  /** Runs pending calls from `sendToBlocked` until the reply with this id arrives. Drops replies to aborted calls. */
+  /** Runs queued calls from `sendToBlocked`. Returns the reply with this id if it is queued, and drops others. */
   poll(id?: number): RpcReply | undefined {
     for (;;) {
       const message = receiveMessageOnPort(this.#inbox!.port)?.message as RpcMessage | undefined;

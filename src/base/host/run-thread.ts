@@ -11,7 +11,7 @@ import { UNKNOWN_THREAD, currentOsThreadId } from './cpu-time.ts';
 import type { ThreadStartData } from './threads.ts';
 import type { ThreadMain } from './types.ts';
 
-/** Runs this thread's program. In a bundle, programs are not separate files, so `bundled` maps their original file names to them. */
+/** Runs this thread's program. In a bundle, `bundled` supplies each program's `main` by its original file name. */
 export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): Promise<void> {
   const port = parentPort;
   if (port === null) {
@@ -39,8 +39,8 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
 }
 
 /**
- * Lowers a thread's scheduling weight to a tenth of the default. At the lowest priority it would starve on a busy
- * machine. Only Linux has per-thread priorities.
+ * Lowers a thread's scheduling weight to a tenth of the default. It avoids the lowest priority, which would starve the
+ * thread on a busy machine. Only Linux has per-thread priorities.
  */
 function lowerPriority(thread: number): void {
   try {

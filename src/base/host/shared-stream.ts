@@ -1,8 +1,7 @@
 /**
- * Lends byte streams to another thread. Sockets cannot move to another thread, so messages carry their bytes.
- *
- * Each side knows how many bytes the other has not consumed yet. The owner of the stream stops reading while these
- * exceed a limit, and the borrower sees them in `writableLength`, as it does with a socket. This bounds the memory on both sides.
+ * Makes a byte stream usable from another thread. Sockets cannot move between threads, so messages carry their bytes. Each
+ * side tracks how many bytes the other has not acknowledged. The owning thread stops reading while they exceed a limit, and
+ * the proxy reports them in `writableLength`, as a socket does. This bounds the memory on both sides.
  */
 
 import { EventEmitter } from 'node:events';
@@ -56,7 +55,7 @@ export class StreamForwarder {
   readonly #stream: ByteStream;
   readonly #port: ThreadPort;
   readonly #acknowledger: Acknowledger;
-  /** Bytes that the borrower has not consumed yet. */
+  /** Bytes sent to the `StreamProxy` that it has not acknowledged yet. */
   #unackedBytes = 0;
   #isPaused = false;
 
@@ -66,7 +65,7 @@ export class StreamForwarder {
     this.#stream = stream;
     this.#port = port;
     this.#acknowledger = new Acknowledger(id, port);
-    // A socket never reuses the buffer of received bytes, but other streams may.
+    // Copy data from streams other than sockets, because they may reuse their buffers.
     const isSocket = stream instanceof net.Socket;
     let failure: Error | undefined;
     stream.on('data', (bytes: Uint8Array) => this.forward(isSocket ? bytes : new Uint8Array(bytes)));
@@ -82,7 +81,7 @@ export class StreamForwarder {
     else stream.resume();
   }
 
-  /** Sends bytes that were read from the stream. */
+  /** Sends bytes from the stream to the proxy, and pauses the stream if too many are unacknowledged. */
   forward(read: Uint8Array): void {
     if (read.length === 0) return;
     this.#unackedBytes += read.length;
@@ -92,7 +91,7 @@ export class StreamForwarder {
     this.#stream.pause();
   }
 
-  /** Closes the stream, because the other thread has ended. */
+  /** Closes the stream. Call this when the proxy's thread has exited. */
   destroy(): void {
     this.#stream.destroy();
   }
@@ -134,7 +133,7 @@ export class StreamProxy implements ByteStream {
   /** Messages that have arrived but were not emitted yet. */
   readonly #pendingMessages = new Queue<Exclude<StreamMessage, { kind: 'taken' }>>();
   #unackedBytes = 0;
-  /** The callbacks of writes that have exceeded the limit. */
+  /** Write callbacks that are held back while more than `MAX_UNACKED_BYTES` are unacknowledged. */
   #pendingWriteCallbacks: (() => void)[] = [];
   #isFlowing = false;
   #isScheduled = false;
@@ -189,7 +188,7 @@ export class StreamProxy implements ByteStream {
     this.#isFlowing = false;
   }
 
-  /** Events resume after the current turn of the event loop. */
+  /** Resumes events on the next tick, never during this call. */
   resume(): void {
     if (this.#isFlowing) return;
     this.#isFlowing = true;

@@ -1,7 +1,7 @@
 /**
- * Two ways to read from a socket. Node's usual way allocates 64 KiB for each read, shrinks that to the bytes that
- * arrived, and passes them through a stream. This takes a quarter of the time of a short request. With the option
- * `onread`, a socket reads into one buffer instead.
+ * Two ways to read from a socket. Node's default allocates 64 KiB for each read, shrinks that to the bytes that arrived, and
+ * passes them through a stream, which takes a quarter of the time of a short request. With the `onread` option, sockets read
+ * into one shared buffer instead.
  */
 
 import net from 'node:net';
@@ -10,7 +10,7 @@ import { pooledCopy } from '../lib/small-bytes.ts';
 type DataHandler = (bytes: Uint8Array) => void;
 
 export interface SocketReader {
-  /** Returns the options for a socket that will connect. */
+  /** Returns the extra options to pass to `net.connect`. */
   connectOptions(received: DataHandler): { readonly onread?: net.OnReadOpts };
   /** Returns the socket to use for a connection that a server has accepted and paused. Starts reading. */
   accept(accepted: net.Socket, options: net.SocketConstructorOpts, received: DataHandler): net.Socket;
@@ -50,7 +50,7 @@ export const sharedBufferReader: SocketReader = {
       handle,
       onread: onreadOptions(received),
     } as net.SocketConstructorOpts);
-    // The server counts the connection as open until the accepted socket is destroyed.
+    // The server counts the connection as open until the original socket is destroyed, so destroy it on close.
     return socket.once('close', () => accepted.destroy());
   },
 };

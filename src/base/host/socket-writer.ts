@@ -12,7 +12,7 @@ export type DirectWrite = (bytes: Uint8Array) => number;
 /** Direct writes are disabled on Bun and Deno, which imitate a socket's private fields but may use blocking descriptors. */
 const isNodejs = process.versions['bun'] === undefined && process.versions['deno'] === undefined;
 
-/** Returns undefined if the socket has no descriptor, as on Windows. The socket must be connected, and must not use TLS. */
+/** Returns a `DirectWrite` for a connected socket without TLS, or undefined if it has no descriptor, as on Windows. */
 export function directWriteTo(socket: net.Socket): DirectWrite | undefined {
   const descriptor = (socket as { _handle?: { fd?: unknown } | null })._handle?.fd;
   if (!isNodejs || typeof descriptor !== 'number' || descriptor < 0) return undefined;

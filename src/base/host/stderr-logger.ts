@@ -8,7 +8,7 @@ import type { Logger } from './types.ts';
 export const LOG_LEVELS = ['debug', 'info', 'warn', 'error', 'fatal', 'silent'] as const;
 export type LogLevel = (typeof LOG_LEVELS)[number];
 
-/** `name` tags the lines when the node is embedded in an application. */
+/** Creates a logger. `name` is added to each line, to identify a node that is embedded in an application. */
 export function stderrLogger(level: LogLevel, name?: string): Logger {
   const minLevel = LOG_LEVELS.indexOf(level);
   const method = (own: LogLevel): ((fields: object, message: string) => void) => {

@@ -54,7 +54,7 @@ export class NodejsTemporaryFile extends NodejsBlockingFile implements Temporary
 }
 
 function openUnlinked(directory: string): number {
-  // If the process dies before the name is removed, the next start deletes the file because of its prefix.
+  // If the process dies before the unlink, the next start deletes the file by its `tmp-` prefix.
   const name = path.join(directory, `tmp-${randomUUID()}`);
   let descriptor: number | undefined;
   try {

@@ -21,9 +21,9 @@ const INPUT_TYPE_OPTION = '--input-type';
 const PNP_LOADER = /(?:^|[/\\])\.pnp\.(?:c?js|loader\.mjs)$/;
 
 /**
- * Returns the process's options that load no modules, as NODE_OPTIONS words for a thread. Returns undefined if no
- * option loads a module, so that the thread can inherit them all. A thread's command line rejects V8 options, which are
- * process-wide anyway.
+ * Returns the NODE_OPTIONS words for a thread: the process's options without those that load modules. Returns undefined if
+ * there are none to remove, so that the thread can inherit them all. It uses NODE_OPTIONS because a thread's `execArgv`
+ * rejects V8 options, which are process-wide anyway.
  */
 export function threadOptions({ execArgv, env }: NodejsOptions): string[] | undefined {
   const given = [...parseOptions(splitWords(env['NODE_OPTIONS'] ?? '')), ...parseOptions(execArgv)];

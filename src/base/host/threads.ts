@@ -21,14 +21,14 @@ export interface ThreadStartData {
 }
 
 /**
- * Node.js reserves 512 MiB of address space for each thread's compiled JavaScript. In newer releases this counts toward
- * `ulimit -d`, so a process with that limit would crash when starting a thread. SQLite's code is not stored in this range.
+ * Lowers the 512 MiB of address space that Node.js reserves for each thread's compiled JavaScript. Newer releases count it
+ * toward `ulimit -d`, which can crash the process when a thread starts. SQLite's code is stored elsewhere.
  */
 const CODE_RANGE_MIB = 64;
-/** By default, V8 lets the young generation of a busy thread grow to 48 MiB or more. */
+/** Caps the young generation, which V8 otherwise grows to 48 MiB or more in a busy thread. */
 const SMALL_HEAP = { maxYoungGenerationSizeMb: 6 };
 
-/** A bundler must put this file next to the bundle. */
+/** The entry point of worker threads. A bundler must emit this file next to the bundle. */
 const ENTRY_MODULE = './dqlite-node-thread.js';
 
 export class NodejsThreads implements Threads {

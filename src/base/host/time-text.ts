@@ -64,7 +64,7 @@ export function parseTime(text: string, option: string): Date {
   throw new DqliteError('USAGE', `${option} must be a time, such as ${TIME_EXAMPLES}, not "${text}"`);
 }
 
-/** Returns local time with its offset, in a form that the functions above accept. */
+/** Formats a time as local time with its UTC offset, in a form that `parseTime` accepts. */
 export function formatLocalTime(time: Date): string {
   const offsetMs = localZone(time.getTime());
   const local = new Date(time.getTime() + offsetMs).toISOString().replace(/(?:\.000)?Z$/, '');

@@ -17,9 +17,9 @@ export interface Clock {
   monotonicMs(): number;
   /** Milliseconds since 1970 by the system's clock, which can be changed. */
   wallMs(): number;
-  /** With `keepsProcess`, the timer keeps the process alive. By default it does not. */
+  /** Calls `callback` once after `delayMs`. The timer keeps the process alive only if `keepsProcess` is set. */
   setTimer(delayMs: number, callback: () => void, keepsProcess?: boolean): Timer;
-  /** Calls back after the I/O events that are ready now. */
+  /** Runs `callback` after the I/O events that are ready now, like `setImmediate`. */
   defer(callback: () => void): void;
 }
 
@@ -57,10 +57,10 @@ export function isOutOfResources(error: unknown): error is FileError {
   return error instanceof FileError && (error.code === 'ENOSPC' || error.code === 'EMFILE');
 }
 
-/** An open file. Reads may run at the same time; all other operations one at a time. They reject with `FileError`. */
+/** An open file. Reads may run concurrently, other operations one at a time. Methods reject with `FileError`. */
 export interface File {
   readonly path: string;
-  /** Reads up to `target.length` bytes, fewer only at the end of the file. Returns their number. */
+  /** Reads up to `target.length` bytes, fewer only at the end of the file. Returns the number of bytes read. */
   read(target: Uint8Array, offset: number): Promise<number>;
   /**
    * Writes the buffers consecutively. The data is durable when this resolves if the file was opened as durable, and
@@ -74,7 +74,7 @@ export interface File {
   size(): Promise<number>;
   /** Returns whether `path` still refers to this open file, that is, the file was not removed, moved or replaced. */
   isInPlace(): Promise<boolean>;
-  /** Returns blocking access until `close`. It may be used while other operations are in progress. */
+  /** Returns a synchronous interface to this file, valid until `close`. It may be used during other operations. */
   blocking(): BlockingFile;
   close(): Promise<void>;
 }
@@ -87,7 +87,7 @@ export interface TemporaryFile extends Pick<BlockingFile, 'read' | 'write' | 'tr
 }
 
 export interface OpenOptions {
-  /** `read`: must exist. `write`: must exist. `create`: must not exist. */
+  /** `read` and `write` open an existing file. `create` makes a new file, and fails if it exists. */
   readonly mode: 'read' | 'write' | 'create';
   /** Makes every write durable before it resolves. */
   readonly durable?: boolean;
@@ -113,11 +113,11 @@ export interface Files {
   renameNoReplace?(from: string, to: string): Promise<void>;
   /** Returns the file type without following symbolic links, or undefined if the path does not exist. */
   kindOf?(path: string): Promise<'file' | 'directory' | 'other' | undefined>;
-  /** Returns the stamps of the files in a directory that have one of these names, or whose name passes the test. */
+  /** Returns the stamps of a directory's files, by name. `wanted` is a list of names or a predicate that selects them. */
   stamps?(directory: string, wanted: readonly string[] | ((name: string) => boolean)): Promise<Map<string, FileStamp>>;
   /** Removes a file. Durable after `syncDirectory`. */
   remove(path: string): Promise<void>;
-  /** Makes the files that were created, renamed or removed in a directory durable. */
+  /** Makes earlier file creations, renames and removals in a directory durable. */
   syncDirectory(path: string): Promise<void>;
   join(...parts: string[]): string;
   /** Returns the free space on the file system of this directory. Hosts that cannot report it omit this method. */
@@ -129,7 +129,7 @@ export interface Files {
 }
 
 export interface DirectoryLock {
-  /** A sentence for the log that describes what this lock cannot prevent on this system, if anything. */
+  /** A warning for the log, set if this system's lock cannot exclude every other process. */
   readonly weakness?: string | undefined;
   /** Rejects with DqliteError IO if the directory was deleted or replaced since it was locked. */
   check(): Promise<void>;
@@ -235,14 +235,14 @@ export interface Connection {
   readonly kind?: PeerKind | undefined;
   /** The client's identity, for permission checks. Undefined if it is unknown. */
   readonly client?: string | undefined;
-  /** Why the peer must be rejected, if it completed the TLS handshake with an untrusted certificate. */
+  /** Set if the peer completed the TLS handshake with an untrusted certificate: the reason to reject it. */
   readonly defect?: string | undefined;
-  /** Bytes that were sent but that the operating system has not accepted yet. */
+  /** The number of bytes passed to `send` that the operating system has not accepted yet. */
   readonly pendingBytes: number;
   /**
-   * Sends bytes now or at the end of this turn of the event loop. Returns true if the caller may reuse the memory at
-   * once. Returns false if the connection needs it until `drained`. With `isAlone`, no other bytes are expected in this
-   * turn, so the connection need not wait for them.
+   * Sends bytes now or at the end of this turn of the event loop. Returns true if the caller may reuse the buffer at once,
+   * and false if it must wait for `drained`. Set `isAlone` if no more bytes will follow in this turn, so that the connection
+   * can write immediately.
    */
   send(bytes: Uint8Array, isAlone?: boolean): boolean;
   /** Stops the `received` calls until `resume`. Bytes that were read before may still arrive. */
@@ -296,7 +296,7 @@ export interface Logger {
 
 export const silentLogger: Logger = { debug() {}, info() {}, warn() {}, error() {}, fatal() {} };
 
-/** Returns whether `size` bytes are equal. Native code does this much faster than a loop. */
+/** Returns whether two ranges of `size` bytes are equal. Native code is much faster at this than a loop. */
 export type SameBytes = (a: Uint8Array, aOffset: number, b: Uint8Array, bOffset: number, size: number) => boolean;
 
 /** A private key and its certificate, in PEM format. */
@@ -356,9 +356,9 @@ export interface Credentials {
   /** Identifies the peer of a `tls.TLSSocket`. Throws an Error with the reason if the peer must be rejected. */
   identify(socket: object): Pick<Connection, 'kind' | 'client'>;
   /**
-   * Returns the credentials of the secret whose certificate the server presented, or undefined if they are the current ones.
-   * During a rotation the file has several secrets, and a server may know only some of them, but it always accepts the one
-   * that it presents. Call this after `identify`.
+   * Returns the credentials to reconnect with if the server presented another secret's certificate, or else undefined.
+   * During a rotation a server may know only some of the file's secrets, but it always accepts the one that it presents.
+   * Call this after `identify`.
    */
   credentialsForServer(server: object): Credentials | undefined;
   /**
@@ -377,7 +377,7 @@ export interface EncryptionOptions {
 }
 
 export interface EncryptedNet extends Net {
-  /** Uses other credentials for new connections. Open connections stay. If this side listens, it throws like `Credentials.server`. */
+  /** Replaces the credentials for new connections; open ones are unaffected. If this side listens, it throws like `Credentials.server`. */
   renew(credentials: Credentials): void;
 }
 
@@ -448,9 +448,9 @@ export interface Host {
    */
   encrypted(options: EncryptionOptions): EncryptedNet;
   /**
-   * Returns false if the process at an address, or its machine, is down: nothing accepts a connection within the time.
-   * The operating system accepts connections even while the process is too busy to answer. Returns true if this machine
-   * cannot find out, for instance because it cannot resolve the host name.
+   * Returns false if nothing accepts a connection at the address within `timeoutMs`, which means that the process or its
+   * machine is down. The operating system accepts connections even while the process is too busy to answer. Returns true if
+   * the result is inconclusive, for instance because the host name cannot be resolved.
    */
   accepts(address: string, timeoutMs: number): Promise<boolean>;
   /**

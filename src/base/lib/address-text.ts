@@ -1,9 +1,9 @@
-/** The syntax of TCP addresses, and their comparison regardless of spelling. */
+/** Parses TCP addresses, and compares different spellings of the same address. */
 
 /** The port of an address that has none (wire spec section 1.1). */
 export const DEFAULT_PORT = 8080;
 
-/** Captures an IPv6 address or another host, and the port. */
+/** Matches `host:port`. Captures the bracketed IPv6 address, any other host, and the optional port, in that order. */
 export const HOST_AND_PORT: RegExp = /^(?:\[([0-9a-fA-F:.%]+)\]|([^:[\]]+))(?::(\d{1,5}))?$/;
 
 /** Returns a host in lower case, and an IP address in its shortest form. IPv6 addresses are in brackets. */
@@ -26,7 +26,7 @@ function canonicalAddress(address: string): string | undefined {
   return name === undefined || name.startsWith('@') ? undefined : `${canonicalHost(name)}:${Number(port)}`;
 }
 
-/** Returns the equivalent address as spelled in `known`, or `address` if there is none, so that stored addresses never change. */
+/** Returns the spelling that `known` uses for the address, or else `address`, so that stored addresses never change. */
 export function knownSpelling(address: string, known: readonly ({ readonly address: string } | undefined)[]): string {
   const spellings = known.flatMap(one => (one !== undefined && isSameAddress(one.address, address) ? one.address : []));
   return spellings.includes(address) ? address : (spellings[0] ?? address);

@@ -1,9 +1,7 @@
 /**
- * The bytes of a stream that have arrived but are not consumed yet. `peek` returns a view if the bytes lie in one
- * chunk, otherwise a copy. Small chunks are copied into blocks, so that the memory stays proportional to the bytes,
- * even if they arrive one at a time.
- *
- * `push` takes ownership of its chunk: the caller must not write to it again.
+ * A queue of the received bytes of a stream that are not consumed yet. `peek` returns a view if the bytes lie in one chunk,
+ * otherwise a copy. Small chunks are copied into blocks, so that memory use stays proportional to the byte count, even if
+ * bytes arrive one at a time. `push` takes ownership of its chunk: the caller must not write to it again.
  */
 
 import { assert } from './assert.ts';
@@ -15,7 +13,7 @@ const BLOCK_SIZE_BYTES = 1024;
 
 interface Block {
   readonly bytes: Uint8Array;
-  /** The number of bytes filled. No view covers the free space after them. */
+  /** The number of bytes filled. The space after them can be written safely, because no returned view covers it. */
   end: number;
 }
 

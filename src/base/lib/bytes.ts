@@ -14,7 +14,7 @@ export function pad8(size: number): number {
   return Math.ceil(size / 8) * 8;
 }
 
-/** Invalid bytes. `offset` counts from the start of the bytes that were decoded. */
+/** Thrown for malformed input. `offset` counts from the start of the decoded buffer. */
 export class DecodeError extends Error {
   override readonly name = 'DecodeError';
   readonly offset: number;

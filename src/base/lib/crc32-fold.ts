@@ -39,7 +39,7 @@ interface FoldModule {
   fold(size: number): void;
 }
 
-/** The part of WebAssembly that is used here. TypeScript's libraries for Node do not have it. */
+/** The subset of the `WebAssembly` global that is used here. Node's type definitions do not declare it. */
 interface WebAssemblyObject {
   readonly Module: new (bytes: Uint8Array) => object;
   readonly Instance: new (module: object) => { readonly exports: FoldModule };
@@ -49,7 +49,7 @@ export class CrcFolder {
   /** The minimum input size. Table lookups are faster for shorter data. */
   static readonly MIN_SIZE: number = REMAINDER_SIZE + STEP_SIZE;
 
-  /** The folded result, which has the same CRC as the input that `foldPrefix` last consumed. */
+  /** A view of the output of the last `foldPrefix` call. It has the same CRC as all data up to the end of that prefix. */
   readonly folded: DataView;
   readonly #module: FoldModule;
   readonly #memory: Uint8Array;
@@ -62,7 +62,7 @@ export class CrcFolder {
     this.folded = new DataView(module.memory.buffer, FOLDED_OFFSET, FOLDED_SIZE);
   }
 
-  /** Returns undefined without WebAssembly, without SIMD, or without address space for the memory. */
+  /** Returns undefined if WebAssembly or SIMD is unavailable, or if there is no address space for its memory. */
   static create(): CrcFolder | undefined {
     const { WebAssembly } = globalThis as unknown as { readonly WebAssembly?: WebAssemblyObject };
     if (WebAssembly === undefined) return undefined;
@@ -106,7 +106,7 @@ const XOR = [0xfd, 0x51];
 /** Loads and stores declare only byte alignment. */
 const ALIGNMENT = 0;
 
-/** The numbers of the function's parameter and its locals, which start as zeros. Only `OFFSET` changes. */
+/** The indexes of the `fold` function's parameter (`SIZE`) and locals, which start as zeros. Only `OFFSET` changes. */
 const [SIZE, OFFSET, ZERO, ZEROS] = [0, 1, 2, 3];
 
 const memoryOperand = (offset: number): number[] => [ALIGNMENT, ...leb128(offset)];
@@ -140,7 +140,7 @@ function assembleModule(): Uint8Array {
   const body = [
     ...[2, 2, I32, 1, V128],
     ...[LOOP, EMPTY_BLOCK_TYPE, ...emitFold(OFFSET, DATA_OFFSET, STEP_SIZE, SCALE)],
-    // 128 has the same encoding as a signed and as an unsigned number.
+    // `CONST` takes a signed LEB128, but `STEP_SIZE` (128) has the same encoding signed and unsigned.
     ...[LOCAL_GET, OFFSET, CONST, ...leb128(STEP_SIZE), ADD, LOCAL_SET, OFFSET],
     ...[LOCAL_GET, OFFSET, LOCAL_GET, SIZE, LESS, BRANCH_IF, 0, END],
     ...emitMove(OFFSET, DATA_OFFSET, REMAINDER_SIZE, SCALE, REMAINDER_OFFSET),

@@ -1,9 +1,8 @@
 /**
- * The CRC-32 of dqlite's files (raft and disk spec section 5.3): polynomial 0x04C11DB7, most significant bit first,
- * initial value 0, no final xor. This is not the CRC of zlib and PNG.
- *
- * Each byte of the log needs it, on the leader and on each follower. For long data, `crc32-fold.ts` first makes the
- * data shorter. The rest is processed 16 bytes at a time with tables ("slicing by 16").
+ * The CRC-32 of dqlite's files (raft and disk spec section 5.3): polynomial 0x04C11DB7, most significant bit first, initial
+ * value 0, no final xor. This is not the CRC of zlib and PNG. Speed matters, because the leader and every follower checksum
+ * each byte of the log. `crc32-fold.ts` first shortens long data. The rest is processed 16 bytes at a time with tables
+ * ("slicing by 16").
  */
 
 import { CrcFolder } from './crc32-fold.ts';
@@ -46,7 +45,7 @@ export function crc32(bytes: Uint8Array, previous = 0): number {
   return crc32BySlices(rest, crc);
 }
 
-/** Returns the same CRC, computed with tables only. */
+/** Like `crc32`, but uses only table lookups. */
 export function crc32BySlices(bytes: Uint8Array, previous: number): number {
   return crcOfView(new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), previous);
 }

@@ -1,4 +1,7 @@
-/** Reads `DQLITE_*` variables. Unlike a shell, `docker --env-file` and systemd leave quotes, whitespace and carriage returns in values. */
+/**
+ * Reads and cleans up `DQLITE_*` variables. Unlike a shell, `docker --env-file` and systemd leave quotes, whitespace and
+ * carriage returns in values.
+ */
 
 import { withoutQuotes } from './user-text.ts';
 
@@ -27,7 +30,7 @@ export function readEnvStrict(env: Environment, name: string): string | undefine
   return value;
 }
 
-/** Returns a comma-separated list of addresses. Throws TypeError. */
+/** Parses a variable as a comma-separated list of addresses. Throws TypeError like `readEnvStrict`. */
 export function readEnvAddresses(env: Environment, name: string): string[] | undefined {
   if (env[name] === undefined) return undefined;
   // The quotes can be around the list, or around each address.

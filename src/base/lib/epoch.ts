@@ -8,10 +8,10 @@ export interface Epoch {
   readonly number: number;
 }
 
-/** Returns the value of DQLITE_EPOCH. */
+/** Formats an epoch as `application:number`, the value of DQLITE_EPOCH. */
 export const formatEpoch = ({ application, number }: Epoch): string => `${application}:${number}`;
 
-/** Returns undefined if the text is not an epoch. */
+/** Parses the output of `formatEpoch`. Returns undefined if the text is malformed. */
 export function parseEpoch(text: string): Epoch | undefined {
   const [, application, digits] = /^(.*):([1-9]\d{0,14})$/.exec(text) ?? [];
   return isApplicationName(application) ? { application, number: Number(digits) } : undefined;

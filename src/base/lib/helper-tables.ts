@@ -4,5 +4,5 @@ export const LOCK_TABLE = 'dqlite_lock';
 export const MESSAGE_TABLE = 'dqlite_message';
 export const ONCE_TABLE = 'dqlite_once';
 
-/** The tables that hold no application data. Excludes `dqlite_migration`, because a migration may change no other row. */
+/** The tables that hold no application data. `dqlite_migration` is not one: its row may be a migration's only change. */
 export const HELPER_TABLES: ReadonlySet<string> = new Set([LOCK_TABLE, MESSAGE_TABLE, ONCE_TABLE]);

@@ -1,7 +1,7 @@
-/** The names of the databases that the package itself uses. Clusters store them, so they must not change. */
+/** The names of dqlite-node's internal databases. Existing clusters store these names, so they must not change. */
 
 export const INTERNAL_PREFIX = 'dqlite-node-';
-/** Holds the grants. Administrators can read it. Only `changePermissions` writes to it. */
+/** The database with the permission grants. Administrators can read it. Only `changePermissions` writes to it. */
 export const PERMISSIONS_DATABASE = 'dqlite-node-rights';
 /** The database with the epoch of each supervised application. Only `advanceEpoch` writes to it. */
 export const EPOCHS_DATABASE = 'dqlite-node-run';

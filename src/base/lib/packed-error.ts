@@ -1,6 +1,6 @@
 /**
- * Converts errors to plain objects and back, for messages between threads. Such messages would lose the class and most
- * fields of an error.
+ * Converts errors to plain objects and back, for messages between threads. `postMessage` alone would drop an error's class
+ * and most of its fields.
  */
 
 import { DqliteError, type ErrorCode } from './errors.ts';
@@ -9,7 +9,7 @@ export interface PackedError {
   readonly isDqliteError: boolean;
   readonly message: string;
   readonly stack: string | undefined;
-  /** All other fields of the error, including its name. */
+  /** The error's name and its other fields that are strings, numbers or booleans. */
   readonly fields: Readonly<Record<string, unknown>>;
   readonly cause?: PackedError | undefined;
 }
@@ -27,7 +27,7 @@ export function packError(error: unknown): PackedError {
   return { isDqliteError, message, stack, fields, ...(cause === undefined ? {} : { cause: packError(cause) }) };
 }
 
-/** Returns an error with the same class, fields and stack. Errors of other classes than DqliteError keep their name. */
+/** Reverses `packError`. Any class other than DqliteError becomes a plain Error with the original name. */
 export function unpackError({ isDqliteError, message, stack, fields, cause: packed }: PackedError): Error {
   const cause = packed === undefined ? {} : { cause: unpackError(packed) };
   const error = isDqliteError

@@ -9,7 +9,7 @@ const MAX_POOLED_BYTES = BUFFER_SIZE / 2;
 let buffer = new Uint8Array(BUFFER_SIZE);
 let usedBytes = 0;
 
-/** Returns `size` zero bytes. */
+/** Returns a zero-filled array of `size` bytes, which may share its buffer with other arrays. */
 export function allocPooled(size: number): Uint8Array {
   if (size > MAX_POOLED_BYTES) return new Uint8Array(size);
   if (usedBytes + size > BUFFER_SIZE) {

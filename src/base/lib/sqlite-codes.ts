@@ -107,9 +107,9 @@ export const SQLITE_AUTH_USER = 279;
 
 /** dqlite's code for "this server is not the leader". The statement had no effect. */
 export const SQLITE_IOERR_NOT_LEADER = 10250;
-/** dqlite's code for a leader that was replaced before it knew that the write is durable. The outcome is unknown. */
+/** dqlite's code for a leader that was deposed before it knew whether the write committed. The outcome is unknown. */
 export const SQLITE_IOERR_LEADERSHIP_LOST = 10506;
-/** Only in dqlite-node: the client belongs to an instance of an application that has been replaced. */
+/** Only in dqlite-node: the client is fenced, because its application instance has been replaced. */
 export const SQLITE_PERM_FENCED = 10243;
 /** Only in dqlite-node: an administrator has frozen the database. The statement had no effect. */
 export const SQLITE_READONLY_FROZEN = 10248;

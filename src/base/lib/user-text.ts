@@ -38,7 +38,7 @@ function rejectBinaryFile(bytes: Uint8Array, name: string): void {
   if (other !== undefined) throw new DqliteError('USAGE', `${name} ${other[1]}`, { hint: other[2] });
 }
 
-/** Decodes a complete text. Throws DqliteError USAGE, which names the line, if the bytes are in another encoding. */
+/** Decodes a whole input. Throws DqliteError USAGE with the line number if the bytes are in another encoding. */
 export function decodeText(bytes: Uint8Array, options: TextOptions): string {
   rejectBinaryFile(bytes, options.name);
   if (options.encoding === undefined && detectUtf16(bytes) === undefined) {
@@ -60,7 +60,7 @@ export function decodeAscii(bytes: Uint8Array): string {
 
 export class StreamingTextDecoder {
   readonly #options: TextOptions;
-  /** Undefined until two bytes have arrived, which show whether the text is UTF-16. */
+  /** Undefined until the first two bytes arrive, because they determine whether the text is UTF-16. */
   #decoder: Decoder | undefined = undefined;
   #firstBytes: Uint8Array = new Uint8Array();
   #line = 1;
@@ -71,7 +71,7 @@ export class StreamingTextDecoder {
     decoderOf(options.encoding ?? 'utf-8');
   }
 
-  /** Returns the characters decoded so far. Throws DqliteError USAGE with the line number of invalid input. */
+  /** Decodes the next chunk. Throws DqliteError USAGE with the line number of invalid input. */
   push(piece: Uint8Array): string {
     if (this.#decoder !== undefined) return this.#decode(piece);
     const start = new Uint8Array(this.#firstBytes.length + piece.length);

@@ -2,7 +2,7 @@
 
 const MAX_LENGTH = 1000;
 
-/** Returns why a text is not the location of a witness, or undefined if it is one. */
+/** Returns an error message if the witness location is invalid, or else undefined. */
 export function witnessLocationError(location: string): string | undefined {
   if (location.length > MAX_LENGTH || /\p{Cc}|^\s|\s$/u.test(location)) {
     return `invalid witness location: expected one line of at most ${MAX_LENGTH} characters, without surrounding spaces`;

@@ -19,7 +19,7 @@ import type { SeededRandom } from '../lib/random.ts';
 import type { Connection, ConnectionHandlers, PeerKind } from '../host/types.ts';
 import type { Wire } from './wire.ts';
 
-/** How many bytes the system accepts before the peer has read them. */
+/** The TCP window: the number of bytes that the system accepts while the peer reads nothing. */
 const WINDOW_BYTES = 256 * 1024;
 
 export interface ConnectionOwner {
@@ -53,7 +53,7 @@ export class SimulatedConnection implements Connection {
   #otherEnd: SimulatedConnection | undefined = undefined;
   #handlers: ConnectionHandlers | undefined = undefined;
 
-  /** Sent data that the system has not accepted yet. Each `copy` is made with a constructor: `Buffer.slice` returns a view. */
+  /** Sent data that the system has not accepted yet. Do not make `copy` with `slice`, which returns a view of a `Buffer`. */
   readonly #pendingWrites: PendingWrite[] = [];
   #pendingWriteBytes = 0;
   /** The number of bytes that the system has accepted and the other end has not read. */

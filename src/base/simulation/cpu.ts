@@ -15,7 +15,7 @@ export class SimulatedCpu {
   readonly #scheduler: Scheduler;
   readonly #queues: Readonly<Record<Phase, (() => void)[]>> = { timer: [], io: [], deferred: [] };
   #phase = 0;
-  /** How many callbacks of the current phase are left in this round. */
+  /** How many more callbacks run in the current phase before the loop moves to the next phase. */
   #remainingInPhase = 0;
   #busyUntilMs = 0;
   #isPaused = false;

@@ -27,7 +27,7 @@ export class Directory {
     return [...this.#visible.keys()];
   }
 
-  /** The number of the last change, to be passed to `markSynced`. */
+  /** The sequence number of the last change. Pass it to `markSynced`. */
   get lastChange(): number {
     return this.#changeCount;
   }
@@ -42,7 +42,7 @@ export class Directory {
     this.#changeCount++;
   }
 
-  /** Records a successful sync that was called after the change with this number. */
+  /** Makes all changes up to sequence number `lastChange` durable, after a successful sync. */
   markSynced(lastChange: number): void {
     const count = this.#changes.length - (this.#changeCount - lastChange);
     for (const change of this.#changes.splice(0, Math.max(0, count))) applyChange(this.#durable, change);
@@ -61,7 +61,7 @@ export class Directory {
     return copy;
   }
 
-  /** Returns a directory as a power failure could leave it. `map` returns what is left of a file's content. */
+  /** Returns one possible state of the directory after a power failure. `map` does the same for each file's content. */
   afterPowerFailure(random: SeededRandom, map: ContentMapper): Directory {
     const survivors = new Map(this.#durable);
     const lostNames = new Set<string>();

@@ -47,7 +47,7 @@ export class Disk {
     return { disk: this.#transform(directory => directory.clone(map)), map };
   }
 
-  /** Returns a disk as a power failure could leave it. */
+  /** Returns one possible state of the disk after a power failure. */
   afterPowerFailure(random: SeededRandom): Disk {
     const map = memoized(content => content.afterPowerFailure(random));
     return this.#transform(directory => directory.afterPowerFailure(random, map));

@@ -27,7 +27,7 @@ export type OperationKind =
  */
 export interface DiskFault {
   readonly code: 'ENOSPC' | 'EIO';
-  /** Which matching operation fails, counted from now on. 1 is the next one. */
+  /** The ordinal of the matching operation that fails, counted from now: 1 is the next one. */
   readonly at: number;
   /** The kinds of operations that match. Default: all. */
   readonly kinds?: readonly OperationKind[];

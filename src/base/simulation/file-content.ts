@@ -52,7 +52,7 @@ let createdCount = 0;
 export class FileContent {
   /** Identifies the file, like an inode number. A clone gets a new identity. */
   readonly identity: string = String(++createdCount);
-  /** All bytes from `#size` on are 0. */
+  /** The content that reads see, including unsynced changes. All bytes from `#size` on are 0. */
   #bytes = new Uint8Array(0);
   #size = 0;
   #durableSize = 0;
@@ -64,7 +64,7 @@ export class FileContent {
     return this.#size;
   }
 
-  /** The number of the last change, to be passed to `markSynced`. */
+  /** The sequence number of the last change. Pass it to `markSynced`. */
   get lastChange(): number {
     return this.#sequence;
   }
@@ -75,7 +75,7 @@ export class FileContent {
     return part.length;
   }
 
-  /** Writes the pieces one after the other. Returns the number of the change. */
+  /** Writes the buffers consecutively. Returns the sequence number of the change. */
   write(pieces: readonly Uint8Array[], offset: number): number {
     const size = pieces.reduce((sum, piece) => sum + piece.length, 0);
     if (size === 0) return this.#sequence;
@@ -99,7 +99,7 @@ export class FileContent {
     this.#setSize(size);
   }
 
-  /** Records a successful sync that was called after change number `sequence`. */
+  /** Makes the changes up to `sequence` durable after a successful sync, except those whose earlier sync failed. */
   markSynced(sequence: number): void {
     this.#makeSizeDurable(sequence);
     for (const [number, sector] of this.#sectors) this.#makeSectorDurable(number, sector, sequence);
@@ -138,7 +138,7 @@ export class FileContent {
     return copy;
   }
 
-  /** Returns a file as a power failure could leave it. */
+  /** Returns one possible state of the file after a power failure. */
   afterPowerFailure(random: SeededRandom): FileContent {
     const survival = random.pick(SURVIVAL_MODES);
     const kept = survivingCount(this.#sizeChanges.length, survival, random);

@@ -156,7 +156,7 @@ export class SimulatedFile implements File {
   }
 }
 
-/** Returns the size of a partial write, cut at the end of a sector. */
+/** Rounds the size of a write at `offset` down, so that the write ends on a sector boundary. */
 function sectorAlignedSize(offset: number, size: number): number {
   return Math.max(0, size - ((offset + size) % SECTOR_SIZE));
 }

@@ -113,19 +113,19 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
     this.#bitFlips.add({ ...when, code: 'EIO' });
   }
 
-  /** Removes all faults and the limit of the capacity. */
+  /** Removes all injected faults and the disk's capacity limit. */
   heal(): void {
     this.#faults.clear();
     this.#bitFlips.clear();
     this.disk.capacity = Infinity;
   }
 
-  /** Stops the process when it calls the operation with this number, counted from 1. */
+  /** Halts the process when it calls its nth disk operation, counted from 1. */
   stopAt(operation: number): void {
     this.#stopAt = operation;
   }
 
-  /** Returns a process on an independent copy of the disk as it is now. */
+  /** Returns a new `SimulatedFiles` on an independent copy of the disk's current state. */
   snapshot(): SimulatedFiles {
     return new SimulatedFiles({ ...this.#options, disk: this.disk.clone().disk });
   }
@@ -283,7 +283,7 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
     };
   }
 
-  /** Runs an operation of this process or of one of its files. */
+  /** Runs a disk operation with simulated latency and injected faults. */
   perform<Result>(operation: DiskOperation<Result>): Promise<Result> {
     const { kind, path, size = 0 } = operation;
     return new Promise((resolve, reject) => {
@@ -344,7 +344,7 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
     else queueMicrotask(unlessHalted);
   }
 
-  /** Returns the disk as the next process finds it. */
+  /** Halts the process. Returns a copy of the disk on which each pending operation ran fully, partly or not. */
   #diskAfterKill(random: SeededRandom): Disk {
     this.#halted = true;
     const { disk, map } = this.disk.clone();

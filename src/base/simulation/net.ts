@@ -18,7 +18,7 @@ import { SimulatedConnection, type ConnectionOwner } from './connection.ts';
 import type { Phase, SimulatedCpu } from './cpu.ts';
 import { Wire, type SimulatedRoutes } from './wire.ts';
 
-/** How long TCP keepalive takes to close a dead connection: the idle time of real sockets, and ten probes a second apart. */
+/** How long TCP keepalive takes to detect a dead peer: `KEEP_ALIVE_MS` of idle time, then ten probes a second apart. */
 export const KEEP_ALIVE_TIMEOUT_MS: number = KEEP_ALIVE_MS + 10_000;
 
 export interface ListeningProcess {

@@ -18,7 +18,7 @@ export interface ObjectFaults {
   readonly failureRate: number;
   /** A new object is missing from listings for up to this time. */
   readonly listLagMs: number;
-  /** Whether `create` ignores its condition, as some S3 servers do. */
+  /** Whether `create` overwrites an existing object, as on S3 servers that ignore conditional writes. */
   readonly overwrites?: boolean;
 }
 
@@ -26,7 +26,7 @@ export interface ObjectRequest {
   readonly kind: 'list' | 'read' | 'write' | 'create' | 'remove';
   /** The directory to list, or the names of the affected objects. */
   readonly names: readonly string[];
-  /** The location that the caller has opened. */
+  /** The location that was passed to `openAs`, which identifies the caller. */
   readonly caller: string;
 }
 

@@ -17,7 +17,7 @@ export interface DiskOperation<Result> {
   readonly path: string;
   /** The number of bytes to write. */
   readonly size?: number;
-  /** Applies the operation to `place`. For a partial write, `size` is smaller than the full size. Throws FileError. */
+  /** Applies the operation to `place`, writing `size` bytes (fewer in a partial write). Throws FileError. */
   readonly apply: (place: DiskTarget, size: number) => Result;
   /** Called on success, to make the result durable if the operation promises that. */
   readonly onSuccess?: (result: Result) => void;
@@ -39,7 +39,7 @@ export function simulatedError(code: FileErrorCode, path: string, what: string =
   return new FileError(code, path, `${path}: ${what} (simulated)`);
 }
 
-/** The process that an open file belongs to. It runs the operations. */
+/** The simulated process that owns an open file and runs its operations. */
 export interface DiskOperationRunner {
   readonly disk: Disk;
   perform<Result>(operation: DiskOperation<Result>): Promise<Result>;

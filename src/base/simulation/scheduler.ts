@@ -51,7 +51,7 @@ export class Scheduler {
     await this.#run(() => false, this.#nowMs + limitMs, 'nothing is left to do');
   }
 
-  /** Runs all events of the next `durationMs`, and moves the time to their end. */
+  /** Runs all events of the next `durationMs`, then advances the clock to the end of that period. */
   async runFor(durationMs: number): Promise<void> {
     const endMs = this.#nowMs + durationMs;
     await this.#run(() => (this.#queue.peek()?.timeMs ?? Infinity) > endMs, Infinity, '');
@@ -104,7 +104,7 @@ export class Scheduler {
   }
 }
 
-/** Resolves when no promise callbacks are left. Node runs all of them, and those that they add, before an immediate. */
+/** Resolves when the microtask queue is empty. Node drains it completely before it runs an immediate. */
 function microtasksDone(): Promise<void> {
   return new Promise(resolve => {
     setImmediate(resolve);

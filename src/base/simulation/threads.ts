@@ -13,7 +13,10 @@ const STARTUP_DELAY_MS = 150;
 export class SimulatedThreads implements Threads {
   /** Returns the time that passes between two clock reads of a thread. */
   clockReadMs: () => number = () => 0;
-  /** Returns whether a thread hangs on a message until it is stopped. Not called for the first message, which initializes the thread. */
+  /**
+   * Returns whether a thread should hang on a message until it is stopped. Not called for the first message, which
+   * initializes the thread.
+   */
   shouldHang: () => boolean = () => false;
   nextFault: NextFault = () => undefined;
   blockingFile: OpenBlockingFile = ({ path }) => {

@@ -1,4 +1,4 @@
-/** The words that have a meaning in SQLite's grammar (mkkeywordhash.c). A table with such a name needs quotes. */
+/** SQLite's keywords (mkkeywordhash.c). An identifier that is a keyword needs quotes. */
 export const KEYWORDS: ReadonlySet<string> = new Set(
   `ABORT ACTION ADD AFTER ALL ALTER ALWAYS ANALYZE AND AS ASC ATTACH AUTOINCREMENT BEFORE BEGIN BETWEEN BY CASCADE CASE
   CAST CHECK COLLATE COLUMN COMMIT CONFLICT CONSTRAINT CREATE CROSS CURRENT CURRENT_DATE CURRENT_TIME CURRENT_TIMESTAMP

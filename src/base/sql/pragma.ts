@@ -1,4 +1,4 @@
-/** Reads PRAGMA statements and their values as SQLite does (parse.y and pragma.c). */
+/** Parses PRAGMA statements and their values as SQLite does (parse.y and pragma.c). */
 
 import { firstWords, type Word } from './words.ts';
 
@@ -10,7 +10,7 @@ export interface Pragma {
   readonly value: string | undefined;
 }
 
-/** One more than the word count of the longest form, `EXPLAIN QUERY PLAN PRAGMA schema . name ( - 1 )`. */
+/** The words of the longest form, `EXPLAIN QUERY PLAN PRAGMA schema . name ( - 1 )`, plus one to detect excess. */
 const MAX_WORDS = 12;
 
 /** Matches a valid number. The tokenizer also emits malformed number tokens, such as `1x`. */
@@ -19,7 +19,7 @@ const NUMBER = /^(?:0x[\da-f]+|(?:\d+\.?\d*|\.\d+)(?:e[+-]?\d+)?)$/;
 const isName = (word: Word | undefined): word is Word =>
   word?.kind === 'word' || word?.kind === 'name' || word?.kind === 'string';
 
-/** Reads the PRAGMA that begins at `start`. `next` is the position after it. */
+/** Parses the PRAGMA at `words[start]`, if there is one. `next` is the index of the word after it. */
 function parsePragma(words: readonly Word[], start: number): { pragma: Pragma; next: number } | undefined {
   if (words[start]?.keyword !== 'pragma') return undefined;
   const isQualified = words[start + 2]?.keyword === '.';
@@ -38,7 +38,7 @@ function parsePragma(words: readonly Word[], start: number): { pragma: Pragma; n
   return { pragma: { ...target, value: (sign === '-' ? sign : '') + argument!.name }, next };
 }
 
-/** Returns the parts of the first statement, or undefined if it is not a well-formed PRAGMA. */
+/** Parses the first statement as a PRAGMA. Returns undefined if it is not a well-formed one. */
 export function pragmaOf(statement: string): Pragma | undefined {
   const words = firstWords(statement, MAX_WORDS);
   const found = parsePragma(words, 0);
@@ -66,7 +66,7 @@ export function parsePragmaBoolean(value: string): boolean {
   return number < 2 ** 31 && number !== 0;
 }
 
-/** Returns whether the first statement turns foreign keys on or off, or undefined if it does neither. */
+/** Returns true if the first statement turns foreign keys on, false if it turns them off, and otherwise undefined. */
 export function foreignKeysSetting(statement: string): boolean | undefined {
   const pragma = appliedPragma(statement);
   return pragma?.name === 'foreign_keys' && pragma.value !== undefined ? parsePragmaBoolean(pragma.value) : undefined;

@@ -8,7 +8,7 @@ export class SavepointStack {
   /** The names of the open savepoints, outermost first. */
   #names: string[] = [];
 
-  /** Whether the statements so far have left a transaction open. An error may have ended it since. */
+  /** Whether the recorded statements leave a transaction open. An error may have rolled it back since. */
   get isOpen(): boolean {
     return this.#isOpenedByBegin || this.#names.length > 0;
   }

@@ -1,7 +1,7 @@
 /**
- * Describes SQL without SQLite: where statements end, what they do, whether they return rows, and how many parameters
- * they have. The client needs this, because the protocol has QUERY for rows and EXEC for effects. After a wrong choice,
- * old servers ignore the statement or crash (wire spec sections 3.5 and 3.6).
+ * Analyzes SQL without SQLite: where statements end, what they do, whether they return rows, and how many parameters they
+ * have. The client needs this to choose between the protocol's QUERY (for rows) and EXEC (for effects) requests. Given the
+ * wrong one, old servers ignore the statement or crash (wire spec sections 3.5 and 3.6).
  */
 
 import { toAsciiUpper } from './quote.ts';
@@ -29,7 +29,7 @@ function stateAfterWord(state: Exclude<ScanState, 'other' | 'trigger'>, word: st
       if (word === 'EXPLAIN') return 'explain';
       return word === 'CREATE' ? 'create' : 'other';
     case 'explain':
-      // QUERY PLAN may follow EXPLAIN.
+      // Stay in `explain` across other words, because QUERY PLAN may come between EXPLAIN and CREATE.
       if (word === 'CREATE') return 'create';
       return ['EXPLAIN', 'TEMP', 'TEMPORARY', 'TRIGGER', 'END'].includes(word) ? 'other' : 'explain';
     case 'create':
@@ -95,7 +95,7 @@ export interface StatementInfo {
   readonly kind: StatementKind;
   /** Whether the statement returns rows, so that it must be sent as a query. */
   readonly returnsRows: boolean;
-  /** Whether the statement certainly changes nothing. */
+  /** Whether the statement is SELECT, VALUES or EXPLAIN, and therefore changes nothing. */
   readonly isRead: boolean;
   /** The highest index of a parameter, as SQLite numbers them. */
   readonly parameterCount: number;
@@ -147,7 +147,7 @@ class StatementScanner {
     this.#kind = kindOfVerb(verb);
   }
 
-  /** Handles the words outside parentheses that matter after the first word. */
+  /** Checks a word outside parentheses for the main verb after WITH, for RETURNING, and for the TO of ROLLBACK TO. */
   #addWord(start: number, end: number, followsCloseParen: boolean): void {
     if (this.#verb === 'WITH') {
       // The main statement begins after the closing parenthesis of the last common table expression. Other words that

@@ -1,4 +1,4 @@
-/** Summarizes SQL for traces. Summaries contain no personal data, and equal statements have equal summaries. */
+/** Summarizes SQL for traces. A summary omits literals, so it has no personal data and is stable across values. */
 
 import { toAsciiUpper } from './quote.ts';
 import { kindOfVerb } from './statements.ts';

@@ -28,7 +28,7 @@ const OPERATOR = /->>?|\|\||<<|>>|[<>=!]=|<>/y;
 const BYTE_ORDER_MARK = 0xfeff;
 const QUOTE = 0x27;
 
-/** For each ASCII character: 1 if a word can contain it, 2 if a word can also begin with it. */
+/** For each ASCII code: 2 if a word can begin with it, 1 if a word can only continue with it, and otherwise 0. */
 const WORD_CHARACTER_CLASS: Uint8Array = Uint8Array.from({ length: 128 }, (_, code) => {
   const character = String.fromCharCode(code);
   if (/[A-Za-z_]/.test(character)) return 2;
@@ -58,7 +58,7 @@ function quotedToken(kind: TokenKind, text: string, start: number, from: number,
   return { kind, start, end: end === -1 ? text.length : end, missingDelimiter: end === -1 ? delimiter : undefined };
 }
 
-/** Returns the token that `pattern` matches, or one unknown character. */
+/** Returns the token that `pattern` matches at `start`, or else a one-character token of kind `other`. */
 function matchToken(kind: TokenKind, text: string, start: number, pattern: RegExp): Token {
   pattern.lastIndex = start;
   if (pattern.test(text)) return { kind, start, end: pattern.lastIndex, missingDelimiter: undefined };
@@ -101,7 +101,7 @@ export function tokenAt(text: string, start: number): Token {
     case '-':
       return text[start + 1] === '-' ? lineComment(text, start) : matchToken('other', text, start, OPERATOR);
     case '/':
-      // At the very end of the input, SQLite reads these two characters as two operators, not as a comment.
+      // If the input ends right after the slash and star, SQLite reads them as two operators, not as a comment.
       if (text[start + 1] !== '*' || start + 2 === text.length) break;
       return quotedToken('comment', text, start, start + 2, '*/');
     case '?':

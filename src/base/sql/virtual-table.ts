@@ -1,4 +1,4 @@
-/** Reads CREATE VIRTUAL TABLE statements, whose module and arguments no pragma reports. */
+/** Parses CREATE VIRTUAL TABLE statements, because no pragma reports a table's module and arguments. */
 
 import { foldCase } from './quote.ts';
 import { firstWords, statementWords, type Word } from './words.ts';
@@ -33,7 +33,7 @@ interface Fts5Argument {
   readonly text: string;
   /** The name of the option, or undefined if the argument declares a column. */
   readonly option: Fts5Option | undefined;
-  /** The value of an option, without quotes and folded. */
+  /** The option's value, unquoted and case-folded. */
   readonly value: string;
 }
 
@@ -44,7 +44,7 @@ function wordsAfterUsing(sql: string): Word[] {
   return words.slice(words.findIndex(({ keyword }) => keyword === 'using') + 1);
 }
 
-/** Returns the module's folded name, or undefined if the statement does not create a virtual table. */
+/** Returns the module's case-folded name, or undefined if the statement does not create a virtual table. */
 export const moduleOf = (sql: string): string | undefined => wordsAfterUsing(sql)[0]?.name;
 
 /** Returns the arguments of an FTS5 table, or none for other modules. Valid arguments contain no unquoted parentheses. */
@@ -65,13 +65,13 @@ export function fts5Arguments(sql: string): Fts5Argument[] {
     }));
 }
 
-/** Returns the folded value of an FTS5 option, or undefined if it is not set. */
+/** Returns the case-folded value of an FTS5 option, or undefined if it is not set. */
 export const fts5OptionOf = (sql: string, name: Fts5Option): string | undefined =>
   fts5Arguments(sql).findLast(({ option }) => option === name)?.value;
 
 /**
- * Returns the folded names of the shadow tables that a copyable virtual table creates. `pragma_table_list` checks only the
- * suffix, so it would also report an application's table `x_content` that the FTS5 table `x` merely indexes.
+ * Returns the case-folded names of the shadow tables that a copyable virtual table creates. `pragma_table_list` is not used:
+ * it checks only the suffix, so it would report an external content table `x_content` as a shadow table of `x`.
  */
 export function shadowTables(name: string, sql: string): string[] {
   const module = moduleOf(sql) ?? '';

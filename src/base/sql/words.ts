@@ -1,6 +1,6 @@
 /**
- * Reads SQL as statements and words, normalized the way SQLite compares them. Code that needs to know what a statement
- * says starts here instead of matching the text, which comments, quotes and letter case can disguise.
+ * Splits SQL into statements and words, normalized the way SQLite compares them. Use this to inspect a statement instead of
+ * matching its text, which comments, quotes and letter case can disguise.
  */
 
 import { foldCase, unquote } from './quote.ts';
@@ -13,7 +13,7 @@ export interface Word extends Pick<Token, 'kind' | 'start' | 'end'> {
   readonly text: string;
   /** The text, unquoted and case-folded. Strings are unquoted too, because SQLite accepts a string where it expects a name. */
   readonly name: string;
-  /** `name` if the token is not quoted, and otherwise empty. Operators and punctuation count as keywords. */
+  /** Equals `name` if the token is unquoted, and is otherwise empty. Compare this with keywords and punctuation. */
   readonly keyword: string;
 }
 

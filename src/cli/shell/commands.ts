@@ -424,7 +424,7 @@ async function dumpAsSql(shell: Shell, options: DumpOptions): Promise<void> {
 /** Writes the files of a database to the current directory, as go-dqlite's shell does. */
 async function dumpFiles(shell: Shell, address: string, database = shell.database): Promise<void> {
   for (const { name, content } of await shell.cluster.dump(database, address, { signal: shell.signal })) {
-    // If the WAL is empty, do not write it.
+    // Write into the current directory, and skip an empty WAL.
     const file = path.basename(name);
     if (content.length === 0 && file.endsWith('-wal')) continue;
     const journal = [`${file}-wal`, `${file}-journal`].find(existsSync);

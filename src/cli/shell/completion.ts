@@ -8,7 +8,7 @@ import { OUTPUT_MODES } from './modes.ts';
 import type { SqlSession } from './session.ts';
 import type { Shell } from './shell.ts';
 
-/** Tables and views, with their columns. */
+/** Maps each table and view to its column names. */
 export type TableColumns = ReadonlyMap<string, readonly string[]>;
 
 /** The candidates, and the word that they complete. */

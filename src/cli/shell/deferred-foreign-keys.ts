@@ -23,14 +23,14 @@ export interface SqlRunner {
   setForeignKeys(areOn: boolean): Promise<void>;
 }
 
-/** The statement that could not run with foreign keys on. */
+/** The error and script position of the statement that failed with foreign keys on. */
 export interface BlockedStatement {
   readonly error: DqliteError;
   readonly where: string;
 }
 
 const SAVEPOINT = 'dqlite_script';
-/** The limit on intermediate foreign key checks, because each reads all child tables. The final check always runs. */
+/** Caps the checks in `commitIfResolved`, because each reads all child tables. The final check always runs. */
 const MAX_INTERIM_CHECKS = 100;
 const ROLLED_BACK_HINT =
   'this statement, its transaction and all later statements were rolled back. Use --foreign-keys off to skip the check';
@@ -98,7 +98,7 @@ export class DeferredForeignKeyCheck {
     return true;
   }
 
-  /** Commits if the violations are resolved. Otherwise rolls back, and throws the error of the original statement. */
+  /** Commits if the violations are resolved. Otherwise rolls back, and throws the blocked statement's error. */
   async end(): Promise<void> {
     const shell = this.#shell;
     const { error, where } = this.#blockedStatement;

@@ -78,7 +78,7 @@ export class SqlDump {
     const { patterns, dataOnly, noSystem } = this.#options;
     const chosen = likeAny(['tbl_name'], patterns);
     const tables = await this.#selectTables(chosen);
-    // Preserve rowids: applications join FTS5 and R-Tree tables by rowid, so new rowids would match the wrong rows.
+    // Preserve rowids if there are virtual tables: applications join FTS5 and R-Tree tables to others by rowid.
     const hasJoins = !dataOnly && tables.some(({ module }) => module !== undefined);
     await this.#writeSchema('PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n');
     let isSchemaWritable = false;

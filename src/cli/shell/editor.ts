@@ -54,7 +54,7 @@ export class LineEditor {
       this.#isClosed = true;
       this.#deliver(undefined);
     });
-    // The terminal must be read even while a statement runs, so that Ctrl-C arrives.
+    // Handle Ctrl-C here: readline keeps reading the terminal while a statement runs, so that the key arrives.
     this.#readline.on('SIGINT', interrupted);
   }
 

@@ -46,8 +46,8 @@ function findOccurrences(sql: string, name: string): SqlSpan[] {
 }
 
 /**
- * Returns the position that a message refers to, if any. If the token of a syntax error occurs several times, `check`
- * compiles the statement up to each occurrence, and the first one that produces the same message wins.
+ * Returns the span of `sql` that an error message refers to, if any. If the token of a syntax error occurs several times,
+ * `check` compiles the statement up to each occurrence, and the first that produces the same message is chosen.
  */
 export async function errorSpan(
   sql: string,
@@ -119,7 +119,7 @@ export function underlineSpan(sql: string, { start, end }: SqlSpan): string {
   return `  ${label}${before}${at}${after}\n  ${indent}${'^'.repeat(Math.max(1, displayWidth(at)))}`;
 }
 
-/** An error from an earlier statement of a script, which is reported late because its check was postponed. */
+/** An error from an earlier statement of a script. It is reported late because its foreign key check was deferred. */
 export class EarlierStatementError extends Error {
   override readonly name = 'EarlierFailure';
   readonly where: string;

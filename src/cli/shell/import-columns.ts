@@ -42,7 +42,7 @@ export class ImportColumns {
   #nonNumericCount = 0;
   #firstNonNumeric = '';
 
-  /** `hint` is added to the error for a record with the wrong number of fields. */
+  /** `isNew`: the import creates the table. `fieldCountHint`: the hint for a record with a wrong field count. */
   constructor(
     table: string,
     columns: readonly CsvColumn[],
@@ -109,7 +109,7 @@ export class ImportColumns {
   }
 }
 
-/** Derives a new table's columns from the header, which follows `skipped` records. Throws DqliteError USAGE for a title line. */
+/** Derives a new table's columns from the header, which follows `skipped` records. Throws USAGE if it looks invalid. */
 export function columnsForNewTable(
   table: string,
   { fields, line }: CsvRecord,

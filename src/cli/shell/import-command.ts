@@ -47,7 +47,7 @@ export async function importFile(shell: Shell, args: readonly string[]): Promise
   if (shell.options.isInteractive) shell.notify(`(${countWithNoun(rows, 'row')} imported)\n`);
 }
 
-/** Like sqlite3, imports also use the separator from `.separator` or `.mode tabs`. Throws DqliteError USAGE. */
+/** Returns the separator set by `.separator` or `.mode tabs`, which sqlite3 also uses for imports. Throws USAGE. */
 function separatorOfMode({ mode, separator }: FormatSettings): string | undefined {
   if (separator !== undefined) return parseSeparator(separator);
   return mode === 'tabs' ? '\t' : undefined;

@@ -6,7 +6,7 @@ import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import { queryStrings } from './dump.ts';
 import type { ShellQuery } from './session.ts';
 
-/** Violation counts, keyed by description. */
+/** The number of foreign key violations, keyed by a description that names the child and parent tables. */
 export type ViolationCounts = ReadonlyMap<string, number>;
 
 const MAX_LISTED_VIOLATIONS = 5;
@@ -62,6 +62,6 @@ export function isForeignKeyError(error: unknown): error is DqliteError {
   if (sqliteCode === SQLITE_CONSTRAINT_FOREIGNKEY) return true;
   // ON DELETE RESTRICT fails with the error code for trigger constraints.
   if (sqliteCode === SQLITE_CONSTRAINT_TRIGGER) return message.includes('FOREIGN KEY');
-  // SQLite prefixes a missing parent table with "main.". The last pattern is the server's error for that PRAGMA in a transaction.
+  // A missing parent table is reported with "main.". The server rejects `PRAGMA foreign_keys=OFF` in a transaction.
   return /no such table: main\.|foreign key mismatch|REFERENCES column|foreign_keys=OFF/.test(message);
 }

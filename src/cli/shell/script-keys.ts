@@ -41,7 +41,7 @@ interface ScriptScope {
   before?: { readonly areOn: boolean; readonly requested: boolean | undefined };
 }
 
-/** A statement or command in the script's open transaction. It prints nothing when replayed. */
+/** Runs a statement or command of the script's open transaction. With `isReplay`, it prints nothing. */
 type ReplayStep = (isReplay: boolean) => Promise<unknown>;
 
 /** A transaction whose SQL exceeds this many characters is not kept for replay. */
@@ -56,12 +56,12 @@ export class ScriptForeignKeys {
   #requestedSetting: boolean | undefined = undefined;
   #definesTables = false;
   #deferredCheck: DeferredForeignKeyCheck | undefined = undefined;
-  /** The violations that existed before the script disabled foreign keys. `isDump` is set at the script's first change after that. */
+  /** Set once the script disables foreign keys. `before` has the earlier violations; `isDump` is set at the next change. */
   #uncheckedState: { readonly before: ViolationCounts; isDump?: boolean } | undefined = undefined;
   /** The steps of the open transaction, for replay. Undefined if the transaction cannot be replayed. */
   #replaySteps: ReplayStep[] | undefined = undefined;
   #replaySqlLength = 0;
-  /** The value of `last_insert_rowid()` before `#replaySteps`, which a rollback does not restore, and whether any step uses it. */
+  /** `last_insert_rowid()` before the transaction began, and whether a step reads it. A rollback does not restore it. */
   #rowidBeforeSteps: { readonly value: string; isUsed: boolean } | undefined = undefined;
   /** The `foreign_keys` setting to restore as soon as no transaction is open. */
   #settingToRestore: boolean | undefined = undefined;
@@ -79,7 +79,7 @@ export class ScriptForeignKeys {
     return this.#scopes.length > 0 && this.#shell.options.foreignKeys === undefined;
   }
 
-  /** Must be called when a script begins. */
+  /** Opens a scope for a script, and resets the state unless it is nested. Must be called when a script begins. */
   enterScript(): void {
     if (this.#scopes.push({}) > 1) return;
     this.#requestedSetting = this.#replaySteps = this.#uncheckedState = undefined;
@@ -105,7 +105,7 @@ export class ScriptForeignKeys {
     await this.#shell.setForeignKeys(areOn);
   }
 
-  /** Ends a postponed check now. Rejects if the violations are not resolved. */
+  /** Ends the deferred foreign key check, if any. Rejects if the violations are not resolved. */
   async endDeferredCheck(): Promise<void> {
     const postponed = this.#deferredCheck;
     this.#deferredCheck = undefined;
@@ -127,7 +127,7 @@ export class ScriptForeignKeys {
     throw new DqliteError('SQLITE', message, { hint });
   }
 
-  /** Must be called when the shell has opened another database. */
+  /** Forgets the script's `foreign_keys` settings. Must be called when the shell opens another database. */
   onDatabaseOpened(): void {
     this.#requestedSetting = this.#settingToRestore = undefined;
     for (const scope of this.#scopes) delete scope.before;
@@ -207,7 +207,7 @@ export class ScriptForeignKeys {
         throw error;
       const steps = this.#replaySteps!;
       this.#deferredCheck = await DeferredForeignKeyCheck.begin(shell, { error, where });
-      // Restore only the rowid from before the transaction, because the replayed statements may get different rowids.
+      // Restore `last_insert_rowid()` only to its value before the transaction: replayed inserts may get other rowids.
       if (this.#rowidBeforeSteps?.isUsed === true) await shell.exec(setLastRowidSql(this.#rowidBeforeSteps.value));
       for (const earlier of steps) await earlier(true);
       await step(false);
@@ -218,7 +218,7 @@ export class ScriptForeignKeys {
     return this.#requestedSetting === undefined && this.#deferredCheck === undefined;
   }
 
-  /** Whether a foreign key check may be postponed. Never with `.bail off`, where a failure must not roll back later statements. */
+  /** Whether a foreign key check may be deferred. Never with `.bail off`, where a failure must not undo later statements. */
   get #mayDeferCheck(): boolean {
     return (
       this.#definesTables && this.#managesKeyChecks && this.#shell.stopsAtErrors && this.#replaySteps !== undefined
@@ -253,7 +253,7 @@ export class ScriptForeignKeys {
     if (!(await this.#takeWriteLock(table)) || !(await isPragmaOn(query, 'foreign_keys'))) return;
     const details = { sqliteCode: SQLITE_CONSTRAINT_FOREIGNKEY, hint: DROP_HINT };
     if (verb === 'RENAME') {
-      // With legacy_alter_table, child tables keep the old name only while foreign keys are off.
+      // Force a rerun with foreign keys off: only then does legacy_alter_table leave the old name in child tables.
       if (!this.#mayDeferCheck || !(await isPragmaOn(query, 'legacy_alter_table'))) return;
       throw new DqliteError('SQLITE', `other tables would refer to the missing table ${table}`, details);
     }

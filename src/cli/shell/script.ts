@@ -7,7 +7,7 @@ import { splitIntoLines } from './io.ts';
 import { StatementSplitter, type SplitStatement } from './splitter.ts';
 import type { Shell } from './shell.ts';
 
-/** Commands that users know from other shells. None of them is valid SQL. */
+/** Words that users know from other shells, mapped to their dot-commands. None of them is valid SQL. */
 const BARE_COMMANDS: ReadonlyMap<string, string> = new Map([
   ['exit', '.quit'],
   ['quit', '.quit'],
@@ -18,7 +18,7 @@ const BARE_COMMANDS: ReadonlyMap<string, string> = new Map([
 const MAX_BATCH_LENGTH = 64 * 1024;
 
 /**
- * Statements that can be batched. OR ROLLBACK is excluded because it would end the batch's transaction. UPDATE and
+ * Returns whether a statement can be batched. OR ROLLBACK cannot, because it would end the batch's transaction. UPDATE and
  * DELETE can be slow, so outside a transaction they run individually, to let other clients write in between.
  */
 function isBatchable(sql: string, inTransaction: boolean): boolean {
@@ -30,7 +30,7 @@ function isBatchable(sql: string, inTransaction: boolean): boolean {
   );
 }
 
-/** File settings that other programs put at the start of a dump. They are skipped, because the server controls them. */
+/** PRAGMAs that other programs put at the start of a dump. They are skipped, as the server controls them. */
 const FILE_PRAGMAS: ReadonlySet<string> = new Set(
   `journal_mode synchronous page_size cache_size default_cache_size cache_spill locking_mode temp_store mmap_size
   busy_timeout wal_autocheckpoint read_uncommitted`.split(/\s+/),
@@ -122,8 +122,8 @@ export class ShellScript {
   }
 
   async #runLines(chunks: AsyncIterable<string>): Promise<boolean> {
-    // If the first line ends with CR LF, the file was saved on Windows, and newlines in its strings were originally LF.
-    // In other files, a CR LF inside a string is data.
+    // If the first line ends with CR LF, assume that Windows converted the file, and turn each CR LF back into LF. In other
+    // files, a CR LF inside a string is data.
     let hasCrLf = this.#name === undefined ? false : undefined;
     for await (const lines of splitIntoLines(chunks)) {
       for (const line of lines) {

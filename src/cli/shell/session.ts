@@ -74,7 +74,7 @@ export class SqlSession {
     return this.#session.inTransaction;
   }
 
-  /** Whether the open transaction, if any, has done anything other than read. */
+  /** Whether an open transaction may hold changes. False if no transaction is open, or if it has only read. */
   get hasUncommittedChanges(): boolean {
     return this.inTransaction && (this.#hasWritten || !this.#hasRead);
   }
@@ -139,9 +139,9 @@ export class SqlSession {
   }
 
   /**
-   * Must be called after a statement failed in a transaction. SQLite ends the transaction after some errors, and later
-   * statements would then be committed one by one. Returns whether the transaction has ended. Returns false if the
-   * server aborted the transaction, because it then rejects all statements until ROLLBACK.
+   * Returns whether a failed statement ended the transaction. Call it after each such failure: SQLite rolls back after some
+   * errors, and later statements would then be committed one by one. Returns false if the server aborted the transaction
+   * instead, because the server then rejects all statements until ROLLBACK.
    */
   async detectRollback(): Promise<boolean> {
     if (!this.inTransaction || (await this.#session.transactionStatus()) !== 'idle') return false;

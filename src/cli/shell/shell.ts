@@ -41,7 +41,7 @@ export interface ShellOptions {
   readonly doubleQuotedStrings: boolean;
   /** If false, the database must exist. */
   readonly create?: boolean;
-  /** Whether foreign keys are enforced. By default they are, but scripts may postpone checks (`ScriptForeignKeys`). */
+  /** Whether foreign keys are enforced. By default they are, but scripts may defer checks (`ScriptForeignKeys`). */
   readonly foreignKeys: boolean | undefined;
   /** The encoding of scripts without a byte-order mark. Default: UTF-8. */
   readonly encoding: string | undefined;
@@ -113,7 +113,7 @@ export class Shell {
     return this.#session?.inTransaction === true;
   }
 
-  /** Whether the open transaction, if any, has done anything other than read. */
+  /** Whether an open transaction may hold changes. False if no transaction is open, or if it has only read. */
   get hasUncommittedChanges(): boolean {
     return this.#session?.hasUncommittedChanges === true;
   }
@@ -235,7 +235,7 @@ export class Shell {
     this.options.notify(escapeControls(text));
   }
 
-  /** Runs a query for a command. */
+  /** Runs a query on behalf of a dot-command, without printing its rows. */
   readonly query = async (sql: string): Promise<ShellRows> => {
     this.checkInterrupt();
     return (await this.session()).query(sql);

@@ -29,7 +29,7 @@ export interface InstanceMonitor {
   readonly env: NodeJS.ProcessEnv;
   /** Called just before the command runs. */
   onStart(): void;
-  /** Returns whether the instance may get connections. Throws if it must be killed. Called repeatedly; `peer` is set with `--to`. */
+  /** Polled while the instance runs. Returns whether it may serve, or throws to kill it. `peer` is the resolved `--to`. */
   mayServe(peer: ResolvedEndpoint | undefined): boolean;
   /** Called when all processes have exited. The supervisor holds the lease until the promise resolves. Must not reject. */
   onEnded(): Promise<void>;
@@ -39,7 +39,7 @@ export interface ProcessOptions {
   /** The parent directory of the per-instance directories. */
   readonly instancesDirectory: string;
   readonly command: readonly string[];
-  /** The path of the supervisor's initial working directory. A deployment may since have replaced the directory at this path. */
+  /** The supervisor's initial working directory, as a path, because a deployment may replace the directory itself. */
   readonly cwd: string;
   readonly env: NodeJS.ProcessEnv;
   /** The address where the application listens, if any. */
@@ -56,7 +56,7 @@ const POLL_MS = 20;
 const RECHECK_INTERVAL_MS = 500;
 /** How long to wait for the application's port before logging a warning. */
 const SLOW_START_WARNING_MS = 60_000;
-/** How long to wait for killed processes to disappear. Without an init process, they remain as zombies. */
+/** How long to wait for killed processes to disappear. Without an init process, they stay zombies forever. */
 const KILL_TIMEOUT_MS = 500;
 
 export class ApplicationProcess implements ApplicationInstance {
@@ -69,7 +69,7 @@ export class ApplicationProcess implements ApplicationInstance {
   readonly #endController = new AbortController();
   /** Why the instance was killed, if it failed a check. */
   #killReason: string | undefined = undefined;
-  /** The command's process id, which is also its group id. Undefined before the start and after the group has exited. */
+  /** The command's process id, which is also its group id. Undefined unless the process group is running. */
   #pid: number | undefined = undefined;
   #deadlineMs = Infinity;
   /** The deadline for killing the remaining processes. Undefined until the application is asked to exit. */
@@ -164,7 +164,7 @@ export class ApplicationProcess implements ApplicationInstance {
     const env = { ...this.#options.env, ...monitor?.env, DQLITE_INSTANCE: this.#directory };
     const child = spawn(command[0]!, command.slice(1), {
       env,
-      // Omit a `cwd` that cannot be entered. The spawn error would look like a missing command, which ends the supervisor.
+      // If `cwd` cannot be entered, omit it: the spawn error would look like a missing command and end the supervisor.
       cwd: existsSync(`${cwd}/.`) ? cwd : undefined,
       detached: true,
       stdio: ['ignore', 'inherit', 'inherit'],
@@ -212,7 +212,7 @@ export class ApplicationProcess implements ApplicationInstance {
     }
   }
 
-  /** Returns whether the group has any process. */
+  /** Sends a signal to the process group, and returns whether the group still exists. */
   #signalGroup(signal: NodeJS.Signals | 0): boolean {
     return this.#pid !== undefined && sendSignal(-this.#pid, signal);
   }

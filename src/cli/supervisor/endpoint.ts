@@ -37,7 +37,7 @@ export function probeEndpoint(endpoint: Endpoint): Promise<ResolvedEndpoint | un
     socket.on('error', () => resolve(undefined)).on('timeout', () => resolve(undefined));
     socket.on('connect', () => {
       const { remoteAddress: host, localPort } = socket;
-      // Ignore a self-connection, which Linux creates if the ephemeral port happens to equal the destination port.
+      // Ignore a socket that connected to itself, which happens on Linux if its ephemeral port equals the destination port.
       resolve(host === undefined || localPort === endpoint.port ? undefined : { host, port: endpoint.port });
     });
   }).finally(() => socket.destroy());

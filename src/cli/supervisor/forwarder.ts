@@ -4,7 +4,7 @@ import net from 'node:net';
 import { connectTo, listenOn, type Endpoint } from './endpoint.ts';
 
 export interface ForwardTarget {
-  /** The node address of the machine. */
+  /** The address of the node on the target machine, which identifies that machine. */
   readonly machine: string;
   readonly endpoint: Endpoint;
 }
@@ -103,7 +103,7 @@ export class Forwarder {
   }
 }
 
-/** Resets the connection, so that the client knows the response is incomplete. A closing socket can only be destroyed. */
+/** Resets the connection, so that the client sees an incomplete response. A closing socket cannot be reset: destroy it. */
 function resetSocket(client: net.Socket): void {
   if (client.destroyed || client.writableEnded) client.destroy();
   else client.resetAndDestroy();

@@ -1,4 +1,4 @@
-/** The endpoint of `--health`, with which a load balancer finds the machine that runs the application. */
+/** The HTTP server of `--health`, which a load balancer polls to find the machine that runs the application. */
 
 import http from 'node:http';
 import type { MachineState } from '../../protocol/lease/index.ts';
@@ -14,7 +14,7 @@ export interface Health {
 
 const MAX_CONNECTIONS = 1000;
 
-/** Returns a function that closes the server. Rejects with DqliteError CONFIGURATION. */
+/** Serves `/active` and `/live`, and returns a function that stops serving. Rejects with DqliteError CONFIGURATION. */
 export async function serveHealth(endpoint: Endpoint, read: () => Health): Promise<() => void> {
   const server = http.createServer(({ url = '' }, response) => {
     const health = read();

@@ -1,4 +1,4 @@
-/** Connects a supervisor with this machine: the application's processes, its ports, and signals. */
+/** Runs a supervisor on the real operating system: spawns the application, opens the ports and handles signals. */
 
 import { waitAtMost, type Host, type Logger } from '../../base/host/index.ts';
 import type { Concern, MachineStatus } from '../../protocol/lease/index.ts';
@@ -25,9 +25,9 @@ export interface MachineOptions extends Pick<
   readonly instancesDirectory: string;
   /** Compares this machine's setup with that of the other machines, and returns any concerns. */
   readonly review: (machines: readonly MachineStatus[], isRunning: boolean) => readonly Concern[];
-  /** Whether the machine is still waiting for the first import. */
+  /** Whether the machine is still waiting for the initial import of the application's databases. */
   readonly isWaiting: () => boolean;
-  /** The endpoint where this machine accepts connections for the application, and its address as seen by other machines. */
+  /** From `--listen`: the endpoint that accepts client connections, and the address at which other machines reach it. */
   readonly listen: { readonly endpoint: Endpoint; readonly advertised: string } | undefined;
   /** Where the application listens. Required with `listen`. */
   readonly to: Endpoint | undefined;
@@ -126,8 +126,8 @@ export class Machine {
   }
 
   /**
-   * Competes for the lease until the machine stops, and resolves with the exit code. `prepare` runs before each start of
-   * the application. Rejects with DqliteError if the cluster cannot supervise it.
+   * Competes for the lease until the machine stops, and resolves with the exit code. `prepare` runs before each start of the
+   * application. Rejects with DqliteError if the cluster rejects the application.
    */
   async run(leader: () => string | undefined, prepare: ProcessOptions['prepare']): Promise<number> {
     if (this.stopping.aborted) return 0;

@@ -4,13 +4,13 @@ import type { ApplicationStatus, MachineState } from '../../protocol/lease/index
 import { parseEndpoint, type Endpoint } from './endpoint.ts';
 import type { Forwarder, ForwardTarget } from './forwarder.ts';
 
-/** How long a machine may be missing from the lease before it counts as lost. A new leader needs time to hear from all. */
+/** How long a machine may be missing from the lease before it counts as lost. A new leader's list starts incomplete. */
 const MACHINE_LOSS_GRACE_MS = 1000;
 
 export class LeaseRouter {
   readonly #forwarder: Forwarder;
   readonly #localTarget: ForwardTarget;
-  /** For each remote machine that was a target: the time at which it went missing from the lease, or undefined if present. */
+  /** When each remote target machine went missing from the lease's machine list. Undefined while it is listed. */
   readonly #missingSinceMs = new Map<string, number | undefined>();
   #lease: ApplicationStatus | undefined = undefined;
 

@@ -49,12 +49,12 @@ export interface SupervisorOptions {
   readonly application: string;
   /** The address of this machine's node. */
   readonly address: string;
-  /** See `MachineStatus`. */
+  /** The address at which other machines reach this machine's `--listen` port. */
   readonly listen: string | undefined;
   readonly files?: string | undefined;
   readonly setup?: () => MachineSetup;
   readonly isEverywhere: boolean;
-  /** The number of consecutive restarts after which another failure ends the supervisor. */
+  /** The maximum number of consecutive restarts. One more failure ends the supervisor. */
   readonly maxRestarts: number;
   /** Returns the address of the leader that this machine's node follows. */
   readonly leader: () => string | undefined;
@@ -75,7 +75,7 @@ const STABLE_RUN_MS = 60_000;
 const BACKOFF = { firstMs: 1000, maxMs: 30_000 };
 /** The shorter renewal interval while there is no leader or no lease holder. It speeds up failover. */
 const FAST_RENEW_MS = 25;
-/** How long the shorter renewal interval is used. */
+/** How long after a lease holder was last seen `FAST_RENEW_MS` still applies. */
 const FAST_RENEW_PERIOD_MS = 10_000;
 /** The SQLite error codes that retrying cannot fix. They require an operator. */
 const FATAL_CODES: readonly unknown[] = [SQLITE_MISUSE, SQLITE_PERM, SQLITE_AUTH];
@@ -108,7 +108,7 @@ export class Supervisor {
   #concerns: readonly Concern[];
   #backoffEndMs = -Infinity;
   #isLeaving = false;
-  /** The exit that ends the supervisor. */
+  /** The application's final exit, with which `finished` resolves. */
   #lastExit: ProcessExit | undefined = undefined;
   #isClosed = false;
   /** The last time that a leader reported a live lease holder. */
@@ -143,7 +143,7 @@ export class Supervisor {
     return this.#concerns.find(({ severity }) => severity === 'obstacle')?.message;
   }
 
-  /** A warning while the application is starting. It names the port, because a wrong `--to` looks like a slow start. */
+  /** A warning to report during startup. It names the port, because a wrong `--to` looks like a slow start. */
   get #startupConcerns(): Concern[] {
     const { target } = this.#options;
     if (target === undefined || this.state !== 'starting') return [];
@@ -152,21 +152,21 @@ export class Supervisor {
     ];
   }
 
-  /** Replaces this machine's concerns. One of severity `obstacle` kills the application, which may be losing writes. */
+  /** Replaces this machine's concerns. An `obstacle` kills the application, because it may be losing writes. */
   setConcerns(concerns: readonly Concern[]): void {
     this.#concerns = concerns;
     if (this.#blockingReason !== undefined) this.#kill();
     this.#notifyChange();
   }
 
-  /** Stops the application and releases the lease. `lease` stays current until `close`. */
+  /** Stops the application and releases the lease. The supervisor keeps updating `lease` until `close` is called. */
   leave(): void {
     this.#isLeaving = true;
     this.#stop();
     this.#notifyChange();
   }
 
-  /** Kills the application if it is still running, and stops reporting. */
+  /** Kills the application if it is still running, and stops sending renewals to the leader. */
   close(): void {
     this.#isClosed = true;
     this.#kill();
@@ -182,7 +182,7 @@ export class Supervisor {
       const nowMs = this.#clock.monotonicMs();
       if (state === 'leaving') {
         leftMs ??= nowMs;
-        // Stop waiting for the release after `expireMs`. A leader then notices later that this process has exited.
+        // Finish once the lease is released, or after `expireMs`: a leader will then notice that this process has exited.
         if (this.lease?.isHolder !== true || nowMs - leftMs > expireMs) this.#resolveFinished(this.#lastExit);
       }
       if (this.state !== state) continue;
@@ -237,7 +237,7 @@ export class Supervisor {
     return true;
   }
 
-  /** Throws if no lease was ever received. Otherwise only warns, because the cluster may need the vote of this machine's node. */
+  /** Throws if no lease was ever received. Later it only warns, because exiting could cost the cluster a voter. */
   #onRejected(error: DqliteError): void {
     if (this.lease === undefined) throw error;
     this.#warn(error.message);
@@ -286,7 +286,7 @@ export class Supervisor {
     this.#options.logger.info({ epoch: running.epoch }, 'the application is running');
     running.state = 'running';
     if (this.#options.isEverywhere) {
-      // The instance has finished its migrations, so release the lease and let the next machine start.
+      // With `--all`, the lease only serializes startup migrations. Release it, so that the next machine can start.
       this.#releasedEpoch = running.epoch;
       this.#wantsNextEpoch = false;
       this.#setDeadline(running, Infinity);

@@ -56,7 +56,7 @@ export interface DatabaseFile {
 
 /** The minimum delay between bootstrap attempts. Jitter is added so that two callers do not collide again. */
 const BOOTSTRAP_RETRY_MS = 200;
-/** A verification waits up to 5 s for a follower to catch up. */
+/** `verifyArchive` polls for up to 5 s while the verifying follower catches up. */
 const CATCH_UP_POLL_MS = 100;
 const MAX_CATCH_UP_POLLS = 50;
 
@@ -251,7 +251,7 @@ export class Cluster {
       await sleep(this.#host.clock, CATCH_UP_POLL_MS, true);
     }
     const result = await this.#verifyArchiveOn(verifier, options);
-    // Verify again if the result is too old, because the request may have joined a verification that was already running.
+    // The request may have joined a running verification of an earlier entry. If so, verify again.
     return result.entry < latest && result.defect === undefined ? this.#verifyArchiveOn(verifier, options) : result;
   }
 
@@ -359,7 +359,7 @@ export class Cluster {
     );
   }
 
-  /** Sends a request that only dqlite-node supports. `unsupportedText` is the error text if the leader does not. */
+  /** Sends a request that only dqlite-node supports. `unsupportedText` completes the error message for other servers. */
   async #requestJson(
     request: WireRequest,
     unsupportedText: string,

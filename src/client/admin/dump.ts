@@ -1,4 +1,7 @@
-/** Streams the response to DUMP (wire spec sections 3.12 and 4.5), a single message with a whole database, which may not fit in memory. */
+/**
+ * Streams the response to DUMP (wire spec sections 3.12 and 4.5). It holds a whole database in one message, so it may not
+ * fit in memory.
+ */
 
 import { DecodeError, decodeUtf8, encodeUtf8, uint32At, WORD_SIZE } from '../../base/lib/bytes.ts';
 import { ByteQueue } from '../../base/lib/byte-queue.ts';
@@ -28,7 +31,7 @@ export class DumpReader implements RawReceiver {
 
   /** Requests a dump. The connection cannot be reused afterwards. Rejects with DqliteError. */
   static async begin(connection: DumpConnection, database: string): Promise<DumpReader> {
-    // Wait for the responses to all earlier requests.
+    // Use a LEADER request as a barrier, so that no earlier response is outstanding when streaming starts.
     await connection.call({ kind: 'leader' });
     const dump = new DumpReader(connection);
     connection.streamResponse({ kind: 'dump', name: encodeUtf8(database) }, dump);
@@ -44,7 +47,7 @@ export class DumpReader implements RawReceiver {
     throw dump.#decodeFailure(await dump.#take(dump.#unreadBytes));
   }
 
-  /** Returns the name and size of the next file, whose content must then be read; undefined after the last one. */
+  /** Returns the next file's name and size, or undefined at the end. Read the file's content before calling this again. */
   async nextFile(): Promise<{ readonly name: string; readonly size: number } | undefined> {
     if (this.#filesLeft === 0) return undefined;
     this.#filesLeft--;

@@ -22,8 +22,8 @@ export class LeaderAccess {
   create = true;
 
   /**
-   * See `ConnectOptions` for `doubleQuotedStrings`. With `clusterId`, only that cluster's leader is accepted.
-   * `settings` apply to `cluster`. Throws DqliteError USAGE if `servers` is not a list of addresses.
+   * With `clusterId`, accepts only that cluster's leader. `settings` configure `this.cluster`. See `ConnectOptions` for
+   * `doubleQuotedStrings`. Throws DqliteError USAGE if `servers` is not a list of addresses.
    */
   constructor(
     host: ClientHost,
@@ -45,9 +45,8 @@ export class LeaderAccess {
   }
 
   /**
-   * Opens a session on the leader. If servers respond but there is no leader, retries for about 10 s or until `signal`
-   * aborts. A canceled call on the session waits indefinitely for the server. Rejects with DqliteError. A NO_LEADER
-   * error lists each server's response.
+   * Opens a session on the leader. If servers respond but none leads, retries for about 10 s or until `signal` aborts.
+   * Rejects with DqliteError; NO_LEADER lists each server's response. The session never times out a cancellation.
    */
   openSession(database: string, signal?: AbortSignal, epoch?: string): Promise<LeaderSession> {
     const isCancelled = (): boolean => signal?.aborted === true;

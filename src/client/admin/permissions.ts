@@ -48,7 +48,7 @@ export function parseFrozenDatabases(json: string): string[] | undefined {
   return parseList(json, 'frozen databases', ({ frozen }: { frozen?: string[] }) => frozen);
 }
 
-/** Throws DqliteError PROTOCOL if `json` is invalid or `convert` throws. */
+/** Parses `json` and converts the result. Throws DqliteError PROTOCOL, which names `what`, if either step fails. */
 export function parseList<Json, T>(json: string, what: string, convert: (parsed: Json) => T): T {
   try {
     return convert(JSON.parse(json) as Json);

@@ -15,8 +15,8 @@ export async function requestReport(connection: WireConnection): Promise<string 
 }
 
 /**
- * Asks the leader to copy a database with a single log entry (wire spec, "FORK"). Resolves with the index of the entry,
- * or with undefined if nothing was changed and the pages must be copied.
+ * Asks the leader to copy a database with a single log entry (wire spec, "FORK"). Resolves with the entry's index, or with
+ * undefined if the leader did not fork it. The caller must then copy the pages itself.
  */
 export async function requestFork(
   connection: WireConnection,

@@ -12,7 +12,7 @@ import type { ChangeEvent, ChangesOptions, RowChange } from '../types.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
 import { NodeStream, type StreamContext } from './node-stream.ts';
 
-/** An event without changes is delivered at most this often, so that a saved position does not become too old. */
+/** The minimum interval between events without changes. They keep a saved position from becoming too old. */
 const IDLE_EVENT_INTERVAL_MS = 10_000;
 
 const OPTION_NAMES = ['tables', 'after', 'initial', 'signal', 'integers', 'dates', 'blobs'];
@@ -40,7 +40,7 @@ export function abortableGenerator<T>(
 ): AsyncGenerator<T, void> {
   const controller = new AbortController();
   const events = create(controller);
-  // A generator runs `return` only after a pending `next`, which may wait for a commit forever.
+  // Abort first: a generator queues `return` behind a pending `next`, which may wait for a commit forever.
   const finish = events.return.bind(events);
   events.return = value => {
     controller.abort(null);
@@ -90,12 +90,12 @@ async function* streamEvents(
     if (after === undefined) notBefore = await fetchCommitIndex(source, stream.closeSignal);
     for (let reply = await stream.next(); reply !== undefined; reply = await stream.next()) {
       const event = decodeEvent(expectKind('event', reply), format);
-      // Try another node before accepting a reset: a node that has restarted retains fewer database versions.
+      // Before accepting a reset, try the other nodes: this one may have restarted and lost versions that they still retain.
       if (event.reset && after !== undefined && stream.tryAnotherNode()) continue;
       stream.keepCurrentNode();
       // Only a complete event at a new position counts as progress. A damaged node can still send partial or repeated events.
       if (!event.partial && event.position !== after) stream.clearDamagedNodes();
-      // A position with a dot is in the middle of a multi-event change. Deliver its last event even if it is empty.
+      // A position with a dot lies inside a change that spans several events. Deliver the next event even if it is empty.
       const hasData = event.changes.length + event.schema.length > 0 || event.reset || after?.includes('.') === true;
       after = event.position;
       if (!hasData && (after === delivered.position || clock.monotonicMs() - delivered.atMs < IDLE_EVENT_INTERVAL_MS))

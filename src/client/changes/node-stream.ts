@@ -22,7 +22,7 @@ export interface StreamContext {
   readonly host: ClientHost;
   readonly finder: LeaderFinder;
   readonly settings: { readonly connectTimeoutMs: number; readonly acquireTimeoutMs: number };
-  /** Set if streams share sockets. */
+  /** Opens streams on shared sockets. If undefined, each stream opens a socket of its own. */
   readonly sockets?: { openStream(address: string): Promise<WireConnection> } | undefined;
   /** The open streams. Closing the client closes them. */
   readonly streams: Set<{ close(): void }>;
@@ -49,7 +49,7 @@ export class NodeStream {
   #requestConnection: WireConnection | undefined = undefined;
   #queue = new Queue<{ readonly reply: WireReply; readonly bytes: number }>();
   #queuedBytes = 0;
-  /** The addresses that remain to be tried in this round. `#errors` has the errors of the addresses that failed. */
+  /** The addresses that remain to be tried in this round of the search for a node. */
   #untriedAddresses: string[] = [];
   readonly #errors = new Map<string, DqliteError>();
   /** The nodes that failed to read their pages since `clearDamagedNodes`. They are skipped, because they would fail again. */
@@ -57,7 +57,7 @@ export class NodeStream {
   #searchRounds = 0;
   /** When the search for a responding node began. Undefined while a node responds. */
   #searchStartMs: number | undefined = undefined;
-  /** Whether `tryAnotherNode` is in effect: `looking` until every other node has been tried, then `exhausted`. */
+  /** The state of `tryAnotherNode`'s search: `looking` until every other node has been tried, then `exhausted`. */
   #alternativeSearch: 'unused' | 'looking' | 'exhausted' = 'unused';
   #silenceTimer: Timer | undefined = undefined;
   #wake: (() => void) | undefined = undefined;
@@ -120,7 +120,7 @@ export class NodeStream {
     this.#alternativeSearch = 'unused';
   }
 
-  /** Reports that the stream has passed the point at which nodes reported damage, so they may be tried again. */
+  /** Lets damaged nodes be tried again. Call this once the stream has passed the position at which they failed. */
   clearDamagedNodes(): void {
     this.#damagedNodes.clear();
   }
@@ -178,7 +178,7 @@ export class NodeStream {
     const { finder, host } = this.#context;
     const { embeddedAddress } = host;
     const { servers, members } = finder;
-    // Spread the listeners over the configured servers.
+    // Start at a random server, to spread the streams of all clients over the configured servers.
     const first = host.random.uint32() % servers.length;
     const embeddedFirst = embeddedAddress === undefined ? [] : [embeddedAddress];
     return [...new Set([...embeddedFirst, ...servers.slice(first), ...servers.slice(0, first), ...members])];

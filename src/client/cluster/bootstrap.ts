@@ -17,8 +17,8 @@ import { withConnection } from './dial.ts';
 export interface BootstrapArchive {
   readonly autoRestore: boolean;
   /**
-   * Resolves with what must be restored, or with undefined if an empty cluster may be bootstrapped. Otherwise rejects with
-   * DqliteError. `reachMs` shortens the wait for an unreachable location.
+   * Resolves with what to restore, or with undefined if an empty cluster may be bootstrapped. Rejects with DqliteError if
+   * neither is allowed. `reachMs` is the timeout for reaching the archive location.
    */
   check(servers: readonly string[], reachMs?: number): Promise<RestorePlan | undefined>;
 }
@@ -26,7 +26,7 @@ export interface BootstrapArchive {
 export interface RestorePlan {
   /** The addresses of the archived cluster; empty if they are unknown. */
   readonly members: readonly string[];
-  /** If this rejects, the node is still empty. Otherwise the node becomes the leader of a new cluster, or stops. */
+  /** Restores the archive, then leads a new cluster or stops the node. If it rejects, the node is still empty. */
   restore(signal: AbortSignal): Promise<void>;
 }
 
@@ -42,17 +42,17 @@ export interface BootstrapConfig {
   bootstrap(): Promise<void>;
 }
 
-/** The nonzero values of FOUND's `isQuestion` field (wire spec section 3.17). */
+/** The values of FOUND's `isQuestion` field that ask for consent. 0 starts a bootstrap (wire spec section 3.17). */
 const CONSENT_REQUEST = 1;
 const CONSENT_REQUEST_WITH_ARCHIVE = 2;
-/** The timeout for reaching the archive. It is shorter than the requesting node's timeout. */
+/** The timeout for reaching the archive during a consent request. It is shorter than the requester's timeout. */
 const CONSENT_ARCHIVE_TIMEOUT_MS = 3000;
 /** The delay between automatic attempts. It doubles after each attempt that reads the archive. */
 const BACKOFF = { firstMs: 1000, maxMs: 60_000 };
 
 const rejectionError = (reason: string, sqliteCode = SQLITE_ERROR): DqliteError =>
   new DqliteError('SQLITE', reason, { sqliteCode });
-/** Whether the error means that the archive has data that forbids a bootstrap. */
+/** Whether the error means that the archive already holds data, so that an empty cluster must not be bootstrapped. */
 const isBootstrapForbidden = (error: unknown): boolean =>
   error instanceof DqliteError && error.code === 'CONFIGURATION';
 const restoringError = (): DqliteError => rejectionError('it is restoring the cluster from the archive', SQLITE_BUSY);
@@ -71,7 +71,7 @@ export class Bootstrap {
     this.#options = options;
   }
 
-  /** While this is true, the node must not join a cluster. */
+  /** Whether a bootstrap or restore is in progress. Meanwhile the node must not join a cluster. */
   get isActive(): boolean {
     return this.#state !== 'idle';
   }
@@ -83,7 +83,7 @@ export class Bootstrap {
       this.#checkIdle();
       if (question === 0) return await this.#attempt(true);
       if (question !== CONSENT_REQUEST || archive === undefined) return;
-      // Check the archive for the requester, which has no archive, runs version 0.3.0, or wants this node to report the error too.
+      // Check the archive for the requester: it has no archive, runs version 0.3.0, or wants this node to see the error too.
       if ((await this.#checkArchiveForPeer(archive, await resolveServers(host, servers))) === undefined) return;
       throw rejectionError('it will restore the cluster from the archive');
     } catch (error) {
@@ -94,7 +94,7 @@ export class Bootstrap {
     }
   }
 
-  /** Must be called periodically while there is no leader. Never rejects. */
+  /** Starts an automatic restore if one is due. Call this periodically while there is no leader. Never rejects. */
   async restoreIfDue(): Promise<void> {
     const { host, archive, ineligibleReason } = this.#options;
     if (archive?.autoRestore !== true || this.isActive || ineligibleReason() !== undefined) return;
@@ -133,7 +133,7 @@ export class Bootstrap {
       const isListed = await this.#requireConsent(servers);
       this.#archiveCheckCount++;
       restorePlan = await archive?.check(servers).catch(async (error: unknown) => {
-        // Make the other nodes check the archive, so that they stop advising a bootstrap. With `autoRestore` they already do.
+        // Make the others check the archive too, so that they stop suggesting a bootstrap. With `autoRestore` they do anyway.
         if (isBootstrapForbidden(error) && !archive.autoRestore)
           await Promise.all(servers.map(candidate => this.#requestConsent(candidate, CONSENT_REQUEST)));
         throw error;

@@ -50,7 +50,7 @@ export function fetchCommitIndex(
   { id, address }: Pick<Server, 'id' | 'address'>,
 ): Promise<number | 'unsupported' | undefined> {
   return tryWithConnection(host, address, async connection => {
-    // C dqlite never responds to READINDEX. Only versions that support change feeds are known to respond.
+    // C dqlite never responds to READINDEX, so send it only to servers with change feeds, which are known to respond.
     if (!(await negotiateFeature(connection, feature.watch))) return 'unsupported';
     const reply = await connection.call({ kind: 'readIndex', id });
     return reply.kind === 'readIndex' ? reply.index : undefined;
@@ -71,7 +71,7 @@ export function sendWitnessSync(host: ClientHost, address: string, json: string)
   });
 }
 
-/** Returns the default `RoleMember` for a member that has not responded. Only the leader can determine `isOffline`. */
+/** Describes a member that has not responded. `isOffline` stays false, because only the leader can determine it. */
 export function unresponsiveMember({ id, role }: Server): RoleMember {
   return { id, role, isUp: false, isOffline: false, failureDomain: 0n, weight: 0n };
 }
@@ -88,7 +88,7 @@ export async function describeMember(host: ClientHost, member: Server): Promise<
   return { ...unresponsiveMember(member), isUp: true, failureDomain: reply.failureDomain, weight: reply.weight };
 }
 
-/** Resolves with undefined if the server is unreachable, rejects the request, or times out. */
+/** Like `withConnection`, but resolves with undefined if the server is unreachable, rejects the request, or times out. */
 export async function tryWithConnection<Result>(
   host: ClientHost,
   address: string,

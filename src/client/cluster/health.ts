@@ -117,7 +117,7 @@ function memberProblems(member: MemberStatus): string[] {
   return [];
 }
 
-/** Returns the leader's next role change, if it manages roles. */
+/** Describes the leader's next role change as a problem. Returns nothing if none is due or it does not manage roles. */
 function pendingRoleChange(members: readonly MemberStatus[], { report, leader }: SurveyReply): string[] {
   if (report?.roles === undefined) return [];
   const all = members.map(({ id, role, state }, position) => {
@@ -130,7 +130,7 @@ function pendingRoleChange(members: readonly MemberStatus[], { report, leader }:
   return [`${member.address} is still a ${member.role} and will become a ${change.role}: ${change.reason}`];
 }
 
-/** Reports a cluster with a witness that has lost its second copy or its failover. Stopping a node could then stop writes. */
+/** Reports a witness cluster that has only one copy left or cannot fail over. Stopping a node could then stop writes. */
 function witnessProblems({ witness }: HealthInputs): string[] {
   if (witness?.state === 'noFailover') return [`no failover: ${witness.reason!}`];
   return witness?.state === 'oneCopy' ? [`one copy: ${witness.reason!}`] : [];
@@ -186,7 +186,7 @@ function databaseMismatchProblems({ name, machines }: ApplicationStatus): string
   ];
 }
 
-/** Reports standbys whose command or paths match no machine that has run the application. Only running it shows which files it opens. */
+/** Reports standbys whose command or paths match no machine that has run the application. They may open unreplicated files. */
 function unverifiedStandbyProblems({ name, machines }: ApplicationStatus): string[] {
   const active = machines.find(({ state }) => state === 'running');
   const known = machines.flatMap(({ state, setup }) => (state === 'running' || setup?.isVerified ? (setup ?? []) : []));

@@ -26,7 +26,7 @@ import { roleChangeForJoiner, type RoleChange } from './roles.ts';
 export interface JoiningNode {
   readonly id: bigint;
   readonly address: string;
-  /** Whether the node has not joined a cluster yet. Until it does, it ignores other members. */
+  /** Whether the node has not joined a cluster yet. A new node ignores messages from members. */
   readonly isNew: boolean;
   /** The node's previous membership, if it has moved to a new address. */
   readonly formerMembership: { readonly id: bigint; readonly address: string } | undefined;
@@ -35,8 +35,8 @@ export interface JoiningNode {
   /** Whether the node is a voter and knows a leader, which implies that it is still a member. */
   readonly isVoterWithLeader: boolean;
   /**
-   * Must be called when the node's ADD is committed. From then on the node responds to members, even after a restart.
-   * With `clusterId`, it never follows another cluster's leader, even if that cluster once used its address.
+   * Call this when the node's ADD is committed. The node then responds to members, even after a restart. If `clusterId` is
+   * set, the node never follows the leader of another cluster, even one that lists its address.
    */
   onAdmitted(clusterId: string | undefined): Promise<void>;
   /** Makes the node the first member of a new cluster. */
@@ -57,7 +57,7 @@ const MIN_RETRY_DELAY_MS = 100;
 const MAX_RETRY_DELAY_MS = 500;
 /** The timeout for a membership change. The next attempt checks the member list to see whether it took effect. */
 const CHANGE_TIMEOUT_MS = 10_000;
-/** The timeout for fetching the members. It is longer than the leader search, whose error lists each server's response. */
+/** The timeout for fetching the members. It outlasts the leader search, so that the search's detailed error is reported. */
 const MEMBERS_TIMEOUT_MS = 20_000;
 /** How often a member without a leader checks whether it was removed. */
 const REMOVAL_CHECK_MS = 10_000;
@@ -70,7 +70,7 @@ export class Joiner {
   readonly #bootstrap: Bootstrap;
   /** Maps each random number sent by `#isSelf` to whether this node has received it. */
   readonly #nonces = new Map<bigint, boolean>();
-  /** Whether an ADD may have been committed. */
+  /** Whether this node has sent an ADD for itself, which may have been committed even if the request failed. */
   #mayBeAdded = false;
   #lastRemovedId: bigint | undefined = undefined;
   #startMs = 0;
@@ -101,7 +101,7 @@ export class Joiner {
     });
   }
 
-  /** Retries until the node is a member with its role. Rejects with DqliteError if another server has its id, or if `signal` aborts. */
+  /** Retries until the node is a member and has its role. Rejects with DqliteError on an id conflict, or if `signal` aborts. */
   async run(signal: AbortSignal): Promise<void> {
     const { host, logger, servers, node } = this.#options;
     if (node.isNew) logger.info({ id: String(node.id), servers: servers.join(',') }, 'asking to become a member');
@@ -135,7 +135,7 @@ export class Joiner {
 
   /** Why the last attempt failed; undefined if it succeeded. */
   get failureReason(): string | undefined {
-    // Prefer the bootstrap error, which can be newer: a join attempt searches for the leader for 10 s.
+    // Prefer the bootstrap error. The join error can be stale, because each join attempt searches for a leader for 10 s.
     return this.#bootstrapFailure?.message ?? this.#lastFailure;
   }
 
@@ -143,7 +143,7 @@ export class Joiner {
     return this.#isLeaderless ? this.#bootstrap.lastFailure : undefined;
   }
 
-  /** Must be called when a client has sent CLIENT with this number. */
+  /** Call this with the id of each incoming CLIENT request, so that `#isSelf` can recognize its own. */
   onClientNonce(nonce: bigint): void {
     if (this.#nonces.has(nonce)) this.#nonces.set(nonce, true);
   }
@@ -285,7 +285,7 @@ export class Joiner {
     const { host, logger, node, servers } = this.#options;
     const foreign: string[] = [];
     const ask = async (server: string): Promise<void> => {
-      // A server that is down or rejects this node is logged elsewhere.
+      // Ignore errors: a server that is down or rejects this node is logged elsewhere.
       const cluster = await withConnection(host, server, fetchClusterId).catch(() => undefined);
       if (cluster !== undefined && node.clusterId !== undefined && cluster !== node.clusterId) foreign.push(server);
     };

@@ -16,13 +16,13 @@ export interface DamagedNode {
   readonly address: string;
   /** Whether an earlier attempt requested the removal, so that it may already have happened. */
   readonly wasRemovalRequested: boolean;
-  /** Must be called before the removal is requested, to record the request in the directory. */
+  /** Records in the data directory that the removal is being requested. Call this before sending the request. */
   recordRemovalRequest(id: bigint): Promise<void>;
 }
 
 /**
- * Resolves when the other members have committed the removal. Rejects with DqliteError if they have no majority, or if
- * the member may be another server. This node must not be listening, so that any server at its address is known to be a different one.
+ * Removes the node and waits for the commit. Rejects with DqliteError if the others have no majority, or if the member may
+ * be another server. This node must not be listening, so that a response from its address proves a different server.
  */
 export async function removeMember(host: ClientHost, servers: readonly string[], node: DamagedNode): Promise<void> {
   const { id, address } = node;

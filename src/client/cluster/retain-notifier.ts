@@ -6,11 +6,11 @@ import { waitAtMost, type ClientHost } from '../host.ts';
 import { WireConnection, negotiateFeature } from '../transport/connection.ts';
 
 const RESPONSE_TIMEOUT_MS = 3000;
-/** A new listener waits no longer than this for the other members. */
+/** How long a new change feed waits for the other members to acknowledge the RETAIN request. */
 const MAX_LISTENER_WAIT_MS = 300;
 
 interface MemberConnection {
-  /** Resolves with the connection, or with undefined if the member has no change feeds. Even then it stays open, to detect an upgrade. */
+  /** The connection after negotiation, or undefined if the member has no change feeds. The socket stays open to detect an upgrade. */
   readonly ready: Promise<WireConnection | undefined>;
   readonly opened: Promise<WireConnection>;
 }
@@ -43,7 +43,7 @@ export class FeedRetentionNotifier {
       if ((await link.opened).error !== undefined) this.#drop(address, link);
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
-      // Drop the connection. The next notice opens a new one.
+      // Drop the connection. The next `send` opens a new one.
       this.#drop(address, link);
     }
   }

@@ -40,7 +40,7 @@ export const REPLACE_AFTER_MS = 60_000;
 const MAX_CHECK_INTERVAL_MS = 10_000;
 /** The timeout for each request in `handOverVote`. */
 const HANDOVER_TIMEOUT_MS = 5000;
-/** The minimum number of checks within `replaceAfterMs`. */
+/** The members are checked at least this many times within `replaceAfterMs`. */
 const MIN_CHECKS_TO_REPLACE = 4;
 
 export class RoleManager {

@@ -15,7 +15,7 @@ import type { ServerRole } from '../index.ts';
 const MIN_VOTERS = 3;
 const MIN_STANDBYS = 3;
 
-/** The target number of members in each role. If unset, the target is three and surplus members keep their role. */
+/** The target number of members in each role. An unset target means at least three: surplus members keep their role. */
 export interface RoleTargets {
   readonly voters?: number | undefined;
   readonly standbys?: number | undefined;
@@ -59,7 +59,7 @@ export function nextRoleChange(
   );
 }
 
-/** Returns the next change that a new member needs, for itself or for a member that must become a voter first. The leader does the rest. */
+/** Returns the next change that a joining member requests: its own promotion, or that of a member which must become a voter first. */
 export function roleChangeForJoiner(self: bigint, members: readonly RoleMember[]): RoleChange | undefined {
   const others = members.filter(({ id, role }) => id === self || role !== 'spare');
   return promoteMissingVoter(members, {}) ?? standbyChange(others, {});
@@ -118,7 +118,7 @@ function demoteSurplusVoter(
   return { id: surplus.id, role: isStandby ? 'standby' : 'spare', reason: 'there are too many voters' };
 }
 
-/** If one failure domain has two voters and another has none, promotes a member of the latter. `demoteSurplusVoter` runs next. */
+/** Promotes a member of a failure domain that has no voter, if another domain has two. `demoteSurplusVoter` then evens it out. */
 function promoteInUncoveredDomain(members: readonly RoleMember[], leader: bigint | undefined): RoleChange | undefined {
   const voters = membersWithRole(members, 'voter');
   const isCrowded = voters.some(
@@ -148,7 +148,7 @@ function standbyChange(members: readonly RoleMember[], { standbys }: RoleTargets
   return { id: surplus!.id, role: 'spare', reason: 'there are too many standbys' };
 }
 
-/** Returns the removal of a lost member. A voter must first be replaced. */
+/** Returns a change that removes a lost spare. A lost voter or standby must first be demoted to a spare. */
 function removeLostMember(members: readonly RoleMember[]): RoleChange | undefined {
   const lost = members.find(({ role, shouldRemove }) => role === 'spare' && shouldRemove === true);
   return lost && { id: lost.id, role: undefined, reason: 'it has been offline for too long' };

@@ -69,7 +69,7 @@ export function deriveStatus(replies: readonly SurveyReply[]): ClusterStatus {
   };
 }
 
-/** Followers verify the archive, so the verification result may come from a different member than the other fields. */
+/** Merges the members' archive reports: the latest verification from any member, and the other fields from the writer. */
 function archiveStatus(
   replies: readonly SurveyReply[],
   leaderReply: SurveyReply | undefined,
@@ -86,7 +86,7 @@ function archiveStatus(
         b.entry - a.entry || Number(b.defect !== undefined) - Number(a.defect !== undefined) || (a.at < b.at ? 1 : -1),
     );
   const { restoredFrom } = known.find(archive => archive.restoredFrom !== undefined) ?? {};
-  // `mergeWaitsFor` can be stale, because the archiving node polls the members only once per maintenance cycle.
+  // Drop a stale `mergeWaitsFor` if that member responded. The archiver polls only once per maintenance cycle.
   const isUpAgain = replies.some(
     ({ report }) => report && writing?.mergeWaitsFor === `${report.address} is not responding`,
   );
@@ -142,7 +142,7 @@ function memberStatus(
   const hasAnswered = reply !== undefined && reply.error === undefined && otherNode === undefined;
   const following = leaderReply?.report?.members.find(member => member.id === id)?.following;
   const reached = hasAnswered ? 'reachable' : 'gone';
-  // Trust this survey's evidence first, because the leader takes a few seconds to notice that a member has stopped.
+  // Trust this survey over the leader's report, because the leader takes a few seconds to notice a stopped member.
   const seen = reply?.isRefused === true || otherNode !== undefined ? 'gone' : following?.state;
   return {
     id,
@@ -175,7 +175,7 @@ function describeReply(reply: SurveyReply | undefined): string {
   return leader === undefined ? `reports no leader${term}` : `follows ${leader}${term}`;
 }
 
-/** Returns why the server is not a member, or nothing if it is. One server may have responded at two addresses. */
+/** Returns why the server is not a member, or nothing if it is. A member may also respond at a second address. */
 function nonMemberStatus(reply: SurveyReply, source: SurveyReply | undefined): ServerStatus[] {
   const { address, isDiscovered = false, error, report, members = [] } = reply;
   const known = source?.members ?? [];
@@ -236,7 +236,7 @@ function witnessStatusOf(
   if (voters.length < 2) {
     return { location, state: 'oneCopy', reason: oneCopyReason(voters[0]!, members, witness.problem) };
   }
-  // Each voter must be able to take over, and only that voter knows whether it can.
+  // Ask each voter's own report whether it can take over, because the leader does not know.
   const reasons = voters.flatMap(voter => {
     const { address, hasAnswered, state } = voter;
     const reported = reportOf(replies, voter)?.witness;

@@ -10,7 +10,7 @@ import { requestLeaderAddress, probeLeadership, requestMembers } from '../transp
 import { withConnection } from './dial.ts';
 
 export interface SurveyReply {
-  /** The address that this process has connected to. */
+  /** The address that was queried. */
   readonly address: string;
   /** Whether the address came from another server's reply instead of from the caller. It may then be out of date. */
   readonly isDiscovered?: boolean | undefined;
@@ -19,7 +19,7 @@ export interface SurveyReply {
   /** Whether no process listens at the address. */
   readonly isRefused?: boolean | undefined;
   readonly report?: NodeReport | undefined;
-  /** The address of the leader in the cluster's configuration. */
+  /** The leader that the server reports, by its address in the cluster's configuration. */
   readonly leader?: string | undefined;
   /** Whether the server leads. Then `leader` is its own address in the configuration. */
   readonly isLeader?: boolean | undefined;
@@ -30,7 +30,7 @@ const RESPONSE_TIMEOUT_MS = 2000;
 /** The maximum number of servers to query, in case one keeps reporting new ones. */
 const MAX_SERVERS = 100;
 
-/** Queries `servers` and every server they mention. If the caller is a node (`localReport`), `servers` count as discovered too. */
+/** Queries `servers` and every server they mention. If the caller is a node (`localReport`), all replies get `isDiscovered`. */
 export async function surveyCluster(
   host: ClientHost,
   servers: readonly string[],
@@ -41,7 +41,7 @@ export async function surveyCluster(
     if (replies.has(address) || replies.size >= MAX_SERVERS) return;
     replies.set(address, undefined);
     const servers = await host.serversAt(address);
-    // The name of an SRV record is not itself a server.
+    // If the address is an SRV name, query the servers that it resolves to instead.
     if (servers?.includes(address) === false) return void (await Promise.all(servers.map(to => ask(to, isDiscovered))));
     const reply =
       address === localReport?.address ? replyFromReport(address, localReport) : await queryServer(host, address);
@@ -97,11 +97,11 @@ async function queryServer(host: ClientHost, address: string): Promise<SurveyRep
 async function queryLeader(connection: WireConnection): Promise<Pick<SurveyReply, 'leader' | 'isLeader'>> {
   const leader = await requestLeaderAddress(connection);
   if (leader === '') return {};
-  // Behind a published port, the leader's address in the cluster differs from the one that was dialed.
+  // Probe if the addresses differ, because a leader behind a published port is dialed at another address.
   return { leader, isLeader: leader === connection.address || (await probeLeadership(connection)) };
 }
 
-/** Removes the address from an error message, because it is shown before the message. */
+/** Removes the address from an error message, because the status output already prints it before the message. */
 function withoutAddress(message: string, address: string): string {
   for (const start of [`cannot connect to ${address}: `, `${address}: `]) {
     if (message.startsWith(start)) return message.slice(start.length);

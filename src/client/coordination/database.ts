@@ -1,4 +1,4 @@
-/** The parts of a client that this module uses. */
+/** The parts of a client that locks, notifications and idempotent transactions use. */
 
 import type { CallOptions } from '../types.ts';
 

@@ -20,7 +20,7 @@ export class LockLease {
   readonly #leaseMs: number;
   readonly #controller = new AbortController();
   readonly #timers = new Map<'expiry' | 'renewal' | 'read', Timer>();
-  /** No other instance can acquire the lock before this time on the monotonic clock. */
+  /** The monotonic time before which no other instance can acquire the lock. */
   #expiryMs = -Infinity;
   #renewedAtMs: number;
   #isDone = false;
@@ -94,7 +94,7 @@ export class LockLease {
     else this.#schedule('renewal', this.#clock.monotonicMs() + RETRY_MS, () => void this.#renew());
   }
 
-  /** Extends the lease with a read. This is safe: a long write that blocks renewals also blocks a waiter's claim. */
+  /** Extends the lease if a read finds no claim. This is safe: a long write that blocks renewals blocks claims too. */
   async #extendByRead(): Promise<void> {
     const sentMs = this.#clock.monotonicMs();
     this.#schedule('read', sentMs + LEASE_FRACTIONS.step * this.#leaseMs, () => void this.#extendByRead());

@@ -29,13 +29,13 @@ const RELEASE_SQL = `DELETE FROM ${TABLE} WHERE name IN (?1, CAST(?1 AS BLOB)) A
 export const LEASE_FRACTIONS: Readonly<Record<'renewal' | 'claim' | 'afterRenewal' | 'afterRead' | 'step', number>> = {
   /** The interval between renewals. */
   renewal: 0.2,
-  /** How long the owner must be silent before a waiter stores a claim. The rest of the lease is measured from the claim. */
+  /** The silence after which a waiter stores a claim, its notice of takeover. The rest of the lease runs from the claim. */
   claim: 0.4,
   /** How long the owner holds the lock after sending a successful renewal. */
   afterRenewal: 0.9,
   /** How long the owner holds the lock after sending a read that found no claim. */
   afterRead: 0.5,
-  /** The interval at which waiters store the time since the last renewal, and at which an owner that cannot renew reads its row. */
+  /** How often waiters store the silence, and how often an owner that cannot renew reads its row. */
   step: 0.1,
 };
 

@@ -32,7 +32,7 @@ export class LockWatch {
     this.#clock = clock;
   }
 
-  /** Reads the lock, and stores the owner's silent time when due. `leaseMs` applies if the owner id contains no lease duration. */
+  /** Reads the lock, and stores the owner's silence when due. `leaseMs` applies if the owner id contains no lease duration. */
   async poll(leaseMs: number, options: CallOptions): Promise<LockState | undefined> {
     const observed = await this.#read(leaseMs, options);
     if (observed === undefined || this.hasExpired(observed)) return observed;
@@ -43,7 +43,7 @@ export class LockWatch {
     try {
       return isDue && (await this.#recordSilence(observed, options)) ? await this.#read(leaseMs, options) : observed;
     } catch (error) {
-      // The owner may still release the lock, so ignore write failures until the lease has expired.
+      // Ignore a failed write, because the owner may still release the lock. After expiry, ignore only transient errors.
       const isOverdue = this.#clock.monotonicMs() - observed.silentSinceMs >= observed.leaseMs;
       if (!(error instanceof DqliteError) || (isOverdue && !isTransient(error))) throw error;
       return observed;
@@ -56,7 +56,7 @@ export class LockWatch {
     return observed !== undefined && isSameRenewal(observed, state) && this.#silentMs(observed) >= observed.leaseMs;
   }
 
-  /** Stores the owner's silent time and schedules the claim, so the next call succeeds once the lease has expired. Never rejects. */
+  /** Stores the silence and schedules the claim, so that a later call can take the lock once it expires. Never rejects. */
   async stopWaiting(): Promise<void> {
     const observed = this.#observed;
     if (observed === undefined) return;

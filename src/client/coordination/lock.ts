@@ -18,20 +18,20 @@ export interface LockOptions {
 }
 
 const DEFAULT_LEASE_MS = 15_000;
-/** An owner must be able to renew its lease a few times on a busy machine. */
+/** A shorter lease would leave an owner on a busy machine no time to renew it. */
 const MIN_LEASE_MS = 100;
 const MAX_LEASE_MS = 86_400_000;
 const BACKOFF = { firstMs: 20, maxMs: 250 };
-/** How long a failed or aborted call waits for its final writes, in case the process is about to exit. */
+/** How long a failed or aborted call waits for its cleanup writes. The process may exit as soon as the call rejects. */
 const CLEANUP_TIMEOUT_MS = 200;
-/** The maximum number of locks that a client tracks. For an evicted lock, waiting resumes from the time stored in the table. */
+/** The maximum number of `LockWatch` objects per client. After an eviction, waiting resumes from the stored silence. */
 const MAX_WATCHES = 1000;
 
 /** Tracks a client's calls that hold or are waiting for a lock. */
 export class LockManager {
   readonly #host: ClientHost;
   readonly #connections: LockConnections;
-  /** Ordered from least to most recently used. */
+  /** The watch of each lock, by name, from least to most recently used. */
   readonly #watches = new Map<string, LockWatch>();
   /** For each call, a promise that resolves when it has ended. */
   readonly #calls = new Map<AbortController, Promise<unknown>>();
@@ -53,7 +53,7 @@ export class LockManager {
         `leaseMs must be between ${MIN_LEASE_MS} and ${MAX_LEASE_MS} (one day), not ${leaseMs}`,
       );
     }
-    // On Node 20, `AbortSignal.any` lets a signal from `AbortSignal.timeout` be garbage-collected.
+    // Forward the abort by hand: on Node 20, `AbortSignal.any` lets a timeout signal be garbage-collected.
     const call = new AbortController();
     const abort = (): void => call.abort(signal!.reason instanceof DqliteError ? signal!.reason : abortError(signal!));
     if (signal?.aborted === true) abort();
@@ -137,7 +137,7 @@ class LockAcquisition {
   async #tryOnce(): Promise<LockLease | undefined> {
     const { clock } = this.#host;
     const watch = this.#watch;
-    // Read first, because a write could be stuck behind one of the owner's long writes.
+    // Read before writing, because a write could queue behind one of the owner's long transactions.
     const state = await watch.poll(this.#leaseMs, { signal: this.#signal });
     const isOwner = state !== undefined && state.owner === this.#owner;
     if (!isOwner && state !== undefined && !watch.hasExpired(state)) return undefined;
@@ -153,7 +153,7 @@ class LockAcquisition {
   async #acquireOrRenew(state: LockState | undefined, isOwner: boolean): Promise<boolean> {
     const { row } = this.#watch;
     const options = { signal: this.#signal };
-    // Use a new owner id for each attempt. If the row returned to an earlier state, waiters would think its owner was silent.
+    // Use a new owner id for each attempt. A reused id could repeat an earlier row, which waiters would mistake for silence.
     const owner = isOwner ? this.#owner! : ownerId(uniqueId(this.#host), this.#leaseMs);
     this.#owner = owner;
     try {

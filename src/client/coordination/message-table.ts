@@ -14,7 +14,7 @@ import { withHelperTable } from './helper-table.ts';
 
 const RETENTION_MS = 300_000;
 const MAX_RETAINED_MESSAGES = 100_000;
-/** When the large messages together exceed this size, the oldest quarter is deleted. Small messages are limited by count. */
+/** When large messages exceed this total size, their oldest quarter is pruned. Small messages are limited by count. */
 const MAX_RETAINED_BYTES = 64 * 1024 * 1024;
 const LARGE_MESSAGE_BYTES = 1024;
 /** One notification deletes at most this many expired messages. */
@@ -24,7 +24,7 @@ const MAX_CLOCK_SKEW_MS = 24 * 60 * 60 * 1000;
 const MAX_CHANNEL_LENGTH = 255;
 const MAX_MESSAGE_BYTES = 4 * 1024 * 1024;
 
-/** SQL for the current time in milliseconds, which distinguishes messages with the same id. C dqlite may not have `subsec`. */
+/** SQL for the current Unix time in milliseconds. It avoids `subsec`, which C dqlite's SQLite may not support. */
 const NOW_MS_SQL = "CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)";
 
 const byteLengthSql = (text: string): string => `length(CAST(${text} AS BLOB))`;
@@ -59,7 +59,7 @@ export function checkChannel(channel: unknown): void {
   });
 }
 
-/** Stores a message on a channel. `atomically` must create the table and its pruning triggers in one transaction. */
+/** Stores a message on a channel. `atomically` must run its statements, which create the table, in one transaction. */
 export async function notify(
   db: Pick<StatementExecutor, 'exec'>,
   atomically: (statements: readonly string[]) => ReturnType<StatementExecutor['exec']>,

@@ -21,15 +21,15 @@ export const ONCE_SQL: Readonly<Record<SqlName, string>> = {
   definition: `CREATE TABLE IF NOT EXISTS ${TABLE} (key TEXT PRIMARY KEY, until INTEGER NOT NULL, answer TEXT) WITHOUT ROWID;
   CREATE INDEX IF NOT EXISTS dqlite_once_until ON ${TABLE} (until)`,
   /**
-   * Stores the key for ?2 seconds. Returns a row if the key is new or expired more than ?3 seconds ago. The row contains the
-   * fence, so an optimistic transaction conflicts at its COMMIT if the fence has changed.
+   * Claims the key for ?2 seconds, and returns a row, if the key is new or expired more than ?3 seconds ago. Returning the
+   * value of the fence row makes an optimistic transaction conflict at its COMMIT if `fence` has changed it.
    */
   take: `INSERT INTO ${TABLE} (key, until) VALUES (?1, unixepoch() + ?2)
   ON CONFLICT (key) DO UPDATE SET until = excluded.until, answer = NULL WHERE until < unixepoch() - ?3
   RETURNING (SELECT answer FROM ${TABLE} WHERE key = ${FENCE_KEY_SQL})`,
   /** Returns the stored result and the number of seconds since the key expired. */
   read: `SELECT answer, unixepoch() - until FROM ${TABLE} WHERE key = ?1`,
-  /** Deletes up to twice as many expired rows as a call can add, so the table shrinks without slowing down any call. */
+  /** Deletes up to 4 expired rows, twice as many as a call can add, so the table shrinks without slowing down any call. */
   forget: `DELETE FROM ${TABLE} WHERE key IN (SELECT key FROM ${TABLE} WHERE until < unixepoch() ORDER BY until LIMIT 4)`,
   keep: `UPDATE ${TABLE} SET answer = ?2 WHERE key = ?1`,
   /** Stores the fingerprint of the HTTP request that claimed the key. */
@@ -37,6 +37,6 @@ export const ONCE_SQL: Readonly<Record<SqlName, string>> = {
   /** Returns the result and the fingerprint. A fingerprint with a different expiry is from an earlier request. */
   readRequest: `SELECT taken.answer, request.answer FROM ${TABLE} AS taken
   LEFT JOIN ${TABLE} AS request ON request.key = ${REQUEST_KEY_SQL} AND request.until = taken.until WHERE taken.key = ?1`,
-  /** Aborts every transaction that has claimed the key but has not committed yet. */
+  /** Changes the key's fence row, so that a transaction which has claimed the key but not committed yet will conflict. */
   fence: `INSERT OR REPLACE INTO ${TABLE} (key, until, answer) VALUES (${FENCE_KEY_SQL}, unixepoch() + ${DEFAULT_KEY_RETENTION_SECONDS}, hex(randomblob(8)))`,
 };

@@ -21,7 +21,7 @@ export interface OnceOptions extends CallOptions {
 const MAX_RETRIES = 20;
 /** The pause after an unknown outcome. */
 const RETRY_DELAY_MS = 50;
-/** After these errors, either the caller has stopped waiting or no leader is available to report the outcome. */
+/** Errors that end the retries: the caller has stopped waiting, or no leader is available to report the outcome. */
 const NON_RETRYABLE_CODES: readonly ErrorCode[] = ['ABORTED', 'TIMEOUT', 'CLOSED', 'NO_LEADER'];
 const AS_ARRAYS = { rows: 'array' } as const;
 
@@ -195,5 +195,5 @@ type IsUnchanged<T> = [Parsed<T>] extends [T] ? true : false;
  */
 export type OnceResult<T> = IsUnchanged<T> extends true ? T : Parsed<T>;
 
-/** Resolves to `string` unless `T` depends on a type parameter, in which case the compiler picks the next overload. */
+/** The type of `once`'s key: `string`, but unresolved if `T` is generic, so that the compiler picks the next overload. */
 export type KeyFor<T> = IsUnchanged<T> extends infer _Resolved ? string : never;

@@ -74,14 +74,14 @@ export async function listMatching(cluster: Cluster, match: string, options?: Ca
   return (await cluster.databases(options)).filter(({ name }) => matches(name));
 }
 
-/** Whether the error shows that the database was deleted. False for a name with invalid UTF-8, which causes the same error. */
+/** Whether the error means that the database was deleted. A name with invalid UTF-8 gets the same error, so it is excluded. */
 const wasDeleted = (database: string, error: unknown): boolean =>
   error instanceof DqliteError &&
   error.sqliteCode === SQLITE_CANTOPEN &&
   error.message.includes(missingDatabaseText(database)) &&
   !database.includes('\uFFFD');
 
-/** Resolves with the results in the order of `names`, skipping deleted databases. Rejects with DatabasesError or `onProgress`'s error. */
+/** Runs `work` on each database that still exists, and keeps the order of `names`. Rejects with DatabasesError or `onProgress`'s error. */
 export async function eachDatabase<T>(
   names: readonly string[],
   { concurrency = DEFAULT_CONCURRENCY, signal, onProgress }: Omit<EachOptions<T>, 'match'>,

@@ -1,6 +1,6 @@
 /**
- * One socket per node for the pools and streams of many databases (design rules, "Multiplexing"). Unlike `SharedSocket`, this
- * class keeps the socket of a node that was merely slow, because hundreds of channels would otherwise each open a new socket.
+ * One socket per node for the pools and streams of many databases (design rules, "Multiplexing"). Unlike `SharedSocket`,
+ * this class keeps using the socket of a slow node, because hundreds of channels would otherwise each dial a new one.
  */
 
 import { waitAtMost } from '../../base/host/index.ts';
@@ -121,7 +121,7 @@ export class PerNodeSockets implements Connector {
     return fresh.multiplex(this.#host.clock);
   }
 
-  /** Resolves with undefined unless the node responds on a new channel. A socket can die without any error. */
+  /** Opens a channel on the node's socket, and checks that the node responds, because a socket can die silently. */
   async #openChannel(address: string | undefined): Promise<VerifiedChannel | undefined> {
     const channel = address === undefined ? undefined : this.#sockets.get(address)?.openChannel();
     if (channel === undefined) return undefined;

@@ -1,6 +1,6 @@
 /**
- * The live queries of a client, which share one connection. A query requests its next result only when the application asks for
- * it, so results never queue up. After a reconnect, each query sends the newest log index that the client has seen.
+ * The live queries of a client, which share one connection. A query requests its next result only when the application asks
+ * for it, so results never queue up. After a reconnect, each query resumes from the newest position seen.
  */
 
 import { encodeUtf8, ByteReader, ByteWriter } from '../../base/lib/bytes.ts';
@@ -119,7 +119,7 @@ export class ClientLiveQueries {
     const earlier = this.#position;
     try {
       const token = await this.#source.token(signal);
-      // Use the leader's token even if it is older than the known position, which means that a recovery has lost log entries.
+      // Use the leader's token even if it is older than the known position. That happens if a recovery has lost log entries.
       if (this.#position === earlier) this.#position = token;
       else this.#advancePosition(token);
     } catch (error) {

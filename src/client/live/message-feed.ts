@@ -33,22 +33,22 @@ export interface MessageSource {
   changes(table: string, signal: AbortSignal): AsyncIterable<ChangeEvent>;
   /** Runs a query on the leader. */
   read(sql: string, parameters: readonly Parameter[], signal: AbortSignal): AsyncIterable<unknown>;
-  /** Makes the client's later reads include all writes up to `token` or, if it is omitted, up to now. */
+  /** Makes the client's later reads see all writes up to `token` or, if it is omitted, all writes so far. */
   requireReadsAfter(token?: string): Promise<void> | undefined;
 }
 
-/** Called when the channel may have a new message. The channel has no unread message up to the position `upTo`. */
+/** Called when the channel may have a new message. Up to the position `upTo`, the channel has nothing unread. */
 export type Waiter = (upTo: MessagePosition) => void;
 
 export class MessageFeed {
   readonly #source: MessageSource;
   readonly #controller = new AbortController();
-  /** Consecutive messages by id, up to `newest`. */
+  /** The latest messages, by id. The ids are consecutive and end at `newest`. */
   readonly #buffer = new Map<number, StoredMessage>();
   #bufferedBytes = 0;
   readonly #waiters = new Map<string, Set<Waiter>>();
   newest: MessagePosition = START_POSITION;
-  /** Increases whenever the buffer restarts. */
+  /** Increases each time `restart` empties the buffer. */
   generation = 0;
   /** Why the feed has ended. The error is undefined if the client was closed. */
   endReason: { readonly error: unknown } | undefined = undefined;
@@ -83,7 +83,7 @@ export class MessageFeed {
     return this.#buffer.get(id);
   }
 
-  /** Calls `waiter` once, when the channel may have news. The caller must have read the whole buffer. Returns a cancel function. */
+  /** Calls `waiter` once, when the channel may have a message. Call it after reading the buffer. Returns a cancel function. */
   wait(channel: string, waiter: Waiter): () => void {
     const waiters = this.#waiters.get(channel) ?? new Set();
     this.#waiters.set(channel, waiters.add(waiter));
@@ -112,7 +112,7 @@ export class MessageFeed {
     try {
       for await (const row of this.#source.read(sql, parameters, signal) as AsyncIterable<StoredMessage>) {
         bytes += row.message?.length ?? 0;
-        // Limit the batch size, but return at least two rows, because the caller already has the first.
+        // Limit the batch size, but return at least two rows, because the caller has already seen the first one.
         if (rows.push(row) > 1 && bytes > MAX_BUFFER_BYTES) break;
       }
     } catch (error) {
@@ -129,7 +129,7 @@ export class MessageFeed {
   async #followChanges(started: () => void): Promise<void> {
     let isComplete = false;
     for await (const event of this.#source.changes(MESSAGE_TABLE, this.#controller.signal)) {
-      // Treat a partial event as a gap in the buffer, because only the last event of a large commit has a read token.
+      // After a partial event the buffer must restart, because only the last event of a large commit has a read token.
       isComplete &&= !event.partial && !event.reset && event.schema.length === 0;
       if (isComplete && event.changes.length > 0) {
         await this.#source.requireReadsAfter(event.position);
@@ -144,7 +144,7 @@ export class MessageFeed {
 
   /** Appends the event's messages to the buffer. Returns false if they do not directly follow the buffered messages. */
   #append({ changes }: ChangeEvent): boolean {
-    // Pruning never deletes the newest message. If another statement deletes it, its id may be reused.
+    // Restart if the newest message was deleted or changed, because its id may be reused. Pruning never deletes it.
     if (changes.some(({ before }) => before?.['id'] === this.newest.id)) return false;
     for (const { kind, after } of changes) {
       const stored = after as unknown as StoredMessage;

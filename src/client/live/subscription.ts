@@ -41,7 +41,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   readonly #channel: string;
   readonly #feed: MessageFeed;
   readonly #signal: AbortSignal | undefined;
-  /** Everything up to this message is delivered or pending. Undefined until listening has begun. */
+  /** The last message that was delivered, queued in `#pending` or skipped. Undefined until listening has begun. */
   #readPosition: MessagePosition | undefined;
   #deliveredPosition: MessagePosition | undefined;
   readonly #pending = new Queue<PendingNotification>();
@@ -50,7 +50,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   /** Serializes calls of `next`. */
   #lastNextCall: Promise<unknown>;
   #stopWaiting: (() => void) | undefined = undefined;
-  /** Whether the feed will report the next message on the channel. */
+  /** Whether a waiter is registered with the feed, so that no message on this channel has arrived since. */
   #isWaiting = false;
   #isClosed = false;
   /** The error that the next call of `next` throws. */
@@ -83,7 +83,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     return messagePosition && formatPosition(messagePosition);
   }
 
-  /** Advances past messages on other channels. Resuming from an earlier position would report a gap once they are pruned. */
+  /** Advances past messages on other channels, so that resuming from `position` reports no false gap once they are pruned. */
   #skipOtherChannels(): void {
     const feed = this.#feed;
     if (this.#isClosed || this.#pending.length > 0 || this.#bufferGeneration !== feed.generation) return;
@@ -136,7 +136,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     return { missed: false, message: JSON.parse(json) as T, position };
   }
 
-  /** Advances to the next message on the channel. Returns whether there is one. */
+  /** Reads the feed's buffer up to the next message on this channel. Returns whether it found one. */
   #readBuffer(): boolean {
     while (this.#pending.length === 0) {
       const stored = this.#feed.getBuffered(this.#readPosition!.id + 1);

@@ -52,7 +52,7 @@ export class DirectReads {
     return nowMs - this.#turnStartMs < MAX_READ_MS_PER_TURN ? undefined : this.#nextTurn;
   }
 
-  /** Runs a read. Returns undefined if a server must run it. */
+  /** Runs a read in this thread. Returns undefined if it must be sent to a node instead. */
   collect({ plan, parameters }: BoundSql, format: RowFormat): CollectingCall | undefined {
     const writer = this.#writer;
     writer.clear();

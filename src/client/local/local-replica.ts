@@ -35,7 +35,7 @@ export interface EmbeddedNode {
     /** Asks the leader to announce each commit immediately, until the returned function is called. */
     addLocalReader(): () => void;
   };
-  /** Undefined if all reads run in the node's thread. */
+  /** Runs reads in the application's thread. If undefined, all reads run in the node's thread. */
   readonly localReader?: LocalReader | undefined;
 }
 
@@ -78,9 +78,9 @@ export class LocalReplica {
   readonly #directReads: DirectReads | undefined;
   /** The node's last known position in the log. */
   #position: ReplicaPosition = { clusterId: undefined, index: 0 };
-  /** The replica has everything that was committed before this time. */
+  /** The replica contains every write that was committed before this monotonic time. */
   #upToDateAtMs = -Infinity;
-  /** When this client's last write finished. */
+  /** When this client last wrote, or received data from another node. Local reads require a replica at least this fresh. */
   #lastWriteMs = -Infinity;
   /** Commit indexes that the embedded node has not applied yet, each with the time when it was requested. */
   #unappliedCommits: { readonly ms: number; readonly index: number }[] = [];
@@ -127,7 +127,7 @@ export class LocalReplica {
     const token = parseToken(after);
     if (token === undefined || !this.isFresh || this.#hasReached(token)) return this.isFresh;
     const startMs = this.#host.clock.monotonicMs();
-    // The token is forged if a poll that started after this read returns a lower commit index.
+    // Treat the token as forged if a poll that started after this read returns a commit index below the token's.
     const isForged = (): boolean => this.#latestCommit.ms >= startMs && this.#latestCommit.index < token.index;
     const isLate = (): boolean => this.#host.clock.monotonicMs() - startMs >= TOKEN_WAIT_MS;
     const shouldStop = (): boolean => isForged() || isLate() || this.#isClosed || cancellation?.error !== undefined;
@@ -145,7 +145,7 @@ export class LocalReplica {
   /** Waits for a log entry and updates the position. Resolves with false if the node has stopped or does not respond. */
   async #waitForIndex(index: number, timeoutMs: number): Promise<boolean> {
     const reached = this.#node.replica.reach(index, timeoutMs).catch(() => undefined);
-    // The node enforces `timeoutMs` in its own thread, which may be blocked.
+    // Add a timeout here too, because the node enforces `timeoutMs` in its own thread, which may be blocked.
     const position = await waitAtMost(this.#host.clock, timeoutMs + RESPONSE_TIMEOUT_MS, reached, false);
     if (position === undefined) return false;
     this.#position = position;
@@ -153,8 +153,8 @@ export class LocalReplica {
   }
 
   /**
-   * Must be called when the client has received data that did not come from the replica. The data is as new as `token` or, if
-   * that is undefined, as the leader's. Reads go to the leader until the replica has caught up.
+   * Sends reads to the leader until the replica reaches `token` or, without one, the leader's current state. Call this when
+   * the client has received data that did not come from the replica.
    */
   async requireReadsAfter(token: string | undefined): Promise<void> {
     const parsed = token === undefined ? undefined : parseToken(token);
@@ -162,7 +162,7 @@ export class LocalReplica {
     if (parsed === undefined || !this.#hasReached(parsed)) this.#lastWriteMs = this.#host.clock.monotonicMs();
   }
 
-  /** Must be called when a statement of this client may have written. `isSuccess` is true if the statement succeeded. */
+  /** Keeps reads off the replica until it has this client's write. Call this after any statement that may have written. */
   recordWrite({ connection }: LeaderSession, isSuccess: boolean): void {
     // If the embedded node is the leader, its replica already has the write.
     if (isSuccess && connection.memberAddress === this.#node.address) return;
@@ -170,8 +170,8 @@ export class LocalReplica {
   }
 
   /**
-   * Must be called when no leader was found for a read. Returns whether the replica can serve the read anyway. The
-   * replica may be missing this client's latest writes, but must have reached the read token `after`.
+   * Returns whether the replica can serve a read for which no leader was found. The replica must have reached the read token
+   * `after`, but this drops the requirement that it has this client's latest writes.
    */
   canServeWithoutLeader(plan: ParsedSql, after: string | undefined): boolean {
     if (!plan.isRead || plan.needsLeader) return false;
@@ -181,7 +181,7 @@ export class LocalReplica {
     return this.isFresh;
   }
 
-  /** Must be called when a local read has failed. Returns whether the leader must run it instead. */
+  /** Handles a failed local read, and returns whether the leader must run it instead. */
   shouldFallBack(plan: ParsedSql, error: DqliteError): boolean {
     if (error.sqliteCode === SQLITE_READONLY) {
       plan.needsLeader = true;
@@ -255,7 +255,7 @@ export class LocalReplica {
     }
   }
 
-  /** Whether the leader supports READINDEX. C dqlite hangs on it and leaks the connection. Rejects if a C leader has stepped down. */
+  /** Whether the leader supports READINDEX, on which C dqlite hangs and leaks the connection. Rejects if a C leader steps down. */
   async #supportsReadIndex(leader: WireConnection): Promise<boolean> {
     if (this.#readIndexConnection === leader) return true;
     const { clock } = this.#host;

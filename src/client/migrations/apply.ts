@@ -15,7 +15,7 @@ import { ORPHANS_MESSAGE, type MigrationRecorder } from './records.ts';
 import { ReusedKeyCheck } from './reused-keys.ts';
 import { parseScript, type MigrationScript } from './script.ts';
 
-/** A dedicated connection. */
+/** A dedicated connection, from `Client.reserve`. */
 export interface MigrationConnection extends StatementExecutor, AsyncDisposable {}
 
 export interface MigrationTarget extends StatementExecutor {
@@ -41,7 +41,7 @@ const FIND_INDIRECT_CHANGE_SQL = `SELECT 1 FROM sqlite_master WHERE type = 'trig
 const RETRY_DELAY_MS = 100;
 const TRANSIENT_CODES: ReadonlySet<string> = new Set(['CONNECTION', 'NOT_LEADER', 'NO_LEADER', 'LEADERSHIP_LOST']);
 const DOUBLE_QUOTED_STRING_ERROR = /no such column: ("[^]*") - should this be a string literal/;
-/** The formats in which a double-quoted string is an error. The tools of all other formats accept double-quoted strings. */
+/** The formats in which a double-quoted string stays an error. The others fall back to accepting it, like their tools. */
 const STRICT_QUOTING_FORMATS: ReadonlySet<ToolFormat> = new Set(['plain', 'Drizzle']);
 
 /** Applies and records a migration. Returns false if another instance applied it first. */
@@ -70,7 +70,7 @@ export async function applyMigration(
   return true;
 }
 
-/** Runs the migration with one setting of `foreign_keys`. If that setting proves wrong, rolls back and tries the other. */
+/** Runs the migration with the preferred `foreign_keys` setting, and retries with the other one if foreign keys require it. */
 async function runWithForeignKeys(
   context: ApplyContext,
   recorder: MigrationRecorder,
@@ -157,8 +157,8 @@ function buildTransaction(
     keys === 'on'
       ? ''
       : `UPDATE ${RECORDS_TABLE} SET orphans = orphans ${sign} ${COUNT_VIOLATIONS_SQL} WHERE ${recordCondition};`;
-  // Inside a transaction, the only effect of this PRAGMA is that DROP TABLE fails if it would change rows in child
-  // tables (design rules, "Foreign keys that stay on").
+  // Inside a transaction, this PRAGMA cannot turn foreign keys off. It only makes DROP TABLE fail if that would change rows
+  // in child tables (design rules, "Foreign keys that stay on").
   const body = statements.flatMap(statement =>
     keys === 'on' && statement.head.startsWith('DROP TABLE')
       ? `PRAGMA foreign_keys=OFF; ${statement.text} PRAGMA foreign_keys=ON;`
@@ -170,7 +170,7 @@ function buildTransaction(
     count('-'),
     check?.setupSql ?? '',
     ...body,
-    // Orphaned rows are detected by a CHECK constraint, so re-enable those constraints.
+    // If the migration turned CHECK constraints off, turn them on again: one of them detects orphaned rows.
     statements.some(({ head }) => head.includes('IGNORE_CHECK')) ? 'PRAGMA ignore_check_constraints=OFF;' : '',
     count('+'),
     check?.verifySql ?? '',
@@ -215,7 +215,7 @@ async function runWithQuoteFallback(
   }
 }
 
-/** Runs a transaction that first claims the migration, which makes retries safe. Returns false if the claim fails. */
+/** Runs the transaction, which is safe to retry because it records the migration. Returns false if already recorded. */
 export async function commitWithRetries(
   { db, host, call }: ApplyContext,
   keys: ForeignKeysSetting,

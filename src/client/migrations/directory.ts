@@ -11,7 +11,7 @@ import type { ToolFormat, Migration } from './migration.ts';
 export interface IgnoredEntry {
   readonly name: string;
   readonly reason: string;
-  /** Whether the user might have intended it as a migration. */
+  /** Whether the user may have meant it to run as a migration. */
   readonly mayBeIntended: boolean;
 }
 
@@ -91,7 +91,7 @@ const ignoredEntry = ({ file }: DirEntry, reason: string, mayBeIntended = false)
   mayBeIntended,
 });
 
-/** Classifies an entry that is not part of the layout. */
+/** Classifies an entry that does not fit the layout. `reason` is reported if the entry is an SQL file. */
 function classifyLeftover(entry: DirEntry, reason: string): IgnoredEntry {
   if (entry.children?.some(name => SQL_FILE.test(name)))
     return ignoredEntry(entry, 'is a subdirectory with SQL files', true);
@@ -183,7 +183,7 @@ async function readFlywayMigrations(root: string, entries: readonly DirEntry[], 
   return found;
 }
 
-/** Rejects a migration that uses a Flyway condition or placeholder. `settings` is the content of its `.conf` file. */
+/** Sets `rejection` if the migration uses a Flyway condition or placeholder. `settings` is its `.conf` file. */
 function checkFlywayFeatures(migration: Migration, settings: string): Migration {
   const [condition] = /^\s*shouldExecute\b.*/m.exec(settings) ?? [];
   if (condition !== undefined) {
@@ -246,15 +246,15 @@ function isDownMigration(name: string, names: ReadonlySet<string>): boolean {
   return SQL_FILE.test(name) && downWords(name).some(hasUpCounterpart);
 }
 
-/** Returns all matches, because the description can contain a down keyword too, as in `3_undo_history_down.sql`. */
+/** Finds every down keyword in a name. There can be several, as in `3_undo_history_down.sql`. */
 const downWords = (name: string): RegExpExecArray[] => [...name.matchAll(DOWN_WORD)];
 
-/** Rejects a migration that may be a down file. For example, `1_rollback.sql` runs only if its SQL does not undo `1_create.sql`. */
+/** Sets `rejection` if the file may be a down migration: `1_rollback.sql` runs only if it does not undo `1_create.sql`. */
 function checkAmbiguousDown(migration: Migration, all: readonly Migration[]): Migration {
   const countOf = ({ name }: Migration): number => downWords(name).length + Number(AMBIGUOUS_DOWN_SUFFIX.test(name));
   const length = countOf(migration);
   if (migration.format !== 'plain' || length === 0) return migration;
-  // In `1_2fa.sql`, the 2 belongs to the description.
+  // Extracts the version number, including dotted parts. In `1_2fa.sql` it is 1, because the 2 starts the description.
   const prefixOf = ({ name }: Migration): string | undefined => /^0*(\d+(?:[._-]\d+(?![\da-z]))*)/i.exec(name)?.[1];
   const siblings = all.filter(other => prefixOf(other) === prefixOf(migration) && countOf(other) < length);
   if (siblings.length === 0) return migration;
@@ -321,7 +321,7 @@ function mayBeMigration({ name, children }: DirEntry, migrations: readonly Migra
   return migrations.length === 0 || migrations.some(migration => isNear(leadingNumber(migration.name)));
 }
 
-/** yoyo orders migrations by their dependencies, so reject any dependency that contradicts the numeric order. */
+/** Sets `rejection` if a yoyo `-- depends:` line names a later file, because yoyo would run the two in another order. */
 function checkYoyoDependencies(migration: Migration, all: readonly Migration[]): Migration {
   const dependencies = /^-- depends:(.*)/m.exec(migration.sql)?.[1]!.trim().split(/\s+/) ?? [];
   const later = dependencies.find(

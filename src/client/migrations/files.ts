@@ -56,12 +56,12 @@ export async function readText(root: string, file: string): Promise<{ bytes: Uin
 export async function readMigration(root: string, file: string, name: string, format: ToolFormat): Promise<Migration> {
   const { bytes, text } = await readText(root, file);
   const checksum = hexDigest('sha256', text.replaceAll('\r\n', '\n').trimEnd());
-  // With bare CR as the line ending, the first comment would swallow the rest of the file.
+  // Convert bare CR line endings, or else the first `--` comment would swallow the rest of the file.
   const lines = text.trimEnd().includes('\n') ? text : text.replaceAll('\r', '\n');
   const sections = splitSections(lines);
   const read = { name, file, text, bytes, checksum };
   if (format === 'plain') return { ...read, ...sections, format: sections.format ?? format };
-  // The original tool runs the whole file, so a comment such as "-- Down" is not a marker.
+  // This format's tool runs the whole file, so do not treat a comment such as "-- Down" as a section marker.
   if (sections.format === undefined || sections.format === 'sqlite') return { ...read, format, sql: lines };
   return { ...read, ...sections, format };
 }

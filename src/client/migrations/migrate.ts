@@ -61,7 +61,7 @@ export async function migrate(
   const call = { signal, timeoutMs };
   const context = { ...clients, host, call, warn };
   const applied: string[] = [];
-  /** Migrations that must not be tried again, even if the local replica does not have their records yet. */
+  /** The migrations that this call has attempted. They are not retried, even if a stale replica is missing their records. */
   const done = new Set<Migration>();
   // Plan again whenever another instance has applied a migration first.
   for (let isFirst = true; ; isFirst = false) {
@@ -106,7 +106,7 @@ function pendingSteps(steps: readonly MigrationStep[], done: ReadonlySet<Migrati
   return steps.filter(({ state, migration }) => state === 'pending' && !done.has(migration!));
 }
 
-/** Returns the migrations that a baseline marks as applied. A baseline overrides every problem except those in `dqlite_migration`. */
+/** Returns the migrations that a baseline marks as applied. Throws only for problems with `dqlite_migration` records. */
 function baselineSteps(steps: readonly MigrationStep[], last: true | string): MigrationStep[] {
   const problem = steps.find(step => isProblem(step) && (step.isRecorded || step.state === 'missing'));
   if (problem !== undefined) throwStepError(problem);

@@ -71,7 +71,7 @@ export function buildPlan(directory: MigrationDirectory, history: AppliedHistory
     ...all.filter(({ tracksDirectory, rows }) => !tracksDirectory && rows.length > 0).map(({ table }) => table.name),
     ...history.unknownSources,
   ];
-  // Once dqlite-node has its own records, the leftovers of earlier tools do not matter.
+  // Block the first migration if an unrelated history suggests that it ran already, unless dqlite-node has records.
   const isUnexplained = history.records.size === 0 && related.length === 0 && unrelated.length > 0;
   const first = migrations.find(({ isExternal }) => !isExternal)!;
   return {
@@ -169,7 +169,7 @@ function withFlywayBaseline(steps: readonly MigrationStep[]): MigrationStep[] {
   });
 }
 
-/** Returns the version, for the tools that require versions to be unique. */
+/** Returns the migration's version if its tool requires unique versions, and otherwise undefined. */
 function uniqueVersion(migration: Migration): string | undefined {
   const { format, name } = migration;
   if (format === 'Flyway') return isFlywayBaseline(migration) ? undefined : flywayVersion(name);
@@ -177,7 +177,7 @@ function uniqueVersion(migration: Migration): string | undefined {
   return format === 'goose' || format === 'Postgrator' ? leadingNumber(name)?.toString() : undefined;
 }
 
-/** Validates all pending migrations before any of them runs. */
+/** Marks the pending migrations that cannot run as `blocked` or `skipped`, before any migration runs. */
 function validatePendingSteps(steps: readonly MigrationStep[]): MigrationStep[] {
   const newest = steps.findLastIndex(({ state, migration }) => state === 'applied' && !isRepeatable(migration!));
   const newestRecorded = steps.findLastIndex(({ isRecorded }) => isRecorded);

@@ -34,7 +34,7 @@ export class MigrationRecorder {
       this.#setupStatements.push(`CREATE TABLE IF NOT EXISTS ${tool.table} (${definition});`);
       for (const { migration } of settled) this.#setupStatements.push(toolRecordSql(target, migration!));
     }
-    // Copy other tools' records, so that their tables can be dropped. Skip the table that dqlite-node maintains.
+    // Copy other tools' records into `dqlite_migration`, so that their tables can be dropped. Skip an `autoCreate` table.
     const isCopied = ({ isRecorded, table }: MigrationStep): boolean =>
       !isRecorded && table !== undefined && table !== tool?.table;
     for (const { migration } of settled.filter(isCopied))
@@ -59,7 +59,7 @@ export class MigrationRecorder {
     return targets.map(target => toolRecordSql(target, migration)).join('\n');
   }
 
-  /** Must be called after a migration's transaction. Returns whether the plan is still valid. */
+  /** Call this after a migration commits. Returns false if it touched a history table, which invalidates the plan. */
   onCommitted(migration: Migration): boolean {
     this.#setupStatements.length = 0;
     return !this.#targets.some(target => touchesHistoryTable(migration, target));

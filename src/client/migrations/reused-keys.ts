@@ -1,7 +1,7 @@
 /**
- * With foreign keys off, a migration can delete a parent row and insert another one with the same key. That leaves no
- * orphans, but the child rows now refer to the new row. Triggers that exist only inside the migration's transaction
- * detect this. They are dropped with their table, so a rebuilt table is compared with a copy instead.
+ * Detects reused parent keys. With foreign keys off, a migration can delete a parent row and insert another with the same
+ * key, so that the child rows refer to the wrong row. Triggers that exist only in the migration's transaction detect this. A
+ * rebuilt table loses its triggers, so it is compared with a copy instead.
  */
 
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -43,7 +43,7 @@ interface ReplacementTable {
 interface ForeignKey {
   readonly child: string;
   readonly parent: string;
-  /** `to` is null if the foreign key refers to the primary key. */
+  /** The key's column pairs. `to` is null if the foreign key refers to the primary key. */
   readonly pairs: readonly [seq: number, from: string, to: string | null][];
   readonly columns: readonly [name: string, primaryKeyPosition: number, defaultValue: string | null][];
 }
@@ -58,7 +58,7 @@ const STATE_TABLE = 'dqlite_reused_key';
 
 export class ReusedKeyCheck {
   readonly #keys: readonly ParentKey[];
-  /** The tables whose rows or names the migration changes itself. */
+  /** The tables whose rows or names the migration's statements change directly. */
   readonly #changedTables: ReadonlySet<string | undefined>;
 
   private constructor(keys: readonly ParentKey[], effects: readonly SqlEffect[]) {
@@ -178,7 +178,7 @@ const formerRowsTableSql = ({ table, columns, nonKeyColumns }: ParentKey, n: num
     ${joinColumns(nonKeyColumns, ', ', (name, i) => `${name} AS c${i}`)} FROM ${quoteName(table)} WHERE ${condition};
   CREATE INDEX ${STATE_TABLE}_${n}_key ON ${STATE_TABLE}_${n} (${joinColumns(columns, ', ', (_, i) => `k${i}`)});`;
 
-/** Returns triggers that compare each new row with the first row that had its key. They avoid child tables, which may be dropped. */
+/** Returns triggers that compare each new row with the original row of its key. They never read child tables, which may be dropped. */
 function trackingTriggersSql(key: ParentKey, n: number): string {
   const { table, columns, nonKeyColumns } = key;
   const [parent, former] = [quoteName(table), `${STATE_TABLE}_${n}`];
@@ -219,7 +219,7 @@ function findReplacementTables(statements: readonly MigrationStatement[]): Map<s
   return new Map([...tables].filter(([name]) => freed.has(name)));
 }
 
-/** Returns triggers that mark the former rows whose keys SQLite assigns again. They use only the rowid, since columns may change. */
+/** Returns triggers that flag each old row whose rowid SQLite assigns again. They use no columns, because those may change. */
 const assignmentTriggersSql = (table: string, n: number): string =>
   `CREATE TRIGGER ${STATE_TABLE}_${n}_assign BEFORE INSERT ON ${quoteName(table)}
     BEGIN UPDATE ${STATE_TABLE} SET is_assigned = NEW._rowid_ IS -1; END;
@@ -236,7 +236,7 @@ function existsInReplacementSql({ table, columns, nonKeyColumns }: ParentKey, n:
     `EXISTS (SELECT 1 FROM ${info} WHERE name = ${quoteText(name)} COLLATE NOCASE AND ${test})`;
   const hasKeyIndex = `EXISTS (SELECT 1 FROM pragma_index_list(${quoteText(table)}) WHERE origin = 'pk')`;
   const isAssigned = `f.reuse AND ${has(columns[0]!, 'pk')} AND NOT ${hasKeyIndex}`;
-  // The unary plus converts a former value to the type of the new column.
+  // The unary plus removes the old column's affinity, so that its value is converted to the type of the new column.
   const differs = `(${joinColumns(nonKeyColumns, ' OR ', (name, i) => `n.${name} IS NOT +f.c${i} AND ${has(nonKeyColumns[i]!)}`)})`;
   const pairs = `SELECT ${joinColumns(columns, ', ', (_, i) => `f.k${i}`)}, CASE
       WHEN ${isAssigned} AND ${differs} THEN 'rebuilt'

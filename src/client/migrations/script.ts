@@ -122,8 +122,8 @@ function textRejection(sql: string, isComplete: boolean): MigrationRejection | u
 const isInTrigger = (stage: ScanState): boolean => stage === 'trigger' || stage === 'trigger;';
 
 /**
- * BEGIN and COMMIT must come in pairs. A file may also start with COMMIT and end with BEGIN, which sqlx migrations do
- * to escape the tool's transaction and turn foreign keys off.
+ * Returns a rejection unless BEGIN and COMMIT come in pairs. A file may also start with COMMIT and end with BEGIN, as sqlx
+ * migrations do to leave the tool's transaction and turn foreign keys off.
  */
 function transactionControlRejection(statements: readonly MigrationStatement[]): MigrationRejection | undefined {
   const hint = 'use BEGIN and COMMIT in pairs, or remove them: the migration and its record run in one transaction';

@@ -32,18 +32,18 @@ const MARKERS: readonly Markers[] = [
   { format: 'dbmate', up: /^--\s*migrate:up\b/, down: /^--\s*migrate:down\b/ },
 ];
 
-/** The npm package `sqlite` splits at the first comment that begins with "down". Only these forms are unambiguous. */
+/** The unambiguous markers of the npm package `sqlite`, which splits at any comment that starts with "down". */
 const UP_MARKER = /^--\s+up(?: migration)?$/i;
 const DOWN_MARKER = /^--\s+down(?: migration)?$/i;
 const STARTS_WITH_DOWN = /^--\s+down\b/i;
 
-/** Markers of other tools (tern, MyBatis, Play) and homemade ones, with their punctuation removed. */
+/** Matches the down markers of other tools (tern, MyBatis, Play) and ad hoc ones, after punctuation is removed. */
 const OTHER_DOWN_MARKER =
   /^(?:(?:migrat(?:e|ion) )?(?:downs?|downgrade|undo|rollback|revert)(?: (?:migration|script|section))?|create above drop below)$/i;
 const DOWN_LABEL = /^--\W*(?:down\s*[:(]|(?:undo|rollback|revert)\s*:)/i;
 const UNDO_VERB = /^(?:DROP|DELETE|ALTER|UPDATE)$/i;
 
-/** An error hint. The advice is also safe for an applied migration, because a renamed file keeps its checksum. */
+/** This hint is safe even for an applied migration, because a renamed file is recognized by its checksum. */
 const RUN_WHOLE_FILE_HINT = 'rename the file to end in .up.sql, which runs all of it';
 
 /** Unsupported directives that would change which statements run. */
@@ -136,10 +136,10 @@ function findLikelyDownMarkers(sql: string, comments: readonly Comment[]): Comme
     if (!isMarker || !hasSql(sql.slice(0, start))) return false;
     const rest = sql.slice(start);
     const verbs = scanSql(rest).statements.map(({ verb }) => verb);
-    // Comments that contain SQL only document how to undo the preceding statements.
+    // Commented-out SQL after the marker only documents the undo, so then check just the next real statement.
     const [next] = tokensOf(rest);
     const isDocumentation = /;\s*$/m.test(rest.slice(0, next?.start));
-    // Accept any statement: if the up section drops or deletes, the down section may only create or insert.
+    // With both markers, any statement counts, because undoing a DROP or DELETE may only create or insert.
     if (!isDocumentation && hasLooseUp && OTHER_DOWN_MARKER.test(words)) return verbs.length > 0;
     return (isDocumentation ? verbs.slice(0, 1) : verbs).some(verb => UNDO_VERB.test(verb));
   });

@@ -13,13 +13,13 @@ export interface ToolMatch extends MigrationRejection {
 export interface ToolMatches {
   /** Whether the table tracks the migrations in this directory. */
   readonly tracksDirectory: boolean;
-  /** Migrations without an entry are pending. */
+  /** The state of each migration. A migration that is missing from the map is pending. */
   readonly byMigration: ReadonlyMap<Migration, ToolMatch>;
   /** The keys of failed migrations that have no file. */
   readonly failed: readonly string[];
 }
 
-/** Matches another tool's history to the migrations. `recorded` and `names` come from dqlite-node's own records. */
+/** Matches another tool's history to the migrations. `recorded` and `names` describe what `dqlite_migration` lists. */
 export function matchHistory(
   history: ToolHistory,
   migrations: readonly Migration[],
@@ -64,7 +64,10 @@ type KeyExtractors = readonly [
 const toSeconds = (ms: string | number | undefined): string => String(Math.floor(Number(ms) / 1000));
 const fileHash = ({ bytes }: Migration): string => hexDigest('sha256', bytes);
 
-/** Ways to match Drizzle's rows. Only 1.0 records names, and `drizzle-kit up` renames migrations and truncates timestamps to seconds. */
+/**
+ * Ways to match Drizzle's rows, in order. Only 1.0 records names, and `drizzle-kit up` renames migrations and truncates
+ * timestamps to seconds.
+ */
 const DRIZZLE_KEY_EXTRACTORS: readonly KeyExtractors[] = [
   [({ name }) => name, ({ name }) => name],
   [
@@ -117,7 +120,7 @@ function stateFromRow({ tool }: ToolHistory, migration: Migration, row: ToolHist
   if (row.state === 'failed') return { state: 'failed', reason: 'is marked as failed in TABLE', hint: FAILED_HINT };
   const { text, bytes, isExternal } = migration;
   const unix = text.replaceAll('\r\n', '\n');
-  // A checkout on another system may have different line endings.
+  // Try each line ending, because the tool may have computed the checksum from a checkout on another system.
   const forms = [text, Buffer.from(bytes).toString(), unix, unix.replaceAll('\n', '\r\n')];
   const isSame =
     tool.checksum === undefined ||

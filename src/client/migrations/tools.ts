@@ -126,7 +126,7 @@ const golangMigrate: MigrationTool = {
     INSERT INTO ${id} (version, dirty) SELECT ${key}, 0 WHERE NOT EXISTS (SELECT 1 FROM ${id})`,
 };
 
-/** Returns a condition for applied versions. Only each version's last row counts, because old goose releases add a row on rollback. */
+/** Returns a condition for applied versions. Only a version's last row counts, because old goose adds a row on rollback. */
 const gooseAppliedSql = (id: string): string =>
   `version_id > 0 AND ${isTrueSql('is_applied')} AND id IN (SELECT max(id) FROM ${id} GROUP BY version_id)`;
 
@@ -171,7 +171,7 @@ const sqlx: MigrationTool = {
   },
 };
 
-/** wrangler also applies the files that Drizzle generates. */
+/** wrangler's `keyOf` accepts every format, because wrangler also applies the files that Drizzle generates. */
 const wrangler: MigrationTool = {
   name: 'wrangler',
   table: 'd1_migrations',
@@ -196,7 +196,7 @@ const flywayDescription = (name: string): string => (/__(.*)\.\w+$/.exec(name)?.
 const flywayChecksum = (text: string): string => String(crc32(text.replaceAll(/[\r\n]/g, '')) | 0);
 /** The SQL for a row's key: its version or, for a repeatable migration, its description. */
 const FLYWAY_KEY = "coalesce(version, 'R ' || description)";
-/** Returns a condition that selects each migration's last row. It may record an undo, deletion or rerun, so it alone counts. */
+/** Returns a condition for the rows in effect. Only a migration's last row counts, unless it records an undo or deletion. */
 const flywayCurrentRowSql = (
   id: string,
 ): string => `type NOT IN ('SCHEMA', 'DELETE') AND NOT (type LIKE 'UNDO%' AND ${isTrueSql('success')})

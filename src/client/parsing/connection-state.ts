@@ -66,7 +66,7 @@ export function analyzeConnectionStateUse(sql: string, statements: readonly Stat
   return { created, hazard: createHazard('temporary', 'temporary objects belong to', TEMPORARY_HINT) };
 }
 
-/** The error for SQL that leaves a pooled connection in a transaction. With `hasRun`, the client has rolled it back. */
+/** The error for SQL that leaves a pooled connection in a transaction. `hasRun` means it ran and was rolled back. */
 export function transactionLeftOpenError(
   { sql, statements }: { readonly sql: string; readonly statements: readonly StatementInfo[] },
   hasRun: boolean,
@@ -93,7 +93,7 @@ function createHazard(state: PoolHazard['state'], what: string, hint: string): P
   return { state, message: `${what} a single connection, but calls share a connection pool`, hint };
 }
 
-/** Returns the first of `CONNECTION_PRAGMAS` that the SQL changes. Servers enable foreign keys, so enabling them is no change. */
+/** Returns the first of `CONNECTION_PRAGMAS` that the SQL changes. `foreign_keys=ON` is the servers' default, so no change. */
 function changedSetting(sql: string): string | undefined {
   for (const { text } of splitStatements(sql)) {
     const { name = '', value } = appliedPragma(text) ?? {};

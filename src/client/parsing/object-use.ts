@@ -36,7 +36,7 @@ export function objectUses(sql: string): ObjectUse[] {
   return Array.from(splitStatements(sql), ({ text, start }) => analyzeStatement(statementWords(text), start));
 }
 
-/** Reads `name` or `schema.name`. `last` is the position of the name. */
+/** Parses `name` or `schema.name` at `position`. `last` is the index of the last word that it used. */
 function nameAt(words: readonly Word[], position: number): { schema: string | undefined; name: string; last: number } {
   const isQualified = words[position + 1]?.keyword === '.';
   const last = Math.min(isQualified ? position + 2 : position, words.length - 1);

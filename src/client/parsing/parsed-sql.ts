@@ -27,13 +27,13 @@ export class ParsedSql {
   readonly isAtomic: boolean;
   /** Whether each connection prepares the statement, instead of sending its text each time. */
   readonly prepared: boolean;
-  /** Whether a statement may change connection state, such as settings. False only for reads, row changes and transaction control. */
+  /** Whether a statement may change connection state. False only for reads, row changes and transaction control. */
   readonly altersConnection: boolean;
   readonly stateUse: ConnectionStateUse;
   /** Whether a statement may insert, update or delete rows. */
   readonly changesRows: boolean;
   readonly insertsRows: boolean;
-  /** The kind of the last statement that controls a transaction, if any. */
+  /** The kind of the last transaction control statement, such as BEGIN or COMMIT, if any. */
   readonly lastTransactionControl: StatementKind | undefined;
   /** Set if the SQL looks like a read but cannot run on the local replica. */
   needsLeader = false;
@@ -174,7 +174,7 @@ function isParameter(value: TemplateValue): boolean {
   return !(value instanceof Fragment) && !Array.isArray(value);
 }
 
-/** The transaction status after each control statement. RELEASE is missing, because its effect depends on the savepoint. */
+/** The transaction status after each control statement. RELEASE is omitted, because its effect depends on the savepoint. */
 const STATUS_AFTER_SUCCESS: Readonly<Partial<Record<StatementKind, TransactionStatus>>> = {
   begin: 'open',
   savepoint: 'open',

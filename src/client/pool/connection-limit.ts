@@ -1,4 +1,4 @@
-/** A connection limit for many pools. A new connection evicts an idle one of the least recently used pool, or waits for its turn. */
+/** A connection limit shared by many pools. At the limit, a new connection evicts an idle one (LRU by pool), or waits. */
 
 export interface LimitedPool {
   /** The number of the pool's connections, including those being opened. */
@@ -20,7 +20,7 @@ export class ConnectionLimit {
     this.max = max;
   }
 
-  /** Returns whether the pool may open a connection. If not, its `grow` is called later. */
+  /** Reserves a slot for a new connection. If none is free, returns false and calls the pool's `grow` when one is. */
   tryReserve(pool: LimitedPool): boolean {
     for (const oldest of this.#idlePools) {
       while (this.#openCount >= this.max && oldest.closeIdle());
@@ -33,12 +33,12 @@ export class ConnectionLimit {
     return isFree;
   }
 
-  /** Counts a connection that is already open. */
+  /** Counts a connection that is already open, even if that exceeds the limit. */
   add(): void {
     this.#openCount++;
   }
 
-  /** Must be called when a connection has left its pool, or could not be opened. */
+  /** Frees a slot. Call this when a connection has left its pool, or could not be opened. */
   release(pool: LimitedPool): void {
     this.#openCount--;
     if (pool.size === 0) this.#idlePools.delete(pool);

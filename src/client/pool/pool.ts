@@ -26,7 +26,7 @@ type PoolSettings = ClientSettings &
     /** `connector` and `limit` are set if the pools of many databases share their sockets and a connection limit. */
     readonly connector?: Connector | undefined;
     readonly limit?: ConnectionLimit | undefined;
-    /** The client, which must not be garbage-collected while the pool has connections for it to close. */
+    /** The client. This reference keeps it from being garbage-collected while the pool still has connections to close. */
     readonly owner?: object;
   };
 
@@ -97,7 +97,7 @@ export class Pool implements LimitedPool {
     return { busy: this.#sessions.size - idle, idle, opening: this.#openingCount, waiting: this.#waiters.length };
   }
 
-  /** Runs a call. `close` waits for it. Rejects with DqliteError CLOSED once `close` was called. */
+  /** Runs a call and counts it as active, so that `close` waits for it. Rejects with DqliteError CLOSED after `close`. */
   async run<T>(call: () => Promise<T>): Promise<T> {
     if (this.#phase !== 'open') throw closedError();
     this.#settings.singleCaller?.recordCallStart(this.#activeCalls);
@@ -191,9 +191,9 @@ export class Pool implements LimitedPool {
   }
 
   /**
-   * Returns a connection to the pool, unless that would expose its temporary tables to other calls. A connection that
-   * may be in a transaction is rolled back first (design rules, "Transaction status"). `error` is the error from the
-   * connection's last call, which may show that the server has lost leadership.
+   * Returns a connection to the pool, or parks it if other calls would see its temporary tables. A connection that may be in
+   * a transaction is rolled back first (design rules, "Transaction status"). `error` is the error from the connection's last
+   * call, which may show that the server has lost leadership.
    */
   release(session: PooledSession, error?: unknown): void {
     assert(this.#sessions.has(session), 'a session belongs to its pool');
@@ -227,7 +227,7 @@ export class Pool implements LimitedPool {
     this.grow();
   }
 
-  /** Returns true, and moves the parked connection back into the pool, if the failed statement needs its temporary objects. */
+  /** Moves the parked connection back into the pool if the failed statement needs its temporary objects. Returns true if so. */
   tryUnpark(error: unknown): boolean {
     const parked = this.#parkedSession;
     if (parked?.isBroken !== false || this.#settings.singleCaller?.tryAdoptParked(parked, error) !== true) return false;
@@ -274,7 +274,7 @@ export class Pool implements LimitedPool {
     return session !== undefined && this.#settings.singleCaller?.holdsTempObjects(session) === true;
   }
 
-  /** Closes the idle connections that have no state, and sets `minConnections` to 0. */
+  /** Closes the idle connections, except those with temporary tables or settings, and sets `minConnections` to 0. */
   releaseIdle(): void {
     if (this.hasConnectionState) return;
     this.#settings = { ...this.#settings, minConnections: 0 };
@@ -343,7 +343,7 @@ export class Pool implements LimitedPool {
       } catch (error) {
         this.#lastOpenError = error;
         if (error instanceof DqliteError && error.sqliteCode === SQLITE_CANTOPEN) {
-          // Reject only calls that began before this attempt. The database may have been created before a later call began.
+          // Reject only the calls that began before this attempt. For later calls, the database may exist by now.
           while ((this.#waiters.peek()?.sequence ?? Infinity) <= sequence)
             this.#waiters.shift()!.reject(withOutcome(error, { committed: false }));
         } else if (!isRetryable(error)) this.#waiters.shift()?.reject(error);
@@ -394,7 +394,7 @@ export class Pool implements LimitedPool {
     this.#remove(session);
   }
 
-  /** Starts the health checks. They run twice per interval, because a call counts as silent after two checks without a response. */
+  /** Schedules the health checks. They run twice per `checkIntervalMs`, because it takes two checks to find a call silent. */
   #startHealthChecks(isSecondHalf = false): void {
     if (this.#healthCheckTimer !== undefined || this.#phase !== 'open') return;
     const { host, checkIntervalMs } = this.#settings;
@@ -424,7 +424,7 @@ export class Pool implements LimitedPool {
     this.grow();
   }
 
-  /** Looks for a new leader if a call gets no response. The call may be stuck behind a partition, which TCP detects after 15 minutes. */
+  /** Looks for a new leader if a call gets no response. The cause may be a partition, which TCP takes 15 minutes to detect. */
   #checkSilentConnections(): void {
     const nowMs = this.#settings.host.clock.monotonicMs();
     for (const session of this.#sessions) {
@@ -467,7 +467,7 @@ export class Pool implements LimitedPool {
     }
   }
 
-  /** Whether the server was unreachable during this connection's silence. TCP's backoff can then double the outage. */
+  /** Whether the server was unreachable while this connection was silent. If so, TCP's backoff may double the outage. */
   #wasUnreachable({ connection, bytesAtLastCheck, silentSinceMs }: PooledSession): boolean {
     return (
       connection.receivedBytes === bytesAtLastCheck &&
@@ -475,7 +475,7 @@ export class Pool implements LimitedPool {
     );
   }
 
-  /** Checks that an idle connection's server is still the leader. A call that takes the connection is pipelined behind the check. */
+  /** Checks that an idle connection's server still leads. A call may take the connection meanwhile, and queues behind the check. */
   async #checkLeadership(session: PooledSession): Promise<void> {
     const { connection } = session;
     const { host, connectTimeoutMs, checkIntervalMs } = this.#settings;

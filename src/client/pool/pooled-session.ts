@@ -40,7 +40,7 @@ export class PooledSession extends LeaderSession {
   lastUsedMs = 0;
   /** The bytes received as of the pool's last check, or -1 if no request was pending then. */
   bytesAtLastCheck = -1;
-  /** The bytes received as of the pool's last check on the whole socket, which may have other channels. */
+  /** Like `bytesAtLastCheck`, but for the whole socket, which may carry other channels too. */
   socketBytesAtLastCheck = 0;
   /** When the pool first noticed that the server was silent, or Infinity if it is not. */
   silentSinceMs: number = Infinity;

@@ -16,7 +16,7 @@ import type { PooledSession } from './pooled-session.ts';
 
 /** The backoff between retries. `backOff` adds jitter. */
 const BACKOFF = { firstMs: 2, maxMs: 200 };
-/** A follower responds immediately, so a "not leader" response slower than this suggests that the statement caused a failover. */
+/** A follower rejects at once. A slower "not leader" response suggests that the statement itself caused a failover. */
 const SLOW_REJECTION_MS = 250;
 /** Stop retrying after this many servers have failed while running the statement, because the statement may be the cause. */
 const MAX_SERVER_FAILURES = 2;
@@ -70,9 +70,9 @@ export class RetryRunner {
   }
 
   /**
-   * Runs `work` on a connection, and retries it if it had no effect. Releases the connection after each failure. On
-   * success, `work` or the caller must release it. `after` is the read token, if any. `acquired` is a connection for the
-   * first attempt that the caller has already acquired.
+   * Runs `work` on a connection, and retries it if it had no effect. Releases the connection after each failure. On success,
+   * `work` or the caller must release it. `after` is the read token, if any. `acquired` is a connection that the caller
+   * already holds, to use for the first attempt.
    */
   async run<T>(
     plan: ParsedSql,

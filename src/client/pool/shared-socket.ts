@@ -8,14 +8,14 @@ import { LAST_LEADER_HEAD_START_MS, requestLeaderAddress, type ServerFinder } fr
 export interface Connector {
   /** Returns a connection to the leader. Rejects like `ServerFinder.connect`. */
   connect(): Promise<WireConnection>;
-  /** Whether a connection should be closed after its call, so that its socket can close. */
+  /** Whether the connection's socket has been replaced. If so, the pool closes the connection after its call. */
   isRetired?(connection: WireConnection): boolean;
 }
 
 export class SharedSocket {
   readonly #finder: ServerFinder;
   readonly #host: ClientHost;
-  /** The socket for new channels. An earlier one stays open until its last channel closes. */
+  /** The socket for new channels. A replaced socket stays open until its last channel closes. */
   #socket: WireConnection | undefined = undefined;
   #pendingDial: Promise<WireConnection> | undefined = undefined;
   /** Whether the last connection could not be multiplexed. If so, connections are dialed in parallel. */
@@ -49,7 +49,7 @@ export class SharedSocket {
     return socket !== undefined && this.#finder.isLeader(socket) ? socket.openChannel() : undefined;
   }
 
-  /** Closes the channel unless the leader responds on it promptly. A socket can die without any error. */
+  /** Returns whether the leader responds promptly on the channel, and closes it if not. A socket can die silently. */
   async #reachesLeader(channel: WireConnection): Promise<boolean> {
     const leads = requestLeaderAddress(channel).then(leader => this.#finder.isStillLeader(channel, leader));
     // Ignore errors: the caller then opens a new socket, which either works or reports the cause.

@@ -1,11 +1,11 @@
-/** Lets fast reads share a connection. The server responds in order, so calls stuck behind a slow one are retried on another connection. */
+/** Lets fast reads share a connection. Responses arrive in order, so calls stuck behind a slow one move to another connection. */
 
 import type { Clock } from '../../base/host/types.ts';
 import type { PooledSession } from './pooled-session.ts';
 
 /** The maximum number of calls on a shared connection. */
 const MAX_SHARED_CALLS = 128;
-/** Calls that are stuck behind a slow call move to another connection after one to two times this delay. */
+/** How often to check for a slow call. The calls behind it move to another connection after one to two intervals. */
 const SLOW_CALL_MS = 50;
 
 export class ReadSharing {

@@ -31,9 +31,8 @@ export class SingleCallerGuard {
   }
 
   /**
-   * Must be called when a statement fails. `parked` is the connection that the pool last set aside because it held
-   * temporary objects. If the statement needs one of those objects, this method makes `parked` the connection for
-   * temporary objects and returns true.
+   * If a statement failed because it needs a temporary object on the `parked` connection, makes `parked` the owner of the
+   * temporary objects and returns true. `parked` is the connection that the pool last set aside.
    */
   tryAdoptParked(parked: TempObjectOwner, error: unknown): boolean {
     if (
@@ -60,7 +59,7 @@ export class SingleCallerGuard {
     if (isTemporary) this.#temporaryObjects.adopt(connection);
   }
 
-  /** Must be called before every statement. */
+  /** Tracks which connection wrote last. Call this before every statement. */
   recordStatement(connection: TempObjectOwner, plan: ParsedSql): void {
     if (plan.changesRows) this.#lastWriter = this.#hasOverlappingCalls ? 'unknown' : connection;
   }

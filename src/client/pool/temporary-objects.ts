@@ -29,7 +29,7 @@ interface TempObject extends ObjectName {
 interface TrackedStatement {
   /** The SQL to send. A DROP of a lost temporary object is rewritten, so that it cannot drop a permanent object. */
   readonly plan: ParsedSql;
-  /** Must be called when the statement has finished. `isSuccess` is true if it succeeded. */
+  /** Reports whether the statement succeeded. Must be called when it has finished. */
   readonly end: (isSuccess: boolean) => void;
 }
 
@@ -88,7 +88,7 @@ export class TemporaryObjects {
     );
   }
 
-  /** Whether later calls will use the objects that are created on this connection. */
+  /** Whether temporary objects created on this connection are meant for later calls, and so must be tracked. */
   #keepsObjects(connection: TempObjectOwner): boolean {
     return (
       connection.replacesLostConnection ||
@@ -150,11 +150,11 @@ export class TemporaryObjects {
         const message = `the temporary object ${name} belongs to a single connection, but calls share a connection pool`;
         throw poolHazardError({ message, hint: TEMPORARY_HINT }, plan.sql);
       }
-      // Skip a lost trigger on another table only once it was reported, because any write might reach it through a cascade.
+      // A lost trigger fails one write to any table, which could cascade to it. After that, only writes to its table fail.
       if (isTrigger && isReported === true && use.writtenTable !== table) continue;
       if (!isTrigger && use.created?.name === name) continue;
-      // Allow the use if this script recreates the object: it may write before it creates a trigger, and may create views
-      // and triggers before their tables.
+      // Allow the use if this script recreates the object. A script may write before it creates a trigger, and may create
+      // views and triggers before their tables.
       const isDeferred =
         use.created?.type === 'view' || (use.created?.type === 'trigger' && use.created.table !== name);
       if ((isTrigger || isDeferred) && created.some(other => keyOf(other) === keyOf(object))) continue;
@@ -225,13 +225,13 @@ export class TemporaryObjects {
     else this.#transactions.set(connection, levels);
   }
 
-  /** Must be called when the connection turns out to be outside a transaction, which an error may have ended. */
+  /** Reverts the tracked changes of a transaction that an error has ended. Call this when the connection is found idle. */
   transactionEnded(connection: TempObjectOwner): void {
     this.#undo(changesOf(this.#transactions.get(connection) ?? []), false);
     this.#transactions.delete(connection);
   }
 
-  /** Reverts tracked changes. Forgets a created object only if SQLite has certainly rolled back its creation (`isCertain`). */
+  /** Reverts tracked changes. A created object stays tracked unless `isCertain` says that SQLite rolled back its creation. */
   #undo(changes: readonly UndoRecord[], isCertain: boolean): void {
     for (const { key, previous } of changes.toReversed()) {
       if (previous !== undefined) this.#objects.set(key, previous);

@@ -17,7 +17,7 @@ export interface RowBatches {
   readonly batches: AsyncGenerator<unknown[]>;
 }
 
-/** Starts a query and resolves with its first rows, by which time most errors are known. Calls `cancellation.end` when the query ends. */
+/** Starts a query and resolves once its first rows arrive, so most errors reject here. Ends `cancellation` with the query. */
 export async function openBatches(
   session: LeaderSession,
   bound: BoundSql,

@@ -91,7 +91,7 @@ export class StatementDispatcher {
     return collected;
   }
 
-  /** Triggers a retry if the statement needs a temporary table that an earlier script or transaction created. */
+  /** Throws RetryElsewhere if the statement needs a temporary table on the pool's parked connection. */
   #retryOnParkedConnection(error: unknown): void {
     if (this.#deps.replica === undefined && this.#deps.pool.tryUnpark(error)) throw new RetryElsewhere();
   }
@@ -154,7 +154,7 @@ export class StatementDispatcher {
     return { stream, end: finish };
   }
 
-  /** Sends the leader a request without side effects. */
+  /** Runs `request` on a connection to the leader. It may be retried, so it must have no side effects. */
   async askLeader<T>(request: (session: PooledSession) => Promise<T>, options: CallOptions): Promise<T> {
     const cancellation = this.#createCancellation(options);
     try {
@@ -173,7 +173,7 @@ export class StatementDispatcher {
 
 /** Requests a read token from the leader. Rejects with DqliteError UNSUPPORTED for C dqlite and old versions. */
 export async function requestReadToken({ connection, canShareReads }: LeaderSession): Promise<string> {
-  // Older servers may never respond to an unknown request.
+  // `canShareReads` serves as a version check here, because older servers may never respond to an unknown request.
   if (!canShareReads) {
     throw new DqliteError(
       'UNSUPPORTED',

@@ -1,6 +1,6 @@
 /**
- * Begins a lazy transaction with its first statement (design rules, "Lazy BEGIN"). Until that statement has a result,
- * the callback has learned nothing from the database, so the statement is retried like a BEGIN.
+ * Begins a lazy transaction with its first statement (design rules, "Lazy BEGIN"). The statement can be retried like a
+ * BEGIN, because the callback has not seen any data yet.
  */
 
 import { DqliteError } from '../../base/lib/errors.ts';

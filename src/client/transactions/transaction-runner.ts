@@ -63,7 +63,7 @@ export async function runTransaction<T>(
       );
       if (attempt.isCommitted) return attempt.result;
       if (count > retries || cancellation?.error !== undefined || !attempt.mayRetry) throw attempt.failure;
-      // The last attempt takes the lock, so that it cannot conflict.
+      // The last attempt runs with the write lock, so that it cannot conflict.
       if (mode === 'concurrent' && (attempt.needsLock || count >= retries)) mode = 'immediate';
       await client.retries.backOff(count, attempt.failure);
     }
@@ -82,7 +82,7 @@ async function runAttempt<T>(
   const ids = transaction.session.provisionalIds;
   try {
     const result = await raceCancellation(work(transaction), cancellation, false);
-    // Pin all rowids, because a statement that the callback did not await may read its rowid after COMMIT is sent.
+    // Keep COMMIT from reassigning rowids, because an unawaited statement may read its rowid after COMMIT is sent.
     if (transaction.isBusy) ids?.pinAll();
     await transaction.waitForStatements();
     transaction.close(undefined);
@@ -96,8 +96,8 @@ async function runAttempt<T>(
     const { session } = transaction;
     const isOpen = lazy?.state !== 'failed' && session.inTransaction;
     if (isOpen) await session.rollback();
-    // Retry after any error if the callback may have caught a conflict, or read stale data from a deposed leader. In an
-    // optimistic transaction, a failed ROLLBACK reveals the second case, because only a leader accepts it.
+    // Retry any error if it may result from a conflict that the callback caught, or from stale reads on a deposed leader. An
+    // optimistic transaction detects a deposed leader by its failed ROLLBACK, which breaks the session.
     const mayBeStale = ids !== undefined && isOpen && (session.isBroken || hadNoEffect(transaction.abortCause));
     const needsLock = ids?.wasRead === true && (isConflict(failure) || isConflict(transaction.abortCause));
     return { isCommitted: false, failure, mayRetry: mayBeStale || hadNoEffect(failure), needsLock };

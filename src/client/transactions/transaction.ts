@@ -196,7 +196,7 @@ export class Transaction extends Executor {
     return this.#queue.run(() => this.session.transactionStatus(this.#cancellation));
   }
 
-  /** After a failure, checks whether SQLite has rolled back, in which case the next statement would autocommit. */
+  /** After a failure, closes this transaction if SQLite has rolled it back, because the next statement would autocommit. */
   protected async detectRollback(error: unknown): Promise<void> {
     const state = this.#lazyBegin?.state;
     if (state === 'failed')
@@ -235,8 +235,8 @@ export class Transaction extends Executor {
   }
 
   /**
-   * Runs and tracks a statement, so that the transaction waits for it even if the callback does not. It tracks a
-   * separate promise, because V8's async stack traces reach the caller only if nothing else awaits the returned promise.
+   * Runs and tracks a statement, so that the transaction waits for it even if the callback does not. The tracked promise is
+   * a separate one, because V8's async stack traces reach the caller only if nothing else awaits the returned promise.
    */
   async #trackStatement<T>(work: () => Promise<T>): Promise<T> {
     let succeed!: () => void;
@@ -399,7 +399,10 @@ export class Transaction extends Executor {
     this.#closeReason ??= { cause };
   }
 
-  /** Waits up to `DRAIN_TIMEOUT_MS` for a stopped stream to end, then closes the connection. C dqlite sends all rows first. */
+  /**
+   * Waits for a stopped stream to end, and closes the connection if that takes longer than `DRAIN_TIMEOUT_MS`. C dqlite
+   * sends all remaining rows before it ends the stream.
+   */
   async #waitForDrain(finished: Promise<void>): Promise<void> {
     const timer = this.session.closeAfterGrace(DRAIN_TIMEOUT_MS);
     try {
@@ -438,7 +441,7 @@ export class Transaction extends Executor {
   }
 }
 
-/** Passed as the error when the caller broke out of a row loop, because the INTERRUPT may have rolled back the transaction. */
+/** The error for `detectRollback` after the caller breaks out of a row loop, whose INTERRUPT may cause a rollback. */
 const ABANDONED_STREAM_ERROR = new DqliteError('ABORTED', 'a row stream was not read to the end');
 
 export class Reserved extends Transaction implements AsyncDisposable {

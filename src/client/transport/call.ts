@@ -1,7 +1,7 @@
 /**
- * Receives the response to one statement. After an INTERRUPT, the call discards further rows and ends with the EMPTY
- * that acknowledges the INTERRUPT. A server that stops the statement sends only this EMPTY. Otherwise the statement's
- * response comes first (wire spec section 5.9).
+ * Receives the response to one statement. After an INTERRUPT, the call discards further rows and ends with the EMPTY that
+ * acknowledges it. If the server stops the statement, that EMPTY is the only response. If the statement had already
+ * finished, its response comes first (wire spec section 5.9).
  */
 
 import { DecodeError, viewOf } from '../../base/lib/bytes.ts';
@@ -35,7 +35,7 @@ export abstract class StatementCall implements ResponseReceiver {
   readonly plan: ParsedSql;
   rowsAffected = 0;
   #lastInsertId = 0n;
-  /** Replaces `#lastInsertId` in an optimistic transaction. */
+  /** Returns the inserted rowid in an optimistic transaction, where COMMIT may reassign it. Overrides `#lastInsertId`. */
   provisionalRowid: (() => bigint) | undefined = undefined;
   /** The rowids that a COMMIT has reassigned. */
   newRowids: readonly bigint[] = NO_ROWIDS;
@@ -76,7 +76,7 @@ export abstract class StatementCall implements ResponseReceiver {
     return this.plan.isRead;
   }
 
-  /** Whether the result has the rowid of an inserted row. */
+  /** Whether the statement may have inserted a row, so that the server's `last_insert_rowid()` belongs to it. */
   get #hasInserted(): boolean {
     return this.plan.insertsRows && (this.rowsAffected > 0 || this.plan.statements.length > 1);
   }
@@ -103,7 +103,7 @@ export abstract class StatementCall implements ResponseReceiver {
     this.#interruptedConnection = connection;
     encodeRequest(connection.writer, { kind: 'interrupt', database: 0 });
     connection.submit({
-      // The EMPTY arrives after the statement's complete response.
+      // This receiver gets the EMPTY only if the statement's complete response came first.
       message: ({ type }) => {
         if (type !== responseType.empty) throw new DecodeError(`unexpected response type ${type} to an INTERRUPT`, 0);
         this.#finish(this.#outcome ?? STOPPED);

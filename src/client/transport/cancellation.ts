@@ -44,7 +44,7 @@ export class Cancellation {
     if (this.#handler === handler) this.#handler = undefined;
   }
 
-  /** Registers a second callback, which is independent of `handler`. */
+  /** Registers a callback that runs on cancellation in addition to `handler`. Replaces any earlier `onCancel` callback. */
   onCancel(action: (error: DqliteError) => void): void {
     if (this.#error !== undefined) action(this.#error);
     else this.#cancelListener = action;

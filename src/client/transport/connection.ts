@@ -57,7 +57,7 @@ export class WireConnection implements ConnectionHandlers {
   clusterId: string | undefined = undefined;
   /** Whether the server has granted the feature `multiplex`. */
   canMultiplex = false;
-  /** Whether the server accepts change feeds and live queries on channels. */
+  /** Whether the server accepts change feeds and live queries on multiplexed channels. */
   canStreamOnChannels = false;
   /** The connection that owns the socket: this one, unless it is a channel. */
   readonly socket: WireConnection;
@@ -94,7 +94,7 @@ export class WireConnection implements ConnectionHandlers {
 
   /**
    * Turns this connection into a socket for channels, and returns the first channel without waiting for the server. The
-   * connection must not be broken, and must send no further requests. It closes with its last channel.
+   * connection must not be broken, and must send no further requests. It closes when its last channel closes.
    */
   multiplex(clock: Clock): WireConnection {
     const multiplexer = new Multiplexer(this.#connection!, clock);
@@ -184,7 +184,7 @@ export class WireConnection implements ConnectionHandlers {
     this.#flush();
   }
 
-  /** Sends a request whose response may not fit in memory. No other request may be pending. */
+  /** Sends a request and passes its response to `receiver` unparsed, as it arrives. No other request may be pending. */
   streamResponse(request: WireRequest, receiver: RawReceiver): void {
     assert(this.#receivers.length === 0, 'no other request waits for its answer');
     if (this.#error !== undefined) throw this.#error;
@@ -257,7 +257,7 @@ export class WireConnection implements ConnectionHandlers {
     }
   }
 
-  /** Closes the connection after a message that has no request. A server that is shutting down sends such a FAILURE. */
+  /** Closes the connection when a message arrives that answers no request, such as the FAILURE of a server shutting down. */
   #handleUnsolicited({ type, schema, body }: Frame): void {
     const response = decodeResponse(type, schema, body);
     if (response.kind !== 'failure') throw new DecodeError('unsolicited message', 0);
@@ -285,7 +285,7 @@ export class WireConnection implements ConnectionHandlers {
   }
 }
 
-/** Whether the server grants a feature. Ask first, because C dqlite 1.11.1 never answers an unknown request (wire spec section 1.5). */
+/** Whether the server grants a feature. Check before using one: C dqlite 1.11.1 hangs on unknown requests (wire spec section 1.5). */
 export async function hasFeature(connection: WireConnection, required: number): Promise<boolean> {
   const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features: required });
   return welcome.kind === 'welcome' && ((welcome.features ?? 0) & required) !== 0;

@@ -44,7 +44,7 @@ function errorCode({ code, message }: WireFailure): ErrorCode {
     case LEGACY_IOERR_LEADERSHIP_LOST:
       return 'LEADERSHIP_LOST';
     case SQLITE_NOTFOUND:
-      // A server that loses leadership closes the databases of its connections.
+      // Treat these as NOT_LEADER: a server that loses leadership closes the databases and statements of its connections.
       return /^no (database opened|statement with)/.test(message) ? 'NOT_LEADER' : 'SQLITE';
     default:
       return 'SQLITE';
@@ -110,8 +110,8 @@ function requestHint({ code, message }: WireFailure): string | undefined {
 const AMBIGUOUS_CODES = new Set<number>([SQLITE_ABORT, SQLITE_IOERR]);
 
 /**
- * With OR FAIL, SQLite keeps the changes that a statement made before it violated a constraint. Servers without
- * `reportsKeptRows` do not report this, so the client inspects the SQL. This misses FAIL clauses in the schema.
+ * Matches OR FAIL, with which SQLite keeps the changes made before a constraint violation. The client checks the SQL for it
+ * if the server does not report kept rows (`reportsKeptRows`). FAIL clauses in the schema go unnoticed.
  */
 const OR_FAIL_CLAUSE = /\bOR\s+FAIL\b/i;
 
@@ -170,7 +170,7 @@ export function errorFromFailure(failure: WireFailure, sent: SentStatement | und
   });
 }
 
-/** The statement had no effect and must be retried on another connection, for example to bypass a slow read. */
+/** Thrown when a statement had no effect and must be retried on another connection, for example to bypass a slow read. */
 export class RetryElsewhere extends Error {}
 
 /** Whether the statement did not run because another client holds the write lock. */
@@ -183,7 +183,7 @@ export function isBusy(error: DqliteError): boolean {
   );
 }
 
-/** Whether a statement had no effect because its server was not the leader or the connection broke, so another server may run it. */
+/** Whether another server may run the statement: it had no effect, and failed with NOT_LEADER or a broken connection. */
 export function canRetryOnAnotherServer(error: DqliteError): boolean {
   return error.code === 'NOT_LEADER' || (error.code === 'CONNECTION' && error.committed !== 'unknown');
 }

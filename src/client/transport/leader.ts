@@ -26,9 +26,9 @@ const MAX_KNOWN_MEMBERS = 100;
 /** Delays between attempts. A planned leadership transfer takes tens of milliseconds, so the first ones are short. */
 const BACKOFF = { firstMs: 5, maxMs: 100 };
 const POLL_BACKOFF = { firstMs: 10, maxMs: 250, growth: 1.5 };
-/** The maximum number of redirects to follow, in case a server keeps reporting new addresses. One is enough after an election. */
+/** The maximum number of redirects, in case a server keeps reporting new addresses. An election needs only one. */
 const MAX_REDIRECTS = 10;
-/** Member lists are followed until the search has this many addresses. */
+/** The search stops adding addresses from member lists once it has this many. */
 const MAX_SERVERS = 50;
 
 /** A server's response. `leader` is empty if it knows of no leader. `connection` is set if it is the leader. */
@@ -65,7 +65,7 @@ export interface ServerFinder {
   isStillLeader(connection: WireConnection, leader: string): boolean;
   /** Returns the time of the last failed attempt to connect to a server, or -Infinity. */
   lastUnreachableMs(address: string): number;
-  /** Must be called when a server has lost leadership or is down. */
+  /** Forgets the connection's server as the leader. Call this when it has lost leadership or is down. */
   forget(connection: WireConnection): void;
   /** Asks the leader for the cluster's members, unless the last such request was less than `maxAgeMs` ago. */
   refreshMembers(connection: WireConnection, maxAgeMs: number): void;
@@ -91,7 +91,7 @@ export class LeaderFinder implements ServerFinder {
   /** The leader that was found last, even after `forget`. */
   #previousLeader: Leader | undefined = undefined;
   #search: Promise<WireConnection> | undefined = undefined;
-  /** Whether any server responded to the last search, in which case an election may be in progress. */
+  /** Whether any server responded to the last search. If so, an election may be in progress, so a retry may succeed. */
   #hasAnyResponded = false;
   /** The time of the last failed connection attempt for each address. */
   readonly #lastUnreachableMs = new Map<string, number>();
@@ -128,7 +128,7 @@ export class LeaderFinder implements ServerFinder {
     if (this.isLeader(server)) this.#leader = undefined;
   }
 
-  /** Must be called after a leadership transfer. */
+  /** Forgets the known leader, whichever it is. Call this after a leadership transfer. */
   forgetLeader(): void {
     this.#leader = undefined;
   }
@@ -160,7 +160,7 @@ export class LeaderFinder implements ServerFinder {
       const reply = await waitAtMost(this.#host.clock, LAST_LEADER_HEAD_START_MS, request, false).catch(() => null);
       if (reply === undefined) pending = request;
       else if (reply?.connection !== undefined) {
-        // The id may still be unset, because a C dqlite cluster has none until all its servers are upgraded.
+        // Adopt the cluster id if none is known yet: a C dqlite cluster gets one only when all its servers are upgraded.
         this.clusterId ??= reply.connection.clusterId;
         return reply.connection;
       }
@@ -219,7 +219,7 @@ export class LeaderFinder implements ServerFinder {
     this.#search = search;
     try {
       const connection = await search;
-      // A concurrent search may have found the leader of another cluster.
+      // Check again, because a concurrent search may have set `clusterId` to another cluster's id.
       this.checkCluster(connection);
       this.#setLeader(connection);
       return connection;
@@ -264,7 +264,7 @@ export class LeaderFinder implements ServerFinder {
         connection.memberAddress = leader;
         return { leader, clusterId, connection };
       }
-      // Without a leader's address, ask for the members: standbys and spares never name a leader, as in C dqlite.
+      // If the server names no leader, ask for its members: standbys and spares never name one, as in C dqlite.
       const members = leader === '' ? await tryRequestMembers(connection) : undefined;
       connection.close();
       return { leader, clusterId, isNew: members?.length === 0, members: members && membersToAsk(connection, members) };
@@ -388,7 +388,7 @@ function noLeaderError(replies: LeaderReplies): DqliteError {
 
 function noLeaderHint(replies: LeaderReplies): string {
   const reached = [...replies].filter(([, reply]) => reply !== undefined && !(reply instanceof Error));
-  // Ignore connection errors if other servers responded.
+  // Use the first hint from a server's error. Skip the hints of connection errors if other servers responded.
   const withHint = [...replies.values()].find(
     reply =>
       reply instanceof DqliteError && reply.hint !== undefined && (reply.code !== 'CONNECTION' || reached.length === 0),
@@ -434,8 +434,8 @@ export async function requestMembers(connection: WireConnection): Promise<Server
 }
 
 /**
- * Returns the members to ask next, voters first. Returns none if the server is a voter without a cluster id: another
- * cluster's servers at the same addresses would be indistinguishable, and a voter will name the leader itself.
+ * Returns the members to ask next, voters first. Returns none for a voter without a cluster id: the members could not be
+ * told from another cluster's servers at the same addresses, and the voter will name the leader once there is one.
  */
 function membersToAsk({ address: dialed, clusterId }: WireConnection, members: readonly Server[]): string[] {
   const self = members.find(({ address }) => isSameAddress(address, dialed));
@@ -453,7 +453,7 @@ async function tryRequestMembers(connection: WireConnection): Promise<Server[] |
   }
 }
 
-/** Tests for leadership by sending a statement without a database: the leader says that none is open, and others say "not leader". */
+/** Tests for leadership by sending a statement without an open database. Only a non-leader responds with "not leader". */
 export async function probeLeadership(connection: WireConnection): Promise<boolean> {
   const statement = { kind: 'execSql', database: 0, sql: encodeUtf8(''), parameters: ParameterTuple.of([]) } as const;
   try {

@@ -13,7 +13,7 @@ import { RowDecoder, type RowFormat, type RowShape } from '../values/row-decoder
 
 /** The client stops reading when this many bytes are buffered. */
 const HIGH_WATER_BYTES = 256 * 1024;
-/** The buffer limit for the remaining rows when another statement needs the connection. */
+/** The most bytes of unread rows that a stream may buffer to free its connection for another statement. */
 export const MAX_BUFFERED_BYTES: number = 64 * 1024 * 1024;
 
 export class RowStream extends StatementCall {

@@ -79,14 +79,14 @@ export class LeaderSession {
   readonly #preparing = new Map<ParsedSql, Promise<void>>();
   readonly #toFinalize = new Queue<ParsedSql>();
   #isModernServer: Promise<boolean> | undefined = undefined;
-  /** The transaction status after the last statement that has ended, or undefined if it takes a probe to find out. */
+  /** The transaction status after the last completed statement, or undefined if only a probe can determine it. */
   #transactionStatus: TransactionStatus | undefined = 'idle';
   /**
    * Whether statements run in a transaction, so that a later COMMIT decides whether they take effect. A caller that
    * begins or ends a transaction other than through `begin`, `commit` and `rollback` must set it.
    */
   inTransaction = false;
-  /** The response to the last BEGIN CONCURRENT. */
+  /** The response to the last BEGIN CONCURRENT, which `begin` does not await. */
   #beginResponse: Promise<unknown> = Promise.resolve();
   /** The rowids of the open transaction, if it is optimistic. */
   provisionalIds: ProvisionalRowids | undefined = undefined;
@@ -252,7 +252,7 @@ export class LeaderSession {
       sql: plan.sql,
       isRead: plan.isRead,
       isAtomic: plan.isAtomic,
-      // Exclude COMMIT, because it may have taken effect even if its response was lost.
+      // A COMMIT does not count as inside the transaction, because it may have taken effect even if its response was lost.
       inTransaction: this.inTransaction && plan.firstStatement.kind !== 'commit',
       reportsKeptRows: this.supports(feature.keptRows),
     };
@@ -396,8 +396,7 @@ export class LeaderSession {
     if (cancellation !== undefined) cancellation.handler = () => (timer ??= this.closeAfterGrace());
     try {
       if (plan.prepared && !this.#prepared.has(plan)) {
-        // If the statement begins a transaction, ignore a failed PREPARE and send the SQL: the schema may change before
-        // the lock is taken.
+        // With a lazy BEGIN, ignore a failed PREPARE and send the SQL text, because the schema may change before the lock is taken.
         await (bound.beginsTransaction === true ? this.#prepare(plan).catch(() => {}) : this.#prepare(plan));
       }
       const hasManyParameters = parameters.length > MAX_SCHEMA_0_PARAMETERS;
@@ -415,7 +414,7 @@ export class LeaderSession {
         );
       }
     } catch (error) {
-      // The statement has not been sent yet.
+      // The statement has not been sent yet, so report that it had no effect.
       const cause = cancellation?.error ?? error;
       if (!(cause instanceof DqliteError)) throw cause;
       throw notSentError(cause, plan);
@@ -426,7 +425,7 @@ export class LeaderSession {
     return this.#runReturningInTransaction(bound, format, cancellation);
   }
 
-  /** Wraps a write with RETURNING in a transaction. Otherwise old servers lose it and crash at the next write (wire spec section 3.6). */
+  /** Wraps a write with RETURNING in a transaction, or else old servers lose the write and then crash (wire spec section 3.6). */
   async #runReturningInTransaction(
     bound: BoundSql,
     format: RowFormat,
@@ -471,7 +470,7 @@ export class LeaderSession {
     this.#finalizeAll();
   }
 
-  /** Sends FINALIZE, but not during an interruptible statement: the EMPTY response would look like that of an INTERRUPT. */
+  /** Sends the queued FINALIZEs, but not during an interruptible statement: their EMPTY would look like an INTERRUPT's. */
   #finalizeAll(): void {
     if (this.#pendingCalls.length > 0 && !this.isShared) return;
     for (let plan = this.#toFinalize.shift(); plan !== undefined; plan = this.#toFinalize.shift()) {
@@ -485,9 +484,9 @@ export class LeaderSession {
   // --- Transactions ---------------------------------------------------------------------------------------------
 
   /**
-   * Begins a transaction. In optimistic mode, BEGIN CONCURRENT is pipelined with the first statement; if it fails, the
-   * server rejects all statements until ROLLBACK. That mode falls back to the write lock on C dqlite, and on 0.3.0, where it
-   * could produce different results.
+   * Begins a transaction. In `concurrent` mode, BEGIN CONCURRENT is pipelined with the first statement. If it fails, the
+   * server rejects all statements until ROLLBACK. That mode takes the write lock instead on C dqlite, and on version 0.3.0,
+   * whose optimistic transactions could produce different results.
    */
   async begin(mode: BeginMode, cancellation: Cancellation | undefined): Promise<void> {
     if (mode === 'concurrent' && this.supports(feature.provisionalIds)) {
@@ -512,7 +511,7 @@ export class LeaderSession {
     return this.execute({ ...bound, beginsTransaction }, format, cancellation);
   }
 
-  /** Returns BEGIN's error if it caused the server to reject the statement, and otherwise `error`. */
+  /** Returns the error of the pipelined BEGIN CONCURRENT if its failure caused `error`, and otherwise `error` itself. */
   async rootCauseOf(error: unknown): Promise<unknown> {
     if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_ABORT_ROLLBACK) return error;
     return this.#beginResponse.then(
@@ -566,8 +565,8 @@ export class LeaderSession {
   }
 
   /**
-   * Returns the transaction status once the last statement has ended. Returns `aborted` if the connection broke and was not
-   * idle. Never rejects.
+   * Returns the transaction status after the last statement, probing the server if necessary. Returns `aborted` if the
+   * connection broke and was not idle. Never rejects.
    */
   async transactionStatus(cancellation?: Cancellation): Promise<TransactionStatus> {
     // Wait for BEGIN CONCURRENT first, because callers do not await it.
@@ -576,7 +575,7 @@ export class LeaderSession {
     return this.#transactionStatus ?? (await this.#probeTransaction(cancellation));
   }
 
-  /** Asks a server that has not reported the status, by sending BEGIN: SQLite rejects it inside a transaction. */
+  /** Determines the transaction status by sending BEGIN, which SQLite rejects inside a transaction. */
   async #probeTransaction(cancellation: Cancellation | undefined): Promise<TransactionStatus> {
     try {
       await this.execute(BEGIN, STORED_FORMAT, cancellation);

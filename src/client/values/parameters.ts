@@ -16,7 +16,7 @@ const MAX_PARAMETERS = 32_766;
 const MIN_INT64 = -(2n ** 63n);
 const MAX_INT64 = 2n ** 63n - 1n;
 
-/** Orders named parameters by SQLite's indexes. Throws DqliteError USAGE for a missing or unknown name, or a value that cannot be sent. */
+/** Returns named values in parameter index order. Throws DqliteError USAGE for a missing or unknown name, or an invalid value. */
 export function orderNamedValues(values: NamedParameters, statement: StatementInfo, sql: string): Parameter[] {
   const { parameterCount, parameterNames } = statement;
   if (parameterNames.size < parameterCount) {

@@ -11,10 +11,10 @@ import { DqliteError } from '../../base/lib/errors.ts';
 export class ProvisionalRowids {
   /** The rowid of each RESULT in the transaction. */
   readonly #ids: bigint[] = [];
-  /** The number of leading rowids that must not change. */
+  /** The number of leading rowids that the application may have read, and that COMMIT must not change. */
   #pinnedCount = 0;
   #state: 'open' | 'committing' | 'unknown' | 'final' = 'open';
-  /** Whether the application has read a new rowid, in which case a retry without the lock would probably conflict again. */
+  /** Whether the application has read a provisional rowid. If so, an optimistic retry would probably conflict again. */
   wasRead = false;
 
   /** Adds the rowid of the next RESULT. Returns a getter for the application. */
@@ -34,7 +34,7 @@ export class ProvisionalRowids {
     return [this.#ids.length, Math.min(this.#pinnedCount, this.#ids.length)];
   }
 
-  /** Must be called when the transaction has ended. `assigned` holds the rowids from the COMMIT response. */
+  /** Stores the rowids that COMMIT assigned, or that its outcome is unknown. Call this when the COMMIT has ended. */
   settle(assigned: readonly bigint[] | 'unknown'): void {
     this.#state = assigned === 'unknown' ? 'unknown' : 'final';
     if (assigned !== 'unknown') for (const [i, id] of assigned.entries()) this.#ids[this.#pinnedCount + i] = id;

@@ -16,8 +16,8 @@ export function real(value: number): Real {
 }
 
 /**
- * Makes `instanceof` recognize the instances of another copy of this package. Next.js bundles one copy for pages and
- * one for route handlers, and both use a client that the application keeps in a global variable.
+ * Makes `instanceof` recognize instances from another copy of this package. Next.js bundles one copy for pages and one for
+ * route handlers, and an application may share one client between them through a global variable.
  */
 export function enableCrossBundleInstanceof(type: { readonly prototype: object }, name: string): void {
   const brand = Symbol.for(`dqlite-node.${name}`);

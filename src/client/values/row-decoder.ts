@@ -24,12 +24,12 @@ export interface RowFormat {
   readonly booleans: boolean;
 }
 
-/** Marks query options for which BOOLEAN columns return the stored integers. */
+/** A key in query options that makes BOOLEAN columns return their stored integers instead of booleans. */
 export const AS_STORED: unique symbol = Symbol('as stored');
 /** Query options for rows as arrays of stored values, ignoring declared column types. */
 export const STORED_ROW_OPTIONS = { rows: 'array', [AS_STORED]: true } as { readonly rows: 'array' };
 
-/** The columns of a result. They are repeated in each message, and usually in the statement's next result. */
+/** The columns of a result. They are cached, because each message and usually the next result repeat them. */
 export interface RowShape {
   readonly columns: readonly Column[];
   readonly names: readonly string[];
@@ -120,7 +120,7 @@ export class RowDecoder {
     return row;
   }
 
-  /** Returns the protocol's type for a stored value in a column that is declared BOOLEAN or as a date. */
+  /** Returns the type to decode a stored value as, which differs in columns that are declared BOOLEAN or as a date. */
   #declaredType(type: number, kind: DeclaredKind): number {
     if (kind === declaredKind.boolean) return type === valueType.integer ? valueType.boolean : type;
     if (kind !== declaredKind.date || !this.#format.dates) return type;

@@ -1,8 +1,8 @@
 /**
- * Commands, which are the data of raft log entries of type COMMAND (raft and disk spec sections 4.2 and 4.3). Only
- * FRAMES changes data: it has the page images of one transaction. A FRAMES command can have hundreds of megabytes, so
- * it is decoded as a view, and encoded into memory of the caller. C nodes leave garbage in unused fields. This node
- * ignores them, and writes zeros.
+ * Encodes and decodes commands, the data of Raft log entries of type COMMAND (raft and disk spec sections 4.2 and 4.3). Only
+ * FRAMES changes data: it holds the page images of one transaction. It can be hundreds of megabytes, so it is decoded as a
+ * view and encoded into the caller's buffer. C nodes leave garbage in unused fields, so this node ignores those fields and
+ * writes zeros.
  */
 
 import { assert } from '../../base/lib/assert.ts';
@@ -21,7 +21,7 @@ const commandType = { open: 1, frames: 2, undo: 3, checkpoint: 4, part: 0xd7, fo
 /** SQLite's limit (SQLITE_MAX_PAGE_COUNT). */
 const MAX_PAGE_NUMBER = 2 ** 32 - 2;
 
-/** Maximum unwritten pages in a new database (256 MiB). SQLite skips pages that one transaction both allocates and frees. */
+/** How many pages (256 MiB) a database may grow by without writing them. SQLite skips pages that a transaction allocates and frees. */
 export const MAX_UNWRITTEN_PAGES = 65_536;
 
 /** dqlite does not open databases with longer names. */
@@ -60,7 +60,7 @@ export class FramesCommand implements PageImages {
   readonly count: number;
   /** The highest page number; 0 if there are no pages. */
   readonly lastPage: number = 0;
-  /** The position of page 1; -1 if it is missing. */
+  /** The index of page 1 among the command's pages, or -1 if it is missing. */
   readonly firstPageIndex: number = -1;
   /** The position within a large transaction; undefined if the command is a whole transaction. */
   readonly part: FramesPart | undefined;

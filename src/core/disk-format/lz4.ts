@@ -16,7 +16,7 @@ const MAGIC = 0x184d2204;
 const HEADER_SIZE = 15;
 const WORD_SIZE = 4;
 
-/** The bits of the version, and a reserved bit. */
+/** Masks the two version bits and one reserved bit of the flags byte. */
 const VERSION_MASK = 0xc2;
 const VERSION = 0x40;
 const FLAG_INDEPENDENT_BLOCKS = 0x20;
@@ -27,7 +27,7 @@ const FLAG_DICTIONARY_ID = 0x01;
 
 /** This bit in the size of a block means that the block is not compressed. */
 const UNCOMPRESSED_BIT = 0x80000000;
-/** The largest size of a block is 4 ** (code + 4), from 64 KiB to 4 MiB. The code is in the upper half of its byte. */
+/** The valid block size codes. A code means a maximum of 4 ** (code + 4) bytes, and is stored in the upper 4 bits. */
 const BLOCK_SIZE_CODES: readonly number[] = [4, 5, 6, 7];
 /** The maximum distance of an LZ4 match. */
 const HISTORY_SIZE = 65536;
@@ -181,8 +181,8 @@ export class Lz4FrameDecoder {
 }
 
 /**
- * Decompresses one block into `window`, from `HISTORY_SIZE` up to at most `limit`. Returns the end of its content.
- * Matches may begin at `oldest` or later. `blockOffset` is for error messages.
+ * Decompresses one block into `window`, from offset `HISTORY_SIZE` up to at most `limit`, and returns the end offset.
+ * Matches may not start before offset `oldest`. `blockOffset` is for error messages.
  */
 function decompressBlock(
   block: Uint8Array,

@@ -1,6 +1,6 @@
 /**
- * The two metadata files, which contain term and vote (raft and disk spec section 5.2). Odd versions are written to
- * `metadata1`, even ones to `metadata2`. So the previous version stays intact, even if a write is interrupted.
+ * The two metadata files, which store the Raft term and vote (raft and disk spec section 5.2). Odd versions are written to
+ * `metadata1` and even ones to `metadata2`, so an interrupted write leaves the previous version intact.
  */
 
 import { assert } from '../../base/lib/assert.ts';
@@ -60,8 +60,8 @@ export function chooseMetadata(metadata1: Uint8Array | undefined, metadata2: Uin
   if (first.kind === 'damaged') return first;
   if (second.kind === 'damaged') return second;
 
-  // Writes overwrite in place, so only the first write to a file can leave it short. C dqlite accepts any short file. This
-  // node reports damage if the other file proves that the short one was once complete, because a vote may have been lost.
+  // Writes overwrite in place, so only the first write to a file can leave it short. If the other file proves that the short
+  // one was once complete, report damage, because a vote may be lost. C dqlite accepts any short file.
   if (first.kind === 'short') return second.kind === 'brandNew' ? first : truncatedFileChoice('metadata1');
   if (second.kind === 'short') {
     const created = first.kind === 'current' && first.metadata.version === 1;

@@ -1,6 +1,7 @@
 /**
- * Receipts, which follow the pages of a FRAMES command (raft and disk spec section 4.6). A receipt records that a tagged request
- * is part of this entry, and its response. C dqlite and earlier versions ignore bytes after the pages.
+ * Receipts, which follow the pages of a FRAMES command (raft and disk spec section 4.6). A receipt identifies a tagged
+ * request whose writes are in this entry, and stores its response. C dqlite and earlier versions ignore bytes after the
+ * pages.
  */
 
 import { DecodeError, WORD_SIZE, ByteWriter, type ByteReader } from '../../base/lib/bytes.ts';
@@ -39,7 +40,7 @@ export function writeReceipts(target: Uint8Array, offset: number, receipts: read
   target.set(writer.written(), offset);
 }
 
-/** Decodes the rest of a command. The result refers to the reader's bytes. Throws `DecodeError`. */
+/** Decodes the receipts, if any, in the rest of a command. They refer to the reader's bytes. Throws `DecodeError`. */
 export function decodeReceipts(reader: ByteReader): LoggedReceipt[] {
   const receipts: LoggedReceipt[] = [];
   if (reader.remaining < WORD_SIZE || reader.uint64('receipts') !== MAGIC) return receipts;

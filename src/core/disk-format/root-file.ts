@@ -6,12 +6,12 @@ import { crc32 } from '../../base/lib/crc32.ts';
 /** Written where a snapshot has its format number, so that C dqlite and earlier versions reject the file. */
 const MAGIC = encodeUtf8('dqroot1\n');
 const CHECKSUM_SIZE = 8;
-/** The number of pages that one table describes. */
+/** The number of pages that one page table maps. */
 const PAGES_PER_TABLE = 512;
 
 export interface RootEntry {
   readonly name: Uint8Array;
-  /** The size in pages, and the slot and checksum of each table. */
+  /** The database's size in pages, and the page file slot and checksum of each of its page tables. */
   readonly stored: { readonly size: number; readonly root: Int32Array };
 }
 

@@ -91,7 +91,7 @@ export function* findLaterBatch(fileSize: number, start: number): FileScan<numbe
     if (bytes.length < sizeMin) bytes = yield* file.readExactly(offset, sizeMin);
     const distance = findBatchCandidate(bytes, fileSize - offset);
     if (distance === undefined) {
-      // Positions whose header did not fit into `bytes` are examined again, with the bytes that follow.
+      // Advance only past the positions whose whole header was in `bytes`. The others are examined after the next read.
       offset += Math.floor((bytes.length - sizeMin) / WORD_SIZE + 1) * WORD_SIZE;
       continue;
     }
@@ -104,8 +104,8 @@ export function* findLaterBatch(fileSize: number, start: number): FileScan<numbe
 }
 
 /**
- * Returns the first position in `bytes` where a batch may begin, after a quick check: the number of entries and the
- * first descriptor must be possible in a file with `sizeLeft` more bytes. Batches begin only at multiples of a word.
+ * Returns the first word-aligned position in `bytes` where a batch may begin. This is only a quick check that the entry
+ * count and the first descriptor are plausible, given that `sizeLeft` bytes remain in the file.
  */
 function findBatchCandidate(bytes: Uint8Array, sizeLeft: number): number | undefined {
   const view = viewOf(bytes);

@@ -25,10 +25,10 @@ const DATA_SIZE_MAX = 0xffff_ffff;
 /** `command` changes the databases, `barrier` has no effect, and `change` holds a new cluster configuration. */
 export type EntryType = 'command' | 'barrier' | 'change';
 
-/** The position of each type is its code (raft and disk spec section 4.1). */
+/** The entry types, indexed by their type code (raft and disk spec section 4.1). */
 const ENTRY_TYPES: readonly (EntryType | undefined)[] = [undefined, 'command', 'barrier', 'change'];
 
-/** An entry that will be written. */
+/** An entry to write to a segment. */
 export interface SegmentEntry {
   readonly term: number;
   readonly type: EntryType;
@@ -36,7 +36,7 @@ export interface SegmentEntry {
   readonly data: Uint8Array;
 }
 
-/** An entry in a file. */
+/** An entry as found in a segment file, with the location of its data. */
 export interface StoredEntry {
   readonly term: number;
   readonly type: EntryType;

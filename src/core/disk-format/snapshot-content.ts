@@ -1,7 +1,7 @@
 /**
- * The content of a snapshot: all databases of the node (raft and disk spec section 5.9). InstallSnapshot carries it as
- * it is. On disk it is inside an LZ4 frame. This node writes databases without a WAL, which every C node can read. It
- * also reads databases with a WAL, as C nodes before 1.17 write them.
+ * The content of a snapshot: all databases of the node (raft and disk spec section 5.9). InstallSnapshot carries it
+ * unwrapped, and on disk it is inside an LZ4 frame. This node writes databases without a WAL, which every C node can read.
+ * It also reads databases with a WAL, as C nodes before 1.17 write them.
  */
 
 import { PAGE_SIZE, DecodeError, pad8, ByteReader, textLength, WORD_SIZE, ByteWriter } from '../../base/lib/bytes.ts';
@@ -26,7 +26,7 @@ export interface DatabaseHeader {
   readonly pageCount: number;
 }
 
-/** Returns the bytes before the first database. */
+/** Encodes the snapshot's header, which precedes the first database. */
 export function encodeSnapshotHeader(databaseCount: number, isShared = false): Uint8Array {
   const writer = new ByteWriter(HEADER_SIZE);
   writer.uint64(isShared ? SHARED_FORMAT : FORMAT);
@@ -34,7 +34,7 @@ export function encodeSnapshotHeader(databaseCount: number, isShared = false): U
   return writer.written();
 }
 
-/** Returns the bytes before the pages of a database. The pages must follow in order, from page 1 on. */
+/** Encodes the header that precedes a database's pages. The pages must follow in order, starting with page 1. */
 export function encodeDatabaseHeader({ name, pageCount }: DatabaseHeader): Uint8Array {
   const writer = new ByteWriter();
   writer.textBytes(name);
@@ -75,7 +75,7 @@ export interface SnapshotSink {
   page(pageNumber: number, bytes: Uint8Array): void;
   /** Called instead of `page` if an earlier database (0-based) has the same page. If omitted, shared pages are an error. */
   sharedPage?(pageNumber: number, database: number): void;
-  /** The database has `pageCount` pages. Pages after them must be dropped. */
+  /** Ends the database, whose final size is `pageCount` pages. The sink must drop any pages beyond that. */
   endDatabase(pageCount: number): void;
 }
 
@@ -93,7 +93,7 @@ export class SnapshotContentReader {
   readonly #splitter: StreamSplitter;
   /** The names of all databases so far, as byte strings. */
   readonly #names = new Set<string>();
-  /** The sizes of all complete databases in pages; undefined unless shared pages are left out. */
+  /** The page count of each database parsed so far. Undefined unless the snapshot is in `SHARED_FORMAT`. */
   #databasePageCounts: number[] | undefined = undefined;
 
   constructor(sink: SnapshotSink) {
@@ -199,7 +199,7 @@ export class SnapshotContentReader {
       isInTransaction = commitPages === 0;
       if (!isInTransaction) pageCount = commitPages;
     }
-    // Reject uncommitted frames, which SQLite would ignore: C nodes write only whole transactions, so frames must be missing.
+    // Reject trailing uncommitted frames, although SQLite ignores them: C nodes write whole transactions, so data is missing.
     if (isInTransaction) throw new DecodeError('WAL ends with an incomplete transaction', this.#offset);
     return pageCount;
   }

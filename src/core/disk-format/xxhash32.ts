@@ -1,4 +1,4 @@
-/** Computes XXH32 with seed 0 piece by piece (xxHash specification 0.1.1, section XXH32). LZ4 frames use it for their checksums. */
+/** Computes XXH32 with seed 0 incrementally (xxHash specification 0.1.1, section XXH32), for LZ4 frame checksums. */
 
 const PRIME_1 = 0x9e3779b1;
 const PRIME_2 = 0x85ebca77;

@@ -1,4 +1,4 @@
-/** Lists running statements and lock holders for operators. It inspects the open sessions, and records nothing. */
+/** Lists running statements and lock holders for operators. It inspects the open sessions and keeps no history. */
 
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import type { Engine } from './engine.ts';
@@ -40,7 +40,7 @@ interface ClientActivity {
   /** Whether this client holds the write lock. */
   readonly holdsLock: boolean;
   readonly waitsForLock: boolean;
-  /** Set while a runner executes the client's write. */
+  /** The progress of the client's long write or transaction, while a runner executes it. */
   readonly progress: WriteReport | undefined;
   /** The write has finished and is being replicated, so it cannot be canceled. */
   readonly isCommitting: boolean;
@@ -48,7 +48,7 @@ interface ClientActivity {
 
 export class ActivityMonitor {
   readonly #engine: Engine;
-  /** Sessions get a number when they are first listed. */
+  /** The number of each session, assigned when it is first listed. It is part of `ClientActivity.id`. */
   readonly #sessionNumbers = new WeakMap<Session, number>();
   #lastNumber = 0;
   /** Distinguishes the ids of this process from those of other processes. */

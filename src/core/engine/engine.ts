@@ -82,7 +82,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly entryBuffers: EntryBuffers;
   readonly #environment: SqliteEnvironment;
   readonly #logger: Logger;
-  /** Replaced when it breaks, or when it is idle and its heap has grown. */
+  /** The SQLite instance. It is replaced when it breaks, or when it is idle and its heap has grown. */
   sqlite: Sqlite;
   #replicator: Replicator | undefined = undefined;
   readonly proposer: Proposer;
@@ -181,7 +181,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return this.catalog.sizes().filter(({ key, bytes }) => bytes > 0 && !this.permissions.refusal(user, key, 'read'));
   }
 
-  /** The disk space that long reads keep in use, or undefined while it is small. */
+  /** The disk space that long reads keep in use, or undefined if it does not exceed `maxOldVersionBytes`. */
   get heldSpace(): RetainedDiskSpace | undefined {
     return this.#maintenance.oldReadLimiter.heldSpace;
   }
@@ -239,7 +239,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       if (all.every(({ lock, hasUncommitted }) => lock.owner === undefined && !hasUncommitted)) return true;
       if (elapsedMs > limitMs) return false;
       if (elapsedMs > graceMs) {
-        // With this code, a client retries an autocommit write on the next leader.
+        // Use the "not leader" code, so that a client retries an autocommit write on the next leader.
         const cause = new SqlError(SQLITE_IOERR_NOT_LEADER, 'leadership is being transferred to another node');
         for (const { lock } of all) lock.owner?.abort(cause);
       }
@@ -429,8 +429,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /**
    * Applies a committed command. `splitTransactions.enterTerm` must be called first. `data` may be undefined if this node
-   * proposed the command as the current leader, and has therefore already executed it. Returns why some members could
-   * not apply the command, or undefined. Throws DecodeError for an unknown command.
+   * proposed the command as the current leader, and has therefore already executed it. Returns the feature, if any, that a
+   * member must support to apply the command. Throws DecodeError for an unknown command.
    */
   apply(index: number, data: Uint8Array | undefined): IncompatibilityKind | undefined {
     const proposal = data !== undefined && isForkCommand(data) ? undefined : this.proposer.entryCommitted(index);
@@ -501,7 +501,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return this.catalog.sizes().some(({ bytes }) => bytes > 0);
   }
 
-  /** Returns a receiver for another node's snapshot, which replaces the databases of this follower. */
+  /** Returns a restorer for another node's snapshot, which replaces the databases of this follower. */
   beginInstall(): SnapshotRestorer {
     assert(this.#state === 'following', 'a leader installs no snapshot');
     this.isInstalling = true;
@@ -518,7 +518,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     for (const key of this.statistics.databases.keys()) if (!keys.has(key)) this.statistics.drop(key);
   }
 
-  /** Must be called when the databases have the content of a snapshot that ends with this entry. */
+  /** Must be called after the databases were restored from a snapshot that ends at `index`. */
   restored(index: number): void {
     this.#appliedIndex = index;
     this.isInstalling = false;
@@ -528,7 +528,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.liveQueries.resume();
   }
 
-  /** Returns a receiver for the content of a snapshot, for an engine without databases. */
+  /** Returns a restorer that loads a snapshot into an engine that has no databases yet. */
   createRestorer(): SnapshotRestorer {
     return new SnapshotRestorer(this.pool, this.catalog, this.options.flushBytes);
   }

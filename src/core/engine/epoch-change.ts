@@ -14,7 +14,7 @@ const EPOCHS_TABLE_SQL = `CREATE TABLE IF NOT EXISTS applications (
   name TEXT PRIMARY KEY, epoch INTEGER NOT NULL, address TEXT NOT NULL, supervisor TEXT NOT NULL
 ) WITHOUT ROWID`;
 
-/** The node must be the leader. `finished` is called when the new epoch is committed, or with an error. */
+/** Commits `next` as the application's epoch, then calls `finished`, with an error on failure. Leader only. */
 export function advanceEpoch(engine: Engine, application: string, next: LeaseAssignment, finished: DoneCallback): void {
   const { epochs } = engine;
   assert(!epochs.pendingChanges.has(application), 'one change of an epoch at a time');
@@ -37,7 +37,10 @@ export function advanceEpoch(engine: Engine, application: string, next: LeaseAss
   });
 }
 
-/** Waits until all executed writes are committed. Databases are proposed independently, so a new epoch could commit before them. */
+/**
+ * Waits until all executed writes are committed. Databases are proposed independently, so the new epoch could otherwise
+ * commit before those writes.
+ */
 function whenAllCommitted(engine: Engine, callback: DoneCallback): void {
   const databases = [...engine.databases.values()];
   engine.guard(() => {

@@ -1,6 +1,6 @@
 /**
- * The current epoch of each supervised application (design rules, "Fencing"). Each node keeps a parsed copy of the table,
- * which it reloads after each commit to that database.
+ * The current epoch of each supervised application (design rules, "Fencing"). Each node keeps a parsed copy of the epochs
+ * database, which it reloads after each commit to that database.
  */
 
 import { EPOCHS_DATABASE } from '../../base/lib/internal-databases.ts';

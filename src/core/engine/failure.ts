@@ -22,7 +22,7 @@ export const notLeader = (): SqlError => new SqlError(SQLITE_IOERR_NOT_LEADER, '
 /** The write was proposed, and the next leader may still commit it. */
 export const leadershipLost = (): SqlError => new SqlError(SQLITE_IOERR_LEADERSHIP_LOST, 'leadership lost');
 
-/** The error for a client that is restricted to reading the local replica. */
+/** The error for a statement that needs the leader, from a client that may only read the local replica. */
 export const needsLeaderError = (): SqlError =>
   new SqlError(SQLITE_READONLY, 'only the leader can run this statement, because it is not a simple read-only query');
 

@@ -22,7 +22,7 @@ export interface FreezeChange {
 
 const FREEZE_TABLES_SQL = `${PERMISSION_TABLES_SQL} CREATE TABLE IF NOT EXISTS frozen (database TEXT PRIMARY KEY) WITHOUT ROWID;`;
 
-/** `obstacle`, if set, is the reason why a future leader might ignore a freeze. `finished` is called once. */
+/** Freezes, unfreezes or deletes a database. If set, `obstacle` is why a future leader might ignore a freeze. */
 export function changeFreeze(
   engine: Engine,
   { kind, frozen: name }: FreezeChange,

@@ -33,8 +33,8 @@ export interface ProposedCommand {
 }
 
 /**
- * Why some members cannot apply a command: it makes a database smaller (design rules, "Shrinking databases"), is a
- * part of a transaction ("Large transactions"), or is a fork ("Forks").
+ * A feature that older members may not support: a command that shrinks a database (design rules, "Shrinking databases"), a
+ * part of a transaction ("Large transactions"), or a fork ("Forks").
  */
 export type IncompatibilityKind = 'shrink' | 'part' | 'fork';
 
@@ -48,8 +48,8 @@ export interface Replicator {
   /** Reports, possibly synchronously, whether this node was the leader at some point after the call. */
   confirmLeadership(confirmed: LeadershipCallback): void;
   /**
-   * Runs a read of committed data, possibly while contacting other members. Their replies count toward the first
-   * `confirmLeadership` call during the read.
+   * Runs a read of committed data, and may start a leadership check in parallel. The first `confirmLeadership` call during
+   * the read uses that check.
    */
   confirmDuring(read: () => void): void;
   /** Stops the node because of this error. */
@@ -66,13 +66,13 @@ export interface EngineBase {
   readonly pause: LongStepPause;
   readonly pool: PagePool;
   readonly sqlite: Sqlite;
-  /** Runs work that calls into SQLite outside any request. If the SQLite instance breaks, the work may not finish. */
+  /** Runs work that calls into SQLite outside any request. If SQLite crashes, abandons the work and restarts SQLite. */
   guard(work: () => void): void;
   /** Calls back, possibly synchronously, when a response that depends only on committed data may be sent. */
   whenSendable(callback: DoneCallback): void;
   /** Returns why a write is rejected now, or undefined. */
   writeRejection(): SqlError | undefined;
-  /** Logs a violated invariant that was handled. */
+  /** Logs an unexpected error after which the node keeps running. */
   logError(what: string, error: unknown): void;
 }
 
@@ -104,7 +104,7 @@ export interface ReaderPort {
 
 /** The members of a client session that `ReplicatedDatabase` uses. */
 export interface DatabaseSession {
-  /** The client reads the local replica, even while this node is a follower. */
+  /** Whether the client reads the local replica, which works even while this node is a follower. */
   readonly isLocal: boolean;
   /**
    * Closes the client's dedicated connection, because it may have seen changes that were rolled back, or because its
@@ -138,7 +138,7 @@ export interface VersionHolder {
   readonly readStartMs: number | undefined;
   /** The SQLite heap bytes freed by canceling the read, or 0 if it must not be canceled now. */
   readonly heapBytes: number;
-  /** A runner is producing the next rows, so the read does not currently need the main thread. */
+  /** Whether a runner is producing the next rows, so that the read does not currently need the main thread. */
   readonly waitsForRunner?: boolean;
   cancelRead(cause: string): void;
 }
@@ -148,7 +148,7 @@ export interface StreamEngine {
   readonly pause: LongStepPause;
   /** Downloads and multi-chunk results. They may be canceled if old versions use too much memory. */
   readonly streams: Set<VersionHolder>;
-  /** Replaces the SQLite instance. */
+  /** Replaces the crashed SQLite instance. */
   onSqliteCrash(error: SqliteCrashError): void;
 }
 

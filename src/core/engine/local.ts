@@ -1,4 +1,4 @@
-/** The parts of the engine that run in an application's thread. Unlike `index.ts`, this module loads nothing else. */
+/** The engine exports for an application's thread. Unlike `index.ts`, this does not load the rest of the engine. */
 
 export { ChangeHub } from './database/changes.ts';
 export { countersOf, runStatement } from './rows/run-statement.ts';

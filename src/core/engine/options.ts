@@ -117,19 +117,19 @@ export const defaultEngineOptions: EngineOptions = {
   },
 };
 
-/** Returns the size of one buffer for large transactions (design rules, "Memory"). `maxMemoryBytes` is 0 if it is unknown. */
+/** Returns the buffer size for large transactions, 8 to 16 MiB (design rules, "Memory"). A budget of 0 means unknown. */
 export function largeBufferBytes({ maxMemoryBytes }: Pick<EngineOptions, 'maxMemoryBytes'>): number {
   return Math.min(16, Math.max(8, Math.round((maxMemoryBytes || Infinity) / 64 / MIB))) * MIB;
 }
 
-/** The default size limits of a transaction and of VACUUM, while any member predates 0.5.0 and so holds them in memory. */
+/** The default size limits of a transaction and of VACUUM while any member predates 0.5.0, and so keeps all pages in memory. */
 export const RESIDENT_TRANSACTION_BYTES: number = 1024 * MIB;
 export const RESIDENT_VACUUM_BYTES: number = 64 * MIB;
 /** A batch is sealed at this many bytes of pages. Later transactions go into the next one. */
 export const BATCH_BYTES: number = 4 * MIB;
 /** When a database's sealed batches exceed this size, its writes wait for the log. */
 export const MAX_SEALED_BYTES: number = 32 * MIB;
-/** When an append has this size, no further database joins it. */
+/** Once an append reaches this size, the batches of other databases wait for the next append. */
 export const APPEND_BYTES: number = 8 * MIB;
 /** Disk writes up to this size all take about the same time. */
 export const SMALL_APPEND_BYTES: number = 64 * 1024;

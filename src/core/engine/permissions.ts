@@ -1,10 +1,8 @@
 /**
  * Client permissions. The grants are stored in a database with a reserved name, so they are replicated and included in
- * snapshots like all other data. Each node keeps a parsed copy, which it reloads after each commit to that database.
- *
- * The same database lists the frozen databases, which no client may change (design rules, "Frozen databases").
- *
- * Sessions cache their level, so requests need no lookup (`Session.permissionsChanged`).
+ * snapshots like all other data. Each node keeps a parsed copy, which it reloads after each commit to that database. The
+ * same database lists the frozen databases, which no client may change (design rules, "Frozen databases"). Sessions cache
+ * their permission level, so requests need no lookup (`Session.permissionsChanged`).
  */
 
 import { EPOCHS_DATABASE, FILES_PREFIX, PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
@@ -17,7 +15,7 @@ import { queryAsText } from './system-database.ts';
 import { bytesToKey, keyToBytes } from './text/sql-text.ts';
 import type { EngineBase } from './interfaces.ts';
 
-/** Whether only the node writes to a database. Administrators can read it. */
+/** Whether a database is reserved for the node's internal writes. Administrators can only read it. */
 export const isSystemDatabase = (key: string): boolean => key === PERMISSIONS_DATABASE || key === EPOCHS_DATABASE;
 
 /** The identity of anyone who authenticates as a member. It has all permissions. */

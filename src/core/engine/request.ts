@@ -17,7 +17,7 @@ export type ExecutionMode = 'prepare' | 'exec' | 'script' | 'query';
 
 export interface ExecutionRequest extends SqlSource {
   readonly mode: ExecutionMode;
-  /** Binds the parameters and encodes the rows of a request in another protocol; undefined for dqlite's protocol. */
+  /** The JSON encoding of the parameters and rows of an HTTP request; undefined for the dqlite wire protocol. */
   readonly form: RequestFormat | undefined;
   readonly parameters: ParameterTuple | undefined;
   /** For mode `prepare`: whether more statements may follow the first. */
@@ -25,8 +25,8 @@ export interface ExecutionRequest extends SqlSource {
 }
 
 /**
- * Creates a request. All requests use this one object literal: V8 is several times slower with objects that are copied
- * from others, or have properties in different orders.
+ * Creates a request. All requests use this one object literal, because V8 is several times slower with objects that are
+ * created by spreading or have their properties in different orders.
  */
 export function executionRequest(
   { sql, key, strictNames }: SqlSource,

@@ -1,4 +1,4 @@
-/** Reads the databases that belong to the node itself: permissions and epochs. */
+/** Reads the system databases, which hold permissions and epochs. */
 
 import { SQLITE_DONE, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
 import { SqlConnection, type Sqlite } from '../sqlite/index.ts';

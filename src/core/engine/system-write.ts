@@ -1,4 +1,4 @@
-/** Writes to the databases that belong to the node itself (`system-database.ts`). */
+/** Writes to the system databases, which hold permissions and epochs (`system-database.ts`). */
 
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import type { Engine } from './engine.ts';

@@ -1,6 +1,7 @@
 /**
- * Decides whether a log entry that a client is waiting for was lost in a cluster recovery. The leader's last message proves
- * nothing, because it may have been queued for a long time. Only a commit index requested after the wait began is proof.
+ * Decides whether a log entry that a client is waiting for was lost in a cluster recovery. The commit index in the leader's
+ * last message may be stale, because the message may have been queued. Only one requested after the wait began proves a
+ * loss.
  */
 
 import { SqlError } from '../engine/index.ts';

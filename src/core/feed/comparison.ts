@@ -13,7 +13,7 @@ import type { TimeSlice } from './time-slice.ts';
 /** Limits on the diff parts that all comparisons cache in total. A listener that falls further behind recomputes the diff. */
 const MAX_CACHED_PARTS = 64;
 const MAX_CACHED_BYTES = 16 * 1024 * 1024;
-/** The number of comparisons that later listeners can join. */
+/** The maximum number of comparisons that are kept for other listeners to share. */
 const MAX_SHARED_COMPARISONS = 32;
 
 /** A part of a diff, with the event that was built from it for each filter. */
@@ -55,7 +55,7 @@ export class VersionComparison {
     return number < this.#firstPartNumber;
   }
 
-  /** Returns a batch of changed rows, or undefined if the time slice ends first. Throws if a page is unreadable. */
+  /** Returns the part with this number, or undefined if the time slice ends first. Throws if a page is unreadable. */
   part(number: number): SharedPart | undefined {
     if (this.#failure !== undefined) throw this.#failure.error;
     const parts = this.#parts;

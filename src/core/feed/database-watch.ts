@@ -37,9 +37,9 @@ export class DatabaseWatch {
   #startPosition: FeedPosition | undefined;
   /** The first event waits until this node has applied this entry. */
   #notBeforeIndex: number;
-  /** The entry that the last event covered, and the subscriber's permissions at that time. */
+  /** The last log index that the previous event covered, and the subscriber's permissions at that time. */
   #lastSent: { readonly index: number; readonly grants: string } | undefined = undefined;
-  /** The databases changed since the last event; undefined if they must be looked up in the change index. */
+  /** The databases changed since the last event; undefined if they must be looked up in `ChangedDatabases`. */
   #pendingKeys: Set<string> | undefined = undefined;
   #isScheduled = false;
   #isClosed = false;
@@ -65,7 +65,7 @@ export class DatabaseWatch {
     else this.wake();
   }
 
-  /** Delays the first event until this node has applied the leader's commit index, so that it lists every acknowledged database. */
+  /** Delays the first event until this node has applied the leader's commit index, so that it covers all acknowledged writes. */
   async #startAtLeader(): Promise<void> {
     const index = await this.#feeds.node.fetchCommitIndex();
     if (index === undefined) return this.end(notLeader());

@@ -20,7 +20,7 @@ import { WatchedDatabase } from './watched-database.ts';
 const TICK_MS = 1000;
 /** Listeners are told to use another node after this many ticks without a leader, or without progress while behind it. */
 const STUCK_TICKS = 3;
-/** A listener that has not read for this long may have its old version released. */
+/** A listener that has not read for this long may lose the old version that it holds. */
 const STALL_MS = 1000;
 const MAX_LISTENERS = 10_000;
 /** Maximum number of databases whose versions are retained for other nodes. Further requests are ignored. */
@@ -45,7 +45,7 @@ export class ChangeFeeds implements HistoryOwner, SubscriptionOwner {
   readonly #slice: TimeSlice;
   readonly #databases = new Map<string, WatchedDatabase>();
   readonly #subscriptions = new Set<FeedSubscription>();
-  /** The connections of live queries. */
+  /** The streams other than change feeds, such as live queries and database watches. */
   readonly #heartbeatStreams = new Set<HeartbeatStream>();
   /** The subscriptions that can advance, served round-robin. */
   readonly #readyQueue = new Queue<FeedSubscription>();
@@ -233,7 +233,7 @@ export class ChangeFeeds implements HistoryOwner, SubscriptionOwner {
     let heldBytes = 0;
     for (const version of heldByListeners) heldBytes += version.bytes;
     if (heldBytes <= maxBytes) return;
-    // `heldBytes` is only an upper bound, because new pages and pages in the page file use no memory. Measure the actual use.
+    // `heldBytes` is only an upper bound: new pages have no old image, and others are in the page file. Measure the actual use.
     let usedBytes = 0;
     for (const { history } of this.#databases.values()) usedBytes += history.database.store.retainedImages * PAGE_SIZE;
     const { clock, engine } = this.node;

@@ -20,7 +20,7 @@ export class RetainedVersion {
   readonly history: VersionHistory;
   readonly pin: Pin;
   readonly schemaCache: SchemaCache;
-  /** The database has this content at the log indexes from `index` up to, but not including, `endIndex`. */
+  /** This version is current from log index `index` up to, but not including, `endIndex`. */
   readonly index: number;
   endIndex: number = Infinity;
   previous: RetainedVersion | undefined = undefined;
@@ -107,7 +107,7 @@ export interface HistoryOwner {
   readonly recentVersions: RecentVersions;
   /** Whether the databases are being replaced by a snapshot, so that their content belongs to no log index. */
   readonly isInstalling: boolean;
-  /** The last entry that was applied before that snapshot. */
+  /** The last log index that was applied before the current snapshot installation began. */
   readonly indexBeforeSnapshot: number;
 }
 

@@ -1,4 +1,4 @@
-/** What the change feed needs from its node and from the connection of a listener. */
+/** The interfaces between the change feed, its node, and the connection of a listener. */
 
 import type { Engine, SqlError } from '../engine/index.ts';
 import type { Clock } from '../../base/host/types.ts';
@@ -52,12 +52,12 @@ export interface FeedSink {
   /** Whether earlier events are still unread. The owner calls `FeedSubscription.drained` once the listener has read them. */
   readonly isFull: boolean;
   /**
-   * Listeners of the same tables receive the same object, so an encoding can be cached (`memoize`). A `LargeValue` can be
-   * read only until `isFull` is false or the subscription has ended.
+   * Sends an event. Listeners of the same tables receive the same object, so its encoding can be cached (`memoize`). A
+   * `LargeValue` in it can be read only until `isFull` is false or the subscription has ended.
    */
   send(event: FeedEvent): void;
   /** Called every second. `position` is set if the listener has received everything up to it. */
   heartbeat(position: string | undefined): void;
-  /** The subscription has ended. With SQLITE_IOERR_NOT_LEADER, the listener should continue on another node. */
+  /** Called when the subscription ends. After SQLITE_IOERR_NOT_LEADER, the listener should use another node. */
   end(error: SqlError): void;
 }

@@ -1,7 +1,8 @@
 /**
- * Limits the memory used by large steps. A part has at least one row, so it can have any size. The node therefore computes at
- * most one part of initial rows and one part of changes at a time, and no part while the memory for unread responses is at its
- * limit. The two kinds do not wait for each other, because the diff of a VACUUM can read a whole database for a single part.
+ * Limits the memory used by large steps. A part has at least one row, so it can have any size. The node therefore computes
+ * at most one part of initial rows and one part of changes at a time, and no part while the memory for unread responses is
+ * at its limit. Initial rows and changes do not wait for each other, because the diff of a VACUUM can read a whole database
+ * for a single part.
  */
 
 import type { Engine } from '../engine/index.ts';

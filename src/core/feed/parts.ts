@@ -57,7 +57,7 @@ export function* partsOf(step: FeedStep): Generator<FeedPart | undefined, void> 
     return { tables: groupByTable(changes, step), schema, isLast, bytes, needsPages };
   };
 
-  // Rows can be paired by primary key only while all of them are in memory.
+  // Try a single part first, because rows can be paired by primary key only while all of them are in memory.
   const all = diff(filter.has);
   const taken: RowDelta[] = [];
   if (before.schema.tables.size > 0 && (yield* takeSinglePart(all, taken))) return yield partOf(taken, true);
@@ -96,7 +96,7 @@ function* takeSinglePart(
   return false;
 }
 
-/** A diff that was interrupted. It is continued instead of repeated, because a single row can be very large. */
+/** A partly consumed diff. It is resumed instead of repeated, because a single row can be very large. */
 interface PausedDiff {
   readonly taken: RowDelta[];
   readonly rest: Iterable<RowDelta | undefined>;

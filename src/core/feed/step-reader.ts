@@ -14,10 +14,10 @@ export class StepReader {
   readonly #database: WatchedDatabase;
   #comparison: VersionComparison;
   #partNumber: number;
-  /** Whether the sink reads this step's pages while it sends the latest event. */
+  /** Whether the latest event has a `LargeValue`, which the sink reads from this step's pages while it sends the event. */
   needsPages = false;
 
-  /** Keeps both versions until `close`. Skips the first `parts` parts. */
+  /** Retains both versions until `close`. Skips the first `parts` parts. */
   constructor(comparisons: ComparisonCache, database: WatchedDatabase, key: ComparisonKey, parts = 0) {
     this.#comparisons = comparisons;
     this.#database = database;
@@ -37,7 +37,7 @@ export class StepReader {
     return this.#key.from === undefined;
   }
 
-  /** Whether the step has the initial rows, many pages or several parts. */
+  /** Whether the step sends the initial rows, has changed many pages, or has several parts. */
   get isLarge(): boolean {
     return this.#partNumber > 0 || (this.#key.from?.bytes ?? Infinity) > SINGLE_PART_BYTES;
   }

@@ -52,7 +52,7 @@ export class FeedSubscription implements FeedListener {
   readonly #leaderCommit: number;
   /** The position up to which the listener has received everything; undefined if it has no position yet. */
   #position: string | undefined;
-  /** At most one of `#version`, `#step` and `#replay` is set. If none is, the subscription must start at `#position`. */
+  /** At most one of `#version`, `#step` and `#replay` is set. If none is, the feed must restart from `#position`. */
   #version: RetainedVersion | undefined = undefined;
   #step: StepReader | undefined = undefined;
   #replay: ArchiveReplay | undefined = undefined;

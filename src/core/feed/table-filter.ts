@@ -8,7 +8,7 @@ export class TableFilter {
   readonly key: string;
   /** A hash of `key`, which is embedded in feed positions. */
   readonly hash: number;
-  /** Whether the filter selects all of the application's tables. */
+  /** Whether the filter selects all of the application's tables, in addition to `#names`. */
   readonly #selectsAll: boolean;
   readonly #names: ReadonlySet<string>;
 

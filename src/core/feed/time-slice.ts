@@ -3,7 +3,7 @@
 import type { Clock } from '../../base/host/types.ts';
 
 const SLICE_MS = 4;
-/** A slice also ends after this much work, so that it does not depend on the clock's resolution. */
+/** A slice also ends after this many page reads and listener turns, in case the clock's resolution is coarse. */
 const SLICE_UNITS = 4096;
 const EVENTS_PER_CLOCK_CHECK = 8;
 

@@ -154,7 +154,7 @@ export class InProcessReplica {
         const result = this.#attempt(sqlite, work);
         if (this.#pages.isReadConsistent()) return sqlite.timedOut ? undefined : result;
       } catch (error) {
-        // Errors count only if no commit has invalidated the read. Otherwise retry.
+        // A read that a commit has invalidated can fail in any way, so retry it. Report only other errors.
         if (this.#pages.isReadConsistent()) {
           if (sqlite.timedOut || error instanceof SqliteCrashError) return undefined;
           throw error;
@@ -173,7 +173,7 @@ export class InProcessReplica {
         try {
           return work(connection);
         } finally {
-          // An active statement would keep its version pinned.
+          // Reset all statements, because an active one would keep its version pinned.
           if (connection.file.pin !== undefined) for (const statement of connection.statements) statement.reset();
         }
       }),

@@ -11,7 +11,7 @@ import { dataFileOf } from './snapshot-inventory.ts';
 import { FileError, isMissingFile } from '../../base/host/types.ts';
 import type { DirectoryLock, File, Files, OpenOptions } from '../../base/host/types.ts';
 
-/** Maximum attempts to open a consistent set of files. Enough, because a node renames or removes one only every few ms. */
+/** Maximum attempts to open a consistent set of files. A node renames or removes a file only every few ms, so this is ample. */
 const MAX_ATTEMPTS = 100;
 
 /** Returns whether a read failed because a running node removed a root file and reused its slots. This is not damage. */

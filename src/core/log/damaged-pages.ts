@@ -72,7 +72,7 @@ export async function readSkippingDamage(
 
 const ZEROS = new Uint8Array(PAGE_SIZE);
 
-/** Returns the pages that one table describes, with undefined for the damaged ones. */
+/** Returns the pages of one page table, with undefined for the damaged ones. */
 async function readablePages(file: File, stored: StoredVersion, table: number): Promise<(Uint8Array | undefined)[]> {
   const length = Math.min(PAGES_PER_TABLE, stored.size - table * PAGES_PER_TABLE);
   const all = await unlessDamaged(readTablePages(file, stored, table));

@@ -14,7 +14,7 @@ import {
 } from '../disk-format/index.ts';
 import { contentSize, readSlots, readTable } from './stored-content.ts';
 
-/** For each database, the sources (see `encodePageSources`) of the tables that have a shared page, by table number. */
+/** For each database, the page sources (`encodePageSources`) of its page tables with shared pages, by number. */
 type PageSources = readonly Map<number, Int32Array>[];
 
 interface DeduplicatedContent {
@@ -38,7 +38,7 @@ export async function deduplicatedContent(
   return { size: contentSize(databases) + addedBytes, chunks: () => chunksOf(file, databases, sources) };
 }
 
-/** Finds the shared pages. Forks share a page only at the same page number, so only tables with equal numbers are compared. */
+/** Finds the shared pages. Forks share a page only at the same page number, so only page tables of equal number are compared. */
 async function findSharedPages(file: File, databases: readonly StoredDatabase[]): Promise<PageSources> {
   const sources = databases.map(() => new Map<number, Int32Array>());
   let remaining = [...databases.entries()];

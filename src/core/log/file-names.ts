@@ -25,7 +25,7 @@ export function isLogFile(name: string): boolean {
 export const DAMAGED_PREFIX = 'damaged-';
 export const UNEXPECTED_PREFIX = 'unexpected-';
 
-/** When a node rejoins its cluster, its files move to a directory that is named after the current time. */
+/** Matches the directory, named after the time, to which a damaged node moves its files before it rejoins its cluster. */
 const DAMAGED_DIRECTORY = /^damaged-\d+$/;
 
 export function isQuarantined(name: string): boolean {

@@ -24,7 +24,7 @@ export interface LoadOptions {
   readonly clock: Clock;
   readonly directory: string;
   readonly logger: Logger;
-  /** Receives the content of the newest readable snapshot. Without this option the content is not read yet. */
+  /** Receives the content of the newest readable snapshot. Without this option, loading does not read the content. */
   readonly restore?: RestoreSinkFactory | undefined;
   /** If set, opens the page file for writing. A large full snapshot is then restored into the page file. */
   readonly pages?: PageStorageOptions | undefined;
@@ -57,8 +57,8 @@ export async function loadDirectory(options: LoadOptions, approve?: ApproveDirec
 }
 
 /**
- * Checks that the directory is complete without its page file, before a page file that has no root file is emptied. The root file
- * may only have been moved away. Returns undefined if the page file is already empty.
+ * Runs before a page file without a root file is emptied. Checks that the directory is complete without the page file,
+ * because the root file may only have been moved away. Returns undefined if the page file is already empty.
  */
 async function checkWithoutPageFile(
   options: LoadOptions,
@@ -93,8 +93,8 @@ async function loadContent(
     const [newest] = latest.damaged;
     throw newest !== undefined && error instanceof DqliteError ? unrecoverableError(newest) : error;
   }
-  // The log can replace a damaged snapshot only if it has the snapshot's last entry with the same term. That proves
-  // that the snapshot was built from the entries in this log.
+  // The log can replace a damaged snapshot only if it has the snapshot's last entry with the same term. A match proves that
+  // the snapshot was built from the entries in this log.
   const lost = latest.damaged.find(({ index, term }) => segments.termAt(index) !== term);
   if (lost !== undefined) throw unrecoverableError(lost);
   return { ...latest, names, metadata, snapshots, segments };

@@ -53,7 +53,7 @@ export class SegmentLoader {
   #segmentAfterGap: SegmentLayout | undefined = undefined;
   /** Closed segments that an interrupted truncation has not removed yet, in order. */
   #staleSegments: readonly ClosedSegmentName[] = [];
-  /** Closed segments whose entries the snapshot covers, and which are not connected to the segments that are kept. */
+  /** Closed segments that the snapshot covers, and that a gap or damage separates from the segments that are kept. */
   readonly supersededSegments: ClosedSegmentName[] = [];
   /** Damaged closed segments whose entries the snapshot covers. `finishRecovery` moves them aside. */
   readonly #damagedSegments: { readonly name: string; readonly error: string }[] = [];
@@ -149,13 +149,13 @@ export class SegmentLoader {
 
   /**
    * Returns whether an open segment is a stale copy of a closed segment, as left by a second `rsync` without `--delete`. Its
-   * entries would be applied twice. For a genuine open segment, the previous segment starts no later than the index in the open
-   * segment's number.
+   * entries would be applied twice. A genuine one follows a segment that starts no later than the log index encoded in its
+   * `counter`.
    */
   async #isStaleCopy(open: SegmentLayout, counter: number): Promise<boolean> {
     const previous = this.segments.at(-1);
     const lowest = lowestFirstIndex(counter);
-    // Skip segments written by C dqlite: it numbers them from 1, so their numbers do not exceed the index by much.
+    // Skip segments written by C dqlite. It counts them from 1, so their `counter` encodes no log index.
     if (previous === undefined || lowest === 0 || counter <= open.firstIndex) return false;
     if (previous.firstIndex !== lowest) return previous.firstIndex > lowest;
     return this.#isPrefix(open, previous);
@@ -204,7 +204,7 @@ export class SegmentLoader {
     for (const name of names) if (name.startsWith(TORN_PREFIX)) await this.#files.remove(this.#path(name));
   }
 
-  /** Moves damaged segments aside and trims padded segments. Call it after closing the open segments, whose indexes depend on them. */
+  /** Moves damaged segments aside and trims padded ones. Close the open segments first: their indexes derive from these files. */
   async #repairClosedSegments(): Promise<void> {
     for (const { name, error } of this.#damagedSegments) {
       await this.#files.rename(this.#path(name), this.#path(DAMAGED_PREFIX + name));

@@ -1,4 +1,4 @@
-/** Reads the state that the consensus core starts with, from a log that was opened. */
+/** Builds the initial state of the consensus core from an open log. */
 
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { decodeConfiguration, RaftLog } from '../raft/index.ts';

@@ -5,7 +5,7 @@
 
 import type { Clock, DirectoryLock, File, Files, OpenOptions } from '../../base/host/types.ts';
 
-/** The node acknowledges a write only if the last check is at most this old. A check costs about 50 µs. */
+/** The node acknowledges a write only if the last directory check is at most this old. A check costs about 50 µs. */
 const MAX_CHECK_AGE_MS = 100;
 
 export class LockedFiles implements Files {

@@ -58,7 +58,7 @@ export interface LogOptions extends LoadOptions {
   readonly approve?: ((found: ExistingLog) => Promise<void>) | undefined;
 }
 
-/** What a readable directory contains. */
+/** The contents of a directory that has passed the startup checks, as passed to `approve`. */
 export interface ExistingLog {
   /** Access to the directory's files. A file passed to `Log.restoreIfLost` must be written through this object. */
   readonly files: Files;
@@ -101,7 +101,7 @@ export class Log {
   #lastAppend: Promise<void> = Promise.resolve();
   /** Whether the active segment must be closed when the current append has ended. */
   #mustRetireSegment = false;
-  /** The step that is in progress or has failed. After a failure, `recover` runs it again. */
+  /** The `#runRecoverable` step that is in progress or has failed. After a failure, `recover` runs it again. */
   #unfinishedStep: (() => Promise<void>) | undefined = undefined;
   #snapshot: Snapshot | undefined;
 
@@ -176,8 +176,8 @@ export class Log {
       }
       const obsolete = [...names.filter(name => parseFileName(name)?.kind === 'temporary'), ...leftovers];
       for (const name of obsolete) await files.remove(files.join(directory, name));
-      // Make the removal durable before anything is appended. If an unfinished snapshot reappeared after a crash, the
-      // next start could not number the entries of open segments, and would refuse.
+      // Make the removal durable before anything is appended. If an unfinished snapshot reappeared after a crash, the next
+      // startup could not number the entries of open segments, and would fail.
       if (obsolete.length > 0) await files.syncDirectory(directory);
       await segments.finishRecovery(names);
       if (unusable.length > 0) {
@@ -232,7 +232,7 @@ export class Log {
     if (newest !== undefined && roots.map(dataFileOf).includes(dataFileOf(newest))) {
       await this.#copySnapshot(newest, onProgress);
     } else if (newest !== undefined && roots.length > 0) {
-      // If the newest snapshot is damaged, an older root file may be the only way to rebuild it.
+      // Verify the newest snapshot before removing the root files: if it is damaged, only they may be able to rebuild it.
       await this.readSnapshot(discardingSink());
     }
     await this.#snapshots.removePageFile();
@@ -430,7 +430,7 @@ export class Log {
     return this.#isFailedBatchRemoved;
   }
 
-  /** Makes the log writable after a failed `append`, `truncate` or `installSnapshot`: finishes or undoes it, and checks for space. */
+  /** Makes the log writable after a failed `append`, `truncate` or `installSnapshot`: finishes or undoes it, and opens a segment. */
   async recover(): Promise<void> {
     assert(this.#state === 'failed', 'nothing has failed');
     if (this.#unfinishedStep !== undefined) {
@@ -457,7 +457,7 @@ export class Log {
 
   async #truncate(from: LogIndex): Promise<void> {
     await this.#closeAll();
-    // Discard the prepared segment, because its name says that it follows the entries being removed (`segment-preparer.ts`).
+    // Discard the prepared segment, because its file name encodes an index after the removed entries (`segment-preparer.ts`).
     await this.#preparer.discard();
     const { directory } = this.#options;
     const cut = this.#segments.filter(({ lastIndex }) => lastIndex >= from);
@@ -570,13 +570,13 @@ export class Log {
     });
   }
 
-  /** Opens the newest snapshot to send it to another node. The caller must close it. `mayShare`: see `openRootFileContent`. */
+  /** Opens the newest snapshot to send it to another node. The caller must close it. `mayShare` allows omitting shared pages. */
   openSnapshot(mayShare = false): Promise<SnapshotStream> {
     assert(this.snapshot !== undefined, 'there is no snapshot');
     return this.#snapshots.open(this.snapshot, mayShare);
   }
 
-  /** Returns the bytes of entry data after an index. */
+  /** Returns the total data size, in bytes, of the entries after `index`. */
   bytesAfter(index: LogIndex): number {
     return this.#segments.reduce((sum, segment) => sum + segment.bytesFrom(index + 1), 0);
   }
@@ -695,7 +695,7 @@ export class Log {
     this.#checkClosed(failed ?? this.#segmentCloser.oldest);
   }
 
-  /** Closes the active segment, or removes it if it is empty. Nothing may be appended meanwhile. */
+  /** Closes all open segments, and rejects if one stays open. Nothing may be appended meanwhile. */
   async #closeAll(): Promise<void> {
     this.#retireActiveSegment();
     await this.#segmentCloser.idle;

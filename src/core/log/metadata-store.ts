@@ -121,7 +121,7 @@ export class MetadataStore {
     }
   }
 
-  /** Creates the second file if it is missing. C dqlite creates it at the second change. */
+  /** Creates the second file now if it is missing. C dqlite waits until the second change, when the disk may be full. */
   async #createSecondFile(): Promise<void> {
     if (this.#existingFiles.size === NAMES.length) return;
     try {
@@ -165,8 +165,8 @@ function metadataDamageError(directory: string, file: string, problem: string): 
 }
 
 /**
- * Returns why one of the two files must be damaged; undefined if there is no sign of it. The files have no checksum,
- * but odd versions are always in `metadata1`, and a later version never has a lower term.
+ * Returns which metadata file is damaged and why, or undefined if both look valid. The files have no checksum, but odd
+ * versions are always in `metadata1`, and a later version never has a lower term.
  */
 function findInconsistency(
   current: Metadata,

@@ -6,7 +6,7 @@ import type { SnapshotSink } from '../disk-format/index.ts';
 /** The number of pages to buffer, so that one system call writes many. */
 const BUFFERED_PAGES = 256;
 
-/** Methods throw like those of `PageFile`. */
+/** A snapshot sink that writes to the page file. Its methods throw the errors of `PageFile`. */
 export class PageFileSink implements SnapshotSink {
   /** The databases received completely so far. Their slots are protected from reuse until `close`. */
   readonly databases: StoredDatabase[] = [];
@@ -24,7 +24,7 @@ export class PageFileSink implements SnapshotSink {
   }
 
   page(page: number, bytes: Uint8Array): void {
-    // The pages of a WAL can extend the database.
+    // Grow the database if needed, because the snapshot's WAL can have pages beyond the end of the main file.
     this.#current!.size = Math.max(this.#current!.size, page);
     if (this.#buffered.set(page, new Uint8Array(bytes)).size >= BUFFERED_PAGES) this.#write();
   }

@@ -33,7 +33,7 @@ export class PageStorage {
   /** Set after a failed sync. The system may have dropped pages that are no longer in memory, so the node must stop. */
   failure: DqliteError | undefined = undefined;
 
-  /** Opens the page file. `content` says whether it is missing, unused by any snapshot (it is then emptied), or in use. */
+  /** Opens the page file. Creates it if `content` is `missing`, and empties it if it is `unused` by any snapshot. */
   static async open(
     files: Files,
     directory: string,
@@ -45,7 +45,7 @@ export class PageStorage {
     });
     try {
       if (content === 'unused') {
-        // A killed process may have removed the last root file without syncing the directory.
+        // Sync before truncating, because a killed process may have removed the last root file without syncing the directory.
         await files.syncDirectory(directory);
         await file.truncate(0);
       }
@@ -151,12 +151,12 @@ export class PageStorage {
     if (beyond !== undefined) throw new DamagedSlotError(beyond);
   }
 
-  /** Verifies one table of a version, and its pages. No sweep runs meanwhile, so the slots are not reused. */
+  /** Verifies one page table of a version, and its pages. No sweep runs meanwhile, so the slots are not reused. */
   async verifyTable(version: StoredVersion, table: number): Promise<void> {
     await readTablePages(this.#file, version, table);
   }
 
-  /** Verifies a slot if one of these versions uses it. A reader with an outdated version may have reported a reused slot. */
+  /** Verifies a reported slot, but only if one of these versions uses it: a reader with an old version can report a reused slot. */
   async verifySlot(slot: number, versions: readonly StoredVersion[]): Promise<void> {
     const tables = tablesOf(versions);
     if (tables.has(slot)) return void (await readTable(this.#file, slot, tables.get(slot)!));
@@ -192,7 +192,7 @@ export class PageStorage {
   }
 }
 
-/** Returns the checksums of the tables of these versions, by slot. */
+/** Returns the checksums of the page tables of these versions, by slot. */
 function tablesOf(versions: readonly StoredVersion[]): Map<number, number> {
   const tables = new Map<number, number>();
   for (const { root } of versions) {

@@ -13,7 +13,7 @@ import { findSegment, type SegmentLayout } from './segment-layout.ts';
 import { SegmentReader } from './segment-reader.ts';
 import { discardingSink, type Snapshot } from './snapshot-store.ts';
 
-/** The newest snapshot and all entries on disk, even those that the snapshot covers. `Log` has these members too. */
+/** Reads the newest snapshot and all entries on disk, even those that it covers. `Log` also has this shape. */
 export interface LogContent {
   /** The newest snapshot. */
   readonly snapshot: Snapshot | undefined;
@@ -21,7 +21,7 @@ export interface LogContent {
   readSnapshot(sink: SnapshotSink): Promise<void>;
   /** Reads at least one entry, then as many as fit in `maxBytes` of data. */
   readEntries(first: LogIndex, last: LogIndex, maxBytes: number): Promise<RaftEntry[]>;
-  /** Returns the bytes of entry data after an index. */
+  /** Returns the total size in bytes of the data of all entries after `index`. */
   bytesAfter(index: LogIndex): number;
 }
 
@@ -44,7 +44,7 @@ export class ReadOnlyLog implements LogContent {
     this.#reader = new SegmentReader(frozenFiles, directory);
   }
 
-  /** Rejects with DqliteError DAMAGED or LOCKED (`isSnapshotReplaced`), or with `FileError`. */
+  /** Rejects with DqliteError DAMAGED, with LOCKED if a node replaces the snapshot meanwhile, or with `FileError`. */
   static async open(options: LoadOptions): Promise<ReadOnlyLog> {
     let lastMessage: string | undefined;
     for (let attempt = 1; ; attempt++) {

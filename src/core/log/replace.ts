@@ -4,7 +4,7 @@ import type { File, Files } from '../../base/host/types.ts';
 import { formatFileName } from '../disk-format/index.ts';
 import { removeIfExists, writeAndClose } from '../../base/host/index.ts';
 
-/** Creates or replaces a file with what `write` writes. Durable when it resolves. A crash leaves the old or the new file. */
+/** Atomically creates or replaces a file, whose content `write` supplies. The file is durable when this resolves. */
 export async function replaceFile(
   files: Files,
   directory: string,

@@ -1,4 +1,4 @@
-/** Decides which entries stay on disk before a snapshot (design rules, "Snapshots"). */
+/** Decides which of the entries that a snapshot covers stay on disk (design rules, "Snapshots"). */
 
 import type { Files } from '../../base/host/types.ts';
 import type { LogIndex } from '../raft/index.ts';
@@ -16,8 +16,8 @@ export interface LogRetention {
 }
 
 /**
- * Returns the first entry that must stay after a snapshot at `snapshotIndex`. `firstIndex`: the oldest entry on disk.
- * `sizeOf` returns the size of an entry's data.
+ * Returns the index of the oldest entry to keep after a snapshot at `snapshotIndex`. `firstIndex` is the oldest entry on
+ * disk, and `sizeOf` returns the size of an entry's data.
  */
 export function firstRetainedIndex(
   snapshotIndex: LogIndex,

@@ -51,7 +51,7 @@ export class SegmentCloser {
     return this.#queue[0];
   }
 
-  /** Why the last attempt to close the oldest segment failed; undefined if it will not be tried again. */
+  /** Why the last attempt to close the oldest segment failed; undefined if it did not fail or cannot be retried. */
   get error(): unknown {
     return this.#hasFailedPermanently ? undefined : this.#error;
   }

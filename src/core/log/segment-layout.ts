@@ -86,7 +86,7 @@ export class SegmentLayout {
     return { offset: this.#batchOffsets[low]!, end: this.#batchOffsets[low + 1] ?? this.end };
   }
 
-  /** Returns the bytes of entry data from an index to the end of the segment. */
+  /** Returns the total size in bytes of the data of this segment's entries from `index` on. */
   bytesFrom(index: LogIndex): number {
     let bytes = 0;
     for (let position = Math.max(0, index - this.firstIndex); position < this.#sizes.length; position++) {

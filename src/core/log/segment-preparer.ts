@@ -17,9 +17,9 @@ export interface SegmentPreparerOptions {
 }
 
 /**
- * An open segment does not record its indexes, so its number encodes the next log index at its creation: that index times
- * `COUNTER_RANGE`, plus a counter. This lets startup detect that the previous segment is lost. C dqlite numbers its segments from
- * 1, so its numbers carry no such information.
+ * An open segment does not record its indexes, so the number in its name encodes the next log index at its creation: that
+ * index times `COUNTER_RANGE`, plus a counter. This lets startup detect that the previous segment is lost. C dqlite numbers
+ * its segments from 1, so its numbers carry no such information.
  */
 const COUNTER_RANGE = 1000;
 
@@ -39,7 +39,7 @@ export class SegmentPreparer {
     this.#options = options;
   }
 
-  /** Creates the segment. With `isAhead`, also fills it with zeros in the background until `take` is called. */
+  /** Starts to create the next segment. With `isAhead`, also zero-fills it in the background until `take` is called. */
   prepare(isAhead = false): void {
     if (this.#prepared !== undefined) return;
     this.#counter = (this.#counter + 1) % COUNTER_RANGE;
@@ -92,7 +92,7 @@ export class SegmentPreparer {
     return this.take();
   }
 
-  /** Removes the prepared segment if its name is in `names`, unless `take` is running, which does its own check. */
+  /** Removes the prepared segment if it is in `names`. Skipped during `take`, which checks the file itself. */
   async discardIfListed(names: readonly string[]): Promise<void> {
     if (!this.#isAwaited && names.some(name => name === this.#name)) await this.discard();
   }

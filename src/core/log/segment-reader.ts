@@ -94,7 +94,7 @@ export class SegmentReader {
     return this.#openSegment;
   }
 
-  /** Opens a segment's file, even if the segment gets its final name meanwhile. */
+  /** Opens a segment's file, and retries if the segment is renamed to its final name meanwhile. */
   async #openFile(segment: SegmentLayout): Promise<File> {
     for (;;) {
       const { name } = segment;
@@ -178,7 +178,7 @@ class BufferedReader implements ReadableFile {
   }
 }
 
-/** Runs a scan in bounded memory: the scan asks for the parts of the file that it needs. */
+/** Runs a `FileScan` by reading each range of the file that it requests, so memory use stays bounded. */
 export async function runScan<Result>(file: ReadableFile, scan: FileScan<Result>): Promise<Result> {
   let step = scan.next();
   while (step.done !== true) step = scan.next(await readExactly(file, step.value.offset, step.value.size));

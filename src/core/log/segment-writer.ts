@@ -78,7 +78,7 @@ export class SegmentWriter {
     }
   }
 
-  /** Stops filling in advance. Must be called before the first batch. */
+  /** Stops the background preallocation. Must be called before the first batch is written. */
   async begin(): Promise<void> {
     this.#isPreallocationWanted = false;
     await this.#preallocation;
@@ -94,7 +94,7 @@ export class SegmentWriter {
     return Math.max(this.usedBytes, SEGMENT_HEADER_SIZE);
   }
 
-  /** Writes a batch; durable when it resolves. If it rejects, only `repair` or `abandon` may follow. `blocking`: see `File`. */
+  /** Writes a batch durably. After a rejection, call only `repair` or `abandon`. For `blocking`, see `File.write`. */
   async write(header: Uint8Array, data: readonly Uint8Array[], blocking = false): Promise<void> {
     const pieces: Uint8Array[] = this.usedBytes === 0 ? [encodeSegmentHeader(), header, ...data] : [header, ...data];
     let end = this.usedBytes;
@@ -135,8 +135,8 @@ export class SegmentWriter {
   }
 
   /**
-   * Returns false if another process has truncated the file or overwritten it with an older copy. Checks the headers of the
-   * last batch and of `#checkedBatch`: appends continue after the resulting gap, so the last batch alone could look intact.
+   * Returns false if another process has truncated the file or overwritten it with an older copy. Checks the header of
+   * `#checkedBatch` as well as of the last batch, which looks intact if it was appended after the damage.
    */
   areBatchesIntact(): Promise<boolean> {
     const batches = [this.#checkedBatch, this.#lastBatch].filter(batch => batch !== undefined);

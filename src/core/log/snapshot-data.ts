@@ -48,7 +48,7 @@ export async function isFullSnapshot(files: Files, path: string): Promise<boolea
   const file = await files.open(path, { mode: 'read' });
   try {
     const start = await readExactly(file, 0, Math.min(await file.size(), 8));
-    // Without compression, the file begins with format 1.
+    // An uncompressed full snapshot begins with its format version, 1, as a 64-bit integer.
     return isLz4Frame(start) || (start.length === 8 && start.every((byte, i) => byte === (i === 0 ? 1 : 0)));
   } finally {
     await file.close();
@@ -75,8 +75,8 @@ async function* fullSnapshotChunks(file: File, fileSize: number, isFrame: boolea
 export const missingPageFileError = (): DecodeError => new DecodeError(`the file "${PAGE_FILE}" is missing`, 0);
 
 /**
- * Returns the content of a root file's databases. Their slots must not be reused before `close`. `mayShare`: the
- * reader accepts content that leaves out shared pages.
+ * Streams the content of a root file's databases, whose slots must not be reused before `close`. With `mayShare`, the stream
+ * may omit repeats of shared pages.
  */
 export async function openRootFileContent(
   files: Files,

@@ -10,7 +10,7 @@ export const META_SUFFIX = '.meta';
 export interface SnapshotLeftovers {
   /** The unpaired files of incomplete snapshots, to be removed. */
   readonly leftovers: readonly string[];
-  /** The highest index of a snapshot that was not finished; 0 if there is none. */
+  /** The highest index among the snapshots whose writing never finished; 0 if there are none. */
   readonly unfinishedIndex: LogIndex;
 }
 

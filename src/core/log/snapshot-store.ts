@@ -39,7 +39,7 @@ const CONVERSION_SPACE_RATIO = 1.05;
 
 export interface Snapshot extends SnapshotFileName, SnapshotMeta {}
 
-/** Content of a new snapshot. A piece has at most one page, and is valid until the next one is requested. */
+/** The content of a new snapshot. Each piece holds at most one page, and is valid until the next one is requested. */
 export interface SnapshotContent {
   readonly size: number;
   pieces(): Iterable<Uint8Array>;
@@ -52,7 +52,7 @@ export interface ReceivedSnapshot {
   readonly snapshot: Snapshot;
   /** Writes the next bytes. The caller can reuse them when it resolves. Rejects with DecodeError if they are invalid. */
   push(bytes: Uint8Array): Promise<void>;
-  /** Must be called after the last byte. Rejects like `push`. */
+  /** Must be called after the last byte. Rejects with DecodeError if the content is invalid. */
   finish(): Promise<void>;
   /** Removes the temporary file. */
   discard(): Promise<void>;
@@ -73,7 +73,7 @@ export interface LatestSnapshot extends SnapshotLeftovers {
 }
 
 export interface RestoreSink extends SnapshotSink {
-  /** Receives a reference to a database that is already in the page file, instead of its pages. Throws like `PageFile`. */
+  /** Takes a database that is already in the page file by reference, in place of `page` calls. Throws like `PageFile`. */
   adopt?(database: StoredDatabase): void;
 }
 
@@ -91,7 +91,7 @@ export class SnapshotStore {
   #lastTimestampMs = 0;
   /** Whether the last full snapshot from another node failed because the disk was full. */
   #wasDiskFull = false;
-  /** The root files; undefined unless the page file is open for writing. Without it, all new snapshots are full snapshots. */
+  /** The root files. Undefined if the page file is not open for writing; all new snapshots are then full snapshots. */
   #roots: SnapshotRoots | undefined = undefined;
 
   /** Returns whether a startup would find a snapshot's files. Older snapshots are removed only if the newest passes this check. */
@@ -108,7 +108,7 @@ export class SnapshotStore {
     return this.#roots?.pages;
   }
 
-  /** Returns the databases of a snapshot if it is a root file, and the page file is open. */
+  /** Returns the databases of a snapshot, or undefined if it is not a root file or the page file is not open. */
   databasesOf(snapshot: SnapshotFileName): readonly StoredDatabase[] | undefined {
     return this.#roots?.get(dataFileOf(snapshot));
   }
@@ -122,7 +122,7 @@ export class SnapshotStore {
     return false;
   }
 
-  /** Opens the page file, and protects the slots of all root files. Returns whether a snapshot may depend on it. */
+  /** Opens the page file and protects the slots of all root files. Returns whether a snapshot may need the file. */
   async openPages(names: readonly string[], options: PageStorageOptions): Promise<boolean> {
     const exists = names.includes(PAGE_FILE);
     const isUsed = exists && (await this.mayNeedPageFile(names));
@@ -208,7 +208,7 @@ export class SnapshotStore {
     return names;
   }
 
-  /** Passes the content of a snapshot to a sink. Other work can run in between. */
+  /** Passes the content of a snapshot to a sink, yielding to the event loop between chunks. */
   async read(snapshot: SnapshotFileName, sink: RestoreSink): Promise<void> {
     const pages = sink.adopt && this.pages;
     const stored = pages && this.databasesOf(snapshot);
@@ -343,7 +343,8 @@ export class SnapshotStore {
     const { pages } = this;
     const isPaged = (isShared || this.#needsPageFile(size)) && (await pages?.isAtPath()) === true;
     if (isShared && !isPaged) throw new Error(`the file "${PAGE_FILE}" was removed or replaced: restart this node`);
-    // A full snapshot is compressed, so its size on disk is unknown. Check its space only after ENOSPC or if pages are damaged.
+    // A full snapshot is compressed, so its size on disk is unknown. Check free space for it only if the previous one hit
+    // ENOSPC or pages are damaged.
     if (checksSpace && pages !== undefined && (isPaged || pages.isDamaged || this.#wasDiskFull)) {
       checkSpace(pages, size, isPaged);
     }
@@ -456,7 +457,7 @@ export class SnapshotStore {
     return new SnapshotFile(await this.#files.open(path, { mode: 'create', durable: true }), size);
   }
 
-  /** Writes the `.meta` file and then renames the data file, which is complete in its temporary file. */
+  /** Writes the `.meta` file, then renames the already written data file from its temporary to its final name. */
   async #publish(snapshot: Snapshot): Promise<void> {
     const [name, metaName] = [dataFileOf(snapshot), metaFileOf(snapshot)];
     try {
@@ -465,7 +466,7 @@ export class SnapshotStore {
       await this.#files.syncDirectory(this.#directory);
       await this.#files.rename(this.#temporaryPath(name), this.#path(name));
     } finally {
-      // Clear this even after a failure, so that a leftover temporary file does not keep its slots protected.
+      // Unmark the root file even after a failure, so that a leftover temporary file does not keep its slots protected.
       this.#roots?.unpublished.delete(name);
     }
   }
@@ -487,7 +488,7 @@ export class SnapshotStore {
     }
   }
 
-  /** Removes the snapshots older than `newest` that have a file in `lost` or whose page file is detached. */
+  /** Removes the snapshots older than `newest` that have a file in `lost` or that need a page file that was lost. */
   async removeBroken(newest: SnapshotFileName, lost: readonly string[]): Promise<void> {
     const names = [...lost, ...(this.pages?.isDetached === true ? this.#roots!.names : [])];
     const broken = names.map(parseFileName).filter(name => name?.kind === 'snapshot' || name?.kind === 'snapshotMeta');
@@ -504,7 +505,7 @@ export class SnapshotStore {
     await this.#releaseRemovedRoots();
   }
 
-  /** Lets a sweep free the slots of the root files that are gone. */
+  /** Releases the root files that are no longer on disk, so that a sweep can free their slots. */
   async #releaseRemovedRoots(): Promise<void> {
     const names = this.#roots?.names.filter(name => !this.#roots!.unpublished.has(name)) ?? [];
     if (names.length === 0) return;
@@ -514,7 +515,7 @@ export class SnapshotStore {
     for (const name of removed) this.#roots!.delete(name);
   }
 
-  /** Removes unneeded files. If that fails, it logs a warning and returns false. */
+  /** Removes files. If a removal fails, logs a warning and returns false instead of rejecting. */
   async #removeQuietly(...paths: string[]): Promise<boolean> {
     let isRemoved = true;
     for (const path of paths) {

@@ -33,7 +33,7 @@ export async function readTable(file: File, slot: number, checksum: number): Pro
   return new Int32Array((await readSlots(file, Int32Array.of(slot, checksum))).buffer);
 }
 
-/** Returns the pages that one table of a version describes. */
+/** Reads the pages that one page table of a stored version points to. */
 export async function readTablePages(file: File, { size, root }: StoredVersion, table: number): Promise<Uint8Array> {
   const locations = await readTable(file, root[2 * table]!, root[2 * table + 1]!);
   return readSlots(file, locations.subarray(0, 2 * (size - table * PAGES_PER_TABLE)));

@@ -17,7 +17,7 @@ import { removeIfExists } from '../../base/host/index.ts';
 import { replaceFile } from './replace.ts';
 import { SegmentLayout } from './segment-layout.ts';
 
-/** Writes entries, the first at `firstIndex`, as a closed segment of one batch. Durable when it resolves. */
+/** Durably writes `entries`, numbered from `firstIndex`, as a closed segment with a single batch. */
 export async function writeClosedSegment(
   files: Files,
   directory: string,

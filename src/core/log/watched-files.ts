@@ -10,7 +10,7 @@ import { isLogFile, isManagedFile, METADATA_FILES } from './file-names.ts';
 interface ExpectedFile {
   /** The file's expected identity and version; undefined if the file counts as lost, whatever is on disk. */
   stamp: FileStamp | undefined;
-  /** Whether the node is writing to the file, so that only its identity is known. */
+  /** Whether the node has the file open for writing. Its version then changes, so only its identity is compared. */
   isBeingWritten: boolean;
   isLost: boolean;
 }
@@ -122,7 +122,7 @@ export class WatchedFiles implements Files {
     });
   }
 
-  /** Wraps a file so that its stamp is refreshed on close, or after each write for the metadata files, which stay open. */
+  /** Wraps a file so that its stamp is refreshed on close. Metadata files stay open, so they refresh on each write. */
   #trackWrites(file: File, name: string, expected: ExpectedFile): File {
     const withStampRefresh = (work: () => Promise<void>): Promise<void> =>
       this.#runChange([name], () => work().finally(() => this.#refreshStamp(expected)));
@@ -178,7 +178,7 @@ export class WatchedFiles implements Files {
     });
   }
 
-  /** Lists the files of the log as the node has left them, so that no cleanup acts on another process's changes. */
+  /** Lists a directory, but with the expected log files, so that no cleanup acts on another process's changes. */
   async list(path: string): Promise<string[]> {
     const names = await this.#files.list(path);
     if (this.#files.stamps === undefined) return names;

@@ -30,14 +30,14 @@ export class CacheFrames {
     return Atomics.load(this.#words, USED_COUNT_WORD);
   }
 
-  /** Returns a frame, or -1 if none is available. Allocates a new frame only while fewer than `limit` have been allocated. */
+  /** Returns a released frame, or else a new one if fewer than `limit` are allocated. Returns -1 if neither is possible. */
   take(limit: number = Infinity): number {
     if (this.#addBounded(RELEASED_COUNT_WORD, -1, 0) >= 0) return this.#takeReleased();
     return this.usedCount < limit ? this.#addBounded(USED_COUNT_WORD, 1, this.#count) : -1;
   }
 
   release(frame: number): void {
-    // Set the bit before the counter, so that a thread that has decremented the counter always finds a set bit.
+    // Set the bit before incrementing the counter, so that a thread that decrements the counter always finds a set bit.
     Atomics.or(this.#words, BITMAP_START + (frame >>> 5), 1 << (frame & 31));
     Atomics.add(this.#words, RELEASED_COUNT_WORD, 1);
   }

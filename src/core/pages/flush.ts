@@ -39,7 +39,7 @@ export class Flush {
     this.#pages = this.#pages.subarray(count);
   }
 
-  /** Writes the remaining pages. The result must be retained before `close`. */
+  /** Writes the remaining pages and returns the stored version. Retain it before `close`, or its slots can be freed. */
   finish(): StoredVersion {
     this.step(this.#pages.length);
     return this.#writer.finish();

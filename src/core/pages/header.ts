@@ -1,12 +1,11 @@
 /**
- * The 100-byte header in page 1 of a SQLite database, as far as the page store needs it.
- *
- * Page 1 has two forms. The *stored* form is replicated and kept on disk. C dqlite runs SQLite in WAL mode, so its
- * bytes 18 and 19 (file format versions) are 2. The *presented* form is what this node's SQLite reads. Bytes 18 and 19
- * are 1, which is rollback mode. Bytes 24-27 (change counter) and 92-95 (version-valid-for) have the version number of
- * the page store, because SQLite keeps a connection's page cache as long as the change counter stays the same (design
- * rules, "Change counter"). The stored counters would not do: an undo restores old values, while version numbers are
- * never reused. Numbers in the header are big-endian (SQLite file format, section 1.3).
+ * The 100-byte header in page 1 of a SQLite database, as far as the page store needs it. Page 1 has two forms. The *stored*
+ * form is replicated and kept on disk. C dqlite runs SQLite in WAL mode, so its bytes 18 and 19 (file format versions) are
+ * 2. The *presented* form is what this node's SQLite reads. Bytes 18 and 19 are 1, which is rollback mode. Bytes 24-27
+ * (change counter) and 92-95 (version-valid-for) hold the version number of the page store, because SQLite keeps a
+ * connection's page cache as long as the change counter stays the same (design rules, "Change counter"). The stored counters
+ * are unsuitable: an undo restores old values, while version numbers are never reused. Numbers in the header are big-endian
+ * (SQLite file format, section 1.3).
  */
 
 import { PAGE_SIZE } from './slabs.ts';
@@ -31,7 +30,7 @@ const SCHEMA_CELLS_OFFSET = HEADER_SIZE + 3;
 const STORED_FORMAT = 2;
 const PRESENTED_FORMAT = 1;
 
-/** The page at SQLite's lock bytes. SQLite never uses it, and it is never stored. */
+/** The number of the page that contains SQLite's lock bytes. SQLite never uses it, and it is never stored. */
 export const LOCK_BYTE_PAGE: number = 0x40000000 / PAGE_SIZE + 1;
 
 export function readUint32(bytes: Uint8Array, offset: number): number {
@@ -194,7 +193,7 @@ const TEMPLATE_HEADER: readonly (readonly [offset: number, ...bytes: number[]])[
   [100, 0x0d, 0, 0, 0, 0, PAGE_SIZE >> 8, PAGE_SIZE & 0xff, 0],
 ];
 
-/** Writes page 1 of a new, empty database. This first version is never replicated: each node writes it itself. */
+/** Writes page 1 of a new, empty database. This initial version is not replicated: every node creates it locally. */
 export function writeEmptyFirstPage(bytes: Uint8Array, offset: number): void {
   bytes.fill(0, offset, offset + PAGE_SIZE);
   for (let i = 0; i < MAGIC.length; i++) bytes[offset + i] = MAGIC.charCodeAt(i);

@@ -11,7 +11,7 @@ import { ImageNodes, NO_NODE, VersionPin } from './nodes.ts';
 import { COLD_IMAGE } from './page-pool.ts';
 import type { PageSlabs } from './slabs.ts';
 
-/** The number of images examined immediately when a pin is released. `recycle` examines the rest. */
+/** How many of a released pin's images are freed or passed to an older pin at once. `recycle` handles the rest. */
 const IMAGES_EXAMINED_ON_RELEASE = 512;
 
 /** Returns a fractional version between `version` and its predecessor, which no reader can have pinned. */
@@ -24,10 +24,10 @@ export class ImageChains {
   readonly #heads = new Map<number, number>();
   /** The pinned versions in ascending order. */
   readonly #pins: VersionPin[] = [];
-  /** All pin objects by number, and those that are free for reuse. */
+  /** All pin objects, indexed by `VersionPin.number`, and the unused ones among them. */
   readonly #allPins: VersionPin[] = [];
   readonly #freePins: VersionPin[] = [];
-  /** Released pins that still have images to examine. */
+  /** Released pins that still hold images, which `recycle` must free or pass to an older pin. */
   readonly #releasedPins: VersionPin[] = [];
   /** The number of images that only older versions need. */
   retainedCount = 0;
@@ -93,7 +93,7 @@ export class ImageChains {
     }
   }
 
-  /** Retires the images unchanged since `version`, except page 1, so that only older readers keep them. Returns their pages. */
+  /** Evicts the images unchanged since `version`, except page 1; older pins keep theirs. Returns the page numbers. */
   evict(version: number): number[] {
     const nodes = this.#nodes;
     const pages: number[] = [];
@@ -133,7 +133,7 @@ export class ImageChains {
         this.#slabs.free(this.#nodes.image[node]!);
     }
     this.#heads.clear();
-    // Clear the pending pins, so that a later `recycle` does not free images whose memory has been reused.
+    // Clear the released pins, so that a later `recycle` does not free images whose memory has been reused.
     this.#releasedPins.length = 0;
   }
 
@@ -184,7 +184,7 @@ export class ImageChains {
     return this.#countPinsBefore(end) > this.#countPinsBefore(from);
   }
 
-  /** Returns the number of pins with a lower version. */
+  /** Returns the number of pins on versions below `version`. */
   #countPinsBefore(version: number): number {
     let low = 0;
     let high = this.#pins.length;
@@ -235,7 +235,7 @@ export class ImageChains {
     return this.#releasedPins.length > 0;
   }
 
-  /** Examines up to `limit` images of released pins. Returns whether there are more. */
+  /** Frees or reassigns up to `limit` images of released pins. Returns whether more remain. */
   recycle(limit: number): boolean {
     let examined = 0;
     for (let pin = this.#releasedPins.pop(); pin !== undefined; pin = this.#releasedPins.pop()) {
@@ -245,7 +245,7 @@ export class ImageChains {
     return this.#releasedPins.length > 0;
   }
 
-  /** Examines up to `limit` images of a released pin, and returns their number. `recycle` examines the rest. */
+  /** Frees or reassigns up to `limit` images of a released pin, and returns how many. `recycle` handles the rest. */
   #recyclePin(pin: VersionPin, limit: number): number {
     for (let examined = 0; examined < limit; examined++) {
       const node = pin.take();

@@ -15,7 +15,7 @@ export interface PackedPages {
 const PAGE_NUMBER_SIZE = 8;
 const RECORD_SIZE = PAGE_NUMBER_SIZE + PAGE_SIZE;
 
-/** Encodes `PackedPages.pages`. */
+/** Encodes these pages in the record format of `PackedPages.pages`. */
 export function packPages(numbers: readonly number[], content: (page: number) => Uint8Array): Uint8Array {
   const bytes = new Uint8Array(numbers.length * RECORD_SIZE);
   const view = new DataView(bytes.buffer);
@@ -26,14 +26,14 @@ export function packPages(numbers: readonly number[], content: (page: number) =>
   return bytes;
 }
 
-/** Decodes the result of `packPages`. The contents are views. */
+/** Yields each page in the result of `packPages`. Each `content` is a view into `bytes`, not a copy. */
 export function* iteratePackedPages(bytes: Uint8Array): Generator<[page: number, content: Uint8Array]> {
   for (let start = 0; start < bytes.length; start += RECORD_SIZE) {
     yield [uint32At(bytes, start), bytes.subarray(start + PAGE_NUMBER_SIZE, start + RECORD_SIZE)];
   }
 }
 
-/** Writes the result of `packPages` into a set. */
+/** Writes the pages that `packPages` encoded into a write set. */
 export function unpackPages(bytes: Uint8Array, set: WriteSet): void {
   for (let start = 0; start < bytes.length; start += RECORD_SIZE) {
     const page = uint32At(bytes, start);

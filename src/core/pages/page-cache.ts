@@ -1,9 +1,8 @@
 /**
- * The cache of the page file, shared by all threads. It is direct-mapped: each slot can only be in one *line*, so there
- * is no eviction policy. A line that has a slot also has a frame with its content (`cache-frames.ts`).
- *
- * Each line is a sequence lock. Its counter is odd during a change, and a reader discards its copy if the counter has
- * changed meanwhile. A writer that finds the line locked skips it.
+ * The cache of the page file, shared by all threads. It is direct-mapped: each slot can only be in one *line*, so there is
+ * no eviction policy. An occupied line points to a frame with the slot's content (`cache-frames.ts`). Each line is a
+ * sequence lock. Its counter is odd during a change, and a reader discards its copy if the counter has changed meanwhile. A
+ * writer that finds the line locked skips it.
  */
 
 import { allocateFrames, CacheFrames } from './cache-frames.ts';
@@ -27,7 +26,7 @@ export interface CacheMemory {
 
 const fence = new Int32Array(new SharedArrayBuffer(4));
 
-/** Throws RangeError if the process may not reserve that much address space. */
+/** Allocates the shared memory for a cache of `bytes`. Throws RangeError if the address space cannot be reserved. */
 export function allocateCache(bytes: number): CacheMemory {
   const count = Math.max(1, Math.floor(bytes / PAGE_SIZE));
   const blocks: SharedArrayBuffer[] = [];
@@ -75,7 +74,7 @@ export class PageCache {
     return this.#isUnchanged(line, counter);
   }
 
-  /** Like `read`, but copies only the two words at `entry` of a table. */
+  /** Like `read`, for a slot that holds a page table. Copies only the slot number and checksum at word `entry`. */
   readEntry(slot: number, checksum: number, entry: number, target: Int32Array): boolean {
     const line = slot % this.#lineCount;
     const counter = this.#beginRead(line, slot, checksum);
@@ -88,7 +87,7 @@ export class PageCache {
     return this.#isUnchanged(line, counter);
   }
 
-  /** Whether the line of this slot has never been filled, or was invalidated. */
+  /** Whether the slot's cache line is empty, so that filling it evicts nothing. */
   hasRoomFor(slot: number): boolean {
     return this.#lines[LINE_WORDS * (slot % this.#lineCount) + SLOT_WORD] === 0;
   }
@@ -156,12 +155,12 @@ export class PageCache {
     return Atomics.load(this.#lines, LINE_WORDS * line) === counter;
   }
 
-  /** Returns the line's counter, or -1 if another thread has locked it. */
+  /** Locks a line and returns its previous counter, or returns -1 if another thread holds the lock. */
   #lock(line: number): number {
     const start = LINE_WORDS * line;
     const counter = Atomics.load(this.#lines, start) & ~1;
     if (Atomics.compareExchange(this.#lines, start, counter, counter + 1) !== counter) return -1;
-    // On ARM, plain writes may overtake an atomic store, but not the atomic load after it.
+    // This load is a barrier: on ARM, plain writes may overtake an atomic store, but not an atomic load after it.
     Atomics.load(this.#lines, start);
     return counter;
   }

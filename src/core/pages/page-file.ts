@@ -22,7 +22,7 @@ const HITS_WORD = 0;
 const MISSES_WORD = 1;
 const SUSPECT_SLOT_WORD = 2;
 
-/** The cache size if the process may not reserve the configured size. */
+/** The cache size to use if address space for the configured size cannot be reserved. */
 const FALLBACK_CACHE_BYTES = 16 * 2 ** 20;
 /** Writes grow the cache only up to this size, because the cache never shrinks and bulk-loaded data may never be read. */
 const WRITTEN_CACHE_BYTES = 64 * 2 ** 20;
@@ -40,7 +40,7 @@ export class PageFile {
   readonly #counters: Int32Array;
   readonly #readAhead: ReadAhead;
   #cache: PageCache | undefined = undefined;
-  /** The size with which to allocate the cache; 0 once it is allocated. Small databases never need the cache. */
+  /** The size of the cache to allocate on first use; 0 once it is allocated. Small databases never need the cache. */
   #cacheBytes = 0;
   /** Whether this thread fills only empty cache lines, so that its scans do not evict pages that other threads use. */
   avoidsCacheEviction = false;
@@ -151,7 +151,7 @@ export class PageFile {
     return true;
   }
 
-  /** Returns false if the slot must be read from the disk. */
+  /** Copies a slot from the cache, or zeros for slot 0. Returns false on a cache miss. */
   #readCached(slot: number, checksum: number, target: Uint8Array, at: number): boolean {
     if (slot === 0) {
       target.fill(0, at, at + PAGE_SIZE);

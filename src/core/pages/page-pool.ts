@@ -24,7 +24,7 @@ export const NO_PAGES: PageMapping = { size: 0, images: new Map(), stored: EMPTY
 export interface PageLimits {
   /** The maximum size of all databases together. */
   maxDatabasePages: number;
-  /** The maximum size of a transaction while any member cannot apply transaction parts. */
+  /** The maximum size of a transaction while some member cannot apply transactions split across log entries. */
   maxUnsplitPages: number;
   /** The maximum size of a transaction while any member keeps its databases in memory. */
   maxResidentPages: number;
@@ -32,7 +32,7 @@ export interface PageLimits {
   spillPages: number;
 }
 
-/** Reads up to this size are copied in a loop, which is faster than a view. SQLite reads 16 header bytes per transaction. */
+/** Reads up to this size use a loop, which is faster than `subarray`. SQLite reads 16 header bytes per transaction. */
 const SHORT_READ_BYTES = 32;
 
 const scratch = new Uint8Array(PAGE_SIZE);
@@ -63,7 +63,7 @@ export class PagePool {
     }
   }
 
-  /** Returns a new image with the page that starts at `at` in `source`. */
+  /** Copies the page at offset `at` of `source` into a new image, and returns the image's number. */
   storeImage(source: Uint8Array, at = 0): number {
     const image = this.slabs.allocate();
     this.overwrite(image, source, at);
@@ -79,7 +79,7 @@ export class PagePool {
     return schemaCookie(this.slabs.bytesOf(image), this.slabs.offsetOf(image));
   }
 
-  /** Copies `size` bytes of an image, from its offset `from` on. */
+  /** Copies `size` bytes from offset `from` of an image to offset `at` of `target`. */
   copy(image: number, target: Uint8Array, at: number, from: number, size: number): void {
     const slab = this.slabs.bytesOf(image);
     const start = this.slabs.offsetOf(image) + from;
@@ -95,7 +95,7 @@ export class PagePool {
     return hasWaited;
   }
 
-  /** Returns a view of a page's image, or a copy of a cold page in `buffer` or new memory. For bulk reads: does not fill the cache. */
+  /** Returns a view of `image`, or reads a cold page into `buffer` if given. Meant for bulk reads, so it does not fill the cache. */
   content(image: number, stored: StoredVersion, page: number, buffer?: Uint8Array): Uint8Array {
     return image === COLD_IMAGE ? this.readColdPage(stored, page, buffer) : this.slabs.view(image);
   }

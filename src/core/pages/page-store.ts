@@ -41,13 +41,13 @@ export interface PageBatch {
   readonly size: number;
   /** Whether the database becomes smaller or is deleted. C dqlite 1.11.1 cannot apply that (raft and disk spec section 4.4). */
   readonly shrinks: boolean;
-  /** The changed pages, without those beyond the size. */
+  /** The numbers of the changed pages, excluding any beyond `size`. */
   readonly pages: readonly number[] | Int32Array;
   /** Whether the batch includes a `StoredChange`, in which case any page may have become cold. */
   readonly hasSpilled: boolean;
 }
 
-/** A pin that also keeps the version's images and slots in place, for readers that the store cannot notify. */
+/** A pin that also keeps the version's images and slots in place, so that another thread can read them. */
 export interface VersionHold {
   readonly version: number;
   /**
@@ -68,7 +68,7 @@ export class PageStore implements SqlitePages {
   readonly #images: ImageChains;
   readonly #bases: StoredBases;
   readonly #sizes: SizeHistory;
-  /** The first version and the number of each schema generation that can still be read, in ascending order. */
+  /** The schema generations that can still be read, oldest first. `from` is the first version of each. */
   readonly #schemaGenerations = [{ from: 0, number: 0 }];
   #newest: number;
   #lastIssuedVersion: number;
@@ -185,7 +185,7 @@ export class PageStore implements SqlitePages {
     return generations[i]!.number;
   }
 
-  /** Must be called if the next version can have the schema cookie of an earlier, different schema. */
+  /** Starts a schema generation. Call it if the next version may reuse the cookie of an earlier, different schema. */
   beginSchemaGeneration(): void {
     const generations = this.#schemaGenerations;
     while (generations.length > 1 && generations[1]!.from <= this.#images.oldestPin) generations.shift();
@@ -223,7 +223,7 @@ export class PageStore implements SqlitePages {
     this.#bases.keepOnly((from, end) => end === Infinity || images.hasPinIn(from, end));
   }
 
-  /** Like `pin`, for a committed version. */
+  /** Opens a `VersionHold` on a committed version, which must meet the conditions of `pin`. */
   hold(version: number): VersionHold {
     const pins = [this.#images.pin(version)];
     const bases = new Set<StoredVersion>();
@@ -337,11 +337,11 @@ export class PageStore implements SqlitePages {
     this.#spilledPages = undefined;
   }
 
-  /** Seals the open batch of a runner's store, and returns it for the node's store. Throws like `PageFile`. */
+  /** Seals a runner thread's open batch and returns it for the node's thread to publish. Throws like `PageFile`. */
   exportBatch(): PackedPages | StoredChange {
     const { version, size, pages, hasSpilled } = this.seal();
     if (!hasSpilled) return { size, pages: packPages(pages as number[], page => this.page(page, version)) };
-    // The node's claim protects the slots, so the flush need not be closed.
+    // The claim that the node opened for this runner protects the slots, so the flush need not be closed.
     const stored = this.storedAt(version) ?? new Flush(this.pool, this.pagesAt(version)).finish();
     return { stored, firstPage: this.firstPage(version).slice(), pages: pages as Int32Array };
   }
@@ -372,7 +372,10 @@ export class PageStore implements SqlitePages {
     return this.commit();
   }
 
-  /** Like `apply`, for a copy of another database's version with a new page 1. The copy shares the cold pages, and gets its own images. */
+  /**
+   * Like `apply`, but replaces the content with a fork of another database's version, using `firstPage` as page 1. The fork
+   * shares the source's cold pages and copies its images.
+   */
   applyFork({ size, images, stored }: PageMapping, firstPage: Uint8Array): PageBatch {
     assert(this.#newest === this.committed, 'a copy cannot follow uncommitted versions');
     const { pool } = this;
@@ -418,12 +421,12 @@ export class PageStore implements SqlitePages {
     return this.#images.evict(version);
   }
 
-  /** Whether `recycle` has images to examine. */
+  /** Whether released pins still hold images, so that `recycle` has work to do. */
   get hasImagesToRecycle(): boolean {
     return this.#images.hasReleasedPins;
   }
 
-  /** Examines up to `limit` images of released pins. Returns whether there are more. */
+  /** Frees or reassigns up to `limit` images of released pins. Returns whether more remain. */
   recycle(limit: number): boolean {
     return this.#images.recycle(limit);
   }
@@ -462,7 +465,7 @@ class SizeHistory {
     return changes[low]!.pages;
   }
 
-  /** Sets the size from a new version on. */
+  /** Records that the database has `pages` pages from `version` on. */
   change(version: number, pages: number): void {
     this.#changes.push({ version, pages });
     this.newest = pages;
@@ -519,7 +522,7 @@ class StoredBases {
     this.#bases.splice(this.#bases.findLastIndex(({ from }) => from < version) + 1, 0, { from: version, stored });
   }
 
-  /** Releases the bases for which `isNeeded` returns false. A base serves the versions from `from` to before `end`. */
+  /** Releases the bases for which `isNeeded` returns false. A base serves the versions in [`from`, `end`). */
   keepOnly(isNeeded: (from: number, end: number) => boolean): void {
     this.#bases = this.#bases.filter(({ from, stored }, i, all) => {
       if (isNeeded(from, all[i + 1]?.from ?? Infinity)) return true;

@@ -23,14 +23,14 @@ export class PartialMirrorTable {
   #firstVersion = 0;
   #version = 0;
 
-  /** `post` sends a notice to all readers. `lastNumber` is the number of the table that they have used until now. */
+  /** `post` sends a notice to all readers. Table numbers continue after `lastNumber`, their previous table's. */
   constructor(post: (notice: TableNotice) => void, cacheBytes: number, lastNumber: number) {
     this.#post = post;
     this.#cache = new PageCache(allocateCache(cacheBytes));
     this.#tableNumber = lastNumber;
   }
 
-  /** The first notice for a new reader. */
+  /** The notice that announces the current table. A new reader must receive it first. */
   get initialNotice(): TableNotice {
     const remote = { cache: this.#cache.memory, firstVersion: this.#firstVersion, responseCounter: this.#fetchSignal };
     const places = { memories: [], base: EMPTY_STORED_VERSION, file: undefined, remote };
@@ -70,7 +70,7 @@ export class PartialMirrorTable {
     Atomics.notify(this.#fetchSignal, 0);
   }
 
-  /** Ends all reads. */
+  /** Notifies all readers that the database is closed, which invalidates their running reads. */
   close(): void {
     this.#post({ kind: 'closed' });
     Atomics.add(this.#cells, NOTICES_CELL, 1);

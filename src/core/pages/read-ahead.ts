@@ -39,7 +39,7 @@ export class ReadAhead {
     const step = page - this.#lastPage;
     const isNext = step > 0 && step <= MAX_SCAN_STRIDE;
     this.#lastPage = page;
-    // Interior pages interrupt a scan, so one jump does not end it.
+    // Reads of interior B-tree pages interrupt a scan, so a jump only halves the count.
     this.#sequentialMisses = isNext
       ? Math.min(this.#sequentialMisses + 1, 2 * WINDOW_PAGES)
       : this.#sequentialMisses >> 1;
@@ -70,7 +70,7 @@ export class ReadAhead {
     this.#slotCount = 0;
     let [count, useful] = [1, 1];
     try {
-      // A window stays within one table, so that a damaged table affects only the reads that need it.
+      // Keep a window within one page table, so that a damaged page table affects only the reads that need it.
       while (this.#endPage < page + size && pageTableOf(this.#endPage) === pageTableOf(page)) {
         const index = this.#slotOf(version, this.#endPage++) - slot;
         if (index <= 0 || index >= size) continue;
@@ -82,7 +82,7 @@ export class ReadAhead {
       this.#file.read(this.#buffer.subarray(0, count * PAGE_SIZE), slot * PAGE_SIZE);
       this.#slotCount = count;
     } catch {
-      // Ignore the error: the bad sector may be in a page that the scan does not need. Single-page reads report needed pages.
+      // Ignore the error: the bad sector may be in a page that the scan skips. A needed page fails when read on its own.
     }
   }
 }

@@ -45,12 +45,12 @@ export class SharedPages implements SqlitePages {
   #cells: Int32Array = emptyCells();
   /** The table's notice count when this thread last processed its notices. */
   #seenNoticeCount = -1;
-  /** The version that the read sees, relative to the table's first version, and the size of the database. */
+  /** The version that the current read sees, relative to the table's first version, and its size in pages. */
   #version = 0;
   #size = 0;
   /** The version number shown to SQLite. Incrementing it makes SQLite drop its page cache, as needed after an invalidated read. */
   #sqliteVersion = 1;
-  /** A version that the node has started to write into the table, and may not have finished. */
+  /** A version that the node has begun to publish. `beginRead` spins until the table's version reaches it. */
   #nextVersion = 0;
   /** For each page version that this read relies on, its position in the table and the value that was read. */
   #pageVersions = new Int32Array(64);
@@ -79,8 +79,8 @@ export class SharedPages implements SqlitePages {
   isSchemaUncertain = false;
 
   /**
-   * `take` returns the next notice, or undefined if there is none. `spare`: memory for the pages of transactions, which
-   * all databases of this thread share.
+   * `take` returns the next notice, or undefined if there is none. `spare` is reusable memory for the pages that
+   * transactions write, shared by all databases of this thread.
    */
   constructor(
     take: () => TableNotice | undefined,
@@ -124,7 +124,7 @@ export class SharedPages implements SqlitePages {
     this.#base = base;
   }
 
-  /** Whether the node lets this thread read. */
+  /** Whether a table is attached and the database is not closed, so that this thread can read. */
   get isOpen(): boolean {
     return this.#isOpen;
   }
@@ -135,7 +135,7 @@ export class SharedPages implements SqlitePages {
     this.#attach({ memories: [], base: EMPTY_STORED_VERSION, file: undefined });
   }
 
-  /** Like `close`, but notices of another table will follow. */
+  /** Like `close`, but also resets the table, so that a later notice can attach another one. */
   restart(): void {
     this.close();
     this.#cells = emptyCells();
@@ -154,7 +154,7 @@ export class SharedPages implements SqlitePages {
     } while (cells !== this.#cells);
   }
 
-  /** Begins a read of the newest version. Returns false if there is none. */
+  /** Begins a read of the newest version. Returns false if no table is attached or the database is closed. */
   beginRead(): boolean {
     if (Atomics.load(this.#cells, NOTICES_CELL) !== this.#seenNoticeCount) this.#takeNotices();
     const cells = this.#cells;
@@ -376,7 +376,7 @@ export class SharedPages implements SqlitePages {
     return new WriteSet(this.#pool, this.sizeAt(version));
   }
 
-  /** Keeps the pages for `endTransaction`. */
+  /** Keeps the set's pages in `#committedWrites` until `endTransaction`. The node does not see them yet. */
   publish(set: WriteSet): Pin {
     const { firstPage } = set;
     if (firstPage !== undefined && schemaCookie(firstPage) !== this.schemaCookieAt(this.#sqliteVersion)) {
@@ -387,7 +387,7 @@ export class SharedPages implements SqlitePages {
   }
 
   skipVersion(): void {
-    // A query that is still running keeps its pin, and its functions may write again.
+    // Move the shared pin too: a running query still holds it, and its user functions may write again.
     this.pin(++this.#sqliteVersion);
   }
 }

@@ -26,10 +26,10 @@ import type { SharedPageFile } from './page-file.ts';
 import type { PageBatch, PageStore } from './page-store.ts';
 import type { StoredVersion } from './stored-version.ts';
 
-/** The positions of the newest version and of the number of notices. */
+/** The indexes of the cells that hold the newest version and the notice count. */
 export const VERSION_CELL = 0;
 export const NOTICES_CELL = 1;
-/** The position of the image of a page. Its page version follows. */
+/** Returns the index of the cell that holds a page's image number. The next cell holds its page version. */
 export const cellIndex = (page: number): number => 2 * page + 2;
 /** The pseudo page number whose image cell holds the size of the database. */
 export const SIZE_PSEUDO_PAGE = 0;
@@ -38,7 +38,7 @@ export const SIZE_PSEUDO_PAGE = 0;
 const MAX_PAGE_VERSION = 2 ** 31 - 1;
 const MIN_PAGES = 512;
 
-/** Where the pages of a table are. */
+/** The memory and the page file from which readers get the pages that a table refers to. */
 export interface PageLocations {
   readonly memories: readonly SharedArrayBuffer[];
   readonly base: StoredVersion;
@@ -94,7 +94,7 @@ export class SharedPageTable {
     this.#rebuild();
   }
 
-  /** The first notice for a new reader. */
+  /** The notice that announces the current table. A new reader must receive it first. */
   get initialNotice(): TableNotice {
     return { kind: 'table', number: this.#tableNumber, cells: this.#cells, places: this.#locations };
   }
@@ -140,7 +140,7 @@ export class SharedPageTable {
     memoryBarrier(cells);
   }
 
-  /** Ends all reads. */
+  /** Notifies all readers that the database is closed, which invalidates their running reads. */
   close(): void {
     this.#post({ kind: 'closed' });
     this.abandon();

@@ -28,7 +28,7 @@ export function shareVersion(pool: PagePool, version: number, { size, images, st
   return { version, size, ...places, memories: pool.slabs.memories, file: pool.file?.share() };
 }
 
-/** Returns the pool for a runner that has received a version. For `spare`, see `PageSlabs`. */
+/** Creates the pool through which a runner reads a `SharedVersion`. For `spare`, see the `PageSlabs` constructor. */
 export function attachPool(
   { memories, file }: SharedVersion,
   open: OpenBlockingFile,

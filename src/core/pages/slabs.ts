@@ -23,11 +23,11 @@ export class PageSlabs {
   /** The number of the first image in `#localSlabs`. */
   readonly #firstImage: number;
   readonly #freeImages: number[] = [];
-  /** The number of images that were ever used, for which the system has provided memory. */
+  /** The number of images ever allocated from the slabs. The operating system has committed their memory. */
   #highWaterMark = 0;
   readonly #spareBuffers: Uint8Array[];
 
-  /** Threads that read the node's slabs pass `spare`, an array in which one slab is kept for reuse between transactions. */
+  /** Only threads other than the node's pass `spare`. `clear` leaves one slab in it for the next transaction to reuse. */
   constructor(spare?: Uint8Array[]) {
     this.#spareBuffers = spare ?? [];
     this.#firstImage = spare === undefined ? 0 : FIRST_PRIVATE_SLAB * IMAGES_PER_SLAB;
@@ -56,7 +56,7 @@ export class PageSlabs {
     return this.#highWaterMark * PAGE_SIZE;
   }
 
-  /** Reserves an image. Its content is undefined. */
+  /** Allocates an image and returns its number. Its content is uninitialized. */
   allocate(): number {
     const freed = this.#freeImages.pop();
     if (freed !== undefined) return freed;

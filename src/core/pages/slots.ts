@@ -27,14 +27,14 @@ export interface SharedSlotState {
   readonly firstFree: number;
   readonly firstNew: number;
   /**
-   * The first slot and the size of each batch that was taken from the end of the file. The first slot is 0 if there is no
-   * such batch, and `BATCH_PENDING` until it is known.
+   * Pairs of first slot and size, one for each batch taken from the end of the file. The first slot is 0 in an unused pair,
+   * and `BATCH_PENDING` while the batch is being taken.
    */
   readonly batches: Int32Array;
 }
 
 const BATCH_PENDING = -1;
-/** Each batch grows a claim's new slots by an eighth, so this many batches are enough for the largest file. */
+/** Each batch is an eighth as large as all earlier ones together, so this many are enough for the largest file. */
 const MAX_BATCHES = 256;
 
 /** The slots that a writer has taken: for each group of 32 slots, one bit per slot. */
@@ -51,7 +51,7 @@ export class SlotAllocator {
   readonly #reservations = new Set<Reservation>();
   /** The versions in use, with their reference counts. */
   readonly #retained = new Map<StoredVersion, number>();
-  /** The tables that the last sweep could not read, each with the size of the file when that first happened. */
+  /** The page tables that the last sweep could not read, by slot, with the file's slot count at the first failure. */
   #unreadableTables = new Map<number, number>();
   /** The number of slots in use after the last sweep. */
   #usedSlotsAfterSweep = 0;
@@ -92,7 +92,7 @@ export class SlotAllocator {
     return Math.max(0, slots.findLastIndex(slot => slot < limit) + 1 - Atomics.load(next, 0));
   }
 
-  /** Protects the slots of a version from reuse until `release`. Call it before their current protection ends. */
+  /** Protects a version's slots from reuse until `release`. Call it while they are still otherwise protected. */
   retain(version: StoredVersion): void {
     this.#retained.set(version, (this.#retained.get(version) ?? 0) + 1);
   }
@@ -164,11 +164,11 @@ export class SlotAllocator {
   }
 
   /**
-   * Finds the free slots. Yields the location of each table in use, and must be resumed with its content, or with
-   * undefined if it is unreadable. Other work can continue meanwhile, but no other sweep and no `trim`.
+   * Finds the free slots. Yields the location of each page table in use; the caller resumes it with the table's content, or
+   * with undefined if that is unreadable. No other sweep and no `trim` may run meanwhile.
    */
   *sweep(): Generator<readonly [slot: number, checksum: number], void, Int32Array | undefined> {
-    // Versions created from now on consist of slots that are marked here, and of slots that these claims can reach.
+    // A version created during the sweep can use only slots that this sweep marks or that these claims can take.
     const versions = this.retained;
     const own = this.openClaim();
     const claims = [...this.#claims];
@@ -180,7 +180,7 @@ export class SlotAllocator {
     const unreadable = new Map<number, number>();
     for (const { root } of versions) {
       for (let i = 0; i < root.length; i += 2) {
-        // Versions share most of their tables.
+        // Skip a page table that is already marked: versions share most of their tables.
         if (used.has(root[i]!)) continue;
         used.add(root[i]!);
         const table = yield [root[i]!, root[i + 1]!];
@@ -198,7 +198,10 @@ export class SlotAllocator {
     this.#finishSweep(used, claims, own.firstNew);
   }
 
-  /** Marks all slots that existed when a table first became unreadable: any may hold its pages, and a later read may succeed. */
+  /**
+   * Marks as used all slots that existed when a page table first became unreadable. Any of them may hold its pages, and the
+   * table may become readable again.
+   */
   #protectUnreadable(used: PageSet, unreadable: Map<number, number>): void {
     let end = 0;
     for (const [table, count] of unreadable) {

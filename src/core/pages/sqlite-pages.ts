@@ -8,7 +8,7 @@ export interface Pin {
   readonly version: number;
 }
 
-/** All methods take a pinned version, the committed one or the newest one. */
+/** Every `version` argument must be a pinned version, the committed version or the newest version. */
 export interface SqlitePages {
   readonly committed: number;
   readonly newest: number;
@@ -24,7 +24,7 @@ export interface SqlitePages {
    * the version. Returns whether it had to wait for the disk. Throws `DamagedSlotError` or `FileError`.
    */
   read(page: number, version: number, target: Uint8Array, at: number, from: number, size: number): boolean;
-  /** Returns a version from which the page is unchanged up to `version`. Without this method, callers assume `version`. */
+  /** Returns a version, at most `version`, since which the page has not changed. If omitted, callers assume `version`. */
   unchangedSince?(page: number, version: number): number;
   /** Returns a view of page 1, which is always in memory. */
   firstPage(version: number): Uint8Array;

@@ -32,7 +32,7 @@ export class VersionWriter {
   /** The location of each page table. The locations of tables in `#changedTables` are out of date. */
   readonly #root: number[];
   readonly #changedTables = new Map<number, Int32Array>();
-  /** The pages whose slots belong to no other version. Writing them again needs no new slot. */
+  /** The pages whose slots belong only to the new version, so that they can be overwritten in place. */
   #exclusivePages = new PageSet();
   #isClosed = false;
 
@@ -82,7 +82,7 @@ export class VersionWriter {
     }
   }
 
-  /** Gives a page the content that it has in another version, without copying it. */
+  /** Points a page at the slot that it has in `source`, which shares the content without copying it. */
   link(page: number, source: StoredVersion): void {
     this.#retainSource(source);
     this.#writableTable(pageTableOf(page)).set(this.#file.locate(source, page), tableEntryOf(page));
@@ -124,7 +124,10 @@ export class VersionWriter {
     return table;
   }
 
-  /** Reads a page table. A lost table is replaced by one whose existing pages fail their checksums, so that writes still work. */
+  /**
+   * Reads a page table. Replaces a lost table with entries that fail their checksums, so that its pages stay unreadable but
+   * can be overwritten.
+   */
   #readTable(number: number): Int32Array {
     const table = new Int32Array(PAGE_SIZE / 4);
     const [slot, checksum] = [this.#root[2 * number]!, this.#root[2 * number + 1]!];

@@ -42,7 +42,7 @@ export class WriteSet {
   #spilledPages: PageSet | undefined = undefined;
   #minSizeSinceSpill = Infinity;
   #spillThreshold: number;
-  /** Why the last attempt to spill has failed. */
+  /** The error of the last attempt to spill; undefined if it succeeded. */
   spillFailure: Error | undefined = undefined;
 
   /** Without a base, the set replaces the whole database, and can be published on any version. */
@@ -63,7 +63,7 @@ export class WriteSet {
     return this.images.size;
   }
 
-  /** A view of page 1 if it was written. It never spills, and the caller may change it. */
+  /** A view of page 1, or undefined if it was not written. Page 1 never spills, and the caller may modify the view. */
   get firstPage(): Uint8Array | undefined {
     const image = this.images.get(1);
     return image === undefined ? undefined : this.#pool.slabs.view(image);
@@ -111,7 +111,7 @@ export class WriteSet {
     return true;
   }
 
-  /** Adds zero pages, because SQLite does not write pages that it allocates and frees within one transaction. */
+  /** Zero-fills new pages that were never written: SQLite skips pages it allocates and frees in one transaction. */
   fillGaps(): void {
     const { images } = this;
     for (let page = this.lastBasePage + 1; page <= this.size; page++) {
@@ -205,7 +205,7 @@ export class WriteSet {
     this.#spillThreshold = this.images.size + this.#pool.limits.spillPages;
   }
 
-  /** Moves all pages but the first to the page file. */
+  /** Moves all written pages except page 1 from memory to the page file. */
   #spill(): VersionWriter {
     const writer = (this.#writer ??= this.#startWriter());
     const spilled = (this.#spilledPages ??= new PageSet());

@@ -3,7 +3,7 @@
  * spread over more pages than the table of base pages holds.
  */
 
-/** The savings are evaluated after this much entry data. The value equals the total size of the base pages. */
+/** The bytes of entry data in one sample, after which the savings are evaluated. Equals the size of all base pages. */
 const SAMPLE_BYTES = 4 * 1024 * 1024;
 /** Deltas are worthwhile if they reduce the data to at most this fraction. */
 const MAX_RATIO = 0.75;

@@ -19,7 +19,7 @@ export interface SnapshotReceiver {
 
 export interface PeerHandler {
   message(from: PeerSender, message: Exclude<RaftMessage, InstallSnapshot>): void;
-  /** `size` bytes of data follow. Returns the receiver for them; undefined if the snapshot is not wanted. */
+  /** Called when a snapshot of `size` bytes begins. Returns the receiver for its data, or undefined to skip it. */
   snapshot(from: PeerSender, message: InstallSnapshot, size: number): SnapshotReceiver | undefined;
   /** Called when bytes arrive from the peer. */
   onActivity(): void;

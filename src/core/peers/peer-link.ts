@@ -54,10 +54,10 @@ export class PeerLink {
   /** Called when the connection was lost or could not be opened. Messages that were sent may not have arrived. */
   readonly #onUnreachable: () => void;
   #connection: Connection | undefined = undefined;
-  /** The bases of the page deltas that were sent on this connection. */
+  /** The base pages against which this connection's page deltas are encoded. */
   #bases = new BasePages();
   readonly #sampler = new DeltaSampler();
-  /** Whether the peer's latest response since this connection opened says that it accepts page deltas. */
+  /** Whether the peer's latest response announced support for page deltas. Reset on each new connection. */
   acceptsDeltas: boolean = false;
   #connectedAtMs = 0;
   #connecting = false;
@@ -78,7 +78,7 @@ export class PeerLink {
     this.#onUnreachable = onUnreachable;
   }
 
-  /** Whether the network has accepted all messages. */
+  /** Whether no message is queued or still waiting in the connection's send buffer. */
   get isIdle(): boolean {
     return this.#queue.length === 0 && (this.#connection?.pendingBytes ?? 0) === 0;
   }
@@ -116,7 +116,7 @@ export class PeerLink {
     this.#silenceFactor = 1;
   }
 
-  /** Must be called when the peer reconnects. Replaces this node's connection, which may be dead too. */
+  /** Called when the peer reconnects. Drops the outbound connection, which may be dead too, unless it is recent. */
   peerConnected(): void {
     const ageMs = this.#options.clock.monotonicMs() - this.#connectedAtMs;
     if (this.#connection !== undefined && ageMs >= this.#options.maxSilenceMs) this.#dropConnection();
@@ -175,7 +175,7 @@ export class PeerLink {
         if (this.#closed) return connection.destroy();
         this.#connection = connection;
         this.#bases = new BasePages();
-        // The peer may have restarted with another version.
+        // The peer may have restarted with a software version that does not support page deltas.
         this.acceptsDeltas = false;
         this.#connectedAtMs = clock.monotonicMs();
         this.#firstUnackedMs = undefined;

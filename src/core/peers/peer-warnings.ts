@@ -3,7 +3,7 @@
 import type { Clock, Logger } from '../../base/host/types.ts';
 
 const INTERVAL_MS = 60_000;
-/** Maximum number of peers tracked. The limit bounds memory, because a peer can claim any name. */
+/** The maximum number of peers tracked. It bounds memory, because a peer can claim any identity. */
 const MAX_PEERS = 1000;
 
 export class PeerWarnings {

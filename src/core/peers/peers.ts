@@ -78,7 +78,7 @@ export class Peers {
     return { deltaSavedBytes: this.#deltaSavedBytes, deltaMismatches: this.#deltaMismatches };
   }
 
-  /** Sends a snapshot. Rejects if the network does not accept all of it. */
+  /** Sends a snapshot on a separate connection. Rejects if the connection fails before all data is written. */
   sendSnapshot(to: RaftPeer, message: InstallSnapshot, size: number, chunks: AsyncIterable<Uint8Array>): Promise<void> {
     const { net, self, cluster } = this.#options;
     return sendSnapshot(net, encodeConnect(self, cluster()), to, encodeInstallSnapshot(message, size), chunks);
@@ -137,7 +137,7 @@ export class Peers {
     }
   }
 
-  /** Whether the network has accepted all messages. */
+  /** Whether no link has a message that is queued or waiting in a send buffer. */
   get isIdle(): boolean {
     for (const link of this.#links.values()) if (!link.isIdle) return false;
     return true;
@@ -193,8 +193,8 @@ const MAX_PENDING_BYTES = 1024 * 1024;
 
 /**
  * Sends a snapshot on a separate connection, so that heartbeats never wait behind its data (design rules, "Snapshots"). C
- * nodes accept several connections from one peer. `connect` is this node's CONNECT message. Resolves when the network has
- * accepted everything. Rejects if the connection cannot be opened or is lost.
+ * nodes accept several connections from one peer. `connect` is this node's CONNECT message. Resolves when the send buffer
+ * has drained. Rejects if the connection cannot be opened or is lost.
  */
 async function sendSnapshot(
   net: Net,

@@ -3,9 +3,9 @@
 import type { PeerProgress } from './progress.ts';
 
 export interface Capabilities {
-  /** Whether a member runs C dqlite 1.11.1, or may run it because it has not replied yet (design rules, "Shrinking databases"). */
+  /** Whether some member runs C dqlite 1.11.1, or has not replied yet and so might (design rules, "Shrinking databases"). */
   readonly hasLegacyMembers: boolean;
-  /** Whether all members can apply transaction parts. A member that has not replied is assumed to, and gets a snapshot if it cannot. */
+  /** Whether all members can apply transaction parts. One that has not replied counts as able; if it is not, it gets a snapshot. */
   readonly acceptsParts: boolean;
   /** Whether all members can apply fork commands, with the same assumption as `acceptsParts`. */
   readonly acceptsForks: boolean;
@@ -13,7 +13,7 @@ export interface Capabilities {
   readonly membersHavePageFiles: boolean;
 }
 
-/** The capabilities of a node that does not lead. */
+/** The value reported on a node that is not the leader: all flags are false. */
 export const NO_CAPABILITIES: Capabilities = {
   hasLegacyMembers: false,
   acceptsParts: false,

@@ -12,7 +12,7 @@ export type { ServerRole };
 export interface RaftServer {
   /** The server id, which is never 0. */
   readonly id: bigint;
-  /** The address that peers connect to. Compared byte by byte; has no NUL. */
+  /** The address that peers connect to. It is compared byte by byte, and must not contain NUL. */
   readonly address: string;
   readonly role: ServerRole;
 }
@@ -23,7 +23,7 @@ export interface Configuration {
 }
 
 const FORMAT = 1;
-/** Role codes in messages and files. The client protocol and `info.yaml` use other numbers. */
+/** The roles, indexed by their code in Raft messages and files. The client protocol and `info.yaml` use other codes. */
 const ROLES: readonly ServerRole[] = ['standby', 'voter', 'spare'];
 /** The smallest encoded server: an id, an empty address with its NUL, and a role. */
 const SERVER_SIZE_MIN = 10;
@@ -75,7 +75,7 @@ export function decodeConfiguration(bytes: Uint8Array, start = 0): Configuration
     addresses.add(server.address);
     servers.push(server);
   }
-  // Do not check the content of the padding: C writes uninitialised memory there.
+  // Do not check the content of the padding: C dqlite writes uninitialised memory there.
   if (reader.remaining > PADDING_SIZE_MAX) {
     throw new DecodeError(`${reader.remaining} unexpected bytes after the configuration`, reader.offset);
   }

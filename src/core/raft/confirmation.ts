@@ -86,8 +86,8 @@ export class LeadershipConfirmation {
   }
 
   /**
-   * Whether all voters run dqlite-node, including those of the committed configuration while a change is uncommitted. A
-   * C node that was once asked to take over keeps the disrupt flag in later terms, so it can be elected in spite of a lease.
+   * Whether all voters run dqlite-node, including those of the committed configuration while a change is uncommitted. A C
+   * node that once received TimeoutNow keeps setting `disruptLeader` in later terms, so it can be elected despite a lease.
    */
   get #canUseLeases(): boolean {
     const { current, committed, isChanging } = this.#core.configurations;
@@ -142,7 +142,7 @@ export class LeadershipConfirmation {
     if (confirmed.length > 0) this.#startNextRound();
   }
 
-  /** Ends leases for this term. Must be called before TimeoutNow is sent. */
+  /** Disables leases for the rest of this term. Must be called before TimeoutNow is sent. */
   endLeases(): void {
     this.#reads.endLeases();
   }
@@ -180,7 +180,7 @@ export class LeadershipConfirmation {
     return others;
   }
 
-  /** Returns the progress of the other voters. An untrusted voter gets a blank entry, as if it had never responded. */
+  /** Returns the other voters' progress. One that fails `countsForQuorum` is treated as never having responded. */
   #otherVoters(): PeerProgress[] {
     const core = this.#core;
     const others: PeerProgress[] = [];

@@ -53,9 +53,9 @@ export class RaftState {
   storedIndex: LogIndex;
   snapshot: SnapshotInfo | undefined;
   /**
-   * The last entry that made a database smaller. C dqlite 1.11.1 cannot apply such an entry, so a member of that
+   * The index of the last entry that shrank a database. C dqlite 1.11.1 cannot apply such an entry, so a member of that
    * version gets a snapshot instead of entries up to here (design rules, "Shrinking databases"). Starts at the loaded
-   * snapshot's index, because any entry before it may have made a database smaller.
+   * snapshot's index, because any entry before it may have shrunk a database.
    */
   lastShrinkIndex: LogIndex;
   /** Whether a log write has failed. Nothing is appended until writing works again. */
@@ -163,7 +163,7 @@ export class RaftState {
     this.#outputs = [];
   }
 
-  /** Returns the outputs of this step. */
+  /** Returns the outputs of this step, adding a `storeTerm` if the term or vote has changed. */
   endStep(): RaftOutput[] {
     if (this.#isTermDirty) {
       this.#isTermDirty = false;
@@ -177,7 +177,7 @@ export class RaftState {
     this.#outputs.push(output);
   }
 
-  /** Emits an output that must not be sent before the term is durable. */
+  /** Emits an output now, or holds it until the term and vote are durable. */
   #emitWhenTermIsDurable(output: RaftOutput): void {
     if (!this.#isTermDirty && this.#pendingTermWrites === 0) {
       this.#outputs.push(output);
@@ -263,7 +263,7 @@ export class RaftState {
     assert(this.#truncations.shift() !== undefined, 'truncated answers a truncate');
   }
 
-  /** Sets the last durable index. Returns whether it has grown. */
+  /** Records that the entries up to `index` are durable. Returns whether `storedIndex` has advanced. */
   onStored(index: LogIndex): boolean {
     let valid = index;
     // The host answers in order, so every unanswered truncation came after this write. Do not count the entries it removes.
@@ -277,7 +277,7 @@ export class RaftState {
   /** Handles a failed write by dropping all log entries that are not on disk. */
   dropUnstored(): void {
     this.storeFailed = true;
-    // Also drop held `append` outputs, which the host has not seen. Keep the others: truncations must still be carried out.
+    // Drop the held `append` outputs, which the host has not seen yet. Keep the others: truncations must still run.
     for (const output of this.#heldOutputs.drain()) if (output.kind !== 'append') this.#heldOutputs.push(output);
     const firstLost = this.storedIndex + 1;
     if (this.log.lastIndex >= firstLost) this.#dropFrom(firstLost);

@@ -41,7 +41,7 @@ export class Election {
   readonly #votesReceived = new Set<ServerId>();
   #timeoutMs = 0;
   #lastContactMs = 0;
-  /** Whether `compensateLateTick` has already extended the timeout since the last contact with the leader. */
+  /** Whether `compensateLateTick` has already extended the timeout since the timer was last restarted. */
   #hasCompensatedLateTick = false;
   #rejectVotesUntilMs = -Infinity;
   /** When this node last granted a vote or a pre-vote. */
@@ -72,8 +72,8 @@ export class Election {
     const core = this.#core;
     const { configurations } = core;
     if (!configurations.isOnlyVoter || core.witness.isHeld) return;
-    // The bootstrap node leads term 1 without an election, as in C. Any later start needs a new term: another node may
-    // have been the leader even if the configuration now lists only this node, or this directory may be an older copy.
+    // The bootstrap node leads term 1 without an election, as in C dqlite. Any later start needs a new term: another node
+    // may have led even if the configuration now lists only this node, or this directory may be an older copy.
     if (core.log.lastIndex <= 1 && core.term <= 1) this.#transitions.becomeLeader();
     // An uncommitted change may have made this node the only voter. The leader that made the change may still hold a
     // lease that depends on this node, so wait for one election timeout. If the change is committed, that leader has
@@ -89,7 +89,7 @@ export class Election {
     this.restartTimer();
   }
 
-  /** Restarts the timer, because the leader of the current term has sent a message. */
+  /** Records a message from the leader of the current term, and restarts the election timer. */
   heardFromLeader(leader: RaftPeer): void {
     this.#lastLeader = { leader, term: this.#core.term, atMs: this.#core.nowMs };
     this.restartTimer();
@@ -103,7 +103,7 @@ export class Election {
     return lastLeader.leader.id !== id || lastLeader.leader.address !== address;
   }
 
-  /** Restarts the timer with the same timeout: the leader is alive, or this node has voted for another candidate. */
+  /** Restarts the timer with the same timeout. Called when the leader shows it is alive, or this node grants a vote. */
   restartTimer(): void {
     this.#lastContactMs = this.#core.nowMs;
     this.#hasCompensatedLateTick = false;
@@ -135,7 +135,7 @@ export class Election {
     return this.#lastLeader?.atMs ?? -Infinity;
   }
 
-  /** Forgets the leader, so that this node can vote for another one. */
+  /** Forgets a leader known to be down, so that this node can vote for another one. Does nothing with leases. */
   forgetLeader(leader: ServerId): void {
     const core = this.#core;
     if (core.settings.leases || core.role !== 'follower' || core.leader?.id !== leader) return;
@@ -255,8 +255,9 @@ export class Election {
     const core = this.#core;
     if (!message.disruptLeader && this.#mayHaveLiveLeader(message)) return false;
     if (!message.preVote && message.term > core.term) this.#transitions.becomeFollower(message.term, undefined);
-    // Do not check whether the candidate or this node is a voter. This node may lack the entry that made them voters,
-    // and without its vote there might never be a leader (dissertation, section 4.1). A C node that is not a voter refuses.
+    // Do not check whether the candidate or this node is a voter. This node may be missing the entry that made them voters,
+    // and without its vote there might never be a leader (dissertation, section 4.1). C dqlite differs: non-voters never
+    // vote.
     if (this.isInstalling || message.term < core.term) return false;
     if (!message.preVote && core.votedFor !== undefined && core.votedFor !== message.candidate) return false;
     const { lastTerm, lastIndex } = core.log;

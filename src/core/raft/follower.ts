@@ -28,7 +28,7 @@ function tryDecodeConfiguration(data: Uint8Array): Configuration | undefined {
   }
 }
 
-/** Error message suffix: the only known cause of conflicting committed entries, and the remedy. */
+/** Suffix for errors about conflicting committed entries. It names their only known cause and the remedy. */
 const OLDER_COPY_ADVICE =
   ': one of the two nodes was restored from an older copy. Restart the node that has less data with an empty directory';
 
@@ -99,8 +99,8 @@ export class Follower {
   }
 
   /**
-   * Answers a leader of an earlier term, which steps down when it sees the higher term. The leader of another cluster
-   * gets no response, because it must not step down.
+   * Rejects a message from a leader of an earlier term, which steps down when it sees the higher term. The leader of another
+   * cluster gets no response, because it must not step down.
    */
   #rejectOldLeader(from: PeerSender, rejected: LogIndex): void {
     const core = this.#core;
@@ -114,10 +114,10 @@ export class Follower {
   }
 
   /**
-   * Handles AppendEntries from a leader that this node's configurations do not list. The leader was either added by an entry that
-   * this node is missing, or leads another cluster. Until that entry arrives, this node stores nothing and keeps its term.
-   * Returns whether the message contains the entry. If the entry comes later in the log, this node asks for the leader's member
-   * list instead.
+   * Handles AppendEntries from a leader that this node's configurations do not list. The leader was either added by an entry
+   * that this node is missing, or leads another cluster. Returns whether the message contains such an entry. If it does not,
+   * this node stores nothing and keeps its term. It asks for earlier entries if the logs differ, and otherwise for the
+   * leader's member list.
    */
   #verifyMembership(from: PeerSender, message: AppendEntries): boolean {
     const core = this.#core;
@@ -254,7 +254,7 @@ export class Follower {
     if (core.leader !== undefined) this.#sendResult(core.leader, 0, snapshot.index);
   }
 
-  /** Follows the sender if it can be the leader of `term`. Returns whether it can. */
+  /** Follows the sender as the leader of `term`. Reports a violation and returns false if the term has another. */
   #tryFollow(from: RaftPeer, term: Term): boolean {
     const core = this.#core;
     if (term === core.term && core.role === 'leader') {

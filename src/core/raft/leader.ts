@@ -45,7 +45,7 @@ interface LeadershipTransfer {
 }
 
 const BARRIER_DATA = new Uint8Array(8);
-/** The request number of changes that the leader makes by itself. The host's numbers start at 1. */
+/** The request id of membership changes that the leader starts on its own. The host's ids start at 1. */
 const INTERNAL_REQUEST: RequestId = 0;
 
 export class Leader {
@@ -116,7 +116,7 @@ export class Leader {
     return this.#progress;
   }
 
-  /** The oldest entry that a member will need after the snapshot that it is receiving. */
+  /** The oldest entry that any member will need once it has installed the snapshot that it is receiving. */
   get oldestNeededIndex(): LogIndex | undefined {
     let oldest: LogIndex | undefined;
     for (const { state, snapshotIndex } of this.#progress.values()) {
@@ -142,7 +142,7 @@ export class Leader {
     this.confirmation.tick();
     const promotion = this.#promotion;
     const promoted = promotion && this.#progress.get(promotion.server);
-    // A C member may be silent while it writes a snapshot, so its silence does not end the promotion.
+    // A C member may be silent while it writes a snapshot, so silence in that state does not fail the promotion.
     const heardMs = promoted === undefined || promoted.state === 'snapshot' ? core.nowMs : promoted.lastReplyMs;
     if (promotion?.hasFailed(core.nowMs, heardMs) === true) this.#endPromotion('noConnection');
     const transfer = this.#transfer;
@@ -256,8 +256,9 @@ export class Leader {
   }
 
   /**
-   * Appends the current configuration again. This needs no witness close, so it works even if the witness store is lost: the
-   * voters stay the same, so nothing commits without the peer, and a peer that has the entry cannot use an earlier claim.
+   * Appends the current configuration again, without first closing it in the witness, so it works even if the witness store
+   * is lost. That is safe: the voters stay the same, so nothing commits without the peer, and a peer that has the entry
+   * cannot use an earlier claim.
    */
   renewConfiguration(request: RequestId): void {
     const core = this.#core;
@@ -279,7 +280,7 @@ export class Leader {
     core.finishRequest(closing.request, this.canPropose ? 'notClosed' : 'notLeader');
   }
 
-  /** Makes this node the only voter after the witness has chosen it. The current configuration is known to be committed. */
+  /** Demotes `peer` once the witness has chosen this node. The current configuration is known to be committed. */
   takeOver(peer: ServerId): void {
     const core = this.#core;
     if (core.storeFailed) return;
@@ -319,8 +320,8 @@ export class Leader {
   }
 
   /**
-   * Lets the only voter lead without a barrier if its disk was full when this leadership began. No other server can be
-   * elected, so all entries on its disk are committed. Clients can read while the disk is full.
+   * Lets a sole voter lead without a barrier if it could not write one because the disk is full, so that clients can still
+   * read. No other server can be elected, so all entries on its disk are committed.
    */
   #leadWithoutBarrier(): void {
     const core = this.#core;
@@ -378,7 +379,7 @@ export class Leader {
     for (const progress of this.#progress.values()) this.#replicator.replicate(progress);
   }
 
-  /** Tracks exactly the members that receive the log: voters, standbys, and a spare that is being promoted. */
+  /** Updates `#progress` to hold exactly the members that get the log: voters, standbys, and a spare being promoted. */
   #syncProgress(): void {
     const core = this.#core;
     const { servers } = core.configurations.current;
@@ -509,7 +510,7 @@ export class Leader {
     this.#core.finishRequest(promotion.request, error);
   }
 
-  /** Returns the voter with the highest match index. Prefers those that have replied lately, and are not damaged. */
+  /** Returns the voter with the highest match index, preferring voters that replied recently and are not damaged. */
   #chooseSuccessor(): PeerProgress | undefined {
     const core = this.#core;
     const candidates = core.configurations.voters.flatMap(({ id }) => this.#progress.get(id) ?? []);

@@ -137,7 +137,7 @@ export function changedConfiguration(configuration: Configuration, change: Membe
 export function changeError(configuration: Configuration, change: MembershipChange): RaftErrorCode | undefined {
   if (change.kind === 'add') {
     if (change.id === 0n) return 'badId';
-    // Report the conflict with the first server that has the id or the address, as C does.
+    // Like C dqlite, report the conflict with the first server that has the same id or address.
     for (const server of configuration.servers) {
       if (server.id === change.id) return 'duplicateId';
       if (server.address === change.address) return 'duplicateAddress';

@@ -12,7 +12,7 @@ export interface LoadedState {
   /** Index and term of the last snapshot; 0 and 0 without one. */
   readonly snapshotIndex: LogIndex;
   readonly snapshotTerm: Term;
-  /** The configuration in that snapshot and where it was committed; undefined and 0 without one. */
+  /** The configuration in that snapshot and its log index; undefined and 0 without a snapshot. */
   readonly snapshotConfiguration?: Configuration | undefined;
   readonly snapshotConfigurationIndex?: LogIndex;
   /** The entries on disk. The first one is at snapshotIndex + 1 or earlier. */
@@ -38,12 +38,12 @@ export interface RaftOptions {
   readonly installSnapshotTimeoutMs?: number;
   /** Maximum entry data in one AppendEntries, default 4 MiB. A single larger entry is sent alone. */
   readonly maxBatchBytes?: number;
-  /** Limits of entry data (default 16 MiB) and messages (256) that one peer has not acknowledged yet. */
+  /** The most entry data (default 16 MiB) and messages (default 256) that may be unacknowledged by one peer. */
   readonly maxInflightBytes?: number;
   readonly maxInflightMessages?: number;
   /**
-   * Limit of entry data that stays in memory for other members, default 32 MiB. Entries that are not durable or not
-   * applied yet always stay, even beyond the limit.
+   * The most entry data kept in memory for replication, default 32 MiB. Entries that are not durable or not applied yet
+   * always stay, even beyond the limit.
    */
   readonly maxCacheBytes?: number;
   /**
@@ -66,7 +66,7 @@ export interface RaftOptions {
 
 export type RaftSettings = Required<RaftOptions>;
 
-/** The heartbeat interval and the two timeouts match C dqlite (raft and disk spec section 6.1). */
+/** The heartbeat interval, election timeout and snapshot timeout match C dqlite (raft and disk spec section 6.1). */
 const DEFAULTS = {
   seed: 1,
   heartbeatMs: 500,

@@ -49,7 +49,7 @@ interface UnackedMessage {
  */
 const LOST_ENTRY_REJECTIONS = 5;
 
-/** Maximum number of unanswered messages to track. Those with the highest last index are dropped first, which is safe. */
+/** The most unanswered messages to track. Dropping those with the highest last index can only understate `match`. */
 const MAX_UNACKED = 64;
 export class PeerProgress {
   readonly peer: RaftPeer;
@@ -58,7 +58,7 @@ export class PeerProgress {
   match: LogIndex = 0;
   /** The next index: the entry to send next. */
   next: LogIndex;
-  /** In the probe state: send no entries before the member answers or the next heartbeat is due. */
+  /** Whether, in the probe state, sending is paused until the member responds or the next heartbeat is due. */
   isProbePaused = false;
   /** Whether the host is reading entries from disk for this member. */
   isReadingFromDisk = false;
@@ -89,11 +89,11 @@ export class PeerProgress {
    * version, so it gets only entries that every version can apply.
    */
   isVersionKnown = false;
-  /** Whether the member runs C dqlite 1.11.1, whose results have 24 bytes; undefined before the first result. */
+  /** Whether the member runs C dqlite 1.11.1, whose AppendEntriesResult has 24 bytes; undefined until it replies. */
   isLegacyVersion: boolean | undefined = undefined;
   /** Entries up to this index may shrink a database: earlier leaders appended them before this member received the log. */
   maybeShrunkIndex: LogIndex = 0;
-  /** Whether the member can apply parts of transactions, and forks; undefined before the first reply. */
+  /** Whether the member can apply transaction parts, and whether it can apply forks; undefined until it replies. */
   acceptsParts: boolean | undefined = undefined;
   acceptsForks: boolean | undefined = undefined;
   /** Whether the member can keep its databases on disk; undefined before the first reply. */
@@ -106,13 +106,13 @@ export class PeerProgress {
   wantsCommitAnnouncements = false;
   /** The commit index in the last message to the member. */
   announcedCommit: LogIndex = 0;
-  /** The last entry that was not sent to this member, because it is a part of a transaction. */
+  /** The index of the last transaction part that was withheld because the member may be unable to apply it. */
   withheldPart: LogIndex = 0;
-  /** The last entry that was not sent to this member, because it is a fork. */
+  /** The index of the last fork that was withheld because the member may be unable to apply it. */
   withheldFork: LogIndex = 0;
   /** Whether the member has reported that its databases are damaged. */
   isDamaged = false;
-  /** Whether a snapshot for the member may omit the pages that databases share. */
+  /** Whether the member accepts snapshots that contain pages shared between databases only once. */
   acceptsSharedPages = false;
   /** To repair the member, the leader sends a snapshot instead of the entries up to this index (see `repair.ts`). */
   repairIndex: LogIndex = 0;
@@ -234,7 +234,7 @@ export class PeerProgress {
     this.#inflightBytes += bytes;
   }
 
-  /** Records that a liveness probe was sent, which the member will answer. */
+  /** Records that a liveness probe was sent. In the probe state, sending pauses until the member responds. */
   livenessProbeSent(nowMs: number): void {
     this.lastSentMs = nowMs;
     if (this.state === 'probe') this.isProbePaused = true;
@@ -260,7 +260,7 @@ export class PeerProgress {
     }
   }
 
-  /** Notes the rejection of a message with this previous index. */
+  /** Stops tracking the unanswered message with this previous index, which the member has rejected. */
   recordRejection(previousIndex: LogIndex): void {
     const position = this.#unacked.findIndex(message => message.previousIndex === previousIndex);
     if (position !== -1) this.#unacked.splice(position, 1);

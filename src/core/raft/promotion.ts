@@ -6,7 +6,7 @@
 
 import type { LogIndex, RequestId, ServerId } from './types.ts';
 
-/** The round limits match those of C dqlite. */
+/** The maximum number and duration of catch-up rounds. Both match C dqlite. */
 const MAX_ROUNDS = 100;
 const MAX_ROUND_MS = 50_000;
 /**

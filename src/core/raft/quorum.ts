@@ -1,4 +1,4 @@
-/** Majorities of voters. */
+/** Quorum arithmetic: the size of a majority, and the highest value that a majority has reached. */
 
 export function majorityOf(count: number): number {
   return Math.floor(count / 2) + 1;

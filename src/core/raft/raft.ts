@@ -87,7 +87,7 @@ export class Raft {
     return this.#core.votedFor;
   }
 
-  /** The last entry that this node knows to be committed, and that its own disk has. */
+  /** The index of the last entry that is both known to be committed and durable on this node. */
   get commitIndex(): LogIndex {
     return this.#core.commitIndex;
   }
@@ -163,7 +163,7 @@ export class Raft {
     return this.#leader?.firstIndex;
   }
 
-  /** Whether this node sends entries to other members, or may have to after an election. */
+  /** Whether this node replicates to other members. Always true on a non-leader, because it may be elected. */
   get hasPeers(): boolean {
     return this.#core.role !== 'leader' || this.#leader?.hasPeers === true;
   }
@@ -183,7 +183,7 @@ export class Raft {
     return this.#leader?.hasUnannouncedCommit === true;
   }
 
-  /** Leader: the oldest entry that must stay on disk, because a member will need it after its current snapshot. */
+  /** On a leader, the oldest entry to keep on disk for the members that are receiving a snapshot. */
   get oldestNeededIndex(): LogIndex | undefined {
     return this.#leader?.oldestNeededIndex;
   }
@@ -193,7 +193,7 @@ export class Raft {
     return this.#leader?.confirmation.hasLease(nowMs) === true;
   }
 
-  /** Leader: the replication state of each member that receives the log. */
+  /** On a leader, the replication state of each member that receives the log. */
   get progress(): Leader['progress'] | undefined {
     return this.#leader?.progress;
   }
@@ -478,14 +478,14 @@ export class Raft {
 
   #storeFailed(): void {
     const core = this.#core;
-    // Followers may have stored the lost entries. Step down, so that this term never has two entries with one index.
+    // Followers may have stored the failed entries, so step down instead of reusing their indexes in this term.
     const mustEnd = core.role === 'candidate' || this.#leader?.hasSentUnstored === true;
     if (mustEnd) this.#becomeFollower(core.term, undefined);
     core.dropUnstored();
     if (this.#leader === undefined) this.#follower.storeFailed();
     else this.#leader.onUnstoredEntriesDropped();
-    // A leader without peers continues leading. But if the lost entries had removed the other members, it has peers
-    // again, and must step down too.
+    // A leader without peers keeps leading, unless dropping the entries undid the removal of other members. It then has
+    // peers again, and must step down too.
     if (this.#leader?.hasPeers === true) this.#becomeFollower(core.term, undefined);
   }
 

@@ -36,7 +36,7 @@ const MAX_ROUNDS = 4;
 const MAX_UNANSWERED_ROUNDS = 16;
 /** The length of a lease, as a fraction of the election timeout. */
 const LEASE_FRACTION = 0.8;
-/** A probe number consists of the term, modulo `TERM_MODULUS`, and a counter. All numbers are safe integers. */
+/** A probe number is (term % `TERM_MODULUS`) * `PROBES_PER_TERM` plus a counter, which is always a safe integer. */
 const TERM_MODULUS = 2 ** 20;
 const PROBES_PER_TERM = 2 ** 32;
 
@@ -51,12 +51,12 @@ export class ReadRounds {
   extendsLease: boolean;
 
   constructor(term: Term, isLeasing: boolean) {
-    // Include the term so that probe numbers never repeat: a voter may answer a probe from an earlier term or run late.
+    // Include the term so that probe numbers never repeat: a response from an earlier term or run may arrive late.
     this.#lastProbeNumber = (term % TERM_MODULUS) * PROBES_PER_TERM;
     this.extendsLease = isLeasing;
   }
 
-  /** Ends leases for this term. Must be called before TimeoutNow is sent, because voters then accept another candidate at once. */
+  /** Disables leases for this term. Call it before sending TimeoutNow, after which voters accept another candidate at once. */
   endLeases(): void {
     this.extendsLease = false;
   }
@@ -76,7 +76,7 @@ export class ReadRounds {
     return this.#rounds.peek();
   }
 
-  /** Starts a round if reads are waiting and fewer than `MAX_ROUNDS` rounds are unanswered. Returns its probe number. */
+  /** Starts a round if reads wait and fewer than `MAX_READ_ROUNDS` rounds are unanswered. Returns its probe number. */
   nextRound(nowMs: number): number | undefined {
     if (this.#waitingReads.length === 0 || this.#rounds.length >= MAX_ROUNDS) return undefined;
     return this.startRound(nowMs);
@@ -114,7 +114,7 @@ export class ReadRounds {
       : undefined;
   }
 
-  /** Removes the confirmed reads and returns them. `others`: the voters without the leader. */
+  /** Removes and returns the reads that a majority has confirmed. `others` lists the voters except the leader. */
   complete(others: readonly ReadVoter[], leaderIsVoter: boolean): RequestId[] {
     const own = leaderIsVoter ? 1 : 0;
     const majority = majorityOf(others.length + own);

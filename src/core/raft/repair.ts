@@ -50,7 +50,7 @@ export function abandonStalledRepairs(core: RaftState, members: ProgressMap): vo
   }
 }
 
-/** Begins a repair if one is due. If it returns true, the caller must append an entry. */
+/** Begins a repair if one is due. If it returns true, the caller must append the entry to withhold from the member. */
 export function beginRepair(core: RaftState, members: ProgressMap): boolean {
   if (core.isDamaged) return false;
   for (const member of members.values()) {

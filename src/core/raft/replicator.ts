@@ -19,7 +19,7 @@ export class LogReplicator {
     this.#barrierIndex = barrierIndex;
   }
 
-  /** Sends the member what its state allows now. */
+  /** Sends the member as many entries as its state and the in-flight limits allow. */
   replicate(progress: PeerProgress): void {
     if (progress.state === 'probe') {
       if (!progress.isProbePaused) this.#sendEntries(progress);
@@ -158,7 +158,7 @@ export class LogReplicator {
     );
   }
 
-  /** Sends the entries from the next index on. Returns false if they must be read first, or a snapshot is needed. */
+  /** Sends entries from `next` on. Returns false if they must first be read from disk, or a snapshot is needed. */
   #sendEntries(progress: PeerProgress): boolean {
     const { log, settings } = this.#core;
     const { next } = progress;
@@ -183,7 +183,7 @@ export class LogReplicator {
     return true;
   }
 
-  /** Returns the last entry that the member may be unable to apply, or must not get before its repair; otherwise 0. */
+  /** Returns the last index withheld from the member, as possibly unsupported or to force a repair; 0 if none. */
   #lastWithheldIndex(progress: PeerProgress): LogIndex {
     const {
       isVersionKnown,
@@ -234,8 +234,8 @@ export class LogReplicator {
   }
 
   /**
-   * Sends a heartbeat that refers to no entry. C sends an AppendEntries at the end of its log instead. If a snapshot
-   * ends at the same index, a rejection of that message looks like a rejection of the snapshot.
+   * Sends a heartbeat that refers to no entry. C dqlite sends an AppendEntries at the end of its log instead, but the
+   * rejection of that is indistinguishable from the rejection of a snapshot that ends at the same index.
    */
   #sendLivenessProbe(progress: PeerProgress): void {
     const core = this.#core;

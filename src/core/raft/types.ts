@@ -65,7 +65,7 @@ export type MembershipChange =
 /** The witness's decision for a two-voter configuration: the id of the voter that continues alone, or 'closed' if neither may. */
 export type WitnessDecision = ServerId | 'closed';
 
-/** The host's number for a request. The core repeats it in the response. */
+/** The id that the host assigns to a request. The core echoes it in the response. */
 export type RequestId = number;
 
 export type RaftInput =
@@ -77,7 +77,7 @@ export type RaftInput =
   | { readonly kind: 'found'; readonly snapshot?: SnapshotInfo }
   /** Sent every heartbeat interval. Timeouts take effect at the next tick: the only other timers are `hurry` and `announce`. */
   | { readonly kind: 'tick' }
-  /** A message from a peer, which named itself in CONNECT. InstallSnapshot comes as `snapshotOffered` instead. */
+  /** A message from a peer, identified by its CONNECT. InstallSnapshot arrives as `snapshotOffered` instead. */
   | { readonly kind: 'received'; readonly from: PeerSender; readonly message: Exclude<RaftMessage, InstallSnapshot> }
   /** The response to `readMembers`. */
   | { readonly kind: 'membersRead'; readonly from: RaftPeer; readonly servers: readonly RaftPeer[] }
@@ -99,8 +99,9 @@ export type RaftInput =
   | { readonly kind: 'hurry' }
 
   /**
-   * Binds this node to the two-voter configuration at `index`, on behalf of the leader of `term`. The follower is bound only
-   * while `witness.mayArm` holds on that leader. If the bind succeeds, `witness.index` equals `index` and the host persists it.
+   * Binds this node to the two-voter configuration at `index` (see `witness.ts`), at the request of the leader of `term`.
+   * That leader binds its follower only while its `witness.mayArm` is true. On success, `witness.index` equals `index` and
+   * the host persists it.
    */
   | { readonly kind: 'bind'; readonly index: LogIndex; readonly term: Term }
   /** Both voters are durably bound to the configuration at `index`. */
@@ -111,7 +112,7 @@ export type RaftInput =
   | { readonly kind: 'witnessAnswered'; readonly index: LogIndex; readonly decision: WitnessDecision | undefined }
   /** The cluster has a witness, so a configuration may be armed although this node is not bound to it. */
   | { readonly kind: 'witnessUsed' }
-  /** Answers a 'close' on an unbound node: the configuration was never armed (the peer is unbound too, or this process appended it). */
+  /** Answers 'close' on an unbound node: the configuration was never armed, as the peer is unbound too or this process appended it. */
   | { readonly kind: 'notArmed' }
   /** The witness store did not confirm a 'close' request, but may still execute it. */
   | { readonly kind: 'closeFailed' }
@@ -128,7 +129,7 @@ export type RaftInput =
 
   /** The oldest unanswered `storeTerm` is durable. */
   | { readonly kind: 'termStored' }
-  /** All entries up to this index are durable here. */
+  /** All entries up to this index are durable on this node. */
   | { readonly kind: 'stored'; readonly index: LogIndex }
   /** Writing the entries after the last `stored` failed. They may nevertheless be in the log after a restart. */
   | { readonly kind: 'storeFailed' }
@@ -217,9 +218,9 @@ export type RaftOutput =
   | { readonly kind: 'installSnapshot'; readonly snapshot: SnapshotInfo }
 
   /**
-   * For 'arm', create the arming record of the configuration at `index`. Otherwise create its decision: this node for
-   * 'claim', 'closed' for 'close'. Then read both and answer `witnessAnswered`. On failure, answer only 'close', with
-   * `closeFailed`.
+   * For 'arm', create the arming record of the configuration at `index`. Otherwise create its decision record: this node's
+   * id for 'claim', 'closed' for 'close'. Then read both records and answer `witnessAnswered`. Report a failure only for
+   * 'close', with `closeFailed`.
    */
   | { readonly kind: 'witnessRequest'; readonly action: 'arm' | 'claim' | 'close'; readonly index: LogIndex }
 

@@ -16,7 +16,7 @@ import type { Configurations } from './membership.ts';
 import type { RaftLog } from './raft-log.ts';
 import type { WitnessDecision, LogIndex, RaftOutput, RaftRole, ServerId, Term } from './types.ts';
 
-/** The part of `WitnessRaftState` that the rules use. */
+/** The part of `RaftState` that the witness rules use. */
 interface WitnessRaftState {
   readonly id: ServerId;
   readonly role: RaftRole;
@@ -35,7 +35,7 @@ export class Witness {
   index: LogIndex;
   /** Whether the cluster has or had a witness, as far as this node knows. */
   wasConfigured = false;
-  /** Whether the witness store shows the bound configuration as armed, and the store's decision for it. */
+  /** Whether the witness store shows the bound configuration as armed, and the decision stored for it, if any. */
   isArmed = false;
   decision: WitnessDecision | undefined = undefined;
   /** Whether this node has held all committed entries at some point since it started. Until then, its directory may be an old copy. */
@@ -70,7 +70,7 @@ export class Witness {
     return this.decision === this.#core.id && this.isBound;
   }
 
-  /** Rule 4: whether the leader must not append a change yet. */
+  /** Rule 4: whether the leader must close the configuration in the witness before it appends a membership change. */
   get mustClose(): boolean {
     return this.isBound ? this.decision !== 'closed' : this.wasConfigured && this.peer !== undefined;
   }

@@ -1,6 +1,6 @@
 /**
- * Announces each commit to followers at once, if clients read their local replicas (design rules, "Local reads").
- * Otherwise the commit index travels with the next entries or the next heartbeat.
+ * Announces each commit at once to followers whose local replicas clients read (design rules, "Local reads"). Other
+ * followers learn the commit index from the next entries or the next heartbeat.
  */
 
 import type { RaftLoop } from './raft-loop.ts';

@@ -25,7 +25,7 @@ export class Applier {
   readonly #identity: ClusterIdentity;
   readonly #events: ApplierEvents;
   #lastIndex: LogIndex;
-  /** An upper bound on the index of the last fork entry. */
+  /** An upper bound on the index of the last entry that forks a database. */
   #lastForkIndex: LogIndex;
   #isApplying = false;
   /** Whether applying is paused, because a snapshot from another node is about to replace the databases. */
@@ -33,10 +33,10 @@ export class Applier {
   #onPaused: (() => void) | undefined = undefined;
   /** Whether this node has been ready to serve as leader since its start. */
   hasBeenLeader = false;
-  /** The data buffers of applied entries that the core has evicted. */
+  /** The data buffers of applied entries that the core has evicted. `Replica` returns them to the buffer pool. */
   readonly dataToRecycle: Uint8Array[] = [];
 
-  /** `lastIndex`: the last entry of the snapshot that the databases were filled from; 0 without a snapshot. */
+  /** `lastIndex` is the index of the snapshot that the databases were restored from; 0 without a snapshot. */
   constructor(loop: RaftLoop, identity: ClusterIdentity, lastIndex: LogIndex, events: ApplierEvents) {
     this.#loop = loop;
     this.#identity = identity;
@@ -175,7 +175,7 @@ export class Applier {
     };
   }
 
-  /** Must be called when the databases have the content of a snapshot. The next `apply` begins after its last entry. */
+  /** Ends the pause, once the databases hold a snapshot's content. The next `apply` starts after `snapshotIndex`. */
   resume(snapshotIndex: LogIndex): void {
     this.#lastIndex = snapshotIndex;
     this.#loop.engine.restored(snapshotIndex);

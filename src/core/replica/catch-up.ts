@@ -7,7 +7,7 @@ import type { RaftLoop } from './raft-loop.ts';
 
 type ReadEntries = Extract<RaftOutput, { kind: 'readEntries' }>;
 
-/** Reads entries for the core, which sends them. */
+/** Reads from disk the entries that a lagging member needs, and passes them to the core, which sends them. */
 export async function readOldEntries(
   loop: RaftLoop,
   { peer, firstIndex, lastIndex, maxBytes }: ReadEntries,

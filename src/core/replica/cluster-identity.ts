@@ -19,7 +19,7 @@ interface IdentityFile {
 }
 
 const ID_BYTES = 16;
-/** The first bytes of the entry's data. C dqlite treats the entry as an ordinary barrier. */
+/** The first bytes of a barrier that proposes a cluster identity. C dqlite treats it as an ordinary barrier. */
 const ENTRY_MAGIC = encodeUtf8('cluster\0');
 const CLUSTER_KEY = 'cluster';
 const PROVISIONAL_KEY = 'provisional-cluster';
@@ -72,7 +72,10 @@ export class ClusterIdentity {
     return this.#id;
   }
 
-  /** The id that the archive uses until the cluster has an identity. The leader proposes it as the identity, to keep the archive. */
+  /**
+   * The id that the archive uses until the cluster has an identity. The leader proposes it as the identity, so that the
+   * archive stays valid.
+   */
   get provisionalId(): string | undefined {
     const id = this.#file.note(PROVISIONAL_KEY);
     return id !== undefined && /^[\da-f]{32}$/.test(id) ? id : undefined;

@@ -1,4 +1,4 @@
-/** Checks at short intervals that a restart would find all its files (design rules, "Lost files"). */
+/** Checks periodically that the data directory has all files that a restart needs (design rules, "Lost files"). */
 
 import { messageOf } from '../../base/lib/errors.ts';
 import type { Finding } from '../../base/lib/finding.ts';
@@ -17,7 +17,7 @@ export class FileMonitor {
   /** The check in progress, if any. The promise never rejects. */
   #running: Promise<void> | undefined = undefined;
   #nextCheckMs = -Infinity;
-  /** The start time of the first check since the last successful check; undefined if there is none. */
+  /** When the first check since the last successful one began; undefined if the latest check succeeded. */
   #pendingSinceMs: number | undefined = undefined;
   #error: string | undefined = undefined;
 

@@ -7,7 +7,7 @@ import type { Following } from '../../protocol/report.ts';
 import type { Logger } from '../../base/host/types.ts';
 import type { Raft, ServerId } from '../raft/index.ts';
 
-/** The part of the core that `sample` reads. */
+/** The part of `Raft` that `FollowerMonitor.sample` reads. */
 export type LeaderView = Pick<Raft, 'progress'> & { readonly log: Pick<Raft['log'], 'lastIndex'> };
 type FollowerProgress = NonNullable<Raft['progress']> extends ReadonlyMap<ServerId, infer Value> ? Value : never;
 type FollowerState = Following['state'];
@@ -35,7 +35,7 @@ export class FollowerMonitor {
   /** The last index of the log at different times since this node became leader, the oldest first. */
   #samples: Sample[] = [];
   readonly #records = new Map<ServerId, FollowerRecord>();
-  /** The core's progress map at the last sample. A different map means that a new leadership has begun. */
+  /** The core's progress map at the last sample. A different map means that the leadership has changed. */
   #progress: Raft['progress'] = undefined;
 
   /** A member counts as down after `limitMs` of silence, and as behind if it is missing an entry older than `limitMs`. */

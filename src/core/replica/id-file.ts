@@ -83,7 +83,7 @@ export class IdFile {
     return this.#lineValues.get(key);
   }
 
-  /** Like `write`, but only in memory until the next `write` or `save`. */
+  /** Like `write`, but keeps the changes in memory until the next `write` or `save`. */
   change(self: Identity, changes: LineChanges = {}): void {
     const notes = new Map(this.#lineValues);
     for (const [key, value] of Object.entries(changes)) {

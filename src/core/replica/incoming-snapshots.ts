@@ -50,7 +50,7 @@ export class IncomingSnapshots {
     return this.#receive(from, message, size);
   }
 
-  /** Reports that this node could not store a snapshot, until its log has caught up to that snapshot's index. */
+  /** Reports a snapshot that could not be stored, until the log catches up or `FAILURE_REPORT_MS` has passed. */
   get findings(): Finding[] {
     if (this.#failure === undefined || this.#loop.log.lastIndex >= this.#failure.index) return [];
     if (this.#loop.clock.monotonicMs() - this.#failure.ms > FAILURE_REPORT_MS) return [];
@@ -68,7 +68,7 @@ export class IncomingSnapshots {
     const meta = { index: lastIndex, term: lastTerm, configuration, configurationIndex };
     const { log, logger } = this.#loop;
     let file: Promise<ReceivedSnapshot> | undefined;
-    // The first byte of the content decides where it is stored.
+    // Create the file on the first chunk, whose first byte shows whether the snapshot must go to the page file.
     const fileFor = (start: Uint8Array): Promise<ReceivedSnapshot> =>
       (file ??= log.receiveSnapshot(meta, size, { isShared: omitsSharedPages(start), checksSpace: true }));
     let isOver = false;

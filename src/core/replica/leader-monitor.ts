@@ -15,7 +15,7 @@ export interface LeaderMonitorOptions {
   readonly heartbeatMs: number;
   readonly electionTimeoutMs: number;
   readonly random: Random;
-  /** See `Host.accepts`. */
+  /** Resolves with whether `address` accepts a connection within the timeout. See `Host.accepts`. */
   readonly accepts: (address: string, timeoutMs: number) => Promise<boolean>;
 }
 
@@ -23,7 +23,7 @@ export interface LeaderMonitorOptions {
 export const EXTRA_SILENCE_MS = 100;
 /** The leader's address must accept a connection within this time. It is longer than a round trip to another continent. */
 export const CONNECT_TIMEOUT_MS = 400;
-/** `#silenceMs` doubles at each check of a busy leader, and shrinks by this factor while heartbeats arrive. */
+/** `#allowedSilenceMs` shrinks by this factor while heartbeats arrive. It doubles if a silent leader is alive. */
 const SILENCE_DECAY = 0.8;
 /**
  * The delay between a broken connection and the check. When a process exits, the operating system closes its listening socket
@@ -38,7 +38,7 @@ const NEXT_CAMPAIGN_MS = 150;
 export class LeaderMonitor {
   readonly #loop: RaftLoop;
   readonly #options: LeaderMonitorOptions;
-  /** The leader, once its address has accepted a connection. */
+  /** The leader being watched. Set only after its address has accepted a connection. */
   #leader: RaftPeer | undefined = undefined;
   /** How long the leader may be silent before this node checks whether it is down. */
   #silenceMs = 0;
@@ -57,7 +57,7 @@ export class LeaderMonitor {
     const { raft, clock } = this.#loop;
     if (raft.leader !== undefined || raft.usesLeases) return;
     const { electionTimeoutMs } = this.#options;
-    // A restarted member that may owe a lease grants no votes for one election timeout, so wait that long.
+    // If a lease may depend on its previous run, this node grants no votes for one election timeout. Wait that long.
     const waitMs = raft.mayOweLease ? electionTimeoutMs : this.#shortestSilenceMs;
     const endMs = clock.monotonicMs() + 2 * electionTimeoutMs;
     this.#campaign(waitMs + this.#randomDelay(FIRST_CAMPAIGN_MS), NEXT_CAMPAIGN_MS, endMs);

@@ -39,7 +39,7 @@ export class LogWriter {
   #onIdle: (() => void) | undefined = undefined;
   /** Settles when the snapshot in progress is written. Until then, truncations and snapshot installs must wait. */
   pendingSnapshot: Promise<void> | undefined = undefined;
-  /** Called before each write. Returns whether this thread may block on the disk, because no client or member needs the thread. */
+  /** Called before each write. Returns true if this thread may block on the disk, because no client or member needs it. */
   readonly #mayBlock: () => boolean;
 
   /** Waits before another attempt. Resolves with false if the node is being stopped. */

@@ -9,11 +9,11 @@ import type { PageStorage } from '../log/index.ts';
 import { DamagedSlotError, PAGE_SIZE, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
 import type { RaftLoop } from './raft-loop.ts';
 
-/** A sweep is due when this share of the data has been written since the last one. */
+/** A sweep is due once the slots written since the last sweep exceed this fraction of the data. */
 const SWEEP_AFTER_FRACTION = 1 / 8;
 /** The pause after a sweep, as a multiple of its duration. */
 const SWEEP_PAUSE_RATIO = 10;
-/** The file is shrunk if it exceeds this multiple of the data, plus room for the changes of several snapshots. */
+/** The file is shrunk if it exceeds this multiple of the data size, plus `SPARE_FLUSHES` times `flushBytes`. */
 const SHRINK_ABOVE_RATIO = 1.5;
 const SPARE_FLUSHES = 4;
 /** Shrinking targets a file of `SHRINK_TARGET_RATIO` times the data size, and moves up to `MAX_RELOCATED_PAGES` (256 MiB) at a time. */
@@ -26,7 +26,7 @@ const MAX_SCRUB_TABLES_PER_TICK = 8;
 const FAILURE_PAUSE_MS = 10_000;
 /** The minimum interval between attempts to reread a damaged slot. */
 const RECHECK_MS = 10_000;
-/** The minimum time between handovers caused by damage. The pause is needed in case the other voters are damaged too. */
+/** The minimum time between handovers caused by damage, so that leadership does not circulate if all voters are damaged. */
 const HANDOVER_PAUSE_MS = 60_000;
 
 const REPAIR_HINT =
@@ -69,7 +69,7 @@ export class PageMaintenance {
   #nextHandoverMs = 0;
   /** `SlotAllocator.takenSinceSweep` at the last sync. */
   #takenAtLastSync: number;
-  /** Whether the last sweep may have found room for pages from the end of the file. */
+  /** Whether to try moving pages from the end of the file to free slots. Set after a sweep or a successful move. */
   #mayRelocate = false;
   /** The sizes of the file and the data when snapshots were last requested. */
   #sizesAtLastRequest = '';
@@ -107,8 +107,8 @@ export class PageMaintenance {
   }
 
   /**
-   * Waits for the running task and verifies any suspect page. If a damaged page caused the stop, it must be recorded now, or the
-   * node would stop at the same entry after every restart. Never rejects.
+   * Waits for the running task and verifies any suspect page. If a damaged page made the node fail, marks the page file as
+   * suspect, or the node would fail at the same entry after every restart. Never rejects.
    */
   async stop(hasFailed: boolean): Promise<void> {
     await this.#running;

@@ -1,4 +1,4 @@
-/** The interface that the loop around the consensus core (`replica.ts`) offers to its components. */
+/** What `Replica`, the loop around the consensus core, exposes to its components. */
 
 import type { Clock, Logger } from '../../base/host/types.ts';
 import type { Engine } from '../engine/index.ts';

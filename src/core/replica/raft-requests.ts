@@ -1,4 +1,4 @@
-/** Requests that the consensus core finishes later: confirmations of leadership, membership changes and handovers. */
+/** Tracks requests that the core answers later: leadership confirmations, membership changes and handovers. */
 
 import { type LeadershipCallback } from '../engine/index.ts';
 import { PROBE_ALL_AFTER_MS } from '../raft/index.ts';
@@ -26,9 +26,9 @@ export class RaftRequests {
   /** The number of read requests that the core has not answered yet. */
   #unconfirmedCount = 0;
   #hasProbeTimer = false;
-  /** Whether the last confirmation covered a single read, which suggests that there is only one caller. */
+  /** Whether the last confirmation covered a single read, which suggests that only one client is reading. */
   #wasSingleRead = true;
-  /** The round that `confirmDuring` started ahead of the currently running read, which may join it. */
+  /** The round that `confirmDuring` started before the running read. That read's `confirmLeadership` call joins it. */
   #earlyRound: ConfirmationRound | undefined = undefined;
 
   constructor(loop: RaftLoop, electionTimeoutMs: number) {
@@ -60,7 +60,7 @@ export class RaftRequests {
     if (this.#waitingReads.length === 1) this.#loop.clock.defer(() => this.#loop.guard(() => this.#confirmReads()));
   }
 
-  /** Runs `read`. If there seems to be a single caller, starts the confirmation first, so that it overlaps with the read. */
+  /** Runs `read`. If only one client seems to be reading, starts the confirmation first, so that the two overlap. */
   confirmDuring(read: () => void): void {
     const { raft, clock } = this.#loop;
     const isBusy = this.#waitingReads.length > 0 || this.#unconfirmedCount > 0 || !this.#wasSingleRead;
@@ -126,7 +126,7 @@ export class RaftRequests {
     this.#loop.step({ kind: 'renew', request: this.#register(finished) });
   }
 
-  /** Makes another voter the leader (design rules, "Drain"). */
+  /** Drains open transactions, then transfers leadership to another voter (design rules, "Drain"). */
   transferLeadership(target: ServerId, finished: FinishCallback): void {
     this.#handOver(done => this.#loop.step({ kind: 'transfer', request: this.#register(done), target }), finished);
   }

@@ -66,11 +66,11 @@ export interface ReplicaOptions extends SnapshotOptions {
   readonly followers: FollowerMonitor;
   /** Used to generate an identity for a cluster that has none. */
   readonly random: Random;
-  /** See `Host.accepts`. */
+  /** Checks whether an address accepts connections. See `Host.accepts`. */
   readonly accepts: Host['accepts'];
   /** Resolves with the members of a server's cluster, as that server knows them. Never rejects. */
   readonly readMembers: ReadMembers;
-  /** Whether this node has its thread to itself. */
+  /** Whether this node runs on a dedicated thread, which it may block during disk writes. */
   readonly dedicatedThread: boolean;
   /**
    * Whether this node belongs to no cluster yet. A new node answers no member until it is admitted, because its address, and
@@ -188,8 +188,8 @@ export class Replica implements Replicator, RaftLoop {
     const isHeld = this.witness.needsStalenessCheck;
     this.step({ kind: 'start', isHeld });
     if (this.witness.hasWitnessSetting) this.step({ kind: 'witnessUsed' });
-    // A sole voter that is still a follower must wait an election timeout before it can lead (`Election.leadIfOnlyVoter`).
-    // Report the election as won, so that requests and the node's startup wait for it.
+    // A sole voter that is still a follower waits an election timeout before it leads (`Election.leadIfOnlyVoter`). Report
+    // the election as won already, so that requests and startup wait for it instead of failing.
     if (this.raft.isOnlyVoter && this.raft.role === 'follower' && !isHeld) this.engine.electionWon();
     this.#leaderMonitor.start();
     this.witness.tick();
@@ -207,7 +207,7 @@ export class Replica implements Replicator, RaftLoop {
     return () => this.#listeners.delete(listener);
   }
 
-  /** Takes a snapshot of this entry or a later one soon. */
+  /** Requests a snapshot that covers the entry at `index`. It is taken as soon as possible. */
   requestSnapshot(index: LogIndex): void {
     this.#snapshots.requestSnapshot(index);
   }
@@ -304,7 +304,7 @@ export class Replica implements Replicator, RaftLoop {
     this.#requests.transferLeadership(target, finished);
   }
 
-  /** See `GatewayNode.addLocalReader`. */
+  /** Registers a client that reads the local replica, and returns a function that unregisters it. */
   addLocalReader(): () => void {
     return this.#announcer.addLocalReader();
   }
@@ -464,7 +464,7 @@ export class Replica implements Replicator, RaftLoop {
     engine.membersHavePageFiles = capabilities.membersHavePageFiles;
   }
 
-  /** Returns entry buffers to the pool, unless a message that refers to them still waits for the socket. */
+  /** Returns entry buffers to the pool. Drops them instead if unsent messages may still refer to them. */
   #recycleBuffers(): void {
     const { dataToRecycle } = this.#applier;
     if (dataToRecycle.length === 0) return;
@@ -568,7 +568,7 @@ export class Replica implements Replicator, RaftLoop {
 
   #onEntriesStored(entries: readonly RaftEntry[], last: LogIndex): void {
     this.#snapshots.entriesStored(entries);
-    // Notify the engine only when the writer is idle: this write may have been just a barrier, with the engine's append to follow.
+    // Notify the engine only when the writer is idle: this write may have held only a barrier, and the engine's entries may follow.
     if (!this.#isStopped && !this.#writer.isBusy) this.engine.appendStored();
     this.step({ kind: 'stored', index: last });
   }

@@ -12,15 +12,15 @@ import type { LogWriter } from './log-writer.ts';
 /** A snapshot is due when the log since the last one has this many bytes (design rules, "Snapshots"). */
 const SNAPSHOT_LOG_BYTES = 64 * 1024 * 1024;
 /**
- * How much log is retained before a snapshot, as a multiple of `SNAPSHOT_LOG_BYTES`. That usually reaches back to the previous snapshot.
- * For a lagging member, up to the same multiple of the databases' size is retained.
+ * How much of the log that a snapshot covers is retained, as a multiple of `SNAPSHOT_LOG_BYTES`. That usually reaches back
+ * to the previous snapshot. For a lagging member, up to the same multiple of the databases' size is retained.
  */
 const RETAINED_LOG_RATIO = 1.25;
 /** A node with a page file takes a snapshot when it stops, if its next start would otherwise replay this much log. */
 const SNAPSHOT_ON_STOP_BYTES = 4 * 1024 * 1024;
 /**
- * The pause after a snapshot before an incompatible entry or the need for disk space may trigger another:
- * `CLEANUP_PAUSE_MS`, or `CLEANUP_PAUSE_RATIO` times as long as the snapshot took, whichever is longer.
+ * After a snapshot, the next one that only removes an incompatible entry or frees disk space waits this long, or
+ * `CLEANUP_PAUSE_RATIO` times the snapshot's duration if that is longer.
  */
 const CLEANUP_PAUSE_MS = 10_000;
 /** The delay before a failed snapshot is retried. */
@@ -47,7 +47,7 @@ const CONVERTED_MESSAGE =
 export interface SnapshotOptions {
   /** Take a snapshot after this many entries. With 0, only the size of the log matters. */
   readonly snapshotThreshold: number;
-  /** The number of entries to retain on disk before a snapshot. */
+  /** The number of entries to keep on disk although a snapshot covers them. */
   readonly snapshotTrailing: number;
 }
 
@@ -59,7 +59,7 @@ export class SnapshotManager {
   /** The index of the latest snapshot, and the index of the snapshot that this process started from. */
   #lastIndex: LogIndex;
   readonly #startIndex: LogIndex;
-  /** The lowest snapshot index that satisfies a member's request for a snapshot. */
+  /** The index that a requested snapshot must cover (see `requestSnapshot`). */
   #requestedIndex: LogIndex = 0;
   #logBytes: number;
   /**
@@ -70,7 +70,7 @@ export class SnapshotManager {
   /** The earliest time at which an incompatible entry may trigger another snapshot. */
   #cleanupPausedUntilMs = 0;
   #pausedUntilMs = 0;
-  /** The number of snapshots to take even if nothing is written. */
+  /** How many more snapshots to take even without new entries (see `replaceAll`). */
   #forcedSnapshots = 0;
   /** The first entry that the archive needed when entries were last removed. */
   #lastArchiveIndex: LogIndex = 0;
@@ -88,7 +88,7 @@ export class SnapshotManager {
     if (this.#needsRootFile && loop.log.storedDatabases === undefined) this.replaceAll();
   }
 
-  /** Bytes of entries since the last snapshot. */
+  /** The bytes of entry data stored since the last snapshot. */
   get logBytes(): number {
     return this.#logBytes;
   }
@@ -158,7 +158,7 @@ export class SnapshotManager {
     const { snapshotThreshold } = this.#options;
     const isDueByEntries = snapshotThreshold > 0 && lastIndex - this.#lastIndex >= snapshotThreshold;
     const isWanted = this.#lastIndex < this.#requestedIndex && lastIndex >= this.#requestedIndex;
-    // While the page file is detached, each snapshot copies all databases, so take snapshots less often.
+    // While the page file is detached (removed or replaced), each snapshot copies all databases, so take fewer.
     const dueBytes =
       log.pages?.isDetached === true ? Math.max(SNAPSHOT_LOG_BYTES, engine.databaseBytes) : SNAPSHOT_LOG_BYTES;
     if (!isDueByEntries && !isWanted && this.#logBytes < dueBytes && !this.#isIncompatibleRemovalDue && !isReplacing)
@@ -186,7 +186,7 @@ export class SnapshotManager {
     return this.#pausedUntilMs > 0 && this.#loop.clock.monotonicMs() < this.#pausedUntilMs;
   }
 
-  /** Writes the state of all databases at the last applied index. Other writes continue meanwhile. */
+  /** Writes a snapshot of all databases at the last applied index. Log writes continue meanwhile. */
   async #takeSnapshot(): Promise<void> {
     const { clock, engine, log, logger, raft } = this.#loop;
     const index = this.#applier.lastIndex;
@@ -232,7 +232,7 @@ export class SnapshotManager {
 
   // --- Entries that some versions of dqlite cannot apply ----------------------------------------------------------
 
-  /** Records that some versions of dqlite cannot apply the entry at `index`, which this node has applied. */
+  /** Records that the entry just applied at `index` is one that some dqlite versions cannot apply. */
   incompatibleEntryApplied(index: LogIndex): void {
     this.#incompatibleEntryIndex = index;
   }
@@ -253,7 +253,7 @@ export class SnapshotManager {
     this.#cleanupPausedUntilMs = nowMs + Math.max(CLEANUP_PAUSE_MS, CLEANUP_PAUSE_RATIO * (nowMs - startMs));
   }
 
-  /** Removes unneeded entries, including incompatible entries, from before the last snapshot. Never rejects. */
+  /** Removes the unneeded entries that the last snapshot covers, including incompatible ones. Never rejects. */
   async #removeEntries(): Promise<void> {
     const { clock, log, logger } = this.#loop;
     const startMs = clock.monotonicMs();
@@ -302,7 +302,7 @@ export class SnapshotManager {
   async #removeIncompatibleEntries(): Promise<void> {
     const { engine, log, logger, raft } = this.#loop;
     try {
-      // A killed process or an older version may have left an incompatible entry among those that this process did not apply.
+      // Search the entries up to the startup snapshot: a killed process or an older version may have left an incompatible one.
       if (!this.hasIncompatibleEntry)
         this.#incompatibleEntryIndex = await findLastIncompatibleEntry(log, log.firstIndex, this.#startIndex);
     } catch (error) {

@@ -75,7 +75,7 @@ export class WriteRecovery {
   /** Handles a failed append, none of whose entries is in the log. Rejects new writes and answers the waiting clients. */
   appendFailed(error: unknown): void {
     const { engine, log, logger, raft } = this.#loop;
-    // Any error but a FileError means that the directory was deleted or replaced: nothing written there could be acknowledged.
+    // Any error other than FileError means that the directory was deleted or replaced, so no write may be acknowledged.
     if (!(error instanceof FileError)) return this.#loop.fail(error);
     if (this.#isStartPending && !isOutOfResources(error)) return this.#loop.fail(error);
     // With other voters, the core steps down because they may have the entries, and that undoes all executed writes. A sole

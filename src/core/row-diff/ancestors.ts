@@ -10,7 +10,7 @@ import { MalformedPageError, type Pausable } from './view.ts';
 const MAX_CACHED_PAGES = 1024;
 
 export class AncestorFinder {
-  /** The ancestors of all pages that `find` has located. */
+  /** The page numbers of the ancestors of all pages that `find` has located. */
   readonly pages: Set<number> = new Set();
   readonly #file: BtreeFile;
   readonly #hints: PageHints;
@@ -26,7 +26,7 @@ export class AncestorFinder {
     );
   }
 
-  /** Returns whether a page belongs to one of the tables, and if so, adds its ancestors. */
+  /** Returns whether a page belongs to one of the tables, and if so, adds its ancestors to `pages`. */
   *find(page: TreePage): Pausable<boolean> {
     if (this.#tables.has(page.number)) return true;
     if (page.count === 0) return false;

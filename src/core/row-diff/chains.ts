@@ -21,7 +21,7 @@ export class OverflowChains {
   readonly #hints: PageHints;
   readonly #freelist: Freelist;
   readonly #ancestors: AncestorFinder;
-  /** The pages of the chains that have been found. */
+  /** All pages of the chains found so far. */
   readonly #foundPages = new PageSet();
   readonly #scannedPages = new PageSet();
   /** Maps each overflow page to the scanned page that points to it. Unlike the shared hints, other diffs cannot overwrite this. */
@@ -52,9 +52,9 @@ export class OverflowChains {
   }
 
   /**
-   * Follows a chain back to its row. Returns whether it succeeded. Free pages keep stale pointers, so a chain found by hints
-   * must lead to a table. With `mayScan`, it suffices that none of its pages is free, but that check reads the whole
-   * freelist.
+   * Follows an overflow chain back to its row, and returns whether it succeeded. Free pages keep stale pointers, so a chain
+   * found through hints counts only if it leads to a table. With `mayScan`, it scans for predecessors and skips free pages
+   * instead, which reads the whole freelist.
    */
   *#traceToRow(page: number, mayScan: boolean): Pausable<boolean> {
     const chain = new Set([page]);

@@ -67,7 +67,7 @@ export class TreeCursor {
     return record;
   }
 
-  /** Like `takeRecord`, but leaves large values in their overflow pages. */
+  /** Like `takeRecord`, but leaves large values in their overflow pages. The fields listed in `key` are always read. */
   *takeSplitRecord(stream: PageStream, key: readonly (number | undefined)[]): Pausable<SplitRecord> {
     const cell = this.item as Cell;
     this.#countPages(cell.page, this.file.chainLength(cell));

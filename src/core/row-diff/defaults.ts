@@ -61,11 +61,11 @@ function numberLiteral(sign: '' | '-', token: string, affinity: Affinity): Field
   const text = token.replaceAll('_', '');
   const isHex = /^0x/i.test(text);
   const value = isHex ? BigInt.asIntN(64, BigInt(text)) * (sign === '-' ? -1n : 1n) : parseNumber(sign + text);
-  // A text column keeps the spelling of a real number.
+  // A column with TEXT affinity keeps a real literal exactly as it was written.
   return withAffinity(affinity === 'text' && typeof value === 'number' ? sign + text : value, affinity);
 }
 
-/** Returns the number literal after a minus sign, if any. Skips parentheses and plus signs, as SQLite's parser does. */
+/** Returns the number literal that the terms start with, if any. Like SQLite, skips parentheses and plus signs. */
 function leadingNumberLiteral([first, ...rest]: readonly WordTree[]): string | undefined {
   if (first === undefined) return undefined;
   if (Array.isArray(first)) return leadingNumberLiteral(first);
@@ -96,7 +96,7 @@ function evaluate([first, ...rest]: readonly WordTree[], affinity: Affinity): Fi
   return withAffinity(unquote(first.text), affinity);
 }
 
-/** Evaluates a constant default. The result for any other expression is never used, because every row stores that column. */
+/** Evaluates a constant default. For other expressions the result is meaningless but unused: every row stores such a column. */
 export function defaultOf(expression: readonly WordTree[], affinity: Affinity): StoredField {
   const value = evaluate(expression, affinity);
   return typeof value === 'string' ? { text: encodeUtf8(value) } : value;

@@ -21,10 +21,10 @@ export interface DiffOptions {
   readonly hints?: PageHints;
 }
 
-/** Yields undefined when a view pauses. */
+/** The changed rows of a diff. An undefined item means that a `PageView` has paused the diff. */
 type RowDeltas = Generator<RowDelta | undefined, void, void>;
 
-/** One version of a table. */
+/** A cursor over the rows of one version of a table. */
 class TableCursor extends TreeCursor {
   readonly table: DiffTable;
 
@@ -86,7 +86,7 @@ function* diffTrees(old: TableCursor, now: TableCursor, affected: AffectedPages)
       old.skip();
       now.skip();
     } else if (typeof a === 'number' || typeof b === 'number') {
-      // Descend even if the subtree may be shared. That costs one path to a leaf, after which both sides are aligned again.
+      // Descend even if the subtree may be shared. That costs one path to a leaf, after which both cursors are aligned again.
       if (typeof a === 'number') yield* old.descend();
       if (typeof b === 'number') yield* now.descend();
     } else {
@@ -104,13 +104,13 @@ function* diffTrees(old: TableCursor, now: TableCursor, affected: AffectedPages)
 
 const keyOrderSignature = ({ withoutRowid, keyOrders }: DiffTable): string => JSON.stringify([withoutRowid, keyOrders]);
 
-/** Compares primary keys by field position or by name, so that renaming or dropping a column does not count as a new key. */
+/** Whether the primary keys match by field position or by name, so that renaming or dropping a column is not a new key. */
 function hasSameKey(old: DiffTable, now: DiffTable): boolean {
   const keyOf = ({ key, columns }: DiffTable, by: 'field' | 'name'): string => key.map(i => columns[i]![by]).join('\0');
   return keyOf(old, 'field') === keyOf(now, 'field') || keyOf(old, 'name') === keyOf(now, 'name');
 }
 
-/** Whether the rows of both versions can be paired. */
+/** Whether two versions of a table have the same key, order and built-in collations, so their rows can be paired. */
 function isComparable(old: DiffTable, now: DiffTable): boolean {
   return (
     (old === now || (keyOrderSignature(old) === keyOrderSignature(now) && hasSameKey(old, now))) &&
@@ -146,7 +146,7 @@ export function* diffRows(
         yield* diffTrees(new TableCursor(oldFile!, old), new TableCursor(newFile!, now), affected);
       continue;
     }
-    // SQLite cannot write to a table with an unknown collation. Only an import can change it, which rewrites its root page.
+    // Skip an unchanged table with an unknown collation. SQLite cannot write to it, and an import rewrites its root page.
     if (old?.sql === now.sql && old.root === now.root && !changed.has(now.root)) continue;
     if (old !== undefined) yield* remainingRows(new TableCursor(oldFile!, old), 'before');
     yield* remainingRows(new TableCursor(newFile!, now), 'after');
@@ -159,7 +159,7 @@ interface AffectedPages {
   hasChain(head: number): boolean;
 }
 
-/** With fewer changed pages than this, locating them is cheap, so the database never counts as rewritten. */
+/** `isMostlyRewritten` is false below this many changed pages, because locating so few is cheap. */
 const MIN_REWRITTEN_PAGES = 256;
 
 /** Returns whether nearly all pages changed, as after VACUUM or an import. A full comparison is then cheaper than locating each. */

@@ -48,11 +48,11 @@ export interface Cell {
   /** Where the cell begins, after the child pointer of an interior page. */
   readonly start: number;
   readonly end: number;
-  /** The part of the payload that is in the page. */
+  /** The range of the payload that is stored in this page. `payloadBytes` is the total size, including overflow. */
   readonly payloadStart: number;
   readonly payloadEnd: number;
   readonly payloadBytes: number;
-  /** The first page of the rest of the payload, or 0. */
+  /** The first overflow page, or 0 if the whole payload is in this page. */
   readonly overflow: number;
 }
 
@@ -133,7 +133,7 @@ export class TreePage {
     return local <= maxLocal ? local : minLocal;
   }
 
-  /** Returns the first page of each overflow chain that begins here. */
+  /** Returns the first page of each overflow chain that this page's cells point to. */
   overflowPages(): number[] {
     const pages: number[] = [];
     for (let position = 0; this.hasPayloads && position < this.count; position++) {

@@ -9,13 +9,13 @@ import { endOfVarint, isSameRange, varint, type Cell, type BtreeFile } from './f
 import { FIRST_BLOB_TYPE, sizeOfField } from './record.ts';
 import { MalformedPageError, type PageStream, type Pausable } from './view.ts';
 
-/** A row above this size keeps its values above `LARGE_VALUE_BYTES` in the pages. */
+/** In a row above this size, values above `LARGE_VALUE_BYTES` are left in their pages and read on demand. */
 export const LARGE_ROW_BYTES: number = 1024 * 1024;
 const LARGE_VALUE_BYTES = 16 * 1024;
 /** SQLite's limit for the header of a record. */
 const MAX_HEADER_BYTES = 98_307;
 
-/** A position in the payload of a cell. It keeps page numbers, and never the content of a page. */
+/** Reads a cell's payload sequentially across its overflow pages. It holds only page numbers, never page content. */
 class PayloadReader {
   readonly #file: BtreeFile;
   readonly #stream: PageStream;
@@ -75,7 +75,7 @@ const encodedBytes = (text: string): number => encoder.encodeInto(text, scratch)
 /** A text or blob that is read lazily from its pages. The database version must stay readable while the value is in use. */
 export class LargeValue {
   readonly isText: boolean;
-  /** The size in bytes. For a text, that is after invalid sequences are replaced. */
+  /** The size in bytes. For text, this is the UTF-8 size after invalid sequences are replaced. */
   length = 0;
   hasNul = false;
   readonly #start: PayloadReader;
@@ -137,7 +137,7 @@ export interface SplitRecord {
   readonly large: Map<number, LargeValue>;
 }
 
-/** Reads a cell's payload, except for its large values. The fields of `key` are always read. */
+/** Reads a cell's payload, except for its large values. The fields listed in `key` are read regardless of size. */
 export function* splitRecord(
   file: BtreeFile,
   stream: PageStream,

@@ -11,7 +11,7 @@ export interface StoredColumn {
   readonly type: string;
   readonly affinity: Affinity;
   readonly isGenerated: boolean;
-  /** The position in a record. Undefined for an alias of the rowid. */
+  /** The index of the column's field in a record. Undefined for an alias of the rowid. */
   readonly field: number | undefined;
   /** The value in records that were written before the column was added. */
   readonly defaultValue: StoredField;
@@ -113,8 +113,8 @@ const isSamePart = (a: KeyPart, b: KeyPart | undefined): boolean =>
   a.column === b?.column && a.collation === b.collation;
 
 /**
- * Returns the key fields of a WITHOUT ROWID table as stored. SQLite merges equivalent constraints into the index of the first,
- * with that constraint's sort order. The index for an integer primary key is created last.
+ * Returns the key fields of a WITHOUT ROWID table as stored. Equivalent constraints share one index, with the sort order of
+ * the first one declared. An integer primary key counts as last, because SQLite creates its index last.
  */
 function storedKey(primary: KeyConstraint, keys: readonly KeyConstraint[]): KeyPart[] {
   const isEquivalent = ({ parts }: KeyConstraint): boolean =>
@@ -136,7 +136,7 @@ const asKeywordIndex = ({ constraints }: ColumnDefinition): number =>
 const isStored = (column: ColumnDefinition): boolean =>
   asKeywordIndex(column) === -1 || isKeyword(column.constraints[asKeywordIndex(column) + 2], 'stored');
 
-/** `hasSortOrders` is false for schema formats below 4, in which SQLite ignores DESC. */
+/** Parses a CREATE TABLE statement. `hasSortOrders` is false for schema formats below 4, which ignore DESC. */
 export function layoutOf(sql: string, hasSortOrders: boolean): TableLayout {
   const terms = parseWordTrees(sql);
   const body = terms.findIndex(term => Array.isArray(term));

@@ -5,7 +5,7 @@ import { endOfVarint, varint, type Cell, type BtreeFile } from './file.ts';
 import { MalformedPageError, type Pausable } from './view.ts';
 
 export type FieldValue = null | bigint | number | string | Uint8Array;
-/** A value as it is stored. Text stays in bytes, because SQLite orders it by them and does not require valid UTF-8. */
+/** A value as it is stored. Text stays as bytes, because SQLite compares the bytes and does not require valid UTF-8. */
 export type StoredField = null | bigint | number | { readonly text: Uint8Array } | Uint8Array;
 
 export interface KeyOrder {
@@ -37,7 +37,7 @@ function decodeField(type: number, bytes: Uint8Array): StoredField {
   return BigInt(value);
 }
 
-/** Returns up to `limit` fields from the start of a record, or undefined if `record` does not hold them. */
+/** Decodes up to `limit` leading fields of a record. Returns undefined if `record` is invalid or ends too early. */
 export function decodeRecord(record: Uint8Array, limit: number = Infinity): StoredField[] | undefined {
   let position = endOfVarint(record, 0);
   const headerEnd = varint(record, 0, position);

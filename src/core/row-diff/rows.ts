@@ -7,7 +7,7 @@ import { decodeRecord, isText, valueOf, type StoredField, type FieldValue } from
 import type { DiffTable } from './schema.ts';
 
 export interface DiffRow {
-  /** The table in the row's version of the schema. */
+  /** The table's definition in the database version that the row comes from. */
   readonly table: DiffTable;
   /** Undefined in a WITHOUT ROWID table. */
   readonly rowid: bigint | undefined;
@@ -85,7 +85,7 @@ export function byPrimaryKey(changes: Iterable<RowDelta>): KeyedChange[] {
   const add = (row: DiffRow | undefined, side: keyof RowDelta): void => {
     if (row === undefined) return;
     const key = keyOf(row);
-    // Several rows of a table with rowids can have NULL in their primary key.
+    // Add the rowid if the key contains NULL, because several rows of a rowid table can share such a key.
     const identity = `${key.map(fieldKey).join()},${key.includes(null) ? row.rowid : ''};${row.table.name}`;
     pairs.set(identity, { table: row.table.name, key, ...pairs.get(identity), [side]: row });
   };

@@ -29,7 +29,7 @@ export interface DiffVersion {
   readonly schema: DiffSchema;
 }
 
-/** A database without tables. Compared with it, every row is new. */
+/** A database without tables. A diff against it reports every row as inserted. */
 export const EMPTY_VERSION: DiffVersion = {
   view: { size: 0, page: () => undefined },
   schema: { cookie: 0, tables: new Map() },

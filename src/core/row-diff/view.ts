@@ -1,16 +1,16 @@
-/** How the row diff reads a database. */
+/** The interfaces through which the row diff reads database pages. */
 
 /** One version of a database. The bytes of a page must not change while a diff uses them. */
 export interface PageView {
   /** The size of the database in pages. */
   readonly size: number;
-  /** Returns undefined to pause the reader, for example until the page has been fetched. */
+  /** Returns a page's bytes, or undefined to pause the diff, for example until the page has been fetched. */
   page(page: number): Uint8Array | undefined;
   /** If set, the diff leaves large values in their pages (`large-values.ts`). */
   readonly stream?: PageStream;
 }
 
-/** Reads the same version as its view, without allocating memory. */
+/** Reads pages of the same version as the `PageView` that it belongs to, without allocating memory. */
 export interface PageStream {
   /** Returns false to pause a diff before it reads a page. */
   mayRead(): boolean;
@@ -18,7 +18,7 @@ export interface PageStream {
   page(page: number): Uint8Array;
 }
 
-/** A computation that yields whenever a view pauses it. It asks for the same page again when it is resumed. */
+/** A computation that yields whenever a `PageView` pauses it. On resuming, it requests the same page again. */
 export type Pausable<T> = Generator<undefined, T, void>;
 
 export interface PageNumbers extends Iterable<number> {

@@ -21,7 +21,7 @@ export interface AcceptorOptions {
    * accepts CONNECT, because members must be able to reach each other regardless of the number of clients.
    */
   readonly rejectingHandler: (inbound: InboundStream, reason: RequestFailure) => ClientHandler;
-  /** Returns why a connection must be rejected, such as for its certificate, or undefined. The acceptor checks `maxConnections`. */
+  /** Returns why a connection must be rejected, such as a bad certificate, or undefined. `maxConnections` is checked separately. */
   readonly refusal: (connection: Connection) => string | undefined;
   /** Called for each connection that is dropped because it does not speak dqlite's protocol. */
   readonly logProtocolError: (peer: string, reason: string) => void;
@@ -49,7 +49,7 @@ export class Acceptor {
   #rejectedCount = 0;
   /** The number of connections that have switched to raft or HTTP. */
   #peerCount = 0;
-  /** The number of sockets that have accepted channels. The channels count as connections instead of the socket. */
+  /** The number of multiplexed sockets with accepted channels. Only their channels count as connections. */
   #muxSockets = 0;
   #isShuttingDown = false;
   readonly #memory: RequestMemory;
@@ -152,7 +152,10 @@ export class Acceptor {
     });
   }
 
-  /** Returns why a connection is rejected, or undefined. `replacesSocket` is true for a socket's only channel, which adds no connection. */
+  /**
+   * Returns why a connection is rejected, or undefined. `replacesSocket` marks a socket's first channel, which adds nothing
+   * to the count.
+   */
   #rejectionOf(connection: Connection, replacesSocket: boolean): RequestFailure | undefined {
     const message = this.#options.refusal(connection);
     if (message !== undefined) return { code: SQLITE_AUTH, message };

@@ -54,7 +54,7 @@ const HEARTBEAT_TIMEOUT_MS = 15_000;
 /** The maximum delay that a timer supports. */
 const MAX_TIMER_MS = 2 ** 31 - 1;
 
-/** The requests that switch a connection to a protocol that channels do not carry. */
+/** The requests that switch a connection to another protocol. They are not allowed on a multiplexed channel. */
 const PROTOCOL_SWITCHES = new Set<WireRequest['kind']>(['connect', 'http', 'follow', 'multiplex']);
 
 type StatementRequest = Extract<WireRequest, { kind: 'prepare' | 'exec' | 'query' | 'execSql' | 'querySql' }>;
@@ -80,7 +80,7 @@ export class Dispatcher implements ResponseSink {
   readonly #requester: Requester;
   /** The features negotiated with the client. A new SQL dialect applies only to databases that are opened afterwards. */
   #negotiated: Omit<NegotiatedFeatures, 'granted'>;
-  /** Set if the client uses local reads. Must be called when the client disconnects. */
+  /** Unregisters the client as a local reader when it disconnects. Undefined unless it uses local reads. */
   #removeLocalReader: (() => void) | undefined = undefined;
   /** The name of the database that the client opened last, as a byte string. */
   #databaseKey: string | undefined = undefined;
@@ -211,8 +211,8 @@ export class Dispatcher implements ResponseSink {
     if (session?.ownsWriteLock !== true || session.client.database.hasUncommitted) return false;
     if (!node.receivesLog(member)) return false;
     const index = node.commitIndex();
-    // A 0.3.0 client skips waiting for this index if its own node still claims to be the leader. Assume that the client
-    // has caught up only if that node knows the current leader.
+    // A 0.3.0 client does not wait for this index if its own node still claims to be the leader. So assume that the client
+    // will catch up to it only if that node has acknowledged this leader.
     if (node.hasAckedThisLeader(member)) session.client.transaction.defaultBaseIndex = index;
     this.#respond({ kind: 'readIndex', index });
     return true;
@@ -317,7 +317,7 @@ export class Dispatcher implements ResponseSink {
     return false;
   }
 
-  /** Returns the open session, if any. The server may have closed it, as after losing leadership, and OPEN must then be sent again. */
+  /** Returns the open session, if any. If the server has closed it, as after losing leadership, the client must resend OPEN. */
   #currentSession(): Session | undefined {
     if (this.session?.isClosed === true) this.session = undefined;
     return this.session;
@@ -474,7 +474,7 @@ function prepareRejection({ options, preparedBytes }: Engine, session: Session, 
 /** The fields of WELCOME that only dqlite-node clients receive. */
 type GrantedFeatures = Pick<Extract<WireResponse, { kind: 'welcome' }>, 'features' | 'cluster'>;
 
-/** All features except the cluster identity, which a node may not know yet. */
+/** The features granted to any client that asks: all except the cluster identity, which a node may not know yet. */
 const ALWAYS_GRANTED_FEATURES =
   Object.values(feature).reduce<number>((all, flag) => all | flag, 0) & ~feature.clusterId;
 
@@ -482,11 +482,11 @@ interface NegotiatedFeatures {
   readonly granted: GrantedFeatures;
   /** The SQL dialect of the databases that the client opens from now on. */
   readonly dialect: HandshakeOptions;
-  /** The client wants to know whether a failed statement has kept changed rows. */
+  /** Whether a FAILURE response reports that the failed statement has kept changed rows. */
   readonly reportsKeptRows: boolean;
   /** Whether the client's OPEN request specifies how long writes wait for the lock. */
   readonly hasLockTimeout: boolean;
-  /** Responses report the transaction status. */
+  /** Whether responses report the transaction status. */
   readonly reportsTransaction: boolean;
   /** Whether a statement can carry an implicit BEGIN IMMEDIATE (design rules, "Lazy BEGIN"). */
   readonly hasLazyBegin: boolean;

@@ -74,7 +74,7 @@ export class FileReceiver {
     return this.#upload !== undefined;
   }
 
-  /** Takes a chunk. Calls back, possibly synchronously, when the client may send the next one. Throws SqlError. */
+  /** Stores a chunk. Calls `answer`, possibly synchronously, when the client may send another. Throws SqlError. */
   add(
     { name, options, content }: Extract<WireRequest, { kind: 'upload' }>,
     epoch: Epoch | undefined,
@@ -95,7 +95,7 @@ export class FileReceiver {
     });
   }
 
-  /** Ends the upload, if it is not complete. */
+  /** Releases the current upload, and aborts it if it is incomplete. */
   close(): void {
     this.#upload?.close();
     this.#upload = undefined;

@@ -13,7 +13,7 @@ type LargeContent = string | Uint8Array | LargeValue;
 export interface EncodedEvent {
   /** Everything except the content of the large values. */
   readonly bytes: Uint8Array;
-  /** `at` is the offset in `bytes` at which the value belongs. */
+  /** The large values, each with the offset `at` in `bytes` where its content must be inserted. */
   readonly large: readonly { readonly at: number; readonly value: LargeContent }[];
   readonly largeBytes: number;
 }

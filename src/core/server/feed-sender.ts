@@ -1,4 +1,4 @@
-/** Sends change feeds and changed database names (wire spec section 3.30), and answers RETAIN (section 3.31). */
+/** Sends change feeds and the names of changed databases, and answers RETAIN (wire spec sections 3.30 and 3.31). */
 
 import type { Connection } from '../../base/host/types.ts';
 import { databaseWatchError } from '../../protocol/feed-position.ts';
@@ -121,7 +121,7 @@ export function parseJson(json: string): object {
     const value: unknown = JSON.parse(json);
     if (typeof value === 'object' && value !== null) return value;
   } catch {
-    // The error is thrown below.
+    // Invalid JSON falls through to the error below.
   }
   throw new SqlError(SQLITE_MISUSE, 'the request does not contain a JSON object or array');
 }

@@ -34,15 +34,15 @@ export interface GatewayNode {
   readonly archived?: {
     /** Must be called before the engine opens a database. */
     prepare(key: string): void;
-    /** Returns undefined if the database is not in the archive. */
+    /** Returns an image of the database for DUMP, or undefined if the database is not in the archive. */
     image(key: string): DumpSource | undefined;
   };
   /** The node's change feeds. Undefined if the node serves a restore point. */
   readonly feeds?: ChangeFeeds;
-  /** Undefined if the node cannot supervise applications. */
+  /** The handler of application leases. Undefined if the node cannot supervise applications. */
   readonly leases?: Leases;
   readonly clock: Clock;
-  /** The response buffer that all connections share. Flush it in the same event loop turn as the write. */
+  /** The response buffer that all connections share. Send its content in the same event loop turn that wrote it. */
   readonly writer: ByteWriter;
   /** Returns the leader, if this node is a voter and knows the leader. */
   leader(): { readonly id: ServerId; readonly address: string } | undefined;
@@ -75,7 +75,7 @@ export interface GatewayNode {
   ): ProtocolHandler;
   /** Takes over a connection that now carries HTTP. */
   httpConnected(connection: Connection): ProtocolHandler;
-  /** Logs a client's administrative request. `isRefused` is true if it lacked permission. */
+  /** Logs a client's administrative request. `isRefused` is true if the client did not have permission. */
   logAdminRequest(by: Requester, request: WireRequest, isRefused: boolean): void;
   /** Resolves with the reasons why permissions would be ineffective in this cluster, one sentence each. */
   permissionObstacles(): Promise<readonly string[]>;
@@ -93,6 +93,6 @@ export interface GatewayNode {
   verifyArchive(finished: (json: string | undefined, error: string) => void): void;
   weight: bigint;
   readonly failureDomain: bigint;
-  /** Whether a double-quoted name that matches no column is a string, unless the client chooses otherwise. */
+  /** Whether a double-quoted name that matches no column counts as a string literal. Clients can override this. */
   readonly doubleQuotedStrings: boolean;
 }

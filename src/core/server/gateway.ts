@@ -24,8 +24,8 @@ const CHUNK_SIZE = 64 * 1024;
 /** Only large rows produce a chunk above this size. Such a chunk is rejected while unread responses exceed their memory limit. */
 const MAX_SMALL_CHUNK = 2 * CHUNK_SIZE;
 /**
- * How long a half-closed connection keeps receiving rows. Most such clients have disconnected, and their queries would
- * keep a read thread busy.
+ * How long a client that has half-closed its connection keeps getting rows. Most such clients have disconnected, and their
+ * queries would keep a read thread busy.
  */
 const HALF_CLOSED_TIMEOUT_MS = 5000;
 /** The maximum number of requests served for one client before yielding to other connections. */
@@ -216,13 +216,13 @@ export class Gateway implements Responder {
     this.#runAhead();
   }
 
-  /** Writes the next chunk of a response, or a FAILURE after an error. Returns whether it was the last chunk. */
+  /** Writes the next chunk of a response, or a FAILURE after an error. Returns whether the response is complete. */
   #fill(source: ChunkSource): boolean {
     const { writer } = this.#node;
     try {
       const isComplete = source.fill(writer, CHUNK_SIZE);
       if (writer.offset > MAX_SMALL_CHUNK && source.isInterruptible) this.#responses.checkMemoryLimit();
-      // A dump is one message in several chunks, so its last chunk has no header.
+      // Skip dumps: the transaction status goes into a message header, and a dump's last chunk has none.
       if (isComplete && this.#dispatcher.request?.kind !== 'dump') this.#dispatcher.reportTransaction();
       return isComplete;
     } catch (error) {
@@ -290,7 +290,7 @@ export class Gateway implements Responder {
     } else if (this.#dispatcher.session?.interrupt() !== 'stopped') {
       return;
     }
-    // `#process` answers the INTERRUPT with EMPTY. The stopped request gets no response of its own.
+    // `#serveRequests` answers the INTERRUPT with EMPTY. The stopped request gets no response of its own.
     this.#inbound.busy = false;
     this.#process();
   }

@@ -39,7 +39,7 @@ export interface InboundOptions {
   readonly isRefused: boolean;
   /** Largest request body in bytes. */
   readonly maxRequestBytes: number;
-  /** The memory for waiting requests, shared by all connections. */
+  /** The memory budget for buffered requests, shared by all connections. */
   readonly memory: RequestMemory;
   /** Called when a known protocol version has arrived. Returns the handler. */
   readonly handler: (inbound: InboundStream, legacy: boolean) => ClientHandler;
@@ -60,7 +60,7 @@ const TLS_HANDSHAKE = 0x16n;
 const TLS_MISMATCH =
   'the client uses TLS, but this node has no secret or certificate: connect without TLS, or configure TLS on the node';
 
-/** The first four characters of HTTP requests. */
+/** The first four characters of each HTTP method, used to detect an HTTP client on this port. */
 const HTTP_METHODS: readonly string[] = ['GET ', 'HEAD', 'POST', 'PUT ', 'PATC', 'DELE', 'OPTI'];
 const HTTP_MISMATCH = 'the client sent HTTP to the dqlite protocol port: use the --http address';
 const HTTP_RESPONSE = encodeUtf8(
@@ -85,10 +85,10 @@ export class InboundStream implements ConnectionHandlers, RequestSender {
   #countedBytes = 0;
   /** The size of the last message that the handler took. It stays in memory while the handler is busy. */
   #currentRequestBytes = 0;
-  /** Whether the client is tracked for stalls, because it is still sending a large request or is not reading its response. */
+  /** Whether `RequestMemory` watches this client for stalls, as it is still sending a large request or not reading its response. */
   #isStallTracked = false;
   #protocolHandler: ProtocolHandler | undefined = undefined;
-  /** The timer that drops a client that stalls during the handshake or the close, because connections are limited. */
+  /** Drops a client that stalls during the handshake or while closing, so that it does not use up a connection. */
   #deadline: Timer;
   /** Whether the handler is busy. Further messages are buffered while it is. */
   busy = false;
@@ -295,7 +295,7 @@ export class InboundStream implements ConnectionHandlers, RequestSender {
     this.#isStallTracked = false;
   }
 
-  /** Whether there is memory for the large request that is arriving. */
+  /** Reports the progress of the large request that is arriving, and returns whether there is memory for it. */
   #hasMemory(): boolean {
     const { memory, clock } = this.#options;
     const nowMs = clock.monotonicMs();
@@ -312,7 +312,7 @@ export class InboundStream implements ConnectionHandlers, RequestSender {
     memory.recordProgress(this, this.#currentRequestBytes, clock.monotonicMs());
   }
 
-  /** Called when other clients need the memory of this client's stalled request. */
+  /** Ends this client's stalled request, because other clients need its memory. */
   abandon(): void {
     if (this.busy) this.drop();
     else this.#handler?.rejectRequest(STALLED_REQUEST_MESSAGE);

@@ -21,7 +21,7 @@ export interface LeaseNode {
   isFollowing(address: string): boolean;
   /** Returns the address of a voter that could not fence applications if it became the leader. */
   voterWithoutFencing(): string | undefined;
-  /** See `Host.accepts`. */
+  /** Resolves with whether `address` accepts a connection within the timeout. See `Host.accepts`. */
   accepts(address: string, timeoutMs: number): Promise<boolean>;
   /** Begins a leadership transfer if the member is an up-to-date voter. Returns whether it did. */
   transferTo(address: string): boolean;
@@ -67,7 +67,7 @@ export class Leases {
       request.kind === 'renew' ? this.#renew(request) : this.#move(request.application, request.address),
     );
     if (answer instanceof SqlError) return respond(answer);
-    // Confirm leadership before responding, because a deposed leader must not extend a lease. A standby needs no such check.
+    // Confirm leadership before responding, because a deposed leader must not extend a lease. Renewals by non-holders skip this.
     if (request.kind === 'renew' && !answer.isHolder) return respond(answer);
     return engine.whenSendable(error => respond(error ?? answer));
   }
@@ -134,7 +134,7 @@ export class Leases {
     });
   }
 
-  /** Detects a dead supervisor without waiting for its lease to expire. The supervisor and its node are one process. */
+  /** Detects a dead supervisor before its lease expires, by connecting to its node, which is in the same process. */
   #probe(application: ApplicationLease, assignment: LeaseAssignment): void {
     const { engine, clock, times, address } = this.#node;
     const nowMs = clock.monotonicMs();
@@ -149,10 +149,7 @@ export class Leases {
     });
   }
 
-  /**
-   * Transfers leadership to the lease holder, because statements are fastest on the leader's machine. The first application by
-   * name wins.
-   */
+  /** Transfers leadership to the lease holder, where statements then run fastest. Only the first application by name does this. */
   #transferToHolder(application: ApplicationLease, { address, state, isEverywhere }: LeaseRenewal): void {
     const nowMs = this.#node.clock.monotonicMs();
     if (isEverywhere || address === this.#node.address || nowMs < application.nextTransferMs) return;

@@ -156,7 +156,7 @@ export class LiveSender implements ProtocolHandler {
     this.#respond(id, 0, digest, rows);
   }
 
-  /** A deleted database is empty, so its queries would otherwise fail with "no such table". */
+  /** Returns an error if the database was deleted. Its queries would otherwise fail with "no such table". */
   #missingDatabaseError(): SqlError | undefined {
     const { database } = this.#session.client;
     const isMissing = this.#handshake.mustExist === true && database.committedBytes === 0;

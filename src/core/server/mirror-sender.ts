@@ -39,12 +39,12 @@ interface MirrorUpdate {
 export class MirrorSender implements ProtocolHandler {
   readonly #out: OutboundStream;
   readonly #node: GatewayNode;
-  /** Keeps the database open, and is closed when the client loses read permission. */
+  /** A session that keeps the database open. The engine closes it if the client loses read permission. */
   readonly #session: Session;
   readonly #database: ReplicatedDatabase;
   /** The pages that have changed since they were sent. */
   readonly #changedPages = new Set<number>();
-  /** The size above which the mirror becomes partial. Infinity if the client does not support that. */
+  /** The database size in pages above which the mirror becomes partial. Infinity if the client cannot do that. */
   readonly #maxPages: number;
   #isPartial = false;
   /** Whether the partial mirror must treat every page as changed. */
@@ -184,7 +184,7 @@ export class MirrorSender implements ProtocolHandler {
       this.#write(index, image.pageCount, options, bytes);
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
-      // A page is unreadable.
+      // A page is unreadable, so the mirror cannot be updated.
       this.#out.close();
     } finally {
       image.release();
@@ -203,7 +203,7 @@ export class MirrorSender implements ProtocolHandler {
         this.#sendChunk(this.#currentUpdate);
       } catch (error) {
         if (!(error instanceof SqlError)) throw error;
-        // The client lost read permission, or read so slowly that the old version used too much memory.
+        // The client lost read permission, or read so slowly that the version being sent held too much memory.
         return this.#out.close();
       }
     }

@@ -82,8 +82,8 @@ export function handleNodeRequest(
   // A new leader must first learn which permissions are committed.
   return node.engine.whenReady(() => {
     const isRefused = !node.engine.permissions.mayAdminister(requester.user);
-    // Clients retry FOUND until all nodes are running, so it is logged only when it bootstraps the cluster. Supervisors send
-    // LEASE ten times per second, so `handleLease` logs only when the lease is moved.
+    // Skip logging frequent requests. Clients retry FOUND until all nodes are running, so it is logged only on bootstrap.
+    // Supervisors send LEASE ten times per second, so `handleLease` logs only moves.
     const isToBeLogged = request.kind === 'rights' ? request.change !== '' : !['found', 'lease'].includes(request.kind);
     if (isRefused || isToBeLogged) node.logAdminRequest(requester, request, isRefused);
     if (!isRefused) return dispatchRequest(request, node, requester, legacy, respond);
@@ -111,7 +111,7 @@ function dispatchRequest(
       return node.changeMembership({ kind: 'add', id: request.id, address: request.address }, finished);
     case 'assign': {
       const role = request.role === undefined ? 'voter' : ROLES[request.role];
-      // C dqlite mistakes any other number for standby.
+      // Reject unknown role numbers. C dqlite treats them as standby.
       if (role === undefined) return finished('badRole');
       return node.changeMembership({ kind: 'assign', id: request.id, role }, finished);
     }
@@ -207,7 +207,7 @@ function handleReadIndex(node: GatewayNode, id: bigint, respond: Respond): void 
   node.engine.whenSendable(error => respond(error ?? { kind: 'readIndex', index }));
 }
 
-/** Reports or resets the statement statistics. Any member can respond, and covers only its own statistics. */
+/** Reports or resets this node's statement statistics. Any member can respond, not only the leader. */
 function handleStatistics(json: string, node: GatewayNode, { user }: Requester, respond: Respond): void {
   const { engine } = node;
   let filter: StatisticsFilter & { readonly reset?: unknown };
@@ -239,7 +239,7 @@ function handleDatabases({ engine }: GatewayNode, { user }: Requester, respond: 
 /** The approximate number of log bytes that one LOG request reads. */
 const MAX_LOG_BYTES = 1024 * 1024;
 
-/** Handles LOG: the committed commands of one database after an entry (wire spec section 3.39). */
+/** Handles LOG: sends one database's committed commands that follow the given log entry (wire spec section 3.39). */
 function handleLog(
   { cluster, index, term, name }: Extract<WireRequest, { kind: 'log' }>,
   node: GatewayNode,
@@ -310,10 +310,10 @@ const RAFT_FAILURES: Readonly<Record<RaftErrorCode, RequestFailure>> = {
 /** Errors for membership requests, with C raft's messages where they exist (wire spec section 4.6). */
 export const membershipFailure = (error: RaftErrorCode): RequestFailure => RAFT_FAILURES[error];
 
-/** The members of the node that the witness requests use. `witness` is undefined if the node serves a restore point. */
+/** The part of the node that witness requests use. `witness` is undefined if the node serves a restore point. */
 export interface WitnessNode extends Pick<GatewayNode, 'engine'> {
   readonly witness?: {
-    /** Sets or moves the witness, or turns it off. Rejects with the reason. */
+    /** Sets or moves the witness, or turns it off if `location` is undefined. Rejects on failure. */
     set(location: string | undefined): Promise<void>;
     /** Responds to another member's WITNESSSYNC request. Never rejects. */
     answer(json: string): Promise<string>;

@@ -1,4 +1,4 @@
-/** The sending side of a connection that streams events: change feeds, live queries and mirrors. */
+/** The sending side of a connection that streams events for a change feed, a live query or a mirror. */
 
 import type { Connection } from '../../base/host/types.ts';
 import { ByteWriter } from '../../base/lib/bytes.ts';

@@ -28,8 +28,8 @@ const MAX_NAME_LENGTH = 100;
 const MAX_GRANTS = 10_000;
 
 /**
- * Applies the JSON change in `text`, unless `text` is empty. `finished` receives the permissions as JSON, or an error.
- * `user` must be an administrator.
+ * Applies the JSON change in `text`, unless `text` is empty. `finished` receives the permissions as JSON, or an error. The
+ * caller must check that `user` is an administrator.
  */
 export function handlePermissions(
   text: string,
@@ -109,7 +109,7 @@ function parsePermissionChange({
   return { kind, client, name, database: database ?? '', right: known };
 }
 
-/** A grant without a name keeps the client's existing name. */
+/** Fills in the client's existing name if the change is a grant without a name. */
 function withExistingName(change: PermissionChange, { grants }: PermissionState): PermissionChange {
   if (change.kind !== 'grant' || change.name !== '') return change;
   const named = grants.find(({ client, name }) => client === change.client && name !== '');

@@ -12,7 +12,7 @@ export interface RequestSender {
 
 /** Requests up to this size are never rejected, because the connection limit bounds their total memory. */
 export const SMALL_REQUEST_BYTES: number = 64 * 1024;
-/** Each client is guaranteed `1 / GUARANTEED_SHARES` of the memory limit for stored SQL strings. */
+/** Each client may always keep SQL strings that take up to `1 / GUARANTEED_SHARES` of the memory limit. */
 export const GUARANTEED_SHARES = 1024;
 /** When memory is short, a request is aborted if its client sends less than `MIN_PROGRESS_BYTES` in this time. */
 const STALL_TIMEOUT_MS = 10_000;
@@ -30,14 +30,14 @@ export class RequestMemory {
   readonly #limitBytes: number;
   /** The memory that the requests of all clients use, in bytes. */
   usedBytes = 0;
-  /** The clients that the node is waiting on to send or read more, longest stalled first. */
+  /** Clients that must send or read more before their request can finish, longest stalled first. */
   readonly #senders = new Map<RequestSender, SenderProgress>();
 
   constructor(limitBytes: number) {
     this.#limitBytes = limitBytes;
   }
 
-  /** Records that the client must send or read more. `size` is the number of request bytes received. */
+  /** Starts the client's stall timer, or restarts it after enough progress. `size` is the bytes received so far. */
   recordProgress(sender: RequestSender, size: number, nowMs: number): void {
     const before = this.#senders.get(sender);
     if (before !== undefined && size < before.size + MIN_PROGRESS_BYTES) return;

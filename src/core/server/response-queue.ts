@@ -19,7 +19,7 @@ export interface HeldResponse {
 /** Limits for the held responses of one client. */
 const MAX_HELD_RESPONSES = 256;
 const MAX_HELD_BYTES = 64 * 1024;
-/** A response buffer that has grown beyond this size is released. */
+/** The output buffer is replaced after a send if it has grown beyond this many bytes. */
 const MAX_KEPT_BUFFER = 1024 * 1024;
 
 export class ResponseQueue {
@@ -70,7 +70,7 @@ export class ResponseQueue {
     return response;
   }
 
-  /** Releases a held response, or replaces it with the error. Does nothing if the client has disconnected. */
+  /** Marks a held response as ready, or replaces it with `error`. Then sends the ready ones, in order. */
   release(response: HeldResponse, error: SqlError | undefined): void {
     if (error !== undefined) {
       const failure = new ByteWriter();
@@ -119,7 +119,7 @@ export class ResponseQueue {
     this.#unread.set(size);
   }
 
-  /** Discards everything, because the client has disconnected. */
+  /** Discards the held responses and the unread byte count when the client has disconnected. */
   close(): void {
     this.countUnread(0);
     this.#heldResponses.drain();

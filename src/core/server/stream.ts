@@ -18,7 +18,7 @@ export interface ClientStream {
   busy: boolean;
   /** Bytes that were sent but that the operating system has not accepted yet. */
   readonly pendingBytes: number;
-  /** Whether this is a channel of a multiplexed socket. A channel cannot be taken over. */
+  /** Whether this is a channel of a multiplexed socket. A channel cannot switch to another protocol. */
   readonly isChannel: boolean;
   /** The transaction status in the header of the message that `next` returned last. */
   readonly transactionStatus: TransactionStatus | undefined;

@@ -1,12 +1,9 @@
 /**
- * Checks statements of clients. While SQLite compiles a statement, it calls the authorizer for everything that the
- * statement will use.
- *
- * Some actions are denied, with the error 23 `not authorized`: those that would break replication or reach outside the
- * database (wire spec section 6.2; design rules, "Hostile SQL" and "The page store and its VFS").
- *
- * The authorizer also collects flags: whether the statement uses or changes state of a client's dedicated connection.
- * Autocommit reads without such flags run on connections that all clients share.
+ * Authorizes client statements. While SQLite compiles a statement, it calls the authorizer for each action in it. Actions
+ * that would break replication or reach outside the database fail with error 23, `not authorized` (wire spec section 6.2;
+ * design rules, "Hostile SQL" and "The page store and its VFS"). The authorizer also collects flags, such as whether the
+ * statement uses or changes the state of a client's dedicated connection. Autocommit reads that do neither run on
+ * connections that all clients share.
  */
 
 import { SQLITE_OK } from '../../base/lib/sqlite-codes.ts';
@@ -49,7 +46,7 @@ export const STMT_DELETE_DATABASE = 8;
 /** The statement may write although SQLite calls it read-only (design rules, "Write tickets"). */
 export const STMT_MAY_WRITE = 16;
 
-/** The statement is a pragma. SQLite may already determine its result when it compiles. */
+/** The statement is a pragma. SQLite may compute its result at compile time. */
 export const STMT_PRAGMA = 32;
 
 /** The statement writes only to the client's temporary tables, so it does not need the database's write lock. */
@@ -70,7 +67,7 @@ export const STMT_SETTING = 1024;
 /** The statement is an integrity check, which would report an unreadable page as corruption. */
 export const STMT_INTEGRITY_CHECK = 2048;
 
-/** The statement may change rows of other tables by the actions of foreign keys, such as ON DELETE CASCADE. */
+/** The statement may change rows of other tables through foreign key actions, such as ON DELETE CASCADE. */
 export const STMT_FOREIGN_KEY_ACTION = 4096;
 
 /** The statement updates definitions in `sqlite_schema` (design rules, "Schema edits"). */
@@ -159,7 +156,7 @@ const STATELESS_PRAGMAS: ReadonlySet<string> = new Set([
 /** Pragmas that read the whole database. */
 const CHECK_PRAGMAS: ReadonlySet<string> = new Set(['foreign_key_check', 'integrity_check', 'quick_check']);
 
-/** Settings that can move between connections: those in `SqlConnection.flags`, and the page cache size. */
+/** Settings that can be copied to another connection: those in `SqlConnection.flags`, and the page cache size. */
 const PORTABLE_SETTINGS: ReadonlySet<string> = new Set([
   'cache_size',
   'defer_foreign_keys',
@@ -267,7 +264,7 @@ export function writesDatabase(heap: Heap, action: number, schema: Pointer): boo
   return !NON_WRITING_ACTIONS.has(action) && !isTemp(heap, schema);
 }
 
-/** Returns whether a pragma changes a setting of the connection. */
+/** Returns whether the action is a pragma that changes a connection setting. */
 export function isSetting(action: number, value: Pointer, { sqlFlags }: Authorization): boolean {
   return action === ACTION_PRAGMA && value !== 0 && (sqlFlags & STMT_LEAVES_STATE) !== 0;
 }

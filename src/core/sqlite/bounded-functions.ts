@@ -14,10 +14,7 @@ import { characterEnd, codePoint } from './string-search.ts';
 import type { WasmInstance } from './internals/instance.ts';
 import type { Exports, Pointer } from './internals/wasm.ts';
 
-/**
- * SQLite's built-in LIKE is used up to this product of pattern size and text size, in bytes. A call at the limit takes
- * at most a millisecond.
- */
+/** SQLite's built-in LIKE is used while pattern bytes times text bytes is at most this: up to a millisecond of work. */
 const MAX_COMPARISONS = 2 ** 18;
 /** The maximum product of argument size and path count in one call: about two seconds of work. */
 const MAX_PATH_BYTES = 2 ** 30;
@@ -93,7 +90,7 @@ export class BoundedFunctions {
     this.#exports.sqlite3_result_int(context, isMatch ? 1 : 0);
   }
 
-  /** Returns the special characters of the pattern; undefined if the escape text is not exactly one character. */
+  /** Returns the pattern's special characters, or undefined if the ESCAPE value is not exactly one character. */
   #patternRules(context: Pointer, escape: Pointer | undefined): PatternRules | undefined {
     const rules = readWildcards(this.#heap, this.#exports.sqlite3_user_data(context));
     if (escape === undefined) return { ...rules, escape: 0 };
@@ -110,7 +107,7 @@ export class BoundedFunctions {
     };
   }
 
-  /** Converts values to text. Converting a value can move the others in memory, so all are converted before the views are made. */
+  /** Returns views of the values as text. A conversion can grow the heap and invalidate views, so all are converted first. */
   #readTexts(values: readonly Pointer[]): (Uint8Array | undefined)[] {
     const { sqlite3_value_text: text, sqlite3_value_bytes: size } = this.#exports;
     const places = values.map(value => [text(value), size(value)] as const);
@@ -133,7 +130,7 @@ export class BoundedFunctions {
     };
   }
 
-  /** Returns the size of all texts and blobs among the arguments. */
+  /** Returns the total size of the text and blob arguments, in bytes. */
   #sizeOf(count: number, values: Pointer): number {
     let size = 0;
     for (let i = 0; i < count; i++) {

@@ -90,7 +90,7 @@ const TEMP_CACHE_KIB = 2000;
  */
 const MAX_LOOKASIDE_CONNECTIONS = 128;
 
-/** The error message for UTF-16 databases. This SQLite build reads UTF-16 as UTF-8, and would fail or corrupt the schema. */
+/** The error for UTF-16 databases. This SQLite build would read them as UTF-8, and then fail or corrupt the schema. */
 const UTF16_MESSAGE =
   'the database is encoded in UTF-16, but only UTF-8 is supported: export it, convert it (sqlite3 old.db ' +
   '.dump | sqlite3 new.db) and import it under another name';
@@ -126,7 +126,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   /** The schema cookie of the schema that SQLite has parsed; -1 if it is unknown. */
   #schemaCookie = -1;
   #schemaGeneration: number | undefined = undefined;
-  /** A digest of the ANALYZE statistics when the schema was first read, or read after `invalidateSchema`. */
+  /** A digest of the ANALYZE statistics that SQLite has loaded. `invalidateSchema` clears it. */
   #statisticsDigest: string | undefined = undefined;
   #schemaProbe: SqlStatement | undefined = undefined;
   readonly #virtualTables = new VirtualTables();
@@ -233,7 +233,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     return readCounter(this.sqlite.heap, this.#changesPointer);
   }
 
-  /** Loads a client's counters into this connection, because other connections have run some of its statements. */
+  /** Loads a client's counters into this connection. They may have changed while the client used other connections. */
   loadCounters(client: ClientCounters): void {
     writeCounter(this.sqlite.heap, this.#changesPointer, client.changes);
     writeCounter(this.sqlite.heap, this.#totalChangesPointer, client.totalChanges);
@@ -249,7 +249,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     return this.#status(DBSTATUS_DEFERRED_FKS) !== 0;
   }
 
-  /** The bytes of SQLite's heap that this connection holds, without the values of running statements. */
+  /** The bytes of SQLite's heap that this connection holds, excluding values in running statements. */
   get heapBytes(): number {
     return DBSTATUS_MEMORY.reduce((bytes, what) => bytes + this.#status(what), 0);
   }
@@ -370,8 +370,8 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   }
 
   /**
-   * Compiles a statement that defines one of SQLite's internal tables, with authorization. `sql` must not come from a client,
-   * because this lifts the protection of those tables and of the schema.
+   * Compiles a statement that defines one of SQLite's internal tables. The authorizer runs, but those tables and the schema
+   * are not write-protected, so `sql` must not come from a client.
    */
   prepareInternalTable(sql: string): SqlStatement {
     this.readSchema();
@@ -403,7 +403,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     }
   }
 
-  /** Whether the client has allowed schema edits. This reuses SQLite's writable-schema flag, which defensive mode ignores. */
+  /** Whether the client has allowed schema edits. Stored in SQLite's writable-schema flag, which has no effect in defensive mode. */
   get mayEditSchema(): boolean {
     return (this.flags & FLAG_WRITABLE_SCHEMA) !== 0;
   }
@@ -445,7 +445,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     if (error !== undefined) throw error;
   }
 
-  /** Rolls back the open transaction. If SQLite refuses, the transaction stays open. */
+  /** Rolls back the open transaction, ignoring errors. After an error, the transaction stays open. */
   rollBack(): void {
     catchSqlError(() => this.execute('ROLLBACK'));
   }
@@ -460,7 +460,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
       this.#isCompilingEdit && isRowChange(action)
         ? authorizeSchemaEdit(heap, action, first, second)
         : authorize(heap, action, first, second, schema);
-    // Record a full read: pragma tables read page 1, but get no flag if only USING or NATURAL JOIN names their columns.
+    // Pragma tables read page 1, but go unflagged if only USING or NATURAL JOIN names their columns. Record a full read.
     if (action === ACTION_PRAGMA && !this.#compiling) this.file.recordFullRead();
     // SQLite compiles its internal statements (FTS5, VACUUM) while another statement is running. They never change a
     // connection setting, so deny any attempt to do so.
@@ -479,7 +479,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   error(code: number): SqlError {
     const { exports, heap, vfs } = this.sqlite;
     const primary = code & 0xff;
-    // Use the recorded cause only for codes that a callback can produce. Any other code means that SQLite recovered from it.
+    // Use the recorded cause only for codes that a callback can produce. With any other code, the cause is stale.
     const isFromCallback = primary === SQLITE_IOERR || primary === SQLITE_FULL || primary === SQLITE_INTERRUPT;
     const isLate = vfs.failureCause === STEP_TIMEOUT_MESSAGE;
     const cause = isFromCallback ? vfs.failureCause : undefined;
@@ -510,7 +510,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     const code = exports.sqlite3_close_v2(this.pointer);
     connections.delete(this);
     this.sqlite.activeConnection = undefined;
-    // If a statement were left, `close_v2` would return OK and leave a zombie connection.
+    // With an unfinalized statement, `close_v2` returns OK but leaves a zombie connection, so check the file too.
     assert(code === SQLITE_OK && !this.file.isOpen, 'a connection did not close');
   }
 
@@ -537,7 +537,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     this.flags |= deferred;
   }
 
-  /** Whether the ANALYZE statistics have changed since this connection read them. SQLite misses another connection's ANALYZE. */
+  /** Whether the ANALYZE statistics have changed since they were loaded. SQLite does not notice ANALYZE on other connections. */
   get mayHaveOldStatistics(): boolean {
     return this.#statisticsDigest !== this.#readStatistics();
   }

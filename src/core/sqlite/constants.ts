@@ -15,8 +15,9 @@ export const OPEN_JOURNALS: number = 0x800 | 0x2000;
 export const FCNTL_COMMIT_PHASETWO = 22;
 
 /**
- * POWERSAFE_OVERWRITE and ATOMIC4K: SQLite needs no extra protection against torn writes. UNDELETABLE_WHEN_OPEN is omitted:
- * a journal would stay open after a failed rollback, and the next transaction would play it back into a newer version.
+ * POWERSAFE_OVERWRITE and ATOMIC4K: SQLite needs no extra protection against torn writes. UNDELETABLE_WHEN_OPEN is omitted
+ * because it keeps a journal open after a failed rollback, and the next transaction would replay that journal into a newer
+ * version.
  */
 export const DEVICE_CHARACTERISTICS: number = 0x1000 | 0x10;
 
@@ -63,7 +64,7 @@ export const TXN_WRITE = 2;
 export const STMTSTATUS_FULLSCAN_STEP = 1;
 export const STMTSTATUS_SORT = 2;
 export const STMTSTATUS_AUTOINDEX = 3;
-/** For `sqlite3_stmt_status`: returns how often a statement was compiled again. */
+/** For `sqlite3_stmt_status`: returns how many times a statement was recompiled. */
 export const STMTSTATUS_REPREPARE = 5;
 /** Bytes of memory that a statement uses. */
 export const STMTSTATUS_MEMUSED = 99;

@@ -24,10 +24,10 @@ export const CANNOT_SHRINK_MESSAGE: string =
 
 export class MainFile {
   readonly store: SqlitePages;
-  /** If set, SQLite reads this instead of the store, which holds only a placeholder (`SqliteEnvironment.sourceOf`). */
+  /** For historical queries: SQLite reads this, and `store` is only a placeholder (`SqliteEnvironment.sourceOf`). */
   source: PageSource | undefined = undefined;
   view: VersionSelector = 'committed';
-  /** Whether the engine owns the database's write lock for this connection. */
+  /** Whether the engine has granted the database's write lock to this connection. */
   hasWritePermit = false;
   /** Whether the transaction writes without the write permit, so that its changes cannot be published. */
   writesPrivately = false;
@@ -39,8 +39,8 @@ export class MainFile {
   /** The version that this connection has published; 0 if none. The engine resets it before a statement. */
   published = 0;
   /**
-   * An upper bound on the newest uncommitted version that this connection depends on, through the pages other than page 1
-   * that it has read or written. It never decreases, because SQLite and its virtual tables cache what they have read.
+   * An upper bound on the newest uncommitted version whose pages this connection has read or written, ignoring page 1. It
+   * never decreases, because SQLite and its virtual tables cache what they have read.
    */
   newestSeenVersion = 0;
   isOpen = false;
@@ -89,7 +89,7 @@ export class MainFile {
 
   /**
    * Validates a new page 1, and returns the error message, if any. SQLite writes page 1 in the first phase of a commit,
-   * when it still has its journal and can roll back. Clients can cause both errors, so neither is an assertion.
+   * while it can still roll back. Client SQL can cause both errors, so they are not assertions.
    */
   validateHeader(heap: Uint8Array, page: number): string | undefined {
     const problem = headerError(heap, page);
@@ -105,7 +105,7 @@ export class MainFile {
   publish(set: WriteSet, pin: Pin): string | undefined {
     const { store } = this;
     if (set.pageCount === 0) {
-      // Only the change counters differ. Skip a version number, because SQLite has already tagged its page cache with it.
+      // Only the change counters changed. Skip this version number: SQLite's page cache is already tagged with it.
       store.skipVersion();
     } else {
       const { firstPage } = set;

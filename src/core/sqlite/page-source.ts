@@ -6,7 +6,7 @@ import { PAGE_SIZE, toPresentedForm } from '../pages/index.ts';
 /** Immutable database pages. Methods may block. They throw SqlError, whose message is sent to the client. */
 export interface PageSource {
   pageCount(): number;
-  /** Returns a page in its stored form, as a view that is valid until the next call. */
+  /** Returns a page in the page store's format, as a view that is valid until the next call. */
   page(page: number): Uint8Array;
 }
 

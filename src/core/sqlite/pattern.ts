@@ -33,7 +33,7 @@ const STEPS_PER_CHECK = 2 ** 18;
 /** Searching this many bytes for the first character of a segment takes as long as one step. */
 const BYTES_PER_STEP = 8;
 
-/** Converts A to Z to lower case. */
+/** Maps each byte to itself, except that A to Z map to lower case. */
 const LOWER_CASE_TABLE = Uint8Array.from({ length: 256 }, (_, byte) =>
   byte >= 0x41 && byte <= 0x5a ? byte + 0x20 : byte,
 );
@@ -63,7 +63,7 @@ export function matches(
     if (!mayContinue()) throw new MatchInterrupted();
   };
 
-  /** Returns where the segment ends if it begins at `start`; -1 if the text does not match it there. */
+  /** Matches the segment at `start`. Returns the offset where the match ends, or -1. */
   const endAt = (segment: readonly Token[], start: number): number => {
     let offset = start;
     for (let i = 0; i < segment.length; i++) {
@@ -131,7 +131,7 @@ function lengthOf(text: Uint8Array): number {
   return end < 0 ? text.length : end;
 }
 
-/** Returns the segments between the wildcards; undefined if the pattern matches nothing. */
+/** Splits the pattern into segments at each `%` or `*`. Returns undefined if the pattern can never match. */
 function parseSegments(pattern: Uint8Array, rules: PatternRules): readonly (readonly Token[])[] | undefined {
   const codes: number[] = [];
   const length = lengthOf(pattern);

@@ -1,4 +1,4 @@
-/** What a statement's result depends on. The VFS fills it while it is set as `Vfs.readSet`. */
+/** Records the pages and clock reads that a statement's result depends on. The VFS fills the set in `Vfs.readSet`. */
 
 /** The most pages that a read set tracks (256 MiB). Beyond that, the list's memory cost outweighs the saved query reruns. */
 const MAX_PAGES = 65_536;

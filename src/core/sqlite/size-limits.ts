@@ -15,7 +15,7 @@ const RESERVED_BYTES = 64 * 2 ** 20;
 
 export const LEGACY_MEMBER_TEXT = 'a member of the cluster runs a dqlite version that keeps its databases in memory';
 
-/** The error for a transaction that makes a database larger than `PageStore.allowsSize` allows. */
+/** Returns the error message for a transaction that would exceed the total size limit (`PageStore.allowsSize`). */
 export function databasesFullText({ limits }: { readonly limits: Readonly<PageLimits> }): string {
   return (
     `the databases on this node would exceed ${limits.maxDatabasePages * PAGE_SIZE} bytes (maxDatabaseBytes): ` +
@@ -23,7 +23,7 @@ export function databasesFullText({ limits }: { readonly limits: Readonly<PageLi
   );
 }
 
-/** Returns why a transaction must not change one more page, or undefined. `maxPages` is the configured limit. */
+/** Returns an error message if the transaction may not change another page. `maxPages` is the configured limit. */
 export function transactionSizeError(
   set: WriteSet,
   limits: Readonly<PageLimits>,

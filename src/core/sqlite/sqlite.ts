@@ -63,9 +63,9 @@ export interface SqliteLimits {
 }
 
 /**
- * Which operations fail after the time limit, in addition to the interrupt between instructions. `nothing` is for
- * transactions, which an I/O or memory error could roll back. `memory`, the default, fails allocations. `pages` also fails
- * page reads, which is the only way to stop one long instruction such as `count(*)`.
+ * Which operations fail after the time limit, besides the interrupt between instructions. `nothing` fails none, because an
+ * I/O or memory error could roll back an open transaction. `memory`, the default, fails allocations. `pages` also fails page
+ * reads, which is the only way to stop one long instruction such as `count(*)`.
  */
 export type TimeoutScope = 'nothing' | 'memory' | 'pages';
 
@@ -122,7 +122,7 @@ export class Sqlite {
   readonly mainSchema: Pointer;
   /** Pointers to the names of the virtual tables that connections must not have. */
   readonly disabledModules: readonly Pointer[];
-  /** An SQL function that returns NULL. */
+  /** A pointer to an SQL function that returns NULL. */
   readonly nullCallback: Pointer;
   /** The connection whose statement is compiling or running. */
   activeConnection: OpenConnection | undefined = undefined;
@@ -131,7 +131,7 @@ export class Sqlite {
   #maxStepMs = 0;
   /** The time limit of the running compilation or step; 0 if there is none. */
   #currentLimitMs = 0;
-  /** The CPU time of this thread when the current read first passed its deadline. */
+  /** This thread's CPU time when the running statement first passed its deadline. */
   #cpuTimeAtDeadlineMs: number | undefined = undefined;
   /** Whether a client statement is compiling or running. Only then can allocations fail after the deadline. */
   isTimeLimited: boolean = false;
@@ -148,7 +148,7 @@ export class Sqlite {
   #seedPool: Uint8Array = new Uint8Array(0);
   broken: unknown = undefined;
   readonly connections: Set<OpenConnection> = new Set();
-  /** The long text that is being compiled, and the pointer to its copy in the heap. */
+  /** The long SQL string that is being compiled, and the pointer to its copy in the heap. */
   #longSql: Uint8Array | undefined = undefined;
   #longSqlPointer: Pointer = 0;
 
@@ -232,7 +232,7 @@ export class Sqlite {
   /** Runs `work` with a fixed current time and random seed for SQL functions, so that a statement can be replayed. */
   withTimeAndSeed<T>(timeAndSeed: TimeAndSeed, work: () => T): T {
     this.vfs.timeAndSeed = timeAndSeed;
-    // Without arguments, this makes SQLite reseed its generator.
+    // Calling this with zeros makes SQLite reseed its generator.
     this.exports.sqlite3_randomness(0, 0);
     try {
       return work();
@@ -242,7 +242,7 @@ export class Sqlite {
     }
   }
 
-  /** The bytes of the stack that SQLite's functions use now. */
+  /** The current size of SQLite's C stack, in bytes. */
   get stackBytes(): number {
     return this.#stackTop - this.exports.emscripten_stack_get_current();
   }
@@ -261,8 +261,8 @@ export class Sqlite {
   }
 
   /**
-   * Runs work that steps statements, under time limits. `work` receives the current time on the monotonic clock.
-   * Afterwards, `timedOut` shows whether a limit was hit. The elapsed time is added to `timed`.
+   * Runs `work`, which steps statements, under the time limits. `work` receives the current monotonic time. Afterwards,
+   * `timedOut` is set if a limit was hit, and the elapsed time is added to `timed.computedMs`.
    */
   withTimeLimits<T>(
     { maxStepMs, grantedMs = maxStepMs, timeoutScope }: TimeLimits,
@@ -291,7 +291,7 @@ export class Sqlite {
     }
   }
 
-  /** Returns the time since `startMs`. A runner's clock can step back, and is at infinity once its job is canceled. */
+  /** Returns the time since `startMs`, or 0 if a runner's clock stepped back or is infinite (job canceled). */
   elapsedMs(startMs: number): number {
     this.lastRunEndMs = this.environment.monotonicMs();
     const ms = this.lastRunEndMs - startMs;
@@ -340,9 +340,9 @@ export class Sqlite {
   }
 
   /**
-   * Copies SQL text from `offset` on into the heap, NUL-terminated. The copy is valid until the next use of scratch memory. A
-   * long script stays cached until `freeLongSql`, because it is compiled statement by statement, and copying 4 MB for each statement
-   * would take seven seconds.
+   * Copies SQL from `offset` on into the heap, NUL-terminated. The copy is valid until the next use of scratch memory. A
+   * long script stays cached until `freeLongSql`, because it is compiled statement by statement: recopying a 4 MB script for
+   * each statement would take seven seconds in total.
    */
   copySqlToHeap(text: Uint8Array, offset: number): Pointer {
     const size = text.length - offset;
@@ -359,7 +359,7 @@ export class Sqlite {
     return pointer + offset;
   }
 
-  /** Frees the copy of a long text, when all its statements are compiled. */
+  /** Frees the cached copy of a long script. Call it once all of the script's statements are compiled. */
   freeLongSql(): void {
     if (this.#longSql === undefined) return;
     this.exports.sqlite3_free(this.#longSqlPointer);
@@ -397,8 +397,8 @@ export class Sqlite {
     const mayHaveWaited = isQuick || this.#cpuTimeAtDeadlineMs !== undefined || pauseMs >= SUSPENSION_THRESHOLD_MS;
     if (!mayHaveWaited || this.vfs.hasWaitedForDisk || this.environment.computedMs === undefined) return false;
     const computedMs = this.environment.computedMs();
-    // Sampling the CPU time at the start of every read would cost more than most reads do. Start counting here instead,
-    // which grants the full time limit a second time.
+    // Reading the CPU time at the start of every statement would cost more than most reads do. Start counting at the first
+    // missed deadline instead, although this grants the full time limit a second time.
     this.#cpuTimeAtDeadlineMs ??= computedMs;
     const restMs = this.#currentLimitMs - (computedMs - this.#cpuTimeAtDeadlineMs);
     if (restMs <= 0) return false;
@@ -406,7 +406,7 @@ export class Sqlite {
     return true;
   }
 
-  /** Returns whether SQLite may allocate memory. After the time limit an allocation fails, which ends a compilation or a long function. */
+  /** Returns false after the time limit. The failed allocation then ends the compilation or long-running function. */
   #mayAllocate(): boolean {
     if (!this.isTimeLimited || !this.#failsAllocations || !this.#isPastDeadline() || this.vfs.hasPublished) return true;
     this.vfs.failureCause = STEP_TIMEOUT_MESSAGE;

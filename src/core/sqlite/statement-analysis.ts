@@ -1,4 +1,4 @@
-/** What the authorizer finds out about a statement while it is compiled. */
+/** Collects a statement's flags and checks its trigger limits, from the authorizer calls during compilation. */
 
 import { foldCase, quoteName } from '../../base/sql/quote.ts';
 import {
@@ -111,9 +111,9 @@ const SHADOW_TABLE_NAME = /^(.+)_(?:config|content|data|docsize|idx|node|parent|
 export const VIRTUAL_TABLES_SQL = `SELECT lower(name), sql LIKE '%USING%fts%' FROM sqlite_schema
   WHERE sql BETWEEN 'CREATE VIRTUAL' AND 'CREATE VIRTUAM'`;
 
-/** The virtual tables that a connection has found in its schema. */
+/** The virtual tables in a connection's schema. */
 export class VirtualTables {
-  /** The case-folded table names. SQL's `lower()` gives the same result as `foldCase`. */
+  /** The table names, folded with SQL's `lower()`, which returns the same result as `foldCase`. */
   readonly #names = new Set<string>();
   readonly fullTextNames: Set<string> = new Set();
 

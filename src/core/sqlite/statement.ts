@@ -52,7 +52,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   readonly insertsOneRow: boolean;
   /** The time spent compiling and running since the last `takeCost`. `Sqlite.withTimeLimits` adds to it. */
   computedMs = 0;
-  /** The engine's cached reference to the statistics entry that counts this statement's executions. */
+  /** The statistics entry that counts this statement's executions. The engine caches it here. */
   statistics: object | undefined = undefined;
   #isRunning = false;
   /** Whether SQLite's statement counters may hold counts that have not been collected yet. */
@@ -200,7 +200,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
     return heap.bytes.slice(name, name + heap.stringLength(name));
   }
 
-  /** Returns the text of a column in the current row. NULL is an empty text. */
+  /** Returns the text of a column in the current row, or an empty string for NULL. */
   text(column: number): string {
     const { exports, heap } = this.connection.sqlite;
     return heap.string(exports.sqlite3_column_text(this.pointer, column)) ?? '';

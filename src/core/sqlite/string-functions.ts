@@ -1,8 +1,8 @@
 /**
- * `instr`, `replace`, `trim`, `ltrim`, `rtrim` and `unhex` with the same results as SQLite. With values of a megabyte,
- * SQLite's own functions can run for hours, and nothing can interrupt them. The time of these functions grows only with
- * the size of the values, and `trim` rejects calls that would take too long. `randomblob` is also here, because SQLite
- * needs seconds to generate the largest value.
+ * Replacements for `instr`, `replace`, `trim`, `ltrim`, `rtrim` and `unhex`, with the same results as SQLite's. On megabyte
+ * values, SQLite's versions can run for hours and cannot be interrupted. These run in linear time, except `trim`, which
+ * rejects calls that would take too long. `randomblob` is replaced too, because SQLite needs seconds to generate the largest
+ * value.
  */
 
 import { SQLITE_INTERRUPT } from '../../base/lib/sqlite-codes.ts';
@@ -72,7 +72,7 @@ export class StringFunctions {
       define('randomblob', 1, (context, [value]) => {
         const size = Math.max(1, Number(this.#exports.sqlite3_value_int64(value!)));
         this.#setResult(context, size, false, bytes => {
-          // SQLite's generator can be replayed from a seed (`TimeAndSeed`), but is slow for large values.
+          // SQLite's generator is slow, so use it only for small values and for seeded replays (`TimeAndSeed`).
           if (size <= MAX_SQLITE_RANDOM_BYTES || isReplayable())
             this.#exports.sqlite3_randomness(size, bytes.byteOffset);
           else environment.fillRandom(bytes);
@@ -92,8 +92,8 @@ export class StringFunctions {
   }
 
   /**
-   * Converts values to text, or returns undefined if SQLite is out of memory. Converting a value can move the others in
-   * memory, so all are converted before the views are made.
+   * Returns views of the values as text, or undefined if SQLite is out of memory. A conversion can grow the heap and
+   * invalidate views, so all values are converted first.
    */
   #readTexts(context: Pointer, values: readonly Pointer[]): Uint8Array[] | undefined {
     const { sqlite3_value_text: text, sqlite3_value_bytes: size } = this.#exports;
@@ -174,7 +174,7 @@ export class StringFunctions {
       for (let i = 0; i < character.length; i++) if (text[offset + i] !== character[i]) return false;
       return true;
     };
-    /** Returns the first of the characters that the text begins or ends with. */
+    /** Returns the first entry of `characters` that matches at the start or the end of the remaining text. */
     const find = (atStart: boolean): Uint8Array | undefined => {
       for (const character of characters) {
         comparisons++;
@@ -232,7 +232,7 @@ export class StringFunctions {
 
 const MAX_SQLITE_RANDOM_BYTES = 64 * 1024;
 
-/** The maximum size of a character in bytes. A longer sequence is invalid, and is not checked for duplicates. */
+/** The maximum size of a character in bytes. `distinctCharacters` does not deduplicate longer, invalid sequences. */
 const MAX_CHARACTER_SIZE = 6;
 
 /** Returns the distinct characters of a text up to its first NUL, in order of their first occurrence. */

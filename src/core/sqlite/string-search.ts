@@ -26,8 +26,8 @@ export function indexOf(text: Uint8Array, pattern: Uint8Array, isText: boolean):
 }
 
 /**
- * Returns how often a pattern, which must not be empty, occurs without overlaps. With `result`, also writes the text
- * with all occurrences replaced. `result` must have the right size.
+ * Counts the non-overlapping occurrences of a non-empty pattern. If `result` is set, also writes the text to it with all
+ * occurrences replaced. `result` must have the size of that output.
  */
 export function replaceAll(
   text: Uint8Array,

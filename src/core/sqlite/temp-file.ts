@@ -33,7 +33,7 @@ export class MemoryBudget {
   }
 }
 
-/** A budget shared by several threads. Each thread counts its chunks in its own slot of the shared array `used`. */
+/** A budget shared by several threads. Each thread counts its chunks in its own slot of a shared array. */
 export class SharedMemoryBudget extends MemoryBudget {
   readonly #usedBySlot: Int32Array;
   readonly #slot: number;
@@ -63,7 +63,7 @@ export class SharedMemoryBudget extends MemoryBudget {
 export interface SpillTarget {
   /** Only this many bytes at the start of each file stay in memory. */
   readonly afterBytes: number;
-  /** Keeps temporary tables in memory instead of spilling them, because a client can keep them for any length of time. */
+  /** Keeps temporary tables in memory, because a client could otherwise hold the disk space indefinitely. */
   readonly excludesTables?: boolean;
   /** Creates the spill file. Throws FileError. */
   open(): TemporaryFile;
@@ -101,7 +101,7 @@ export class TempFile {
     return this.#diskFile !== undefined;
   }
 
-  /** Copies bytes into `target`, and zeros for those after the end of the file. Returns whether the file had all bytes. */
+  /** Copies `size` bytes at `offset` to `target` at `at`. Past the end of the file, fills with zeros and returns false. */
   read(target: Uint8Array, at: number, size: number, offset: number): boolean {
     const available = Math.max(0, Math.min(size, this.size - offset));
     for (let done = 0; done < available;) {

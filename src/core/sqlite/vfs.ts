@@ -52,7 +52,7 @@ import type { Heap } from './internals/heap.ts';
 import type { WasmInstance } from './internals/instance.ts';
 import type { Pointer } from './internals/wasm.ts';
 
-/** What SQLite needs from outside, apart from files. */
+/** The clocks, randomness and other services that the host provides to SQLite. */
 export interface SqliteEnvironment {
   /** Returns this thread's CPU time. If omitted, time limits use elapsed time. */
   computedMs?(): number;
@@ -60,7 +60,10 @@ export interface SqliteEnvironment {
   wallMs(): number;
   /** Milliseconds on a clock that never goes back, for time limits. */
   monotonicMs(): number;
-  /** Returns whether `size` bytes are equal. This must be native code: a loop over a page would take longer than the rest of a callback. */
+  /**
+   * Returns whether two ranges of `size` bytes are equal. Must use native code: a JavaScript loop over a page would take
+   * longer than the rest of a VFS callback.
+   */
   sameBytes(a: Uint8Array, aOffset: number, b: Uint8Array, bOffset: number, size: number): boolean;
   /** Fills memory with random bytes, which seed SQLite's random numbers. */
   fillRandom(bytes: Uint8Array): void;
@@ -100,7 +103,7 @@ export type VfsFaultHook = (callback: CallbackName, argument: number, isMain: bo
 
 const READS_PER_CHECK = 64;
 const VFS_NAME = 'dqlite';
-/** Milliseconds from the start of the Julian calendar to 1970. SQLite counts its time from that start. */
+/** The Unix epoch in milliseconds since Julian day 0, from which SQLite counts time. */
 const JULIAN_EPOCH_MS = 210_866_760_000_000;
 
 export class Vfs {
@@ -114,7 +117,7 @@ export class Vfs {
   pendingMainFile: MainFile | undefined = undefined;
   /** Limits the memory of temporary files that SQLite opens from now on. */
   tempBudget: MemoryBudget = new MemoryBudget(0);
-  /** Limit of pages that one transaction may write. */
+  /** The maximum number of pages that one transaction may write. */
   maxTransactionPages = 0;
   /** Why a callback has failed. The client gets this text instead of SQLite's "disk I/O error". */
   failureCause: string | undefined = undefined;
@@ -122,7 +125,7 @@ export class Vfs {
   timeAndSeed: TimeAndSeed | undefined = undefined;
   /** Records what the running statement reads, for live queries. */
   readSet: ReadSet | undefined = undefined;
-  /** Whether the running statement has published its transaction, so that it must not be interrupted any more. */
+  /** Whether the running statement has published its transaction. If so, it must not be interrupted. */
   hasPublished: boolean = false;
   /** Whether the running statement has waited for the disk. That time counts toward its limit. */
   hasWaitedForDisk: boolean = false;
@@ -489,13 +492,13 @@ export class Vfs {
   }
 }
 
-/** The slots of `Vfs.ioCounters`, from which another thread reports the progress of a statement. All values are in KiB. */
+/** The indexes into `Vfs.ioCounters`, which another thread reads to report a statement's progress. */
 export const IO_COUNTER_SLOT = {
   /** KiB read from the database. */
   read: 0,
   /** KiB written to the database. */
   written: 1,
-  /** Written to temporary files: sort runs, journals and the copy that VACUUM makes. */
+  /** KiB written to temporary files: sort runs, journals and the copy that VACUUM makes. */
   temporary: 2,
   size: 3,
 } as const;

@@ -11,7 +11,7 @@ import type * as v1 from './types-1.ts';
 export type { TransactionConfig } from './executor.ts';
 export { live, type DrizzleLiveOptions } from './live.ts';
 
-/** Selects a type by the version of Drizzle that the application has installed. */
+/** Selects `Zero` if the application has installed Drizzle 0.x, and `One` for Drizzle 1.0. */
 type ByVersion<Zero, One> = 'SQLiteAsyncDatabase' extends keyof typeof core ? One : Zero;
 type Schema = ByVersion<Record<string, unknown>, v1.Relations>;
 type NoSchema = ByVersion<Record<string, never>, v1.NoRelations>;

@@ -26,7 +26,7 @@ function Unsupported(): never {
   });
 }
 
-/** Returns the exports of one major version. With any other version installed, each of them throws when it is used. */
+/** Returns Drizzle's exports if version `major` is installed. Otherwise returns stubs that throw when they are used. */
 export function drizzleExports<Exports extends object>(major: 0 | 1): Exports {
   return (major === MAJOR_VERSION ? EXPORTS : new Proxy({}, { get: () => Unsupported })) as Exports;
 }

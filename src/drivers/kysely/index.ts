@@ -118,7 +118,7 @@ class DqliteDriver implements Driver {
  * a statement that may change connection state, such as PRAGMA or CREATE, all further statements run on a reserved connection.
  */
 class KyselyConnection implements DatabaseConnection {
-  /** The lock under which the migrations on this connection run. */
+  /** The migration lock, if this connection holds it. */
   lock: HeldLock | undefined = undefined;
   readonly scopes = new TransactionScopes();
   readonly #client: Client;
@@ -143,7 +143,7 @@ class KyselyConnection implements DatabaseConnection {
     const executor = await this.#executorFor(sql);
     const intercept = interceptors.get(node);
     if (intercept !== undefined) return intercept(executor.query(sql, parameters as Parameter[])) as QueryResult<R>;
-    // Abort if the migration lock is lost while the statement waits: another instance may run the same migration.
+    // Cancel a waiting statement if the migration lock is lost, because another instance may run the same migration.
     const signal = this.lock?.signal;
     try {
       const query = executor.query<R>(sql, parameters as Parameter[], { signal });
@@ -182,7 +182,7 @@ class KyselyConnection implements DatabaseConnection {
     if (rows.length > 0) yield { rows };
   }
 
-  /** Records whether SQLite has rolled back after an error, because the transaction's later statements would then autocommit. */
+  /** Records whether an error made SQLite roll back the transaction, so that later statements fail instead of autocommitting. */
   async #detectRollback(cause: DqliteError): Promise<void> {
     if (this.#reserved === undefined || this.scopes.current === undefined) return;
     if ((await this.#reserved.transactionStatus()) !== 'idle') return;
@@ -210,7 +210,7 @@ class KyselyConnection implements DatabaseConnection {
     const reserved = this.#reserved;
     this.#isReadOnly = isReadOnly;
     this.#rollbackError = undefined;
-    // Use `preferred` only outside migrations, which Kysely never retries, and without a reserved connection, which needs BEGIN.
+    // Ignore `preferred` in migrations, which Kysely never retries, and on a reserved connection, which needs a real BEGIN.
     const isPlain = reserved === undefined && this.lock === undefined;
     const mode = isReadOnly ? 'deferred' : isPlain ? preferred : 'immediate';
     this.#isOptimistic = mode === 'concurrent';
@@ -242,8 +242,8 @@ class KyselyConnection implements DatabaseConnection {
   }
 
   /**
-   * Rolls back. If the leader does not confirm the ROLLBACK of an optimistic transaction, throws a retryable error, because the
-   * application's own error may stem from a deposed leader's stale data.
+   * Rolls back. Throws a retryable error if the leader does not confirm the ROLLBACK of an optimistic transaction: the
+   * application may have failed only because it read stale data from a deposed leader.
    */
   async rollBack(): Promise<void> {
     const session = this.#isOptimistic ? this.scopes.current?.session : undefined;
@@ -276,7 +276,7 @@ function needsDedicatedConnection({ altersConnection, statements }: ParsedSql): 
   return altersConnection || statements.some(isTransactionControl);
 }
 
-/** Throws DqliteError USAGE if a statement may change something. */
+/** Throws DqliteError USAGE unless all statements are reads. */
 function checkReadOnly({ sql, statements }: ParsedSql): void {
   const other = statements.find(({ isRead }) => !isRead);
   if (other === undefined) return;
@@ -286,7 +286,7 @@ function checkReadOnly({ sql, statements }: ParsedSql): void {
   });
 }
 
-/** Tells Kysely how the database differs from SQLite: it has several connections and a migration lock. */
+/** Kysely's SQLite adapter, extended with multiple connections and a distributed migration lock. */
 class DqliteAdapter extends SqliteAdapter {
   readonly #client: Client;
 

@@ -8,7 +8,7 @@ import type { KyselyPlugin, QueryResult, RootOperationNode } from 'kysely';
 import { DqliteError, type Query } from '../../client/index.ts';
 import { mapLive, type LiveOptions } from '../live.ts';
 
-/** Stands in for the execution of a statement. */
+/** Receives a tagged statement's query instead of the connection running it, and returns the result for Kysely. */
 type Interceptor = (query: Query<unknown>) => QueryResult<unknown>;
 
 export const interceptors: WeakMap<RootOperationNode, Interceptor> = new WeakMap();

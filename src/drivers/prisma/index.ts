@@ -125,7 +125,7 @@ class Adapter extends Queryable implements SqlDriverAdapter {
 }
 
 class AdapterTransaction extends Queryable implements PrismaTransaction {
-  /** Prisma does not send BEGIN and COMMIT as statements. */
+  /** Stops Prisma from sending BEGIN and COMMIT as SQL statements. */
   readonly options = { usePhantomQuery: true };
   protected readonly inTransaction = true;
   readonly #scopes: TransactionScopes;

@@ -12,7 +12,7 @@ export function toParameter(arg: unknown, type: ArgScalarType | undefined, forma
     const date = new Date(arg);
     return format === 'iso8601' ? date.toISOString().replace('Z', '+00:00') : date.getTime();
   }
-  // A whole number would be bound as INTEGER, and SQLite would then use integer division.
+  // Force REAL: a whole number would otherwise be bound as INTEGER, and SQLite would use integer division.
   if ((type === 'float' || type === 'decimal') && arg !== null) return real(Number(arg));
   if (typeof arg !== 'string') return arg as Parameter;
   if (type === 'int' || type === 'bigint') return BigInt(arg);

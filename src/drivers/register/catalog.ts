@@ -1,4 +1,4 @@
-/** The helper database in which the machines report their files, and record imports and deletions. */
+/** The catalog: a helper database in which each machine reports its SQLite files and records imports and deletions. */
 
 import { statSync } from 'node:fs';
 import path from 'node:path';
@@ -28,11 +28,11 @@ const NEW_DELETIONS_SQL = 'SELECT * FROM deletion WHERE sequence > ? UNION SELEC
 const DATABASE_STATE_SQL = `SELECT schema_version > 0 AS isWritten, page_count AS pages,
   (SELECT count(*) FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*') AS objects,
   EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?) AS isPartial FROM pragma_schema_version, pragma_page_count`;
-/** How long a machine that refuses to start waits for the other machines to refuse too. */
+/** How long a machine whose start has failed waits for the other machines to record their failures. */
 const START_FAILURE_WAIT_MS = 30_000;
 const STATEMENT_TIMEOUT_MS = 5000;
 const POLL_MS = 100;
-/** The assumed speed of a slow disk. It scales the lease of the import lock to the size of the file. */
+/** The assumed throughput of a slow disk, used to scale the import lock's lease to the file size. */
 const SLOW_DISK_BYTES_PER_MS = 30_000;
 const MIN_SCALED_LEASE_MS = 15_000;
 
@@ -74,7 +74,7 @@ export class FileCatalog {
     this.#client = client;
   }
 
-  /** Redoes the first start if this machine's paths have changed and nothing is replicated yet: the old paths were wrong. */
+  /** Resets the first-start records if this machine's paths changed before anything was replicated, which means they were wrong. */
   async resetIfPathsChanged(): Promise<void> {
     const { files, node } = this.#options;
     const sql = 'SELECT 1 FROM report WHERE entries = ? AND address = ? AND paths <> ?';
@@ -112,8 +112,8 @@ export class FileCatalog {
   }
 
   /**
-   * Records that this machine refuses to start, and keeps its node in the quorum until the other machines have refused too. Then
-   * deletes the reports, so that the next start does not use them.
+   * Records that this machine's start has failed, and keeps its node in the quorum until the other machines have recorded
+   * theirs. Then deletes the reports, so that the next start does not use them.
    */
   async recordStartFailure(): Promise<void> {
     const client = this.#client;
@@ -155,7 +155,7 @@ export class FileCatalog {
     return found?.isDone === 1 && found.fingerprint === fingerprint;
   }
 
-  /** Returns the cluster's databases that belong to a replicated path which starts with `prefix`. */
+  /** Returns the replicated files that exist in the cluster and whose path starts with `prefix`. */
   async listReplicated(prefix = ''): Promise<ReplicatedFile[]> {
     const found: ReplicatedFile[] = [];
     for (const { name: database } of await this.#client.cluster.databases()) {
@@ -174,7 +174,7 @@ export class FileCatalog {
       async client => (await client.query(DATABASE_STATE_SQL, [UNFINISHED_IMPORT]).first())!,
     );
     if (isWritten === 0 || isPartial === 1) return false;
-    // A deleted database keeps its schema version and one page for as long as it is open.
+    // A deleted database keeps its schema version and one page while it is open, so check the cluster's database list.
     const isListed = ({ name, bytes }: DatabaseSummary): boolean => name === database && bytes > 0;
     if (pages === 1 && !(await this.#client.cluster.databases()).some(isListed)) return false;
     // A failed import drops its tables but leaves a nonzero schema version, so check the import record.

@@ -53,7 +53,7 @@ export function syncDirectory(directory: string): void {
 const hashedPath = (directory: string, key: string): string =>
   path.join(directory, createHash('sha256').update(key).digest('hex').slice(0, 32));
 
-/** Returns the database that was replicated at this path before its configured path changed. `file` must be canonical. */
+/** If `file` was a database's configured path before that path changed, returns the database name. `file` must be canonical. */
 export function formerDatabaseAt(nodeDirectory: string, file: string): string | undefined {
   const marker = `${hashedPath(path.resolve(nodeDirectory, 'published'), file)}.former`;
   return fs.existsSync(marker) ? fs.readFileSync(marker, 'utf8') : undefined;
@@ -129,7 +129,7 @@ export class CopyRecord {
     fs.chmodSync(`${this.#recordPath}.mode`, mode);
   }
 
-  /** When the application last wrote the file through `node:fs`, as it does for a backup or a template. */
+  /** When the application last wrote the file through `node:fs`, for example to make a backup or copy a template. */
   get appWriteTimeMs(): number | undefined {
     return fs.statSync(`${this.#recordPath}.placed`, { throwIfNoEntry: false })?.mtimeMs;
   }
@@ -149,7 +149,7 @@ export class CopyRecord {
     return file;
   }
 
-  /** Returns the path of a duplicate of our copy that SQLite cannot write to, even as root. */
+  /** Returns the path of a read-only duplicate of the published copy. SQLite cannot write to it, even as root. */
   readOnlyCopy(): string {
     const file = `${this.#recordPath}.readonly`;
     const { mtime } = fs.statSync(this.file);

@@ -1,4 +1,4 @@
-/** The environment variables of the hook. */
+/** Reads the environment variables that configure `dqlite-node/register`, and adds the hook to NODE_OPTIONS. */
 
 import { fileURLToPath } from 'node:url';
 import { readEnvOptional, type Environment } from '../../base/lib/environment.ts';

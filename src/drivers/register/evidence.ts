@@ -1,6 +1,6 @@
 /**
- * The hook's reports to its supervisor, stored as files in the instance directory (DQLITE_INSTANCE). Unlike messages, files work
- * for blocked and short-lived processes. Their number does not grow with the number of processes.
+ * The hook's reports to its supervisor, stored as files in the instance directory (DQLITE_INSTANCE). Unlike messages, files
+ * work for blocked and short-lived processes. All processes share the same few files.
  */
 
 import { createHash } from 'node:crypto';
@@ -74,6 +74,6 @@ function ignoringErrors(work: () => void): void {
   try {
     work();
   } catch {
-    // The supervisor then simply gets no report from this process.
+    // The supervisor gets no report from this process.
   }
 }

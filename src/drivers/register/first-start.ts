@@ -34,11 +34,11 @@ export interface ImportFilesOptions extends FilesOptions {
   readonly onWait?: (what: string) => void;
   /** Called if the cluster has already completed the first start for these files. */
   readonly onLaterStart?: () => void;
-  /** Whether the cluster may depend on this node's vote. If so, a conflict between machines waits for the operator. */
+  /** Whether the cluster may depend on this node's vote. If so, a conflict waits for the operator instead of failing. */
   readonly mustKeepNode?: () => boolean;
 }
 
-/** Rejects if the machines have different files, or if a local file differs from the cluster's database. */
+/** Imports the local database files. Rejects if they differ between machines, or from the cluster's databases. */
 export async function importFiles(options: ImportFilesOptions): Promise<void> {
   let reported = '';
   const startMs = performance.now();
@@ -86,7 +86,7 @@ function describeOpenFile(files: readonly ReplicatedFile[]): string | undefined 
   return open && `${open.file} is still open in another process (${open.pid})`;
 }
 
-/** Waits until no other process has the original files open. The import renames them, so later writes would be lost unnoticed. */
+/** Waits until no other process has the original files open. The import renames them, so later writes would be silently lost. */
 async function waitUntilClosed(
   options: ImportFilesOptions,
   files: readonly ReplicatedFile[],

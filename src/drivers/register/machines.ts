@@ -19,7 +19,7 @@ export class MachineTable {
   readonly #client: Client;
   readonly #address: string;
 
-  /** Records this machine. A suspension survives the restart of its supervisor. */
+  /** Opens the table and upserts this machine's row. An existing suspension survives a supervisor restart. */
   static async open(options: FilesOptions, application: string): Promise<MachineTable> {
     const client = await options.connect(CATALOG_DATABASE);
     const { address } = options.node;

@@ -11,7 +11,7 @@ export interface FilesOptions {
   readonly node: Pick<ThreadNodeOptions, 'address' | 'directory' | 'join' | 'secret' | 'secretFile' | 'tls'>;
   /** The epoch of a supervised application. It fences the application's imports. */
   readonly epoch?: string | undefined;
-  /** False if the machine keeps no copies at the paths. */
+  /** False if publishing is off, so that this machine keeps no copies at the replicated paths. */
   readonly hasCopies?: boolean;
   /** Returns a new client, which the caller closes. */
   readonly connect: (database: string) => Promise<Client>;

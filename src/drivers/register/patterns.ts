@@ -17,9 +17,9 @@ export interface ReplicatedFile {
 }
 
 interface Pattern {
-  /** The pattern with an absolute path. */
+  /** The pattern as written, but with an absolute path. */
   readonly text: string;
-  /** Identifies the entry on every machine, wherever its files are: the database name, or the pattern of the names. */
+  /** The entry's machine-independent id: the database name, or for a glob, the pattern of its database names. */
   readonly entry: string;
   /** The file, or the directory before the first wildcard. */
   readonly root: string;
@@ -31,7 +31,7 @@ interface Pattern {
   readonly baseName: RegExp;
 }
 
-/** Resolves symbolic links, even if their target is missing, which is the case between the import and the first copy. */
+/** Resolves symbolic links, even dangling ones. A database's link dangles between the import and the first copy. */
 export function canonicalPath(file: string, links = 0): string {
   try {
     return realpathSync.native(file);
@@ -123,7 +123,7 @@ export class ReplicatedFiles {
   /** `local` lists files that are deliberately not replicated. It overrides globs, but not plain paths. Throws TypeError. */
   constructor(patterns: readonly string[], cwd: string = process.cwd(), local: readonly string[] = []) {
     this.#localPatterns = local.map(pattern => parsePattern(pattern.replace(/\*\*$/, '**/*'), cwd, 'use --local'));
-    // Plain paths take precedence, and then the globs with the longest names.
+    // Plain paths take precedence over globs, and globs with longer name prefixes over those with shorter ones.
     const rank = ({ glob, name }: Pattern): number => (glob === undefined ? Number.MAX_SAFE_INTEGER : name.length);
     this.#patterns = patterns.map(pattern => parsePattern(pattern, cwd)).toSorted((a, b) => rank(b) - rank(a));
     for (const { root, glob } of this.#patterns) if (glob === undefined) this.find(root);
@@ -154,7 +154,7 @@ export class ReplicatedFiles {
     return [...new Set(exceptions)].toSorted();
   }
 
-  /** Returns the entry that matches the file of a `ReplicatedFile`. */
+  /** Returns the DQLITE_REPLICATE entry that matches a canonical path. */
   entryOf(file: string): string | undefined {
     return this.#patterns.find(pattern => databaseForFile(pattern, file) !== undefined)?.entry;
   }
@@ -170,7 +170,7 @@ export class ReplicatedFiles {
     return this.#patterns.some(({ baseName }) => baseName.test(name));
   }
 
-  /** Returns undefined if the file is not replicated. Throws TypeError if another file has its database name. */
+  /** Looks up a replicated file, or returns undefined. Throws TypeError if another file has its database name. */
   find(given: string): ReplicatedFile | undefined {
     const file = canonicalPath(path.resolve(given));
     const database = this.nameOf(file);

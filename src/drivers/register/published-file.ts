@@ -1,6 +1,6 @@
 /**
- * The SQLite file at a replicated path. It is a copy of the cluster's database, and is only ever replaced by a rename.
- * A file that someone else has written is never deleted or overwritten.
+ * Manages the SQLite file at a replicated path. The file is a copy of the cluster's database, and is only replaced by a
+ * rename. A file that another program has written is never deleted or overwritten.
  */
 
 import { randomUUID } from 'node:crypto';
@@ -18,7 +18,7 @@ import { fingerprintOf, headerOf } from './fingerprint.ts';
 import { transferTargetOf, type FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
 
-/** A leader that sends nothing for this long is frozen or unreachable. */
+/** An export fails if the leader sends nothing for this long, because it has hung or is unreachable. */
 const STALL_TIMEOUT_MS = 15_000;
 /** A temporary file that has not been written for this long is assumed to be left over from a crash. */
 const ABANDONED_TEMP_AGE_MS = 600_000;
@@ -81,7 +81,7 @@ export class PublishedFile {
   readonly #database: string;
   readonly #file: string;
   readonly record: CopyRecord;
-  /** The directory for temporary files. It is the node's directory if possible, so that `cp -r` does not see them vanish. */
+  /** The directory for temporary files: the node's, if possible, so that a `cp -r` of the application's never sees one vanish. */
   #tempDirectory: string;
 
   constructor(options: FilesOptions, replicated: ReplicatedFile) {
@@ -108,11 +108,11 @@ export class PublishedFile {
     const published = record.read();
     const isTouched =
       published?.copies.some(copy => copy.fingerprint === fingerprint) === true && !hasContent(`${this.#file}-wal`);
-    // Accept the imported file only before the first copy. If it appears later, someone restored it, which must not be ignored.
+    // Accept the original imported file only before the first copy is published. Later, it means that someone restored it.
     const isImported = async (content: string): Promise<boolean> =>
       (published === undefined && (await catalog.hasImported(this.#database, content))) ||
       (await this.#databaseFingerprint()) === content;
-    // Reject a copy in WAL mode: we publish in rollback mode, so another program is about to write to it.
+    // Reject our copy if it is in WAL mode: we publish in rollback mode, so another program is about to write to it.
     const isKnown =
       fingerprint !== undefined &&
       (isTouched ? headerOf(this.#file)[WRITE_VERSION_OFFSET] === 1 : await isImported(fingerprint));
@@ -188,8 +188,8 @@ export class PublishedFile {
   }
 
   /**
-   * Exports a new copy and replaces the file with it, unless `isDeleted` then resolves with true. `token` must have been read
-   * before this call. Rejects like `verify`.
+   * Exports a new copy and replaces the file with it, unless `isDeleted` reports a deletion during the export. `token` must
+   * have been read before this call. Rejects like `verify`.
    */
   async publish(token: string, atMs: number, isDeleted: () => Promise<boolean>): Promise<void> {
     const { record } = this;
@@ -269,7 +269,7 @@ export class PublishedFile {
     if (isStub(this.#file)) fs.rmSync(this.#file, { force: true });
   }
 
-  /** Removes our copy, which would otherwise silently become outdated. A file that is listed only by a glob is replaced by a stub. */
+  /** Removes our copy when publishing is off, so that it cannot go stale. A file that only a glob lists is replaced by a stub. */
   async removeCopy(): Promise<void> {
     const { record } = this;
     if (record.read() !== undefined) {
@@ -283,7 +283,7 @@ export class PublishedFile {
 
   /**
    * Removes the local files of a deleted database. An unknown file is moved aside if it may be an old copy, and kept if it
-   * appeared after the deletion. With `isStarting`, the file's age is unknown, so it is treated as a possible old copy.
+   * appeared after the deletion. At startup (`isStarting`), its age is unknown, so it counts as a possible old copy.
    */
   async discard(isStarting = false): Promise<void> {
     const { record } = this;

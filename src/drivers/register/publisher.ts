@@ -1,4 +1,4 @@
-/** Keeps the files at the replicated paths up to date, and notices when something else writes to them. */
+/** Keeps the copies at the replicated paths up to date, and detects writes to them by other programs. */
 
 import { messageOf } from '../../base/lib/errors.ts';
 import { FileCatalog } from './catalog.ts';
@@ -16,7 +16,7 @@ const CHECK_INTERVAL_MS = 1000;
 const CHANGE_COUNTER_OFFSET = 24;
 /** The other nodes may be stopping too, so an exiting process waits only briefly for a leader. */
 const EXIT_TIMEOUT_MS = 2000;
-/** Publishing rounds start at least this multiple of their duration apart, so that large databases do not keep the disk busy. */
+/** The interval between rounds is at least this multiple of a round's duration, so that large databases do not saturate the disk. */
 const THROTTLE_FACTOR = 10;
 /** How often to look for files that have appeared since the last round. */
 const SEARCH_INTERVAL_MS = 5000;
@@ -57,7 +57,7 @@ export async function publishFiles(options: PublishOptions): Promise<FilePublish
 }
 
 export class FilePublisher {
-  /** Files that have no database. `backups` are those that the application wrote through `node:fs` next to a database. */
+  /** Files without a database. `backups` were written by the application through `node:fs`; `foreign` are the rest. */
   orphanFiles: { readonly foreign: readonly string[]; readonly backups: readonly string[] } = {
     foreign: [],
     backups: [],
@@ -124,7 +124,7 @@ export class FilePublisher {
     this.#isFailing = false;
   }
 
-  /** Verifies files that are `unknown` in two consecutive checks. After one, the application may still be copying a template. */
+  /** Verifies files that are `unknown` in two consecutive checks. At the first, the application may still be copying a template. */
   async #checkFiles(): Promise<void> {
     for (const [database, entry] of this.#entries) {
       const wasSuspect = entry.isSuspect;
@@ -250,7 +250,7 @@ export class FilePublisher {
     this.orphanFiles = sorted;
   }
 
-  /** Whether a stray file looks like a backup. A write through `node:fs` is not enough, because sql.js saves its database that way. */
+  /** Whether an orphan file looks like a backup. A write through `node:fs` is not proof, because sql.js saves databases that way. */
   #isBackup(dbFile: ReplicatedFile): boolean {
     const { files, node } = this.#options;
     const isAppWritten = new CopyRecord(node.directory, dbFile).appWriteTimeMs !== undefined;
@@ -313,7 +313,7 @@ export class FilePublisher {
     return (await this.exists(dbFile)) ? this.#catalog.sizeOf(dbFile.database) : undefined;
   }
 
-  /** Must be called before the application opens a file. Imports a file that the application has put there. */
+  /** Imports or creates a file's database before the application opens it. Returns whether the database exists. */
   async prepare(dbFile: ReplicatedFile, mayCreate: boolean): Promise<boolean> {
     // `exists` discards the copy of a deleted database, which must not be imported below.
     await this.exists(dbFile);

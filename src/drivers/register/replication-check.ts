@@ -1,4 +1,4 @@
-/** Checks that a supervised instance of an application replicates its data (design rules, "Proof of replication"). */
+/** Checks that a supervised application's data is actually being replicated (design rules, "Proof of replication"). */
 
 import fs from 'node:fs';
 import path from 'node:path';
@@ -38,7 +38,7 @@ export function pathWithShim(directory: string, { PATH = '' }: NodeJS.ProcessEnv
   if (bin.includes(':') || !PATH.split(':').some(item => fs.existsSync(path.join(item, 'node')))) return undefined;
   const option = shellQuote(hookRequireFlag());
   const script = [
-    // Unlike dash, bash passes on variables with names such as "a.b". With -p, it reads no startup file.
+    // Prefer bash: unlike dash, it passes on variables with names such as "a.b". With -p, it reads no startup file.
     fs.existsSync('/bin/bash') ? '#!/bin/bash -p' : '#!/bin/sh',
     `case $NODE_OPTIONS in *${option}*) ;; *) [ -z "$DQLITE_REPLICATE$DQLITE_REPLICATE_SERVICE" ] || export NODE_OPTIONS="$NODE_OPTIONS "${option} ;; esac`,
     'set -f; IFS=:',
@@ -59,7 +59,7 @@ export class ReplicationCheck {
   readonly #files: ReplicatedFiles;
   readonly #hookReports: HookReports;
   readonly #listPids: () => readonly number[];
-  /** The listening sockets whose processes have passed the check. */
+  /** The ids of the listening sockets at the last successful check, joined by commas. */
   #checkedSockets = '';
   /** For each listening process that is still loading the hook, the deadline by which it must have loaded it. */
   readonly #loadDeadlines = new Map<number, number>();
@@ -73,7 +73,7 @@ export class ReplicationCheck {
     this.#listPids = processes;
   }
 
-  /** Whether connections may go to this IP address and port. Throws if a Node.js process serves them without the hook. */
+  /** Whether connections may be forwarded to this address. Throws if a Node.js process serves it without the hook. */
   mayServe({ host, port }: Omit<ListeningSocket, 'socket'>): boolean {
     const all = listeningSockets();
     const key = all.map(({ socket }) => socket).join();
@@ -95,7 +95,7 @@ export class ReplicationCheck {
     return this.#hookReports.hasHook;
   }
 
-  /** Whether the instance uses the configured paths. False if it opened an unlisted database, and undefined until it opens any. */
+  /** Whether the instance uses the configured paths: false if it opened an unlisted database, undefined until it opens a database. */
   get usesListedPaths(): boolean | undefined {
     const { hasHook, hasOpenedReplicated, unlistedDatabases } = this.#hookReports;
     if (unlistedDatabases.length > 0) return false;

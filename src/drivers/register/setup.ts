@@ -1,4 +1,7 @@
-/** A machine's configuration report, which lets `status` check a standby before it runs (design rules, "Proof of replication"). */
+/**
+ * Describes this machine's configuration, so that `status` can check a standby before it runs the application (design rules,
+ * "Proof of replication").
+ */
 
 import fs from 'node:fs';
 import path from 'node:path';
@@ -11,7 +14,7 @@ const SHELL_VARIABLES = /^(?:_|(?:OLD)?PWD|PATH)$/;
 
 /** Names of variables that probably locate the application's data. Others, such as HOME, may point to it by coincidence. */
 const DATA_VARIABLES = /(?:^|_)(?:DATA|DATABASE|DB|SQLITE)(?:DIR|PATH)?(?:_|$)/i;
-/** The target of a variable that names a file of `--replicate-files`, or a directory above a replicated path. */
+/** The target of a variable that points to a file of `--replicate-files`, or to a directory above a replicated path. */
 const OTHER_DATA_TARGET = 'other';
 
 const digestOf = (value: unknown): string => hashOf(JSON.stringify(value)).slice(0, 16);
@@ -28,7 +31,7 @@ export interface SetupOptions {
   readonly env: NodeJS.ProcessEnv;
 }
 
-/** Identifies the replicated data that a variable points to. The result is published, so it must not reveal the variable's value. */
+/** Returns an id for the replicated data that a variable points to. Other machines see it, so it must not reveal the value. */
 function dataNamedByVariable(name: string, { files, globs, env }: SetupOptions): string | undefined {
   const value = env[name]?.replace(/^(?:file|sqlite3?):([^?]*).*/s, '$1');
   // Skip values that do not look like paths, because a word such as a host name may coincide with a directory name.
@@ -48,8 +51,8 @@ export class SetupVerifier {
   /** For each environment variable, the replicated data that it points to (see `dataNamedByVariable`). */
   readonly #variableTargets = new Map<string, string | undefined>();
   /**
-   * Digests of the variables that differ from another machine's but were accepted because the application has run here with them.
-   * Undefined until the application has run under a supervisor that compares variables.
+   * Digests of variables that differ from another machine's, but that the application has run correctly with here. Undefined
+   * until the application has run under a supervisor version that compares variables.
    */
   #acceptedVariables: string | undefined;
   /** Whether the application has used the replicated paths with the environment of this process. */
@@ -88,7 +91,7 @@ export class SetupVerifier {
     return this.#report;
   }
 
-  /** Compares this machine's variables with those of the machines that have run the application. */
+  /** Returns a concern if this machine's variables differ from those of the machines that have run the application. */
   concerns(machines: readonly MachineStatus[], isRunning: boolean): Concern[] {
     const env = this.#env;
     const known = machines.filter(

@@ -20,7 +20,7 @@ const RETRY_MS = 100;
 /** How often a machine checks whether another machine has suspended the application. It also checks before each start. */
 const POLL_MS = 1000;
 const SHARED_DB_CHECK_MS = 10_000;
-/** The pause between attempts is this multiple of their duration: comparing a changed file exports the whole database. */
+/** Attempts start at least this multiple of their duration apart, because comparing a changed file exports the whole database. */
 const RETRY_THROTTLE_FACTOR = 20;
 const MAX_BACKOFF_FACTOR = 128;
 
@@ -43,14 +43,14 @@ export class SupervisedFiles {
   readonly #closeController = new AbortController();
   #machineTable: MachineTable | undefined = undefined;
   #isFirstStart = true;
-  /** When the current attempt last finished waiting for a leader or another machine. A wait does not count toward its duration. */
+  /** When the current attempt last stopped waiting for a leader or another machine. Its duration is measured from here. */
   #workStartMs = 0;
   #peers: readonly MachineRow[] = [];
   #waitReason = 'its database files to be imported or compared with the cluster';
   #externalChange: FileChanged | undefined = undefined;
   /** Whether the application may have written since the files were last checked. */
   #hasRun = false;
-  /** The reason why this machine suspends the application, if it does. `#storedSuspendReason` is the value in the cluster. */
+  /** Why this machine has suspended the application, or null. `#storedSuspendReason` is the value stored in the cluster. */
   #suspendReason: string | null = null;
   #storedSuspendReason: string | null = null;
   #syncQueue: Promise<unknown> = Promise.resolve();
@@ -240,7 +240,7 @@ export class SupervisedFiles {
     return work(catalog).finally(() => catalog.close());
   }
 
-  /** Checks the files and the suspensions, and reports any obstacle before it resolves. Must be called before each start. */
+  /** Must be called before each start. Checks the files and the suspensions, and updates `concerns` before it resolves. */
   async beforeStart(): Promise<void> {
     await this.#withRetries(async () => Promise.all([this.publisher?.check(), this.#syncSuspensions()]));
     this.#options.changed();

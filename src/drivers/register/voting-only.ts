@@ -22,7 +22,7 @@ async function withCatalog<T>(connect: Connect, work: (client: Client) => Promis
 const hasTable = async (client: Client, table: string): Promise<boolean> =>
   (await client.query('SELECT 1 FROM sqlite_schema WHERE name = ?', [table])).length > 0;
 
-/** Records voting-only nodes. Only for a new cluster: in an existing one, a node with files may soon use `dqlite-node run`. */
+/** Records voting-only nodes. Use it only for a new cluster: an existing node may have files and later switch to `dqlite-node run`. */
 export async function recordVotingOnly(connect: Connect, voters: readonly VotingOnlyNode[]): Promise<void> {
   if (voters.length === 0) return;
   const sql = 'INSERT OR REPLACE INTO voting_only VALUES (?, ?)';

@@ -8,11 +8,11 @@ import { realClock, sleep } from '../../base/host/index.ts';
 import { isTransient } from '../../client/coordination/index.ts';
 import { DqliteError, type Client, type Subscription } from '../../client/index.ts';
 
-/** A batch takes no more packets once it has this many characters. */
+/** The maximum size of a batch in characters, unless it holds a single packet. */
 const MAX_BATCH_LENGTH = 256 * 1024;
-/** Limits the packets that wait while the cluster is unavailable, in characters. */
+/** The maximum total size of the packets that wait for a commit, in characters. */
 const MAX_QUEUED_LENGTH = 16 * 1024 * 1024;
-/** How many senders are remembered. Every restart of an instance adds one. */
+/** How many senders' sequence numbers are kept. Each restart of an instance creates a new sender. */
 const MAX_SENDERS = 10_000;
 const RETRY_MS = 100;
 /** How long closing waits for queued packets. */

@@ -66,5 +66,5 @@ class DqliteAdapter extends ClusterAdapterWithHeartbeat {
   }
 }
 
-/** Offsets serve only connection state recovery, which this adapter does not support. */
+/** Socket.IO uses offsets only for connection state recovery, which this adapter does not support. */
 const NO_OFFSET = '';

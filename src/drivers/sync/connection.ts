@@ -48,7 +48,7 @@ export interface PartialRows extends RowSet {
 }
 
 export interface RunCounters {
-  /** The number of rows that this statement changed. */
+  /** The number of rows that this statement changed; 0 if it is not an INSERT, UPDATE or DELETE. */
   readonly changes: number;
   /** The number of rows that the last INSERT, UPDATE or DELETE changed. */
   readonly latestChanges: number;
@@ -107,8 +107,8 @@ export interface UserModule {
 export type UserDefinition = UserFunction | UserAggregate | UserModule;
 
 /**
- * Integers are returned as numbers if they fit exactly, and as bigints otherwise. With `bigints`, they are always
- * bigints. Methods throw SqlFailure, or rethrow a user function's exception.
+ * A synchronous database connection. Integers are returned as numbers if they fit exactly, and otherwise, or with `bigints`,
+ * as bigints. Methods throw SqlFailure, or rethrow a user function's exception.
  */
 export interface SyncConnection {
   readonly inTransaction: boolean;
@@ -131,7 +131,7 @@ export interface SyncConnection {
   close(): void;
 }
 
-/** How an API presents the values and errors of a change feed. */
+/** Converts a change feed's values and errors to the form that better-sqlite3 or node:sqlite uses. */
 export interface WatchFormat {
   readonly value: (value: RawValue) => unknown;
   readonly error: (failure: SqlFailure) => unknown;

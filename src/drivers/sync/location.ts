@@ -7,7 +7,7 @@ import { sqliteFailure } from './connection.ts';
 export interface DatabaseLocation {
   /** The file path, or undefined for an in-memory database. */
   readonly file: string | undefined;
-  /** Connections in this thread that use the same name share one in-memory database. */
+  /** Set for a shared in-memory database. Connections in this thread with the same name use the same database. */
   readonly sharedName?: string | undefined;
   readonly isReadOnly?: boolean;
   readonly mustExist?: boolean;

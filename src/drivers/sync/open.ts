@@ -1,4 +1,4 @@
-/** Opens a replicated or an in-memory database. */
+/** Chooses between a replicated and an in-memory connection for a database name. */
 
 import { existsSync, statSync } from 'node:fs';
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
@@ -12,7 +12,7 @@ import { MemoryConnection, type MemoryOptions } from './memory/connection.ts';
 
 /** Opens the database `name`, which is a path, `:memory:`, or a `file:` URI. */
 export function openConnection(name: string, inMemory: MemoryOptions, cluster: OpenSettings): SyncConnection {
-  // By default, better-sqlite3 treats a URI as a path, so it may have created a file with that name.
+  // Prefer an existing file with the URI as its literal name: by default, better-sqlite3 treats URIs as paths.
   const location = isUri(name) && hasData(name) ? { file: name } : parseLocation(name);
   const { file, sharedName, isReadOnly = false, mustExist = false } = location;
   if (file === undefined) {

@@ -18,7 +18,7 @@ export function parametersOf(sql: string): ParameterNames {
   return Array.from(names);
 }
 
-/** SQLite rejects a higher parameter number when the statement runs. */
+/** SQLite's highest parameter number. A statement with a higher one is rejected when it runs. */
 const MAX_PARAMETERS = 32_766;
 
 /** Returns the statement with a literal in place of each parameter. */

@@ -1,10 +1,10 @@
-/** The public types that both APIs share. They do not depend on Node's type declarations. */
+/** The public types shared by the better-sqlite3 and `node:sqlite` APIs. They need none of Node's type declarations. */
 
 import type { ChangeEvent, ChangesOptions, Row } from '../../client/index.ts';
 
 export type WatchOptions = Pick<ChangesOptions, 'tables' | 'after' | 'initial'>;
 
-/** An `EventEmitter`. It keeps the process alive until it or its database is closed. */
+/** A change feed as an `EventEmitter`. It keeps the process alive until the watcher or its database is closed. */
 export interface ChangeWatcher<T = Row> {
   on(name: 'change', listener: (event: ChangeEvent<T>) => void): this;
   /** Emitted when an error ends the feed. To resume, start a new feed after the last position. */

@@ -13,7 +13,7 @@ import { MemoryConnection } from './memory/connection.ts';
 /** The largest copy that is compacted. Compaction runs in memory, so a larger copy keeps its free pages. */
 const MAX_COMPACTED_BYTES = 64 * 2 ** 20;
 
-/** Returns a query for the file name of `VACUUM [main] INTO`, with the same parameters. Undefined for other SQL. */
+/** Turns `VACUUM [main] INTO expr` into `SELECT expr`, which yields the file name. Undefined for other SQL. */
 export function vacuumTargetQueryOf(sql: string): string | undefined {
   if (!/\bvacuum\b/i.test(sql)) return undefined;
   const [verb, second, third] = firstWords(sql, 3);
@@ -26,7 +26,7 @@ export class VacuumTarget {
   /** The caller exports the database to this file, and then calls `finish`. */
   readonly temporaryFile: string;
 
-  /** `name` is the result of the target query. Throws SqlFailure, with SQLite's messages. */
+  /** `name` is the result of the `vacuumTargetQueryOf` query. Throws SqlFailure, with SQLite's messages. */
   constructor(name: unknown, inTransaction: boolean) {
     if (inTransaction) throw sqliteFailure(SQLITE_ERROR, 'cannot VACUUM from within a transaction');
     if (typeof name !== 'string') throw sqliteFailure(SQLITE_ERROR, 'non-text filename');

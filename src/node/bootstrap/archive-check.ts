@@ -92,7 +92,7 @@ export function chooseCluster(
       clusters,
     );
   }
-  // Look for a cluster restored from `newest`. This can happen if the cluster changed addresses or if clocks disagreed.
+  // Check whether another cluster was restored from `newest`. It can be missed after an address change or with clock skew.
   const successor = clusters.find(
     cluster =>
       cluster.origin?.kind === 'restored' &&
@@ -112,7 +112,7 @@ export function chooseCluster(
   );
 }
 
-/** Returns the chain of clusters that `cluster` was restored from, stopping before one that may have kept running afterwards. */
+/** Returns the clusters that `cluster` descends from by restores. Stops at one that may have kept running after its restore. */
 function supersededAncestors(cluster: ArchivedCluster, clusters: readonly ArchivedCluster[]): Set<ArchivedCluster> {
   const replaced = new Set<ArchivedCluster>();
   for (let copy = cluster; copy.origin?.kind === 'restored';) {

@@ -67,7 +67,7 @@ export async function stageRestore(
     .finally(() => restored.pages.close());
   const [cluster, from] = [newClusterId(host.random), recovery.originOf(restored.point)];
   try {
-    // Without this record, a cluster that is lost again before its first base snapshot could not be restored.
+    // Record the new cluster in the archive, so that it can be restored even before its first base snapshot.
     await updateClusterRecord(await openArchiveLocation(host, archive), cluster, async () => ({
       addresses: [...new Set([self.address, ...(source.addresses ?? [])])].toSorted(),
       beganMs: Math.floor(clock.wallMs()),

@@ -11,7 +11,7 @@ import { randomId } from './identity.ts';
 import { readInfoYaml } from './info-file.ts';
 import type { NodeOptions } from '../options.ts';
 
-/** The key in `dqlite-node-id` that records that this node may have requested its removal. Written before the request. */
+/** The key in `dqlite-node-id` that is set before this node requests its removal. If set, the request may have been sent. */
 const REMOVAL_REQUESTED_KEY = 'leaving';
 /** The key in `dqlite-node-id` that names the subdirectory to which the damaged files are being moved. */
 const QUARANTINE_KEY = 'aside';
@@ -19,8 +19,8 @@ const QUARANTINE_KEY = 'aside';
 const GO_DQLITE_FILES: readonly string[] = ['info.yaml', 'cluster.yaml', 'join'];
 
 /**
- * Removes the node from its cluster and moves its files aside, so that the next start joins. If the cluster does not
- * remove the node, rejects with `damage` and the reason, and leaves all files where they are.
+ * Has the cluster remove this node, and moves its files aside so that it rejoins at the next start. If the removal fails,
+ * rejects with `damage` and the reason, and leaves all files where they are.
  */
 export async function discardData(
   host: Host,

@@ -67,7 +67,7 @@ export function startModeOf(
   });
 }
 
-/** Returns the id for a node whose directory has none yet. */
+/** Chooses the id of a node with an empty log. `recorded` is the id in `dqlite-node-id` or `info.yaml`, if any. */
 export function chooseNodeId(
   { id }: NodeOptions,
   startMode: StartMode,
@@ -154,7 +154,7 @@ function addressChangeHint(
   const path = /\s/.test(directory) ? `"${directory}"` : directory;
   const recover = `dqlite-node recover --dir ${path} --member ${former.id},${address},voter`;
   if (length > 1 && hasWitness) {
-    // The other node has probably taken over, and `recover` here would discard its writes.
+    // Do not suggest `recover`: the other node has probably taken over, and its writes would be discarded.
     return (
       `start this node with --address ${former.address}. If that address is permanently unavailable, run "dqlite-node status". ` +
       'If another node leads, start this one with --join and an empty directory. Otherwise see docs/guides/two-machines.md, "When a node waits"'
@@ -167,7 +167,7 @@ function addressChangeHint(
     : `if the address of this node has changed, run "${recover}" and start the node again. Its data is preserved`;
 }
 
-/** Warns if these options would bootstrap a second cluster should the node ever lose its directory. */
+/** Warns if a restart with these options and an empty directory would bootstrap a second cluster. */
 export function warnOfSecondCluster({ id, join }: NodeOptions, { servers }: Configuration, logger: Logger): void {
   const mayBootstrap = join === undefined && (id === undefined || BOOTSTRAP_IDS.includes(id));
   if (!mayBootstrap || servers.length < 2) return;

@@ -80,7 +80,7 @@ function tryEndAddressChange(address: string, idFile: IdFile, configuration: Con
   return true;
 }
 
-/** Whether the other voters are a majority. */
+/** Whether the other voters form a quorum without this node. */
 function hasQuorumWithout({ servers }: Configuration, { id }: Identity): boolean {
   const voters = servers.filter(({ role }) => role === 'voter');
   const others = voters.filter(voter => voter.id !== id);

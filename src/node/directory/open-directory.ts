@@ -21,7 +21,7 @@ import { readInfoYaml, type InfoYaml } from './info-file.ts';
 import { formerIdentity, MOVING_STATE, changeAddressIfNeeded } from './moved-directory.ts';
 import { archiveOf, engineOptionsOf, timingOf, type NodeOptions } from '../options.ts';
 
-/** The key in `dqlite-node-id` that is set to `NO_LEASES` if no leader lease depends on the node's last run. */
+/** The key in `dqlite-node-id` that is `NO_LEASES` if no leader can still hold a lease from this node's last run. */
 export const LEASES_KEY = 'leases';
 export const NO_LEASES = 'none';
 
@@ -86,7 +86,7 @@ export async function openDirectory(
     await idFile.save();
     if (startMode !== 'continue') {
       await initializeDirectory(startMode, opened);
-      // A spare that has moved may be back at its former address.
+      // A spare has no log, so it reaches this point. If it is back at its former address, cancel its address change.
       await changeAddressIfNeeded(options, host, logger, idFile, { servers: [] });
       await idFile.save();
       if (log.snapshot !== undefined) await log.readSnapshot(await restore(log.pages));
@@ -125,7 +125,7 @@ function configurationOf(state: LoadedState): Configuration {
   return state.uncommittedConfiguration ?? state.committedConfiguration ?? { servers: [] };
 }
 
-/** Whether the node may have stopped while receiving its first snapshot, from a member or from the archive. */
+/** Whether the node may have stopped while it fetched its first snapshot from a member or from the archive. */
 async function mayAwaitSnapshot({ directory, join }: NodeOptions, { files }: Host): Promise<boolean> {
   if (join !== undefined) return true;
   // Ignore an unreadable id file here. It is reported later, once the directory is locked.
@@ -162,7 +162,7 @@ async function newEngine(
     },
   };
   const engine = await Engine.create(limits, clock, environment, logger);
-  // The warm-up is slow, and benefits only this thread.
+  // Warm up only this engine: the warm-up is slow, and does not carry over to other threads.
   await warmUp(engine);
   engine.useThreads(threads, directory);
   engine.usePageFile(pages.file, () => pages.sync());
@@ -176,7 +176,7 @@ async function initializeDirectory(startMode: Exclude<StartMode, 'continue'>, op
   const { address } = options;
   const recordedId = idFile.self?.address === address ? idFile.self.id : info?.id;
   const self = { id: chooseNodeId(options, startMode, recordedId, random), address };
-  // An interrupted restore leaves behind the identity of a cluster that was never created.
+  // Clear what an interrupted restore has left behind: the identity of a cluster that was never created.
   const stale = idFile.note('state') === RESTORING_STATE && { cluster: undefined, origin: undefined, state: undefined };
   if (startMode === 'found') {
     const context = restoreContextOf(opened, self);

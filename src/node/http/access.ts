@@ -57,7 +57,7 @@ function classifySender(headers: IncomingMessage['headers']): 'program' | 'ownPa
 }
 
 export class HttpAuthenticator {
-  /** Whether non-browser requests may use any Host header when no tokens are configured. */
+  /** Whether `insecure` is set. Without tokens, it lets non-browser requests use any Host header. */
   readonly #isInsecure: boolean;
   #tokens: readonly Buffer[] = [];
   /** Whether clients without a token must present a certificate. */
@@ -74,7 +74,7 @@ export class HttpAuthenticator {
     this.#needsCertificate = clientCa !== undefined;
   }
 
-  /** Whether clients authenticate with tokens, in which case web pages may use the endpoint too. */
+  /** Whether clients authenticate with tokens. Only then may web pages of other origins use the endpoint. */
   get hasTokens(): boolean {
     return this.#tokens.length > 0;
   }

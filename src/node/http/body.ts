@@ -53,7 +53,7 @@ export class RequestReservation implements RequestSender {
     }
   }
 
-  /** Must be called once the node is no longer waiting for data from the client. */
+  /** Marks the request as fully received, so that the client is no longer disconnected for stalling. */
   complete(): void {
     this.#memory.requests.ended(this);
   }
@@ -144,7 +144,7 @@ function endOfString(body: Buffer, start: number): number {
   return body.length;
 }
 
-/** Throws HttpFailure. */
+/** Decodes the body as UTF-8. Throws HttpFailure. */
 function decodeBody(body: Buffer): string {
   try {
     return decodeText(body, { name: 'the body', hint: 'send the JSON as UTF-8' });

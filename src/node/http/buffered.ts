@@ -38,7 +38,7 @@ export class BufferedOutput implements JsonOutput {
     this.#unreadResponse.grow(size);
   }
 
-  /** Returns a buffer that counts as unread until the response is sent or the client has disconnected. */
+  /** Returns an output that counts against the `unread` limit until it is sent or the client disconnects. */
   static for({ response }: HttpExchange, unread: UnreadResponses): BufferedOutput {
     const buffered = new BufferedOutput(unread, () => response.destroy());
     if (response.destroyed) throw clientDisconnected();

@@ -7,7 +7,7 @@ import type { ByteWriter } from '../../base/lib/bytes.ts';
 import type { UnreadResponse } from '../../core/engine/index.ts';
 import { type HttpFailure, clientDisconnected } from './failure.ts';
 
-/** How long a client may keep sending its request after an error. */
+/** After an error, how long to wait for the client to finish sending its request before the response is ended. */
 const LINGER_MS = 1000;
 
 export interface HttpExchange {
@@ -49,7 +49,7 @@ export function sendFailure(exchange: Pick<HttpExchange, 'request' | 'response'>
   endResponse(exchange);
 }
 
-/** Repeats the message in an `error` field, where some clients look for it. */
+/** Returns the JSON body for an error. It repeats the message in an `error` field, where some clients look for it. */
 const bodyOf = ({ report }: HttpFailure): string => JSON.stringify({ ...report, error: report.message });
 
 const headersOf = ({ status }: HttpFailure, body: string): http.OutgoingHttpHeaders => ({
@@ -71,7 +71,7 @@ export function sendHead(
 export function endResponse({ request, response }: Pick<HttpExchange, 'request' | 'response'>): void {
   const end = (): void => void response.end();
   if (request.complete) return end();
-  // The client is still sending. Closing the connection now could discard the response.
+  // The client is still sending. If the connection closed now, the client might never read the response.
   const timer = realClock.setTimer(LINGER_MS, end, true);
   response.once('close', () => timer.cancel());
   request.unpipe();

@@ -25,7 +25,7 @@ export class HttpFailure extends Error {
     this.status = status;
   }
 
-  /** Returns the error as a field of a response. */
+  /** The error in the form that JSON responses use. */
   get report(): ErrorBody {
     const { message, code, extendedCode } = this;
     return extendedCode === undefined ? { message, code } : { message, code, extended_code: extendedCode };
@@ -45,7 +45,7 @@ export class MisdirectedRequest extends HttpFailure {
   }
 }
 
-/** Whether a statement had no effect because this node is not the leader. `isLocal` is true for a local read. */
+/** Whether a statement had no effect and must be sent to the leader. `isLocal` means that it ran as a local read. */
 export const needsLeader = (error: unknown, isLocal: boolean): boolean =>
   error instanceof SqlError && (error.code === SQLITE_IOERR_NOT_LEADER || (isLocal && error.code === SQLITE_READONLY));
 

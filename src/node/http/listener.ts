@@ -58,7 +58,7 @@ const preflightHeaders = ({ headers }: IncomingMessage): OutgoingHttpHeaders => 
 });
 
 const SERVER_OPTIONS = {
-  // Java's client requests an HTTP/2 upgrade every time. On Node.js 24.9 and later, this option answers it with HTTP/1.1.
+  // Java's client always requests an HTTP/2 upgrade. On Node.js 24.9 and later, this option serves it over HTTP/1.1 instead.
   shouldUpgradeCallback: (request: IncomingMessage) => isWebSocket(request),
   headersTimeout: HEADERS_TIMEOUT_MS,
   connectionsCheckingInterval: CONNECTION_CHECK_MS,
@@ -228,7 +228,7 @@ export class HttpListener {
 
 const isWebSocket = ({ headers }: IncomingMessage): boolean => headers.upgrade?.toLowerCase() === 'websocket';
 
-/** Some proxies send an absolute URL, whose host overrides the Host header (RFC 9112, section 3.2.2). */
+/** Converts an absolute URL from a proxy to a path. Its host overrides the Host header (RFC 9112, section 3.2.2). */
 function useOriginForm(request: IncomingMessage): void {
   const [, host, rest = ''] = /^https?:\/\/([^/?#]+)(.*)$/i.exec(request.url ?? '') ?? [];
   if (host === undefined) return;

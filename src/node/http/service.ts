@@ -1,4 +1,4 @@
-/** Serves direct and forwarded HTTP requests. The first path segment names the database, and the rest selects the protocol. */
+/** Serves direct and forwarded HTTP requests. The first path segment names the database, and the rest selects the endpoint. */
 
 import http, { type IncomingMessage } from 'node:http';
 import { performance } from 'node:perf_hooks';
@@ -241,7 +241,7 @@ export class HttpService {
 
   // --- Hrana ----------------------------------------------------------------------------------------------------
 
-  /** Serves a Hrana request with its stream: a new one, one that this node has kept, or one on another node. */
+  /** Serves a Hrana request on a new stream or on its baton's stream, forwarding it if another node holds that. */
   async #serveHrana(
     exchange: HttpExchange,
     database: string,
@@ -260,7 +260,7 @@ export class HttpService {
         );
       };
       const atLeader = (loss?: StreamLoss): Promise<void> => {
-        // If the lost stream had no state, a new stream can replace it without an error.
+        // If the lost stream had no state, replace it without reporting the loss.
         const runLocally = (): Promise<void> => serveOnNew(loss?.state === 'none' ? undefined : loss);
         return this.#router.run(exchange, { body, runLocally, isRetryable: () => isReadOnlyRequest(fields) });
       };
@@ -396,7 +396,7 @@ export class HttpService {
 function pathSegments(url: string): string[] {
   const [path = ''] = url.split('?', 1);
   try {
-    // The Go client always appends a slash to the URL, even if it already ends in one.
+    // Skip empty segments, because the Go client appends a slash even to a URL that ends in one.
     return path
       .split('/')
       .filter(part => part !== '')

@@ -2,7 +2,7 @@
 
 import { HttpFailure, invalidRequest } from './failure.ts';
 
-/** The maximum array length. Even an empty item costs memory, because it adds an error to the response. */
+/** The maximum array length. Even a tiny invalid item costs memory, because it adds an error to the response. */
 const MAX_ITEMS = 1_000_000;
 
 export type JsonFields = Readonly<Record<string, unknown>>;

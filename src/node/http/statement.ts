@@ -98,7 +98,7 @@ async function fetchRows(source: RowSource, clock: Clock, output: JsonOutput): P
     }
   };
   fill();
-  // Wait before reporting an error too, because it may depend on data that is not committed yet.
+  // Wait even if the statement failed, because its error may depend on data that is not committed yet.
   await waitUntilSendable(source);
   while (!isDone) {
     await output.flush();

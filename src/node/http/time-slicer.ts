@@ -13,7 +13,7 @@ export class TimeSlicer {
     this.#endMs = clock.monotonicMs() + SLICE_MS;
   }
 
-  /** Yields to the event loop if the time slice is used up. Await it between statements, which may never wait for I/O. */
+  /** Yields to the event loop if the time slice is used up. Await it between statements, which may never yield. */
   async yieldIfDue(): Promise<void> {
     if (this.#clock.monotonicMs() < this.#endMs) return;
     await new Promise<void>(resolve => this.#clock.defer(resolve));

@@ -1,4 +1,4 @@
-/** Keeps the latest log messages of a node for the console, in at most 300 KiB. */
+/** A logger that keeps a node's latest messages for the console, using at most 300 KiB. */
 
 import type { Clock, Logger } from '../../base/host/types.ts';
 import { messageOf } from '../../base/lib/errors.ts';
@@ -11,7 +11,7 @@ const MAX_FIELDS_LENGTH = 1500;
 type Level = 'info' | 'warn' | 'error' | 'fatal';
 
 interface JournalEvent {
-  /** The time in milliseconds since 1970, raised if needed to exceed the previous event's. It doubles as the event's id. */
+  /** The time in milliseconds since 1970. It is also the event's id, so it is raised if needed to exceed the previous one. */
   readonly at: number;
   readonly level: Level;
   readonly message: string;
@@ -46,7 +46,7 @@ export class EventJournal implements Logger {
     };
   }
 
-  /** Keeps a message without logging it. */
+  /** Adds a message to the journal without passing it to the logger. */
   record(level: Level, fields: object, message: string): void {
     const known = Object.entries(fields).map(([name, value]) => [
       name,

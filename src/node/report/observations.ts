@@ -6,9 +6,9 @@ import { Histogram } from '../../base/lib/histogram.ts';
 import type { DurationObserver } from '../../base/lib/observer.ts';
 import { EventJournal } from './journal.ts';
 
-/** Limit of a logged statement's text, in bytes. */
+/** The maximum length of the SQL in a log message, in bytes. */
 const MAX_SQL_SIZE = 1000;
-/** The console shows statements that take this long, even if they are not logged. */
+/** The console shows statements that take at least this long, even if `slowStatementMs` does not log them. */
 const JOURNAL_THRESHOLD_MS = 1000;
 
 export class DurationRecorder implements DurationObserver {

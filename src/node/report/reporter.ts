@@ -128,7 +128,7 @@ function findingsOf(node: ReportedNode): Finding[] {
   ];
 }
 
-/** Returns this node's witness findings. `client/cluster/status.ts` checks the pair's protection from both voters' reports. */
+/** Returns this node's witness findings. Those that need both voters' reports are in `client/cluster/status.ts`. */
 function witnessFindings(
   { state, setupProblem, isTurnedOff }: Replica['witness'],
   option: string | undefined,
@@ -151,7 +151,7 @@ function witnessFindings(
   return [{ kind: 'witness-option-ignored', severity: 'warning', message }];
 }
 
-/** Reports older members that would not enforce a freeze. They can be added or promoted after the freeze checked the versions. */
+/** Reports members too old to enforce a freeze. Freezing checks the versions, but such members can join or be promoted later. */
 function freezeFindings({ raft, engine }: NodeParts): Finding[] {
   const older = raft.configuration.servers.filter(({ id }) => raft.progress?.get(id)?.supportsFreezing === false);
   if (older.length === 0 || engine.permissions.frozen.length === 0) return [];

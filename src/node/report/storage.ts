@@ -62,7 +62,7 @@ export class StorageMonitor {
 
   get #pageFileBytes(): number {
     const slots = this.#parts.engine.pool.file?.slots.count ?? 1;
-    // Slot 0 is never written.
+    // Slot 0 is reserved and never written, so a count of 1 means an empty file.
     return slots === 1 ? 0 : slots * SLOT_BYTES;
   }
 

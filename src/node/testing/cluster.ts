@@ -1,4 +1,4 @@
-/** A throwaway cluster in this thread, for tests of failovers. */
+/** A throwaway cluster that runs in this thread, for failover tests. */
 
 import { Client } from '../../client/index.ts';
 import { LeaderAccess } from '../../client/internal.ts';

@@ -47,7 +47,7 @@ export async function closeTestDatabases(): Promise<void> {
   await Promise.all([...openResources].map(close => close()));
 }
 
-/** Keeps the process alive until `work` settles. A test node's own timers and threads do not. */
+/** Keeps the process alive until `work` settles, because a test node's timers and threads do not keep it alive. */
 export function withKeepAlive<T>(work: Promise<T>): Promise<T> {
   const timer = repeatEvery(realClock, 60_000, () => {});
   return work.finally(() => timer.cancel());

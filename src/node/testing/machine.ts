@@ -1,4 +1,4 @@
-/** An in-thread node that can be killed and restarted. It has no process or named file, so a crashed test leaves nothing behind. */
+/** A test node that can be killed and restarted. It runs in this thread and uses unnamed files, so a crashed test leaks nothing. */
 
 import { AnonymousFiles } from '../../base/host/anonymous-files.ts';
 import { PairedConnection } from '../../base/host/connection-pair.ts';
@@ -29,7 +29,7 @@ export class TestMachine {
   #run: NodeRun | undefined = undefined;
   #killing: Promise<void> = Promise.resolve();
 
-  /** `findMachine` returns the machine of another member. */
+  /** `findMachine` returns the machine at an address, so that this node can connect to other members. */
   constructor(address: string, findMachine: (address: string) => TestMachine | undefined = () => undefined) {
     this.address = address;
     this.#findMachine = findMachine;
@@ -62,7 +62,7 @@ export class TestMachine {
     return rejectConnection(connection);
   }
 
-  /** Returns the caller's end of a new connection without a socket. Throws DqliteError CONNECTION. */
+  /** Opens an in-memory connection to `machine`, and returns the caller's end. Throws DqliteError CONNECTION. */
   static dial(machine: TestMachine | undefined, address: string): PairedConnection {
     if (machine?.isRunning !== true)
       throw new DqliteError('CONNECTION', `cannot connect to ${address}: the node is not running`);
@@ -143,7 +143,7 @@ export class TestMachine {
   }
 }
 
-/** Returns a view of the directory, or of a file that it opens, whose asynchronous methods hang after the kill. */
+/** Wraps a file system or an open file, so that its asynchronous methods hang once the node has been killed. */
 function hangingAfterKill<T extends object>(files: T, run: NodeRun): T {
   return new Proxy(files, {
     get(target, name) {

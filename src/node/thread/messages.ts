@@ -16,7 +16,7 @@ export type StoreOptionName = (typeof STORE_OPTION_NAMES)[number];
 
 export interface NodeThreadData {
   readonly options: Omit<NodeOptions, FunctionOptions>;
-  /** Which function options the application has set. */
+  /** Which function options the application has set. The functions themselves stay in the application's thread. */
   readonly has: { readonly logger: boolean; readonly dial: boolean; readonly keys: readonly StoreOptionName[] };
   readonly shared: SharedMetrics;
 }
@@ -29,7 +29,7 @@ export interface SharedMetrics {
   readonly logLinesProcessed: Int32Array;
 }
 
-/** The methods of the node's thread. */
+/** The methods that the application calls on the node's thread. */
 export interface NodeMethods extends Pick<
   RunningNode,
   'handover' | 'status' | 'reach' | 'renew' | 'renewHttp' | 'share'
@@ -40,7 +40,7 @@ export interface NodeMethods extends Pick<
   setHasReaders(hasReaders: boolean): void;
   /** Passes on a connection that the application has accepted. */
   accepted(stream: number, peer: string, from: PeerKind): void;
-  /** Reports the outcome of `dial`. It is a call rather than a reply, so that it is handled before the stream's first bytes. */
+  /** Reports the outcome of `dial`. Sending it as a call instead of a reply ensures that it is handled before any stream data. */
   dialed(stream: number, error: PackedError | undefined): void;
 }
 

@@ -121,7 +121,7 @@ class HostedNode {
     }
   }
 
-  /** Sends metrics and state, and repeats this every `REFRESH_MS`, because some changes cause no event. */
+  /** Sends metrics and state every `METRICS_INTERVAL_MS`, because some state changes cause no event. */
   #publishMetrics(node: LocalNode, sharedValues: Float64Array): void {
     const metrics = node.metrics();
     for (const [position, name] of METRIC_ORDER.entries()) sharedValues[position] = metrics[name];

@@ -36,7 +36,7 @@ import type { NodeIdAndAddresses, NodeState, RunningNode } from '../running-node
 import { METRIC_ORDER, STORE_OPTION_NAMES } from './messages.ts';
 import type { SharedMetrics, StoreOptionName, NodeMethods, ApplicationMethods } from './messages.ts';
 
-/** The maximum time for which `renew` and `renewHttp` block the application. */
+/** How long `renew` and `renewHttp` may block the application. */
 const BLOCKING_CALL_MS = 10_000;
 
 export class RemoteNode implements RunningNode {
@@ -59,7 +59,7 @@ export class RemoteNode implements RunningNode {
   #localReaderCount = 0;
   #lastStreamId = 0;
   #hasStarted = false;
-  /** The node's final message, with the reason why it stopped. */
+  /** Set once the node has stopped. `error` is the reason, or undefined after a clean stop. */
   #stopResult: { readonly error: unknown } | undefined = undefined;
   #hasEnded = false;
   readonly #ended: Promise<void>;
@@ -174,7 +174,7 @@ export class RemoteNode implements RunningNode {
     return () => count(-1);
   }
 
-  /** Only the synchronous driver pins versions, and it runs the node directly, without this proxy. */
+  /** Not supported. Only the synchronous driver pins versions, and it runs its node without this proxy. */
   pinVersion(): undefined {}
 
   close(): Promise<void> {
@@ -242,7 +242,7 @@ export class RemoteNode implements RunningNode {
     for (const controller of this.#dials.values()) controller.abort();
     const isExpected = this.#stopResult !== undefined;
     const { error } = (this.#stopResult ??= { error: exitError(failure) });
-    // If the lock cannot be freed, the next start of the node reports why.
+    // Ignore errors. If the directory lock cannot be released, the next start of the node reports why.
     if (!isExpected) await removeExitedThreadLock(this.#options.directory, this.#thread.id).catch(() => {});
     this.#events.end();
     this.#rpc.rejectAll(error ?? stoppedError());

@@ -27,7 +27,7 @@ export class LeaseArbiter {
   readonly #startMs: number;
   /** The latest report from each supervisor, by node address. */
   readonly #lastReports = new Map<string, ReceivedReport>();
-  /** The epoch whose holder has failed the connection check. */
+  /** The last epoch whose holder was found to accept no connections. */
   #unreachableEpoch = 0;
   #moveTarget: string | undefined = undefined;
 
@@ -83,8 +83,8 @@ export class LeaseArbiter {
   }
 
   /**
-   * Returns the assignment that must replace `current`, or undefined. `leader` is this node's address. `isFollowing`
-   * states whether the holder's node has acknowledged this leader. Without `mayGrant`, a lease can only end.
+   * Returns the assignment that must replace `current`, or undefined. `leader` is this node's address. `isFollowing` is true
+   * if the holder's node has acknowledged this leader. If `mayGrant` is false, a lease may end but is not granted.
    */
   nextAssignment(
     current: LeaseAssignment,

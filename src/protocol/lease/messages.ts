@@ -74,7 +74,7 @@ export interface LeaseRenewal extends MachineStatus {
   readonly isEverywhere: boolean;
   /** The supervisor has released all epochs up to this one. */
   readonly released: number;
-  /** Whether the supervisor wants the next epoch too, instead of passing the lease to another machine. */
+  /** Whether the supervisor wants the lease back after releasing it, instead of passing it to another machine. */
   readonly stays: boolean;
 }
 
@@ -102,7 +102,7 @@ const toOneLine = (text: string, length: number): string => text.replaceAll(/\p{
 
 type MachineTextFields = Pick<MachineStatus, 'failure' | 'version' | 'concerns'>;
 
-/** Shortens the texts of a report, so that the leader accepts it. */
+/** Shortens the text fields of a report to the lengths that the leader accepts. */
 export const truncateTexts = ({ failure, version, concerns = [] }: MachineTextFields): MachineTextFields => ({
   version: version && toOneLine(version, MAX_TEXT_LENGTH),
   failure: failure && toOneLine(failure, MAX_TEXT_LENGTH),

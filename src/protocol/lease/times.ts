@@ -11,7 +11,7 @@ export interface LeaseTimeouts {
   readonly graceMs: number;
   /** If the holder is silent for this long, the leader grants the lease to another machine. */
   readonly expireMs: number;
-  /** A holder that cannot renew for this long kills its application. This is longer than the slowest normal election. */
+  /** A holder that cannot renew for this long kills its application. It exceeds the slowest normal election. */
   readonly giveUpMs: number;
 }
 

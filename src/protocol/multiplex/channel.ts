@@ -13,7 +13,7 @@ export interface ChannelTransport {
   readonly socket: Connection;
   /** Whether the socket has room, and no other channel is waiting for it. */
   readonly canWriteNow: boolean;
-  /** Returns false if the socket still needs the payload's memory. */
+  /** Sends a DATA frame. Returns false if the socket still uses the payload's memory. */
   writeData(id: number, payload: Uint8Array): boolean;
   writeControl(type: number, id: number, value: number): void;
   /** Queues the channel for a call of `sendNextFrame`. */
@@ -22,7 +22,7 @@ export interface ChannelTransport {
   remove(channel: Channel): void;
 }
 
-/** Unsent bytes up to this size are copied, so that the sender can keep its buffer. */
+/** Unsent data up to this size is copied, so that the sender can reuse its buffer. */
 const MAX_COPIED_BYTES = 2 * MAX_PAYLOAD_BYTES;
 
 export class Channel implements Connection {
@@ -42,7 +42,7 @@ export class Channel implements Connection {
   #isPaused = false;
   #state: 'open' | 'ending' | 'closed' = 'open';
 
-  /** `windowBytes` is the initial credit of the other end, and `credit` that of this end. */
+  /** `windowBytes` is the initial receive window, and `credit` is the initial send credit. */
   constructor(
     transport: ChannelTransport,
     id: number,
@@ -146,7 +146,7 @@ export class Channel implements Connection {
     this.#replenishCredit();
   }
 
-  /** Returns false if the credit would exceed the maximum window. */
+  /** Adds send credit. Returns false if the total exceeds the maximum window. */
   addCredit(size: number): boolean {
     this.#sendCredit += size;
     if (this.#unsent.size > 0) this.#transport.schedule(this);

@@ -8,9 +8,9 @@ export const frameType = { data: 0, open: 1, close: 2, credit: 3 } as const;
 export const HEADER_BYTES = 8;
 export const MAX_PAYLOAD_BYTES: number = 64 * 1024;
 export const MAX_CHANNEL_ID = 0xffff_ffff;
-/** The credit with which a client starts on each channel. It is small because a server has many channels. */
+/** A client's initial send credit on each channel. It is small because a server has many channels. */
 export const REQUEST_WINDOW_BYTES: number = 128 * 1024;
-/** A server's initial credit on each channel, and the maximum credit for either side. */
+/** A server's initial send credit on each channel, and the maximum credit for either side. */
 export const MAX_WINDOW_BYTES: number = 1024 * 1024;
 
 /** A payload is copied if its chunk is more than this many times larger, because a view would retain the whole chunk. */
@@ -37,7 +37,7 @@ export interface FrameHandler {
   onPayload(id: number, bytes: Uint8Array): void;
 }
 
-/** Passes payloads on as they arrive, so it never buffers more than a header. */
+/** Parses frames from a byte stream. It passes payloads on as they arrive, so it buffers at most a header. */
 export class FrameReader {
   readonly #handler: FrameHandler;
   readonly #header = new Uint8Array(HEADER_BYTES);
@@ -76,7 +76,7 @@ export class FrameReader {
   }
 }
 
-/** Returns part of a chunk. A small part is copied, so that it does not retain memory that its receiver does not account for. */
+/** Returns part of a chunk. A small part is copied, because a view would keep the whole chunk in memory. */
 function viewOrCopy(chunk: Uint8Array, offset: number, size: number): Uint8Array {
   const part = chunk.subarray(offset, offset + size);
   if (chunk.length <= SMALL_CHUNK_BYTES || size * MAX_RETENTION_RATIO >= chunk.length) return part;

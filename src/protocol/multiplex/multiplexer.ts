@@ -20,14 +20,14 @@ import {
 
 /** DATA frames wait while the socket has this many unsent bytes, so that one large message cannot delay other channels. */
 const HIGH_WATER_BYTES = 256 * 1024;
-/** A peer is disconnected above this many unsent bytes, because control frames are written even to a full socket. */
+/** Disconnect a peer above this many unsent bytes. Control frames ignore `HIGH_WATER_BYTES`, so they can pile up. */
 const MAX_PENDING_BYTES = 2 * HIGH_WATER_BYTES;
 
 const CLIENT_WINDOWS = { windowBytes: MAX_WINDOW_BYTES, credit: REQUEST_WINDOW_BYTES };
 const SERVER_WINDOWS = { windowBytes: REQUEST_WINDOW_BYTES, credit: MAX_WINDOW_BYTES };
 
 export interface ChannelServer {
-  /** If this returns false, a new channel is closed at once, so that a flood of them takes no memory. */
+  /** If this returns false, a new channel is closed at once, so that a flood of channels uses no memory. */
   mayAccept(): boolean;
   accept(channel: Channel): ConnectionHandlers;
   /** Called before the socket is closed because the client has violated the protocol. */
@@ -124,7 +124,7 @@ export class Multiplexer implements ChannelTransport, FrameHandler {
     return false;
   }
 
-  /** Returns how the frame violates the protocol, if it does. */
+  /** Handles a frame header. Returns a description of the protocol violation, if there is one. */
   #handleFrame(type: number, id: number, value: number): string | undefined {
     if (type > frameType.credit) return `unknown type ${type}`;
     const hasValue = type === frameType.data || type === frameType.credit;

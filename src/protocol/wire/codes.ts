@@ -1,11 +1,11 @@
 /**
- * Numbers of the client protocol: types of messages and values, markers, roles and error codes (wire spec sections 1.2,
- * 2.2, 3.0, 4.1 and 4.6). The names are those of dqlite.
+ * The numeric codes of the client protocol: message and value types, markers, roles and error codes (wire spec sections 1.2,
+ * 2.2, 3.0, 4.1 and 4.6). The names follow C dqlite.
  */
 
 /**
- * The client sends one of these as the first eight bytes of a connection. The server does not answer. It closes the
- * connection after any other value.
+ * The client sends one of these as the first eight bytes of a connection. The server sends no response, and closes the
+ * connection if the version is unknown.
  */
 export const protocolVersion = {
   current: 0x1n,
@@ -82,12 +82,12 @@ export const requestType = {
 export type RequestKind = keyof typeof requestType;
 
 /**
- * The id in the CLIENT request with which clients of this project ask for features. WELCOME lists the features that the
+ * The id that a dqlite-node client sends in its CLIENT request to ask for features. WELCOME lists the features that the
  * server grants. Other servers ignore the id, and their response has no list (wire spec section 3.2.1).
  */
 export const EXTENSION_ID = 0x2b65_646f_6e6c_7164n; // "dqlnode+"
 
-/** Features of dqlite-node that client and server can agree on, as bits. */
+/** The dqlite-node features that client and server can negotiate, as bits. */
 export const feature = {
   /** Rows contain values as stored, plus the declared column types. Text may contain NUL, in rows and in parameters. */
   storedValues: 1,
@@ -105,11 +105,11 @@ export const feature = {
   uploads: 64,
   /** The server runs pipelined queries while earlier responses are still waiting for a quorum. */
   readsAhead: 128,
-  /** The flags of OPEN are the time in milliseconds that writes wait for the lock. */
+  /** The `flags` field of OPEN holds the time in milliseconds that writes wait for the lock. */
   lockTimeout: 256,
   /** The server supports CHANGES. */
   changes: 512,
-  /** The server accepts CHANGES with a base, and rejects pages that were built on an outdated version. */
+  /** CHANGES may name its base log index, and the server rejects pages that were built on an outdated version. */
   changesBase: 1024,
   /** Optimistic transactions assign rowids in commit order. Their COMMIT may state which rowids the server can reassign. */
   provisionalIds: 2048,
@@ -125,13 +125,13 @@ export const feature = {
   multiplex: 65_536,
   /** The header of each response reports the connection's transaction status. */
   transactionStatus: 131_072,
-  /** A statement whose header has the transaction status `open` runs after an implicit BEGIN IMMEDIATE. */
+  /** If a request's header has the transaction status `open`, the server runs BEGIN IMMEDIATE before its statement. */
   lazyBegin: 262_144,
   /** The server supports EPOCH and LEASE. */
   fencing: 1_048_576,
   /** OPEN fails if the database does not exist, and deleting the database ends the session. */
   mustExist: 16_777_216,
-  /** WATCH accepts a pattern of database names, and channels accept WATCH and LIVE. */
+  /** WATCH accepts a pattern of database names, and multiplexed channels accept WATCH and LIVE. */
   manyDatabases: 33_554_432,
 } as const;
 
@@ -159,9 +159,9 @@ export const mirrorOption = {
   partial: 4,
 } as const;
 
-/** Added to the even `maxBytes` of a FOLLOW request if the client accepts a partial mirror of a larger database. */
+/** Added to `maxBytes` in FOLLOW, which is otherwise even, if the client accepts a partial mirror. */
 export const FOLLOW_PARTIAL = 1;
-/** Marks a partial mirror's word as a page request. High half: this flag plus the page count. Low half: the first page. */
+/** Marks a word from a partial mirror as a page request. High 32 bits: flag plus page count. Low: first page. */
 export const FETCH_FLAG: number = 2 ** 31;
 
 /** The options of a SESSION request, as bits. */
@@ -175,7 +175,7 @@ export const outcomeState = {
   /** The request was not committed, and never will be. */
   absent: 0,
   committed: 1,
-  /** The server has no receipts for that period, so the outcome is unknown. */
+  /** The server has no receipts that reach back to the request, so the outcome is unknown. */
   forgotten: 2,
 } as const;
 

@@ -40,7 +40,7 @@ export interface FieldTypes {
   /** Text that is kept as raw bytes regardless of its encoding, such as SQL or a name. */
   textBytes: Uint8Array;
   parameters: ParameterTuple;
-  /** The schema from the message's header, for messages whose sender chooses it. */
+  /** The schema version from the message's header, for messages whose sender chooses it. */
   schema: number;
   /** A word that only schema 1 of the message has. */
   schema1Word: number | undefined;
@@ -55,7 +55,7 @@ export interface FieldTypes {
 }
 
 export interface FieldCodec<T> {
-  /** `name` is for error messages. The result may refer to the reader's bytes. */
+  /** `name` is for error messages. The result may share memory with the reader's bytes. */
   decode(reader: ByteReader, name: string, schema: number): T;
   encode(writer: ByteWriter, value: T): void;
   /** Returns the schema that a value needs. Only fields whose encoding depends on the schema have this function. */

@@ -9,7 +9,7 @@ import { ByteQueue } from '../../base/lib/byte-queue.ts';
 
 const HEADER_SIZE = WORD_SIZE;
 
-/** The header has 32 bits for the number of words. */
+/** The largest body in words. The header's size field has 32 bits. */
 export const MAX_BODY_WORDS = 0xffffffff;
 
 export interface FrameHeader {
@@ -25,7 +25,7 @@ export interface Frame {
   readonly body: Uint8Array;
 }
 
-/** The body of a message is above the limit. Nothing more can be read from the stream. */
+/** A message body exceeds the size limit. Nothing more can be read from the stream. */
 export class MessageTooLargeError extends Error {
   override readonly name = 'MessageTooLargeError';
   readonly size: number;
@@ -70,12 +70,12 @@ export class FrameParser {
   readonly #maxBodySize: number;
   #statusCode = 0;
 
-  /** `maxBodySize`: the limit in bytes. */
+  /** `maxBodySize` is the size limit for a message body, in bytes. */
   constructor(maxBodySize: number) {
     this.#maxBodySize = maxBodySize;
   }
 
-  /** Bytes that have arrived but were not taken. */
+  /** The number of bytes that have arrived but have not been consumed. */
   get bufferedBytes(): number {
     return this.#bytes.size;
   }
@@ -117,16 +117,13 @@ export class FrameParser {
     return { type, schema, body: this.#bytes.take(bodySize) };
   }
 
-  /**
-   * Returns the header of the next message without taking it; undefined if the message has not arrived completely. Does
-   * not check the limit.
-   */
+  /** Returns the next message's header without consuming it, or undefined if the message is incomplete. Does not check the size limit. */
   peek(): FrameHeader | undefined {
     const header = this.#peekHeader();
     return header !== undefined && this.#hasArrived(header) ? header : undefined;
   }
 
-  /** Takes all remaining bytes, because another protocol follows. */
+  /** Consumes all buffered bytes, for a connection that switches to another protocol. */
   takeRemaining(): Uint8Array {
     return this.#bytes.take(this.#bytes.size);
   }

@@ -1,7 +1,6 @@
 /**
- * Makes the TypeScript type (`MessageOf`) and the codec (`MessageCodec`) of a message from its list of fields. The
- * fields are in the body in the order of the list (wire spec sections 3.0 and 4.1). Bytes after the last field are
- * ignored, as C dqlite does.
+ * Derives the TypeScript type (`MessageOf`) and the codec (`MessageCodec`) of a message from its list of fields. The body
+ * holds the fields in list order (wire spec sections 3.0 and 4.1). As in C dqlite, bytes after the last field are ignored.
  */
 
 import { ByteReader, type ByteWriter } from '../../base/lib/bytes.ts';
@@ -43,7 +42,7 @@ export class MessageCodec {
     this.maxSchema = this.#schemaField === undefined ? 0 : 1;
   }
 
-  /** Throws `DecodeError`. The result refers to `body`. */
+  /** Decodes a message. The result shares memory with `body`. Throws `DecodeError`. */
   decode(body: Uint8Array, schema: number): Message {
     const reader = new ByteReader(body);
     const message: Record<string, unknown> = { kind: this.kind };

@@ -1,9 +1,7 @@
 /**
- * Encodes and decodes requests (wire spec section 3).
- *
- * The reason for a decoding error matters to a server (wire spec sections 1.5 and 4.7). It answers an
- * `UnsupportedRequestError` with the failure in it. After any other `DecodeError`, such as `ParameterHeaderError`, it
- * closes the connection without a response.
+ * Encodes and decodes requests (wire spec section 3). A server handles decoding errors by type (wire spec sections 1.5 and
+ * 4.7). For an `UnsupportedRequestError`, it sends the error's `failure`. For any other `DecodeError`, such as
+ * `ParameterHeaderError`, it closes the connection without a response.
  */
 
 import { DecodeError, type ByteWriter } from '../../base/lib/bytes.ts';
@@ -50,7 +48,7 @@ const requestFields = {
   /** Bootstraps a cluster. If `isQuestion` is 1, only asks whether the node is waiting to be bootstrapped. */
   found: { isQuestion: 'word' },
   report: { unused: 'unused64' },
-  /** A member forwards HTTP requests to the leader. They follow on this connection. */
+  /** Switches the connection to HTTP, so that a member can forward requests to the leader. */
   http: { unused: 'unused64' },
   /** Asks the leader for the index that the member `id` must apply in order to see every write committed so far. */
   readIndex: { id: 'uint64' },
@@ -77,7 +75,7 @@ const requestFields = {
     base: 'schema1Word',
     pages: 'rest',
   },
-  /** Asks for a copy of a database of at most `maxBytes`, followed by all later changes. */
+  /** Subscribes a mirror: asks for a copy of a database of at most `maxBytes`, followed by all later changes. */
   follow: { name: 'textBytes', maxBytes: 'word' },
   /** Sets options and counters of the open database. `options`: `sessionOption`. */
   session: { options: 'word', lastInsertId: 'int64', changes: 'word' },
@@ -122,8 +120,8 @@ export class UnsupportedRequestError extends DecodeError {
 }
 
 /**
- * Decodes a request on a server. The result refers to `body`. Values of parameters are decoded later, by
- * `ParameterCursor`. Throws `UnsupportedRequestError`, `ParameterHeaderError` or another `DecodeError`.
+ * Decodes a request on a server. The result shares memory with `body`. `ParameterCursor` decodes parameter values later.
+ * Throws `UnsupportedRequestError`, `ParameterHeaderError` or another `DecodeError`.
  */
 export function decodeRequest(type: number, schema: number, body: Uint8Array): WireRequest {
   const codec = supportedCodecs[type];

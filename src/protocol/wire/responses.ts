@@ -67,8 +67,8 @@ const defaultCodecs = indexByType(
 );
 
 /**
- * Decodes a response on a client. `variant`: the expected form, for types that have two: `legacyServer` after a legacy
- * handshake, `serversV0` after CLUSTER with format 0. The result refers to `body`. Throws `DecodeError`.
+ * Decodes a response on a client. For a type with two formats, `variant` selects one: `legacyServer` after a legacy
+ * handshake, `serversV0` after CLUSTER with format 0. The result shares memory with `body`. Throws `DecodeError`.
  */
 export function decodeResponse(
   type: number,

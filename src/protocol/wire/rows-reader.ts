@@ -71,7 +71,7 @@ export class RowsReader extends ValueCursor {
     return true;
   }
 
-  /** Returns the next row as objects; undefined after the last row. */
+  /** Returns the values of the next row, or undefined after the last row. */
   row(): WireValue[] | undefined {
     if (!this.nextRow()) return undefined;
     const values: WireValue[] = [];

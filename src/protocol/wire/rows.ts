@@ -17,7 +17,7 @@ export function rowHeaderSize(columnCount: number): number {
 /** The message schema for the feature `storedValues`, in which declared column types follow the column names. */
 export const STORED_ROWS_SCHEMA = 1;
 
-/** Writes the beginning of each message of a result. `types`: the declared types, empty for columns without one. */
+/** Writes the column list that starts each ROWS message. `types` holds the declared types, empty if there is none. */
 export function writeColumns(
   writer: ByteWriter,
   names: readonly Uint8Array[],
@@ -42,7 +42,7 @@ export function declaredKindOf(type: string | undefined): DeclaredKind {
   return BOOLEAN_TYPE.test(type) ? declaredKind.boolean : declaredKind.other;
 }
 
-/** Writes the header of a row, without types. Returns its offset. To drop the row, the caller sets the writer's offset back to it. */
+/** Writes a blank row header and returns its offset. To drop the row, reset the writer to that offset. */
 export function beginRow(writer: ByteWriter, columnCount: number): number {
   const header = writer.offset;
   writer.zeros(rowHeaderSize(columnCount));

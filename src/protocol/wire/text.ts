@@ -1,7 +1,7 @@
 /**
- * Writes texts (wire spec section 2.1). A text ends at its first NUL, and padding follows. A NUL inside a text would
- * end it early, and the receiver would misread all later fields. So `writeText` rejects a NUL, and `writeTextUntilNul`
- * writes only the bytes before it.
+ * Writes text fields (wire spec section 2.1), which are NUL-terminated and padded. An embedded NUL would end the text early,
+ * and the receiver would misread all later fields. `writeText` therefore rejects a NUL, and `writeTextUntilNul` writes only
+ * the bytes before it.
  */
 
 import type { ByteWriter } from '../../base/lib/bytes.ts';
@@ -17,7 +17,7 @@ export function writeText(writer: ByteWriter, text: Uint8Array): void {
   writer.textBytes(text);
 }
 
-/** Writes the text up to its first NUL, as C dqlite does with texts from SQLite. */
+/** Writes the text up to its first NUL, as C dqlite does with strings from SQLite. */
 export function writeTextUntilNul(writer: ByteWriter, text: Uint8Array): void {
   const end = text.indexOf(0);
   writer.textBytes(end === -1 ? text : text.subarray(0, end));

@@ -1,6 +1,6 @@
 /**
- * Values in parameters and rows (wire spec sections 2.1 and 2.2). `ValueCursor` goes through encoded values and creates
- * no objects, so that a server can copy them directly into SQLite's memory.
+ * Values in parameters and rows (wire spec sections 2.1 and 2.2). `ValueCursor` iterates over encoded values without
+ * allocating, so that a server can copy them directly into SQLite's memory.
  */
 
 import { unreachable } from '../../base/lib/assert.ts';
@@ -18,7 +18,7 @@ import {
 import { type ValueType, valueType } from './codes.ts';
 import { writeText } from './text.ts';
 
-/** A value as a JavaScript object. In a column that is declared as a date, `null` of type ISO8601 is SQL's NULL. */
+/** A value as a JavaScript object. In a date column, SQL NULL has the type ISO8601 and the value `null`. */
 export type WireValue =
   | { readonly type: typeof valueType.integer; readonly value: bigint }
   | { readonly type: typeof valueType.float; readonly value: number }

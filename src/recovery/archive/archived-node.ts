@@ -4,7 +4,7 @@ import type { Clock, Logger, ObjectStore, Random, Threads } from '../../base/hos
 import type { Log } from '../../core/log/index.ts';
 import type { LogIndex, ServerId, Term } from '../../core/raft/index.ts';
 
-/** The node's databases at one entry, pinned until `release`. */
+/** The node's databases as of log entry `index`. That state stays readable until `release` is called. */
 export interface PinnedDatabases {
   readonly index: LogIndex;
   pieces(): Iterable<Uint8Array>;
@@ -19,11 +19,11 @@ export interface RestoredFrom {
   readonly timeline?: number | undefined;
 }
 
-/** What a member reports about itself. */
+/** What a member reports about its archive configuration and its cluster identity. */
 export interface MemberArchiveInfo {
   readonly id: ServerId;
   readonly address: string;
-  /** `unknown`: the member did not respond. `other`: it runs C dqlite, which never accesses the archive. */
+  /** The newest archive format it reads. `unknown`: no response. `other`: C dqlite, which never uses the archive. */
   readonly format: number | 'unknown' | 'other';
   /** Whether the member receives the log, has an archive configured, and can write to it. */
   readonly canArchive: boolean;

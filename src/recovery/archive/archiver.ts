@@ -31,22 +31,22 @@ import { CommitTimestamps, ArchiveLag, type EntryAge } from './write/timestamps.
 const MIN_CHUNK_INTERVAL_MS = 700;
 /** Any node may archive entries that are still missing from the archive after this long. */
 const OVERDUE_MS = MINUTE_MS;
-/** How often a follower checks the end of the archive: with unarchived entries (busy) and without (idle). */
+/** How often a follower looks up the archive's last entry: while it has unarchived entries (busy), and otherwise (idle). */
 const BUSY_END_CHECK_MS = OVERDUE_MS / 2;
 const IDLE_END_CHECK_MS = 10 * MINUTE_MS;
 /** If the archive stays ahead of a writing node for this long, the node reports an error instead of waiting to catch up. */
 const MAX_ARCHIVE_AHEAD_MS = 2 * MINUTE_MS;
 /** A follower that has been archiving overdue entries for this long also takes over merging and retention. */
 const FOLLOWER_MAINTENANCE_AFTER_MS = 15 * MINUTE_MS;
-/** A follower assumes that the leader archives again only after this long without a write, as followers may take turns. */
+/** Followers may take turns, so a follower assumes that the leader has resumed only after this long without writing. */
 const FOLLOWER_IDLE_MS = 5 * MINUTE_MS;
 /** After a failure, the pause before the next attempt doubles up to this time. */
 const MAX_RETRY_DELAY_MS = MINUTE_MS;
 /** The archive is unhealthy if a commit has not been restorable for this long. */
 const MAX_LAG_MS = MINUTE_MS;
-/** A request that the writer has waited for this long is reported as an outage. */
+/** An outage is reported once a request from the chunk writer has been pending for this long. */
 const HUNG_REQUEST_MS = 30_000;
-/** How long the warning about lost objects stays. Without a warning, the automatic repair would hide the loss. */
+/** How long to keep warning about lost objects. Without the warning, the automatic repair would hide the loss. */
 const OBJECT_LOSS_WARNING_MS = 24 * 60 * MINUTE_MS;
 /** How long a node keeps archiving during shutdown. */
 const SHUTDOWN_DRAIN_MS = 3000;
@@ -124,7 +124,7 @@ export class Archiver {
       : this.#backlog.firstIndexToKeep(this.#clusterTasks?.writer.lastArchivedIndex ?? 0);
   }
 
-  /** See `ArchiveDeputy.hasQueriedMembers`. */
+  /** Whether this node has queried the members since the current leader was elected. */
   get hasQueriedMembers(): boolean {
     return this.#deputy.hasQueriedMembers;
   }
@@ -191,7 +191,7 @@ export class Archiver {
       findings.push({ kind: 'archive-not-shared', severity: 'warning', message: NOT_SHARED_WARNING });
     // A new leader is responsible for archiving even before it has applied the entries of earlier terms.
     const isResponsible = this.#isWriter || node.leaderId === node.id;
-    // A write failure causes every other risk, so report only the failure.
+    // While writes fail, report only that failure, because it is the cause of any restore risk.
     const risk = isResponsible && this.#writeProblem === undefined ? this.#restoreRisk : undefined;
     if (risk !== undefined) findings.push({ ...risk, severity: 'problem' });
     if (this.#writeProblem !== undefined) findings.push(...this.#backlog.outageFindings);
@@ -392,7 +392,7 @@ export class Archiver {
     logger.warn({ place: objects.name }, NOT_SHARED_WARNING);
   }
 
-  /** Returns the writer for `cluster`. It creates a new one if the provisional identity has changed. */
+  /** Returns the chunk writer for `cluster`. If the cluster ID has changed, creates a new writer and its related tasks. */
   #ensureWriter(cluster: string | undefined): ChunkWriter | undefined {
     if (cluster !== undefined && cluster !== this.#clusterTasks?.writer.cluster) {
       void this.#clusterTasks?.maintenance.stop();

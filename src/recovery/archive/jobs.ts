@@ -31,7 +31,7 @@ export interface EntryRange {
 }
 
 export interface ReplayResult<Entries> {
-  /** The term of the entry before the requested range. `term` is the term of the last entry in the range. */
+  /** `previousTerm` is the term of the entry before the requested range. `term` is that of the last entry in the range. */
   readonly previousTerm: Term | undefined;
   readonly term: Term | undefined;
   readonly entries: Entries;
@@ -83,7 +83,7 @@ export class PackerJobs {
     });
   }
 
-  /** Returns the page checksums of a range's commands, not the pages, which can be thousands of times the object's size. */
+  /** Returns the page checksums of a range's commands. The pages themselves can be thousands of times the object's size. */
   sumLog(packed: PackedObject, wanted: EntryRange): ReplayResult<CommandChecksums[]> {
     return withDamageErrors(packed.source, () => {
       const { previousTerm, term, entries } = decodeRange(packed, wanted, 'combined');

@@ -1,4 +1,4 @@
-/** The random archive key, stored once under each cluster secret so that a rotation rewrites no data. Reading needs one secret. */
+/** The archive's random key. Each cluster secret encrypts a copy, so any one can read the archive and a rotation rewrites no data. */
 
 import { decrypt, encrypt, wrappingKeyId, type ObjectStore, type Random } from '../../base/host/index.ts';
 import { encodeHex } from '../../base/lib/bytes.ts';
@@ -19,7 +19,7 @@ export interface Keyring {
   readonly unreadable: readonly string[];
 }
 
-/** The key to encrypt with, and all keys to decrypt with. */
+/** `current` is the key to encrypt with. `all` has every key to try when decrypting. */
 export interface ArchiveKeys extends Keyring {
   readonly current: Uint8Array | undefined;
   readonly all: readonly Uint8Array[];
@@ -30,7 +30,7 @@ interface StoredKeys {
   readonly byId: Map<string, Uint8Array>;
   /** The names of the objects that were decrypted. */
   readonly intactNames: ReadonlySet<string>;
-  /** The location of an object that the secret in its name does not decrypt. */
+  /** The path of a key object that its own secret (the one identified in its name) fails to decrypt. */
   readonly damagedPath: string | undefined;
 }
 

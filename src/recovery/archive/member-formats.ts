@@ -16,7 +16,7 @@ export interface MemberSurvey {
 
 export class MemberFormats {
   readonly #node: ArchivedNode;
-  /** The members whose latest response allowed format 2. The set is not persisted, because a member may be downgraded. */
+  /** The members whose latest response showed support for format 2. Not persisted, because a member may be downgraded. */
   #upgradedMembers = new Set<ServerId>();
   #members: readonly MemberArchiveInfo[] = [];
 

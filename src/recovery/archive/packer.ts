@@ -30,11 +30,11 @@ export class PackerThread {
       throw error instanceof DqliteError ? error : new DqliteError('IO', messageOf(error));
     }) as never;
 
-  /** Runs small jobs on the calling thread, because a busy machine can stall the background thread for a second. Stateless jobs only. */
+  /** Like `run`, for stateless jobs only. Small jobs run on the calling thread: a busy machine can stall the worker for a second. */
   readonly runInlineIfSmall: RunJob = (name, ...parameters) =>
     (findLargeBuffers(parameters).length === 0 ? this.#runLocally : this.run)(name, ...parameters);
 
-  /** Throws DqliteError CLOSED after `close`. */
+  /** Returns the thread, and starts it if it is not running. Throws DqliteError CLOSED after `close`. */
   start(): Thread {
     if (this.#isClosed) throw workerExitedError('it was stopped');
     return (this.#thread ??= this.#threads.start(PROGRAM, {

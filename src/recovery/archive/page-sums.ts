@@ -10,7 +10,7 @@ import type { Term } from '../../core/raft/index.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, rawPageCount, headerPageCount } from '../../core/pages/index.ts';
 import { databaseKey } from './format/chunk.ts';
 
-/** Bytes of page 1 that differ between nodes: file format, change counter and size, version-valid-for and SQLite version numbers. */
+/** Bytes of page 1 that differ between nodes: file format, change counter, page count, version-valid-for and SQLite version. */
 const NODE_LOCAL_RANGES: readonly (readonly [start: number, end: number])[] = [
   [18, 20],
   [24, 32],
@@ -18,10 +18,10 @@ const NODE_LOCAL_RANGES: readonly (readonly [start: number, end: number])[] = [
 ];
 
 const ZERO_PAGE_CHECKSUM = crc32(new Uint8Array(PAGE_SIZE));
-/** The placeholder checksum of a page that a sample skipped. The one page in 2^32 that really has this checksum is not compared. */
+/** The placeholder checksum of a page that sampled verification did not read. A page that really has it (1 in 2^32) is skipped. */
 export const UNREAD_PAGE_CHECKSUM = 0;
 
-/** A command with checksums in place of its pages. It is plain data, so another thread can compute it. */
+/** A FRAMES command with checksums in place of its pages. It is plain data, so it can be computed on another thread. */
 export interface CommandChecksums extends Pick<FramesCommand, 'part'> {
   readonly term: Term;
   readonly databaseKey: string;
@@ -138,7 +138,7 @@ export class PageChecksums implements SnapshotSink {
     return copy;
   }
 
-  /** Returns the first difference, as a sentence; undefined if there is none. An empty database may be missing. */
+  /** Describes the first difference from `other` (the archive), if any. An empty database equals a missing one. */
   firstDifference(other: PageChecksums): string | undefined {
     const names = new Set([...this.#databases.keys(), ...other.#databases.keys()]);
     for (const name of names) {

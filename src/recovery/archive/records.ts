@@ -1,4 +1,4 @@
-/** A small JSON document in the archive. Objects are never overwritten, so each version has the next number. */
+/** A small JSON document in the archive. Objects are never overwritten, so each update writes a new, numbered version. */
 
 import type { ObjectStore } from '../../base/host/types.ts';
 import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
@@ -31,7 +31,7 @@ export class VersionedRecord<Content> {
     return this.#readNewest(await this.#directory.listAround(() => true));
   }
 
-  /** Writes the result of `next` if it differs, and returns it. Keeps the previous version in case listings lag. */
+  /** Writes the result of `next` if it changed, and returns it. Keeps the previous version, as listings may lag. */
   async update(next: (content: Content | undefined) => Content | Promise<Content>): Promise<Content> {
     const names: StoredVersion[] = [...(await this.#directory.listAround(() => true))];
     let added = this.#versionAfter(names);

@@ -27,7 +27,7 @@ export type DirectoryState =
       readonly hint: string;
       /** The index of the newest readable snapshot; 0 if there is none. */
       readonly snapshotIndex: number;
-      /** The last entry that follows that snapshot without a gap; 0 if nothing can be read. */
+      /** The last entry that can be reached from that snapshot without a gap; 0 if nothing can be read. */
       readonly salvageableIndex: number;
       /** The highest entry index that appears in any file. */
       readonly highestIndex: number;

@@ -6,15 +6,15 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { discardingSink, isLoadedAtStartup, Log, UNFINISHED_FILE } from '../../core/log/index.ts';
 import type { RestoreSinkFactory } from '../../core/log/index.ts';
 
-/** The free space needed beyond the pages: a factor for the snapshot's framing, and a fixed amount for the next log segment. */
+/** The extra free space that a conversion needs: a factor for the snapshot's framing, plus room for the next log segment. */
 const SPACE_MARGIN_RATIO = 1.001;
 const SPACE_MARGIN_BYTES = 16 * 2 ** 20;
 
 type OnProgress = (done: number, total: number) => void;
 
 /**
- * Resolves with whether the directory had a root file. The directory is valid at every point, and another call finishes
- * an interrupted one. Rejects with DqliteError CONFIGURATION, LOCKED, DAMAGED or IO, or with `FileError`.
+ * Resolves with whether the directory had a root file to convert. An interrupted conversion leaves a valid directory, and
+ * another call finishes it. Rejects with DqliteError CONFIGURATION, LOCKED, DAMAGED or IO, or with `FileError`.
  */
 export async function convertToFullSnapshot(
   host: Host,

@@ -19,7 +19,7 @@ export interface DirectoryDumpOptions {
   readonly path: string;
   /** Whether to replace an existing file. */
   readonly force: boolean;
-  /** If the directory is damaged, whether to use the data that precedes the damage, and zeros for damaged pages. */
+  /** Whether to dump a damaged directory anyway, using the log up to the damage and zeros for damaged pages. */
   readonly salvage: boolean;
   readonly onProgress: (work: 'replaying' | 'writing', done: number, total: number) => void;
 }

@@ -1,4 +1,4 @@
-/** Leaves the other databases out of a log, so that replaying it needs no space for them. */
+/** A view of a log that omits all but one database, so that replaying it needs no space for the others. */
 
 import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { bytesToKey } from '../../core/engine/index.ts';
@@ -57,7 +57,7 @@ export class SingleDatabaseLog implements LogContent {
     });
   }
 
-  /** Returns barriers in place of the entries that the database does not depend on. */
+  /** Reads entries like the underlying log, but replaces those that the database does not depend on with barriers. */
   async readEntries(first: LogIndex, last: LogIndex, maxBytes: number): Promise<RaftEntry[]> {
     const entries = await this.#log.readEntries(first, last, maxBytes);
     return entries.map(entry => (this.#isUnneeded(entry) ? { ...entry, type: 'barrier' } : entry));

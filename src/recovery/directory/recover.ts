@@ -33,7 +33,7 @@ export async function inspectRecoverable(host: Host, directory: string): Promise
   });
 }
 
-/** Durably appends the configuration and returns its index. A failure (LOCKED, DAMAGED or IO) leaves only harmless temporary files. */
+/** Durably appends a configuration entry and returns its index. A failure (LOCKED, DAMAGED, IO) leaves at most temporary files. */
 export async function forceConfiguration(host: Host, directory: string, configuration: Configuration): Promise<number> {
   const log = await Log.open({ ...host, directory, logger: silentLogger });
   try {

@@ -46,7 +46,7 @@ export async function replay(
   }
 }
 
-/** Returns the clock, randomness and byte comparison that SQLite gets from a host. */
+/** Returns the clock, random source and byte comparison for SQLite, taken from a host. */
 export function sqliteEnvironmentOf({ clock, random, sameBytes }: Host): SqliteEnvironment {
   return {
     wallMs: () => clock.wallMs(),

@@ -1,4 +1,4 @@
-/** The `dqlite-node-id` lines that identify a restored directory as a new cluster and record the source of its data. */
+/** The lines in the `dqlite-node-id` file that identify a restored directory as a new cluster and record its origin. */
 
 import type { RestoredFrom } from '../archive/index.ts';
 import type { IdFile } from '../../core/replica/id-file.ts';

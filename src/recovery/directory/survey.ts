@@ -66,7 +66,7 @@ export interface SegmentReport {
   readonly lastIndex: number;
   readonly batches: number;
   readonly terms: readonly number[];
-  /** How the file ends after its last valid entry. */
+  /** How the file ends after its last valid entry. `endWords` describes that for the user. */
   readonly end: SegmentScanResult['kind'];
   readonly endOffset: number;
   readonly endWords: string;
@@ -316,7 +316,7 @@ class DirectoryInspector {
   }
 }
 
-/** Returns whether a file can be large: a snapshot or a segment. */
+/** Returns whether a file is a segment or a snapshot. Only these can be large enough to count toward progress. */
 function isSegmentOrSnapshot(name: string): boolean {
   const kind = parseFileName(name)?.kind;
   return kind === 'closed' || kind === 'open' || kind === 'snapshot';
@@ -437,7 +437,7 @@ const KNOWN_FILES: Readonly<Record<string, string>> = {
   database: 'folder of the experimental disk mode of dqlite 1.13 to 1.18',
 };
 
-/** Describes any file other than metadata, a segment or a complete snapshot. */
+/** Describes a file for `otherFiles`. Returns undefined for metadata, segments and complete snapshots. */
 function describeOtherFile(file: string, names: readonly string[]): string | undefined {
   const parsed = parseFileName(file);
   if (parsed === undefined) {

@@ -1,4 +1,4 @@
-/** Runs the row diff on versions whose pages may have to be fetched first. */
+/** Computes the row changes between two database versions, and fetches their pages from the archive as needed. */
 
 import type { ArchivedVersionPages, VersionPair } from '../archive/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -20,7 +20,7 @@ export interface VersionDiff {
   readonly after: DiffVersion;
   /** The tables that were created, dropped or altered. */
   readonly schema: readonly string[];
-  /** Yields the changed rows in batches, each of one table. */
+  /** Yields the changed rows in batches. All rows in a batch belong to the same table. */
   rows(tables?: (table: DiffTable) => boolean): AsyncGenerator<RowDelta[]>;
 }
 

@@ -42,7 +42,7 @@ export async function openCommit({ archive, database, spool }: HistorySource, en
 const notChangedError = (entry: number, database: string, hint: string): DqliteError =>
   new DqliteError('CONFIGURATION', `entry ${entry} did not change the database "${database}"`, { hint });
 
-/** Yields rows by table. Rejects with DqliteError. */
+/** Yields the rows that differ between two versions, grouped by table. Rejects with DqliteError. */
 export async function* entryRows(pair: VersionPair, tables: readonly string[] | undefined): AsyncGenerator<EntryRow> {
   const isWanted = tableFilter(tables);
   const diff = await new CommitDiffer().diff(pair);

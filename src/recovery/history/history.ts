@@ -42,9 +42,9 @@ export interface HistoryWindow {
   readonly entries: readonly HistoryEntry[];
   readonly oldestCommit: Change;
   readonly examinedCount: number;
-  /** The tables of the filter that do not exist after the newest of these commits. */
+  /** The tables named in the filter that do not exist after the window's newest commit. */
   readonly absentTables: readonly string[];
-  /** The commit before `oldestCommit`, if it is large. A caller that has enough entries should stop here. */
+  /** The commit before `oldestCommit`, if it is large. A caller with enough entries can stop and avoid reading it. */
   readonly nextLarge?: Change | undefined;
 }
 
@@ -56,11 +56,11 @@ export interface HistoryWindow {
 const FIRST_WINDOW_COMMITS = 256;
 const MAX_WINDOW_COMMITS = 32_768;
 const WINDOW_GROWTH = 8;
-/** A window's page budget per commit. A commit that would exceed the total starts the next window, which may never be read. */
+/** A window holds at most this many pages times its commit limit. Further commits go to the next window, read on demand. */
 const PAGES_PER_COMMIT = 16;
 /** A window also ends before a commit of more than this many pages (16 MiB) that would triple the window's page count. */
 const LARGE_COMMIT_PAGES = FIRST_WINDOW_COMMITS * PAGES_PER_COMMIT;
-/** Each written page is read from the log, fetched in its earlier version, and compared. */
+/** Progress counts each written page three times: read from the log, fetched in its earlier version, and compared. */
 const PROGRESS_STEPS_PER_PAGE = 3;
 const MAX_CACHED_DIFFERS = 1000;
 

@@ -1,4 +1,4 @@
-/** Computes the events of a change feed from the archive, on the thread of `restore-point-program.ts` (`core/feed/replay.ts`). */
+/** Replays change feed events from the archive (`core/feed/replay.ts`). Runs on the thread of `restore-point-program.ts`. */
 
 import { CommitDiffer } from '../index.ts';
 import type { Archive } from '../archive/index.ts';

@@ -1,4 +1,4 @@
-/** Pages of the history and of an entry's rows, as JSON for the HTTP API. */
+/** Paginated JSON responses for the HTTP API: a database's history, and the rows that one entry changed. */
 
 import { toJsonValue, type EntryRow, type HistoryEntry } from '../index.ts';
 import type { HistoryTask, RowsTask } from './restore-point-tasks.ts';

@@ -41,7 +41,7 @@ export async function* listHistory(
   for await (const { entries } of historyWindows(options, database, filter)) yield* entries;
 }
 
-/** Like `listHistory`, for callers that show the search's progress or limit it. */
+/** Like `listHistory`, but yields whole windows of commits, so that callers can show progress or end the search early. */
 export async function* historyWindows(
   options: PastOptions,
   databases: HistoryDatabases,

@@ -20,7 +20,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 
 /** Entries are normally archived within a second. After this long, the archive is reported as lagging. */
 const ARCHIVE_WAIT_MS = 5000;
-/** The longer timeout for a lagging archive that is making progress, as it does after a VACUUM or an import. */
+/** The timeout used instead of `ARCHIVE_WAIT_MS` while a lagging archive is catching up, as after a VACUUM or an import. */
 const CATCH_UP_TIMEOUT_MS = 30_000;
 const POLL_MS = 200;
 
@@ -120,7 +120,7 @@ export function requireRunningCluster(access: ArchiveAccess | undefined): Archiv
   throw new DqliteError('USAGE', 'this operation requires a running cluster: specify its servers');
 }
 
-/** Returns a database of the running cluster, with access to the log from a restore point to its live state. */
+/** Returns the target of an undo: a database in the running cluster, and a way to read its archived log after `point`. */
 export function undoTarget(
   access: ArchiveAccess | undefined,
   { archive, point, spool }: { readonly archive: Archive; readonly point: RestorePoint; readonly spool: SpoolOptions },
@@ -163,7 +163,7 @@ export async function whenArchived<S extends ArchiveStatus>(
     const nowMs = clock.monotonicMs();
     if (entry !== undefined && entry > previous) progressMs = nowMs;
     previous = entry ?? previous;
-    // Wait longer only if the archive both lags and advances. A current archive advances too, and the entry may not exist.
+    // Wait longer only if the archive both lags and advances. If it does not lag, the target entry may not exist at all.
     const isCatchingUp = lagMs >= nowMs - startMs && nowMs - progressMs < ARCHIVE_WAIT_MS;
     if (nowMs - startMs >= (isCatchingUp ? CATCH_UP_TIMEOUT_MS : ARCHIVE_WAIT_MS)) {
       onTimeout?.(entry);

@@ -21,7 +21,7 @@ export interface PageRequest {
   readonly memory: SharedArrayBuffer;
 }
 
-/** The shared memory starts with a status: 0 while waiting, then the page count or an error message's negated length. */
+/** The shared memory starts with a status: 0 while waiting, then the page count, or minus an error message's length. */
 const STATUS_BYTES = 8;
 const MAX_REPLY_PAGES = 64;
 /** Each query thread caches this many pages (16 MiB). */
@@ -67,7 +67,7 @@ export class PageChannel {
     this.#wrapWait = wrapWait;
   }
 
-  /** Returns undefined for the number 0, which stands for a database that is not in the archive. */
+  /** Returns a database's page source, or undefined for number 0: a database that is not in the archive. */
   readonly sourceOf = (database: number): PageSource | undefined => {
     if (database === 0) return undefined;
     let pageCount: number | undefined;

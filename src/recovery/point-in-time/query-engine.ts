@@ -1,8 +1,7 @@
 /**
- * Runs historical queries in an ordinary engine that behaves like a read-only leader, without a log or a port.
- *
- * The engine holds only a placeholder of one page for each database that a client has opened. The placeholder's schema
- * cookie is the number of the database. The VFS of the engine and of its runners finds the real pages by that number.
+ * Runs historical queries in an ordinary engine that behaves like a read-only leader, without a log or a port. For each
+ * database that a client has opened, the engine holds only a one-page placeholder, whose schema cookie is the database's
+ * number. The VFS, in the engine and in its runner threads, uses that number to find the real pages.
  */
 
 import { defaultEngineOptions, Engine, keyToBytes, MEMBER_IDENTITY, type Replicator } from '../../core/engine/index.ts';
@@ -21,7 +20,7 @@ import { SqlError, type PageSource } from '../../core/sqlite/index.ts';
 export interface QuerySetup {
   /** The index of the last entry of the restore point. */
   readonly index: number;
-  /** See `Past.at`. */
+  /** The time or log index that reopens this restore point (`Past.at`), for error messages. */
   readonly at: RestorePointText;
   /** The names of the databases, as byte strings. The first one has the number 1. */
   readonly keys: readonly string[];
@@ -30,7 +29,7 @@ export interface QuerySetup {
 /** Returns the pages of a database, given its 1-based number. Returns undefined for 0. */
 type PageSourceLookup = (database: number) => PageSource | undefined;
 
-/** A placeholder address that only the clients' host can resolve. */
+/** A placeholder address that only `RestorePointServer.host` can connect to. */
 export const PLACEHOLDER_ADDRESS = '@past';
 const NODE_ID = 1n;
 const CONFIGURATION: Configuration = { servers: [{ id: NODE_ID, address: PLACEHOLDER_ADDRESS, role: 'voter' }] };
@@ -38,7 +37,7 @@ const CONFIGURATION: Configuration = { servers: [{ id: NODE_ID, address: PLACEHO
 const MAX_CONNECTIONS = 1000;
 const MAX_REQUEST_BYTES = 256 * 1024 * 1024;
 const WRITE_BUFFER_BYTES = 64 * 1024;
-/** The time limit for a statement that cannot move to a runner thread. It is long because pages are slow and there are no heartbeats. */
+/** The time limit for a statement that cannot move to a runner thread. It is long: fetching pages is slow, and no heartbeat waits. */
 const MAX_STEP_MS = 30_000;
 
 /** Acts as a single-node leader that never proposes anything. */
@@ -147,7 +146,7 @@ function archivedDatabases(
   };
 }
 
-/** Answers requests about the node and its cluster. `message` is the error for cluster changes. */
+/** Returns a stub node that answers requests about itself and its cluster. It rejects cluster changes with `message`. */
 function readOnlyNode(engine: Engine, clock: Clock, index: number, message: string): GatewayNode {
   const refuse = (connection: Connection): ProtocolHandler => {
     connection.destroy();

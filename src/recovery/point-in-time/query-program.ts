@@ -21,8 +21,8 @@ export type FromQueryThread =
 const RUNNER_PROGRAM = { module: new URL('./query-runner-program.js', import.meta.url).href, isBackground: true };
 
 /**
- * Statement time limits count at most this much of each wait for pages, so a slow archive does not make statements fail. A read
- * that waits many times still moves to a runner thread, where it can be interrupted and delays no other client.
+ * Only this much of each wait for pages counts toward statement time limits, so a slow archive does not make statements
+ * fail. A read that waits many times still moves to a runner thread, where it can be interrupted and delays no other client.
  */
 const MAX_COUNTED_WAIT_MS = 0.5;
 
@@ -79,7 +79,7 @@ export const main: ThreadMain = port => {
   };
 };
 
-/** Starts read runners that get their pages from the archive, and forwards their requests. */
+/** Wraps `threads` so that read runners get their pages from the archive. Their page requests are forwarded to `parent`. */
 function runnerThreads(threads: Threads, parent: ThreadPort): Threads {
   return {
     start: (program, handlers) =>

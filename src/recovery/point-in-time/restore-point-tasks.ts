@@ -1,4 +1,4 @@
-/** Historical queries, and the messages between a node and the thread that runs them. */
+/** The point-in-time tasks that a node sends to its restore point thread, and the RPC interfaces between the two. */
 
 import type { S3Keys } from '../../base/host/index.ts';
 import type { FeedReplayTask, ReplayBatch } from '../../core/feed/index.ts';

@@ -105,7 +105,7 @@ export class Past implements AsyncDisposable {
   readonly #server: RestorePointServer;
   readonly #access: ArchiveAccess | undefined;
   readonly #archive: Archive;
-  /** The database of the last undo, preview or fork, with its fetched pages and the number of operations that use it. */
+  /** The database of the last undo, preview or fork, with its fetched pages. `users` counts the running operations. */
   #cachedSource: { readonly source: RestoredSource; users: number } | undefined = undefined;
 
   /** Use `openPast`. @internal */
@@ -224,7 +224,7 @@ export class Past implements AsyncDisposable {
     return undoTarget(this.#access, { archive: this.#archive, point, spool: pages.spool }, database);
   }
 
-  /** Keeps the fetched pages of the last database, because an undo usually follows its preview. */
+  /** Runs `use` on a restored database. Its pages stay cached, because an undo usually follows its preview. */
   async #withSource<T>(database: string, fetchesAll: boolean, use: (source: SourceDatabase) => Promise<T>): Promise<T> {
     const { pages } = this.#restored;
     const key = requireDatabaseKey(pages, database);

@@ -1,4 +1,4 @@
-/** Chooses a file name for each database. A database name is any string of up to 511 bytes, so it may be invalid or collide. */
+/** Chooses a file name for each database. Database names (any string of up to 511 bytes) can be invalid or collide as file names. */
 
 import { FileError, type Host } from '../../base/host/index.ts';
 import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
@@ -8,10 +8,10 @@ import { SIDECAR_SUFFIX } from '../output-file.ts';
 const MAX_STEM_LENGTH = 100;
 
 /**
- * Returns distinct file names, in the order of `databases`. A database keeps its name if the file system allows that.
- * Only the file system knows which names it considers equal or too long, so this creates and removes an empty file for
- * each. With `isStable`, a name that must be changed always gets a suffix, so that a later database cannot claim it.
- * Rejects with FileError.
+ * Returns distinct file names, in the order of `databases`. A database keeps its name if the file system allows that. Only
+ * the file system knows which names it considers equal or too long, so this creates and removes an empty file for each. With
+ * `isStable`, a changed name always gets a suffix, so that it cannot collide with a database that is created later. Rejects
+ * with FileError.
  */
 export async function fileNamesFor(
   { files, random }: Pick<Host, 'files' | 'random'>,

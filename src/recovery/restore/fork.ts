@@ -23,7 +23,7 @@ export async function checkForkTarget(target: DatabaseAddress): Promise<void> {
   }
 }
 
-/** Forks the live database without copying pages. Resolves with the fork's log index, or undefined if the cluster cannot do this. */
+/** Forks the live database without copying pages. Resolves with the fork's log index, or undefined if instant forks are unavailable. */
 export async function forkInstantly(source: string, target: DatabaseAddress): Promise<number | undefined> {
   const access = new LeaderAccess(target.host, target.servers);
   for (let attempt = 1; ; attempt++) {

@@ -24,9 +24,9 @@ export interface OpenArchiveOptions {
   readonly place: PlaceOptions;
   /** The cluster ID or a prefix of it. Required only if the location has archives of several clusters. */
   readonly cluster: string | undefined;
-  /** See `archiveWrappingKeys`. */
+  /** The keys that can decrypt the archive's key, derived from the cluster secrets by `archiveWrappingKeys`. */
   readonly secrets: readonly Uint8Array[];
-  /** Reported by the running cluster. If set, `cluster` is a full ID, and its archive may still be empty. */
+  /** The origin that the running cluster reports. If set, `cluster` is a full ID, and its archive may still be empty. */
   readonly restoredFrom?: RestoredFrom | undefined;
 }
 
@@ -74,7 +74,7 @@ export interface RestoreOptions {
   readonly onProgress?: ((entry: number, last: number, share: number) => void) | undefined;
 }
 
-/** Enough for two windows of `ArchivePageCache.stream`, so a restore needs a temporary file only for scattered changes. */
+/** The spool keeps two windows of `ArchivePageCache.stream` in memory, so only scattered changes need a temporary file. */
 const SPOOL_MEMORY_BYTES = 36 * 1024 * 1024;
 
 export function createSpoolOptions(

@@ -5,8 +5,8 @@ import { PAGE_SIZE, plainFirstPage } from '../../core/pages/index.ts';
 import { SourceDatabase } from '../transfer/source-database.ts';
 
 /**
- * A statement that needs an unfetched page is restarted after the fetch. The read-ahead is at least this fraction of the pages
- * that the statement had read, so all attempts together cost only a few times as much as the last attempt.
+ * A statement that needs an unfetched page is restarted after the fetch. Each fetch reads ahead at least this fraction of
+ * the pages that the statement had read, so all attempts together cost only a few times as much as the last one.
  */
 const READ_AHEAD_FRACTION = 0.25;
 
@@ -36,7 +36,7 @@ export class RestoredSource {
   }
 }
 
-/** Opens a version for queries, which must run inside `SourceDatabase.withFetchRetry`. The caller must close the result. */
+/** Opens a database version for queries, which must run inside `SourceDatabase.withFetchRetry`. The caller must close it. */
 export async function openVersion(pages: ArchivedVersionPages): Promise<SourceDatabase> {
   if (pages.page(1) === undefined) await pages.fetch(1);
   let [missed, readCount] = [0, 0];

@@ -63,7 +63,7 @@ export async function writeDatabases(
   return keys.map((key, i) => ({ database: decodeUtf8(keyToBytes(key)), file: paths[i]! }));
 }
 
-/** All files come from one stream, because small databases share their blocks in the archive. */
+/** Reads the pages of all files in one stream, because small databases share their blocks in the archive. */
 async function writeFiles(
   { files, random }: Host,
   pages: PageReader,

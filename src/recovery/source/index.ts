@@ -37,7 +37,7 @@ class DescriptorFile implements SyncFile {
     return fs.readSync(this.descriptor, target, 0, target.length, offset);
   }
 
-  /** The header changes whenever SQLite resets the write-ahead log. */
+  /** Returns the WAL header, which changes whenever SQLite resets the write-ahead log. */
   header(): string {
     const header = new Uint8Array(WAL_HEADER_SIZE);
     this.read(header, 0);

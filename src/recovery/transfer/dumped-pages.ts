@@ -9,7 +9,7 @@ import { inMemoryFile, readWal } from './wal-overlay.ts';
 /** Receives consecutive pages. `mainSize` is the size of the main file, or undefined if the page comes from the WAL. */
 type PageConsumer = (first: number, bytes: Uint8Array, mainSize: number | undefined) => Promise<void>;
 
-/** Returns the page count, or 0 if the database does not exist (C dqlite 1.11). Rejects with DqliteError. */
+/** Passes pages to `use`. Returns the page count: 0 for a missing database (C dqlite 1.11). Rejects with DqliteError. */
 export async function readDumpedPages(dump: DumpReader, use: PageConsumer): Promise<number> {
   const mainSize = (await dump.nextFile())?.size ?? 0;
   const invalid = (): DqliteError =>

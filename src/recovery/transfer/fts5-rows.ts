@@ -12,7 +12,7 @@ import { SQLITE_CORRUPT, SQLITE_ERROR, SQLITE_READONLY } from '../../base/lib/sq
 /** A connection that may create temporary tables. */
 export interface TextQueryConnection {
   exec(sql: string): Promise<void>;
-  /** For queries that return only text. */
+  /** Runs a query whose columns are all text. */
   queryStrings(sql: string): Promise<string[][]>;
 }
 
@@ -24,7 +24,7 @@ const BATCH_ROWS = 250;
 const OCCURRENCES_PER_BATCH = 50_000;
 const CHECKSUM_MODULUS = 2_147_483_647;
 
-/** Returns the table and a WHERE clause that select the rows in the index. */
+/** Returns SQL to follow `FROM`: the table, and a WHERE clause that selects only the rows that are in its index. */
 export function indexedRowsSql(name: string, sql: string): string {
   const mayBePartial = fts5OptionOf(sql, 'content') !== undefined && fts5OptionOf(sql, 'columnsize') !== '0';
   const isIndexed = `EXISTS (SELECT 1 FROM ${quoteName(`${name}_docsize`)} WHERE id = f.rowid)`;
@@ -78,7 +78,7 @@ async function matchesContent(db: TextQueryConnection, name: string, sql: string
   }
 }
 
-/** Returns a sum over all occurrences of all terms, so the checksums of the batches add up to that of the index. */
+/** Returns a checksum that sums over all term occurrences, so the batches' checksums add up to the whole index's. */
 async function checksumOf(db: TextQueryConnection, vocabulary: string, columns: readonly string[]): Promise<bigint> {
   const termsOf = (rest: string): Promise<string[][]> =>
     db.queryStrings(
@@ -99,7 +99,7 @@ async function checksumOf(db: TextQueryConnection, vocabulary: string, columns: 
   }
 }
 
-/** Returns an aggregate over the rows of an fts5vocab table of type `instance`. */
+/** Returns an SQL aggregate that hashes the term positions in an fts5vocab table of type `instance`. */
 export function positionChecksumSql(columns: readonly string[]): string {
   const column = `CASE col ${columns.map((name, i) => `WHEN ${quoteText(name)} THEN ${i}`).join(' ')} ELSE 0 END`;
   const position = `((doc % ${CHECKSUM_MODULUS} * 48271 + coalesce(offset, 0) * 2053 + ${column} + 1) % ${CHECKSUM_MODULUS})`;

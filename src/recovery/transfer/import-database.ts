@@ -34,7 +34,7 @@ export interface DatabaseImportOptions {
   readonly restart: boolean;
   /** Whether the file replaces the contents of the database. */
   readonly replace: boolean;
-  /** Whether to upload a file with `auto_vacuum`, although members that run old versions cannot shrink a database. */
+  /** Whether to upload a file with `auto_vacuum` enabled, although old-version members cannot shrink a database. */
   readonly keepsAutoVacuum?: boolean;
   /** Where to write a converted copy of the file. Without it, the file is not converted. */
   readonly temporaryDirectory?: string;
@@ -58,7 +58,7 @@ export interface ImportResult {
   readonly notes: readonly string[];
 }
 
-/** The largest file that is loaded in one transaction. Its table and index pages must fit the server's transaction size limit. */
+/** The largest file that is loaded in one transaction. All its pages must fit within the server's transaction size limit. */
 export const MAX_SINGLE_TRANSACTION_BYTES: number = 16 * 1024 * 1024;
 const TRANSACTION_BYTES = 4 * 1024 * 1024;
 const TRANSACTION_ROWS = 50_000;
@@ -72,7 +72,7 @@ const LEADER_RETRY_MS = 100;
 const NOTHING_CHANGED = 'nothing was imported';
 const OUTCOME_UNKNOWN = 'the outcome of the import is unknown';
 
-/** Rejects with DqliteError. Its message describes the state of the database. */
+/** Rejects with a DqliteError whose message says what state the failure left the database in. */
 export async function importDatabase(options: DatabaseImportOptions): Promise<ImportResult> {
   const plan = planImport(options.source);
   const server = await connectToLeader(options.target);
@@ -142,7 +142,7 @@ class ImportRun {
 
   /**
    * Whether the file may be uploaded with its `auto_vacuum` setting. By default, an import never enables `auto_vacuum`,
-   * because shrinking fails on old members.
+   * because members that run old versions cannot shrink a database.
    */
   async #mayKeepAutoVacuum(): Promise<boolean> {
     const { source, replace, keepsAutoVacuum } = this.#options;
@@ -150,7 +150,7 @@ class ImportRun {
     return replace && Number((await this.server.rows('PRAGMA auto_vacuum'))[0]![0]) !== 0;
   }
 
-  /** Returns why SQL statements would produce a different database, or undefined. Reads all external-content indexes. */
+  /** Returns why an import through SQL would not reproduce the file, if so. This reads every external-content FTS5 index. */
   async #sqlCopyProblem(): Promise<string | undefined> {
     const { source, target, isStopped } = this.#options;
     const exec = async (sql: string): Promise<void> => {
@@ -278,7 +278,7 @@ class ImportRun {
     for (const { createSql, copy } of internalTables) {
       if (createSql !== undefined) await this.server.exec(createSql);
       else if (!(await this.#hasTable(copy.table))) continue;
-      // Replace only the rows that describe imported tables, and keep the rows that describe existing tables.
+      // In SQLite's internal tables, replace only the rows about imported tables, and keep those about existing tables.
       for (const [name] of this.#options.source.query(
         `SELECT DISTINCT ${firstColumn(copy)} FROM ${quoteName(copy.table)}`,
       )) {
@@ -290,7 +290,7 @@ class ImportRun {
       }
       await this.#copy(copy);
     }
-    // If the database already has tables, keep its version numbers.
+    // When adding to an existing database, keep its `user_version` and `application_id`.
     if (!this.#options.add) for (const pragma of pragmas) await this.server.exec(pragma);
     this.#options.checkSource?.();
     if (this.#hasMarkerTable) await this.server.exec(`DROP TABLE ${quoteName(MARKER_TABLE)}`);
@@ -317,7 +317,7 @@ class ImportRun {
     this.#createdObjects.push(object);
   }
 
-  /** Runs a statement, and prefixes its error message with the object name `about`. */
+  /** Runs a statement. On an SQLite error, prefixes the message with `about`, the name of the affected schema object. */
   async #run(sql: string, about: string, parameters?: Parameters<TransferConnection['exec']>[1]): Promise<void> {
     try {
       await this.server.exec(sql, parameters);

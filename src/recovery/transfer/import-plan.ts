@@ -41,7 +41,7 @@ export interface ImportPlan {
   readonly pragmas: readonly string[];
   /** Notes for the user on what will differ after the import. */
   readonly notes: readonly string[];
-  /** Whether an application table is named like a shadow table, which makes it read-only for SQL statements. */
+  /** Whether an application table is named like a shadow table. SQLite rejects SQL writes to such a table. */
   readonly hasReadOnlyTable: boolean;
 }
 
@@ -130,7 +130,7 @@ export function findRejectedDefinition(objects: readonly ImportedObject[]): stri
   }
 }
 
-/** Returns the objects in the order of the schema table. */
+/** Returns the tables, indexes, views and triggers in their order in `sqlite_schema`. */
 function schemaObjects(source: SourceDatabase): ImportedObject[] {
   const sql = 'SELECT type, name, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid';
   return source.queryStrings(sql).map(([type, name, text]) => {
@@ -141,7 +141,7 @@ function schemaObjects(source: SourceDatabase): ImportedObject[] {
   });
 }
 
-/** Rejects virtual tables that no query could use after the import. */
+/** Rejects virtual tables with an unknown module or FTS5 tokenizer, because no query could use them after the import. */
 function rejectUnknownModules(objects: readonly ImportedObject[]): void {
   const modules = [...Object.keys(COPYABLE_MODULES), ...COMPUTED_MODULES];
   const remedy = 'copy the file, drop the table from the copy, and import the copy';
@@ -157,7 +157,7 @@ function rejectUnknownModules(objects: readonly ImportedObject[]): void {
   if (rejected !== undefined) throw new DqliteError('UNSUPPORTED', `the FTS5 table ${rejected}`, { hint: remedy });
 }
 
-/** Omits generated columns and the hidden columns of virtual tables. */
+/** Returns a table's column names, without generated columns and the hidden columns of virtual tables. */
 function columnsOf(source: SourceDatabase, table: string): string[] {
   return source
     .queryStrings(`SELECT name FROM pragma_table_xinfo(${quoteText(table)}) WHERE hidden = 0`)

@@ -30,7 +30,7 @@ export interface DatabaseAddress {
   readonly host: Host;
   readonly servers: readonly string[];
   readonly database: string;
-  /** Set if a supervised application is writing. See `ConnectOptions`. */
+  /** The epoch of the supervised application that is writing, if any. See `ConnectOptions`. */
   readonly epoch?: string | undefined;
 }
 
@@ -90,7 +90,7 @@ export class TransferConnection {
     return { commands, end: { ...after, index: answer.index, term: answer.term }, commitIndex: answer.committed };
   }
 
-  /** Releases free pages for use by other databases. Skipped on C dqlite, where VACUUM can break old versions. */
+  /** Runs VACUUM to release free pages to other databases. Skipped on C dqlite, where it can break old versions. */
   async shrink(): Promise<void> {
     if (await supportsUpload(this.#session.connection)) await this.exec('VACUUM');
   }

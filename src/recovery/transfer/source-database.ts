@@ -1,7 +1,7 @@
 /**
  * Reads a UTF-8 SQLite database with any page size and journal mode. SQLite's WebAssembly build accesses it through a
  * read-only VFS, which returns the newest pages from the write-ahead log or the main file, as if the database were in
- * rollback mode. No files are created next to it, and the file can be of any size.
+ * rollback mode. No files are created next to the database, which can be of any size.
  */
 
 import type { TemporaryFile } from '../../base/host/index.ts';
@@ -51,7 +51,7 @@ export interface SourceOptions {
   readonly wal?: SyncFile | undefined;
   /** Called after each read with the number of bytes. */
   readonly onRead?: (size: number) => void;
-  /** Set if `read` throws for unfetched pages. Fetches the pages missed since the previous call, or returns undefined if none were. */
+  /** Set if `read` throws on unfetched pages. Fetches the pages missed since the last call; returns undefined if there were none. */
   readonly fetchMissed?: () => Promise<void> | undefined;
   readonly onClose?: () => void;
 }
@@ -168,7 +168,7 @@ export class SourceDatabase {
     }
   }
 
-  /** Returns each row of a query as an array. Throws DqliteError SQLITE. */
+  /** Yields each row of a query as an array. Throws DqliteError UNSUPPORTED or DAMAGED. */
   *query(sql: string): Generator<SourceValue[]> {
     const { exports, heap, outPointer } = this.#instance;
     const text = encodeUtf8(`${sql}\0`);
@@ -196,7 +196,7 @@ export class SourceDatabase {
     return [...this.query(sql)].map(row => row.map(value => textOf(value)));
   }
 
-  /** Reads the current pages, as if in rollback mode. Returns false on a short read. */
+  /** Reads bytes of the database with its WAL applied, as if it were in rollback mode. Returns false on a short read. */
   read(target: Uint8Array, offset: number): boolean {
     return this.#file.read(target, offset);
   }
@@ -249,7 +249,7 @@ export function textOf(value: SourceValue): string {
   return value === null ? '' : String(value);
 }
 
-/** The file as SQLite sees it. */
+/** The database as SQLite sees it: one rollback-mode file, with the pages of the write-ahead log applied. */
 class VirtualFile {
   readonly pageSize: number;
   readonly size: number;
@@ -376,13 +376,13 @@ function fileMethods(instance: WasmInstance, file: FileAccess, characteristics: 
         const piece = heap.bytes.subarray(target, target + size);
         return file.read(piece, Number(offset)) ? SQLITE_OK : SQLITE_IOERR_SHORT_READ;
       } catch {
-        // A callback must not throw.
+        // Return an error code instead, because a callback from SQLite must not throw.
         return SQLITE_IOERR_READ;
       }
     },
     xWrite: (_file: Pointer, source: Pointer, size: number, offset: bigint) =>
       file.write(heap.bytes.subarray(source, source + size), Number(offset)) ? SQLITE_OK : SQLITE_IOERR_WRITE,
-    // SQLite truncates these files only when it rolls back.
+    // A no-op, because SQLite truncates these files only when it rolls back.
     xTruncate: () => SQLITE_OK,
     xSync: (_file: Pointer, _flags: number) => SQLITE_OK,
     xFileSize: (_file: Pointer, out: Pointer) => {
@@ -398,7 +398,7 @@ function fileMethods(instance: WasmInstance, file: FileAccess, characteristics: 
   });
 }
 
-/** Registers the callbacks as the default VFS of this database's dedicated SQLite instance. */
+/** Registers a VFS that serves `file` and `output` as the default VFS of this database's dedicated SQLite instance. */
 function installVfs(instance: WasmInstance, file: VirtualFile, output: VacuumOutput | undefined): void {
   const { heap } = instance;
   const access = { read: file.read.bind(file), write: () => false, size: () => file.size };

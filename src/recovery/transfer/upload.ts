@@ -91,8 +91,8 @@ async function sendChunks(
 }
 
 /**
- * Copies a file into a temporary one that can be uploaded: with 4096-byte pages, and without `auto_vacuum`. Blocks while copying.
- * Closing the copy deletes it. Resolves with undefined without temporary files. Rejects with DqliteError.
+ * Makes a temporary copy that can be uploaded: with 4096-byte pages, and without `auto_vacuum`. Blocks while copying.
+ * Closing the copy deletes it. Resolves with undefined if the host has no temporary files. Rejects with DqliteError.
  */
 export async function convertPages(
   source: SourceDatabase,

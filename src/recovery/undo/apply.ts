@@ -1,4 +1,4 @@
-/** Applies a plan, inside a write transaction with foreign keys off. */
+/** Applies an undo plan. The caller must have begun a write transaction with foreign keys off. */
 
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
@@ -22,7 +22,7 @@ export interface ApplyOptions {
   readonly onCreateIndex: (index: UndoSchemaObject | undefined) => void;
 }
 
-/** Adds any problems to the plan's notes and blockers. Rejects with DqliteError. */
+/** Applies the plan, and adds any problems that it finds to `plan.notes` and `plan.blockers`. Rejects with DqliteError. */
 export async function applyPlan(server: TransferConnection, plan: UndoPlan, options: ApplyOptions): Promise<void> {
   const { comparison, scope } = plan;
   const { created, dropped, result } = scope;
@@ -47,7 +47,7 @@ export async function applyPlan(server: TransferConnection, plan: UndoPlan, opti
   await writeStatistics(server, plan);
 
   const triggers = result.triggers.filter(({ owner }) => touched.has(owner));
-  // Recreate the triggers on views first, because a replayed statement may write to an index through a view.
+  // Recreate the triggers on views first, because a replayed trigger statement may write to a search index through a view.
   for (const { owner, sql } of triggers) if (result.table(owner) === undefined) await server.exec(sql);
   for (const [replay, source] of replays) {
     const hasGap = result
@@ -133,7 +133,7 @@ function createTriggerReplays(
   return sources.map(name => [new TriggerReplay(server, reader, result, index, tableOf(name)), name]);
 }
 
-/** Orders parent tables first, because a child table's triggers may extend the index entry of the parent row. */
+/** Orders parent tables first, because a child table's triggers may extend the parent row's entry in a search index. */
 function parentsFirst(schema: UndoSchema, names: readonly string[]): string[] {
   const seen = new Set<string>();
   const withAncestors = (name: string): string[] => {
@@ -160,7 +160,7 @@ async function prepareTriggerReplays(server: TransferConnection, plan: UndoPlan)
   return replays;
 }
 
-/** After an index was copied from the restore point, reindexes the source rows that have changed since then. */
+/** After a search index was copied from the restore point, reindexes the source rows that have changed since that point. */
 async function reindexChangedRows(
   server: TransferConnection,
   plan: UndoPlan,

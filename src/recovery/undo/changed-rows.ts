@@ -1,4 +1,4 @@
-/** Turns the output of the row diff into the keys with which SQL finds those rows. */
+/** Converts the output of the row diff into row keys that SQL statements can look up. */
 
 import { viewOf } from '../../base/lib/bytes.ts';
 import { foldCase } from '../../base/sql/quote.ts';
@@ -14,7 +14,7 @@ import type { KeyColumn, UndoTable } from './schema.ts';
 export const owningTableName = (table: StoredTable): string =>
   foldCase(table.kind === 'shadow' ? virtualTableNameOf(table) : table.name);
 
-/** Returns the values of stored columns, with text as its exact bytes. */
+/** Returns a row's values in the `key` columns, with text as its exact bytes. */
 export function keyValues(row: DiffRow, key: readonly KeyColumn[]): SourceValue[] {
   const fields = fieldsOf(row);
   return key.map(({ name }) => {

@@ -57,13 +57,13 @@ export class DatabaseComparison {
     return (this.#keyReuseEvidence ??= this.#history.read(this.historical, this.live));
   }
 
-  /** `name` must be case-folded. A table that is missing on one side counts as empty. Results are cached. */
+  /** Returns a table's changed rows (cached). `name` must be case-folded. A missing table counts as empty. */
   async changes(name: string): Promise<RowChanges> {
     if (!this.#changes.has(name)) this.#changes.set(name, await this.#compare(name));
     return this.#changes.get(name)!;
   }
 
-  /** Like `changes`, after the open transaction has written rows and changed the schema. */
+  /** Like `changes`, but after the open transaction has changed the schema to `schema` and written the rows `written`. */
   async changesAfterWrite(schema: UndoSchema, name: string, written: Iterable<RowId>): Promise<RowChanges> {
     const [historical, live] = [keyedTable(this.historical.schema, name), keyedTable(schema, name)];
     if (!hasSameKey(historical, live)) return this.#allRowsReplaced(historical, live);
@@ -73,8 +73,9 @@ export class DatabaseComparison {
   }
 
   /**
-   * Updates the comparison with the commits since the last call. Returns `rows` if they changed rows of `tables`, and `obsolete`
-   * if they invalidated the whole comparison. `tables` must include every table passed to `changes`; undefined means all tables.
+   * Updates the comparison with the commits since the last call. Returns `rows` if they changed rows of `tables`, and
+   * `obsolete` if they invalidated the whole comparison. `tables` (undefined: all tables) must include every table that was
+   * passed to `changes`.
    */
   async catchUp(tables: ReadonlySet<string> | undefined): Promise<'nothing' | 'rows' | 'obsolete'> {
     this.#keyReuseEvidence = undefined;
@@ -96,7 +97,7 @@ export class DatabaseComparison {
     return hasWrites ? 'rows' : 'nothing';
   }
 
-  /** Returns which of `tables` a commit has changed, or undefined if it changed the schema. */
+  /** Returns which of `tables` a commit changed, or undefined if it changed the schema. Adds its rows to `touched`. */
   async #changedTablesIn(
     step: VersionPair,
     tables: ReadonlySet<string> | undefined,
@@ -199,7 +200,7 @@ function keyedTable(schema: UndoSchema, name: string): UndoTable | undefined {
 const hasSameKey = (historical: UndoTable | undefined, live: UndoTable | undefined): boolean =>
   historical !== undefined && JSON.stringify(historical.key) === JSON.stringify(live?.key);
 
-/** Returns whether equal records mean equal rows, as after ADD COLUMN or RENAME COLUMN. */
+/** Whether equal stored records mean equal rows in both table definitions, as they do after ADD COLUMN or RENAME COLUMN. */
 function hasSameLayout(historical: UndoTable, live: UndoTable): boolean {
   if (historical.sql === live.sql) return true;
   const isInPlace = (name: string, position: number): boolean =>

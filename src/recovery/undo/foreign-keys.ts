@@ -77,7 +77,7 @@ export async function checkReferences(
       }
     }
   }
-  // Emit one note per parent table, so that one UPDATE does not cause a note for each child table.
+  // Emit one note per parent table, so that one UPDATE of a parent does not cause a note for each of its child tables.
   for (const group of warnings.values()) notes.push(await describeWarnings(group));
 }
 
@@ -140,7 +140,7 @@ async function hasLostAllChildren(
   return false;
 }
 
-/** Lists the rows that foreign key actions may have deleted or changed along with the restored rows. */
+/** Returns notes on the rows that foreign key actions may have deleted or changed along with the rows being restored. */
 export async function cascadeNotes(
   comparison: DatabaseComparison,
   named: ReadonlySet<string>,

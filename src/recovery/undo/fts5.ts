@@ -1,4 +1,4 @@
-/** Compares FTS5 indexes that do not store their text, and rebuilds them from their content table. */
+/** Compares and rebuilds FTS5 indexes that do not store their text. Rebuilding reads the content table. */
 
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import { fts5OptionOf } from '../../base/sql/virtual-table.ts';
@@ -30,7 +30,7 @@ async function withVocabTables<T>(
   return result;
 }
 
-/** Compares a checksum of the positions of each term. The shadow tables of equal indexes can differ in every byte. */
+/** Compares a checksum of each term's positions, because the shadow tables of equal indexes can differ in every byte. */
 export function isSameIndex(historical: RowReader, live: RowReader, table: UndoTable): Promise<boolean> {
   const page = (reader: RowReader, after: UndoRow | undefined): Promise<UndoRow[]> =>
     reader.select(

@@ -15,7 +15,7 @@ import { toRowId, isSameRow, rowsById } from './rows.ts';
 import type { KeyColumn, UndoTable, DatabaseVersion } from './schema.ts';
 
 export interface RowidHistory {
-  /** The rowids that may have been free at some point. While they were, a commit could have reused a lower rowid. */
+  /** The rowids that may have been unused at some point. SQLite reuses a rowid only while all higher ones are unused. */
   readonly vacatedRowids: RowIds;
   /** The rowids that were deleted and then assigned to a row whose values differ from those at the restore point. */
   readonly reused: RowIds;
@@ -37,7 +37,7 @@ export class KeyHistory {
   readonly #loweredCounters = new Set<string>();
   #counters: ReadonlyMap<string, bigint> | undefined = undefined;
 
-  /** `entry` is the commit to revert, if any. */
+  /** `revertedEntry` is the commit to revert, if any. */
   constructor(pages: LivePages, revertedEntry: VersionPair | undefined) {
     this.#pages = pages;
     this.#revertedEntry = revertedEntry;
@@ -62,10 +62,7 @@ export class KeyHistory {
     this.#pages.close();
   }
 
-  /**
-   * Marks the reverted entry's rowids as vacated. The revert restores those rows, so a second run could mistake them for
-   * untouched rows.
-   */
+  /** Marks the reverted entry's rowids as vacated. Otherwise a second revert could mistake the restored rows for untouched ones. */
   async #addRevertedEntry(entry: VersionPair): Promise<void> {
     const diff = await new CommitDiffer().diff(entry);
     for await (const batch of diff.rows(({ name }) => this.#tables.has(foldCase(name)))) {
@@ -96,7 +93,7 @@ export class KeyHistory {
       }
       if (returned.length > 0) await addReusedRowids(historical, original, returned, history.reused);
     }
-    // Within one commit, a delete plus an insert looks like an update. Freeing a lower rowid takes at least two such rows.
+    // Within one commit, a delete plus an insert looks like an update. Reusing a rowid below the highest takes two or more.
     const suspects = [...updated].filter(([, ids]) => ids.length > 1);
     if (suspects.length === 0 || !(await removesReference(diff, historical, live))) return;
     for (const [name, ids] of suspects) for (const id of ids) this.#tables.get(name)!.vacatedRowids.add(id);

@@ -25,7 +25,7 @@ interface LogAfterRestorePoint {
 export interface UndoTarget extends DatabaseAddress {
   /**
    * Opens the archived log after the restore point. Resolves with undefined if that point is not in the cluster's history.
-   * With `everyCommit`, no `rewrite` is used and commands are not combined.
+   * With `everyCommit`, the result has every command of that log, uncombined, and no `rewrite`.
    */
   readonly laterLog?: ((everyCommit: boolean) => Promise<LogAfterRestorePoint | undefined>) | undefined;
   /** Where to store changed pages. By default, they stay in memory. */
@@ -35,7 +35,7 @@ export interface UndoTarget extends DatabaseAddress {
 type OnCommit = (versions: VersionPair) => Promise<void>;
 
 const IN_MEMORY_SPOOL: SpoolOptions = { open: undefined, memoryBytes: Infinity, maxMemoryBytes: Infinity };
-/** An entry can commit through the followers before the leader has stored it. The leader gets this long to store it. */
+/** An entry can commit before the leader has stored it. Wait for the leader with up to 1,000 pauses of 2 ms. */
 const [STORE_PAUSE_MS, MAX_STORE_PAUSES] = [2, 1000];
 
 /** Methods reject with DqliteError. */
@@ -64,14 +64,14 @@ export class LivePages {
     return this.#rewrite === undefined ? baseAndCommitted : fullyChangedPair(this.#source, baseAndCommitted.after);
   }
 
-  /** Whether `update` reports single commits. */
+  /** Whether the pages come from the log instead of a dump, so that `update` reports individual commits. */
   get followsLog(): boolean {
     return this.#position !== undefined;
   }
 
   async start(): Promise<void> {
     this.#position = await this.#replayArchivedLog().catch((error: unknown) => {
-      // A gap or damage after the restore point does not prevent an undo.
+      // Fall back to a dump, so that a gap or damage after the restore point does not prevent an undo.
       if (!isDamageError(error)) throw error;
       return undefined;
     });

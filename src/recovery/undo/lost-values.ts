@@ -1,4 +1,4 @@
-/** Finds the rows of other tables that hold copies, made by the reverted entry, of values that are not being restored. */
+/** Finds the rows of other tables into which the reverted entry copied old values that the revert cannot restore. */
 
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
 import type { RowReader, UndoRow } from './reader.ts';
@@ -17,7 +17,7 @@ export class LostValues {
   readonly #versions: VersionReaders;
   /** For each lost string or BLOB, the number of rows that lost it. Numbers are not counted, because they often match by chance. */
   readonly #counts = new Map<string, number>();
-  /** For each lost value, the values that follow it in a row that lost it. */
+  /** For each lost value, the lost values that come directly after it in the same row. */
   readonly #nextLostValues = new Map<string, Set<string>>();
 
   private constructor(source: string, versions: VersionReaders) {
@@ -35,8 +35,8 @@ export class LostValues {
   }
 
   /**
-   * Returns the rows into which the entry may have copied lost values. Such a row received two adjacent values of one lost
-   * row, or a lost string that the entry wrote no more often than it was lost.
+   * Returns the rows into which the entry may have copied lost values. A row qualifies if it received two adjacent values of
+   * one lost row, or a lost string that the entry wrote to no more rows than lost it.
    */
   async findCopiesIn(reversal: TableReversal): Promise<RowIds> {
     const holders = new RowIds();
@@ -85,7 +85,7 @@ const differingValues = (row: UndoRow, other: UndoRow | undefined): UndoRow =>
 const comparisonKey = (value: SourceValue): string =>
   value instanceof SourceText ? textOf(value) : value instanceof Uint8Array ? toRowId([value]) : String(value);
 
-/** Returns the scalar values in a JSON array or object, because an archive table often stores a whole row as JSON. */
+/** Returns the scalar values in a JSON array or object, because a table of deleted rows often stores each row as JSON. */
 function jsonValues(value: SourceValue): string[] {
   const text = value instanceof SourceText ? textOf(value) : '';
   if (!/^[[{]/.test(text)) return [];

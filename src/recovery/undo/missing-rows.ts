@@ -12,7 +12,7 @@ interface TableRows {
   readonly table: UndoTable;
   readonly restorable: RowIds;
   readonly skipped: Map<string, RowIds>;
-  /** The rows whose parent is identified only by an AUTOINCREMENT counter, grouped by parent table. */
+  /** The restorable rows whose parent is assumed to be the same only because of AUTOINCREMENT, by parent table. */
   readonly unverified: Map<string, RowIds>;
   /** For each restorable row, the rows that cannot be restored without it. */
   readonly children: Map<RowId, [TableRows, RowId][]>;
@@ -30,7 +30,7 @@ export class MissingRows {
     this.#comparison = comparison;
   }
 
-  /** Each table must either have an unchanged definition or have been dropped. */
+  /** Finds the missing rows of `tables`. Each table must either have an unchanged definition or have been dropped. */
   static async find(
     comparison: DatabaseComparison,
     tables: readonly UndoTable[],

@@ -12,17 +12,17 @@ import type { TableReversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
 import { batches, toRowId, isSameValue, readRows, rowsById } from './rows.ts';
 
-/** Each search reads all changed rows and follows a chain of moves by one step. After this many searches, all candidates are kept. */
+/** Each search reads all changed rows and follows a chain of moves by one step. After this many, no candidate row is reverted. */
 const MAX_SEARCHES = 8;
 
 const isTextOrBlob = (value: SourceValue): boolean => typeof value === 'object';
 
-/** Returns the values other than NULL, each with the position of its column. */
+/** Returns a row's non-NULL values as cells: strings that combine the column position and the value. */
 const cellsOf = (row: UndoRow, isWanted: (value: SourceValue, position: number) => boolean = () => true): string[] =>
   row.flatMap((value, i) => (value !== null && isWanted(value, i) ? [`${i} ${toRowId([value])}`] : []));
 
 export class MovedRows {
-  /** Whether a deleted row is neither restored nor found under another key, which means that it may have moved to another table. */
+  /** Whether some deleted row is neither restored nor found under another key, so that it may have moved to another table. */
   hasMissingRow = false;
   readonly #reversal: TableReversal;
   readonly #comparison: DatabaseComparison;
@@ -45,7 +45,7 @@ export class MovedRows {
     this.#nonKeyColumns = columns.filter(column => !primaryKey.some(({ name }) => name === column));
   }
 
-  /** Returns the rows to keep, because each may be the moved copy of a row that became unrestorable since the last call. */
+  /** Returns the rows not to revert: each may be the moved copy of a row that became unrestorable since the last call. */
   async takeMovedCopies(): Promise<RowIds> {
     const { inserted, updated, originalChanges } = this.#reversal;
     const unrestored = [...this.#reversal.takeUnrestored()].filter(
@@ -70,7 +70,7 @@ export class MovedRows {
     return RowIds.of(holders, await this.#findSimilar(rows, candidates));
   }
 
-  /** Returns the unrestored rows that no search found under another key, since the last call. */
+  /** Returns the unrestored rows that were not found under another key, except those that an earlier call returned. */
   takeMissing(): RowId[] {
     return this.#missingRows.splice(0);
   }
@@ -79,7 +79,7 @@ export class MovedRows {
     return rowsById(reader, this.#reversal.table, this.#nonKeyColumns, ids);
   }
 
-  /** Removes and returns the updated `rows` that did not move. The evidence is a unique string in a column that the entry never updated. */
+  /** Removes and returns the updated `rows` that kept their key, as shown by a unique string in a column that the entry never updated. */
   async #takeUnmoved(rows: Map<RowId, UndoRow>): Promise<Map<RowId, UndoRow>> {
     const { inserted, updated, columns: written } = this.#reversal.originalChanges;
     const isUnwritten = this.#nonKeyColumns.map(name => !written.has(foldCase(name)));
@@ -125,8 +125,8 @@ export class MovedRows {
   }
 
   /**
-   * Removes from `rows` each deleted row that has a string which is unique both before and after the entry. Returns the rows
-   * that now hold their values.
+   * Finds deleted `rows` that were moved and edited, by a string that is unique both before and after the entry. Removes
+   * them from `rows`, and returns the rows that now hold their values.
    */
   async #takeEditedCopies(rows: Map<RowId, UndoRow>): Promise<RowIds> {
     const { inserted, deleted, updated } = this.#reversal.originalChanges;

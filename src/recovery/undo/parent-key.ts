@@ -1,4 +1,4 @@
-/** The columns that a foreign key refers to. Compares the two rows that have a given key in the two states. */
+/** The parent key of a foreign key. For a given key value, it compares the row at the restore point with the live row. */
 
 import { foldCase, quoteName } from '../../base/sql/quote.ts';
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
@@ -39,7 +39,7 @@ interface ParentTable {
 /** The state of a table's AUTOINCREMENT counter. `suspect`: it looks intact, but another table's counter was lowered. */
 type AutoincrementState = 'none' | 'intact' | 'suspect';
 
-/** How many of the newest rows to search for a row that was never deleted. If none is found, keys are assumed to be reusable. */
+/** How many of the newest rows to search for one that was never deleted. If none is found, any key may have been reused. */
 const MAX_UNDELETED_SEARCH_ROWS = 1000;
 
 export class ParentKey {
@@ -77,7 +77,7 @@ export class ParentKey {
     return this.#parent?.table.foreignKeys ?? [];
   }
 
-  /** Resolves with undefined if the table has no rowids or its history is unavailable. Any key may then be reused. */
+  /** Returns the rowid history. Undefined if it is unavailable or the table has no rowids: any key may then be reused. */
   readHistory(): Promise<RowidHistory | undefined> {
     return (this.#history ??= this.#readHistory());
   }
@@ -93,7 +93,7 @@ export class ParentKey {
     return evidence.tables.get(this.#table);
   }
 
-  /** Looks up the row of each key in a batch, and returns its values of a foreign key; undefined if it refers to nothing. */
+  /** For each key in `tuples` (one batch), returns that row's values of a foreign key; undefined if it refers to nothing. */
   async foreignKeyValues({ columns }: ForeignKey, tuples: readonly UndoRow[]): Promise<(UndoRow | undefined)[]> {
     const rows = await lookUpParentRows(this.#parent, tuples, columns);
     return rows.map(row => (row?.values.includes(null) === false ? row.values : undefined));
@@ -177,7 +177,7 @@ export class ParentKey {
     const history = await this.readHistory();
     if (history?.reused.has(id) === true) return 'replaced';
     if (history === undefined || this.autoincrementState === 'none') return 'changed';
-    // Without a surviving row, distrust the counter: one commit can empty a table, reset its counter and raise it.
+    // If no row has survived, distrust the counter: one commit can empty a table, reset its counter and raise it again.
     if ((await this.newestUndeleted()).length === 0) return 'changed';
     return this.autoincrementState === 'intact' && values.length >= changed.length ? 'edited' : 'rewritten';
   }

@@ -12,8 +12,8 @@ export interface ParentMatch {
   /** The parent row in the state that the child row was read from. */
   readonly parent: RowId | undefined;
   /**
-   * What the parent key refers to in the version being compared: no row (`absent`), possibly another row (`different`),
-   * or the same row unless an AUTOINCREMENT counter was lowered in between (`unproven`).
+   * What the parent key refers to in the other state: no row (`absent`), possibly another row (`different`), or the same row
+   * unless an AUTOINCREMENT counter was lowered in between (`unproven`).
    */
   readonly parentStatus: 'absent' | 'different' | 'unproven';
 }
@@ -30,8 +30,8 @@ interface ParentRow {
 }
 
 /**
- * Deleting a row usually deletes its descendants too, and their replacements can look identical, such as the empty cart
- * of a new customer. So this class follows the references of each parent row up to its last ancestor.
+ * Compares parent rows together with all their ancestors. Deleting a row usually deletes its descendants too, and their
+ * replacements can look identical, such as the empty cart of a new customer.
  */
 export class ParentRows {
   readonly #comparison: DatabaseComparison;
@@ -54,7 +54,7 @@ export class ParentRows {
     this.#state = state;
   }
 
-  /** Returns a verdict for each value of the foreign key. A verdict is undefined if the value refers to the same row in both states. */
+  /** Returns a `ParentMatch` for each value of the foreign key, or undefined if the value refers to the same row in both states. */
   async checkKeys(foreignKey: ForeignKey, tuples: readonly UndoRow[]): Promise<(ParentMatch | undefined)[]> {
     const rows = await this.#load(this.#parentKeyFor(foreignKey), tuples);
     const replaced = await this.#findReplaced(false);
@@ -78,8 +78,8 @@ export class ParentRows {
   }
 
   /**
-   * Loads the rows and their ancestors. Ancestors are collected first, without cluster requests, so even long chains are
-   * compared in batches.
+   * Loads and compares rows and their ancestors. It collects all ancestors from the restore point first, so that the live
+   * rows can be read in batches.
    */
   async #load(first: ParentKey, tuples: readonly UndoRow[]): Promise<ParentRow[]> {
     const unread = new Map<ParentKey, ParentRow[]>();
@@ -118,8 +118,8 @@ export class ParentRows {
   }
 
   /**
-   * Returns the rows that may have been deleted and replaced. SQLite reuses a rowid only if all higher rowids are free, so a row
-   * that was never deleted proves that the rows below it were not replaced. That can in turn clear their descendants.
+   * Returns the rows that may have been deleted and replaced. SQLite reuses a rowid only if all higher rowids are free, so a
+   * row that was never deleted proves that the rows below it were not replaced. That can in turn rule out their descendants.
    */
   async #findReplaced(distrustsCounters: boolean): Promise<Set<ParentRow>> {
     if (!this.#hasChangedRow) return new Set();

@@ -13,7 +13,7 @@ import { planSearchIndexes, type SearchIndexStep } from './virtual-tables.ts';
 export interface UndoPlan extends UndoFindings {
   readonly comparison: DatabaseComparison;
   readonly scope: UndoScope;
-  /** The tables that are restored exactly. */
+  /** The tables whose rows are restored to exactly their state at the restore point. */
   readonly exactTables: readonly UndoTable[];
   /** The tables in which only missing rows are restored, and those rows. */
   readonly missingRowTables: readonly UndoTable[];
@@ -86,7 +86,7 @@ export function triggerNotes(
       table !== undefined &&
       !requested.has(historical.schema.objectByName(table.name)!) &&
       (table.kind === 'ordinary' || !result.sourceTablesOf(table).includes(owner));
-    // The application may write the table and its index together, through a view.
+    // Include views that write to the table, because the application may update a table and its search index through one.
     const writers = [owner, ...views.filter(view => result.triggerTargets(view).includes(owner))];
     return writers.flatMap(writer =>
       result

@@ -1,4 +1,4 @@
-/** Keeps a plan up to date while other clients write, so that little is left to do under the write lock. */
+/** Keeps an undo plan up to date while other clients write, so that little is left to do under the write lock. */
 
 import type { VersionPair } from '../archive/index.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
@@ -11,7 +11,7 @@ import { serverReader, sourceReader } from './reader.ts';
 
 export type MakePlan = (comparison: DatabaseComparison) => Promise<UndoPlan>;
 
-/** Each round covers the commits made during the previous one, so the rounds get shorter. */
+/** The number of catch-up rounds. Each covers the commits made during the previous one, so the rounds get shorter. */
 const CATCH_UP_ROUNDS = 3;
 
 /** Methods reject with DqliteError. The caller must call `close`. */
@@ -69,8 +69,8 @@ export class UndoPlanner {
   }
 
   /**
-   * Runs `work`. If it fails on archive damage, runs it again with the live pages from a dump. This covers all of `work`, because
-   * a plan also reads pages while it is previewed or applied. `work` must change nothing if it fails.
+   * Runs `work`. If it fails on archive damage, runs it again with the live pages from a dump. Wrap the whole operation,
+   * because a plan also reads pages while it is previewed or applied. `work` must change nothing if it fails.
    */
   async withDumpFallback<Result>(work: () => Promise<Result>): Promise<Result> {
     try {

@@ -10,7 +10,7 @@ export type UndoRow = SourceValue[];
 export interface RowReader {
   /** Runs `SELECT <expressions> <rest>`. */
   select(expressions: readonly string[], rest: string): Promise<UndoRow[]>;
-  /** Creates or drops a temporary table. */
+  /** Runs a statement that creates or drops a temporary table. */
   exec(sql: string): Promise<void>;
 }
 
@@ -32,7 +32,7 @@ export function serverReader(server: TransferConnection): RowReader {
   };
 }
 
-/** The protocol truncates text at a NUL and the client replaces invalid UTF-8, so text is sent as a tagged blob. */
+/** Sends text as a tagged blob, because the protocol truncates text at a NUL and the client replaces invalid UTF-8. */
 const taggedExpression = (value: string): string =>
   `CASE WHEN typeof(${value}) IN ('text', 'blob') THEN CAST(substr(typeof(${value}), 1, 1) || (${value}) AS BLOB) ELSE ${value} END`;
 

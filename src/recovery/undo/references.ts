@@ -17,7 +17,7 @@ export interface BrokenReference extends ParentMatch {
 /** The number of child rows checked per group, which limits how many ancestor rows are in memory at a time. */
 const ROWS_PER_GROUP = 25_000;
 
-/** One foreign key of a child table, as one of the two states defines it. */
+/** Checks one foreign key of a child table, as defined in `state`, against the parent rows of the other state. */
 export class ReferenceChecker {
   readonly child: UndoTable;
   readonly foreignKey: ForeignKey;

@@ -17,7 +17,7 @@ import {
 } from './rows.ts';
 import { columnsOf, type UndoTable } from './schema.ts';
 
-/** How reverting a row changes some of its columns. `from` or `to` is undefined if the row does not exist or a value is NULL. */
+/** How reverting a row changes some of its columns. `from` or `to` is undefined if the row is absent or any value is NULL. */
 export interface ValueChange {
   readonly id: RowId;
   readonly from: UndoRow | undefined;
@@ -87,7 +87,7 @@ export class TableReversal {
     this.#afterReader = afterReader;
   }
 
-  /** `ids` must include the rows that the entry changed. They are primary keys if `isKeyed`. */
+  /** `ids` must include every row that the entry changed. With `isKeyed`, they are primary keys, not hidden rowids. */
   static async of(
     { table, ids, isKeyed }: { readonly table: UndoTable; readonly ids: RowIds; readonly isKeyed: boolean },
     options: ReversalOptions,
@@ -262,7 +262,7 @@ export class TableReversal {
     }
   }
 
-  /** A deleted row gets its hidden rowid back if that is free, and otherwise a new one. */
+  /** Gives a new hidden rowid to each deleted row whose original rowid is in use. The other rows get theirs back. */
   async #assignRowids(): Promise<void> {
     const { historical, live } = this.#comparison;
     let last: bigint | undefined;

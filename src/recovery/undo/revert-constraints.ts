@@ -28,7 +28,7 @@ const movedFromReason = (table: string): string =>
 
 /** Data that the entry removed from tables that are not being reverted. */
 export interface UnrestoredData {
-  /** A table that is missing rows which the entry deleted. */
+  /** The name of a table in which rows that the entry deleted are still missing, if there is such a table. */
   readonly missing?: string | undefined;
   readonly overwritten: readonly LostValues[];
 }
@@ -54,7 +54,7 @@ export class RevertConstraints {
     this.#reversals = new Map(reversals.map(reversal => [reversal.table.owner, reversal]));
   }
 
-  /** Skips violating rows and resolves with notes. Partial and expression indexes are checked when rows are written. */
+  /** Skips rows that would violate a constraint, and returns notes. Partial and expression indexes are checked on write. */
   static async enforce(
     comparison: DatabaseComparison,
     reversals: readonly TableReversal[],
@@ -132,7 +132,7 @@ export class RevertConstraints {
 
   async #checkUnique(reversal: TableReversal, key: readonly KeyColumn[]): Promise<void> {
     const { reader } = this.#comparison.live;
-    // Track the rows that really release their unique value: a reverted row can keep a value from a later commit.
+    // Track which rows really release their unique value, because a reverted row can keep a value from a later commit.
     const moving = new RowIds();
     const claims: [SkippedRow, RowId][] = [];
     for await (const batch of reversal.valueChanges(namesOf(key))) {
@@ -184,8 +184,8 @@ export class RevertConstraints {
   }
 
   /**
-   * Skips a parent row if reverting it would remove a referenced key. It is still reverted if the references are removed
-   * too, or if the row that had the key before is restored.
+   * Skips a parent row if reverting it would remove a key that child rows refer to. The row is still reverted if those
+   * references are removed too, or if the row that had the key before the entry is restored.
    */
   async #checkChildren(child: UndoTable, foreignKey: ForeignKey): Promise<void> {
     const reversal = this.#reversals.get(foreignKey.parent);
@@ -219,8 +219,8 @@ export class RevertConstraints {
   }
 
   /**
-   * Skips an update that may really be a delete plus an insert with the same key. Reverting it would give the new row's
-   * children the old parent.
+   * Skips an update that may really be a delete plus an insert with the same key. Reverting it would attach the new row's
+   * children to the old row.
    */
   async #checkPossiblyReplaced(child: UndoTable, foreignKey: ForeignKey): Promise<void> {
     const reversal = this.#reversals.get(foreignKey.parent);
@@ -266,7 +266,7 @@ export class RevertConstraints {
     return holders.map(rows => rows.find(({ id }) => parents.willWrite(id))?.id);
   }
 
-  /** Returns pairs of a live parent row and a row that refers to it. A join compares them as SQLite's own check does. */
+  /** Returns [parent, child] for each live row that refers to one of `ids`. A join compares keys like SQLite's own check. */
   async #referencingRows(
     parent: UndoTable,
     key: readonly KeyColumn[],

@@ -128,7 +128,7 @@ export async function planRevert(
     ...{ dropped: new Set(), created: new Set(), result: live.schema, notes: [] },
   });
   const scope = scopeOf(changed);
-  // Ordinary tables need no trigger notes, because what triggers wrote to them is part of the entry.
+  // Omit ordinary tables from the trigger notes, because what triggers wrote to them is part of the reverted entry.
   const ordinary = historical.schema.tables.filter(({ kind }) => kind === 'ordinary').map(({ owner }) => owner);
   findings.notes.push(...triggerNotes(comparison, scopeOf([...requestedTables, ...ordinary]), changed));
   const effects = { missing: false, isWholeDatabase: false, isRevert: true, exact: new Set<string>(), changed };
@@ -181,7 +181,7 @@ async function schemaVersion({ reader }: DatabaseVersion): Promise<string> {
   return (await selectStrings(reader, ['schema_version'], 'FROM pragma_schema_version'))[0]![0]!;
 }
 
-/** Returns the tables whose rows are reverted, and reports what else the entry changed. */
+/** Returns the tables whose rows will be reverted. Adds a note or blocker to `findings` for the entry's other changes. */
 function selectTables(
   { historical, live }: DatabaseComparison,
   entry: RevertedEntry,

@@ -1,4 +1,4 @@
-/** Sets of row keys. A mistaken statement tends to affect consecutive rowids, so these are stored as ranges. */
+/** Sets of row keys. A mistaken statement tends to affect consecutive rowids, so rowids are stored as ranges. */
 
 /** The values of a row's `UndoTable.key`, as SQL literals. */
 export type RowId = string;
@@ -7,7 +7,7 @@ export type RowId = string;
 const BLOCK_ROWS = 4096;
 const SMALL_INTEGER = /^-?\d{1,15}$/;
 
-/** Yields small integers in ascending order, and then the other keys in the order in which they were added. */
+/** Iterates over the integer keys of up to 15 digits in ascending order, then over the other keys in insertion order. */
 export class RowIds implements Iterable<RowId> {
   length = 0;
   /** For each block, its ranges as a flat sorted list: start (inclusive), end (exclusive), start, end, and so on. */
@@ -70,7 +70,7 @@ function countBoundsUpTo(bounds: readonly number[], value: number): number {
   return low;
 }
 
-/** Adds a key to one of several sets, which is created if necessary. */
+/** Adds `id` to the set stored under `key`, and creates that set if necessary. */
 export function addToGroup<Key>(sets: Map<Key, RowIds>, key: Key, id: RowId): void {
   sets.set(key, (sets.get(key) ?? new RowIds()).add(id));
 }

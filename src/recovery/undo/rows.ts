@@ -32,7 +32,7 @@ export function* batches<T>(items: Iterable<T>, size: number = BATCH_ROWS): Gene
   if (batch.length > 0) yield batch;
 }
 
-/** All statements alias their table as `t`. Without the prefix, SQLite would treat an unknown column as a string. */
+/** All statements alias their table as `t`. Without it, SQLite would treat an unknown quoted column as a string. */
 const qualifiedColumn = (name: string): string => `t.${quoteName(name)}`;
 const collated = (sql: string, { collation }: KeyColumn): string =>
   collation === undefined ? sql : `${sql} COLLATE ${quoteName(collation)}`;
@@ -162,7 +162,7 @@ export const isSameOptionalRow = (a: UndoRow | undefined, b: UndoRow | undefined
 const MAX_LISTED_ROWS = 20;
 const MAX_DISPLAYED_CHARACTERS = 60;
 
-/** Lists rows for a message by primary key, or by all values if there is none. Rows that `reader` lacks are read from `fallback`. */
+/** Lists rows for a message by primary key, or by all values if there is none. Rows missing from `reader` are read from `fallback`. */
 export async function describeRows(
   reader: RowReader,
   table: UndoTable,

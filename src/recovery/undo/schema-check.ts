@@ -15,7 +15,7 @@ interface CompileProbe {
   readonly sql: string;
 }
 
-/** Call this before the change. Returns a function that reports what the change has broken. */
+/** Call this before a schema change. Call the returned function afterwards, to report what the change has broken. */
 export async function prepareSchemaCheck(
   server: TransferConnection,
   scope: UndoScope,
@@ -35,7 +35,7 @@ export async function prepareSchemaCheck(
       broken.add(object);
       const isRecreated = created.has(object) && ![...dropped].some(({ owner }) => owner === object.owner);
       const hint = 'also restore or drop the objects named in this error. The "force" option skips this check';
-      // Restoring a dropped object is better than not restoring it, even if one of its dependencies is missing.
+      // Report only a note: restoring a dropped object is worthwhile even if one of its dependencies is missing.
       if (isRecreated) notes.push(`${operation} will fail: ${failure}`);
       else blockers.push(new DqliteError('CONFIGURATION', `${operation} would fail: ${failure}`, { hint }));
     }

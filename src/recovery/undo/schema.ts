@@ -32,8 +32,8 @@ export interface ForeignKey {
 export interface UndoTable extends ObjectDefinition {
   readonly type: 'table';
   /**
-   * Virtual tables: `stored` ones hold their rows (R-Tree, plain FTS5), `external` and `contentless` ones are FTS5 indexes
-   * without rows of their own, and `opaque` ones belong to another module.
+   * All kinds but `ordinary` are virtual tables. `stored`: holds its rows (R-Tree, plain FTS5). `external` and
+   * `contentless`: FTS5 indexes that store no rows. `opaque`: any other module.
    */
   readonly kind: 'ordinary' | 'stored' | 'external' | 'contentless' | 'opaque';
   /** The columns that an INSERT can set. */
@@ -41,12 +41,12 @@ export interface UndoTable extends ObjectDefinition {
   readonly generatedColumns: readonly string[];
   /** The number of columns of an R-Tree that are neither its id nor coordinates. */
   readonly auxiliaryColumns: number;
-  /** The rowid, or the primary key of a WITHOUT ROWID table. Empty if columns shadow all names of the rowid. */
+  /** What identifies a row: the rowid, or a WITHOUT ROWID table's primary key. Empty if columns shadow all rowid names. */
   readonly key: readonly KeyColumn[];
   /** Whether `key` is a rowid without an alias column. Such a rowid is not a stable identity. */
   readonly hasImplicitRowid: boolean;
   readonly primaryKey: readonly KeyColumn[];
-  /** Unique indexes on plain columns, excluding partial indexes. An INTEGER PRIMARY KEY has none. */
+  /** The columns of each unique index, except partial and expression indexes. An INTEGER PRIMARY KEY has no index. */
   readonly uniqueKeys: readonly (readonly KeyColumn[])[];
   readonly foreignKeys: readonly ForeignKey[];
   /** The statements that set the options of an FTS5 table, such as `rank`. */
@@ -80,7 +80,7 @@ export function hasColumn({ columns, generatedColumns, key, hasImplicitRowid }: 
   return isRowid || [...columns, ...generatedColumns].some(column => foldCase(column) === foldCase(name));
 }
 
-/** Returns the parent columns of a foreign key, or undefined if the foreign key does not match its parent table. */
+/** Returns the parent columns that a foreign key references, or undefined if they are missing or differ in number. */
 export function referencedKey(
   parent: UndoTable,
   { columns, parentColumns }: ForeignKey,
@@ -89,7 +89,7 @@ export function referencedKey(
   return key.length === columns.length && key.every(({ name }) => hasColumn(parent, name)) ? key : undefined;
 }
 
-/** Returns the columns that reproduce a row. They include the rowid unless a column aliases it. */
+/** Returns the columns to insert in order to reproduce a row. They include the rowid unless a column aliases it. */
 export function columnsOf({ columns, key, primaryKey, hasImplicitRowid }: UndoTable): string[] {
   const needsRowid = hasImplicitRowid || primaryKey.some(({ name }) => !columns.includes(name));
   return [...(needsRowid ? key.map(({ name }) => name) : []), ...columns];
@@ -140,7 +140,7 @@ export class UndoSchema {
     return body.statements.filter(({ target }) => this.#writesOnlyToIndex(index, target, []));
   }
 
-  /** Whether a write to `name` reaches only the index. A view must read and write nothing else, so that the write can be replayed. */
+  /** Whether a write to `name` affects only the index. A view must use no other table, or the write cannot be replayed. */
   #writesOnlyToIndex(index: UndoTable, name: string | undefined, views: readonly string[]): boolean {
     if (name === index.owner) return true;
     if (name === undefined || views.includes(name) || this.objectByName(name)?.type !== 'view') return false;
@@ -186,7 +186,7 @@ export class UndoSchema {
   }
 }
 
-/** One version of the database. */
+/** One version of the database: the restore point, the live database, or the state after a reverted entry. */
 export interface DatabaseVersion {
   readonly reader: RowReader;
   readonly schema: UndoSchema;

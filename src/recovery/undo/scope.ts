@@ -97,7 +97,7 @@ function requireObject(historical: UndoSchema, name: string): UndoSchemaObject {
   });
 }
 
-/** Returns the named objects and everything that belongs to them. */
+/** Returns the requested objects, plus the indexes, triggers, views and virtual tables that depend on them. */
 function withDependents(
   requested: ReadonlySet<UndoSchemaObject>,
   historical: UndoSchema,

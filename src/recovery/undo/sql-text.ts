@@ -3,7 +3,7 @@
 import { unquote } from '../../base/sql/quote.ts';
 import { wordsOf, type Word } from '../../base/sql/words.ts';
 
-/** Ignores spacing and the quotes around names, which ALTER TABLE ... RENAME adds. */
+/** Compares two definitions, ignoring spacing and the quotes around names, which ALTER TABLE ... RENAME adds. */
 export function isSameSql(a: string, b: string): boolean {
   if (a === b) return true;
   const normal = (sql: string): string =>

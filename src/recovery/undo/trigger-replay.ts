@@ -1,6 +1,6 @@
 /**
- * Replays a table's triggers for a set of row changes, but only the statements that write to one virtual table. Only the triggers
- * define what such an index contains, and their other statements must not run twice.
+ * Replays a table's triggers for a set of row changes, but only the statements that write to one virtual table (the index).
+ * Nothing but the triggers defines what that index contains, and their other statements must not run twice.
  */
 
 import { foldCase, quoteName } from '../../base/sql/quote.ts';
@@ -75,7 +75,7 @@ export class TriggerReplay {
     this.#schema = schema;
     this.index = index;
     this.#source = source;
-    // SQLite runs the newest trigger first.
+    // Use SQLite's firing order: BEFORE triggers first, and otherwise the newest trigger first.
     this.#triggers = schema
       .writingTriggers(index)
       .filter(({ owner }) => owner === source.owner)

@@ -170,7 +170,7 @@ async function runUndoTransaction(
   try {
     await planner.prepare();
     await server.exec('BEGIN IMMEDIATE');
-    // This read waits until everything that the transaction sees is committed, so the planner finds it in the log.
+    // This read waits until all that the transaction sees is committed, so the planner finds those commits in the log.
     await server.rows('SELECT 1 FROM sqlite_schema LIMIT 1');
     plan = await planner.plan();
     check();

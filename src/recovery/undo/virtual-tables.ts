@@ -134,7 +134,7 @@ class SearchIndexPlanner {
     return isSuspect && !(await isEqual()) ? this.#planRebuild() : undefined;
   }
 
-  /** Returns the method to use. An index with stale entries is rebuilt if no entries can be lost, or else reported. */
+  /** Returns `method`, or a rebuild if the index has stale entries and rebuilding loses nothing. Adds a note on them. */
   async withRepair(method: RestoreMethodOrError): Promise<RestoreMethodOrError> {
     const table = this.#table;
     const { name, kind } = table;
@@ -222,7 +222,7 @@ class SearchIndexPlanner {
     }
     if (!isFilledByTriggers(result, table))
       return this.#rejectionError('it is contentless, and no trigger can rebuild it');
-    // A rebuild loses rows that the application added directly. The index must be empty, new, or verified later.
+    // A rebuild loses rows that the application added directly, so require an index that is empty, new, or verified later.
     if (this.isExact || this.#isCreated || (await isEmptyIndex(this.#comparison.live.reader, table))) return 'rebuild';
     return this.#rejectionError('it is contentless, and may be out of sync with the tables that it indexes');
   }

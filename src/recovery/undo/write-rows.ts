@@ -53,7 +53,7 @@ export async function writeRows(server: TransferConnection, plan: UndoPlan): Pro
       for (const id of batch) if (!stored.has(target(id))) missingRows.skipDuplicate(table, id);
     }
   }
-  // Delete the rows that were written before their parent row was rejected.
+  // Delete the rows that were inserted but must now be skipped, because a unique index rejected their parent row.
   for (const [table, ids] of tried) {
     const target = targets.get(table)!;
     const [kept, rejected] = [new RowIds(), new RowIds()];
@@ -64,7 +64,7 @@ export async function writeRows(server: TransferConnection, plan: UndoPlan): Pro
   return written;
 }
 
-/** Maps missing rows to their rowids. They keep their hidden rowids if all are free, and are otherwise appended in order. */
+/** Maps old rowids to new ones. Missing rows keep their hidden rowids if all are free, and are otherwise appended in order. */
 async function rowidsFor({ comparison }: UndoPlan, table: UndoTable, ids: RowIds): Promise<(id: RowId) => RowId> {
   const { updated: taken } = await comparison.changes(table.owner);
   const all = table.hasImplicitRowid && taken.length > 0 ? [...ids] : [];

@@ -11,12 +11,12 @@ import { errorCodeOf, systemErrorText } from '../system-text.ts';
 import { sleep } from '../timers.ts';
 import type { Clock, S3Keys, S3Location } from '../types.ts';
 
-/** Pauses between attempts. After the last one the error is reported. */
+/** The delays between attempts. The error is reported once they are used up. */
 const RETRY_DELAYS_MS = [200, 500, 1000, 2000, 4000];
 /** Bodies are hashed in slices of this size (about 1 ms each), so that the node can serve clients between slices. */
 const HASH_SLICE_BYTES = 256 * 1024;
 
-/** Errors with a status below 500 that the API reference tells clients to retry, or that damage in transit causes. */
+/** Error codes to retry despite a status below 500: S3 documents them as retryable, or they mean damage in transit. */
 const TRANSIENT_CODES =
   /^(?:RequestTimeout|OperationAborted|ConditionalRequestConflict|SlowDown|IncompleteBody|BadDigest|XAmzContentSHA256Mismatch)$/;
 const EXPIRED_TOKEN_CODES = /^(?:ExpiredToken|InvalidToken|TokenRefreshRequired)$/;
@@ -41,7 +41,7 @@ const HINT_BY_CODE: Readonly<Record<string, string>> = {
 
 export interface S3Request {
   readonly method: 'GET' | 'PUT' | 'POST' | 'DELETE';
-  /** The complete key of an object. Undefined for the bucket. */
+  /** The object's full key, including the prefix. Undefined for a request to the bucket itself. */
   readonly key?: string;
   readonly query?: Readonly<Record<string, string>>;
   readonly headers?: Readonly<Record<string, string>> | undefined;
@@ -51,7 +51,7 @@ export interface S3Request {
 export interface S3Operation<T> extends S3Request {
   /** The past participle for the error message "could not be ...", such as "listed". */
   readonly pastTense: string;
-  /** Returns undefined for an error response. Throws an Error if the response is malformed, which is retried. */
+  /** Returns the result, or undefined for an error response. A throw (malformed response) causes a retry. */
   readonly parse: (response: HttpResponse) => T | undefined;
 }
 

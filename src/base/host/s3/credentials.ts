@@ -1,4 +1,4 @@
-/** Keeps the credentials for S3 fresh, wherever they come from. */
+/** Validates, caches and renews S3 credentials from any source. */
 
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { waitAtMost } from '../timers.ts';
@@ -8,11 +8,11 @@ import type { Clock, S3Keys, S3KeySource } from '../types.ts';
 const RENEWAL_MARGIN_MS = 5 * 60_000;
 /** How long credentials without an expiry are used, and how long to wait after a failed renewal. */
 const RECHECK_MS = 10_000;
-/** The minimum interval between renewals that rejected requests trigger. */
+/** The minimum interval between renewals that are triggered by the server rejecting the credentials. */
 const MIN_RENEWAL_GAP_MS = 1000;
 const CALLBACK_TIMEOUT_MS = 30_000;
 
-/** Validates credentials, also under the AWS SDK's field names. Throws DqliteError CONFIGURATION, which never quotes a key. */
+/** Validates credentials. Accepts the AWS SDK's field names too. Throws DqliteError CONFIGURATION, never quoting a key. */
 export function validateCredentials(value: unknown, origin: string): S3Keys {
   const fields = (value ?? {}) as Record<string, unknown>;
   const { id = fields['accessKeyId'], secret = fields['secretAccessKey'] } = fields;
@@ -103,7 +103,7 @@ export async function loadCredentials(source: S3KeySource): Promise<S3Keys> {
   }
 }
 
-/** Splits off the credentials callback, which a message cannot carry. Returns other options unchanged. */
+/** Splits `keys` off the options if it is a callback, which cannot be sent to another thread. */
 export function withoutKeySource<T extends { readonly keys?: S3Keys | S3KeySource | undefined }>(
   options: T,
 ): [T, S3KeySource | undefined] {

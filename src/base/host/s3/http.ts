@@ -1,4 +1,4 @@
-/** HTTP and XML as S3 and STS use them. Redirects are never followed, so only the configured hosts are contacted. */
+/** HTTP and XML helpers for S3 and STS. Redirects are never followed, so only configured hosts are contacted. */
 
 import dns, { type LookupAddress } from 'node:dns';
 import { request as httpRequest, type IncomingHttpHeaders, type IncomingMessage } from 'node:http';
@@ -30,8 +30,8 @@ type LookupCallback = (error: NodeJS.ErrnoException | null, address: string | Lo
 const pendingLookups = new Map<string, LookupCallback[]>();
 
 /**
- * Joins a lookup of the same name that is already running. A lookup cannot be canceled, and Node.js runs only two at a
- * time. While a name server hangs, retries would otherwise queue up ahead of the lookups for cluster members.
+ * Shares one DNS lookup among concurrent requests for a name. Node.js runs only two lookups at a time and cannot cancel
+ * them, so while a name server hangs, retries would otherwise delay the lookups for cluster members.
  */
 const sharedLookup: LookupFunction = (hostname, options, resolved) => {
   const key = JSON.stringify([hostname, options]);
@@ -83,7 +83,7 @@ export function xmlText(xml: string, name: string): string | undefined {
 
 export const escapeXml = (text: string): string => text.replaceAll(/[&<>\r\n]/g, mark => `&#${mark.charCodeAt(0)};`);
 
-/** Returns an element of an error response. */
+/** Returns the text of an XML element in an error response, such as `Code`. */
 export const errorField = ({ body }: HttpResponse, name: string): string | undefined =>
   xmlText(body.toString('utf8', 0, MAX_ERROR_BYTES), name)?.trim();
 

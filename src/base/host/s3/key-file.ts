@@ -9,7 +9,7 @@ import type { S3Keys } from '../types.ts';
 type CredentialField = 'id' | 'secret' | 'session';
 type Setting = readonly [name: string, value: string];
 
-/** Matches a name without separators, such as `aws_access_key_id`, `Access key ID` or `LITESTREAM_ACCESS_KEY_ID`. */
+/** The setting names of each field, such as `aws_access_key_id`, after conversion to lowercase without separators. */
 const FIELD_PATTERNS: readonly (readonly [CredentialField, RegExp])[] = [
   ['id', /^(?:aws|litestream|s3)?accesskey(?:id)?$/],
   ['secret', /^(?:aws|litestream|s3)?secret(?:access)?key$/],

@@ -99,7 +99,7 @@ export function webIdentityOf(place: Omit<S3Location, 'keys'>, options: S3Option
   return { tokenFile: path.resolve(tokenFile), role, sessionName, endpoint: endpointUrl(endpoint, 'STS') };
 }
 
-/** Selects the credentials file, or else the environment. `keys` rereads it on each call and throws DqliteError CONFIGURATION. */
+/** Selects a credentials file, or else the environment. Calling `keys` rereads the file or throws CONFIGURATION. */
 export function selectKeySource(
   file: string | undefined,
   profile?: string,

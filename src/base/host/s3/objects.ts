@@ -33,7 +33,7 @@ export class S3ObjectStore implements ObjectStore {
     return Promise.resolve(this.#client.close());
   }
 
-  /** Rejects rather than return an incomplete listing, which would look like an older archive. */
+  /** Lists all pages. Rejects if the listing is incomplete, because it would look like an older archive. */
   async list(directory: string, { after = '', limit = Infinity }: ListOptions = {}): Promise<ListedObject[]> {
     const prefix = this.#prefix + directory;
     const found = new Map<string, number>();
@@ -158,7 +158,7 @@ export class S3ObjectStore implements ObjectStore {
   }
 }
 
-/** Returns whether S3 reports a missing object. A proxy whose backend is down also returns 404, but with its own error page. */
+/** Returns whether S3 reports a missing object. Excludes the 404 page of a proxy whose backend is down. */
 const isMissing = (response: HttpResponse): boolean =>
   response.status === 404 && (response.body.length === 0 || errorField(response, 'Code') === 'NoSuchKey');
 

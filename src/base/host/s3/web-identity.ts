@@ -16,7 +16,7 @@ export interface WebIdentity {
   readonly endpoint: URL;
 }
 
-/** Pauses between attempts. The API reference calls for retries if STS cannot reach the identity provider. */
+/** The delays between attempts. AWS recommends a retry if STS cannot reach the identity provider. */
 const RETRY_DELAYS_MS = [200, 1000];
 const TRANSIENT_CODES = /^(?:IDPCommunicationError|Throttling)/;
 

@@ -1,6 +1,6 @@
 /**
- * Creates certificates for Ed25519 keys. Node can read certificates but not create them. This code writes the one kind
- * that is needed (X.509 version 3, RFC 5280 and RFC 8410). A general library would bring fifteen packages.
+ * Creates certificates for Ed25519 keys. Node can read certificates but not create them. This code writes the one kind that
+ * is needed (X.509 version 3, RFC 5280 and RFC 8410), because a general library would add fifteen dependencies.
  */
 
 import { createHash, createPrivateKey, createPublicKey, sign, type KeyObject } from 'node:crypto';

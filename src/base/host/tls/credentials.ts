@@ -139,7 +139,7 @@ export class CertificateCredentials implements Credentials {
       ...this.#contextOptions,
       rejectUnauthorized: true,
       ...(isIP(host) === 0 ? { servername: host } : {}),
-      // Also accept the first DNS name of this side's certificate, because all members may share one certificate.
+      // Also accept a server that has this side's own first DNS name, because all members may share one certificate.
       checkServerIdentity: (_name, certificate) => {
         const { checkServerIdentity } = loadTls();
         const error = checkServerIdentity(host, certificate);

@@ -38,7 +38,7 @@ export class HttpsPort {
     this.#credentials = new CertificateCredentials(files);
   }
 
-  /** Uses other certificates for new connections. Throws DqliteError CONFIGURATION. */
+  /** Replaces the certificates for new connections. Throws DqliteError CONFIGURATION. */
   renew(files: CertificateFiles): void {
     this.#credentials = new CertificateCredentials(files);
   }
@@ -102,8 +102,8 @@ export class HttpsPort {
   }
 
   /**
-   * Node.js reports any client that resumes a TLS session as `authorized`, even if it never presented a certificate. So
-   * the certificate must come from this connection.
+   * Returns the peer's kind, or throws. Rejects resumed TLS sessions, because Node.js reports them as `authorized` even if
+   * the client never presented a certificate.
    */
   #identify(stream: tls.TLSSocket): PeerKind {
     if (!stream.encrypted) throw new Error("the application's server uses HTTP, not HTTPS");

@@ -10,8 +10,8 @@ export interface PemBlock {
 }
 
 /**
- * Returns the PEM blocks in a string. OpenSSL cannot parse blocks with no newline between them, or newlines that an
- * environment variable has turned into spaces or a literal `\n`.
+ * Returns the PEM blocks in a string, reformatted. OpenSSL itself rejects blocks with no newline between them, and newlines
+ * that an environment variable has turned into spaces or a literal `\n`.
  */
 export function pemBlocks(text: string): PemBlock[] {
   return [...text.matchAll(PEM_BLOCK)].map(([block, kind, body]) => {

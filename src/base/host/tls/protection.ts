@@ -7,13 +7,13 @@ import { CertificateCredentials, SecretCredentials } from './credentials.ts';
 import { SecretFile } from './secret-file.ts';
 import { parseSecretFile } from './secret.ts';
 
-/** Returns the file of the option `secretFile`, for callers that read it again later. */
+/** Returns a `SecretFile` for the `secretFile` option, if set, so that the caller can reload it later. */
 export function secretFileOf({ secretFile }: Protection): SecretFile | undefined {
   return secretFile === undefined ? undefined : new SecretFile(secretFile);
 }
 
 /**
- * Returns undefined if none of the options is set, which means no encryption. `file` is the result of `secretFileOf`.
+ * Returns the credentials that the options specify, or undefined for no encryption. `file` is the result of `secretFileOf`.
  * Throws DqliteError USAGE or CONFIGURATION.
  */
 export function credentialsOf(

@@ -1,11 +1,10 @@
 /**
- * The secret of a cluster: 256 random bits, from which each node derives the same two key pairs. Members present the
- * first one to other members and to clients. Clients present the second one. So there are no certificates to issue,
- * renew or replicate, and the cluster does not depend on the node that bootstrapped it.
- *
- * Anyone with the secret can be a member. Clients get another file, with a client's key and the members' certificate.
- * The key is either shared by all such clients or individual. An individual key is random, and its certificate is
- * signed by a third key that is derived from the secret. Members therefore accept it without registration.
+ * The cluster secret: 256 random bits, from which each node derives the same member and client key pairs. Each side of a
+ * connection presents the pair for its role. So there are no certificates to issue, renew or replicate, and the cluster does
+ * not depend on the node that bootstrapped it. Anyone with the secret can be a member, so clients get a client file instead,
+ * with a client key and the members' certificate. That key is either shared by all clients or individual. An individual key
+ * is random, and its certificate is signed by a third key derived from the secret, so members accept it without
+ * registration.
  */
 
 import {
@@ -29,7 +28,7 @@ const SECRET_LINE = new RegExp(`^${SECRET_PREFIX}([A-Za-z0-9_-]{43})$`);
 
 /** The keys in a secret file, or in a client file derived from it. */
 export interface SecretKeys {
-  /** The members' key pairs; empty in a client file. The first one is presented, and all are accepted. */
+  /** The member key pairs, one per secret; empty in a client file. A node presents the first and accepts all. */
   readonly member: readonly KeyPair[];
   /** The key pairs that clients present to members. */
   readonly client: readonly KeyPair[];

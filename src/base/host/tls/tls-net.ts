@@ -32,7 +32,7 @@ export class TlsNet implements EncryptedNet {
   readonly #plainNet = new NodejsNet();
   readonly #options: EncryptionOptions;
   #credentials: Credentials;
-  /** The credentials for the next outgoing connection. During a rotation, they may come from any secret in the file, not only the first. */
+  /** The credentials for the next outgoing connection. During a secret rotation, they switch to the secret that a server last presented. */
   #outgoingCredentials: Credentials;
   readonly #servers = new Set<tls.Server>();
 
@@ -76,7 +76,7 @@ export class TlsNet implements EncryptedNet {
     return { address: listener.address, close };
   }
 
-  /** Returns a server that runs the TLS handshake on connections that are passed to it with the event `connection`. */
+  /** Returns a TLS server that does not listen. It runs the handshake on sockets passed to it as `connection` events. */
   #createTlsServer(handshakes: PendingHandshakes, accept: (connection: Connection) => ConnectionHandlers): tls.Server {
     const options = { ...this.#credentials.server(), ...ACCEPT_OPTIONS, handshakeTimeout: HANDSHAKE_TIMEOUT_MS };
     const tlsServer = loadTls().createServer(options);
@@ -189,7 +189,7 @@ const WRONG_CREDENTIALS_HINT = "use the secret or a certificate from this server
 /** The server probably does not speak TLS. */
 class NotTlsError extends Error {}
 
-/** The connections with a handshake in progress, oldest first. Stalled handshakes must not block new ones. */
+/** Connections in a handshake, oldest first. One is dropped at the limit, so stalled ones cannot block others. */
 class PendingHandshakes {
   readonly #sockets = new Set<net.Socket>();
   /** The address of each socket, because a closed socket no longer has it. */
@@ -222,7 +222,7 @@ class PendingHandshakes {
 }
 
 /**
- * Returns the socket under a TLS socket, from a private field of Node.js. If a later version lacks this field,
+ * Returns the TCP socket under a TLS socket, from a private Node.js field. If a later version removes that field,
  * `PendingHandshakes` counts the connection until it closes, not only until its handshake ends.
  */
 function plainSocketOf(socket: tls.TLSSocket): net.Socket {

@@ -29,7 +29,7 @@ import { incompatibilityOf } from './batch-slice.ts';
 
 interface DormantDatabase extends StoredDatabase {
   changedIndex: number;
-  /** The transaction that `applyDormant` is collecting. */
+  /** The split transaction whose parts `applyDormant` has applied so far. */
   pending?: SplitDatabase & { readonly write: DormantWrite };
 }
 
@@ -186,12 +186,12 @@ export class DatabaseCatalog {
     return this.open(key).replace(content);
   }
 
-  /** A database of one page is never dormant, because that page may be a deletion marker. */
+  /** Whether a database may be dormant. A one-page database may not, because that page may be a deletion marker. */
   #mayBeDormant(key: string, stored: StoredVersion): boolean {
     return stored.size > 1 && !this.#mustStayActive(key);
   }
 
-  /** Makes a database dormant if nothing uses it, and all its pages are in the page file. */
+  /** Makes a database dormant if it is unused and all its pages are in the page file. Returns whether it did. */
   makeDormant(database: ReplicatedDatabase): boolean {
     const { key, name, store, changedIndex } = database;
     const stored = store.storedAt(store.committed);
@@ -222,7 +222,7 @@ export class DatabaseCatalog {
     database.store.destroy();
   }
 
-  /** Records that all databases have the content of a snapshot that ends with this entry. */
+  /** Records that all databases were restored from a snapshot whose last entry is `index`. */
   restored(index: number): void {
     for (const database of [...this.#active.values(), ...this.#dormant.values()]) database.changedIndex = index;
     for (const { changes } of this.#active.values()) changes.restored(index);
@@ -230,8 +230,8 @@ export class DatabaseCatalog {
 }
 
 /**
- * Applies a committed transaction directly to the page file. A dormant database whose page 1 is unreadable cannot be opened, but
- * its log entries must not block those of other databases (design rules, "Damage").
+ * Applies a committed transaction directly to the page file, for a dormant database that cannot be opened because its page 1
+ * is unreadable. Its log entries must not block those of other databases (design rules, "Damage").
  */
 class DormantWrite {
   readonly #writer: VersionWriter;
@@ -291,8 +291,8 @@ export function nameError(name: Uint8Array): string | undefined {
 }
 
 /**
- * Returns why a command from another node could not be applied, or undefined. Must be called before the command is
- * stored. `pendingBytes` is an upper bound on the size of earlier unapplied entries.
+ * Validates a command from another node before it is stored. Returns why it could not be applied, or undefined.
+ * `pendingBytes` is an upper bound on the size of earlier unapplied entries.
  */
 export function commandError(
   data: Uint8Array,

@@ -1,6 +1,6 @@
 /** Records the last log entry that changed each database, also for databases that were deleted since. */
 
-/** The index is cleared when it holds more than this many deleted databases. */
+/** All records are cleared when more than this many belong to deleted databases. */
 const MAX_DELETED_DATABASES = 10_000;
 
 export class ChangedDatabases {
@@ -21,7 +21,7 @@ export class ChangedDatabases {
     for (const listener of this.#listeners) listener(key);
   }
 
-  /** Must be called when the databases have the content of a snapshot that ends with this entry. */
+  /** Must be called after the databases were restored from a snapshot that ends at `index`. */
   resetTo(index: number): void {
     this.#lastIndexByKey.clear();
     this.horizonIndex = index;

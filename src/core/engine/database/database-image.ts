@@ -1,4 +1,4 @@
-/** The pages of a database at a held version, as in a database file. */
+/** Reads one version of a database page by page, like a database file. Holds that version until it is released. */
 
 import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { Flush, PAGE_SIZE, plainFirstPage, withHeaderPageCount } from '../../pages/index.ts';

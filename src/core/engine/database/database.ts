@@ -51,7 +51,7 @@ interface WaitingResponse {
   readonly callback: DoneCallback;
 }
 
-/** An append is delayed only if more transactions than this wait for the lock. That many take about as long as one commit. */
+/** Delay an append only if more transactions than this wait for the lock. Running that many takes about one commit time. */
 const DELAY_ABOVE_QUEUED = 4;
 
 /** Holds a cold page while it is copied into a log entry. */
@@ -98,7 +98,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   changedIndex = 0;
   /** The number of times that uncommitted versions were discarded. */
   undoCount = 0;
-  /** Whether the last lock holder that ran on uncommitted versions got its response before they were committed. */
+  /** Whether the last lock holder that ran on uncommitted versions got its response before those versions committed. */
   lastRespondedEarly = false;
   /** The newest version whose commit is awaited by a request that did not create it. */
   #awaitedVersion = 0;
@@ -327,8 +327,8 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
 
   /**
    * Commits a slice of the oldest proposed batch. The last slice commits the batch in the page store and releases the
-   * responses to its writes in the same event loop turn (design rules, "Order of a commit"). Other responses that
-   * waited for the batch also need a leadership check. Returns why some members could not apply the slice, or undefined.
+   * responses to its writes in the same event loop turn (design rules, "Order of a commit"). Other responses that waited for
+   * the batch also need a leadership check. Returns the feature, if any, that a member must support to apply the slice.
    */
   commitSlice(slice: BatchSlice): IncompatibilityKind | undefined {
     if (!isLastSlice(slice)) {
@@ -358,9 +358,9 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   }
 
   /**
-   * Applies a committed transaction that this node has not executed (raft and disk spec section 4.4). A split
-   * transaction has no effect until its last part. Returns why some members could not apply the command, or undefined.
-   * Throws DecodeError if earlier parts are missing.
+   * Applies a committed transaction that this node has not executed (raft and disk spec section 4.4). A split transaction
+   * has no effect until its last part. Returns the feature, if any, that a member must support to apply the command. Throws
+   * DecodeError if earlier parts are missing.
    */
   apply(command: FramesCommand): IncompatibilityKind | undefined {
     const { store } = this;
@@ -503,7 +503,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     this.barrier.afterUndo();
   }
 
-  /** Discards uncommitted versions. Keeps the pages up to and including the `committed` part, as a follower would. */
+  /** Discards uncommitted versions. Keeps a split transaction's pages through the `committed` part, as a follower would. */
   #undoVersions(committed: BatchSlice | undefined): void {
     const { store } = this;
     const parts =

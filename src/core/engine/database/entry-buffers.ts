@@ -1,7 +1,4 @@
-/**
- * A pool of memory for log entries. Fresh memory of this size costs a page fault for each 4 KiB, which made inserts
- * three times slower.
- */
+/** A pool of buffers for log entries. A new buffer costs a page fault for each 4 KiB, which would make inserts three times slower. */
 
 const MIN_GRANULARITY = 4096;
 
@@ -46,7 +43,7 @@ export class EntryBuffers {
   }
 }
 
-/** Rounds up to one of a few sizes, so that buffers can be used again. Adds less than a quarter, or 4 KiB. */
+/** Rounds `size` up to one of a few capacities, so that buffers can be reused. Adds less than 25% or 4 KiB. */
 function capacityFor(size: number): number {
   const granularity = Math.max(MIN_GRANULARITY, 2 ** Math.floor(Math.log2(size)) / 4);
   return Math.ceil(size / granularity) * granularity;

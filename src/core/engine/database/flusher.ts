@@ -13,11 +13,11 @@ import type { EngineBase } from '../interfaces.ts';
 const PAGES_PER_TURN = 256;
 /** The file is synced after this many pages, because one large sync would delay the writes of the log. */
 const PAGES_PER_SYNC = 1024;
-/** Pages in memory may exceed `flushBytes` by this factor while a snapshot is in progress. */
+/** Changed pages may use this multiple of `flushBytes` in memory while a snapshot is in progress. */
 const MEMORY_SLACK_FACTOR = 1.25;
 /** With little memory, pages are flushed before a snapshot is due, but only if the databases exceed this size. */
 const MIN_EARLY_FLUSH_BYTES = 32 * 2 ** 20;
-/** The number of tables that `relocate` examines in one turn of the event loop. */
+/** The number of page tables that `relocate` examines in one turn of the event loop. */
 const TABLES_PER_TURN = 64;
 
 type FlusherEngine = EngineBase & { readonly catalog: DatabaseCatalog };
@@ -44,7 +44,7 @@ export class Flusher {
   /** The number of bytes that changed pages may use in memory before they are flushed. */
   get maxBytes(): number {
     const { options } = this.#engine;
-    // A small cache means that memory is scarce.
+    // A small `cacheBytes` means that memory is scarce, so it also lowers this limit.
     return Math.min(
       MEMORY_SLACK_FACTOR * options.flushBytes,
       Math.max(2 * largeBufferBytes(options), options.cacheBytes),

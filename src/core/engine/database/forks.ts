@@ -38,7 +38,7 @@ export interface ForkRequest {
   readonly source: string;
   readonly target: string;
   readonly user: string;
-  /** Returns the error if the client's epoch has ended. */
+  /** Returns an error if the client is fenced because its epoch has ended. */
   readonly fencingError: () => SqlError | undefined;
   /** Receives the index of the committed entry, or 0 if nothing was changed and the client must copy the pages. */
   readonly finished: (outcome: number | SqlError) => void;
@@ -77,7 +77,7 @@ export class ForkManager {
       if (error === undefined && lock.owner === fork) this.#propose(fork);
       else this.#finish(fork, this.#engine.writeRejection() ?? notLeader());
     };
-    // Deferred, because the callback can run while entries are being applied.
+    // Defer `settled`, because `whenCurrent` can call back while entries are being applied.
     const granted = (): void =>
       database.whenAllCommitted(error =>
         this.#engine.whenCurrent(() => clock.defer(() => settled(error)), request.source),
@@ -142,7 +142,7 @@ export class ForkManager {
     fork.finished(outcome);
   }
 
-  /** Fails the proposed forks. The queues for the write locks must be empty, or their writes must be rejected. */
+  /** Fails the proposed forks and frees their write locks. Writes queued for those locks must be gone or rejected. */
   failAll(error: () => SqlError): void {
     const forks = [...this.#proposedForks.values()];
     this.#proposedForks.clear();
@@ -167,7 +167,10 @@ export class ForkManager {
     return obstacle;
   }
 
-  /** Calls `use` with the source's pages. If memory is short, first writes them to the page file, so that forks cannot fill the memory. */
+  /**
+   * Calls `use` with the source's pages. If memory is short, first writes the pages to the page file, so that forks cannot
+   * exhaust memory.
+   */
   #withinMemoryLimit(source: PageMapping, use: (pages: PageMapping) => IncompatibilityKind): IncompatibilityKind {
     const { pool, flusher } = this.#engine;
     const hasRoom = source.images.size <= 1 || pool.slabs.usedImages * PAGE_SIZE <= flusher.maxBytes;

@@ -132,7 +132,7 @@ export class GroupStatements {
     return statement;
   }
 
-  /** Whether the statement or the schema has a FAIL clause. A different cookie means that the schema has changed. */
+  /** Whether the statement or the schema has a FAIL clause. The schema is searched again only when its cookie changes. */
   #hasFailClause({ key }: ExecutionRequest): boolean {
     if (/\bFAIL\b/i.test(key)) return true;
     if (this.#failClauseCookie !== this.#schemaCookie) {

@@ -68,7 +68,7 @@ export class LockBarrier {
   }
 }
 
-/** Calls back, possibly synchronously, when all of these barriers are passed. */
+/** Calls back, possibly synchronously, when the current version of each barrier is committed or undone. */
 export function whenAllPassed(barriers: Iterable<LockBarrier>, proceed: () => void): void {
   let pending = 1;
   const passed = (): void => {

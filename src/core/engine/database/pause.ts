@@ -6,7 +6,7 @@
 import type { Clock, Timer } from '../../../base/host/types.ts';
 
 const LONG_STEP_MS = 100;
-/** The maximum length of a pause. It is chosen to be longer than a commit. */
+/** The maximum length of a pause: long enough for a commit to finish. */
 const PAUSE_MS = 250;
 
 export class LongStepPause {

@@ -15,7 +15,7 @@ import { APPEND_BYTES, SMALL_APPEND_BYTES } from '../options.ts';
 import type { ReplicatedDatabase } from './database.ts';
 import { isLastSlice, isPartialSlice, type BatchSlice } from './batch-slice.ts';
 
-/** The maximum size of a part, as a fraction of the largest unsplit batch. Two parts fit in one log segment. */
+/** The maximum size of a part, as a fraction of the largest unsplit batch, so that two fit in one log segment. */
 const MAX_PART_FRACTION = 0.49;
 /** The longest time that an append waits for more lock holders (design rules, "Shared commits"). */
 const MAX_DELAY_MS = 4;
@@ -39,12 +39,12 @@ export class Proposer {
   readonly #proposals = new Queue<Proposal>();
   #isAppending = false;
   #lastAppendBytes = 0;
-  /** Whether a proposal is running, or is scheduled within two event loop turns. */
+  /** Whether `#propose` is running, or is scheduled to run within two event loop turns. */
   #isProposing = false;
   /** The number of responses since the last proposal that did not wait for a commit, such as responses to reads. */
   #nonCommitResponses = 0;
   #lastServedSession: object | undefined = undefined;
-  /** Whether more than one session got a response since the last proposal. */
+  /** Whether a response since the last proposal went to a different session than the response before it. */
   #hasSeveralClients = false;
   /** Whether every client served before the last proposal is waiting for its commit. */
   allClientsWait = false;
@@ -104,7 +104,7 @@ export class Proposer {
     else this.#propose();
   }
 
-  /** Proposes the waiting batches, for example after a disk failure or a failed handover has ended. */
+  /** Proposes the waiting batches, for example after the disk has recovered or a leadership transfer has failed. */
   resume(): void {
     if (this.#queuedDatabases.size > 0 && !this.#isAppending) this.#proposeSoon();
   }
@@ -247,7 +247,8 @@ export class Proposer {
 
   /**
    * Returns the database whose next part should be proposed now, if any. Only one part is in flight at a time. Other entries
-   * are proposed between parts, so they wait for at most one part. After each part, they get as much time as it took.
+   * are proposed between parts, so they wait for at most one part. After a part, they get as much time as the part took to
+   * commit.
    */
   #nextPart(): ReplicatedDatabase | undefined {
     if (this.#isPartInFlight) return undefined;

@@ -38,7 +38,7 @@ export interface ReadStatement {
   /** The offset in the SQL at which the statement ends. */
   readonly tail: number;
   readonly cached: boolean;
-  /** The statement was slow last time, so it starts directly on a runner. */
+  /** Whether the statement starts directly on a runner, because it was slow last time or `needsRunner` is set. */
   isLong: boolean;
   /**
    * Whether the statement reads a full-text table or checks the whole database. It then always runs on a runner, because a search
@@ -154,7 +154,7 @@ export class ReaderPool {
   readonly #store: PageStore;
   readonly #maxRowBytes: number;
   readonly #readers: ReadConnection[] = [];
-  /** Caches the kinds of statements that cannot run as shared reads. */
+  /** Caches the classification of statements that cannot run as shared reads. */
   readonly #nonReadStatements = new StatementCache<SharedStatement>(() => {});
 
   constructor(sqlite: Sqlite, store: PageStore, maxRowBytes: number) {

@@ -6,12 +6,12 @@
 import { SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type SqlConnection } from '../../sqlite/index.ts';
 
-/** SQLite needs at most about this many bytes for each byte of a definition. */
+/** An upper estimate of the memory that SQLite uses for each byte of a CREATE statement. */
 const BYTES_PER_CHARACTER = 8;
 
 export class SchemaSizeLimiter {
   #bytes = 0;
-  /** How many bytes of definitions may be added before the schema is measured again, which costs as much as a CREATE TABLE. */
+  /** The bytes of CREATE statements that may run before the schema is measured again. Measuring costs one CREATE TABLE. */
   #bytesUntilCheck = 0;
 
   /** Returns an error if the schema is too large for a new object. `length` is the size of the object's definition. */

@@ -19,7 +19,7 @@ import { StatementCache } from '../text/statement-cache.ts';
 
 /** The time limit for a comparison. A longer comparison would be slower than waiting for the commit. */
 const MAX_COMPARISON_MS = 2;
-/** Longer SQL strings can take a long time to compile, and SQLite cannot be interrupted while it plans a query. */
+/** Longer SQL strings are not compared: they can be slow to compile, and SQLite's query planner cannot be interrupted. */
 const MAX_SQL_BYTES = 4096;
 const MAX_CACHED_STATEMENTS = 64;
 
@@ -58,7 +58,7 @@ export class ShadowConnection {
   #connection: SqlConnection | undefined = undefined;
   #cache = newCache();
 
-  /** Whenever a statement runs, `view` must have the same schema as the committed version. */
+  /** `view` selects the version to run on. That version must have the committed schema whenever a statement runs. */
   constructor(store: PageStore, view: VersionSelector) {
     this.#store = store;
     this.#view = view;

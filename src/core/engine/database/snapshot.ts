@@ -33,7 +33,7 @@ export class EngineSnapshot {
     this.size = snapshotContentSize([...this.#images, ...dormant]);
   }
 
-  /** Returns the content in pieces, which are valid until `release`. Throws if the page file cannot be read. */
+  /** Yields the encoded content in chunks, which are valid until `release`. Throws if the page file cannot be read. */
   *pieces(): Generator<Uint8Array> {
     yield encodeSnapshotHeader(this.#images.length + this.#dormant.length);
     for (const image of this.#images) {
@@ -64,7 +64,7 @@ export class EngineSnapshot {
 export class SnapshotRestorer implements SnapshotSink {
   readonly #pool: PagePool;
   readonly #databases: DatabaseCatalog;
-  /** Databases stay in memory while all together have at most this many pages. */
+  /** Restored databases stay in memory until their total size exceeds this many pages. */
   readonly #residentPages: number;
   #restoredPages = 0;
   /** Names of the databases in the snapshot. */
@@ -90,7 +90,7 @@ export class SnapshotRestorer implements SnapshotSink {
 
   page(pageNumber: number, bytes: Uint8Array): void {
     assert(this.#current !== undefined && bytes.length === PAGE_SIZE, 'a page of a database');
-    // The lock-byte page is only a gap in the file.
+    // Skip the lock-byte page, which SQLite never reads.
     if (pageNumber !== LOCK_BYTE_PAGE) this.#current.set.write(pageNumber, bytes);
   }
 

@@ -46,7 +46,7 @@ import type { LongReadExecutor } from '../runners/runner-read.ts';
 import { DatabaseImage } from './database-image.ts';
 import type { LockOwner, LockWaiter } from './write-lock.ts';
 
-/** The number of pages in a chunk. One page of SQLite's free list holds 1016 page numbers. */
+/** The number of pages in a chunk. They must fit in one free list trunk page, which holds 1016 page numbers. */
 const CHUNK_PAGES = 1000;
 /** All chunks but the last have this size. */
 export const UPLOAD_CHUNK_BYTES: number = CHUNK_PAGES * PAGE_SIZE;
@@ -72,7 +72,7 @@ export class Upload implements LockOwner {
   readonly idleSince = undefined;
   readonly isShortLived = false;
   readonly #options: FileUploadOptions;
-  /** For an upload into an empty database: page 1, and the pages that are temporarily used for the free list. */
+  /** Page 1 and the pages that serve as free list trunks. The final transaction writes their real content. */
   readonly #heldBackPages = new Map<number, Uint8Array>();
   /** The pages of the upload's final transaction. With `replacesContent`, they are the whole file. */
   #stagedPages: WriteSet | undefined = undefined;
@@ -254,7 +254,7 @@ export class Upload implements LockOwner {
 
   /** Calls `write` under the write lock, and calls back when the version that it publishes is committed. */
   #whenLocked(size: number, done: DoneCallback, write: (database: ReplicatedDatabase) => void): void {
-    // If the database was empty and unused, it may have been dropped in the meantime.
+    // Look up the database again, because it may have been dropped while it was empty and unused.
     let database: ReplicatedDatabase;
     try {
       database = this.#options.database();
@@ -313,7 +313,7 @@ export class Upload implements LockOwner {
     });
   }
 
-  /** Writes a chunk as free pages. Holds back the pages that the free list needs. */
+  /** Writes a chunk as free pages. Holds back page 1 and the page that becomes the free list trunk. */
   #writeAsFreePages(set: WriteSet, store: PageStore, chunk: Uint8Array): void {
     let trunk: number | undefined;
     const free: number[] = [];

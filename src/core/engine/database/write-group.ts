@@ -21,7 +21,7 @@ import { BATCH_BYTES, type EngineOptions } from '../options.ts';
 import { GroupStatements, type GroupOutcome } from './group-statements.ts';
 import type { LockOwner } from './write-lock.ts';
 
-/** A member of a group, such as an autocommit write. Exactly one of the last three methods is called, once. */
+/** A member of a group, such as an autocommit write. Gets exactly one call to one of the `group…` methods. */
 export interface GroupedRequest {
   /** Runs the member in the group's transaction. Returns undefined, without any change, if the member must run alone. */
   run(statements: GroupStatements): GroupOutcome | undefined;

@@ -15,7 +15,7 @@ import type { LongStepPause } from './pause.ts';
 export interface LockOwner {
   /** The monotonic time when the owner began waiting for its client to send a request or read rows. Undefined while it is working. */
   readonly idleSince: number | undefined;
-  /** Whether the owner is a client transaction or similarly short-lived. C dqlite has only such owners. */
+  /** Whether the owner is a client transaction or similarly short-lived. In C dqlite, every lock owner is of this kind. */
   readonly isShortLived: boolean;
   /** Whether the owner may stay idle indefinitely, as long as no other writer wants the lock. */
   readonly keepsIdleLock?: boolean;

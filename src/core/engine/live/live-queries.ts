@@ -15,13 +15,13 @@ import { bytesToKey, toSqlSource, type SqlSource } from '../text/sql-text.ts';
 import { hasPage, PageWatchers, watchMemoryBytes } from './page-watchers.ts';
 import { rejectClockUse, runOnMainThread, runOnRunner, type LiveRunEngine, type LiveResult } from './run.ts';
 
-/** The memory limit for all queries and subscriptions. Their results and page lists have a second limit of this size. */
+/** The memory limit for all queries and subscriptions. Cached results have a separate limit of the same size. */
 const MAX_MEMORY_BYTES = 32 * MIB;
 const QUERY_OVERHEAD_BYTES = 1000;
 const SUBSCRIBER_OVERHEAD_BYTES = 300;
 /** The size limit for a live query's SQL. Every run compiles it on the main thread, which is slow for long statements. */
 const MAX_SQL_BYTES = 64 * 1024;
-/** Runs yield to other work after this time. It is short, because these runs delay the requests of other clients. */
+/** Live queries yield to other work after this time. It is short, because they delay the requests of other clients. */
 const SLICE_MS = 2;
 /** If commits change more than this many pages while a query is on a runner, its result counts as stale. */
 const MAX_CHANGED_PAGES = 10_000;
@@ -53,7 +53,7 @@ class LiveQuery {
   readonly key: string;
   readonly request: ExecutionRequest;
   readonly subscribers = new Set<LiveSubscriber>();
-  /** The subscribers that wait, each with the oldest version that it accepts. */
+  /** The subscribers that wait for a result, each with the oldest database version that it accepts. */
   readonly waiting = new Map<LiveSubscriber, number>();
   /** The last result, as long as no page that it depends on has changed. `rows` is dropped if memory is short. */
   cachedResult: { readonly digest: string; readonly rows: Uint8Array | undefined; readonly bytes: number } | undefined =
@@ -86,7 +86,7 @@ export class LiveQueries {
   readonly #groups = new Map<ReplicatedDatabase, DatabaseQueries>();
   /** The queries that must run, in order. */
   readonly #dueQueries = new Set<LiveQuery>();
-  /** The queries that wait for a runner. Live queries use one runner at a time, so that ordinary reads can use the second. */
+  /** The queries that wait for a runner. Live queries use one runner at a time, which leaves another for ordinary reads. */
   readonly #runnerQueue = new Set<LiveQuery>();
   #runnerQuery: RunnerQuery | undefined = undefined;
   #isScheduled = false;
@@ -181,7 +181,7 @@ export class LiveQueries {
 
   #onCommit(group: DatabaseQueries, { store, before, batch }: CommittedChange): void {
     if (store.schemaCookieAt(before) !== store.schemaCookieAt(batch.version)) return this.#invalidateAll(group);
-    // Page 1 changes with the size of the database. Queries use only its schema, which the cookie covers.
+    // Ignore page 1: it changes with the database size, and queries depend only on its schema, which was checked above.
     const pages = Array.from(batch.pages).filter(page => page !== 1);
     for (const query of group.watchers.watchersOf(pages)) this.#invalidate(query);
     const remote = this.#runnerQuery;

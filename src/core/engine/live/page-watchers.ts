@@ -6,7 +6,7 @@ import { PageSet } from '../../pages/index.ts';
 const MAX_INDEXED_PAGES = 64;
 const INDEX_ENTRY_BYTES = 160;
 
-/** Returns whether a page is in an ascending list. Undefined stands for all pages. */
+/** Returns whether `page` is in the sorted list `pages`. An undefined list stands for all pages. */
 export function hasPage(pages: Uint32Array | undefined, page: number): boolean {
   if (pages === undefined) return true;
   let low = 0;
@@ -53,7 +53,7 @@ export class PageWatchers<Watcher> {
   watchersOf(changed: readonly number[]): Set<Watcher> {
     const found = new Set<Watcher>();
     for (const page of changed) for (const watcher of this.#byPage.get(page) ?? []) found.add(watcher);
-    // After a large commit, iterate over each query's pages. A search for every changed page would block the node.
+    // After a large commit, look up each watcher's pages in a set. A binary search per changed page would block the node.
     const set = new PageSet();
     if (changed.length > MAX_INDEXED_PAGES && this.#unindexedWatchers.size > 0)
       for (const page of changed) set.add(page);

@@ -130,7 +130,7 @@ export function runOnRunner(
   request: ExecutionRequest,
   finished: (outcome: LiveResult | SqlError) => void,
 ): () => void {
-  // A query that reads the clock is rejected, so the time does not matter.
+  // Pass 0 as the current time, because a query that reads the clock is rejected anyway.
   const job = { ...readJobOf(request, true, 0), recordsReads: true };
   const meter = new StatementMeter(statistics, database.key, request, NO_CHANGES);
   const read = readRunners!.start(job, new DatabaseImage(database), meter);
@@ -160,7 +160,7 @@ export function runOnRunner(
   return () => read.close();
 }
 
-/** Joins a result's messages into one. A runner splits them by time, but equal rows must have equal digests. */
+/** Joins a result's messages, which a runner splits by elapsed time, so that equal rows have equal digests. */
 function resultOf(messages: Uint8Array, { pages, usedClock }: ReadDependencies, isLong: boolean): LiveResult {
   if (usedClock) throw clockUseError();
   const parser = new FrameParser(Infinity);

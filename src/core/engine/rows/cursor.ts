@@ -35,7 +35,7 @@ export class RowCursor {
   #started = false;
   /** The number of rows written or skipped so far. */
   rows = 0;
-  /** Whether a slow query ends a message early. If not, equal rows always have equal bytes. */
+  /** Whether a message ends early when the time slice runs out. If false, equal rows always encode to equal bytes. */
   splitsByTime = true;
 
   /** `storedValues` requests values as SQLite stores them. */
@@ -148,7 +148,7 @@ export class RowCursor {
 /** Encoders are cached per statement, because encoding the column names takes longer than producing a short result. */
 const encoders = new WeakMap<SqlStatement, RowEncoder>();
 
-/** Returns the writer for the rows of a statement. Without `form`, they are messages of dqlite's protocol. */
+/** Returns the writer for the rows of a statement: JSON if `form` is set, and otherwise dqlite protocol messages. */
 export function rowWriter(statement: SqlStatement, maxRowBytes: number, form: JsonFormat | undefined): RowWriter {
   if (form !== undefined) return new JsonRowWriter(statement, maxRowBytes, form.style);
   let encoder = encoders.get(statement);

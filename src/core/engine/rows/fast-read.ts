@@ -50,7 +50,7 @@ export function tryReadOnMainThread(
   };
   const isComplete = attempt(maxValueBytes);
   if (isComplete !== undefined) return isComplete;
-  // A short program, such as a point read of a large value, may touch larger values if SQLite checks the clock more often.
+  // Retry with more frequent clock checks. A short program, such as a point read, can then handle larger values.
   cursor.restart();
   const { programSize } = statement;
   connection.checkClockEvery(programSize);
@@ -67,7 +67,7 @@ export interface RunnerFallback {
   readonly maxMs: number;
   /** The size limit in bytes for values that the read handles on the main thread. */
   readonly maxValueBytes: number;
-  /** The statement is part of a transaction, which must not end when the statement is stopped. */
+  /** Whether the statement is part of a transaction, which must stay open if the statement is stopped. */
   readonly keepsTransaction?: boolean;
   /** Restarts the read on a runner. */
   run(): RunnerRead;

@@ -1,7 +1,7 @@
 /**
- * Encodes the rows of a statement. The declared type of a column can change the type of its values (wire spec sections
- * 2.4 and 2.5), unless the client has asked for values as SQLite stores them. Copies values from SQLite's heap straight
- * into the response, without making JavaScript values.
+ * Encodes the rows of a statement. The declared type of a column can change the type of its values (wire spec sections 2.4
+ * and 2.5), unless the client has asked for values as SQLite stores them. Copies values from SQLite's heap straight into the
+ * response, without creating JavaScript values.
  */
 
 import { assert } from '../../../base/lib/assert.ts';
@@ -78,7 +78,7 @@ export class RowEncoder implements RowWriter {
   #storedValues = false;
   /** How the declared type of each column changes its values. */
   #declaredKinds: DeclaredKind[] = [];
-  /** The encoded columns, with which every message begins. */
+  /** The encoded column names and, with `#storedValues`, declared types. Every message begins with them. */
   #columns: Uint8Array = new Uint8Array(0);
 
   constructor(statement: SqlStatement, maxRowBytes: number) {

@@ -86,7 +86,7 @@ export function runStatement<T>(
 
 /**
  * Runs one statement of a request, and returns its encoded rows, if any. `parameters` holds the values that earlier
- * statements did not consume. The statement fails if its rows would exceed the memory limit for unread responses (`unread`).
+ * statements did not consume. The statement fails if its rows would exceed the memory limit of `unread`.
  */
 export function runRequest(
   statement: SqlStatement,
@@ -102,8 +102,8 @@ export function runRequest(
   const hasRows = form === undefined ? mode === 'query' : hasColumns;
   const bind = (): void => bindParameters(statement, request, parameters);
   const step = hasRows ? (): ByteWriter => bufferRows(statement, form, client, rules, unread) : stepWithoutRows;
-  // A write with RETURNING needs a savepoint: it makes all its changes before its first row, so if its rows are rejected,
-  // the reset would commit them. Pragmas return rows too, but some cannot run inside a savepoint.
+  // A write with RETURNING needs a savepoint: it makes all its changes before its first row, so resetting it after its rows
+  // are rejected would commit the changes. Pragmas return rows too, but some cannot run inside a savepoint.
   const isAtomic = !statement.isReadOnly && ((hasColumns && kind !== 'pragma') || (inTransaction && kind === 'change'));
   return runStatement<ByteWriter | undefined>(statement, client, rules, bind, step, isAtomic);
 }
@@ -167,7 +167,7 @@ function inSavepoint<T>(
   if (failure !== undefined && connection.autocommit) throw failure;
   try {
     if (failure !== undefined && !needsNoCleanup(failure)) throw failure;
-    // `changes` counts only the statement's direct changes, including the rows that DROP TABLE deletes.
+    // `changes` counts only direct changes (including rows that DROP TABLE deletes), so any excess is indirect.
     if (guardsForeignKeys && after.totalChanges - before.totalChanges > after.changes) throw foreignKeyActionError();
     // In autocommit mode, RELEASE commits. The commit fails if a deferred foreign key is violated.
     connection.savepoint('release');
@@ -226,7 +226,7 @@ function firstValue(connection: SqlConnection, sql: string): string {
   }
 }
 
-/** Returns what is wrong with the database under its new schema, or undefined. */
+/** Runs an integrity check under the new schema, and returns the first problem, or undefined. */
 function integrityError(connection: SqlConnection): string | undefined {
   try {
     const result = firstValue(connection, 'PRAGMA main.integrity_check(1)');
@@ -265,7 +265,7 @@ function editSchema<T>(statement: SqlStatement, step: (statement: SqlStatement) 
     );
   } finally {
     connection.mayEditSchema = true;
-    // Invalidate the schema, because SQLite does not know that a rollback of the savepoint would change it.
+    // Invalidate the parsed schema, because SQLite would not reload it after a rollback of the savepoint.
     connection.invalidateSchema();
   }
 }

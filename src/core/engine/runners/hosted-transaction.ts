@@ -35,7 +35,7 @@ import { isMaintenance, timeLimitOf } from './time-limit.ts';
 import type { RunAction, StepResult, TransactionAction, WriteSettings } from './write-messages.ts';
 import { beginStatement, setQuerying } from './write-meter.ts';
 
-/** SQLite's default cache size. Only the first transaction on a thread gets the large cache, so that all fit in the thread's heap. */
+/** SQLite's default cache size. Only a thread's first open transaction gets a larger cache, so that all fit in its heap. */
 const SMALL_CACHE_KIB = 2000;
 
 const MOVED_TO_WORKER_MESSAGE = 'this transaction has moved to a worker thread because of a long statement';
@@ -105,7 +105,7 @@ export class HostedTransaction {
     const counters = connection === undefined ? NO_COUNTERS : countersOf(connection);
     const isOpen = !this.#mustRollBack && connection?.autocommit === false;
     const flags = connection?.flags ?? 0;
-    // Skip SQLite's rollback of the pages, because those of a failed transaction are never read again.
+    // Reject page writes to skip SQLite's rollback, because a failed transaction's pages are never read again.
     if (this.#mustRollBack && connection !== undefined) connection.file.hasRejectedWrite = true;
     const changed = isOpen
       ? undefined
@@ -129,7 +129,7 @@ export class HostedTransaction {
       case 'run':
         return this.#run(action, (this.#job = action.job ?? this.#job!), reply);
       case 'more':
-        // A query that uses random() is not repeatable past its first chunk, because other connections share the generator.
+        // A query that uses random() is repeatable only in its first chunk, because other connections share the generator.
         return this.#fill(reply, (this.#query!.rows.cursor.statement.sqlFlags & STMT_RANDOM) === 0);
       case 'close':
         this.#mustRollBack = true;
@@ -191,8 +191,8 @@ export class HostedTransaction {
   }
 
   /**
-   * Decides where to run a statement that leaves state on the connection, which closes with this transaction. Returns true
-   * to run it here, or false to move back to the client's dedicated connection. Throws SqlError if neither is possible.
+   * Decides where to run a statement that leaves state on its connection: this one closes when the transaction ends. Returns
+   * true to run it here, or false to move back to the client's dedicated connection. Throws SqlError if neither is possible.
    */
   #mayRunOnRunner({ sqlFlags }: SqlStatement, { mayMoveBack, offset }: RunAction, { sql }: ReadJob): boolean {
     if (mayMoveBack) return false;
@@ -221,7 +221,7 @@ export class HostedTransaction {
     }
     if (denial !== undefined) throw denial;
     if (needsLock) this.#liftLimitIfMaintenance(job.sql, offset);
-    // Only a write may be stopped by a failed allocation or page read, because that rolls back the transaction.
+    // Only in a write may a timeout fail allocations and page reads, because that rolls back the transaction.
     const limits = { ...this.#limits, timeoutScope: needsLock || !statement.isReadOnly ? 'pages' : 'nothing' } as const;
     const { result, error } = runInTransaction(statement, { ...action, job }, limits);
     reply.hasRun = true;
@@ -265,7 +265,7 @@ export class HostedTransaction {
     const startMs = clock.monotonicMs();
     clock.wallMs = query.wallMs;
     try {
-      // Stop only by interrupt, because a failed allocation or page read would roll back the transaction.
+      // On timeout, stop only by interrupt: a failed allocation or page read would roll back the transaction.
       const limits = { maxStepMs: query.maxMs, timeoutScope: 'nothing' } as const;
       reply.hasMore = !sqlite.withTimeLimits(limits, () => cursor.fill(chunk, CHUNK_SIZE));
     } finally {
@@ -273,7 +273,7 @@ export class HostedTransaction {
       reply.work = cursor.statement.takeCost();
     }
     query.computedMs += clock.monotonicMs() - startMs;
-    // Record a digest only for rows produced within half the main thread's time limit, because a replay may run there.
+    // Record a digest only if the rows took under half the main thread's time limit, since it may replay them.
     const isFast = query.computedMs < (settings.maxStepMs || Infinity) / 2;
     if (isRepeatable && isFast && isReproducible(cursor.statement))
       reply.read = query.rows.resultDigest(!reply.hasMore);

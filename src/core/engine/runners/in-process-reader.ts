@@ -17,7 +17,7 @@ import { LocalStatementCache, type ReadableReplica } from './local-statement-cac
 
 /** The time limit for a read in the client's thread. Slower reads run on the node. */
 const MAX_READ_MS = 10;
-/** Must differ from `MAX_READ_MS`, so that `Sqlite.withTimeLimits` counts CPU time rather than wall time. */
+/** Must differ from `MAX_READ_MS`, or `Sqlite.withTimeLimits` measures that limit in wall time, not CPU time. */
 const MAX_STEP_MS = 2 * MAX_READ_MS;
 /** The row buffer is reused unless it has grown beyond this size. */
 const MAX_KEPT_BUFFER_BYTES = 1024 * 1024;

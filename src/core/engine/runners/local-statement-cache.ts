@@ -28,15 +28,15 @@ export class LocalStatementCache<T extends CachedStatement> extends StatementCac
     this.#replica = replica;
   }
 
-  /** Without a `cookie`, entries survive schema changes: SQLite recompiles their statements. */
+  /** If `cookie` (the schema cookie) is omitted, entries survive schema changes, and SQLite recompiles their statements. */
   override get(key: string, cookie = 0): T | undefined {
     const entry = super.get(key, cookie);
     return entry?.connection.sqlite.broken === undefined ? entry : undefined;
   }
 
   /**
-   * Compiles and caches a statement in a separate read. An invalidated read may have seen a torn schema, so its statement
-   * is discarded and the result is undefined.
+   * Compiles and caches a statement in a separate read. If a commit invalidates that read, it may have seen a torn schema,
+   * so its statement is discarded. Returns undefined if no attempt succeeds.
    */
   compile(key: string, compile: (connection: SqlConnection) => T): T | undefined {
     const attempts: T[] = [];

@@ -25,7 +25,7 @@ export interface ReadJob {
   readonly flags?: number;
   /** Whether the runner records what the query reads, and sends it as `dependencies` with the last chunk. */
   readonly recordsReads?: boolean;
-  /** The statement checks an uploaded file. If it does not compile, it fails with SQLITE_NOTADB or SQLITE_CORRUPT. */
+  /** Whether the statement checks an uploaded file. A compile error is then reported as SQLITE_NOTADB or SQLITE_CORRUPT. */
   readonly checksFile?: boolean;
   /** If set, the runner explains the normalized statement in `sql` instead of running it, and sends the `Explanation` as JSON. */
   readonly explains?: ScanEvidence;
@@ -37,7 +37,7 @@ export interface ReadStart extends ReadJob {
   readonly skippedRows: number;
 }
 
-/** Slots in the memory that a runner shares with its node, for signals that cannot wait until a statement ends. */
+/** Slots in the memory that a runner shares with its node. Unlike messages, these signals work while a statement runs. */
 export const CONTROL_SLOT = {
   /** Written by the node: the number of the job that must stop now. */
   stoppedJob: 0,

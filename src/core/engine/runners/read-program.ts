@@ -179,7 +179,7 @@ class ReadProgram {
   }
 }
 
-/** Only the file's structure matters, so CHECK constraints are skipped, and the application's functions return NULL. */
+/** Compiles an uploaded file's check. Only structure matters: skips CHECK constraints and stubs functions. */
 function compileFileCheck(connection: SqlConnection, sql: Uint8Array): { statement: SqlStatement | undefined } {
   const { sqlite, pointer } = connection;
   try {
@@ -191,6 +191,6 @@ function compileFileCheck(connection: SqlConnection, sql: Uint8Array): { stateme
   }
 }
 
-/** Only an interrupt may stop an integrity check, which would report a denied read or allocation as corruption. */
+/** On timeout, stop an integrity check only by interrupt: it reports a failed read or allocation as corruption. */
 const timeoutScopeOf = ({ sqlFlags }: SqlStatement): 'nothing' | 'pages' =>
   (sqlFlags & STMT_INTEGRITY_CHECK) === 0 ? 'pages' : 'nothing';

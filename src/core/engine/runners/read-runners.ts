@@ -48,7 +48,7 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     this.running = result;
     const { jobNumber, job, rows, computedMs } = result;
     const limitMs = timeLimitOf(job.sql, this.#owner.options.maxStatementMs);
-    // 0 means no limit.
+    // A limit of 0 means none, so the remaining time must be at least 1 ms.
     const maxMs = limitMs === 0 ? 0 : Math.max(1, limitMs - computedMs);
     const isNew = !this.results.has(result);
     const start = isNew ? { ...job, version: result.version.shared(), skippedRows: rows } : undefined;

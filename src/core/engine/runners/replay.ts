@@ -30,7 +30,7 @@ import type { ReadDigest, RecordedStatement, TransactionStatement } from './writ
 export type ReplayLimits = Pick<EngineOptions, 'maxStepMs' | 'maxSpoolBytes' | 'maxRowBytes'>;
 export type EncodedRowsOutcome = StepOutcome<ByteWriter | undefined>;
 
-/** The recorded result of a write that a replay skips (`settleFailedWrite`). */
+/** The digest recorded for a failed write that a replay skips (`settleFailedWrite`). */
 export const NO_EFFECT = 'no effect';
 
 const REPEATABLE_CODES: ReadonlySet<number> = new Set([SQLITE_ERROR, SQLITE_CONSTRAINT, SQLITE_MISMATCH, SQLITE_RANGE]);
@@ -83,7 +83,7 @@ export class VerifiableQuery {
       if (digest.rows === 0) digest.refreshColumns(this.#storedValues, 0);
       row.offset = 0;
       digest.writeRow(row);
-      // As for a streamed result, the time limit does not cover all rows together.
+      // Restart the time limit after each row, because it does not cover the total time of a streamed result either.
       connection.sqlite.resetDeadline();
     }
     return digest.fingerprint.text;
@@ -99,8 +99,8 @@ export function isUnrepeatableFailure(
 }
 
 /**
- * After an unrepeatable write, puts the transaction into a state that a replay can reach without that write. Returns true on
- * success, and the caller must then record the write as `NO_EFFECT`.
+ * After an unrepeatable failure of a write, puts the transaction into a state that a replay can reach without that write. If
+ * this returns true, the caller must record the write as `NO_EFFECT`.
  */
 export function settleFailedWrite(statement: SqlStatement, error: SqlError | undefined): boolean {
   const { connection } = statement;

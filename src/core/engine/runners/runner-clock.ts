@@ -8,7 +8,7 @@ import { CONTROL_SLOT, type RunnerFailure, type SpillOptions } from './read-mess
 
 const TIME_LIMIT_MESSAGE = 'the statement exceeded its time limit (maxStatementMs)';
 
-/** Converts an SqlError for the node. Runners have their own time limit option, and `advice` explains how to raise it. */
+/** Converts an SqlError to plain data. A timeout gets a message that names `maxStatementMs`, followed by `advice`. */
 export function failureOf({ code, message, offset }: SqlError, advice: string = ''): RunnerFailure {
   if (message === STEP_TIMEOUT_MESSAGE) return { code: SQLITE_INTERRUPT, message: TIME_LIMIT_MESSAGE + advice, offset };
   return { code, message, offset };

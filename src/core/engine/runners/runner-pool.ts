@@ -7,7 +7,7 @@ import { SqlError } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { SpillOptions } from './read-messages.ts';
 
-/** Threads stop after this much idle time. Each one frees 19 MiB, plus the memory that its statements used. */
+/** Threads stop after this much idle time. Stopping one frees 19 MiB, plus the memory that its statements used. */
 const IDLE_TIMEOUT_MS = 60_000;
 
 export class RunnerPool<Runner extends { stop(): void }> {

@@ -36,7 +36,7 @@ export interface ReadScheduler<Version = PinnedVersion> {
   readonly clock: Clock;
   /** Accounts for the memory of responses that clients have not read yet. */
   readonly unread: UnreadResponses;
-  /** Produces the next chunk when a runner is free. */
+  /** Queues a request for the next chunk, which is produced when a runner is free. */
   scheduleChunk(result: RunnerRead<Version>): void;
   drop(result: RunnerRead<Version>): void;
 }
@@ -45,7 +45,7 @@ export class RunnerRead<Version = PinnedVersion> {
   /** Identifies the statement to runners. */
   readonly jobNumber: number;
   readonly job: ReadJob;
-  /** Keeps the version readable until no runner needs it. A transaction that has moved to a runner holds its version itself. */
+  /** Keeps the version readable until no runner needs it. Undefined in a moved transaction, which holds the version itself. */
   readonly version: Version;
   readonly #scheduler: ReadScheduler<Version>;
   /** The number of rows and bytes received so far. */

@@ -87,7 +87,7 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
       const hasBegun = Atomics.load(this.control, CONTROL_SLOT.currentJob) === job;
       const computedMs = this.#thread.computedMs();
       if (hasBegun) beganMs ??= computedMs;
-      // A canceled job (`limitMs` 0) is never exempt.
+      // A canceled job (`limitMs` 0) must stop even if its time limit was lifted.
       const isExempt = limitMs > 0 && Atomics.load(this.control, CONTROL_SLOT.unlimitedJob) === job;
       const isLate =
         beganMs === undefined

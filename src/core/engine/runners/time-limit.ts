@@ -1,6 +1,6 @@
 /**
- * The time limits on runners. An occasional report may need more time than other reads should get, so a read
- * can request it with MySQL's hint: `MAX_EXECUTION_TIME(600000)`, in milliseconds, in a comment that begins with `/*+`.
+ * The time limits on runners. An occasional report may need more time than ordinary reads, so a read can set its limit with
+ * MySQL's hint: `MAX_EXECUTION_TIME(600000)`, in milliseconds, in a comment that begins with `/*+`.
  */
 
 import { decodeUtf8 } from '../../../base/lib/bytes.ts';
@@ -17,7 +17,7 @@ const TIME_HINT = /^\s*(?:\w+\s*)?\/\*\+\s*MAX_EXECUTION_TIME\s*\(\s*(\d+)\s*\)\
 /** The hint must end within this many bytes. */
 const HINT_SEARCH_BYTES = 200;
 
-/** Returns a read's time limit; 0 means none. If the node's `maxStatementMs` is below the default, a hint cannot exceed it. */
+/** Returns a read's time limit in ms; 0 means none. A hint cannot exceed a `maxStatementMs` that is below the default. */
 export function timeLimitOf(sql: Uint8Array, maxStatementMs: number): number {
   const hintMs = TIME_HINT.exec(decodeUtf8(sql.subarray(0, HINT_SEARCH_BYTES)))?.[1];
   if (hintMs === undefined) return maxStatementMs;
@@ -31,8 +31,8 @@ export function allowsLongerLimit(maxStatementMs: number): boolean {
 }
 
 /**
- * Whether a statement is maintenance: only owners can run it, and its run time grows with the data. Maintenance lifts the
- * time limit for the rest of the transaction, because a table rebuild begins with CREATE TABLE and then copies the rows.
+ * Whether a statement is maintenance: it needs `owner` permission, and its run time grows with the data. Maintenance lifts
+ * the time limit for the rest of the transaction, because a table rebuild begins with CREATE TABLE and then copies the rows.
  */
 export function isMaintenance(sql: Uint8Array, offset: number): boolean {
   return /^(?:VACUUM|REINDEX|ANALYZE|CREATE|ALTER|DROP)\b/.test(statementName(sql, offset));

@@ -26,7 +26,7 @@ export interface WriteJob extends ReadJob {
 
 /** The version that a write starts from, and its limits. */
 export interface WriteBase extends Pick<ReadStart, 'version'> {
-  /** The claim on free slots that lets the runner write to the page file. */
+  /** The shared state through which the runner claims free slots, so that it can write to the page file. */
   readonly claim: SharedSlotState | undefined;
   /** Where the runner reports its progress (`write-meter.ts`). */
   readonly meter: Uint32Array;
@@ -62,7 +62,7 @@ export interface WriteResult {
   readonly script?: ScriptCost;
 }
 
-/** A statement, and everything besides the database that its result depends on. */
+/** A statement of a transaction, with every input to its result other than the database contents. */
 export interface TransactionStatement {
   readonly job: ReadJob;
   readonly mode: WriteJob['mode'];
@@ -113,7 +113,7 @@ export type TransactionAction =
   | {
       readonly kind: 'replay';
       readonly statements: readonly RecordedStatement[];
-      /** Set in the first step. Without `needsBegin`, the first statement is a SAVEPOINT that opens the transaction. */
+      /** Set in the first step, which opens the transaction. `needsBegin` is false if the first statement is a SAVEPOINT. */
       readonly opens?: { readonly pages: WriteBase; readonly needsBegin: boolean };
     }
   | RunAction

@@ -1,4 +1,4 @@
-/** The progress of a long write, in memory that the runner shares with the node. A busy runner sends no messages. */
+/** The progress of a long write. It is kept in shared memory, because a busy runner cannot send messages. */
 
 import { PAGE_SIZE } from '../../pages/index.ts';
 import { IO_COUNTER_SLOT } from '../../sqlite/index.ts';
@@ -15,9 +15,9 @@ export interface WriteReport {
   readonly fraction: number | undefined;
 }
 
-/** The meter slot, after the `IO_COUNTER_SLOT` slots, that holds the offset of the current statement in the SQL string. */
+/** The index of the progress counter that holds the current statement's offset in the SQL. It follows the I/O counters. */
 const OFFSET_SLOT = IO_COUNTER_SLOT.size;
-/** Set by the runner if the current step of a transaction is a query. The node clears it before each step. */
+/** The index of the counter that the runner sets if the current step is a query. The node clears it before each step. */
 const QUERYING_SLOT = OFFSET_SLOT + 1;
 
 export function newProgressCounters(offset: number): Uint32Array {

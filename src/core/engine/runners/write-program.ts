@@ -127,7 +127,7 @@ class WriteProgram {
       do {
         isRefused = !this.#runOne(connection, start, progress);
       } while (!isRefused && !connection.autocommit);
-      // Only the dedicated connection may change settings, except `defer_foreign_keys`, which SQLite resets itself.
+      // Decline a transaction that changed settings, except `defer_foreign_keys`, which SQLite resets itself.
       const changed = (connection.flags ^ start.flags) & ~FLAG_DEFER_FOREIGN_KEYS;
       if (start.isTransaction && changed !== 0) isRefused = true;
     } catch (error) {
@@ -247,7 +247,7 @@ class WriteProgress {
   }
 }
 
-/** Whether a statement in a transaction leaves state on its connection, or is answered by the node itself. */
+/** Whether a statement leaves state on its connection, or is `PRAGMA journal_mode`, which the node answers. */
 function needsMainThread(statement: SqlStatement): boolean {
   return (statement.sqlFlags & STMT_JOURNAL_MODE) !== 0 || needsDedicatedConnection(statement);
 }

@@ -26,7 +26,7 @@ const PROGRAM = {
   isBackground: true,
   hasSmallHeap: true,
 };
-/** A write that has spilled to disk and run this long counts as large. Its thread is then stopped to free memory. */
+/** After a write that has spilled to disk and run this long, its thread is stopped to free memory. */
 const LARGE_WRITE_MS = 1000;
 
 /** The node's handle to a worker thread that runs long writes, one at a time. */
@@ -78,9 +78,9 @@ class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
 
 /** The maximum number of busy write runners. Together they may use as much memory as SQL on the main thread. */
 const MAX_BUSY_THREADS = 4;
-/** The maximum number of threads, counting those with idle transactions. At this limit, such threads also run other writes. */
+/** The maximum number of threads. At this limit, threads that hold idle transactions also run other writes. */
 const MAX_TOTAL_THREADS = 8;
-/** The size of `tempUsed`. */
+/** The number of slots in `tempUsed`. */
 const THREAD_SLOTS = 16;
 
 const isIdle = ({ running, transactions }: WriteRunner): boolean => running === undefined && transactions.size === 0;
@@ -158,7 +158,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWriteEx
   }
 
   #dispatch(): void {
-    // Starting a thread can fail, and the callbacks then change the queue.
+    // Search the queue again each time: if a thread fails to start, the failure callbacks change the queue.
     for (let next = this.#nextAssignment(); next !== undefined; next = this.#nextAssignment()) {
       this.#queuedWrites.remove(next.write);
       next.thread.run(next.write);

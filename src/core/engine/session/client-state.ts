@@ -45,9 +45,9 @@ const CACHEABLE_FLAGS =
 class TransactionState {
   /** Whether `PRAGMA delete_database` was run in the open transaction. */
   deleteOnCommit = false;
-  /** The open transaction has tried to switch foreign keys off (`foreign-keys-pragma.ts`). */
+  /** Whether the open transaction has tried to switch foreign keys off (`foreign-keys-pragma.ts`). */
   wantsForeignKeysOff = false;
-  /** The client has shipped pages in the open transaction (`shipped-pages.ts`). */
+  /** Whether the client has shipped pages in the open transaction (`shipped-pages.ts`). */
   hasShippedPages = false;
   /** The log index on which shipped pages are based by default: the index that READINDEX returned in this transaction. */
   defaultBaseIndex: number | undefined = undefined;
@@ -56,11 +56,11 @@ class TransactionState {
    * statements, such as ALTER TABLE, do not check whether the schema is current.
    */
   hasNewSchema = false;
-  /** Why shipped pages were rejected. The client may already have sent COMMIT. */
+  /** Why shipped pages were rejected. It is kept to fail the COMMIT, which the client may already have sent. */
   shippingError: SqlError | undefined = undefined;
   /** The number of successful writes in the open transaction. */
   writes = 0;
-  /** The open transaction has attempted a statement other than a read. */
+  /** Whether the open transaction has attempted a statement other than a read. */
   mayHaveWritten = false;
 }
 
@@ -69,13 +69,13 @@ export class ClientState implements ClientCounters {
   readonly database: ReplicatedDatabase;
   /** The session. It owns the write lock while the client's transaction writes. */
   readonly holder: ConnectionHolder;
-  /** The client wants values as they are stored, with the declared types of their columns. */
+  /** Whether the client wants values as they are stored, with the declared types of their columns. */
   readonly storedValues: boolean;
-  /** The client only reads this node's local replica, which may be stale. */
+  /** Whether the client only reads this node's local replica, which may be stale. */
   readonly isLocal: boolean;
   #connection: SqlConnection | undefined = undefined;
   #cache = newCache();
-  /** The open transaction may have changed the schema. */
+  /** Whether the open transaction may have changed the schema. */
   #schemaChanged = false;
   /** Whether the connection has client state, such as settings or temporary tables, that reopening it would lose. */
   #hasConnectionState = false;
@@ -83,7 +83,7 @@ export class ClientState implements ClientCounters {
   #isThreadBound = false;
   /** Why the server aborted the transaction. Set until the client sends ROLLBACK. */
   #abortCause: string | undefined = undefined;
-  /** Sent in every RESULT, as is `changes`, even after statements that do not set them (wire spec section 5.10). */
+  /** Every RESULT contains this and `changes`, even after statements that do not set them (wire spec section 5.10). */
   lastInsertId = 0n;
   changes = 0;
   totalChanges = 0;
@@ -110,9 +110,9 @@ export class ClientState implements ClientCounters {
   keepsIdleLock = false;
   /** Identifies the client's requests in receipts. Without a tag, they get no receipts. */
   tag: RequestTag | undefined = undefined;
-  /** The client has half-closed the connection, so its writes do not wait for the lock. */
+  /** Whether the client has half-closed the connection. If so, its writes fail instead of waiting for the lock. */
   isHalfClosed = false;
-  /** The client can no longer receive responses. */
+  /** Whether the client can no longer receive responses. */
   isDisconnected = false;
   isClosed = false;
   /** Measures the running request. */
@@ -189,14 +189,14 @@ export class ClientState implements ClientCounters {
     return new LockConfirmation(this.engine, this.database, this.#proposedBeforeRequest);
   }
 
-  /** Starts recording the transaction that was just opened. */
+  /** Makes the transaction that was just opened optimistic: it writes private pages and is recorded for replay. */
   beginOptimistic(): void {
     const connection = this.#connection!;
     connection.file.writesPrivately = true;
     this.optimistic = new OptimisticTransaction(this, connection);
   }
 
-  /** Stops recording, because the transaction has taken the lock or ended. */
+  /** Ends optimistic mode, because the transaction has taken the lock or ended. */
   endOptimistic(): void {
     if (this.optimistic === undefined) return;
     this.optimistic.end();
@@ -261,8 +261,8 @@ export class ClientState implements ClientCounters {
       if ((statement.sqlFlags & STMT_SETTING) === 0) this.#isThreadBound = true;
     }
     const compiled = { statement, tail, schemaCookie };
-    // Do not cache a statement with any other STMT_* flag: it takes effect during compilation, or may compile
-    // differently next time.
+    // Do not cache a statement with a flag outside `CACHEABLE_FLAGS`: it acts during compilation, or may compile differently
+    // next time.
     if (cacheable && (statement.sqlFlags & ~CACHEABLE_FLAGS) === 0) this.#cache.set(key, compiled);
     return compiled;
   }
@@ -399,7 +399,7 @@ class LockConfirmation {
     return this.#hasPassedBarrier || this.#database.acknowledgedVersion > this.#proposedBefore;
   }
 
-  /** Starts a read barrier ahead of the first statement, unless a pending commit will confirm leadership. */
+  /** Starts a read barrier before any response needs it, unless a pending commit will confirm leadership. */
   start(): void {
     const { newest, committed } = this.#database.store;
     if (newest === committed || newest <= this.#proposedBefore) this.#whenConfirmed(() => {});

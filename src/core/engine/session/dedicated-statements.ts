@@ -126,8 +126,8 @@ export class DedicatedStatements implements LockContinuation {
     }
     if (this.#movedWrite.mayCompileOnRunner) return this.#runUncompiled(kind);
     if (client.engine.pause.isActive && !isTransactionControl({ kind })) {
-      // After the pause that lets other work run, resume on this connection. Restarting on a shared connection would
-      // compile the long SQL string and block the thread again.
+      // Wait for the pause to end, then resume on this connection. Restarting on a shared connection would compile the long
+      // SQL string and block the thread again.
       response.retryAfterPause(() => response.guard(() => this.run()));
       return 'stop';
     }
@@ -140,12 +140,12 @@ export class DedicatedStatements implements LockContinuation {
     const isConcurrent =
       kind === 'begin' && client.level >= PERMISSION_LEVEL.write && parseBeginConcurrent(sql, offset) !== undefined;
     const waitsForBarrier = response.mustWaitForBarrier && !isConcurrent && kind !== 'commit' && kind !== 'rollback';
-    // An optimistic transaction takes its snapshot with its first statement, and can only read a committed version.
+    // Wait for the barrier: an optimistic transaction's first statement pins a version, which must be committed.
     if (waitsForBarrier && client.optimistic !== undefined && connection.file.pin === undefined) {
       response.retryAfterBarrier(() => response.guard(() => this.run()));
       return 'stop';
     }
-    // The whole script runs on the newest version, because its first write needs that version.
+    // A script runs entirely on the newest version, because any write in it needs that version.
     const isBegin = (kind === 'begin' && !isConcurrent) || kind === 'savepoint';
     const onNewest = inTransaction || (mode === 'script' && !isConcurrent) || isBegin || waitsForBarrier;
     if (!inTransaction) connection.selectVersion(onNewest ? 'newest' : 'committed');
@@ -200,7 +200,7 @@ export class DedicatedStatements implements LockContinuation {
 
   #respondPrepared(compiled: CompiledSql, kind: StatementKind): NextAction {
     const { parameterCount } = compiled.statement;
-    // The response depends only on the schema.
+    // A PREPARE response depends only on the schema, so it need not wait if the newest version has the committed schema.
     if (this.#client.earlyResponses?.isEligible(compiled.statement, kind) === true) this.#response.dependOnCommitted();
     this.#request.form?.compiled?.(describeStatement(compiled.statement));
     this.#finish(compiled);

@@ -12,7 +12,7 @@ import { sameRows, type ShadowClient, type ShadowWrite } from '../database/shado
 import { executionRequest, type ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 
-/** The flags that allow an early response. With any other, a statement can depend on page 1 or the connection, or be slow. */
+/** The STMT_* flags that allow an early response. A statement with any other may depend on page 1 or the connection, or be slow. */
 const ELIGIBLE_FLAGS = STMT_RANDOM | STMT_FOREIGN_KEY_ACTION;
 /** Limits on the number and size of the writes that are repeated on the shadow connection to compare results. */
 const MAX_WRITES = 16;
@@ -71,12 +71,12 @@ export class EarlyResponses {
     const shadow = this.#replayNextWrite();
     if (shadow === undefined || shadow.changes !== client.changes || !sameRows(rows, shadow.rows)) return false;
     if (shadow.lastInsertId === client.lastInsertId && !this.#hasDiverged) return true;
-    // The rowids differ. That is acceptable if SQLite only skipped rowids that are also unused in the committed
-    // version, as a sequence may.
+    // The rowids differ. An early response is still valid if SQLite only skipped rowids that are unused in the committed
+    // version, like a sequence with gaps.
     this.#hasDiverged = true;
     const skipped = client.lastInsertId - shadow.lastInsertId;
-    // SQLite has certainly chosen the rowid only for a single-row INSERT. With several rows, a conflict could decide which
-    // one is inserted last.
+    // Allow this only for a single-row INSERT, where SQLite certainly chose the rowid. With several rows, a conflict could
+    // decide which one is inserted last.
     return statement.insertsOneRow && rows === undefined && skipped >= 0 && skipped <= MAX_SKIPPED_ROWIDS;
   }
 

@@ -1,4 +1,4 @@
-/** Clients' requests while they run in a group with the writes of other clients (`write-group.ts`). */
+/** Runs a client's request in a write group, together with the writes of other clients (`write-group.ts`). */
 
 import type { SqlError } from '../../sqlite/index.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
@@ -58,7 +58,7 @@ export class GroupWrite extends GroupRequest {
   /** Runs the statement in the open group, or begins one. Returns false if it must run alone. Throws SqlError. */
   join(): boolean {
     const { engine, level } = this.client;
-    // A statement that will be rejected runs alone, because that path reports the reason.
+    // Run a statement alone if it will be rejected, because only that code path reports the reason.
     if (level < PERMISSION_LEVEL.write || engine.writeRejection() !== undefined || this.#isKnownSlow) return false;
     return this.joinGroup();
   }

@@ -10,7 +10,7 @@ import type { PendingResponse } from './response.ts';
 import type { Timer } from '../../../base/host/types.ts';
 
 export interface QueuedWrite {
-  /** Undefined if another thread compiles the write, or it is recompiled later. */
+  /** Undefined if a runner compiles the write, or if it is compiled again after the lock is granted. */
   readonly compiled: CompiledSql | undefined;
   readonly kind: StatementKind;
   /** Whether the transaction is optimistic and must first be converted to one that holds the lock. */

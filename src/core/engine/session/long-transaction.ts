@@ -22,7 +22,7 @@ import { statementKind } from '../text/sql-text.ts';
 import { RunnerPages, type RunnerClient } from './runner-pages.ts';
 import { hasEffect, type TransactionRecord } from './transaction-record.ts';
 
-/** The number of recorded statements in one message. Copying it blocks the main thread for a few milliseconds. */
+/** The number of recorded statements per message. Copying one message blocks the main thread for a few ms. */
 const REPLAY_BATCH_STATEMENTS = 500;
 
 /**
@@ -49,12 +49,12 @@ export class LongTransaction implements RunnerTransaction {
   #mayStart = false;
   /** Whether a runner has the transaction open, or is about to open it. */
   #isOpenOnRunner = false;
-  /** The last request sent to the runner, which still has its SQL. */
+  /** The last request sent to the runner. The runner keeps it, so later statements of that request need not resend it. */
   #job: ReadJob | undefined = undefined;
   #cpuTimeMs = 0;
   /** Whether a statement has run longer than the main thread's time limit. */
   #hasSlowStatement = false;
-  /** Why the transaction was lost. */
+  /** The error for steps that fail because the transaction was lost or closed. */
   #error: SqlError | undefined = undefined;
   #isClosed = false;
   /** Whether the replay on the runner has returned a different result than the original run. */
@@ -134,7 +134,7 @@ export class LongTransaction implements RunnerTransaction {
     this.#abort(error);
   }
 
-  /** Moves the transaction back to the main thread to run the waiting statement, if possible. The callback closes this object. */
+  /** If possible, replies `return`, so that the step's callback moves the transaction to the main thread and closes this object. */
   #tryMoveBack(step: RunnerStep | undefined = this.#steps.peekLast()): void {
     if (step?.action.kind === 'run' && this.mayMoveBack) this.#reply(step, 'return');
   }

@@ -56,7 +56,7 @@ export function isKnownToBeSlow(
   if (engine.options.maxFastWriteMs === 0 || (offset === 0 && database.slowWrites.has(key))) return true;
   if (database.store.size <= LARGE_DATABASE_PAGES) return false;
   const name = statementName(sql, offset);
-  // With IF NOT EXISTS there may be nothing to create.
+  // CREATE INDEX IF NOT EXISTS is fast if the index exists, in which case the statement does not define anything.
   return FULL_SCAN_STATEMENTS.has(name) && (name !== 'CREATE INDEX' || (sqlFlags & STMT_DEFINES_SCHEMA) !== 0);
 }
 

@@ -40,7 +40,7 @@ export class MovedTransaction {
   #cancel: (() => void) | undefined = undefined;
   /** The step that the request is waiting for. */
   #step: RunnerStep | undefined = undefined;
-  /** The client has sent an INTERRUPT, which could not stop the request at once. */
+  /** Whether the client has sent an INTERRUPT that could not stop the request immediately. */
   #isInterrupted = false;
   #interruptTimer: Timer | undefined = undefined;
 
@@ -63,7 +63,7 @@ export class MovedTransaction {
     const client = this.#client;
     const connection = client.connection();
     const record = (client.record ??= new TransactionRecord(client, true));
-    // An interrupted statement has rolled the transaction back, which resets `defer_foreign_keys`.
+    // Use the recorded flags if an interrupt has rolled back the transaction, which resets `defer_foreign_keys`.
     const flags = connection.autocommit ? record.flags : connection.flags;
     this.#resetTransaction(connection, kind, true);
     connection.flags = flags;
@@ -98,8 +98,8 @@ export class MovedTransaction {
   run(kind: StatementKind): void {
     const { longTransaction: long, record } = this.#client;
     if (!long!.mayMoveBack) record!.drop();
-    // If no statement has been too slow for the main thread, move back before the record overflows. Without the record, the
-    // transaction could not move back.
+    // Move back before the record overflows, unless a statement was too slow for the main thread. Once the record is
+    // dropped, the transaction cannot move back.
     const isEnding = kind === 'commit' || kind === 'rollback';
     if (!isEnding && long!.mayMoveBack && !record!.hasRoomFor(record!.jobOf(this.#request)))
       this.#moveBack(long!, kind);
@@ -147,7 +147,7 @@ export class MovedTransaction {
 
   /**
    * Handles an INTERRUPT. Returns true if the caller may cancel the request now. Canceling a write aborts its transaction,
-   * so the write may first run for as long as it could on the main thread, where it cannot be interrupted.
+   * so a write first gets `maxStepMs` to finish, as it would on the main thread.
    */
   interrupt(): boolean {
     if (this.#cancel === undefined) return true;
@@ -218,7 +218,7 @@ export class MovedTransaction {
     else response.deliverRows(rows, false, traits.isQuery);
   }
 
-  /** Updates the client's state and the database, like `applyEffects`. Returns the statement's error. */
+  /** Applies a runner's reply to the client and the database, like `applyEffects`. Returns the statement's error. */
   #applyEffects(
     long: LongTransaction,
     statement: TransactionStatement,
@@ -324,7 +324,7 @@ export class MovedTransaction {
           replay(connection, recorded, engine.options);
           if (engine.clock.monotonicMs() - startMs >= SLICE_MS) return this.#yieldToClients(startMs, replaySlice);
         }
-        // Keep reading this version, even if no statement has written and the lock is released.
+        // Start a read, so that the transaction keeps this version even if it has not written and the lock is released.
         connection.execute('SELECT 1 FROM sqlite_schema LIMIT 0');
       } catch (error) {
         if (error instanceof SqlError) holder.abort(error);

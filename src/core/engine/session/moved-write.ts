@@ -29,7 +29,7 @@ export class MovedWrite {
   /** The open transaction, if this request began it. */
   #transaction: ScriptTransaction | undefined = undefined;
   #movedTransaction: MovedTransaction | undefined = undefined;
-  /** Whether the transaction must run on the dedicated connection after all. The client already holds the write lock. */
+  /** Whether the runner handed the transaction back to the dedicated connection. The client still holds the lock. */
   staysOnMainThread = false;
 
   constructor(
@@ -46,7 +46,7 @@ export class MovedWrite {
     this.#resume = resume;
   }
 
-  /** Handles a transaction that spans several requests. */
+  /** Runs this request's statements on a runner if their transaction spans several requests. Created at first use. */
   get movedTransaction(): MovedTransaction {
     this.#movedTransaction ??= new MovedTransaction(
       this.#client,
@@ -130,8 +130,8 @@ export class MovedWrite {
     const long = this.#longWrite!;
     this.#longWrite = undefined;
     const { maxStepMs, maxFastWriteMs } = engine.options;
-    // After most errors, SQLite leaves the transaction open and the client continues. To reproduce that, keep the lock
-    // and let the statement fail again on this thread, if it was fast enough.
+    // After most errors, SQLite leaves the transaction open and the client continues. To reproduce that, keep the lock and
+    // rerun the transaction on this thread, where it fails again, provided that it was fast enough.
     const runsAgain = outcome.isRefused || (outcome.isOpen && computedMs < (maxStepMs || Infinity));
     if (outcome.script !== undefined) {
       if (!runsAgain) response.meter.recordScript(outcome.script);
@@ -149,7 +149,7 @@ export class MovedWrite {
     if (version > 0) response.published(version, outcome.tail);
     if (!isTransaction && computedMs < maxFastWriteMs / 2) database.slowWrites.delete(this.#request.key);
     if (error === undefined) return this.#continueAfterWrite(outcome);
-    // Require a ROLLBACK, although the transaction was rolled back before it moved and the connection may be closed by now.
+    // The client thinks that its transaction is open, so require a ROLLBACK, although this thread rolled it back before the move.
     if (outcome.isOpen) client.rejectUntilRollback(error.message);
     // "Not leader" makes the client retry the request, so `failNow` checks that none of it took effect.
     if (error.code === SQLITE_IOERR_NOT_LEADER) response.failNow(error);

@@ -1,6 +1,6 @@
 /**
- * The sources of a row stream: the main thread, a runner, or both. A read that may move stays on the main thread only
- * if it is fast, and otherwise restarts on a runner before the client has received any rows.
+ * The sources of a row stream: the main thread, a runner, or the main thread with a fallback to a runner. The fallback
+ * restarts a slow read before the client has received any rows.
  */
 
 import type { ByteWriter } from '../../../base/lib/bytes.ts';
@@ -66,7 +66,7 @@ type RunnerResult = Omit<RunnerRead, 'version'>;
 /** The rows of a read on a runner. */
 export class RunnerRows {
   readonly #engine: StreamEngine;
-  /** Undefined while the statement runs on this thread. */
+  /** The read on the runner. Undefined while the statement runs on the main thread. */
   protected remote: RunnerResult | undefined;
   /** Whether the last `fill` wrote rows from the runner. */
   #lastFillHadRows = false;

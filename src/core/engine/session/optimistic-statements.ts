@@ -36,7 +36,7 @@ export class OptimisticStatements {
     const { client, request } = this.#running;
     if (kind === 'rollback' || (kind === 'commit' && !transaction.hasWritten)) return 'as usual';
     const { statement, tail } = compiled;
-    // Clients send BEGIN after an error to find out whether their transaction is still open. That needs no lock.
+    // Reject a nested BEGIN without the lock. Clients send it after an error to test if the transaction is open.
     const rejection =
       kind === 'begin' ? nestedBegin() : statement.needsLock ? permissionError(client, statement, kind) : undefined;
     if (rejection === undefined && kind !== 'commit') return this.#record(transaction, compiled, kind);
@@ -95,7 +95,7 @@ export class OptimisticStatements {
     const { client, request, response, position } = this.#running;
     const { statement, tail } = compiled;
     const outcome = transaction.run(statement, this.#currentStatement(kind));
-    // Only reads may go unrecorded. A replay would lose anything else, including temporary tables and ATTACH.
+    // Only a read may run unrecorded. A replay would lose any other effect, such as a temporary table or ATTACH.
     if (outcome === undefined && isRead(statement) && !transaction.hasWritten) {
       statement.reset();
       transaction.hasUnrecordedRead = true;

@@ -90,7 +90,7 @@ export class OptimisticTransaction {
   readonly #countersAtBegin: ClientCounters;
   readonly #flags: number;
   readonly #entries: RecordEntry[] = [];
-  /** For each request that was answered with RESULT, the length of the record at that point. */
+  /** The length of `#entries` at each RESULT response, which identifies the statement whose rowid was reported. */
   readonly #resultPositions: number[] = [];
   /** The number of leading `#resultPositions` whose rowid the application may have seen. */
   #seenResultCount = Infinity;
@@ -105,13 +105,13 @@ export class OptimisticTransaction {
   /** Whether a statement uses connection state, such as `changes()` or a savepoint. */
   #needsConnection = false;
   /**
-   * Set to the version that the transaction read if an interrupted statement has damaged or rolled back the private
-   * pages. The transaction can then continue only through a replay.
+   * Set if an interrupted statement has damaged or rolled back the private pages: the version that the transaction read. The
+   * transaction can then continue only through a replay.
    */
   #replayFromVersion: number | undefined = undefined;
-  /** The position in the record during a replay. */
+  /** The index in `#entries` of the next statement that `convertToLocked` replays. Undefined until that replay begins. */
   #replayPosition: number | undefined = undefined;
-  /** The client ran an unrecorded read, so COMMIT requires that the version it read is still the newest. */
+  /** Whether the client ran an unrecorded read. If so, COMMIT requires that the version it read is still the newest. */
   hasUnrecordedRead = false;
   hasWritten = false;
 
@@ -209,7 +209,7 @@ export class OptimisticTransaction {
       file.writesPrivately = false;
       file.hasWritePermit = true;
       if (keepsPages) {
-        // A replay in a write group that was rolled back may have assigned other rowids.
+        // Restore the original rowids, because an earlier replay in a write group may have changed them and been rolled back.
         for (const recorded of this.#entries) recorded.replayedRowid = recorded.rowid;
         return true;
       }
@@ -261,10 +261,7 @@ export class OptimisticTransaction {
     return this.#replayPosition === undefined && this.#executionMs < engine.options.maxFastWriteMs;
   }
 
-  /**
-   * Replays the record in the open transaction of a group. If a result differs, the replay is rolled back and the
-   * outcome has the error.
-   */
+  /** Replays the record in a write group's open transaction. If a result differs, undoes the replay and reports a conflict. */
   runInGroup(statements: GroupStatements): GroupOutcome {
     const { connection } = statements;
     connection.savepoint('begin');

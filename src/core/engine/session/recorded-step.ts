@@ -45,7 +45,7 @@ export function moveAfterMs({ client, request }: StatementContext, kind: Stateme
 
 /**
  * Whether this is a schema change that must run on a runner because the connection may have outdated ANALYZE statistics.
- * Rolling back a schema change reloads the statistics, after which no thread could reproduce the earlier query plans.
+ * Tried here and rolled back, it would reload the statistics, and then no thread could reproduce the earlier query plans.
  */
 export function mustMoveToRunner({ connection, isReadOnly, sqlFlags }: SqlStatement, kind: StatementKind): boolean {
   const changesSchema = (kind === 'other' && !isReadOnly) || (sqlFlags & STMT_EDITS_SCHEMA) !== 0;
@@ -67,7 +67,7 @@ export function mayMoveTransaction(client: ClientState): boolean {
   return isCurrent && (record === undefined || record.statements !== undefined);
 }
 
-/** An optimistic transaction keeps its own record until it takes the lock. */
+/** Whether statements go into a `TransactionRecord`. An optimistic transaction keeps its own record instead. */
 const isRecorded = ({ inTransaction, isThreadBound, optimistic }: ClientState): boolean =>
   inTransaction && !isThreadBound && optimistic === undefined;
 
@@ -90,12 +90,12 @@ export function runRecorded(
   const outcome = runAndRecord(running, record, statement, run, done => {
     const { error } = done;
     if (connection.sqlite.timedOut || (mayMove && error?.message === STEP_TIMEOUT_MESSAGE)) {
-      // SQLite has continued after a failed allocation, which a replay could not reproduce.
+      // Success after a timeout means that SQLite continued past a failed allocation, which a replay could not reproduce.
       if (!mayMove && error === undefined) record.drop();
       return undefined;
     }
     if (settleFailedWrite(statement, error)) return { resultDigest: NO_EFFECT, rowid: undefined };
-    // What `PRAGMA optimize` analyzes depends on the history of its connection.
+    // A replay cannot reproduce `PRAGMA optimize` either: what it analyzes depends on the history of its connection.
     const isLocal = isUnrepeatableFailure(statement, error) || (statement.sqlFlags & STMT_MAY_WRITE) !== 0;
     if (isLocal && connection.isWriting) record.drop();
     // A write that has failed without getting the lock has done nothing.
@@ -141,7 +141,7 @@ export function queryAndRecord(
   if (sqlite.timedOut) return 'long';
   if (statement.connection.autocommit) return outcome;
   statement.reset();
-  // A replay cannot verify a result this large. Drop the record if ANALYZE statistics could change the earlier writes.
+  // A replay cannot verify so large a result. Drop the record if ANALYZE statistics could alter replayed writes.
   if (outcome.error === undefined && record.statements?.length !== 0 && hasStatistics(statement.connection))
     record.drop();
   position.goTo(position.offset, position.usedParameters);

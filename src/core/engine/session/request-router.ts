@@ -20,7 +20,7 @@ import { PendingResponse } from './response.ts';
 import { readBeforeBarrier, stepRead, streamRead } from './shared-read.ts';
 import { parseBeginConcurrent, hasStatement } from '../text/sql-text.ts';
 
-/** Longer SQL strings wait for a pause to end. Shorter ones compile fast enough to run during it. */
+/** Longer SQL strings wait until a pause (`pause.ts`) ends. Shorter ones compile fast enough to run during it. */
 const LONG_SQL_BYTES = 4096;
 
 export class RequestRouter {
@@ -164,7 +164,7 @@ export class RequestRouter {
     else this.response.failNow(clientClosed());
   }
 
-  /** Fails the request if it is a write on another thread. The database stays unchanged. */
+  /** Fails the request if it is a write on a runner. The database stays unchanged. */
   endLongWrite(error: SqlError): void {
     if (this.isInLongWrite) this.failIfRunning(error);
   }
@@ -189,8 +189,8 @@ export class RequestRouter {
   }
 
   /**
-   * Fails the request if it is still running, because the session ends. If it has already run, the client gets the
-   * response when its outcome is known.
+   * Fails the request if it is still running. Called when the session ends or its work is canceled. If the request has
+   * already run, the client gets the response when its outcome is known.
    */
   failIfRunning(error: SqlError): void {
     const { state } = this.response;

@@ -200,7 +200,7 @@ export class PendingResponse implements StreamResponse {
     this.#send(() => this.#sink.prepared(parameterCount, tail));
   }
 
-  /** Sends RESULT. Pass `atOnce` only if the response reveals nothing about the database. */
+  /** Sends RESULT. `atOnce` skips the commit wait: use it only if the response reveals nothing about the data. */
   succeed(atOnce: boolean): void {
     const { lastInsertId, changes } = this.#client;
     const deliver = (): void => this.#sink.result(lastInsertId, changes, this.newRowids);
@@ -344,7 +344,7 @@ export class PendingResponse implements StreamResponse {
     this.#client.database.barrier.whenPassed(this.#waitToRetry(start));
   }
 
-  /** Restarts the request from the current statement when the pause is over (`pause.ts`). */
+  /** Restarts the request from the current statement when the pause after a long step is over (`pause.ts`). */
   retryAfterPause(start: () => void): void {
     this.#client.engine.pause.whenResumed(this.#waitToRetry(start));
   }

@@ -20,14 +20,14 @@ export class RowProducer implements RowSource, VersionHolder {
   readonly #rows: DedicatedRows | RunnerRows;
   /** Resets the statement; not called if its connection is closed. */
   readonly #statementEnded: DoneCallback;
-  /** When the first and the latest chunk were produced, on the monotonic clock; 0 if the first chunk was the whole result. */
+  /** When the first and the latest chunk were produced, on the monotonic clock. Both stay 0 for a single-chunk result. */
   #firstFillMs = 0;
   #lastFillMs = 0;
   /** Whether the first chunk is waiting for a commit, so that the client cannot read it yet. */
   waitsForCommit = false;
   #isFinished = false;
   #hasRows = false;
-  /** False if the result consists only of the time limit error. */
+  /** Whether the response can reveal database content. False if it consists only of the time limit error. */
   #revealsData = true;
   /** The error with which the server terminated the result. */
   #terminationError: SqlError | undefined = undefined;
@@ -95,7 +95,7 @@ export class RowProducer implements RowSource, VersionHolder {
   }
 
   close(): void {
-    // Closing before the first row counts as a canceled statement. Closing after some rows counts as success.
+    // In the statistics, closing before the first row counts as a failure, and closing after some rows as a success.
     if (!this.#isFinished && !this.#hasRows) this.#response.meter.fail();
     this.#finish(undefined);
     this.#response.end();

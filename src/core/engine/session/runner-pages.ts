@@ -12,7 +12,7 @@ import type { WriteBase, WriteResult } from '../runners/write-messages.ts';
 import { isQuerying, newProgressCounters, decodeWriteProgress, setQuerying } from '../runners/write-meter.ts';
 import type { WriteReport } from '../runners/write-meter.ts';
 
-/** The client that a runner writes for. */
+/** The client on whose behalf a runner writes. */
 export interface RunnerClient {
   readonly engine: SessionEngine;
   readonly database: ReplicatedDatabase;
@@ -83,7 +83,7 @@ export class RunnerPages {
     return set;
   }
 
-  /** Returns why the changes cannot be published, or undefined. Repeats the checks, because conditions can change during a write. */
+  /** Returns why the changes cannot be published, or undefined. Checks again, as conditions can change while the runner works. */
   #publishRejection(size: number, rows: Uint8Array | undefined): SqlError | undefined {
     const { database, engine, level } = this.#client;
     const { store } = database;

@@ -20,15 +20,15 @@ import { toSqlSource, type SqlSource } from '../text/sql-text.ts';
 
 /** The options that a client negotiated in the handshake. */
 export interface HandshakeOptions {
-  /** Rows hold values as they are stored, with the declared types of their columns. */
+  /** Whether rows hold values as they are stored, with the declared types of their columns. */
   readonly storedValues: boolean;
-  /** A double-quoted name that matches no column is an error, not a string. */
+  /** Whether a double-quoted name that matches no column is an error instead of a string. */
   readonly strictNames: boolean;
-  /** The client only reads this node's local replica, which may be stale. */
+  /** Whether the client only reads this node's local replica, which may be stale. */
   readonly isLocal?: boolean;
-  /** The client may only read, regardless of its permissions. */
+  /** Whether the client may only read, regardless of its permissions. */
   readonly isReader?: boolean;
-  /** The session ends when the database is deleted, so that it cannot create it again. */
+  /** Whether the session ends when the database is deleted, so that its writes cannot recreate the database. */
   readonly mustExist?: boolean;
   /** The epoch of the supervised application that the client belongs to. */
   readonly epoch?: Epoch | undefined;
@@ -94,7 +94,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     return this.client.inTransaction ? 'open' : 'idle';
   }
 
-  /** Whether a statement that the client sends now is a separate transaction. */
+  /** Whether the client's next statement would run in its own transaction. */
   get isAutocommit(): boolean {
     return !this.client.inTransaction && this.client.abortCause === undefined;
   }
@@ -328,7 +328,10 @@ export class Session implements DatabaseSession, ConnectionHolder {
     this.terminate(error);
   }
 
-  /** Ends a `mustExist` session, unless it made the deletion. The client must send OPEN again, as the deletion may be undone. */
+  /**
+   * Ends a `mustExist` session, unless it deleted the database itself. The deletion may still be undone, so the client must
+   * send OPEN again to find out.
+   */
   databaseDeleted(): void {
     if (this.#mustExist && !this.client.transaction.deleteOnCommit) this.terminate(noDatabaseError());
   }

@@ -51,7 +51,7 @@ export function streamRead(
 }
 
 /**
- * Answers a short read if it has the same rows on the committed version and on the version of the lock barrier.
+ * Answers a short read without waiting if it has the same rows on the committed version and on the lock barrier's version.
  * Otherwise frees the statement and returns false.
  */
 export function readBeforeBarrier(
@@ -93,7 +93,7 @@ function runOnRunner(read: ReadStatement, request: ExecutionRequest, client: Cli
     client.meter,
   );
   read.isLong = true;
-  // Keep `isLong` down to half of each limit. Otherwise a read near a limit would often run both here and on a runner.
+  // Clear `isLong` only below half of each limit, or a read near a limit would often run here and on a runner.
   result.onCompleted = () => {
     read.isLong =
       read.needsRunner ||

@@ -1,7 +1,7 @@
 /**
- * A client can run a transaction on its local replica while it holds the write lock here (wire spec section 3.25).
- * Before COMMIT, it ships the changed pages and their base, which is the last log entry that its replica had applied.
- * The pages become the write set of its connection here and take effect with the COMMIT.
+ * A client can run a transaction on its local replica while it holds the write lock here (wire spec section 3.25). Before
+ * COMMIT, it ships the changed pages and their base, which is the last log entry that its replica had applied. The pages
+ * become the write set of its dedicated connection on this node, and take effect with the COMMIT.
  */
 
 import { ByteReader } from '../../../base/lib/bytes.ts';

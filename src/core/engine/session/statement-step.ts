@@ -46,7 +46,7 @@ export interface RunningRequest {
   readonly movedWrite: MovedWrite;
   /** Continues the request at its current statement. Throws SqlError. */
   readonly resume: () => void;
-  /** The request is a read that has already taken too long on the main thread. */
+  /** Whether the request is a read that has already taken too long on the main thread. */
   isSlowRead: boolean;
 }
 
@@ -81,9 +81,9 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
       : early.allowsWrite(statement, request, result);
     if (isEarly) response.respondEarly();
   }
-  // BEGIN, SAVEPOINT and ROLLBACK reveal no data, so their response can be sent immediately. It still waits at the end
-  // of a script, because the earlier statements must commit first, and for the ROLLBACK of an optimistic transaction,
-  // which confirms that transaction's reads.
+  // BEGIN, SAVEPOINT and ROLLBACK reveal no data, so their response can be sent immediately. There are two exceptions: at
+  // the end of a script, the earlier statements must commit first, and the ROLLBACK of an optimistic transaction must
+  // confirm that transaction's reads.
   const revealsNothing = kind === 'begin' || kind === 'savepoint' || (kind === 'rollback' && !isOptimistic);
   // Wait if there is a backlog: the response raises the lock barrier, which would make other reads wait for a large transaction.
   const atOnce = position.offset === 0 && revealsNothing && !(client.database.hasBacklog && client.ownsWriteLock);
@@ -102,7 +102,7 @@ function isPureRead({ client, request }: RunningRequest, statement: SqlStatement
   );
 }
 
-/** Returns undefined if the response cannot be early, or has no commit to wait for. */
+/** Returns the client's `EarlyResponses`, or undefined if this response cannot be early or has no commit to wait for. */
 function earlyResponsesFor(
   { client, request, position }: RunningRequest,
   { statement, tail }: CompiledSql,
@@ -114,8 +114,8 @@ function earlyResponsesFor(
 }
 
 /**
- * Whether a read may be attempted for an early response. The attempt cannot be stopped while it reads pages, so it is
- * allowed only if `runnerFallbackFor` would make the same attempt anyway, or if no runners exist.
+ * Whether a read may be tried on the main thread for an early response. That attempt cannot be stopped while it reads pages,
+ * so it is allowed only if `runnerFallbackFor` would make the same attempt anyway, or if no runners exist.
  */
 const mayTryEarlyRead = ({ engine, hasConnectionState, transaction }: ClientState): boolean =>
   engine.readRunners === undefined || (!hasConnectionState && !transaction.mayHaveWritten);
@@ -287,8 +287,7 @@ function runnerFallbackFor(
   const { store } = database;
   const { maxFastMs } = options;
   const isAlwaysLong = (sqlFlags & STMT_NEEDS_RUNNER) !== 0;
-  // A runner needs the version that the transaction reads. If the transaction has not read anything yet, this statement
-  // fixes its version.
+  // A runner needs the version that the transaction reads. If the transaction has not read anything yet, pin a version now.
   if (isAlwaysLong && file.pin === undefined) connection.execute('SELECT 1 FROM sqlite_schema LIMIT 1');
   if (maxFastMs === 0 && file.pin === undefined) return undefined;
   // An uncommitted version could be undone while a runner reads it.

@@ -25,10 +25,10 @@ export class TransactionRecord {
   /** The settings of the client's connection before its latest statement, saved because a rollback changes them. */
   flags = 0;
   #bytes = 0;
-  /** The latest request, and the copy of it that outlives its message. */
+  /** The latest request, and its copy (`#job`), which stays valid after the received message is gone. */
   #request: ExecutionRequest | undefined = undefined;
   #job: ReadJob | undefined = undefined;
-  /** The latest job whose memory was counted. */
+  /** The latest job whose size was added to `#bytes`. Its further statements add only their overhead. */
   #countedJob: ReadJob | undefined = undefined;
 
   constructor({ engine, storedValues }: { engine: SessionEngine; storedValues: boolean }, needsBegin: boolean) {
@@ -56,7 +56,7 @@ export class TransactionRecord {
     return STATEMENT_OVERHEAD_BYTES + (job === this.#countedJob ? 0 : sizeOf(job));
   }
 
-  /** Excludes the request that moves the transaction from the memory limit, because the record is needed to move back. */
+  /** Excludes `job`, the request that triggers the move, from the memory limit, because moving back needs the record. */
   exemptFromLimit(job: ReadJob): void {
     this.#countedJob = job;
   }
@@ -90,7 +90,7 @@ export class TransactionRecord {
   }
 }
 
-/** Whether a statement may have changed its still-open transaction. A failed write can, under OR FAIL. */
+/** Whether a statement may have changed its still-open transaction. Under OR FAIL, even a failed write may have. */
 export function hasEffect(
   { sqlFlags, isReadOnly }: Omit<RunnerStatementFlags, 'isQuery'>,
   kind: StatementKind,

@@ -19,9 +19,9 @@ const SAMPLE_ROWS = 20_000;
 const MIN_ROWS = 200;
 /** If a lookup matches a larger fraction of the table, a scan is about as fast. */
 const MAX_MATCHED_FRACTION = 0.05;
-/** The largest fraction of the table that the most frequent value may match. */
+/** The largest fraction of the table that an index's most frequent key may match. */
 const MAX_TOP_VALUE_FRACTION = 0.2;
-/** The assumed number of values of an IN operator. The statistics do not record it. */
+/** The assumed number of values in an IN list, because the statistics do not record the real number. */
 const ASSUMED_IN_VALUES = 20;
 const MAX_INDEX_TERMS = 4;
 /** The maximum average size of the columns that are added to make an index covering, in bytes. */
@@ -75,7 +75,7 @@ class IndexAdvisor {
   readonly #originalPlan: PlanStep[];
   readonly #tables: SampledTable[];
   readonly #isWrite: boolean;
-  /** The fraction of rows that satisfied the conditions of a single-table statement. Undefined if the statistics cannot show it. */
+  /** The fraction of scanned rows that matched a single-table statement. Undefined if the statistics do not reveal it. */
   readonly #matchedFraction: number | undefined;
   /** Whether the statistics show that few of the scanned rows satisfied the conditions. */
   readonly #matchesFewRows: boolean;
@@ -199,7 +199,7 @@ class IndexAdvisor {
     const uses = usesOf(plan, candidate);
     const { table, terms } = candidate;
     const [matched, isExact] = [this.#matchedFraction, !this.#filtersRows(all)];
-    // An index that provides an order is slower than a scan if another condition rejects most rows.
+    // An index that avoids a sort can be slower than a scan if another condition rejects most rows.
     const stopsEarly = isExact && countSorts(plan) < countSorts(this.#originalPlan) && this.#mentions('limit');
     const isNarrow = 2 * terms.length <= table.columnCount && countTableSteps(plan) === 1;
     const helps = ({ isSearch, isCovering, equalities, hasRange }: IndexUse): boolean => {
@@ -238,7 +238,7 @@ class IndexAdvisor {
     );
   }
 
-  /** Whether `lookups` lookups match few rows of a sample, assuming that each value is searched as often as it occurs. */
+  /** Whether `lookups` index lookups match few sampled rows, if each value is searched as often as it occurs. */
   #isSelective({ table, terms }: Omit<CandidateIndex, 'name'>, equalities: number, lookups = 1): boolean {
     const keys = terms.slice(0, equalities).map(term => term.replace(/ DESC$/, ''));
     const aliases = keys.map((_, i) => `k${i}`);
@@ -272,7 +272,7 @@ class IndexAdvisor {
     return true;
   }
 
-  /** Removes the indexes that only change the join order or that index a small table, unless others depend on them. */
+  /** Removes the indexes that only change the join order or are on a small table, unless other indexes need them. */
   #dropUnneeded(picked: readonly CandidateIndex[]): readonly CandidateIndex[] {
     let needed = picked;
     const cost = costOf(this.#planWith(picked));
@@ -285,7 +285,7 @@ class IndexAdvisor {
     return needed;
   }
 
-  /** Names the indexes, and checks that the planner uses exactly the statements that are proposed. */
+  /** Names the indexes, and checks that the planner uses each one under its final definition. If not, returns no advice. */
   #nameAndVerify(indexes: readonly CandidateIndex[]): IndexAdvice[] {
     const taken = new Set(this.#schemaCopy.rows('SELECT name FROM sqlite_schema').map(([name]) => foldCase(name!)));
     const named = indexes.map(index => {
@@ -338,7 +338,7 @@ function countSorts(plan: readonly PlanStep[]): number {
   return sorts.reduce((sum, { detail }) => sum + (detail.endsWith('FOR ORDER BY') ? 1 : 0.5), 0);
 }
 
-/** Counts the steps that read or sort a whole table. A SEARCH without an index is a scan for min() or max(). */
+/** Returns a plan's cost: the number of full scans and sorts. A SEARCH without an index is a scan for min() or max(). */
 export function costOf(plan: readonly PlanStep[]): number {
   const isScan = (detail: string): boolean =>
     /^SCAN (?!CONSTANT ROW)|USING AUTOMATIC /.test(detail) ||
@@ -356,7 +356,7 @@ export interface ScanEvidence {
 
 /** Matches the size in `CAST(a AS VARCHAR(?))`. It is removed, because it cannot be a parameter and has no effect. */
 const CAST_TYPE_SIZE = /(\bas \w+(?: \w+)?) ?\(\?(?:, ?\?)?\)/gi;
-/** Matches a LIMIT up to its row count. The planner uses that value, so an unbound parameter can give an unrealistic plan. */
+/** Matches a LIMIT's row count. It is replaced by a constant, because an unbound parameter can give an unrealistic plan. */
 const LIMIT_COUNT = /\b(limit (?:\?, ?)?)\?/gi;
 /** The time limit for finding one statement's plan and index advice. */
 export const EXPLAIN_TIMEOUT_MS = 3000;

@@ -14,7 +14,7 @@ import { StatisticsEntry, type StatisticsStore } from './store.ts';
 export interface ScriptCost {
   /** The distinct normalized texts. */
   readonly texts: string[];
-  /** `FIELDS_PER_SAMPLE` numbers for each statement, in the order of `ScriptRecorder.add`. */
+  /** `FIELDS_PER_SAMPLE` numbers for each statement, in the order in which `ScriptRecorder.add` appends them. */
   readonly samples: number[];
 }
 
@@ -25,7 +25,7 @@ const FIELDS_PER_SAMPLE = 8;
 const MAX_CACHED_ENTRIES = 16;
 const MAX_CACHED_SQL_BYTES = 4096;
 
-/** Collects a script's statistics on a write runner, so that the main thread need not normalize a long script at once. */
+/** Collects a script's statistics on a write runner, so that normalizing a long script does not block the main thread. */
 export class ScriptRecorder {
   readonly work: ScriptCost = { texts: [], samples: [] };
   readonly #textIndexes = new Map<string, number>();
@@ -61,7 +61,7 @@ export class StatementMeter {
   #commitWaitMs = 0;
   /** The work counters of the last attempt. Undefined until the statement has compiled. */
   #cost: StatementCost | undefined = undefined;
-  /** The request's first statement, if it was compiled on this thread. Its statistics entry is cached on it. */
+  /** The request's first statement, if it was compiled on this thread. Its `statistics` property caches the entry. */
   #statement: SqlStatement | undefined = undefined;
   /** The entries of earlier statements of a script, by their original text. */
   #entryCache: Map<string, StatisticsEntry | undefined> | undefined = undefined;
@@ -99,7 +99,7 @@ export class StatementMeter {
     if (this.#offset === 0) this.#statement = statement;
   }
 
-  /** Adds the time of `work` to the statement. */
+  /** Runs `work`, and adds its duration to the statement's execution time. */
   measure<T>(sqlite: Sqlite, work: () => T): T {
     const startMs = this.#store.clock.monotonicMs();
     const result = work();
@@ -145,7 +145,7 @@ export class StatementMeter {
     const reason = this.#waitReason;
     if (reason === undefined) return;
     this.#waitReason = undefined;
-    // A wait can start after the shared clock read, in an earlier callback of the same commit.
+    // Clamp to 0: the callbacks of one commit share `nowMs`, and an earlier one may have begun this wait later.
     const ms = Math.max(0, (nowMs ?? this.#store.clock.monotonicMs()) - this.#waitStartMs);
     if (reason === 'lock') this.#lockWaitMs += ms;
     else if (reason === 'runner') this.#executionMs += ms;
@@ -181,7 +181,7 @@ export class StatementMeter {
   advance(tail: number): void {
     // A transaction that moves back from a runner repeats statements that are already counted.
     if (tail <= this.#offset || this.#hasEnded) return;
-    // A batch usually repeats a few statements, with different parameters.
+    // Cache the entries by original text, because a batch usually repeats a few statements with different parameters.
     const text =
       tail - this.#offset > MAX_CACHED_SQL_BYTES ? '' : bytesToKey(this.#request.sql.subarray(this.#offset, tail));
     let entry = this.#entryCache?.get(text);
@@ -216,7 +216,7 @@ export class StatementMeter {
     this.#cost = this.#statement = undefined;
   }
 
-  /** Returns undefined if the text has no statement. */
+  /** Returns the statistics entry of the statement that ends at `end`, or undefined if the text is empty. */
   #entryOf(end: number): StatisticsEntry | undefined {
     const statement = this.#statement;
     const cached = statement?.statistics;

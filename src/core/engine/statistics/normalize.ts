@@ -8,7 +8,7 @@ import { bytesToKey, skipBlank, type SqlSource } from '../text/sql-text.ts';
 
 /** The suffix of a normalized statement that was cut short. */
 export const TRUNCATED_SUFFIX = ' [truncated]';
-/** The suffix of the outline of a statement that did not compile. */
+/** The suffix for a statement that did not compile, of which only the verb and table are kept (`verbAndTableOf`). */
 export const NOT_COMPILED_SUFFIX = ' [not compiled]';
 /** Replaces all but the first element of a list. */
 export const LIST_ELLIPSIS = ', ...';
@@ -17,7 +17,7 @@ export const LIST_ELLIPSIS = ', ...';
 const MAX_READ_BYTES = 64 * 1024;
 const MAX_TEXT_BYTES = 16 * 1024;
 
-/** A value can follow these tokens, so a sign after them is not an operator. */
+/** Tokens that are followed by a value, so that a minus after them is a sign and not a subtraction. */
 const BEFORE_VALUE = /^(?:[(,=<>]|[<>=!]=|<>|and|between|then|else)$/i;
 /** Only a name can follow these tokens. */
 const BEFORE_NAME = /^(?:\.|from|join|into|update|table|as)$/i;
@@ -29,7 +29,7 @@ const DEFAULT_KEYWORD = /^(?:null|true|false|values|current_(?:date|time|timesta
 const SAVEPOINT = /^((?:explain (?:query plan )?)?(?:savepoint|release|rollback(?: transaction)? to))\b.*/is;
 /** Matches statements with file names or keys. All arguments are removed, because SQLite accepts these without single quotes. */
 const FILE_ARGUMENTS = /^((?:explain (?:query plan )?)?(?:attach|detach|vacuum\b.*?\binto))\b.*/is;
-/** SQLite stores these definitions without resolving their names, so a double-quoted token can be a string. */
+/** Matches definitions that SQLite stores without resolving names, where a double-quoted token can be a string. */
 const UNRESOLVED_DEFINITION = /^(?:explain (?:query plan )?)?create (?:temp(?:orary)? )?(?:view|trigger|virtual)\b/i;
 /** Matches a pragma's argument. It is always removed, because it can be a value without quotes. */
 const PRAGMA_ARGUMENT = /^((?:explain (?:query plan )?)?pragma\b[^=(]*?) ?[=(].*/is;
@@ -106,7 +106,7 @@ class Normalizer {
     this.#copiedUpTo = this.#position = end;
   }
 
-  /** Skips whitespace and comments. */
+  /** Returns the next token at or after `position`, skipping whitespace and comments. */
   #tokenFrom(position: number): Token | undefined {
     const sql = this.#sql;
     for (let at = position; at < sql.length;) {
@@ -144,7 +144,7 @@ class Normalizer {
   #processWord(token: Token): void {
     const length = token.end - token.start;
     const initial = this.#sql.charCodeAt(token.start) | 0x20;
-    // Most words can be ruled out without making a string.
+    // Check the length and first letter first, which rules out most words without creating a string.
     if (length === 2 && initial === 0x62 && /^by$/i.test(this.#textOf(token))) this.#orderingDepth = this.#depth;
     else if (length === 6 && initial === 0x76 && /^values$/i.test(this.#textOf(token))) this.#valuesDepth = this.#depth;
     else if (this.#isBareDefault(token)) this.#replace(token.start, token.end, '?');
@@ -181,7 +181,7 @@ class Normalizer {
     return !this.#follows(BEFORE_NAME) || /^distinct$/i.test(this.#textOf(this.#beforePrevious));
   }
 
-  /** Shortens an IN list that has several values and nothing else. Returns whether it did. */
+  /** Collapses an IN list that consists only of several values to one placeholder. Returns whether it did. */
   #collapseValueList(): boolean {
     let count = 0;
     for (let token = this.#tokenFrom(this.#position); token !== undefined; token = this.#tokenFrom(token.end)) {

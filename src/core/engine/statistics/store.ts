@@ -9,7 +9,7 @@ export const MAX_ENTRIES = 20_000;
 export const MAX_TEXT_BYTES: number = 4 * 1024 * 1024;
 /** The fraction of the entries that one eviction removes. */
 const EVICTED_FRACTION = 0.1;
-/** For eviction, execution time loses half of its weight in this time, so that old statements make room for new ones. */
+/** The half-life of the execution time that ranks entries for eviction, so that old statements make room for new ones. */
 const HALF_LIFE_MS = 60 * 60_000;
 const BUCKETS_PER_DOUBLING = 4;
 const MIN_MS = 0.001;
@@ -182,7 +182,7 @@ export class StatisticsStore {
       (database.evictedTotals ??= new Totals()).add(entry);
       database.evictedCount++;
       this.#remove(entry);
-      // Remove names without a database, because a client can run statements under any number of such names.
+      // Forget a database that does not exist, because a client can run statements under any number of such names.
       if (database.entries.size === 0 && !this.#databaseExists(database.key)) this.#databases.delete(database.key);
     }
   }

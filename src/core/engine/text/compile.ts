@@ -1,4 +1,4 @@
-/** Compiles client statements. Each client decides whether a name in double quotes may be a string. */
+/** Compiles client statements. The client's `strictNames` decides whether a double-quoted name may be a string. */
 
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { foldCase } from '../../../base/sql/quote.ts';

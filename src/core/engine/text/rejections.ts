@@ -31,7 +31,7 @@ export function writeRejection(
   return kind === 'vacuum' ? vacuumRejection(client) : undefined;
 }
 
-/** VACUUM copies all pages but the free ones to a temporary file, to the page file and to the log. */
+/** VACUUM writes three copies of the used pages: to a temporary file, to the page file and to the log. */
 const VACUUM_COPIES = 3;
 
 function vacuumRejection(client: ClientState): SqlError | undefined {

@@ -1,5 +1,5 @@
 /**
- * Inspects an SQL string before SQLite compiles it: whether it contains a statement, and how that begins. Works on the raw bytes,
+ * Inspects an SQL string before SQLite compiles it: whether it contains a statement, and what kind. Works on the raw bytes,
  * which is cheaper than decoding them to a string.
  */
 
@@ -21,7 +21,7 @@ const SLASH = 0x2f;
 const SEMICOLON = 0x3b;
 /** Maps each opening quote (' " ` [) to its closing quote. */
 const CLOSING_QUOTES: Readonly<Record<number, number>> = { 0x27: 0x27, 0x22: 0x22, 0x60: 0x60, 0x5b: 0x5d };
-/** First character of the keys of SQL strings with strict names. Characters of other keys are below 256. */
+/** The prefix of cache keys with `strictNames`. It cannot occur in other keys, whose characters are all below 256. */
 const STRICT_PREFIX = '\u0100';
 
 export const NO_KEY = '';
@@ -30,7 +30,7 @@ const MAX_CACHED_SQL_BYTES = 16 * 1024;
 
 export function toSqlSource(sql: Uint8Array, strictNames: boolean): SqlSource {
   const key = sql.length > MAX_CACHED_SQL_BYTES ? NO_KEY : bytesToKey(sql);
-  // Without double quotes an SQL string means the same to all clients.
+  // Without double quotes, `strictNames` makes no difference, so all clients can share one cache key.
   if (!strictNames || !sql.includes(DOUBLE_QUOTE)) return { sql, key, strictNames: false };
   return { sql, key: key === NO_KEY ? NO_KEY : STRICT_PREFIX + key, strictNames: true };
 }
@@ -49,7 +49,7 @@ export function skipBlank(sql: Uint8Array, offset: number, semicolons = false): 
       const end = sql.indexOf(0x0a, position);
       position = end === -1 ? sql.length : end + 1;
     } else if (byte === 0x2f && sql[position + 1] === 0x2a) {
-      // SQLite lets the text end inside a comment. But if nothing follows `/*`, it reads two operators.
+      // SQLite accepts an unterminated comment, but reads a `/*` at the very end of the text as two operators.
       if (position + 2 === sql.length) break;
       let end = position + 2;
       while (end < sql.length && !(sql[end] === 0x2a && sql[end + 1] === 0x2f)) end++;
@@ -93,7 +93,7 @@ export function mayActWhenCompiled(sql: Uint8Array, offset: number): boolean {
   return text === 'PRAGMA' || text === 'EXPLAIN';
 }
 
-/** Whether the statement at `offset` is about the page cache, which differs between connections. */
+/** Whether the statement at `offset` is `PRAGMA cache_size` or `cache_spill`, whose values differ between connections. */
 export function isCachePragma(sql: Uint8Array, offset: number): boolean {
   const { text, end } = wordAt(sql, skipBlank(sql, offset, true));
   return text === 'PRAGMA' && /^\s+(?:main\.)?cache_(?:size|spill)\b/i.test(bytesToKey(sql.subarray(end, end + 40)));
@@ -175,7 +175,7 @@ const { latin1Slice } = Buffer.prototype as unknown as {
   latin1Slice(this: Uint8Array, start: number, end: number): string;
 };
 
-/** Returns a string with one character per byte: SQL strings and names need not be valid UTF-8. */
+/** Converts bytes to a string with one character per byte, because SQL strings and names need not be valid UTF-8. */
 export function bytesToKey(bytes: Uint8Array): string {
   return latin1Slice.call(bytes, 0, bytes.length);
 }

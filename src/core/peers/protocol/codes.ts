@@ -25,12 +25,12 @@ export const FLAG_RESULT_OF_PRE_VOTE = 1;
 export const APPEND_ENTRIES_SIZE = 40;
 export const ENTRY_HEADER_SIZE = 16;
 
-/** The upper 32 bits of 2^62. No log reaches that index, so a previous index from 2^62 on marks a read probe. */
+/** The upper 32 bits of 2^62. No log reaches that index, so a previous index of 2^62 or more marks a read probe. */
 export const READ_PROBE_INDEX_HIGH_BITS = 0x40000000;
 
-/** Limit for headers. It allows about 262,000 entries. Newer C nodes have the same limit. */
+/** The maximum size of a message header, enough for about 262,000 entries. Newer C nodes have the same limit. */
 export const HEADER_SIZE_MAX: number = 4 * 1024 * 1024;
 /** Maximum entry data, after decoding, in a message with page deltas. It ensures that the encoded form fits in a header. */
 export const DELTA_DATA_MAX: number = 2 * 1024 * 1024;
-/** Limit for the data of an entry. Newer C nodes have the same limit. */
+/** The maximum size of an entry's data. Newer C nodes have the same limit. */
 export const ENTRY_SIZE_MAX: number = 500 * 1024 * 1024;

@@ -49,7 +49,7 @@ export type MessageHeader =
   | AppendEntriesHeader
   | InstallSnapshotHeader;
 
-/** Decodes a header. `type` is the lower 16 bits of the type field; the rest is reserved. Throws DecodeError with the header offset. */
+/** Decodes a header, or throws DecodeError with an offset within it. `type` is the low 16 bits of the type field; the rest is reserved. */
 export function decodeHeader(type: number, bytes: Uint8Array): MessageHeader {
   const reader = new ByteReader(bytes);
   switch (type) {
@@ -203,7 +203,7 @@ function readProbeNumber(reader: ByteReader): number | undefined {
   const start = reader.offset;
   const low = reader.uint32('index');
   const high = reader.uint32('index');
-  // Number.MAX_SAFE_INTEGER has 21 bits in its upper half.
+  // A probe number is a safe integer, so its upper half is below 2^21.
   if (high >= READ_PROBE_INDEX_HIGH_BITS && high < READ_PROBE_INDEX_HIGH_BITS + 0x200000)
     return (high - READ_PROBE_INDEX_HIGH_BITS) * 4294967296 + low;
   reader.offset = start;

@@ -14,7 +14,7 @@ import { tryDecodeFrames } from '../../disk-format/index.ts';
 import { DELTA_DATA_MAX, ENTRY_HEADER_SIZE } from './codes.ts';
 
 const BASE_PAGE_SLOTS = 1024;
-/** Keeps keys within the small integers of V8. */
+/** Masks `BasePage.key` to 30 bits, so that V8 stores it as a small integer. */
 const KEY_MASK = 2 ** 30 - 1;
 const BLOCK_SIZE = 32;
 /** The bitmap has one bit for each block of a page. It is processed in words of 32 bits. */
@@ -23,7 +23,7 @@ const ALL_BLOCKS = new Uint8Array(BITMAP_SIZE).fill(0xff);
 const BYTES_PER_BITMAP_WORD = 32 * BLOCK_SIZE;
 /** Larger entries are sent in full. They come from bulk writes, whose mostly new pages would displace useful base pages. */
 const ENTRY_SIZE_MAX = 1024 * 1024;
-/** Messages with fewer bytes of entries cannot contain a page. */
+/** A message with less entry data than this cannot contain a page, so it is sent without deltas. */
 const DATA_SIZE_MIN = PAGE_SIZE;
 
 /** A rebuilt entry has the wrong checksum, so the two ends of the connection have different bases. */
@@ -65,7 +65,7 @@ export function shouldUseDeltas(entries: readonly RaftEntry[]): boolean {
   return size >= DATA_SIZE_MIN && size + entries.length * ENTRY_HEADER_SIZE <= DELTA_DATA_MAX;
 }
 
-/** Writes the data of an entry, and updates `bases`. The receiver must get everything that this function writes. */
+/** Writes an entry's data with page deltas and updates `bases`. The output must be sent, or the bases diverge. */
 export function writeEntryDelta(writer: ByteWriter, { type, data }: RaftEntry, bases: BasePages): void {
   const frames = type === 'command' ? tryDecodeFrames(data) : undefined;
   const count = frames?.count ?? 0;

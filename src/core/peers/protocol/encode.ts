@@ -17,7 +17,7 @@ import {
 } from './codes.ts';
 import { writeEntryDelta, type BasePages } from './deltas.ts';
 
-/** Up to this total size, the data of several entries is copied after the header, because one send is cheaper than many. */
+/** Entries up to this total size are copied into the header's buffer, because one send is cheaper than many. */
 const COPIED_SIZE_MAX = 64 * 1024;
 
 /** Messages are encoded here and then copied, which is faster than allocating a buffer for each. */

@@ -17,7 +17,7 @@ export type PeerEvent =
   | { readonly kind: 'message'; readonly message: Exclude<RaftMessage, InstallSnapshot> }
   /** `size` bytes of data follow as `snapshotData`, then `snapshotEnd`. */
   | { readonly kind: 'snapshot'; readonly message: InstallSnapshot; readonly size: number }
-  /** `bytes` is a view of a chunk. */
+  /** The next part of the snapshot's data. `bytes` is a view into a chunk passed to `push`, not a copy. */
   | { readonly kind: 'snapshotData'; readonly bytes: Uint8Array }
   | { readonly kind: 'snapshotEnd' };
 
@@ -33,7 +33,7 @@ export interface PeerParserOptions {
 const DEFAULT_MAX_BATCH_BYTES = 4 * 1024 * 1024;
 /** The data of larger entries is copied into its final buffer as it arrives, so that it is never in memory twice. */
 const LARGE_ENTRY_SIZE = 64 * 1024;
-/** Only these bits of the type are used. */
+/** Only the low 16 bits of a message's type field are used; the rest is reserved. */
 const TYPE_MASK = 0xffff;
 
 interface PartialEntry {
@@ -53,7 +53,7 @@ export class PeerParser {
   #entries: RaftEntry[] = [];
   #entriesBytes = 0;
   #partialEntry: PartialEntry | undefined = undefined;
-  /** The bytes of the snapshot that have not arrived yet; undefined if no snapshot is being received. */
+  /** The number of snapshot bytes not returned yet; undefined if no snapshot is being received. */
   #snapshotBytesLeft: number | undefined = undefined;
 
   constructor(options: PeerParserOptions = {}) {
@@ -72,7 +72,7 @@ export class PeerParser {
     this.#bytes.push(chunk);
   }
 
-  /** Returns the next event; undefined if it has not arrived yet. After a DecodeError nothing more can be read. */
+  /** Returns the next event, or undefined if it needs more bytes. After a DecodeError, the parser is unusable. */
   next(): PeerEvent | undefined {
     if (this.#snapshotBytesLeft !== undefined) return this.#nextSnapshotData(this.#snapshotBytesLeft);
     if (this.#appendHeader === undefined) {
@@ -142,7 +142,7 @@ export class PeerParser {
     return { kind: 'message', message: this.#emitBatch(append) };
   }
 
-  /** Returns a message with the entries that are complete. */
+  /** Returns the entries collected so far as one AppendEntries message. */
   #emitBatch(append: AppendEntriesHeader): AppendEntries {
     const first = this.#emittedEntries;
     const entries = this.#entries;

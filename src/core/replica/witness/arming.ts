@@ -1,4 +1,7 @@
-/** Keeps a two-voter configuration armed while this node leads: verifies the store, binds both voters, and renews the key. */
+/**
+ * While this node leads, keeps a two-voter configuration armed: verifies the store, binds both voters, and renews the
+ * configuration's key in the store.
+ */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { LogIndex, RaftPeer, Term } from '../../raft/index.ts';
@@ -64,7 +67,7 @@ export class WitnessArming {
     node.step({ kind: isAppendedLocally || isPeerUnbound ? 'notArmed' : 'closeFailed' });
   }
 
-  /** Arms the configuration, or gives up its key if the witness must not be used. Rejects with DqliteError or FileError. */
+  /** Arms the configuration, or drops its key if no witness may be used. Rejects with DqliteError or FileError. */
   update(): Promise<void> {
     const running = this.#running.then(() => (this.#isUpdateNeeded ? this.#update() : undefined));
     this.#running = running.catch(() => {});
@@ -80,7 +83,7 @@ export class WitnessArming {
     return storeId;
   }
 
-  /** Binds this node for the leader of `term`. Resolves when that is durable. Each configuration is bound only once. */
+  /** Durably binds this node to a configuration for the leader of `term`. Rejects if it is already bound to it. */
   async bind(binding: WitnessBinding, term: Term): Promise<WitnessKey> {
     const { node } = this.#context;
     const { witness, configuration } = node.raft;
@@ -94,7 +97,7 @@ export class WitnessArming {
     return key;
   }
 
-  /** Whether the leader must arm a new key, or give up the current one. */
+  /** Whether the leader must arm a new key, or abandon the current one. */
   get #isUpdateNeeded(): boolean {
     const { node, setting } = this.#context;
     const { witness } = node.raft;
@@ -107,7 +110,7 @@ export class WitnessArming {
     return key.binding.version !== setting.version || key.lastStatus === 'missing' || witness.decision === 'closed';
   }
 
-  /** Whether exactly one of the two voters is bound. This state is repaired immediately, even if the store is down. */
+  /** Whether exactly one of the two voters is bound. The leader fixes this immediately, even if the store is down. */
   get #isHalfBound(): boolean {
     const { witness, configurationIndex } = this.#context.node.raft;
     const answer = this.#exchange.latestResponse(witness.peer!.id);

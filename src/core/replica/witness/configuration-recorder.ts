@@ -26,7 +26,7 @@ export class ConfigurationRecorder {
     this.#task = new BackgroundTask(context.node, STORE_BACKOFF);
   }
 
-  /** Why the last attempt has failed. */
+  /** Why the last attempt to record a configuration failed; undefined if it succeeded. */
   get problem(): string | undefined {
     return this.#task.problem;
   }
@@ -55,14 +55,14 @@ export class ConfigurationRecorder {
     if (setting === undefined)
       return (await this.#context.storeAt(options.configuredLocation!).newestVersion()) === undefined ? 0 : Infinity;
     const { version, location } = setting;
-    // Another member has reported that the witness is turned off.
+    // The witness is turned off, as learned from another member, so there is no record to compare with.
     if (location === undefined) return 0;
     const newest = await (await this.#verifiedStore(version, location)).newestIndex(version);
     if (newest === 0) throw unknownStoreError(location);
     return newest;
   }
 
-  /** Resolves with the store. Rejects if it is not the store that this node was last bound to, as with an unmounted share. */
+  /** Resolves with the store. Rejects if its id differs from the one in this node's binding, as when a share is not mounted. */
   async #verifiedStore(version: number, location: string): Promise<WitnessStore> {
     const store = this.#context.storeAt(location);
     const binding = this.#arming.lastKey?.binding;

@@ -17,7 +17,7 @@ export interface WitnessOptions {
   readonly sendSyncRequest: (address: string, json: string) => Promise<string | undefined>;
   /** The witness location from the node's options, if any. */
   readonly configuredLocation: string | undefined;
-  /** Whether this node, as the leader, makes a second member a voter. */
+  /** Whether this node, as the leader, automatically promotes a second member to voter. */
   readonly promotesSecondVoter: boolean;
   /** Returns the id of the cluster whose archive this node was restored from. */
   readonly restoredFrom: () => string | undefined;
@@ -61,14 +61,14 @@ export class WitnessContext {
     return configuration.servers.filter(server => server.id !== id);
   }
 
-  /** Returns whether `sender` may be a member. A node missing from its own configuration is still catching up, and accepts all. */
+  /** Returns whether `sender` may be a member. A node missing from its own configuration is catching up, and accepts anyone. */
   mayBeMember(sender: string): boolean {
     const { configuration, leader, id } = this.node.raft;
     const ids = configuration.servers.map(server => server.id);
     return !ids.includes(id) || [...ids, leader?.id].some(known => String(known) === sender);
   }
 
-  /** Waits a little for the cluster id, which the members of a new cluster learn within a few ticks. */
+  /** Waits a few ticks at most for the cluster id, which the members of a new cluster may not have learned yet. */
   async waitForClusterId(): Promise<void> {
     const { node, options } = this;
     for (let tick = 0; tick < CLUSTER_ID_WAIT_TICKS && node.identity.id === undefined; tick++) {

@@ -24,7 +24,7 @@ import { SecondVoterPromoter } from './second-voter.ts';
 import { WitnessSetup } from './setup.ts';
 import { describeWait, type WitnessState, type WitnessWait } from './state.ts';
 
-/** A problem or a wait is logged once it has lasted this many election timeouts. */
+/** A problem, or a wait for another machine, is logged once it has lasted this many election timeouts. */
 const LOG_AFTER_TIMEOUTS = 2;
 /** Timeout for a store check requested by a peer. It is below the peer's own timeout, so that the peer learns the reason. */
 const CHECK_LIMIT_MS = 4000;
@@ -81,7 +81,7 @@ export class WitnessDriver {
     return this.#context.node.raft.witness.isHeld ? this.#stalenessCheck.firstAttempt : Promise.resolve();
   }
 
-  /** Why the location in this node's options is not in effect, if this node leads and has tried it. */
+  /** On the leader, why the witness location in this node's options could not be set up. */
   get setupProblem(): string | undefined {
     return this.#setup.problem;
   }
@@ -148,7 +148,7 @@ export class WitnessDriver {
       this.#demotion.run(() => this.#context.assignRole(peer, 'standby'));
   }
 
-  /** Carries out a `witnessRequest` of the core. */
+  /** Carries out a `witnessRequest` output of the core. */
   request(action: 'arm' | 'claim' | 'close'): void {
     const { key } = this.#arming;
     if (key !== undefined) key.request(action);
@@ -205,7 +205,7 @@ export class WitnessDriver {
     });
   }
 
-  /** Stops the peer watch and closes the stores. Never rejects. */
+  /** Stops the peer monitor and closes the stores. Never rejects. */
   stop(): Promise<void> {
     this.#peerMonitor?.stop();
     return this.#context.close();

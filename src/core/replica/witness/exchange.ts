@@ -15,7 +15,7 @@ export type WitnessAction =
   | { readonly kind: 'check'; readonly location: string; readonly storeId: string }
   /** Asks the receiver to bind itself durably. `binding` is the line to write to `dqlite-node-id`. */
   | { readonly kind: 'bind'; readonly term: Term; readonly binding: string }
-  /** Asks the receiver to read the key that was just armed. */
+  /** Asks the receiver to read the newly armed key from the store, so that it learns that it can take over. */
   | { readonly kind: 'read' }
   /** Asks the receiver to demote the sender to a standby, because the sender is stopping. */
   | { readonly kind: 'leave' };
@@ -67,7 +67,7 @@ export class WitnessExchange {
     this.#context = context;
   }
 
-  /** Greets these members every minute, on a new term, configuration or setting, and more often while they cannot take over. */
+  /** Sends 'greet' to these members every minute, on a new term, configuration or setting, and more often while they cannot take over. */
   syncWith(members: readonly RaftPeer[]): void {
     const stateKey = this.#stateKey;
     for (const id of this.#syncStates.keys())
@@ -97,7 +97,7 @@ export class WitnessExchange {
     if (task?.problem === undefined) task?.reset();
   }
 
-  /** Returns the member's latest response under the current term, configuration and setting. */
+  /** Returns the member's latest response; undefined if the term, configuration or setting has changed since. */
   latestResponse(id: ServerId): MemberSyncState['answer'] {
     const contact = this.#syncStates.get(id);
     return contact?.stateKey === this.#stateKey ? contact.answer : undefined;

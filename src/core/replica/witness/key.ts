@@ -1,4 +1,4 @@
-/** Carries out the core's requests for the configuration that this node is bound to, and watches its key in the store. */
+/** A bound configuration's key in the witness store. Arms, claims and closes it for the core, and monitors it. */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { WitnessDecision } from '../../raft/index.ts';
@@ -18,14 +18,14 @@ export class WitnessKey {
   readonly #claimTask: BackgroundTask;
   #checkCount = 0;
   #hasWarned = false;
-  /** The last response of the store; undefined before the first one. */
+  /** The key's status in the store's last response; undefined before the first response. */
   lastStatus: WitnessKeyStatus['kind'] | undefined = undefined;
   #readProblem: string | undefined = undefined;
   /** Why the last create request failed. Only a successful create clears it. */
   #createProblem: string | undefined = undefined;
   /** Whether this process has verified that the store rejects a duplicate create. Credentials and mounts can change at a restart. */
   #isStoreVerified: boolean;
-  /** The name of the probe object that the next routine check removes. */
+  /** The name of the test object that the last routine check created in the store. The next check removes it. */
   #probe: string | undefined = undefined;
   /** Settles when the leader's attempt to arm has ended. */
   arming: Promise<void> = Promise.resolve();
@@ -62,7 +62,7 @@ export class WitnessKey {
     }, CHECK_INTERVAL_MS);
   }
 
-  /** Runs the routine check in two requests: a listing, then in rotation a probe create, a probe removal or a store id read. */
+  /** The routine check, in two requests: a listing, then one of creating a test object, removing it, or reading the store id. */
   async #isUnchanged(): Promise<boolean> {
     const store = this.#context.storeAt(this.binding.location);
     if (!(await store.isUndecided(this.binding))) return false;
@@ -106,7 +106,7 @@ export class WitnessKey {
     else if (this.lastStatus === undefined) this.#claimTask.run(() => this.decide());
   }
 
-  /** Carries out a `witnessRequest` of the core. */
+  /** Carries out a `witnessRequest` output of the core. */
   request(action: 'arm' | 'claim' | 'close'): void {
     const { node } = this.#context;
     if (action === 'claim') this.#claimTask.run(() => this.decide(node.raft.id));

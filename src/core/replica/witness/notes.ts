@@ -5,7 +5,7 @@ import { voters, type Configuration, type LogIndex, type RaftPeer } from '../../
 
 /** The location of a cluster's witness. Members exchange their settings, and the newest setting wins. */
 export interface WitnessSetting {
-  /** The time of the change in milliseconds, but always above the previous version. */
+  /** The wall-clock time of the change in milliseconds, raised if necessary to exceed the previous version. */
   readonly version: number;
   /** Where the setting came from. A node's option can replace only a setting that also came from an option. */
   readonly origin: 'option' | 'command';
@@ -16,7 +16,7 @@ export interface WitnessSetting {
 /** Ties one two-voter configuration to one witness store. A binding never changes. */
 export interface WitnessBinding {
   readonly index: LogIndex;
-  /** The version of the setting. */
+  /** The `WitnessSetting.version` under which the binding was made. */
   readonly version: number;
   readonly storeId: string;
   /** The ids of both voters, in the order of the configuration and separated by a comma. */
@@ -33,7 +33,7 @@ export const SETTING_KEY = 'witness';
 export const BINDING_KEY = 'witness-binding';
 /** The key of the line with the index of the configuration that `recover` wrote. */
 export const RECOVERED_KEY = 'witness-recovered';
-/** The key of the line that a restored node writes after trying to close the original cluster's witness key. */
+/** The key of the line that records that a restored node has tried to close the original cluster's witness key. */
 export const ORIGIN_CLOSED_KEY = 'witness-origin-closed';
 
 const SETTING_LINE = /^(\d{1,15}) (option|command)(?: (\S+))?$/;
@@ -43,7 +43,7 @@ export function encodeSetting({ version, origin, location }: WitnessSetting): st
   return location === undefined ? `${version} ${origin}` : `${version} ${origin} ${encodeURI(location)}`;
 }
 
-/** Parses a setting line. Throws DqliteError CONFIGURATION if it is invalid, as `decodeBinding` does. */
+/** Parses a setting line. Throws DqliteError CONFIGURATION if it is invalid. */
 export function decodeSetting(line: string | undefined): WitnessSetting | undefined {
   return decodeLine(SETTING_KEY, SETTING_LINE, line, ([version, origin, location]) => ({
     version: Number(version),

@@ -9,12 +9,12 @@ import { CONNECT_TIMEOUT_MS, CHECK_DELAY_MS, EXTRA_SILENCE_MS } from '../leader-
 import type { WitnessContext } from './context.ts';
 
 /**
- * The election timeouts of silence after which a peer that still accepts connections is lost. The leader must claim before
- * its quorum check fails. The follower must become leader within two election timeouts, when a supervisor gives up.
+ * After this many election timeouts of silence, a peer is lost even if it accepts connections. The leader must claim before
+ * its quorum check fails. The follower must lead before a supervisor gives up, after two timeouts.
  */
 const LEADER_SILENCE_TIMEOUTS = 2 / 3;
 const FOLLOWER_SILENCE_TIMEOUTS = 1.5;
-/** A follower that answers, but stores no entries for this many election timeouts, is lost too. Its disk may be full. */
+/** A follower that responds but stores no entries for this many election timeouts is lost too. Its disk may be full. */
 const STALL_TIMEOUTS = 2;
 
 export class PeerMonitor {
@@ -22,14 +22,14 @@ export class PeerMonitor {
   readonly #context: WitnessContext;
   readonly #onLost: () => void;
   readonly #startMs: number;
-  /** When the peer last showed that it works as a follower or leader. */
+  /** When the peer was last heard from as a leader, or as a follower that is not stalled. */
   #lastHeardMs: number;
   /** The value of `#lastHeardMs` when the peer was found to be lost. */
   #lostAtMs: number | undefined = undefined;
   #lastTickMs: number;
   /** How long this process was paused since it last heard from the peer. Only the first pause counts. */
   #pausedMs = 0;
-  /** The follower's match index, and since when it has been behind the log at that index. */
+  /** While the follower is behind: its match index, and the time since which that index has not advanced. */
   #stall: { readonly match: LogIndex; readonly sinceMs: number } | undefined = undefined;
   /** Whether the peer's address has ever accepted a connection. Behind some proxies and firewalls it never does. */
   #hasAcceptedConnection = false;
@@ -62,7 +62,7 @@ export class PeerMonitor {
     else if (silentMs >= 2 * options.heartbeatMs + EXTRA_SILENCE_MS) this.#checkPeerAlive(0, 2 * options.heartbeatMs);
   }
 
-  /** Handles a broken connection. Both sides notice it immediately, so the leader needs only a short head start. */
+  /** Handles a broken connection. Both voters notice it at once, so the leader's head start is only one heartbeat. */
   onUnreachable(): void {
     if (!this.isLost) this.#checkPeerAlive(CHECK_DELAY_MS, this.#context.options.heartbeatMs);
   }
@@ -85,7 +85,7 @@ export class PeerMonitor {
     const isStalled = nowMs - (this.#stall?.sinceMs ?? nowMs) >= STALL_TIMEOUTS * options.electionTimeoutMs;
     if (progress?.countsForQuorum === true && !isStalled) heardMs = progress.lastReplyMs;
     if (heardMs <= this.#lastHeardMs) return;
-    // Test the address again, because the peer may have been down when this watch began.
+    // Test the address again, because the peer may have been down when monitoring began.
     if (!this.#hasAcceptedConnection && (this.isLost || this.#lastHeardMs === this.#startMs)) void this.#tryConnect();
     this.#lastHeardMs = heardMs;
     this.#pausedMs = 0;

@@ -1,4 +1,4 @@
-/** What `recover` must tell the operator about the witness before it changes anything. */
+/** Witness helpers for `recover`: the warning shown before any change, and turning the witness off in a copy. */
 
 import type { Clock } from '../../../base/host/types.ts';
 import type { LogIndex, RaftPeer } from '../../raft/index.ts';
@@ -31,7 +31,7 @@ export async function describeWitness(
   try {
     const newest = await store.newestCommitted(version);
     if (newest === undefined) return `${unknown}: the witness ${location} has no record of this cluster.`;
-    // Check the decision too, because the winner of a claim records its configuration only after it has begun to commit.
+    // Check the decision too: the winner of a claim can commit entries before it has recorded its new configuration.
     const reading = binding?.index === newest.index ? await store.decide(binding, undefined, 0) : undefined;
     const decision = reading?.kind === 'armed' ? reading.decision : 'closed';
     const hasLost = typeof decision === 'bigint' && decision !== self.id;

@@ -18,8 +18,8 @@ import { WitnessStore, type OpenStore } from './store.ts';
 const KEEP_STOPPED_ADVICE = 'make sure that the former members stay stopped';
 
 /**
- * For `recover`, which has written the configuration at `index`: closes the key, and marks the old membership as
- * superseded, so that no former member leads alone after a restart. The recovered cluster gets new keys in any case.
+ * Called after `recover` has written the configuration at `index`. Closes the witness key and marks the old membership as
+ * superseded, so that no former member leads alone after a restart. The recovered cluster gets new keys even if that fails.
  * Resolves with warnings. Rejects with FileError, or DqliteError if the file is invalid.
  */
 export async function retireWitness(
@@ -68,8 +68,8 @@ export async function retireWitness(
 }
 
 /**
- * Closes the witness key of the cluster that a restored cluster came from, then closes the store connection. If the original
- * cluster is still running, it just arms a new key. Resolves with a warning, if any.
+ * After a restore, closes the original cluster's witness key, and then the connection to the store. If the original cluster
+ * is still running, it just arms a new key. Resolves with a warning, if any.
  */
 export async function closeOriginalClusterKey(store: WitnessStore): Promise<string | undefined> {
   try {

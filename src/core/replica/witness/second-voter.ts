@@ -75,7 +75,7 @@ export class SecondVoterPromoter {
     this.#steadySinceMs.delete(id);
   }
 
-  /** Whether a member answers, and is at most one tick behind. */
+  /** Whether a member has replied recently and has every entry that was committed at the previous tick. */
   #isKeepingUp(id: ServerId): boolean {
     const { node, options, nowMs } = this.#context;
     const progress = node.raft.progress?.get(id);
@@ -93,7 +93,7 @@ export class SecondVoterPromoter {
     return nowMs - (this.#steadySinceMs.get(id) ?? Infinity) >= timeouts * options.electionTimeoutMs;
   }
 
-  /** Two voters without a working witness would stop when either fails, so the witness is verified first. */
+  /** Promotes a standby to voter. Verifies the witness first, because without it two voters stop when either fails. */
   async #promote(member: RaftServer, location: string): Promise<void> {
     await this.#exchange.send(member, { kind: 'greet' });
     await this.#verifyStore(location, member);

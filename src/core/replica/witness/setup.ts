@@ -32,7 +32,7 @@ export class WitnessSetup {
     this.#task = new BackgroundTask(context.node, STORE_BACKOFF);
   }
 
-  /** Why the location in this node's options is not in effect, if this node leads and has tried it. */
+  /** On the leader, why the witness location in this node's options could not be set up. */
   get problem(): string | undefined {
     return this.#isOptionPending ? this.#task.problem : undefined;
   }
@@ -65,7 +65,7 @@ export class WitnessSetup {
     return options.configuredLocation !== undefined && isReplaceable && node.engine.isLeading;
   }
 
-  /** Whether `recover` has retired this node's key. If both voters still commit, `recover` ran on a copy of a directory. */
+  /** Whether `recover` has retired this node's key. In a running cluster, `recover` must have run on a copy. */
   get #isRetired(): boolean {
     const { key } = this.#arming;
     return key?.lastStatus === 'retired' && key.binding.version === this.#context.setting?.version;
@@ -76,7 +76,7 @@ export class WitnessSetup {
     const members = context.otherMembers.filter(({ role }) => role !== 'spare');
     const greet = (member: RaftPeer): Promise<unknown> => this.#exchange.send(member, { kind: 'greet' });
     const tryToGreet = (member: RaftPeer): Promise<unknown> => greet(member).catch(describeFailure);
-    // A member may know a newer setting, which the new version must exceed.
+    // Greet the members first to learn of any newer setting, because the new version must exceed it.
     await Promise.all(members.map(location === undefined ? tryToGreet : greet));
     if (isAutomatic && !this.#isOptionPending && !this.#isRetired) return;
     if (location !== undefined) await this.#arming.verifyStore(location, members);
@@ -113,7 +113,7 @@ export class WitnessSetup {
       !(await context.confirmLeadership())
     )
       return;
-    // Retire the previous setting, which old copies of a directory still have. Do not wait, because that store may be gone.
+    // Retire the previous setting, which old copies of a directory still have. Do not wait: its store may be unreachable.
     const previous = context.storeAt(setting.location);
     previous.retire(setting.version).catch(() => {});
   }

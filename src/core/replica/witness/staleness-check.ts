@@ -1,6 +1,6 @@
 /**
- * Keeps the only voter from leading after its start until there is evidence that its directory is not an old copy
- * (design rules, "Witness"). The evidence comes from the store or from another member.
+ * Keeps a sole voter from leading after startup until there is evidence that its directory is not an old copy (design rules,
+ * "Witness"). The evidence comes from the store or from another member.
  */
 
 import { sleep } from '../../../base/host/index.ts';
@@ -24,7 +24,7 @@ export class StalenessCheck {
   /** Resolves when the first attempt has ended. */
   readonly firstAttempt: Promise<void> = new Promise(resolve => (this.#onAttemptEnded = resolve));
   #isBehindMember = false;
-  /** The version of the setting under which the store has shown a later configuration. */
+  /** The setting version for which the store showed a configuration newer than this node's. */
   #supersededVersion: number | undefined = undefined;
 
   constructor(context: WitnessContext, exchange: WitnessExchange, recorder: ConfigurationRecorder) {
@@ -39,12 +39,12 @@ export class StalenessCheck {
     return this.#isBehindMember || this.#supersededVersion === this.#settingVersion;
   }
 
-  /** Why this node still waits. */
+  /** Why the check has not passed yet. */
   get problem(): string | undefined {
     return this.#task.problem;
   }
 
-  /** Must be called at every tick while the core is held. */
+  /** Must be called at every tick while `witness.isHeld` keeps this node from leading. */
   tick(): void {
     this.#task.run(() => this.#check().finally(this.#onAttemptEnded));
   }
@@ -83,7 +83,7 @@ export class StalenessCheck {
     if (this.isStaleCopy)
       throw new DqliteError('CONFIGURATION', 'its directory is an old copy: the cluster has committed later entries');
     if (version !== this.#settingVersion) return this.#check();
-    // Do not wait after `recover`, without other members, or without a setting (probably the first start with the option).
+    // Lead without evidence after `recover`, without other members, or without a setting (probably the option's first use).
     const mustWait =
       version > 0 && otherMembers.length > 0 && options.file.note(RECOVERED_KEY) !== String(raft.configurationIndex);
     if (mustWait && !verdicts.includes('current')) {

@@ -25,7 +25,7 @@ export interface WitnessWait {
   /** The machine that this node waits for. */
   readonly address: string;
   readonly reason: string;
-  /** What `recover` on this node would lose. */
+  /** A description of the writes that running `recover` on this node would lose. */
   readonly loses: string;
 }
 

@@ -15,13 +15,13 @@ export type OpenStore = (location: string) => Promise<ObjectStore>;
 
 /** What the store shows for a configuration. */
 export type WitnessKeyStatus =
-  /** `committed`: the commit index that the winner had when it claimed; 0 without a claim. */
+  /** The configuration is armed. `committed` is the winner's commit index at its claim; 0 without a claim. */
   | { readonly kind: 'armed'; readonly decision: WitnessDecision | undefined; readonly committed: LogIndex }
   /** The arming record or the store id is missing, so a decision may have been deleted too. */
   | { readonly kind: 'missing' }
   /** The cluster has committed a later configuration. */
   | { readonly kind: 'superseded' }
-  /** `recover` or a change of the setting has ended the use of these keys. */
+  /** The keys of this setting version are out of use, after `recover` or a change of the setting. */
   | { readonly kind: 'retired' };
 
 /** An index that no configuration reaches. A record with it supersedes all others. */
@@ -74,7 +74,7 @@ export class WitnessStore {
     });
   }
 
-  /** Creates a probe object. Its name is new, because a server can reject an existing name before checking permissions or space. */
+  /** Creates a test object under a new name: a server can reject an existing name without checking permissions or space. */
   async createProbe(random: Random): Promise<string> {
     const name = `${this.#root}probe-${Math.floor(this.#clock.wallMs())}-${randomId(random)}`;
     await this.#create(name, 'first');
@@ -128,7 +128,7 @@ export class WitnessStore {
     return { kind: 'armed', decision: BigInt(winner), committed: Number(index) };
   }
 
-  /** Checks in one request that this is the newest configuration, that it can fail over, and that no voter has claimed it. */
+  /** Checks in one request that this configuration is the newest, is armed, and has no decision. */
   async isUndecided({ version, index }: WitnessBinding): Promise<boolean> {
     const records = (await this.#listRecords(version, KEPT_CONFIGURATIONS)).filter(record => record.index >= index);
     const isArmed = records.some(({ kind }) => kind === 'armed');
@@ -157,7 +157,7 @@ export class WitnessStore {
     return (await this.#listRecords(version, KEPT_CONFIGURATIONS))[0]?.index ?? 0;
   }
 
-  /** Removes the records of old configurations. Arming records go first, so that no node can decide a key again. */
+  /** Removes the records of old configurations, arming records first, so that no node can decide an old key again. */
   async prune(version: number): Promise<void> {
     const records = await this.#listRecords(version, LIST_LIMIT);
     const oldest = [...new Set(records.map(({ index }) => index))][KEPT_CONFIGURATIONS - 1] ?? 0;
@@ -167,10 +167,9 @@ export class WitnessStore {
     }
   }
 
-  /** Removes the probes that a restart or a failed request has left. */
+  /** Removes expired probe objects left behind by a restart or a failed request. */
   async pruneProbes(): Promise<void> {
-    // Probes share the id's directory. A separate directory could be removed as empty while another node creates a
-    // probe in it.
+    // Probes are in the same directory as the store id. A directory of their own could be removed as empty during a create.
     const directory = this.#root;
     const listed = await this.#request(objects => objects.list(directory, { after: 'probe-', limit: LIST_LIMIT }));
     const old = listed.filter(

@@ -1,7 +1,7 @@
 /**
- * Checks the time limit when SQLite allocates memory. SQLite's progress handler runs only between the instructions of a
- * statement. The compiler, full-text search and functions with large values can run for minutes without it, but they
- * allocate memory. If an allocation fails, SQLite ends the statement cleanly.
+ * Checks the time limit when SQLite allocates memory. SQLite calls its progress handler only between instructions, so the
+ * compiler, full-text search and functions on large values can run for minutes unchecked. They do allocate memory, and
+ * SQLite ends the statement cleanly if an allocation fails.
  */
 
 import { assert } from '../../../base/lib/assert.ts';
@@ -24,7 +24,7 @@ const REALLOC_OFFSET = 8;
 const LARGE_ALLOCATION_BYTES = 64 * 1024;
 const SMALL_ALLOCATIONS_PER_CHECK = 1000;
 
-/** Calls `mayAllocate` for some allocations, and makes an allocation fail if it returns false. Must be called before SQLite is used. */
+/** Samples SQLite's allocations, and fails one if `mayAllocate` returns false. Must be called before SQLite is used. */
 export function watchAllocations(instance: WasmInstance, heap: Heap, mayAllocate: () => boolean): void {
   const { exports } = instance;
   const table = exports.__indirect_function_table;

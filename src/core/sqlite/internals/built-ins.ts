@@ -26,7 +26,7 @@ const BUILT_IN_FLAGS = 0x80_0001;
 /** The number of `xInst` calls between checks of `mayContinue`: less than a millisecond of work. */
 const CALLS_PER_CHECK = 1000;
 
-/** Replaces the implementations of these SQL functions by `replace(original)`. */
+/** Replaces the implementation that these SQL functions share with `replace(original)`. */
 export function replaceBuiltIn(
   instance: WasmInstance,
   heap: Heap,

@@ -11,7 +11,7 @@ import { Heap } from './heap.ts';
 import { MAX_PAGES, systemCalls } from './system-calls.ts';
 import { wasm, type Exports, type Pointer } from './wasm.ts';
 
-/** This project depends on private details of the build, such as the order of callbacks and the layout of the heap. */
+/** The exact version is required: this project depends on build internals, such as callback order and heap layout. */
 const EXPECTED_VERSION = '3.54.1';
 const WASM_SPECIFIER = '@sqlite.org/sqlite-wasm/sqlite3.wasm';
 /** The path at which bundlers emit the WASM file (docs/guides/embedding.md). */
@@ -103,7 +103,7 @@ export class WasmInstance {
 
   /**
    * Returns a C function pointer for a callback. The pointer is never freed. `signature` lists the result and parameter
-   * types, as in `i(pj)`: `v` is void, `j` is 64 bits, and any other letter is 32 bits.
+   * types, as in `i(pj)`: `v` is void, `j` is a 64-bit integer, and any other letter is 32 bits.
    */
   installCallback(callback: Callback, signature: string): Pointer {
     const compiled = adapters.get(signature) ?? compileAdapter(signature);
@@ -115,7 +115,7 @@ export class WasmInstance {
     return pointer;
   }
 
-  /** Makes the running call of an SQL function that is implemented in JavaScript fail with this message. */
+  /** Fails the current call of a JavaScript SQL function with this message. */
   failCall(context: Pointer, message: string): void {
     const { exports, heap } = this;
     const bytes = encodeUtf8(message);

@@ -9,7 +9,7 @@ interface GrowableMemory extends WasmMemory {
 }
 
 const WASM_PAGE_BYTES = 65_536;
-/** 2 GiB, so that pointers are never negative. */
+/** The maximum heap size in WASM pages. It equals 2 GiB, so that pointers are never negative. */
 export const MAX_PAGES = 32_768;
 const MAX_SPARE_BYTES = 96 * 2 ** 20;
 /** Emscripten's error numbers. */

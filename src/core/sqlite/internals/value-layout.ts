@@ -1,7 +1,7 @@
 /**
- * The memory layout of SQLite's `Mem` struct, which holds one value of a result row. Reading the structs directly takes one WASM
- * call per row. SQLite's column functions take two or three calls per value, a third of the time for long results. The flags
- * (`Mem.flags` in vdbeInt.h) have not changed since 2004. The field offsets are found by probing.
+ * The memory layout of SQLite's `Mem` struct, which holds one value of a result row. Reading the structs directly takes one
+ * WASM call per row. SQLite's column functions need two or three calls per value, which is a third of the run time for large
+ * results. The flags (`Mem.flags` in vdbeInt.h) are stable since 2004. The offsets are found by probing.
  */
 
 import { assert } from '../../../base/lib/assert.ts';
@@ -12,11 +12,11 @@ import type { Exports, Pointer } from './wasm.ts';
 export interface ValueLayout {
   /** The size of a value in bytes. */
   readonly size: number;
-  /** The offset of the flags, which have 16 bits. Mask them with `VALUE_FLAGS`. */
+  /** The offset of the 16-bit flags. Mask them with `VALUE_FLAGS`. */
   readonly flags: number;
-  /** The offset of the integer or double, which has 64 bits. */
+  /** The offset of the 64-bit integer or double. */
   readonly number: number;
-  /** The offsets of the pointer to a text or blob and of its size, which have 32 bits each. */
+  /** For a text or blob: the offsets of its 32-bit data pointer and its 32-bit length. */
   readonly pointer: number;
   readonly length: number;
 }

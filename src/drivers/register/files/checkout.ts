@@ -1,4 +1,4 @@
-/** Makes the local files equal to the cluster's, before the application starts. */
+/** Updates the local files to match the cluster's before the application starts. */
 
 import fs from 'node:fs';
 import path from 'node:path';
@@ -44,7 +44,7 @@ class FileCheckout {
     for (const { file, stats } of local) if (stats.isDirectory()) setMode(file, stats.mode | 0o700);
     for (const found of local.toReversed()) {
       await this.#yieldOrAbort();
-      // Keep a local file that grew past the size limit here, because the cluster has only an earlier version of it.
+      // Keep an oversized file if the application last ran here: the cluster has only an earlier version of it.
       if (lastRanHere && skipReason(found.stats) === 'size') this.#clusterFiles.delete(found.file);
       else if (!this.#clusterFiles.has(found.file)) this.#removeUnwanted(found);
     }
@@ -72,7 +72,7 @@ class FileCheckout {
     return this.#movedAside;
   }
 
-  /** Yields to the event loop. Throws if this instance was canceled meanwhile, because the next instance may be running. */
+  /** Yields to the event loop. Throws if this instance was canceled meanwhile, because its successor may be using the files. */
   async #yieldOrAbort(): Promise<void> {
     await yieldIfDue();
     this.#options.signal.throwIfAborted();

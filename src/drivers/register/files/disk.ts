@@ -37,7 +37,7 @@ export async function yieldIfDue(): Promise<void> {
   sliceEndMs = performance.now() + TIME_SLICE_MS;
 }
 
-/** Returns undefined if the path does not exist. */
+/** Runs `read`, and returns undefined if it fails because the path does not exist. */
 export function unlessMissing<T>(read: () => T): T | undefined {
   try {
     return read();

@@ -34,13 +34,13 @@ export interface ImportOptions {
   readonly connect: (database: string) => Promise<Client>;
 }
 
-/** This machine's files, and their database. */
+/** The inputs of an import: this machine's globs, and the database that stores their files. */
 export interface ImportContext {
   readonly database: string;
   readonly client: Client;
   readonly globs: FileGlobs;
   readonly record: GlobHistory;
-  /** False if the previous call of `advanceImport` found that the import was complete. */
+  /** Whether the previous call of `advanceImport` left the import incomplete. True for the first call. */
   readonly wasWaiting: boolean;
 }
 
@@ -57,7 +57,7 @@ export async function isImported(client: Client, { entries, exceptions }: FileGl
   return entries.every(entry => started.some(row => row.entry === entry));
 }
 
-/** Marks only `globs` as imported, because other files can now change without replication. Must be called before each start. */
+/** Marks only `globs` as imported, because files outside them can now change without replication. Call before each start. */
 export async function unmarkOtherGlobs(client: Client, globs: FileGlobs | undefined): Promise<void> {
   const { entries = [], exceptions = [] } = globs ?? {};
   const sql = 'INSERT INTO started SELECT value, ? FROM json_each(?)';
@@ -99,8 +99,8 @@ async function submitAndImport(
   const { address, join = [address] } = options.node;
   const [entries, exceptions] = [JSON.stringify(globs.entries), JSON.stringify(globs.exceptions)];
   const key = entries + exceptions;
-  // Never recompute an offer that was already imported, because other machines rely on it. Check the local record too:
-  // it is updated first, and this machine may have crashed before it marked the offer as imported.
+  // Never recompute a manifest that was already imported, because other machines rely on it. Check the local record too: it
+  // is updated first, and this machine may have crashed before it set `is_imported`.
   const id = (await databaseIdOf(client))!;
   const done = 'SELECT 1 FROM offer WHERE address = ? AND globs = ? AND (is_imported OR ?)';
   const isDone = (await client.query(done, [address, key, Number(record.isCurrent(database, id, globs))])).length > 0;
@@ -120,7 +120,7 @@ async function submitAndImport(
   if (rows.some(row => row.address === address && row.isImported === 0)) {
     const accepted = ownItems.filter(({ claim }) => offers.accepts(claim));
     await importCandidates(client, accepted, offers.modes, clients, address);
-    // Retire the former database's globs, so that switching back to the former application name needs an import too.
+    // Unmark the former database's globs, so that switching back to the former application name needs an import too.
     for (const [former, other] of clients)
       if (other !== client && ownItems.some(({ source }) => source === former))
         await unmarkOtherGlobs(other, undefined);
@@ -198,7 +198,7 @@ async function importCandidates(
       entry: { ...entry, mode: modes.get(entry.name) ?? entry.mode },
       content,
     }));
-    // Claims other than `new` and `copy` are newer than any stored row of that name, so their mode replaces the row's.
+    // Files with a status other than `new` or `copy` are newer than the stored row, so their mode replaces the row's.
     const exact = batch.flatMap(({ claim: [name, , kind] }) => (kind === 'new' || kind === 'copy' ? [] : name));
     await importEntries(client, agreed, exact, address);
   }

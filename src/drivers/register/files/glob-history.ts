@@ -10,7 +10,7 @@ import type { ReplicatedFiles } from '../patterns.ts';
 import { skipReason, fileIdOf, listFiles, readEntry, statsOf, unlessMissing, yieldIfDue } from './disk.ts';
 import { FileGlobs, isWithin, type GlobSettings } from './globs.ts';
 
-/** What was on disk when the application first started here without replicating the paths. */
+/** The state of formerly replicated paths when the application first started here without replicating them. */
 interface DiskBaseline {
   /** Content hashes by path. Null for a directory. */
   readonly hashes: Record<string, string | null>;
@@ -59,13 +59,13 @@ export class GlobHistory {
     return this.#usedGlobs.find(({ globs }) => globs.clusterNameOf(file, isDirectory) !== undefined);
   }
 
-  /** Whether this database and these globs are the newest set, and no baseline has been recorded since `adopt`. */
+  /** Whether this database and these globs are the newest set, and no instance has started here without them. */
   isCurrent(database: string, id: string, globs: FileGlobs): boolean {
     const [latest] = this.#usedGlobs;
     return latest?.id === id && latest.baseline === undefined && hasSameGlobs(latest, database, globs);
   }
 
-  /** Makes these globs the newest set. Must be called when the cluster has this machine's files for them. */
+  /** Makes these globs the newest set. Must be called once this machine's files that match them are in the cluster. */
   adopt(database: string, id: string, globs: FileGlobs): void {
     const [latest] = this.#usedGlobs;
     if (latest?.globs === globs && latest.id === id) return;

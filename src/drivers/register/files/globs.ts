@@ -5,14 +5,14 @@ import path from 'node:path';
 import { messageOf } from '../../../base/lib/errors.ts';
 import { canonicalPath, escapeRegExp, LABELED_ENTRY, type ReplicatedFiles } from '../patterns.ts';
 
-/** Files that belong to a replicated database: SQLite's side files, and files that were set aside. */
+/** Matches the suffix of a replicated database's SQLite side files, and of its files that were moved aside. */
 const DATABASE_SUFFIX = /(?:\.[a-z]+-[\da-f]{8})?(?:-wal|-shm|-journal)?$/;
 const PUBLISHER_TEMP_FILE = /\/\.dqlite-copy-[^/]*$/;
 
 export interface Glob {
   /** The directory before the first wildcard, without symbolic links. */
   readonly root: string;
-  /** The symbolic links in the root's path, as the operator wrote that path. */
+  /** The symbolic links on the path to the root, as the operator specified it. */
   readonly links?: readonly string[];
   /** The root's name in the cluster, which is the same on every machine. */
   readonly name: string;
@@ -32,7 +32,7 @@ export const isWithin = (file: string, directory: string): boolean =>
 
 const relativeTo = (root: string, file: string): string => file.slice(root.length).replace(/^\//, '');
 
-/** `local` has the entries of `--local`. Throws TypeError. */
+/** Parses the `--replicate-files` entries (`globs`) and the `--local` entries (`local`). Throws TypeError. */
 export const parseGlobs = (
   globs: readonly string[],
   local: readonly string[],
@@ -43,14 +43,14 @@ export const parseGlobs = (
   reserved: reserved.map(file => canonicalPath(path.resolve(file))),
 });
 
-/** Returns an error message if a glob no longer resolves to its root directory in `settings`, which were parsed in `startCwd`. */
+/** Returns an error message if a glob resolves to a different root directory than at startup, when it was parsed in `startCwd`. */
 export function findGlobChange(globs: readonly string[], settings: GlobSettings, startCwd: string): string | undefined {
   try {
     // Do not use `process.cwd()`, which is cached and misses a rename of the working directory.
     const cwd = canonicalPath('.');
     const moved = globs.find((glob, i) => {
       const { root } = settings.globs[i]!;
-      // Even if the glob is absolute, the application's relative paths lead to the old working directory.
+      // Also check the working directory, even for an absolute glob: the application's relative paths follow it.
       return parseGlob(glob, cwd).root !== root || (cwd !== startCwd && isWithin(root, startCwd));
     });
     return (
@@ -214,7 +214,7 @@ export class FileGlobs {
       .find(file => this.clusterNameOf(file, isDirectory) === name);
   }
 
-  /** Returns the entries that match a path. */
+  /** Returns the globs (see `entries`) that match a path. */
   entriesOf(file: string, isDirectory = false): string[] {
     return this.#globs.filter(glob => glob.matches(file, isDirectory)).map(({ entry }) => entry);
   }

@@ -17,14 +17,14 @@ type FileStatus = 'new' | 'copy' | 'changed' | 'kept' | 'renamed' | 'conflict';
 /** The placeholder hash in a manifest entry for a deleted file. */
 export const DELETED_HASH = 'deleted';
 
-/** A machine's statement about one file. Older supervisors omit `kind` or `mode`. For a conflict, `hash` holds advice instead. */
+/** One file in a machine's manifest. Older supervisors omit `kind` or `mode`. For a conflict, `hash` is advice for the operator. */
 export type ManifestEntry = readonly [name: string, hash: string | null, kind?: FileStatus, mode?: number];
 
 export interface ImportCandidate {
   readonly claim: ManifestEntry;
   /** The row to store in the cluster, if any. */
   readonly entry?: FileEntry | undefined;
-  /** The local file, or the database that has the content. */
+  /** Where the content is: a local file, or the name of a database. */
   readonly source?: LocalFile | string | undefined;
 }
 
@@ -89,7 +89,7 @@ export async function findImportCandidates(options: ManifestOptions): Promise<Im
   return items;
 }
 
-/** Returns a predicate for files that may be outdated copies. It matches names, because the record misses moved directories. */
+/** Returns a predicate for files that may be outdated copies. It matches by name, because a moved directory has a new path. */
 function outdatedCopyPredicate({ globs, record }: ManifestOptions): (name: string, isDirectory: boolean) => boolean {
   const latest = record.all[0]?.globs;
   if (latest?.roots.some(root => globs.clusterNameOf(root, true) === undefined) === true) return () => true;
@@ -197,7 +197,7 @@ export class ImportManifests {
     return `exists on ${holder.address}, but may have been deleted on ${without}. Remove the file or copy it. If one machine has all the correct files, move the directory away on the others`;
   }
 
-  /** Whether the import applies a claim. A local file overrides a deletion, and both override a renamed row. */
+  /** Whether the import applies a manifest entry. A local file overrides a deletion, and both override a renamed row. */
   accepts([name, hash, kind, mode]: ManifestEntry): boolean {
     const all = this.#filesByName.get(name) ?? [];
     if (kind === 'kept') return mode !== undefined && !all.some(claim => isLocalContent(claim));

@@ -1,6 +1,6 @@
 /**
- * `--replicate-files` in the supervisor (design rules, "Replicated files"). The hook reports each change here, as lines
- * of JSON over a loopback connection, and waits for the reply.
+ * The supervisor's service for `--replicate-files` (design rules, "Replicated files"). The hook sends it each file change as
+ * a line of JSON over a loopback connection, and waits for the reply.
  */
 
 import { randomBytes } from 'node:crypto';
@@ -32,7 +32,7 @@ const POLL_THROTTLE_FACTOR = 3;
 const RETRY_MS = 50;
 const AUTH_TIMEOUT_MS = 10_000;
 
-/** The value of DQLITE_REPLICATE_SERVICE. A connection begins with the token. */
+/** The value of DQLITE_REPLICATE_SERVICE. The hook must send `token` first on each connection. */
 export interface ServiceSettings extends GlobSettings {
   readonly port: number;
   readonly token: string;
@@ -57,7 +57,7 @@ export interface ServiceOptions extends ImportOptions {
   readonly record: GlobHistory;
   readonly connect: (database: string, epoch?: string) => Promise<Client>;
   report(text: string): void;
-  /** Called when the concerns may have changed. */
+  /** Called with the current problems and warnings for `status` whenever they may have changed. */
   changed(concerns: readonly Concern[]): void;
 }
 
@@ -93,7 +93,7 @@ export class FileService {
     );
   }
 
-  /** Resolves with the value for DQLITE_REPLICATE_SERVICE. */
+  /** Starts listening on a loopback port, and resolves with the value for DQLITE_REPLICATE_SERVICE. */
   async listen(): Promise<string> {
     await once(this.#server.listen(0, '127.0.0.1').unref(), 'listening');
     const { port } = this.#server.address() as net.AddressInfo;
@@ -141,7 +141,7 @@ export class FileService {
     await this.#client?.close({ timeoutMs: 0 });
   }
 
-  /** Puts the files in place for an instance. Their changes are committed under its epoch until `signal` aborts. */
+  /** Checks out the files for a new instance, and commits their changes under its epoch until `signal` aborts. */
   async beginSession(epoch: string, signal: AbortSignal): Promise<FileSession> {
     const options = this.#options!;
     const session = new FileSession({
@@ -250,7 +250,7 @@ export async function beginWithoutFiles(
       await unmarkOtherGlobs(client, undefined).finally(() => client.close({ timeoutMs: 0 }));
       break;
     } catch (error) {
-      // A leader that cannot list its databases predates `--replicate-files`, so there is nothing to retire.
+      // A leader that cannot list its databases predates `--replicate-files`, so there are no globs to unmark.
       if (error instanceof DqliteError && error.code === 'UNSUPPORTED') break;
       if (!isTransient(error)) throw error;
     }

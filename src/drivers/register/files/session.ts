@@ -1,4 +1,4 @@
-/** The replicated files during one instance of the application: their placement, the uploads, and the scan. */
+/** Manages the replicated files for one instance of the application: the checkout, uploads and periodic scan. */
 
 import fs from 'node:fs';
 import path from 'node:path';
@@ -54,7 +54,7 @@ export class FileSession {
   readonly #asideDir: string;
   #client: Client | undefined = undefined;
   #store: FileStore | undefined = undefined;
-  /** Whether the store must be reopened, because an error left it unsure of what has been committed. */
+  /** Whether the store must be reopened, because the outcome of a failed request is unknown. */
   #mustReopenStore = true;
   #storeQueue: Promise<unknown> = Promise.resolve();
   #movedAside: readonly string[] = [];
@@ -96,13 +96,13 @@ export class FileSession {
     ];
   }
 
-  /** Puts the cluster's files in place, and begins to scan. */
+  /** Checks out the cluster's files, and starts the periodic scan. */
   async open(): Promise<void> {
     const { globs, address, signal } = this.#options;
     const committedHashes = new Set(unlessMissing(() => fs.readFileSync(this.#committedHashFile, 'utf8'))?.split('\n'));
     let lastRanHere: boolean | undefined;
     await this.#withStore(async store => {
-      // Do not place files before the import is complete: an empty database would move every local file aside.
+      // Wait for the import before the checkout: an empty database would cause every local file to be moved aside.
       if (!(await isImported(this.#client!, globs))) throw new FilesDiverged();
       await unmarkOtherGlobs(this.#client!, globs);
       lastRanHere ??= store.previousWriter === address;
@@ -120,7 +120,7 @@ export class FileSession {
     this.#keepScanning().catch(() => {});
   }
 
-  /** Throws if the instance must be replaced, so that it starts with the files that the cluster has now. */
+  /** Throws if the local files have diverged from the cluster's, so that the instance must be restarted. */
   throwIfDiverged(): void {
     if (this.#failure instanceof FilesDiverged) throw this.#failure;
   }

@@ -9,7 +9,7 @@ import { readEntries, unlessNoTables } from './store.ts';
 /** What a call reads: whether the path exists, its content, the names in the directory, or everything below it. */
 export type ReadKind = 'presence' | 'content' | 'names' | 'tree';
 
-/** Returns a stale local path that would make this read differ from the same read on the active machine, if there is one. */
+/** Returns a stale local path that would make this read differ from the same read on the active machine, or undefined. */
 export async function findStalePath(
   client: Client,
   globs: FileGlobs,

@@ -1,11 +1,11 @@
-/** The database with the files of one application (design rules, "Replicated files"). */
+/** Reads and writes the database that stores an application's replicated files (design rules, "Replicated files"). */
 
 import { FILES_PREFIX } from '../../../base/lib/internal-databases.ts';
 import type { BatchStatement, Client } from '../../../client/index.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
 import type { FileEntry } from './disk.ts';
 
-/** The contents have their own table, so that a rename or a chmod does not write them again. */
+/** File contents are in a separate table, so that a rename or chmod does not rewrite them. */
 const SCHEMA = [
   'CREATE TABLE IF NOT EXISTS file (name TEXT PRIMARY KEY, mode INTEGER NOT NULL, modified_ms INTEGER NOT NULL, size INTEGER NOT NULL, hash TEXT) WITHOUT ROWID',
   'CREATE INDEX IF NOT EXISTS file_hash ON file (hash)',
@@ -19,7 +19,7 @@ const SCHEMA = [
 const ENTRIES_FROM_JSON_SQL = `SELECT value ->> 'name', value ->> 'mode', value ->> 'modifiedMs', value ->> 'size', value ->> 'hash' FROM json_each(?)`;
 /** A SQL condition that keeps a delayed import request from changing files after the import has finished. */
 const IS_IMPORTING_SQL = 'EXISTS (SELECT 1 FROM offer WHERE address = ? AND NOT is_imported)';
-/** The content size at which a batch is sent as one request. */
+/** A batch is sent once it has this many bytes of content, or `BATCH_FILES` files. */
 const BATCH_BYTES = 4 * 2 ** 20;
 const BATCH_FILES = 200;
 
@@ -87,7 +87,7 @@ export function* batchesOf<T extends { readonly entry: FileEntry }>(items: Itera
   if (batch.length > 0) yield batch;
 }
 
-/** Stores files during an import. If a stored file has the same content, the modes are intersected, unless its name is in `exact`. */
+/** Stores files during an import. If the content is unchanged, keeps only the mode bits in common, except for names in `exact`. */
 export async function importEntries(
   client: Client,
   files: readonly { readonly entry: FileEntry; readonly content?: Uint8Array | undefined }[],

@@ -22,7 +22,7 @@ import {
 import { isWithin, type FileGlobs } from './globs.ts';
 import { FilesDiverged, type FileStore } from './store.ts';
 
-/** How long the scan ignores a truncated file that is still open. There is a limit because the application may never close it. */
+/** How long the scan ignores a truncated file that is still open. Limited because the application may never close it. */
 const MAX_OPEN_STREAM_MS = 10_000;
 /** How long a commit waits for a concurrent call that is overwriting the same file. */
 const OVERWRITE_WAIT_MS = 250;
@@ -70,7 +70,7 @@ const affectsPath = ({ paths, kind }: FileChange, file: string): boolean =>
 export class FileUploader {
   /** The paths that cannot be replicated. */
   readonly skippedPaths: Map<string, SkipReason> = new Map();
-  /** The glob entries that matched no file in the last scan. */
+  /** The globs that matched no file in the last periodic scan. */
   unmatchedGlobs: readonly string[] = [];
   readonly #globs: FileGlobs;
   readonly #withStore: WithStore;
@@ -89,7 +89,7 @@ export class FileUploader {
   #retryQueue: CommitRequest[] = [];
   #isBusy = false;
 
-  /** `committed` is called with the content hashes of each commit, before the application's calls complete. */
+  /** `committed` is called with the content hashes of each commit, before the application's `node:fs` calls return. */
   constructor(globs: FileGlobs, withStore: WithStore, committed: (hashes: readonly string[]) => void) {
     this.#onCommitted = committed;
     this.#globs = globs;
@@ -107,7 +107,7 @@ export class FileUploader {
     this.#openChanges.delete(hold);
   }
 
-  /** Must be called if a process dies during a change. The partial file stays held, so the cluster keeps the last complete version. */
+  /** Must be called if a process dies during a change. Scans keep skipping the partial file for now, so it is not committed. */
   abandonChange(hold: PendingChange): void {
     if (hold.kind === 'stream') return;
     this.release(hold);
@@ -126,7 +126,7 @@ export class FileUploader {
     });
   }
 
-  /** Commits changes that the hook has not reported. Unless `isLast` is set, a change waits until the next scan confirms it. */
+  /** Commits changes that the hook has not reported. Unless `isLast` is set, a file must first be stable across two scans. */
   async scan(isLast: boolean): Promise<void> {
     const globs = this.#globs;
     for (const hold of isLast ? [] : this.#openChanges)
@@ -144,7 +144,7 @@ export class FileUploader {
     for (const [file, signature] of changed) {
       const isMissing = signature === 'missing';
       const scans = isMissing && !isStable(file) ? 1 : (before.get(file)?.scans ?? 1);
-      // Wait until a file is stable, because it may be half written. A missing file waits for all others: it may have been renamed.
+      // A changing file may be half written. A missing file may have been renamed, so it waits until all files are stable.
       const isDue = isLast || (isMissing ? areAllStable : isStable(file)) || scans >= MAX_UNSTABLE_SCANS;
       if (isDue) paths.push(file);
       this.#changedInLastScan.set(file, { signature, scans: isDue ? 1 : scans + 1 });
@@ -162,7 +162,7 @@ export class FileUploader {
     while (this.#queue.length > 0) {
       const requests = this.#queue.splice(0);
       if (await this.#uploadAndSettle(requests, requests.length === 1)) continue;
-      // Retry the requests one by one, so that one unreadable file does not fail the calls for other files.
+      // Retry the requests one by one, so that one unreadable file does not fail the other requests.
       this.#retryQueue = requests;
       while (requests.length > 0) await this.#uploadAndSettle(requests.splice(0, 1), true);
     }
@@ -245,7 +245,7 @@ export class FileUploader {
     return all;
   }
 
-  /** Throws if another program removed or replaced a root. It was probably unmounted, so its files must not be deleted from the cluster. */
+  /** Throws if another program removed or replaced a root: it was probably unmounted, so the cluster must keep its files. */
   async #checkRoot(store: FileStore, root: string): Promise<void> {
     const stats = statsOf(root);
     const isSame = stats?.isDirectory() === true && stats.dev === (this.#deviceByRoot.get(root) ?? stats.dev);
@@ -285,7 +285,7 @@ export class FileUploader {
 
   /** Compares a local path with the cluster's version, and adds any difference to `changes`. */
   async #compare(store: FileStore, file: string, changes: Map<string, FileEntry | undefined>): Promise<PathState> {
-    // A commit that reports an error may still have taken effect, so the old signature proves nothing from here on.
+    // Forget the signature first: a commit that reports an error may still take effect, which would make it wrong.
     this.#signatures.delete(file);
     const found = hasLinkedParent(file) ? undefined : findLocalFile(this.#globs, file);
     const signature = found !== undefined && hasStableTimestamp(found.stats) ? statSignatureOf(found.stats) : undefined;

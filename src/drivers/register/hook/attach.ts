@@ -38,7 +38,7 @@ interface CheckedSql {
   sql: string;
   /** The check for the parameters, if one of them is a file name. */
   check?: FileNameCheck;
-  /** Callbacks that check the literal file names again before each execution, which refreshes their read-only copies. */
+  /** Callbacks to run before each execution. They refresh the read-only copies of the files that the SQL names. */
   readonly rechecks: (() => unknown)[];
 }
 

@@ -1,9 +1,9 @@
-/** Joins our class and a real driver's class into one, so that `instanceof`, subclasses and patched prototypes work. */
+/** Merges our `Database` class with the native one, so that `instanceof`, subclasses and prototype patches work. */
 
 export type Class = (new (...values: never[]) => object) & { readonly prototype: object };
 
 const implementations = new WeakMap<object, Class>();
-/** The class whose constructor is running. Constructors may call methods. */
+/** The class whose constructor is running. It may call methods before its instance is in `implementations`. */
 let constructingClass: Class | undefined;
 
 export const implementationOf = (instance: unknown): Class | undefined =>
@@ -15,7 +15,7 @@ function* membersOf({ prototype }: Class): Generator<[PropertyKey, PropertyDescr
   }
 }
 
-/** `choose` returns the class and the arguments for a new instance. `construct` wraps the constructor call, and must run `work`. */
+/** Returns a class that instantiates `Ours` or `Real`, as `choose` decides. `construct` wraps the call and must run `work`. */
 export function combineClasses(
   Ours: Class,
   Real: Class | undefined,
@@ -61,8 +61,8 @@ export function combineClasses(
 }
 
 /**
- * Returns a class whose `instanceof` accepts instances of both `Ours` and `Real`. If the constructor takes a database,
- * `RealDatabase` is used to decide which of the two classes to instantiate.
+ * Returns a class whose `instanceof` accepts instances of both `Ours` and `Real`. With `RealDatabase`, its constructor
+ * creates an `Ours` unless the first argument is a native database.
  */
 export function unionClass(Ours: Class, Real: Class | undefined, RealDatabase?: Class): Class {
   if (Real === undefined) return Ours;

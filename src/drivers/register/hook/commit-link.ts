@@ -1,4 +1,4 @@
-/** The hook's connection to the supervisor's file service. A thread owns the socket, so that synchronous calls can wait. */
+/** The hook's connection to the supervisor's file service. A worker thread owns the socket, so that callers can block on it. */
 
 import net from 'node:net';
 import { createInterface } from 'node:readline';
@@ -58,7 +58,7 @@ export class SupervisorLink {
     }
   }
 
-  /** Never rejects. The process stays alive until the supervisor has replied. */
+  /** Like `call`, but asynchronous. Never rejects, and keeps the process alive until the supervisor replies. */
   send(request: Request): Promise<HookReply> {
     const id = this.#post(request);
     if (Atomics.load(this.#status, 0) < 0) return Promise.resolve(threadExitedReply(id));
@@ -84,8 +84,8 @@ const threadExitedReply = (id: number): HookReply => ({
 });
 
 /**
- * Queries the leader, whose fencing check ends the process if its instance has been replaced. A process that is blocked on a hung
- * supervisor would otherwise never contact the leader. Never rejects.
+ * Queries the leader, so that fencing ends this process if its instance has been replaced. A process that is blocked on a
+ * hung supervisor would otherwise never contact the leader. Never rejects.
  */
 async function checkFence(): Promise<void> {
   try {

@@ -53,7 +53,7 @@ function redirectClass(manager: DatabaseFileManager, api: DriverAdapter): Class 
   return Database;
 }
 
-/** Runs a backup unless its target is a replicated path. There it would overwrite only the copy, and not restore the database. */
+/** Runs a backup, but rejects a replicated target path: that would overwrite only the local copy, not restore the database. */
 async function guardedBackup<T>(manager: DatabaseFileManager, target: unknown, backup: () => T): Promise<Awaited<T>> {
   const file = parseLocation(pathOf(target)?.trim() ?? '').file;
   if (file !== undefined) manager.unguarded(() => interceptPath(manager, 'backup', 'change', file, []));

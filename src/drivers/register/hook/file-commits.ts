@@ -18,7 +18,7 @@ import { print } from './print.ts';
 /** How a path argument is resolved. `target` follows a final symbolic link and may be a descriptor. `link` does not follow it. */
 type PathArgument = 'target' | 'link' | undefined;
 
-/** The kind of each function's change, and the arguments that it changes. */
+/** For each `node:fs` function: its kind of change, and how to resolve each path argument that it changes. */
 const CHANGES_BY_FUNCTION: Readonly<Record<string, readonly [FileChange['kind'], ...PathArgument[]]>> = {
   writeFile: ['content', 'target'],
   appendFile: ['content', 'target'],
@@ -100,7 +100,7 @@ class FileCommitter {
   readonly #descriptors = new Map<number, OpenFileState>();
   readonly #patchedPrototypes = new WeakSet<object>();
   #link: SupervisorLink | undefined = undefined;
-  /** Functions of `node:fs` call each other, and only the outer one commits. */
+  /** Set during a `node:fs` call. These functions call each other, and only the outermost call commits. */
   #isInsideFsCall = false;
 
   constructor(manager: DatabaseFileManager, settings: ServiceSettings) {
@@ -153,7 +153,7 @@ class FileCommitter {
     return (this.#link ??= this.#manager.unguarded(() => new SupervisorLink(this.#settings)));
   }
 
-  /** Returns the path that an argument stands for, or undefined if the call will reject it. */
+  /** Returns the canonical path for a path or descriptor argument, or undefined if the argument is invalid. */
   #resolve(value: unknown, type: PathArgument = 'target'): string | undefined {
     const descriptor = descriptorOf(value);
     try {
@@ -207,7 +207,7 @@ class FileCommitter {
     return change && { change, begun: this.#announceChange(name, change) };
   }
 
-  /** Skips a directory that already exists, because tools call `mkdir` to ensure that it does, even on a standby. */
+  /** Commits nothing for an existing directory, because tools call `mkdir` just in case, even on a standby. */
   #planMkdir(directory: string | undefined): CommitPlan | undefined {
     return fs.existsSync(directory ?? '') ? undefined : this.#planChange('mkdir', 'entry', [directory]);
   }
@@ -323,7 +323,7 @@ class FileCommitter {
     return result;
   }
 
-  /** Resolves with the error of the commit, if it has failed. */
+  /** Commits the plan's change, if any. Resolves with the error if the commit fails. */
   async #commit(name: string, { change, begun }: CommitPlan): Promise<Error | undefined> {
     return change && errorOf(await this.#supervisorLink.send({ ...change, step: 'commit', begun }), name, change);
   }
@@ -356,7 +356,7 @@ class FileCommitter {
   }
 }
 
-/** `settings` is the value of DQLITE_REPLICATE_SERVICE. */
+/** Patches `node:fs` to commit changes to replicated files. `settings` is the value of DQLITE_REPLICATE_SERVICE. */
 export function installFileCommitter(manager: DatabaseFileManager, settings: string): void {
   new FileCommitter(manager, JSON.parse(settings) as ServiceSettings).install();
 }

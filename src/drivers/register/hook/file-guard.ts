@@ -67,7 +67,7 @@ function kindOf(file: string): 'directory' | 'link' | 'file' | undefined {
   }
 }
 
-/** Whether the path stands for a replicated database. False for a file that predates the first copy, so that it can be moved. */
+/** Whether the path represents a replicated database. False for a file that predates the first copy, so that it can be moved. */
 function isDatabasePath(manager: DatabaseFileManager, dbFile: ReplicatedFile): boolean {
   const state = manager.verifiedStateOf(dbFile);
   return state !== 'unknown' && ((state === 'ours' && !manager.mayDelete) || manager.hasDatabase(dbFile));
@@ -111,7 +111,7 @@ function isCertainDeletion(name: string, given: string, values: readonly unknown
   return kind === 'directory' || trimmed !== given ? name !== 'unlink' && isRecursive : name !== 'rmdir';
 }
 
-/** If the call is an allowed deletion, deletes the databases of the affected files. Otherwise throws EROFS if any is a database. */
+/** Throws EROFS if an affected file is a database, unless the call is an allowed deletion, which deletes the database. */
 function guardChange(
   manager: DatabaseFileManager,
   name: string,
@@ -137,7 +137,7 @@ function guardChange(
   }
 }
 
-/** Must be called after the application writes a file or directory. Imports files that replace deleted databases before returning. */
+/** Must be called after the application writes a file or directory. Synchronously imports files that replace deleted databases. */
 export function afterWrite(manager: DatabaseFileManager, given: string): void {
   const { files } = manager;
   if (!manager.mayDelete) return;
@@ -212,7 +212,7 @@ export function interceptPath(
     const isWriter = use === 'open' && opensForWriting(values[1]) && isDatabasePath(manager, dbFile);
     const isProbe = use === 'test' || use === 'stat' || (use === 'open' && hasAppendFlag(values[1]));
     if (isWriter) values[1] = 'r';
-    // Without copies, show a placeholder, or the application would initialize a new database.
+    // If copies are off, show a placeholder, or the application would find no file and initialize a new database.
     if (!manager.hasCopies && isProbe) return use === 'open' && !isWriter ? undefined : manager.placeholderOf(dbFile);
     if (use !== 'test' || manager.stateOf(dbFile) !== 'ours') manager.refresh(dbFile);
     // Called for its side effect: it removes the copy if another machine has deleted the database.
@@ -228,7 +228,7 @@ export function throwIfError(error: unknown): void {
   if (error) throw error as Error;
 }
 
-/** Runs a call, and then `done` if it has succeeded. An error of `done` becomes the call's error. */
+/** Runs `call`, and then `done` if it succeeds. An error from `done` is reported as the call's error. */
 function runWithSuccessHook(
   style: CallStyle,
   values: unknown[],
@@ -258,7 +258,7 @@ function writeTargetOf(name: string, values: readonly unknown[]): string | undef
   return file && path.resolve(file);
 }
 
-/** The paths of the open files that may replace a deleted database. */
+/** Paths of files that are open for writing, by descriptor. On close, such a file may replace a deleted database. */
 const openWrittenFiles = new Map<unknown, string>();
 
 function afterOpen(manager: DatabaseFileManager, file: string, opened: unknown): void {

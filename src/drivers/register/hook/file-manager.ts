@@ -51,7 +51,7 @@ export class DatabaseFileManager {
   readonly #recentFiles = new Map<string, ReplicatedFile>();
   readonly #warnedFiles = new Set<string>();
   readonly #unlistedFiles = new Set<string>();
-  /** Whether our own code is running. Its file accesses are not intercepted. */
+  /** Whether dqlite-node's own code is running, so that `node:fs` calls must not be intercepted. */
   isUnguarded = false;
   #isStopping = false;
 
@@ -82,7 +82,7 @@ export class DatabaseFileManager {
     return this.unguarded(() => new CopyRecord(this.#options.directory, dbFile).state);
   }
 
-  /** Like `stateOf`, but verifies our copy if it appears to have changed. Stops the application if its content differs. */
+  /** Like `stateOf`, but compares the content if our copy appears to have changed. Stops the application if it differs. */
   verifiedStateOf(dbFile: ReplicatedFile): CopyRecord['state'] {
     const record = new CopyRecord(this.#options.directory, dbFile);
     return this.unguarded(() => {
@@ -94,7 +94,7 @@ export class DatabaseFileManager {
     });
   }
 
-  /** Whether the database is known to exist without asking the cluster. Never true if any process is allowed to delete it. */
+  /** Whether the database is known to exist without asking the cluster. Always false if deletion is allowed. */
   #isPrepared(dbFile: ReplicatedFile): boolean {
     return !this.mayDelete && this.#preparedDatabases.has(dbFile.database);
   }
@@ -142,7 +142,7 @@ export class DatabaseFileManager {
 
   /** Returns the cluster's databases inside a directory, even if there are no files at their paths. */
   databasesBelow(directory: string): readonly ReplicatedFile[] {
-    // Build tools inherit the hook, so list the local copies if asking the cluster would start a node.
+    // List local copies instead of starting a node: this process may be a build tool that inherited the hook.
     const hasNode = this.#options.isSupervised || this.#rpc !== undefined;
     if (!hasNode && this.hasCopies && !this.mayDelete) return this.files.filesIn(directory);
     return this.#callPublisher('below', prefixOf(directory)) ?? [];
@@ -254,7 +254,7 @@ export class DatabaseFileManager {
     );
     const start = { patterns: String(files).split(','), local: files.local, node, maxAgeMs, isSupervised };
     rpc.callSync(abortOnExitOrTimeout(THREAD_START_MS), 'start', start);
-    // Update the copies at exit, because no supervisor will. The node is still running during the exit handlers.
+    // Without a supervisor, update the copies at exit. The node is still running during the exit handlers.
     if (!isSupervised && isMainThread) process.once('exit', () => this.#refreshAtExit());
     return rpc;
   }

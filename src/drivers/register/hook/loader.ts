@@ -43,7 +43,7 @@ function resolverFor(exported: Readonly<Record<string, readonly string[]>>, glob
   };
 }
 
-/** Returns the name of the package whose main module is this file. */
+/** Returns the package name if `file` is the main module of a package, or undefined. */
 function packageOf(file: string): string | undefined {
   const root = /^(.*?)(?:[/\\]lib)?[/\\](?:index|sqlite3)\.js$/s.exec(file)?.[1];
   if (root === undefined) return undefined;

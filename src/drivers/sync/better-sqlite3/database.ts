@@ -54,7 +54,7 @@ function checkedTimeout(timeout: unknown): number {
   return timeout as number;
 }
 
-/** `Parameters` is a tuple of positional parameters, or an object of named ones. */
+/** The type of a prepared statement. `Parameters` is a tuple of positional parameters, or an object of named ones. */
 export type StatementOf<Parameters extends unknown[] | {}, Result> = Parameters extends unknown[]
   ? Statement<Parameters, Result, Database>
   : Statement<[Parameters], Result, Database>;

@@ -1,4 +1,4 @@
-/** Puts the arguments of `run`, `get`, `all`, `iterate` and `bind` into the order of the statement's parameters. */
+/** Converts the arguments of `run`, `get`, `all`, `iterate` and `bind` to a list of values in parameter order. */
 
 import type { RawValue } from '../connection.ts';
 
@@ -24,7 +24,7 @@ function isPlainObject(value: object): boolean {
   );
 }
 
-/** `names` holds each parameter's name with its prefix, or undefined for `?`. Throws TypeError or RangeError. */
+/** Returns a value for each entry of `names` (a prefixed name, or undefined for `?`). Throws TypeError or RangeError. */
 export function orderParameters(names: readonly (string | undefined)[], args: readonly unknown[]): RawValue[] {
   const hasNames = names.some(name => name !== undefined);
   const list: RawValue[] = [];

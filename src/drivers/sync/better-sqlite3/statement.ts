@@ -284,7 +284,7 @@ class StatementIterator implements IterableIterator<unknown> {
   }
 }
 
-/** Strings and blobs are truncated to this length, as in better-sqlite3. */
+/** Logged strings and blobs are truncated to this many bytes, as in better-sqlite3. */
 const MAX_LOGGED_BYTES = 32;
 const REAL_DIGITS = 15;
 

@@ -8,7 +8,7 @@ interface TransactionOwner {
 
 type Work = (...values: never[]) => unknown;
 
-/** Replaces `Parameters<F>`, which TypeScript would consider incompatible with the type in `@types/better-sqlite3`. */
+/** Replaces `Parameters<F>`, which TypeScript considers incompatible with the type in `@types/better-sqlite3`. */
 type ValuesOf<F extends Work> = F extends (...values: infer Values) => unknown ? Values : never;
 
 /**
@@ -25,7 +25,7 @@ export interface TransactionFunction<F extends Work, Database = unknown> {
 }
 
 const MODES = { default: '', deferred: ' DEFERRED', immediate: ' IMMEDIATE', exclusive: ' EXCLUSIVE' } as const;
-/** Nested savepoints can share a name, which then refers to the innermost one. */
+/** All nested transactions use this savepoint name. SQLite resolves it to the innermost savepoint. */
 const SAVEPOINT = '"dqlite-node/sync"';
 
 export function wrapInTransaction<F extends Work, Database extends TransactionOwner>(

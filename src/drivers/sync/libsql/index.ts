@@ -7,7 +7,7 @@ import type { ColumnOrigin, DriverStatement, RawValue, SyncConnection } from '..
 import { openConnection } from '../open.ts';
 import { readOnlyError } from '../replicated/errors.ts';
 
-/** A libSQL-only statement. The driver emulates it with an optimistic transaction, which also has a snapshot and takes no lock. */
+/** libSQL's `BEGIN READONLY`. It is emulated with an optimistic transaction, which also reads a snapshot and takes no lock. */
 const BEGIN_READONLY = /^\s*BEGIN\s+(?:TRANSACTION\s+)?READONLY(?:\s+TRANSACTION)?\s*;?\s*$/i;
 
 /** Matches libSQL-only features. It is used only to improve the error message of a statement that has already failed. */

@@ -35,7 +35,7 @@ const DBCONFIG_ENABLE_FKEY = 1002;
 const DBCONFIG_DEFENSIVE = 1010;
 const DBCONFIG_WRITABLE_SCHEMA = 1011;
 const DOUBLE_QUOTED_STRING_OPTIONS = [1013, 1014];
-/** The names of the run-time limits, in the order of SQLite's SQLITE_LIMIT_* numbers. */
+/** The names of the run-time limits, indexed by SQLite's SQLITE_LIMIT_* numbers. */
 const LIMIT_NAMES = [
   ...['length', 'sqlLength', 'column', 'exprDepth', 'compoundSelect', 'vdbeOp', 'functionArg', 'attach'],
   ...['likePatternLength', 'variableNumber', 'triggerDepth'],
@@ -146,7 +146,7 @@ export class MemoryConnection implements SyncConnection {
     this.#configure(DBCONFIG_ENABLE_FKEY, true);
     for (const option of DOUBLE_QUOTED_STRING_OPTIONS) this.#configure(option, doubleQuotedStrings);
     this.setDefensive(true);
-    // For a shared database, any lock holder is in this same thread, so waiting would be pointless.
+    // Set no busy timeout for a shared database: any lock holder is in this thread, so waiting cannot help.
     if (sharedName === undefined) this.exec(`PRAGMA busy_timeout = ${timeoutMs}`);
     if (content === undefined) this.exec(`${DEFAULT_PRAGMAS}; PRAGMA query_only = ${isReadOnly}`);
     else this.#load(content, isReadOnly);
@@ -297,7 +297,7 @@ export class MemoryConnection implements SyncConnection {
     return bytes;
   }
 
-  /** Runs `work` with SQLite's checks relaxed, so that it can recreate internal tables and definitions with double-quoted strings. */
+  /** Runs `work` while SQLite allows writes to internal tables and double-quoted strings, so that any schema can be recreated. */
   withRelaxedChecks(work: () => void): void {
     const allow = (isOn: boolean): void => {
       this.setDefensive(!isOn);
@@ -363,7 +363,7 @@ export function memorySqlite(): WasmInstance {
   return instance;
 }
 
-/** WebAssembly callbacks are never freed, so all connections of a SQLite instance share one set of them. */
+/** One set of registries per SQLite instance, not per connection, because WebAssembly callbacks are never freed. */
 const callbacks = new WeakMap<WasmInstance, { functions?: FunctionRegistry; tables?: VirtualTableRegistry }>();
 
 /** Registers a user function, aggregate or virtual table module on `db`. Returns SQLite's result code. */

@@ -70,7 +70,7 @@ export class VirtualTableRegistry {
       xColumn: scanMethod(this.#column.bind(this)),
       xRowid: scanMethod(({ count }, out: Pointer) => sqlite.heap.view.setBigInt64(out, BigInt(count), true)),
     };
-    // A null xCreate makes a module eponymous. So would xCreate == xConnect, but `allocateStruct` creates distinct pointers.
+    // A module without xCreate is eponymous. So is one with xCreate == xConnect, but `allocateStruct` makes those pointers differ.
     this.#eponymousModule = sqlite.allocateStruct('sqlite3_module', methods);
     this.#ordinaryModule = sqlite.allocateStruct('sqlite3_module', { ...methods, xCreate: methods.xConnect });
   }

@@ -87,7 +87,7 @@ export function argumentValue(source: WasmInstance, value: Pointer, bigints: boo
   }
 }
 
-/** Returns SQLite's result code. A number is always bound as REAL, as in better-sqlite3 and node:sqlite. */
+/** Binds a value and returns SQLite's result code. Numbers are always REAL, as in better-sqlite3 and node:sqlite. */
 export function bindValue({ exports: c, heap }: SqliteApi, statement: Pointer, index: number, value: RawValue): number {
   if (value === null) return c.sqlite3_bind_null(statement, index);
   if (typeof value === 'number') return c.sqlite3_bind_double(statement, index, value);

@@ -48,7 +48,7 @@ function toPathString(location: unknown): string {
   throw invalidTypeError('the first argument must be a database name: a string, a Uint8Array or a file URL');
 }
 
-/** Lets `backup`, which is not a method, reach the private connection. */
+/** Maps each database to a getter for its private connection, for use by the standalone `backup` function. */
 const connections = new WeakMap<object, () => SyncConnection>();
 
 export class DatabaseSync {

@@ -1,4 +1,4 @@
-/** Puts the arguments of a statement into the order of its parameters, as node:sqlite does. */
+/** Converts a statement's arguments to a list of values in parameter order, as node:sqlite does. */
 
 import { isAnyArrayBuffer } from 'node:util/types';
 import { SQLITE_RANGE } from '../../../base/lib/sqlite-codes.ts';

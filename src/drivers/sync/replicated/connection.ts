@@ -201,7 +201,10 @@ export class ReplicatedConnection implements SyncConnection {
     return this.#noOpCounters;
   }
 
-  /** Runs `work` with the checks and cleanup that all statements except lock-free local reads need. Returns undefined for a no-op. */
+  /**
+   * Runs `work` with the permission check and cleanup that all statements need, except lock-free local reads. Returns
+   * undefined if it is skipped as a no-op.
+   */
   #runChecked<T>(sql: string, info: StatementInfo, work: () => T): T | undefined {
     if (this.#checkAllowed(sql, info) === 'skip') return undefined;
     this.#pragmas.flush();
@@ -224,7 +227,7 @@ export class ReplicatedConnection implements SyncConnection {
     const takesLock = begins && !this.#pragmaState.isReadOnly && !isConcurrent;
     const mayRunLocally = takesLock && this.#placement.temporaryObjectLocation !== 'leader' && !isOrphaned;
     if (mayRunLocally && this.#begin() === 'leader') {
-      // A BEGIN is now done. For a SAVEPOINT, roll back and let it open the transaction itself, so that its RELEASE commits.
+      // The leader's transaction is open, which completes a BEGIN. A SAVEPOINT must open its own, so that its RELEASE commits.
       if (kind === 'begin') return this.#noOpCounters;
       this.#handle.call('run', 'ROLLBACK', []);
     }
@@ -286,8 +289,8 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   /**
-   * Refuses to create the first temporary object while the replica is behind. Creating the object on the leader would
-   * force all later transactions to run on the leader, which cannot call user functions.
+   * Throws instead of creating the first temporary object on the leader while the replica is behind. That would force all
+   * later transactions to run on the leader, which cannot call user functions.
    */
   #checkFirstTemporaryObject(sql: string, info: StatementInfo): void {
     const isTemporarilyBehind =
@@ -353,7 +356,7 @@ export class ReplicatedConnection implements SyncConnection {
     return this.#runChecked(sql, info, () => this.#runRoute(steps, sql, info, execution)) ?? NO_ROWS;
   }
 
-  /** Runs a read on the local replica. Returns undefined if the read needs the leader or a transaction. */
+  /** Returns a query's rows from the local replica, or undefined if the query needs the leader or a transaction. */
   #readReplica(
     readKind: ReplicaRead,
     sql: string,
@@ -364,7 +367,7 @@ export class ReplicatedConnection implements SyncConnection {
     return this.#readLocally(readKind, () => this.#localConnection.rows(sql, values, bigints, limit));
   }
 
-  /** Runs a read in this thread. Returns undefined if the leader must run it. */
+  /** Runs `read` in this thread, with the guarantees of `readKind`. Returns undefined if the leader must run it. */
   #readLocally<T>(readKind: ReplicaRead, read: () => T | typeof INVALIDATED | undefined): T | undefined {
     if (this.inTransaction) return undefined;
     if (this.#localConnection.isReading) {
@@ -535,7 +538,7 @@ export class ReplicatedConnection implements SyncConnection {
     return this.#handle.call('file');
   }
 
-  /** Only records the setting: applications can never write to SQLite's internal tables in a cluster. */
+  /** Only records the setting, because a replicated database never allows writes to SQLite's internal tables. */
   setDefensive(isDefensive: boolean): void {
     this.#pragmaState.isDefensive = isDefensive;
   }

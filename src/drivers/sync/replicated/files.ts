@@ -1,7 +1,6 @@
 /**
- * Maps file paths to databases. A database is named after the file's base name, so `ada/store.db` and `bob/store.db`
- * would collide. The cluster records the paths of each database and all processes on all machines reject any other path
- * for that database.
+ * Maps file paths to databases. A database is named after the file's base name, so `ada/store.db` and `bob/store.db` would
+ * collide. The cluster therefore records each database's paths, and every process rejects any other path for that database.
  */
 
 import path from 'node:path';

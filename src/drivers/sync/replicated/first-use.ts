@@ -1,7 +1,7 @@
 /**
- * Creates a database on first use. The application may have an existing SQLite file, possibly on only one machine,
- * which must be imported first. To prevent any instance from starting with an empty database, an instance that has the
- * file records its path in the cluster and fails to start. The other instances wait for the import.
+ * Creates a database on first use, unless some machine has a SQLite file that must be imported first. An instance that has
+ * such a file records its path in the cluster and fails to start. The other instances wait for the import, so that none
+ * starts with an empty database.
  */
 
 import { existsSync, statSync } from 'node:fs';

@@ -1,4 +1,4 @@
-/** A database that the application has opened in the node's thread. */
+/** The application's handle to a database that is open in the node's thread. */
 
 import { ACTIVITY_SLOT, HANDLE_ID_SLOT } from './messages.ts';
 import type { DriverArguments, CallReply, DriverMethod, OpenRequest, MethodResult } from './messages.ts';
@@ -64,7 +64,7 @@ export class DatabaseHandle {
     for (const database of behind.keys()) if (database !== this.#database) behind.set(database, true);
   }
 
-  /** Must be called before and after each statement that runs in this thread under the write lock. */
+  /** Signals activity to the node's thread. Call it before and after each local statement under the write lock. */
   markActivity(): void {
     Atomics.store(this.#thread.threadStatus, HANDLE_ID_SLOT, this.#id);
     Atomics.add(this.#thread.threadStatus, ACTIVITY_SLOT, 1);

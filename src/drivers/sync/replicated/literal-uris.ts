@@ -40,8 +40,8 @@ export function databaseForMemory(uri: string, options: OpenSettings): string | 
 }
 
 /**
- * Returns the database to use for `file`, or undefined if no URI for that file was ever treated as a path. `name` is
- * the name that the application passed. Throws SqlFailure.
+ * Returns the database in which version 0.3.0 stored `file` under a URI name, or undefined if there is none to use. `name`
+ * is the name that the application passed. Throws SqlFailure.
  */
 export function databaseForFile(name: string, file: string, options: OpenSettings): string | undefined {
   const literal = findLiteralUriDatabases(name, file, options);

@@ -37,13 +37,13 @@ export class LocalConnection {
   readonly #registrations: Registration[] = [];
   /** For each connection, how many entries of `#registrations` have been registered on it. */
   readonly #registeredCounts = new WeakMap<SqlConnection, number>();
-  /** The PRAGMAs to apply to each new SQLite connection. */
+  /** The PRAGMA statements to apply to each new SQLite connection. */
   #settings: readonly string[] = [];
   /** Settings that have not been applied to the current connection yet. */
   #unappliedSettings: readonly string[] = [];
   /** The values of `changes()`, `total_changes()` and `last_insert_rowid()` in a transaction. */
   #counters: ClientCounters = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
-  /** The connection that is up to date with all user functions, virtual tables and settings. */
+  /** The SQLite connection to which all user functions, virtual tables and settings have been applied, if any. */
   #configuredConnection: SqlConnection | undefined = undefined;
   /** The exception that a user function threw during the current call. */
   #userException: UserException | undefined = undefined;
@@ -61,7 +61,7 @@ export class LocalConnection {
   /** Whether to apply `PRAGMA defer_foreign_keys` to the next transaction. */
   defersForeignKeys = false;
 
-  /** `share` sends a port to the node's thread. `openFile` is for simulated nodes, whose page file is not a real file. */
+  /** `share` sends a message port to the node's thread. `openFile` opens the page file of a simulated node. */
   constructor(share: Parameters<LocalSqlite['open']>[0], openFile?: OpenBlockingFile) {
     sqlite ??= new LocalSqlite(nodejsHost(), LIMITS);
     // No time limit: a synchronous application expects to block until its read finishes.
@@ -75,7 +75,7 @@ export class LocalConnection {
     return this.#replica.isOpen;
   }
 
-  /** Connects to this process's new replica, which becomes readable after the next response from the node's thread. */
+  /** Reconnects to the node's replica or mirror. It becomes readable after the next response from the node's thread. */
   reopen(): void {
     this.#replica.reopen();
   }
@@ -83,8 +83,8 @@ export class LocalConnection {
   // --- Reads ----------------------------------------------------------------------------------------------------
 
   /**
-   * Runs a read on the local replica. Returns undefined if there is no replica or the read failed. The leader must then
-   * run the read, and reports the authoritative error. If a user function throws, returns the rows so far together with the exception.
+   * Runs a read on the local replica. Returns undefined if there is no replica or the read failed; the caller then retries
+   * on the leader, which reports the real error. If a user function throws, returns the rows so far and the exception.
    */
   rows(
     sql: string,
@@ -141,12 +141,12 @@ export class LocalConnection {
     return result;
   }
 
-  /** Whether the caller is a user function inside a read. A nested read sees the same database version as the outer read. */
+  /** Whether a read is running, which means that the caller is a user function. A nested read sees the outer read's version. */
   get isReading(): boolean {
     return this.#readConnection !== undefined;
   }
 
-  /** Abandons the current read because a user function tried to write. Retrying the read would repeat the write. */
+  /** Discards the current read's result, because a user function tried to write. A local retry would write again. */
   abandonRead(): void {
     this.#isReadAbandoned = true;
   }
@@ -216,7 +216,7 @@ export class LocalConnection {
     return true;
   }
 
-  /** Whether other clients have written since the transaction began. */
+  /** Whether the transaction has lost the write lock, because other clients have written since it began. */
   get hasLostLock(): boolean {
     return this.#replica.hasLostLock;
   }

@@ -159,7 +159,7 @@ export class LocalCursor implements Cursor {
     this.#bufferedRows = bufferedCursor({ names: this.names, rows, thrown });
   }
 
-  /** Must be called when the transaction has ended. */
+  /** Must be called when the transaction ends. Buffers the remaining rows, or fails the cursor if it is mid-step. */
   detach(): void {
     if (!this.#isStepping) return this.readAhead();
     const message = 'a user-defined function ended the transaction during iteration: use all() instead of iterate()';

@@ -20,7 +20,7 @@ export class LocalTransaction {
   #isActive = false;
   #hasWritten = false;
   #isAutocommit = false;
-  /** Whether open cursors are reading their remaining rows, which may call user functions. */
+  /** Whether the transaction is ending. Open cursors then read their remaining rows, which may call user functions. */
   #isClosing = false;
 
   constructor(handle: DatabaseHandle, local: LocalConnection) {
@@ -88,7 +88,7 @@ export class LocalTransaction {
     this.#endLocally();
   }
 
-  /** Runs one statement in autocommit mode, so SQLite decides which changes survive a failure. Call `begin` first. */
+  /** Runs one statement in autocommit mode, so SQLite decides which changes survive an error. Call `begin` first. */
   autocommit<T>(work: () => T): T {
     this.#isAutocommit = true;
     try {
@@ -150,8 +150,8 @@ export class LocalTransaction {
   }
 
   /**
-   * Ships the pages if SQLite has committed, and otherwise rolls back on the leader. The SQL does not determine which:
-   * RELEASE and a failed autocommit statement can commit too, and a COMMIT may have nothing to ship.
+   * Ships the pages if SQLite has committed, and otherwise rolls back on the leader. The SQL is no guide: RELEASE and a
+   * failed autocommit statement can commit too, and a COMMIT may have nothing to ship.
    */
   #commitOrRollBack(isFailedCommit = false): void {
     // During an autocommit statement, only a user-defined function can end a transaction. Keep the write lock, because

@@ -10,7 +10,7 @@ import type { ShippedPages } from '../thread/shipped-transactions.ts';
 import type { WatchOptions } from '../types.ts';
 import type { ThreadNodeOptions } from './options.ts';
 
-/** The slots of the shared `threadStatus` array. The node's thread increments this first slot periodically while it is alive. */
+/** The first slot of the shared `threadStatus` array. The node's thread increments it periodically while it is alive. */
 export const HEARTBEAT_SLOT = 0;
 /** Incremented before and after each statement of a local transaction, so it is odd while a statement runs. */
 export const ACTIVITY_SLOT = 1;
@@ -51,7 +51,7 @@ interface DriverCalls {
   script(sql: string): void;
   /** Makes a replica available in this process, so that statements can call user functions. */
   ensureReplica(): void;
-  /** Waits until the replica has everything committed so far. If that fails, the replica counts as behind. */
+  /** Waits until the replica has all commits so far. On failure, the reply reports the replica as behind. */
   refresh(): void;
   setLockTimeout(timeoutMs: number): void;
   /**
@@ -98,7 +98,7 @@ export interface ThreadMethods {
 }
 
 export interface ThreadCallbacks {
-  /** Prints a notice. Node.js routes a worker's own output through the application's thread, which may be blocked. */
+  /** Prints a notice on the application's thread. A worker's own output would be delayed while that thread is blocked. */
   print(notice: string): void;
 }
 
@@ -116,7 +116,7 @@ export interface CallReply {
   readonly inTransaction: boolean;
   /** Whether the local replica may be missing the application's writes. If so, reads must go to the leader. */
   readonly isReplicaBehind: boolean;
-  /** Whether the leader runs C dqlite or a version before 0.3.0. If so, statements cannot run on the application's replica. */
+  /** Whether the leader runs C dqlite or a version before 0.3.0. If so, statements cannot run on the local replica. */
   readonly leaderRunsOldVersion: boolean;
   readonly mayHaveCommitted?: boolean;
 }

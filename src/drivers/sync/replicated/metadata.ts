@@ -37,5 +37,5 @@ export class DriverMetadata {
 
 let metadata: DriverMetadata | undefined;
 
-/** Opens the database on the first call. */
+/** Returns the process-wide `DriverMetadata`, and opens its database on the first call. */
 export const getDriverMetadata = (options: OpenSettings): DriverMetadata => (metadata ??= new DriverMetadata(options));

@@ -1,6 +1,6 @@
 /**
- * The application's side of the node's thread. The thread starts when the first database is opened, and each
- * `DatabaseHandle` sends its calls through it.
+ * The application's proxy for the node's thread. The thread starts when the first database is opened, and each
+ * `DatabaseHandle` sends its calls through the proxy.
  */
 
 import { existsSync } from 'node:fs';
@@ -35,7 +35,7 @@ export class NodeThreadProxy {
   #timer: Timer | undefined = undefined;
   /** For each open database, whether the local replica may be missing the application's writes. See `DatabaseHandle.isReplicaBehind`. */
   readonly isBehindByDatabase: Map<string, boolean> = new Map();
-  /** Tracks commits by this machine's other processes. Set only for unmodified applications, which expect to see every commit. */
+  /** Tracks commits by this machine's other processes. Set only under `register` or `run`: such applications expect to see every commit. */
   readonly siblings: SiblingProcesses | undefined;
 
   /** Starts the node and blocks until it is ready. Throws SqlFailure. */
@@ -126,8 +126,8 @@ export function ensureNodeThread(explicit: Partial<ThreadNodeOptions>): NodeThre
     const options = withEnvironmentDefaults(explicit, process.env);
     const thread = new NodeThreadProxy(options);
     runningNode = { options, thread };
-    // Long waits are acceptable during startup, because the application is not serving requests yet. Startup ends with
-    // the first turn of the event loop.
+    // Signal the end of startup on the next tick. Until then, long waits are acceptable, because the application is not
+    // serving requests yet.
     nextTick(() => thread.rpc.send('started'));
     // Transfer leadership before exiting, so that clients see no error.
     afterExitHandlers(() => thread.end());

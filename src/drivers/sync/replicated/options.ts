@@ -63,7 +63,7 @@ export function nodeOptionsOf(options: ClusterOptions): Partial<ThreadNodeOption
 
 const KNOWN_NAMES = ['database', 'reads', ...OPTION_NAMES.filter(name => !Object.hasOwn(UNSUPPORTED_OPTIONS, name))];
 
-/** Whether two names have the same letters, ignoring case, order, and one extra or missing letter. */
+/** Whether `name` is a likely typo of `known`: same letters, ignoring case, order, and one extra or missing letter. */
 function isMisspelling(name: string, known: string): boolean {
   if (name === 'dir') return known === 'directory';
   const [shorter, longer] = [name, known].map(text => text.toLowerCase()).toSorted((a, b) => a.length - b.length);
@@ -137,7 +137,7 @@ export function dataDirectoryOf(env: Environment): string | undefined {
   const intended = withoutQuotes(literal);
   if (intended === '') return literal !== '' && hasNodeData(literal) ? literal : readEnvStrict(env, name);
   const spellings = new Set([intended, literal]);
-  // The user may have corrected the variable after 0.3.0 created the directory.
+  // Try quoted and padded spellings too: the user may have fixed the variable after 0.3.0 created the directory.
   if (!hasNodeData(intended))
     for (const other of [`"${intended}"`, `'${intended}'`, `${intended} `, `${intended}\r`]) spellings.add(other);
   const [used, ...others] = new Map(

@@ -12,8 +12,8 @@ import { SqlFailure } from '../connection.ts';
 
 /**
  * Where a statement can run. `local` and `leader` are requirements: the other connection could silently return a wrong
- * result. `prefer local` is a preference: at worst, the leader is missing a user function, and the statement fails
- * without any effect.
+ * result. `prefer local` is only a preference: if the leader is missing a user function, the statement fails there without
+ * any effect.
  */
 export type RunLocation = 'any' | 'prefer local' | 'local' | 'leader';
 
@@ -26,7 +26,7 @@ const FUNCTION_CATALOG_NAMES = ['function_list', 'pragma_function_list', 'module
 const MISSING_DEFINITION_ERROR =
   /(?:^|: )(?:no such (?:function|module)|unknown function|wrong number of arguments to function)\b/;
 const OBJECT_TYPES: ReadonlySet<string | undefined> = new Set(['table', 'view', 'index', 'trigger']);
-/** Operators that call the function of the same name. */
+/** SQL operators that are implemented by a function of the same name, which an application can override. */
 const OPERATORS: ReadonlySet<string> = new Set(['like', 'glob', 'match', '->', '->>']);
 const SHADOW_SUFFIXES = Object.values(COPYABLE_MODULES).flat();
 

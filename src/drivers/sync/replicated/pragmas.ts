@@ -31,7 +31,7 @@ const ZERO_WHEN_NEW_PRAGMAS: ReadonlySet<string> = new Set(['schema_version', 'p
 export const enablesAutoVacuum = ({ name, value }: Pragma): boolean =>
   name === 'auto_vacuum' && value !== undefined && !['0', 'none'].includes(value);
 
-/** Ignores a VACUUM that failed because a C dqlite member cannot shrink a database (`auto_vacuum` stays off). Rethrows the rest. */
+/** Ignores the VACUUM error that occurs if a C dqlite member cannot shrink databases; `auto_vacuum` then stays off. Rethrows others. */
 export function ignoreShrinkError(error: unknown): void {
   if (!(error instanceof SqlFailure) || error.sqliteCode !== SQLITE_IOERR_WRITE) throw error;
 }
@@ -109,7 +109,7 @@ export class PragmaRunner {
     }
   }
 
-  /** Whether the schema is unchanged since the `CREATE_DATABASE_SCRIPT` script created the database. */
+  /** Whether the schema is unchanged since `CREATE_DATABASE_SCRIPT` created the database. */
   get #isNewDatabase(): boolean {
     if (this.#hasSchemaChanged) return false;
     const { handle, transaction } = this.#deps;

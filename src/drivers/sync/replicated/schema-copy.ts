@@ -48,7 +48,7 @@ export class SchemaCopy {
   /** Whether the schema came from the leader. The local replica may be missing recent schema changes. */
   #isFromLeader = false;
 
-  /** `loadDefinitions(true)` must return the latest schema. */
+  /** `loadDefinitions` returns the schema. It may be stale unless `isNewest` is set. */
   constructor(loadDefinitions: (isNewest: boolean) => SchemaDefinition[], readsMayBeStale: boolean) {
     this.#loadDefinitions = loadDefinitions;
     this.#readsMayBeStale = readsMayBeStale;
@@ -71,7 +71,7 @@ export class SchemaCopy {
     this.#connection = undefined;
   }
 
-  /** Returns undefined if only the server can compile the statement. Throws SqlFailure and RangeError. */
+  /** Compiles against the copy. Returns undefined if only the leader can compile it. Throws SqlFailure or RangeError. */
   compile(sql: string, isRead: boolean): MemoryStatement | undefined {
     const needsNewest = !isRead || !this.#readsMayBeStale;
     const isNew = this.#connection === undefined;
@@ -128,7 +128,7 @@ export class SchemaCopy {
   define(definition: UserDefinition): void {
     this.#ensureConnection(false).define(definition);
     this.#userDefinitions.push(definition);
-    // A definition that was rejected earlier may compile now.
+    // A schema object that failed to compile for lack of this function or module may compile now.
     if (this.#isPartial) this.invalidate();
   }
 

@@ -32,7 +32,7 @@ function splitUncached(sql: string): ScriptPart[] {
   );
 }
 
-/** Whether a statement can be batched with others: it returns no rows, and the driver has nothing to do for it. */
+/** Whether a statement can join a batch for the leader: it returns no rows, and needs no handling by the driver. */
 const isBatchable = ({ statements }: ScriptPart): boolean =>
   statements.every(
     statement => !statement.returnsRows && !isTransactionControl(statement) && statement.verb !== 'VACUUM',

@@ -27,7 +27,7 @@ function isAlive(pid: number): boolean {
 }
 
 export class SiblingProcesses {
-  /** A directory with one marker file for each process, and one more for all worker threads of a process. */
+  /** Holds one marker file for each process, plus a second one for each process that connects from worker threads. */
   readonly #directory: string;
   readonly #markerName = isMainThread ? `${process.pid}` : `${process.pid}-workers`;
   readonly #commitIdFd: number;
@@ -82,11 +82,11 @@ export class SiblingProcesses {
       fs.writeSync(this.#commitIdFd, randomFillSync(this.#commitIdBuffer), 0, 8, 8 * slotOf(database));
   }
 
-  /** Whether a sibling may have committed since the previous call. */
+  /** Whether a sibling may have committed to `database` since the previous call. */
   hasNewCommits(database: string): boolean {
     const isAlone = this.#hasNoSiblings();
     let seen = this.#lastSeenCommitIds.get(database);
-    // Without siblings, still read the token once per directory scan: a sibling may have committed and then exited.
+    // Even without siblings, read the token once per directory scan: a sibling may have committed and then exited.
     if (isAlone && seen?.checkedMs === this.#checkedMs) return false;
     if (seen === undefined)
       this.#lastSeenCommitIds.set(database, (seen = { position: 8 * slotOf(database), token: 0n, checkedMs: 0 }));

@@ -1,4 +1,4 @@
-/** `Backup` of the `sqlite3` package. The first step that copies anything copies the whole database. */
+/** Emulates `sqlite3.Backup`. The first `step` with a nonzero page count copies the whole database. */
 
 import { EventEmitter } from 'node:events';
 import { writeFile } from 'node:fs/promises';

@@ -1,4 +1,4 @@
-/** Errors and callbacks in the form of the `sqlite3` package. */
+/** Converts errors and invokes callbacks as the `sqlite3` package does. */
 
 import { AsyncResource } from 'node:async_hooks';
 import type { EventEmitter } from 'node:events';
@@ -42,7 +42,7 @@ export function runUserCallback(work: () => unknown): void {
   }
 }
 
-/** Delivers the outcome of one call, in the asynchronous context of its caller. */
+/** Passes the result or error of one call to its callback, in the asynchronous context of the caller. */
 export class CallbackReply {
   readonly #target: EventEmitter;
   readonly #callback: Callback | undefined;

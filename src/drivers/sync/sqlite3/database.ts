@@ -1,4 +1,4 @@
-/** `Database` of the `sqlite3` package. */
+/** Emulates the `sqlite3` package's `Database` class. */
 
 import { EventEmitter } from 'node:events';
 import path from 'node:path';
@@ -81,7 +81,7 @@ export class Database extends EventEmitter {
     return this.#internals.scheduler.isOpen;
   }
 
-  /** Queues an exclusive call. The call ends before its callback, so that the callback's statements precede a waiting `close`. */
+  /** Queues an exclusive call. It ends before its callback runs, so that statements from the callback precede a queued `close`. */
   #submitExclusive(
     call: string,
     callback: unknown,
@@ -106,7 +106,7 @@ export class Database extends EventEmitter {
 
   #runOnce(method: 'run' | 'get' | 'all' | 'each' | 'map', sql: string, values: readonly unknown[]): this {
     const callback = errorOnlyCallback(splitCallback(values)[1]);
-    // `each` reports a compilation error to its second callback, and any other error to its first.
+    // Keep the compile check for `each`: compile errors go to its second callback, and others to its first.
     new Statement(this, sql, callback, method === 'each' ? undefined : method)[method](...values).finalize();
     return this;
   }
@@ -200,7 +200,7 @@ export class Database extends EventEmitter {
     return this;
   }
 
-  /** Only `busyTimeout` has an effect. The node's options set the limits. */
+  /** Only `busyTimeout` has an effect. Limits are configured on the node instead. */
   configure(option: 'busyTimeout' | 'limit' | 'trace' | 'profile', value: number | boolean, _limit?: number): this {
     if (!['busyTimeout', 'limit', 'trace', 'profile'].includes(option))
       throw new TypeError(`${option} is not a valid configuration option`);
@@ -234,7 +234,7 @@ export class Database extends EventEmitter {
 /** The lock timeout. The `sqlite3` package waits only 1 s, but replicated transactions hold the lock longer than local ones. */
 const TIMEOUT_MS = 5000;
 
-/** Files that were already opened once. Reopening them must not block, because ORMs open a connection for each transaction. */
+/** Files opened earlier. Reopening one skips the blocking setup, because ORMs open a connection for each transaction. */
 const openedFiles = new Map<string, OpenRequest>();
 
 const withSharedCacheFlag = (name: string, mode: number): string =>

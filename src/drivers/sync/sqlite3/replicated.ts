@@ -112,7 +112,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
       try {
         if (isCompiled) await this.#call('rows', `EXPLAIN QUERY PLAN ${vacuumTargetQueryOf(sql) ?? sql}`, values, 0);
       } catch (error) {
-        // Ignore failover errors here, because a statement that fails to prepare never runs. Running it reports them.
+        // Ignore failover errors: a failed check would drop the queued calls, which report the error themselves.
         if (!(error instanceof SqlFailure) || !TRANSIENT_CODES.includes(error.sqliteCode)) throw error;
       }
     });

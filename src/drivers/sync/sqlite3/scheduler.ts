@@ -1,6 +1,6 @@
 /**
- * Orders the calls on one database. An exclusive call starts when no other is running, and holds back later ones. All
- * other calls start at once, so a statement that a callback starts still runs before a `close` that is already waiting.
+ * Orders the calls on one database. An exclusive call waits until no call is running, and blocks later calls while it runs.
+ * Other calls skip the queue, so a statement that a callback starts runs before a `close` that is already waiting.
  */
 
 import type { EventEmitter } from 'node:events';
@@ -30,7 +30,7 @@ export class CallScheduler {
     return typeof this.#connection !== 'string';
   }
 
-  /** Runs `announce` before the calls that have been waiting for the connection. */
+  /** Sets the connection, calls `announce`, and then starts or rejects the waiting calls. */
   setConnection(connection: AsyncConnection | 'closed', announce: () => void): void {
     this.#connection = connection;
     announce();
@@ -40,7 +40,7 @@ export class CallScheduler {
   submit(call: ScheduledCall): void {
     const connection = this.#connection;
     const isExclusive = call.isExclusive || this.isSerial;
-    // The `sqlite3` package does not lock the database for a serialized statement that did not have to wait.
+    // As in `sqlite3`, a serialized statement that did not wait takes no lock, so its callback's calls start at once.
     const isNested = this.#isInCallback && this.#isRunningFirstSerial && !isExclusive;
     // As in the `sqlite3` package, statements that the running call's callback starts must run before a queued `close`.
     if (call.isExclusive && this.#isRunningFirstSerial) this.#isRunningExclusive = false;

@@ -1,4 +1,4 @@
-/** `Statement` of the `sqlite3` package. Its calls run in the order in which they were made. */
+/** Emulates `sqlite3.Statement`. Calls on a statement run in the order in which they were made. */
 
 import { EventEmitter } from 'node:events';
 import { inspect } from 'node:util';

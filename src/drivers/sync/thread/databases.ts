@@ -27,7 +27,7 @@ import { STARTUP_TIMEOUT_MS } from './start.ts';
 const RETRY_MS = 50;
 /** The minimum wait for a leader. It applies even if the application does not want to wait for locks. */
 const MIN_LEADER_WAIT_MS = 5000;
-/** The minimum `timeout` that enables the long startup wait. An application with a shorter timeout expects lock errors. */
+/** The minimum `timeout` that enables `STARTUP_TIMEOUT_MS`. An application with a shorter timeout expects lock errors. */
 const STARTUP_WAIT_THRESHOLD_MS = 5000;
 /** The minimum time that a call waits for the replica, regardless of its `timeout`. */
 const MIN_CATCH_UP_WAIT_MS = 1000;
@@ -84,7 +84,7 @@ export class OpenDatabases {
     if (opened?.pinnedVersion !== undefined) opened.session.keepAlive().catch(() => {});
   }
 
-  /** Closes the port if this process has no replica. The application then sends its reads to the leader. */
+  /** Shares the database's replica over `port`. If there is none, closes the port, so reads go to the leader. */
   share(database: string, port: MessagePort): void {
     const replica = this.#replicaOf(database);
     if (replica === undefined) port.close();
@@ -185,7 +185,7 @@ export class OpenDatabases {
     if (isPrimary && replica.isBehind && !session.isBlockingWriters && (await replica.isStalled())) return;
     const endMs = Math.max(startMs + session.timeoutMs, this.#clock.monotonicMs() + MIN_CATCH_UP_WAIT_MS);
     const caughtUp = replica.catchUp(endMs, effects.index);
-    // A mirror catches up in the background. Meanwhile, reads go to the leader.
+    // Wait for a mirror only while writers are blocked. Otherwise the leader serves reads until it catches up.
     if (isPrimary || session.isBlockingWriters) await caughtUp;
   }
 

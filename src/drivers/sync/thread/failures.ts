@@ -28,7 +28,7 @@ export function toCallError(error: unknown, outcome: 'rolled back' | undefined):
   };
 }
 
-/** Chooses the result code. Applications retry SQLITE_BUSY, so it is used only if nothing was written or rolled back. */
+/** Chooses the result code. Applications retry SQLITE_BUSY, so it implies no write and no rollback of their transaction. */
 function sqliteCodeOf(
   { code, sqliteCode, committed }: DqliteError,
   outcome: 'rolled back' | undefined,

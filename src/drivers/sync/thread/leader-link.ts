@@ -11,11 +11,11 @@ import { withOutcome, expectKind, isBusy, CollectingCall, ParsedSql, STORED_FORM
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
 import { feature, FrameParser, outcomeState } from '../../../protocol/wire/index.ts';
 
-/** An older tag is renewed before a write, because a new leader needs all receipts since its index, and snapshots drop them. */
+/** Renew a tag older than this before a write. Recovery needs all receipts since the tag's index, and snapshots drop old ones. */
 const MAX_TAG_AGE_MS = 1000;
 const RETRY_MS = 20;
 const CHECK_INTERVAL_MS = 1000;
-/** The timeout for the leader check. A healthy leader responds immediately, even if its other threads are busy. */
+/** How long to wait when asking who the leader is. A healthy one responds at once, even if its other threads are busy. */
 const CHECK_TIMEOUT_MS = 3000;
 
 export type LinkHost = Pick<ThreadHost, 'clock' | 'random'>;
@@ -23,7 +23,7 @@ export type LinkHost = Pick<ThreadHost, 'clock' | 'random'>;
 export interface LinkOwner {
   /** How long a call waits for a leader. */
   maxWaitMs(): number;
-  /** Restores the settings and counters of earlier connections on a new one. */
+  /** Restores the settings and counters of the previous connection on a new one. */
   prepare(connection: Reserved): Promise<void>;
   onDisconnect(): void;
   /** Called after each write, even a failed one. */
@@ -185,7 +185,7 @@ export class LeaderLink {
     }
     await this.#advanceTag(next);
     if (returnsRows && this.connection === undefined) {
-      // The lost response to the next tag request carried the counters. Recover them from the write's receipt.
+      // This write's counters were in the lost response to the next tag request. Recover them from its receipt.
       const lost = new DqliteError('CONNECTION', 'the connection was lost');
       await this.#recoverReceipt(tag, sql, lost).catch(() => this.disconnect());
     }
@@ -252,8 +252,8 @@ export class LeaderLink {
 }
 
 /**
- * Returns the outcome of a request that was sent after log index `since` was committed. `absent` means that it was not
- * committed and never will be. `forgotten` means that this leader does not know.
+ * Asks the leader for the outcome of the write that carried `tag`. `absent` means that it was not committed and never will
+ * be. `forgotten` means that this leader does not know.
  */
 async function requestOutcome(
   { session }: Reserved,

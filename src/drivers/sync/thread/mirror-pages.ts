@@ -19,7 +19,7 @@ import {
 } from '../../../core/pages/index.ts';
 import type { MirrorUpdate } from './mirror-stream.ts';
 
-/** A node that takes this long to send a page may be frozen. */
+/** How long to wait for a page before giving up on the node, which may be hung. */
 const FETCH_TIMEOUT_MS = 5000;
 const MAX_READ_AHEAD = 64;
 /** Page requests at most this far apart still count as a sequential scan, because a scan skips pages of other b-trees. */
@@ -27,7 +27,7 @@ const MAX_SCAN_GAP_PAGES = 8;
 
 export interface PageSupplier {
   readonly clock: ThreadHost['clock'];
-  /** The size of the cache of a partial mirror. */
+  /** The cache size of a partial mirror. */
   readonly maxBytes: number;
   /** Requests consecutive pages from the node. */
   fetch(page: number, count: number): void;
@@ -123,7 +123,7 @@ export class MirrorPages {
   /** Keeps the newest version readable until `release`. Returns undefined if no connection is reading. */
   pinNewest(): (HeldVersion & { readonly release: () => void }) | undefined {
     if (this.#ports.size === 0) return undefined;
-    // A partial mirror needs no pin, because readers copy from the cache and then verify the copy.
+    // Only a full mirror needs a pin. Readers of a partial mirror copy a cached page and then verify the copy.
     const store = this.#fullMirror?.store;
     const pin = store?.pin(store.committed);
     return { ...this.#table.newest, release: () => pin && store!.unpin(pin) };

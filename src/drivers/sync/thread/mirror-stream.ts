@@ -15,7 +15,7 @@ import {
 const CONNECT_TIMEOUT_MS = 2000;
 
 export type MirrorUpdate = Omit<Extract<WireResponse, { kind: 'copy' }>, 'kind' | 'options'> & {
-  /** True if these pages complete a consistent version. */
+  /** True for the last message of an update. Only then do the pages form a consistent version. */
   readonly isLast: boolean;
   /** If true, the schema may have changed even though the schema cookie has not. */
   readonly hasNewSchema: boolean;

@@ -12,12 +12,12 @@ import type { DriverReplica } from './driver-replica.ts';
 import { MirrorPages } from './mirror-pages.ts';
 import type { MirrorUpdate, MirrorReceiver, MirrorStream, MirrorRequest } from './mirror-stream.ts';
 
-/** If the node sends nothing for this long, it may be frozen. */
+/** If the node sends nothing for this long, it may be hung. */
 const STALL_TIMEOUT_MS = 1000;
 
 export interface MirrorSource {
   readonly clock: ThreadHost['clock'];
-  /** The memory for the pages of one mirror. A multiple of the page size. */
+  /** The memory limit for the pages of one mirror. A multiple of the page size. */
   readonly maxBytes: number;
   /** Subscribes to the database at the node on this machine. Rejects if that node is unreachable. */
   follow(request: MirrorRequest, receiver: MirrorReceiver): Promise<MirrorStream>;
@@ -41,7 +41,7 @@ export class Mirror implements DriverReplica {
   isCatchingUp = false;
   /** The log index that a timed-out wait needed. The mirror counts as stalled until it has applied this index. */
   #timedOutIndex = 0;
-  /** Whether the node rejected the request: the client has no read permission, or an old node finds it too large. */
+  /** Whether the node rejected the mirror: no read permission, or the database is too large for an old node. */
   isRejected = false;
   readonly #onEnded: () => void;
   #isClosed = false;
@@ -73,7 +73,7 @@ export class Mirror implements DriverReplica {
       return this.close();
     }
     if (this.#isClosed) return this.#stream.close();
-    // Some calls may already be waiting for an index.
+    // Request an update for calls that started to wait for an index before the stream was open.
     const { highestAwaited: index } = this.#appliedWaiters;
     if (index > 0) this.#stream.requestUpdateAt(index);
   }

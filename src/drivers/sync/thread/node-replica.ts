@@ -17,7 +17,7 @@ const RETRY_DELAY_MS = 50;
 export class NodeReplica implements DriverReplica {
   readonly #node: Node;
   readonly #clock: ThreadHost['clock'];
-  /** A client with local reads, which makes the leader notify this node of each commit at once instead of in its next heartbeat. */
+  /** A client with local reads, so that the leader reports each commit to this node at once instead of in its next heartbeat. */
   readonly #client: Promise<Client>;
   /** Initially true, because the application may have written while another process ran the node. */
   isBehind = true;

@@ -12,7 +12,7 @@ import { NodeReplica } from './node-replica.ts';
 import type { DriverReplica } from './driver-replica.ts';
 
 const CALLS_BEFORE_MIRRORING = 20;
-/** Each process has its own mirror, so larger databases are mirrored partially. */
+/** A database above this size is mirrored only partially, because each process has its own mirror. */
 const MAX_MIRROR_BYTES = 128 * 2 ** 20;
 /** How long to wait before requesting a database again after the node has rejected the request. */
 const REJECTION_BACKOFF_MS = 2000;
@@ -36,7 +36,7 @@ export class ReplicaSelector {
   readonly #rejectedDatabases = new Set<string>();
   /** Timers that drop the mirrors of closed databases. */
   readonly #expiryTimers = new Map<string, Timer>();
-  /** All mirrors share this client, because they outlive the open databases and their clients. */
+  /** A dedicated client for all mirrors, because mirrors outlive the open databases and their clients. */
   #client: Promise<Client> | undefined = undefined;
   #isClosed = false;
 
@@ -45,7 +45,7 @@ export class ReplicaSelector {
     this.#clock = access.clock;
   }
 
-  /** Must be called when the node runs in this process. `database` can be any open database. */
+  /** Replaces all mirrors with the replica of `node`, which runs in this process. `database` is any open database. */
   useNodeReplica(node: Node, database: string): void {
     this.#nodeReplica ??= new NodeReplica(node, this.#clock, database);
     for (const mirror of this.#mirrors.values()) void mirror.close();
@@ -69,7 +69,7 @@ export class ReplicaSelector {
     if (calls >= CALLS_BEFORE_MIRRORING) this.#startMirror(database);
   }
 
-  /** Must be called when the application has closed its last connection to a database. */
+  /** Starts the timer that drops a database's mirror. Must be called when its last connection closes. */
   scheduleExpiry(database: string): void {
     if (!this.#callCounts.has(database)) return;
     const expire = (): void => {

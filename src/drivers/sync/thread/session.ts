@@ -40,7 +40,7 @@ export interface CallEffects {
   needsCatchUp?: boolean;
   /** The log index of the call's write, if known. */
   index?: number;
-  /** How the call's failure affected the transaction. */
+  /** Set if the call failed and its transaction was rolled back. */
   outcome?: 'rolled back';
 }
 
@@ -53,7 +53,7 @@ interface StatementResult {
   readonly columns: readonly { readonly name: string }[];
   readonly rows: readonly unknown[];
   readonly rowsAffected: number;
-  /** The rest of a script that did not run because the leader was lost. */
+  /** The statements of a script that did not run because the leader was lost. */
   readonly rest?: string;
 }
 
@@ -78,7 +78,7 @@ export class DriverSession {
   minLeaderWaitMs = 0;
   #lastInsertRowid = 0n;
   #latestChanges = 0;
-  /** Whether the last response had no counters, because it contained RETURNING rows or an error. */
+  /** Whether the counters are out of date. A response with RETURNING rows or an error does not include them. */
   #areCountersStale = false;
   /** Whether the connection is new, so that its `changes()` and `last_insert_rowid()` are still zero. */
   #isNewConnection = true;
@@ -195,7 +195,7 @@ export class DriverSession {
     const result = await this.#execute(part, connection =>
       connection.query(part.sql, values.map(toClientParameter), STORED_ROW_OPTIONS).result(),
     );
-    // `index` is set only if the counters have arrived, because the same response carries both.
+    // After RETURNING, the counters are current only if `#effects.index` is set, because one response carries both.
     this.#areCountersStale ||= this.#effects.index === undefined && part.statements[0]!.returning;
     return result;
   }
@@ -273,7 +273,7 @@ export class DriverSession {
     return this.#runWithRetries(BEGIN, () => this.#link.call(({ session }) => beginShipped(session, member)));
   }
 
-  /** Commits the pages of a local transaction that started from log index `base`. */
+  /** Commits the pages of a local transaction. `base` is the log index of the version that the transaction read. */
   async commit(shipped: ShippedPages, base: number): Promise<void> {
     this.#setCounters(shipped);
     try {
@@ -319,7 +319,7 @@ export class DriverSession {
     if (this.#link.connection !== undefined) await this.#link.call(work).catch(() => this.#link.disconnect());
   }
 
-  /** Ends a transaction that changed nothing. This must not fail, because the application considers it ended. */
+  /** Ends a local transaction without shipping pages. Must not fail, because the application considers it ended. */
   async rollBack(counters: ClientCounters, isFailedCommit = false): Promise<void> {
     this.#setCounters(counters);
     this.#endTransaction(isFailedCommit ? 'commit failed' : 'none');
@@ -364,7 +364,7 @@ export class DriverSession {
     await this.#link.connection?.query('SELECT 1').result();
   }
 
-  /** Blocks other writers. The application does not see this as a transaction. */
+  /** Takes the write lock to block other writers. The application does not see this as a transaction. */
   async blockWriters(): Promise<void> {
     await this.run(BEGIN.sql, []);
     this.isBlockingWriters = true;
@@ -497,7 +497,7 @@ export class DriverSession {
     }
   }
 
-  /** Runs a trivial statement to make the client buffer unread rows. Requests without SQL would otherwise hang behind them. */
+  /** Runs a trivial statement so that the client buffers unread rows. Otherwise a request without SQL would hang behind them. */
   async #bufferCursors(): Promise<void> {
     if (this.#cursors.size > 0) await this.#link.call(connection => connection.query('SELECT 1').result());
     this.#isStreaming = false;
@@ -538,7 +538,7 @@ export class DriverSession {
     throw new DqliteError('SQLITE', message, { sqliteCode: SQLITE_ABORT_ROLLBACK, committed: false });
   }
 
-  /** After an error in a transaction, finds out whether the transaction has ended. */
+  /** After an error in a transaction, checks whether the transaction has ended, and updates `#phase` if so. */
   async #checkTransactionAfterError(error: unknown, part: ScriptPart): Promise<void> {
     if (isConnectionLoss(error)) await this.#link.disconnect();
     if (!(await this.#hasTransactionEnded())) return;

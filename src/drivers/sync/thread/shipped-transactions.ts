@@ -1,6 +1,6 @@
 /**
- * Transactions that the application runs on its local replica (wire spec section 3.25). Requests are pipelined, because
- * other writers are waiting for the lock.
+ * Begins and commits, on the leader, transactions that the application runs on its local replica (wire spec section 3.25).
+ * Requests are pipelined, because other writers are waiting for the lock.
  */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
@@ -19,7 +19,7 @@ import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import type { ClientCounters } from '../../../core/sqlite/index.ts';
 import { feature } from '../../../protocol/wire/index.ts';
 
-/** The state that the replica must start from. */
+/** The state from which a local transaction starts. */
 export interface ShippedTransactionStart {
   /** The connection's counters at the start of the transaction. */
   readonly counters: ClientCounters;
@@ -41,7 +41,7 @@ const PAGES_PER_REQUEST = 256;
 /** Reads the connection's counters. The server responds to this query only after all earlier writes are committed. */
 const ALL_COUNTERS_QUERY = plainSql('SELECT last_insert_rowid(), changes(), total_changes()');
 
-/** Returns the index that a member must apply to be up to date, or undefined if it does not replicate data. */
+/** Returns the index that `member` must apply to be up to date, or undefined if it does not receive the log. */
 async function requestReadIndex({ connection }: LeaderSession, member: bigint): Promise<number | undefined> {
   try {
     return expectKind('readIndex', await connection.call({ kind: 'readIndex', id: member })).index;
@@ -117,7 +117,7 @@ export async function commitShipped(session: LeaderSession, shipped: ShippedPage
   if (outcome.status === 'fulfilled') return;
   const error = outcome.reason as DqliteError;
   if (error.committed !== false && error.sqliteCode !== SQLITE_ABORT_ROLLBACK) throw error;
-  // Prefer the error for the pages, because the COMMIT then failed only as a consequence.
+  // If the leader rejected the pages, throw that error, because it is the reason why COMMIT failed.
   throw withOutcome(rejection.status === 'rejected' ? (rejection.reason as DqliteError) : error, { committed: false });
 }
 

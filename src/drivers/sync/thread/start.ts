@@ -60,7 +60,7 @@ export async function waitForLeader({ clock, connect, bootstrapNode, servers, re
   for (;;) {
     const leftMs = Math.ceil(endMs - clock.monotonicMs());
     let client: Client | undefined;
-    // Report a long silence with a timer, because a frozen node still accepts connections and causes no error.
+    // Use a timer to report silent nodes, because a hung node still accepts connections and causes no error.
     const silenceTimer = clock.setTimer(REPORT_SILENCE_AFTER_MS, () =>
       reportWaiting(`some of ${servers.join(', ')} are not responding`),
     );
@@ -78,7 +78,7 @@ export async function waitForLeader({ clock, connect, bootstrapNode, servers, re
     } catch (error) {
       if (!(error instanceof DqliteError) || !TRANSIENT_CODES.has(error.code) || clock.monotonicMs() >= endMs)
         throw error;
-      // An error from the bootstrap node does not include its address.
+      // Add the address of the bootstrap node, because its errors do not include it.
       const source = error.code === 'SQLITE' && bootstrapNode !== undefined ? `${bootstrapNode}: ` : '';
       reportWaiting(`${source}${error.message}`);
     } finally {

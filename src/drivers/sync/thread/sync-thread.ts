@@ -120,7 +120,7 @@ class SyncThread implements NodeAccess {
     return this.#startNodeOnce().catch(() => false);
   }
 
-  /** If the primary process exits, a secondary process must start the node, or its calls might never find a leader. */
+  /** Polls for a leader, and starts the node if there is none. The primary process may have exited during the call. */
   startNodeIfLost(): () => void {
     if (this.#isSupervised) return () => {};
     let isDone = false;
@@ -145,7 +145,7 @@ class SyncThread implements NodeAccess {
     };
   }
 
-  /** Starts the node, unless it runs in another process or thread. Returns whether it has started. */
+  /** Starts the node, unless it runs in another process or thread. Resolves with true if it runs in this thread. */
   #startNodeOnce(): Promise<boolean> {
     this.#starting ??= this.#startNode().finally(() => (this.#starting = undefined));
     return this.#starting;

@@ -1,4 +1,4 @@
-/** A panel of the members page: where the applications under `dqlite-node run` are running. */
+/** The panels on the members page that show where each application under `dqlite-node run` is running. */
 
 import { confirm } from './dialog.js';
 import { h, smallButton } from './dom.js';

@@ -19,7 +19,7 @@ const LAG_THRESHOLD_MS = 5000;
 /** With more databases than this, only the selected one is offered for download. */
 const MAX_DOWNLOADS = 10;
 
-/** The database that the state below belongs to. */
+/** The database that the comparison, error, changes and notes below belong to. */
 let comparedDatabase;
 let restorePoint;
 /** The progress, result and error of the current request. */
@@ -143,7 +143,7 @@ async function compare(page) {
   [comparison, changes] = [undefined, undefined];
   const since = restorePoint;
   const answer = await queryArchive({ do: 'compare', at: since.at }, page);
-  // An entry on an abandoned timeline has no valid log index, so the node identifies it by its timestamp.
+  // Default `at` to the log index. For an entry on an abandoned timeline, the node sends a timestamp instead.
   comparison = answer && { at: answer.entry, ...answer, since };
   page.redraw();
 }

@@ -8,7 +8,7 @@ import { recentActivity } from './watch.js';
 import { counted, duration, capitalize } from './words.js';
 
 const POLL_MS = 1500;
-/** A disk is slow if its p99 write latency has exceeded this for 30 s. */
+/** A disk is slow if its p99 write latency exceeds this in `SLOW_DISK_SAMPLES` consecutive samples (30 s). */
 const SLOW_DISK_MS = 100;
 const SLOW_DISK_SAMPLES = 3;
 /** Only writes that run longer than this are shown. Shorter ones would make the home page flicker. */

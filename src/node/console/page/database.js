@@ -24,7 +24,7 @@ export function openDatabase(values) {
 
 const isInternal = ({ name }) => name.startsWith('dqlite-node-');
 
-/** Selects the first database by default. Returns a notice if the selected one is missing, so a link never shows another one. */
+/** Selects the first database if none is selected. If the selected one is missing, returns a notice instead of switching. */
 export function requireDatabase(databases, page) {
   if (databases.length === 0) return banner('plain', 'No databases yet', 'The first write creates a database.');
   if (database === undefined) {

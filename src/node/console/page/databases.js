@@ -45,7 +45,7 @@ function leave() {
 }
 
 async function load() {
-  // A leader of an older version has no statistics.
+  // Ignore an error response to the statistics request, which an older leader does not support.
   const ignoreResponseError = error => (error instanceof ResponseError ? undefined : Promise.reject(error));
   const [listed, report] = await Promise.all([
     fetchJson('databases'),

@@ -1,4 +1,4 @@
-/** Builds elements and keeps them up to date. Values become text and attributes, never markup. */
+/** Creates DOM elements and updates them in place. Values become text or attributes, and are never parsed as HTML. */
 
 /** The attribute that the user toggles on `details` elements. Redraws must preserve it. */
 const USER_ATTRIBUTE = 'open';
@@ -31,7 +31,7 @@ export const smallButton = (text, onclick, attributes = {}) =>
 export const pageButton = (text, isPossible, onclick) =>
   smallButton(text, () => isPossible && onclick(), { 'aria-disabled': !isPossible && 'true' });
 
-/** Returns the range of rows on a page, with buttons. `previous` and `next` are offsets, or undefined if there is no such page. */
+/** Returns a pager: the row range and two buttons. `previous` and `next` are offsets, or undefined if there is no such page. */
 export const rowPager = ({ range, previous, next, go }, attributes = {}) =>
   h(
     'div.pager',
@@ -94,7 +94,7 @@ function syncElement(old, next) {
   for (const { name, value } of next.attributes) {
     if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   }
-  // Once the user has chosen an option, browsers ignore its `selected` attribute.
+  // Set the property too: once the user has chosen an option, browsers ignore the `selected` attribute.
   if (old.nodeName === 'OPTION' && isNewlySelected) old.selected = true;
   for (const handler of HANDLERS) old[handler] = next[handler];
   if (!next.hasAttribute('data-own')) syncChildren(old, next);

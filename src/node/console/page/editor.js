@@ -81,7 +81,7 @@ function completion(label, detail, boost) {
   return { label, detail, boost, apply: isPlain ? undefined : `"${label.replaceAll('"', '""')}"` };
 }
 
-/** Returns the language with completion for these tables and views. */
+/** Returns the CodeMirror extensions for SQL, with completion for the tables and views in `schema`. */
 function language(schema) {
   const tables = [...schema].map(([name, { type, columns }]) => ({
     self: completion(name, type, 1),
@@ -106,7 +106,7 @@ function language(schema) {
   ];
 }
 
-/** Replaces the selection on typing. The browser would do so with an inline style, which the content security policy forbids. */
+/** Handles typing over a selection. The browser's default adds an inline style, which the content security policy forbids. */
 function typeOverSelection({ inputType, data }, view) {
   const { state } = view;
   if (inputType !== 'insertText' || data === null || state.selection.main.empty) return false;
@@ -121,8 +121,8 @@ function typeOverSelection({ inputType, data }, view) {
  * @param {{ changed: (text: string) => void, run: () => void, recall: (step: number) => void }} callbacks
  */
 export function createEditor(host, { changed, run, recall }) {
-  // In a document, CodeMirror adds a style element, which the content security policy forbids. In a shadow root, it
-  // uses a constructed style sheet.
+  // Use a shadow root, where CodeMirror uses a constructed style sheet. In a document it would add a style element, which
+  // the content security policy forbids.
   const root = host.attachShadow({ mode: 'open', delegatesFocus: true });
   const completions = new Compartment();
   const command = action => target => {
@@ -134,7 +134,7 @@ export function createEditor(host, { changed, run, recall }) {
     root,
     parent: root,
     extensions: [
-      // Without an open completion list, Tab moves the focus as usual.
+      // Tab accepts a completion if the list is open. Otherwise it moves the focus as usual.
       keymap.of([
         { key: 'Ctrl-Enter', run: command(run) },
         { key: 'Meta-Enter', run: command(run) },

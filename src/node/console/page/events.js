@@ -62,7 +62,7 @@ function formatEvent({ message, fields, address }, nameOf) {
   return [capitalize(message), details.length > 0 && h('small', {}, details.join(', '))];
 }
 
-/** Returns whether an event repeats an earlier membership change, which every member logs. */
+/** Whether another event already reports the same membership change. Every member logs each change. */
 function isRepeated({ message, fields }, position, events) {
   if (message !== 'configuration changed') return false;
   const same = JSON.stringify(fields);
@@ -73,7 +73,7 @@ function isRepeated({ message, fields }, position, events) {
 export const electionTimes = events =>
   events.filter(({ message, fields }) => message === 'role changed' && fields.role === 'leader').map(({ at }) => at);
 
-/** Returns a function that finds the address of a member in the events, by its id. */
+/** Returns a function that maps a member id to its address, based on the membership changes in `events`. */
 function addressLookup(events) {
   const servers = events.flatMap(({ message, fields }) => (message === 'configuration changed' ? fields.servers : []));
   const names = new Map(servers.map(server => server.split(' ')));

@@ -19,7 +19,7 @@ let filter = { database: undefined, table: '', minRows: 1 };
 let listing;
 /** The expanded log entry, and the current page of its rows. */
 let openEntry;
-/** Notes on anything that the last revert left unchanged. */
+/** Notes on anything that the last revert could not undo. */
 let revertNotes = [];
 
 async function load() {
@@ -41,7 +41,7 @@ function leave() {
   [listing, openEntry, revertNotes] = [undefined, undefined, []];
 }
 
-/** Starts a historical request. Returns an object whose `result` or `error` is set when the request finishes. */
+/** Starts a request to the archive. Returns an object whose `result` or `error` is set when the request finishes. */
 function startRequest(body, page) {
   const state = { controller: new AbortController() };
   void requestHistory(database, body, undefined, state.controller.signal).then(
@@ -119,7 +119,7 @@ function controls(databases, page) {
     'div.toolbar.fields',
     {},
     databasePicker(databases, page),
-    // Give the list a different id for each database, so that it does not keep the table selected for another one.
+    // Use a different element id for each database, so that the drop-down list resets when the database changes.
     select(`table-of-${encodeURIComponent(database)}`, 'Table', [['', 'All'], ...names], filter.table, table => ({
       table,
     })),
@@ -128,7 +128,7 @@ function controls(databases, page) {
   );
 }
 
-/** Returns what to show instead of the result of a request, or undefined if the result has arrived. */
+/** Returns a loading or error message for a request, or undefined if its result has arrived. */
 function pendingView({ result, error }) {
   if (result !== undefined) return undefined;
   if (error === undefined) return h('p.quiet.late', {}, 'Reading the archive …');

@@ -12,7 +12,7 @@ export function readLink(hash) {
   return { page, values: new URLSearchParams(query) };
 }
 
-/** Whether two links lead to different objects, so that the browser's Back button should return to the first. */
+/** Whether the database or table differs between two links. If so, the second gets a browser history entry. */
 export function isOtherObject(former, next) {
   const [before, after] = [readLink(former).values, readLink(next).values];
   return ['database', 'table'].some(name => before.has(name) && before.get(name) !== after.get(name));

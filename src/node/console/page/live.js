@@ -10,7 +10,7 @@ const MIN_PAUSE_MS = 1000;
 const PAUSE_FACTOR = 5;
 /** How long the feed may be silent before it counts as lost. The node sends a heartbeat every second. */
 const SILENCE_TIMEOUT_MS = 5000;
-/** An event longer than this must contain changes, so there is no need to read the rest of it. */
+/** A feed event longer than this must contain changes, so there is no need to read the rest of it. */
 const MAX_EMPTY_LENGTH = 4096;
 
 /**

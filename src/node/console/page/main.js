@@ -38,7 +38,7 @@ let generation = 0;
 /** The latest response for the current section. */
 let sectionData;
 
-/** The section that `sectionData` belongs to. `location.hash` changes before its event arrives. */
+/** The section that `sectionData` belongs to. `location.hash` can be ahead of it until `hashchange` fires. */
 let currentSection;
 /** The value of `location.hash` that `currentSection` belongs to. */
 let hash;

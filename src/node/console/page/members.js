@@ -25,7 +25,7 @@ const WITNESS_STATES = {
   majority: ['not in use', 'plain'],
 };
 
-/** Lag below this threshold only means that entries are in flight. */
+/** Lag below this threshold is not shown, because it only means that entries are in flight. */
 const LAG_THRESHOLD_MS = 1000;
 
 export const members = { name: 'Members', load: () => fetchJson('status'), everyMs: 2000, view };
@@ -56,7 +56,7 @@ function view(status, page) {
 /** Returns the status banner. `slowdowns` lists the causes of slow writes. `isBlocked` means that a client blocks other writers. */
 function headline(status, slowdowns, isBlocked) {
   const { canWrite, mayFail, isHealthy, problems, warnings = [] } = status;
-  // The headline already reports that there is no leader.
+  // Omit the "no leader" problem, because the headline already reports it.
   const others = [
     ...problems.filter(problem => !problem.startsWith('no server leads;')),
     ...slowdowns,

@@ -1,4 +1,4 @@
-/** Sends historical queries. The node restores the databases from the archive before it runs them. */
+/** Sends requests for past states of a database. The node restores the database from the archive to answer them. */
 
 import { zonedTime } from './moments.js';
 import { streamLines } from './node.js';
@@ -6,7 +6,7 @@ import { number } from './words.js';
 
 const ISO_TIMES = /\d{4}-\d\d-\d\dT[\d:.]+Z/g;
 
-/** Runs a historical request, and calls `progress` with status messages. Rejects with ResponseError. */
+/** Runs a request on the archive, and calls `progress` with status messages. Rejects with ResponseError. */
 export async function requestHistory(database, request, progress = () => {}, signal) {
   try {
     for await (const batch of streamLines(`${encodeURIComponent(database)}/past`, request, signal)) {

@@ -13,10 +13,9 @@ const color = name => getComputedStyle(document.documentElement).getPropertyValu
 const time = (ms, options) => new Date(ms).toLocaleTimeString('en-GB', options);
 
 /**
- * A chart that resizes with its element. The cursor is synchronized across all charts.
- *
- * A spec is `{ names, data, marks, format, isBinary }`. `data` has the times in milliseconds, and then the values of each
- * line. In a line, null is a gap and undefined is bridged.
+ * A chart that resizes with its element. The cursor is synchronized across all charts. `spec` is
+ * `{ names, data, marks, format, isBinary }`. `data` holds an array of times in milliseconds, then an array of values for
+ * each line. A null value breaks the line, and an undefined value is skipped without a break.
  */
 export class Plot {
   #spec;

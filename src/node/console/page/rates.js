@@ -86,7 +86,7 @@ function view(status, page) {
   ];
 }
 
-/** Returns the free space of the fullest disk. */
+/** Returns a caption with the lowest free disk space among the members. */
 function freeSpace(histories) {
   const free = histories.flatMap(history => memberSeries(history, 'diskFreeBytes').at(-1)?.[1] || []);
   return free.length === 0 ? undefined : ` at least ${bytes(Math.min(...free))} free`;
@@ -125,7 +125,7 @@ export function keyMetrics(status, page) {
 const DARK_MODE = matchMedia('(prefers-color-scheme: dark)');
 
 let Plot;
-/** The live charts as `{ plot, host, kind, spec }`, keyed by element id. */
+/** The charts as `{ plot, host, kind, spec }`, keyed by element id. A chart is recreated if `kind` changes. */
 const plots = new Map();
 
 function closeCharts() {

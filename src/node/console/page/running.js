@@ -1,4 +1,4 @@
-/** The activity page: lists transactions and statements on the leader, and terminates them. */
+/** The activity page: lists the transactions and statements on the leader, and lets the user terminate them. */
 
 import { confirm } from './dialog.js';
 import { h, smallButton } from './dom.js';
@@ -35,7 +35,7 @@ function view({ locks, clients }, page) {
   ];
 }
 
-/** Sorts the clients that hold a write lock first. */
+/** Sorts the clients so that those with a write lock come first. */
 const lockHoldersFirst = clients => clients.toSorted((a, b) => Number(b.holdsLock) - Number(a.holdsLock));
 
 const lockText = ({ holder, waiting }) =>

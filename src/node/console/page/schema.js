@@ -12,7 +12,7 @@ const OBJECTS = `SELECT m.name, l.type, l.wr, m.sql, c.name, c.type, c.pk, c."no
 const INDEXES = `SELECT m.tbl_name, m.name, group_concat(coalesce(i.name, 'an expression'), ', ') FROM sqlite_schema AS m, pragma_index_info(m.name) AS i
   WHERE m.type = 'index' GROUP BY m.name ORDER BY m.name`;
 
-/** Resolves with the tables and views by name, with helper tables last. Rejects like `fetchJson`. */
+/** Resolves with the tables and views by name, with the `dqlite_*` tables last. Rejects like `fetchJson`. */
 export async function readSchema(path) {
   const [objects, indexes] = await Promise.all([fetchJson(path, { sql: OBJECTS }), fetchJson(path, { sql: INDEXES })]);
   const schema = new Map();

@@ -29,7 +29,7 @@ const truncateSql = value =>
 
 function filterArgument({ column, operator, value }, { columns }) {
   if (operator === 'contains') return `%${value.replaceAll(/[!%_]/g, '!$&')}%`;
-  // SQLite converts text to a number only for columns with a numeric type.
+  // SQLite converts a text argument to a number only for numeric columns, so convert it here for untyped ones.
   const declared = columns.find(other => other.column === column)?.declared ?? '';
   if (!/^(?:|any|blob)$/i.test(declared)) return value;
   if (/^-?\d{1,18}$/.test(value)) return { integer: value };

@@ -14,7 +14,7 @@ export function memberSeries({ columns, rows }, name) {
   return column < 0 ? [] : rows.map(row => [floorToStep(row[0]), row[column]]);
 }
 
-/** Returns the percentage of one member's page file reads that its cache served, at the times when it had reads. */
+/** Returns one member's page cache hit rate as `[time, percent]` points. Times without page reads are omitted. */
 export function hitRate(history) {
   const misses = memberSeries(history, 'cacheMisses');
   return memberSeries(history, 'cacheHits').flatMap(([at, hits], i) => {
@@ -31,7 +31,7 @@ export function totalSeries(histories, name) {
   for (const history of histories) {
     for (const [at, value] of memberSeries(history, name)) sums.set(at, (sums.get(at) ?? 0) + value);
   }
-  // Drop zero sums at times without a leader's sample. A crashed leader loses its samples, so the cluster may have been busy.
+  // Drop a zero sum if no leader has a sample for that time. A crashed leader loses its samples, so the true sum is unknown.
   const leaderSamples = histories.flatMap(({ columns, rows }) =>
     rows.filter(row => row[columns.indexOf('isLeader')] !== 0),
   );
@@ -60,7 +60,7 @@ export function timeAxis(nowMs, spanMs) {
   return Array.from({ length: steps + 1 }, (_, i) => floorToStep(nowMs) - (steps - i) * STEP_MS);
 }
 
-/** Returns a value for each time: null where the node did not run, and undefined where it only skipped a step. */
+/** Returns a value for each of `times`. A missing sample is undefined in a short gap, or null if the node was down. */
 export function alignToAxis(points, times) {
   const values = new Map(points);
   let next = 0;

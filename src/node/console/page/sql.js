@@ -38,7 +38,7 @@ let linkedSql = '';
 let allowsChanges = false;
 /** The restore point that statements run against, or undefined for current data. */
 let restorePoint;
-/** The latest execution: `{ database, text, restorePoint, status, outcome, work }`, plus a `controller` while it runs. */
+/** The latest run: `{ database, text, restorePoint, status, outcome, work }`, plus a `controller` while it is in progress. */
 let lastRun;
 /** These elements survive redraws of the rest of the page. */
 const editorHost = h('div.editor', { id: 'sql' });
@@ -55,7 +55,7 @@ function setText(text) {
   editor?.setText(text);
 }
 
-/** Opens a link. Links are untrusted, so the statement is shown in read-only mode and never runs automatically. */
+/** Loads the statement from a link. Links are untrusted, so it opens read-only and never runs automatically. */
 function open(values) {
   openDatabase(values);
   if (!values.has('sql')) return;
@@ -76,7 +76,7 @@ export function openInEditor(name, text, at) {
   location.hash = '#sql';
 }
 
-/** Whether the latest result belongs to another statement, database or restore point than the page shows. */
+/** Whether the statement, database or restore point has changed since the latest run. */
 const isStale = () =>
   lastRun !== undefined &&
   (lastRun.text !== draft.trim() || lastRun.database !== database || lastRun.restorePoint !== restorePoint);
@@ -246,7 +246,7 @@ async function run(page, isPlan = false) {
   result.replaceChildren();
   setStatus('Running …');
   if (execution.isWrite) void watchProgress(execution, page);
-  // Allow changes for a plan too, because a read-only request cannot explain a write.
+  // Send a plan request as a write, because a read-only request cannot explain a write.
   const isChange = isPlan || execution.isWrite;
   const sent = isPlan ? `EXPLAIN QUERY PLAN ${text}` : text;
   try {

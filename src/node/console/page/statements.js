@@ -1,4 +1,4 @@
-/** The statements page: totals per database and normalized statement, and the plan and index advice of one of them. */
+/** The statements page: totals for each normalized statement, and a details view with its plan and index advice. */
 
 import { banner, fact, h } from './dom.js';
 import { linkTo } from './link.js';
@@ -43,10 +43,10 @@ let database;
 let sort = DEFAULT_SORT;
 /** The statement whose details are shown. */
 let statementId;
-/** The choices of the database picker, which are loaded once per visit. */
+/** The databases that the picker offers. They are loaded once per visit to this page. */
 let databases;
 
-/** Polls the list less often if there are many databases. The details are not polled, because index advice is expensive. */
+/** Returns the poll interval, which grows with the number of databases. Details are not polled: index advice is expensive. */
 function pollMs(report) {
   return statementId === undefined ? Math.max(5000, report?.databases.length ?? 0) : undefined;
 }

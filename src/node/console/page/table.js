@@ -38,10 +38,10 @@ const sizeOf = base64 => Math.floor((base64.replaceAll('=', '').length * 3) / 4)
 /** Matches text that spreadsheets evaluate as a formula, even if it is quoted or follows whitespace. */
 const FORMULA = /^[\s\p{Cc}]*[=+\-@＝＋－＠]|^[\t\r\n]/u;
 const NUMBER = /^[+-]?\d+(?:\.\d+)?(?:e[+-]?\d+)?$/i;
-/** In many locales a spreadsheet splits lines at semicolons or tabs, and then ignores the quotes around a field. */
+/** Matches a separator before a formula. In many locales, spreadsheets split at `;` or tabs even inside quotes. */
 const FORMULA_AFTER_SEPARATOR = /[;\t\r\n](?=[ "]*[=+\-@＝＋－＠])/g;
 
-/** Returns the rows as CSV for spreadsheets, with BLOBs in base64. Text that could become a formula gets an apostrophe. */
+/** Returns the rows as CSV, with BLOBs in base64. Text that a spreadsheet could run as a formula is prefixed with `'`. */
 export function csvOf(columns, rows) {
   const field = value => {
     const exact = value === null ? '' : String(typeof value === 'object' ? (value.integer ?? value.base64) : value);
@@ -52,7 +52,7 @@ export function csvOf(columns, rows) {
   return [columns, ...rows].map(row => `${row.map(field).join(',')}\r\n`).join('');
 }
 
-/** The header of a column that sorts a list. Numbers sort in descending order. */
+/** Returns a column header that sorts the list when clicked. Numeric columns sort in descending order. */
 export const sortHeader = (text, isNumeric, isSorted, onclick) =>
   h(
     isNumeric ? 'th.number' : 'th',

@@ -124,7 +124,7 @@ function syncQuery(table, page) {
 }
 
 function feedPath({ type }) {
-  // Virtual tables have no feed. For a view, watch all tables. Do the same for a name with a comma, which `tables` would split.
+  // Virtual tables have no change feed. Watch all tables for a view, or for a name with a comma, which `tables=` would split.
   if (type === 'virtual') return undefined;
   const isNamed = type === 'table' && !selection.name.includes(',');
   return databasePath(isNamed ? `changes?tables=${encodeURIComponent(selection.name)}` : 'changes');

@@ -24,7 +24,7 @@ async function undo(database, request, name, done) {
 
 const OBJECT_LABELS = { fts5: 'search index', sequence: 'AUTOINCREMENT counter of', pragma: 'setting' };
 
-/** Returns the kind of object in a difference, such as "index" or "view". Undefined for a table. */
+/** Returns the label for the type of a changed object, such as "index" or "view". Returns undefined for a table. */
 export const kindOf = ({ type }) => OBJECT_LABELS[type] ?? type;
 
 const revertedRowsText = changed => `${counted(changed, 'changed row')} will be reverted`;
@@ -117,7 +117,7 @@ export function confirmRestoreTable(database, { at, since, tables }, { table, ty
   void update();
 }
 
-/** Rewrites the API option names in a message from the node to the console's labels. */
+/** Replaces the API option names in a message from the node with the console's labels. */
 export function toConsoleWording(text) {
   const words = text
     .replaceAll(/\. The "force" option [^.]*/g, '')
@@ -128,7 +128,7 @@ export function toConsoleWording(text) {
   return /^\S+: /.test(words) ? words : capitalize(words);
 }
 
-/** Returns the effects or the error, followed by the notes. `addedRow` is the name for a row that will be deleted. */
+/** Returns the preview: the effects and notes, or the error. `addedRow` labels a row that will be deleted. */
 export function previewContent({ tables = [], notes = [], refusal }, missing, addedRow) {
   if (refusal !== undefined) {
     const texts = [refusal.message, refusal.hint].filter(Boolean);

@@ -10,7 +10,7 @@ import { HttpFailure, uploadInterruptedError } from '../failure.ts';
 import { waitUntilSendable } from '../statement.ts';
 
 const CHUNK_SIZE = 256 * 1024;
-/** If one of these errors occurs before the last chunk of an upload, the database is still empty. */
+/** The errors for a lost leader. If one occurs before the last chunk of an upload, the database is still empty. */
 const LEADER_LOST_CODES: readonly number[] = [SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER];
 
 /** Sends the committed content of a database without blocking writes. */

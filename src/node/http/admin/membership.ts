@@ -25,7 +25,7 @@ export function authorize(exchange: HttpExchange, node: AdministeredNode, reques
   if (isRefused) throw accessDenied('', 'admin');
 }
 
-/** Makes one change, and responds when it is committed. Rejects with HttpFailure or SqlError. */
+/** Applies one membership request, and responds when it has taken effect. Rejects with HttpFailure or SqlError. */
 export async function changeMembers(exchange: HttpExchange, node: AdministeredNode, fields: JsonFields): Promise<void> {
   const change = parseChange(fields);
   authorize(exchange, node, change);

@@ -49,7 +49,7 @@ export async function handleHistory(
     );
     response.end(`{"result":${answer}${resolvedTime}}\n`);
   } catch (error) {
-    // Hints are written for the command line, so translate `--at` to the JSON field.
+    // Hints are written for the command line, so replace `--at` with the JSON field.
     const hint = error instanceof DqliteError ? error.hint?.replace(/--at (\d+)/, '"at":$1') : undefined;
     response.end(`{"error":${JSON.stringify({ code: 'PAST', message: messageOf(error), hint })}${resolvedTime}}\n`);
   }

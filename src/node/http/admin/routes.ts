@@ -16,7 +16,7 @@ export interface AdminNode extends LeadershipNode {
   addressOf(id: bigint): string | undefined;
   /** Returns this node's metrics since a given time, as JSON. */
   metricHistory(afterMs: number): string;
-  /** Returns this node's log messages with a sequence number greater than `after`, as JSON. */
+  /** Returns this node's log messages whose timestamp (`at`) is greater than `after`, as JSON. */
   events(after: number): string;
   administration(): AdministeredNode;
 }
@@ -89,7 +89,7 @@ export class AdminRoutes {
     );
   }
 
-  /** Responds with the items newer than `?after`, the id or time of the newest item that the client has. */
+  /** Responds with the items newer than `?after`, the timestamp of the newest item that the client has. */
   #serveNewItems(exchange: HttpExchange, answer: (after: number) => string): Promise<void> {
     const after = Number(searchParamsOf(exchange).get('after') ?? 0);
     return this.#serveOnMember(exchange, async () => sendText(exchange, 200, answer(after), 'application/json'));

@@ -52,7 +52,7 @@ export class ConnectionStream extends Duplex {
     destroyed(error);
   }
 
-  // Node's HTTP agent calls these methods on a socket that it keeps for later requests.
+  // Stubs for the socket methods that Node's HTTP agent calls on a keep-alive connection.
   setKeepAlive(): this {
     return this;
   }

@@ -25,7 +25,7 @@ export interface LeadershipNode {
 
 /** Work that only the leader can do. */
 export interface LeaderTask {
-  /** The body of the request, to forward it to the leader. A stream can be forwarded only once. */
+  /** The request body, which is needed to forward the request to the leader. A stream can be forwarded only once. */
   readonly body: Body;
   /** Does the work locally. Rejects with MisdirectedRequest if this node is not the leader and nothing was executed. */
   readonly runLocally: () => Promise<void>;
@@ -42,7 +42,7 @@ export const NO_BODY: Omit<LeaderTask, 'runLocally'> = { body: new Uint8Array(0)
 /** How long a request waits for a leader by default. */
 const LEADER_WAIT_MS = 10_000;
 const RETRY_MS = 50;
-/** How long a forwarded request still waits for the old leader, whose machine may be down, once a new leader is known. */
+/** Once a new leader is known, how long a forwarded request keeps waiting for the old one, whose machine may be down. */
 const OLD_LEADER_GRACE_MS = 1000;
 
 const noLeaderError = (): HttpFailure =>
@@ -153,7 +153,7 @@ export class LeaderRouter {
     this.#agent.destroy();
   }
 
-  /** Aborts a forwarded request once a leader other than `address` has been known for a while. */
+  /** Aborts a forwarded request once a leader other than `address` has been known for `OLD_LEADER_GRACE_MS`. */
   #abortOnNewLeader(address: string, replaced: AbortController): Timer {
     let wasReplaced = false;
     const check = (): void => {
@@ -189,7 +189,7 @@ class OutcomeTracker {
   /** Returns the error that replaces a leader's response with this status, or undefined to pass the response on. */
   errorForStatus(status: number): HttpFailure | undefined {
     if (status === OUTCOME_UNKNOWN_ERROR.status) return OUTCOME_UNKNOWN_ERROR;
-    // `finalError` converts this to OUTCOME_UNKNOWN. Returning that code here would trigger another retry.
+    // Do not return OUTCOME_UNKNOWN here, which would trigger another retry. `finalError` converts this error to it.
     return this.#isInconclusive(status) ? new HttpFailure('RETRY_FAILED', `status ${status}`, status) : undefined;
   }
 

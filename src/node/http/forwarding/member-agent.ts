@@ -54,7 +54,7 @@ export class MemberAgent extends http.Agent {
     );
   }
 
-  /** Opens the connection with a handshake first, because C dqlite 1.11 ignores unknown requests and leaves the socket open. */
+  /** Connects, and sends `HELLO` to check for HTTP support: C dqlite 1.11 ignores unknown requests and leaves the socket open. */
   async #open(address: string, stream: ConnectionStream): Promise<void> {
     const { net, clock } = this.#host;
     const handshake = new Handshake();
@@ -70,7 +70,7 @@ export class MemberAgent extends http.Agent {
     connection.destroy();
     if (answer === 'foreign') throw new HttpUnsupported(address);
     if (answer !== 'refused') throw new Error(`${address} is not responding`);
-    // A member that is stopping rejects clients, but accepts HTTP as the first request of a connection.
+    // A member that is stopping rejects `HELLO`, but still accepts HTTP as the first request of a new connection.
     attachStream(
       stream,
       (await net.connect(address, CONNECT_TIMEOUT_MS))(stream.handlers),

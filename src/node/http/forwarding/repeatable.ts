@@ -3,7 +3,7 @@
 import { isTransactionControl, scanSql, type StatementInfo } from '../../../base/sql/statements.ts';
 import { listField, requireObject, type JsonFields } from '../shape.ts';
 
-/** Returns whether a request is read-only. Applies only to requests without a Hrana baton, which start a new stream. */
+/** Whether a request is read-only. Valid only for a request without a Hrana baton, which starts a new stream. */
 export function isReadOnlyRequest(request: JsonFields): boolean {
   return statementsIn(request).every(statement => statement.isRead || isTransactionControl(statement));
 }

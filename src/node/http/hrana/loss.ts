@@ -6,7 +6,7 @@
 import type { StatementInfo } from '../../../base/sql/statements.ts';
 import { HttpFailure } from '../failure.ts';
 
-/** State that a new stream would not have: an open transaction, or temporary tables, settings and stored SQL. */
+/** What a stream holds that a new one would not. `settings` also covers temporary tables and stored SQL. */
 export type StreamState = 'none' | 'transaction' | 'settings';
 
 export interface StreamLoss {
@@ -16,7 +16,7 @@ export interface StreamLoss {
   readonly wasBatonUsed: boolean;
 }
 
-/** An error that fails the whole HTTP request, not just one statement. */
+/** The error for a lost stream. It fails the whole HTTP request, not just one statement. */
 export class StreamLost extends HttpFailure {}
 
 /**

@@ -11,7 +11,7 @@ import { READ_TOKEN_HEADER, sendJson, sendChunk, type HttpExchange } from '../ex
 import { listField, requireObject, type JsonFields } from '../shape.ts';
 import type { TimeSlicer } from '../time-slicer.ts';
 
-/** Keeps the stream of a request for the next request of the same client. */
+/** Keeps a request's stream open for the client's next request. */
 export interface StreamHolder {
   /** Throws HttpFailure if there are too many streams. Must be called before the first statement runs. */
   checkStreamLimit(): void;
@@ -54,7 +54,7 @@ export async function servePipeline(
       writeAscii(writer, '{"type":"ok","response":');
       if (isClose(request)) {
         isClosed = true;
-        // The `libsql` package overlooks a BEGIN if the statement was prepared before it, and closes the stream right after
+        // The `libsql` package ignores BEGIN for a statement that was prepared before it, and closes the stream right after
         // the write. Closing rolls the write back, so the client must get an error.
         if (position > 0 && stream.ownsWriteLock)
           throw new HttpFailure('STREAM_EXPIRED', CLOSED_IN_TRANSACTION_MESSAGE);
@@ -79,7 +79,7 @@ export async function servePipeline(
 const isClose = (request: unknown): boolean =>
   typeof request === 'object' && request !== null && 'type' in request && request.type === 'close';
 
-/** Serves a Hrana 1 request on a dedicated stream. Its result is the whole response. Rejects if the request fails. */
+/** Returns the handler for a Hrana 1 request, whose result is the whole response. It rejects if the request fails. */
 export const singleRequestHandler =
   (type: 'execute' | 'batch') =>
   async (exchange: HttpExchange, stream: HranaStream, fields: JsonFields, { unread }: StreamHolder): Promise<void> => {
@@ -105,7 +105,7 @@ export async function serveCursor(
     // Do not keep the stream for a client that has disconnected and will never receive the baton.
     if (response.destroyed) throw clientDisconnected();
     hasBegun = true;
-    // Issue the baton before the batch ends, so the client can send its next request. Assume that remaining steps add state.
+    // The baton may be sent before the batch ends. The remaining steps may add state, so assume the worst case, `settings`.
     const state = isComplete || listField(batch, 'steps').length <= 1 ? stream.state : 'settings';
     const baton = stream.isFinished ? null : holder.issueBaton(state, () => response.destroy());
     response.once('close', onClose);

@@ -1,4 +1,4 @@
-/** Stream requests in Hrana, the protocol of libSQL clients (versions 1 to 3). They are the same over HTTP and WebSockets. */
+/** Runs the requests of a stream in Hrana 1 to 3, the protocol of libSQL clients, over both HTTP and WebSockets. */
 
 import type { Clock } from '../../../base/host/types.ts';
 import { jsonBeforeRows, noDatabaseError, SqlError } from '../../../core/engine/index.ts';
@@ -16,7 +16,7 @@ import { NO_PARAMETERS, runSql, type StatementEffect, type JsonOutput, type Stat
 import { StoredSql } from './stored-texts.ts';
 import { TimeSlicer } from '../time-slicer.ts';
 
-/** The error for closing a session. It is created once, because creating an error costs more than a short request. */
+/** The error that terminates a session. It is shared, because creating an error costs more than a short request. */
 const SESSION_CLOSED_ERROR = noDatabaseError();
 /** An idle write transaction is rolled back after this long, because it blocks other writers. */
 export const WRITE_IDLE_TIMEOUT_MS = 4000;
@@ -51,9 +51,9 @@ export class HranaStream {
   #hasRun = false;
   #isLocal: boolean;
   #isDisconnected = false;
-  /** Set if this stream replaces a lost one that the client thinks it still has. */
+  /** Set if this stream replaces a lost one, which the client still believes to be open. */
   #loss: StreamLoss | undefined;
-  /** Whether this request has reported the loss to the client. */
+  /** Whether the client has been told of the loss. */
   #hasReportedLoss = false;
 
   /** `sharedSql` is stored SQL shared with other streams. By default, stored SQL is private to the stream. */
@@ -76,7 +76,7 @@ export class HranaStream {
     return this.#hasRun;
   }
 
-  /** Must be called between HTTP requests. Resets the stream if the node has lost leadership. */
+  /** Prepares the stream for its next HTTP request. Resets it if the node has lost leadership in between. */
   resume(): void {
     // Drop a local-read session, because the next request may write.
     if (this.#isLocal) this.#session?.terminate(SESSION_CLOSED_ERROR);
@@ -125,7 +125,7 @@ export class HranaStream {
     this.#session?.disconnected();
   }
 
-  /** Ends the result that the client is reading. */
+  /** Cancels the result that the client is reading. */
   endResult(): void {
     this.#session?.cancelResult();
   }
@@ -327,7 +327,7 @@ export class HranaStream {
     }
   }
 
-  /** Returns the SQL of a request. Stored SQL does not survive the loss of its stream. */
+  /** Returns the SQL of a request. On a lost stream, reports the loss instead of a missing stored SQL id. */
   #sqlOf(request: JsonFields): string {
     try {
       return this.#storedSql.sqlOf(request);
@@ -341,7 +341,7 @@ export class HranaStream {
     if (this.#hasReportedLoss) throw loss.failure;
     switch (lostStreamAction(loss, scanSql(sql).statements)) {
       case 'acknowledge':
-        // Keep reporting lost settings: they can be essential, like `PRAGMA foreign_keys = OFF` for a table rebuild.
+        // ROLLBACK does not clear a loss of settings, which can be essential, like `foreign_keys = OFF` for a rebuild.
         this.#hasReportedLoss = loss.state !== 'settings';
         return false;
       case 'run':

@@ -24,9 +24,9 @@ const MAX_CURSORS = 1000;
 const MAX_REQUESTS = 1000;
 const MAX_REQUEST_BYTES = MAX_BODY_BYTES;
 /**
- * The ping interval for a client that holds the write lock. A missed ping disconnects the client only if it has answered a
- * ping while idle before. Go clients answer pings only while they wait for a response, so `transactionIdleTimeoutMs` ends
- * their idle transactions instead.
+ * The ping interval for a client that holds the write lock. A missing pong disconnects the client only if it has already
+ * shown that it answers pings while idle. Go clients answer only while they wait for a response, so
+ * `transactionIdleTimeoutMs` ends their idle transactions instead.
  */
 const PING_INTERVAL_MS = 2000;
 
@@ -56,7 +56,7 @@ export class HranaSocket {
   readonly #host: SocketHost;
   readonly #storedSql: StoredSql;
   readonly #streams = new Map<number, SocketStream>();
-  /** Open streams, and those that will close when their last request ends. */
+  /** Open streams, plus closed ones whose last request is still running. */
   readonly #liveStreams = new Set<SocketStream>();
   readonly #cursors = new Map<number, OpenCursor>();
   /** Maps the request that opened a cursor to a promise that settles when its batch ends. */

@@ -166,7 +166,7 @@ export class HranaSocketServer {
     const leader = new WebSocket(`ws://member${url}`, client.protocol === '' ? [] : [client.protocol], {
       agent,
       headers: { [CLIENT_HEADER]: user, ...(peer !== undefined && { [PEER_HEADER]: peer }) },
-      // The client must answer the leader's pings, not this relay.
+      // Do not answer the leader's pings here. They are relayed, because they check that the client is alive.
       autoPong: false,
       maxPayload: Number.MAX_SAFE_INTEGER,
       perMessageDeflate: false,
@@ -203,7 +203,7 @@ export class HranaSocketServer {
     });
     leader.on('close', (code, reason) => {
       agent.destroy();
-      // Relay only CLOSE_SERVICE_RESTART. Codes such as 1005 and 1006 mean that no close frame arrived, and cannot be sent.
+      // Relay only CLOSE_SERVICE_RESTART. Some codes cannot be sent, such as 1006, which means that no close frame arrived.
       inbox.close(code === CLOSE_SERVICE_RESTART ? CLOSE_SERVICE_RESTART : CLOSE_TRY_AGAIN_LATER, String(reason));
     });
     client.on('close', () => {

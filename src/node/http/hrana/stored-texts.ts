@@ -8,7 +8,7 @@ import { integerField, stringField, type JsonFields } from '../shape.ts';
 /** Limits per client: the number of strings, and their total length in characters. */
 const MAX_SQL_COUNT = 10_000;
 const MAX_LENGTH_PER_CLIENT = 16 * 1024 * 1024;
-/** The total limit across clients. Above it, each client may still store a small amount, so that none is starved. */
+/** The limit for all clients together. Above it, each client may still store a little, so that none is starved. */
 const MAX_TOTAL_LENGTH = 64 * 1024 * 1024;
 
 /** Rewrites the Rust client's BEGIN READONLY, which only libSQL accepts. SQLite ignores a name after BEGIN TRANSACTION. */

@@ -16,7 +16,7 @@ const MAX_STREAMS = 10_000;
 /** How many expired batons are remembered, so that their clients get an accurate error. */
 const MAX_EXPIRED_BATONS = 10_000;
 
-/** A stream that is kept for the next request. The current request must call `release` when it finishes. */
+/** The baton of a stream that is kept for the next request. The current request must call `release` at its end. */
 export interface IssuedBaton {
   readonly baton: string;
   release(): void;
@@ -52,7 +52,7 @@ export class StreamRegistry {
     }
   }
 
-  /** Keeps a stream until the client sends the baton. If the client does that before the stream is released, `interrupt` is called. */
+  /** Keeps a stream and returns its baton. `interrupt` is called if the client sends the baton back before `release`. */
   issueBaton(stream: HranaStream, database: string, state: StreamState, interrupt: () => void): IssuedBaton {
     const name = `${this.#nodePrefix}.${(++this.#lastSequence).toString(36)}-${state}`;
     const baton = `${name}.${this.#sign(name)}`;

@@ -88,7 +88,7 @@ function writeChunks(response: HttpExchange['response'], pieces: Iterator<Uint8A
     }
     return true;
   } catch {
-    // A database page could not be read. The client receives the error when it reconnects.
+    // A page of a large value could not be read. The client receives the error when it reconnects.
     response.destroy();
     return false;
   }

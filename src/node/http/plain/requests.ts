@@ -53,7 +53,7 @@ export class JsonSqlRunner {
     return this.#run(stringField(fields, 'sql'), 'query', parametersOf(fields, this.#requestJson), output);
   }
 
-  /** Runs all statements in an SQL string. Rejects arguments, because they would be ignored and bound as NULL. */
+  /** Runs all statements in an SQL string. Rejects `args`, which a script would ignore, leaving its parameters NULL. */
   async execute(fields: JsonFields, output: JsonOutput): Promise<void> {
     const other = Object.keys(fields).find(name => name !== 'sql' && !(name === 'args' && isEmpty(fields[name])));
     if (other !== undefined) {
@@ -63,7 +63,7 @@ export class JsonSqlRunner {
     await this.#requireCommitted(() => this.#run(stringField(fields, 'sql'), 'script', NO_PARAMETERS, output));
   }
 
-  /** Runs statements in one transaction and writes the results of all. */
+  /** Runs the statements in one transaction, and writes the result of each. */
   async batch(fields: JsonFields, output: JsonOutput): Promise<void> {
     // `listField` treats a missing field as an empty array, so a misspelled name would silently do nothing.
     if (fields['statements'] === undefined) throw invalidRequest('the request is missing "statements"');

@@ -1,4 +1,4 @@
-/** Encodes a feed event as a server-sent event. Large values are encoded in slices, as the listener reads them. */
+/** Encodes a feed event as a server-sent event. Large values are encoded in slices, as the client reads them. */
 
 import { LargeValue, memoize, slicesOfValue } from '../../../core/feed/index.ts';
 import type { FeedEvent, FeedValue, DiffTable, TableChanges } from '../../../core/feed/index.ts';

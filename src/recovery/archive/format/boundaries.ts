@@ -1,4 +1,4 @@
-/** Finds the commands of one database that are a `MergeBoundary`. Tracks the database size like `ReplicatedDatabase.apply`. */
+/** Finds the `MergeBoundary` commands of one database. It tracks the database size as `ReplicatedDatabase.apply` does. */
 
 import { rawPageCount, headerPageCount } from '../../../core/pages/index.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';

@@ -5,7 +5,7 @@ import { isForkCommand, decodeCommand, type FramesCommand } from '../../../core/
 import type { RaftEntry, RaftEntryType, LogIndex, Term } from '../../../core/raft/index.ts';
 
 const FORMAT_VERSION = 1;
-/** The same layout as `FORMAT_VERSION`, under a number that version 0.4.0 rejects. That version would drop forks when merging. */
+/** Marks a chunk with a fork. The layout is the same, but version 0.4.0, which would drop forks when merging, rejects it. */
 const FORMAT_WITH_FORKS = 3;
 /** Readers rely on this limit to find the chunk that contains an entry. */
 export const MAX_CHUNK_ENTRIES = 2048;
@@ -71,7 +71,7 @@ export function decodeChunk(bytes: Uint8Array): Chunk {
   return { first, previousTerm, times, entries };
 }
 
-/** Reads a count of items that take at least `size` bytes each. */
+/** Reads an item count, and throws DecodeError unless the remaining input can hold that many items of `size` bytes. */
 function readCount(reader: ByteReader, size: number, what: string): number {
   const start = reader.offset;
   const count = reader.safeUint64(`number of ${what}`);
@@ -109,5 +109,5 @@ export function tryDecodeFrames({ type, data }: RaftEntry): FramesCommand | unde
 export const pageNumbersOf = (command: FramesCommand): number[] =>
   Array.from({ length: command.count }, (_, i) => command.pageNumber(i));
 
-/** Returns a database name as a byte string, because a name need not be valid UTF-8. */
+/** Returns a map key with one character per byte of the database name, because a name need not be valid UTF-8. */
 export const databaseKey = (name: Uint8Array): string => String.fromCharCode(...name);

@@ -3,7 +3,7 @@
 import { DecodeError, type ByteReader, type ByteWriter, viewOf } from '../../../base/lib/bytes.ts';
 import { readVarint, writeVarint } from './varint.ts';
 
-/** For fewer unchanged bytes than this, extending a run is cheaper than starting a new one. */
+/** A run of changed bytes continues across fewer unchanged bytes than this, which is cheaper than starting a new run. */
 const MIN_GAP_BYTES = 4;
 /**
  * A run of at least this length may include unchanged gaps of up to `LONG_RUN_GAP`. Where SQLite has rearranged cells, some bytes
@@ -49,7 +49,7 @@ function changedRuns(image: Uint8Array, next: Uint8Array): ByteRun[] {
   }
 }
 
-/** Looks for a shifted byte range around the middle of each run and applies the move. Returns true if it found any. */
+/** Writes a move for each run whose middle is a shifted range of `image`, and applies it. Returns true if it wrote any. */
 function writeMoves(writer: ByteWriter, image: Uint8Array, next: Uint8Array, runs: readonly ByteRun[]): boolean {
   const before = writer.offset;
   for (const [start, end] of runs) {

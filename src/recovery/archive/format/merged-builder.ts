@@ -20,7 +20,7 @@ const MAX_PAGES = 8192;
 const MAX_VERSIONS = 500_000;
 /** The target uncompressed size of a block. All versions of a page are always in the same block. */
 const BLOCK_BYTES = 256 * 1024;
-/** A block with fewer pages than this may be larger. Hot pages exchange cells, and these duplicates compress only within a block. */
+/** A block with fewer pages may grow larger: hot pages exchange cells, and the copies compress only within a block. */
 const TARGET_MIN_BLOCK_PAGES = 48;
 const EXTENDED_BLOCK_BYTES = 1024 * 1024;
 /** The Brotli quality level. Higher levels save a few percent but take several times as long. */
@@ -43,7 +43,7 @@ class DatabaseHistory {
   readonly name: Uint8Array;
   readonly pages = new Map<number, PageHistory>();
   readonly boundaries: MergeBoundary[] = [];
-  /** The previous command without its page numbers and pages. */
+  /** This database's previous command without its page numbers and pages. The next header is a delta from it. */
   commandHeader: Uint8Array = new Uint8Array();
   readonly boundaryFinder = new BoundaryFinder();
 

@@ -38,8 +38,8 @@ export class MergedContent {
   readonly #onlyDatabase: number | undefined;
 
   /**
-   * `only` is the position of one database in the index. If it is set, the commands of other databases are decoded as barriers,
-   * and `blocks` needs only the blocks of the pages that the requested entries write.
+   * If `only` is set, it is the position in the index of the one database to decode. Commands of other databases become
+   * barriers, and `blocks` may omit the blocks whose pages the requested entries do not write.
    */
   constructor(
     index: MergedIndex,
@@ -196,7 +196,7 @@ function rebuildEntry(step: PendingEntry): RaftEntry {
   return { term, type: 'command', data };
 }
 
-/** Pages are in ascending order, so page 1 sets the database size before later commands write the other pages. */
+/** Yields commands with the newest version of each changed page. Page 1 comes first, as it sets the database size. */
 function* newestPageCommands(database: DatabaseCursor, changed: Iterable<number>, term: Term): Generator<RaftEntry> {
   const all = [...changed].toSorted((a, b) => a - b);
   for (let start = 0; start < all.length; start += MAX_COMBINED_PAGES) {

@@ -17,7 +17,7 @@ import {
 } from './varint.ts';
 
 const FORMAT_VERSION = 2;
-/** Adds the source of each boundary. Only objects with a fork have this format, which version 0.4.0 rejects. */
+/** Like `FORMAT_VERSION`, plus each boundary's `source`. Version 0.4.0 rejects it, so only objects with a fork use it. */
 const FORMAT_WITH_FORKS = 3;
 
 /**
@@ -26,7 +26,7 @@ const FORMAT_WITH_FORKS = 3;
  */
 export interface MergeBoundary {
   readonly entry: LogIndex;
-  /** `isFirst` and `isLast` are both true if the command is a complete transaction. */
+  /** Whether the command is the first and the last part of its transaction. Both are true for a complete transaction. */
   readonly isFirst: boolean;
   readonly isLast: boolean;
   /** The size in pages to which the transaction truncates the database, or 0 if this command does not set it. */
@@ -71,13 +71,13 @@ export interface CommitTable {
   /** The page count of each FRAMES command. `pages` has all their page numbers, in order. */
   readonly counts: readonly number[];
   readonly pages: readonly number[];
-  /** The remaining bytes of each entry, which are not covered by the other fields or the page blocks. */
+  /** The bytes of each entry that neither the other fields nor the page blocks store. */
   readonly rest: Uint8Array;
 }
 
 export const FIRST_DATABASE_KIND: number = ENTRY_TYPES.length;
 
-/** Yields the entry index, page numbers and database of each command in `range`. `databases` holds positions in the index. */
+/** Yields [log index, page numbers, database] for each command in `range` that writes one of `databases` (by position). */
 export function* commandsOf(
   { first }: MergedIndex,
   { kinds, counts, pages }: CommitTable,

@@ -34,7 +34,7 @@ export interface MergedObjectName extends LogRange {
 export interface BaseSnapshotName {
   readonly index: LogIndex;
   readonly term: Term;
-  /** A time at which the entry was already committed. */
+  /** A time by which entry `index` had been committed. */
   readonly timeMs: number;
   readonly node: ServerId;
 }

@@ -37,7 +37,7 @@ export function decodeBlock(bytes: Uint8Array): PageVersions[] {
   return pages;
 }
 
-/** Steps through the versions of one page. */
+/** Reconstructs the versions of one page in order, by applying one delta at a time. */
 export class PageCursor {
   #image: Uint8Array | undefined = undefined;
   readonly #entries: readonly LogIndex[];

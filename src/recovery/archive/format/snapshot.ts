@@ -52,7 +52,7 @@ export function decodeSnapshotIndex(bytes: Uint8Array): SnapshotDatabase[] {
   }));
 }
 
-/** `number` is 1-based. */
+/** Compresses and encrypts `pages` as one snapshot part. The part `number` starts at 1. */
 export function packPart(number: number, pages: Uint8Array, quality: number, key: Uint8Array | undefined): Uint8Array {
   const table = new ByteWriter(BLOCK_TABLE_SIZE);
   const blocks: Uint8Array[] = [];

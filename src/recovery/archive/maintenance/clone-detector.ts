@@ -11,7 +11,7 @@ import { readClusterRecord, updateClusterRecord } from '../cluster-record.ts';
 import { listClusterIds } from '../read/clusters.ts';
 
 const INTERVAL_MS = 5 * MINUTE_MS;
-/** A record may get its origin later. After this many reads without one, the origin is assumed to be unknown. */
+/** A cluster record may gain its `origin` later. After this many reads without one, the origin is treated as unknown. */
 const MAX_ORIGIN_READS = 3;
 
 export class CloneDetector {

@@ -28,11 +28,11 @@ export class KeyCheck {
   readonly #options: ArchiverOptions;
   readonly #writer: ChunkWriter;
   readonly #wake: () => void;
-  /** The keys of earlier clusters, kept in case the old secret is removed during an outage. */
+  /** The keys of the clusters that this one was restored from, in case the old secret is removed during an outage. */
   readonly #ancestorKeys = new Map<string, Keyring>();
-  /** The names of the secrets under which all readable keys are stored. Undefined until a check has succeeded. */
+  /** The IDs of the secrets under which all readable keys are stored. Undefined until a check has succeeded. */
   #storedWrappingKeyIds: readonly string[] | undefined = undefined;
-  /** The paths of the keys that no secret decrypts, as patterns. */
+  /** A path pattern (`<cluster>/keys/<id>-*`) for each key that no secret decrypts. */
   #unreadableKeys: readonly string[] = [];
   #failure: Failure | undefined = undefined;
   #isReadingAncestors = false;
@@ -98,7 +98,7 @@ export class KeyCheck {
       delayMs = Math.min(MINUTE_MS, 2 * (this.#failure?.retryDelayMs ?? MIN_RETRY_DELAY_MS / 2));
       this.#failure = { message: messageOf(error), retryDelayMs: delayMs };
     }
-    // The secrets may have changed again in the meantime.
+    // Keep the earlier deadline that `secretsChanged` sets if it was called during the check.
     this.#nextCheckMs = Math.min(this.#nextCheckMs, this.#options.clock.monotonicMs() + delayMs);
     this.#isRunning = false;
     if (delayMs < INTERVAL_MS || this.#nextCheckMs === 0) this.#wake();

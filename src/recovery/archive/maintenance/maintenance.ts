@@ -68,7 +68,7 @@ export class ArchiveMaintenance {
   /** The archive needs a base snapshot of this entry or a later one. */
   #wantedSnapshotIndex: LogIndex | undefined = undefined;
   #recordedAddresses: string | undefined = undefined;
-  /** The previous cycle. `end` was the end of the log then, so listings must show that entry by now. */
+  /** The last archived entry (`end`) and the monotonic time of the previous cycle. Listings must show that entry by now. */
   #previousCycle: { readonly end: LogIndex; readonly ms: number } | undefined = undefined;
   #suspectedGap: { readonly first: LogIndex; readonly sinceMs: number } | undefined = undefined;
   /** Deadlines on the monotonic clock. */
@@ -99,7 +99,7 @@ export class ArchiveMaintenance {
     return this.#wantedSnapshotIndex !== undefined;
   }
 
-  /** Writes the cluster record soon, if it is missing. */
+  /** Makes maintenance check the cluster record soon, and write it again if it is missing. */
   scheduleRecordCheck(): void {
     this.#recordedAddresses = undefined;
   }
@@ -133,7 +133,7 @@ export class ArchiveMaintenance {
     const isAwaited = this.#wantedSnapshotIndex !== undefined && !this.#hasWantedSnapshot;
     if (isAwaited) node.requestSnapshot(this.#wantedSnapshotIndex!);
     const isUrgent = this.#hasWantedSnapshot || (isOnDuty && this.#addresses.join() !== this.#recordedAddresses);
-    // New entries cut the hour-long idle wait short.
+    // An idle cluster waits an hour between cycles. If there are new entries, run at the next merge time instead.
     if (this.#failure === undefined && node.appliedIndex !== this.#previousCycle?.end) {
       this.#nextCycleMs = Math.min(this.#nextCycleMs, this.#nextMergeMs);
     }
@@ -193,7 +193,7 @@ export class ArchiveMaintenance {
     }
   }
 
-  /** Returns when the next cycle is due. A step that fails does not keep the others from running. */
+  /** Returns the monotonic time at which the next cycle is due. If a step fails, the other steps still run. */
   async #runSteps({ run }: PackerThread): Promise<number> {
     const { objects, clock } = this.#options;
     const { timeline } = this.#writer;
@@ -224,7 +224,7 @@ export class ArchiveMaintenance {
     const isCurrent = timeline === this.#writer.timeline && this.#writer.isOnTimeline;
     await step(this.#hasWantedSnapshot && isCurrent, () => this.#uploadSnapshot(cycle));
     await step(isResponsible() && isRecordDue, async () => {
-      // `formats` remembers the responses, in case a member is down when the first merge or base snapshot is due.
+      // `formats` caches these responses, in case a member is down when the first merge or base snapshot is due.
       const { members } = await this.#deps.formats.queryMembers();
       await this.#retention.run(reader, this.#writer.timelines, members);
       this.#nextHourlyMs = clock.monotonicMs() + HOUR_MS;
@@ -244,7 +244,7 @@ export class ArchiveMaintenance {
     const addresses = this.#addresses;
     await updateClusterRecord(objects, cluster, async record => {
       if (record?.origin?.kind === 'restored' && record.originEnd === undefined) {
-        // Versions up to 0.6.0 did not record `originEnd`. Add it if the origin has not written since the restore.
+        // Versions up to 0.6.0 did not record `originEnd`. Add it if the origin has archived nothing since the restore.
         const end = await newestExtent(objects, record.origin.cluster);
         if (end !== undefined && end.toMs < record.beganMs) return { ...record, addresses, originEnd: end.last };
       }
@@ -309,7 +309,7 @@ export class ArchiveMaintenance {
     });
   }
 
-  /** Permanently switches the archive to format 2 once every member reports that it can read that format. */
+  /** Returns whether format 2 may be written. Switches the archive to it, permanently, once every member can read it. */
   async #mayUseNewFormat(): Promise<boolean> {
     const { objects, logger } = this.#options;
     const { cluster } = this.#writer;

@@ -48,7 +48,7 @@ export function planMerges(
   return groups.filter(slices => slices.length > 1 || slices[0]!.object.kind === 'chunk');
 }
 
-/** Returns a key for the longest elapsed period containing the time. Future times (clock skew) count as elapsed. */
+/** Returns a key for the longest finished period containing `timeMs`. A future period (clock skew) counts as finished. */
 function periodOf(timeMs: number, nowMs: number): string | undefined {
   if (Math.abs(nowMs - timeMs) < MERGE_DELAY_MS) return undefined;
   const length = PERIODS_MS.find(ms => Math.floor(timeMs / ms) !== Math.floor((nowMs - MERGE_DELAY_MS) / ms));
@@ -56,9 +56,9 @@ function periodOf(timeMs: number, nowMs: number): string | undefined {
 }
 
 /**
- * Returns the objects that `merged` makes redundant. Several nodes may act on this at once, from different listings and
- * with any delay. That is safe because replacement is a strict order: an object is only ever replaced by greater ones,
- * so the greatest object that contains an entry is never removed.
+ * Returns the objects that `merged` makes redundant. Several nodes may remove them at once, from different listings and with
+ * any delay. That is safe because objects are strictly ordered (`supersedes`) and only a greater object replaces another, so
+ * the greatest object that contains an entry is never removed.
  */
 export function findReplacedObjects(
   objects: readonly LogObject[],

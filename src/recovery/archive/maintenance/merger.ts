@@ -42,7 +42,7 @@ export class Merger {
   readonly timeline: Timeline;
   readonly #options: ArchiverOptions;
   readonly #remover: ObjectRemover;
-  /** Where an interrupted pass continues. */
+  /** The position in the chunk listing at which an interrupted pass continues, or 0 for the beginning. */
   #resumeAt: string | 0 = 0;
   #firstRecentIndex: LogIndex = 0;
   /** Objects whose entries differ from those of the merged object that covers them. */
@@ -123,7 +123,7 @@ export class Merger {
       this.#skipUnreadable(reader, object, error),
     )) {
       const { first, last } = built.name;
-      // Non-contiguous sources are yielded separately. Do not rewrite one that is already a merged object.
+      // Sources separated by a gap produce separate objects. Skip a result that an existing merged object already covers.
       if (slices.some(({ object }) => object.kind === 'merged' && object.first <= first && object.last >= last))
         continue;
       const name = formatMergedName({ ...built.name, node: node.id, writtenMs: Math.floor(clock.wallMs()) });
@@ -135,7 +135,7 @@ export class Merger {
     return hasWritten;
   }
 
-  /** Returns true if the error is specific to this object. An unreadable object stays until retention removes it. */
+  /** If the error is specific to this object, marks it unreadable and returns true. Only retention then removes it. */
   #skipUnreadable(reader: ArchiveReader, { path }: LogObject, error: unknown): boolean {
     if (!isUnreadableError(error)) return false;
     reader.markUnreadable(path);
@@ -159,7 +159,7 @@ export class Merger {
         if (!verified.has(replacement.path)) verified.set(replacement.path, await this.#verify(reader, replacement));
       }
       if (replacedBy.some(({ path }) => verified.get(path) === undefined)) continue;
-      // An object from an abandoned history has the same indexes but different entries.
+      // Compare the terms, because an object from an abandoned history has the same indexes but different entries.
       if (termIn(verified.get(replacedBy.at(-1)!.path)!, object.last) === object.term) removable.push(object);
       else if (this.#divergentPaths.size < MAX_WINDOW_CHUNKS) this.#divergentPaths.add(object.path);
     }
@@ -188,9 +188,9 @@ const PREFETCH_BYTES = 8 * 1024 * 1024;
 const sizeOf = ({ object }: LogObjectSlice): number => object.size;
 
 /**
- * Starts a new object when the current one is full, and after a gap. An error ends the merge unless `maySkip` accepts
- * it. Entries merged before the error are still yielded, so a long merge makes progress on an unreliable store. Only
- * one merge at a time may use the reader's job runner.
+ * Yields the slices as merged objects, starting a new one when the current one is full or after a gap. An error ends the
+ * merge unless `maySkip` accepts it, but entries merged before it are still yielded, so a long merge makes progress on an
+ * unreliable store. Only one merge at a time may use the reader's job runner.
  */
 export async function* mergeSlices(
   reader: ArchiveReader,

@@ -1,8 +1,8 @@
 import type { ObjectStore } from '../../../base/host/types.ts';
 
 /**
- * Removes objects and remembers a failed removal. Before a removal, callers download and verify the replacement objects. They
- * call `retry` first, so that a store that denies deletes does not cost them that download in every cycle.
+ * Removes objects, and remembers the paths if that fails. Callers download and verify the replacement objects before a
+ * removal. They call `retry` before that download, so that they fail early if the store still denies deletes.
  */
 export class ObjectRemover {
   readonly #objects: ObjectStore;

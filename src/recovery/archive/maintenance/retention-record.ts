@@ -12,7 +12,7 @@ import { VersionedRecord } from '../records.ts';
 /** The snapshots up to `index` of `timeline`, and all earlier timelines, existed at running time `seenMs`. */
 export type SnapshotFirstSeen = readonly [timeline: number, index: LogIndex, seenMs: number];
 
-/** A reading of both clocks by one process. */
+/** The monotonic and wall-clock time, as read by the process whose random ID is `process`. */
 export interface ClockReading {
   readonly process: string;
   readonly monotonicMs: number;
@@ -21,7 +21,7 @@ export interface ClockReading {
 
 export interface RetentionRecord extends ClockReading {
   readonly runningMs: number;
-  /** The last known retention period of each member, by ID. 0 if the member has responded without one. */
+  /** The last known retention period of each member in days, by member ID. 0 if the member has responded without one. */
   readonly days: Readonly<Record<string, number>>;
   /** When each snapshot was first seen, oldest first. */
   readonly sightings: readonly SnapshotFirstSeen[];
@@ -29,9 +29,9 @@ export interface RetentionRecord extends ClockReading {
 
 /** A restore from the oldest point in the retention period has at least this long to finish. */
 const RESTORE_GRACE_MS = HOUR_MS;
-/** The longest gap between processes that counts as running time. It covers the hourly write plus a restart or leader change. */
+/** The longest gap between two processes' records that counts as running time: the hourly interval plus a restart or failover. */
 const MAX_HANDOVER_GAP_MS = 90 * MINUTE_MS;
-/** Bounds the size of the record, however long the retention period is. */
+/** The most sightings recorded per retention period. This bounds the size of the record, however long the period is. */
 const FIRST_SEEN_PER_PERIOD = 1000;
 
 export function retentionRecords(objects: ObjectStore, cluster: string): VersionedRecord<RetentionRecord> {

@@ -64,7 +64,7 @@ export class ArchiveRetention {
     return findings;
   }
 
-  /** Removes about one day or one snapshot per run, which leaves time to fix a mistakenly shortened retention period. */
+  /** Removes about one day or one snapshot of expired objects, which leaves time to fix a too short retention period. */
   async run(
     reader: ArchiveReader,
     timelines: readonly Timeline[],
@@ -111,7 +111,7 @@ export class ArchiveRetention {
     });
   }
 
-  /** Returns an intact snapshot up to `expired` that has removable objects before it. */
+  /** Returns an intact snapshot, at index `expired` or earlier, that has removable objects before it. */
   async #findNewBaseSnapshot(
     reader: ArchiveReader,
     timeline: Timeline,

@@ -1,4 +1,4 @@
-/** Decides when a base snapshot is due, and uploads the node's local snapshot as one. This does not involve the engine and uses little memory. */
+/** Decides when a base snapshot is due, and uploads the node's local snapshot as one, without the engine and in little memory. */
 
 import { freeBuffers, findLargeBuffers } from '../../../base/host/index.ts';
 import type { Timer } from '../../../base/host/types.ts';
@@ -19,7 +19,7 @@ import { DISK_RESERVE_BYTES } from '../write/queue.ts';
 
 const PART_BYTES = SLOTS_PER_PART * PAGE_SIZE;
 const BROTLI_QUALITY = 3;
-/** An open snapshot occupies disk space once newer ones exist, so an upload that makes no progress is abandoned. */
+/** A paused upload is abandoned after this long, because its open snapshot holds disk space even once it is replaced. */
 const MAX_UPLOAD_STALL_MS = HOUR_MS;
 const PAUSED_CHECK_INTERVAL_MS = 2000;
 /** How many of the newest snapshots are checked for abandoned uploads. Retention removes older ones. */
@@ -184,7 +184,7 @@ export class SnapshotWriter {
     return run('hasContent', packed, content, kind === 'pages' ? number : undefined);
   }
 
-  /** Removes unfinished snapshots. Another node may still be uploading, so its snapshot must be a day old and superseded. */
+  /** Removes unfinished snapshots. Another node may still be uploading its own, so that one must be a day old and superseded. */
   async #removeAbandoned(timeline: Timeline, names: readonly StoredObject<BaseSnapshotName>[]): Promise<void> {
     const { objects, node, clock } = this.#options;
     let isSuperseded = false;
@@ -288,11 +288,11 @@ class SlotWriter implements SnapshotSink {
   }
 }
 
-/** A log of this size restores quickly, however small the databases are. */
+/** A smaller log does not trigger a snapshot by its size: it restores quickly, however small the databases are. */
 const MIN_LOG_BYTES = 32 * 1024 * 1024;
 /** Limits the number of objects that a restore must list and fetch if chunks are not being merged. */
 const MAX_LOG_OBJECTS = 20_000;
-/** A snapshot of this size is cheap enough to write daily for any change. */
+/** A snapshot up to this size is cheap enough to write on every day that has a change. */
 const SMALL_SNAPSHOT_BYTES = 4 * 1024 * 1024;
 /** A larger snapshot is written daily only if the log has grown to this fraction of its size. */
 const DAILY_SNAPSHOT_LOG_RATIO = 1 / 8;

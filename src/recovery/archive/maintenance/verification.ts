@@ -28,7 +28,7 @@ const SLICE_PAUSE_MS = 10;
 const ARCHIVE_WAIT_MS = 120_000;
 const MIN_POLL_MS = 500;
 const MAX_POLL_MS = 8000;
-/** A sample is about this many stored bytes, or more if `MAX_SAMPLES` samples would not cover the snapshot. */
+/** A sample covers about this many stored bytes of the base snapshot, or 1/`MAX_SAMPLES` of it if that is more. */
 const SAMPLE_BYTES = 32 * 1024 * 1024;
 const MAX_SAMPLES = 30;
 
@@ -40,7 +40,7 @@ export interface VerificationOptions {
   readonly sampleNumber: number | undefined;
   readonly isStopped: () => boolean;
   readonly isOnTimeline: () => boolean;
-  /** Called while the archive does not have the entry. */
+  /** Called on each poll while the entry to verify is not in the archive yet. */
   readonly onEntryMissing: () => void;
 }
 
@@ -77,7 +77,7 @@ export async function verifyRestore(
   return { pages: own.pageCount, difference: own.firstDifference(archived) };
 }
 
-/** Computes the archive's page checksums. The worker gets one object at a time, so pages do not pile up if it is short of CPU. */
+/** Computes the archive's page checksums. It sends the worker one object at a time, so pages do not pile up on a busy machine. */
 async function checksumArchive(options: VerificationOptions, index: LogIndex): Promise<PageChecksums> {
   const { reader, sampleNumber } = options;
   const sums = new PageChecksums();

@@ -1,4 +1,4 @@
-/** Verifies daily that the databases can be restored (`verification.ts`). The leader does so only if it is the only voter. */
+/** Verifies daily that the databases can be restored (`verification.ts`). The leader leaves this to other voters, if any. */
 
 import type { ArchiveVerification } from '../../../client/index.ts';
 import type { Timer } from '../../../base/host/types.ts';
@@ -26,7 +26,7 @@ export interface VerifierDependencies {
   readonly isOnTimeline: () => boolean;
   /** Called while the archive does not have the entry that is being verified. */
   readonly onEntryMissing: () => void;
-  /** Called with the index that cannot be restored because an object is damaged or missing. */
+  /** Called when entry `index` cannot be restored because an object is damaged or missing. */
   readonly onUnreadable: (index: LogIndex) => void;
 }
 

@@ -36,7 +36,7 @@ export interface RestorePoint {
   readonly lastIndex: LogIndex;
 }
 
-/** At 100 ms per request, this is enough to read all unmerged chunks in about a second. */
+/** At 100 ms per request, this many concurrent requests read all unmerged chunks in about a second. */
 const PARALLEL_REQUESTS = 64;
 
 /** The cluster that this one was restored from. */
@@ -46,16 +46,16 @@ interface Predecessor extends RestoredFrom {
 }
 
 interface OpenOptions {
-  /** See `archiveWrappingKeys`. */
+  /** The keys that can decrypt the archive's key, derived from the cluster secrets by `archiveWrappingKeys`. */
   readonly secrets: readonly Uint8Array[];
   readonly clock: Clock;
   /** The cluster's origin as reported by a running node, in case the archive does not record it yet. */
   readonly restoredFrom?: RestoredFrom | undefined;
-  /** The restored clusters whose origins were followed to reach this cluster. Used to detect cycles. */
+  /** The later clusters in the chain of restores that was followed to reach this cluster. Used to detect cycles. */
   readonly successors?: readonly string[];
 }
 
-/** Methods reject with DqliteError. They decode on the calling thread. */
+/** Methods reject with DqliteError, and decode objects on the calling thread. */
 export class Archive {
   readonly cluster: string;
   readonly reader: ArchiveReader;
@@ -117,8 +117,8 @@ export class Archive {
   }
 
   /**
-   * Yields the commits of a database after a restore point, oldest first, up to `last` or else the newest entry. Rejects
-   * with DqliteError CONFIGURATION if the restore point is not part of the cluster's current history.
+   * Yields a database's commits after a restore point, oldest first, up to `last` (default: the newest entry). Rejects with
+   * DqliteError CONFIGURATION if the restore point is not part of the cluster's current history.
    */
   async *commitsAfter(
     target: number | Date,
@@ -160,7 +160,7 @@ export class Archive {
     );
   }
 
-  /** Returns the log after a restore point and its last term, or undefined if the point belongs to an earlier timeline or cluster. */
+  /** Returns the log after `point`, with the term of its last entry. Undefined if `point` is in an earlier timeline or cluster. */
   async laterLog(point: RestorePoint, database: string): Promise<(DatabaseLog & { term: Term }) | undefined> {
     const { timeline, lastIndex: after } = point;
     if (timeline !== this.#timelines.at(-1)) return undefined;
@@ -252,7 +252,7 @@ export class Archive {
     return [this, await this.#timelineAt(target, lastTimeline)];
   }
 
-  /** Rejects a time after the restore but before the commit of the restored entry. Only a wrong clock makes that possible. */
+  /** Rejects a time that is after the restore yet before the restored entry was committed, which means that a clock was wrong. */
   async #checkTimeAfterRestore(from: Predecessor, timeMs: number): Promise<void> {
     const end = await newestExtent(this.reader.objects, from.cluster);
     const isFuture = (ms: number): boolean => ms > this.#openOptions.clock.wallMs() + MAX_CLOCK_SKEW_MS;
@@ -274,7 +274,7 @@ export class Archive {
     return this.#timelines.slice(0, lastTimeline + 1).findLast(({ start }) => start.firstEntry <= index)!;
   }
 
-  /** Returns the cluster that this one was restored from, if `timeline` starts directly after the restore point. */
+  /** Returns the cluster that this one was restored from, if `timeline` starts directly after the restored entry. */
   async #predecessorContinuedBy(timeline: Timeline): Promise<Predecessor | undefined> {
     const from = await this.#loadPredecessor();
     if (from?.timeline === undefined) return undefined;

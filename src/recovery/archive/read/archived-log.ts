@@ -93,7 +93,7 @@ export class ArchivedLog {
       const basis = await findSnapshotAndLog(reader, timeline, last ?? Infinity);
       const { snapshot, chain } = basis;
       const base = snapshot?.index ?? 0;
-      // The first listing sets the target. Otherwise retries would chase a cluster that keeps writing.
+      // Keep the last entry from the first listing. Otherwise retries would chase a cluster that keeps writing.
       last ??= chain.at(-1)?.last ?? base;
       const [gap] = gapsIn(chain, base + 1, last);
       if (gap === undefined && last > 0) return new ArchivedLog(reader, timeline, basis, last);

@@ -17,7 +17,7 @@ interface ContentReader {
   finish(): void;
 }
 
-/** Streams a snapshot to `sink`. `onRead` gets the stored bytes read so far and can pause. Rejects with DqliteError. */
+/** Streams a snapshot to `sink`. Awaits `onRead` with the number of stored bytes read so far. Rejects with DqliteError. */
 export function readSnapshot(
   reader: ArchiveReader,
   { path, parts, indexPath }: BaseSnapshot,
@@ -51,9 +51,9 @@ export function readSnapshot(
 }
 
 /**
- * Fills `sums` from the parts that `isWanted` accepts, and marks the pages of all other parts as unread. Only checksums reach
- * this thread. A format 1 snapshot is a single stream, so it is always read in full. `pause` is called between steps of about a
- * millisecond. Rejects with DqliteError.
+ * Fills `sums` from the parts that `isWanted` accepts, and marks the pages of all other parts as unread. Jobs compute the
+ * checksums, so no pages reach this thread. A format 1 snapshot is a single stream, so it is always read in full. `pause` is
+ * called between steps of about a millisecond. Rejects with DqliteError.
  */
 export function checksumSnapshot(
   reader: ArchiveReader,

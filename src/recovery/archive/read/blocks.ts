@@ -8,10 +8,10 @@ export interface BlockRange extends ByteRange {
   readonly path: string;
 }
 
-/** Adjacent blocks share a request up to this size. A long read thus consists of several parallel requests. */
+/** Adjacent blocks share a request up to this size, so a long read is split into several parallel requests. */
 const MAX_REQUEST_BYTES = 2 * 1024 * 1024;
 
-/** Passes each block to `use`, which may throw DecodeError. An object's blocks must be in ascending order. Rejects with DqliteError. */
+/** Passes each unpacked block to `use`, which may throw DecodeError. `blocks` must ascend within each object. Rejects with DqliteError. */
 export async function readBlocks<Block extends BlockRange>(
   reader: ArchiveReader,
   blocks: readonly Block[],

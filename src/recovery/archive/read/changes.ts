@@ -37,7 +37,7 @@ export interface Change {
   readonly isAbandoned?: true;
 }
 
-/** A large transaction is reported at its last part, where it takes effect, with the page count of all its parts. */
+/** One commit to one database. A large transaction has the entry of its last part, and the pages of all its parts. */
 export interface ArchivedCommit {
   readonly name: Uint8Array;
   readonly entry: LogIndex;
@@ -210,7 +210,7 @@ function commandsInTable(
 export const findDatabasePositions = ({ databases }: MergedIndex, isWanted: NamePredicate): number[] =>
   [...databases.keys()].filter(position => isWanted(databases[position]!.name));
 
-/** A fork counts as a write of all its pages. */
+/** Returns the page numbers 1 to `size`. A fork counts as a write of all these pages. */
 const allPageNumbers = (size = 1): number[] => Array.from({ length: size }, (_, i) => i + 1);
 
 export function isSameName(a: Uint8Array, b: Uint8Array): boolean {

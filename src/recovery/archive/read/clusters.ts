@@ -37,7 +37,7 @@ export async function listClusters(objects: ObjectStore): Promise<ArchivedCluste
   return clusters.toSorted((a, b) => (b.extent?.toMs ?? 0) - (a.extent?.toMs ?? 0));
 }
 
-/** Returns the extent of a cluster's last timeline that has entries. */
+/** Returns the extent of a cluster's newest non-empty timeline. */
 export async function newestExtent(objects: ObjectStore, cluster: string): Promise<Extent | undefined> {
   for (const timeline of (await readTimelines(objects, cluster)).toReversed()) {
     const extent = await readExtent(timeline);
@@ -85,7 +85,7 @@ async function snapshotBytes(timeline: Timeline): Promise<number> {
 /** Abbreviates a cluster ID for use in suggested commands. */
 export const shortId = (cluster: string): string => cluster.slice(0, 8);
 
-/** Describes each cluster in a few lines. The most recently written cluster must come first. */
+/** Formats a few lines of text per cluster. The first of `clusters` is labeled as the most recently written. */
 export function clusterListText(clusters: readonly ArchivedCluster[]): string {
   return clusters.flatMap((cluster, position) => clusterLines(cluster, position === 0)).join('\n');
 }

@@ -1,11 +1,11 @@
-/** What the archive's indexes reveal about one database, from its base snapshot up to a restore point. */
+/** The state of one database as derived from the archive's indexes, from its base snapshot up to a restore point. */
 
 import { IntTable } from '../../../base/lib/int-table.ts';
 import type { LogIndex } from '../../../core/raft/index.ts';
 import type { MergeBoundary } from '../format/merged-index.ts';
 import type { DatabaseSlots } from './snapshot-pages.ts';
 
-/** A transaction that set the size of the database, and thereby dropped all pages after it. */
+/** A transaction that set the database to `size` pages, which dropped any later pages. */
 interface Truncation {
   readonly entry: LogIndex;
   readonly size: number;
@@ -16,7 +16,7 @@ export class IndexedDatabase {
   readonly databaseKey: string;
   /** For each page, its newest record in the `PageIndex`, or 0. */
   readonly newestRecords: IntTable;
-  /** The live database. It is `this`, except in a copy from `copyForFork`, where it is the database that was copied. */
+  /** The database that later entries update: `this`, or the original if this object was made by `copyForFork`. */
   readonly live: IndexedDatabase;
   /** The last entry that applies to this state of the database. Later entries are ignored. */
   readonly lastEntry: LogIndex;
@@ -24,7 +24,7 @@ export class IndexedDatabase {
   lastForkIndex: LogIndex = 0;
   /** If this database is a fork, the state of its source when it was forked. */
   #forkSource: IndexedDatabase | undefined = undefined;
-  /** The size in the base snapshot, if the database is in it. */
+  /** The size in pages in the base snapshot, or undefined if the snapshot does not contain the database. */
   baseSize: number | undefined = undefined;
   /** The location of the pages in the base snapshot. Set only if the snapshot has format 2. */
   snapshotSlots: DatabaseSlots | undefined = undefined;
@@ -54,7 +54,7 @@ export class IndexedDatabase {
     return copy;
   }
 
-  /** If a page is inherited from the source of a fork, returns that source. Call it for pages that this database has not written. */
+  /** Returns the fork source from which `page` is inherited, if any. Call it only for pages that this database has not written. */
   forkSourceOf(page: number): IndexedDatabase | undefined {
     const origin = this.#forkSource;
     return origin !== undefined && this.lastTruncationOf(page) < origin.lastEntry ? origin : undefined;
@@ -70,7 +70,7 @@ export class IndexedDatabase {
     return this.#truncations.at(-1)?.size === 1;
   }
 
-  /** Boundaries must be added in the order of the log. A fork has an `origin`, the result of `copyForFork`. */
+  /** Boundaries must be added in log order. For a fork, `origin` is the result of the source database's `copyForFork`. */
   addBoundary(boundary: MergeBoundary, origin?: IndexedDatabase): void {
     if (boundary.isFirst) this.#transactionParts = [];
     this.#transactionParts.push(boundary);
@@ -92,7 +92,7 @@ export class IndexedDatabase {
     this.#truncations.push({ entry: boundary.entry, size });
   }
 
-  /** Returns the last entry that dropped a page, or 0. */
+  /** Returns the last entry that dropped `page` by truncating the database, or 0. */
   lastTruncationOf(page: number): LogIndex {
     let [low, high] = [0, this.#truncations.length];
     while (low < high) {
@@ -103,7 +103,7 @@ export class IndexedDatabase {
     return low === 0 ? 0 : this.#truncations[low - 1]!.entry;
   }
 
-  /** Whether an entry's pages count. False after `lastEntry`, and for part of a transaction uncommitted at the restore point. */
+  /** Whether the pages that `entry` wrote are visible: false after `lastEntry`, and for parts of an uncommitted transaction. */
   hasTakenEffect(entry: LogIndex): boolean {
     return entry <= this.lastEntry && this.#uncommittedEntries?.has(entry) !== true;
   }

@@ -13,7 +13,7 @@ const WINDOW_PAGES = 4096;
 /** A stream yields at most this many pages at a time. */
 const MAX_RANGE_PAGES = 256;
 
-/** The states of a page. A value of `FIRST_SLOT + n` means that the page is in slot n of the spool. */
+/** Page states: not fetched, all zeros, already yielded by `stream`, or `FIRST_SLOT + n` if in slot n of the spool. */
 const [ABSENT, ZEROS, CONSUMED, FIRST_SLOT] = [0, 1, 2, 3];
 
 /** Consecutive pages of a database. The consumer may keep and modify `bytes`. */
@@ -70,7 +70,7 @@ export class ArchivePageCache {
     }
   }
 
-  /** Must be called before any other use of these databases. Returns their sizes in pages. */
+  /** Opens these databases, which must be done before any other use of them. Returns their sizes in pages. */
   async open(keys: readonly string[]): Promise<number[]> {
     const sizes = await this.#reader.sizesOf(keys);
     for (const [position, key] of keys.entries()) {
@@ -83,7 +83,7 @@ export class ArchivePageCache {
     return (this.#existingKeys ??= new Set(this.#reader.keys)).has(key);
   }
 
-  /** Opens a database. If it did not exist, the result has no pages. */
+  /** Opens a database as of the restore point. If it did not exist then, the result has no pages. */
   async openVersion(key: string): Promise<ArchivedVersionPages> {
     const [size = 0] = await this.open(this.exists(key) ? [key] : []);
     return {
@@ -100,7 +100,7 @@ export class ArchivePageCache {
     return (this.#databases.get(key)?.pageStates.get(page) ?? ABSENT) !== ABSENT;
   }
 
-  /** Copies a page into `target`, or returns false if it has not been fetched. Page 1 states the correct size. */
+  /** Copies a page into `target`, or returns false if it has not been fetched. Corrects the page count in page 1. */
   read(key: string, page: number, target: Uint8Array): boolean {
     if (!this.has(key, page)) return false;
     const { size, pageStates } = this.#databases.get(key)!;
@@ -139,7 +139,7 @@ export class ArchivePageCache {
     return this.#fetch(key, 1, Infinity, onProgress);
   }
 
-  /** Forgets all pages if they take more than `maxBytes`, or if they have outgrown both memory and the disk. */
+  /** Empties the cache if it exceeds `maxBytes`, or if the spool is using extra memory because its file cannot grow. */
   trim(maxBytes: number): void {
     if (this.#spool.bytes <= maxBytes && !this.#spool.isShortOfDisk) return;
     this.#spool.clear();

@@ -1,10 +1,8 @@
 /**
- * Records where the pages of all databases are at a restore point (docs/internals/archive-format.md, "Reading"). Only
- * the indexes of merged objects, large chunks and a format 2 snapshot are read. Other chunks and format 1 snapshots have
- * no index, so they are read whole and their pages go to a spool.
- *
- * Each page has a list of records, newest first: one for each merged object that contains it, and one for each spooled
- * version. A record takes 8 bytes.
+ * Records where the pages of all databases are at a restore point (docs/internals/archive-format.md, "Reading"). For merged
+ * objects, large chunks and a format 2 snapshot, only the index is read. Other chunks and format 1 snapshots have no index,
+ * so they are read whole and their pages go to a `PageSpool`. Each page has a list of records, newest first: one for each
+ * merged object that contains it, and one for each spooled version. A record takes 8 bytes.
  */
 
 import { DecodeError } from '../../../base/lib/bytes.ts';
@@ -30,7 +28,7 @@ import { DatabaseSlots, SnapshotPages } from './snapshot-pages.ts';
 import type { StoredObject } from './sorted-listing.ts';
 import type { BaseSnapshot } from './timeline.ts';
 
-/** The entries of an indexed object that lie between the snapshot and the restore point. */
+/** The entries of a merged object or indexed chunk that lie between the snapshot and the restore point. */
 interface MergedSlice {
   readonly reader: ArchiveReader;
   readonly object: LogObject;
@@ -64,7 +62,7 @@ export class PageIndex {
     this.#spool = new PageSpool(spool);
   }
 
-  /** `logs` must be consecutive. The caller must close the index. Rejects with DqliteError or `FileError`. */
+  /** Indexes consecutive `logs`. The caller must close the index. Rejects with DqliteError or `FileError`. */
   static async of(
     logs: readonly ArchivedLog[],
     spool: SpoolOptions,

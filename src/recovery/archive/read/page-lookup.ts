@@ -24,7 +24,7 @@ export interface PageSink {
   put(key: string, page: number, bytes: Uint8Array | undefined): void;
 }
 
-/** The versions of one page in a block. `database` is its position in the object's index. */
+/** The versions of one page in a block. `database` is the position of the page's database in the object's index. */
 interface BlockPageVersions {
   readonly database: number;
   readonly page: number;
@@ -33,14 +33,14 @@ interface BlockPageVersions {
 }
 
 interface PageRequest {
-  /** `target` is the database whose page is requested, and `database` is searched. They differ if a fork inherits the page. */
+  /** `target` is the requested database, and `database` is the one being searched: its fork source if the page is inherited. */
   readonly target: IndexedDatabase;
   readonly database: IndexedDatabase;
   readonly page: number;
   readonly record: number;
 }
 
-/** Rejects with DqliteError or `FileError`. */
+/** Passes the pages of `runs` that `sink` wants to it, in any order. Rejects with DqliteError or `FileError`. */
 export async function lookUpPages(index: PageIndex, runs: readonly PageRun[], sink: PageSink): Promise<void> {
   let pending: PageRequest[] = [];
   for (const { key, first, count } of runs) {
@@ -87,7 +87,7 @@ function locate(index: PageIndex, target: IndexedDatabase, page: number, tried?:
 const snapshotSlot = (database: IndexedDatabase, page: number): number | undefined =>
   database.lastTruncationOf(page) > 0 ? undefined : database.snapshotSlots?.slotOf(page);
 
-/** Reads pages from log blocks. Returns the pages whose block had no version in effect, each with its next older record. */
+/** Reads pages from log blocks. If a block has no version of a page in effect, returns a request for its next older record. */
 async function readFromLogBlocks(
   index: PageIndex,
   inBlocks: ReadonlyMap<MergedBlock, readonly PageRequest[]>,

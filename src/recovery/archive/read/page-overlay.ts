@@ -1,4 +1,4 @@
-/** Later versions of a database, as the pages that commits have written over an earlier version. */
+/** Represents later versions of a database as a base version plus the pages that commits have written since. */
 
 import { assert } from '../../../base/lib/assert.ts';
 import { IntTable } from '../../../base/lib/int-table.ts';
@@ -26,7 +26,7 @@ export interface VersionPair {
   readonly before: ArchivedVersionPages;
   readonly after: ArchivedVersionPages;
   readonly changed: OverlayPages;
-  /** Fetches the page that `before` or `after` could not return. Rejects with DqliteError. */
+  /** Fetches the page for which `before.page` or `after.page` last returned undefined. Rejects with DqliteError. */
   fetchMissingPage(): Promise<void>;
 }
 
@@ -82,7 +82,7 @@ class PageSlots implements OverlayPages {
   }
 }
 
-/** A transaction is staged before it is committed, so that the versions before and after it can be compared. Throws like `PageSpool`. */
+/** Stages each transaction before committing it, so that the versions before and after can be compared. Throws like `PageSpool`. */
 export class PageOverlay {
   readonly #base: ArchivedVersionPages;
   readonly #spool: PageSpool;

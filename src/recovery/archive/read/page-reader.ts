@@ -1,6 +1,6 @@
 /**
- * Reads pages of the databases at a restore point, using range requests. Merging can replace log objects at any time,
- * and objects can be damaged. The reader then lists the archive again, builds a new index and continues.
+ * Reads pages of the databases at a restore point, using range requests. If an object is damaged, or a merge has replaced
+ * it, the reader lists the archive again, builds a new index and continues.
  */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
@@ -52,7 +52,7 @@ export class PageReader {
     }
   }
 
-  /** Passes pages to `sink` in any order, as they are stored in the log or the snapshot. */
+  /** Passes the pages of `runs` to `sink` in any order. Their bytes are exactly as stored in the log or the snapshot. */
   read(runs: readonly PageRun[], sink: PageSink): Promise<void> {
     return this.#withIndex(index => lookUpPages(index, runs, sink));
   }

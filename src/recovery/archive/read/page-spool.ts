@@ -9,7 +9,7 @@ export interface SpoolOptions {
   readonly open: (() => TemporaryFile) | undefined;
   /** The number of bytes kept in memory before the file is used. */
   readonly memoryBytes: number;
-  /** The limit for memory if the file cannot be used. */
+  /** The maximum number of bytes kept in memory if the file cannot be created or cannot grow. */
   readonly maxMemoryBytes: number;
 }
 
@@ -35,7 +35,7 @@ export class PageSpool {
     return (this.#slotCount - this.#freeSlots.length) * PAGE_SIZE;
   }
 
-  /** Whether pages are in memory because the file could not take them. */
+  /** Whether the spool has exceeded `memoryBytes` because its file could not be created or could not grow. */
   get isShortOfDisk(): boolean {
     return this.#memoryBytes >= this.#options.memoryBytes + SLAB_BYTES;
   }

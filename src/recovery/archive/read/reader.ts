@@ -28,7 +28,7 @@ export interface ReaderOptions {
   readonly run: RunJob;
   /** The maximum number of concurrent requests. The default suits background work on a node. */
   readonly parallel?: number;
-  /** Paths of objects that were missing or damaged. Readers can share the set. */
+  /** Paths of objects that were missing or damaged. Several readers can share this set. */
   readonly unreadable?: Set<string>;
 }
 
@@ -89,8 +89,9 @@ export class ArchiveReader {
   }
 
   /**
-   * Yields each item in order, with its result. Up to `parallel` fetches run at a time, and together they hold at most
-   * `maxBytes`, except for a single larger item. The consumer awaits each result, so it can continue after a failure.
+   * Yields each item in order, with the promise of its `fetch`. Up to `parallel` fetches run at a time, and together they
+   * hold at most `maxBytes`, except for a single larger item. The consumer awaits each promise, so it can continue after a
+   * failure.
    */
   *prefetched<Item, Result>(
     items: readonly Item[],
@@ -115,7 +116,7 @@ export class ArchiveReader {
     }
   }
 
-  /** Runs `work`, which reads the object at `path`. If the object is missing or damaged, later chains avoid it. */
+  /** Runs `work`, which reads the object at `path`. If it is missing or damaged, marks it unreadable and rethrows. */
   async withDamageTracking<Result>(path: string, work: () => Promise<Result>): Promise<Result> {
     try {
       return await work();

@@ -9,12 +9,12 @@ import type { ArchiveReader } from './reader.ts';
 import { readExtent, oldestObjects } from './spans.ts';
 import type { Timeline } from './timeline.ts';
 
-/** Consecutive entries that were all committed on the same side of the target time. */
+/** Consecutive entries that were all committed by the target time (`isBeforeTarget`), or all after it. */
 interface TimeSegment {
   readonly first: LogIndex;
   readonly last: LogIndex;
   readonly isBeforeTarget: boolean;
-  /** The commit time nearest to the target time. */
+  /** The segment's commit time that is nearest to the target time. */
   readonly ms: number;
 }
 

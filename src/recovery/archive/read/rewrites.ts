@@ -41,7 +41,7 @@ export async function openLastRewrite(
   return undefined;
 }
 
-/** Returns the greatest N for which a commit wrote all of the pages 1 to N. */
+/** Returns the greatest N such that the commit wrote every page from 1 to N. */
 function leadingPagesWritten({ pageNumbers }: ArchivedCommit): number {
   const isWritten = new Uint8Array(pageNumbers.length + 2);
   for (const page of pageNumbers) isWritten[page] = 1;
@@ -50,7 +50,7 @@ function leadingPagesWritten({ pageNumbers }: ArchivedCommit): number {
   return count;
 }
 
-/** Reads only indexes, so that an ordinary log is not read twice. */
+/** Whether `log` contains a large transaction. Reads only indexes, so that a log without one is not read twice. */
 async function hasLargeTransaction({ reader, timeline, after, last, database }: DatabaseLog): Promise<boolean> {
   const { chain } = await ArchivedLog.openAfter(reader, timeline, after, last);
   const [chunkIndexes, name] = [await reader.chunkIndexes(timeline, chain), encodeUtf8(database)];

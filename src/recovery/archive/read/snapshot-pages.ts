@@ -41,7 +41,7 @@ export class SnapshotPages {
     this.#snapshot = snapshot;
   }
 
-  /** Reads the blocks that hold `wanted`. For each block, `use` gets its items and a page lookup by slot. Rejects with DqliteError. */
+  /** Reads the blocks of the `wanted` slots. Calls `use` with each block's items and a slot-to-page lookup. Rejects with DqliteError. */
   read<Item extends { readonly slot: number }>(
     wanted: readonly Item[],
     use: (items: readonly Item[], pageIn: (slot: number) => Uint8Array | undefined) => void,

@@ -1,7 +1,7 @@
 /**
- * A directory whose object names begin with a log index. Object stores list only in ascending order, so finding the
- * last object, or the one for a given time, requires a search. It takes a logarithmic number of requests and keeps at
- * most two pages in memory.
+ * A directory whose object names begin with a log index. Object stores list only in ascending order, so finding the last
+ * object, or the one for a given time, requires a search. The search takes a logarithmic number of requests and keeps at
+ * most two pages of names in memory.
  */
 
 import type { ObjectStore } from '../../../base/host/types.ts';
@@ -50,7 +50,7 @@ export class SortedListing<Name> {
     }
   }
 
-  /** Returns the items of whole pages from `start` onward. Stops after a page whose last item fails `isWanted`. */
+  /** Lists whole pages from `start`, until a page's last item fails `isWanted`. The result is not filtered. */
   async listFrom(start: LogIndex, isWanted: (item: Name) => boolean = () => true): Promise<StoredObject<Name>[]> {
     const found: StoredObject<Name>[] = [];
     for await (const items of this.pages(start)) {
@@ -79,7 +79,7 @@ export class SortedListing<Name> {
     return [...earlier, ...page.items];
   }
 
-  /** Searches from `start` for where `isBefore` becomes false. Returns an item's index at most `span` before that. */
+  /** Searches from `start` for where `isBefore` becomes false. Returns a log index at most `span` before that point. */
   async #search(isBefore: (item: Name) => boolean, start: LogIndex, span: number): Promise<LogIndex> {
     let [low, high, step] = [start, Infinity, span];
     while (high - low > span) {

@@ -35,7 +35,7 @@ async function hasSuperseded(
   const { beganMs } = later.start;
   const [endMs, laterEndMs = beganMs] = await Promise.all([earlier, later].map(async t => (await readExtent(t))?.toMs));
   if (endMs === undefined) return beganMs <= timeMs || (await lastCommitTimeUpTo(reader, later, timeMs)) > -Infinity;
-  // A date in the reader's future is wrong, unless `timeMs` comes from the same wrong clock.
+  // A date after `nowMs` must come from a wrong clock. Trust it only if `timeMs` is in the future too.
   const isFuture = (ms: number): boolean => timeMs <= nowMs && ms > nowMs + MAX_CLOCK_SKEW_MS;
   if (timeMs < beganMs) {
     const isDatedAhead = isFuture(beganMs) || beganMs > laterEndMs + MAX_CLOCK_SKEW_MS;
@@ -46,7 +46,7 @@ async function hasSuperseded(
   if (endMs <= beganMs || isFuture(endMs)) return true;
   const laterMs = Math.max(beganMs, await lastCommitTimeUpTo(reader, later, Math.max(timeMs, endMs)));
   if (laterMs > endMs) return true;
-  // If the later timeline's commits skip the rest of the earlier timeline, its clock was corrected in between.
+  // If the later timeline's commit times jump over those of the earlier one, its clock was corrected in between.
   const isSkipped =
     timeMs <= Math.max(endMs, laterEndMs) && (await lastCommitTimeUpTo(reader, earlier, timeMs)) > laterMs;
   if (isSkipped || timeMs === endMs) return false;

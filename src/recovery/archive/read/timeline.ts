@@ -32,7 +32,7 @@ export interface SnapshotPart {
 /** A base snapshot whose objects all exist. `size` is their total size in bytes. */
 export interface BaseSnapshot extends StoredObject<BaseSnapshotName> {
   readonly parts: readonly SnapshotPart[];
-  /** Undefined for format 1. */
+  /** The path of the snapshot's index object. Undefined for format 1, which has no index. */
   readonly indexPath: string | undefined;
 }
 
@@ -96,7 +96,7 @@ export class Timeline {
     return [...chunks, ...(await this.merged.listFrom(first, object => object.first <= last))];
   }
 
-  /** Returns the existing indexes of these objects, by chunk path. */
+  /** Returns the stored index objects of the large chunks among `objects`, keyed by chunk path. */
   async chunkIndexesOf(objects: readonly LogObject[]): Promise<Map<string, StoredObject<ChunkName>>> {
     const large = objects.filter(({ kind, size }) => kind === 'chunk' && size >= MIN_INDEXED_BYTES);
     if (large.length === 0) return new Map();

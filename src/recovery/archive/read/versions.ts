@@ -46,16 +46,17 @@ interface LoggedCommand {
   readonly command: FramesCommand;
 }
 
-/** The earlier versions of this many written pages are fetched together. */
+/** Commands are read in batches of about this many pages, whose previous versions are then fetched together. */
 const BATCH_PAGES = 1024;
-/** A large transaction's old pages are fetched in bulk only after this many single fetches, as many readers need only a few. */
+/** A large transaction's old pages are fetched in bulk only after this many single fetches: many callers need only a few. */
 const MAX_SINGLE_FETCHES = 8;
 /** The page cache of the base version is cleared at this size, so that a long walk does not fill the disk. */
 const MAX_CACHE_BYTES = 1024 * 1024 * 1024;
 
 /**
- * Yields each commit in `log`. `base` is the result of `Archive.logsAt` for `log.after`. `onPages` counts each written page up to
- * twice: when it is read, and when its earlier version is read. Rejects with DqliteError or `FileError`.
+ * Yields each commit in `log`. `base` is the result of `Archive.logsAt` for `log.after`. `onPages` reports progress, and
+ * counts each written page up to twice: when it is read, and when its earlier version is read. Rejects with DqliteError or
+ * `FileError`.
  */
 export async function* walkCommits(
   base: readonly ArchivedLog[],
@@ -117,7 +118,7 @@ interface DatabaseOverlay {
   hasStagedParts: boolean;
 }
 
-/** The current versions of the databases, which share one restore point so that the archive is indexed only once. */
+/** Tracks each database's version in `walkCommits`. They share one restore point, so the archive is indexed once. */
 class VersionCursor {
   readonly #spool: SpoolOptions;
   readonly #states = new Map<string, DatabaseOverlay>();
@@ -129,7 +130,7 @@ class VersionCursor {
     this.continueFrom(first);
   }
 
-  /** Moves the databases to a later restore point, except for those inside a transaction. */
+  /** Makes `next` the base version of every database, except those in the middle of a large transaction. */
   continueFrom(next: PageCacheHandle): void {
     this.#bases.push({ ...next, writtenPages: new PageSpool(this.#spool) });
     for (const [key, { hasStagedParts }] of this.#states) if (!hasStagedParts) this.#states.delete(key);
@@ -201,7 +202,7 @@ async function openCache(logs: readonly ArchivedLog[], spool: SpoolOptions): Pro
   return { cache, close: () => [cache, pages].forEach(part => part.close()) };
 }
 
-/** `logs` is the result of `Archive.logsAt`. The caller must close the result. Rejects like `walkCommits`. */
+/** Opens a database as of `logs` (from `Archive.logsAt`). The caller must close it. Rejects like `walkCommits`. */
 export async function openVersion(
   logs: readonly ArchivedLog[],
   database: string,
@@ -239,7 +240,7 @@ async function* batchesOf(log: DatabaseLog<DatabaseSelector>, isCombined: boolea
   }
 }
 
-/** Merging can replace objects at any time, so a failed read continues with a new listing. */
+/** Yields the wanted commands in batches. A merge can replace objects, so a failed read resumes with a new listing. */
 async function* readBatches(
   log: Omit<DatabaseLog, 'database'>,
   isWanted: NamePredicate,
@@ -320,7 +321,7 @@ function* batchesIn(
   if (batch.length > 0) yield batch;
 }
 
-/** An object with fewer blocks is not worth the additional requests. */
+/** A merged object with fewer blocks is read whole, because a partial read is not worth its additional requests. */
 const MIN_BLOCKS_FOR_PARTIAL_READ = 4;
 
 /** Reads the blocks that `slice` needs for the database at index position `database`. Returns undefined if a full read is cheaper. */

@@ -36,7 +36,7 @@ export class ChunkWriter {
   readonly timelines: Timeline[];
   /** The last archived entry; undefined until the first `findArchiveEnd`. */
   lastArchivedIndex: LogIndex | undefined = undefined;
-  /** A wall-clock lower bound for the commit times of all entries after `lastArchivedIndex`, if one is known. */
+  /** A lower bound on the wall-clock commit times of all entries after `lastArchivedIndex`, if one is known. */
   commitTimeFloorMs: number | undefined = undefined;
   /** Whether `findArchiveEnd` must run before the next `write`. */
   isArchiveEndStale = true;
@@ -53,7 +53,7 @@ export class ChunkWriter {
   #hasBranched = false;
   #keys: (ArchiveKeys & { readonly secrets: string }) | undefined = undefined;
 
-  /** `requestSnapshot` is called with the index after which the archived log resumes following a gap. */
+  /** `requestSnapshot` is called when the writer skips a gap, with the index of the last skipped entry. */
   constructor(
     options: ArchiverOptions,
     cluster: string,
@@ -88,7 +88,7 @@ export class ChunkWriter {
     this.#suspectEntry ??= suspect;
   }
 
-  /** Returns the keys, and stores them under any new secret. With `isFresh`, also checks that they are still stored. */
+  /** Returns the archive keys, and stores them under any new secret. `isFresh` also checks that they still exist. */
   async keys(isFresh = false): Promise<ArchiveKeys> {
     const { objects, random } = this.#options;
     const secrets = this.#options.secrets();
@@ -137,7 +137,7 @@ export class ChunkWriter {
     if (!(await this.#checkHistory())) return false;
     // Store the keys under a new secret before writing anything else, so that this secret can decrypt the archive.
     if (this.lastArchivedIndex! < node.appliedIndex) await this.keys();
-    // Use a fixed target. Otherwise a steady write load would cause one chunk per round trip and an endless loop.
+    // Use a fixed target. Otherwise steady writes would keep this loop running forever, one chunk per round trip.
     for (const target = node.appliedIndex; this.lastArchivedIndex! < target;) {
       if (this.lastArchivedIndex! < node.log.firstIndex - 1) this.#skipGap();
       else await this.#writeChunk(this.lastArchivedIndex! + 1);
@@ -190,7 +190,7 @@ export class ChunkWriter {
     return true;
   }
 
-  /** Skips to the node's snapshot. The log has been compacted, so the entries before the snapshot can never be restored. */
+  /** Skips to the node's snapshot, because the log has compacted the entries before it. They are lost as restore points. */
   #skipGap(): void {
     const { node, logger } = this.#options;
     const { index, term } = node.log.snapshot!;

@@ -16,7 +16,7 @@ import type { MemberFormats } from '../member-formats.ts';
 const INTERVAL_MS = 5 * MINUTE_MS;
 /** The query interval while the leader is not known to archive. It is shorter because the leader's deputy may stop at any time. */
 const DEPUTY_INTERVAL_MS = MINUTE_MS;
-/** Under a dqlite-node leader, a follower learns the real identity well within this time. */
+/** The wait before creating a provisional identity. A dqlite-node leader sends the real one well within this time. */
 const IDENTITY_WAIT_MS = 5000;
 const ID_BYTES = 16;
 
@@ -93,7 +93,7 @@ export class ArchiveDeputy {
     }
   }
 
-  /** Partitioned members may have chosen different IDs. They converge on the lowest. */
+  /** Agrees on a provisional cluster ID. Partitioned members may choose different IDs, so all adopt the lowest. */
   async #agreeOnId(members: readonly MemberArchiveInfo[], mayCreate: boolean): Promise<void> {
     const { node, random } = this.#options;
     const real = members.find(({ clusterId }) => clusterId !== undefined)?.clusterId;

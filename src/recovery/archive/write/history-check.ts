@@ -25,8 +25,8 @@ export function relationByTerm(node: ArchivedNode, { last, term }: EntryRef): Hi
 }
 
 /**
- * Like `relationByTerm`, but also compares the content, because a cluster reuses terms if all its members revert to older copies.
- * A confirmed leader has every committed entry, so it treats an entry beyond its log as foreign. A follower cannot.
+ * Like `relationByTerm`, but also compares the content, because a cluster reuses terms if all its members revert to older
+ * copies. An entry beyond the log is foreign only for a confirmed leader, which is known to have every committed entry.
  */
 export async function relationByContent(
   node: ArchivedNode,

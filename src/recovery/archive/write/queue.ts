@@ -1,4 +1,4 @@
-/** Limits how much unarchived log is kept. Commits take precedence over restore points, so the limit shrinks before the disk fills. */
+/** Limits how much unarchived log is kept. The limit shrinks before the disk fills, because commits matter more than restore points. */
 
 import { MIB } from '../../../base/lib/bytes.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
@@ -8,7 +8,7 @@ import type { ArchivedNode, ArchiverOptions } from '../archived-node.ts';
 const MAX_BACKLOG_BYTES = 1024 * MIB;
 /** The log retains about this much even without an archive, so a lower limit would lose restore points and free nothing. */
 const MIN_BACKLOG_BYTES = 80 * MIB;
-/** Disk space kept free for the next snapshot and the log before it, because entries can be removed only up to a snapshot. */
+/** Disk space kept free for the next snapshot and the entries until then, because only a snapshot lets the log shrink. */
 export const DISK_RESERVE_BYTES: number = 256 * MIB;
 const MEASURE_INTERVAL_MS = 1000;
 
@@ -18,7 +18,7 @@ type BacklogOptions = Pick<ArchiverOptions, 'clock' | 'freeBytes'> & {
 
 export class ArchiveBacklog {
   readonly #options: BacklogOptions;
-  /** The log's size plus the free space. Appends do not change this sum, so it stays valid under any write load. */
+  /** The log's size plus the free disk space. Appends do not change this sum, so it stays accurate between measurements. */
   #logCapacityBytes = Infinity;
   #nextMeasureMs = -Infinity;
 
@@ -51,7 +51,7 @@ export class ArchiveBacklog {
     return [{ kind: 'archive-queue-limited', severity: 'warning', message }];
   }
 
-  /** Measures the free space in the background, unless that was done a moment ago. */
+  /** Measures the free disk space in the background, at most once per `MEASURE_INTERVAL_MS`. */
   measureFreeSpace(): void {
     const { clock, node, freeBytes } = this.#options;
     if (freeBytes === undefined || clock.monotonicMs() < this.#nextMeasureMs) return;

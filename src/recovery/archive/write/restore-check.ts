@@ -20,9 +20,9 @@ import type { ChunkWriter } from './chunk-writer.ts';
 import { lastEntryRef, relationByTerm, type EntryRef } from './history-check.ts';
 
 const INTERVAL_MS = MINUTE_MS;
-/** Without new entries, a passing result is extended for up to this long without a request. */
+/** While no entries are archived, a passing result is renewed without a new check for up to this long. */
 const MAX_IDLE_EXTENSION_MS = 5 * MINUTE_MS;
-/** A result is valid for this long after its check or its last extension. */
+/** A result is valid for this long after it was checked or last renewed. */
 const RESULT_TTL_MS = 90_000;
 /** Objects must be missing for this long before a base snapshot replaces them, because a listing can lag. */
 const GAP_CONFIRMATION_MS = 10_000;
@@ -38,17 +38,17 @@ export interface RestoreCheckDependencies {
 }
 
 export class RestoreCheck {
-  /** Unavailable entries that a restore needs. If `first` is 1, the archive has no usable base snapshot. */
+  /** Entries that a restore needs but the archive is missing. If `first` is 1, the archive has no usable base snapshot. */
   missingRange: LogGap | undefined = undefined;
   readonly #options: ArchiverOptions;
   readonly #writer: ChunkWriter;
   readonly #deps: RestoreCheckDependencies;
   /** The term in which this node is responsible for archiving. */
   #term: Term | undefined = undefined;
-  /** Changes whenever the result of a running check becomes outdated. */
+  /** Incremented to invalidate the result of a check that is still running. */
   #generation = 0;
   #checkedMs = -Infinity;
-  /** The last check, if it found nothing wrong. */
+  /** The last archived entry and the start time of the last check, if that check passed. */
   #lastSuccess: { readonly end: LogIndex; readonly startMs: number } | undefined = undefined;
   #failure: string | undefined = undefined;
   /** The last entry that a listing has shown. If an entry up to this index is missing later, a lagging listing is not the cause. */
@@ -163,7 +163,7 @@ export class RestoreCheck {
     return { snapshot, chain: chain.filter(({ object }) => object.size > 0) };
   }
 
-  /** Decrypts one object of each new base snapshot, because names do not show that a lost key was replaced. */
+  /** Decrypts one object of each new base snapshot, because a listing does not reveal that its key was lost. */
   async #isBaseUsable(reader: ArchiveReader, { snapshot, chain }: SnapshotAndLog): Promise<boolean> {
     const { indexPath, parts = [] } = snapshot ?? {};
     const path = snapshot?.path ?? chain[0]?.object.path;
@@ -185,7 +185,7 @@ export class RestoreCheck {
     return true;
   }
 
-  /** `end`: the last archived entry when the check began. Returns the time until the next check. */
+  /** `end` is the last archived entry when the check began. Returns the delay until the next check. */
   #evaluate({ snapshot, chain }: SnapshotAndLog, end: LogIndex, startMs: number): number {
     const { node, logger } = this.#options;
     const base = snapshot?.index ?? 0;
@@ -201,7 +201,7 @@ export class RestoreCheck {
     if (this.#suspectedGap?.first !== gap.first) this.#suspectedGap = { first: gap.first, sinceMs: startMs };
     const isConfirmed = startMs - this.#suspectedGap.sinceMs >= GAP_CONFIRMATION_MS;
     const isLoss = gap.first <= this.#listedIndex;
-    // The previous result stays valid for a while, so a listing that merely lags causes no report.
+    // Check again before reporting the gap, because the listing may just be lagging. The previous result is still valid.
     if (!isConfirmed && !isLoss && this.#listedIndex > 0 && this.missingRange === undefined) return GAP_CONFIRMATION_MS;
     if (isLoss && this.missingRange === undefined) {
       logger.error(gap, 'objects have disappeared from the archive: repairing it');

@@ -12,8 +12,8 @@ export class CommitTimestamps {
   /** The newest entry whose commit was observed. */
   #lastIndex: LogIndex;
   /**
-   * The resolution of the times. Commits get the latest time in their interval, so a restore may omit a slightly earlier
-   * commit but never includes a later one.
+   * The resolution of the recorded times. All commits in one interval get the latest of their times, so a restore may omit a
+   * slightly earlier commit but never includes a later one.
    */
   #intervalMs = 1;
 
@@ -77,7 +77,7 @@ export class CommitTimestamps {
 
 export interface EntryAge {
   readonly ms: number;
-  /** If false, the entry may be older than `ms` by any amount. */
+  /** If false, `ms` is only a lower bound on the entry's age. */
   readonly isExact: boolean;
 }
 
@@ -108,7 +108,7 @@ export class ArchiveLag {
     this.#lastCatchUpIndex = this.#options.node.appliedIndex;
   }
 
-  /** Returns the time since an entry's commit. `floorMs`, a wall-clock lower bound, is used if this node did not observe the commit. */
+  /** Returns an entry's age. If this node did not observe the commit, uses `floorMs`, a wall-clock lower bound on the commit time. */
   ageOf(index: LogIndex, floorMs: number | undefined): EntryAge {
     const { node, clock } = this.#options;
     if (index > node.appliedIndex) return { ms: 0, isExact: true };

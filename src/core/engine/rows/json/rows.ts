@@ -26,13 +26,13 @@ export interface ValueStyle {
   readonly null: Uint8Array;
   /** Whether the base64 of a BLOB has no padding. */
   readonly isUnpadded?: boolean;
-  /** Replaces an infinite REAL. By default it is written as `1e999`, which many parsers convert to infinity. */
+  /** The JSON for an infinite REAL. The default is `1e999`, which many parsers convert to infinity. */
   readonly infinite?: Uint8Array;
 }
 
 export const delimiters = (before: string, after: string): Delimiters => [encodeUtf8(before), encodeUtf8(after)];
 
-/** A list with one item per column: either its full description or a single field. */
+/** A placeholder in `RowStyle.head` for a JSON array of the columns: their full descriptions, or one field of each. */
 export interface ColumnList {
   readonly columns: 'all' | keyof ResultColumn;
 }
