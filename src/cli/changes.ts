@@ -28,7 +28,7 @@ export async function showChanges(
       break;
     }
     count++;
-    const rows = tables === undefined ? '' : `; ${countsText(change as HistoryEntry)}`;
+    const rows = tables === undefined ? '' : `; ${rowCountsText(change as HistoryEntry)}`;
     console.log(`  entry ${change.entry}, ${isoTime(change.timeMs)}: ${countWithNoun(change.pages, 'page')}${rows}`);
   }
   if (newest === undefined) {
@@ -44,7 +44,7 @@ export async function showChanges(
   return 0;
 }
 
-export function countsText({ tables, schema, virtualTables }: HistoryEntry): string {
+export function rowCountsText({ tables, schema, virtualTables }: HistoryEntry): string {
   const parts = tables.map(({ table, ...counts }) => {
     const kinds = Object.entries(counts).flatMap(([kind, count]) => (count > 0 ? `${count} ${kind}` : []));
     return `${table}: ${kinds.join(', ')}`;

@@ -42,7 +42,7 @@ export async function run(args: string[]): Promise<number> {
   const session = await SqlSession.open(access, host.clock, database, () => signal);
   try {
     await session.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
-    if (listed === undefined) await checkEmpty(session, database);
+    if (listed === undefined) await checkDeleted(session, database);
   } catch (error) {
     if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_READONLY_FROZEN) throw error;
     await access.cluster.deleteFrozen(database);
@@ -54,7 +54,7 @@ export async function run(args: string[]): Promise<number> {
 }
 
 /** Throws if the database still has a schema. Older versions of C dqlite silently ignore `PRAGMA delete_database`. */
-async function checkEmpty(session: SqlSession, database: string): Promise<void> {
+async function checkDeleted(session: SqlSession, database: string): Promise<void> {
   let count = 0;
   for await (const rows of (await session.query('SELECT 1 FROM sqlite_master LIMIT 1')).batches) count += rows.length;
   if (count === 0) return;

@@ -28,7 +28,7 @@ export class FailoverWriter {
 
   private constructor(client: Client) {
     this.#client = client;
-    this.#finished = this.#run().catch((error: unknown) => {
+    this.#finished = this.#writeLoop().catch((error: unknown) => {
       this.#failure = error;
       this.#wake?.();
     });
@@ -66,7 +66,7 @@ export class FailoverWriter {
     return { acknowledged: this.#acknowledgedIds.size, unconfirmed: this.#unconfirmedCount, found: found.size, lost };
   }
 
-  async #run(): Promise<void> {
+  async #writeLoop(): Promise<void> {
     while (!this.#isStopped) {
       const id = this.#nextId++;
       try {

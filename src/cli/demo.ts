@@ -47,7 +47,7 @@ const PLANETS: readonly (readonly [name: string, discovered: number | null, radi
   ['Neptune', 1846, 24622, 16],
 ];
 
-const QUERY = 'SELECT name, radius_km, moons FROM planet ORDER BY radius_km DESC LIMIT 3';
+const SAMPLE_QUERY = 'SELECT name, radius_km, moons FROM planet ORDER BY radius_km DESC LIMIT 3';
 
 /** A node in its own process. */
 class DemoNode {
@@ -162,7 +162,7 @@ async function runDemo(
     if (!isOnce) console.log(`\nWatch them in a browser: ${page}`);
     const isWatched = !isOnce && (openInBrowser(page) || process.stdout.isTTY);
     await loadSampleData(client);
-    await printQuery(client, QUERY);
+    await printQuery(client, SAMPLE_QUERY);
     if (!isOnce) void simulateVisitors(client);
     await demonstrateFailover(client, nodes, isWatched ? VIEWING_PAUSE_MS : 0);
     if (isOnce) return;

@@ -6,7 +6,7 @@ import type { Change, HistoryEntry } from '../recovery/point-in-time/index.ts';
 import { entryJson, historyWindows, openEntry, rowJson } from '../recovery/point-in-time/internal.ts';
 import type { EntryRow, HistoryDatabases, HistoryOptions, PastOptions } from '../recovery/point-in-time/internal.ts';
 import { restorePointOptionsOf, ARCHIVE_READER_OPTIONS } from './archive-reader.ts';
-import { countsText, isoTime } from './changes.ts';
+import { rowCountsText, isoTime } from './changes.ts';
 import { CONNECTION_OPTIONS } from './connection-options.ts';
 import { matchOption } from './match.ts';
 import { restorePointOption } from './restore-point.ts';
@@ -41,7 +41,7 @@ The helper tables dqlite_lock, dqlite_message and dqlite_once are shown only wit
 ${optionsHelp(OPTIONS)}`;
 
 /** The default of `--limit`, chosen to fit on one screen. */
-const DEFAULT_COUNT = 20;
+const DEFAULT_LIMIT = 20;
 const MAX_VALUE_LENGTH = 60;
 
 interface OutputOptions {
@@ -56,7 +56,7 @@ export async function run(args: string[]): Promise<number> {
   const database = match === undefined ? positionalArguments(positionals, ['database'])[0] : { match };
   const { entry, 'min-rows': minRows, table: tables, json: isJson = false } = values;
   const [since, until] = (['since', 'until'] as const).map(name => restorePointOption(values[name], Date.now(), name));
-  const output = { limit: (values.limit ?? (isJson ? 0 : DEFAULT_COUNT)) || Infinity, isJson };
+  const output = { limit: (values.limit ?? (isJson ? 0 : DEFAULT_LIMIT)) || Infinity, isJson };
   if (tables?.includes('') === true) throw new UsageError('--table requires a name');
   const options = { ...restorePointOptionsOf(values, until), onLag: warnOfArchiveLag };
   if (entry === undefined) await showCommits(options, database, { tables, minRows, since }, output);
@@ -96,7 +96,7 @@ async function showCommits(
       if (count++ === limit) return showNext(entry);
       const earlier = entry.isAbandoned ? ' (earlier timeline)' : '';
       const where = entry.database === undefined ? '' : `, ${entry.database}`;
-      const text = `entry ${entry.entry}${earlier}, ${isoTime(entry.timeMs)}${where}: ${countsText(entry)}`;
+      const text = `entry ${entry.entry}${earlier}, ${isoTime(entry.timeMs)}${where}: ${rowCountsText(entry)}`;
       if (!(await writeLine(isJson ? JSON.stringify(entryJson(entry)) : text))) return;
     }
     if (count === limit && nextLarge !== undefined) return showNext(nextLarge);

@@ -265,10 +265,18 @@ function databaseLines({ databases }: DirectorySurvey): string[] {
 export function entryText(entry: EntryReport): string {
   const { index, term, type, size, file, offset, checksum } = entry;
   const location = `${size} bytes at ${file}:${offset}, checksum ${checksum}`;
-  return `${index}  term ${term}  ${type}  ${contentText(entry)}${location}`;
+  return `${index}  term ${term}  ${type}  ${entryContentText(entry)}${location}`;
 }
 
-function contentText({ command, database, pageNumbers, part, source, configuration, damage }: EntryReport): string {
+function entryContentText({
+  command,
+  database,
+  pageNumbers,
+  part,
+  source,
+  configuration,
+  damage,
+}: EntryReport): string {
   if (damage !== undefined) return `INVALID: ${damage}; `;
   if (configuration !== undefined) {
     return `${configuration.servers.map(({ id, address, role }) => `${id} ${address} ${role}`).join(', ')}; `;

@@ -34,7 +34,7 @@ export function matchOption({ match, concurrency }: OptionValues<typeof MATCH_OP
 }
 
 /** Erases the progress bar, then prints a line. */
-export function printLine(print: (line: string) => void, line: string): void {
+export function printAboveProgress(print: (line: string) => void, line: string): void {
   if (process.stderr.isTTY) process.stderr.write('\r\u001B[K');
   print(line);
 }
@@ -58,7 +58,7 @@ export async function runOnMatchingDatabases<T>(
         signal: controller.signal,
         onProgress: ({ database, result, done, total }) => {
           for (const line of result === undefined ? [] : task.formatResult(result))
-            printLine(console.log, `${database}: ${line}`);
+            printAboveProgress(console.log, `${database}: ${line}`);
           update(done, total, `${done} of ${total}`);
           if (process.stderr.isTTY || performance.now() - lineMs < PROGRESS_LINE_INTERVAL_MS) return;
           lineMs = performance.now();

@@ -5,7 +5,7 @@ import { connect, connectMany } from '../client/index.ts';
 import type { Client, Databases, MigrateOptions, ConnectOptions, MigrationStatus } from '../client/index.ts';
 import { isProblem } from '../client/internal.ts';
 import { clientProtectionOf, CONNECTION_OPTIONS, serversOf } from './connection-options.ts';
-import { MATCH_OPTIONS, matchOption, printLine, runOnMatchingDatabases } from './match.ts';
+import { MATCH_OPTIONS, matchOption, printAboveProgress, runOnMatchingDatabases } from './match.ts';
 import { flag, repeated, text, optionsHelp, parseArguments, type OptionValues } from './options.ts';
 import { positionalArguments, UsageError } from './usage.ts';
 
@@ -44,7 +44,7 @@ export async function run(args: string[]): Promise<number> {
   if (matchOption(values) !== undefined) {
     const [directory] = positionalArguments(positionals, ['directory']);
     await using databases = await connectMany(access());
-    return await (status ? printStatuses : migrateMatching)(databases, directory, values);
+    return await (status ? printMatchingStatuses : migrateMatching)(databases, directory, values);
   }
   const [database, directory] = positionalArguments(positionals, ['database', 'directory']);
   if (/[*?]/.test(database)) await checkNotPattern(database, access());
@@ -95,7 +95,7 @@ function migrateMatching(
 ): Promise<number> {
   const { baseline = false, to, 'dry-run': dryRun = false, 'ignore-history': ignoreHistory } = values;
   const warning = (message: string, database: string): void =>
-    printLine(console.error, `dqlite-node: warning: ${database}: ${message}`);
+    printAboveProgress(console.error, `dqlite-node: warning: ${database}: ${message}`);
   const [present, past] = baseline ? ['mark migrations in', 'Marked migrations in'] : ['migrate', 'Migrated'];
   return runOnMatchingDatabases<string[]>(values, {
     title: 'migrating',
@@ -110,7 +110,7 @@ function migrateMatching(
 }
 
 /** Runs `migrate --status --match`. Prints only the migrations that are pending or have a problem. */
-async function printStatuses(
+async function printMatchingStatuses(
   databases: Databases,
   directory: string,
   values: OptionValues<typeof OPTIONS>,

@@ -2,7 +2,7 @@
 
 import { formatBytes } from '../base/lib/bytes-text.ts';
 
-const INTERVAL_MS = 100;
+const REDRAW_INTERVAL_MS = 100;
 const BAR_WIDTH = 24;
 
 /** Updates the progress bar. `detail` is shown after the bar. Without it, `done` and `total` must be bytes. */
@@ -15,7 +15,7 @@ export async function withProgress<T>(title: string, work: (update: ProgressCall
   const update: ProgressCallback = (done, total, detail) => {
     if (!process.stderr.isTTY) return;
     const nowMs = performance.now();
-    if (nowMs - lastMs < INTERVAL_MS) return;
+    if (nowMs - lastMs < REDRAW_INTERVAL_MS) return;
     lastMs = nowMs;
     isDrawn = true;
     const part = total > 0 ? Math.min(1, done / total) : 1;

@@ -4,7 +4,7 @@ import { statSync } from 'node:fs';
 import { nodejsHost } from '../base/host/index.ts';
 import { countWithNoun } from '../base/lib/counted.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import { checkDirectory, checkOutput, clusterListText, shortId } from '../recovery/index.ts';
+import { checkDirectoryIsFree, checkOutput, clusterListText, shortId } from '../recovery/index.ts';
 import { listClusters, listMoments } from '../recovery/point-in-time/index.ts';
 import type { PastOptions, PlaceOptions, Span } from '../recovery/point-in-time/index.ts';
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
@@ -53,7 +53,7 @@ export async function run(args: string[]): Promise<number> {
     return database === undefined ? listArchive(options) : showChanges({ ...options, at }, database, '--at');
   }
   const target = outputPath(dir, address, positionals);
-  if (dir !== undefined) await checkDirectory(nodejsHost(), dir);
+  if (dir !== undefined) await checkDirectoryIsFree(nodejsHost(), dir);
   else if (database !== undefined) await checkOutput({ files: nodejsHost().files, path: target, force });
   else checkOutputDirectory(target);
   const past = await openRestorePoint({ ...options, at });

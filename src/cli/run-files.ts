@@ -5,22 +5,22 @@ import { readEnvOptional } from '../base/lib/environment.ts';
 import { messageOf } from '../base/lib/errors.ts';
 import type { Cluster } from '../client/index.ts';
 import {
-  beginWithoutFiles,
+  invalidateFileImport,
   GlobHistory,
   maxFileAgeOf,
   FileGlobs,
   FileService,
-  findGlobChange,
+  globRootChangeError,
   hookRequireFlag,
   ReplicationCheck,
-  mayDelete,
+  isDeleteAllowed,
   parseGlobs,
   pathWithShim,
   ReplicatedFiles,
   SetupVerifier,
   SupervisedFiles,
   type FilesOptions,
-  type WithoutFilesOptions,
+  type InvalidateImportOptions,
 } from '../drivers/register/index.ts';
 import type { Node } from '../node/index.ts';
 import type { OptionValues } from './options.ts';
@@ -34,7 +34,7 @@ const WEEK_SECONDS = 7 * 86_400;
 /** How long starting the application waits for fresh database copies. The hook also refreshes a copy on access. */
 const COPY_REFRESH_TIMEOUT_MS = 200;
 /** How long the lease is kept after the application exits, to record that it is suspended. On a timeout, that is recorded later. */
-const RECORD_SUSPENSION_MS = 10_000;
+const RECORD_SUSPENSION_TIMEOUT_MS = 10_000;
 /** How long the application may take to load the hook before the supervisor reports a problem. */
 const HOOK_LOAD_TIMEOUT_MS = 2000;
 
@@ -66,7 +66,7 @@ type FileStoreContext = Pick<RunContext, 'node' | 'cluster' | 'nodeOptions' | 'a
 const storeOptionsOf = (
   { node, cluster, nodeOptions, application }: FileStoreContext,
   files: ReplicatedFiles,
-): WithoutFilesOptions => ({
+): InvalidateImportOptions => ({
   application,
   cluster,
   record: new GlobHistory(nodeOptions.directory, files),
@@ -78,7 +78,7 @@ export async function prepareWithoutFiles(
   context: FileStoreContext,
   { epoch, signal }: StartingInstance,
 ): Promise<undefined> {
-  await beginWithoutFiles(storeOptionsOf(context, new ReplicatedFiles([])), epoch, signal);
+  await invalidateFileImport(storeOptionsOf(context, new ReplicatedFiles([])), epoch, signal);
 }
 
 export class FileReplication {
@@ -92,7 +92,7 @@ export class FileReplication {
   readonly #clock = nodejsHost().clock;
   #findGlobChange: (() => string | undefined) | undefined = undefined;
   #running:
-    | { readonly supervised: SupervisedFiles; readonly machine: Machine; readonly store: WithoutFilesOptions }
+    | { readonly supervised: SupervisedFiles; readonly machine: Machine; readonly store: InvalidateImportOptions }
     | undefined = undefined;
 
   /** Resolves with undefined if no files are to be replicated. Rejects with UsageError. */
@@ -122,9 +122,9 @@ export class FileReplication {
       const setup = new SetupVerifier({ ...launch, files: databases, globs: fileGlobs, env });
       const files = new FileReplication(databases, service, setup, age ?? env['DQLITE_FILE_AGE']);
       const cwd = process.cwd();
-      files.#findGlobChange = fileGlobs && (() => findGlobChange(globs, fileGlobs.settings, cwd));
+      files.#findGlobChange = fileGlobs && (() => globRootChangeError(globs, fileGlobs.settings, cwd));
       files.env['DQLITE_REPLICATE_SERVICE'] = await service?.listen();
-      if (values['allow-delete'] === true || mayDelete(env)) files.env['DQLITE_ALLOW_DELETE'] = '1';
+      if (values['allow-delete'] === true || isDeleteAllowed(env)) files.env['DQLITE_ALLOW_DELETE'] = '1';
       return files;
     } catch (error) {
       throw error instanceof TypeError ? new UsageError(error.message) : error;
@@ -193,7 +193,7 @@ export class FileReplication {
   async prepare(start: StartingInstance): Promise<InstanceMonitor> {
     const { supervised, machine, store } = this.#running!;
     await supervised.beforeStart();
-    if (this.#service === undefined) await beginWithoutFiles(store, start.epoch, start.signal);
+    if (this.#service === undefined) await invalidateFileImport(store, start.epoch, start.signal);
     const session = await this.#service?.beginSession(start.epoch!, start.signal);
     // Ignore refresh errors, because `publisher` reports them at its next check.
     await waitAtMost(this.#clock, COPY_REFRESH_TIMEOUT_MS, Promise.resolve(supervised.publisher?.refresh())).catch(
@@ -220,7 +220,7 @@ export class FileReplication {
         machine.reportConcerns('instance', check.concernsAfterExit);
         await waitAtMost(
           this.#clock,
-          RECORD_SUSPENSION_MS,
+          RECORD_SUSPENSION_TIMEOUT_MS,
           Promise.all([supervised.onEnded(), session?.scan(true)]),
         ).catch(() => {});
       },

@@ -41,27 +41,27 @@ export async function run(args: string[]): Promise<number> {
   if (values.client !== true) {
     if (name !== undefined || former !== undefined) throw new UsageError('--name and --former require --client');
     if (positionals.length > 0) throw new UsageError(`unexpected argument "${positionals[0]}"`);
-    print(createSecret());
+    printSecret(createSecret());
     return 0;
   }
   if (positionals.length !== 1) throw new UsageError('--client requires the cluster secret file');
-  const keys = readFile(positionals[0]!);
+  const keys = readSecretKeys(positionals[0]!);
   if (name === undefined) {
     if (former !== undefined) throw new UsageError('--former requires --name');
-    print(formatClientFile(keys));
+    printSecret(formatClientFile(keys));
     return 0;
   }
   if (!CLIENT_NAME_PATTERN.test(name)) throw new UsageError('--name must be 1 to 60 letters, digits, ".", "_" or "-"');
-  const { text, client } = issueClientFile(keys, name, former === undefined ? undefined : readFile(former));
-  print(text);
+  const { text, client } = issueClientFile(keys, name, former === undefined ? undefined : readSecretKeys(former));
+  printSecret(text);
   console.error(`${name} is ${client}`);
   return 0;
 }
 
-const readFile = (file: string): SecretKeys => parseSecretFile(readCredentialFile(file), file);
+const readSecretKeys = (file: string): SecretKeys => parseSecretFile(readCredentialFile(file), file);
 
 /** Prints the secret. If stdout is a file, first makes the file readable only by its owner. */
-function print(secret: string): void {
+function printSecret(secret: string): void {
   if (fstatSync(process.stdout.fd).isFile()) fchmodSync(process.stdout.fd, 0o600);
   process.stdout.write(secret);
 }

@@ -104,7 +104,7 @@ async function undo(past: Past, database: string, options: UndoOptions, command:
   const { differences, notes } = preview;
   const shown = new Set<string>();
   console.log(`Undo ${database} to entry ${past.entry}:`);
-  showPreview(preview, missing);
+  showPreviewOrThrow(preview, missing);
   const name = tables?.join(', ') ?? database;
   if (differences.length === 0) {
     const verdict = missing ? 'is missing' : notes.length > 0 ? 'can be restored' : 'has changed';
@@ -145,7 +145,7 @@ async function revert(
   const { differences, notes } = preview;
   const shown = new Set<string>();
   console.log(`Revert entry ${commit.entry} of ${database}:`);
-  showPreview(preview, false);
+  showPreviewOrThrow(preview, false);
   if (differences.length === 0) console.log('  no rows are left to revert');
   showNotes(notes, shown);
   if (differences.every(({ added, removed, changed }) => added + removed + changed === 0)) {
@@ -159,7 +159,7 @@ async function revert(
 }
 
 /** Prints what would change. Throws DqliteError CONFIGURATION if the change is not allowed. */
-function showPreview({ differences, refusal }: Awaited<ReturnType<Past['preview']>>, missing: boolean): void {
+function showPreviewOrThrow({ differences, refusal }: Awaited<ReturnType<Past['preview']>>, missing: boolean): void {
   for (const difference of differences) console.log(`  ${differenceText(difference, missing)}`);
   if (refusal === undefined) return;
   throw new DqliteError('CONFIGURATION', `${refusal.message}; nothing was changed`, { hint: refusal.hint });

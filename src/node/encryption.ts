@@ -173,13 +173,13 @@ export class ConnectionSecurity {
     this.#reloadTimer?.cancel();
     if (file === undefined) return;
     this.#reloadTimer = this.host.clock.setTimer(RELOAD_INTERVAL_MS, () => {
-      this.#readSecret(file);
+      this.#reloadSecret(file);
       this.#watchSecret(file);
     });
   }
 
   /** Reloads the secret file. If the secret has changed, new connections use it. */
-  #readSecret(file: SecretFile): void {
+  #reloadSecret(file: SecretFile): void {
     try {
       const credentials = file.readIfChanged();
       if (credentials === undefined) return;

@@ -19,7 +19,7 @@ import type { Reporter } from './report/reporter.ts';
 export const receivesLog = ({ committedConfiguration }: Raft, id: bigint): boolean =>
   ['voter', 'standby'].includes(findServer(committedConfiguration, id)?.role ?? 'spare');
 
-function freezeBlocker(raft: Raft): string | undefined {
+function freezeObstacleOf(raft: Raft): string | undefined {
   for (const { id, address, role } of raft.configuration.servers) {
     const freezes = id === raft.id || role === 'spare' || raft.progress?.get(id)?.supportsFreezing;
     if (freezes === undefined) return `${address} has not responded to this leader: start it or remove it`;
@@ -91,7 +91,7 @@ export function asGatewayNode(
         ),
       ];
     },
-    freezeObstacle: () => freezeBlocker(raft),
+    freezeObstacle: () => freezeObstacleOf(raft),
     witness: replica.witness,
     clientIdentified: id => joiner?.onClientNonce(id),
     addLocalReader: () => replica.addLocalReader(),

@@ -1,6 +1,6 @@
 /** Runs historical queries on the archive in a worker thread. The thread exits after an idle minute to free its memory. */
 
-import { withoutKeySource, Rpc, loadCredentials } from '../base/host/index.ts';
+import { splitKeySource, Rpc, loadCredentials } from '../base/host/index.ts';
 import type { Protection, S3KeySource, Thread, Timer } from '../base/host/index.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { ReplayBatch, FeedReplayTask } from '../core/feed/index.ts';
@@ -26,7 +26,7 @@ const WORKER_PROGRAM = {
 const IDLE_TIMEOUT_MS = 60_000;
 const MAX_PENDING_QUERIES = 100;
 /** A query needs free memory of `MEMORY_PER_DATABASE_BYTE` times the size of the databases, capped at this amount. */
-const MAX_MEMORY_BYTES = 192 * 1024 * 1024;
+const MAX_REQUIRED_FREE_BYTES = 192 * 1024 * 1024;
 const MEMORY_PER_DATABASE_BYTE = 2.5;
 /** When the disk is nearly full, up to this much memory is used instead of a temporary file. */
 const MAX_SPOOL_BYTES = 64 * 1024 * 1024;
@@ -71,7 +71,7 @@ export class HistoryThread implements HistoryReader {
       this.#checkMemory();
       this.#restorePoint = at;
     }
-    return this.#run(at === undefined && task.kind !== 'changes', async (rpc, ...source) => {
+    return this.#callWorker(at === undefined && task.kind !== 'changes', async (rpc, ...source) => {
       this.#progressListeners.add(onProgress);
       const result = await rpc
         .call('ask', task, at, ...source)
@@ -89,14 +89,14 @@ export class HistoryThread implements HistoryReader {
       this.#stop(`the archive returned no changes within ${timeoutMs} ms`);
     });
     try {
-      return await this.#run(true, (rpc, ...source) => rpc.call('replay', task, ...source));
+      return await this.#callWorker(true, (rpc, ...source) => rpc.call('replay', task, ...source));
     } finally {
       timer.cancel();
     }
   }
 
   /** Makes a call on the worker thread, starting it if needed. If `checksMemory` is set, first checks that it fits in memory. */
-  #run<T>(
+  #callWorker<T>(
     checksMemory: boolean,
     call: (rpc: WorkerRpc, source: HistorySource, hasKeyCallback: boolean) => Promise<T>,
   ): Promise<T> {
@@ -111,7 +111,7 @@ export class HistoryThread implements HistoryReader {
     const { encryption, raft, options } = this.#parts;
     const scratch = { directory: options.directory, maxSpoolBytes: MAX_SPOOL_BYTES };
     const servers = raft.configuration.servers.map(({ address }) => address);
-    const [archive, keys] = withoutKeySource(this.#archive);
+    const [archive, keys] = splitKeySource(this.#archive);
     const source = { ...encryption.protection, servers, archive, cluster: this.#identity.id, scratch };
     this.#worker ??= this.#start(keys);
     return call(this.#worker.rpc, source, keys !== undefined).finally(() => this.#stopWhenIdle());
@@ -126,7 +126,7 @@ export class HistoryThread implements HistoryReader {
     const { engine, host } = this.#parts;
     if (host.memory === undefined) return;
     const freeBytes = (engine.options.maxMemoryBytes || host.memory.usableBytes()) - host.memory.residentBytes();
-    if (freeBytes > Math.min(MAX_MEMORY_BYTES, engine.databaseBytes * MEMORY_PER_DATABASE_BYTE)) return;
+    if (freeBytes > Math.min(MAX_REQUIRED_FREE_BYTES, engine.databaseBytes * MEMORY_PER_DATABASE_BYTE)) return;
     throw new DqliteError('CONFIGURATION', 'this node does not have enough free memory for a historical query', {
       hint: 'run the historical query on another machine: dqlite-node sql --at',
     });

@@ -23,7 +23,7 @@ export class HttpEndpoint {
     if (this.#options === undefined) return undefined;
     const { HttpListener: Listener } = await import('./http/index.ts');
     try {
-      this.#listener = new Listener(await this.#load(), this.#options, isInsecure);
+      this.#listener = new Listener(await this.#loadService(), this.#options, isInsecure);
     } catch (error) {
       throw certificateError(error);
     }
@@ -35,7 +35,7 @@ export class HttpEndpoint {
     let handler: ProtocolHandler | undefined;
     let isClosed = false;
     const bufferedChunks: Uint8Array[] = [];
-    this.#load().then(
+    this.#loadService().then(
       service => {
         handler = service.accept(connection);
         for (const bytes of bufferedChunks) handler.received(bytes);
@@ -82,7 +82,7 @@ export class HttpEndpoint {
     service?.close();
   }
 
-  async #load(): Promise<HttpService> {
+  async #loadService(): Promise<HttpService> {
     if (this.#isClosed) throw new Error('the node is stopping');
     this.#service ??= import('./http/index.ts').then(
       ({ HttpService: Service }) => new Service(this.#node, this.#options?.url),

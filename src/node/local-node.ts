@@ -49,15 +49,19 @@ export class LocalNode implements RunningNode {
     const { join, directory } = options;
     await finishDiscarding(host.files, directory);
     try {
-      return await LocalNode.#start(options, encryption, logger);
+      return await LocalNode.#openAndAssemble(options, encryption, logger);
     } catch (error) {
       if (!(error instanceof DqliteError) || error.code !== 'DAMAGED' || join === undefined) throw error;
       await discardData(host, options, join, error, logger);
     }
-    return LocalNode.#start(options, encryption, logger);
+    return LocalNode.#openAndAssemble(options, encryption, logger);
   }
 
-  static async #start(options: NodeOptions, encryption: ConnectionSecurity, logger: Logger): Promise<LocalNode> {
+  static async #openAndAssemble(
+    options: NodeOptions,
+    encryption: ConnectionSecurity,
+    logger: Logger,
+  ): Promise<LocalNode> {
     const parts = await openDirectory(options, encryption, logger);
     return closeLogOnError(parts.log, options.directory, () => LocalNode.#assemble(parts));
   }
@@ -94,7 +98,7 @@ export class LocalNode implements RunningNode {
       node = new LocalNode(parts, services, { id: raft.id, address: raft.address, boundAddress, httpAddress });
       if (joiner !== undefined) node.#join(joiner, failed);
       node.#roleManager = await createRoleManager(parts, replica, followers);
-      if (options.leases !== true) node.#recordLeaseExpiry(timingOf(options).electionTimeoutMs);
+      if (options.leases !== true) node.#scheduleNoLeasesNote(timingOf(options).electionTimeoutMs);
       return node;
     } catch (error) {
       await closeAfterFailedStart(parts, services);
@@ -219,17 +223,17 @@ export class LocalNode implements RunningNode {
   }
 
   /** Writes "leases none" to `dqlite-node-id` after one election timeout, when any lease from the previous run has expired. */
-  #recordLeaseExpiry(electionTimeoutMs: number): void {
+  #scheduleNoLeasesNote(electionTimeoutMs: number): void {
     if (this.#parts.idFile.note(LEASES_KEY) === NO_LEASES) return;
     const { clock } = this.#services.replica;
-    this.#leaseExpiryTimer = clock.setTimer(electionTimeoutMs, () => void this.#recordLeases(NO_LEASES));
+    this.#leaseExpiryTimer = clock.setTimer(electionTimeoutMs, () => void this.#writeLeasesNote(NO_LEASES));
   }
 
   /**
    * Sets or removes the "leases" line in `dqlite-node-id`. A stopping node removes it, because an older version may use the
    * directory next and grant leases without updating the line.
    */
-  async #recordLeases(value: string | undefined): Promise<void> {
+  async #writeLeasesNote(value: string | undefined): Promise<void> {
     try {
       await this.#parts.log.checkDirectory();
       await this.#parts.idFile.write(this.self, { [LEASES_KEY]: value });
@@ -258,7 +262,7 @@ export class LocalNode implements RunningNode {
     this.#parts.engine.close();
     await this.#services.acceptor.close();
     this.#leaseExpiryTimer?.cancel();
-    await this.#recordLeases(undefined);
+    await this.#writeLeasesNote(undefined);
     await this.#parts.engine.writeRunners?.close();
     await this.#parts.log.close();
     this.#parts.encryption.close();

@@ -109,10 +109,10 @@ export async function createRoleManager(
   const roles = rolesOf(options);
   if (roles === undefined) return undefined;
   const cluster = await import('../client/cluster/index.ts');
-  return new cluster.RoleManager({ host, logger, node: leaderNode(replica, followers), roles });
+  return new cluster.RoleManager({ host, logger, node: asLeaderNode(replica, followers), roles });
 }
 
-function leaderNode(replica: Replica, followers: FollowerMonitor): LeaderNode {
+function asLeaderNode(replica: Replica, followers: FollowerMonitor): LeaderNode {
   const { raft, engine, clock } = replica;
   return {
     id: raft.id,

@@ -8,7 +8,7 @@ import type { HttpOptions } from './http/options.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { withBigintToJson } from '../base/lib/json.ts';
 import type { Configuration, RaftPeer, ServerRole, ServerId } from '../core/raft/index.ts';
-import { checkedOptions, checkHttp, type NodeOptions } from './options.ts';
+import { normalizeOptions, checkHttp, type NodeOptions } from './options.ts';
 import { NodeClients, type OwnClientOptions, type OwnDatabasesOptions } from './clients.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
 import type { RunningNode } from './running-node.ts';
@@ -34,7 +34,7 @@ export class Node {
   readonly #ownsListener: boolean;
   readonly #clients: NodeClients;
   /** The node's share of the application's HTTPS server, if the `server` option is set. */
-  readonly #port: HttpsPort | undefined;
+  readonly #httpsPort: HttpsPort | undefined;
 
   /**
    * Starts a node, and resolves when it accepts connections. A sole voter is already the leader at that point. Rejects
@@ -42,7 +42,7 @@ export class Node {
    */
   static async start(options: NodeOptions): Promise<Node> {
     checkRuntime();
-    const { stderrLevel = 'warn', ...given } = withAbsolutePaths(checkedOptions(options));
+    const { stderrLevel = 'warn', ...given } = withAbsolutePaths(normalizeOptions(options));
     const checked = { ...given, logger: given.logger ?? stderrLogger(stderrLevel, 'dqlite-node') };
     const { server, tls, ...others } = checked;
     if (server === undefined) return Node.#start(checked, undefined);
@@ -62,7 +62,7 @@ export class Node {
   }
 
   private constructor(node: RunningNode, options: NodeOptions, port: HttpsPort | undefined) {
-    this.#port = port;
+    this.#httpsPort = port;
     this.#node = node;
     this.#ownsListener = options.dial === undefined;
     this.#clients = new NodeClients(node, options);
@@ -138,7 +138,7 @@ export class Node {
    * the node was started without encryption, or CONFIGURATION if the new credentials are invalid.
    */
   renew(protection: Protection): void {
-    if (this.#port !== undefined && protection.tls !== undefined) return this.#port.renew(protection.tls);
+    if (this.#httpsPort !== undefined && protection.tls !== undefined) return this.#httpsPort.renew(protection.tls);
     this.#node.renew(protection);
     this.#clients.renew(protection);
   }
@@ -190,7 +190,7 @@ export class Node {
     try {
       await this.#node.close();
     } finally {
-      this.#port?.close();
+      this.#httpsPort?.close();
     }
   }
 

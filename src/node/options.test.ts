@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { defaultEngineOptions } from '../core/engine/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import { checkedOptions, checkOptions, engineOptionsOf, type NodeOptions } from './options.ts';
+import { normalizeOptions, checkOptions, engineOptionsOf, type NodeOptions } from './options.ts';
 
 const RIGHT = { id: 1n, address: '127.0.0.1:9001', directory: 'data' };
 
@@ -52,12 +52,12 @@ test('the error for an invalid option names the option', () => {
 
 test('peer addresses are trimmed, and a bare port number is rejected', () => {
   const given = { ...RIGHT, address: ' 10.0.0.1:9001', join: ['10.0.0.1:9001', ' 10.0.0.2:9001\n'] };
-  const { address, join } = checkedOptions(given);
+  const { address, join } = normalizeOptions(given);
   assert.equal(address, '10.0.0.1:9001');
   assert.deepEqual(join, ['10.0.0.1:9001', '10.0.0.2:9001']);
-  assert.throws(() => checkedOptions({ ...RIGHT, join: ['9001'] }), /invalid server address "9001"/);
+  assert.throws(() => normalizeOptions({ ...RIGHT, join: ['9001'] }), /invalid server address "9001"/);
   // A standalone LXD uses the address 1.
-  assert.equal(checkedOptions({ ...RIGHT, address: '1', bind: '127.0.0.1:9001' }).address, '1');
+  assert.equal(normalizeOptions({ ...RIGHT, address: '1', bind: '127.0.0.1:9001' }).address, '1');
 });
 
 test('accepts valid options and ignores undefined ones', () => {

@@ -220,7 +220,7 @@ const OPTION_CHECKS: Readonly<Record<keyof NodeOptions, OptionCheck>> = {
   secret: typeCheck('string'),
   secretFile: typeCheck('string'),
   tls: typeCheck('object'),
-  archive: (_name, value) => checkArchive(value),
+  archive: (_name, value) => checkArchiveOption(value),
   witness: (_name, value) => checkWitness(value),
   http: (_name, value) => checkHttp(value),
   logger: typeCheck('object'),
@@ -266,7 +266,7 @@ const REQUIRED_OPTIONS = ['address', 'directory'] as const;
 export function checkOptions(options: NodeOptions): void {
   if (typeof options !== 'object' || options === null)
     throwUsageError('Node.start requires an options object', `the required options are ${REQUIRED_OPTIONS.join(', ')}`);
-  checkNames(options, OPTION_NAMES);
+  rejectUnknownOptions(options, OPTION_NAMES);
   for (const [name, check] of Object.entries(OPTION_CHECKS)) {
     const value = options[name as keyof NodeOptions];
     if (value !== undefined || (REQUIRED_OPTIONS as readonly string[]).includes(name)) check(name, value);
@@ -298,7 +298,7 @@ export function checkOptions(options: NodeOptions): void {
  * Validates the options, and returns them with `address` and `join` normalized. With `dial`, `join` is left as is, because
  * only the application understands its names. Throws like `checkOptions`.
  */
-export function checkedOptions(options: NodeOptions): NodeOptions {
+export function normalizeOptions(options: NodeOptions): NodeOptions {
   checkOptions(options);
   const { join, dial } = options;
   const address = options.address.trim();
@@ -319,7 +319,7 @@ const ROLE_CHECKS: Readonly<Record<keyof RoleOptions, OptionCheck>> = {
 function checkRoles(value: unknown): void {
   if (value === false) return;
   typeCheck('object')('roles', value);
-  checkNames(value as object, Object.keys(ROLE_CHECKS), 'roles.');
+  rejectUnknownOptions(value as object, Object.keys(ROLE_CHECKS), 'roles.');
   for (const [name, number] of Object.entries(value as RoleOptions)) {
     if (number !== undefined) ROLE_CHECKS[name as keyof RoleOptions](`roles.${name}`, number);
   }
@@ -357,7 +357,7 @@ function checkLocation(option: string, value: unknown, others: readonly string[]
   if (typeof value === 'string' && value !== '') return;
   if (typeof value !== 'object' || value === null)
     throwUsageError(`${option} must be a directory path, s3://bucket/path, or an options object`);
-  checkNames(value, ['to', ...others, ...S3_OPTION_NAMES], `${option}.`);
+  rejectUnknownOptions(value, ['to', ...others, ...S3_OPTION_NAMES], `${option}.`);
   const { keys, ...texts } = value as PlaceOptions;
   for (const [name, text] of Object.entries(texts)) {
     if (text !== undefined && !others.includes(name)) typeCheck('string')(`${option}.${name}`, text);
@@ -373,7 +373,7 @@ function checkLocation(option: string, value: unknown, others: readonly string[]
   }
 }
 
-function checkArchive(value: unknown): void {
+function checkArchiveOption(value: unknown): void {
   checkLocation('archive', value, ['days', 'autoRestore', 'ignore']);
   if (typeof value === 'string') return;
   const { days, autoRestore, ignore } = value as ArchiveOptions;
@@ -397,7 +397,7 @@ export function checkHttp(value: unknown): void {
   typeCheck('object')('http', value);
   const { address: listen, tokens, ...texts } = value as HttpOptions;
   checkAddressOption('http.address', listen);
-  checkNames(texts, ['cert', 'key', 'clientCa', 'url'], 'http.');
+  rejectUnknownOptions(texts, ['cert', 'key', 'clientCa', 'url'], 'http.');
   for (const [name, text] of Object.entries(texts)) if (text !== undefined) typeCheck('string')(`http.${name}`, text);
   if (tokens !== undefined && !(Array.isArray(tokens) && tokens.length > 0 && tokens.every(isHttpToken))) {
     throwUsageError('http.tokens must be an array of strings of at least 16 characters without whitespace');
@@ -419,15 +419,15 @@ const UNLIMITED_BY_DEFAULT = new Set(['maxVacuumBytes', 'maxTransactionBytes']);
 function checkEngine(value: unknown): void {
   typeCheck('object')('engine', value);
   const { sqlite = {}, ...limits } = value as PartialEngineOptions;
-  checkNames(limits, Object.keys(defaultEngineOptions), 'engine.');
-  checkNames(sqlite, Object.keys(defaultEngineOptions.sqlite), 'engine.sqlite.');
+  rejectUnknownOptions(limits, Object.keys(defaultEngineOptions), 'engine.');
+  rejectUnknownOptions(sqlite, Object.keys(defaultEngineOptions.sqlite), 'engine.sqlite.');
   for (const [name, limit] of Object.entries({ ...limits, ...sqlite })) {
     const isUnlimited = limit === Infinity && UNLIMITED_BY_DEFAULT.has(name);
     if (limit !== undefined && !isUnlimited) rangeCheck(0, MAX_INTEGER)(`engine: ${name}`, limit);
   }
 }
 
-function checkNames(given: object, names: readonly string[], where = ''): void {
+function rejectUnknownOptions(given: object, names: readonly string[], where = ''): void {
   const unknown = Object.keys(given).find(name => !names.includes(name));
   if (unknown !== undefined)
     throwUsageError(`unknown option "${where}${unknown}"`, `valid options are ${names.join(', ')}`);

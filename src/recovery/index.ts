@@ -54,7 +54,7 @@ export {
 } from './directory/survey.ts';
 export type { SyncFile } from './transfer/wal-overlay.ts';
 export {
-  checkDirectory,
+  checkDirectoryIsFree,
   stageSnapshot,
   writeDatabase,
   writeDatabases,

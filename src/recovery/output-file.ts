@@ -27,22 +27,22 @@ export async function checkOutput({ files, path, force }: Omit<OutputOptions, 'r
     new DqliteError('CONFIGURATION', message, { hint });
   const directory = directoryOf(files, path);
   // The trailing dot makes the OS follow a symbolic link and reject a regular file.
-  if ((await kindOf(files, `${directory}/.`).catch(() => 'file')) === undefined) {
+  if ((await fileKindOf(files, `${directory}/.`).catch(() => 'file')) === undefined) {
     throw rejection(`${path} cannot be written: ${directory} does not exist`);
   }
-  const kind = await kindOf(files, path);
+  const kind = await fileKindOf(files, path);
   if (kind !== undefined && kind !== 'file') {
     throw rejection(`${path} exists and is not a regular file`, 'choose another name');
   }
   if (kind !== undefined && !force) throw rejection(`${path} already exists`, 'choose another name, or add --force');
   for (const suffix of JOURNAL_SUFFIXES) {
     // If the name is too long, no such file can exist.
-    if ((await kindOf(files, path + suffix).catch(() => undefined)) === undefined) continue;
+    if ((await fileKindOf(files, path + suffix).catch(() => undefined)) === undefined) continue;
     const hint = 'that file was left by another database with the same name: remove the file, or choose another name';
     throw rejection(`${path}${suffix} exists: SQLite would treat it as part of ${path}`, hint);
   }
   const owner = path.replace(SIDECAR_SUFFIX, '');
-  if (owner !== path && (await kindOf(files, owner)) === 'file') {
+  if (owner !== path && (await fileKindOf(files, owner)) === 'file') {
     throw rejection(`SQLite would treat ${path} as part of ${owner} and overwrite it`, 'choose another name');
   }
 }
@@ -100,7 +100,7 @@ export async function writeOutput(
   });
 }
 
-async function kindOf(files: Files, path: string): Promise<string | undefined> {
+async function fileKindOf(files: Files, path: string): Promise<string | undefined> {
   if (files.kindOf !== undefined) return files.kindOf(path);
   try {
     await (await files.open(path, { mode: 'read' })).close();

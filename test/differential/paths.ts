@@ -49,7 +49,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
     'autocommit',
   ),
   'write whose journal is on disk': path('runners', 'base/host/blocking-file', 'read'),
-  'file upload': path('inline', 'core/engine/database/upload', '#publishAll'),
+  'file upload': path('inline', 'core/engine/database/upload', '#publishFinalTransaction'),
 
   'locked transaction': path('inline', 'core/engine/rows/run-statement', 'inSavepoint'),
   'lazy transaction': path('lazy', 'core/server/dispatcher', '#beginAndExecute'),
@@ -118,7 +118,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'synchronous transaction at the leader': path('sync-fallback', 'drivers/sync/replicated/cursors', 'toSafeNumbers'),
   'statement of the sqlite3 API': path('sqlite3', 'drivers/sync/sqlite3/replicated', '#call'),
   'statement of the libsql API': path('libsql', 'drivers/sync/libsql/index', '#execute'),
-  "read after a sibling's commit": path('libsql', 'drivers/sync/thread/databases', '#refresh'),
+  "read after a sibling's commit": path('libsql', 'drivers/sync/thread/databases', '#refreshReplica'),
   'request on a channel': path('cluster', 'protocol/multiplex/channel', 'receive'),
   'page delta': path('cluster', 'core/peers/protocol/deltas', 'applyPageDelta'),
 

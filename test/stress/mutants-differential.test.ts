@@ -39,8 +39,8 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
   'the replay ignores the settings of the connection': {
     route: 'optimistic',
     file: OPTIMISTIC,
-    find: 'hasConnectionState || this.#needsConnection',
-    replace: 'this.#needsConnection',
+    find: 'hasConnectionState || this.#usesConnectionState',
+    replace: 'this.#usesConnectionState',
   },
   'a rowid that the application has read is not the one that commits': {
     route: 'optimistic',

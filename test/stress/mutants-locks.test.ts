@@ -14,8 +14,8 @@ const MUTANTS: readonly (Patch & { readonly what: string; readonly scenario: str
   {
     what: 'leadership is never confirmed under the lock',
     file: CONFIRMATION,
-    find: '#hasPassedBarrier = false;',
-    replace: '#hasPassedBarrier = true;',
+    find: '#hasPassedReadBarrier = false;',
+    replace: '#hasPassedReadBarrier = true;',
     scenario: 'does not return rows',
   },
   {

@@ -9,7 +9,7 @@ import path from 'node:path';
 import { promisify } from 'node:util';
 
 const OPEN_SEGMENT = /^open-\d+$/;
-const WRITABLE = 0o200;
+const OWNER_WRITE_BIT = 0o200;
 
 const fstatAsync = promisify(fstat);
 
@@ -48,7 +48,7 @@ async function isSegmentOpenForWriting(link: string, directory: string): Promise
   const [opened, own] = await Promise.all([link, path.join(directory, name)].map(fileIdentity));
   if (opened === undefined || opened !== own) return false;
   // The permission bits of the /proc link reflect the mode in which the file was opened.
-  return ((await fs.lstat(link)).mode & WRITABLE) !== 0;
+  return ((await fs.lstat(link)).mode & OWNER_WRITE_BIT) !== 0;
 }
 
 async function fileIdentity(file: string): Promise<string | undefined> {

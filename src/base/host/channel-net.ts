@@ -44,7 +44,7 @@ export class ChannelNet implements Net {
   readonly #outbox = new Outbox();
   readonly #dial: Dial;
   readonly #clock: Clock;
-  #accept: ((connection: Connection) => ConnectionHandlers) | undefined = undefined;
+  #onConnection: ((connection: Connection) => ConnectionHandlers) | undefined = undefined;
 
   constructor(dial: Dial, clock: Clock) {
     this.#dial = dial;
@@ -53,9 +53,9 @@ export class ChannelNet implements Net {
 
   /** Opens no socket. Connections arrive through the `accept` method. */
   listen(address: string, accept: (connection: Connection) => ConnectionHandlers): Promise<Listener> {
-    this.#accept = accept;
+    this.#onConnection = accept;
     const close = (): Promise<void> => {
-      this.#accept = undefined;
+      this.#onConnection = undefined;
       return Promise.resolve();
     };
     return Promise.resolve({ address, close });
@@ -63,21 +63,21 @@ export class ChannelNet implements Net {
 
   /** Accepts an incoming stream as a connection. `head` holds the bytes that were already read from the stream. */
   accept(stream: ByteStream, head: Uint8Array, kind: PeerKind): void {
-    if (this.#accept === undefined) {
+    if (this.#onConnection === undefined) {
       stream.destroy();
       return;
     }
     const connection = this.#createConnection(stream, prepareStream(stream), kind);
     // The stream starts flowing one tick after `start`, so `head` is delivered first.
     if (head.length > 0) nextTick(() => connection.received(head));
-    connection.start(this.#accept(connection));
+    connection.start(this.#onConnection(connection));
   }
 
   /** Connects a client in this thread to the listener, as a member. `peer` names the client in log messages. */
   connectLocally(peer: string): (handlers: ConnectionHandlers) => Connection {
     const [ours, theirs] = PairedConnection.pair(peer, 'member');
-    if (this.#accept === undefined) theirs.destroy();
-    else theirs.start(this.#accept(theirs));
+    if (this.#onConnection === undefined) theirs.destroy();
+    else theirs.start(this.#onConnection(theirs));
     return handlers => ours.start(handlers);
   }
 

@@ -17,16 +17,16 @@ class DeliveryScheduler {
 
   add(connection: PairedConnection): void {
     if (this.#readyConnections.push(connection) > 1) return;
-    if (realClock.monotonicMs() < this.#sliceEndMs) nextTick(this.#run);
+    if (realClock.monotonicMs() < this.#sliceEndMs) nextTick(this.#deliverReady);
     else realClock.defer(this.#startSlice);
   }
 
   readonly #startSlice = (): void => {
     this.#sliceEndMs = realClock.monotonicMs() + TIME_SLICE_MS;
-    this.#run();
+    this.#deliverReady();
   };
 
-  readonly #run = (): void => {
+  readonly #deliverReady = (): void => {
     const due = this.#readyConnections;
     this.#readyConnections = [];
     for (const connection of due) connection.deliver();

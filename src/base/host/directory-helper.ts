@@ -26,7 +26,7 @@ export interface HelperResponse {
   readonly failure?: ObjectFailure;
 }
 
-export function openDirectory(directory: string, progressed: () => void): DirectoryObjectStore {
+export function createDirectoryStore(directory: string, progressed: () => void): DirectoryObjectStore {
   return new DirectoryObjectStore(
     new NodejsFiles(),
     { uint32: () => randomInt(2 ** 32) },
@@ -50,7 +50,7 @@ export function serveDirectory(directory: string): void {
     heartbeatMs = realClock.monotonicMs();
     writeFrame(stdout, {});
   };
-  const objects = openDirectory(directory, heartbeat);
+  const objects = createDirectoryStore(directory, heartbeat);
   let garbageBytes = 0;
   const discard = (bytes: number): void => {
     garbageBytes += bytes;

@@ -18,7 +18,7 @@ export { absolutePath } from './nodejs-files.ts';
 export { readExactly, readSmallFile, removeIfExists, writeAndClose, type ReadableFile } from './file-operations.ts';
 export { KEEP_ALIVE_MS } from './nodejs-net.ts';
 export { nodejsHost, sameBytes } from './node.ts';
-export { loadCredentials, withoutKeySource } from './s3/credentials.ts';
+export { loadCredentials, splitKeySource } from './s3/credentials.ts';
 export { parseS3Url } from './s3/address.ts';
 export { s3LocationOf, type S3Options } from './s3/keys.ts';
 export { decrypt, encrypt, freeBuffers, findLargeBuffers, pack, unpack } from './packing.ts';

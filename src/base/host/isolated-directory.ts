@@ -8,7 +8,7 @@ import { spawn, type ChildProcessByStdio } from 'node:child_process';
 import type { Socket } from 'node:net';
 import { fileURLToPath } from 'node:url';
 import { DqliteError } from '../lib/errors.ts';
-import { HELPER_ARGUMENT, openDirectory, type HelperResponse } from './directory-helper.ts';
+import { HELPER_ARGUMENT, createDirectoryStore, type HelperResponse } from './directory-helper.ts';
 import type { DirectoryObjectStore } from './directory-objects.ts';
 import { frameReader, writeFrame } from './frames.ts';
 import { fromObjectFailure, performObjectRequest, RemoteObjectStore } from './object-requests.ts';
@@ -23,7 +23,7 @@ const STALL_TIMEOUT_MS = 60_000;
 const IDLE_TIMEOUT_MS = 90_000;
 /** How long `close` waits for a killed helper to exit. Even SIGKILL cannot interrupt some system calls. */
 const EXIT_TIMEOUT_MS = 500;
-const NODE_OPTIONS = ['--expose-gc', '--max-semi-space-size=1', '--v8-pool-size=1'];
+const HELPER_NODE_FLAGS = ['--expose-gc', '--max-semi-space-size=1', '--v8-pool-size=1'];
 /** Makes glibc return the memory of large objects to the system when they are freed. */
 const MALLOC_ENVIRONMENT = { MALLOC_MMAP_THRESHOLD_: String(1024 ** 2) };
 /** Environment variables that Node.js may need to start. The helper inherits no secrets and no preloaded modules. */
@@ -118,7 +118,7 @@ class HelperProcess {
 
   #send(id: number, { request, body }: PendingCall): void {
     if (this.#child !== undefined) return writeFrame(this.#child.stdin, { id, ...request }, body);
-    const objects = (this.#inProcessStore ??= openDirectory(this.#directory, () => this.#restartTimer()));
+    const objects = (this.#inProcessStore ??= createDirectoryStore(this.#directory, () => this.#restartTimer()));
     this.#ended = this.#ended.then(async () => {
       if (!this.#calls.has(id)) return;
       await performObjectRequest(objects, request, body).then(
@@ -199,7 +199,7 @@ function startChild(directory: string): HelperChild | undefined {
     if (isOtherRuntime || process.getBuiltinModule('node:sea').isSea()) return undefined;
     const script = fileURLToPath(entryModuleUrl());
     const inherited = Object.entries(process.env).filter(([name]) => INHERITED_VARIABLES.test(name));
-    const child = spawn(process.execPath, [...NODE_OPTIONS, script, HELPER_ARGUMENT, directory], {
+    const child = spawn(process.execPath, [...HELPER_NODE_FLAGS, script, HELPER_ARGUMENT, directory], {
       env: { ...Object.fromEntries(inherited), ...MALLOC_ENVIRONMENT },
       stdio: ['pipe', 'pipe', 'ignore'],
       windowsHide: true,

@@ -50,23 +50,23 @@ export function absolutePath(target: string): string {
 const MAX_BLOCKING_BYTES = 1024 * 1024;
 /** After a blocking write slower than this, writes use the thread pool for `SLOW_BACKOFF_FACTOR` times its duration. */
 const SLOW_WRITE_MS = 5;
-const SLOW_PAUSE_FACTOR = 20;
+const SLOW_BACKOFF_FACTOR = 20;
 
 /**
  * Writes synchronously. On a fast disk this beats Node's thread pool, which needs two thread wake-ups per write, each taking
  * 50 to 150 µs on a virtual machine.
  */
 class BlockingWriter {
-  #notBeforeMs = 0;
+  #backoffUntilMs = 0;
 
   /** Returns the number of bytes written, which is 0 if the write must not block now. Throws the errors of node:fs. */
   write(descriptor: number, pieces: readonly Uint8Array[], size: number, offset: number): number {
     const startMs = realClock.monotonicMs();
-    if (startMs < this.#notBeforeMs || pieces.length > MAX_WRITEV_BUFFERS || size > MAX_BLOCKING_BYTES) return 0;
+    if (startMs < this.#backoffUntilMs || pieces.length > MAX_WRITEV_BUFFERS || size > MAX_BLOCKING_BYTES) return 0;
     const written = fs.writevSync(descriptor, pieces, offset);
     const endMs = realClock.monotonicMs();
     const tookMs = endMs - startMs;
-    if (tookMs > SLOW_WRITE_MS) this.#notBeforeMs = endMs + SLOW_PAUSE_FACTOR * tookMs;
+    if (tookMs > SLOW_WRITE_MS) this.#backoffUntilMs = endMs + SLOW_BACKOFF_FACTOR * tookMs;
     return written;
   }
 }

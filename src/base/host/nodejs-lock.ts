@@ -76,7 +76,7 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
     // C dqlite before 1.16.5 takes no lock, so search for a process that writes to the log. If that process owns the lock
     // file, it is a dqlite-node, and `takeLockFile` checks it below.
     const writer = await findLogWriter(root);
-    const isOwner = writer !== undefined && parseOwner((await readText(lockPath)) ?? '')?.pid === writer;
+    const isOwner = writer !== undefined && parseOwner((await tryReadText(lockPath)) ?? '')?.pid === writer;
     if (writer !== undefined && !isOwner) throw inUseError(directory, describeCNode(writer));
     const text = JSON.stringify(self);
     await takeLockFile(directory, lockPath, text, self);
@@ -143,7 +143,8 @@ class NodejsLock implements DirectoryLock {
     this.#descriptors = [];
     if (lockFile === undefined || flocked === undefined) return;
     await closeFile(lockFile);
-    if ((await readText(this.#file.path)) === this.#file.text) await retryWhileBusy(() => fs.unlink(this.#file.path));
+    if ((await tryReadText(this.#file.path)) === this.#file.text)
+      await retryWhileBusy(() => fs.unlink(this.#file.path));
     // Do not remove `dqlite-lock`. Otherwise two processes could each lock a file of that name.
     await closeFile(flocked);
   }
@@ -155,7 +156,7 @@ class NodejsLock implements DirectoryLock {
  */
 export async function removeExitedThreadLock(directory: string, thread: number): Promise<void> {
   const lockPath = path.join(directory, LOCK_NAME);
-  const text = (await readText(lockPath)) ?? '';
+  const text = (await tryReadText(lockPath)) ?? '';
   const owner = parseOwner(text);
   const isOwner = owner?.pid === process.pid && owner.thread === thread && owner.host === os.hostname();
   if (isOwner && owner.boot === (await bootId())) await removeStaleLockFile(lockPath, text);
@@ -236,7 +237,7 @@ async function createLockFile(lockPath: string, text: string): Promise<void> {
 
 /** Removes a stale lock file, unless another process has replaced it in the meantime. */
 async function removeStaleLockFile(lockPath: string, stale: string): Promise<void> {
-  if ((await readText(lockPath)) !== stale) return;
+  if ((await tryReadText(lockPath)) !== stale) return;
   const aside = `${lockPath}.${randomUUID()}`;
   try {
     await retryWhileBusy(() => fs.rename(lockPath, aside));
@@ -244,7 +245,7 @@ async function removeStaleLockFile(lockPath: string, stale: string): Promise<voi
     if (errorCodeOf(error) === 'ENOENT') return;
     throw error;
   }
-  if ((await readText(aside)) === stale) await retryWhileBusy(() => fs.unlink(aside));
+  if ((await tryReadText(aside)) === stale) await retryWhileBusy(() => fs.unlink(aside));
   else await retryWhileBusy(() => fs.rename(aside, lockPath));
 }
 
@@ -322,7 +323,7 @@ function describeCNode(pid: number): string {
 
 /** Describes the process that holds the `flock`, in as much detail as is available. */
 async function describeFlockHolder(root: string, descriptor: number | undefined, self: LockFileOwner): Promise<string> {
-  const owner = parseOwner((await readText(path.join(root, LOCK_NAME))) ?? '');
+  const owner = parseOwner((await tryReadText(path.join(root, LOCK_NAME))) ?? '');
   if (owner?.flock === true && (await isOwnerAlive(owner, self, path.join(root, LOCK_NAME))))
     return `process ${owner.pid} on host ${owner.host}`;
   const pid = descriptor && (await findFlockHolder(descriptor));
@@ -336,7 +337,7 @@ async function describeFlockHolder(root: string, descriptor: number | undefined,
  * a zombie, and undefined if there is no such process or no /proc.
  */
 async function startTicksOf(pid: number): Promise<number | undefined> {
-  const text = await readText(`/proc/${pid}/stat`);
+  const text = await tryReadText(`/proc/${pid}/stat`);
   // The second field is the command in parentheses, which can contain anything.
   const fields = text?.slice(text.lastIndexOf(')') + 2).split(' ') ?? [];
   if (fields[0] === 'Z' || fields[0] === 'X') return EXITED_START_TICKS;
@@ -345,9 +346,9 @@ async function startTicksOf(pid: number): Promise<number | undefined> {
 }
 
 async function bootId(): Promise<string> {
-  return ((await readText('/proc/sys/kernel/random/boot_id')) ?? '').trim();
+  return ((await tryReadText('/proc/sys/kernel/random/boot_id')) ?? '').trim();
 }
 
-function readText(file: string): Promise<string | undefined> {
+function tryReadText(file: string): Promise<string | undefined> {
   return fs.readFile(file, 'utf8').catch(() => undefined);
 }

@@ -47,8 +47,8 @@ export class Rpc<Remote = object> {
   readonly #pending = new Map<number, { resolve(value: unknown): void; reject(error: unknown): void }>();
   #methods: object = {};
   #lastId = 0;
-  #inbox: SyncChannel | undefined = undefined;
-  #outbox: SyncChannel | undefined = undefined;
+  #syncInbox: SyncChannel | undefined = undefined;
+  #syncOutbox: SyncChannel | undefined = undefined;
 
   /** `findTransferables` selects the buffers in arguments and results to transfer. `MessagePort` arguments are always transferred. */
   constructor(port: ThreadPort, findTransferables?: (value: unknown) => readonly ArrayBuffer[]) {
@@ -69,7 +69,7 @@ export class Rpc<Remote = object> {
   /** Must be called with each `RpcMessage` from the other thread. */
   readonly receive = (received: unknown): void => {
     const message = received as RpcMessage;
-    if (message.kind === 'call') return this.#run(message);
+    if (message.kind === 'call') return this.#handleCall(message);
     const pending = this.#pending.get(message.id);
     this.#pending.delete(message.id);
     if (message.error === undefined) pending?.resolve(message.value);
@@ -123,8 +123,8 @@ export class Rpc<Remote = object> {
   /** Runs queued calls from `sendToBlocked`. Returns the reply with this id if it is queued, and drops others. */
   poll(id?: number): RpcReply | undefined {
     for (;;) {
-      const message = receiveMessageOnPort(this.#inbox!.port)?.message as RpcMessage | undefined;
-      if (message?.kind === 'call') this.#run(message);
+      const message = receiveMessageOnPort(this.#syncInbox!.port)?.message as RpcMessage | undefined;
+      if (message?.kind === 'call') this.#handleCall(message);
       else if (message === undefined || message.id === id) return message;
     }
   }
@@ -141,19 +141,19 @@ export class Rpc<Remote = object> {
   }
 
   #postBlocking(call: RpcCall): SyncChannel {
-    if (this.#inbox !== undefined) this.#post(call);
+    if (this.#syncInbox !== undefined) this.#post(call);
     else {
       const { port1, port2 } = new MessageChannel();
       const flags = new Int32Array(new SharedArrayBuffer(8));
       this.#post({ ...call, channel: { port: port2, flags } }, port2);
-      this.#inbox = { port: port1, flags };
+      this.#syncInbox = { port: port1, flags };
     }
-    return this.#inbox;
+    return this.#syncInbox;
   }
 
-  #run({ method, args, id, channel }: RpcCall): void {
+  #handleCall({ method, args, id, channel }: RpcCall): void {
     if (channel !== undefined) {
-      this.#outbox = channel;
+      this.#syncOutbox = channel;
       process.once('exit', () => wakeBlockedThread(channel, EXITED_FLAG_INDEX));
     }
     const invoke = (): unknown => Reflect.apply(Reflect.get(this.#methods, method), this.#methods, args);
@@ -175,8 +175,8 @@ export class Rpc<Remote = object> {
   }
 
   #postToBlocked(message: RpcMessage): void {
-    this.#outbox!.port.postMessage(message);
-    wakeBlockedThread(this.#outbox!, SENT_COUNT_INDEX);
+    this.#syncOutbox!.port.postMessage(message);
+    wakeBlockedThread(this.#syncOutbox!, SENT_COUNT_INDEX);
   }
 }
 

@@ -136,7 +136,7 @@ export class StreamProxy implements ByteStream {
   /** Write callbacks that are held back while more than `MAX_UNACKED_BYTES` are unacknowledged. */
   #pendingWriteCallbacks: (() => void)[] = [];
   #isFlowing = false;
-  #isScheduled = false;
+  #isResumePending = false;
   #hasEnded = false;
   destroyed = false;
 
@@ -192,10 +192,10 @@ export class StreamProxy implements ByteStream {
   resume(): void {
     if (this.#isFlowing) return;
     this.#isFlowing = true;
-    if (this.#isScheduled) return;
-    this.#isScheduled = true;
+    if (this.#isResumePending) return;
+    this.#isResumePending = true;
     nextTick(() => {
-      this.#isScheduled = false;
+      this.#isResumePending = false;
       this.#deliver();
     });
   }
@@ -212,7 +212,7 @@ export class StreamProxy implements ByteStream {
   }
 
   #deliver(): void {
-    while (this.#isFlowing && !this.#isScheduled && !this.destroyed) {
+    while (this.#isFlowing && !this.#isResumePending && !this.destroyed) {
       const message = this.#pendingMessages.shift();
       if (message === undefined) return;
       if (message.kind === 'bytes') {

@@ -26,7 +26,7 @@ export interface ThreadStartData {
  */
 const CODE_RANGE_MIB = 64;
 /** Caps the young generation, which V8 otherwise grows to 48 MiB or more in a busy thread. */
-const SMALL_HEAP = { maxYoungGenerationSizeMb: 6 };
+const SMALL_HEAP_LIMITS = { maxYoungGenerationSizeMb: 6 };
 
 /** The entry point of worker threads. A bundler must emit this file next to the bundle. */
 const ENTRY_MODULE = './dqlite-node-thread.js';
@@ -48,7 +48,7 @@ export class NodejsThreads implements Threads {
       name: 'dqlite-node',
       workerData,
       transferList: channel && [channel.port2],
-      resourceLimits: { codeRangeSizeMb: CODE_RANGE_MIB, ...(hasSmallHeap && SMALL_HEAP) },
+      resourceLimits: { codeRangeSizeMb: CODE_RANGE_MIB, ...(hasSmallHeap && SMALL_HEAP_LIMITS) },
     });
     const stopSharing = open && shareDirectories(channel!.port1, open);
     let failure: Error | undefined;

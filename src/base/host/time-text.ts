@@ -109,8 +109,8 @@ function parseAbsoluteTime(word: string, option: string, nowMs: number | undefin
   if (clock === undefined && /^-\d\d?$/.test(afterClock)) return undefined;
   const zone = parseZone(afterClock.trim(), option);
   if (zone === undefined) return undefined;
-  const dayMs = date === undefined ? Math.floor((nowMs! + zone(nowMs!)) / DAY_MS) * DAY_MS : midnightMs(date);
-  const wallMs = dayMs + (clock === undefined ? 0 : sinceMidnightMs(clock));
+  const dayMs = date === undefined ? Math.floor((nowMs! + zone(nowMs!)) / DAY_MS) * DAY_MS : dateToUtcMidnightMs(date);
+  const wallMs = dayMs + (clock === undefined ? 0 : timeOfDayMs(clock));
   if (Number.isNaN(wallMs)) return undefined;
   // Around a daylight saving time change, a local time can have two valid offsets or none.
   const nearby = [...new Set([zone(wallMs - DAY_MS), zone(wallMs + DAY_MS)])];
@@ -124,7 +124,7 @@ function parseAbsoluteTime(word: string, option: string, nowMs: number | undefin
   );
 }
 
-function midnightMs({ year, month, day }: Record<string, string | undefined>): number {
+function dateToUtcMidnightMs({ year, month, day }: Record<string, string | undefined>): number {
   const index = /^\d/.test(month!)
     ? Number(month) - 1
     : MONTHS.findIndex(name => name.startsWith(month!.toLowerCase()));
@@ -134,13 +134,7 @@ function midnightMs({ year, month, day }: Record<string, string | undefined>): n
   return date.getUTCMonth() === index && date.getUTCDate() === Number(day) ? date.getTime() : Number.NaN;
 }
 
-function sinceMidnightMs({
-  hour,
-  minute,
-  second = '0',
-  fraction = '',
-  half,
-}: Record<string, string | undefined>): number {
+function timeOfDayMs({ hour, minute, second = '0', fraction = '', half }: Record<string, string | undefined>): number {
   if (Number(hour) > (half === undefined ? 23 : 12) || Number(minute) > 59 || Number(second) > 59) return Number.NaN;
   const hours = half === undefined ? Number(hour) : (Number(hour) % 12) + (half.toLowerCase() === 'pm' ? 12 : 0);
   return (

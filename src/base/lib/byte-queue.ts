@@ -20,7 +20,7 @@ interface Block {
 export class ByteQueue {
   readonly #blocks = new Queue<Block>();
   /** The number of consumed bytes in the first block. It is always less than the `end` of that block. */
-  #consumed = 0;
+  #firstBlockOffset = 0;
   #size = 0;
 
   /** The number of bytes that are not consumed yet. */
@@ -51,7 +51,7 @@ export class ByteQueue {
   /** Returns the little-endian number in the four bytes at `offset`, which must have arrived. */
   uint32(offset: number): number {
     const first = this.#blocks.peek();
-    const start = this.#consumed + offset;
+    const start = this.#firstBlockOffset + offset;
     if (first !== undefined && first.end - start >= 4) return uint32At(first.bytes, start);
     return uint32At(this.peek(offset + 4), offset);
   }
@@ -61,10 +61,11 @@ export class ByteQueue {
     assert(size <= this.#size, 'only bytes that arrived can be read');
     const first = this.#blocks.peek();
     if (first === undefined) return new Uint8Array(0);
-    if (first.end - this.#consumed >= size) return first.bytes.subarray(this.#consumed, this.#consumed + size);
+    if (first.end - this.#firstBlockOffset >= size)
+      return first.bytes.subarray(this.#firstBlockOffset, this.#firstBlockOffset + size);
     const joined = new Uint8Array(size);
     let filled = 0;
-    let start = this.#consumed;
+    let start = this.#firstBlockOffset;
     for (const block of this.#blocks) {
       const piece = block.bytes.subarray(start, Math.min(block.end, start + size - filled));
       joined.set(piece, filled);
@@ -79,13 +80,13 @@ export class ByteQueue {
   skip(size: number): void {
     assert(size <= this.#size, 'only bytes that arrived can be consumed');
     this.#size -= size;
-    this.#consumed += size;
+    this.#firstBlockOffset += size;
     for (
       let first = this.#blocks.peek();
-      first !== undefined && first.end <= this.#consumed;
+      first !== undefined && first.end <= this.#firstBlockOffset;
       first = this.#blocks.peek()
     ) {
-      this.#consumed -= first.end;
+      this.#firstBlockOffset -= first.end;
       this.#blocks.shift();
     }
   }
@@ -100,6 +101,6 @@ export class ByteQueue {
   takeUpTo(size: number): Uint8Array | undefined {
     const first = this.#blocks.peek();
     if (first === undefined || this.#size === 0) return undefined;
-    return this.take(Math.min(size, first.end - this.#consumed));
+    return this.take(Math.min(size, first.end - this.#firstBlockOffset));
   }
 }

@@ -5,8 +5,8 @@ import { decodeUtf8, encodeUtf8, type ByteWriter } from './bytes.ts';
 const QUOTE = 0x22;
 const BACKSLASH = 0x5c;
 const MINUS = 0x2d;
-const POINT = 0x2e;
-const ZERO = 0x30;
+const DECIMAL_POINT = 0x2e;
+const DIGIT_ZERO = 0x30;
 const MAX_INT32 = 0x7fffffff;
 
 /** Appends an ASCII string. */
@@ -58,9 +58,9 @@ export function writeInteger(writer: ByteWriter, value: number): void {
   let end = offset + 1;
   for (let bound = 10; bound <= rest; bound *= 10) end++;
   writer.offset = end;
-  for (; rest > MAX_INT32; rest = Math.floor(rest / 10)) bytes[--end] = ZERO + (rest % 10);
+  for (; rest > MAX_INT32; rest = Math.floor(rest / 10)) bytes[--end] = DIGIT_ZERO + (rest % 10);
   // For small numbers, integer division is faster.
-  for (let small = rest | 0; end > offset; small = (small / 10) | 0) bytes[--end] = ZERO + (small % 10);
+  for (let small = rest | 0; end > offset; small = (small / 10) | 0) bytes[--end] = DIGIT_ZERO + (small % 10);
 }
 
 /** Appends a double as a JSON number that cannot be mistaken for an integer. JSON has no infinity, so that becomes ±1e999. */
@@ -83,7 +83,7 @@ function writeHundredths(writer: ByteWriter, hundredths: number): void {
   if (hundredths < 0) writer.bytes[writer.offset++] = MINUS;
   writeInteger(writer, whole);
   const { bytes } = writer;
-  bytes[writer.offset++] = POINT;
-  bytes[writer.offset++] = ZERO + ((rest / 10) | 0);
-  if (rest % 10 > 0) bytes[writer.offset++] = ZERO + (rest % 10);
+  bytes[writer.offset++] = DECIMAL_POINT;
+  bytes[writer.offset++] = DIGIT_ZERO + ((rest / 10) | 0);
+  if (rest % 10 > 0) bytes[writer.offset++] = DIGIT_ZERO + (rest % 10);
 }

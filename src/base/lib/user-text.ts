@@ -68,7 +68,7 @@ export class StreamingTextDecoder {
   /** Throws DqliteError USAGE if the encoding is unknown. */
   constructor(options: TextOptions) {
     this.#options = options;
-    decoderOf(options.encoding ?? 'utf-8');
+    createStrictDecoder(options.encoding ?? 'utf-8');
   }
 
   /** Decodes the next chunk. Throws DqliteError USAGE with the line number of invalid input. */
@@ -91,7 +91,7 @@ export class StreamingTextDecoder {
     this.#firstBytes = new Uint8Array();
     rejectBinaryFile(start, this.#options.name);
     const marked = start[0] === 0xef && start[1] === 0xbb ? 'utf-8' : detectUtf16(start);
-    this.#decoder = decoderOf(marked ?? this.#options.encoding ?? 'utf-8');
+    this.#decoder = createStrictDecoder(marked ?? this.#options.encoding ?? 'utf-8');
     return this.#decode(start);
   }
 
@@ -110,7 +110,7 @@ export class StreamingTextDecoder {
   }
 }
 
-function decoderOf(encoding: string): Decoder {
+function createStrictDecoder(encoding: string): Decoder {
   try {
     return new TextDecoder(encoding, { fatal: true });
   } catch {

@@ -127,7 +127,7 @@ export class SimulatedConnection implements Connection {
   destroy(): void {
     if (this.#isClosed) return;
     this.closeOnExit();
-    this.#close(undefined);
+    this.#recordClosed(undefined);
   }
 
   /** Closes this end without calling its handlers, as the system does when the process has ended. */
@@ -135,7 +135,7 @@ export class SimulatedConnection implements Connection {
     if (this.#isClosed) return;
     this.#isClosed = true;
     const unread = this.#receivedChunks.some(piece => piece !== undefined);
-    if (unread) this.#sendToPeer(other => other.#reset());
+    if (unread) this.#sendToPeer(other => other.#onReset());
     else if (!this.#endSent) this.#sendToPeer(other => other.#onArrival(undefined));
     this.#clearBuffers();
   }
@@ -143,8 +143,8 @@ export class SimulatedConnection implements Connection {
   /** Breaks the connection in the network. Both ends get `closed` with an error. */
   fail(): void {
     if (this.#isClosed) return;
-    this.#sendToPeer(other => other.#reset());
-    this.#reset();
+    this.#sendToPeer(other => other.#onReset());
+    this.#onReset();
   }
 
   /** Closes this end without any message to the other one, as in a power failure. */
@@ -155,7 +155,7 @@ export class SimulatedConnection implements Connection {
 
   /** Closes the other end with an error, as its TCP keepalive does some time after `dropSilently`. */
   expirePeer(): void {
-    this.#otherEnd!.#reset();
+    this.#otherEnd!.#onReset();
   }
 
   #sendToPeer(arrive: (other: SimulatedConnection) => void): void {
@@ -209,7 +209,7 @@ export class SimulatedConnection implements Connection {
   /** Bytes or the end of the stream have arrived from the other end. */
   #onArrival(piece: Uint8Array | undefined): void {
     if (this.#isClosed) {
-      if (piece !== undefined && this.#owner.isUp()) this.#sendToPeer(other => other.#reset());
+      if (piece !== undefined && this.#owner.isUp()) this.#sendToPeer(other => other.#onReset());
       return;
     }
     this.#receivedChunks.push(piece);
@@ -261,21 +261,21 @@ export class SimulatedConnection implements Connection {
     if (this.#pendingWrites.length > 0) this.#drainSoon();
   }
 
-  #reset(): void {
+  #onReset(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
     this.#clearBuffers();
-    this.#close(new Error('read ECONNRESET (simulated)'));
+    this.#recordClosed(new Error('read ECONNRESET (simulated)'));
   }
 
   #closeIfBothEnded(): void {
     if (!this.#peerEnded || !this.#endSent || this.#isClosed) return;
     this.#isClosed = true;
     this.#clearBuffers();
-    this.#close(undefined);
+    this.#recordClosed(undefined);
   }
 
-  #close(error: Error | undefined): void {
+  #recordClosed(error: Error | undefined): void {
     this.#closedWith = { error };
     this.#owner.closed(this);
     if (this.#handlers !== undefined) this.#notifyClosed();

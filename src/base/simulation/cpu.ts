@@ -14,7 +14,7 @@ export class SimulatedCpu {
   costMs: () => number = () => 0;
   readonly #scheduler: Scheduler;
   readonly #queues: Readonly<Record<Phase, (() => void)[]>> = { timer: [], io: [], deferred: [] };
-  #phase = 0;
+  #phaseIndex = 0;
   /** How many more callbacks run in the current phase before the loop moves to the next phase. */
   #remainingInPhase = 0;
   #busyUntilMs = 0;
@@ -41,7 +41,7 @@ export class SimulatedCpu {
     const isIdle = !this.#isPaused && !this.#isWakeScheduled && this.#scheduler.nowMs >= this.#busyUntilMs;
     if (isIdle) return this.#execute(callback);
     this.#queues[phase].push(callback);
-    this.#wake();
+    this.#scheduleNext();
   }
 
   /** Pauses the process, as SIGSTOP or CPU starvation would. The clock keeps running. */
@@ -60,7 +60,7 @@ export class SimulatedCpu {
     this.#scheduler.schedule(durationMs, () => {
       this.#isPaused = false;
       this.#suspendedMs += lostMs;
-      this.#wake();
+      this.#scheduleNext();
     });
   }
 
@@ -69,22 +69,22 @@ export class SimulatedCpu {
     callback();
   }
 
-  #wake(): void {
+  #scheduleNext(): void {
     if (this.#isWakeScheduled || this.#isPaused || PHASES.every(phase => this.#queues[phase].length === 0)) return;
     this.#isWakeScheduled = true;
     this.#scheduler.scheduleAt(this.#busyUntilMs, () => {
       this.#isWakeScheduled = false;
       if (!this.#isPaused) this.#execute(this.#nextCallback());
-      this.#wake();
+      this.#scheduleNext();
     });
   }
 
   #nextCallback(): () => void {
     while (this.#remainingInPhase === 0) {
-      this.#phase = (this.#phase + 1) % PHASES.length;
-      this.#remainingInPhase = this.#queues[PHASES[this.#phase]!].length;
+      this.#phaseIndex = (this.#phaseIndex + 1) % PHASES.length;
+      this.#remainingInPhase = this.#queues[PHASES[this.#phaseIndex]!].length;
     }
     this.#remainingInPhase--;
-    return this.#queues[PHASES[this.#phase]!].shift()!;
+    return this.#queues[PHASES[this.#phaseIndex]!].shift()!;
   }
 }

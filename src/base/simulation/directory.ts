@@ -20,7 +20,7 @@ export type ContentMapper = (content: FileContent) => FileContent;
 export class Directory {
   readonly #visible = new Map<string, FileContent>();
   readonly #durable = new Map<string, FileContent>();
-  #changes: DirectoryChange[] = [];
+  #unsyncedChanges: DirectoryChange[] = [];
   #changeCount = 0;
 
   get names(): string[] {
@@ -38,14 +38,14 @@ export class Directory {
 
   change(change: DirectoryChange): void {
     applyChange(this.#visible, change);
-    this.#changes.push(change);
+    this.#unsyncedChanges.push(change);
     this.#changeCount++;
   }
 
   /** Makes all changes up to sequence number `lastChange` durable, after a successful sync. */
   markSynced(lastChange: number): void {
-    const count = this.#changes.length - (this.#changeCount - lastChange);
-    for (const change of this.#changes.splice(0, Math.max(0, count))) applyChange(this.#durable, change);
+    const count = this.#unsyncedChanges.length - (this.#changeCount - lastChange);
+    for (const change of this.#unsyncedChanges.splice(0, Math.max(0, count))) applyChange(this.#durable, change);
   }
 
   *contents(): Generator<FileContent> {
@@ -56,7 +56,9 @@ export class Directory {
     const copy = new Directory();
     for (const [name, content] of this.#visible) copy.#visible.set(name, map(content));
     for (const [name, content] of this.#durable) copy.#durable.set(name, map(content));
-    copy.#changes = this.#changes.map(change => change.map(([name, content]) => [name, content && map(content)]));
+    copy.#unsyncedChanges = this.#unsyncedChanges.map(change =>
+      change.map(([name, content]) => [name, content && map(content)]),
+    );
     copy.#changeCount = this.#changeCount;
     return copy;
   }
@@ -66,7 +68,7 @@ export class Directory {
     const survivors = new Map(this.#durable);
     const lostNames = new Set<string>();
     const chance = random.pick([0, 1, 0.5, 0.5]);
-    for (const change of this.#changes) {
+    for (const change of this.#unsyncedChanges) {
       if (random.float() < chance && !change.some(([name]) => lostNames.has(name))) applyChange(survivors, change);
       else for (const [name] of change) lostNames.add(name);
     }

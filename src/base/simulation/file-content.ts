@@ -56,7 +56,7 @@ export class FileContent {
   #bytes = new Uint8Array(0);
   #size = 0;
   #durableSize = 0;
-  readonly #sectors = new Map<number, Sector>();
+  readonly #unsyncedSectors = new Map<number, Sector>();
   #sizeChanges: SizeChange[] = [];
   #sequence = 0;
 
@@ -102,7 +102,7 @@ export class FileContent {
   /** Makes the changes up to `sequence` durable after a successful sync, except those whose earlier sync failed. */
   markSynced(sequence: number): void {
     this.#makeSizeDurable(sequence);
-    for (const [number, sector] of this.#sectors) this.#makeSectorDurable(number, sector, sequence);
+    for (const [number, sector] of this.#unsyncedSectors) this.#makeSectorDurable(number, sector, sequence);
   }
 
   /** Records a successful durable write. */
@@ -112,14 +112,14 @@ export class FileContent {
     const isShort = (change: SizeChange): boolean => change.sequence <= sequence && change.size < end;
     if (this.#durableSize < end || this.#sizeChanges.some(isShort)) this.#makeSizeDurable(sequence);
     for (let number = firstSector(offset); number < endSector(end); number++) {
-      const sector = this.#sectors.get(number);
+      const sector = this.#unsyncedSectors.get(number);
       if (sector !== undefined) this.#makeSectorDurable(number, sector, sequence);
     }
   }
 
   /** Records a failed sync or durable write. Later syncs skip the changes up to `sequence`. */
   syncFailed(sequence: number): void {
-    for (const { versions } of this.#sectors.values()) {
+    for (const { versions } of this.#unsyncedSectors.values()) {
       for (const version of versions)
         if (!version.truncation && version.sequence <= sequence) version.syncFailed = true;
     }
@@ -132,8 +132,8 @@ export class FileContent {
     copy.#durableSize = this.#durableSize;
     copy.#sequence = this.#sequence;
     copy.#sizeChanges = [...this.#sizeChanges];
-    for (const [number, { durableBytes, versions }] of this.#sectors) {
-      copy.#sectors.set(number, { durableBytes, versions: versions.map(version => ({ ...version })) });
+    for (const [number, { durableBytes, versions }] of this.#unsyncedSectors) {
+      copy.#unsyncedSectors.set(number, { durableBytes, versions: versions.map(version => ({ ...version })) });
     }
     return copy;
   }
@@ -148,12 +148,12 @@ export class FileContent {
     after.#durableSize = after.#size;
     after.#reserve(after.#size);
     after.#bytes.set(this.#bytes.subarray(0, after.#size));
-    const numbers = [...this.#sectors.keys()].sort((a, b) => a - b);
+    const numbers = [...this.#unsyncedSectors.keys()].sort((a, b) => a - b);
     const prefixEnd = numbers[random.below(numbers.length + 1)] ?? Infinity;
     for (const number of numbers) {
       const offset = number * SECTOR_SIZE;
       if (offset >= after.#size) break;
-      const sector = this.#sectors.get(number)!;
+      const sector = this.#unsyncedSectors.get(number)!;
       const survivalHere = survival === 'prefix' ? (number < prefixEnd ? 'all' : 'none') : survival;
       const bytes = survivingBytes(sector, sizeChange?.sequence ?? 0, survivalHere, random);
       after.#bytes.set(bytes.subarray(0, after.#size - offset), offset);
@@ -171,10 +171,10 @@ export class FileContent {
     const after = this.#bytes.slice(first * SECTOR_SIZE, last * SECTOR_SIZE);
     for (let number = first; number < last; number++) {
       const start = (number - first) * SECTOR_SIZE;
-      let sector = this.#sectors.get(number);
+      let sector = this.#unsyncedSectors.get(number);
       if (sector === undefined) {
         sector = { durableBytes: before.subarray(start, start + SECTOR_SIZE), versions: [] };
-        this.#sectors.set(number, sector);
+        this.#unsyncedSectors.set(number, sector);
       }
       const bytes = after.subarray(start, start + SECTOR_SIZE);
       sector.versions.push({ sequence: this.#sequence, bytes, truncation, syncFailed: false });
@@ -193,7 +193,7 @@ export class FileContent {
     if (change === undefined) return;
     this.#durableSize = change.size;
     this.#sizeChanges.splice(0, last + 1);
-    for (const [number, sector] of this.#sectors) {
+    for (const [number, sector] of this.#unsyncedSectors) {
       const cut = sector.versions.findLastIndex(version => version.truncation && version.sequence <= change.sequence);
       if (cut !== -1) this.#makeVersionDurable(number, sector, cut);
     }
@@ -208,7 +208,7 @@ export class FileContent {
   #makeVersionDurable(number: number, sector: Sector, position: number): void {
     sector.durableBytes = sector.versions[position]!.bytes;
     sector.versions = sector.versions.slice(position + 1);
-    if (sector.versions.length === 0) this.#sectors.delete(number);
+    if (sector.versions.length === 0) this.#unsyncedSectors.delete(number);
   }
 
   #reserve(size: number): void {

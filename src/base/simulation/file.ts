@@ -44,7 +44,7 @@ export class SimulatedFile implements File {
   async write(pieces: readonly Uint8Array[], offset: number): Promise<void> {
     const size = pieces.reduce((sum, piece) => sum + piece.length, 0);
     let sequence = 0;
-    await this.#exclusively<void>({
+    await this.#performExclusively<void>({
       kind: 'write',
       path: this.path,
       size,
@@ -66,7 +66,7 @@ export class SimulatedFile implements File {
   }
 
   async sync(): Promise<void> {
-    await this.#exclusively<number>({
+    await this.#performExclusively<number>({
       kind: 'sync',
       path: this.path,
       apply: place => place.content(this.#content).lastChange,
@@ -76,7 +76,7 @@ export class SimulatedFile implements File {
   }
 
   truncate(size: number): Promise<void> {
-    return this.#exclusively<void>({
+    return this.#performExclusively<void>({
       kind: 'truncate',
       path: this.path,
       apply: ({ disk, content: map }) => {
@@ -90,7 +90,7 @@ export class SimulatedFile implements File {
   }
 
   size(): Promise<number> {
-    return this.#exclusively<number>({
+    return this.#performExclusively<number>({
       kind: 'size',
       path: this.path,
       apply: place => place.content(this.#content).size,
@@ -135,12 +135,12 @@ export class SimulatedFile implements File {
 
   async close(): Promise<void> {
     assert(this.#pendingReads === 0, `${this.path}: close during a read`);
-    const closing = this.#exclusively<void>({ kind: 'close', path: this.path, apply: () => {} });
+    const closing = this.#performExclusively<void>({ kind: 'close', path: this.path, apply: () => {} });
     this.#closed = true;
     await closing;
   }
 
-  async #exclusively<Result>(operation: DiskOperation<Result>): Promise<Result> {
+  async #performExclusively<Result>(operation: DiskOperation<Result>): Promise<Result> {
     assert(!this.#closed, `${this.path}: ${operation.kind} after close`);
     assert(this.#currentOperation === undefined, `${this.path}: ${operation.kind} during ${this.#currentOperation}`);
     this.#currentOperation = operation.kind;

@@ -59,7 +59,7 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
   #halted = false;
   #operationCount = 0;
   #lastOperation = 'nothing';
-  #stopAt = Infinity;
+  #stopAtOperation = Infinity;
   #resolveStopped: () => void = () => {};
 
   constructor(options: SimulatedFilesOptions = {}) {
@@ -122,7 +122,7 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
 
   /** Halts the process when it calls its nth disk operation, counted from 1. */
   stopAt(operation: number): void {
-    this.#stopAt = operation;
+    this.#stopAtOperation = operation;
   }
 
   /** Returns a new `SimulatedFiles` on an independent copy of the disk's current state. */
@@ -145,7 +145,7 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
       kind: mode === 'create' ? 'create' : 'open',
       path,
       apply: place => {
-        const { directory, name } = this.#find(place, path);
+        const { directory, name } = this.#resolveParent(place, path);
         const present = directory.get(name);
         if (mode === 'create') {
           if (present !== undefined) throw simulatedError('EEXIST', path);
@@ -217,8 +217,8 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
       kind: 'rename',
       path: from,
       apply: place => {
-        const source = this.#find(place, from);
-        const target = this.#find(place, to);
+        const source = this.#resolveParent(place, from);
+        const target = this.#resolveParent(place, to);
         const content = source.directory.get(source.name);
         if (content === undefined) throw simulatedError('ENOENT', from);
         const removal = [source.name, undefined] as const;
@@ -234,7 +234,7 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
       kind: 'remove',
       path,
       apply: place => {
-        const { directory, name } = this.#find(place, path);
+        const { directory, name } = this.#resolveParent(place, path);
         if (directory.get(name) === undefined) throw simulatedError('ENOENT', path);
         directory.change([[name, undefined]]);
       },
@@ -292,7 +292,7 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
       this.#lastOperation = `${kind} ${path}${size === 0 ? '' : `, ${size} bytes`}`;
       const waiting = operation as DiskOperation<unknown>;
       this.#pendingOperations.add(waiting);
-      if (this.#operationCount >= this.#stopAt) {
+      if (this.#operationCount >= this.#stopAtOperation) {
         this.#halted = true;
         this.#resolveStopped();
         return;
@@ -369,7 +369,7 @@ export class SimulatedFiles implements Files, DiskOperationRunner {
     return names;
   }
 
-  #find({ disk }: DiskTarget, path: string): { directory: Directory; name: string } {
+  #resolveParent({ disk }: DiskTarget, path: string): { directory: Directory; name: string } {
     const { directory: directoryPath, name } = splitPath(resolvePath(path));
     const directory = disk.directory(directoryPath);
     if (directory === undefined) throw simulatedError('ENOENT', path);

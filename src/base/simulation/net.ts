@@ -60,7 +60,7 @@ export class SimulatedNet implements Net, ConnectionOwner {
   }
 
   async listen(address: string, accept: (connection: Connection) => ConnectionHandlers): Promise<Listener> {
-    const bound = this.#bind(parseAddress(address));
+    const bound = this.#assignFreeAddress(parseAddress(address));
     const key = this.#listenerKey(bound);
     const process: ListeningProcess = { net: this, accept };
     await this.#nextTurn();
@@ -113,12 +113,12 @@ export class SimulatedNet implements Net, ConnectionOwner {
         isSettled = true;
       };
       const timer = network.scheduler.schedule(timeoutMs, () =>
-        this.#run('timer', () => fail(`no response within ${timeoutMs} ms`)),
+        this.#runUnlessStopped('timer', () => fail(`no response within ${timeoutMs} ms`)),
       );
       const refuse = (why: string): void =>
         inbound.send(() => {
           timer.cancel();
-          this.#run('io', () => fail(why));
+          this.#runUnlessStopped('io', () => fail(why));
         });
       outbound.send(() => {
         if (!network.isUp(target)) return;
@@ -126,7 +126,7 @@ export class SimulatedNet implements Net, ConnectionOwner {
         if (process === undefined || process.net.machine !== target) return refuse('connection refused');
         const problem = this.#handshakeError(process.net);
         if (problem !== undefined) return refuse(problem);
-        const [mine, theirs] = this.#pair(address, process, outbound, inbound);
+        const [mine, theirs] = this.#createConnectionPair(address, process, outbound, inbound);
         inbound.send(() => {
           timer.cancel();
           if (isSettled || this.#stopped) {
@@ -134,7 +134,7 @@ export class SimulatedNet implements Net, ConnectionOwner {
             return;
           }
           isSettled = true;
-          this.#run('io', () =>
+          this.#runUnlessStopped('io', () =>
             resolve(handlers => {
               mine.attach(handlers);
               return mine;
@@ -167,10 +167,10 @@ export class SimulatedNet implements Net, ConnectionOwner {
   }
 
   runSoon(run: () => void): void {
-    this.#network.scheduler.schedule(0, () => this.#run('io', run));
+    this.#network.scheduler.schedule(0, () => this.#runUnlessStopped('io', run));
   }
 
-  #run(phase: Phase, run: () => void): void {
+  #runUnlessStopped(phase: Phase, run: () => void): void {
     this.#cpu.run(phase, () => {
       if (!this.#stopped) run();
     });
@@ -193,7 +193,7 @@ export class SimulatedNet implements Net, ConnectionOwner {
     return isKnown && theirs.credentials.kindOf(mine.credentials) !== undefined ? undefined : 'it has another secret';
   }
 
-  #pair(
+  #createConnectionPair(
     address: string,
     process: ListeningProcess,
     outbound: Wire,
@@ -221,7 +221,7 @@ export class SimulatedNet implements Net, ConnectionOwner {
     return new Promise(resolve => this.runSoon(resolve));
   }
 
-  #bind(address: ParsedAddress): ParsedAddress {
+  #assignFreeAddress(address: ParsedAddress): ParsedAddress {
     if (address.kind === 'tcp') return address.port === 0 ? { ...address, port: this.#network.freePort() } : address;
     return address.name === '' ? { ...address, name: `simulated-${this.#network.freePort()}` } : address;
   }

@@ -118,7 +118,7 @@ class StatementScanner {
   #verb = '';
   #kind: StatementKind = 'other';
   #hasReturning = false;
-  #depth = 0;
+  #parenDepth = 0;
   #followsCloseParen = false;
   #parameterCount = 0;
   #parameterNames: Set<string> | undefined = undefined;
@@ -131,13 +131,13 @@ class StatementScanner {
     const followsCloseParen = this.#followsCloseParen;
     this.#followsCloseParen = false;
     if (this.#verb === '') this.#setVerb(toAsciiUpper(this.#sql.slice(start, end)));
-    else if (kind === 'word' && this.#depth === 0) this.#addWord(start, end, followsCloseParen);
+    else if (kind === 'word' && this.#parenDepth === 0) this.#addWord(start, end, followsCloseParen);
     if (kind === 'variable') {
       this.#addParameter(this.#sql.slice(start, end));
     } else if (kind === 'other') {
       const mark = this.#sql.charCodeAt(start);
-      if (mark === OPEN_PAREN) this.#depth++;
-      if (mark === CLOSE_PAREN) this.#depth--;
+      if (mark === OPEN_PAREN) this.#parenDepth++;
+      if (mark === CLOSE_PAREN) this.#parenDepth--;
       this.#followsCloseParen = mark === CLOSE_PAREN;
     }
   }

@@ -11,7 +11,7 @@ const NAME_INTRODUCERS: ReadonlySet<string> = new Set([
 ]);
 const MODIFIERS = /^(?:OR|ROLLBACK|ABORT|REPLACE|FAIL|IGNORE|IF|NOT|EXISTS)$/;
 /** OpenTelemetry's limit for summaries. */
-const MAX_LENGTH = 255;
+const MAX_SUMMARY_LENGTH = 255;
 
 function isVerb(word: string, previous: string): boolean {
   if (word === 'SELECT') return true;
@@ -35,7 +35,7 @@ export function summarizeSql(sql: string): string {
     previous = word;
     if (!isName && !verb) continue;
     const longer = `${summary} ${isName ? text : word}`.trimStart();
-    if (longer.length > MAX_LENGTH) break;
+    if (longer.length > MAX_SUMMARY_LENGTH) break;
     summary = longer;
   }
   return summary;

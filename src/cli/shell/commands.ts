@@ -297,7 +297,7 @@ const IMPORT_HINT = 'use "dqlite-node import -s SERVER DATABASE FILE" to load a 
 const USE_SYSTEM_SHELL = 'use your system shell instead';
 
 /** The sqlite3 commands that are not supported, each with its hint. */
-const ALTERNATIVES: Readonly<Record<string, string>> = {
+const UNSUPPORTED_COMMAND_HINTS: Readonly<Record<string, string>> = {
   backup: EXPORT_HINT,
   clone: EXPORT_HINT,
   save: EXPORT_HINT,
@@ -314,8 +314,8 @@ const ALTERNATIVES: Readonly<Record<string, string>> = {
 
 /** Returns whether an sqlite3 command is ignored here. Throws DqliteError if it is unsupported. */
 function isIgnoredCommand(command: string): boolean {
-  if (Object.hasOwn(ALTERNATIVES, command)) {
-    throw new DqliteError('USAGE', `.${command} is not supported`, { hint: ALTERNATIVES[command] });
+  if (Object.hasOwn(UNSUPPORTED_COMMAND_HINTS, command)) {
+    throw new DqliteError('USAGE', `.${command} is not supported`, { hint: UNSUPPORTED_COMMAND_HINTS[command] });
   }
   return IGNORED_COMMANDS.has(command);
 }

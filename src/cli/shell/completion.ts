@@ -111,7 +111,7 @@ export class TabCompleter {
     const usesShellSession = shell.hasUncommittedChanges && !shell.isRunning;
     const { batches } = usesShellSession
       ? await shell.query(SCHEMA_QUERY)
-      : await (await this.#open()).query(SCHEMA_QUERY);
+      : await (await this.#ensureSession()).query(SCHEMA_QUERY);
     for await (const rows of batches) {
       for (const [table, column] of rows as [string, string | null][]) {
         const columns = names.get(table) ?? [];
@@ -122,7 +122,7 @@ export class TabCompleter {
     return names;
   }
 
-  async #open(): Promise<SqlSession> {
+  async #ensureSession(): Promise<SqlSession> {
     const { database } = this.#shell;
     if (this.#session?.isBroken !== false || this.#database !== database) {
       this.close();

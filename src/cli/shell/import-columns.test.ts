@@ -7,7 +7,7 @@ import {
   type HeaderOptions,
   type ImportColumns,
 } from './import-columns.ts';
-import { numberText } from './import-numbers.ts';
+import { toSqliteNumberText } from './import-numbers.ts';
 
 const said: string[] = [];
 const OPTIONS: HeaderOptions = { header: false, notify: text => void said.push(text) };
@@ -102,10 +102,10 @@ test('parses values for numeric columns with the specified decimal separator', (
   ] as const) {
     for (const [sign, right] of [[',', comma] as const, ['.', point] as const]) {
       if (right === undefined)
-        assert.throws(() => numberText(text, sign), /is not a valid number with --decimal/, text);
-      else assert.equal(numberText(text, sign), right);
+        assert.throws(() => toSqliteNumberText(text, sign), /is not a valid number with --decimal/, text);
+      else assert.equal(toSqliteNumberText(text, sign), right);
     }
   }
-  assert.throws(() => numberText('1,234', undefined), { hint: /parses it as 1\.234, .* parses it as 1234$/ });
-  for (const text of ['1.234', '1e3', 'a,b', '1,2,3', '']) assert.equal(numberText(text, undefined), text);
+  assert.throws(() => toSqliteNumberText('1,234', undefined), { hint: /parses it as 1\.234, .* parses it as 1234$/ });
+  for (const text of ['1.234', '1e3', 'a,b', '1,2,3', '']) assert.equal(toSqliteNumberText(text, undefined), text);
 });

@@ -4,7 +4,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { countWithNoun } from '../../base/lib/counted.ts';
 import { foldCase } from '../../base/sql/quote.ts';
 import type { CsvOptions, CsvRecord } from './csv.ts';
-import { isLocalizedNumber, isSqliteNumber, numberText, type DecimalSign } from './import-numbers.ts';
+import { isLocalizedNumber, isSqliteNumber, toSqliteNumberText, type DecimalSign } from './import-numbers.ts';
 
 export interface HeaderOptions extends Pick<CsvOptions, 'separator'> {
   /** Whether the first record names the target columns of an existing table. */
@@ -21,7 +21,7 @@ export interface CsvColumn {
 }
 
 /** Common separators, each with a hint that names its option. */
-const SEPARATORS: ReadonlyMap<string, string> = new Map([
+const SEPARATOR_HINTS: ReadonlyMap<string, string> = new Map([
   [';', 'the fields seem to be separated by semicolons: use --separator ";"'],
   ['\t', 'the fields seem to be separated by tabs: use --tsv'],
   ['|', 'the fields seem to be separated by pipes: use --separator "|"'],
@@ -92,7 +92,7 @@ export class ImportColumns {
 
   #convertNumber(field: string, line: number, column: number): string {
     try {
-      const text = numberText(field, this.#options.decimal);
+      const text = toSqliteNumberText(field, this.#options.decimal);
       if (
         this.#areDeclaredNumeric[column] === true &&
         text !== '' &&
@@ -209,7 +209,7 @@ function uniqueNames(names: readonly string[], notify: (text: string) => void): 
 
 function separatorHint([first = '', ...others]: readonly string[], { separator }: HeaderOptions): string | undefined {
   if (separator !== undefined || others.length > 0) return undefined;
-  return [...SEPARATORS].find(([character]) => first.includes(character))?.[1];
+  return [...SEPARATOR_HINTS].find(([character]) => first.includes(character))?.[1];
 }
 
 /** Returns whether a column has the affinity INTEGER, REAL or NUMERIC. */

@@ -25,7 +25,7 @@ export const IMPORT_HELP: readonly string[] = [
 
 /** Runs `.import`. Rejects with DqliteError. */
 export async function importFile(shell: Shell, args: readonly string[]): Promise<void> {
-  const options = readOptions(args);
+  const options = parseImportArguments(args);
   const { file, table, encoding } = options;
   const settings = {
     ...options,
@@ -60,7 +60,7 @@ interface ImportArguments extends Omit<CsvImportOptions, 'checkInterrupt' | 'not
 }
 
 /** Parses the arguments of `.import`. Throws DqliteError USAGE. */
-function readOptions(args: readonly string[]): ImportArguments {
+function parseImportArguments(args: readonly string[]): ImportArguments {
   let separator: string | undefined;
   let encoding: string | undefined;
   let decimal: DecimalSign | undefined;

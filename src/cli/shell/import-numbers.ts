@@ -29,7 +29,7 @@ export function isLocalizedNumber(value: string): boolean {
 }
 
 /** Converts a number to SQLite's format, and leaves other values unchanged. Throws DqliteError USAGE for an ambiguous number. */
-export function numberText(value: string, decimal: DecimalSign | undefined): string {
+export function toSqliteNumberText(value: string, decimal: DecimalSign | undefined): string {
   const text = value.trim();
   if (decimal === undefined && !LOCALE_CHARACTERS.test(text)) return value;
   const possible = (Object.keys(NUMBER_PATTERNS) as DecimalSign[]).filter(sign => NUMBER_PATTERNS[sign].test(text));
@@ -39,7 +39,7 @@ export function numberText(value: string, decimal: DecimalSign | undefined): str
   if (possible.length === 0) return value;
   if (decimal !== undefined)
     throw new DqliteError('USAGE', `"${text}" is not a valid number with --decimal ${decimal}`);
-  const options = possible.map(sign => `--decimal ${sign} parses it as ${numberText(text, sign)}`);
+  const options = possible.map(sign => `--decimal ${sign} parses it as ${toSqliteNumberText(text, sign)}`);
   throw new DqliteError('USAGE', `SQLite would store "${text}" as text in a numeric column`, {
     hint: options.join(', '),
   });

@@ -10,11 +10,11 @@ import type { ShellQuery } from './session.ts';
 export type ViolationCounts = ReadonlyMap<string, number>;
 
 const MAX_LISTED_VIOLATIONS = 5;
-const FOREIGN_KEYS_SQL = `sqlite_master AS t, pragma_foreign_key_list(t.name) AS k WHERE t.type = 'table'`;
+const FOREIGN_KEYS_FROM_SQL = `sqlite_master AS t, pragma_foreign_key_list(t.name) AS k WHERE t.type = 'table'`;
 
 export async function findViolations(query: ShellQuery): Promise<ViolationCounts> {
   const found = new Map<string, number>();
-  for (const [child = ''] of await queryStrings(query, `SELECT DISTINCT t.name FROM ${FOREIGN_KEYS_SQL}`)) {
+  for (const [child = ''] of await queryStrings(query, `SELECT DISTINCT t.name FROM ${FOREIGN_KEYS_FROM_SQL}`)) {
     try {
       const check = `pragma_foreign_key_check(${quoteText(child)})`;
       const rows = await queryStrings(query, `SELECT parent, CAST(count(*) AS TEXT) FROM ${check} GROUP BY parent`);
@@ -42,7 +42,7 @@ export async function describeNewViolations(query: ShellQuery, before: Violation
 export async function childAffectedByDrop(query: ShellQuery, parent: string): Promise<string | undefined> {
   const name = `${quoteText(parent)} COLLATE NOCASE`;
   const actions = `k."table" = ${name} AND t.name <> ${name} AND k.on_delete NOT IN ('NO ACTION', 'RESTRICT')`;
-  const keys = await queryStrings(query, `SELECT t.name, k."from" FROM ${FOREIGN_KEYS_SQL} AND ${actions}`);
+  const keys = await queryStrings(query, `SELECT t.name, k."from" FROM ${FOREIGN_KEYS_FROM_SQL} AND ${actions}`);
   for (const [child = '', column = ''] of keys) {
     const sql = `SELECT '' FROM main.${quoteName(child)} WHERE ${quoteName(column)} IS NOT NULL LIMIT 1`;
     if ((await queryStrings(query, sql)).length > 0) return child;

@@ -49,7 +49,7 @@ export interface Formatter {
 /** The number of rows used to determine column widths. */
 const WIDTH_SAMPLE_ROWS = 100;
 /** The minimum column width. If the table does not fit at this width, each value is printed on its own line. */
-const MIN_WIDTH = 8;
+const MIN_COLUMN_WIDTH = 8;
 
 export function createFormatter(columns: readonly string[], settings: FormatSettings): Formatter {
   switch (settings.mode) {
@@ -141,7 +141,7 @@ function fitWidths(widths: readonly number[], availableWidth: number): readonly 
   let left = availableWidth;
   for (const [position, width] of widths.toSorted((a, b) => a - b).entries()) {
     const share = Math.floor(left / (widths.length - position));
-    if (width > share) return share < MIN_WIDTH ? undefined : widths.map(natural => Math.min(natural, share));
+    if (width > share) return share < MIN_COLUMN_WIDTH ? undefined : widths.map(natural => Math.min(natural, share));
     left -= width;
   }
   return widths;

@@ -57,7 +57,7 @@ export class ScriptForeignKeys {
   #definesTables = false;
   #deferredCheck: DeferredForeignKeyCheck | undefined = undefined;
   /** Set once the script disables foreign keys. `before` has the earlier violations; `isDump` is set at the next change. */
-  #uncheckedState: { readonly before: ViolationCounts; isDump?: boolean } | undefined = undefined;
+  #keysOffBaseline: { readonly before: ViolationCounts; isDump?: boolean } | undefined = undefined;
   /** The steps of the open transaction, for replay. Undefined if the transaction cannot be replayed. */
   #replaySteps: ReplayStep[] | undefined = undefined;
   #replaySqlLength = 0;
@@ -82,7 +82,7 @@ export class ScriptForeignKeys {
   /** Opens a scope for a script, and resets the state unless it is nested. Must be called when a script begins. */
   enterScript(): void {
     if (this.#scopes.push({}) > 1) return;
-    this.#requestedSetting = this.#replaySteps = this.#uncheckedState = undefined;
+    this.#requestedSetting = this.#replaySteps = this.#keysOffBaseline = undefined;
     this.#definesTables = false;
   }
 
@@ -115,9 +115,9 @@ export class ScriptForeignKeys {
   /** Must be called when the script is done with a database. Reports any violations that the script left. */
   async finish(): Promise<void> {
     await this.endDeferredCheck();
-    const unchecked = this.#uncheckedState;
+    const unchecked = this.#keysOffBaseline;
     if (this.#shell.inTransaction) return;
-    this.#uncheckedState = undefined;
+    this.#keysOffBaseline = undefined;
     if (unchecked?.isDump === undefined) return;
     const found = await describeNewViolations(this.#shell.query, unchecked.before);
     if (found === undefined) return;
@@ -183,7 +183,7 @@ export class ScriptForeignKeys {
       areOn: await isPragmaOn(this.#shell.query, 'foreign_keys'),
       requested: this.#requestedSetting,
     };
-    if (!areOn) this.#uncheckedState ??= { before: await findViolations(this.#shell.query) };
+    if (!areOn) this.#keysOffBaseline ??= { before: await findViolations(this.#shell.query) };
     this.#requestedSetting = areOn;
     await this.#shell.setForeignKeys(areOn);
   }
@@ -192,8 +192,8 @@ export class ScriptForeignKeys {
   #recordChange(definesTable: boolean): void {
     this.#definesTables ||= definesTable;
     for (const scope of this.#scopes) scope.isDump ??= definesTable;
-    if (this.#requestedSetting === false && this.#uncheckedState !== undefined)
-      this.#uncheckedState.isDump ??= this.#scopes.at(-1)!.isDump!;
+    if (this.#requestedSetting === false && this.#keysOffBaseline !== undefined)
+      this.#keysOffBaseline.isDump ??= this.#scopes.at(-1)!.isDump!;
   }
 
   async #runStep(length: number, where: string, step: ReplayStep): Promise<void> {

@@ -86,7 +86,7 @@ export class ShellScript {
         this.reset();
         const where = this.#location(this.#lineNumber);
         return (
-          (await this.#flush()) &&
+          (await this.#flushBatch()) &&
           this.#runReportingErrors(() => this.#shell.options.command(this.#shell, command), { where })
         );
       }
@@ -101,9 +101,9 @@ export class ShellScript {
 
   /** Runs the last statement, even without a final semicolon. Returns false if it failed. */
   async end(): Promise<boolean> {
-    if (!(await this.#flush())) return false;
+    if (!(await this.#flushBatch())) return false;
     const rest = this.#splitter.rest();
-    return rest === undefined || this.#run(rest);
+    return rest === undefined || this.#runStatement(rest);
   }
 
   /** Runs a script until a statement fails or the shell exits. Returns false on failure. */
@@ -132,7 +132,7 @@ export class ShellScript {
         if (this.#shell.hasQuit) return true;
       }
       // Flush now, because the process that writes the input may be waiting for these statements to run.
-      if (!(await this.#flush())) return false;
+      if (!(await this.#flushBatch())) return false;
     }
     return this.end();
   }
@@ -153,10 +153,10 @@ export class ShellScript {
   }
 
   async #runOrBatch(statement: SplitStatement): Promise<boolean> {
-    if (!this.#mayBatch(statement.sql)) return (await this.#flush()) && this.#run(statement);
+    if (!this.#mayBatch(statement.sql)) return (await this.#flushBatch()) && this.#runStatement(statement);
     this.#batch.push(statement);
     this.#batchLength += statement.sql.length;
-    return this.#batchLength < MAX_BATCH_LENGTH || this.#flush();
+    return this.#batchLength < MAX_BATCH_LENGTH || this.#flushBatch();
   }
 
   #mayBatch(sql: string): boolean {
@@ -167,7 +167,7 @@ export class ShellScript {
     return !/\bRETURNING\b/i.test(sql) || scanSql(sql).statements[0]?.returning === false;
   }
 
-  async #flush(): Promise<boolean> {
+  async #flushBatch(): Promise<boolean> {
     const statements = this.#batch;
     if (statements.length === 0) return true;
     this.#batch = [];
@@ -182,12 +182,12 @@ export class ShellScript {
     }
     // If the batch failed, nothing took effect. Run its statements one by one, so the error reports the right line.
     for (const statement of batchSucceeded ? [] : statements) {
-      if (!(await this.#run(statement))) return false;
+      if (!(await this.#runStatement(statement))) return false;
     }
     return true;
   }
 
-  #run({ sql, line }: SplitStatement): Promise<boolean> {
+  #runStatement({ sql, line }: SplitStatement): Promise<boolean> {
     const where = this.#location(line);
     const work = async (): Promise<void> => {
       if (this.#name === undefined || !setsFilePragma(sql)) await this.#shell.scriptForeignKeys.run(sql, where);

@@ -296,7 +296,7 @@ export class Shell {
 
   async run(sql: string): Promise<void> {
     this.checkInterrupt();
-    const { rows, changed } = await this.#run(sql);
+    const { rows, changed } = await this.#runWithRetry(sql);
     await this.scriptForeignKeys.restoreSetting();
     if (rows !== undefined) await (this.#showsPlanTree(sql) ? this.#showPlan(rows) : this.show(rows));
     if (changed !== undefined && this.options.reportsChanges && this.scriptDepth === 0)
@@ -333,7 +333,7 @@ export class Shell {
     return (await this.session()).runBatch(statements);
   }
 
-  async #run(sql: string): Promise<ShellResult> {
+  async #runWithRetry(sql: string): Promise<ShellResult> {
     const session = await this.session();
     try {
       return await session.run(sql);

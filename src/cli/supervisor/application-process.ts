@@ -71,7 +71,7 @@ export class ApplicationProcess implements ApplicationInstance {
   #killReason: string | undefined = undefined;
   /** The command's process id, which is also its group id. Undefined unless the process group is running. */
   #pid: number | undefined = undefined;
-  #deadlineMs = Infinity;
+  #leaseDeadlineMs = Infinity;
   /** The deadline for killing the remaining processes. Undefined until the application is asked to exit. */
   #stopDeadlineMs: number | undefined = undefined;
   #stopTimer: NodeJS.Timeout | undefined = undefined;
@@ -109,7 +109,7 @@ export class ApplicationProcess implements ApplicationInstance {
   }
 
   killAfter(ms: number): void {
-    this.#deadlineMs = performance.now() + ms;
+    this.#leaseDeadlineMs = performance.now() + ms;
     if (this.#pid !== undefined) this.#options.guard.watch({ directory: this.#directory, group: this.#pid }, ms);
   }
 
@@ -170,7 +170,7 @@ export class ApplicationProcess implements ApplicationInstance {
       stdio: ['ignore', 'inherit', 'inherit'],
     });
     this.#pid = child.pid;
-    this.killAfter(this.#deadlineMs - performance.now());
+    this.killAfter(this.#leaseDeadlineMs - performance.now());
     this.#pollReadiness(monitor).catch((error: Error) => {
       this.#killReason = error.message;
       this.kill();

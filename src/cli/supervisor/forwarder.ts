@@ -27,12 +27,12 @@ interface Tunnel {
 
 export class Forwarder {
   readonly #server: net.Server;
-  readonly #targetWaitMs: number;
+  readonly #holdMs: number;
   readonly #tunnels = new Set<Tunnel>();
   #target: ForwardTarget | undefined = undefined;
 
   constructor(holdMs: number) {
-    this.#targetWaitMs = holdMs;
+    this.#holdMs = holdMs;
     const keepAlive = { keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS };
     const options = { allowHalfOpen: true, pauseOnConnect: true, noDelay: true, ...keepAlive };
     this.#server = net.createServer(options, client => this.#onConnection(client));
@@ -67,7 +67,7 @@ export class Forwarder {
   }
 
   #onConnection(client: net.Socket): void {
-    const holdTimer = setTimeout(() => client.destroy(), this.#targetWaitMs);
+    const holdTimer = setTimeout(() => client.destroy(), this.#holdMs);
     const link: Tunnel = { client, holdTimer, retryTimer: undefined, upstream: undefined, machine: undefined };
     this.#tunnels.add(link);
     client.on('error', () => {});

@@ -57,15 +57,15 @@ export class ProcessGuard {
       env: { ...process.env, NODE_OPTIONS: '' },
     });
     child.on('error', () => {}).once('close', () => setTimeout(() => this.#start(), RESTART_DELAY_MS).unref());
-    this.#guardStdin = child.stdin?.on('error', () => {}).on('drain', () => this.#send());
-    this.#send();
+    this.#guardStdin = child.stdin?.on('error', () => {}).on('drain', () => this.#sendWatchedInstance());
+    this.#sendWatchedInstance();
   }
 
   /** Makes the guard kill an instance after `ms`, or when this process ends. */
   watch(instance: WatchedInstance | null, ms: number): void {
     this.#instance = instance;
     this.#deadlineMs = performance.now() + ms;
-    this.#send();
+    this.#sendWatchedInstance();
   }
 
   /** Stops watching. Must be called once the process group has exited, because the OS may reuse its id. */
@@ -73,7 +73,7 @@ export class ProcessGuard {
     this.watch(null, Infinity);
   }
 
-  #send(): void {
+  #sendWatchedInstance(): void {
     const input = this.#guardStdin;
     if (input?.writable !== true || input.writableNeedDrain) return;
     input.write(`${JSON.stringify([this.#instance, Math.max(0, Math.ceil(this.#deadlineMs - performance.now()))])}\n`);

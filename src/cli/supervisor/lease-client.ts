@@ -17,32 +17,32 @@ export async function requestLease(connection: WireConnection, request: LeaseReq
 
 export class LeaseClient {
   readonly #host: ClientHost;
-  readonly #leader: () => string | undefined;
+  readonly #leaderAddress: () => string | undefined;
   readonly #timeoutMs: number;
   #connection: Promise<WireConnection> | undefined = undefined;
-  #address: string | undefined = undefined;
+  #connectedAddress: string | undefined = undefined;
 
   /** `leader` returns the address of the leader that this machine's node follows. */
   constructor(host: ClientHost, leader: () => string | undefined, timeoutMs: number) {
     this.#host = host;
-    this.#leader = leader;
+    this.#leaderAddress = leader;
     this.#timeoutMs = timeoutMs;
   }
 
   /** Sends a lease request to the leader. Rejects with DqliteError on failure, on timeout, or if the leader changes. */
   async request(request: LeaseRequest): Promise<LeaseResponse> {
     const { clock } = this.#host;
-    const address = this.#leader();
+    const address = this.#leaderAddress();
     if (address === undefined) throw new DqliteError('NO_LEADER', 'the cluster has no leader');
-    if (address !== this.#address) this.close();
-    this.#address = address;
+    if (address !== this.#connectedAddress) this.close();
+    this.#connectedAddress = address;
     const endMs = clock.monotonicMs() + this.#timeoutMs;
     const response = this.#send(address, request);
     try {
       for (;;) {
         const answer = await waitAtMost(clock, LEADER_CHECK_MS, response);
         if (answer !== undefined) return answer;
-        if ((this.#leader() ?? address) === address && clock.monotonicMs() < endMs) continue;
+        if ((this.#leaderAddress() ?? address) === address && clock.monotonicMs() < endMs) continue;
         throw new DqliteError('TIMEOUT', `the leader ${address} is not responding`);
       }
     } catch (error) {

@@ -44,7 +44,7 @@ const FORWARDED_SIGNALS = ['SIGHUP', 'SIGQUIT', 'SIGUSR2'] as const;
 export class Machine {
   readonly #options: MachineOptions;
   readonly #forwarder: Forwarder;
-  readonly #directory = process.cwd();
+  readonly #cwd = process.cwd();
   readonly #stopController = new AbortController();
   readonly #cleanUps: (() => void)[] = [];
   /** The current concerns, keyed by the component that reported them. */
@@ -146,7 +146,7 @@ export class Machine {
       version: isRunning => this.#readVersion(isRunning ? Infinity : VERSION_REFRESH_MS),
       start: epoch => {
         this.#readVersion(0);
-        const launch = { cwd: this.#directory, env: { ...env, DQLITE_EPOCH: epoch } };
+        const launch = { cwd: this.#cwd, env: { ...env, DQLITE_EPOCH: epoch } };
         return (this.#process = new ApplicationProcess({ ...options, ...launch, guard, prepare }));
       },
       onChange: () => {
@@ -167,7 +167,7 @@ export class Machine {
     const { version, command, env, host } = this.#options;
     const readMs = host.clock.monotonicMs();
     if (readMs - this.#version.readMs >= maxAgeMs)
-      this.#version = { text: version ?? applicationVersionOf(command, this.#directory, env), readMs };
+      this.#version = { text: version ?? applicationVersionOf(command, this.#cwd, env), readMs };
     return this.#version.text;
   }
 

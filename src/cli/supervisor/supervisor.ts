@@ -109,7 +109,7 @@ export class Supervisor {
   #backoffEndMs = -Infinity;
   #isLeaving = false;
   /** The application's final exit, with which `finished` resolves. */
-  #lastExit: ProcessExit | undefined = undefined;
+  #finalExit: ProcessExit | undefined = undefined;
   #isClosed = false;
   /** The last time that a leader reported a live lease holder. */
   #holderSeenMs: number;
@@ -127,7 +127,7 @@ export class Supervisor {
     this.#holderSeenMs = host.clock.monotonicMs();
     this.finished = new Promise((resolve, reject) => {
       this.#resolveFinished = resolve;
-      this.#run()
+      this.#renewUntilClosed()
         .finally(() => this.#leaseClient.close())
         .catch(reject);
     });
@@ -173,7 +173,7 @@ export class Supervisor {
     this.#wake();
   }
 
-  async #run(): Promise<void> {
+  async #renewUntilClosed(): Promise<void> {
     const { renewMs, expireMs } = this.#options.times;
     let leftMs: number | undefined;
     while (!this.#isClosed) {
@@ -183,7 +183,7 @@ export class Supervisor {
       if (state === 'leaving') {
         leftMs ??= nowMs;
         // Finish once the lease is released, or after `expireMs`: a leader will then notice that this process has exited.
-        if (this.lease?.isHolder !== true || nowMs - leftMs > expireMs) this.#resolveFinished(this.#lastExit);
+        if (this.lease?.isHolder !== true || nowMs - leftMs > expireMs) this.#resolveFinished(this.#finalExit);
       }
       if (this.state !== state) continue;
       const isSettled = isAnswered && (this.lease!.isEverywhere || this.#hasLiveHolder);
@@ -331,7 +331,7 @@ export class Supervisor {
     this.#wantsNextEpoch = hasExpired || (hasFailed && nowMs - startMs >= STABLE_RUN_MS);
     if (hasFailed) this.#recordFailure(exit, nowMs);
     else this.#options.logger.info({ epoch, exit: exit.text }, 'the application has stopped');
-    if (this.#isLeaving) this.#lastExit = exit;
+    if (this.#isLeaving) this.#finalExit = exit;
     this.#notifyChange();
   }
 

@@ -16,7 +16,7 @@ import { ROLES, type LeaderFinder, type LeaderWaitOptions } from '../transport/l
 import type { CallOptions } from '../types.ts';
 import { DumpReader } from './dump.ts';
 import { supportsReports, requestReport } from './requests.ts';
-import { parseFrozenDatabases, parsePermissions, parseList } from './permissions.ts';
+import { parseFrozenDatabases, parsePermissions, parseJsonReply } from './permissions.ts';
 import type { ClusterPermissions, Grant } from './permissions.ts';
 
 export interface ClusterSettings extends LeaderWaitOptions {
@@ -93,7 +93,7 @@ export class Cluster {
     const isFromDns = servers.some(server => !this.#finder.servers.includes(server));
     let endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
     for (;;) {
-      if (await isAnyTrue(servers.map(server => this.#hasMembers(server, options)))) return false;
+      if (await isAnyTrue(servers.map(server => this.#belongsToCluster(server, options)))) return false;
       // Reject addresses from DNS: two nodes that each resolved only their own address would bootstrap two separate clusters.
       if (isFromDns)
         throw new DqliteError(
@@ -124,7 +124,7 @@ export class Cluster {
   }
 
   /** Whether a server belongs to a cluster. False if it does not respond. */
-  async #hasMembers(server: string, options: CallOptions | undefined): Promise<boolean> {
+  async #belongsToCluster(server: string, options: CallOptions | undefined): Promise<boolean> {
     try {
       const send = (connection: WireConnection): Promise<WireReply> =>
         connection.callWithTimeout(this.#host.clock, this.#settings.connectTimeoutMs, { kind: 'cluster', format: 1 });
@@ -211,7 +211,9 @@ export class Cluster {
   /** Lists the databases that this client may read, sorted by name. */
   async databases(options?: CallOptions): Promise<DatabaseSummary[]> {
     const json = await this.#requestJson({ kind: 'databases' }, 'cannot list its databases', options);
-    return parseList(json, 'databases', (all: DatabaseSummary[]) => all.toSorted((a, b) => (a.name < b.name ? -1 : 1)));
+    return parseJsonReply(json, 'databases', (all: DatabaseSummary[]) =>
+      all.toSorted((a, b) => (a.name < b.name ? -1 : 1)),
+    );
   }
 
   /** Returns totals per normalized statement, in the databases this client may read. Each node counts what it has run since it started. */

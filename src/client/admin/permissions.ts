@@ -32,7 +32,7 @@ export interface ClusterPermissions {
 
 /** Parses the response to RIGHTS. Throws DqliteError PROTOCOL. */
 export function parsePermissions(json: string): ClusterPermissions {
-  return parseList(json, 'permissions', ({ isOn, grants }: ClusterPermissions) => ({
+  return parseJsonReply(json, 'permissions', ({ isOn, grants }: ClusterPermissions) => ({
     isOn,
     grants: grants.map(({ client, name, database, right }) => ({
       client,
@@ -45,11 +45,11 @@ export function parsePermissions(json: string): ClusterPermissions {
 
 /** Parses the frozen databases in the response to RIGHTS. Undefined for an older server. Throws DqliteError PROTOCOL. */
 export function parseFrozenDatabases(json: string): string[] | undefined {
-  return parseList(json, 'frozen databases', ({ frozen }: { frozen?: string[] }) => frozen);
+  return parseJsonReply(json, 'frozen databases', ({ frozen }: { frozen?: string[] }) => frozen);
 }
 
 /** Parses `json` and converts the result. Throws DqliteError PROTOCOL, which names `what`, if either step fails. */
-export function parseList<Json, T>(json: string, what: string, convert: (parsed: Json) => T): T {
+export function parseJsonReply<Json, T>(json: string, what: string, convert: (parsed: Json) => T): T {
   try {
     return convert(JSON.parse(json) as Json);
   } catch (cause) {

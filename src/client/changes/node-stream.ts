@@ -89,7 +89,7 @@ export class NodeStream {
         return queued.reply;
       }
       const connection = this.#connection;
-      if (connection === undefined) await this.#connect();
+      if (connection === undefined) await this.#advanceSearch();
       else if (connection.error !== undefined) this.#handleFailure(connection.address, connection.error);
       else {
         if (this.#silenceTimer === undefined) this.#startSilenceTimer(connection);
@@ -184,7 +184,7 @@ export class NodeStream {
     return [...new Set([...embeddedFirst, ...servers.slice(first), ...servers.slice(0, first), ...members])];
   }
 
-  async #connect(): Promise<void> {
+  async #advanceSearch(): Promise<void> {
     if (this.#searchStartMs === undefined) {
       this.#searchStartMs = this.#context.host.clock.monotonicMs();
       this.#searchRounds = 0;
@@ -239,14 +239,14 @@ export class NodeStream {
       finder.checkCluster(connection);
       if (!isSupported) throw new DqliteError('UNSUPPORTED', `it runs C dqlite or a version before ${sinceVersion}`);
       if (connection.error !== undefined) throw connection.error;
-      this.#listen(connection);
+      this.#startStreaming(connection);
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
       if (!this.closeSignal.aborted) this.#handleFailure(address, error);
     }
   }
 
-  #listen(connection: WireConnection): void {
+  #startStreaming(connection: WireConnection): void {
     const message = ({ type, schema, body }: Frame): boolean => {
       if (connection !== this.#connection) return false;
       const reply = decodeResponse(type, schema, body);

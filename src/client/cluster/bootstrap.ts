@@ -81,7 +81,7 @@ export class Bootstrap {
     const { host, servers, archive } = this.#options;
     try {
       this.#checkIdle();
-      if (question === 0) return await this.#attempt(true);
+      if (question === 0) return await this.#attemptBootstrap(true);
       if (question !== CONSENT_REQUEST || archive === undefined) return;
       // Check the archive for the requester: it has no archive, runs version 0.3.0, or wants this node to see the error too.
       if ((await this.#checkArchiveForPeer(archive, await resolveServers(host, servers))) === undefined) return;
@@ -98,7 +98,7 @@ export class Bootstrap {
   async restoreIfDue(): Promise<void> {
     const { host, archive, ineligibleReason } = this.#options;
     if (archive?.autoRestore !== true || this.isActive || ineligibleReason() !== undefined) return;
-    if (host.clock.monotonicMs() >= this.#nextAttemptMs) await this.#attempt(false).catch(() => {});
+    if (host.clock.monotonicMs() >= this.#nextAttemptMs) await this.#attemptBootstrap(false).catch(() => {});
   }
 
   /** Cancels a running restore, and resolves when it has ended. */
@@ -123,7 +123,7 @@ export class Bootstrap {
     if (this.#state === 'asking') throw rejectionError('it is already bootstrapping a cluster');
   }
 
-  async #attempt(mayBeEmpty: boolean): Promise<void> {
+  async #attemptBootstrap(mayBeEmpty: boolean): Promise<void> {
     const { host, address, archive } = this.#options;
     const { signal } = this.#stopController;
     this.#state = 'asking';

@@ -41,7 +41,7 @@ const MAX_CHECK_INTERVAL_MS = 10_000;
 /** The timeout for each request in `handOverVote`. */
 const HANDOVER_TIMEOUT_MS = 5000;
 /** The members are checked at least this many times within `replaceAfterMs`. */
-const MIN_CHECKS_TO_REPLACE = 4;
+const CHECKS_PER_REPLACE_DELAY = 4;
 
 export class RoleManager {
   readonly #options: RoleManagerOptions;
@@ -55,7 +55,7 @@ export class RoleManager {
   constructor(options: RoleManagerOptions) {
     this.#options = options;
     const { replaceAfterMs = REPLACE_AFTER_MS } = options.roles;
-    this.#checkIntervalMs = Math.min(MAX_CHECK_INTERVAL_MS, Math.ceil(replaceAfterMs / MIN_CHECKS_TO_REPLACE));
+    this.#checkIntervalMs = Math.min(MAX_CHECK_INTERVAL_MS, Math.ceil(replaceAfterMs / CHECKS_PER_REPLACE_DELAY));
     this.#lastCheckMs = options.host.clock.monotonicMs();
     this.#scheduleCheck();
   }
@@ -90,12 +90,12 @@ export class RoleManager {
     if (this.#isClosed) return;
     this.#timer = this.#options.host.clock.setTimer(
       this.#checkIntervalMs,
-      () => void this.#check().then(() => this.#scheduleCheck()),
+      () => void this.#adjustRoles().then(() => this.#scheduleCheck()),
     );
   }
 
   /** Makes changes until none is needed or one is rejected. */
-  async #check(): Promise<void> {
+  async #adjustRoles(): Promise<void> {
     const { node, roles, logger } = this.#options;
     for (;;) {
       const members = await this.#probeMembers();

@@ -13,7 +13,7 @@ import type { ServerRole } from '../index.ts';
 
 /** The minimum number of voters that tolerates one failure. */
 const MIN_VOTERS = 3;
-const MIN_STANDBYS = 3;
+const DEFAULT_STANDBYS = 3;
 
 /** The target number of members in each role. An unset target means at least three: surplus members keep their role. */
 export interface RoleTargets {
@@ -98,7 +98,7 @@ function promoteMissingVoter(members: readonly RoleMember[], targets: RoleTarget
 function demoteSurplusVoter(
   members: readonly RoleMember[],
   leader: bigint | undefined,
-  { voters: maxVoters = Infinity, standbys = MIN_STANDBYS }: RoleTargets,
+  { voters: maxVoters = Infinity, standbys = DEFAULT_STANDBYS }: RoleTargets,
 ): RoleChange | undefined {
   const voters = membersWithRole(members, 'voter');
   if (voters.length <= Math.max(roundDownToOdd(Math.min(maxVoters, voters.length)), Math.min(maxVoters, MIN_VOTERS)))
@@ -138,7 +138,7 @@ function standbyChange(members: readonly RoleMember[], { standbys }: RoleTargets
   const present = membersWithRole(members, 'standby');
   const offline = present.find(({ isOffline }) => isOffline);
   if (offline !== undefined) return { id: offline.id, role: 'spare', reason: 'it is offline' };
-  if (present.length < (standbys ?? MIN_STANDBYS)) {
+  if (present.length < (standbys ?? DEFAULT_STANDBYS)) {
     const [candidate] = candidatesFor('standby', members, present);
     if (candidate === undefined) return undefined;
     return { id: candidate.id, role: 'standby', reason: 'there are too few standbys' };

@@ -71,12 +71,12 @@ export class LockLease {
 
   #onRenewed(sentMs: number): void {
     this.#renewedAtMs = sentMs;
-    this.#extend(sentMs + LEASE_FRACTIONS.afterRenewal * this.#leaseMs);
+    this.#extendUntil(sentMs + LEASE_FRACTIONS.afterRenewal * this.#leaseMs);
     this.#schedule('renewal', sentMs + LEASE_FRACTIONS.renewal * this.#leaseMs, () => void this.#renew());
     this.#schedule('read', sentMs + LEASE_FRACTIONS.claim * this.#leaseMs, () => void this.#extendByRead());
   }
 
-  #extend(untilMs: number): void {
+  #extendUntil(untilMs: number): void {
     if (untilMs <= this.#expiryMs) return;
     this.#expiryMs = untilMs;
     this.#notifyListener();
@@ -102,7 +102,7 @@ export class LockLease {
     if (state === 'failed') return;
     if (state?.owner !== this.#owner) this.#abortAsLost('another instance now holds it');
     else if (state.silentMs < claimAfterMs(this.#leaseMs))
-      this.#extend(sentMs + LEASE_FRACTIONS.afterRead * this.#leaseMs);
+      this.#extendUntil(sentMs + LEASE_FRACTIONS.afterRead * this.#leaseMs);
   }
 
   #abortAsLost(reason: string): void {

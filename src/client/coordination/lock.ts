@@ -58,7 +58,7 @@ export class LockManager {
     const abort = (): void => call.abort(signal!.reason instanceof DqliteError ? signal!.reason : abortError(signal!));
     if (signal?.aborted === true) abort();
     signal?.addEventListener('abort', abort, { once: true });
-    const running = this.#run(name, work, Math.ceil(leaseMs), call.signal);
+    const running = this.#acquireAndRun(name, work, Math.ceil(leaseMs), call.signal);
     this.#calls.set(call, Promise.allSettled([running]));
     try {
       return await running;
@@ -68,7 +68,7 @@ export class LockManager {
     }
   }
 
-  async #run<T>(
+  async #acquireAndRun<T>(
     name: string,
     work: (signal: AbortSignal) => Promise<T>,
     leaseMs: number,

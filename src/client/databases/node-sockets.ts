@@ -37,7 +37,7 @@ export class PerNodeSockets implements Connector {
   connect(): Promise<WireConnection> {
     const finder = this.#finder;
     const reuse = async (): Promise<WireConnection | undefined> => {
-      const checked = await this.#openChannel(finder.leader);
+      const checked = await this.#openVerifiedChannel(finder.leader);
       if (checked === undefined) return undefined;
       if (finder.isLeader(checked.channel) && finder.isStillLeader(checked.channel, checked.leader))
         return checked.channel;
@@ -50,16 +50,16 @@ export class PerNodeSockets implements Connector {
   /** Returns a connection to any node, for a change feed or live queries. Rejects with DqliteError. */
   openStream(address: string): Promise<WireConnection> {
     const dial = (): Promise<WireConnection> => WireConnection.open(this.#host.net, address, this.#timeoutMs);
-    if (this.#sockets.get(address)?.canStreamOnChannels === false && this.#isOpen(address)) return dial();
-    const reuse = async (): Promise<WireConnection | undefined> => (await this.#openChannel(address))?.channel;
+    if (this.#sockets.get(address)?.canStreamOnChannels === false && this.#hasOpenSocket(address)) return dial();
+    const reuse = async (): Promise<WireConnection | undefined> => (await this.#openVerifiedChannel(address))?.channel;
     return this.#reuseOrDial(address, reuse, async () => this.#handshake(await dial()));
   }
 
   isRetired({ address, socket }: WireConnection): boolean {
-    return this.#isOpen(address) && this.#sockets.get(address) !== socket;
+    return this.#hasOpenSocket(address) && this.#sockets.get(address) !== socket;
   }
 
-  #isOpen(address: string): boolean {
+  #hasOpenSocket(address: string): boolean {
     const socket = this.#sockets.get(address);
     return socket !== undefined && socket.error === undefined;
   }
@@ -108,7 +108,7 @@ export class PerNodeSockets implements Connector {
     // Loop, because a concurrent attempt may replace the socket during the `await`.
     while (existing !== this.#sockets.get(address)) {
       existing = this.#sockets.get(address);
-      const channel = (await this.#openChannel(address))?.channel;
+      const channel = (await this.#openVerifiedChannel(address))?.channel;
       if (channel === undefined) continue;
       fresh.close();
       // Keep the new connection's member address, which only a search for the leader can find.
@@ -122,7 +122,7 @@ export class PerNodeSockets implements Connector {
   }
 
   /** Opens a channel on the node's socket, and checks that the node responds, because a socket can die silently. */
-  async #openChannel(address: string | undefined): Promise<VerifiedChannel | undefined> {
+  async #openVerifiedChannel(address: string | undefined): Promise<VerifiedChannel | undefined> {
     const channel = address === undefined ? undefined : this.#sockets.get(address)?.openChannel();
     if (channel === undefined) return undefined;
     const { socket } = channel;

@@ -120,7 +120,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
       this.#deliveredPosition = this.#readPosition;
       if (feed.endReason !== undefined) this.#close(feed.endReason.error);
       else if (this.#bufferGeneration !== feed.generation || !feed.hasAllAfter(this.#readPosition!))
-        await this.#catchUp();
+        await this.#catchUpFromTable();
       else if (!this.#readBuffer()) await this.#waitForMessage();
     }
     const error = this.#error;
@@ -170,7 +170,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     });
   }
 
-  #catchUp(): Promise<void> {
+  #catchUpFromTable(): Promise<void> {
     return new Promise(resolve => {
       this.#stopWaiting = resolve;
       void this.#readTable()

@@ -81,7 +81,7 @@ export class LocalReplica {
   /** The replica contains every write that was committed before this monotonic time. */
   #upToDateAtMs = -Infinity;
   /** When this client last wrote, or received data from another node. Local reads require a replica at least this fresh. */
-  #lastWriteMs = -Infinity;
+  #minUpToDateAtMs = -Infinity;
   /** Commit indexes that the embedded node has not applied yet, each with the time when it was requested. */
   #unappliedCommits: { readonly ms: number; readonly index: number }[] = [];
   /** The latest commit index from the leader, and when it was requested. */
@@ -118,7 +118,7 @@ export class LocalReplica {
   get isFresh(): boolean {
     const { stalenessMs } = this;
     return (
-      stalenessMs < Infinity && stalenessMs <= this.#node.maxStalenessMs && this.#upToDateAtMs >= this.#lastWriteMs
+      stalenessMs < Infinity && stalenessMs <= this.#node.maxStalenessMs && this.#upToDateAtMs >= this.#minUpToDateAtMs
     );
   }
 
@@ -159,14 +159,14 @@ export class LocalReplica {
   async requireReadsAfter(token: string | undefined): Promise<void> {
     const parsed = token === undefined ? undefined : parseToken(token);
     if (parsed !== undefined && !this.#hasReached(parsed)) await this.#waitForIndex(parsed.index, CHECK_INTERVAL_MS);
-    if (parsed === undefined || !this.#hasReached(parsed)) this.#lastWriteMs = this.#host.clock.monotonicMs();
+    if (parsed === undefined || !this.#hasReached(parsed)) this.#minUpToDateAtMs = this.#host.clock.monotonicMs();
   }
 
   /** Keeps reads off the replica until it has this client's write. Call this after any statement that may have written. */
   recordWrite({ connection }: LeaderSession, isSuccess: boolean): void {
     // If the embedded node is the leader, its replica already has the write.
     if (isSuccess && connection.memberAddress === this.#node.address) return;
-    this.#lastWriteMs = this.#host.clock.monotonicMs();
+    this.#minUpToDateAtMs = this.#host.clock.monotonicMs();
   }
 
   /**
@@ -177,7 +177,7 @@ export class LocalReplica {
     if (!plan.isRead || plan.needsLeader) return false;
     const token = after === undefined ? undefined : parseToken(after);
     if (token !== undefined && !this.#hasReached(token)) return false;
-    this.#lastWriteMs = -Infinity;
+    this.#minUpToDateAtMs = -Infinity;
     return this.isFresh;
   }
 

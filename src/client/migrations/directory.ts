@@ -177,14 +177,14 @@ async function readFlywayMigrations(root: string, entries: readonly DirEntry[], 
     } else {
       const hasSettings = entries.some(other => other.name === `${name}.conf`);
       const settings = hasSettings ? (await readText(root, `${file}.conf`)).text : '';
-      found.push(checkFlywayFeatures(await readMigration(root, file, name, 'Flyway'), settings));
+      found.push(flagFlywayFeatures(await readMigration(root, file, name, 'Flyway'), settings));
     }
   }
   return found;
 }
 
 /** Sets `rejection` if the migration uses a Flyway condition or placeholder. `settings` is its `.conf` file. */
-function checkFlywayFeatures(migration: Migration, settings: string): Migration {
+function flagFlywayFeatures(migration: Migration, settings: string): Migration {
   const [condition] = /^\s*shouldExecute\b.*/m.exec(settings) ?? [];
   if (condition !== undefined) {
     const reason = `has a condition in its .conf file, which is not supported: ${condition.trim()}`;
@@ -214,7 +214,7 @@ async function readNumberedMigrations(root: string, entries: readonly DirEntry[]
       continue;
     }
     const migration = await (entry.children === undefined
-      ? readFile(root, entry)
+      ? readMigrationFile(root, entry)
       : readSubdirectory(root, entry, format));
     if (migration === undefined) rest.push(entry);
     else migrations.push(migration);
@@ -231,7 +231,7 @@ async function readNumberedMigrations(root: string, entries: readonly DirEntry[]
     );
   }
   return [
-    ...migrations.map(migration => checkAmbiguousDown(checkYoyoDependencies(migration, migrations), migrations)),
+    ...migrations.map(migration => flagAmbiguousDown(flagYoyoDependencies(migration, migrations), migrations)),
     ...found,
   ];
 }
@@ -243,15 +243,16 @@ function isDownMigration(name: string, names: ReadonlySet<string>): boolean {
     [`${separator}up`, `${separator}do`, ''].some(up =>
       names.has(name.slice(0, index) + up + name.slice(index + word.length)),
     );
-  return SQL_FILE.test(name) && downWords(name).some(hasUpCounterpart);
+  return SQL_FILE.test(name) && findDownWords(name).some(hasUpCounterpart);
 }
 
 /** Finds every down keyword in a name. There can be several, as in `3_undo_history_down.sql`. */
-const downWords = (name: string): RegExpExecArray[] => [...name.matchAll(DOWN_WORD)];
+const findDownWords = (name: string): RegExpExecArray[] => [...name.matchAll(DOWN_WORD)];
 
 /** Sets `rejection` if the file may be a down migration: `1_rollback.sql` runs only if it does not undo `1_create.sql`. */
-function checkAmbiguousDown(migration: Migration, all: readonly Migration[]): Migration {
-  const countOf = ({ name }: Migration): number => downWords(name).length + Number(AMBIGUOUS_DOWN_SUFFIX.test(name));
+function flagAmbiguousDown(migration: Migration, all: readonly Migration[]): Migration {
+  const countOf = ({ name }: Migration): number =>
+    findDownWords(name).length + Number(AMBIGUOUS_DOWN_SUFFIX.test(name));
   const length = countOf(migration);
   if (migration.format !== 'plain' || length === 0) return migration;
   // Extracts the version number, including dotted parts. In `1_2fa.sql` it is 1, because the 2 starts the description.
@@ -267,7 +268,7 @@ function checkAmbiguousDown(migration: Migration, all: readonly Migration[]): Mi
   return { ...migration, rejection: { reason: `may be the down migration of ${up.name}`, hint } };
 }
 
-async function readFile(root: string, { name }: DirEntry): Promise<Migration | undefined> {
+async function readMigrationFile(root: string, { name }: DirEntry): Promise<Migration | undefined> {
   if (!SQL_FILE.test(name)) return undefined;
   if (leadingNumber(name) !== undefined) {
     const format = /^\d+\.do\./.test(name) ? 'Postgrator' : /\.up\.sql$/i.test(name) ? 'up/down' : 'plain';
@@ -322,7 +323,7 @@ function mayBeMigration({ name, children }: DirEntry, migrations: readonly Migra
 }
 
 /** Sets `rejection` if a yoyo `-- depends:` line names a later file, because yoyo would run the two in another order. */
-function checkYoyoDependencies(migration: Migration, all: readonly Migration[]): Migration {
+function flagYoyoDependencies(migration: Migration, all: readonly Migration[]): Migration {
   const dependencies = /^-- depends:(.*)/m.exec(migration.sql)?.[1]!.trim().split(/\s+/) ?? [];
   const later = dependencies.find(
     id => compareNumbered(id, migration.name) > 0 && all.some(({ name }) => name === `${id}.sql`),

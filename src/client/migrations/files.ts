@@ -5,7 +5,7 @@ import path from 'node:path';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { decodeText } from '../../base/lib/user-text.ts';
 import { hexDigest, type ToolFormat, type Migration, type MigrationRejection } from './migration.ts';
-import { splitSections } from './sections.ts';
+import { extractUpSection } from './sections.ts';
 
 export interface DirEntry {
   readonly name: string;
@@ -58,7 +58,7 @@ export async function readMigration(root: string, file: string, name: string, fo
   const checksum = hexDigest('sha256', text.replaceAll('\r\n', '\n').trimEnd());
   // Convert bare CR line endings, or else the first `--` comment would swallow the rest of the file.
   const lines = text.trimEnd().includes('\n') ? text : text.replaceAll('\r', '\n');
-  const sections = splitSections(lines);
+  const sections = extractUpSection(lines);
   const read = { name, file, text, bytes, checksum };
   if (format === 'plain') return { ...read, ...sections, format: sections.format ?? format };
   // This format's tool runs the whole file, so do not treat a comment such as "-- Down" as a section marker.

@@ -68,7 +68,7 @@ export function parseScript(sql: string): MigrationScript {
     mayInsert: runs(/\b(?:INSERT|REPLACE)\b/i),
     hasVacuum: all.some(({ head }) => VACUUM.test(head)),
     omittedPragmas: pragmas.map(({ name }) => name).filter(name => FILE_LEVEL_PRAGMA.test(name)),
-    rejection: textRejection(sql, isComplete) ?? transactionControlRejection(all),
+    rejection: malformedSqlRejection(sql, isComplete) ?? transactionControlRejection(all),
   };
 }
 
@@ -111,7 +111,7 @@ function splitScript(sql: string): { all: MigrationStatement[]; isComplete: bool
   return { all, isComplete: !isInTrigger(stage), mayDelete };
 }
 
-function textRejection(sql: string, isComplete: boolean): MigrationRejection | undefined {
+function malformedSqlRejection(sql: string, isComplete: boolean): MigrationRejection | undefined {
   if (sql.includes('\0'))
     return { reason: 'contains a NUL character', hint: 'the file may be corrupt, or it may mix UTF-8 and UTF-16' };
   return isComplete

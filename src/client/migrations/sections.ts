@@ -20,13 +20,13 @@ interface Comment {
   readonly end: number;
 }
 
-interface Markers {
+interface ToolMarkers {
   readonly format: ToolFormat;
   readonly up: RegExp;
   readonly down: RegExp;
 }
 
-const MARKERS: readonly Markers[] = [
+const TOOL_MARKERS: readonly ToolMarkers[] = [
   { format: 'goose', up: /^--+\s*\+goose\s+up\b/i, down: /^--+\s*\+goose\s+down\b/i },
   { format: 'sql-migrate', up: /^--\s*\+migrate\s+up\b/i, down: /^--\s*\+migrate\s+down\b/i },
   { format: 'dbmate', up: /^--\s*migrate:up\b/, down: /^--\s*migrate:down\b/ },
@@ -53,9 +53,9 @@ const UNSUPPORTED_DIRECTIVES: readonly (readonly [directive: RegExp, what: strin
   [/^--\s*liquibase formatted sql\b/i, 'Liquibase'],
 ];
 
-export function splitSections(text: string): UpSection {
+export function extractUpSection(text: string): UpSection {
   const comments = commentsOf(text);
-  const markers = MARKERS.find(({ up, down }) =>
+  const markers = TOOL_MARKERS.find(({ up, down }) =>
     comments.some(comment => up.test(comment.text) || down.test(comment.text)),
   );
   const sections =
@@ -69,7 +69,7 @@ export function splitSections(text: string): UpSection {
   return sections;
 }
 
-function splitAtToolMarkers(text: string, comments: readonly Comment[], { format, up, down }: Markers): UpSection {
+function splitAtToolMarkers(text: string, comments: readonly Comment[], { format, up, down }: ToolMarkers): UpSection {
   const markers = comments.filter(comment => up.test(comment.text) || down.test(comment.text));
   const ups = markers.flatMap((marker, i) =>
     up.test(marker.text) ? [text.slice(marker.end, markers[i + 1]?.start)] : [],

@@ -74,7 +74,7 @@ const prisma: MigrationTool = {
 };
 
 /** Whether a migration is in the layout of Drizzle 0.x, which has a journal. Drizzle 1.0 has one directory per migration. */
-const hasJournal = ({ file }: Migration): boolean => !file.endsWith('/migration.sql');
+const usesDrizzleJournal = ({ file }: Migration): boolean => !file.endsWith('/migration.sql');
 
 export const drizzle: MigrationTool = {
   name: 'Drizzle',
@@ -84,12 +84,12 @@ export const drizzle: MigrationTool = {
   selectSql: table =>
     selectSql(table, 'created_at', { checksum: 'hash', name: table.columns.includes('name') ? 'name' : 'NULL' }),
   keyOf: ({ timestampMs }) => timestampMs?.toString(),
-  skipsOlder: hasJournal,
+  skipsOlder: usesDrizzleJournal,
   isRecordedSql: ({ id }, { bytes }, key) =>
     `EXISTS (SELECT 1 FROM ${id} WHERE created_at = ${key} AND hash = '${hexDigest('sha256', bytes)}')`,
   recordSql({ id, columns }, migration, key) {
     const values = `'${hexDigest('sha256', migration.bytes)}', ${key}`;
-    if (hasJournal(migration) || !columns.includes('name'))
+    if (usesDrizzleJournal(migration) || !columns.includes('name'))
       return `INSERT INTO ${id} (hash, created_at) VALUES (${values})`;
     return `INSERT INTO ${id} (hash, created_at, name, applied_at)
       VALUES (${values}, ${quoteText(migration.name)}, strftime('%Y-%m-%dT%H:%M:%fZ'))`;
@@ -97,7 +97,7 @@ export const drizzle: MigrationTool = {
   autoCreate: {
     format: 'Drizzle',
     definition: migration =>
-      hasJournal(migration)
+      usesDrizzleJournal(migration)
         ? 'id SERIAL PRIMARY KEY, hash text NOT NULL, created_at numeric'
         : 'id INTEGER PRIMARY KEY, hash text NOT NULL, created_at numeric, name text, applied_at TEXT',
   },
@@ -195,12 +195,12 @@ const diesel: MigrationTool = {
 const flywayDescription = (name: string): string => (/__(.*)\.\w+$/.exec(name)?.[1] ?? '').replaceAll('_', ' ');
 const flywayChecksum = (text: string): string => String(crc32(text.replaceAll(/[\r\n]/g, '')) | 0);
 /** The SQL for a row's key: its version or, for a repeatable migration, its description. */
-const FLYWAY_KEY = "coalesce(version, 'R ' || description)";
+const FLYWAY_KEY_SQL = "coalesce(version, 'R ' || description)";
 /** Returns a condition for the rows in effect. Only a migration's last row counts, unless it records an undo or deletion. */
 const flywayCurrentRowSql = (
   id: string,
 ): string => `type NOT IN ('SCHEMA', 'DELETE') AND NOT (type LIKE 'UNDO%' AND ${isTrueSql('success')})
-  AND installed_rank IN (SELECT max(installed_rank) FROM ${id} GROUP BY ${FLYWAY_KEY})`;
+  AND installed_rank IN (SELECT max(installed_rank) FROM ${id} GROUP BY ${FLYWAY_KEY_SQL})`;
 
 const flyway: MigrationTool = {
   name: 'Flyway',
@@ -208,7 +208,7 @@ const flyway: MigrationTool = {
   columns: /^checksum description execution_time installed_by installed_on installed_rank script success type version$/,
   keyColumn: 'version',
   selectSql: table =>
-    selectSql(table, FLYWAY_KEY, {
+    selectSql(table, FLYWAY_KEY_SQL, {
       state: `CASE WHEN NOT ${isTrueSql('success')} THEN 'failed' WHEN type LIKE '%BASELINE' THEN 'baseline' ELSE 'applied' END`,
       checksum: 'checksum',
       where: flywayCurrentRowSql(table.id),
@@ -218,11 +218,11 @@ const flyway: MigrationTool = {
   },
   checksum: flywayChecksum,
   isRecordedSql: ({ id }, { text }, key) => `EXISTS (SELECT 1 FROM ${id}
-    WHERE ${FLYWAY_KEY} = ${quoteText(key)} AND checksum = ${flywayChecksum(text)} AND ${flywayCurrentRowSql(id)})`,
+    WHERE ${FLYWAY_KEY_SQL} = ${quoteText(key)} AND checksum = ${flywayChecksum(text)} AND ${flywayCurrentRowSql(id)})`,
   recordSql({ id }, migration, key) {
     const { name, file, text } = migration;
     const version = isRepeatable(migration) ? 'NULL' : quoteText(key);
-    return `DELETE FROM ${id} WHERE ${FLYWAY_KEY} = ${quoteText(key)} AND NOT ${isTrueSql('success')};
+    return `DELETE FROM ${id} WHERE ${FLYWAY_KEY_SQL} = ${quoteText(key)} AND NOT ${isTrueSql('success')};
       INSERT INTO ${id} (installed_rank, version, description, type, script, checksum, installed_by, execution_time, success)
       SELECT coalesce(max(installed_rank), 0) + 1, ${version}, ${quoteText(flywayDescription(name))},
         '${name.startsWith('B') ? 'SQL_BASELINE' : 'SQL'}', ${quoteText(file)}, ${flywayChecksum(text)}, '', 0, 1 FROM ${id}`;

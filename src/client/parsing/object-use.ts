@@ -37,7 +37,10 @@ export function objectUses(sql: string): ObjectUse[] {
 }
 
 /** Parses `name` or `schema.name` at `position`. `last` is the index of the last word that it used. */
-function nameAt(words: readonly Word[], position: number): { schema: string | undefined; name: string; last: number } {
+function qualifiedNameAt(
+  words: readonly Word[],
+  position: number,
+): { schema: string | undefined; name: string; last: number } {
   const isQualified = words[position + 1]?.keyword === '.';
   const last = Math.min(isQualified ? position + 2 : position, words.length - 1);
   return { schema: isQualified ? words[position]!.name : undefined, name: words[last]!.name, last };
@@ -58,11 +61,11 @@ function analyzeStatement(words: readonly Word[], offset: number): ObjectUse {
   if (['create', 'drop', 'alter'].includes(verb) && OBJECT_TYPES.has(type) && words.length > typeAt + 1) {
     const condition = keyword(typeAt + 1) === 'if' ? (verb === 'create' ? 3 : 2) : 0;
     const position = typeAt + 1 + condition;
-    const { schema, name, last } = nameAt(words, position);
+    const { schema, name, last } = qualifiedNameAt(words, position);
     if (verb === 'create') {
       const on = type === 'trigger' || type === 'index' ? words.findIndex(word => word.keyword === 'on') : -1;
       if (on !== -1) positions.push(on + 1);
-      const table = on === -1 ? undefined : nameAt(words, on + 1).name;
+      const table = on === -1 ? undefined : qualifiedNameAt(words, on + 1).name;
       if (schema === 'temp' || keyword(1) === 'temp' || keyword(1) === 'temporary') created = { type, name, table };
     } else if ((schema ?? 'temp') === 'temp') {
       if (type !== 'trigger') positions.unshift(position);
@@ -71,8 +74,10 @@ function analyzeStatement(words: readonly Word[], offset: number): ObjectUse {
       else if (keyword(last + 1) === 'rename' && keyword(last + 2) === 'to') renamedTo = words[last + 3]?.name;
     }
   }
-  const tables = positions.map(position => nameAt(words, position)).filter(({ schema = 'temp' }) => schema === 'temp');
-  const writtenTable = target === undefined ? undefined : nameAt(words, target).name;
+  const tables = positions
+    .map(position => qualifiedNameAt(words, position))
+    .filter(({ schema = 'temp' }) => schema === 'temp');
+  const writtenTable = target === undefined ? undefined : qualifiedNameAt(words, target).name;
   return {
     created,
     dropped,

@@ -240,7 +240,7 @@ export class Pool implements LimitedPool {
 
   /** Closes a borrowed connection instead of returning it to the pool. */
   discard(session: PooledSession): void {
-    this.#remove(session);
+    this.#closeAndRemove(session);
     this.grow();
   }
 
@@ -255,7 +255,7 @@ export class Pool implements LimitedPool {
         this.#waiters.shift()!.resolve(session);
       }
     } else if (this.#phase !== 'open' || limit?.isNeededElsewhere(this, false) === true) {
-      this.#remove(session);
+      this.#closeAndRemove(session);
     } else {
       if (this.#holdsTemporaryObjects(this.#idleSessions.at(-1))) this.#idleSessions.splice(-1, 0, session);
       else this.#idleSessions.push(session);
@@ -265,7 +265,7 @@ export class Pool implements LimitedPool {
 
   closeIdle(): boolean {
     const session = this.#idleSessions.shift();
-    if (session !== undefined) this.#remove(session);
+    if (session !== undefined) this.#closeAndRemove(session);
     return session !== undefined;
   }
 
@@ -291,7 +291,7 @@ export class Pool implements LimitedPool {
     const idle = this.#idleSessions;
     // Update the list first: closing a connection calls `#onBroken`, which would modify it.
     this.#idleSessions = idle.filter(session => !isUnwanted(session));
-    for (const session of idle) if (isUnwanted(session)) this.#remove(session);
+    for (const session of idle) if (isUnwanted(session)) this.#closeAndRemove(session);
   }
 
   /** Frees the prepared statement for this SQL on every connection. */
@@ -299,7 +299,7 @@ export class Pool implements LimitedPool {
     for (const session of this.#sessions) session.finalize(plan);
   }
 
-  #remove(session: PooledSession): void {
+  #closeAndRemove(session: PooledSession): void {
     const wasMember = this.#sessions.delete(session);
     if (!session.isBroken) session.close();
     if (wasMember) this.#settings.limit?.release(this);
@@ -320,11 +320,11 @@ export class Pool implements LimitedPool {
   }
 
   grow(): void {
-    while (this.needsConnection && this.#settings.limit?.tryReserve(this) !== false) void this.#open();
+    while (this.needsConnection && this.#settings.limit?.tryReserve(this) !== false) void this.#openWithRetries();
   }
 
   /** Opens one connection. Retries as long as calls are waiting. Never rejects. */
-  async #open(): Promise<void> {
+  async #openWithRetries(): Promise<void> {
     const { host } = this.#settings;
     this.#openingCount++;
     for (let attempt = 0; ; attempt++) {
@@ -391,7 +391,7 @@ export class Pool implements LimitedPool {
     // If the connection is in use, its call receives the error and releases it.
     if (position === -1) return;
     this.#idleSessions.splice(position, 1);
-    this.#remove(session);
+    this.#closeAndRemove(session);
   }
 
   /** Schedules the health checks. They run twice per `checkIntervalMs`, because it takes two checks to find a call silent. */
@@ -509,7 +509,7 @@ export class Pool implements LimitedPool {
     this.#phase = 'draining';
     this.#healthCheckTimer?.cancel();
     this.#parkedSession?.close();
-    for (const session of this.#idleSessions.splice(0)) this.#remove(session);
+    for (const session of this.#idleSessions.splice(0)) this.#closeAndRemove(session);
     const drained = new Promise<void>(resolve => (this.#onDrained = resolve));
     this.#notifyIfDrained();
     await waitAtMost(this.#settings.host.clock, timeoutMs, drained);

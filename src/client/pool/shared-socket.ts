@@ -29,12 +29,12 @@ export class SharedSocket {
   /** Returns a connection to the leader. Rejects like `ServerFinder.connect`. */
   async connect(): Promise<WireConnection> {
     const channel = this.#openChannel();
-    if (channel !== undefined && (await this.#reachesLeader(channel))) return channel;
+    if (channel !== undefined && (await this.#verifyOrClose(channel))) return channel;
     if (this.#cannotMultiplex) return this.#dial();
     if (this.#pendingDial !== undefined) {
       await this.#pendingDial;
       const next = this.#openChannel();
-      return next !== undefined && (await this.#reachesLeader(next)) ? next : this.#dial();
+      return next !== undefined && (await this.#verifyOrClose(next)) ? next : this.#dial();
     }
     this.#pendingDial = this.#dial();
     try {
@@ -50,7 +50,7 @@ export class SharedSocket {
   }
 
   /** Returns whether the leader responds promptly on the channel, and closes it if not. A socket can die silently. */
-  async #reachesLeader(channel: WireConnection): Promise<boolean> {
+  async #verifyOrClose(channel: WireConnection): Promise<boolean> {
     const leads = requestLeaderAddress(channel).then(leader => this.#finder.isStillLeader(channel, leader));
     // Ignore errors: the caller then opens a new socket, which either works or reports the cause.
     const outcome = await waitAtMost(this.#host.clock, LAST_LEADER_HEAD_START_MS, leads, false).catch(

@@ -84,12 +84,12 @@ export class TemporaryObjects {
   /** Whether the caller must call `trackStatement` before it sends this statement. */
   needsTracking(connection: TempObjectOwner, { stateUse }: ParsedSql): boolean {
     return (
-      this.hasAny || this.#transactions.size > 0 || (stateUse.created.length > 0 && this.#keepsObjects(connection))
+      this.hasAny || this.#transactions.size > 0 || (stateUse.created.length > 0 && this.#tracksObjectsOn(connection))
     );
   }
 
   /** Whether temporary objects created on this connection are meant for later calls, and so must be tracked. */
-  #keepsObjects(connection: TempObjectOwner): boolean {
+  #tracksObjectsOn(connection: TempObjectOwner): boolean {
     return (
       connection.replacesLostConnection ||
       (!connection.isReserved && (this.#hasOneConnection || connection === this.ownerConnection))
@@ -98,7 +98,7 @@ export class TemporaryObjects {
 
   /** Starts tracking a statement. Throws DqliteError USAGE if it needs an object that the connection does not have. */
   trackStatement(connection: TempObjectOwner, plan: ParsedSql): TrackedStatement {
-    if (plan.stateUse.created.length > 0 && this.#keepsObjects(connection)) this.adopt(connection);
+    if (plan.stateUse.created.length > 0 && this.#tracksObjectsOn(connection)) this.adopt(connection);
     for (const [other, levels] of this.#transactions) {
       if (!other.isBroken) continue;
       this.#undo(changesOf(levels), false);
@@ -119,7 +119,7 @@ export class TemporaryObjects {
         sql += `${plan.sql.slice(copied, dropped!.start)} IF EXISTS temp.${quoteName(target.name)}`;
         copied = dropped!.end;
       } else this.#checkObjectUse(objects, connection, plan, use, plan.statements[i]!);
-      return this.#apply(objects, connection, use);
+      return this.#applyObjectUse(objects, connection, use);
     });
     this.#objects = objects;
     return {
@@ -166,7 +166,7 @@ export class TemporaryObjects {
   }
 
   /** Updates `objects` with the effects of a statement, and returns the undo records. */
-  #apply(objects: Map<string, TempObject>, connection: TempObjectOwner, use: ObjectUse): UndoRecord[] {
+  #applyObjectUse(objects: Map<string, TempObject>, connection: TempObjectOwner, use: ObjectUse): UndoRecord[] {
     const { created, dropped, renamedTo, tables } = use;
     const { ownerConnection } = this;
     const removed: TempObject[] = [];
@@ -190,7 +190,7 @@ export class TemporaryObjects {
     const isNew =
       known === undefined &&
       created !== undefined &&
-      (this.#keepsObjects(connection) || this.#objects.has(keyOf(created)));
+      (this.#tracksObjectsOn(connection) || this.#objects.has(keyOf(created)));
     if (isNew || isRecreated) {
       if (ownerConnection === undefined) this.adopt(connection);
       added.push({ ...created!, connection });

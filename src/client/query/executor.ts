@@ -51,7 +51,7 @@ export abstract class Executor {
           });
         }
         const bound = this.#sqlCache.ofTemplate(strings, values);
-        return this.#query<R>(bound.plan, bound.parameters, {});
+        return this.#createQuery<R>(bound.plan, bound.parameters, {});
       } catch (error) {
         return rejectedQuery<R>(error);
       }
@@ -82,13 +82,13 @@ export abstract class Executor {
   ): Query<unknown> {
     try {
       const plan = this.#sqlCache.of(sql);
-      return this.#query(plan, plan.orderParameters(parameters), options);
+      return this.#createQuery(plan, plan.orderParameters(parameters), options);
     } catch (error) {
       return rejectedQuery(error);
     }
   }
 
-  #query<R>(plan: ParsedSql, parameters: readonly Parameter[], options: QueryOptions): Query<R> {
+  #createQuery<R>(plan: ParsedSql, parameters: readonly Parameter[], options: QueryOptions): Query<R> {
     if (plan.statements.length > 1) {
       throw new DqliteError(
         'USAGE',

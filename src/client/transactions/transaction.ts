@@ -161,7 +161,7 @@ export class Transaction extends Executor {
   }
 
   async #collect(bound: BoundSql, options: QueryOptions): Promise<CollectingCall> {
-    this.#checkUsable();
+    this.#checkNoOpenSavepoint();
     const { host } = this.#services;
     const perCall = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     try {
@@ -214,7 +214,7 @@ export class Transaction extends Executor {
     }
   }
 
-  #checkUsable(): void {
+  #checkNoOpenSavepoint(): void {
     if (this.#openSavepoint === undefined) return;
     throw new DqliteError('USAGE', 'a nested transaction is open: use the transaction object passed to its callback');
   }
@@ -265,7 +265,7 @@ export class Transaction extends Executor {
   }
 
   async #openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream> {
-    this.#checkUsable();
+    this.#checkNoOpenSavepoint();
     const { host, onStatementEnd } = this.#services;
     const perCall = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     const cancellation = perCall ?? this.#cancellation;

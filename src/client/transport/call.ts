@@ -132,7 +132,7 @@ export abstract class StatementCall implements ResponseReceiver {
         }
         if (!isLastMessage) return false;
         this.plan.lastRowShape = this.decoder.shape;
-        this.#handleResponse(this.#outcome ?? (this.#hasDroppedRows ? ROWS_DROPPED : DONE));
+        this.#onResponseComplete(this.#outcome ?? (this.#hasDroppedRows ? ROWS_DROPPED : DONE));
         return true;
       }
       case responseType.result: {
@@ -146,11 +146,11 @@ export abstract class StatementCall implements ResponseReceiver {
         if (body.length > 16) {
           this.newRowids = Array.from({ length: body.length / 8 - 2 }, (_, i) => view.getBigInt64(16 + 8 * i, true));
         }
-        this.#handleResponse(DONE);
+        this.#onResponseComplete(DONE);
         return true;
       }
       case responseType.failure:
-        this.#handleResponse({ kind: 'failed', failure: decodeFailure(body, frame.schema) });
+        this.#onResponseComplete({ kind: 'failed', failure: decodeFailure(body, frame.schema) });
         return true;
       case responseType.empty:
         if (!this.#interruptedConnection) break;
@@ -177,7 +177,7 @@ export abstract class StatementCall implements ResponseReceiver {
     }
   }
 
-  #handleResponse(end: CallOutcome): void {
+  #onResponseComplete(end: CallOutcome): void {
     if (this.#interruptedConnection) this.#outcome = end;
     else this.#finish(end);
   }

@@ -90,7 +90,7 @@ export class LeaderFinder implements ServerFinder {
   clusterId: string | undefined;
   /** The leader that was found last, even after `forget`. */
   #previousLeader: Leader | undefined = undefined;
-  #search: Promise<WireConnection> | undefined = undefined;
+  #runningSearch: Promise<WireConnection> | undefined = undefined;
   /** Whether any server responded to the last search. If so, an election may be in progress, so a retry may succeed. */
   #hasAnyResponded = false;
   /** The time of the last failed connection attempt for each address. */
@@ -166,12 +166,12 @@ export class LeaderFinder implements ServerFinder {
       }
       this.forget(leader);
     }
-    if (this.#search !== undefined) {
+    if (this.#runningSearch !== undefined) {
       // Wait for the running search. Its connection belongs to the caller that started it, so open another one here. If
       // that fails, for example at the server's connection limit, the search below reports the error as NO_LEADER.
       discardResponse(pending);
       pending = undefined;
-      const searched = await this.#search;
+      const searched = await this.#runningSearch;
       const reply = await this.#askForLeader(searched.address).catch(() => undefined);
       if (reply?.connection !== undefined) return reply.connection;
       this.forget(searched);
@@ -216,7 +216,7 @@ export class LeaderFinder implements ServerFinder {
     this.#hasAnyResponded = false;
     const { clock, serversAt } = this.#host;
     const search = searchLeader(clock, new Set([...this.servers, ...this.#knownMembers]), ask, serversAt);
-    this.#search = search;
+    this.#runningSearch = search;
     try {
       const connection = await search;
       // Check again, because a concurrent search may have set `clusterId` to another cluster's id.
@@ -224,7 +224,7 @@ export class LeaderFinder implements ServerFinder {
       this.#setLeader(connection);
       return connection;
     } finally {
-      if (this.#search === search) this.#search = undefined;
+      if (this.#runningSearch === search) this.#runningSearch = undefined;
     }
   }
 

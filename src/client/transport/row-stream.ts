@@ -25,7 +25,7 @@ export class RowStream extends StatementCall {
   /** How the stream ended; undefined while more rows may come. */
   end: CallOutcome | undefined = undefined;
   #wake: (() => void) | undefined = undefined;
-  #isBuffering = false;
+  #buffersRemainingRows = false;
   isStopped = false;
   /** Set if the remaining rows exceeded the buffer limit and were dropped. */
   overflowError: DqliteError | undefined = undefined;
@@ -43,7 +43,7 @@ export class RowStream extends StatementCall {
   protected override onRows(message: Frame): void {
     this.#messages.push(message);
     this.#bufferedBytes += message.body.length;
-    if (this.#isBuffering) {
+    if (this.#buffersRemainingRows) {
       if (this.#bufferedBytes > MAX_BUFFERED_BYTES) this.#failOverflow();
     } else if (this.#bufferedBytes > HIGH_WATER_BYTES) {
       this.#connection.pause();
@@ -81,7 +81,7 @@ export class RowStream extends StatementCall {
 
   /** Buffers the remaining rows, because another statement is waiting for the connection. */
   bufferRemainingRows(): void {
-    this.#isBuffering = true;
+    this.#buffersRemainingRows = true;
     this.#connection.resume();
   }
 

@@ -190,15 +190,15 @@ export class LeaderSession {
   /** Runs a statement to completion. Rejects with DqliteError, or with RangeError for a value that `format` cannot represent. */
   async execute(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<CollectingCall> {
     const { plan } = bound;
-    if (this.#needsPreparation(bound)) {
-      const collected = await this.#prepareToSend(bound, format, cancellation);
+    if (this.#needsExtraRequests(bound)) {
+      const collected = await this.#sendExtraRequests(bound, format, cancellation);
       if (collected !== undefined) return collected;
     }
     let call = new CollectingCall(plan, format);
-    let end = await this.#run(call, bound, plan.returnsRows, cancellation);
+    let end = await this.#sendAndWait(call, bound, plan.returnsRows, cancellation);
     if (plan.firstStatement.verb === 'PRAGMA' && isRejectedAsQuery(end)) {
       call = new CollectingCall(plan, format);
-      end = await this.#run(call, bound, false, cancellation);
+      end = await this.#sendAndWait(call, bound, false, cancellation);
     }
     if (end.kind === 'done') return call;
     throw this.errorOf(plan, end, cancellation);
@@ -206,7 +206,7 @@ export class LeaderSession {
 
   /** Starts a statement and streams its rows. Rejects with DqliteError. */
   async stream(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
-    if (this.#needsPreparation(bound)) await this.#prepareToSend(bound, format, cancellation);
+    if (this.#needsExtraRequests(bound)) await this.#sendExtraRequests(bound, format, cancellation);
     const stream = this.#startStream(bound, format, true);
     if (bound.plan.firstStatement.verb !== 'PRAGMA') return stream;
     // Some PRAGMAs return no rows, and the SQL does not show which. Try a query, and resend if the server rejects it.
@@ -228,7 +228,7 @@ export class LeaderSession {
 
   #startStream(bound: BoundSql, format: RowFormat, wantsRows: boolean): RowStream {
     const stream = new RowStream(bound.plan, format, this.connection);
-    this.#start(stream, bound, wantsRows);
+    this.#sendStatement(stream, bound, wantsRows);
     return stream;
   }
 
@@ -302,9 +302,14 @@ export class LeaderSession {
 
   // --- Single requests ------------------------------------------------------------------------------------------
 
-  #run(call: CollectingCall, bound: BoundSql, wantsRows: boolean, cancellation?: Cancellation): Promise<CallOutcome> {
+  #sendAndWait(
+    call: CollectingCall,
+    bound: BoundSql,
+    wantsRows: boolean,
+    cancellation?: Cancellation,
+  ): Promise<CallOutcome> {
     if (cancellation?.error !== undefined) throw notSentError(cancellation.error, bound.plan);
-    this.#start(call, bound, wantsRows);
+    this.#sendStatement(call, bound, wantsRows);
     return cancellation === undefined ? call.ended : call.ended.finally(this.interruptOnCancel(call, cancellation));
   }
 
@@ -329,7 +334,11 @@ export class LeaderSession {
     return this.connection.closeAfter(this.#options.host.clock, limitMs, message, true);
   }
 
-  #start(call: StatementCall, { plan, parameters, trace, beginsTransaction }: BoundSql, wantsRows: boolean): void {
+  #sendStatement(
+    call: StatementCall,
+    { plan, parameters, trace, beginsTransaction }: BoundSql,
+    wantsRows: boolean,
+  ): void {
     const { connection } = this;
     trace?.setServer(connection.address);
     if (connection.error !== undefined) throw notSentError(connection.error, plan);
@@ -368,12 +377,12 @@ export class LeaderSession {
       else ids.wasRead ||= plan.insertsRows && plan.firstStatement.returning;
     }
     this.#pendingCalls.shift();
-    this.#finalizeAll();
+    this.#flushFinalizes();
   };
 
   // --- Statements that need several requests --------------------------------------------------------------------
 
-  #needsPreparation({ plan, parameters }: BoundSql): boolean {
+  #needsExtraRequests({ plan, parameters }: BoundSql): boolean {
     return (
       (plan.prepared && !this.#prepared.has(plan)) ||
       parameters.length > MAX_SCHEMA_0_PARAMETERS ||
@@ -385,7 +394,7 @@ export class LeaderSession {
    * Prepares the statement if necessary, and checks that the server supports it. If an old server needs a transaction
    * for a write with RETURNING, runs it here and returns its result; otherwise returns undefined.
    */
-  async #prepareToSend(
+  async #sendExtraRequests(
     bound: BoundSql,
     format: RowFormat,
     cancellation?: Cancellation,
@@ -467,11 +476,11 @@ export class LeaderSession {
   finalize(plan: ParsedSql): void {
     if (!this.#prepared.has(plan)) return;
     this.#toFinalize.push(plan);
-    this.#finalizeAll();
+    this.#flushFinalizes();
   }
 
   /** Sends the queued FINALIZEs, but not during an interruptible statement: their EMPTY would look like an INTERRUPT's. */
-  #finalizeAll(): void {
+  #flushFinalizes(): void {
     if (this.#pendingCalls.length > 0 && !this.isShared) return;
     for (let plan = this.#toFinalize.shift(); plan !== undefined; plan = this.#toFinalize.shift()) {
       const statement = this.#prepared.get(plan);

@@ -134,7 +134,7 @@ export function rejectNul(parameters: readonly Parameter[], { sql }: { readonly 
 function wireTypeOf(value: Parameter): number {
   switch (typeof value) {
     case 'number':
-      return isInteger(value) ? valueType.integer : valueType.float;
+      return isSentAsInteger(value) ? valueType.integer : valueType.float;
     case 'string':
       return hasNul(value) ? valueType.countedText : valueType.text;
     case 'bigint':
@@ -149,7 +149,7 @@ function wireTypeOf(value: Parameter): number {
 }
 
 /** Returns whether a number is sent as INTEGER. Negative zero requires a FLOAT. */
-function isInteger(value: number): boolean {
+function isSentAsInteger(value: number): boolean {
   return Number.isSafeInteger(value) && !Object.is(value, -0);
 }
 
@@ -157,7 +157,7 @@ function writeValue(writer: ByteWriter, value: Parameter, type: number, dates: D
   switch (typeof value) {
     case 'number':
       // Write the integer as two 32-bit words in two's complement, to avoid allocating a bigint.
-      if (isInteger(value)) writer.uint32Pair(value >>> 0, Math.floor(value / 2 ** 32));
+      if (isSentAsInteger(value)) writer.uint32Pair(value >>> 0, Math.floor(value / 2 ** 32));
       else writer.double(value);
       break;
     case 'string':

@@ -20,7 +20,7 @@ export class ProvisionalRowids {
   /** Adds the rowid of the next RESULT. Returns a getter for the application. */
   add(id: bigint): () => bigint {
     const position = this.#ids.push(id) - 1;
-    return () => this.#read(position);
+    return () => this.#readAndPin(position);
   }
 
   /** Treats all rowids as read, including future ones. */
@@ -40,7 +40,7 @@ export class ProvisionalRowids {
     if (assigned !== 'unknown') for (const [i, id] of assigned.entries()) this.#ids[this.#pinnedCount + i] = id;
   }
 
-  #read(position: number): bigint {
+  #readAndPin(position: number): bigint {
     if (position >= this.#pinnedCount && this.#state !== 'final') {
       if (this.#state !== 'open') throw unassignedError(this.#state === 'unknown');
       this.#pinnedCount = position + 1;

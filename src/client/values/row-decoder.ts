@@ -103,7 +103,7 @@ export class RowDecoder {
       const row: Value[] = [];
       for (let i = 0; i < count; i++) {
         const type = (bytes[header + (i >> 1)]! >> ((i & 1) << 2)) & 15;
-        row.push(this.#readValue(declaredKinds === undefined ? type : this.#declaredType(type, declaredKinds[i]!), i));
+        row.push(this.#readValue(declaredKinds === undefined ? type : this.#effectiveType(type, declaredKinds[i]!), i));
       }
       return row;
     }
@@ -111,7 +111,7 @@ export class RowDecoder {
     for (let i = 0; i < count; i++) {
       const type = (bytes[header + (i >> 1)]! >> ((i & 1) << 2)) & 15;
       const value = this.#readValue(
-        declaredKinds === undefined ? type : this.#declaredType(type, declaredKinds[i]!),
+        declaredKinds === undefined ? type : this.#effectiveType(type, declaredKinds[i]!),
         i,
       );
       if (hasProtoColumn) defineColumn(row, names[i]!, value);
@@ -121,7 +121,7 @@ export class RowDecoder {
   }
 
   /** Returns the type to decode a stored value as, which differs in columns that are declared BOOLEAN or as a date. */
-  #declaredType(type: number, kind: DeclaredKind): number {
+  #effectiveType(type: number, kind: DeclaredKind): number {
     if (kind === declaredKind.boolean) return type === valueType.integer ? valueType.boolean : type;
     if (kind !== declaredKind.date || !this.#format.dates) return type;
     if (type === valueType.integer) return valueType.unixtime;

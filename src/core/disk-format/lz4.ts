@@ -14,7 +14,7 @@ import { XxHash32, xxhash32 } from './xxhash32.ts';
 const MAGIC = 0x184d2204;
 /** The size of magic, flags, block descriptor, content size and header checksum. */
 const HEADER_SIZE = 15;
-const WORD_SIZE = 4;
+const UINT32_SIZE = 4;
 
 /** Masks the two version bits and one reserved bit of the flags byte. */
 const VERSION_MASK = 0xc2;
@@ -44,7 +44,7 @@ const SIZE_LIMIT_ERROR = 'content exceeds the size limit';
 
 /** Returns whether a file that starts with these bytes is an LZ4 frame. */
 export function isLz4Frame(bytes: Uint8Array): boolean {
-  return bytes.length >= WORD_SIZE && new ByteReader(bytes).uint32('magic') === MAGIC;
+  return bytes.length >= UINT32_SIZE && new ByteReader(bytes).uint32('magic') === MAGIC;
 }
 
 /** Returns the content size from the beginning of a frame. Throws DecodeError. */
@@ -97,7 +97,7 @@ export class Lz4FrameDecoder {
       this.#readBlockSize(new ByteReader(piece).uint32('block size'));
     } else if (this.#state === 'block') {
       this.#readBlock(piece);
-      this.#expect('blockSize', WORD_SIZE);
+      this.#expect('blockSize', UINT32_SIZE);
     } else if (this.#state === 'end') {
       this.#fail('unexpected trailing bytes');
     } else {
@@ -127,29 +127,29 @@ export class Lz4FrameDecoder {
     this.#contentSize = reader.safeUint64('LZ4 frame: content size');
     if (reader.uint8('checksum') !== headerChecksum(header)) this.#fail('header checksum mismatch', HEADER_SIZE - 1);
     this.#blockSizeMax = 4 ** (blockCode + 4);
-    this.#splitter.grow(this.#blockSizeMax + WORD_SIZE);
+    this.#splitter.grow(this.#blockSizeMax + UINT32_SIZE);
     this.#window = new Uint8Array(HISTORY_SIZE + this.#blockSizeMax);
-    this.#expect('blockSize', WORD_SIZE);
+    this.#expect('blockSize', UINT32_SIZE);
   }
 
   #readBlockSize(word: number): void {
     if (word === 0) {
       const missing = this.#contentSize - this.#outputBytes;
       if (missing > 0) this.#fail(`content is ${missing} bytes shorter than declared`);
-      if (this.#hasFlag(FLAG_CONTENT_CHECKSUM)) this.#expect('contentChecksum', WORD_SIZE);
+      if (this.#hasFlag(FLAG_CONTENT_CHECKSUM)) this.#expect('contentChecksum', UINT32_SIZE);
       else this.#expect('end', 0);
       return;
     }
     this.#isBlockStored = word >= UNCOMPRESSED_BIT;
     const size = word % UNCOMPRESSED_BIT;
     if (size > this.#blockSizeMax) this.#fail(`oversized block (${size} bytes)`);
-    this.#expect('block', size + (this.#hasFlag(FLAG_BLOCK_CHECKSUM) ? WORD_SIZE : 0));
+    this.#expect('block', size + (this.#hasFlag(FLAG_BLOCK_CHECKSUM) ? UINT32_SIZE : 0));
   }
 
   #readBlock(piece: Uint8Array): void {
     let block = piece;
     if (this.#hasFlag(FLAG_BLOCK_CHECKSUM)) {
-      block = piece.subarray(0, piece.length - WORD_SIZE);
+      block = piece.subarray(0, piece.length - UINT32_SIZE);
       this.#verifyChecksum(xxhash32(block), piece, block.length, 'block');
     }
     const isLinked = !this.#hasFlag(FLAG_INDEPENDENT_BLOCKS);
@@ -290,7 +290,7 @@ export class StoredFrameWriter {
   /** Returns the end mark and the checksum of the content. */
   finish(): Uint8Array {
     assert(this.#contentLeft === 0, 'less content than the LZ4 header announces');
-    const writer = new ByteWriter(2 * WORD_SIZE);
+    const writer = new ByteWriter(2 * UINT32_SIZE);
     writer.uint32(0);
     writer.uint32(this.#checksum.digest());
     return writer.written();
@@ -303,7 +303,7 @@ function headerChecksum(header: Uint8Array): number {
 }
 
 function encodeUint32(value: number): Uint8Array {
-  const writer = new ByteWriter(WORD_SIZE);
+  const writer = new ByteWriter(UINT32_SIZE);
   writer.uint32(value);
   return writer.written();
 }

@@ -50,7 +50,7 @@ export class ActivityMonitor {
   readonly #engine: Engine;
   /** The number of each session, assigned when it is first listed. It is part of `ClientActivity.id`. */
   readonly #sessionNumbers = new WeakMap<Session, number>();
-  #lastNumber = 0;
+  #lastSessionNumber = 0;
   /** Distinguishes the ids of this process from those of other processes. */
   readonly #idPrefix: string;
 
@@ -116,7 +116,7 @@ export class ActivityMonitor {
 
   #idOf(session: Session): string {
     let number = this.#sessionNumbers.get(session);
-    if (number === undefined) this.#sessionNumbers.set(session, (number = ++this.#lastNumber));
+    if (number === undefined) this.#sessionNumbers.set(session, (number = ++this.#lastSessionNumber));
     return `${this.#idPrefix}-${number}-${Math.round(session.workSinceMs ?? 0)}`;
   }
 }

@@ -21,7 +21,7 @@ export class DedicatedConnections implements ConnectionSource {
   }
 
   open(holder: ConnectionHolder, store: PageStore): SqlConnection {
-    if (this.#holders.size >= MAX_IDLE_CONNECTIONS) this.#disposeOldest();
+    if (this.#holders.size >= MAX_IDLE_CONNECTIONS) this.#disposeOldestIdle();
     const connection = new SqlConnection(this.#engine.sqlite, store, 'session');
     try {
       connection.useJournalFiles();
@@ -54,7 +54,7 @@ export class DedicatedConnections implements ConnectionSource {
     this.#holders.clear();
   }
 
-  #disposeOldest(): void {
+  #disposeOldestIdle(): void {
     for (const holder of this.#holders) {
       if (!holder.hasConnection) {
         this.#holders.delete(holder);

@@ -87,7 +87,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   #replicator: Replicator | undefined = undefined;
   readonly proposer: Proposer;
   #state: 'following' | 'starting' | 'leading' = 'following';
-  #isRestarting = false;
+  #isRestartingSqlite = false;
   #isReplacingSqlite = false;
   #isHandingOver = false;
   /** Requests that wait for the end of an election or of a restart of SQLite. */
@@ -295,11 +295,11 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /** Whether requests can run now. */
   get isReady(): boolean {
-    return this.#state === 'leading' && !this.#isRestarting;
+    return this.#state === 'leading' && !this.#isRestartingSqlite;
   }
 
   whenReady(ready: () => void): void {
-    if (this.#state === 'starting' || this.#isRestarting) this.#waitingRequests.push(ready);
+    if (this.#state === 'starting' || this.#isRestartingSqlite) this.#waitingRequests.push(ready);
     else ready();
   }
 
@@ -317,7 +317,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /** Calls back when this node can read its local replica: immediately, or after a restart of SQLite. */
   whenReadable(ready: () => void): void {
-    if (this.#isRestarting) this.whenReady(ready);
+    if (this.#isRestartingSqlite) this.whenReady(ready);
     else ready();
   }
 
@@ -537,8 +537,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /** Replaces a broken SQLite instance. Its connections are lost, but the pages survive (design rules, "Broken WASM instances"). */
   onSqliteCrash(error: SqliteCrashError): void {
-    if (this.#isRestarting || this.sqlite.broken === undefined) return;
-    this.#isRestarting = true;
+    if (this.#isRestartingSqlite || this.sqlite.broken === undefined) return;
+    this.#isRestartingSqlite = true;
     this.logError('the SQL engine failed and is being restarted', error.cause);
     const broken = this.sqlite;
     broken.abandon();
@@ -551,7 +551,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     Sqlite.create(this.#environment, this.options.sqlite).then(
       sqlite => {
         this.sqlite = sqlite;
-        this.#isRestarting = false;
+        this.#isRestartingSqlite = false;
         this.permissions.reload();
         this.epochs.reload();
         this.#resumeWaiting();
@@ -565,7 +565,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.#isReplacingSqlite = true;
     Sqlite.create(this.#environment, this.options.sqlite)
       .then(sqlite => {
-        if (!this.#isRestarting && mayReplace()) this.sqlite = sqlite;
+        if (!this.#isRestartingSqlite && mayReplace()) this.sqlite = sqlite;
       })
       .catch((error: unknown) => this.logError('a new SQLite instance could not be created', error))
       .finally(() => (this.#isReplacingSqlite = false));

@@ -23,7 +23,7 @@ export interface FreezeChange {
 const FREEZE_TABLES_SQL = `${PERMISSION_TABLES_SQL} CREATE TABLE IF NOT EXISTS frozen (database TEXT PRIMARY KEY) WITHOUT ROWID;`;
 
 /** Freezes, unfreezes or deletes a database. If set, `obstacle` is why a future leader might ignore a freeze. */
-export function changeFreeze(
+export function runFreezeCommand(
   engine: Engine,
   { kind, frozen: name }: FreezeChange,
   obstacle: string | undefined,

@@ -15,7 +15,7 @@ export { LongWrite } from './session/long-write.ts';
 export { largeBufferBytes, defaultEngineOptions, type EngineOptions } from './options.ts';
 export { main as runnerMain } from './runners/read-program.ts';
 export { main as writerMain } from './runners/write-program.ts';
-export { changeFreeze, FREEZE_KINDS, type FreezeChange } from './freeze.ts';
+export { runFreezeCommand, FREEZE_KINDS, type FreezeChange } from './freeze.ts';
 export { changePermissions, type PermissionChange } from './permission-change.ts';
 export * from './permissions.ts';
 export { Session, type HandshakeOptions } from './session/session.ts';

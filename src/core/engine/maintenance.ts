@@ -63,7 +63,7 @@ export class EngineMaintenance {
     if (this.#openDatabases.size <= this.#maxOpenDatabases || this.#isTrimScheduled) return;
     this.#isTrimScheduled = true;
     // Defer the closing, because the caller is in the middle of a statement.
-    this.#engine.clock.defer(() => this.#closeLeastUsed());
+    this.#engine.clock.defer(() => this.#closeLeastRecentlyUsed());
   }
 
   get #maxOpenDatabases(): number {
@@ -72,7 +72,7 @@ export class EngineMaintenance {
     return maxOpenDatabases || Math.min(DEFAULT_MAX_OPEN_DATABASES, affordable);
   }
 
-  #closeLeastUsed(): void {
+  #closeLeastRecentlyUsed(): void {
     this.#isTrimScheduled = false;
     this.#lastUsed = undefined;
     for (const database of this.#openDatabases) {
@@ -123,11 +123,12 @@ export class EngineMaintenance {
       if (unusedSinceMs !== undefined) database.closeSharedConnections();
       this.#engine.makeDormant(database);
     }
-    if (sqlite.heap.size > LARGE_HEAP_BYTES && this.#closeAll()) this.#engine.replaceSqlite(() => this.#closeAll());
+    if (sqlite.heap.size > LARGE_HEAP_BYTES && this.#closeConnectionsIfIdle())
+      this.#engine.replaceSqlite(() => this.#closeConnectionsIfIdle());
   }
 
   /** Closes all connections of an idle instance. Returns false if it is in use, or a connection holds client state. */
-  #closeAll(): boolean {
+  #closeConnectionsIfIdle(): boolean {
     const { clock, databases, sqlite, streams, connections } = this.#engine;
     if (streams.size > 0 || sqlite.broken !== undefined) return false;
     if (clock.monotonicMs() - sqlite.clockCheckedMs <= IDLE_TIMEOUT_MS) return false;

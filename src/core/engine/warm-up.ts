@@ -12,7 +12,7 @@ import { NODE_IDENTITY } from './permissions.ts';
 import type { Session } from './session/session.ts';
 
 /** Typical first statements of an application. */
-const STATEMENTS: readonly (readonly [ExecutionRequest['mode'], string])[] = [
+const WARM_UP_STATEMENTS: readonly (readonly [ExecutionRequest['mode'], string])[] = [
   ['script', 'CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT)'],
   ['script', "INSERT INTO t (name) VALUES ('x')"],
   ['query', 'SELECT * FROM t WHERE id = 1'],
@@ -63,7 +63,7 @@ export async function warmUp(engine: Engine): Promise<void> {
   engine.start(new ImmediateReplicator(engine));
   engine.startLeading();
   const session = engine.open('', { storedValues: false, strictNames: false }, NODE_IDENTITY);
-  for (const [mode, text] of STATEMENTS) await run(session, mode, encodeUtf8(text));
+  for (const [mode, text] of WARM_UP_STATEMENTS) await run(session, mode, encodeUtf8(text));
   engine.stopLeading(notLeader);
   // Install an empty snapshot, which deletes the database that was used here.
   engine.snapshotInstalled(engine.beginInstall());

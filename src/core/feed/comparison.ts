@@ -61,12 +61,12 @@ export class VersionComparison {
     const parts = this.#parts;
     while (number >= this.#firstPartNumber + parts.length) {
       if (this.#isComplete) throw new RangeError('the position is beyond the end of its commit');
-      const part = this.#next();
+      const part = this.#computeNextPart();
       if (part === undefined) return undefined;
       parts.push({ ...part, events: new Map() });
       this.#isComplete = part.isLast;
       if (part.isLast) this.#source.return();
-      else this.#retainPart(part);
+      else this.#cachePart(part);
     }
     return parts[number - this.#firstPartNumber];
   }
@@ -80,7 +80,7 @@ export class VersionComparison {
   }
 
   /** Adds a part to the shared cache, evicting the oldest parts of any comparison to make room. */
-  #retainPart({ bytes }: FeedPart): void {
+  #cachePart({ bytes }: FeedPart): void {
     const kept = this.#retainedParts;
     kept.bytes += bytes;
     while (kept.parts.length >= MAX_CACHED_PARTS || (kept.parts.length > 0 && kept.bytes > MAX_CACHED_BYTES)) {
@@ -92,7 +92,7 @@ export class VersionComparison {
     kept.parts.push({ comparison: this, bytes });
   }
 
-  #next(): FeedPart | undefined {
+  #computeNextPart(): FeedPart | undefined {
     try {
       return this.#source.next().value ?? undefined;
     } catch (error) {
@@ -116,7 +116,7 @@ export class VersionComparison {
 export class ComparisonCache {
   readonly #slice: TimeSlice;
   /** The comparisons that other listeners can join, newest first. */
-  readonly #shared: VersionComparison[] = [];
+  readonly #sharedComparisons: VersionComparison[] = [];
   readonly #retainedParts: RetainedParts = { parts: new Queue(), bytes: 0 };
 
   constructor(slice: TimeSlice) {
@@ -126,18 +126,18 @@ export class ComparisonCache {
   /** Returns a comparison that other listeners may share. The caller must retain both versions and call `release` afterwards. */
   acquireShared(key: ComparisonKey, hints: PageHints): VersionComparison {
     const { from, to, filter } = key;
-    const found = this.#shared.find(
+    const found = this.#sharedComparisons.find(
       ({ key: other }) => other.to === to && other.from === from && other.filter === filter,
     );
     if (found !== undefined) return found.retain();
     const comparison = this.createPrivate(key, hints);
-    if (this.#shared.unshift(comparison) > MAX_SHARED_COMPARISONS) this.#shared.pop()!.release();
+    if (this.#sharedComparisons.unshift(comparison) > MAX_SHARED_COMPARISONS) this.#sharedComparisons.pop()!.release();
     return comparison.retain();
   }
 
   /** Returns the cached event for the latest step, if any. This is the fast path for all but the first listener at that step. */
   latestEvent(from: RetainedVersion, filter: TableFilter): FeedEvent | undefined {
-    const latest = this.#shared[0];
+    const latest = this.#sharedComparisons[0];
     return latest?.key.from === from && latest.key.to === from.next ? latest.singlePartEvent(filter) : undefined;
   }
 
@@ -147,7 +147,7 @@ export class ComparisonCache {
 
   /** Stops sharing the current comparisons, which frees those without listeners. */
   clear(): void {
-    for (const comparison of this.#shared.splice(0)) comparison.release();
+    for (const comparison of this.#sharedComparisons.splice(0)) comparison.release();
   }
 }
 

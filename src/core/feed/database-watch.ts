@@ -61,12 +61,12 @@ export class DatabaseWatch {
       node.whenApplied(() => this.wake()),
       node.engine.changedDatabases.listen(key => this.#pendingKeys?.add(key)),
     ];
-    if (this.#startPosition === undefined) void this.#startAtLeader();
+    if (this.#startPosition === undefined) void this.#startAtLeaderCommit();
     else this.wake();
   }
 
   /** Delays the first event until this node has applied the leader's commit index, so that it covers all acknowledged writes. */
-  async #startAtLeader(): Promise<void> {
+  async #startAtLeaderCommit(): Promise<void> {
     const index = await this.#feeds.node.fetchCommitIndex();
     if (index === undefined) return this.end(notLeader());
     this.#notBeforeIndex = index === 'unsupported' ? 0 : index;

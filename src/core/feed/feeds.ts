@@ -162,7 +162,7 @@ export class ChangeFeeds implements HistoryOwner, SubscriptionOwner {
 
   schedule(subscription: FeedSubscription): void {
     this.#readyQueue.push(subscription);
-    this.#runLater();
+    this.#scheduleTimeSlice();
   }
 
   awaitEntries(subscription: FeedSubscription): void {
@@ -189,14 +189,14 @@ export class ChangeFeeds implements HistoryOwner, SubscriptionOwner {
   }
 
   /** Runs after the current turn of the event loop, so that the responses to the writers leave first. */
-  #runLater(): void {
+  #scheduleTimeSlice(): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
     this.node.clock.defer(() => {
       this.#slice.begin();
       while (this.#readyQueue.length > 0 && this.#slice.tryCountEvent()) this.#readyQueue.shift()!.advance();
       this.#isScheduled = false;
-      if (this.#readyQueue.length > 0) this.#runLater();
+      if (this.#readyQueue.length > 0) this.#scheduleTimeSlice();
     });
   }
 

@@ -12,7 +12,7 @@ const MAX_SCANNED_ENTRIES = 10_000;
 export class KnownTerms {
   readonly #node: FeedNode;
   /** The last index seen in each term. Kept here because a busy log drops its entries within seconds. */
-  readonly #lastIndexes = new Map<number, number>();
+  readonly #lastIndexByTerm = new Map<number, number>();
   #lastEntry: { readonly index: number; readonly term: number | undefined } | undefined = undefined;
 
   constructor(node: FeedNode) {
@@ -32,14 +32,15 @@ export class KnownTerms {
   }
 
   #record(index: number, term: number | undefined): void {
-    if (term !== undefined) this.#lastIndexes.set(term, index);
-    if (this.#lastIndexes.size > MAX_TERMS) this.#lastIndexes.delete(this.#lastIndexes.keys().next().value!);
+    if (term !== undefined) this.#lastIndexByTerm.set(term, index);
+    if (this.#lastIndexByTerm.size > MAX_TERMS)
+      this.#lastIndexByTerm.delete(this.#lastIndexByTerm.keys().next().value!);
   }
 
   /** Returns whether the applied entry at `index` has this term, or undefined if this node cannot know. */
   matches(index: number, term: number): boolean | undefined {
     const actual = this.#node.termAt(index);
     if (actual !== undefined) return actual === term;
-    return this.#node.oldestTerm() === term || index <= (this.#lastIndexes.get(term) ?? -1) ? true : undefined;
+    return this.#node.oldestTerm() === term || index <= (this.#lastIndexByTerm.get(term) ?? -1) ? true : undefined;
   }
 }

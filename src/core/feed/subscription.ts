@@ -49,7 +49,7 @@ export class FeedSubscription implements FeedListener {
   /** When the listener connected. */
   readonly #connectedMs: number;
   /** The leader's commit index when the listener connected. The feed does not start until this node has applied that entry. */
-  readonly #leaderCommit: number;
+  readonly #leaderCommitAtConnect: number;
   /** The position up to which the listener has received everything; undefined if it has no position yet. */
   #position: string | undefined;
   /** At most one of `#version`, `#step` and `#replay` is set. If none is, the feed must restart from `#position`. */
@@ -77,7 +77,7 @@ export class FeedSubscription implements FeedListener {
     this.#filter = database.add(this, request.tables);
     this.#position = request.after;
     this.#connectedMs = node.clock.monotonicMs();
-    this.#leaderCommit = node.leaderCommit() ?? 0;
+    this.#leaderCommitAtConnect = node.leaderCommit() ?? 0;
   }
 
   wake(): void {
@@ -102,11 +102,11 @@ export class FeedSubscription implements FeedListener {
       this.stalledSinceMs = this.#owner.node.clock.monotonicMs();
       return this.#owner.largeSteps.release(this);
     }
-    this.#endSending();
+    this.#releaseSendingStep();
     try {
       if (this.#replay !== undefined) this.#continueReplay(this.#replay);
       else if ((this.#version ?? this.#step) === undefined) this.#start();
-      else this.#startNextStep();
+      else this.#sendNextPart();
     } catch (error) {
       if (error instanceof SqlError && error.code === SQLITE_ERROR) return this.end(error);
       const code = error instanceof MalformedPageError ? SQLITE_CORRUPT : SQLITE_IOERR;
@@ -145,7 +145,7 @@ export class FeedSubscription implements FeedListener {
   #isCaughtUp(position: FeedPosition | undefined): boolean {
     const { node } = this.#owner;
     const applied = node.appliedIndex();
-    if (node.engine.isInstalling || this.#database.retainRequest !== 'done' || applied < this.#leaderCommit)
+    if (node.engine.isInstalling || this.#database.retainRequest !== 'done' || applied < this.#leaderCommitAtConnect)
       return false;
     const seen = position === undefined || isFromOtherCluster(position, node.clusterId()) ? 0 : lastIndexOf(position);
     const index = Math.max(seen, this.#request.notBefore ?? 0);
@@ -220,7 +220,7 @@ export class FeedSubscription implements FeedListener {
     return new StepReader(this.#owner.comparisons, this.#database, { from, to, filter: this.#filter }, parts);
   }
 
-  #startNextStep(): void {
+  #sendNextPart(): void {
     const version = this.#version;
     if (version !== undefined) {
       const { next } = version;
@@ -250,7 +250,7 @@ export class FeedSubscription implements FeedListener {
     this.#send(event);
   }
 
-  #endSending(): void {
+  #releaseSendingStep(): void {
     if (this.#sendingStep !== this.#step) this.#sendingStep?.close();
     this.#sendingStep = undefined;
   }
@@ -277,7 +277,7 @@ export class FeedSubscription implements FeedListener {
   releaseVersions(): void {
     if (this.#sendingStep !== undefined && this.#sink.isFull && !this.#isClosed)
       return this.end(new SqlError(SQLITE_IOERR_NOT_LEADER, 'the listener has stopped reading a large row'));
-    this.#endSending();
+    this.#releaseSendingStep();
     this.#version?.release();
     this.#step?.close();
     this.#owner.largeSteps.release(this);

@@ -4,7 +4,7 @@ import type { Clock } from '../../base/host/types.ts';
 
 const SLICE_MS = 4;
 /** A slice also ends after this many page reads and listener turns, in case the clock's resolution is coarse. */
-const SLICE_UNITS = 4096;
+const SLICE_WORK_UNITS = 4096;
 const EVENTS_PER_CLOCK_CHECK = 8;
 
 export class TimeSlice {
@@ -18,12 +18,12 @@ export class TimeSlice {
 
   begin(): void {
     this.#endMs = this.#clock.monotonicMs() + SLICE_MS;
-    this.#unitsLeft = SLICE_UNITS;
+    this.#unitsLeft = SLICE_WORK_UNITS;
   }
 
   /** Counts a page read. Returns false if the slice is over. The first read of a slice always succeeds. */
   tryCountPage(): boolean {
-    if (this.#unitsLeft < SLICE_UNITS - 1 && this.#clock.monotonicMs() >= this.#endMs) this.#unitsLeft = 0;
+    if (this.#unitsLeft < SLICE_WORK_UNITS - 1 && this.#clock.monotonicMs() >= this.#endMs) this.#unitsLeft = 0;
     return this.#unitsLeft-- > 0;
   }
 

@@ -33,7 +33,7 @@ const DEFAULT_MAX_READ_MS = 10;
 /** How long to wait for a page from a mirror. Its thread times out much earlier, so this matters only if that thread has died. */
 const FETCH_TIMEOUT_MS = 60_000;
 
-const NO_LIMIT = { maxStepMs: 0 };
+const NO_TIME_LIMIT = { maxStepMs: 0 };
 const LIMITS: SqliteLimits = {
   maxValueBytes: 128 * MIB,
   maxTransactionBytes: 0,
@@ -57,7 +57,7 @@ export class LocalSqlite {
     this.#limits = { ...LIMITS, ...limits };
   }
 
-  #start(): Sqlite {
+  #createSqlite(): Sqlite {
     const { clock, random, sameBytes } = this.host;
     const environment = {
       computedMs: () => this.host.computedMs(),
@@ -75,7 +75,7 @@ export class LocalSqlite {
    */
   get sqlite(): Sqlite | undefined {
     try {
-      if (this.#sqlite === undefined || this.#sqlite.broken !== undefined) this.#sqlite = this.#start();
+      if (this.#sqlite === undefined || this.#sqlite.broken !== undefined) this.#sqlite = this.#createSqlite();
       return this.#sqlite;
     } catch {
       return undefined;
@@ -91,7 +91,7 @@ export class LocalSqlite {
 /** This thread's view of a database. */
 export class InProcessReplica {
   readonly #owner: LocalSqlite;
-  readonly #send: (port: MessagePort) => void;
+  readonly #sendPort: (port: MessagePort) => void;
   #mailbox: Mailbox;
   readonly #pages: SharedPages;
   readonly #maxMs: number;
@@ -102,7 +102,7 @@ export class InProcessReplica {
     this.#owner = owner;
     this.#maxMs = options.maxMs ?? DEFAULT_MAX_READ_MS;
     this.#isDedicated = options.ownsConnection ?? false;
-    this.#send = send;
+    this.#sendPort = send;
     this.#mailbox = this.#openMailbox();
     this.#pages = new SharedPages(
       () => this.#mailbox.take() as TableNotice | undefined,
@@ -117,7 +117,7 @@ export class InProcessReplica {
 
   #openMailbox(): Mailbox {
     const mailbox = openMailbox(
-      this.#send,
+      this.#sendPort,
       notice => {
         if (this.#mailbox === mailbox) this.#pages.handleNotice(notice as TableNotice);
       },
@@ -151,7 +151,7 @@ export class InProcessReplica {
     const endMs = host.clock.monotonicMs() + this.#maxMs;
     for (let attempt = 1; attempt <= MAX_ATTEMPTS && this.#pages.beginRead(); attempt++) {
       try {
-        const result = this.#attempt(sqlite, work);
+        const result = this.#attemptRead(sqlite, work);
         if (this.#pages.isReadConsistent()) return sqlite.timedOut ? undefined : result;
       } catch (error) {
         // A read that a commit has invalidated can fail in any way, so retry it. Report only other errors.
@@ -165,9 +165,9 @@ export class InProcessReplica {
     return undefined;
   }
 
-  #attempt<T>(sqlite: Sqlite, work: (connection: SqlConnection) => T): T {
+  #attemptRead<T>(sqlite: Sqlite, work: (connection: SqlConnection) => T): T {
     const maxStepMs = this.#maxMs === Infinity ? 0 : this.#maxMs;
-    const connection = sqlite.run(() => sqlite.withTimeLimits(NO_LIMIT, () => this.#connectionOf(sqlite)));
+    const connection = sqlite.run(() => sqlite.withTimeLimits(NO_TIME_LIMIT, () => this.#connectionOf(sqlite)));
     return sqlite.run(() =>
       sqlite.withTimeLimits({ maxStepMs, timeoutScope: 'pages' }, () => {
         try {
@@ -202,7 +202,7 @@ export class InProcessReplica {
     const { sqlite } = this.#owner;
     if (sqlite === undefined || !this.#pages.beginTransaction(held)) return false;
     try {
-      const connection = sqlite.run(() => sqlite.withTimeLimits(NO_LIMIT, () => this.#connectionOf(sqlite)));
+      const connection = sqlite.run(() => sqlite.withTimeLimits(NO_TIME_LIMIT, () => this.#connectionOf(sqlite)));
       connection.file.hasWritePermit = true;
       return true;
     } catch (error) {
@@ -218,7 +218,7 @@ export class InProcessReplica {
     const { sqlite } = connection;
     const { activeConnection } = sqlite;
     try {
-      return sqlite.run(() => sqlite.withTimeLimits(NO_LIMIT, () => work(connection)));
+      return sqlite.run(() => sqlite.withTimeLimits(NO_TIME_LIMIT, () => work(connection)));
     } catch (error) {
       const isLost = this.#pages.hasLostLock || error instanceof SqliteCrashError;
       if (isLost) throw new SqlError(SQLITE_ABORT_ROLLBACK, `the transaction cannot continue: ${messageOf(error)}`);

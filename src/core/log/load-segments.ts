@@ -26,7 +26,7 @@ import { SegmentLayout } from './segment-layout.ts';
 import { removeNewestFirst } from './truncation.ts';
 
 const TORN_PREFIX = 'torn-';
-const COPY_SIZE = 256 * 1024;
+const COPY_CHUNK_BYTES = 256 * 1024;
 
 /** The file name of a closed segment, and the index range that the name states. */
 export interface ClosedSegmentName {
@@ -197,7 +197,7 @@ export class SegmentLoader {
     }
     for (const { segment, isTorn } of this.#openSegments) {
       if (isTorn) await this.#saveTornBytes(segment);
-      await this.#close(segment);
+      await this.#closeSegment(segment);
     }
     await this.#repairClosedSegments();
     if (this.#openSegments.some(({ isTorn }) => isTorn)) return;
@@ -309,7 +309,7 @@ export class SegmentLoader {
     segment.end = 'end' in verdict ? verdict.end : 0;
     const resumeOffset = tornWriteEnd(verdict);
     const isTorn = resumeOffset !== undefined;
-    if (isTorn) await this.#checkTorn(segment, resumeOffset);
+    if (isTorn) await this.#checkNoLaterBatch(segment, resumeOffset);
     else if (verdict.kind === 'malformed' || verdict.kind === 'wrongFormat') {
       throw this.#damageError(name, segment.end, describeScanResult(verdict), segment.lastIndex + 1);
     }
@@ -318,7 +318,7 @@ export class SegmentLoader {
   }
 
   /** Throws if a valid batch follows the invalid batch, because the invalid batch is then damage and not a torn write. */
-  async #checkTorn({ name, end, lastIndex }: SegmentLayout, resumeOffset: number): Promise<void> {
+  async #checkNoLaterBatch({ name, end, lastIndex }: SegmentLayout, resumeOffset: number): Promise<void> {
     const found = await this.#withFile(name, async file =>
       runScan(file, findLaterBatch(await file.size(), resumeOffset)),
     );
@@ -337,8 +337,8 @@ export class SegmentLoader {
     try {
       await this.#withFile(name, async file => {
         const size = await file.size();
-        for (let offset = end; offset < size; offset += COPY_SIZE) {
-          const piece = await readExactly(file, offset, Math.min(COPY_SIZE, size - offset));
+        for (let offset = end; offset < size; offset += COPY_CHUNK_BYTES) {
+          const piece = await readExactly(file, offset, Math.min(COPY_CHUNK_BYTES, size - offset));
           if (piece.some(byte => byte !== 0)) await copy.write([piece], offset - end);
         }
       });
@@ -350,7 +350,7 @@ export class SegmentLoader {
   }
 
   /** Closes an open segment and gives it its final name. Removes it if it is empty. */
-  async #close(segment: SegmentLayout): Promise<void> {
+  async #closeSegment(segment: SegmentLayout): Promise<void> {
     const path = this.#path(segment.name);
     if (segment.isEmpty) {
       await this.#files.remove(path);
@@ -359,8 +359,8 @@ export class SegmentLoader {
       try {
         // Rewrite the last batch, which may never have been synced: the process may have exited first, or the sync may have failed.
         const { offset, end } = segment.batchOf(segment.lastIndex);
-        for (let start = offset; start < end; start += COPY_SIZE) {
-          await file.write([await readExactly(file, start, Math.min(COPY_SIZE, end - start))], start);
+        for (let start = offset; start < end; start += COPY_CHUNK_BYTES) {
+          await file.write([await readExactly(file, start, Math.min(COPY_CHUNK_BYTES, end - start))], start);
         }
         await file.truncate(segment.end);
         await file.sync();

@@ -81,7 +81,7 @@ export class Log {
   readonly #watchedFiles: WatchedFiles;
   /** Maps a file name to the function that rewrites the file if it is lost. Only for files that a new snapshot cannot replace. */
   readonly #restorers = new Map<string, () => Promise<void>>();
-  #lastLoggedFiles = '';
+  #lastWarnedFileList = '';
   readonly #segmentSize: number;
   readonly #preparer: SegmentPreparer;
   readonly #lock: DirectoryLock;
@@ -334,10 +334,10 @@ export class Log {
     await this.#checkOpenFiles();
     const { lost, unexpected } = this.#watchedFiles;
     const files = [...lost, ...unexpected];
-    if (files.length > 0 && files.join() !== this.#lastLoggedFiles) {
+    if (files.length > 0 && files.join() !== this.#lastWarnedFileList) {
       logger.warn({ lost, unexpected }, 'another program changed files in the data directory: the node repairs it');
     }
-    this.#lastLoggedFiles = files.join();
+    this.#lastWarnedFileList = files.join();
     for (const name of unexpected) await this.#files.rename(this.#path(name), this.#path(UNEXPECTED_PREFIX + name));
     if (unexpected.length > 0) await this.#files.syncDirectory(directory);
     await this.#preparer.discardIfListed(lost);
@@ -456,7 +456,7 @@ export class Log {
   }
 
   async #truncate(from: LogIndex): Promise<void> {
-    await this.#closeAll();
+    await this.#closeAllSegments();
     // Discard the prepared segment, because its file name encodes an index after the removed entries (`segment-preparer.ts`).
     await this.#preparer.discard();
     const { directory } = this.#options;
@@ -510,7 +510,7 @@ export class Log {
     retention: LogRetention,
   ): Promise<void> {
     assert(snapshot.index <= this.#lastIndex, 'a snapshot covers only entries that are on disk');
-    await this.#closeActive();
+    await this.#closeSegmentsForSnapshot();
     this.#snapshot = await this.#snapshots.write(snapshot, content);
     await this.removeEntries(retention);
   }
@@ -553,7 +553,7 @@ export class Log {
     // Entries from `index` on conflict with the leader's log, so they are uncommitted, and the snapshot covers all
     // earlier entries. A crash after this truncation therefore loses nothing.
     if (this.#lastIndex >= index) await this.truncate(Math.max(index, this.#firstIndex));
-    await this.#runRecoverable(() => this.#closeAll());
+    await this.#runRecoverable(() => this.#closeAllSegments());
     try {
       await this.#runRecoverable(() => this.#snapshots.publish(received));
     } catch (error) {
@@ -678,7 +678,7 @@ export class Log {
    * Closes the active segment, so that all entries so far are in closed segments. This must precede a snapshot: an open segment
    * does not record its indexes, and startup assumes that its entries follow the snapshot.
    */
-  async #closeActive(): Promise<void> {
+  async #closeSegmentsForSnapshot(): Promise<void> {
     if (this.#activeSegment?.index.isEmpty === true) {
       this.#segmentCloser.retry();
     } else {
@@ -692,17 +692,17 @@ export class Log {
     await this.#segmentCloser.idle;
     const failed =
       this.#state === 'failed' && this.#activeSegment?.index.isEmpty === false ? this.#activeSegment : undefined;
-    this.#checkClosed(failed ?? this.#segmentCloser.oldest);
+    this.#throwIfStillOpen(failed ?? this.#segmentCloser.oldest);
   }
 
   /** Closes all open segments, and rejects if one stays open. Nothing may be appended meanwhile. */
-  async #closeAll(): Promise<void> {
+  async #closeAllSegments(): Promise<void> {
     this.#retireActiveSegment();
     await this.#segmentCloser.idle;
-    this.#checkClosed(this.#segmentCloser.oldest);
+    this.#throwIfStillOpen(this.#segmentCloser.oldest);
   }
 
-  #checkClosed(open: WrittenSegment | undefined): void {
+  #throwIfStillOpen(open: WrittenSegment | undefined): void {
     if (open === undefined) return;
     throw new DqliteError('IO', `${this.#path(open.index.name)} could not be closed`, {
       hint: 'repair the disk, then restart this node',

@@ -10,7 +10,7 @@ import type { ServerId, Term } from '../raft/index.ts';
 import { damageError } from './damage.ts';
 import { replaceFile } from './replace.ts';
 
-const NAMES: readonly MetadataFile[] = ['metadata1', 'metadata2'];
+const METADATA_FILE_NAMES: readonly MetadataFile[] = ['metadata1', 'metadata2'];
 
 export class MetadataStore {
   readonly #files: Files;
@@ -33,7 +33,7 @@ export class MetadataStore {
   /** Reads both files without changing anything. A new directory has version 0 and term 0. */
   static async load(files: Files, directory: string): Promise<MetadataStore> {
     const contents = new Map<MetadataFile, Uint8Array | undefined>();
-    for (const name of NAMES) {
+    for (const name of METADATA_FILE_NAMES) {
       const bytes = await readSmallFile(files, files.join(directory, name));
       // After a crash, a new file may have its size but only zeros. It counts as empty.
       contents.set(name, bytes?.every(byte => byte === 0) === true ? new Uint8Array(0) : bytes);
@@ -46,7 +46,7 @@ export class MetadataStore {
         case 'current': {
           const reason = findInconsistency(choice.metadata, contents);
           if (reason !== undefined) throw metadataDamageError(directory, reason.file, reason.problem);
-          const present = NAMES.filter(name => contents.get(name) !== undefined);
+          const present = METADATA_FILE_NAMES.filter(name => contents.get(name) !== undefined);
           return new MetadataStore(files, directory, choice.metadata, present);
         }
         case 'short':
@@ -123,7 +123,7 @@ export class MetadataStore {
 
   /** Creates the second file now if it is missing. C dqlite waits until the second change, when the disk may be full. */
   async #createSecondFile(): Promise<void> {
-    if (this.#existingFiles.size === NAMES.length) return;
+    if (this.#existingFiles.size === METADATA_FILE_NAMES.length) return;
     try {
       await this.#write({ ...this.#current, version: this.#current.version + 1 });
     } catch (error) {

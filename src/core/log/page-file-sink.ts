@@ -26,18 +26,18 @@ export class PageFileSink implements SnapshotSink {
   page(page: number, bytes: Uint8Array): void {
     // Grow the database if needed, because the snapshot's WAL can have pages beyond the end of the main file.
     this.#current!.size = Math.max(this.#current!.size, page);
-    if (this.#buffered.set(page, new Uint8Array(bytes)).size >= BUFFERED_PAGES) this.#write();
+    if (this.#buffered.set(page, new Uint8Array(bytes)).size >= BUFFERED_PAGES) this.#writeBufferedPages();
   }
 
   sharedPage(page: number, database: number): void {
     // Write periodically even if no page is buffered, because only a write evicts changed page tables from memory.
-    if (page % BUFFERED_PAGES === 0) this.#write();
+    if (page % BUFFERED_PAGES === 0) this.#writeBufferedPages();
     this.#current!.writer.link(page, this.databases[database]!.stored);
   }
 
   endDatabase(size: number): void {
     const { name, writer } = this.#current!;
-    this.#write();
+    this.#writeBufferedPages();
     writer.resize(size);
     const stored = writer.finish();
     this.#file.slots.retain(stored);
@@ -45,7 +45,7 @@ export class PageFileSink implements SnapshotSink {
     writer.close();
   }
 
-  #write(): void {
+  #writeBufferedPages(): void {
     const { writer, size } = this.#current!;
     writer.resize(size);
     writer.write(sortedPages(this.#buffered.keys()), page => this.#buffered.get(page)!);

@@ -32,8 +32,8 @@ export class SegmentPreparer {
   readonly #options: SegmentPreparerOptions;
   #prepared: Promise<SegmentWriter> | undefined = undefined;
   #counter = 0;
-  #name: string | undefined = undefined;
-  #isAwaited = false;
+  #preparedName: string | undefined = undefined;
+  #isTaking = false;
 
   constructor(options: SegmentPreparerOptions) {
     this.#options = options;
@@ -47,7 +47,7 @@ export class SegmentPreparer {
     const name = formatFileName({ kind: 'open', counter });
     const prepared = this.#create(name, isAhead);
     this.#prepared = prepared;
-    this.#name = name;
+    this.#preparedName = name;
     // If this fails, the append that needs the segment reports the error.
     prepared.catch(() => {
       if (this.#prepared === prepared) this.#prepared = undefined;
@@ -77,7 +77,7 @@ export class SegmentPreparer {
   /** Returns the segment, ready for entries. Creates it if `prepare` was not called. */
   async take(): Promise<SegmentWriter> {
     this.prepare();
-    this.#isAwaited = true;
+    this.#isTaking = true;
     try {
       const writer = await this.#prepared!;
       if (await writer.isInPlace()) {
@@ -86,7 +86,7 @@ export class SegmentPreparer {
         return writer;
       }
     } finally {
-      this.#isAwaited = false;
+      this.#isTaking = false;
     }
     await this.discard();
     return this.take();
@@ -94,7 +94,7 @@ export class SegmentPreparer {
 
   /** Removes the prepared segment if it is in `names`. Skipped during `take`, which checks the file itself. */
   async discardIfListed(names: readonly string[]): Promise<void> {
-    if (!this.#isAwaited && names.some(name => name === this.#name)) await this.discard();
+    if (!this.#isTaking && names.some(name => name === this.#preparedName)) await this.discard();
   }
 
   /** Removes the segment, if one was prepared. */

@@ -15,7 +15,7 @@ interface RequestedEntry {
   readonly index: LogIndex;
 }
 
-interface OpenSegment {
+interface OpenSegmentFile {
   readonly segment: SegmentLayout;
   readonly file: File;
   /** The offset of the batch that was checked last. */
@@ -25,7 +25,7 @@ interface OpenSegment {
 export class SegmentReader {
   readonly #files: Files;
   readonly #directory: string;
-  #openSegment: OpenSegment | undefined = undefined;
+  #openSegment: OpenSegmentFile | undefined = undefined;
   /** Resolves when all calls so far are done. */
   #lastCall: Promise<unknown> = Promise.resolve();
 
@@ -87,7 +87,7 @@ export class SegmentReader {
     return result;
   }
 
-  async #openFor(segment: SegmentLayout): Promise<OpenSegment> {
+  async #openFor(segment: SegmentLayout): Promise<OpenSegmentFile> {
     if (this.#openSegment?.segment === segment) return this.#openSegment;
     await this.#closeFile();
     this.#openSegment = { segment, file: await this.#openFile(segment), checkedOffset: -1 };
@@ -109,7 +109,7 @@ export class SegmentReader {
     }
   }
 
-  async #verifyBatch(open: OpenSegment, file: BufferedReader, index: LogIndex): Promise<void> {
+  async #verifyBatch(open: OpenSegmentFile, file: BufferedReader, index: LogIndex): Promise<void> {
     const { segment } = open;
     const { offset, end } = segment.batchOf(index);
     if (open.checkedOffset === offset) return;
@@ -139,7 +139,7 @@ export class SegmentReader {
   }
 }
 
-const WINDOW_SIZE = 512 * 1024;
+const READ_AHEAD_BYTES = 512 * 1024;
 
 /**
  * Buffers a file in large chunks for a caller that makes small sequential reads. Each file read is a round trip to another
@@ -164,10 +164,10 @@ class BufferedReader implements ReadableFile {
 
   /** Like `File.read`. */
   async read(target: Uint8Array, offset: number): Promise<number> {
-    if (target.length >= WINDOW_SIZE) return this.#file.read(target, offset);
+    if (target.length >= READ_AHEAD_BYTES) return this.#file.read(target, offset);
     const isInside = offset >= this.#windowOffset && offset + target.length <= this.#windowOffset + this.#window.length;
     if (!isInside) {
-      const window = new Uint8Array(WINDOW_SIZE);
+      const window = new Uint8Array(READ_AHEAD_BYTES);
       this.#window = window.subarray(0, await this.#file.read(window, offset));
       this.#windowOffset = offset;
     }

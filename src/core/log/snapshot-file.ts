@@ -16,7 +16,7 @@ export class SnapshotFile {
   #bufferedBytes = 0;
   #offset = 0;
   #closed = false;
-  readonly #emit = (piece: Uint8Array): void => {
+  readonly #appendToBuffer = (piece: Uint8Array): void => {
     this.#buffer.set(piece, this.#bufferedBytes);
     this.#bufferedBytes += piece.length;
   };
@@ -25,20 +25,20 @@ export class SnapshotFile {
   constructor(file: File, size: number) {
     this.#file = file;
     this.#frame = new StoredFrameWriter(size);
-    this.#emit(this.#frame.header());
+    this.#appendToBuffer(this.#frame.header());
   }
 
   /** Writes the next part of the content. The caller can reuse `bytes` when it resolves. */
   async push(bytes: Uint8Array): Promise<void> {
     for (let start = 0; start < bytes.length; start += CHUNK_SIZE) {
-      this.#frame.push(bytes.subarray(start, start + CHUNK_SIZE), this.#emit);
+      this.#frame.push(bytes.subarray(start, start + CHUNK_SIZE), this.#appendToBuffer);
       if (this.#bufferedBytes >= WRITE_SIZE) await this.#flush();
     }
   }
 
   /** Ends the frame and closes the file. The file is durable when it resolves. */
   async finish(): Promise<void> {
-    this.#emit(this.#frame.finish());
+    this.#appendToBuffer(this.#frame.finish());
     await this.#flush();
     await this.#file.sync();
     await this.abandon();

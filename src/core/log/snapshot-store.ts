@@ -346,7 +346,7 @@ export class SnapshotStore {
     // A full snapshot is compressed, so its size on disk is unknown. Check free space for it only if the previous one hit
     // ENOSPC or pages are damaged.
     if (checksSpace && pages !== undefined && (isPaged || pages.isDamaged || this.#wasDiskFull)) {
-      checkSpace(pages, size, isPaged);
+      checkSpaceToReceive(pages, size, isPaged);
     }
     if (isPaged) return this.#receivePages(snapshot, pages!);
     this.#wasDiskFull = false;
@@ -473,7 +473,7 @@ export class SnapshotStore {
 
   async #removeUnfinished(snapshot: Snapshot): Promise<void> {
     const [name, metaName] = [dataFileOf(snapshot), metaFileOf(snapshot)];
-    await this.#removeQuietly(this.#temporaryPath(name), this.#temporaryPath(metaName), this.#path(metaName));
+    await this.#removeOrWarn(this.#temporaryPath(name), this.#temporaryPath(metaName), this.#path(metaName));
   }
 
   async #removeOld(): Promise<void> {
@@ -499,8 +499,8 @@ export class SnapshotStore {
   async #remove(snapshots: readonly SnapshotFileName[]): Promise<void> {
     for (const snapshot of snapshots) {
       // Remove the `.meta` file last. A lone data file would never be removed again, and its slots would stay protected.
-      const isRemoved = await this.#removeQuietly(this.#path(dataFileOf(snapshot)));
-      if (isRemoved) await this.#removeQuietly(this.#path(metaFileOf(snapshot)));
+      const isRemoved = await this.#removeOrWarn(this.#path(dataFileOf(snapshot)));
+      if (isRemoved) await this.#removeOrWarn(this.#path(metaFileOf(snapshot)));
     }
     await this.#releaseRemovedRoots();
   }
@@ -516,7 +516,7 @@ export class SnapshotStore {
   }
 
   /** Removes files. If a removal fails, logs a warning and returns false instead of rejecting. */
-  async #removeQuietly(...paths: string[]): Promise<boolean> {
+  async #removeOrWarn(...paths: string[]): Promise<boolean> {
     let isRemoved = true;
     for (const path of paths) {
       try {
@@ -538,7 +538,7 @@ export class SnapshotStore {
   }
 }
 
-function checkSpace(pages: PageStorage, size: number, isPaged: boolean): void {
+function checkSpaceToReceive(pages: PageStorage, size: number, isPaged: boolean): void {
   const { file, slots } = pages.file;
   const needed = Math.ceil(size * CONVERSION_SPACE_RATIO);
   const room = file.freeBytes() + (isPaged ? slots.freeCount * PAGE_SIZE : 0);

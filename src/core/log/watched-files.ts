@@ -21,7 +21,7 @@ export class WatchedFiles implements Files {
   readonly #prefix: string;
   readonly #expected = new Map<string, ExpectedFile>();
   /** The names of watched files that do not belong to the log. */
-  readonly #extraNames = new Set<string>();
+  readonly #nonLogNames = new Set<string>();
   /** The file names involved in each operation in progress. */
   readonly #activeOperations = new Set<readonly string[]>();
   /** The files that the node has changed since the running inspection began. The inspection skips them. */
@@ -48,7 +48,7 @@ export class WatchedFiles implements Files {
   }
 
   watch(name: string): void {
-    this.#extraNames.add(name);
+    this.#nonLogNames.add(name);
   }
 
   /** The files that were missing or changed at the last `inspect`, and that the node has not replaced or removed since. */
@@ -217,7 +217,7 @@ export class WatchedFiles implements Files {
   }
 
   #isWatched(name: string): boolean {
-    return isLogFile(name) || this.#extraNames.has(name);
+    return isLogFile(name) || this.#nonLogNames.has(name);
   }
 
   #nameOf(path: string): string {

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { allocateFrames, CacheFrames } from './cache-frames.ts';
+import { allocateFrameBitmap, CacheFrames } from './cache-frames.ts';
 
 test('cache frames released by one thread are reused once by another before new frames are allocated', () => {
-  const words = allocateFrames(100);
+  const words = allocateFrameBitmap(100);
   const [first, second] = [new CacheFrames(words, 100), new CacheFrames(words, 100)];
   for (let frame = 0; frame < 98; frame++) assert.equal(first.take(), frame);
   for (const released of [[0, 31, 32, 97], [5]]) {

@@ -11,14 +11,14 @@ const USED_COUNT_WORD = 0;
 const RELEASED_COUNT_WORD = 1;
 const BITMAP_START = 2;
 
-export const allocateFrames = (count: number): Int32Array =>
+export const allocateFrameBitmap = (count: number): Int32Array =>
   new Int32Array(new SharedArrayBuffer(4 * (BITMAP_START + Math.ceil(count / 32))));
 
 export class CacheFrames {
   readonly #words: Int32Array;
   readonly #count: number;
   /** The bitmap word in which this thread last found a released frame. */
-  #position = 0;
+  #searchWord = 0;
 
   constructor(words: Int32Array, count: number) {
     this.#words = words;
@@ -53,12 +53,12 @@ export class CacheFrames {
 
   #takeReleased(): number {
     for (;;) {
-      const at = BITMAP_START + this.#position;
+      const at = BITMAP_START + this.#searchWord;
       const bits = Atomics.load(this.#words, at);
       const lowest = bits & -bits;
-      if (bits === 0) this.#position = 32 * (this.#position + 1) < this.usedCount ? this.#position + 1 : 0;
+      if (bits === 0) this.#searchWord = 32 * (this.#searchWord + 1) < this.usedCount ? this.#searchWord + 1 : 0;
       else if ((Atomics.and(this.#words, at, ~lowest) & lowest) !== 0)
-        return 32 * this.#position + 31 - Math.clz32(lowest);
+        return 32 * this.#searchWord + 31 - Math.clz32(lowest);
     }
   }
 }

@@ -14,34 +14,36 @@ export class Flush {
   readonly #version: PageMapping;
   readonly #writer: VersionWriter;
   /** The pages that are not written yet. */
-  #pages: Int32Array;
+  #unwrittenPages: Int32Array;
 
   /** The version's images must stay valid until `close`. `moved` lists cold pages to relocate to new slots. */
   constructor(pool: PagePool, version: PageMapping, moved: readonly number[] = []) {
     this.#pool = pool;
     this.#version = version;
-    this.#pages = sortedPages(new Set([...version.images.keys(), ...moved.filter(page => page <= version.size)]));
+    this.#unwrittenPages = sortedPages(
+      new Set([...version.images.keys(), ...moved.filter(page => page <= version.size)]),
+    );
     this.#writer = new VersionWriter(pool.file!, version.stored);
   }
 
   get remainingPages(): number {
-    return this.#pages.length;
+    return this.#unwrittenPages.length;
   }
 
   /** Writes up to `count` pages. Changed pages go into the cache, because they are likely to be read soon. */
   step(count: number): void {
     const { size, images, stored } = this.#version;
-    const pages = this.#pages.subarray(0, count);
+    const pages = this.#unwrittenPages.subarray(0, count);
     const content = (page: number): Uint8Array =>
       this.#pool.content(images.get(page) ?? COLD_IMAGE, stored, page, scratch);
     this.#writer.resize(size);
     this.#writer.write(pages, content, images.has(pages[0]!));
-    this.#pages = this.#pages.subarray(count);
+    this.#unwrittenPages = this.#unwrittenPages.subarray(count);
   }
 
   /** Writes the remaining pages and returns the stored version. Retain it before `close`, or its slots can be freed. */
   finish(): StoredVersion {
-    this.step(this.#pages.length);
+    this.step(this.#unwrittenPages.length);
     return this.#writer.finish();
   }
 

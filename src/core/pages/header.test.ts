@@ -6,7 +6,7 @@ import {
   toPresentedForm,
   readUint32,
   setHeaderPageCount,
-  sameHeader,
+  isSameHeaderContent,
   schemaCookie,
   rawPageCount,
   headerPageCount,
@@ -116,13 +116,13 @@ test('headers compare as equal if they differ only in counters and format', () =
   const bytes = new Uint8Array(3 * PAGE_SIZE);
   writeEmptyFirstPage(bytes, PAGE_SIZE);
   const page = template();
-  assert.ok(sameHeader(page, 0, bytes, PAGE_SIZE));
+  assert.ok(isSameHeaderContent(page, 0, bytes, PAGE_SIZE));
   for (let i = 0; i < 100; i++) {
     bytes[PAGE_SIZE + i]! ^= 0x10;
-    assert.equal(sameHeader(page, 0, bytes, PAGE_SIZE), ignored.has(i), `byte ${i}`);
+    assert.equal(isSameHeaderContent(page, 0, bytes, PAGE_SIZE), ignored.has(i), `byte ${i}`);
     bytes[PAGE_SIZE + i]! ^= 0x10;
   }
   bytes[PAGE_SIZE + 100]! ^= 1;
   bytes[PAGE_SIZE - 1]! ^= 1;
-  assert.ok(sameHeader(page, 0, bytes, PAGE_SIZE), 'what is not header does not count');
+  assert.ok(isSameHeaderContent(page, 0, bytes, PAGE_SIZE), 'what is not header does not count');
 });

@@ -82,7 +82,7 @@ export function withHeaderPageCount(page: Uint8Array, pages: number): Uint8Array
 }
 
 /** Writes the first trunk page and the page count of SQLite's freelist into the header. */
-export function setFreePages(bytes: Uint8Array, trunk: number, count: number): void {
+export function setFreelist(bytes: Uint8Array, trunk: number, count: number): void {
   writeUint32(bytes, FREE_PAGES_OFFSET, trunk);
   writeUint32(bytes, FREE_PAGES_OFFSET + 4, count);
 }
@@ -172,7 +172,7 @@ export function toPresentedForm(
  * version-valid-for and the library version. The file format bytes may also differ, because one header may be in the
  * stored and one in the presented form.
  */
-export function sameHeader(a: Uint8Array, aOffset: number, b: Uint8Array, bOffset: number): boolean {
+export function isSameHeaderContent(a: Uint8Array, aOffset: number, b: Uint8Array, bOffset: number): boolean {
   for (let i = 0; i < HEADER_SIZE; i++) {
     if (a[aOffset + i] === b[bOffset + i]) continue;
     const isFormat = i >= FORMAT_VERSIONS_OFFSET && i < RESERVED_OFFSET;

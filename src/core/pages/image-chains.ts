@@ -12,7 +12,7 @@ import { COLD_IMAGE } from './page-pool.ts';
 import type { PageSlabs } from './slabs.ts';
 
 /** How many of a released pin's images are freed or passed to an older pin at once. `recycle` handles the rest. */
-const IMAGES_EXAMINED_ON_RELEASE = 512;
+const IMAGES_RECYCLED_ON_RELEASE = 512;
 
 /** Returns a fractional version between `version` and its predecessor, which no reader can have pinned. */
 const justBefore = (version: number): number => version - 0.5;
@@ -38,7 +38,7 @@ export class ImageChains {
 
   /** Returns the image of a page at a pinned version, or `COLD_IMAGE`. */
   imageAt(page: number, version: number): number {
-    return this.#imageAt(this.#heads.get(page) ?? NO_NODE, version);
+    return this.#imageInChain(this.#heads.get(page) ?? NO_NODE, version);
   }
 
   /** Returns the version that wrote the image of a page at a pinned version, or undefined if the page is cold. */
@@ -47,7 +47,7 @@ export class ImageChains {
     return node === NO_NODE ? undefined : this.#nodes.version[node];
   }
 
-  #imageAt(head: number, version: number): number {
+  #imageInChain(head: number, version: number): number {
     const node = this.#nodeAt(head, version);
     return node === NO_NODE ? COLD_IMAGE : this.#nodes.image[node]!;
   }
@@ -63,7 +63,7 @@ export class ImageChains {
   imagesAt(version: number): Map<number, number> {
     const images = new Map<number, number>();
     for (const [page, head] of this.#heads) {
-      const image = this.#imageAt(head, version);
+      const image = this.#imageInChain(head, version);
       if (image !== COLD_IMAGE) images.set(page, image);
     }
     return images;
@@ -227,7 +227,7 @@ export class ImageChains {
     const position = this.#countPinsBefore(pin.version);
     if (position === this.#pins.length - 1) this.#pins.pop();
     else this.#pins.splice(position, 1);
-    this.#recyclePin(pin, IMAGES_EXAMINED_ON_RELEASE);
+    this.#recyclePin(pin, IMAGES_RECYCLED_ON_RELEASE);
     return true;
   }
 

@@ -5,7 +5,7 @@
  * writer that finds the line locked skips it.
  */
 
-import { allocateFrames, CacheFrames } from './cache-frames.ts';
+import { allocateFrameBitmap, CacheFrames } from './cache-frames.ts';
 import { PAGE_SIZE } from './slabs.ts';
 
 /** A typed array has at most 4 GiB on Node.js 20, so the frames are in blocks of 1 GiB. */
@@ -36,7 +36,7 @@ export function allocateCache(bytes: number): CacheMemory {
   return {
     lines: new Int32Array(new SharedArrayBuffer(4 * LINE_WORDS * count)),
     lastScannedSlots: new Int32Array(new SharedArrayBuffer(4 * count)),
-    frames: allocateFrames(count),
+    frames: allocateFrameBitmap(count),
     blocks,
   };
 }

@@ -25,7 +25,7 @@ const SUSPECT_SLOT_WORD = 2;
 /** The cache size to use if address space for the configured size cannot be reserved. */
 const FALLBACK_CACHE_BYTES = 16 * 2 ** 20;
 /** Writes grow the cache only up to this size, because the cache never shrinks and bulk-loaded data may never be read. */
-const WRITTEN_CACHE_BYTES = 64 * 2 ** 20;
+const MAX_WRITE_FILL_BYTES = 64 * 2 ** 20;
 /** Consecutive slots are written with one system call, up to this many. */
 const MAX_PAGES_PER_WRITE = 64;
 
@@ -41,7 +41,7 @@ export class PageFile {
   readonly #readAhead: ReadAhead;
   #cache: PageCache | undefined = undefined;
   /** The size of the cache to allocate on first use; 0 once it is allocated. Small databases never need the cache. */
-  #cacheBytes = 0;
+  #pendingCacheBytes = 0;
   /** Whether this thread fills only empty cache lines, so that its scans do not evict pages that other threads use. */
   avoidsCacheEviction = false;
   /** The expected checksums, by slot, of page tables confirmed to be damaged. `VersionWriter` replaces these tables. */
@@ -51,7 +51,7 @@ export class PageFile {
   static open(file: BlockingFile, bytes: number, cacheBytes: number): PageFile {
     const counters = new Int32Array(new SharedArrayBuffer(4 * 3));
     const opened = new PageFile(file, new SlotAllocator(Math.ceil(bytes / PAGE_SIZE)), counters);
-    opened.#cacheBytes = cacheBytes;
+    opened.#pendingCacheBytes = cacheBytes;
     return opened;
   }
 
@@ -74,13 +74,13 @@ export class PageFile {
   }
 
   get #lazyCache(): PageCache | undefined {
-    if (this.#cacheBytes === 0 || this.slots.count === 1) return this.#cache;
+    if (this.#pendingCacheBytes === 0 || this.slots.count === 1) return this.#cache;
     try {
-      this.#cache = new PageCache(allocateCache(this.#cacheBytes));
+      this.#cache = new PageCache(allocateCache(this.#pendingCacheBytes));
     } catch {
       this.#cache = new PageCache(allocateCache(FALLBACK_CACHE_BYTES));
     }
-    this.#cacheBytes = 0;
+    this.#pendingCacheBytes = 0;
     return this.#cache;
   }
 
@@ -122,7 +122,7 @@ export class PageFile {
     const hasAdvanced = isScan && this.#readAhead.advance(version, page, slot);
     let content = isScan ? this.#readAhead.read(slot, checksum) : undefined;
     const hasWaited = content === undefined || hasAdvanced;
-    if (content === undefined) this.#load(slot, checksum, (content = target.subarray(at, at + PAGE_SIZE)));
+    if (content === undefined) this.#readFromDisk(slot, checksum, (content = target.subarray(at, at + PAGE_SIZE)));
     else target.set(content, at);
     // Cache a scanned page only when it is scanned again, because the cache never shrinks.
     if (fillsCache && (!isScan || this.#cache?.isRescanned(slot) === true)) this.#fillCache(slot, checksum, content);
@@ -137,7 +137,7 @@ export class PageFile {
     const entry = tableEntryOf(page);
     const cache = this.#lazyCache;
     if (cache?.readEntry(slot, checksum, entry, scratchLocation) === true) return scratchLocation;
-    this.#load(slot, checksum, tableBytes);
+    this.#readFromDisk(slot, checksum, tableBytes);
     cache?.fill(slot, checksum, tableBytes);
     scratchLocation[0] = tableWords[entry]!;
     scratchLocation[1] = tableWords[entry + 1]!;
@@ -147,7 +147,7 @@ export class PageFile {
   /** Copies a slot to `target`, without filling the cache. Returns whether it had to read the disk. */
   readSlot(slot: number, checksum: number, target: Uint8Array, at: number): boolean {
     if (this.#readCached(slot, checksum, target, at)) return false;
-    this.#load(slot, checksum, target.subarray(at, at + PAGE_SIZE));
+    this.#readFromDisk(slot, checksum, target.subarray(at, at + PAGE_SIZE));
     return true;
   }
 
@@ -167,7 +167,7 @@ export class PageFile {
     if (!this.avoidsCacheEviction || cache?.hasRoomFor(slot) === true) cache?.fill(slot, checksum, content);
   }
 
-  #load(slot: number, checksum: number, target: Uint8Array): void {
+  #readFromDisk(slot: number, checksum: number, target: Uint8Array): void {
     try {
       this.file.read(target, slot * PAGE_SIZE);
       if (checksumOf(target) !== checksum) throw new DamagedSlotError(slot);
@@ -188,7 +188,7 @@ export class PageFile {
       const copy = buffer.subarray(end - PAGE_SIZE, end);
       copy.set(content(i));
       checksums[i] = checksumOf(copy);
-      if (fillsCache) cache?.fill(slot, checksums[i], copy, WRITTEN_CACHE_BYTES);
+      if (fillsCache) cache?.fill(slot, checksums[i], copy, MAX_WRITE_FILL_BYTES);
       else this.uncache(slot);
       if (slots[i + 1] === slot + 1 && end < buffer.length) continue;
       this.file.write(buffer.subarray(0, end), slots[first]! * PAGE_SIZE);

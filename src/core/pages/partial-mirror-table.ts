@@ -17,7 +17,7 @@ export const cacheKey = (firstVersion: number, pageVersion: number): number => (
 export class PartialMirrorTable {
   readonly #post: (notice: TableNotice) => void;
   readonly #cache: PageCache;
-  readonly #fetchSignal = new Int32Array(new SharedArrayBuffer(4));
+  readonly #responseCounter = new Int32Array(new SharedArrayBuffer(4));
   #cells: Int32Array = new Int32Array(0);
   #tableNumber: number;
   #firstVersion = 0;
@@ -32,7 +32,11 @@ export class PartialMirrorTable {
 
   /** The notice that announces the current table. A new reader must receive it first. */
   get initialNotice(): TableNotice {
-    const remote = { cache: this.#cache.memory, firstVersion: this.#firstVersion, responseCounter: this.#fetchSignal };
+    const remote = {
+      cache: this.#cache.memory,
+      firstVersion: this.#firstVersion,
+      responseCounter: this.#responseCounter,
+    };
     const places = { memories: [], base: EMPTY_STORED_VERSION, file: undefined, remote };
     return { kind: 'table', number: this.#tableNumber, cells: this.#cells, places };
   }
@@ -66,8 +70,8 @@ export class PartialMirrorTable {
 
   /** Wakes the reader that is waiting for a page. */
   wakeReader(): void {
-    Atomics.add(this.#fetchSignal, 0, 1);
-    Atomics.notify(this.#fetchSignal, 0);
+    Atomics.add(this.#responseCounter, 0, 1);
+    Atomics.notify(this.#responseCounter, 0);
   }
 
   /** Notifies all readers that the database is closed, which invalidates their running reads. */

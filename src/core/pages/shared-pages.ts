@@ -51,10 +51,10 @@ export class SharedPages implements SqlitePages {
   /** The version number shown to SQLite. Incrementing it makes SQLite drop its page cache, as needed after an invalidated read. */
   #sqliteVersion = 1;
   /** A version that the node has begun to publish. `beginRead` spins until the table's version reaches it. */
-  #nextVersion = 0;
+  #awaitedVersion = 0;
   /** For each page version that this read relies on, its position in the table and the value that was read. */
   #pageVersions = new Int32Array(64);
-  #versionCount = 0;
+  #pageVersionsLength = 0;
   #isInvalidated = false;
   #isOpen = false;
   /** The sequence number of the database's current table. */
@@ -105,7 +105,7 @@ export class SharedPages implements SqlitePages {
         this.#tableNumber = notice.number;
         this.#attach(notice.places);
         this.#seenNoticeCount = -1;
-        this.#nextVersion = 0;
+        this.#awaitedVersion = 0;
         this.#isOpen = true;
         this.#invalidateSqliteCaches();
         return;
@@ -142,7 +142,7 @@ export class SharedPages implements SqlitePages {
     this.#seenNoticeCount = -1;
   }
 
-  #takeNotices(): void {
+  #handlePendingNotices(): void {
     let cells: Int32Array;
     do {
       cells = this.#cells;
@@ -156,24 +156,24 @@ export class SharedPages implements SqlitePages {
 
   /** Begins a read of the newest version. Returns false if no table is attached or the database is closed. */
   beginRead(): boolean {
-    if (Atomics.load(this.#cells, NOTICES_CELL) !== this.#seenNoticeCount) this.#takeNotices();
+    if (Atomics.load(this.#cells, NOTICES_CELL) !== this.#seenNoticeCount) this.#handlePendingNotices();
     const cells = this.#cells;
-    this.#versionCount = 0;
+    this.#pageVersionsLength = 0;
     this.#outdatedPages = undefined;
     this.#isInvalidated = false;
     let version = Atomics.load(cells, VERSION_CELL);
-    for (let spins = 0; version < this.#nextVersion && spins < MAX_SPINS; spins++)
+    for (let spins = 0; version < this.#awaitedVersion && spins < MAX_SPINS; spins++)
       version = Atomics.load(cells, VERSION_CELL);
     if (version !== this.#version) this.#sqliteVersion++;
     this.#version = version;
     this.#size = Atomics.load(cells, cellIndex(SIZE_PSEUDO_PAGE));
-    this.#isInvalidated = !this.#isVisible(Atomics.load(cells, cellIndex(SIZE_PSEUDO_PAGE) + 1));
+    this.#isInvalidated = !this.#checkVisible(Atomics.load(cells, cellIndex(SIZE_PSEUDO_PAGE) + 1));
     return this.#isOpen;
   }
 
-  #isVisible(pageVersion: number): boolean {
+  #checkVisible(pageVersion: number): boolean {
     if (pageVersion <= this.#version) return true;
-    this.#nextVersion = pageVersion;
+    this.#awaitedVersion = pageVersion;
     return false;
   }
 
@@ -187,7 +187,7 @@ export class SharedPages implements SqlitePages {
     memoryBarrier(this.#barrierWord);
     const cells = this.#cells;
     let isIntact = !this.#isInvalidated && Atomics.load(cells, NOTICES_CELL) === this.#seenNoticeCount;
-    for (let i = 0; isIntact && i < this.#versionCount; i += 2) {
+    for (let i = 0; isIntact && i < this.#pageVersionsLength; i += 2) {
       isIntact = Atomics.load(cells, this.#pageVersions[i]!) === this.#pageVersions[i + 1];
     }
     if (!isIntact) this.#invalidateSqliteCaches();
@@ -249,10 +249,10 @@ export class SharedPages implements SqlitePages {
     while (!this.hasLostLock) {
       const cells = this.#cells;
       const image = Atomics.load(cells, cellIndex(page)) - 1;
-      if (!this.#isVisible(Atomics.load(cells, cellIndex(page) + 1))) break;
+      if (!this.#checkVisible(Atomics.load(cells, cellIndex(page) + 1))) break;
       if (Atomics.load(cells, NOTICES_CELL) === this.#seenNoticeCount) return image;
       // Notices of more slabs or a new base leave the held version valid. Only a new table invalidates it.
-      this.#takeNotices();
+      this.#handlePendingNotices();
       if (cells !== this.#cells) break;
     }
     this.#isInvalidated = true;
@@ -281,7 +281,7 @@ export class SharedPages implements SqlitePages {
   /** Like `SqlitePages.read`, but also throws if a newer version has replaced the page. */
   read(page: number, _version: number, target: Uint8Array, at: number, from: number, size: number): boolean {
     if (this.#outdatedPages === undefined) return this.#copy(page, target, at, from, size);
-    this.#versionCount = 0;
+    this.#pageVersionsLength = 0;
     this.#isInvalidated ||= this.#outdatedPages.has(page);
     const hasWaited = this.#copy(page, target, at, from, size);
     if (this.isReadConsistent()) return hasWaited;
@@ -316,7 +316,7 @@ export class SharedPages implements SqlitePages {
     const seen = Atomics.load(responseCounter, 0);
     const pageVersion = Atomics.load(this.#cells, cellIndex(page) + 1);
     // If the page or the table has changed, return so that the caller's next attempt handles the change.
-    if (!this.#isVisible(pageVersion) || Atomics.load(this.#cells, NOTICES_CELL) !== this.#seenNoticeCount)
+    if (!this.#checkVisible(pageVersion) || Atomics.load(this.#cells, NOTICES_CELL) !== this.#seenNoticeCount)
       return false;
     if (lines.read(page, cacheKey(firstVersion, pageVersion), target, at)) return true;
     if (this.#isOpen && this.#fetch(page, responseCounter, seen)) return false;
@@ -339,19 +339,19 @@ export class SharedPages implements SqlitePages {
     const pageVersion = Atomics.load(cells, place + 1);
     if (
       this.#isInvalidated ||
-      !this.#isVisible(pageVersion) ||
+      !this.#checkVisible(pageVersion) ||
       Atomics.load(cells, NOTICES_CELL) !== this.#seenNoticeCount
     ) {
       this.#isInvalidated = true;
       throw INVALIDATED_ERROR;
     }
-    if (this.#versionCount === this.#pageVersions.length) {
-      const more = new Int32Array(2 * this.#versionCount);
+    if (this.#pageVersionsLength === this.#pageVersions.length) {
+      const more = new Int32Array(2 * this.#pageVersionsLength);
       more.set(this.#pageVersions);
       this.#pageVersions = more;
     }
-    this.#pageVersions[this.#versionCount++] = place + 1;
-    this.#pageVersions[this.#versionCount++] = pageVersion;
+    this.#pageVersions[this.#pageVersionsLength++] = place + 1;
+    this.#pageVersions[this.#pageVersionsLength++] = pageVersion;
     return image;
   }
 

@@ -36,7 +36,7 @@ export const SIZE_PSEUDO_PAGE = 0;
 
 /** Page versions are relative to the table's first version, because absolute versions do not fit into 32 bits. */
 const MAX_PAGE_VERSION = 2 ** 31 - 1;
-const MIN_PAGES = 512;
+const MIN_CAPACITY_PAGES = 512;
 
 /** The memory and the page file from which readers get the pages that a table refers to. */
 export interface PageLocations {
@@ -84,7 +84,7 @@ export class SharedPageTable {
   #firstVersion = 0;
   /** The number of slabs that all readers know. */
   #slabCount = 0;
-  #isOutdated = false;
+  #needsRebuild = false;
 
   /** `post` sends a notice to all readers. */
   constructor(store: PageStore, post: (notice: TableNotice) => void, maxPageVersion: number = MAX_PAGE_VERSION) {
@@ -106,7 +106,7 @@ export class SharedPageTable {
 
   /** Makes readers discard their parsed schema at the next version, whose new schema may reuse the old schema cookie. */
   invalidateSchema(): void {
-    this.#isOutdated = true;
+    this.#needsRebuild = true;
   }
 
   /** Publishes the newest committed version in the table. The images that it replaces must not have been freed yet. */
@@ -114,8 +114,8 @@ export class SharedPageTable {
     const cells = this.#cells;
     const pageVersion = version - this.#firstVersion;
     const fits = pageVersion <= this.#maxPageVersion && cellIndex(size) + 1 < cells.length;
-    if (this.#isOutdated || hasSpilled || !fits) return this.#rebuild();
-    if (this.#slabCount !== this.#store.pool.slabs.slabCount) this.#notify();
+    if (this.#needsRebuild || hasSpilled || !fits) return this.#rebuild();
+    if (this.#slabCount !== this.#store.pool.slabs.slabCount) this.#announceLocations();
     for (const page of pages) this.#storePage(page, this.#store.imageAt(page, version) + 1, pageVersion);
     const sizeBefore = cells[cellIndex(SIZE_PSEUDO_PAGE)]!;
     for (let page = size + 1; page <= sizeBefore; page++) Atomics.store(cells, cellIndex(page) + 1, pageVersion);
@@ -133,7 +133,7 @@ export class SharedPageTable {
   /** Publishes the new base after `pages` have become cold. Their images must not be reused before this returns. */
   publishEviction(pages: readonly number[]): void {
     const cells = this.#cells;
-    this.#notify();
+    this.#announceLocations();
     for (const page of pages) Atomics.store(cells, cellIndex(page), 0);
     // Increment the count again: a reader may have processed the notice and then read an image before the loop cleared it.
     Atomics.add(cells, NOTICES_CELL, 1);
@@ -156,7 +156,7 @@ export class SharedPageTable {
     return { memories: pool.slabs.memories, base: this.#store.baseAt(committed), file: pool.file?.share() };
   }
 
-  #notify(): void {
+  #announceLocations(): void {
     this.#slabCount = this.#store.pool.slabs.slabCount;
     this.#post({ kind: 'places', places: this.#locations });
     Atomics.add(this.#cells, NOTICES_CELL, 1);
@@ -167,14 +167,14 @@ export class SharedPageTable {
     const { committed, pool } = this.#store;
     const size = this.#store.sizeAt(committed);
     const old = this.#cells;
-    const cells = new Int32Array(new SharedArrayBuffer(4 * cellIndex(Math.max(MIN_PAGES, 2 * size))));
+    const cells = new Int32Array(new SharedArrayBuffer(4 * cellIndex(Math.max(MIN_CAPACITY_PAGES, 2 * size))));
     cells[cellIndex(SIZE_PSEUDO_PAGE)] = size;
     for (const [page, image] of this.#store.pagesAt(committed).images) cells[cellIndex(page)] = image + 1;
     this.#slabCount = pool.slabs.slabCount;
     this.#cells = cells;
     this.#tableNumber++;
     this.#firstVersion = committed;
-    this.#isOutdated = false;
+    this.#needsRebuild = false;
     if (old.length === 0) return;
     this.#post(this.initialNotice);
     Atomics.add(old, NOTICES_CELL, 1);

@@ -40,7 +40,7 @@ const MAX_BATCHES = 256;
 /** The slots that a writer has taken: for each group of 32 slots, one bit per slot. */
 export type Reservation = Map<number, number>;
 
-const sharedWords = (count: number): Int32Array => new Int32Array(new SharedArrayBuffer(4 * count));
+const allocateSharedWords = (count: number): Int32Array => new Int32Array(new SharedArrayBuffer(4 * count));
 
 export class SlotAllocator {
   #free: FreeList;
@@ -61,8 +61,8 @@ export class SlotAllocator {
   /** `source` is the number of slots in the file, or the claim that the node's thread has opened for this thread. */
   constructor(source: number | SharedSlotState) {
     const isNew = typeof source === 'number';
-    this.#free = isNew ? { slots: sharedWords(0), next: sharedWords(1) } : source.free;
-    this.#slotCount = isNew ? sharedWords(1).fill(Math.max(1, source)) : source.end;
+    this.#free = isNew ? { slots: allocateSharedWords(0), next: allocateSharedWords(1) } : source.free;
+    this.#slotCount = isNew ? allocateSharedWords(1).fill(Math.max(1, source)) : source.end;
     this.#batch = isNew ? undefined : { all: source.batches, next: 0, end: 0 };
   }
 
@@ -148,7 +148,7 @@ export class SlotAllocator {
 
   openClaim(): SharedSlotState {
     const free = this.#free;
-    const batches = sharedWords(2 * MAX_BATCHES);
+    const batches = allocateSharedWords(2 * MAX_BATCHES);
     const claim = { free, end: this.#slotCount, firstFree: Atomics.load(free.next, 0), firstNew: this.count, batches };
     this.#claims.add(claim);
     return claim;
@@ -223,9 +223,9 @@ export class SlotAllocator {
       if (!markBatchesUsed(claim, used)) firstNew = Math.min(firstNew, claim.firstNew);
     }
     used.deleteAbove(firstNew - 1);
-    const slots = sharedWords(firstNew - used.size);
+    const slots = allocateSharedWords(firstNew - used.size);
     for (let slot = 1, i = 0; i < slots.length; slot++) if (!used.has(slot)) slots[i++] = slot;
-    this.#free = { slots, next: sharedWords(1) };
+    this.#free = { slots, next: allocateSharedWords(1) };
     this.#usedSlotsAfterSweep = count - 1 - slots.length;
     // This sweep skipped the slots of open claims, so a later sweep may find garbage among them.
     if (claims.length > 1 || this.#claims.size > 0) this.hasGarbage = true;

@@ -105,7 +105,7 @@ export class WriteSet {
     if (this.#writer === undefined && this.spillFailure === undefined) this.#trySpill();
     if (this.#writer === undefined) return false;
     if (page > this.size) this.size = page;
-    this.#resize(this.#writer);
+    this.#resizeWriter(this.#writer);
     this.#writer.link(page, source);
     this.#spilledPages!.add(page);
     return true;
@@ -209,7 +209,7 @@ export class WriteSet {
   #spill(): VersionWriter {
     const writer = (this.#writer ??= this.#startWriter());
     const spilled = (this.#spilledPages ??= new PageSet());
-    this.#resize(writer);
+    this.#resizeWriter(writer);
     const pages = sortedPages(this.images.keys()).filter(page => page !== 1);
     writer.write(pages, page => this.#pool.slabs.view(this.images.get(page)!));
     for (const page of pages) {
@@ -220,7 +220,7 @@ export class WriteSet {
   }
 
   /** Applies the truncations since the last spill. */
-  #resize(writer: VersionWriter): void {
+  #resizeWriter(writer: VersionWriter): void {
     writer.resize(Math.min(this.#minSizeSinceSpill, this.size));
     writer.resize(this.size);
     this.#minSizeSinceSpill = Infinity;

@@ -6,7 +6,7 @@
 /** The bytes of entry data in one sample, after which the savings are evaluated. Equals the size of all base pages. */
 const SAMPLE_BYTES = 4 * 1024 * 1024;
 /** Deltas are worthwhile if they reduce the data to at most this fraction. */
-const MAX_RATIO = 0.75;
+const MAX_SIZE_RATIO = 0.75;
 /** If deltas are not worthwhile, this much entry data is sent in full before the next sample. */
 const BYTES_BETWEEN_SAMPLES = 32 * SAMPLE_BYTES;
 
@@ -26,7 +26,7 @@ export class DeltaSampler {
     this.#fullBytes += fullBytes;
     this.#sentBytes += sentBytes;
     if (this.#fullBytes < SAMPLE_BYTES) return;
-    if (this.#sentBytes > MAX_RATIO * this.#fullBytes) this.#bytesUntilSample = BYTES_BETWEEN_SAMPLES;
+    if (this.#sentBytes > MAX_SIZE_RATIO * this.#fullBytes) this.#bytesUntilSample = BYTES_BETWEEN_SAMPLES;
     this.#fullBytes = this.#sentBytes = 0;
   }
 }

@@ -66,7 +66,7 @@ export class PeerInbound {
     if (this.#isClosed) return;
     this.#handler.onActivity();
     this.#parser.push(bytes);
-    this.#pump();
+    this.#processInput();
     if (!this.#isClosed) this.#setBufferedBytes(this.#parser.bufferedBytes);
   }
 
@@ -96,7 +96,7 @@ export class PeerInbound {
     this.#handler.onBufferChange(difference);
   }
 
-  #pump(): void {
+  #processInput(): void {
     try {
       while (!this.#isPaused && !this.#isClosed) {
         const event = this.#parser.next();
@@ -132,7 +132,7 @@ export class PeerInbound {
       this.#isPaused = false;
       if (this.#isClosed) return;
       if (!this.#hasInputEnded) this.#connection.resume();
-      this.#pump();
+      this.#processInput();
       if (this.#hasInputEnded && !this.#isPaused) this.abort();
       if (!this.#isClosed) this.#setBufferedBytes(this.#parser.bufferedBytes);
     });

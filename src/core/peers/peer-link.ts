@@ -68,7 +68,7 @@ export class PeerLink {
   #silenceFactor = 1;
   #queue: LinkMessage[] = [];
   #lastQueuedMs = 0;
-  #failures = 0;
+  #connectFailures = 0;
   #nextConnectMs = 0;
   #closed = false;
 
@@ -180,7 +180,7 @@ export class PeerLink {
         this.#connectedAtMs = clock.monotonicMs();
         this.#firstUnackedMs = undefined;
         this.#unackedBytes = 0;
-        this.#failures = 0;
+        this.#connectFailures = 0;
         connection.send(encodeConnect(self, cluster()));
         const queue = this.#queue;
         this.#queue = [];
@@ -209,7 +209,8 @@ export class PeerLink {
 
   #onConnectionLost(): void {
     this.#queue = [];
-    this.#nextConnectMs = Math.max(this.#dialedAtMs, this.#connectedAtMs) + backoffDelayMs(BACKOFF, this.#failures++);
+    this.#nextConnectMs =
+      Math.max(this.#dialedAtMs, this.#connectedAtMs) + backoffDelayMs(BACKOFF, this.#connectFailures++);
     if (!this.#closed) this.#onUnreachable();
   }
 }

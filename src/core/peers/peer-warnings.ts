@@ -10,7 +10,7 @@ export class PeerWarnings {
   readonly #clock: Clock;
   readonly #logger: Logger;
   /** When the last warning was logged, by peer. */
-  readonly #lastMs = new Map<string, number>();
+  readonly #lastWarnedAtMs = new Map<string, number>();
 
   constructor(clock: Clock, logger: Logger) {
     this.#clock = clock;
@@ -19,9 +19,9 @@ export class PeerWarnings {
 
   warn(peer: string, reason: string, message = 'a peer broke the protocol'): void {
     const nowMs = this.#clock.monotonicMs();
-    if (nowMs - (this.#lastMs.get(peer) ?? -Infinity) < INTERVAL_MS) return;
-    if (this.#lastMs.size >= MAX_PEERS) this.#lastMs.clear();
-    this.#lastMs.set(peer, nowMs);
+    if (nowMs - (this.#lastWarnedAtMs.get(peer) ?? -Infinity) < INTERVAL_MS) return;
+    if (this.#lastWarnedAtMs.size >= MAX_PEERS) this.#lastWarnedAtMs.clear();
+    this.#lastWarnedAtMs.set(peer, nowMs);
     this.#logger.warn({ peer, reason }, message);
   }
 }

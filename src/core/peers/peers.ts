@@ -103,7 +103,7 @@ export class Peers {
       onClosed: (gone, error) => this.#onInboundClosed(gone, error),
     });
     this.#inbound.add(inbound);
-    this.#checkPeer(inbound);
+    this.#checkPeerIdentity(inbound);
     if (this.#inbound.size > MAX_INBOUND) {
       const all = [...this.#inbound];
       (all.find(({ from: { id } }) => !this.#events.isMember(id)) ?? all[0]!).abort();
@@ -113,11 +113,11 @@ export class Peers {
 
   /** Must be called when this node learns its cluster id. Reconnects, so that the other members learn it too. */
   clusterChanged(): void {
-    for (const inbound of this.#inbound) this.#checkPeer(inbound);
+    for (const inbound of this.#inbound) this.#checkPeerIdentity(inbound);
     for (const link of this.#links.values()) link.reconnect();
   }
 
-  #checkPeer(inbound: PeerInbound): void {
+  #checkPeerIdentity(inbound: PeerInbound): void {
     const { from, cluster } = inbound;
     if (this.#events.isRefused(from, cluster)) inbound.abort();
     else if (cluster !== undefined) inbound.from = { ...from, isSameCluster: cluster === this.#options.cluster() };

@@ -22,9 +22,9 @@ export interface Configuration {
   readonly servers: readonly RaftServer[];
 }
 
-const FORMAT = 1;
+const CONFIGURATION_FORMAT = 1;
 /** The roles, indexed by their code in Raft messages and files. The client protocol and `info.yaml` use other codes. */
-const ROLES: readonly ServerRole[] = ['standby', 'voter', 'spare'];
+const ROLES_BY_CODE: readonly ServerRole[] = ['standby', 'voter', 'spare'];
 /** The smallest encoded server: an id, an empty address with its NUL, and a role. */
 const SERVER_SIZE_MIN = 10;
 /** Configurations are padded to a multiple of 8 bytes. */
@@ -36,14 +36,14 @@ const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 export function encodeConfiguration(configuration: Configuration): Uint8Array {
   assert(configuration.servers.length > 0, 'a configuration without servers cannot be stored');
   const writer = new ByteWriter();
-  writer.uint8(FORMAT);
+  writer.uint8(CONFIGURATION_FORMAT);
   writer.safeUint64(configuration.servers.length);
   for (const { id, address, role } of configuration.servers) {
     assert(id !== 0n && !address.includes('\0'), `server ${id} "${address}" cannot be stored`);
     writer.uint64(id);
     writer.raw(encodeUtf8(address));
     writer.uint8(0);
-    writer.uint8(ROLES.indexOf(role));
+    writer.uint8(ROLES_BY_CODE.indexOf(role));
   }
   writer.padFrom(0);
   return writer.copy();
@@ -53,7 +53,7 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
 export function decodeConfiguration(bytes: Uint8Array, start = 0): Configuration {
   const reader = new ByteReader(bytes, start);
   const format = reader.uint8('configuration format');
-  if (format !== FORMAT) throw new DecodeError(`unsupported configuration format ${format}`, start);
+  if (format !== CONFIGURATION_FORMAT) throw new DecodeError(`unsupported configuration format ${format}`, start);
   const countOffset = reader.offset;
   const count = reader.uint64('server count');
   if (count === 0n || count > Math.floor(reader.remaining / SERVER_SIZE_MIN)) {
@@ -91,7 +91,7 @@ function decodeServer(reader: ByteReader): RaftServer {
   reader.skip(1, 'end of the address');
   const roleOffset = reader.offset;
   const code = reader.uint8('role');
-  const role = ROLES[code];
+  const role = ROLES_BY_CODE[code];
   if (role === undefined) throw new DecodeError(`unknown role ${code}`, roleOffset);
   return { id, address, role };
 }

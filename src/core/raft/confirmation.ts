@@ -101,7 +101,7 @@ export class LeadershipConfirmation {
     const { nowMs, settings } = this.#core;
     this.#mustProbeAll = true;
     const number = this.#reads.startRoundIfDue(nowMs, settings.heartbeatMs, settings.electionTimeoutMs);
-    if (number !== undefined) this.#probe(number);
+    if (number !== undefined) this.#sendProbes(number);
   }
 
   /** Probes all voters if the oldest round has been unanswered for `PROBE_ALL_AFTER_MS`. */
@@ -116,7 +116,7 @@ export class LeadershipConfirmation {
       return;
     // Reset the response times, so that later rounds probe the voters that respond first.
     for (const progress of this.#progress.values()) progress.probeLatencyMs = Infinity;
-    this.#probe(this.#reads.startRound(nowMs));
+    this.#sendProbes(this.#reads.startRound(nowMs));
   }
 
   /** Handles a voter's response to the probe with this number. */
@@ -154,10 +154,10 @@ export class LeadershipConfirmation {
 
   #startNextRound(): void {
     const number = this.#reads.nextRound(this.#core.nowMs);
-    if (number !== undefined) this.#probe(number);
+    if (number !== undefined) this.#sendProbes(number);
   }
 
-  #probe(number: number): void {
+  #sendProbes(number: number): void {
     const core = this.#core;
     for (const { peer } of this.#votersToProbe(number)) core.send(peer, { kind: 'readProbe', term: core.term, number });
     this.completeConfirmedReads();

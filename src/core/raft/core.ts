@@ -70,7 +70,7 @@ export class RaftState {
   #votedFor: ServerId | undefined;
   #isTermDirty = false;
   #pendingTermWrites = 0;
-  readonly #truncations = new Queue<LogIndex>();
+  readonly #pendingTruncations = new Queue<LogIndex>();
   #outputs: RaftOutput[] = [];
   readonly #heldOutputs = new Queue<RaftOutput>();
 
@@ -139,7 +139,7 @@ export class RaftState {
 
   /** Whether all of the log is durable: no write or truncation is in progress, and writing works. */
   get isLogDurable(): boolean {
-    return this.storedIndex === this.log.lastIndex && this.#truncations.length === 0 && !this.storeFailed;
+    return this.storedIndex === this.log.lastIndex && this.#pendingTruncations.length === 0 && !this.storeFailed;
   }
 
   /**
@@ -255,19 +255,19 @@ export class RaftState {
   truncate(firstIndex: LogIndex): void {
     assert(firstIndex > this.commitIndex, 'committed entries are never removed');
     this.#dropFrom(firstIndex);
-    this.#truncations.push(firstIndex);
+    this.#pendingTruncations.push(firstIndex);
     this.#emitWhenTermIsDurable({ kind: 'truncate', firstIndex });
   }
 
   onTruncated(): void {
-    assert(this.#truncations.shift() !== undefined, 'truncated answers a truncate');
+    assert(this.#pendingTruncations.shift() !== undefined, 'truncated answers a truncate');
   }
 
   /** Records that the entries up to `index` are durable. Returns whether `storedIndex` has advanced. */
   onStored(index: LogIndex): boolean {
     let valid = index;
     // The host answers in order, so every unanswered truncation came after this write. Do not count the entries it removes.
-    for (const truncation of this.#truncations) valid = Math.min(valid, truncation - 1);
+    for (const truncation of this.#pendingTruncations) valid = Math.min(valid, truncation - 1);
     assert(valid <= this.log.lastIndex, `entry ${index} was stored but not appended`);
     if (valid <= this.storedIndex) return false;
     this.storedIndex = valid;
@@ -312,7 +312,7 @@ export class RaftState {
   }
 
   snapshotInstalled(snapshot: SnapshotInfo): void {
-    assert(this.#truncations.length === 0, 'answers come in order');
+    assert(this.#pendingTruncations.length === 0, 'answers come in order');
     this.log.reset(snapshot.index, snapshot.term);
     this.storedIndex = snapshot.index;
     this.commitIndex = snapshot.index;

@@ -93,7 +93,7 @@ export class Follower {
     if (isNew === undefined) return;
     this.#matchIndex = Math.max(this.#matchIndex, previousIndex + entries.length);
     this.#leaderCommit = Math.max(this.#leaderCommit, message.commitIndex);
-    this.#commit();
+    this.#advanceCommit();
     if (isNew) this.#unacknowledged.push(this.#matchIndex);
     else this.#sendResult(from, 0, Math.min(core.storedIndex, this.#matchIndex));
   }
@@ -161,7 +161,7 @@ export class Follower {
   /** Commits and acknowledges entries, after more of the log has become durable. */
   onStored(): void {
     const core = this.#core;
-    this.#commit();
+    this.#advanceCommit();
     const isComplete = this.#unacknowledged.some(index => index <= core.storedIndex);
     if (!isComplete || core.leader === undefined) return;
     // One response acknowledges all messages that are now durable, so there are never more responses than messages.
@@ -300,7 +300,7 @@ export class Follower {
       return undefined;
     }
     const fresh = position === 0 ? entries : entries.slice(position);
-    const configurations = this.#configurationsIn(from, index, fresh);
+    const configurations = this.#decodeConfigurations(from, index, fresh);
     if (configurations === undefined || core.storeFailed) return undefined;
     if (index <= log.lastIndex) core.truncate(index);
     core.append(fresh);
@@ -308,7 +308,7 @@ export class Follower {
     return true;
   }
 
-  #configurationsIn(
+  #decodeConfigurations(
     from: RaftPeer,
     firstIndex: LogIndex,
     entries: readonly RaftEntry[],
@@ -334,7 +334,7 @@ export class Follower {
     return found;
   }
 
-  #commit(): void {
+  #advanceCommit(): void {
     const core = this.#core;
     if (this.#installingSnapshot !== undefined) return;
     const index = Math.min(this.#leaderCommit, this.#matchIndex, core.storedIndex);

@@ -58,7 +58,7 @@ export class Leader {
   readonly #progress = new Map<ServerId, PeerProgress>();
   /** What all members support. The object is replaced whenever the members or their feature words change. */
   capabilities: Capabilities = NO_CAPABILITIES;
-  #quorumCheckMs: number;
+  #lastQuorumCheckMs: number;
   /** Whether `compensateLateTick` has already postponed the next quorum check. Each check is postponed at most once. */
   #hasCompensatedLateTick = false;
   /** The request whose change is in the log but not committed. */
@@ -76,7 +76,7 @@ export class Leader {
     this.firstIndex = core.log.lastIndex + 1;
     this.#replicator = new LogReplicator(core, this.firstIndex);
     this.confirmation = new LeadershipConfirmation(core, this.#progress, this);
-    this.#quorumCheckMs = core.nowMs;
+    this.#lastQuorumCheckMs = core.nowMs;
     this.#syncProgress();
   }
 
@@ -144,14 +144,14 @@ export class Leader {
     const promoted = promotion && this.#progress.get(promotion.server);
     // A C member may be silent while it writes a snapshot, so silence in that state does not fail the promotion.
     const heardMs = promoted === undefined || promoted.state === 'snapshot' ? core.nowMs : promoted.lastReplyMs;
-    if (promotion?.hasFailed(core.nowMs, heardMs) === true) this.#endPromotion('noConnection');
+    if (promotion?.hasFailed(core.nowMs, heardMs) === true) this.#failPromotion('noConnection');
     const transfer = this.#transfer;
     if (transfer !== undefined && core.nowMs - transfer.startMs >= electionTimeoutMs) {
       this.#transfer = undefined;
       core.finishRequest(transfer.request, 'noConnection');
       // A pending promotion was blocked by the transfer. Check it now, because a server that has caught up meanwhile
       // sends no further response.
-      if (this.#promotion !== undefined) this.#checkPromotion(this.#progress.get(this.#promotion.server));
+      if (this.#promotion !== undefined) this.#advancePromotion(this.#progress.get(this.#promotion.server));
     }
     this.#resetStandbysWithLostEntries();
     this.#restoreVoter();
@@ -187,14 +187,14 @@ export class Leader {
 
   /** Postpones the next quorum check, at most once, because this node could not receive replies while it was suspended. */
   compensateLateTick(ms: number): void {
-    if (!this.#hasCompensatedLateTick) this.#quorumCheckMs += ms;
+    if (!this.#hasCompensatedLateTick) this.#lastQuorumCheckMs += ms;
     this.#hasCompensatedLateTick = true;
   }
 
   /** Commits what a majority has stored, after more of this node's own log has become durable. */
   onStored(): void {
-    this.#commit();
-    this.#checkTransfer();
+    this.#advanceCommit();
+    this.#advanceTransfer();
   }
 
   onAppendResult(from: RaftPeer, message: AppendEntriesResult): void {
@@ -206,9 +206,9 @@ export class Leader {
     }
     const hasAdvanced = this.#replicator.onAccepted(progress, message.lastIndex);
     if (!hasAdvanced) return;
-    this.#commit();
-    this.#checkPromotion(progress);
-    this.#checkTransfer();
+    this.#advanceCommit();
+    this.#advancePromotion(progress);
+    this.#advanceTransfer();
   }
 
   onProbeResult(from: RaftPeer, message: ReadProbeResult): void {
@@ -286,7 +286,7 @@ export class Leader {
     if (core.storeFailed) return;
     if (this.#transfer !== undefined) core.finishRequest(this.#transfer.request, 'noConnection');
     this.#transfer = undefined;
-    this.#endPromotion('cannotChange');
+    this.#failPromotion('cannotChange');
     this.#appendConfiguration(INTERNAL_REQUEST, withRole(core.configurations.current, peer, 'standby'));
   }
 
@@ -303,7 +303,7 @@ export class Leader {
       return;
     }
     this.#transfer = { request, target: chosen.peer.id, startMs: core.nowMs, isTimeoutNowSent: false };
-    this.#checkTransfer();
+    this.#advanceTransfer();
   }
 
   /**
@@ -329,7 +329,7 @@ export class Leader {
     if (lastIndex >= this.firstIndex || !core.configurations.isOnlyVoter) return;
     this.firstIndex = lastIndex;
     if (core.commitIndex === lastIndex) core.emit({ kind: 'commit', index: lastIndex });
-    else if (core.commit(lastIndex)) this.#changeCommitted();
+    else if (core.commit(lastIndex)) this.#onChangeCommitted();
   }
 
   /** Ends this leadership and answers its pending requests. A transfer that has sent TimeoutNow waits for the next leader. */
@@ -338,7 +338,7 @@ export class Leader {
     this.confirmation.end();
     if (this.#changeAwaitingBarrier !== undefined) core.finishRequest(this.#changeAwaitingBarrier.request, 'notLeader');
     if (this.#changeAwaitingWitness !== undefined) core.finishRequest(this.#changeAwaitingWitness.request, 'notLeader');
-    this.#endPromotion('notLeader');
+    this.#failPromotion('notLeader');
     // The next leader may still commit the change, so its outcome is unknown.
     if (this.#changeRequest !== undefined) core.finishRequest(this.#changeRequest, 'leadershipLost');
     if (this.#transfer?.isTimeoutNowSent === true) core.finishTransferOnNewLeader(this.#transfer.request);
@@ -420,8 +420,8 @@ export class Leader {
   #checkQuorum(): boolean {
     const core = this.#core;
     const { electionTimeoutMs } = core.settings;
-    if (core.nowMs - this.#quorumCheckMs < electionTimeoutMs) return true;
-    this.#quorumCheckMs = core.nowMs;
+    if (core.nowMs - this.#lastQuorumCheckMs < electionTimeoutMs) return true;
+    this.#lastQuorumCheckMs = core.nowMs;
     this.#hasCompensatedLateTick = false;
     const { voters } = core.configurations;
     const isActive = ({ id }: RaftServer): boolean => {
@@ -435,13 +435,13 @@ export class Leader {
     return false;
   }
 
-  #commit(): void {
+  #advanceCommit(): void {
     const core = this.#core;
     const index = Math.min(this.#quorumIndex(), core.storedIndex);
     if (index <= core.commitIndex || core.log.termAt(index) !== core.term) return;
     const isChanged = core.commit(index);
     core.witness.markCaughtUp();
-    if (isChanged) this.#changeCommitted();
+    if (isChanged) this.#onChangeCommitted();
     if (core.role !== 'leader') return;
     this.confirmation.completeConfirmedReads();
     const deferred = this.#changeAwaitingBarrier;
@@ -463,7 +463,7 @@ export class Leader {
     );
   }
 
-  #changeCommitted(): void {
+  #onChangeCommitted(): void {
     const core = this.#core;
     const request = this.#changeRequest;
     this.#changeRequest = undefined;
@@ -493,7 +493,7 @@ export class Leader {
     return id === core.id || this.#progress.get(id)?.match === core.log.lastIndex;
   }
 
-  #checkPromotion(progress: PeerProgress | undefined): void {
+  #advancePromotion(progress: PeerProgress | undefined): void {
     const core = this.#core;
     const promotion = this.#promotion;
     if (progress === undefined || promotion?.server !== progress.peer.id || !this.canPropose) return;
@@ -502,7 +502,7 @@ export class Leader {
     this.#appendChange(promotion.request, { kind: 'assign', id: promotion.server, role: 'voter' });
   }
 
-  #endPromotion(error: RaftErrorCode): void {
+  #failPromotion(error: RaftErrorCode): void {
     const promotion = this.#promotion;
     if (promotion === undefined) return;
     this.#promotion = undefined;
@@ -523,7 +523,7 @@ export class Leader {
     return best;
   }
 
-  #checkTransfer(): void {
+  #advanceTransfer(): void {
     const core = this.#core;
     const transfer = this.#transfer;
     if (transfer === undefined || transfer.isTimeoutNowSent || core.role !== 'leader') return;

@@ -27,7 +27,7 @@ export class Configurations {
   constructor(self: ServerId, committed: Configuration | undefined, committedIndex: LogIndex) {
     this.#self = self;
     this.#committed = { index: committedIndex, configuration: committed ?? { servers: [] } };
-    this.#update();
+    this.#refreshVoters();
   }
 
   get current(): Configuration {
@@ -86,7 +86,7 @@ export class Configurations {
 
   append(index: LogIndex, configuration: Configuration): void {
     this.#uncommitted.push({ index, configuration });
-    this.#update();
+    this.#refreshVoters();
   }
 
   /** Records that entries up to `index` are committed. Returns whether there was a configuration among them. */
@@ -104,7 +104,7 @@ export class Configurations {
   truncate(index: LogIndex): boolean {
     const count = this.#uncommitted.length;
     this.#uncommitted = this.#uncommitted.filter(entry => entry.index < index);
-    this.#update();
+    this.#refreshVoters();
     return this.#uncommitted.length !== count;
   }
 
@@ -112,10 +112,10 @@ export class Configurations {
   reset(configuration: Configuration, index: LogIndex): void {
     this.#committed = { index, configuration };
     this.#uncommitted = [];
-    this.#update();
+    this.#refreshVoters();
   }
 
-  #update(): void {
+  #refreshVoters(): void {
     this.voters = voters(this.current);
     this.isVoter = this.voters.some(server => server.id === this.#self);
     this.isOnlyVoter = this.isVoter && this.voters.length === 1;

@@ -21,30 +21,30 @@ export class Promotion {
   readonly #electionTimeoutMs: number;
   #round = 1;
   #targetIndex: LogIndex;
-  #startMs: number;
+  #roundStartMs: number;
 
   constructor(server: ServerId, request: RequestId, targetIndex: LogIndex, nowMs: number, electionTimeoutMs: number) {
     this.server = server;
     this.request = request;
     this.#targetIndex = targetIndex;
-    this.#startMs = nowMs;
+    this.#roundStartMs = nowMs;
     this.#electionTimeoutMs = electionTimeoutMs;
   }
 
   /** Records the server's new match index, which may end the round. Returns whether the server has caught up. */
   recordProgress(match: LogIndex, lastIndex: LogIndex, nowMs: number): boolean {
     if (match < this.#targetIndex) return false;
-    if (match === lastIndex || nowMs - this.#startMs < this.#electionTimeoutMs) return true;
+    if (match === lastIndex || nowMs - this.#roundStartMs < this.#electionTimeoutMs) return true;
     this.#round++;
     this.#targetIndex = lastIndex;
-    this.#startMs = nowMs;
+    this.#roundStartMs = nowMs;
     return false;
   }
 
   /** Returns whether the server is down or too slow. `heardMs`: when it last replied, or when this leader began to replicate to it. */
   hasFailed(nowMs: number, heardMs: number): boolean {
     if (nowMs - heardMs > Math.max(MAX_SILENCE_MS, 2 * this.#electionTimeoutMs)) return true;
-    const elapsedMs = nowMs - this.#startMs;
+    const elapsedMs = nowMs - this.#roundStartMs;
     return elapsedMs > MAX_ROUND_MS || (this.#round >= MAX_ROUNDS && elapsedMs > this.#electionTimeoutMs);
   }
 }

@@ -23,7 +23,7 @@ export class RaftLog {
   /** The term of the entry before the first one; 0 if it is unknown or there is none. */
   #previousTerm: Term;
   readonly #termRuns: TermRun[] = [];
-  readonly #entries = new Queue<RaftEntry>();
+  readonly #cachedEntries = new Queue<RaftEntry>();
   #dataBytes = 0;
 
   /** Creates an empty log that continues after `previousIndex`. */
@@ -52,7 +52,7 @@ export class RaftLog {
 
   /** The oldest entry whose data is in memory; lastIndex + 1 if there is none. */
   get firstCachedIndex(): LogIndex {
-    return this.#lastIndex + 1 - this.#entries.length;
+    return this.#lastIndex + 1 - this.#cachedEntries.length;
   }
 
   /** Returns the term of an entry from `firstIndex - 1` to `lastIndex`; undefined if the term is not known. */
@@ -71,28 +71,28 @@ export class RaftLog {
   }
 
   append(entry: RaftEntry): void {
-    this.#extend(entry.term);
-    this.#entries.push(entry);
+    this.#appendTerm(entry.term);
+    this.#cachedEntries.push(entry);
     this.#dataBytes += entry.data.length;
   }
 
   /** Adds an entry that is already on disk, without its data. Must come before the first `append`. */
   appendStored(term: Term): void {
-    assert(this.#entries.length === 0, 'stored entries come before new ones');
-    this.#extend(term);
+    assert(this.#cachedEntries.length === 0, 'stored entries come before new ones');
+    this.#appendTerm(term);
   }
 
   /** Returns an entry with its data; undefined if the data is not in memory. */
   entryAt(index: LogIndex): RaftEntry | undefined {
     const position = index - this.firstCachedIndex;
-    return position < 0 ? undefined : this.#entries.at(position);
+    return position < 0 ? undefined : this.#cachedEntries.at(position);
   }
 
   /** Removes the entries from `index` on. */
   truncate(index: LogIndex): void {
     assert(index >= this.#firstIndex, 'cannot truncate into a snapshot');
     while (this.#lastIndex >= index) {
-      const entry = this.#entries.pop();
+      const entry = this.#cachedEntries.pop();
       if (entry !== undefined) this.#dataBytes -= entry.data.length;
       this.#lastIndex--;
       if (this.#termRuns[this.#termRuns.length - 1]!.firstIndex > this.#lastIndex) this.#termRuns.pop();
@@ -101,7 +101,7 @@ export class RaftLog {
 
   /** Drops the data of the oldest entry in memory, and returns that entry. */
   evictOldestData(): RaftEntry | undefined {
-    const entry = this.#entries.shift();
+    const entry = this.#cachedEntries.shift();
     if (entry !== undefined) this.#dataBytes -= entry.data.length;
     return entry;
   }
@@ -150,11 +150,11 @@ export class RaftLog {
     this.#lastIndex = previousIndex;
     this.#previousTerm = previousTerm;
     this.#termRuns.length = 0;
-    this.#entries.drain();
+    this.#cachedEntries.drain();
     this.#dataBytes = 0;
   }
 
-  #extend(term: Term): void {
+  #appendTerm(term: Term): void {
     this.#lastIndex++;
     if (this.#termRuns[this.#termRuns.length - 1]?.term !== term)
       this.#termRuns.push({ firstIndex: this.#lastIndex, term });

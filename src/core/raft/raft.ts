@@ -315,7 +315,7 @@ export class Raft {
         }
         break;
       case 'storeFailed':
-        this.#storeFailed();
+        this.#onStoreFailed();
         break;
       case 'storeRecovered':
         core.storeFailed = false;
@@ -476,7 +476,7 @@ export class Raft {
     }
   }
 
-  #storeFailed(): void {
+  #onStoreFailed(): void {
     const core = this.#core;
     // Followers may have stored the failed entries, so step down instead of reusing their indexes in this term.
     const mustEnd = core.role === 'candidate' || this.#leader?.hasSentUnstored === true;

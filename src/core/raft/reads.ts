@@ -31,7 +31,7 @@ interface ProbeRound {
 }
 
 /** New reads do not start a round while this many rounds are unanswered. */
-const MAX_ROUNDS = 4;
+const MAX_READ_ROUNDS = 4;
 /** Maximum number of unanswered rounds, including those that heartbeats start in case probes were lost. */
 const MAX_UNANSWERED_ROUNDS = 16;
 /** The length of a lease, as a fraction of the election timeout. */
@@ -78,7 +78,7 @@ export class ReadRounds {
 
   /** Starts a round if reads wait and fewer than `MAX_READ_ROUNDS` rounds are unanswered. Returns its probe number. */
   nextRound(nowMs: number): number | undefined {
-    if (this.#waitingReads.length === 0 || this.#rounds.length >= MAX_ROUNDS) return undefined;
+    if (this.#waitingReads.length === 0 || this.#rounds.length >= MAX_READ_ROUNDS) return undefined;
     return this.startRound(nowMs);
   }
 

@@ -25,7 +25,7 @@ export class LogReplicator {
       if (!progress.isProbePaused) this.#sendEntries(progress);
       return;
     }
-    while (progress.state === 'pipeline' && this.#hasInflightCapacity(progress) && this.#sendEntries(progress));
+    while (progress.state === 'pipeline' && this.#canSendMore(progress) && this.#sendEntries(progress));
   }
 
   heartbeat(progress: PeerProgress): void {
@@ -141,7 +141,7 @@ export class LogReplicator {
     const isCurrent = entries.every((entry, i) => log.termAt(firstIndex + i) === entry.term);
     if (isWanted && isCurrent && entries.length > 0 && log.termAt(firstIndex - 1) !== undefined) {
       const applicable = this.#applicableEntries(progress, firstIndex, entries);
-      if (applicable.length > 0) this.#send(progress, firstIndex - 1, applicable);
+      if (applicable.length > 0) this.#sendAppendEntries(progress, firstIndex - 1, applicable);
       this.replicate(progress);
     } else if (entries.length > 0) {
       this.replicate(progress);
@@ -149,7 +149,7 @@ export class LogReplicator {
     // If no entries could be read, the next heartbeat tries again.
   }
 
-  #hasInflightCapacity(progress: PeerProgress): boolean {
+  #canSendMore(progress: PeerProgress): boolean {
     const { log, settings } = this.#core;
     return (
       progress.next <= log.lastIndex &&
@@ -179,7 +179,7 @@ export class LogReplicator {
       this.#sendSnapshot(progress);
       return false;
     }
-    this.#send(progress, next - 1, applicable);
+    this.#sendAppendEntries(progress, next - 1, applicable);
     return true;
   }
 
@@ -223,7 +223,7 @@ export class LogReplicator {
     const { log } = this.#core;
     const previous = progress.next - 1;
     if (log.termAt(previous) !== undefined) {
-      this.#send(progress, previous, []);
+      this.#sendAppendEntries(progress, previous, []);
     } else if (progress.isReadingFromDisk) {
       this.#sendLivenessProbe(progress);
     } else {
@@ -243,7 +243,7 @@ export class LogReplicator {
     core.send(progress.peer, { kind: 'readProbe', term: core.term, number: 0 });
   }
 
-  #send(progress: PeerProgress, previousIndex: LogIndex, entries: readonly RaftEntry[]): void {
+  #sendAppendEntries(progress: PeerProgress, previousIndex: LogIndex, entries: readonly RaftEntry[]): void {
     const core = this.#core;
     const previousTerm = core.log.termAt(previousIndex) ?? 0;
     let bytes = 0;

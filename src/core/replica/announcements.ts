@@ -8,7 +8,7 @@ import type { RaftLoop } from './raft-loop.ts';
 /** How long to delay an announcement. A busy leader sends more entries within this time, and they carry the commit index. */
 const ANNOUNCE_DELAY_MS = 1;
 /** If the last gap between a commit and the next entry was shorter than this, the leader counts as busy. */
-const SHORT_PAUSE_MS = 0.5;
+const BUSY_GAP_MS = 0.5;
 
 export class CommitAnnouncer {
   readonly #loop: RaftLoop;
@@ -17,7 +17,7 @@ export class CommitAnnouncer {
   #isScheduled = false;
   /** The time since which all entries have been committed; undefined while any entry is uncommitted. */
   #idleSinceMs: number | undefined = undefined;
-  #lastPauseMs = Infinity;
+  #lastIdleGapMs = Infinity;
 
   constructor(loop: RaftLoop) {
     this.#loop = loop;
@@ -42,7 +42,7 @@ export class CommitAnnouncer {
     const isIdle = raft.commitIndex === raft.log.lastIndex;
     if (isIdle) this.#idleSinceMs ??= clock.monotonicMs();
     else if (this.#idleSinceMs !== undefined) {
-      this.#lastPauseMs = clock.monotonicMs() - this.#idleSinceMs;
+      this.#lastIdleGapMs = clock.monotonicMs() - this.#idleSinceMs;
       this.#idleSinceMs = undefined;
     }
     if (this.#isScheduled || !raft.hasUnannouncedCommit) return;
@@ -53,7 +53,7 @@ export class CommitAnnouncer {
       if (!this.#loop.isStopped) this.#loop.guardedStep({ kind: 'announce', index });
     };
     // Defer the announcement, so that the client that wrote gets its response first.
-    if (isIdle && this.#lastPauseMs >= SHORT_PAUSE_MS) clock.defer(announce);
+    if (isIdle && this.#lastIdleGapMs >= BUSY_GAP_MS) clock.defer(announce);
     else clock.setTimer(ANNOUNCE_DELAY_MS, announce);
   }
 }

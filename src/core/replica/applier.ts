@@ -103,7 +103,7 @@ export class Applier {
       for (let unused; (unused = raft.evictOldestData(index)) !== undefined;) this.dataToRecycle.push(unused.data);
     }
     this.#isApplying = false;
-    this.#leadIfReady();
+    this.#startLeadingIfReady();
     this.#events.caughtUp();
   }
 
@@ -141,7 +141,7 @@ export class Applier {
     if (entry.type === 'barrier') this.#applyBarrier(index, entry.data);
     this.#lastIndex = index;
     if (wasUnfinished && engine.splitTransactions.size === 0) this.#events.transactionsComplete();
-    this.#leadIfReady();
+    this.#startLeadingIfReady();
   }
 
   /** Applies a barrier, which changes no database but may carry the cluster identity or a demotion record. */
@@ -152,7 +152,7 @@ export class Applier {
   }
 
   /** Lets the engine serve clients once everything up to the barrier of this leadership is applied. */
-  #leadIfReady(): void {
+  #startLeadingIfReady(): void {
     const { raft, engine, isStopped } = this.#loop;
     const { barrierIndex } = raft;
     if (isStopped || barrierIndex === undefined || this.#lastIndex < barrierIndex) return;

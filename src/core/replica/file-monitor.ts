@@ -4,7 +4,7 @@ import { messageOf } from '../../base/lib/errors.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import type { RaftLoop } from './raft-loop.ts';
 
-const INTERVAL_MS = 2000;
+const FILE_CHECK_INTERVAL_MS = 2000;
 /** Checks that keep failing or hanging for this long are reported as a finding. */
 const OVERDUE_MS = 8000;
 const MAX_LISTED_FILES = 3;
@@ -62,7 +62,7 @@ export class FileMonitor {
   async #check(): Promise<void> {
     const { clock, log, logger } = this.#loop;
     const startMs = clock.monotonicMs();
-    this.#nextCheckMs = startMs + INTERVAL_MS;
+    this.#nextCheckMs = startMs + FILE_CHECK_INTERVAL_MS;
     this.#pendingSinceMs ??= startMs;
     try {
       await log.checkFiles();

@@ -31,7 +31,7 @@ const LAG_PRECISION = 50;
 
 export class FollowerMonitor {
   readonly #logger: Logger;
-  readonly #limitMs: number;
+  readonly #thresholdMs: number;
   /** The last index of the log at different times since this node became leader, the oldest first. */
   #samples: Sample[] = [];
   readonly #records = new Map<ServerId, FollowerRecord>();
@@ -41,7 +41,7 @@ export class FollowerMonitor {
   /** A member counts as down after `limitMs` of silence, and as behind if it is missing an entry older than `limitMs`. */
   constructor(logger: Logger, limitMs: number) {
     this.#logger = logger;
-    this.#limitMs = limitMs;
+    this.#thresholdMs = limitMs;
   }
 
   /** Samples the log and updates each member's state. Must be called at every tick. */
@@ -59,8 +59,8 @@ export class FollowerMonitor {
   }
 
   stateOf(member: FollowerProgress, nowMs: number): FollowerState {
-    if (nowMs - member.lastReplyMs >= this.#limitMs) return 'gone';
-    return this.lagMs(member, nowMs) >= this.#limitMs ? 'behind' : 'upToDate';
+    if (nowMs - member.lastReplyMs >= this.#thresholdMs) return 'gone';
+    return this.lagMs(member, nowMs) >= this.#thresholdMs ? 'behind' : 'upToDate';
   }
 
   /** Returns the age of the oldest entry that a member is missing. */

@@ -37,7 +37,7 @@ export class IdFile {
   readonly #directory: string;
   #self: Identity | undefined;
   #lineValues: ReadonlyMap<string, string>;
-  #isChanged = false;
+  #hasUnsavedChanges = false;
   /** Settles when no write is in progress. Never rejects. */
   #lastWrite: Promise<void> = Promise.resolve();
 
@@ -92,18 +92,18 @@ export class IdFile {
     }
     this.#self = self;
     this.#lineValues = notes;
-    this.#isChanged = true;
+    this.#hasUnsavedChanges = true;
   }
 
   /** Writes the file if `change` has left unsaved changes. Rejects with FileError. */
   async save(): Promise<void> {
-    if (this.#isChanged) await this.restore();
+    if (this.#hasUnsavedChanges) await this.restore();
   }
 
   /** Durably replaces the file. `changes` sets lines by key, and an undefined value removes a line. Rejects with FileError. */
   write(self: Identity, changes: LineChanges = {}): Promise<void> {
     this.change(self, changes);
-    this.#isChanged = false;
+    this.#hasUnsavedChanges = false;
     const lines = [`${self.id} ${self.address}`, ...[...this.#lineValues].map(([key, value]) => `${key} ${value}`), ''];
     const written = this.#lastWrite.then(() => this.#replace(lines.join('\n')));
     this.#lastWrite = written.catch(() => {});

@@ -41,7 +41,7 @@ export class LeaderMonitor {
   /** The leader being watched. Set only after its address has accepted a connection. */
   #leader: RaftPeer | undefined = undefined;
   /** How long the leader may be silent before this node checks whether it is down. */
-  #silenceMs = 0;
+  #allowedSilenceMs = 0;
   #timer: Timer | undefined = undefined;
 
   constructor(loop: RaftLoop, options: LeaderMonitorOptions) {
@@ -58,9 +58,9 @@ export class LeaderMonitor {
     if (raft.leader !== undefined || raft.usesLeases) return;
     const { electionTimeoutMs } = this.#options;
     // If a lease may depend on its previous run, this node grants no votes for one election timeout. Wait that long.
-    const waitMs = raft.mayOweLease ? electionTimeoutMs : this.#shortestSilenceMs;
+    const waitMs = raft.mayOweLease ? electionTimeoutMs : this.#minAllowedSilenceMs;
     const endMs = clock.monotonicMs() + 2 * electionTimeoutMs;
-    this.#campaign(waitMs + this.#randomDelay(FIRST_CAMPAIGN_MS), NEXT_CAMPAIGN_MS, endMs);
+    this.#scheduleCampaigns(waitMs + this.#randomDelay(FIRST_CAMPAIGN_MS), NEXT_CAMPAIGN_MS, endMs);
   }
 
   /** Must be called when the known leader changes, or becomes unknown. */
@@ -91,20 +91,20 @@ export class LeaderMonitor {
     const isReachable = await this.#options.accepts(leader.address, CONNECT_TIMEOUT_MS);
     if (!isReachable || this.#loop.isStopped || this.#loop.raft.leader !== leader) return;
     this.#leader = leader;
-    this.#silenceMs = this.#shortestSilenceMs;
+    this.#allowedSilenceMs = this.#minAllowedSilenceMs;
     this.#checkSilence();
   }
 
-  get #shortestSilenceMs(): number {
+  get #minAllowedSilenceMs(): number {
     return 2 * this.#options.heartbeatMs + EXTRA_SILENCE_MS;
   }
 
   #checkSilence(): void {
     const { raft, clock } = this.#loop;
     const silentMs = clock.monotonicMs() - raft.leaderHeardMs;
-    if (silentMs >= this.#silenceMs) return this.#checkLeaderAlive();
-    this.#silenceMs = Math.max(this.#shortestSilenceMs, SILENCE_DECAY * this.#silenceMs);
-    this.#schedule(Math.max(0, this.#silenceMs - silentMs), () => this.#checkSilence());
+    if (silentMs >= this.#allowedSilenceMs) return this.#checkLeaderAlive();
+    this.#allowedSilenceMs = Math.max(this.#minAllowedSilenceMs, SILENCE_DECAY * this.#allowedSilenceMs);
+    this.#schedule(Math.max(0, this.#allowedSilenceMs - silentMs), () => this.#checkSilence());
   }
 
   #checkLeaderAlive(): void {
@@ -116,24 +116,24 @@ export class LeaderMonitor {
       if (this.#loop.isStopped || this.#leader !== leader) return;
       if (isAlive || raft.leaderHeardMs !== heardMs) {
         // Back off, so that a busy leader, or a leader with slow heartbeats, is checked less often.
-        if (isAlive) this.#silenceMs = Math.min(2 * this.#silenceMs, this.#options.electionTimeoutMs);
-        this.#schedule(this.#silenceMs, () => this.#checkSilence());
+        if (isAlive) this.#allowedSilenceMs = Math.min(2 * this.#allowedSilenceMs, this.#options.electionTimeoutMs);
+        this.#schedule(this.#allowedSilenceMs, () => this.#checkSilence());
         return;
       }
       this.#loop.logger.warn({ leader: leader.address }, 'the leader is gone: another one is elected');
       this.#loop.guardedStep({ kind: 'leaderGone', leader: leader.id });
       const endMs = clock.monotonicMs() + this.#options.electionTimeoutMs;
-      this.#campaign(this.#randomDelay(FIRST_CAMPAIGN_MS), NEXT_CAMPAIGN_MS, endMs);
+      this.#scheduleCampaigns(this.#randomDelay(FIRST_CAMPAIGN_MS), NEXT_CAMPAIGN_MS, endMs);
     });
   }
 
   /** Campaigns repeatedly until there is a leader or `endMs` is reached. After that, only the core's election timeout starts campaigns. */
-  #campaign(delayMs: number, nextMs: number, endMs: number): void {
+  #scheduleCampaigns(delayMs: number, nextMs: number, endMs: number): void {
     this.#schedule(delayMs, () => {
       const { raft, clock } = this.#loop;
       if (raft.leader !== undefined || clock.monotonicMs() >= endMs) return;
       this.#loop.step({ kind: 'campaign' });
-      this.#campaign(nextMs + this.#randomDelay(nextMs), 2 * nextMs, endMs);
+      this.#scheduleCampaigns(nextMs + this.#randomDelay(nextMs), 2 * nextMs, endMs);
     });
   }
 

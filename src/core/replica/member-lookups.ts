@@ -6,7 +6,7 @@
 import type { RaftPeer } from '../raft/index.ts';
 import type { RaftLoop } from './raft-loop.ts';
 
-const INTERVAL_MS = 1000;
+const LOOKUP_INTERVAL_MS = 1000;
 /** Maximum number of addresses queried per second. The limit is needed because a peer can claim any address. */
 const MAX_ADDRESSES = 100;
 
@@ -28,7 +28,7 @@ export class MemberLookups {
     if (this.#recentAddresses.has(address) || this.#recentAddresses.size >= MAX_ADDRESSES) return;
     this.#recentAddresses.add(address);
     const servers = await this.#readMembers(address);
-    loop.clock.setTimer(INTERVAL_MS, () => this.#recentAddresses.delete(address));
+    loop.clock.setTimer(LOOKUP_INTERVAL_MS, () => this.#recentAddresses.delete(address));
     if (servers !== undefined) loop.guardedStep({ kind: 'membersRead', from, servers });
   }
 }

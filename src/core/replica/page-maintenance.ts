@@ -138,11 +138,11 @@ export class PageMaintenance {
 
   /** See `PageStorage.markTableLost`. */
   markTableLost(slot: number): Promise<boolean> {
-    return this.#pages.markTableLost(slot, this.#versions);
+    return this.#pages.markTableLost(slot, this.#versionsInUse);
   }
 
   /** The database versions still in use. Damage in older versions can be ignored, because they will be discarded. */
-  get #versions(): StoredVersion[] {
+  get #versionsInUse(): StoredVersion[] {
     const { engine, log } = this.#loop;
     return [
       ...engine.catalog.baseVersions().map(([, base]) => base),
@@ -153,7 +153,7 @@ export class PageMaintenance {
   async #verifySuspect(): Promise<void> {
     const suspect = this.#pages.file.takeSuspectSlot();
     if (suspect === 0) return;
-    if (this.damage === undefined) await this.#verify(() => this.#pages.verifySlot(suspect, this.#versions));
+    if (this.damage === undefined) await this.#verify(() => this.#pages.verifySlot(suspect, this.#versionsInUse));
     if (this.damage !== undefined) await this.markTableLost(suspect);
   }
 
@@ -181,16 +181,16 @@ export class PageMaintenance {
     await this.#checkFileEnd();
     await this.#verifySuspect();
     if (this.#loop.isStopped) return;
-    await this.#reclaim();
-    await (this.damage === undefined ? this.#scrub() : this.#recheck());
+    await this.#reclaimSpace();
+    await (this.damage === undefined ? this.#scrub() : this.#recheckDamage());
   }
 
   /** Clears `damage` if the damaged page is intact again or unused, and all other pages pass verification too. */
-  async #recheck(): Promise<void> {
+  async #recheckDamage(): Promise<void> {
     const { clock } = this.#loop;
     const startMs = clock.monotonicMs();
     if (startMs < this.#nextRecheckMs) return;
-    const [replacements, versions] = [this.#replacementCount, this.#versions];
+    const [replacements, versions] = [this.#replacementCount, this.#versionsInUse];
     try {
       if (this.#damagedSlot !== undefined) await this.#pages.verifySlot(this.#damagedSlot, versions);
       for (const table of tablesOf(versions)) {
@@ -208,7 +208,7 @@ export class PageMaintenance {
     }
   }
 
-  async #reclaim(): Promise<void> {
+  async #reclaimSpace(): Promise<void> {
     const { clock, engine } = this.#loop;
     const { slots } = this.#pages.file;
     if (this.#pages.trim()) return;
@@ -247,7 +247,7 @@ export class PageMaintenance {
   /** Verifies the tables of the newest snapshot in turn. The position is derived from the time of day, so a restart does not reset it. */
   async #scrub(): Promise<void> {
     const { clock, log } = this.#loop;
-    const tables = this.#tablesOf(log.storedDatabases);
+    const tables = this.#cachedTablesOf(log.storedDatabases);
     const due = Math.floor(((clock.wallMs() % SCRUB_CYCLE_MS) / SCRUB_CYCLE_MS) * tables.length) + 1;
     const first = Math.max(
       due - MAX_SCRUB_TABLES_PER_TICK,
@@ -260,7 +260,7 @@ export class PageMaintenance {
     }
   }
 
-  #tablesOf(databases: readonly StoredDatabase[] | undefined): readonly PageTableRef[] {
+  #cachedTablesOf(databases: readonly StoredDatabase[] | undefined): readonly PageTableRef[] {
     if (databases === this.#tableCache.databases) return this.#tableCache.tables;
     this.#tableCache = { databases, tables: tablesOf((databases ?? []).map(({ stored }) => stored)) };
     return this.#tableCache.tables;

@@ -124,7 +124,7 @@ export class Replica implements Replicator, RaftLoop {
   #isNew: boolean;
   /** Returns the first entry that the log must keep for the archive of the cluster. */
   firstIndexForArchive: () => LogIndex | undefined = () => undefined;
-  readonly #listeners = new Set<(index: LogIndex) => void>();
+  readonly #appliedListeners = new Set<(index: LogIndex) => void>();
 
   constructor(raft: Raft, log: Log, engine: Engine, options: ReplicaOptions) {
     this.raft = raft;
@@ -150,7 +150,7 @@ export class Replica implements Replicator, RaftLoop {
       transactionsComplete: () => this.#snapshots.takeIfDue(),
       caughtUp: () => {
         this.#snapshots.takeIfDue();
-        for (const listener of this.#listeners) listener(this.#applier.lastIndex);
+        for (const listener of this.#appliedListeners) listener(this.#applier.lastIndex);
       },
     });
     this.#writeRecovery = new WriteRecovery(this, this.#applier);
@@ -160,7 +160,7 @@ export class Replica implements Replicator, RaftLoop {
         stored: (entries, last) => this.guard(() => this.#onEntriesStored(entries, last)),
         truncated: () => this.guardedStep({ kind: 'truncated' }),
         installed: received =>
-          this.guard(() => this.#snapshots.restore(received, () => this.#snapshotLoaded(received))),
+          this.guard(() => this.#snapshots.restore(received, () => this.#onSnapshotLoaded(received))),
         appendFailed: error => this.guard(() => this.#writeRecovery.appendFailed(error)),
         failed: error => this.fail(error),
       },
@@ -193,7 +193,7 @@ export class Replica implements Replicator, RaftLoop {
     if (this.raft.isOnlyVoter && this.raft.role === 'follower' && !isHeld) this.engine.electionWon();
     this.#leaderMonitor.start();
     this.witness.tick();
-    this.#tick();
+    this.#scheduleTick();
   }
 
   /** The last entry that was applied to the databases. */
@@ -203,8 +203,8 @@ export class Replica implements Replicator, RaftLoop {
 
   /** Calls `listener` whenever all committed entries have been applied, until the returned function is called. */
   whenApplied(listener: (index: LogIndex) => void): () => void {
-    this.#listeners.add(listener);
-    return () => this.#listeners.delete(listener);
+    this.#appliedListeners.add(listener);
+    return () => this.#appliedListeners.delete(listener);
   }
 
   /** Requests a snapshot that covers the entry at `index`. It is taken as soon as possible. */
@@ -252,7 +252,7 @@ export class Replica implements Replicator, RaftLoop {
     this.#writer.install(staged);
   }
 
-  #snapshotLoaded({ snapshot }: ReceivedSnapshot): void {
+  #onSnapshotLoaded({ snapshot }: ReceivedSnapshot): void {
     // A new node accepts no snapshot from its peers, so this snapshot came from `bootstrapWith`.
     if (this.#isNew) {
       this.markAdmitted();
@@ -396,7 +396,7 @@ export class Replica implements Replicator, RaftLoop {
 
   // --- The core -------------------------------------------------------------------------------------------------
 
-  #tick(): void {
+  #scheduleTick(): void {
     const { clock, heartbeatMs } = this.#options;
     const dueMs = clock.monotonicMs() + heartbeatMs;
     const tick = (): void => {
@@ -413,7 +413,7 @@ export class Replica implements Replicator, RaftLoop {
       this.#pageMaintenance?.tick();
       this.#fileMonitor.tick();
       this.guard(() => this.witness.tick());
-      this.#tick();
+      this.#scheduleTick();
     };
     // Node.js runs timers before it polls sockets. Defer the tick, so that messages that have already arrived are
     // handled first (design rules, "Late ticks"). The timer also keeps the process alive, because a sole voter does not

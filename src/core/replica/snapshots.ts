@@ -32,7 +32,7 @@ const ARCHIVED_REMOVAL_PAUSE_MS = 1000;
 
 /** How long a stopping node waits for the remaining parts of a large transaction. */
 const PARTS_TIMEOUT_MS = 2000;
-const POLL_MS = 10;
+const PARTS_POLL_MS = 10;
 const UNARCHIVED_WARNING =
   'the log keeps entries for the archive that other dqlite versions may be unable to apply: before using the ' +
   'directory with another version, start and stop the node once more while the archive works';
@@ -57,11 +57,11 @@ export class SnapshotManager {
   readonly #writer: LogWriter;
   readonly #options: SnapshotOptions;
   /** The index of the latest snapshot, and the index of the snapshot that this process started from. */
-  #lastIndex: LogIndex;
+  #lastSnapshotIndex: LogIndex;
   readonly #startIndex: LogIndex;
   /** The index that a requested snapshot must cover (see `requestSnapshot`). */
   #requestedIndex: LogIndex = 0;
-  #logBytes: number;
+  #logBytesSinceSnapshot: number;
   /**
    * The index of the last applied incompatible entry. Some dqlite versions cannot apply it, and so must not find it in the
    * log (design rules, "Shrinking databases" and "Large transactions").
@@ -69,7 +69,7 @@ export class SnapshotManager {
   #incompatibleEntryIndex: LogIndex = 0;
   /** The earliest time at which an incompatible entry may trigger another snapshot. */
   #cleanupPausedUntilMs = 0;
-  #pausedUntilMs = 0;
+  #retryAtMs = 0;
   /** How many more snapshots to take even without new entries (see `replaceAll`). */
   #forcedSnapshots = 0;
   /** The first entry that the archive needed when entries were last removed. */
@@ -81,20 +81,20 @@ export class SnapshotManager {
     this.#applier = applier;
     this.#writer = writer;
     this.#options = options;
-    this.#lastIndex = applier.lastIndex;
+    this.#lastSnapshotIndex = applier.lastIndex;
     this.#startIndex = applier.lastIndex;
-    this.#logBytes = loop.log.bytesAfter(applier.lastIndex);
+    this.#logBytesSinceSnapshot = loop.log.bytesAfter(applier.lastIndex);
     // Replace a large full snapshot with a root file soon. Until then, every start has to convert it again.
     if (this.#needsRootFile && loop.log.storedDatabases === undefined) this.replaceAll();
   }
 
   /** The bytes of entry data stored since the last snapshot. */
   get logBytes(): number {
-    return this.#logBytes;
+    return this.#logBytesSinceSnapshot;
   }
 
   entriesStored(entries: readonly RaftEntry[]): void {
-    for (const entry of entries) this.#logBytes += entry.data.length;
+    for (const entry of entries) this.#logBytesSinceSnapshot += entry.data.length;
   }
 
   // --- Taking ---------------------------------------------------------------------------------------------------
@@ -153,17 +153,27 @@ export class SnapshotManager {
     const isReplacing =
       this.#isRepairDue ||
       (this.#forcedSnapshots > 0 && lastIndex > 0 && clock.monotonicMs() >= this.#cleanupPausedUntilMs);
-    if ((lastIndex === this.#lastIndex && !isReplacing) || engine.splitTransactions.size > 0 || this.#applier.isPaused)
+    if (
+      (lastIndex === this.#lastSnapshotIndex && !isReplacing) ||
+      engine.splitTransactions.size > 0 ||
+      this.#applier.isPaused
+    )
       return;
     const { snapshotThreshold } = this.#options;
-    const isDueByEntries = snapshotThreshold > 0 && lastIndex - this.#lastIndex >= snapshotThreshold;
-    const isWanted = this.#lastIndex < this.#requestedIndex && lastIndex >= this.#requestedIndex;
+    const isDueByEntries = snapshotThreshold > 0 && lastIndex - this.#lastSnapshotIndex >= snapshotThreshold;
+    const isWanted = this.#lastSnapshotIndex < this.#requestedIndex && lastIndex >= this.#requestedIndex;
     // While the page file is detached (removed or replaced), each snapshot copies all databases, so take fewer.
     const dueBytes =
       log.pages?.isDetached === true ? Math.max(SNAPSHOT_LOG_BYTES, engine.databaseBytes) : SNAPSHOT_LOG_BYTES;
-    if (!isDueByEntries && !isWanted && this.#logBytes < dueBytes && !this.#isIncompatibleRemovalDue && !isReplacing)
+    if (
+      !isDueByEntries &&
+      !isWanted &&
+      this.#logBytesSinceSnapshot < dueBytes &&
+      !this.#isIncompatibleRemovalDue &&
+      !isReplacing
+    )
       return;
-    if (this.#isPaused) return;
+    if (this.#hasFailedRecently) return;
     // Wait until the newest committed configuration is applied, because the snapshot must include it.
     if (raft.committedConfigurationIndex > lastIndex) return;
     this.#writer.pendingSnapshot = this.#takeSnapshot();
@@ -182,8 +192,8 @@ export class SnapshotManager {
   }
 
   /** Whether a snapshot failed recently. Without this pause, every write would trigger and log another attempt. */
-  get #isPaused(): boolean {
-    return this.#pausedUntilMs > 0 && this.#loop.clock.monotonicMs() < this.#pausedUntilMs;
+  get #hasFailedRecently(): boolean {
+    return this.#retryAtMs > 0 && this.#loop.clock.monotonicMs() < this.#retryAtMs;
   }
 
   /** Writes a snapshot of all databases at the last applied index. Log writes continue meanwhile. */
@@ -196,7 +206,7 @@ export class SnapshotManager {
     const configuration = raft.committedConfiguration;
     const configurationIndex = raft.committedConfigurationIndex;
     const startMs = clock.monotonicMs();
-    const logBytesBefore = this.#logBytes;
+    const logBytesBefore = this.#logBytesSinceSnapshot;
     const wasFullSnapshot = log.storedDatabases === undefined;
     this.#forcedSnapshots = Math.max(0, this.#forcedSnapshots - 1);
     try {
@@ -204,15 +214,15 @@ export class SnapshotManager {
       const needed = this.#loop.firstIndexForArchive() ?? 0;
       await log.writeSnapshot(snapshot, content, this.#retention);
       this.#lastArchiveIndex = needed;
-      this.#lastIndex = index;
+      this.#lastSnapshotIndex = index;
       this.#loop.step({ kind: 'snapshotTaken', snapshot, firstIndex: log.firstIndex });
-      this.#logBytes -= logBytesBefore;
+      this.#logBytesSinceSnapshot -= logBytesBefore;
       logger.info({ index, bytes: content.size, ms: Math.round(clock.monotonicMs() - startMs) }, 'snapshot taken');
       if (wasFullSnapshot && log.storedDatabases !== undefined) logger.info({ bytes: content.size }, CONVERTED_MESSAGE);
     } catch (error) {
       // The log is intact. Try again when it has grown enough for the next snapshot.
-      this.#logBytes = 0;
-      this.#pausedUntilMs = clock.monotonicMs() + FAILURE_PAUSE_MS;
+      this.#logBytesSinceSnapshot = 0;
+      this.#retryAtMs = clock.monotonicMs() + FAILURE_PAUSE_MS;
       logger.error({ index, error: messageOf(error) }, 'a snapshot could not be written');
     } finally {
       content.release();
@@ -245,7 +255,7 @@ export class SnapshotManager {
   /** Whether it is time to take a snapshot in order to remove the incompatible entry. */
   get #isIncompatibleRemovalDue(): boolean {
     if (!this.hasIncompatibleEntry || this.#loop.clock.monotonicMs() < this.#cleanupPausedUntilMs) return false;
-    return this.#lastIndex < this.#incompatibleEntryIndex || !this.#isIncompatibleEntryNeeded;
+    return this.#lastSnapshotIndex < this.#incompatibleEntryIndex || !this.#isIncompatibleEntryNeeded;
   }
 
   #pauseCleanup(startMs: number): void {
@@ -285,7 +295,7 @@ export class SnapshotManager {
   async waitForTransactionParts(): Promise<void> {
     const { clock, engine } = this.#loop;
     const endMs = clock.monotonicMs() + PARTS_TIMEOUT_MS;
-    while (engine.splitTransactions.size > 0 && clock.monotonicMs() < endMs) await sleep(clock, POLL_MS, true);
+    while (engine.splitTransactions.size > 0 && clock.monotonicMs() < endMs) await sleep(clock, PARTS_POLL_MS, true);
   }
 
   /** Takes a snapshot if other versions of dqlite could not use the log as it is, or if it speeds up the next start. */
@@ -294,7 +304,9 @@ export class SnapshotManager {
     const { lastIndex } = this.#applier;
     const isPossible = engine.splitTransactions.size === 0 && raft.committedConfigurationIndex <= lastIndex;
     const speedsUpStart =
-      this.#needsRootFile && lastIndex > this.#lastIndex && this.#logBytes >= SNAPSHOT_ON_STOP_BYTES;
+      this.#needsRootFile &&
+      lastIndex > this.#lastSnapshotIndex &&
+      this.#logBytesSinceSnapshot >= SNAPSHOT_ON_STOP_BYTES;
     if (isPossible && (speedsUpStart || this.#isRepairDue)) await this.#takeSnapshot();
     await this.#removeIncompatibleEntries();
   }
@@ -333,8 +345,8 @@ export class SnapshotManager {
         () =>
           this.#loop.guard(() => {
             engine.snapshotInstalled(receiver);
-            this.#lastIndex = index;
-            this.#logBytes = 0;
+            this.#lastSnapshotIndex = index;
+            this.#logBytesSinceSnapshot = 0;
             this.#applier.resume(index);
             loaded();
             this.#applier.apply();

@@ -5,18 +5,18 @@
 
 /** The minimum measurement window. A busy machine may pause for longer than a short election timeout. */
 const MIN_WINDOW_MS = 10_000;
-const WINDOW_PER_ELECTION_TIMEOUT = 4;
+const WINDOW_ELECTION_TIMEOUTS = 4;
 
 export class StarvationDetector {
   readonly #electionTimeoutMs: number;
   readonly #windowMs: number;
-  #startMs: number;
+  #windowStartMs: number;
   #lostMs = 0;
 
   constructor(electionTimeoutMs: number, nowMs: number) {
     this.#electionTimeoutMs = electionTimeoutMs;
-    this.#windowMs = Math.max(MIN_WINDOW_MS, WINDOW_PER_ELECTION_TIMEOUT * electionTimeoutMs);
-    this.#startMs = nowMs;
+    this.#windowMs = Math.max(MIN_WINDOW_MS, WINDOW_ELECTION_TIMEOUTS * electionTimeoutMs);
+    this.#windowStartMs = nowMs;
   }
 
   /**
@@ -25,9 +25,9 @@ export class StarvationDetector {
    */
   recordTick(nowMs: number, lateMs: number): boolean {
     if (lateMs > this.#electionTimeoutMs / 2) this.#lostMs += Math.min(lateMs, this.#electionTimeoutMs);
-    if (nowMs - this.#startMs < this.#windowMs) return false;
-    const isStarved = this.#lostMs > (nowMs - this.#startMs) / 2;
-    this.#startMs = nowMs;
+    if (nowMs - this.#windowStartMs < this.#windowMs) return false;
+    const isStarved = this.#lostMs > (nowMs - this.#windowStartMs) / 2;
+    this.#windowStartMs = nowMs;
     this.#lostMs = 0;
     return isStarved;
   }

@@ -27,7 +27,7 @@ export class WriteRecovery {
   #retryTimer: Timer | undefined = undefined;
   #recovery: Promise<void> | undefined = undefined;
   /** Settles when no term or vote is being written. */
-  #termStored: Promise<void> = Promise.resolve();
+  #lastTermWrite: Promise<void> = Promise.resolve();
 
   constructor(loop: RaftLoop, applier: Applier) {
     this.#loop = loop;
@@ -38,7 +38,7 @@ export class WriteRecovery {
 
   /** Writes term and vote. Writes run one after the other, so that an older term never replaces a newer one. */
   storeTerm(term: Term, votedFor: ServerId | undefined): void {
-    this.#termStored = this.#termStored.then(() => this.#storeTerm(term, votedFor));
+    this.#lastTermWrite = this.#lastTermWrite.then(() => this.#storeTerm(term, votedFor));
   }
 
   async #storeTerm(term: Term, votedFor: ServerId | undefined): Promise<void> {
@@ -126,7 +126,7 @@ export class WriteRecovery {
 
   /** Resolves when no term write or recovery attempt is in progress. */
   async idle(): Promise<void> {
-    await this.#termStored;
+    await this.#lastTermWrite;
     await this.#recovery;
   }
 }

@@ -30,7 +30,7 @@ export class AncestorFinder {
   *find(page: TreePage): Pausable<boolean> {
     if (this.#tables.has(page.number)) return true;
     if (page.count === 0) return false;
-    for (const { root, withoutRowid, keyOrders } of this.#candidates(page.number)) {
+    for (const { root, withoutRowid, keyOrders } of this.#candidateTables(page.number)) {
       if (withoutRowid === page.hasRowids) continue;
       const key = withoutRowid ? yield* readKey(this.#file, page.cell(0), keyOrders.length) : page.rowid(0);
       const path = yield* this.#pathTo(page.number, this.#tables.get(root)!, key);
@@ -43,7 +43,7 @@ export class AncestorFinder {
     return false;
   }
 
-  *#candidates(page: number): Generator<DiffTable> {
+  *#candidateTables(page: number): Generator<DiffTable> {
     const likely = this.#tables.get(this.#hints.get(page)) ?? this.#tables.get(this.#lastRoot);
     if (likely !== undefined) yield likely;
     for (const table of this.#tables.values()) if (table !== likely) yield table;

@@ -36,7 +36,7 @@ export class OverflowChains {
 
   /** Records a hint for each overflow page that `page` points to, and returns those pages. */
   *recordHints(page: number): Pausable<number[]> {
-    const targets = (yield* this.#pointers(page)).targets.filter(
+    const targets = (yield* this.#readOverflowPointers(page)).targets.filter(
       target => target > 0 && target <= this.#file.view.size,
     );
     for (const target of targets) this.#hints.set(target, page);
@@ -59,7 +59,7 @@ export class OverflowChains {
   *#traceToRow(page: number, mayScan: boolean): Pausable<boolean> {
     const chain = new Set([page]);
     for (let head = page; ;) {
-      const link = mayScan ? yield* this.#scanFor(head) : yield* this.#linkFromHint(head);
+      const link = mayScan ? yield* this.#scanForPredecessor(head) : yield* this.#predecessorFromHint(head);
       if (link === undefined || chain.has(link as number)) return false;
       if (typeof link !== 'number') {
         if (!(yield* this.#isInTable(link, mayScan)) && !mayScan) return false;
@@ -83,23 +83,23 @@ export class OverflowChains {
     }
   }
 
-  *#pointers(page: number): Pausable<{ link: Predecessor; targets: readonly number[] }> {
+  *#readOverflowPointers(page: number): Pausable<{ link: Predecessor; targets: readonly number[] }> {
     const bytes = yield* readPage(this.#file.view, page);
     if (this.#file.looksLikeOverflow(page, bytes)) return { link: page, targets: [readUint32(bytes, 0)] };
     const parsed = this.#file.parse(page, bytes);
     return { link: parsed?.tree ?? page, targets: parsed?.chains ?? [] };
   }
 
-  *#linkFromHint(page: number): Pausable<Predecessor | undefined> {
+  *#predecessorFromHint(page: number): Pausable<Predecessor | undefined> {
     const hint = this.#hints.get(page);
     if (hint === 0 || hint > this.#file.view.size) return undefined;
-    const { link, targets } = yield* this.#pointers(hint);
+    const { link, targets } = yield* this.#readOverflowPointers(hint);
     return targets.includes(page) ? link : undefined;
   }
 
   /** Finds the page that points to `page` by scanning outward, because SQLite tends to allocate a row's pages close together. */
-  *#scanFor(page: number): Pausable<Predecessor | undefined> {
-    const known = yield* this.#linkFromHint(page);
+  *#scanForPredecessor(page: number): Pausable<Predecessor | undefined> {
+    const known = yield* this.#predecessorFromHint(page);
     if (known !== undefined && !(yield* this.#freelist.has(typeof known === 'number' ? known : known.number)))
       return known;
     const { size } = this.#file.view;
@@ -111,7 +111,7 @@ export class OverflowChains {
         for (const target of yield* this.recordHints(other)) this.#scannedLinks.set(target, other);
       }
     }
-    return (yield* this.#pointers(this.#scannedLinks.get(page))).link;
+    return (yield* this.#readOverflowPointers(this.#scannedLinks.get(page))).link;
   }
 }
 

@@ -17,7 +17,7 @@ export function affinityOf(type: string): Affinity {
   return /real|floa|doub/i.test(type) ? 'real' : 'numeric';
 }
 
-const NUMBER = /^[ \t-\r]*([+-]?(?:\d+\.?\d*|\.\d+)(?:e[+-]?\d+)?)[ \t-\r]*/i;
+const NUMERIC_PREFIX = /^[ \t-\r]*([+-]?(?:\d+\.?\d*|\.\d+)(?:e[+-]?\d+)?)[ \t-\r]*/i;
 const MAX_INTEGER = 2n ** 63n - 1n;
 
 function parseNumber(text: string): bigint | number {
@@ -36,13 +36,13 @@ function textOf(value: Exclude<FieldValue, null>): string {
 /** Converts a value to a number. Text that does not begin with a number counts as 0. */
 function numberOf(value: Exclude<FieldValue, null>): bigint | number {
   if (typeof value === 'bigint' || typeof value === 'number') return value;
-  return bigintIfIntegral(parseNumber(NUMBER.exec(textOf(value))?.[1] ?? '0'));
+  return bigintIfIntegral(parseNumber(NUMERIC_PREFIX.exec(textOf(value))?.[1] ?? '0'));
 }
 
 function withAffinity(value: FieldValue, affinity: Affinity): FieldValue {
   if (value === null || value instanceof Uint8Array || affinity === 'blob') return value;
   if (affinity === 'text') return textOf(value);
-  if (typeof value === 'string' && NUMBER.exec(value)?.[0] !== value) return value;
+  if (typeof value === 'string' && NUMERIC_PREFIX.exec(value)?.[0] !== value) return value;
   return bigintIfIntegral(numberOf(value));
 }
 

@@ -80,7 +80,7 @@ function keyPart(column: ColumnDefinition, collation: string | undefined, isDesc
   return { column, collation: collation ?? collationIn(column.constraints) ?? 'binary', isDescending };
 }
 
-function columnKeys(column: ColumnDefinition): KeyConstraint[] {
+function columnKeyConstraints(column: ColumnDefinition): KeyConstraint[] {
   return column.constraints.flatMap((term, i, terms) => {
     if (!isKeyword(term, 'primary', 'unique')) return [];
     const isPrimary = isKeyword(term, 'primary');
@@ -91,7 +91,7 @@ function columnKeys(column: ColumnDefinition): KeyConstraint[] {
   });
 }
 
-function tableKeys(terms: readonly WordTree[], columns: readonly ColumnDefinition[]): KeyConstraint[] {
+function tableKeyConstraints(terms: readonly WordTree[], columns: readonly ColumnDefinition[]): KeyConstraint[] {
   return terms.flatMap((term, i) => {
     const isPrimary = isKeyword(term, 'primary');
     const list = terms[i + (isPrimary ? 2 : 1)];
@@ -144,7 +144,10 @@ export function layoutOf(sql: string, hasSortOrders: boolean): TableLayout {
   const hasOption = (option: string): boolean => terms.slice(body + 1).some(term => isKeyword(term, option));
   const withoutRowid = hasOption('without');
   const declared = items.filter(([first]) => !isKeyword(first, ...TABLE_CONSTRAINTS)).map(parseColumnDefinition);
-  const keys = [...declared.flatMap(columnKeys), ...tableKeys(items.slice(declared.length).flat(), declared)];
+  const keys = [
+    ...declared.flatMap(columnKeyConstraints),
+    ...tableKeyConstraints(items.slice(declared.length).flat(), declared),
+  ];
   const primary = keys.find(key => key.isPrimary);
   const stored = declared.filter(isStored);
   const leading = withoutRowid && primary !== undefined ? storedKey(primary, keys) : [];

@@ -57,7 +57,7 @@ function keyOf(row: DiffRow): StoredField[] {
   return row.table.key.map(column => fields[column] ?? null);
 }
 
-function fieldKey(field: StoredField): string {
+function fieldIdentity(field: StoredField): string {
   if (isText(field)) return `text ${encodeHex(field.text)}`;
   return field instanceof Uint8Array ? `blob ${encodeHex(field)}` : `${typeof field} ${field}`;
 }
@@ -86,7 +86,7 @@ export function byPrimaryKey(changes: Iterable<RowDelta>): KeyedChange[] {
     if (row === undefined) return;
     const key = keyOf(row);
     // Add the rowid if the key contains NULL, because several rows of a rowid table can share such a key.
-    const identity = `${key.map(fieldKey).join()},${key.includes(null) ? row.rowid : ''};${row.table.name}`;
+    const identity = `${key.map(fieldIdentity).join()},${key.includes(null) ? row.rowid : ''};${row.table.name}`;
     pairs.set(identity, { table: row.table.name, key, ...pairs.get(identity), [side]: row });
   };
   for (const { before, after } of changes) {

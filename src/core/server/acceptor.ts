@@ -48,9 +48,9 @@ export class Acceptor {
   readonly #connections = new Set<InboundStream>();
   #rejectedCount = 0;
   /** The number of connections that have switched to raft or HTTP. */
-  #peerCount = 0;
+  #switchedCount = 0;
   /** The number of multiplexed sockets with accepted channels. Only their channels count as connections. */
-  #muxSockets = 0;
+  #multiplexedSocketCount = 0;
   #isShuttingDown = false;
   readonly #memory: RequestMemory;
   readonly #listeners: Listener[] = [];
@@ -61,7 +61,7 @@ export class Acceptor {
   }
 
   get connectionCount(): number {
-    return this.#connections.size - this.#muxSockets;
+    return this.#connections.size - this.#multiplexedSocketCount;
   }
 
   /** Whether any request is running, or has arrived and waits for its turn. */
@@ -92,7 +92,7 @@ export class Acceptor {
     for (const inbound of this.#connections) inbound.beginShutdown();
     const startMs = clock.monotonicMs();
     let servedMs = startMs;
-    while (this.#connections.size > this.#peerCount) {
+    while (this.#connections.size > this.#switchedCount) {
       const nowMs = clock.monotonicMs();
       if ([...this.#connections].some(({ isServing }) => isServing)) servedMs = nowMs;
       if (nowMs - startMs >= REQUEST_GRACE_MS || nowMs - servedMs >= CLOSE_GRACE_MS) return;
@@ -111,7 +111,7 @@ export class Acceptor {
     const { clock, maxRequestBytes, handler, rejectingHandler, logProtocolError } = this.#options;
     const rejection = this.#rejectionOf(connection, siblings?.accepted === 0);
     const counted = rejection === undefined ? siblings : undefined;
-    if (counted !== undefined && counted.accepted++ === 0) this.#muxSockets++;
+    if (counted !== undefined && counted.accepted++ === 0) this.#multiplexedSocketCount++;
     let isRefused = rejection !== undefined;
     let isPeer = false;
     const inbound = new InboundStream(connection, {
@@ -123,16 +123,16 @@ export class Acceptor {
       handler: rejection === undefined ? handler : (refused): ClientHandler => rejectingHandler(refused, rejection),
       onProtocolSwitch: () => {
         isPeer = true;
-        this.#peerCount++;
+        this.#switchedCount++;
         if (isRefused) this.#rejectedCount--;
         isRefused = false;
       },
       multiplex: socket => this.#multiplex(socket),
       closed: closedInbound => {
         this.#connections.delete(closedInbound);
-        if (counted !== undefined && --counted.accepted === 0) this.#muxSockets--;
+        if (counted !== undefined && --counted.accepted === 0) this.#multiplexedSocketCount--;
         if (isRefused) this.#rejectedCount--;
-        if (isPeer) this.#peerCount--;
+        if (isPeer) this.#switchedCount--;
       },
     });
     this.#connections.add(inbound);
@@ -160,7 +160,7 @@ export class Acceptor {
     const message = this.#options.refusal(connection);
     if (message !== undefined) return { code: SQLITE_AUTH, message };
     const { maxConnections } = this.#options;
-    if (replacesSocket || this.connectionCount - this.#rejectedCount - this.#peerCount < maxConnections)
+    if (replacesSocket || this.connectionCount - this.#rejectedCount - this.#switchedCount < maxConnections)
       return undefined;
     return {
       code: SQLITE_BUSY,

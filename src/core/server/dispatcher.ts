@@ -175,7 +175,7 @@ export class Dispatcher implements ResponseSink {
       case 'session':
       case 'tag':
       case 'outcome':
-        return this.#whenServing(() => this.#handleDriver(request));
+        return this.#whenServing(() => this.#handleDriverRequest(request));
       case 'follow':
         return this.#runOrFail(() =>
           this.#inbound.switchProtocol(MirrorSender.prepare(node, this.#requester, request)),
@@ -382,7 +382,7 @@ export class Dispatcher implements ResponseSink {
     this.#respondEmpty();
   }
 
-  #handleDriver(request: Parameters<typeof handleDriverRequest>[0]): void {
+  #handleDriverRequest(request: Parameters<typeof handleDriverRequest>[0]): void {
     const session = this.#currentSession();
     if (session === undefined || session.isLocal) return this.failed(noDatabaseError());
     handleDriverRequest(request, session, this.#node, this.#respond);

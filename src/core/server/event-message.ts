@@ -73,7 +73,7 @@ export const eventMessage: (event: FeedEvent) => EncodedEvent = memoize(({ table
     })),
   };
   const json = JSON.stringify(header);
-  const parts = tables.map(table => tableRows(table));
+  const parts = tables.map(table => encodeTableChanges(table));
   const message = new EventWriter(parts.reduce((sum, { bytes }) => sum + bytes.length, 3 * json.length + 64));
   encodeResponse(message.writer, { kind: 'event', json, rows: new Uint8Array() });
   for (const part of parts) message.append(part);
@@ -98,9 +98,9 @@ const keyColumns = ({ key, columns }: DiffTable): Columns =>
   key.length === 0 ? [{ name: 'rowid', type: '' }] : key.map(column => columns[column]!);
 
 /** Encodes a table's changes as four row sets: keys of deleted rows, keys of the other rows, old rows and new rows. */
-const tableRows = memoize(({ before, after, changes }: TableChanges) => {
+const encodeTableChanges = memoize(({ before, after, changes }: TableChanges) => {
   const values = changes.flatMap(change => [...(change.before ?? []), ...(change.after ?? [])]);
-  const out = new EventWriter(values.reduce((sum: number, value) => sum + sizeOf(value), 4096));
+  const out = new EventWriter(values.reduce((sum: number, value) => sum + estimateInlineSize(value), 4096));
   const { writer } = out;
   const add = (columns: Columns, rows: readonly (readonly FeedValue[] | undefined)[]): void => {
     const [start, sizeBefore] = [writer.offset, out.size];
@@ -140,7 +140,7 @@ const lengthOf = (value: FeedValue): number =>
 const isLarge = (value: FeedValue): value is LargeContent =>
   value instanceof LargeValue || lengthOf(value) > SLICE_BYTES;
 
-const sizeOf = (value: FeedValue): number => (lengthOf(value) > SLICE_BYTES ? 0 : lengthOf(value)) + 24;
+const estimateInlineSize = (value: FeedValue): number => (lengthOf(value) > SLICE_BYTES ? 0 : lengthOf(value)) + 24;
 
 const typeOf = ({ isText, hasNul }: LargeValue): WireValue['type'] =>
   !isText ? valueType.blob : hasNul ? valueType.countedText : valueType.text;

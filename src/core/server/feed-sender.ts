@@ -59,10 +59,10 @@ export class FeedSender implements ProtocolHandler, FeedSink {
     const message = eventMessage(event);
     if (message.large.length === 0) this.#out.connection.send(message.bytes);
     else this.#unsent = { slices: slicesOf(message), bytes: message.largeBytes };
-    this.#pump();
+    this.#sendUnsentSlices();
   }
 
-  #pump(): void {
+  #sendUnsentSlices(): void {
     while (this.#unsent !== undefined && !this.#out.isFull) {
       const slice = this.#unsent.slices.next();
       if (slice.done === true) this.#unsent = undefined;
@@ -87,7 +87,7 @@ export class FeedSender implements ProtocolHandler, FeedSink {
   drained(): void {
     this.#out.unread.set(0);
     try {
-      this.#pump();
+      this.#sendUnsentSlices();
     } catch {
       // A page is unreadable, so close the connection. The client gets the error when it reconnects.
       return this.close();

@@ -54,14 +54,14 @@ export class Gateway implements Responder {
     this.#dispatcher = new Dispatcher(this, inbound, node, legacy, requester);
     this.#responses = new ResponseQueue(inbound, node.engine, node.writer, () => {
       if (this.#responses.isCongested) this.drained();
-      else if (!this.#inbound.busy) this.#process();
+      else if (!this.#inbound.busy) this.#serveRequests();
     });
   }
 
   // --- Connection events ----------------------------------------------------------------------------------------
 
   readable(): void {
-    if (!this.#inbound.busy) this.#process();
+    if (!this.#inbound.busy) this.#serveRequests();
     else if (!this.#runAhead()) this.#checkForInterrupt();
   }
 
@@ -69,14 +69,14 @@ export class Gateway implements Responder {
     if (!this.#responses.isCongested) return;
     this.#responses.isCongested = false;
     this.#responses.countUnread(0);
-    if (this.#source === undefined) this.#processNext();
+    if (this.#source === undefined) this.#serveNext();
     else this.#sendChunk(this.#source);
   }
 
   ended(): void {
     this.#clientEnded = true;
     this.#dispatcher.session?.halfClosed();
-    this.#process();
+    this.#serveRequests();
     if (this.#inbound.busy && !this.isDisconnected)
       this.#node.clock.setTimer(HALF_CLOSED_TIMEOUT_MS, () => this.#dispatcher.session?.cancelResult());
   }
@@ -92,7 +92,7 @@ export class Gateway implements Responder {
 
   beginShutdown(): void {
     this.#isShuttingDown = true;
-    this.#process();
+    this.#serveRequests();
   }
 
   rejectRequest(message: string): void {
@@ -109,7 +109,7 @@ export class Gateway implements Responder {
   // --- Requests -------------------------------------------------------------------------------------------------
 
   /** Serves requests until one has to wait. */
-  #process(): void {
+  #serveRequests(): void {
     if (this.#isProcessing) return;
     this.#isProcessing = true;
     for (
@@ -119,7 +119,7 @@ export class Gateway implements Responder {
     ) {
       if (served === REQUESTS_PER_TURN) {
         this.#isProcessing = false;
-        this.#node.clock.defer(() => this.#process());
+        this.#node.clock.defer(() => this.#serveRequests());
         return;
       }
       const frame = this.#inbound.next();
@@ -148,7 +148,7 @@ export class Gateway implements Responder {
   #runAhead(): boolean {
     if (this.#holdResponse === undefined || !this.#mayRunAhead()) return false;
     this.#holdResponse();
-    this.#processNext();
+    this.#serveNext();
     return true;
   }
 
@@ -199,7 +199,7 @@ export class Gateway implements Responder {
         return;
       }
       if (first !== undefined) writer.raw(first);
-      this.#chunkReady(source, done);
+      this.#flushChunk(source, done);
     });
     if (isSendable) return;
     const bytes = writer.copy();
@@ -236,14 +236,14 @@ export class Gateway implements Responder {
   }
 
   #sendChunk(source: ChunkSource): void {
-    if (this.#source === source) this.#chunkReady(source, this.#fill(source));
+    if (this.#source === source) this.#flushChunk(source, this.#fill(source));
   }
 
   /**
    * Sends the chunk in the output buffer. Schedules the next chunk for after other connections have had a turn or, under
    * backpressure, for when the socket has drained.
    */
-  #chunkReady(source: ChunkSource, done: boolean): void {
+  #flushChunk(source: ChunkSource, done: boolean): void {
     this.#responses.send();
     if (done) {
       this.#source = undefined;
@@ -268,13 +268,13 @@ export class Gateway implements Responder {
     this.#responses.send();
     this.#dispatcher.request = undefined;
     // Stop serving a client that is not reading its responses, because they could exhaust memory.
-    if (!this.#responses.mustWaitForDrain()) this.#processNext();
+    if (!this.#responses.mustWaitForDrain()) this.#serveNext();
   }
 
-  #processNext(): void {
+  #serveNext(): void {
     this.#inbound.busy = false;
     this.#inbound.updateFlowControl();
-    this.#process();
+    this.#serveRequests();
   }
 
   /** Tries to stop the running request if the next message is an INTERRUPT. */
@@ -292,6 +292,6 @@ export class Gateway implements Responder {
     }
     // `#serveRequests` answers the INTERRUPT with EMPTY. The stopped request gets no response of its own.
     this.#inbound.busy = false;
-    this.#process();
+    this.#serveRequests();
   }
 }

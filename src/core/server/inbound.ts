@@ -186,7 +186,7 @@ export class InboundStream implements ConnectionHandlers, RequestSender {
     this.#parser.push(bytes);
     this.#updateMemoryUsage();
     // At the memory limit, reject only large requests, because they are what fills the memory. Small requests are still served.
-    if (!this.busy && this.#parser.bufferedBytes > READ_AHEAD_BYTES && !this.#hasMemory()) {
+    if (!this.busy && this.#parser.bufferedBytes > READ_AHEAD_BYTES && !this.#checkRequestMemory()) {
       this.#handler?.rejectRequest('pending requests on this node exceed the memory limit');
       return;
     }
@@ -296,7 +296,7 @@ export class InboundStream implements ConnectionHandlers, RequestSender {
   }
 
   /** Reports the progress of the large request that is arriving, and returns whether there is memory for it. */
-  #hasMemory(): boolean {
+  #checkRequestMemory(): boolean {
     const { memory, clock } = this.#options;
     const nowMs = clock.monotonicMs();
     this.#isStallTracked = true;

@@ -93,8 +93,8 @@ export class Leases {
     if (rejection !== undefined) throw new SqlError(SQLITE_MISUSE, rejection);
     const isHolder = assignment.supervisor === supervisor;
     const answer = { ...this.#statusOf(application)!, isHolder };
-    this.#decide(application);
-    this.#probe(application, assignment);
+    this.#updateAssignment(application);
+    this.#probeHolder(application, assignment);
     if (isHolder && answer.movingTo === undefined) this.#transferToHolder(application, renewal);
     return answer;
   }
@@ -115,7 +115,7 @@ export class Leases {
     return { ...(this.#statusOf(application) ?? status), isHolder: false };
   }
 
-  #decide(application: ApplicationLease): void {
+  #updateAssignment(application: ApplicationLease): void {
     const { name, arbiter } = application;
     const { engine, clock, logger, address: leader } = this.#node;
     const current = engine.epochs.assignmentOf(name);
@@ -135,7 +135,7 @@ export class Leases {
   }
 
   /** Detects a dead supervisor before its lease expires, by connecting to its node, which is in the same process. */
-  #probe(application: ApplicationLease, assignment: LeaseAssignment): void {
+  #probeHolder(application: ApplicationLease, assignment: LeaseAssignment): void {
     const { engine, clock, times, address } = this.#node;
     const nowMs = clock.monotonicMs();
     const sinceMs = application.arbiter.suspectSinceMs(assignment, nowMs);
@@ -145,7 +145,7 @@ export class Leases {
       application.nextProbeMs = clock.monotonicMs() + times.renewMs;
       if (isAccepted || !engine.isReady || this.#currentApplications().get(application.name) !== application) return;
       application.arbiter.recordUnreachable(assignment, sinceMs);
-      this.#decide(application);
+      this.#updateAssignment(application);
     });
   }
 

@@ -98,16 +98,16 @@ export class MirrorSender implements ProtocolHandler {
     const listener = {
       committed: ({ batch }: { readonly batch: PageBatch }) => {
         this.#trackChangedPages(batch);
-        this.#schedule();
+        this.#scheduleUpdate();
       },
       schemaForgotten: () => (this.#hasNewSchema = true),
     };
     changes.listen(listener);
     const applied = (): void => {
-      if (this.#awaitedIndex > 0) this.#schedule();
+      if (this.#awaitedIndex > 0) this.#scheduleUpdate();
     };
     this.#cleanups.push(() => changes.unlisten(listener), node.addLocalReader(), node.whenApplied(applied));
-    this.#schedule();
+    this.#scheduleUpdate();
   }
 
   #trackChangedPages({ size, pages }: Pick<PageBatch, 'size' | 'pages'>): void {
@@ -131,11 +131,11 @@ export class MirrorSender implements ProtocolHandler {
       if (high < FETCH_FLAG) this.#awaitedIndex = high * 2 ** 32 + low;
       else if (this.#isPartial) this.#requestedPages = { first: low, count: Math.min(high - FETCH_FLAG, CHUNK_PAGES) };
     }
-    this.#schedule();
+    this.#scheduleUpdate();
   }
 
   /** Sends the changes after the current event loop turn has applied its entries. */
-  #schedule(): void {
+  #scheduleUpdate(): void {
     if (this.#isScheduled || this.#currentUpdate !== undefined) return;
     this.#isScheduled = true;
     this.#node.clock.defer(() => {
@@ -158,7 +158,7 @@ export class MirrorSender implements ProtocolHandler {
     this.#currentUpdate = { image, index, pages, hasNewSchema: this.#hasNewSchema, position: 0 };
     this.#changedPages.clear();
     this.#hasNewSchema = false;
-    this.#send();
+    this.#continueUpdate();
   }
 
   /** Updates a partial mirror in a single message, so that the pages and the list of changes belong to the same version. */
@@ -181,7 +181,7 @@ export class MirrorSender implements ProtocolHandler {
       const view = new DataView(bytes.buffer);
       for (const [i, word] of [listed.length, ...listed].entries()) view.setUint32(8 * i, word, true);
       bytes.set(pages, bytes.length - pages.length);
-      this.#write(index, image.pageCount, options, bytes);
+      this.#sendPages(index, image.pageCount, options, bytes);
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
       // A page is unreadable, so the mirror cannot be updated.
@@ -191,11 +191,11 @@ export class MirrorSender implements ProtocolHandler {
     }
   }
 
-  #write(index: number, size: number, options: number, pages: Uint8Array): void {
+  #sendPages(index: number, size: number, options: number, pages: Uint8Array): void {
     this.#out.send({ kind: 'copy', member: this.#node.id, index, size, options, pages }, pages.length);
   }
 
-  #send(): void {
+  #continueUpdate(): void {
     for (let chunks = 0; this.#currentUpdate !== undefined && chunks < CHUNKS_PER_TURN; chunks++) {
       // If the output buffer is full, `drained()` resumes sending when it empties.
       if (this.#out.isFull) return;
@@ -207,7 +207,7 @@ export class MirrorSender implements ProtocolHandler {
         return this.#out.close();
       }
     }
-    if (this.#currentUpdate !== undefined) this.#node.clock.defer(() => this.#send());
+    if (this.#currentUpdate !== undefined) this.#node.clock.defer(() => this.#continueUpdate());
   }
 
   #sendChunk(sending: MirrorUpdate): void {
@@ -216,7 +216,7 @@ export class MirrorSender implements ProtocolHandler {
     sending.position += chunk.length;
     const isLast = sending.position === pages.length;
     const options = (isLast ? mirrorOption.last : 0) | (hasNewSchema ? mirrorOption.newSchema : 0);
-    this.#write(
+    this.#sendPages(
       index,
       image.pageCount,
       options,
@@ -225,13 +225,13 @@ export class MirrorSender implements ProtocolHandler {
     if (!isLast) return;
     image.release();
     this.#currentUpdate = undefined;
-    if (this.#hasUpdates || this.#awaitedIndex > 0) this.#schedule();
+    if (this.#hasUpdates || this.#awaitedIndex > 0) this.#scheduleUpdate();
   }
 
   drained(): void {
     if (this.#isClosed) return;
-    if (this.#currentUpdate === undefined) this.#schedule();
-    else this.#send();
+    if (this.#currentUpdate === undefined) this.#scheduleUpdate();
+    else this.#continueUpdate();
   }
 
   close(): void {

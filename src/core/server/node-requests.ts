@@ -147,7 +147,7 @@ function dispatchRequest(
     case 'report':
       return respond({ kind: 'report', json: node.report() });
     case 'databases':
-      return node.engine.whenCurrent(() => handleDatabases(node, requester, respond));
+      return node.engine.whenCurrent(() => handleListDatabases(node, requester, respond));
     case 'statistics':
       return handleStatistics(request.json, node, requester, respond);
     case 'log':
@@ -231,7 +231,7 @@ function handleStatistics(json: string, node: GatewayNode, { user }: Requester, 
 }
 
 /** Lists the databases that the client may read, as JSON. */
-function handleDatabases({ engine }: GatewayNode, { user }: Requester, respond: Respond): void {
+function handleListDatabases({ engine }: GatewayNode, { user }: Requester, respond: Respond): void {
   const readable = engine.databasesReadableBy(user).map(({ name, bytes }) => ({ name: decodeUtf8(name), bytes }));
   engine.whenSendable(error => respond(error ?? { kind: 'report', json: JSON.stringify(readable) }));
 }
@@ -257,7 +257,7 @@ function handleLog(
     return respond({ code: SQLITE_NOTFOUND, message: `the log does not continue entry ${index} of term ${term}` });
   }
   reading
-    .then(entries => ({ entries, commands: commandsOf(entries, key) }))
+    .then(entries => ({ entries, commands: encodeDatabaseCommands(entries, key) }))
     .then(
       ({ entries, commands }) =>
         respond({
@@ -271,7 +271,7 @@ function handleLog(
     );
 }
 
-function commandsOf(entries: readonly RaftEntry[], key: string): Uint8Array {
+function encodeDatabaseCommands(entries: readonly RaftEntry[], key: string): Uint8Array {
   const writer = new ByteWriter();
   for (const { type, data } of entries) {
     const command = type === 'command' ? decodeCommand(data) : undefined;

@@ -5,7 +5,7 @@
 
 import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
 import {
-  changeFreeze,
+  runFreezeCommand,
   changePermissions,
   EVERYBODY,
   FREEZE_KINDS,
@@ -49,10 +49,10 @@ export function handlePermissions(
   } catch (error) {
     return finished({ code: SQLITE_ERROR, message: `invalid permission change: ${messageOf(error)}` });
   }
-  if ('frozen' in parsed) return changeFreeze(engine, parsed, node.freezeObstacle?.(), changed);
+  if ('frozen' in parsed) return runFreezeCommand(engine, parsed, node.freezeObstacle?.(), changed);
   const change = parsed;
   const apply = (): void => {
-    const rejection = rejectionOf(change, permissions.state, user);
+    const rejection = permissionChangeError(change, permissions.state, user);
     if (rejection !== undefined) return finished(rejection);
     return changePermissions(engine, withExistingName(change, permissions.state), changed);
   };
@@ -116,7 +116,7 @@ function withExistingName(change: PermissionChange, { grants }: PermissionState)
   return named === undefined ? change : { ...change, name: named.name };
 }
 
-function rejectionOf(
+function permissionChangeError(
   change: PermissionChange,
   { isOn, grants }: PermissionState,
   user: string,

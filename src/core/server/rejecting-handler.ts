@@ -23,11 +23,11 @@ export class RejectingHandler {
     const frame = this.#inbound.next();
     if (frame === undefined) return;
     const isPeer = frame.type === requestType.connect || frame.type === requestType.http;
-    if (isPeer && !this.#inbound.isChannel) this.#connect(frame);
+    if (isPeer && !this.#inbound.isChannel) this.#acceptPeerOrHttp(frame);
     else this.#reject(this.#reason);
   }
 
-  #connect(frame: Frame): void {
+  #acceptPeerOrHttp(frame: Frame): void {
     try {
       const request = decodeRequest(frame.type, frame.schema, frame.body);
       if (request.kind === 'http') {

@@ -20,7 +20,7 @@ export interface HeldResponse {
 const MAX_HELD_RESPONSES = 256;
 const MAX_HELD_BYTES = 64 * 1024;
 /** The output buffer is replaced after a send if it has grown beyond this many bytes. */
-const MAX_KEPT_BUFFER = 1024 * 1024;
+const MAX_KEPT_BUFFER_BYTES = 1024 * 1024;
 
 export class ResponseQueue {
   readonly #stream: ClientStream;
@@ -48,7 +48,7 @@ export class ResponseQueue {
     const writer = this.#writer;
     if (this.#heldResponses.length === 0) this.#stream.send(writer);
     else if (writer.offset > 0) this.hold(writer.copy(), true);
-    if (writer.bytes.length > MAX_KEPT_BUFFER) writer.replaceBuffer();
+    if (writer.bytes.length > MAX_KEPT_BUFFER_BYTES) writer.replaceBuffer();
     else writer.clear();
   }
 

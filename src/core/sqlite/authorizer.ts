@@ -205,7 +205,7 @@ export function authorize(heap: Heap, action: number, first: Pointer, second: Po
       return authorizeTable(heap, first, schema, ALLOW_STATEFUL);
     case ACTION_INSERT:
       // `CREATE TRIGGER temp.name` on a main table can be recognized as temporary only by its insert into the temp schema.
-      return isTemp(heap, schema) && readLowercase(heap, first) === 'sqlite_temp_master'
+      return isTempSchema(heap, schema) && readLowercase(heap, first) === 'sqlite_temp_master'
         ? ALLOW_TEMPORARY
         : authorizeTable(heap, first, schema, ALLOW_TEMPORARY);
     case ACTION_UPDATE:
@@ -226,14 +226,14 @@ export function authorize(heap: Heap, action: number, first: Pointer, second: Po
     case ACTION_CREATE_VTABLE:
       return readLowercase(heap, second) === 'sqlite_dbpage'
         ? DENIED
-        : isTemp(heap, schema)
+        : isTempSchema(heap, schema)
           ? ALLOW_TEMPORARY
           : ALLOW_DDL;
     default: {
       const temporary =
         (action >= ACTION_CREATE_TEMP_INDEX && action <= ACTION_CREATE_TEMP_VIEW) ||
         (action >= ACTION_DROP_TEMP_INDEX && action <= ACTION_DROP_TEMP_VIEW);
-      if (temporary || isTemp(heap, schema)) return ALLOW_TEMPORARY;
+      if (temporary || isTempSchema(heap, schema)) return ALLOW_TEMPORARY;
       return DEFINITION_ACTIONS.includes(action) ? ALLOW_DDL : ALLOWED;
     }
   }
@@ -261,11 +261,11 @@ function authorizeFunction(name: string): Authorization {
 
 /** Whether an action may write outside of temporary tables. */
 export function writesDatabase(heap: Heap, action: number, schema: Pointer): boolean {
-  return !NON_WRITING_ACTIONS.has(action) && !isTemp(heap, schema);
+  return !NON_WRITING_ACTIONS.has(action) && !isTempSchema(heap, schema);
 }
 
 /** Returns whether the action is a pragma that changes a connection setting. */
-export function isSetting(action: number, value: Pointer, { sqlFlags }: Authorization): boolean {
+export function changesSetting(action: number, value: Pointer, { sqlFlags }: Authorization): boolean {
   return action === ACTION_PRAGMA && value !== 0 && (sqlFlags & STMT_LEAVES_STATE) !== 0;
 }
 
@@ -303,10 +303,10 @@ function authorizeTable(heap: Heap, name: Pointer, schema: Pointer, temporary: A
     // ALTER TABLE ... RENAME reads this table to find temporary views and triggers that it must change.
     if (text === 'sqlite_temp_master') return ALLOW_DEDICATED;
   }
-  return isTemp(heap, schema) ? temporary : ALLOWED;
+  return isTempSchema(heap, schema) ? temporary : ALLOWED;
 }
 
-function isTemp(heap: Heap, schema: Pointer): boolean {
+function isTempSchema(heap: Heap, schema: Pointer): boolean {
   if (schema === 0) return false;
   const { bytes } = heap;
   return (

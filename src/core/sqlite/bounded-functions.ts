@@ -17,13 +17,13 @@ import type { Exports, Pointer } from './internals/wasm.ts';
 /** SQLite's built-in LIKE is used while pattern bytes times text bytes is at most this: up to a millisecond of work. */
 const MAX_COMPARISONS = 2 ** 18;
 /** The maximum product of argument size and path count in one call: about two seconds of work. */
-const MAX_PATH_BYTES = 2 ** 30;
+const MAX_JSON_SCAN_BYTES = 2 ** 30;
 /** Calls with at most this many paths are always allowed. */
 const ALWAYS_ALLOWED_PATHS = 8;
 /** The maximum number of member comparisons in one json_patch() call: about two seconds of work. */
 const MAX_MEMBER_PAIRS = 2 ** 26;
 /** The smallest size of a member in JSONB: one byte for the key and one for the value. */
-const MEMBER_SIZE = 2;
+const MIN_MEMBER_BYTES = 2;
 const COLON = 0x3a;
 
 export interface BoundedFunctionsOptions {
@@ -120,7 +120,7 @@ export class BoundedFunctions {
   #wrapPathFunction(original: SqlFunction, argumentsPerPath: number): SqlFunction {
     return (context, count, values) => {
       const paths = (count - 1) / argumentsPerPath;
-      if (paths > ALWAYS_ALLOWED_PATHS && this.#sizeOf(count, values) * paths > MAX_PATH_BYTES) {
+      if (paths > ALWAYS_ALLOWED_PATHS && this.#argumentBytes(count, values) * paths > MAX_JSON_SCAN_BYTES) {
         return this.#instance.failCall(
           context,
           'too many paths for a JSON value of this size: evaluating them would take too long',
@@ -131,7 +131,7 @@ export class BoundedFunctions {
   }
 
   /** Returns the total size of the text and blob arguments, in bytes. */
-  #sizeOf(count: number, values: Pointer): number {
+  #argumentBytes(count: number, values: Pointer): number {
     let size = 0;
     for (let i = 0; i < count; i++) {
       const value = this.#heap.uint32(values + 4 * i);
@@ -157,7 +157,7 @@ export class BoundedFunctions {
   /** Returns an upper bound on the number of members in a JSON value. */
   #maxMemberCount(value: Pointer): number {
     const { sqlite3_value_bytes: size, sqlite3_value_type: type, sqlite3_value_text: text } = this.#exports;
-    if (type(value) !== TYPE_TEXT) return size(value) / MEMBER_SIZE;
+    if (type(value) !== TYPE_TEXT) return size(value) / MIN_MEMBER_BYTES;
     const pointer = text(value);
     let count = 0;
     const bytes = this.#heap.bytes.subarray(pointer, pointer + size(value));

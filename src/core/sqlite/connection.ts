@@ -27,7 +27,7 @@ import {
   authorize,
   STMT_INTEGRITY_CHECK,
   STMT_NEEDS_RUNNER,
-  isSetting,
+  changesSetting,
   authorizeSchemaEdit,
   isRowChange,
   schemaEditsSetting,
@@ -99,7 +99,7 @@ const UTF16_MESSAGE =
 const DOUBLE_QUOTED_STRINGS = [DBCONFIG_DQS_DML, DBCONFIG_DQS_DDL];
 
 /** The savepoint around a single statement. */
-const SAVEPOINT = {
+const SAVEPOINT_SQL = {
   begin: 'SAVEPOINT dqlite_statement',
   rollBack: 'ROLLBACK TO dqlite_statement',
   release: 'RELEASE dqlite_statement',
@@ -122,7 +122,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   /** Whether internal SQL is running, which bypasses the authorizer. */
   #bypassesAuthorizer = true;
   #compiling = false;
-  #isCompilingEdit = false;
+  #isCompilingSchemaEdit = false;
   /** The schema cookie of the schema that SQLite has parsed; -1 if it is unknown. */
   #schemaCookie = -1;
   #schemaGeneration: number | undefined = undefined;
@@ -131,7 +131,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   #schemaProbe: SqlStatement | undefined = undefined;
   readonly #virtualTables = new VirtualTables();
   #virtualTablesProbe: SqlStatement | undefined = undefined;
-  readonly #savepoints = new Map<keyof typeof SAVEPOINT, SqlStatement>();
+  readonly #savepointStatements = new Map<keyof typeof SAVEPOINT_SQL, SqlStatement>();
   /** The open statements compiled through this class. Virtual tables compile and finalize additional statements themselves. */
   readonly statements: Set<SqlStatement> = new Set();
   /** Whether the connection is closed. Its statements are then invalid. */
@@ -383,11 +383,11 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   /** Like `prepare`, for a client's UPDATE of `sqlite_schema.sql`. Any other change is denied. */
   prepareSchemaEdit(sql: Uint8Array, offset: number): { statement: SqlStatement | undefined; tail: number } {
     this.readSchema();
-    this.#isCompilingEdit = true;
+    this.#isCompilingSchemaEdit = true;
     try {
       return this.withWritableSchema(() => this.prepare(sql, offset));
     } finally {
-      this.#isCompilingEdit = false;
+      this.#isCompilingSchemaEdit = false;
     }
   }
 
@@ -433,11 +433,11 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   }
 
   /** Begins, rolls back or releases the savepoint around a single statement. Throws SqlError. */
-  savepoint(action: keyof typeof SAVEPOINT): void {
-    let statement = this.#savepoints.get(action);
+  savepoint(action: keyof typeof SAVEPOINT_SQL): void {
+    let statement = this.#savepointStatements.get(action);
     if (statement === undefined) {
-      statement = this.sqlite.withoutDeadline(() => this.prepareInternal(SAVEPOINT[action]));
-      this.#savepoints.set(action, statement);
+      statement = this.sqlite.withoutDeadline(() => this.prepareInternal(SAVEPOINT_SQL[action]));
+      this.#savepointStatements.set(action, statement);
     }
     const code = statement.step();
     const error = code === SQLITE_DONE ? undefined : this.error(code);
@@ -457,14 +457,14 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     if (setting !== undefined && (this.#bypassesAuthorizer || this.#compiling)) this.mayEditSchema = setting;
     if (this.#bypassesAuthorizer) return SQLITE_OK;
     const verdict =
-      this.#isCompilingEdit && isRowChange(action)
+      this.#isCompilingSchemaEdit && isRowChange(action)
         ? authorizeSchemaEdit(heap, action, first, second)
         : authorize(heap, action, first, second, schema);
     // Pragma tables read page 1, but go unflagged if only USING or NATURAL JOIN names their columns. Record a full read.
     if (action === ACTION_PRAGMA && !this.#compiling) this.file.recordFullRead();
     // SQLite compiles its internal statements (FTS5, VACUUM) while another statement is running. They never change a
     // connection setting, so deny any attempt to do so.
-    if (!this.#compiling) return isSetting(action, second, verdict) ? AUTHORIZER_DENY : verdict.decision;
+    if (!this.#compiling) return changesSetting(action, second, verdict) ? AUTHORIZER_DENY : verdict.decision;
     if (this.#virtualTables.fullTextNames.size > 0 && action === ACTION_READ) this.#flagIfFullText(first);
     return this.#analysis.add(verdict, action, first, schema, trigger);
   }
@@ -533,17 +533,17 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     if (code !== SQLITE_DONE && code !== SQLITE_ROW) throw this.error(code);
     this.#schemaCookie = schemaCookie;
     this.#findVirtualTables();
-    if (this.role === 'session') this.#statisticsDigest ??= this.#readStatistics();
+    if (this.role === 'session') this.#statisticsDigest ??= this.#readStatisticsDigest();
     this.flags |= deferred;
   }
 
   /** Whether the ANALYZE statistics have changed since they were loaded. SQLite does not notice ANALYZE on other connections. */
   get mayHaveOldStatistics(): boolean {
-    return this.#statisticsDigest !== this.#readStatistics();
+    return this.#statisticsDigest !== this.#readStatisticsDigest();
   }
 
   /** Returns a digest of the ANALYZE statistics. Like SQLite, treats unreadable statistics as missing. */
-  #readStatistics(): string {
+  #readStatisticsDigest(): string {
     try {
       const probe = this.prepareInternal(STATISTICS_SQL);
       const text = probe.step() === SQLITE_ROW ? probe.text(0) : '';

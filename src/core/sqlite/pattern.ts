@@ -52,7 +52,7 @@ export function matches(
 ): boolean {
   const segments = parseSegments(pattern, rules);
   if (segments === undefined) return false;
-  const end = lengthOf(text);
+  const end = lengthBeforeNul(text);
   const folded = rules.ignoresCase ? LOWER_CASE_TABLE : IDENTITY_TABLE;
   let steps = 0;
 
@@ -126,7 +126,7 @@ function matchEnd(text: Uint8Array, offset: number, token: Token): number {
   return token.ranges.some(([from, to]) => code >= from && code <= to) === token.inverted ? -1 : end;
 }
 
-function lengthOf(text: Uint8Array): number {
+function lengthBeforeNul(text: Uint8Array): number {
   const end = text.indexOf(0);
   return end < 0 ? text.length : end;
 }
@@ -134,7 +134,7 @@ function lengthOf(text: Uint8Array): number {
 /** Splits the pattern into segments at each `%` or `*`. Returns undefined if the pattern can never match. */
 function parseSegments(pattern: Uint8Array, rules: PatternRules): readonly (readonly Token[])[] | undefined {
   const codes: number[] = [];
-  const length = lengthOf(pattern);
+  const length = lengthBeforeNul(pattern);
   for (let i = 0, end = 0; i < length; i = end) {
     end = characterEnd(pattern, i);
     codes.push(codePoint(pattern, i, end));

@@ -11,12 +11,12 @@ const UNSPILLED_RATIO = 4;
 /** A large transaction checks the free disk space each time it has grown by this many pages. */
 const PAGES_PER_SPACE_CHECK = 1024;
 /** The disk space that a large transaction leaves for other writes. */
-const RESERVED_BYTES = 64 * 2 ** 20;
+const RESERVED_DISK_BYTES = 64 * 2 ** 20;
 
 export const LEGACY_MEMBER_TEXT = 'a member of the cluster runs a dqlite version that keeps its databases in memory';
 
 /** Returns the error message for a transaction that would exceed the total size limit (`PageStore.allowsSize`). */
-export function databasesFullText({ limits }: { readonly limits: Readonly<PageLimits> }): string {
+export function databasesFullMessage({ limits }: { readonly limits: Readonly<PageLimits> }): string {
   return (
     `the databases on this node would exceed ${limits.maxDatabasePages * PAGE_SIZE} bytes (maxDatabaseBytes): ` +
     'delete rows and run VACUUM, or raise the limit on all nodes'
@@ -44,7 +44,7 @@ export function transactionSizeError(
     return tooLarge(`, and they cannot be written to disk: ${spillFailure.message}`);
   }
   // Check the free disk space periodically, because all changed pages must also fit in the log.
-  if (pageCount % PAGES_PER_SPACE_CHECK !== 0 || set.freeDiskBytes() >= bytes + RESERVED_BYTES) return undefined;
+  if (pageCount % PAGES_PER_SPACE_CHECK !== 0 || set.freeDiskBytes() >= bytes + RESERVED_DISK_BYTES) return undefined;
   return tooLarge(', and the disk has no room for them in the log: free some space, or change fewer rows at once');
 }
 

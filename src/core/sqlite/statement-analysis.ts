@@ -18,7 +18,7 @@ import type { Sqlite } from './sqlite.ts';
  * about as much native stack. Node's default stack has room for about 900 levels.
  */
 const MAX_TRIGGER_DEPTH = 250;
-const MAX_NESTED_BYTES = 1000 * MAX_TRIGGER_DEPTH;
+const MAX_TRIGGER_STACK_BYTES = 1000 * MAX_TRIGGER_DEPTH;
 
 /** A bit mask of the actions that read or change rows. SQLite also reports a multi-row VALUES as a SELECT. */
 const DATA_ACTIONS = (1 << ACTION_INSERT) | (1 << ACTION_SELECT) | (1 << ACTION_UPDATE) | (1 << ACTION_DELETE);
@@ -97,7 +97,7 @@ export class StatementAnalysis {
     const { limits, stackBytes } = this.#sqlite;
     if (++this.#changeCount > limits.maxTriggers) {
       this.limitError = `the triggers and foreign keys of this statement cause more than ${limits.maxTriggers} changes to tables (maxTriggers)`;
-    } else if (stackBytes > MAX_NESTED_BYTES) {
+    } else if (stackBytes > MAX_TRIGGER_STACK_BYTES) {
       this.limitError = `the triggers and foreign key actions of this statement are nested more than ${MAX_TRIGGER_DEPTH} levels deep`;
     }
     return this.limitError !== undefined;

@@ -65,7 +65,7 @@ export function characterEnd(text: Uint8Array, offset: number): number {
   return end;
 }
 
-const REPLACEMENT = 0xfffd;
+const REPLACEMENT_CHARACTER = 0xfffd;
 /** The payload bits of each UTF-8 lead byte from 0xc0 on, including lead bytes that are invalid in UTF-8. */
 const LEADING_BITS = Uint8Array.from({ length: 64 }, (_, i) =>
   i < 32 ? i : i < 48 ? i - 32 : i < 56 ? i - 48 : i < 60 ? i - 56 : i < 62 ? i - 60 : 0,
@@ -78,5 +78,5 @@ export function codePoint(text: Uint8Array, offset: number, end: number): number
   let code = LEADING_BITS[first - 0xc0]!;
   for (let i = offset + 1; i < end; i++) code = ((code << 6) | (text[i]! & 0x3f)) >>> 0;
   const isInvalid = code < 0x80 || (code & 0xfffff800) >>> 0 === 0xd800;
-  return isInvalid ? REPLACEMENT : code;
+  return isInvalid ? REPLACEMENT_CHARACTER : code;
 }

@@ -30,7 +30,14 @@ import {
   SQLITE_NOTFOUND,
   SQLITE_OK,
 } from '../../base/lib/sqlite-codes.ts';
-import { HEADER_SIZE, PAGE_SIZE, toPresentedForm, sameHeader, rawPageCount, toStoredForm } from '../pages/index.ts';
+import {
+  HEADER_SIZE,
+  PAGE_SIZE,
+  toPresentedForm,
+  isSameHeaderContent,
+  rawPageCount,
+  toStoredForm,
+} from '../pages/index.ts';
 import type { WriteSet } from '../pages/index.ts';
 import {
   DEVICE_CHARACTERISTICS,
@@ -46,7 +53,7 @@ import { SqlError } from './error.ts';
 import type { MainFile } from './main-file.ts';
 import { readFromSource, type PageSource } from './page-source.ts';
 import type { ReadSet } from './read-set.ts';
-import { databasesFullText, pageFileError, transactionSizeError } from './size-limits.ts';
+import { databasesFullMessage, pageFileError, transactionSizeError } from './size-limits.ts';
 import { MemoryBudget, isFileError, TempFile, type SpillTarget } from './temp-file.ts';
 import type { Heap } from './internals/heap.ts';
 import type { WasmInstance } from './internals/instance.ts';
@@ -101,7 +108,7 @@ export type CallbackName =
  */
 export type VfsFaultHook = (callback: CallbackName, argument: number, isMain: boolean) => number | undefined;
 
-const READS_PER_CHECK = 64;
+const READS_PER_DEADLINE_CHECK = 64;
 const VFS_NAME = 'dqlite';
 /** The Unix epoch in milliseconds since Julian day 0, from which SQLite counts time. */
 const JULIAN_EPOCH_MS = 210_866_760_000_000;
@@ -112,7 +119,7 @@ export class Vfs {
   readonly #files = new Map<Pointer, MainFile | TempFile>();
   #lastPointer: Pointer = 0;
   #lastFile: MainFile | TempFile | undefined = undefined;
-  readonly #methods: Pointer;
+  readonly #ioMethodsPointer: Pointer;
   /** The file for the next xOpen of a main database. */
   pendingMainFile: MainFile | undefined = undefined;
   /** Limits the memory of temporary files that SQLite opens from now on. */
@@ -139,7 +146,7 @@ export class Vfs {
   constructor(instance: WasmInstance, environment: SqliteEnvironment) {
     this.#heap = instance.heap;
     this.#environment = environment;
-    this.#methods = instance.allocateStruct('sqlite3_io_methods', {
+    this.#ioMethodsPointer = instance.allocateStruct('sqlite3_io_methods', {
       iVersion: 1,
       xClose: (file: Pointer) => this.#close(file),
       xRead: (file: Pointer, target: Pointer, size: number, offset: bigint) => this.#read(file, target, size, offset),
@@ -179,7 +186,7 @@ export class Vfs {
     return this.#files.size;
   }
 
-  #fail(error: unknown, code: number): number {
+  #recordFailure(error: unknown, code: number): number {
     const failure = this.#lastFile instanceof TempFile ? error : pageFileError(error);
     if (failure instanceof SqlError) {
       this.failureCause = failure.message;
@@ -225,11 +232,11 @@ export class Vfs {
         file = new TempFile(this.tempBudget, staysInMemory ? undefined : spill, (flags & OPEN_JOURNALS) !== 0);
       }
       this.#files.set(pointer, file);
-      this.#heap.setUint32(pointer, this.#methods);
+      this.#heap.setUint32(pointer, this.#ioMethodsPointer);
       if (out !== 0) this.#heap.setUint32(out, flags);
       return SQLITE_OK;
     } catch (error) {
-      return this.#fail(error, SQLITE_CANTOPEN);
+      return this.#recordFailure(error, SQLITE_CANTOPEN);
     }
   }
 
@@ -244,7 +251,7 @@ export class Vfs {
       else file.drop();
       return fault ?? SQLITE_OK;
     } catch (error) {
-      return this.#fail(error, SQLITE_IOERR);
+      return this.#recordFailure(error, SQLITE_IOERR);
     }
   }
 
@@ -257,14 +264,15 @@ export class Vfs {
       if (fault !== undefined) return fault;
       // Never fail reads of an in-memory journal, so that a statement that timed out can still roll back.
       const mayStop = this.failsReadsAfterDeadline && !(file instanceof TempFile && file.isJournal && !file.hasSpilled);
-      if (mayStop && ++this.#readCount % READS_PER_CHECK === 0 && this.isPastDeadline()) return SQLITE_IOERR_READ;
+      if (mayStop && ++this.#readCount % READS_PER_DEADLINE_CHECK === 0 && this.isPastDeadline())
+        return SQLITE_IOERR_READ;
       if (file instanceof TempFile) {
         this.hasWaitedForDisk ||= file.hasSpilled;
         return file.read(heap, target, size, offset) ? SQLITE_OK : SQLITE_IOERR_SHORT_READ;
       }
       const page = Math.floor(offset / PAGE_SIZE) + 1;
       const within = offset % PAGE_SIZE;
-      if (within + size > PAGE_SIZE) return this.#fail(new Error('read across pages'), SQLITE_IOERR_READ);
+      if (within + size > PAGE_SIZE) return this.#recordFailure(new Error('read across pages'), SQLITE_IOERR_READ);
       countIo(this.ioCounters, IO_COUNTER_SLOT.read, size);
       this.readSet?.add(page);
       const { writeSet, store } = file;
@@ -287,7 +295,7 @@ export class Vfs {
       if (this.failsReadsAfterDeadline && this.isPastDeadline()) return SQLITE_IOERR_READ;
       return SQLITE_OK;
     } catch (error) {
-      return this.#fail(error, SQLITE_IOERR_READ);
+      return this.#recordFailure(error, SQLITE_IOERR_READ);
     }
   }
 
@@ -298,7 +306,7 @@ export class Vfs {
     return (
       set.size === store.sizeAt(version) &&
       rawPageCount(heap, source) === set.size &&
-      sameHeader(heap, source, base, 0) &&
+      isSameHeaderContent(heap, source, base, 0) &&
       this.#environment.sameBytes(heap, source + HEADER_SIZE, base, HEADER_SIZE, PAGE_SIZE - HEADER_SIZE)
     );
   }
@@ -321,16 +329,16 @@ export class Vfs {
       }
       const { writeSet, store } = file;
       if (size !== PAGE_SIZE || offset % PAGE_SIZE !== 0) {
-        return this.#fail(new Error(`write of ${size} bytes at ${offset}`), SQLITE_IOERR_WRITE);
+        return this.#recordFailure(new Error(`write of ${size} bytes at ${offset}`), SQLITE_IOERR_WRITE);
       }
-      if (writeSet === undefined) return this.#fail(new Error('write without RESERVED'), SQLITE_IOERR_WRITE);
+      if (writeSet === undefined) return this.#recordFailure(new Error('write without RESERVED'), SQLITE_IOERR_WRITE);
       if (file.hasRejectedWrite) return SQLITE_OK;
       const page = offset / PAGE_SIZE + 1;
       if (page === 1) {
         const rejection = file.validateHeader(heap, source);
         if (rejection !== undefined) return this.#rejectWrite(file, rejection, SQLITE_IOERR_WRITE);
         if (!store.allowsSize(rawPageCount(heap, source)))
-          return this.#rejectWrite(file, databasesFullText(store), SQLITE_FULL);
+          return this.#rejectWrite(file, databasesFullMessage(store), SQLITE_FULL);
         if (this.#isFirstPageSame(file, writeSet, source)) {
           writeSet.dropFirstPage();
           return SQLITE_OK;
@@ -344,7 +352,7 @@ export class Vfs {
       if (page === 1) toStoredForm(writeSet.firstPage!, 0);
       return SQLITE_OK;
     } catch (error) {
-      return this.#fail(error, SQLITE_IOERR_WRITE);
+      return this.#recordFailure(error, SQLITE_IOERR_WRITE);
     }
   }
 
@@ -365,11 +373,12 @@ export class Vfs {
         return SQLITE_OK;
       }
       const { writeSet } = file;
-      if (writeSet === undefined) return this.#fail(new Error('truncation without RESERVED'), SQLITE_IOERR_TRUNCATE);
+      if (writeSet === undefined)
+        return this.#recordFailure(new Error('truncation without RESERVED'), SQLITE_IOERR_TRUNCATE);
       if (!file.hasRejectedWrite) writeSet.truncate(size / PAGE_SIZE);
       return SQLITE_OK;
     } catch (error) {
-      return this.#fail(error, SQLITE_IOERR_TRUNCATE);
+      return this.#recordFailure(error, SQLITE_IOERR_TRUNCATE);
     }
   }
 
@@ -386,7 +395,7 @@ export class Vfs {
       this.#heap.setUint32(out + 4, Math.floor(size / 4294967296));
       return SQLITE_OK;
     } catch (error) {
-      return this.#fail(error, SQLITE_IOERR_FSTAT);
+      return this.#recordFailure(error, SQLITE_IOERR_FSTAT);
     }
   }
 
@@ -409,7 +418,7 @@ export class Vfs {
       file.lockLevel = level;
       return SQLITE_OK;
     } catch (error) {
-      return this.#fail(error, SQLITE_IOERR_LOCK);
+      return this.#recordFailure(error, SQLITE_IOERR_LOCK);
     }
   }
 
@@ -427,7 +436,7 @@ export class Vfs {
       file.lockLevel = level;
       return SQLITE_OK;
     } catch (error) {
-      return this.#fail(error, SQLITE_IOERR_UNLOCK);
+      return this.#recordFailure(error, SQLITE_IOERR_UNLOCK);
     }
   }
 
@@ -439,7 +448,7 @@ export class Vfs {
       const file = this.#file(pointer);
       return file instanceof TempFile ? SQLITE_NOTFOUND : this.#publish(file);
     } catch (error) {
-      return this.#fail(error, SQLITE_IOERR);
+      return this.#recordFailure(error, SQLITE_IOERR);
     }
   }
 
@@ -475,7 +484,7 @@ export class Vfs {
       else target.forEach((_, i) => (target[i] = this.timeAndSeed!.seed[i % this.timeAndSeed!.seed.length]!));
       return size;
     } catch (error) {
-      this.#fail(error, SQLITE_IOERR);
+      this.#recordFailure(error, SQLITE_IOERR);
       return 0;
     }
   }
@@ -487,7 +496,7 @@ export class Vfs {
       this.#heap.setUint32(out, time);
       return this.#heap.setUint32(out + 4, Math.floor(time / 4294967296));
     } catch (error) {
-      return this.#fail(error, SQLITE_IOERR);
+      return this.#recordFailure(error, SQLITE_IOERR);
     }
   }
 }

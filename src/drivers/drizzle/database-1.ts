@@ -6,7 +6,7 @@ import { drizzleExports } from './installed.ts';
 import type { LiveQuerySpec } from './live.ts';
 
 type BaseConstructor = new (...parts: unknown[]) => object;
-type Normalize = (value: never) => unknown;
+type ValueConverter = (value: never) => unknown;
 
 interface PreparedQuery {
   readonly query: Query;
@@ -24,11 +24,11 @@ interface Drizzle1 {
   readonly SQLiteAsyncTransaction: BaseConstructor;
   readonly SqliteRemoteDatabase: BaseConstructor;
   readonly jitCompatCheck: (jit: boolean | undefined) => boolean;
-  readonly refineSqliteCodecs: (codecs: Record<string, { normalize: Normalize }>) => unknown;
-  readonly booleanFromInteger: Normalize;
-  readonly dateFromStoredSeconds: Normalize;
-  readonly dateFromStoredMilliseconds: Normalize;
-  readonly bufferFromBinary: Normalize;
+  readonly refineSqliteCodecs: (codecs: Record<string, { normalize: ValueConverter }>) => unknown;
+  readonly booleanFromInteger: ValueConverter;
+  readonly dateFromStoredSeconds: ValueConverter;
+  readonly dateFromStoredMilliseconds: ValueConverter;
+  readonly bufferFromBinary: ValueConverter;
 }
 
 const drizzle = drizzleExports<Drizzle1>(1);
@@ -53,7 +53,7 @@ const textOf = (value: Uint8Array | string): string => (typeof value === 'string
 
 /** Returns the conversions from stored values to column types, which Drizzle 1.0 expects from the driver. */
 function defaultCodecs(): unknown {
-  const conversions: Record<string, Normalize> = {
+  const conversions: Record<string, ValueConverter> = {
     integer: Number,
     'integer:boolean': drizzle.booleanFromInteger,
     'integer:timestamp': drizzle.dateFromStoredSeconds,

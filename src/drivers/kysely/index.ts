@@ -303,20 +303,20 @@ class DqliteAdapter extends SqliteAdapter {
   // Kysely's interface declares this parameter with `any`.
   // oxlint-disable-next-line typescript/no-explicit-any
   override async acquireMigrationLock(db: Kysely<any>, { lockTable }: MigrationLockOptions): Promise<void> {
-    const connection = await connectionOf(db);
+    const connection = await kyselyConnectionOf(db);
     connection.lock = await holdLock(this.#client, lockTable);
   }
 
   /** Kysely calls this even if `acquireMigrationLock` has failed. */
   // oxlint-disable-next-line typescript/no-explicit-any
   override async releaseMigrationLock(db: Kysely<any>): Promise<void> {
-    const connection = await connectionOf(db);
+    const connection = await kyselyConnectionOf(db);
     await connection.lock?.release();
     connection.lock = undefined;
   }
 }
 
 // oxlint-disable-next-line typescript/no-explicit-any
-function connectionOf(db: Kysely<any>): Promise<KyselyConnection> {
+function kyselyConnectionOf(db: Kysely<any>): Promise<KyselyConnection> {
   return db.getExecutor().provideConnection(async connection => connection as KyselyConnection);
 }

@@ -29,16 +29,16 @@ export function live<R>(query: LiveSelect<R>, { signal }: LiveOptions = {}): Asy
   return mapLive(async () => {
     if ((query as Partial<LiveSelect<R>> | undefined)?.isSelectQueryBuilder !== true) throw notLiveSelectError();
     let captured: Query<unknown> | undefined;
-    await execute(query, statement => {
+    await executeIntercepted(query, statement => {
       captured = statement;
       return { rows: [] };
     });
     if (captured === undefined) throw notLiveSelectError();
-    return { rows: captured.live({ signal }), map: rows => execute(query, () => ({ rows })) };
+    return { rows: captured.live({ signal }), map: rows => executeIntercepted(query, () => ({ rows })) };
   });
 }
 
-function execute<R>(query: LiveSelect<R>, interceptor: Interceptor): Promise<R[]> {
+function executeIntercepted<R>(query: LiveSelect<R>, interceptor: Interceptor): Promise<R[]> {
   const tag: KyselyPlugin = {
     transformQuery({ node }) {
       // Tag a copy of the node, because other executions of the builder share the original.

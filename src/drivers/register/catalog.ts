@@ -21,7 +21,7 @@ const SCHEMA = [
   'CREATE INDEX IF NOT EXISTS unfinished_deletion ON deletion (sequence) WHERE is_done = 0',
 ];
 const LAST_DELETION_SQL = 'SELECT coalesce(max(sequence), 0) AS sequence FROM deletion';
-const END_DELETION_SQL =
+const FINISH_DELETION_SQL =
   'INSERT OR REPLACE INTO deletion SELECT NULL, database, 1 FROM deletion WHERE database = ? AND is_done = 0';
 const NEW_DELETIONS_SQL = 'SELECT * FROM deletion WHERE sequence > ? UNION SELECT * FROM deletion WHERE is_done = 0';
 /** Reads a database's state. `objects` excludes SQLite's internal tables, because a failed import cannot drop them. */
@@ -192,7 +192,7 @@ export class FileCatalog {
     );
     await this.#client.transaction(async transaction => {
       await transaction.exec('DELETE FROM import WHERE database = ?', [database]);
-      await transaction.exec(END_DELETION_SQL, [database]);
+      await transaction.exec(FINISH_DELETION_SQL, [database]);
     });
   }
 
@@ -291,7 +291,7 @@ export class FileCatalog {
     const locked = async (lost: AbortSignal): Promise<void> => {
       if (await this.exists(database)) return;
       // Finish any pending tombstone, in case a process died right after it deleted the database.
-      await this.#client.exec(END_DELETION_SQL, [database]);
+      await this.#client.exec(FINISH_DELETION_SQL, [database]);
       await work(lost);
     };
     await this.#client.lock(database, locked, options);

@@ -4,20 +4,20 @@ import { fileURLToPath } from 'node:url';
 import { readEnvOptional, type Environment } from '../../base/lib/environment.ts';
 
 const DEFAULT_MAX_AGE_SECONDS = 60;
-const MAX_AGE_SECONDS = 7 * 24 * 3600;
+const FILE_AGE_LIMIT_SECONDS = 7 * 24 * 3600;
 
 /** Returns the maximum age of published files in milliseconds, or undefined if publishing is off. Throws TypeError. */
 export function maxFileAgeOf(env: Environment): number | undefined {
   const text = readEnvOptional(env, 'DQLITE_FILE_AGE') ?? String(DEFAULT_MAX_AGE_SECONDS);
   if (text === 'off') return undefined;
-  if (/^[1-9]\d*$/.test(text) && Number(text) <= MAX_AGE_SECONDS) return 1000 * Number(text);
+  if (/^[1-9]\d*$/.test(text) && Number(text) <= FILE_AGE_LIMIT_SECONDS) return 1000 * Number(text);
   throw new TypeError(
-    `DQLITE_FILE_AGE must be "off" or a number of seconds from 1 to ${MAX_AGE_SECONDS}, not "${text}"`,
+    `DQLITE_FILE_AGE must be "off" or a number of seconds from 1 to ${FILE_AGE_LIMIT_SECONDS}, not "${text}"`,
   );
 }
 
 /** Whether deleting a replicated file deletes its database. Throws TypeError. */
-export function mayDelete(env: Environment): boolean {
+export function isDeleteAllowed(env: Environment): boolean {
   const text = readEnvOptional(env, 'DQLITE_ALLOW_DELETE') ?? '0';
   if (text === '0' || text === '1') return text === '1';
   throw new TypeError(`DQLITE_ALLOW_DELETE must be 0 or 1, not "${text}"`);

@@ -1,9 +1,9 @@
 /** Keeps an application's database files in sync with the cluster (docs/guides/register.md). The hook is `hook/index.ts`. */
 
-export { maxFileAgeOf, hookRequireFlag, mayDelete, envWithHook } from './environment.ts';
+export { maxFileAgeOf, hookRequireFlag, isDeleteAllowed, envWithHook } from './environment.ts';
 export { GlobHistory } from './files/glob-history.ts';
-export { FileGlobs, findGlobChange, parseGlobs } from './files/globs.ts';
-export { beginWithoutFiles, FileService, type WithoutFilesOptions } from './files/service.ts';
+export { FileGlobs, globRootChangeError, parseGlobs } from './files/globs.ts';
+export { invalidateFileImport, FileService, type InvalidateImportOptions } from './files/service.ts';
 export { importFiles } from './first-start.ts';
 export { ReplicationCheck, pathWithShim } from './replication-check.ts';
 export type { FilesOptions } from './options.ts';

@@ -46,7 +46,8 @@ export function canonicalPath(file: string, links = 0): string {
 }
 
 /** Returns a directory's canonical path with a trailing separator, which is the prefix of every `ReplicatedFile` inside it. */
-export const prefixOf = (directory: string): string => path.join(canonicalPath(path.resolve(directory)), path.sep);
+export const directoryPrefixOf = (directory: string): string =>
+  path.join(canonicalPath(path.resolve(directory)), path.sep);
 
 function linkTarget(file: string): string | undefined {
   try {
@@ -144,8 +145,8 @@ export class ReplicatedFiles {
     const overlaps = (glob: Pattern, local: Pattern): boolean =>
       local.glob === undefined
         ? databaseForFile(glob, canonicalPath(local.root)) !== undefined
-        : prefixOf(local.root).startsWith(prefixOf(glob.root)) ||
-          (local.depth > 1 && prefixOf(glob.root).startsWith(prefixOf(local.root)));
+        : directoryPrefixOf(local.root).startsWith(directoryPrefixOf(glob.root)) ||
+          (local.depth > 1 && directoryPrefixOf(glob.root).startsWith(directoryPrefixOf(local.root)));
     const exceptions = this.#patterns.flatMap(glob =>
       this.#localPatterns
         .filter(local => glob.glob !== undefined && overlaps(glob, local))
@@ -215,7 +216,7 @@ export class ReplicatedFiles {
   }
 
   mayContain(given: string): boolean {
-    const directory = prefixOf(given);
+    const directory = directoryPrefixOf(given);
     return this.#patterns.some(({ root, depth }) => {
       const inner = path.join(canonicalPath(root), path.sep);
       const levels = directory.slice(inner.length).split(path.sep).length;
@@ -225,7 +226,7 @@ export class ReplicatedFiles {
 
   /** Returns the existing replicated files inside a directory. */
   filesIn(given: string): ReplicatedFile[] {
-    const directory = prefixOf(given);
+    const directory = directoryPrefixOf(given);
     return this.mayContain(given) ? this.nonEmptyFiles().filter(({ file }) => file.startsWith(directory)) : [];
   }
 

@@ -123,7 +123,7 @@ export class PublishedFile {
       if (record.state !== 'unknown') return false;
       const isStable = statSignature(this.#file) === stat;
       if (!isStable && attemptsLeft > 1) return true;
-      if (!isKnown || !isStable) throw this.#changedError(suggestsImport);
+      if (!isKnown || !isStable) throw this.#fileChangedError(suggestsImport);
       if (isTouched) record.write({ ...published, copies: [{ stat: stat!, fingerprint }] });
       else this.#setAside(fingerprint);
       return false;
@@ -165,7 +165,7 @@ export class PublishedFile {
   }
 
   /** Returns the error for a file that differs from the database. `suggestsImport` adds advice on importing the file instead. */
-  #changedError(suggestsImport: boolean): FileChanged {
+  #fileChangedError(suggestsImport: boolean): FileChanged {
     const file = this.#file;
     const cause =
       this.record.read() === undefined
@@ -196,7 +196,7 @@ export class PublishedFile {
     const directory = path.dirname(this.#file);
     fs.mkdirSync(directory, { recursive: true });
     const requireKnown = (): void => {
-      if (record.state === 'unknown') throw this.#changedError(false);
+      if (record.state === 'unknown') throw this.#fileChangedError(false);
     };
     const replace = (temporary: string, copy: CopyIdentity): void => {
       // Another process may already have published a copy that is at least as new.

@@ -129,7 +129,8 @@ export class FilePublisher {
     for (const [database, entry] of this.#entries) {
       const wasSuspect = entry.isSuspect;
       entry.isSuspect = entry.file.record.state === 'unknown';
-      if (wasSuspect && entry.isSuspect) await this.#unlessDeleted(database, () => entry.file.verify(this.#catalog));
+      if (wasSuspect && entry.isSuspect)
+        await this.#ignoreErrorIfDeleted(database, () => entry.file.verify(this.#catalog));
     }
   }
 
@@ -155,7 +156,7 @@ export class FilePublisher {
   }
 
   /** Runs `work` on a database's file, and ignores its failure if the database was deleted meanwhile. */
-  async #unlessDeleted(database: string, work: () => Promise<void>): Promise<void> {
+  async #ignoreErrorIfDeleted(database: string, work: () => Promise<void>): Promise<void> {
     const entry = this.#entries.get(database);
     try {
       await work();
@@ -198,7 +199,7 @@ export class FilePublisher {
   async createStubs(): Promise<void> {
     const { files, maxAgeMs } = this.#options;
     for (const dbFile of await this.below(''))
-      if (maxAgeMs !== undefined || !files.isListedByPath(dbFile.file)) this.#entryOf(dbFile).file.createStub();
+      if (maxAgeMs !== undefined || !files.isListedByPath(dbFile.file)) this.#getOrAddEntry(dbFile).file.createStub();
   }
 
   /** Checks for outside changes now, and calls `onChanged` if there is one. The application must not be running on this machine. */
@@ -208,14 +209,14 @@ export class FilePublisher {
       for (const [database, entry] of this.#entries) {
         const file = this.#options.files.fileOf(database);
         if (file === undefined || file === entry.file.record.file) continue;
-        await this.#unlessDeleted(database, () => entry.file.verify(this.#catalog));
+        await this.#ignoreErrorIfDeleted(database, () => entry.file.verify(this.#catalog));
         entry.file = new PublishedFile(this.#options, { database, file });
         entry.version = undefined;
       }
       for (const dbFile of this.#options.files.nonEmptyFiles()) {
         // Skip our own copies, so that only other files cost a request to the cluster.
         if (new CopyRecord(this.#options.node.directory, dbFile).state === 'ours') continue;
-        if (await this.exists(dbFile)) await this.#entryOf(dbFile).file.verify(this.#catalog);
+        if (await this.exists(dbFile)) await this.#getOrAddEntry(dbFile).file.verify(this.#catalog);
         else if (hasContent(dbFile.file)) this.#checkOrphanFile(dbFile, this.#orphanChangeCounters.get(dbFile.file));
       }
     } catch (error) {
@@ -232,7 +233,7 @@ export class FilePublisher {
     await this.#applyDeletions();
     for (const dbFile of this.#options.files.nonEmptyFiles()) {
       const { database, file } = dbFile;
-      if (await this.#catalog.exists(database)) this.#entryOf(dbFile);
+      if (await this.#catalog.exists(database)) this.#getOrAddEntry(dbFile);
       // A file that is being imported may have a write-ahead log.
       if (this.#entries.has(database) || (await this.#catalog.importRecordOf(database)) !== undefined) continue;
       const before = this.#orphanChangeCounters.get(file);
@@ -322,11 +323,11 @@ export class FilePublisher {
       await importOrVerify(this.#options, this.#catalog, dbFile);
     } else if (mayCreate) await this.#catalog.create(dbFile.database);
     if (!(await this.#catalog.exists(dbFile.database))) return false;
-    if (this.#entryOf(dbFile).file.record.state === 'absent') await this.#refresh(dbFile, 0);
+    if (this.#getOrAddEntry(dbFile).file.record.state === 'absent') await this.#refresh(dbFile, 0);
     return true;
   }
 
-  #entryOf(replicated: ReplicatedFile): PublishedDatabase {
+  #getOrAddEntry(replicated: ReplicatedFile): PublishedDatabase {
     const { database } = replicated;
     const options = this.#options;
     const entry = this.#entries.get(database) ?? {
@@ -341,10 +342,11 @@ export class FilePublisher {
 
   /** Updates one copy, unless it was up to date at most `allowedMs` ago. `isWanted` creates the copy even if publishing is off. */
   #refresh(dbFile: ReplicatedFile, allowedMs: number, isWanted = false): Promise<void> {
-    const entry = this.#entryOf(dbFile);
+    const entry = this.#getOrAddEntry(dbFile);
     const done = entry.queue.then(async () => {
       const isCurrent = (): boolean => this.#entries.get(dbFile.database) === entry;
-      if (isCurrent()) await this.#unlessDeleted(dbFile.database, () => this.#updateCopy(entry, allowedMs, isWanted));
+      if (isCurrent())
+        await this.#ignoreErrorIfDeleted(dbFile.database, () => this.#updateCopy(entry, allowedMs, isWanted));
       // If the database was deleted during the update, the new copy is stale and must be removed or replaced.
       if (!isCurrent() && !this.#isStopped && (await this.exists(dbFile))) await this.#refresh(dbFile, 0, isWanted);
     });

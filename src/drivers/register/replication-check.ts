@@ -159,7 +159,7 @@ export class ReplicationCheck {
     if (performance.now() < this.#nextSearchMs) return;
     this.#nextSearchMs = performance.now() + SEARCH_INTERVAL_MS;
     for (const file of new Set(this.#listPids().flatMap(openFilesOf))) {
-      if (isDatabase(file) && this.#files.isUnlisted(file)) this.#hookReports.recordUnlisted(file);
+      if (isSqliteFile(file) && this.#files.isUnlisted(file)) this.#hookReports.recordUnlisted(file);
     }
   }
 }
@@ -167,7 +167,7 @@ export class ReplicationCheck {
 const listenerOf = (open: readonly string[], sockets: readonly ListeningSocket[]): ListeningSocket | undefined =>
   sockets.find(({ socket }) => open.includes(socket));
 
-function isDatabase(file: string): boolean {
+function isSqliteFile(file: string): boolean {
   try {
     // Check the size before reading, because some files in /proc block their reader. Those report a size of 0.
     const stats = path.isAbsolute(file) ? fs.statSync(file) : undefined;

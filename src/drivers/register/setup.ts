@@ -44,7 +44,7 @@ function dataNamedByVariable(name: string, { files, globs, env }: SetupOptions):
 
 export class SetupVerifier {
   #report: MachineSetup;
-  readonly #file: string;
+  readonly #verifiedSetupFile: string;
   /** The digest of this setup. The `verified-setup` file contains it once the application has run with this setup. */
   readonly #digest: string;
   readonly #env: NodeJS.ProcessEnv;
@@ -68,9 +68,9 @@ export class SetupVerifier {
     const variables = Object.entries(env).flatMap(([name, value = '']) =>
       relative(value) === value || SHELL_VARIABLES.test(name) ? [] : `${name}=${relative(value)}`,
     );
-    this.#file = path.join(directory, 'verified-setup');
+    this.#verifiedSetupFile = path.join(directory, 'verified-setup');
     this.#digest = digestOf([cwd, paths, command]);
-    this.#acceptedVariables = unlessMissing(() => fs.readFileSync(`${this.#file}-variables`, 'utf8'));
+    this.#acceptedVariables = unlessMissing(() => fs.readFileSync(`${this.#verifiedSetupFile}-variables`, 'utf8'));
     for (const name of Object.keys(env).toSorted())
       if (/^(?!DQLITE_|npm_|INIT_CWD)[\w.-]{1,100}$/.test(name) && !SHELL_VARIABLES.test(name))
         this.#variableTargets.set(name, dataNamedByVariable(name, options));
@@ -83,7 +83,7 @@ export class SetupVerifier {
       databases: digestOf([files.entries, files.exceptions]),
       paths: [digestOf([cwd, paths]), digestOf([paths.map(relative), variables.toSorted()])],
       command: [digestOf(command), digestOf(command.map(relative))],
-      isVerified: unlessMissing(() => fs.readFileSync(this.#file, 'utf8')) === this.#digest,
+      isVerified: unlessMissing(() => fs.readFileSync(this.#verifiedSetupFile, 'utf8')) === this.#digest,
     };
   }
 
@@ -106,7 +106,7 @@ export class SetupVerifier {
     );
     if (this.#hasRunVerified && (names.length > 0 || this.#acceptedVariables === undefined)) {
       this.#acceptedVariables = (this.#acceptedVariables ?? '') + names.map(name => `${keyOf(name)}\n`).join('');
-      writeOrRemove(`${this.#file}-variables`, this.#acceptedVariables);
+      writeOrRemove(`${this.#verifiedSetupFile}-variables`, this.#acceptedVariables);
     }
     // Do not warn while an instance runs here, because the files that it opens show directly whether the setup is correct.
     if (names.length === 0 || this.#hasRunVerified || isRunning) return [];
@@ -126,7 +126,7 @@ export class SetupVerifier {
     this.#hasRunVerified = isVerified;
     if (isVerified === this.#report.isVerified) return;
     this.#report = { ...this.#report, isVerified };
-    writeOrRemove(this.#file, isVerified ? this.#digest : undefined);
+    writeOrRemove(this.#verifiedSetupFile, isVerified ? this.#digest : undefined);
   }
 }
 

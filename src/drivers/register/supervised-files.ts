@@ -49,11 +49,11 @@ export class SupervisedFiles {
   #waitReason = 'its database files to be imported or compared with the cluster';
   #externalChange: FileChanged | undefined = undefined;
   /** Whether the application may have written since the files were last checked. */
-  #hasRun = false;
+  #mayHaveWritten = false;
   /** Why this machine has suspended the application, or null. `#storedSuspendReason` is the value stored in the cluster. */
   #suspendReason: string | null = null;
   #storedSuspendReason: string | null = null;
-  #syncQueue: Promise<unknown> = Promise.resolve();
+  #lastSuspensionSync: Promise<unknown> = Promise.resolve();
   #sharedDbConcerns: Concern[] = [];
   #nextSharedDbCheckMs = 0;
 
@@ -70,7 +70,7 @@ export class SupervisedFiles {
       return files.length === 0 ? [] : [{ severity, message }];
     };
     return [
-      ...concernOf(this.#hasRun ? 'problem' : 'warning', foreign),
+      ...concernOf(this.#mayHaveWritten ? 'problem' : 'warning', foreign),
       ...concernOf('warning', backups),
       ...this.#sharedDbConcerns,
     ];
@@ -125,7 +125,7 @@ export class SupervisedFiles {
         failures > 0 ? this.#filesSignature() === failedSignature : existsSync(this.#externalChange?.file ?? '');
       if (this.#workStartMs < nextMs && isUnresolved) continue;
       try {
-        await this.#withRetries(() => this.#open());
+        await this.#withRetries(() => this.#importAndPublish());
         failures = 0;
       } catch (error) {
         let pauseMs = RETRY_THROTTLE_FACTOR * (performance.now() - this.#workStartMs);
@@ -156,7 +156,7 @@ export class SupervisedFiles {
     }
   }
 
-  async #open(): Promise<void> {
+  async #importAndPublish(): Promise<void> {
     const options = this.#options;
     const change = this.#externalChange;
     // Do not import a file that was written without the hook: that would resume the application that bypassed the hook.
@@ -188,7 +188,7 @@ export class SupervisedFiles {
     void this.publisher?.close().catch(() => {});
     this.publisher = undefined;
     this.#externalChange = change;
-    if (this.#hasRun) this.#suspendReason = change.message;
+    if (this.#mayHaveWritten) this.#suspendReason = change.message;
     this.#options.changed();
   }
 
@@ -211,8 +211,8 @@ export class SupervisedFiles {
       this.#storedSuspendReason = rows.find(({ address }) => address === node.address)?.suspension ?? null;
       this.#peers = rows.filter(({ address }) => address !== node.address && this.#options.isMember(address));
     };
-    const done = this.#syncQueue.then(work);
-    this.#syncQueue = done.catch(() => {});
+    const done = this.#lastSuspensionSync.then(work);
+    this.#lastSuspensionSync = done.catch(() => {});
     return done;
   }
 
@@ -253,13 +253,13 @@ export class SupervisedFiles {
 
   /** Must be called when the application's process starts. */
   onStarted(): void {
-    this.#hasRun = true;
+    this.#mayHaveWritten = true;
   }
 
   /** Must be called after the application exits and before its lease is released, so that a suspension is stored in time. */
   async onEnded(): Promise<void> {
     await this.publisher?.check();
-    this.#hasRun = false;
+    this.#mayHaveWritten = false;
     if (this.#suspendReason !== this.#storedSuspendReason) await this.#syncSuspensions();
   }
 

@@ -123,7 +123,11 @@ export class PacketBus {
       const end = this.#queue.findIndex(({ text }, i) => (length += text.length) > MAX_BATCH_LENGTH && i > 0);
       const batch = this.#queue.splice(0, end === -1 ? Infinity : end);
       try {
-        await this.#commit({ sender: this.#id, sequence: ++this.#sequence, packets: batch.map(({ text }) => text) });
+        await this.#commitBatch({
+          sender: this.#id,
+          sequence: ++this.#sequence,
+          packets: batch.map(({ text }) => text),
+        });
         for (const { resolve } of batch) resolve();
       } catch (error) {
         for (const { reject } of batch) reject(error);
@@ -133,7 +137,7 @@ export class PacketBus {
     this.#sending = undefined;
   }
 
-  async #commit(batch: Batch): Promise<void> {
+  async #commitBatch(batch: Batch): Promise<void> {
     const { signal } = this.#listenController;
     for (;;) {
       try {

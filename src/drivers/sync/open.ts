@@ -5,7 +5,7 @@ import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import { ReplicatedConnection, type OpenSettings } from './replicated/connection.ts';
 import { checkDatabasePath } from './replicated/files.ts';
 import { createDatabase, hasData, reportUnusedFile } from './replicated/first-use.ts';
-import { databaseForFile, databaseForMemory } from './replicated/literal-uris.ts';
+import { legacyDatabaseForFile, legacyDatabaseForMemory } from './replicated/literal-uris.ts';
 import { sqliteFailure, type SyncConnection } from './connection.ts';
 import { isUri, parseLocation } from './location.ts';
 import { MemoryConnection, type MemoryOptions } from './memory/connection.ts';
@@ -16,7 +16,7 @@ export function openConnection(name: string, inMemory: MemoryOptions, cluster: O
   const location = isUri(name) && hasData(name) ? { file: name } : parseLocation(name);
   const { file, sharedName, isReadOnly = false, mustExist = false } = location;
   if (file === undefined) {
-    const database = isUri(name) ? databaseForMemory(name, cluster) : undefined;
+    const database = isUri(name) ? legacyDatabaseForMemory(name, cluster) : undefined;
     if (database !== undefined) return new ReplicatedConnection(name, { ...cluster, database });
     return new MemoryConnection({
       ...inMemory,
@@ -27,7 +27,7 @@ export function openConnection(name: string, inMemory: MemoryOptions, cluster: O
   if (existsSync(file) && statSync(file).isDirectory()) {
     throw sqliteFailure(SQLITE_CANTOPEN, `unable to open database file: ${file} is a directory`);
   }
-  const database = cluster.database ?? databaseForFile(name, file, cluster);
+  const database = cluster.database ?? legacyDatabaseForFile(name, file, cluster);
   return openInCluster(file, {
     ...cluster,
     ...(database !== undefined && { database }),

@@ -14,12 +14,12 @@ import { TimeSlicer } from './time-slicer.ts';
 export const MAX_BODY_BYTES: number = 64 * MIB;
 
 /** The total memory limit for requests in progress, over both HTTP and WebSockets. */
-const MAX_REQUEST_BYTES = 256 * MIB;
+const MAX_TOTAL_REQUEST_BYTES = 256 * MIB;
 
 /** Tracks the memory used by all HTTP clients of a node. */
 export class HttpMemoryBudget {
   readonly clock: Clock;
-  readonly requests: RequestMemory = new RequestMemory(MAX_REQUEST_BYTES);
+  readonly requests: RequestMemory = new RequestMemory(MAX_TOTAL_REQUEST_BYTES);
   /** The total length of the SQL strings that Hrana clients have stored. */
   storedSqlLength = 0;
 

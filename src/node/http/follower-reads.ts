@@ -29,7 +29,7 @@ const IDLE_MS = 10_000;
 export class FollowerReads {
   readonly #node: FollowerNode;
   #removeReader: (() => void) | undefined = undefined;
-  #timer: Timer | undefined = undefined;
+  #idleTimer: Timer | undefined = undefined;
 
   constructor(node: FollowerNode) {
     this.#node = node;
@@ -57,12 +57,12 @@ export class FollowerReads {
 
   #recordLocalRead(): void {
     this.#removeReader ??= this.#node.replica.addLocalReader();
-    this.#timer?.cancel();
-    this.#timer = this.#node.clock.setTimer(IDLE_MS, () => this.close());
+    this.#idleTimer?.cancel();
+    this.#idleTimer = this.#node.clock.setTimer(IDLE_MS, () => this.close());
   }
 
   close(): void {
-    this.#timer?.cancel();
+    this.#idleTimer?.cancel();
     this.#removeReader?.();
     this.#removeReader = undefined;
   }

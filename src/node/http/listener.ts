@@ -75,7 +75,7 @@ export class HttpListener {
   readonly #service: HttpService;
   readonly #authenticator: HttpAuthenticator;
   /** The last response on each connection. */
-  readonly #responses = new Map<Socket, ServerResponse>();
+  readonly #lastResponses = new Map<Socket, ServerResponse>();
   #acceptedCount = 0;
   #isStopping = false;
   /** During shutdown, the requests that are paused until the listener has closed. */
@@ -104,7 +104,7 @@ export class HttpListener {
     if (this.#pausedRequests !== undefined)
       return void this.#pausedRequests.push(() => this.#respond(request, response));
     this.#track(request, response);
-    useOriginForm(request);
+    normalizeAbsoluteUrl(request);
     const page = request.method === 'GET' ? consoleFileName(request.url ?? '/', request.headers.accept) : undefined;
     if (page !== undefined) return void this.#sendConsoleFile(request, response, page);
     this.#serve(request, response);
@@ -139,7 +139,7 @@ export class HttpListener {
 
   #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     socket.on('error', () => {}); // A 'close' event follows.
-    useOriginForm(request);
+    normalizeAbsoluteUrl(request);
     try {
       if (!isWebSocket(request)) throw new HttpFailure('UNSUPPORTED', 'only HTTP/1.1 is supported', 400);
       this.#authenticator.authenticate(request, true);
@@ -166,19 +166,20 @@ export class HttpListener {
 
   /** Tracks a response. Disables keep-alive if there are too many connections or the node is stopping. */
   #track({ socket }: IncomingMessage, response: ServerResponse): void {
-    if (!this.#responses.has(socket)) socket.once('close', () => this.#responses.delete(socket));
-    this.#responses.set(socket, response);
-    if (this.#isStopping || this.#responses.size > MAX_KEEP_ALIVE_SOCKETS) response.setHeader('connection', 'close');
+    if (!this.#lastResponses.has(socket)) socket.once('close', () => this.#lastResponses.delete(socket));
+    this.#lastResponses.set(socket, response);
+    if (this.#isStopping || this.#lastResponses.size > MAX_KEEP_ALIVE_SOCKETS)
+      response.setHeader('connection', 'close');
   }
 
   /** Waits up to `DRAIN_MS` for clients to close their connections. */
   async #drain(): Promise<void> {
     this.#isStopping = true;
-    for (const response of this.#responses.values()) {
+    for (const response of this.#lastResponses.values()) {
       if (!response.headersSent) response.setHeader('connection', 'close');
     }
     const endMs = realClock.monotonicMs() + DRAIN_MS;
-    while (this.#responses.size > 0 && realClock.monotonicMs() < endMs) {
+    while (this.#lastResponses.size > 0 && realClock.monotonicMs() < endMs) {
       await sleep(realClock, POLL_MS, true);
     }
   }
@@ -229,7 +230,7 @@ export class HttpListener {
 const isWebSocket = ({ headers }: IncomingMessage): boolean => headers.upgrade?.toLowerCase() === 'websocket';
 
 /** Converts an absolute URL from a proxy to a path. Its host overrides the Host header (RFC 9112, section 3.2.2). */
-function useOriginForm(request: IncomingMessage): void {
+function normalizeAbsoluteUrl(request: IncomingMessage): void {
   const [, host, rest = ''] = /^https?:\/\/([^/?#]+)(.*)$/i.exec(request.url ?? '') ?? [];
   if (host === undefined) return;
   request.headers.host = host;

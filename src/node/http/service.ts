@@ -21,7 +21,7 @@ import { HranaStream, databaseKey } from './hrana/requests.ts';
 import type { StreamLoss } from './hrana/loss.ts';
 import { LeaderRouter, NO_BODY } from './forwarding/leadership.ts';
 import { streamChanges } from './plain/changes.ts';
-import { idempotencyKeyOf, runOnce, type SqlRoute } from './plain/once.ts';
+import { idempotencyKeyOf, runIdempotently, type SqlRoute } from './plain/once.ts';
 import { FollowerReads, wantsLocalRead, type FollowerNode } from './follower-reads.ts';
 import { AdminRoutes, type AdminNode } from './admin/routes.ts';
 import { handleHistory, type HistoryReader } from './admin/point-in-time.ts';
@@ -111,7 +111,7 @@ export class HttpService {
     socket.on('error', () => {}); // A 'close' event follows.
     try {
       const [database = ''] = pathSegments(request.url ?? '/');
-      checkDatabase(database);
+      checkDatabaseName(database);
       const target = (): ReturnType<LeaderRouter['findLeader']> => this.#router.findLeader(access === undefined);
       this.sockets.upgrade(request, socket, head, { database: databaseKey(database), access, target });
     } catch (error) {
@@ -147,7 +147,7 @@ export class HttpService {
     const { engine } = this.#node;
     const answered = rest.length === 0 ? this.#serveNodeRoute(exchange, method, first) : undefined;
     if (answered !== undefined) return answered;
-    checkDatabase(first);
+    checkDatabaseName(first);
     switch (`${method} ${rest.join('/')}`) {
       case 'GET v2':
       case 'GET v3':
@@ -378,7 +378,7 @@ export class HttpService {
           const output = BufferedOutput.for(exchange, engine.unread);
           const sql = new JsonSqlRunner(session, clock, json);
           if (key === undefined) await sql[endpoint](fields, output);
-          else await runOnce(sql, { key, endpoint, fields, json, clock }, output);
+          else await runIdempotently(sql, { key, endpoint, fields, json, clock }, output);
           sendJson(exchange, output.writer);
         } finally {
           response.off('close', onClose);
@@ -407,7 +407,7 @@ function pathSegments(url: string): string[] {
 }
 
 /** Throws HttpFailure if this part of the path cannot be the name of a database. */
-function checkDatabase(name: string): void {
+function checkDatabaseName(name: string): void {
   if (name === '' || /^v\d(?:-protobuf)?$/.test(name)) {
     const example = 'http://127.0.0.1:8081/app/';
     const message = `the URL has no database name: start the path with the name and a trailing slash, as in ${example}`;

@@ -38,7 +38,7 @@ export interface StatementEffect {
 export const NO_PARAMETERS: Parameters = { positional: [], named: new Map() };
 
 /** Rows are produced in chunks of about this many bytes. Other clients can run between chunks. */
-const CHUNK_SIZE = 64 * 1024;
+const ROW_CHUNK_BYTES = 64 * 1024;
 
 /** Runs one request. Rejects with SqlError, or with the error of `flush`. */
 export function runSql(
@@ -60,7 +60,7 @@ export function runSql(
       result: () => resolve(effect(false)),
       failed: reject,
       rows: source => {
-        fetchRows(source, clock, output).then(
+        writeRows(source, clock, output).then(
           () => {
             const result = effect(true);
             source.close();
@@ -85,13 +85,13 @@ export function waitUntilSendable(source: Pick<RowSource, 'whenSendable'>): Prom
   );
 }
 
-async function fetchRows(source: RowSource, clock: Clock, output: JsonOutput): Promise<void> {
+async function writeRows(source: RowSource, clock: Clock, output: JsonOutput): Promise<void> {
   const { writer } = output;
   let isDone = false;
   let failure: unknown = undefined;
   const fill = (): void => {
     try {
-      isDone = source.fill(writer, writer.offset + CHUNK_SIZE);
+      isDone = source.fill(writer, writer.offset + ROW_CHUNK_BYTES);
     } catch (error) {
       isDone = true;
       failure = error;

@@ -37,7 +37,7 @@ export class MetricHistory {
   readonly #values = new Float64Array(MAX_ROWS * COLUMNS.length);
   #count = 0;
   #previousCounts: readonly (readonly number[])[] = [];
-  #previousReads = { cacheHits: 0, cacheMisses: 0 };
+  #previousCacheStats = { cacheHits: 0, cacheMisses: 0 };
   #timer: Timer | undefined = undefined;
 
   constructor(parts: NodeParts, durations: DurationRecorder, storage: StorageMonitor) {
@@ -64,10 +64,13 @@ export class MetricHistory {
         ...[quantile(reads, 0.5), quantile(reads, 0.99)],
         ...[quantile(changes!, 0.5), quantile(changes!, 0.99), quantile(logWrites!, 0.99)],
         ...[memory?.residentBytes() ?? 0, this.#parts.engine.databaseBytes, diskBytes, diskFreeBytes, pageFileBytes],
-        ...[rate([cacheHits - this.#previousReads.cacheHits]), rate([cacheMisses - this.#previousReads.cacheMisses])],
+        ...[
+          rate([cacheHits - this.#previousCacheStats.cacheHits]),
+          rate([cacheMisses - this.#previousCacheStats.cacheMisses]),
+        ],
         Number(this.#parts.engine.isLeading),
       ];
-      this.#previousReads = { cacheHits, cacheMisses };
+      this.#previousCacheStats = { cacheHits, cacheMisses };
       this.#values.set(row, (this.#count++ % MAX_ROWS) * COLUMNS.length);
       this.#scheduleSample();
     });

@@ -41,7 +41,7 @@ const openDatabases = new WeakSet<TestDatabase>();
 /** Migrated templates, keyed by the paths, sizes and times of the migration files, which can change in watch mode. */
 const templates = new Map<string, Promise<string>>();
 
-const newName = (): string => `test-${++lastDatabaseNumber}`;
+const newDatabaseName = (): string => `test-${++lastDatabaseNumber}`;
 
 /**
  * Returns a client for a new, empty or forked database on the real engine. With the context of a node:test or Vitest
@@ -56,15 +56,15 @@ export async function createTestDatabase(
   second?: TestDatabaseOptions,
 ): Promise<TestDatabase> {
   checkRuntime();
-  return withKeepAlive(create(...splitArguments(first, second)));
+  return withKeepAlive(createDatabase(...splitArguments(first, second)));
 }
 
-async function create(test: TestContext | undefined, given: TestDatabaseOptions): Promise<TestDatabase> {
+async function createDatabase(test: TestContext | undefined, given: TestDatabaseOptions): Promise<TestDatabase> {
   const { migrations, template, ...options } = given;
-  checkSource(given);
+  checkTemplateOptions(given);
   checkClientOptions(options);
   await (started ??= machine.start());
-  const database = newName();
+  const database = newDatabaseName();
   const client = createClient(database, options);
   const source = migrations === undefined ? template?.database : await migratedTemplate(migrations, options);
   if (source !== undefined) await fork(source, database);
@@ -81,7 +81,7 @@ async function create(test: TestContext | undefined, given: TestDatabaseOptions)
   return db;
 }
 
-function checkSource({ migrations, template }: TestDatabaseOptions): void {
+function checkTemplateOptions({ migrations, template }: TestDatabaseOptions): void {
   if (migrations !== undefined && template !== undefined)
     throw new DqliteError('USAGE', 'the options "migrations" and "template" are mutually exclusive');
   if (migrations !== undefined && typeof migrations !== 'string')
@@ -148,7 +148,7 @@ function migratedTemplate(directory: string, { doubleQuotedStrings = false }: Te
   const key = `${doubleQuotedStrings} ${directoryFingerprint(path.resolve(directory))}`;
   let template = templates.get(key);
   if (template === undefined) {
-    const name = newName();
+    const name = newDatabaseName();
     template = withClient(name, { doubleQuotedStrings }, client => client.migrate(directory)).then(() => name);
     templates.set(key, template);
   }

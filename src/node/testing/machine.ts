@@ -100,7 +100,7 @@ export class TestMachine {
         setTimer: (delayMs, callback) => clock.setTimer(delayMs, unlessKilled(callback)),
         defer: callback => clock.defer(unlessKilled(callback)),
       },
-      files: hangingAfterKill(this.#files, run),
+      files: withHangAfterKill(this.#files, run),
       temporaryFile: temporaryFile && (() => temporaryFile(temporaryDirectory())),
       net: this.#netOf(run),
       accepts: async address => this.#findMachine(address)?.isRunning === true,
@@ -144,7 +144,7 @@ export class TestMachine {
 }
 
 /** Wraps a file system or an open file, so that its asynchronous methods hang once the node has been killed. */
-function hangingAfterKill<T extends object>(files: T, run: NodeRun): T {
+function withHangAfterKill<T extends object>(files: T, run: NodeRun): T {
   return new Proxy(files, {
     get(target, name) {
       const member: unknown = Reflect.get(target, name);
@@ -152,7 +152,7 @@ function hangingAfterKill<T extends object>(files: T, run: NodeRun): T {
       return (...values: unknown[]): unknown => {
         if (run.isKilled && name !== 'join' && name !== 'blocking') return hangForever();
         const result: unknown = Reflect.apply(member, target, values);
-        return name === 'open' ? (result as Promise<object>).then(file => hangingAfterKill(file, run)) : result;
+        return name === 'open' ? (result as Promise<object>).then(file => withHangAfterKill(file, run)) : result;
       };
     },
   });

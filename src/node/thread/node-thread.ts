@@ -19,7 +19,7 @@ import { METRIC_ORDER } from './messages.ts';
 import type { LogLine, NodeThreadData, NodeMethods, ApplicationMethods } from './messages.ts';
 
 /** The interval at which the application gets new metrics. */
-const REFRESH_MS = 250;
+const METRICS_INTERVAL_MS = 250;
 /** The maximum backlog of log lines for the application. Further lines are dropped. */
 const MAX_PENDING_LOG_LINES = 10_000;
 
@@ -44,7 +44,7 @@ class HostedNode {
   #lastStreamId = 0;
   #node: LocalNode | undefined = undefined;
   #removeReader: (() => void) | undefined = undefined;
-  #state: NodeState | undefined = undefined;
+  #lastSentState: NodeState | undefined = undefined;
 
   constructor(port: ThreadPort, clock: Clock) {
     this.#port = port;
@@ -68,7 +68,7 @@ class HostedNode {
     renew: protection => this.#node!.renew(protection),
     renewHttp: http => this.#node!.renewHttp(http),
     share: (database, port) => this.#node!.share(database, port),
-    accepted: (stream, peer, from) => this.#node!.accept(this.#borrowStream(stream, peer), new Uint8Array(), from),
+    accepted: (stream, peer, from) => this.#node!.accept(this.#createStreamProxy(stream, peer), new Uint8Array(), from),
     setHasReaders: hasReaders => {
       this.#removeReader?.();
       this.#removeReader = hasReaders ? this.#node!.addLocalReader() : undefined;
@@ -76,7 +76,7 @@ class HostedNode {
     dialed: (stream, error) => {
       const { address, resolve, reject } = this.#dials.get(stream)!;
       this.#dials.delete(stream);
-      if (error === undefined) resolve(this.#borrowStream(stream, address));
+      if (error === undefined) resolve(this.#createStreamProxy(stream, address));
       else reject(unpackError(error));
     },
   };
@@ -85,7 +85,7 @@ class HostedNode {
     const node = await LocalNode.start({
       dedicatedThread: true,
       ...options,
-      ...(has.logger ? { logger: this.#logger(shared.logLinesProcessed) } : {}),
+      ...(has.logger ? { logger: this.#createLogger(shared.logLinesProcessed) } : {}),
       ...Object.fromEntries(
         has.keys.map(store => [
           store,
@@ -126,19 +126,19 @@ class HostedNode {
     const metrics = node.metrics();
     for (const [position, name] of METRIC_ORDER.entries()) sharedValues[position] = metrics[name];
     this.#sendState();
-    this.#clock.setTimer(REFRESH_MS, () => this.#publishMetrics(node, sharedValues));
+    this.#clock.setTimer(METRICS_INTERVAL_MS, () => this.#publishMetrics(node, sharedValues));
   }
 
   #sendState(): void {
     const { state } = this.#node!;
-    const known = this.#state;
+    const known = this.#lastSentState;
     const names = Object.keys(state) as (keyof NodeState)[];
     if (known !== undefined && names.every(name => known[name] === state[name])) return;
-    this.#state = state;
+    this.#lastSentState = state;
     this.#applicationRpc.send('setState', state);
   }
 
-  #logger(linesProcessed: Int32Array): Logger {
+  #createLogger(linesProcessed: Int32Array): Logger {
     let sent = 0;
     let lost = 0;
     const send = (level: LogLine['level'], fields: object, message: string): void => {
@@ -178,7 +178,7 @@ class HostedNode {
     return new Promise((resolve, reject) => this.#dials.set(stream, { address, resolve, reject }));
   };
 
-  #borrowStream(id: number, peer: string): StreamProxy {
+  #createStreamProxy(id: number, peer: string): StreamProxy {
     const stream = new StreamProxy(id, peer, this.#port, () => this.#streams.delete(id));
     this.#streams.set(id, stream);
     return stream;

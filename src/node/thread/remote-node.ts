@@ -12,7 +12,7 @@ import {
   NodejsThreads,
   prepareStream,
   streamPair,
-  withoutKeySource,
+  splitKeySource,
   Rpc,
   loadCredentials,
   type ByteStream,
@@ -37,7 +37,7 @@ import { METRIC_ORDER, STORE_OPTION_NAMES } from './messages.ts';
 import type { SharedMetrics, StoreOptionName, NodeMethods, ApplicationMethods } from './messages.ts';
 
 /** How long `renew` and `renewHttp` may block the application. */
-const BLOCKING_CALL_MS = 10_000;
+const BLOCKING_CALL_TIMEOUT_MS = 10_000;
 
 export class RemoteNode implements RunningNode {
   // `self` and `state` are set before `start` resolves.
@@ -94,7 +94,7 @@ export class RemoteNode implements RunningNode {
     const { logger, dial, onFailure: _onFailure, host: _host, ...plain } = this.#options;
     for (const store of STORE_OPTION_NAMES) {
       const location = plain[store];
-      const [rest, keys] = typeof location === 'object' ? withoutKeySource(location) : [location];
+      const [rest, keys] = typeof location === 'object' ? splitKeySource(location) : [location];
       plain[store] = rest;
       if (keys !== undefined) this.#s3KeySources.set(store, keys);
     }
@@ -143,7 +143,7 @@ export class RemoteNode implements RunningNode {
     const id = ++this.#lastStreamId;
     this.#rpc.send('accepted', id, prepareStream(stream), from);
     // The application may still use the memory of `head`, so send a copy.
-    this.#lendStream(id, stream).forward(new Uint8Array(head));
+    this.#forwardStream(id, stream).forward(new Uint8Array(head));
   }
 
   connect(timeoutMs: number): ReturnType<RunningNode['connect']> {
@@ -221,7 +221,7 @@ export class RemoteNode implements RunningNode {
       if (stream.destroyed) throw new Error('dial() returned a stream that is already closed');
       prepareStream(stream);
       this.#rpc.send('dialed', id, undefined);
-      this.#lendStream(id, stream);
+      this.#forwardStream(id, stream);
     } catch (error) {
       this.#rpc.send('dialed', id, packError(error));
     } finally {
@@ -229,7 +229,7 @@ export class RemoteNode implements RunningNode {
     }
   }
 
-  #lendStream(id: number, stream: ByteStream): StreamForwarder {
+  #forwardStream(id: number, stream: ByteStream): StreamForwarder {
     const lent = new StreamForwarder(id, stream, this.#thread, () => this.#streams.delete(id));
     this.#streams.set(id, lent);
     return lent;
@@ -255,8 +255,8 @@ export class RemoteNode implements RunningNode {
 }
 
 function checkTimeout(waitedMs: number): void {
-  if (waitedMs < BLOCKING_CALL_MS) return;
-  throw new DqliteError('TIMEOUT', `the node did not respond within ${BLOCKING_CALL_MS / 1000} s`, {
+  if (waitedMs < BLOCKING_CALL_TIMEOUT_MS) return;
+  throw new DqliteError('TIMEOUT', `the node did not respond within ${BLOCKING_CALL_TIMEOUT_MS / 1000} s`, {
     hint: 'the node is busy with a long-running statement: try again',
   });
 }

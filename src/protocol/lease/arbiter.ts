@@ -92,7 +92,7 @@ export class LeaseArbiter {
     nowMs: number,
   ): LeaseAssignment | undefined {
     this.#forgetSilentSupervisors(nowMs);
-    const state = this.#stateOf(current, isFollowing, nowMs);
+    const state = this.#leaseStateOf(current, isFollowing, nowMs);
     if (state === 'held') {
       if (this.#moveTarget === current.address) this.#moveTarget = undefined;
       return undefined;
@@ -110,7 +110,7 @@ export class LeaseArbiter {
     };
   }
 
-  #stateOf(
+  #leaseStateOf(
     { epoch, address, supervisor }: LeaseAssignment,
     isFollowing: boolean,
     nowMs: number,

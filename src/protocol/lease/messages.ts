@@ -120,14 +120,14 @@ const isText = (value: unknown, length = MAX_TEXT_LENGTH): boolean =>
 const isConcern = (value: Partial<Concern> | null): boolean =>
   isText(value?.severity) && isText(value?.message, MAX_MESSAGE_LENGTH);
 const isBoolean = (value: unknown): boolean => typeof value === 'boolean';
-const isDigestList = (value: unknown, limit = MAX_DIGESTS): boolean =>
+const isTextList = (value: unknown, limit = MAX_DIGESTS): boolean =>
   Array.isArray(value) && value.length <= limit && value.every(digest => isText(digest));
 const isSetup = (value: Partial<MachineSetup> | null): boolean =>
   isText(value?.databases) &&
-  isDigestList(value?.paths) &&
-  isDigestList(value?.command) &&
+  isTextList(value?.paths) &&
+  isTextList(value?.command) &&
   isBoolean(value?.isVerified) &&
-  isDigestList(value?.variables ?? [], MAX_VARIABLES);
+  isTextList(value?.variables ?? [], MAX_VARIABLES);
 const isOptionalText = (value: unknown): boolean => value === undefined || isText(value);
 
 const FIELD_VALIDATORS: Readonly<Record<LeaseRequest['kind'], Readonly<Record<string, (value: unknown) => boolean>>>> =

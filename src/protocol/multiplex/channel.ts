@@ -103,7 +103,8 @@ export class Channel implements Connection {
 
   /** Widens the window for a large message, of which `size` bytes are still missing. */
   widenWindowFor(size: number): void {
-    if (this.#receiveCredit < Math.min(size, MAX_WINDOW_BYTES / 2)) this.#grantCredit(Math.min(size, MAX_WINDOW_BYTES));
+    if (this.#receiveCredit < Math.min(size, MAX_WINDOW_BYTES / 2))
+      this.#raiseReceiveCreditTo(Math.min(size, MAX_WINDOW_BYTES));
   }
 
   end(): void {
@@ -119,10 +120,10 @@ export class Channel implements Connection {
   }
 
   #replenishCredit(): void {
-    if (this.#receiveCredit <= this.#windowBytes / 2) this.#grantCredit(this.#windowBytes);
+    if (this.#receiveCredit <= this.#windowBytes / 2) this.#raiseReceiveCreditTo(this.#windowBytes);
   }
 
-  #grantCredit(total: number): void {
+  #raiseReceiveCreditTo(total: number): void {
     if (this.#isPaused || this.#state === 'closed') return;
     this.#transport.writeControl(frameType.credit, this.id, total - this.#receiveCredit);
     this.#receiveCredit = total;

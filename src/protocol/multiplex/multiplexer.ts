@@ -103,7 +103,7 @@ export class Multiplexer implements ChannelTransport, FrameHandler {
   /** Closes the socket and all its channels. */
   close(error?: Error): void {
     this.#closeSocket();
-    for (const channel of this.#channels.values()) this.#drop(channel, error);
+    for (const channel of this.#channels.values()) this.#forgetAndNotifyClosed(channel, error);
   }
 
   #closeSocket(): void {
@@ -139,7 +139,7 @@ export class Multiplexer implements ChannelTransport, FrameHandler {
     } else if (type === frameType.credit) {
       if (channel?.addCredit(value) === false) return 'the credit exceeds the maximum window';
     } else if (channel !== undefined) {
-      this.#drop(channel, undefined);
+      this.#forgetAndNotifyClosed(channel, undefined);
     }
     return undefined;
   }
@@ -159,7 +159,7 @@ export class Multiplexer implements ChannelTransport, FrameHandler {
     this.#channels.get(id)?.receive(bytes);
   }
 
-  #drop(channel: Channel, error: Error | undefined): void {
+  #forgetAndNotifyClosed(channel: Channel, error: Error | undefined): void {
     this.#forget(channel);
     channel.closed(error);
   }

@@ -94,20 +94,20 @@ export class ValueCursor {
       case valueType.null:
       case valueType.unixtime:
       case valueType.boolean:
-        this.#take(start, WORD_SIZE, WORD_SIZE);
+        this.#setCurrentValue(start, WORD_SIZE, WORD_SIZE);
         break;
       case valueType.text:
       case valueType.iso8601: {
         const length = textLength(this.bytes, start, this.end);
         if (length < 0) throw new DecodeError('unterminated text value', start);
-        this.#take(start, length, pad8(length + 1));
+        this.#setCurrentValue(start, length, pad8(length + 1));
         break;
       }
       case valueType.countedText:
       case valueType.blob: {
         if (this.end - start < WORD_SIZE) throw new DecodeError('truncated value', start);
         const length = uint32At(this.bytes, start) + uint32At(this.bytes, start + 4) * 2 ** 32;
-        this.#take(start + WORD_SIZE, length, pad8(length));
+        this.#setCurrentValue(start + WORD_SIZE, length, pad8(length));
         break;
       }
       default:
@@ -116,7 +116,7 @@ export class ValueCursor {
     this.type = type;
   }
 
-  #take(offset: number, length: number, size: number): void {
+  #setCurrentValue(offset: number, length: number, size: number): void {
     if (size > this.end - offset) throw new DecodeError('truncated value', offset);
     this.offset = offset;
     this.length = length;

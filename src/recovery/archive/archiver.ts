@@ -87,7 +87,7 @@ export class Archiver {
   #isStopped = false;
   /** Whether `stop` has archived all remaining entries. */
   #isDrained = false;
-  #running: Promise<void> = Promise.resolve();
+  #currentRound: Promise<void> = Promise.resolve();
 
   constructor(options: ArchiverOptions) {
     this.#options = options;
@@ -238,7 +238,7 @@ export class Archiver {
     this.#isStopped = true;
     this.#timer?.cancel();
     this.#clusterTasks?.check.setTerm(undefined);
-    const written = this.#running.then(() => this.#archiveRemaining()).catch(() => {});
+    const written = this.#currentRound.then(() => this.#archiveRemaining()).catch(() => {});
     const stopped = Promise.all([written, this.#clusterTasks?.maintenance.stop(), this.#verifier.stop()]);
     await waitAtMost(clock, SHUTDOWN_DRAIN_MS, stopped);
     this.#writerStore.abandon();
@@ -274,7 +274,7 @@ export class Archiver {
     this.#wakesOn = wakesOn;
     this.#timer = this.#options.clock.setTimer(delayMs, () => {
       this.#wakesOn = 'nothing';
-      this.#running = this.#runRound();
+      this.#currentRound = this.#runRound();
     });
   }
 

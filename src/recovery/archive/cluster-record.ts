@@ -23,7 +23,7 @@ export interface ClusterRecord {
 }
 
 const clusterRecords = (objects: ObjectStore, cluster: string): VersionedRecord<ClusterRecord> =>
-  new VersionedRecord(objects, `${cluster}/about/`, validate);
+  new VersionedRecord(objects, `${cluster}/about/`, validateClusterRecord);
 
 /** Returns the newest readable record, or undefined if there is none, as in archives written by version 0.3.0. */
 export function readClusterRecord(objects: ObjectStore, cluster: string): Promise<ClusterRecord | undefined> {
@@ -39,7 +39,13 @@ export async function updateClusterRecord(
   await clusterRecords(objects, cluster).update(next);
 }
 
-function validate({ addresses, beganMs, origin, originEnd, copies }: ClusterRecord): ClusterRecord | undefined {
+function validateClusterRecord({
+  addresses,
+  beganMs,
+  origin,
+  originEnd,
+  copies,
+}: ClusterRecord): ClusterRecord | undefined {
   if (!addresses.every(address => typeof address === 'string') || !Number.isSafeInteger(beganMs)) return undefined;
   const isRestored =
     origin?.kind === 'restored' && typeof origin.cluster === 'string' && Number.isSafeInteger(origin.entry);

@@ -7,7 +7,7 @@ import { MINUTE_MS } from './archived-node.ts';
 /** Long enough to transfer a snapshot part at 30 kB/s. An abandoned request may still take effect, which is safe. */
 const DEADLINE_MS = 10 * MINUTE_MS;
 
-interface Request {
+interface PendingRequest {
   readonly startMs: number;
   readonly abandon: (error: Error) => void;
 }
@@ -17,7 +17,7 @@ export class TimeLimitedObjectStore implements ObjectStore {
   readonly #objects: ObjectStore;
   readonly #clock: Clock;
   /** The requests in flight, oldest first. */
-  readonly #pending = new Set<Request>();
+  readonly #pending = new Set<PendingRequest>();
   #isAbandoned = false;
 
   constructor(objects: ObjectStore, clock: Clock) {

@@ -33,7 +33,7 @@ export interface DumpedDatabase {
 }
 
 /** The dump is attempted this many times, because a running node may replace its snapshot during an attempt. */
-const ATTEMPTS = 3;
+const MAX_ATTEMPTS = 3;
 
 /** Rejects with DqliteError DAMAGED, LOCKED or CONFIGURATION, or with `FileError`, and creates no file in that case. */
 export async function dumpDatabase(options: DirectoryDumpOptions): Promise<DumpedDatabase> {
@@ -44,9 +44,9 @@ export async function dumpDatabase(options: DirectoryDumpOptions): Promise<Dumpe
     let scratch: TemporaryFile | undefined;
     try {
       scratch = host.temporaryFile?.(host.files.join(path, '..'));
-      return await dumpLog(options, log, scratch);
+      return await replayAndDump(options, log, scratch);
     } catch (error) {
-      if (!isSnapshotReplaced(error) || attempt === ATTEMPTS) throw error;
+      if (!isSnapshotReplaced(error) || attempt === MAX_ATTEMPTS) throw error;
     } finally {
       scratch?.close();
       await log.close();
@@ -54,7 +54,7 @@ export async function dumpDatabase(options: DirectoryDumpOptions): Promise<Dumpe
   }
 }
 
-async function dumpLog(
+async function replayAndDump(
   { host, directory, database, path, force, onProgress }: DirectoryDumpOptions,
   log: LogContent,
   scratch: TemporaryFile | undefined,

@@ -33,7 +33,7 @@ export async function replay(
     while (applied < log.lastIndex) {
       for (const entry of await log.readEntries(applied + 1, log.lastIndex, READ_BYTES)) {
         done += entry.data.length;
-        apply(engine, ++applied, entry);
+        applyEntry(engine, ++applied, entry);
       }
       onProgress(done, total);
     }
@@ -56,7 +56,7 @@ export function sqliteEnvironmentOf({ clock, random, sameBytes }: Host): SqliteE
   };
 }
 
-function apply(engine: Engine, index: number, { term, type, data }: RaftEntry): void {
+function applyEntry(engine: Engine, index: number, { term, type, data }: RaftEntry): void {
   engine.splitTransactions.enterTerm(term);
   try {
     if (type === 'command') engine.apply(index, data);

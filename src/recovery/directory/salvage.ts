@@ -23,7 +23,7 @@ export class SalvagedLog implements LogContent {
   readonly lastIndex: LogIndex;
   /** The pages that `readSnapshot` has replaced by zeros. */
   damagedPages: readonly DamagedPages[] = [];
-  readonly #frozenFiles: CapturedFiles;
+  readonly #capturedFiles: CapturedFiles;
   readonly #snapshots: SnapshotStore;
   readonly #reader: SegmentReader;
   readonly #segments: readonly SegmentLayout[];
@@ -35,7 +35,7 @@ export class SalvagedLog implements LogContent {
     snapshot: Snapshot | undefined,
     segments: readonly SegmentLayout[],
   ) {
-    this.#frozenFiles = frozenFiles;
+    this.#capturedFiles = frozenFiles;
     this.#snapshots = snapshots;
     this.#reader = new SegmentReader(frozenFiles, directory);
     this.#segments = segments;
@@ -64,9 +64,9 @@ export class SalvagedLog implements LogContent {
   }
 
   async readSnapshot(sink: SnapshotSink): Promise<void> {
-    const roots = await readRootFile(this.#frozenFiles, this.snapshot!);
+    const roots = await readRootFile(this.#capturedFiles, this.snapshot!);
     if (roots === undefined) return this.#snapshots.read(this.snapshot!, sink);
-    this.damagedPages = await readSkippingDamage(this.#frozenFiles, this.snapshot!, roots, sink);
+    this.damagedPages = await readSkippingDamage(this.#capturedFiles, this.snapshot!, roots, sink);
   }
 
   readEntries(first: LogIndex, last: LogIndex, maxBytes: number): Promise<RaftEntry[]> {
@@ -87,7 +87,7 @@ export class SalvagedLog implements LogContent {
 
   async close(): Promise<void> {
     await this.#reader.close();
-    await this.#frozenFiles.release();
+    await this.#capturedFiles.release();
   }
 }
 

@@ -157,7 +157,7 @@ export interface SurveyedSegment {
 
 class DirectoryInspector {
   readonly #options: SurveyOptions;
-  readonly #frozenFiles: CapturedFiles;
+  readonly #capturedFiles: CapturedFiles;
   readonly #configurations: { index: number; configuration: Configuration }[] = [];
   readonly #databases = new Map<string, { transactions: number; pageImages: number }>();
   readonly #sizes = new DatabaseSizes();
@@ -167,19 +167,19 @@ class DirectoryInspector {
 
   constructor(options: SurveyOptions, frozenFiles: CapturedFiles) {
     this.#options = options;
-    this.#frozenFiles = frozenFiles;
+    this.#capturedFiles = frozenFiles;
   }
 
   async survey(allNames: readonly string[]): Promise<DirectorySurvey> {
     const { directory } = this.#options;
-    const names = (await this.#frozenFiles.list(directory)).sort();
+    const names = (await this.#capturedFiles.list(directory)).sort();
     for (const name of names) if (isSegmentOrSnapshot(name)) this.#totalBytes += await this.#sizeOf(name);
     const metadata: MetadataReport[] = [];
     for (const file of ['metadata1', 'metadata2'])
       if (names.includes(file)) metadata.push(await this.#inspectMetadata(file));
     const snapshots = await this.#inspectSnapshots(names);
     const segments: SegmentReport[] = [];
-    for (const { report, index } of await surveySegments(this.#frozenFiles, directory, names, size =>
+    for (const { report, index } of await surveySegments(this.#capturedFiles, directory, names, size =>
       this.#reportProgress(size),
     )) {
       segments.push(report);
@@ -211,7 +211,7 @@ class DirectoryInspector {
   }
 
   async #inspectMetadata(file: string): Promise<MetadataReport> {
-    const bytes = (await readSmallFile(this.#frozenFiles, this.#path(file))) ?? new Uint8Array(0);
+    const bytes = (await readSmallFile(this.#capturedFiles, this.#path(file))) ?? new Uint8Array(0);
     try {
       return { file, ...decodeMetadata(bytes) };
     } catch (error) {
@@ -224,7 +224,7 @@ class DirectoryInspector {
     const found = names.map(parseFileName).filter(parsed => parsed?.kind === 'snapshot');
     found.sort((a, b) => a.term - b.term || a.index - b.index || a.timestampMs - b.timestampMs);
     const roots = await Promise.all(
-      found.map(snapshot => readRootFile(this.#frozenFiles, snapshot).catch(() => undefined)),
+      found.map(snapshot => readRootFile(this.#capturedFiles, snapshot).catch(() => undefined)),
     );
     for (const database of roots.flat()) this.#totalBytes += (database?.stored.size ?? 0) * PAGE_SIZE;
     const reports: SnapshotReport[] = [];
@@ -244,12 +244,12 @@ class DirectoryInspector {
     const databases = roots?.map(({ name, stored }) => ({ name: decodeUtf8(name), pages: stored.size })) ?? [];
     let report: SnapshotReport = { file, term, index, size, databases, ...(roots && { isRootFile: true }) };
     try {
-      const bytes = await readSmallFile(this.#frozenFiles, this.#path(file + META_SUFFIX));
+      const bytes = await readSmallFile(this.#capturedFiles, this.#path(file + META_SUFFIX));
       if (bytes === undefined) return { ...report, damage: `its ${META_SUFFIX} file is missing` };
       report = { ...report, ...decodeSnapshotMeta(bytes) };
       if (roots !== undefined) return { ...report, ...(await this.#verifyPages(snapshot, roots)) };
       let name = '';
-      await new SnapshotStore(this.#frozenFiles, directory, clock, logger).read(snapshot, {
+      await new SnapshotStore(this.#capturedFiles, directory, clock, logger).read(snapshot, {
         beginDatabase: bytesOfName => (name = decodeUtf8(bytesOfName)),
         page: () => {},
         endDatabase: pages => databases.push({ name, pages }),
@@ -268,7 +268,7 @@ class DirectoryInspector {
     roots: readonly StoredDatabase[],
   ): Promise<Pick<SnapshotReport, 'damage' | 'damagedPages'>> {
     const sink: SnapshotSink = { beginDatabase() {}, page: () => this.#reportProgress(PAGE_SIZE), endDatabase() {} };
-    const damagedPages = await readSkippingDamage(this.#frozenFiles, snapshot, roots, sink);
+    const damagedPages = await readSkippingDamage(this.#capturedFiles, snapshot, roots, sink);
     const count = damagedPages.reduce((sum, { first, last }) => sum + last - first + 1, 0);
     return count === 0
       ? {}
@@ -277,7 +277,7 @@ class DirectoryInspector {
 
   async #inspectEntries(segment: SegmentLayout, name: string, snapshots: readonly SnapshotReport[]): Promise<void> {
     if (segment.isEmpty) return;
-    const file = await this.#frozenFiles.open(this.#path(name), { mode: 'read' });
+    const file = await this.#capturedFiles.open(this.#path(name), { mode: 'read' });
     for (let index = segment.firstIndex; index <= segment.lastIndex; index++) {
       const { term, type, offset, size } = segment.locate(index);
       const data = type === 'barrier' ? new Uint8Array(0) : await readExactly(file, offset, size);
@@ -308,11 +308,11 @@ class DirectoryInspector {
   }
 
   async #sizeOf(name: string): Promise<number> {
-    return (await this.#frozenFiles.open(this.#path(name), { mode: 'read' })).size();
+    return (await this.#capturedFiles.open(this.#path(name), { mode: 'read' })).size();
   }
 
   #path(name: string): string {
-    return this.#frozenFiles.join(this.#options.directory, name);
+    return this.#capturedFiles.join(this.#options.directory, name);
   }
 }
 

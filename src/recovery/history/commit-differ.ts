@@ -49,7 +49,7 @@ export class CommitDiffer {
     return {
       ...{ before, after, schema: isKept ? [] : changedTables(before.schema, after.schema) },
       rows: tables =>
-        batchesOf(diffRows(before, after, pair.changed, { hints: this.#hints, ...(tables && { tables }) }), pair),
+        rowBatchesOf(diffRows(before, after, pair.changed, { hints: this.#hints, ...(tables && { tables }) }), pair),
     };
   }
 }
@@ -82,19 +82,19 @@ async function loadSchema(view: ArchivedVersionPages, pair: VersionPair): Promis
   const pages = new Set<number>();
   const reading = readSchema({ size: view.size, page: page => (pages.add(page), view.page(page)) });
   for (;;) {
-    const { done, value } = advance(reading);
+    const { done, value } = nextOrDamageError(reading);
     if (done === true)
       return { schema: value, firstPage: await firstPageOf(view), pages: [...pages].filter(page => page > 1) };
     await pair.fetchMissingPage();
   }
 }
 
-async function* batchesOf(
+async function* rowBatchesOf(
   changes: Generator<RowDelta | undefined, void>,
   pair: VersionPair,
 ): AsyncGenerator<RowDelta[]> {
   let [batch, bytes] = [[] as RowDelta[], 0];
-  for (let next = advance(changes); next.done !== true; next = advance(changes)) {
+  for (let next = nextOrDamageError(changes); next.done !== true; next = nextOrDamageError(changes)) {
     const change = next.value;
     if (change === undefined) {
       await pair.fetchMissingPage();
@@ -111,7 +111,7 @@ async function* batchesOf(
   if (batch.length > 0) yield batch;
 }
 
-function advance<Item, Result>(generator: Generator<Item, Result>): IteratorResult<Item, Result> {
+function nextOrDamageError<Item, Result>(generator: Generator<Item, Result>): IteratorResult<Item, Result> {
   try {
     return generator.next();
   } catch (error) {

@@ -86,7 +86,7 @@ export function restoreTargetOf({ at }: PastOptions, name = 'at'): RestoreTarget
 }
 
 /** Rejects a time that a lagging archive has not reached. Otherwise an undo would discard all writes after the last archived entry. */
-export async function checkArchived(options: PastOptions): Promise<void> {
+export async function checkTimeIsArchived(options: PastOptions): Promise<void> {
   const [at, { servers, secret, secretFile, tls }] = [restoreTargetOf(options), options];
   if (!(at instanceof Date) || servers === undefined) return;
   const host = createClientHost(nodejsHost(), { secret, secretFile, tls });

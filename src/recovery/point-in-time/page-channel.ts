@@ -78,19 +78,19 @@ export class PageChannel {
   };
 
   #page(database: number, page: number): Uint8Array {
-    if (!this.#has(database, page)) this.#fetch(database, page);
+    if (!this.#isCached(database, page)) this.#fetch(database, page);
     return pageIn(this.#cacheLines, cacheLineOf(database, page));
   }
 
-  #has(database: number, page: number): boolean {
-    return page > 0 && this.#cacheTags[cacheLineOf(database, page)] === tagOf(database, page);
+  #isCached(database: number, page: number): boolean {
+    return page > 0 && this.#cacheTags[cacheLineOf(database, page)] === cacheTagOf(database, page);
   }
 
   #fetch(database: number, page: number): void {
     const memory = this.#memory;
     const [status, reply] = [new Int32Array(memory, 0, 1), new Uint8Array(memory, STATUS_BYTES)];
     let maxPages = 1;
-    while (maxPages < MAX_REPLY_PAGES && this.#has(database, page - maxPages)) maxPages++;
+    while (maxPages < MAX_REPLY_PAGES && this.#isCached(database, page - maxPages)) maxPages++;
     Atomics.store(status, 0, 0);
     this.#wrapWait(() => {
       this.#send({ kind: 'pages', database, page, maxPages, memory });
@@ -102,7 +102,7 @@ export class PageChannel {
     for (let i = 0; i < count; i++) {
       const line = cacheLineOf(database, page + i);
       this.#cacheLines.set(pageIn(reply, i), line * PAGE_SIZE);
-      this.#cacheTags[line] = tagOf(database, page + i);
+      this.#cacheTags[line] = cacheTagOf(database, page + i);
     }
   }
 }
@@ -111,4 +111,4 @@ const pageIn = (pages: Uint8Array, position: number): Uint8Array =>
   pages.subarray(position * PAGE_SIZE, (position + 1) * PAGE_SIZE);
 /** The odd factor spreads the first pages of different databases over the cache. */
 const cacheLineOf = (database: number, page: number): number => (page + 509 * database) % CACHE_LINES;
-const tagOf = (database: number, page: number): number => database * 2 ** 32 + page;
+const cacheTagOf = (database: number, page: number): number => database * 2 ** 32 + page;

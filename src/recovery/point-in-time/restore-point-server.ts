@@ -136,11 +136,11 @@ class QueryThread implements QueryBackend {
 
   accept(stream: ByteStream): void {
     const id = ++this.#lastStreamId;
-    this.#port.post({ kind: 'connect', stream: id } satisfies ToQueryThread);
-    this.#streams.set(id, new StreamForwarder(id, stream, this.#port, () => this.#streams.delete(id)));
+    this.#countingPort.post({ kind: 'connect', stream: id } satisfies ToQueryThread);
+    this.#streams.set(id, new StreamForwarder(id, stream, this.#countingPort, () => this.#streams.delete(id)));
   }
 
-  readonly #port: ThreadPort = {
+  readonly #countingPort: ThreadPort = {
     post: (...message) => {
       this.#sentMessages++;
       this.#setIdle(false);

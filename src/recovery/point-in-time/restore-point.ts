@@ -26,7 +26,7 @@ import {
 } from '../index.ts';
 import {
   locateArchive,
-  checkArchived,
+  checkTimeIsArchived,
   locateCurrentArchive,
   restoreTargetOf,
   requireRunningCluster,
@@ -46,7 +46,7 @@ const RESTORED_NODE_ID = 1n;
  * databases can be of any size. Rejects with DqliteError CONFIGURATION if the archive does not cover that point.
  */
 export async function openPast(options: PastOptions): Promise<Past> {
-  await checkArchived(options);
+  await checkTimeIsArchived(options);
   const { onProgress, scratch = { directory: temporaryDirectory() } } = options;
   const at = restoreTargetOf(options);
   const { access, archive } = await locateArchive({ ...options, at });

@@ -103,7 +103,7 @@ async function* streamPageRanges(
 }
 
 /** A preliminary check for `writeDirectory`. Rejects with DqliteError if the directory is in use or contains data. */
-export async function checkDirectory({ files }: Host, directory: string): Promise<void> {
+export async function checkDirectoryIsFree({ files }: Host, directory: string): Promise<void> {
   const names = await files.list(directory).catch(() => undefined);
   if (names === undefined) return;
   const hasData = names.some(name => ['closed', 'snapshot'].includes(parseFileName(name)?.kind ?? ''));
@@ -126,7 +126,7 @@ export async function writeDirectory(
   onProgress: OnProgress,
 ): Promise<void> {
   const { files, random } = host;
-  await checkDirectory(host, directory);
+  await checkDirectoryIsFree(host, directory);
   const log = await Log.open({ ...host, directory, logger: silentLogger });
   try {
     if (!log.isNew) throw directoryNotEmptyError(directory);

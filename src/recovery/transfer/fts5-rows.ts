@@ -39,7 +39,9 @@ export async function fts5CopyProblem(db: TextQueryConnection, name: string, sql
   if (fts5OptionOf(sql, 'locale') === '1') return `${table} stores locales`;
   if (content === undefined) return undefined;
   try {
-    return (await matchesContent(db, name, sql)) ? undefined : `${table} indexes other text than its content table has`;
+    return (await indexMatchesContent(db, name, sql))
+      ? undefined
+      : `${table} indexes other text than its content table has`;
   } catch (error) {
     // For example, the content table is missing, or is a view that calls an application-defined function.
     const code = error instanceof DqliteError ? (error.sqliteCode ?? 0) & 0xff : 0;
@@ -52,7 +54,7 @@ export async function fts5CopyProblem(db: TextQueryConnection, name: string, sql
   }
 }
 
-async function matchesContent(db: TextQueryConnection, name: string, sql: string): Promise<boolean> {
+async function indexMatchesContent(db: TextQueryConnection, name: string, sql: string): Promise<boolean> {
   const columns = (await db.queryStrings(`SELECT name FROM pragma_table_info(${quoteText(name)})`)).map(
     ([column]) => column!,
   );
@@ -66,20 +68,20 @@ async function matchesContent(db: TextQueryConnection, name: string, sql: string
     `CREATE VIRTUAL TABLE ${VERIFICATION_VOCAB_TABLE} USING fts5vocab(temp, ${quoteText(VERIFICATION_TABLE)}, instance)`,
   );
   await db.exec(`CREATE VIRTUAL TABLE ${STORED_VOCAB_TABLE} USING fts5vocab(main, ${quoteText(name)}, instance)`);
-  let difference = await checksumOf(db, STORED_VOCAB_TABLE, columns);
+  let difference = await indexChecksum(db, STORED_VOCAB_TABLE, columns);
   for (let after = ''; ;) {
     const batch = `FROM ${indexedRowsSql(name, sql)} ${after} ORDER BY rowid LIMIT ${BATCH_ROWS}`;
     const last = (await db.queryStrings(`SELECT CAST(rowid AS TEXT) ${batch}`)).at(-1);
     if (last === undefined) return difference === 0n;
     await db.exec(`INSERT INTO temp.${verificationTable} (${list}) SELECT ${list} ${batch}`);
-    difference -= await checksumOf(db, VERIFICATION_VOCAB_TABLE, columns);
+    difference -= await indexChecksum(db, VERIFICATION_VOCAB_TABLE, columns);
     await db.exec(`INSERT INTO temp.${verificationTable} (${verificationTable}) VALUES ('delete-all')`);
     after = `AND rowid > ${BigInt(last[0]!)}`;
   }
 }
 
 /** Returns a checksum that sums over all term occurrences, so the batches' checksums add up to the whole index's. */
-async function checksumOf(db: TextQueryConnection, vocabulary: string, columns: readonly string[]): Promise<bigint> {
+async function indexChecksum(db: TextQueryConnection, vocabulary: string, columns: readonly string[]): Promise<bigint> {
   const termsOf = (rest: string): Promise<string[][]> =>
     db.queryStrings(
       `SELECT hex(term), CAST(${positionChecksumSql(columns)} AS TEXT)

@@ -93,8 +93,8 @@ class ImportRun {
   readonly #createdObjects: ImportedObject[] = [];
   #rowCount = 0;
   #byteCount = 0;
-  #pendingBytes = 0;
-  #pendingRows = 0;
+  #uncommittedBytes = 0;
+  #uncommittedRows = 0;
   #isCommitting = false;
   #hasMarkerTable = false;
 
@@ -128,7 +128,7 @@ class ImportRun {
     try {
       if (replace) await this.#dropAllObjects();
       else await this.#checkTarget();
-      await this.#loadAll();
+      await this.#importWithSql();
       return { tables: this.#plan.tables.length, rows: this.#rowCount, notes: this.#plan.notes };
     } catch (error) {
       const failure = await this.#cleanUpAfterFailure(error);
@@ -253,7 +253,7 @@ class ImportRun {
     });
   }
 
-  async #loadAll(): Promise<void> {
+  async #importWithSql(): Promise<void> {
     const { tables, indexes, viewsAndTriggers, internalTables, pragmas } = this.#plan;
     const large = !this.#isOneTransaction;
     if (large && !this.#options.add) {
@@ -272,7 +272,7 @@ class ImportRun {
     }
     // Create indexes before inserting rows, because indexing a large table would exceed the time limit for one step.
     if (large) for (const index of indexes) await this.#createObject(index);
-    for (const { copies } of tables) for (const copy of copies) await this.#copy(copy);
+    for (const { copies } of tables) for (const copy of copies) await this.#copyRows(copy);
     if (!large) for (const index of indexes) await this.#createObject(index);
     for (const object of viewsAndTriggers) await this.#createObject(object);
     for (const { createSql, copy } of internalTables) {
@@ -280,15 +280,15 @@ class ImportRun {
       else if (!(await this.#hasTable(copy.table))) continue;
       // In SQLite's internal tables, replace only the rows about imported tables, and keep those about existing tables.
       for (const [name] of this.#options.source.query(
-        `SELECT DISTINCT ${firstColumn(copy)} FROM ${quoteName(copy.table)}`,
+        `SELECT DISTINCT ${tableNameColumn(copy)} FROM ${quoteName(copy.table)}`,
       )) {
         const [insert] = buildInserts({ ...copy, columnCount: 1 }, [[name!]]);
         await this.server.exec(
-          `DELETE FROM ${quoteName(copy.table)} WHERE ${firstColumn(copy)} IS ?`,
+          `DELETE FROM ${quoteName(copy.table)} WHERE ${tableNameColumn(copy)} IS ?`,
           insert!.parameters,
         );
       }
-      await this.#copy(copy);
+      await this.#copyRows(copy);
     }
     // When adding to an existing database, keep its `user_version` and `application_id`.
     if (!this.#options.add) for (const pragma of pragmas) await this.server.exec(pragma);
@@ -297,28 +297,28 @@ class ImportRun {
     await this.#commit();
   }
 
-  async #copy(copy: RowCopyPlan): Promise<void> {
+  async #copyRows(copy: RowCopyPlan): Promise<void> {
     for (const { sql, parameters, bytes, rows } of buildInserts(copy, this.#options.source.query(copy.selectSql))) {
       if (this.#options.isStopped?.() === true) throw new DqliteError('CLOSED', 'interrupted');
-      await this.#run(sql, copy.table, parameters);
+      await this.#execFor(sql, copy.table, parameters);
       this.#rowCount += rows;
       this.#byteCount += bytes;
-      this.#pendingBytes += bytes;
-      this.#pendingRows += rows;
+      this.#uncommittedBytes += bytes;
+      this.#uncommittedRows += rows;
       this.#options.onProgress?.({ table: copy.table, rows: this.#rowCount, bytes: this.#byteCount });
       if (this.#isOneTransaction) continue;
-      if (this.#pendingBytes >= TRANSACTION_BYTES || this.#pendingRows >= TRANSACTION_ROWS)
+      if (this.#uncommittedBytes >= TRANSACTION_BYTES || this.#uncommittedRows >= TRANSACTION_ROWS)
         await this.#commitAndBegin();
     }
   }
 
   async #createObject(object: ImportedObject): Promise<void> {
-    await this.#run(object.sql, object.name);
+    await this.#execFor(object.sql, object.name);
     this.#createdObjects.push(object);
   }
 
   /** Runs a statement. On an SQLite error, prefixes the message with `about`, the name of the affected schema object. */
-  async #run(sql: string, about: string, parameters?: Parameters<TransferConnection['exec']>[1]): Promise<void> {
+  async #execFor(sql: string, about: string, parameters?: Parameters<TransferConnection['exec']>[1]): Promise<void> {
     try {
       await this.server.exec(sql, parameters);
     } catch (error) {
@@ -337,8 +337,8 @@ class ImportRun {
     this.#isCommitting = true;
     await this.server.exec('COMMIT');
     this.#isCommitting = false;
-    this.#pendingBytes = 0;
-    this.#pendingRows = 0;
+    this.#uncommittedBytes = 0;
+    this.#uncommittedRows = 0;
   }
 
   /** Begins a write transaction, with retries because C dqlite returns SQLITE_BUSY immediately while another client is writing. */
@@ -446,7 +446,7 @@ class ImportRun {
   }
 }
 
-function firstColumn(copy: RowCopyPlan): string {
+function tableNameColumn(copy: RowCopyPlan): string {
   return copy.table === 'sqlite_sequence' ? 'name' : 'tbl';
 }
 

@@ -89,7 +89,7 @@ export class SourceDatabase {
       isScratch === true ? [':memory:', OPEN_READWRITE_CREATE] : ['source', OPEN_READONLY | OPEN_URI];
     const code = exports.sqlite3_open_v2(instance.allocateText(path), outPointer, flags, 0);
     this.#dbPointer = heap.uint32(outPointer);
-    if (code !== SQLITE_OK) throw this.#error('the database');
+    if (code !== SQLITE_OK) throw this.#lastError('the database');
     for (const option of [DBCONFIG_DQS_DML, DBCONFIG_DQS_DDL]) {
       exports.sqlite3__wasm_db_config_ip(this.#dbPointer, option, 1, 0);
     }
@@ -176,15 +176,15 @@ export class SourceDatabase {
     heap.bytes.set(text, pointer);
     const prepared = exports.sqlite3_prepare_v3(this.#dbPointer, pointer, text.length, 0, outPointer, 0);
     exports.sqlite3_free(pointer);
-    if (prepared !== SQLITE_OK) throw this.#error(sql);
+    if (prepared !== SQLITE_OK) throw this.#lastError(sql);
     const statement = heap.uint32(outPointer);
     try {
       for (;;) {
         const code = exports.sqlite3_step(statement);
         if (code === SQLITE_DONE) return;
-        if (code !== SQLITE_ROW) throw this.#error(sql);
+        if (code !== SQLITE_ROW) throw this.#lastError(sql);
         const count = exports.sqlite3_column_count(statement);
-        yield Array.from({ length: count }, (_, column) => this.#value(statement, column));
+        yield Array.from({ length: count }, (_, column) => this.#columnValue(statement, column));
       }
     } finally {
       exports.sqlite3_finalize(statement);
@@ -206,7 +206,7 @@ export class SourceDatabase {
     this.#onClose?.();
   }
 
-  #value(statement: Pointer, column: number): SourceValue {
+  #columnValue(statement: Pointer, column: number): SourceValue {
     const { exports, heap } = this.#instance;
     switch (exports.sqlite3_column_type(statement, column)) {
       case 1:
@@ -228,7 +228,7 @@ export class SourceDatabase {
     }
   }
 
-  #error(what: string): DqliteError {
+  #lastError(what: string): DqliteError {
     const { exports, heap } = this.#instance;
     const message = heap.string(exports.sqlite3_errmsg(this.#dbPointer)) ?? 'unknown error';
     const sqliteCode = exports.sqlite3_extended_errcode(this.#dbPointer);

@@ -59,7 +59,7 @@ export class DatabaseComparison {
 
   /** Returns a table's changed rows (cached). `name` must be case-folded. A missing table counts as empty. */
   async changes(name: string): Promise<RowChanges> {
-    if (!this.#changes.has(name)) this.#changes.set(name, await this.#compare(name));
+    if (!this.#changes.has(name)) this.#changes.set(name, await this.#compareTable(name));
     return this.#changes.get(name)!;
   }
 
@@ -69,7 +69,7 @@ export class DatabaseComparison {
     if (!hasSameKey(historical, live)) return this.#allRowsReplaced(historical, live);
     const { inserted, deleted, updated } = await this.changes(name);
     const newer = hasSameKey(historical, keyedTable(this.live.schema, name)) ? inserted : [];
-    return this.#classify(historical!, live!, RowIds.of(newer, deleted, updated, written), noChanges());
+    return this.#classifyRows(historical!, live!, RowIds.of(newer, deleted, updated, written), noChanges());
   }
 
   /**
@@ -91,7 +91,7 @@ export class DatabaseComparison {
     if (isObsolete || !isFollowed) return 'obsolete';
     for (const [name, ids] of touched) {
       const [historical, live] = [keyedTable(this.historical.schema, name), keyedTable(this.live.schema, name)];
-      if (hasSameKey(historical, live)) await this.#classify(historical!, live!, ids, this.#changes.get(name)!);
+      if (hasSameKey(historical, live)) await this.#classifyRows(historical!, live!, ids, this.#changes.get(name)!);
       else this.#changes.delete(name);
     }
     return hasWrites ? 'rows' : 'nothing';
@@ -131,7 +131,7 @@ export class DatabaseComparison {
     return isOrdinary ? foldCase(stored.name) : owningTableName(stored);
   }
 
-  async #compare(name: string): Promise<RowChanges> {
+  async #compareTable(name: string): Promise<RowChanges> {
     const [historical, live] = [keyedTable(this.historical.schema, name), keyedTable(this.live.schema, name)];
     const table = historical ?? live;
     const isInBoth = [this.historical, this.live].every(({ schema }) => schema.table(name) !== undefined);
@@ -141,7 +141,7 @@ export class DatabaseComparison {
     const changes = noChanges();
     if (isInBoth && !hasSameLayout(historical!, live!)) {
       const { inserted, deleted } = await this.#allRowsReplaced(historical, live);
-      return this.#classify(historical!, live!, RowIds.of(deleted, inserted), changes);
+      return this.#classifyRows(historical!, live!, RowIds.of(deleted, inserted), changes);
     }
     const isDirect = table.kind === 'ordinary' && (!isInBoth || historical!.sql === live!.sql);
     const unclear = new RowIds();
@@ -158,7 +158,7 @@ export class DatabaseComparison {
         }
       }
     }
-    return isDirect ? changes : this.#classify(historical!, live!, unclear, changes);
+    return isDirect ? changes : this.#classifyRows(historical!, live!, unclear, changes);
   }
 
   /** Reports every old row as deleted and every live row as inserted. Used for tables whose rows cannot be paired by key. */
@@ -171,7 +171,7 @@ export class DatabaseComparison {
   }
 
   /** Reads the given rows in both states, and records in `changes` how they differ in the columns that both states have. */
-  async #classify(
+  async #classifyRows(
     historical: UndoTable,
     live: UndoTable,
     ids: Iterable<RowId>,

@@ -35,7 +35,7 @@ export class KeyHistory {
   readonly #differ = new CommitDiffer();
   readonly #tables = new Map<string, RowidHistory>();
   readonly #loweredCounters = new Set<string>();
-  #counters: ReadonlyMap<string, bigint> | undefined = undefined;
+  #restorePointCounters: ReadonlyMap<string, bigint> | undefined = undefined;
 
   /** `revertedEntry` is the commit to revert, if any. */
   constructor(pages: LivePages, revertedEntry: VersionPair | undefined) {
@@ -45,8 +45,8 @@ export class KeyHistory {
 
   /** Examines all commits so far. Resolves with undefined if a commit is unavailable. Rejects with DqliteError. */
   async read(historical: DatabaseVersion, live: DatabaseVersion): Promise<KeyReuseEvidence | undefined> {
-    if (this.#counters === undefined) {
-      this.#counters = (await readCounters(historical.reader)).sequences;
+    if (this.#restorePointCounters === undefined) {
+      this.#restorePointCounters = (await readCounters(historical.reader)).sequences;
       const parents = [historical, live].flatMap(({ schema }) => schema.tables.flatMap(table => table.foreignKeys));
       for (const { owner } of historical.schema.tables.filter(hasRowid)) {
         if (parents.some(({ parent }) => parent === owner))
@@ -78,7 +78,7 @@ export class KeyHistory {
       const name = foldCase(tableOf(batch[0]!).name);
       const history = this.#tables.get(name);
       if (history === undefined) {
-        for (const change of batch) this.#addCounter(change, table => diff.after.schema.tables.has(table));
+        for (const change of batch) this.#addCounterChange(change, table => diff.after.schema.tables.has(table));
         continue;
       }
       const original = historical.schema.table(name)!;
@@ -89,7 +89,7 @@ export class KeyHistory {
         const id = toRowId([rowid]);
         if (before === undefined && history.vacatedRowids.has(id)) returned.push(after!);
         if (before === undefined || after === undefined) history.vacatedRowids.add(id);
-        else if (!hasSameColumns(before, after, original)) addToGroup(updated, name, id);
+        else if (!keepsOriginalValues(before, after, original)) addToGroup(updated, name, id);
       }
       if (returned.length > 0) await addReusedRowids(historical, original, returned, history.reused);
     }
@@ -99,9 +99,9 @@ export class KeyHistory {
     for (const [name, ids] of suspects) for (const id of ids) this.#tables.get(name)!.vacatedRowids.add(id);
   }
 
-  #addCounter({ before, after }: RowDelta, exists: (table: string) => boolean): void {
+  #addCounterChange({ before, after }: RowDelta, exists: (table: string) => boolean): void {
     const table = String(valuesOf((before ?? after)!)[0]);
-    const original = this.#counters!.get(foldCase(table));
+    const original = this.#restorePointCounters!.get(foldCase(table));
     const value = after && valuesOf(after)[1];
     // Ignore a counter that DROP TABLE removed. A new table with that name is detected by its low counter.
     const isLowered = after === undefined ? exists(table) : typeof value !== 'bigint' || value < (original ?? value);
@@ -111,7 +111,7 @@ export class KeyHistory {
 
 export const hasRowid = ({ key }: UndoTable): boolean => key[0] !== undefined && key[0].collation === undefined;
 
-const keyColumnsOf = ({ columns }: UndoTable): KeyColumn[] => columns.map(name => ({ name }));
+const allColumnsOf = ({ columns }: UndoTable): KeyColumn[] => columns.map(name => ({ name }));
 
 const storedColumns = (row: DiffRow, columns: readonly KeyColumn[]): KeyColumn[] =>
   columns.filter(({ name }) => row.table.columns.some(column => foldCase(column.name) === foldCase(name)));
@@ -135,11 +135,11 @@ async function removesReference(diff: VersionDiff, ...sides: DatabaseVersion[]):
 }
 
 /** Whether an update left the original columns unchanged, as a migration does when it rewrites rows or fills a new column. */
-function hasSameColumns(before: DiffRow, after: DiffRow, original: UndoTable): boolean {
+function keepsOriginalValues(before: DiffRow, after: DiffRow, original: UndoTable): boolean {
   let columns: KeyColumn[];
   if (before.table.sql === after.table.sql) {
     if (after.table.columns.length <= original.columns.length) return false;
-    columns = storedColumns(after, keyColumnsOf(original));
+    columns = storedColumns(after, allColumnsOf(original));
     // Assume a change if an original column was renamed, because that column may be the only one that differs.
     if (columns.length < original.columns.length) return false;
   } else {
@@ -155,7 +155,7 @@ async function addReusedRowids(
   rows: readonly DiffRow[],
   reused: RowIds,
 ): Promise<void> {
-  const columns = storedColumns(rows[0]!, keyColumnsOf(table));
+  const columns = storedColumns(rows[0]!, allColumnsOf(table));
   const names = columns.map(({ name }) => name);
   const ids = rows.map(({ rowid }) => toRowId([rowid!]));
   const originals = await rowsById(reader, table, names, ids);

@@ -40,7 +40,7 @@ const [STORE_PAUSE_MS, MAX_STORE_PAUSES] = [2, 1000];
 
 /** Methods reject with DqliteError. */
 export class LivePages {
-  readonly #source: ArchivedVersionPages;
+  readonly #restorePointPages: ArchivedVersionPages;
   /** The newest commit that rewrote the whole database, if any. The overlay is then based on that commit, not the restore point. */
   #rewrite: DatabaseRewrite | undefined = undefined;
   #overlay: PageOverlay;
@@ -52,8 +52,8 @@ export class LivePages {
 
   /** The caller must either call `start` or use only `walkCommits`, and must finally call `close`. */
   constructor(source: SourceDatabase, server: TransferConnection, target: UndoTarget) {
-    this.#source = pagesOf(source);
-    this.#overlay = new PageOverlay(this.#source, target.spool ?? IN_MEMORY_SPOOL);
+    this.#restorePointPages = pagesOf(source);
+    this.#overlay = new PageOverlay(this.#restorePointPages, target.spool ?? IN_MEMORY_SPOOL);
     this.#server = server;
     this.#target = target;
   }
@@ -61,7 +61,9 @@ export class LivePages {
   /** The restore point, and the live database as of the last update. */
   get versions(): VersionPair {
     const { baseAndCommitted } = this.#overlay;
-    return this.#rewrite === undefined ? baseAndCommitted : fullyChangedPair(this.#source, baseAndCommitted.after);
+    return this.#rewrite === undefined
+      ? baseAndCommitted
+      : fullyChangedPair(this.#restorePointPages, baseAndCommitted.after);
   }
 
   /** Whether the pages come from the log instead of a dump, so that `update` reports individual commits. */
@@ -81,13 +83,13 @@ export class LivePages {
   /** Applies all commits made so far, and passes each to `onCommit`. Returns false if it had to read a dump instead. */
   async update(onCommit: OnCommit): Promise<boolean> {
     try {
-      if (this.#position !== undefined && (await this.#readLeaderLog(onCommit))) return true;
+      if (this.#position !== undefined && (await this.#applyLeaderLog(onCommit))) return true;
     } catch (error) {
       if (!this.tryFallBackToDump(error)) throw error;
     }
     this.#position = undefined;
     if (this.#rewrite !== undefined) this.#rebase(undefined);
-    await this.#readDump();
+    await this.#applyDump();
     return false;
   }
 
@@ -98,7 +100,7 @@ export class LivePages {
         this.#hasWalkedCommits = true;
         this.#position = await this.#replayArchivedLog(onCommit);
       }
-      if (this.#position !== undefined && (await this.#readLeaderLog(onCommit))) return true;
+      if (this.#position !== undefined && (await this.#applyLeaderLog(onCommit))) return true;
     } catch (error) {
       if (!isDamageError(error)) throw error;
     }
@@ -121,7 +123,7 @@ export class LivePages {
   #rebase(rewrite: DatabaseRewrite | undefined): void {
     this.close();
     this.#rewrite = rewrite;
-    this.#overlay = new PageOverlay(rewrite?.version ?? this.#source, this.#target.spool ?? IN_MEMORY_SPOOL);
+    this.#overlay = new PageOverlay(rewrite?.version ?? this.#restorePointPages, this.#target.spool ?? IN_MEMORY_SPOOL);
   }
 
   /** Applies the archived log. Returns the position from which to read the leader's log, or undefined if there is none. */
@@ -142,7 +144,7 @@ export class LivePages {
     return true;
   }
 
-  async #readLeaderLog(onCommit: OnCommit): Promise<boolean> {
+  async #applyLeaderLog(onCommit: OnCommit): Promise<boolean> {
     for (let [goal, pauses] = [Infinity, 0]; this.#position!.index < goal;) {
       const piece = await this.#server.readLog(this.#target.database, this.#position!);
       if (piece === undefined || !(await this.#applyCommands(piece.commands, onCommit))) return false;
@@ -156,7 +158,7 @@ export class LivePages {
     return true;
   }
 
-  async #readDump(): Promise<void> {
+  async #applyDump(): Promise<void> {
     const { host, servers, database } = this.#target;
     const overlay = this.#overlay;
     overlay.discard();

@@ -29,7 +29,7 @@ export class LostValues {
     const lost = new LostValues(reversal.table.name, versions);
     for (const batch of batches(ids)) {
       const [before, after] = await readBothVersions(reversal, batch, versions);
-      for (const [id, row] of before) lost.#add(differingValues(row, after.get(id)));
+      for (const [id, row] of before) lost.#addLostRow(differingValues(row, after.get(id)));
     }
     return lost;
   }
@@ -61,7 +61,7 @@ export class LostValues {
     return holders;
   }
 
-  #add(row: UndoRow): void {
+  #addLostRow(row: UndoRow): void {
     const strings = new Set(row.filter(value => typeof value === 'object').map(comparisonKey));
     for (const value of strings) this.#counts.set(value, (this.#counts.get(value) ?? 0) + 1);
     const values = [...new Set(row.map(comparisonKey))];

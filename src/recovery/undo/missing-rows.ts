@@ -8,14 +8,14 @@ import { toRowId, lookUpByKey, describeRows, readRows } from './rows.ts';
 import type { UndoTable } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
-interface TableRows {
+interface MissingTableRows {
   readonly table: UndoTable;
   readonly restorable: RowIds;
   readonly skipped: Map<string, RowIds>;
   /** The restorable rows whose parent is assumed to be the same only because of AUTOINCREMENT, by parent table. */
   readonly unverified: Map<string, RowIds>;
   /** For each restorable row, the rows that cannot be restored without it. */
-  readonly children: Map<RowId, [TableRows, RowId][]>;
+  readonly children: Map<RowId, [MissingTableRows, RowId][]>;
 }
 
 export const missingParentReason = (parent: string): string => `their parent rows in ${parent} are missing`;
@@ -24,7 +24,7 @@ export const changedParentReason = (parent: string): string =>
 
 export class MissingRows {
   readonly #comparison: DatabaseComparison;
-  readonly #tables = new Map<string, TableRows>();
+  readonly #tables = new Map<string, MissingTableRows>();
 
   private constructor(comparison: DatabaseComparison) {
     this.#comparison = comparison;
@@ -38,13 +38,13 @@ export class MissingRows {
   ): Promise<MissingRows> {
     const missing = new MissingRows(comparison);
     await missing.addTables(tables);
-    if (options.force !== true) await missing.#checkParents(options.trustKeys === true);
+    if (options.force !== true) await missing.#skipRowsWithBrokenParents(options.trustKeys === true);
     return missing;
   }
 
   /** Adds the missing rows of these tables, without checking foreign keys. */
   async addTables(tables: readonly UndoTable[]): Promise<void> {
-    for (const table of tables) await this.#add(table);
+    for (const table of tables) await this.#addTable(table);
   }
 
   restorableIds({ owner }: UndoTable): RowIds {
@@ -77,10 +77,10 @@ export class MissingRows {
     return notes;
   }
 
-  async #add(table: UndoTable): Promise<void> {
+  async #addTable(table: UndoTable): Promise<void> {
     const { historical, live } = this.#comparison;
     const candidates = await this.#candidates(table);
-    const rows: TableRows = {
+    const rows: MissingTableRows = {
       table,
       restorable: RowIds.of(candidates),
       skipped: new Map(),
@@ -131,7 +131,7 @@ export class MissingRows {
     return missing;
   }
 
-  async #checkParents(trustKeys: boolean): Promise<void> {
+  async #skipRowsWithBrokenParents(trustKeys: boolean): Promise<void> {
     for (const rows of this.#tables.values()) {
       for (const foreignKey of rows.table.foreignKeys) {
         const references = new ReferenceChecker(this.#comparison, 'historical', rows.table, foreignKey);
@@ -153,8 +153,8 @@ export class MissingRows {
   }
 }
 
-function skipWithDependents(first: TableRows, firstId: RowId, firstReason: string): void {
-  const queue: [TableRows, RowId, string][] = [[first, firstId, firstReason]];
+function skipWithDependents(first: MissingTableRows, firstId: RowId, firstReason: string): void {
+  const queue: [MissingTableRows, RowId, string][] = [[first, firstId, firstReason]];
   for (const [{ table, restorable, skipped, children }, id, reason] of queue) {
     if (!restorable.delete(id)) continue;
     addToGroup(skipped, reason, id);

@@ -57,7 +57,7 @@ export class MovedRows {
       this.hasMissingRow = true;
       return candidates;
     }
-    const rows = await this.#read(this.#comparison.historical.reader, unrestored);
+    const rows = await this.#readNonKeyValues(this.#comparison.historical.reader, unrestored);
     const stayed = await this.#takeUnmoved(rows);
     const copies = await this.#takeExactCopies(rows);
     this.#missingRows = [...this.#missingRows, ...stayed.keys(), ...rows.keys()];
@@ -75,7 +75,7 @@ export class MovedRows {
     return this.#missingRows.splice(0);
   }
 
-  #read(reader: RowReader, ids: Iterable<RowId>): Promise<Map<RowId, UndoRow>> {
+  #readNonKeyValues(reader: RowReader, ids: Iterable<RowId>): Promise<Map<RowId, UndoRow>> {
     return rowsById(reader, this.#reversal.table, this.#nonKeyColumns, ids);
   }
 
@@ -184,7 +184,7 @@ export class MovedRows {
       );
     const [lost, deletedRows] = [new Set<string>(), new Set<string>()];
     for (const batch of batches(rows.keys())) {
-      const successors = await this.#read(this.#afterReader, batch);
+      const successors = await this.#readNonKeyValues(this.#afterReader, batch);
       for (const id of batch) {
         for (const value of differing(rows.get(id)!, successors.get(id))) lost.add(value);
         if (deleted.has(id)) deletedRows.add(unwritten(rows.get(id)!));
@@ -192,11 +192,11 @@ export class MovedRows {
     }
     const found = new RowIds();
     for (const batch of batches(candidates)) {
-      const later = await this.#read(this.#afterReader, batch);
+      const later = await this.#readNonKeyValues(this.#afterReader, batch);
       const hasLostValue = (id: RowId, earlier?: UndoRow): boolean =>
         differing(later.get(id)!, earlier).some(value => lost.has(value));
       const suspects = batch.filter(id => hasLostValue(id));
-      const earlier = await this.#read(this.#comparison.historical.reader, suspects);
+      const earlier = await this.#readNonKeyValues(this.#comparison.historical.reader, suspects);
       for (const id of suspects) if (hasLostValue(id, earlier.get(id))) found.add(id);
       for (const id of batch) if (deletedRows.has(unwritten(later.get(id)!))) found.add(id);
     }

@@ -44,7 +44,7 @@ const MAX_UNDELETED_SEARCH_ROWS = 1000;
 
 export class ParentKey {
   /** The case-folded name of the parent table. */
-  readonly #table: string;
+  readonly #tableName: string;
   /** The state of the parent table's AUTOINCREMENT counter. Valid after `readHistory`. */
   autoincrementState: AutoincrementState = 'none';
   readonly #comparison: DatabaseComparison;
@@ -52,7 +52,7 @@ export class ParentKey {
   readonly #otherParent: ParentTable | undefined;
   readonly #reversal: TableReversal | undefined;
   /** The columns that exist in both states, with their names in this state and in the other. */
-  readonly #columns: readonly (readonly [string, string])[];
+  readonly #commonColumns: readonly (readonly [string, string])[];
   #history: Promise<RowidHistory | undefined> | undefined = undefined;
   #newestUndeleted: UndoRow[] | undefined = undefined;
 
@@ -65,12 +65,12 @@ export class ParentKey {
   ) {
     const own = parentIn(comparison[state], foreignKey);
     const other = parentIn(comparison[state === 'historical' ? 'live' : 'historical'], foreignKey);
-    this.#table = foreignKey.parent;
+    this.#tableName = foreignKey.parent;
     this.#comparison = comparison;
     this.#parent = own;
     this.#otherParent = other;
     this.#reversal = reversal;
-    this.#columns = own === undefined || other === undefined ? [] : commonColumns(own.table, other.table);
+    this.#commonColumns = own === undefined || other === undefined ? [] : commonColumns(own.table, other.table);
   }
 
   get foreignKeys(): readonly ForeignKey[] {
@@ -88,9 +88,9 @@ export class ParentKey {
     if (own === undefined || evidence === undefined) return undefined;
     const { sequences } = await readCounters(this.#comparison.historical.reader);
     const isRowid = !own.table.hasImplicitRowid && own.key.every(({ name }) => keyIncludes(own.table.primaryKey, name));
-    if (isRowid && sequences.has(this.#table) && !evidence.loweredCounters.has(this.#table))
+    if (isRowid && sequences.has(this.#tableName) && !evidence.loweredCounters.has(this.#tableName))
       this.autoincrementState = evidence.loweredCounters.size > 0 ? 'suspect' : 'intact';
-    return evidence.tables.get(this.#table);
+    return evidence.tables.get(this.#tableName);
   }
 
   /** For each key in `tuples` (one batch), returns that row's values of a foreign key; undefined if it refers to nothing. */
@@ -101,8 +101,8 @@ export class ParentKey {
 
   /** Compares the rows that have each key in the two states. `tuples` must be at most one batch. */
   async compare(tuples: readonly UndoRow[]): Promise<RowComparison[]> {
-    const columns = this.#columns.map(([name]) => name);
-    const otherColumns = this.#columns.map(([, name]) => name);
+    const columns = this.#commonColumns.map(([name]) => name);
+    const otherColumns = this.#commonColumns.map(([, name]) => name);
     const [owns, others] = [
       await lookUpParentRows(this.#parent, tuples, columns),
       await lookUpParentRows(this.#otherParent, tuples, otherColumns),
@@ -144,11 +144,11 @@ export class ParentKey {
   async newestUndeleted(): Promise<UndoRow[]> {
     const history = await this.readHistory();
     if (history === undefined) return [];
-    const { updated } = await this.#comparison.changes(this.#table);
-    return (this.#newestUndeleted ??= await this.#newestExcept(RowIds.of(history.vacatedRowids, updated)));
+    const { updated } = await this.#comparison.changes(this.#tableName);
+    return (this.#newestUndeleted ??= await this.#newestKeysExcept(RowIds.of(history.vacatedRowids, updated)));
   }
 
-  async #newestExcept(excluded: RowIds): Promise<UndoRow[]> {
+  async #newestKeysExcept(excluded: RowIds): Promise<UndoRow[]> {
     const { side, table, key } = this.#parent!;
     const rowid = quoteName(table.key[0]!.name);
     const from = `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT ${excluded.length + MAX_UNDELETED_SEARCH_ROWS}`;

@@ -56,7 +56,7 @@ export class ParentRows {
 
   /** Returns a `ParentMatch` for each value of the foreign key, or undefined if the value refers to the same row in both states. */
   async checkKeys(foreignKey: ForeignKey, tuples: readonly UndoRow[]): Promise<(ParentMatch | undefined)[]> {
-    const rows = await this.#load(this.#parentKeyFor(foreignKey), tuples);
+    const rows = await this.#loadWithAncestors(this.#parentKeyFor(foreignKey), tuples);
     const replaced = await this.#findReplaced(false);
     const unproven = await this.#findReplaced(true);
     return rows.map(row => {
@@ -81,7 +81,7 @@ export class ParentRows {
    * Loads and compares rows and their ancestors. It collects all ancestors from the restore point first, so that the live
    * rows can be read in batches.
    */
-  async #load(first: ParentKey, tuples: readonly UndoRow[]): Promise<ParentRow[]> {
+  async #loadWithAncestors(first: ParentKey, tuples: readonly UndoRow[]): Promise<ParentRow[]> {
     const unread = new Map<ParentKey, ParentRow[]>();
     const added = new Map<ParentKey, ParentRow[]>();
     const rowOf = (key: ParentKey, tuple: UndoRow): ParentRow => {
@@ -89,7 +89,7 @@ export class ParentRows {
       if (known !== undefined) return known;
       const row: ParentRow = { key, tuple, id: undefined, similarity: 'same', isMoved: false, parents: [] };
       this.#rows.get(key)!.set(toRowId(tuple), row);
-      for (const lists of [unread, added]) append(lists, key, row);
+      for (const lists of [unread, added]) appendToList(lists, key, row);
       return row;
     };
     const wanted = tuples.map(tuple => rowOf(first, tuple));
@@ -137,7 +137,7 @@ export class ParentRows {
       let isFinal = true;
       for (const key of asked) {
         if (!this.#newestUndeleted.has(key)) {
-          this.#newestUndeleted.set(key, await this.#load(key, await key.newestUndeleted()));
+          this.#newestUndeleted.set(key, await this.#loadWithAncestors(key, await key.newestUndeleted()));
           isFinal = false;
           continue;
         }
@@ -158,7 +158,7 @@ export class ParentRows {
       for (const row of rows.values()) {
         const { id, similarity, parents } = row;
         if (id === undefined || similarity === 'same' || similarity === 'absent') continue;
-        for (const [, parent] of parents) append(children, parent, row);
+        for (const [, parent] of parents) appendToList(children, parent, row);
         if (similarity !== 'similar' && (similarity !== 'edited' || distrustsCounters) && isReusable(row))
           suspects.add(row);
       }
@@ -181,6 +181,6 @@ const rowidOf = (id: RowId): bigint => (id.startsWith('(') ? -(2n ** 63n) : BigI
 
 const keyValuesOf = (rows: readonly ParentRow[]): UndoRow[] => rows.map(({ tuple }) => tuple);
 
-function append<Key, Item>(lists: Map<Key, Item[]>, key: Key, item: Item): void {
+function appendToList<Key, Item>(lists: Map<Key, Item[]>, key: Key, item: Item): void {
   if (lists.get(key)?.push(item) === undefined) lists.set(key, [item]);
 }

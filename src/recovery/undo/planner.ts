@@ -18,7 +18,7 @@ const CATCH_UP_ROUNDS = 3;
 export class UndoPlanner {
   readonly server: TransferConnection;
   readonly #source: SourceDatabase;
-  readonly #live: LivePages;
+  readonly #livePages: LivePages;
   readonly #history: KeyHistory;
   readonly #makePlan: MakePlan;
   #isStarted = false;
@@ -36,7 +36,7 @@ export class UndoPlanner {
   ) {
     this.#source = source;
     this.server = server;
-    this.#live = new LivePages(source, server, target);
+    this.#livePages = new LivePages(source, server, target);
     this.#history = new KeyHistory(new LivePages(source, server, target), entry);
     this.#makePlan = makePlan;
   }
@@ -44,7 +44,7 @@ export class UndoPlanner {
   /** Creates a plan, and then incorporates the commits that arrived while planning. */
   async prepare(): Promise<void> {
     const plan = await this.plan();
-    for (let round = 0; round < CATCH_UP_ROUNDS && this.#live.followsLog; round++) {
+    for (let round = 0; round < CATCH_UP_ROUNDS && this.#livePages.followsLog; round++) {
       const change = await plan.comparison.catchUp(relatedTables(plan));
       if (change === 'obsolete') {
         this.discardPlan();
@@ -59,12 +59,17 @@ export class UndoPlanner {
     const last = this.#plan;
     const change = await last?.comparison.catchUp(relatedTables(last));
     if (change === 'nothing' && !this.#isStale) return last!;
-    if (last === undefined) await (this.#isStarted ? this.#live.update(async () => {}) : this.#live.start());
+    if (last === undefined) await (this.#isStarted ? this.#livePages.update(async () => {}) : this.#livePages.start());
     [this.#isStarted, this.#isStale] = [true, false];
     const comparison =
       last !== undefined && change !== 'obsolete'
         ? last.comparison
-        : await DatabaseComparison.of(sourceReader(this.#source), serverReader(this.server), this.#live, this.#history);
+        : await DatabaseComparison.of(
+            sourceReader(this.#source),
+            serverReader(this.server),
+            this.#livePages,
+            this.#history,
+          );
     return (this.#plan = await this.#makePlan(comparison));
   }
 
@@ -76,7 +81,7 @@ export class UndoPlanner {
     try {
       return await work();
     } catch (error) {
-      if (!this.#live.tryFallBackToDump(error)) throw error;
+      if (!this.#livePages.tryFallBackToDump(error)) throw error;
       this.discardPlan();
       return work();
     }
@@ -88,7 +93,7 @@ export class UndoPlanner {
   }
 
   close(): void {
-    this.#live.close();
+    this.#livePages.close();
     this.#history.close();
   }
 }

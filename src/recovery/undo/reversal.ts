@@ -98,7 +98,7 @@ export class TableReversal {
       const read = (reader: RowReader): Promise<Map<RowId, UndoRow>> =>
         rowsById(reader, reversal.table, reversal.columns, batch);
       const states = [await read(comparison.historical.reader), await read(after), await read(comparison.live.reader)];
-      for (const id of batch) reversal.#classify(id, options, ...states.map(rows => rows.get(id)));
+      for (const id of batch) reversal.#classifyRow(id, options, ...states.map(rows => rows.get(id)));
     }
     if (table.hasImplicitRowid && !isKeyed) await reversal.#skipDuplicates();
     if (table.hasImplicitRowid) await reversal.#assignRowids();
@@ -188,7 +188,7 @@ export class TableReversal {
     return notes;
   }
 
-  #classify(id: RowId, { merge, mayBeVacuumed }: ReversalOptions, ...rows: (UndoRow | undefined)[]): void {
+  #classifyRow(id: RowId, { merge, mayBeVacuumed }: ReversalOptions, ...rows: (UndoRow | undefined)[]): void {
     // Exclude a hidden rowid from the comparison, because it is not a value of the row.
     const hidden = Number(this.table.hasImplicitRowid);
     const [before, after, live] = rows.map(row => row?.slice(hidden));

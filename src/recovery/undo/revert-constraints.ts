@@ -135,7 +135,7 @@ export class RevertConstraints {
     // Track which rows really release their unique value, because a reverted row can keep a value from a later commit.
     const moving = new RowIds();
     const claims: [SkippedRow, RowId][] = [];
-    for await (const batch of reversal.valueChanges(namesOf(key))) {
+    for await (const batch of reversal.valueChanges(columnNamesOf(key))) {
       for (const { id, from } of batch) if (from !== undefined) moving.add(id);
       const moves = batch.filter(({ to }) => to !== undefined);
       for (const [position, holders] of (
@@ -196,7 +196,7 @@ export class RevertConstraints {
     for await (const moves of children?.valueChanges(foreignKey.columns) ?? [])
       for (const { id } of moves) moving.add(id);
     const reason = `rows of ${child.name} refer to them`;
-    for await (const batch of reversal.valueChanges(namesOf(key))) {
+    for await (const batch of reversal.valueChanges(columnNamesOf(key))) {
       const moves = batch.filter(({ from }) => from !== undefined);
       if (moves.length === 0) continue;
       const tuples = moves.map(({ from }) => from!);
@@ -230,7 +230,12 @@ export class RevertConstraints {
     const children = this.#reversals.get(child.owner);
     const table = children?.table ?? child;
     const reason = `they may be new rows with reused keys, and newer rows of ${child.name} refer to them (if not, use the "trustKeys" option)`;
-    for await (const rows of readRows(historical.reader, reversal.table, namesOf(key), reversal.possiblyReplaced)) {
+    for await (const rows of readRows(
+      historical.reader,
+      reversal.table,
+      columnNamesOf(key),
+      reversal.possiblyReplaced,
+    )) {
       const tuples = rows.map(({ values }) => values);
       const verdicts = await new ParentRows(this.#comparison, 'historical').checkKeys(foreignKey, tuples);
       const suspects = rows.filter((_row, i) => verdicts[i]?.parentStatus === 'different').map(({ id }) => id);
@@ -288,5 +293,5 @@ export class RevertConstraints {
   }
 }
 
-const namesOf = (key: readonly KeyColumn[]): string[] => key.map(({ name }) => name);
+const columnNamesOf = (key: readonly KeyColumn[]): string[] => key.map(({ name }) => name);
 const targetValuesOf = (moves: readonly ValueChange[]): UndoRow[] => moves.map(({ to }) => to!);

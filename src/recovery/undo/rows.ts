@@ -14,8 +14,8 @@ export interface StoredRow {
 }
 
 /** Separates the values in a `RowId`. It never occurs inside an SQL literal, because text is hex-encoded. */
-const SEPARATOR = ', ';
-export const toRowId = (key: readonly SourceValue[]): RowId => key.map(sqlLiteral).join(SEPARATOR);
+const KEY_SEPARATOR = ', ';
+export const toRowId = (key: readonly SourceValue[]): RowId => key.map(sqlLiteral).join(KEY_SEPARATOR);
 
 const BATCH_ROWS = 250;
 const FIRST_SCAN_ROWS = 16;
@@ -34,28 +34,29 @@ export function* batches<T>(items: Iterable<T>, size: number = BATCH_ROWS): Gene
 
 /** All statements alias their table as `t`. Without it, SQLite would treat an unknown quoted column as a string. */
 const qualifiedColumn = (name: string): string => `t.${quoteName(name)}`;
-const collated = (sql: string, { collation }: KeyColumn): string =>
+const withCollation = (sql: string, { collation }: KeyColumn): string =>
   collation === undefined ? sql : `${sql} COLLATE ${quoteName(collation)}`;
 
 function afterKeyCondition({ key }: UndoTable, id: RowId): string {
-  const values = id.split(SEPARATOR).map((value, position) => collated(value, key[position]!));
+  const values = id.split(KEY_SEPARATOR).map((value, position) => withCollation(value, key[position]!));
   return `(${key.map(({ name }) => qualifiedColumn(name)).join(', ')}) > (${values.join(', ')})`;
 }
 
 /** Returns `table AS t WHERE ...` for one batch of rows. */
 export function rowsByIdSql({ name, key }: UndoTable, ids: readonly RowId[]): string {
   const from = `${quoteName(name)} AS t WHERE`;
-  if (key.length === 1) return `${from} ${collated(qualifiedColumn(key[0]!.name), key[0]!)} IN (${ids.join(', ')})`;
+  if (key.length === 1)
+    return `${from} ${withCollation(qualifiedColumn(key[0]!.name), key[0]!)} IN (${ids.join(', ')})`;
   // This form uses the primary key index, whereas a chain of ORs would cause a full table scan.
-  const values = key.map((part, position) => collated(`+column${position + 1}`, part)).join(', ');
+  const values = key.map((part, position) => withCollation(`+column${position + 1}`, part)).join(', ');
   const wanted = `SELECT ${values} FROM (VALUES ${ids.map(id => `(${id})`).join(', ')})`;
   return `${from} (${key.map(part => qualifiedColumn(part.name)).join(', ')}) IN (${wanted})`;
 }
 
 const orderByKeySql = ({ key }: UndoTable): string =>
-  `ORDER BY ${key.map(part => collated(qualifiedColumn(part.name), part)).join(', ')}`;
+  `ORDER BY ${key.map(part => withCollation(qualifiedColumn(part.name), part)).join(', ')}`;
 
-async function select(
+async function selectRows(
   reader: RowReader,
   table: UndoTable,
   columns: readonly string[],
@@ -74,7 +75,7 @@ export async function* readRows(
   ids: Iterable<RowId>,
 ): AsyncGenerator<StoredRow[]> {
   for (const batch of batches(ids)) {
-    yield await select(reader, table, columns, `FROM ${rowsByIdSql(table, batch)} ${orderByKeySql(table)}`);
+    yield await selectRows(reader, table, columns, `FROM ${rowsByIdSql(table, batch)} ${orderByKeySql(table)}`);
   }
 }
 
@@ -93,7 +94,7 @@ export async function* scanRows(
   for (let pageRows = FIRST_SCAN_ROWS; ;) {
     const bound = after === undefined ? 1 : afterKeyCondition(table, after);
     const rest = `FROM ${orderedFromSql(table)} AS t WHERE ${bound} ${orderByKeySql(table)} LIMIT ${pageRows}`;
-    const page = await select(reader, table, columns, rest);
+    const page = await selectRows(reader, table, columns, rest);
     if (page.length > 0) yield page;
     if (page.length < pageRows) return;
     after = page.at(-1)!.id;
@@ -134,7 +135,7 @@ export async function lookUpByKey(
   const wanted = tuples.map((tuple, position) => `(${position}, ${toRowId(tuple)})`).join(', ');
   // The unary plus removes the value's affinity, so that only the column's affinity applies.
   const match = key.map(
-    (part, position) => `${qualifiedColumn(part.name)} = ${collated(`+w.column${position + 2}`, part)}`,
+    (part, position) => `${qualifiedColumn(part.name)} = ${withCollation(`+w.column${position + 2}`, part)}`,
   );
   const rows = await reader.select(
     ['w.column1', ...[...table.key.map(({ name }) => name), ...columns].map(qualifiedColumn)],

@@ -210,7 +210,7 @@ export async function readSchema(reader: RowReader): Promise<UndoSchema> {
   return new UndoSchema(objects);
 }
 
-function kindOf(sql: string): UndoTable['kind'] {
+function tableKindOf(sql: string): UndoTable['kind'] {
   const module = moduleOf(sql);
   if (module === undefined) return 'ordinary';
   if (!Object.hasOwn(COPYABLE_MODULES, module)) return 'opaque';
@@ -221,7 +221,7 @@ function kindOf(sql: string): UndoTable['kind'] {
 
 async function readTable(reader: RowReader, definition: ObjectDefinition): Promise<UndoTable> {
   const { name, sql } = definition;
-  const kind = kindOf(sql);
+  const kind = tableKindOf(sql);
   // The module of an opaque table may be unavailable, in which case any access to the table fails.
   const all =
     kind === 'opaque'
@@ -241,7 +241,7 @@ async function readTable(reader: RowReader, definition: ObjectDefinition): Promi
     auxiliaryColumns: 0,
   };
   if (kind === 'ordinary') {
-    const { primaryIndex, isWithoutRowid, uniqueKeys } = await readKeys(reader, name);
+    const { primaryIndex, isWithoutRowid, uniqueKeys } = await readUniqueKeys(reader, name);
     const primaryKey = primaryIndex ?? named(([, , part]) => part !== '0').map(column => ({ name: column }));
     const isAlias = primaryIndex === undefined && primaryKey.length > 0;
     const key = isWithoutRowid || (isAlias && rowid === undefined) ? primaryKey : table.key;
@@ -266,7 +266,7 @@ async function readTable(reader: RowReader, definition: ObjectDefinition): Promi
   return { ...table, hasImplicitRowid: false, primaryKey: table.key, settings };
 }
 
-async function readKeys(
+async function readUniqueKeys(
   reader: RowReader,
   table: string,
 ): Promise<{ primaryIndex: KeyColumn[] | undefined; isWithoutRowid: boolean; uniqueKeys: KeyColumn[][] }> {

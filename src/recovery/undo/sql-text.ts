@@ -52,11 +52,11 @@ export function parseTrigger(sql: string): TriggerBody {
     event: words[event]!.keyword as TriggerBody['event'],
     columns: words.slice(event + 2, on).flatMap(({ name, keyword }) => (keyword === ',' ? [] : [name])),
     condition: when !== -1 && when < begin ? words.slice(when, begin) : [],
-    statements: statements.map(statement => ({ target: targetOf(statement), words: statement })),
+    statements: statements.map(statement => ({ target: writtenTableOf(statement), words: statement })),
   };
 }
 
-function targetOf(words: readonly Word[]): string | undefined {
+function writtenTableOf(words: readonly Word[]): string | undefined {
   const verb = words[0]?.keyword ?? '';
   if (!['insert', 'replace', 'update', 'delete'].includes(verb)) return undefined;
   const position = (words[1]?.keyword === 'or' ? 3 : 1) + (verb === 'update' ? 0 : 1);

@@ -91,7 +91,7 @@ export class TriggerReplay {
   /** Saves the currently indexed values of rows that will be deleted or updated. Call it before they change. */
   async saveOldValues(reader: RowReader, table: UndoTable | undefined, ids: Iterable<RowId>): Promise<void> {
     if (table !== undefined)
-      for (const [id, values] of await this.#read(reader, table, ids)) this.#oldValues.set(id, values);
+      for (const [id, values] of await this.#readRowValues(reader, table, ids)) this.#oldValues.set(id, values);
   }
 
   /** Updates the index. `written` lists the rows that were inserted or changed. */
@@ -101,7 +101,7 @@ export class TriggerReplay {
     const hasUpdate = this.#triggers.some(({ body }) => body.event === 'update');
     for (const ids of batches(written)) {
       const [deletes, updates, additions]: [TriggerRows[], TriggerRows[], TriggerRows[]] = [[], [], []];
-      for (const [id, values] of await this.#read(this.#reader, this.#source, ids)) {
+      for (const [id, values] of await this.#readRowValues(this.#reader, this.#source, ids)) {
         const old = this.#oldValues.get(id);
         const keys = this.#source.primaryKey.map(({ name }) => foldCase(name));
         if (old !== undefined && hasUpdate && keys.length > 0 && !differsIn(keys, { old, new: values })) {
@@ -146,7 +146,7 @@ export class TriggerReplay {
     }
   }
 
-  async #read(reader: RowReader, table: UndoTable, ids: Iterable<RowId>): Promise<Map<RowId, RowValues>> {
+  async #readRowValues(reader: RowReader, table: UndoTable, ids: Iterable<RowId>): Promise<Map<RowId, RowValues>> {
     const columns = [...this.#columns].filter(name => hasColumn(table, name));
     const rows = await rowsById(reader, table, columns, ids);
     return new Map(Array.from(rows, ([id, values]) => [id, new Map(columns.map((name, i) => [name, values[i]!]))]));

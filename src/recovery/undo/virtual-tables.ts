@@ -129,7 +129,7 @@ class SearchIndexPlanner {
     const isEqual = async (): Promise<boolean> => isSameIndex(historical.reader, live.reader, this.#table);
     if (this.isExact) return (await isEqual()) ? undefined : this.#planRebuild();
     if (this.#hasChangedSource) return (await this.#isReplayable()) ? 'replay' : this.#planRebuild();
-    if (!this.#hasTriggersIntact || (await this.#isOutOfDate())) return this.#planRebuild();
+    if (!this.#hasTriggersIntact || (await this.#hasBecomeIncomplete())) return this.#planRebuild();
     const isSuspect = this.#matchesRestorePoint && (this.#isRequested || (await this.#areSourcesUnchanged()));
     return isSuspect && !(await isEqual()) ? this.#planRebuild() : undefined;
   }
@@ -192,10 +192,10 @@ class SearchIndexPlanner {
     if (triggers.some(trigger => tablesRead(result, table, trigger).length > 0)) return false;
     // Without an update trigger, the indexed values of a row may differ from its current ones.
     const knowsValues = this.#restoresMissingOnly || (this.#isRevert && has('update'));
-    return table.kind === 'contentless' || (knowsValues && !(await this.#isOutOfDate()));
+    return table.kind === 'contentless' || (knowsValues && !(await this.#hasBecomeIncomplete()));
   }
 
-  async #isOutOfDate(): Promise<boolean> {
+  async #hasBecomeIncomplete(): Promise<boolean> {
     const { historical, live } = this.#comparison;
     if (this.#table.kind !== 'external' || (await isCompleteIndex(live, this.#table)) !== false) return false;
     // An index that was already incomplete at the restore point is assumed to be intentionally partial.

@@ -44,7 +44,7 @@ export async function writeRows(server: TransferConnection, plan: UndoPlan): Pro
   const targets = new Map<UndoTable, (id: RowId) => RowId>();
   const tried = new Map(plan.missingRowTables.map(table => [table, RowIds.of(missingRows.restorableIds(table))]));
   for (const [table, ids] of tried) {
-    const target = await rowidsFor(plan, table, ids);
+    const target = await rowidMappingFor(plan, table, ids);
     targets.set(table, target);
     if (table.key.length === 0) await copyTable(server, plan, table);
     else await copyRows(server, plan, table, ids, 'IGNORE', target);
@@ -65,7 +65,7 @@ export async function writeRows(server: TransferConnection, plan: UndoPlan): Pro
 }
 
 /** Maps old rowids to new ones. Missing rows keep their hidden rowids if all are free, and are otherwise appended in order. */
-async function rowidsFor({ comparison }: UndoPlan, table: UndoTable, ids: RowIds): Promise<(id: RowId) => RowId> {
+async function rowidMappingFor({ comparison }: UndoPlan, table: UndoTable, ids: RowIds): Promise<(id: RowId) => RowId> {
   const { updated: taken } = await comparison.changes(table.owner);
   const all = table.hasImplicitRowid && taken.length > 0 ? [...ids] : [];
   if (!all.some(id => taken.has(id))) return id => id;

@@ -131,7 +131,7 @@ test('a changed file is detected after a symbolic link in its path gets a new ta
   await reports(active, /^$/);
 });
 
-test('a file that cannot be imported at a later start withdraws the machine until it is removed', async t => {
+test('after a restart, a machine cannot run the application until an invalid database file is removed', async t => {
   await using cluster = await start(t);
   fs.rmSync(cluster.fileOf(0));
   await importFiles(cluster.optionsOf(0));

@@ -104,7 +104,7 @@ export async function loadCredentials(source: S3KeySource): Promise<S3Keys> {
 }
 
 /** Splits `keys` off the options if it is a callback, which cannot be sent to another thread. */
-export function withoutKeySource<T extends { readonly keys?: S3Keys | S3KeySource | undefined }>(
+export function splitKeySource<T extends { readonly keys?: S3Keys | S3KeySource | undefined }>(
   options: T,
 ): [T, S3KeySource | undefined] {
   return typeof options.keys === 'function' ? [{ ...options, keys: undefined }, options.keys] : [options, undefined];

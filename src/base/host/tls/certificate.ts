@@ -16,11 +16,11 @@ const DER_TAG = {
   sequence: 0x30,
   set: 0x31,
 };
-const UTC_TIME = 0x17;
-const GENERALIZED_TIME = 0x18;
+const UTC_TIME_TAG = 0x17;
+const GENERALIZED_TIME_TAG = 0x18;
 const VERSION_3 = [0xa0, 0x03, DER_TAG.integer, 0x01, 0x02];
-const EXTENSIONS = 0xa3;
-const DNS_NAME = 0x82;
+const EXTENSIONS_TAG = 0xa3;
+const DNS_NAME_TAG = 0x82;
 
 function der(tag: number, ...parts: readonly (Uint8Array | readonly number[])[]): Buffer {
   const body = Buffer.concat(parts.map(part => Buffer.from(part)));
@@ -34,7 +34,7 @@ const COMMON_NAME = der(DER_TAG.id, [0x55, 0x04, 0x03]);
 const SUBJECT_ALTERNATIVE_NAME = der(DER_TAG.id, [0x55, 0x1d, 0x11]);
 const BASIC_CONSTRAINTS = der(DER_TAG.id, [0x55, 0x1d, 0x13]);
 /** The PKCS #8 header that precedes the 32 bytes of an Ed25519 private key. */
-const PKCS8_HEAD = Buffer.from('302e020100300506032b657004220420', 'hex');
+const PKCS8_HEADER = Buffer.from('302e020100300506032b657004220420', 'hex');
 
 /** The key that signs a certificate, and the name of its owner. */
 export interface Authority {
@@ -48,7 +48,7 @@ function extension(id: Buffer, isCritical: boolean, value: Buffer): Buffer {
 
 /** Derives a key pair and a self-signed certificate from a 32-byte seed. The result is deterministic. */
 export function createSelfSigned(seed: Uint8Array, name: string): KeyPair {
-  const key = createPrivateKey({ key: Buffer.concat([PKCS8_HEAD, seed]), format: 'der', type: 'pkcs8' });
+  const key = createPrivateKey({ key: Buffer.concat([PKCS8_HEADER, seed]), format: 'der', type: 'pkcs8' });
   return issueCertificate(key, name);
 }
 
@@ -63,14 +63,14 @@ export function issueCertificate(key: KeyObject, name: string, authority?: Autho
   serial[0] = (serial[0]! & 0x7f) | 0x01;
   const validity = der(
     DER_TAG.sequence,
-    der(UTC_TIME, Buffer.from('200101000000Z')),
-    der(GENERALIZED_TIME, Buffer.from('99991231235959Z')),
+    der(UTC_TIME_TAG, Buffer.from('200101000000Z')),
+    der(GENERALIZED_TIME_TAG, Buffer.from('99991231235959Z')),
   );
   const isAuthority = der(DER_TAG.sequence, authority === undefined ? der(DER_TAG.boolean, [0xff]) : []);
   const extensions = der(
     DER_TAG.sequence,
     extension(BASIC_CONSTRAINTS, true, isAuthority),
-    extension(SUBJECT_ALTERNATIVE_NAME, false, der(DER_TAG.sequence, der(DNS_NAME, Buffer.from(name)))),
+    extension(SUBJECT_ALTERNATIVE_NAME, false, der(DER_TAG.sequence, der(DNS_NAME_TAG, Buffer.from(name)))),
   );
   const body = der(
     DER_TAG.sequence,
@@ -81,7 +81,7 @@ export function issueCertificate(key: KeyObject, name: string, authority?: Autho
     validity,
     distinguishedName(name),
     publicKey,
-    der(EXTENSIONS, extensions),
+    der(EXTENSIONS_TAG, extensions),
   );
   const signature = sign(null, body, authority?.key ?? key);
   const certificate = der(DER_TAG.sequence, body, ED25519, der(DER_TAG.bits, [0], signature));

@@ -29,7 +29,7 @@ export class HttpsPort {
   #credentials: Credentials;
   #accept: AcceptStream | undefined = undefined;
   readonly #upgradeListener = (...[request, stream, head]: unknown[]): void =>
-    this.#upgrade(request as http.IncomingMessage, stream as tls.TLSSocket, head as Uint8Array);
+    this.#handleUpgrade(request as http.IncomingMessage, stream as tls.TLSSocket, head as Uint8Array);
 
   /** Throws DqliteError CONFIGURATION for certificates that cannot be used. */
   constructor(server: HttpsServer, files: CertificateFiles, logger: Logger) {
@@ -82,7 +82,7 @@ export class HttpsPort {
     this.#server.removeListener('upgrade', this.#upgradeListener);
   }
 
-  #upgrade({ url }: http.IncomingMessage, stream: tls.TLSSocket, head: Uint8Array): void {
+  #handleUpgrade({ url }: http.IncomingMessage, stream: tls.TLSSocket, head: Uint8Array): void {
     if (url !== UPGRADE_PATH) {
       // Node.js leaves upgrade requests to the listeners, so close the connection unless another listener exists.
       if (this.#server.listenerCount('upgrade') === 1) stream.destroy();

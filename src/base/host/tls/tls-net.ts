@@ -22,7 +22,7 @@ import { handshakeHint, handshakeErrorText } from './handshake-errors.ts';
 import { loadTls } from './node-tls.ts';
 
 /** The first byte of a TLS connection. No version of dqlite's protocol begins with it. */
-const TLS_HANDSHAKE = 0x16;
+const TLS_HANDSHAKE_BYTE = 0x16;
 const HANDSHAKE_TIMEOUT_MS = 10_000;
 /** The maximum number of concurrent TLS handshakes per listener. */
 const MAX_HANDSHAKES = 256;
@@ -62,7 +62,7 @@ export class TlsNet implements EncryptedNet {
         if (first === null) return socket.destroy();
         socket.setTimeout(0);
         socket.unshift(first);
-        if (first[0] === TLS_HANDSHAKE) return tlsServer.emit('connection', socket);
+        if (first[0] === TLS_HANDSHAKE_BYTE) return tlsServer.emit('connection', socket);
         handshakes.end(socket);
         return attach(new NodejsConnection(socket, { peer, outbox: this.#outbox }), accept);
       });

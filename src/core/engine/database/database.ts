@@ -52,7 +52,7 @@ interface WaitingResponse {
 }
 
 /** Delay an append only if more transactions than this wait for the lock. Running that many takes about one commit time. */
-const DELAY_ABOVE_QUEUED = 4;
+const APPEND_DELAY_QUEUE_THRESHOLD = 4;
 
 /** Holds a cold page while it is copied into a log entry. */
 const scratchPage = new Uint8Array(PAGE_SIZE);
@@ -111,7 +111,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     this.#engine = engine;
     this.store = new PageStore(engine.pool);
     this.changes = new ChangeHub(this.store);
-    this.changes.listen({ published: () => this.#proposeLater(), committed: () => this.#afterCommit() });
+    this.changes.listen({ published: () => this.#scheduleProposal(), committed: () => this.#afterCommit() });
     this.sharedReaders = new InProcessReaders(this.store, this.changes, () => engine.dropIfUnused(this));
     this.lock = new WriteLock(engine.clock, engine.options.busyTimeoutMs, engine.pause, () => engine.observer);
     this.barrier = new LockBarrier(this.store, engine.lockBarriers, version => this.#proposeWithoutDelay(version));
@@ -156,7 +156,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
 
   /** Whether the open batch should wait for the transactions in the lock's queue (design rules, "Shared commits"). */
   get expectsMoreWrites(): boolean {
-    const isBusy = this.lastRespondedEarly && this.lock.waiting > DELAY_ABOVE_QUEUED;
+    const isBusy = this.lastRespondedEarly && this.lock.waiting > APPEND_DELAY_QUEUE_THRESHOLD;
     return isBusy && this.#awaitedVersion <= this.proposedVersion && !this.hasBacklog;
   }
 
@@ -258,7 +258,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   }
 
   /** Schedules a proposal of the newest version. */
-  #proposeLater(): void {
+  #scheduleProposal(): void {
     if (this.store.openBatchPages * PAGE_SIZE >= BATCH_BYTES) {
       const batch = this.store.seal();
       this.#sealedBatches.push(batch);

@@ -15,7 +15,7 @@ import {
 } from '../../pages/index.ts';
 import type { PageMapping } from '../../pages/index.ts';
 import { encodeFork, type FramesCommand } from '../../disk-format/index.ts';
-import { databasesFullText, pageFileError, SqlError, catchSqlError } from '../../sqlite/index.ts';
+import { databasesFullMessage, pageFileError, SqlError, catchSqlError } from '../../sqlite/index.ts';
 import { databaseLocked, notLeader } from '../failure.ts';
 import type { EngineBase, DoneCallback, ProposedCommand, IncompatibilityKind } from '../interfaces.ts';
 import type { Permissions } from '../permissions.ts';
@@ -129,7 +129,7 @@ export class ForkManager {
       (sum, other) => sum + catalog.sizeWithPartsOf(other.source),
       0,
     );
-    if (!store.allowsSize(size + pendingPages)) throw new SqlError(SQLITE_FULL, databasesFullText(store));
+    if (!store.allowsSize(size + pendingPages)) throw new SqlError(SQLITE_FULL, databasesFullMessage(store));
     setHeaderPageCount(firstPage, size);
     // Without a new cookie, SQLite would keep using its cached schema of the target.
     setSchemaCookie(firstPage, store.schemaCookieAt(store.newest) + 1);
@@ -160,7 +160,7 @@ export class ForkManager {
     catalog.dropDormant(key);
     const target = catalog.open(key);
     target.changedIndex = index;
-    const obstacle = this.#withinMemoryLimit(source, pages => target.replaceByFork(pages, firstPage));
+    const obstacle = this.#withSourcePages(source, pages => target.replaceByFork(pages, firstPage));
     const fork = this.#proposedForks.get(index);
     this.#proposedForks.delete(index);
     if (fork !== undefined) this.#finish(fork, index);
@@ -171,7 +171,7 @@ export class ForkManager {
    * Calls `use` with the source's pages. If memory is short, first writes the pages to the page file, so that forks cannot
    * exhaust memory.
    */
-  #withinMemoryLimit(source: PageMapping, use: (pages: PageMapping) => IncompatibilityKind): IncompatibilityKind {
+  #withSourcePages(source: PageMapping, use: (pages: PageMapping) => IncompatibilityKind): IncompatibilityKind {
     const { pool, flusher } = this.#engine;
     const hasRoom = source.images.size <= 1 || pool.slabs.usedImages * PAGE_SIZE <= flusher.maxBytes;
     if (hasRoom || pool.file === undefined) return use(source);

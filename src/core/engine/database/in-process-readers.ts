@@ -48,11 +48,11 @@ export class InProcessReaders {
 
   remove(port: ReaderPort): void {
     if (!this.#ports.delete(port) || this.#ports.size > 0) return;
-    this.#stop();
+    this.#dropTable();
     this.#onLastRemoved();
   }
 
-  #stop(): void {
+  #dropTable(): void {
     this.#changes.unlisten(this.#listener);
     this.#table = undefined;
   }
@@ -61,7 +61,7 @@ export class InProcessReaders {
   close(): void {
     if (this.#table === undefined) return;
     this.#table.close();
-    this.#stop();
+    this.#dropTable();
     for (const port of this.#ports) port.close();
     this.#ports.clear();
   }

@@ -55,7 +55,7 @@ export class Proposer {
   #lastWasPart = false;
   /** If other databases have writes, the next part waits until this time, on the monotonic clock. */
   #nextPartAtMs = 0;
-  #timer: Timer | undefined = undefined;
+  #nextPartTimer: Timer | undefined = undefined;
   /** The timer that delays the next append to collect more transactions, or `over` once the delay has expired. */
   #delayTimer: Timer | 'over' | undefined = undefined;
 
@@ -116,8 +116,8 @@ export class Proposer {
     this.#proposals.drain();
     this.#isPartInFlight = false;
     this.#endDelay();
-    this.#timer?.cancel();
-    this.#timer = undefined;
+    this.#nextPartTimer?.cancel();
+    this.#nextPartTimer = undefined;
   }
 
   /** Records that an entry is committed. Returns its proposal if this leader executed it. */
@@ -199,7 +199,7 @@ export class Proposer {
     const slices: { readonly database: ReplicatedDatabase; readonly slice: BatchSlice }[] = [];
     const requeued: ReplicatedDatabase[] = [];
     let bytes = 0;
-    const part = this.#nextPart();
+    const part = this.#databaseWithDuePart();
     for (const database of part === undefined ? this.#queuedDatabases : [part]) {
       if (bytes >= APPEND_BYTES) break;
       if (part === undefined && database.isNextSlicePart) continue;
@@ -250,7 +250,7 @@ export class Proposer {
    * are proposed between parts, so they wait for at most one part. After a part, they get as much time as the part took to
    * commit.
    */
-  #nextPart(): ReplicatedDatabase | undefined {
+  #databaseWithDuePart(): ReplicatedDatabase | undefined {
     if (this.#isPartInFlight) return undefined;
     let next: ReplicatedDatabase | undefined;
     let isOtherWaiting = false;
@@ -262,8 +262,8 @@ export class Proposer {
     const { clock } = this.#engine;
     const leftMs = this.#nextPartAtMs - clock.monotonicMs();
     if (leftMs <= 0) return next;
-    this.#timer ??= clock.setTimer(Math.ceil(leftMs), () => {
-      this.#timer = undefined;
+    this.#nextPartTimer ??= clock.setTimer(Math.ceil(leftMs), () => {
+      this.#nextPartTimer = undefined;
       this.resume();
     });
     return undefined;

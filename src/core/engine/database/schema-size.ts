@@ -7,7 +7,7 @@ import { SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type SqlConnection } from '../../sqlite/index.ts';
 
 /** An upper estimate of the memory that SQLite uses for each byte of a CREATE statement. */
-const BYTES_PER_CHARACTER = 8;
+const MEMORY_PER_SQL_BYTE = 8;
 
 export class SchemaSizeLimiter {
   #bytes = 0;
@@ -19,7 +19,7 @@ export class SchemaSizeLimiter {
     this.#bytesUntilCheck -= length;
     if (this.#bytesUntilCheck <= 0) {
       this.#bytes = connection.schemaBytes;
-      this.#bytesUntilCheck = (maxBytes - this.#bytes) / BYTES_PER_CHARACTER;
+      this.#bytesUntilCheck = (maxBytes - this.#bytes) / MEMORY_PER_SQL_BYTE;
     }
     if (this.#bytes <= maxBytes) return undefined;
     const message = `the database schema uses more than ${maxBytes} bytes of memory (maxSchemaBytes): drop unused schema objects, or split the database`;

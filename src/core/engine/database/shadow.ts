@@ -54,14 +54,14 @@ export function readForComparison(
 
 export class ShadowConnection {
   readonly #store: PageStore;
-  readonly #view: VersionSelector;
+  readonly #versionSelector: VersionSelector;
   #connection: SqlConnection | undefined = undefined;
   #cache = newCache();
 
   /** `view` selects the version to run on. That version must have the committed schema whenever a statement runs. */
   constructor(store: PageStore, view: VersionSelector) {
     this.#store = store;
-    this.#view = view;
+    this.#versionSelector = view;
   }
 
   /** Repeats a read on this connection, and returns whether it produces the same `rows`. */
@@ -136,7 +136,7 @@ export class ShadowConnection {
     if (this.isOpen) return this.#connection!;
     this.#cache = newCache();
     this.#connection = new SqlConnection(sqlite, this.#store, 'shared');
-    this.#connection.selectVersion(this.#view);
+    this.#connection.selectVersion(this.#versionSelector);
     return this.#connection;
   }
 

@@ -65,7 +65,7 @@ export class SnapshotRestorer implements SnapshotSink {
   readonly #pool: PagePool;
   readonly #databases: DatabaseCatalog;
   /** Restored databases stay in memory until their total size exceeds this many pages. */
-  readonly #residentPages: number;
+  readonly #maxResidentPages: number;
   #restoredPages = 0;
   /** Names of the databases in the snapshot. */
   readonly keys: Set<string> = new Set();
@@ -74,7 +74,7 @@ export class SnapshotRestorer implements SnapshotSink {
   constructor(pool: PagePool, databases: DatabaseCatalog, residentBytes: number) {
     this.#pool = pool;
     this.#databases = databases;
-    this.#residentPages = residentBytes / PAGE_SIZE;
+    this.#maxResidentPages = residentBytes / PAGE_SIZE;
   }
 
   adopt(database: StoredDatabase): void {
@@ -85,7 +85,7 @@ export class SnapshotRestorer implements SnapshotSink {
   beginDatabase(name: Uint8Array, mainPages: number): void {
     this.#current = { key: bytesToKey(name), set: new WriteSet(this.#pool) };
     this.#restoredPages += mainPages;
-    if (this.#restoredPages <= this.#residentPages) this.#current.set.keepInMemory();
+    if (this.#restoredPages <= this.#maxResidentPages) this.#current.set.keepInMemory();
   }
 
   page(pageNumber: number, bytes: Uint8Array): void {

@@ -25,7 +25,7 @@ import {
   LOCK_BYTE_PAGE,
   PAGE_SIZE,
   setHeaderPageCount,
-  setFreePages,
+  setFreelist,
   setSchemaCookie,
   headerPageCount,
   toStoredForm,
@@ -37,7 +37,7 @@ import {
   type PageStore,
   type SharedVersion,
 } from '../../pages/index.ts';
-import { databasesFullText, pageFileError, transactionSizeError, SqlError } from '../../sqlite/index.ts';
+import { databasesFullMessage, pageFileError, transactionSizeError, SqlError } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database.ts';
 import { cannotShrinkError, clientClosed, databaseLocked } from '../failure.ts';
 import { checkFileIntegrity } from './file-check.ts';
@@ -197,7 +197,7 @@ export class Upload implements LockOwner {
     if (this.#isClosed) return clientClosed();
     const rejection = this.#options.writeRejection() ?? this.#options.permissionError();
     if (rejection !== undefined) return rejection;
-    if (!store.allowsSize(this.#headerPageCount)) return new SqlError(SQLITE_FULL, databasesFullText(store));
+    if (!store.allowsSize(this.#headerPageCount)) return new SqlError(SQLITE_FULL, databasesFullMessage(store));
     if ((replacesContent ? this.#headerPageCount : size) < store.size && !store.mayShrink) return cannotShrinkError();
     if (replacesContent) return undefined;
     if (this.#lastWritten !== undefined) {
@@ -245,15 +245,15 @@ export class Upload implements LockOwner {
   /** Checks the integrity of the complete file, and then publishes it. */
   #checkAndPublish(file: SharedVersion, done: DoneCallback): void {
     const { runners, clock } = this.#options;
-    if (runners?.isAvailable !== true) return this.#publishAll(done);
-    const checked: DoneCallback = error => (error === undefined ? this.#publishAll(done) : done(error));
+    if (runners?.isAvailable !== true) return this.#publishFinalTransaction(done);
+    const checked: DoneCallback = error => (error === undefined ? this.#publishFinalTransaction(done) : done(error));
     checkFileIntegrity(runners, file, clock.wallMs(), checked);
   }
 
   // --- Transactions ---------------------------------------------------------------------------------------------
 
   /** Calls `write` under the write lock, and calls back when the version that it publishes is committed. */
-  #whenLocked(size: number, done: DoneCallback, write: (database: ReplicatedDatabase) => void): void {
+  #publishUnderLock(size: number, done: DoneCallback, write: (database: ReplicatedDatabase) => void): void {
     // Look up the database again, because it may have been dropped while it was empty and unused.
     let database: ReplicatedDatabase;
     try {
@@ -292,8 +292,8 @@ export class Upload implements LockOwner {
   }
 
   /** Publishes the final transaction, which makes the file the content of the database. */
-  #publishAll(done: DoneCallback): void {
-    this.#whenLocked(this.#receivedPages, done, database => {
+  #publishFinalTransaction(done: DoneCallback): void {
+    this.#publishUnderLock(this.#receivedPages, done, database => {
       const { store, changes } = database;
       // The new schema needs a new cookie. Otherwise SQLite would keep using its cached schema.
       setSchemaCookie(this.#stagedPages!.firstPage!, store.schemaCookieAt(store.newest) + 1);
@@ -303,7 +303,7 @@ export class Upload implements LockOwner {
   }
 
   #publishAsFreePages(chunk: Uint8Array, done: DoneCallback): void {
-    this.#whenLocked(this.#receivedPages + CHUNK_PAGES, done, database => {
+    this.#publishUnderLock(this.#receivedPages + CHUNK_PAGES, done, database => {
       const { store } = database;
       const set = store.begin();
       set.keepInMemory();
@@ -337,7 +337,7 @@ export class Upload implements LockOwner {
     const first = set.firstPage!;
     writeEmptyFirstPage(first, 0);
     setSchemaCookie(first, store.schemaCookieAt(store.newest));
-    setFreePages(first, this.#trunkPage, this.#freePageCount);
+    setFreelist(first, this.#trunkPage, this.#freePageCount);
     setHeaderPageCount(first, this.#receivedPages);
   }
 }

@@ -51,9 +51,9 @@ export class WriteGroup implements LockOwner {
   readonly #sqlite: Sqlite;
   readonly #options: EngineOptions;
   readonly #connection: SqlConnection;
-  readonly #begin: SqlStatement;
-  readonly #commit: SqlStatement;
-  readonly #rollback: SqlStatement;
+  readonly #beginStatement: SqlStatement;
+  readonly #commitStatement: SqlStatement;
+  readonly #rollbackStatement: SqlStatement;
   readonly #statements: GroupStatements;
   #results: GroupedWrite[] = [];
   /** The newest version when the group began. */
@@ -67,9 +67,9 @@ export class WriteGroup implements LockOwner {
     this.#options = options;
     this.#connection = new SqlConnection(sqlite, database.store, 'shared');
     this.#connection.selectVersion('newest');
-    this.#begin = this.#connection.prepareInternal('BEGIN IMMEDIATE');
-    this.#commit = this.#connection.prepareInternal('COMMIT');
-    this.#rollback = this.#connection.prepareInternal('ROLLBACK');
+    this.#beginStatement = this.#connection.prepareInternal('BEGIN IMMEDIATE');
+    this.#commitStatement = this.#connection.prepareInternal('COMMIT');
+    this.#rollbackStatement = this.#connection.prepareInternal('ROLLBACK');
     this.#statements = new GroupStatements(this.#connection, database, options);
   }
 
@@ -99,8 +99,8 @@ export class WriteGroup implements LockOwner {
     const { file } = this.#connection;
     file.published = 0;
     // Reset the time limit, because a read that ran after the last member may have exceeded it.
-    const code = this.#sqlite.withTimeLimits(this.#options, () => this.#commit.step());
-    this.#commit.reset();
+    const code = this.#sqlite.withTimeLimits(this.#options, () => this.#commitStatement.step());
+    this.#commitStatement.reset();
     if (code !== SQLITE_DONE) {
       this.#rollBack();
       return;
@@ -134,8 +134,8 @@ export class WriteGroup implements LockOwner {
     this.#baseVersion = store.newest;
     this.#statements.onGroupBegin();
     this.#connection.file.hasWritePermit = true;
-    const code = this.#begin.step();
-    this.#begin.reset();
+    const code = this.#beginStatement.step();
+    this.#beginStatement.reset();
     if (code !== SQLITE_DONE) {
       this.#connection.file.hasWritePermit = false;
       lock.release(this);
@@ -147,8 +147,8 @@ export class WriteGroup implements LockOwner {
 
   #rollBack(): void {
     if (!this.#connection.autocommit) {
-      this.#rollback.step();
-      this.#rollback.reset();
+      this.#rollbackStatement.step();
+      this.#rollbackStatement.reset();
     }
     this.#connection.endLeftoverRead();
     const results = this.#end();

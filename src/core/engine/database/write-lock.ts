@@ -42,7 +42,7 @@ export type PauseReason = 'backlog' | 'handover';
 export class WriteLock {
   readonly #clock: Clock;
   readonly #timeoutMs: number;
-  readonly #pause: LongStepPause;
+  readonly #longStepPause: LongStepPause;
   readonly #queue = new Queue<LockWaiter>();
   #owner: LockOwner | undefined = undefined;
   /** When the owner got the lock, on the monotonic clock. */
@@ -62,7 +62,7 @@ export class WriteLock {
     this.#observer = observer;
     this.#clock = clock;
     this.#timeoutMs = timeoutMs;
-    this.#pause = pause;
+    this.#longStepPause = pause;
   }
 
   get owner(): LockOwner | undefined {
@@ -174,7 +174,7 @@ export class WriteLock {
     this.#isGranting = true;
     try {
       while (this.#owner === undefined && this.#pauseReasons.size === 0 && this.#queue.length > 0) {
-        if (this.#pause.isActive) {
+        if (this.#longStepPause.isActive) {
           this.#postponeGrant();
           break;
         }
@@ -197,7 +197,7 @@ export class WriteLock {
   #postponeGrant(): void {
     if (this.#isGrantPostponed) return;
     this.#isGrantPostponed = true;
-    this.#pause.whenResumed(() => {
+    this.#longStepPause.whenResumed(() => {
       this.#isGrantPostponed = false;
       this.#grant();
     });

@@ -83,7 +83,7 @@ interface RunnerQuery {
 
 export class LiveQueries {
   readonly #engine: LiveEngine;
-  readonly #groups = new Map<ReplicatedDatabase, DatabaseQueries>();
+  readonly #queriesByDatabase = new Map<ReplicatedDatabase, DatabaseQueries>();
   /** The queries that must run, in order. */
   readonly #dueQueries = new Set<LiveQuery>();
   /** The queries that wait for a runner. Live queries use one runner at a time, which leaves another for ordinary reads. */
@@ -114,7 +114,7 @@ export class LiveQueries {
     }
     const values = parameters.bytes.subarray(parameters.start);
     const key = `${Number(strictNames)}${parameters.schema}${bytesToKey(sql)}\0${bytesToKey(values)}`;
-    let query = this.#groups.get(database)?.queries.get(key);
+    let query = this.#queriesByDatabase.get(database)?.queries.get(key);
     if (query === undefined) rejectClockUse(sql);
     const bytes = SUBSCRIBER_OVERHEAD_BYTES + (query === undefined ? queryBytes(key) : 0);
     if (this.#subscriptionBytes + bytes > MAX_MEMORY_BYTES) {
@@ -125,7 +125,7 @@ export class LiveQueries {
     if (query === undefined) {
       // Copy the bytes, because a view would keep the whole receive buffer alive.
       const request = executionRequest(toSqlSource(new Uint8Array(sql), strictNames), 'query', parameters.copy());
-      query = new LiveQuery(this.#groupOf(database), key, request);
+      query = new LiveQuery(this.#queriesOf(database), key, request);
       query.group.queries.set(key, query);
     }
     const shared = query;
@@ -133,8 +133,8 @@ export class LiveQueries {
     return { next: () => this.#requestNext(shared, subscriber), close: () => this.#unsubscribe(shared, subscriber) };
   }
 
-  #groupOf(database: ReplicatedDatabase): DatabaseQueries {
-    const known = this.#groups.get(database);
+  #queriesOf(database: ReplicatedDatabase): DatabaseQueries {
+    const known = this.#queriesByDatabase.get(database);
     if (known !== undefined) return known;
     const listener: ChangeListener = {
       committed: change => this.#onCommit(group, change),
@@ -142,7 +142,7 @@ export class LiveQueries {
     };
     const group: DatabaseQueries = { database, queries: new Map(), watchers: new PageWatchers(), listener };
     database.changes.listen(listener);
-    this.#groups.set(database, group);
+    this.#queriesByDatabase.set(database, group);
     return group;
   }
 
@@ -174,7 +174,7 @@ export class LiveQueries {
     queries.delete(query.key);
     if (queries.size > 0) return;
     database.changes.unlisten(listener);
-    this.#groups.delete(database);
+    this.#queriesByDatabase.delete(database);
   }
 
   // --- Commits --------------------------------------------------------------------------------------------------
@@ -209,7 +209,7 @@ export class LiveQueries {
 
   /** Resumes runs after a snapshot is installed. They are suspended during the installation, when the data matches no log index. */
   resume(): void {
-    if (this.#groups.size > 0) this.#schedule();
+    if (this.#queriesByDatabase.size > 0) this.#schedule();
   }
 
   #schedule(): void {

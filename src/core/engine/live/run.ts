@@ -22,8 +22,8 @@ import { bytesToKey } from '../text/sql-text.ts';
 
 /** The size limit for a result. It is low because every change resends the result, and the main thread computes its digest. */
 const MAX_RESULT_BYTES = 8 * 1024 * 1024;
-const MARKER_BYTES = 8;
-const NO_CHANGES = { totalChanges: 0 };
+const END_MARKER_BYTES = 8;
+const ZERO_CHANGE_COUNTERS = { totalChanges: 0 };
 
 export interface LiveRunEngine {
   readonly options: EngineOptions;
@@ -78,7 +78,7 @@ export function runOnMainThread(
   const { statement, reader, encoder, maxValueBytes, needsRunner } = read;
   const mayMove = readRunners?.isAvailable === true;
   const readSet = new ReadSet();
-  const meter = new StatementMeter(statistics, database.key, request, NO_CHANGES);
+  const meter = new StatementMeter(statistics, database.key, request, ZERO_CHANGE_COUNTERS);
   let hasFailed = true;
   let hasEnded = false;
   reader.busy = true;
@@ -132,7 +132,7 @@ export function runOnRunner(
 ): () => void {
   // Pass 0 as the current time, because a query that reads the clock is rejected anyway.
   const job = { ...readJobOf(request, true, 0), recordsReads: true };
-  const meter = new StatementMeter(statistics, database.key, request, NO_CHANGES);
+  const meter = new StatementMeter(statistics, database.key, request, ZERO_CHANGE_COUNTERS);
   const read = readRunners!.start(job, new DatabaseImage(database), meter);
   const writer = new ByteWriter();
   const take = (): LiveResult | undefined => {
@@ -167,7 +167,7 @@ function resultOf(messages: Uint8Array, { pages, usedClock }: ReadDependencies, 
   parser.push(messages);
   const writer = new ByteWriter(messages.length);
   for (let frame = parser.next(); frame !== undefined; frame = parser.next()) {
-    writer.raw(frame.body.subarray(writer.offset === 0 ? 0 : columnBytes(frame.body), -MARKER_BYTES));
+    writer.raw(frame.body.subarray(writer.offset === 0 ? 0 : columnBytes(frame.body), -END_MARKER_BYTES));
   }
   writeRowsEnd(writer, true);
   const rows = writer.copy();

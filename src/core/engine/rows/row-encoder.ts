@@ -79,7 +79,7 @@ export class RowEncoder implements RowWriter {
   /** How the declared type of each column changes its values. */
   #declaredKinds: DeclaredKind[] = [];
   /** The encoded column names and, with `#storedValues`, declared types. Every message begins with them. */
-  #columns: Uint8Array = new Uint8Array(0);
+  #encodedColumns: Uint8Array = new Uint8Array(0);
 
   constructor(statement: SqlStatement, maxRowBytes: number) {
     this.#statement = statement;
@@ -115,12 +115,12 @@ export class RowEncoder implements RowWriter {
     }
     const writer = new ByteWriter();
     writeColumns(writer, names, types);
-    this.#columns = writer.copy();
+    this.#encodedColumns = writer.copy();
   }
 
   begin(writer: ByteWriter): number {
     const start = beginMessage(writer, responseType.rows, this.#storedValues ? STORED_ROWS_SCHEMA : 0);
-    writer.raw(this.#columns);
+    writer.raw(this.#encodedColumns);
     return start;
   }
 

@@ -33,14 +33,14 @@ import { failureOf, type RunnerClock } from './runner-clock.ts';
 import { needsDedicatedConnection, type RunnerStore } from './runner-store.ts';
 import { isMaintenance, timeLimitOf } from './time-limit.ts';
 import type { RunAction, StepResult, TransactionAction, WriteSettings } from './write-messages.ts';
-import { beginStatement, setQuerying } from './write-meter.ts';
+import { reportStatementOffset, setQuerying } from './write-meter.ts';
 
 /** SQLite's default cache size. Only a thread's first open transaction gets a larger cache, so that all fit in its heap. */
 const SMALL_CACHE_KIB = 2000;
 
 const MOVED_TO_WORKER_MESSAGE = 'this transaction has moved to a worker thread because of a long statement';
 
-const NO_COUNTERS = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
+const ZERO_COUNTERS = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
 
 interface TransactionHost {
   readonly sqlite: Sqlite;
@@ -102,7 +102,7 @@ export class HostedTransaction {
     }
     if (reply.hasMore !== true) this.#endQuery();
     const connection = this.#connection;
-    const counters = connection === undefined ? NO_COUNTERS : countersOf(connection);
+    const counters = connection === undefined ? ZERO_COUNTERS : countersOf(connection);
     const isOpen = !this.#mustRollBack && connection?.autocommit === false;
     const flags = connection?.flags ?? 0;
     // Reject page writes to skip SQLite's rollback, because a failed transaction's pages are never read again.
@@ -127,10 +127,10 @@ export class HostedTransaction {
         }
         return;
       case 'run':
-        return this.#run(action, (this.#job = action.job ?? this.#job!), reply);
+        return this.#compileAndRun(action, (this.#job = action.job ?? this.#job!), reply);
       case 'more':
         // A query that uses random() is repeatable only in its first chunk, because other connections share the generator.
-        return this.#fill(reply, (this.#query!.rows.cursor.statement.sqlFlags & STMT_RANDOM) === 0);
+        return this.#readChunk(reply, (this.#query!.rows.cursor.statement.sqlFlags & STMT_RANDOM) === 0);
       case 'close':
         this.#mustRollBack = true;
     }
@@ -159,11 +159,11 @@ export class HostedTransaction {
   }
 
   /** Compiles and runs the client's next statement. Throws SqlError. */
-  #run(action: RunAction, job: ReadJob, reply: StepReply): void {
+  #compileAndRun(action: RunAction, job: ReadJob, reply: StepReply): void {
     const connection = this.#connection!;
     const { mode, offset, mayHaveTail } = action;
     const kind = statementKind(job.sql, offset);
-    beginStatement(this.#progressCounters, offset);
+    reportStatementOffset(this.#progressCounters, offset);
     connection.flags = action.flags;
     connection.loadCounters(action.counters);
     const compiled = compile(connection, job, offset, false);
@@ -254,10 +254,10 @@ export class HostedTransaction {
     this.#query = { rows, maxMs, wallMs: timeAndSeed.wallMs, computedMs: 0 };
     setQuerying(this.#progressCounters, true);
     bindParameters(statement, requestOf(job, mode));
-    this.#host.sqlite.withTimeAndSeed(timeAndSeed, () => this.#fill(reply, true));
+    this.#host.sqlite.withTimeAndSeed(timeAndSeed, () => this.#readChunk(reply, true));
   }
 
-  #fill(reply: StepReply, isRepeatable: boolean): void {
+  #readChunk(reply: StepReply, isRepeatable: boolean): void {
     const { sqlite, clock, settings } = this.#host;
     const query = this.#query!;
     const { cursor } = query.rows;

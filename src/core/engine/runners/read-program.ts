@@ -70,7 +70,7 @@ class ReadProgram {
       if (request.kind === 'run' && request.start?.explains !== undefined) {
         this.#explain(job, Math.min(request.maxMs || Infinity, EXPLAIN_TIMEOUT_MS), request.start);
       } else if (request.kind === 'run') {
-        this.#run(job, request.maxMs, request.start);
+        this.#sendNextChunk(job, request.maxMs, request.start);
       } else {
         this.#endJob(job);
         this.#send({ kind: 'dropped' });
@@ -87,7 +87,7 @@ class ReadProgram {
     }
   }
 
-  #run(number: number, maxMs: number, start: ReadStart | undefined): void {
+  #sendNextChunk(number: number, maxMs: number, start: ReadStart | undefined): void {
     const startMs = this.#clock.begin(number);
     if (start !== undefined) {
       this.#clock.wallMs = start.wallMs;

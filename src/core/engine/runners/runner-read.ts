@@ -10,7 +10,7 @@ import { UnreadResponse, type UnreadResponses } from '../unread.ts';
 import type { ReadJob, ReadStart } from './read-messages.ts';
 
 /** The number of chunks buffered for a client that reads slowly. */
-const MAX_CHUNKS = 2;
+const MAX_BUFFERED_CHUNKS = 2;
 /** After a chunk larger than this, the next one is produced only when the client has consumed this one. */
 const LARGE_CHUNK_BYTES = 1024 * 1024;
 
@@ -67,7 +67,7 @@ export class RunnerRead<Version = PinnedVersion> {
   #isComplete = false;
   #failure: SqlError | undefined = undefined;
   #isClosed = false;
-  #onFilled: (() => void) | undefined = undefined;
+  #onCanFill: (() => void) | undefined = undefined;
 
   constructor(jobNumber: number, job: ReadJob, version: Version, scheduler: ReadScheduler<Version>) {
     this.jobNumber = jobNumber;
@@ -92,7 +92,7 @@ export class RunnerRead<Version = PinnedVersion> {
   /** Calls back, possibly synchronously, once `canFill` is true. */
   whenCanFill(callback: () => void): void {
     if (this.canFill) return callback();
-    this.#onFilled = callback;
+    this.#onCanFill = callback;
     this.requestChunk();
   }
 
@@ -110,7 +110,7 @@ export class RunnerRead<Version = PinnedVersion> {
   /** Requests the next chunk, unless enough are already buffered. */
   requestChunk(): void {
     const isOver = this.#isClosed || this.#isComplete || this.#failure !== undefined;
-    const isBufferFull = this.#chunks.length >= MAX_CHUNKS || this.#unread.bytes > LARGE_CHUNK_BYTES;
+    const isBufferFull = this.#chunks.length >= MAX_BUFFERED_CHUNKS || this.#unread.bytes > LARGE_CHUNK_BYTES;
     if (isOver || this.#isChunkRequested || isBufferFull) return;
     this.#isChunkRequested = true;
     this.#scheduler.scheduleChunk(this);
@@ -172,8 +172,8 @@ export class RunnerRead<Version = PinnedVersion> {
   }
 
   #wake(): void {
-    const waiting = this.#onFilled;
-    this.#onFilled = undefined;
+    const waiting = this.#onCanFill;
+    this.#onCanFill = undefined;
     waiting?.();
   }
 }

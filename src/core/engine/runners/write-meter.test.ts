@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { IO_COUNTER_SLOT } from '../../sqlite/index.ts';
-import { beginStatement, newProgressCounters, decodeWriteProgress } from './write-meter.ts';
+import { reportStatementOffset, newProgressCounters, decodeWriteProgress } from './write-meter.ts';
 
 test('progress is estimated for both passes of a VACUUM, but not for other statements', () => {
   const sql = encodeUtf8('VACUUM; CREATE UNIQUE INDEX i ON t (a)');
@@ -17,7 +17,7 @@ test('progress is estimated for both passes of a VACUUM, but not for other state
     [fractionAt(0, 0), fractionAt(200, 0), fractionAt(600, 200), fractionAt(900, 500)],
     [0, 0.25, 0.75, 1],
   );
-  beginStatement(meter, 'VACUUM;'.length);
+  reportStatementOffset(meter, 'VACUUM;'.length);
   const { statement, fraction } = decodeWriteProgress(meter, sql, 100);
   assert.deepEqual([statement, fraction], ['CREATE INDEX', undefined]);
 });

@@ -22,11 +22,11 @@ const QUERYING_SLOT = OFFSET_SLOT + 1;
 
 export function newProgressCounters(offset: number): Uint32Array {
   const meter = new Uint32Array(new SharedArrayBuffer(4 * (QUERYING_SLOT + 1)));
-  beginStatement(meter, offset);
+  reportStatementOffset(meter, offset);
   return meter;
 }
 
-export function beginStatement(meter: Uint32Array, offset: number): void {
+export function reportStatementOffset(meter: Uint32Array, offset: number): void {
   Atomics.store(meter, OFFSET_SLOT, offset);
 }
 

@@ -46,7 +46,7 @@ import type {
   WriteResult,
   WriteStart,
 } from './write-messages.ts';
-import { beginStatement } from './write-meter.ts';
+import { reportStatementOffset } from './write-meter.ts';
 
 /** The thread's entry point. The first message is always `begin`. */
 export const main: ThreadMain = (port, host) => {
@@ -85,9 +85,9 @@ class WriteProgram {
     const startMs = this.#clock.begin(job);
     try {
       const result = this.#sqlite.run(() => {
-        if ('action' in start) return this.#step(start, maxMs);
+        if ('action' in start) return this.#runTransactionStep(start, maxMs);
         const done = this.#sqlite.withTimeLimits({ maxStepMs: maxMs, timeoutScope: 'pages' }, () =>
-          this.#run(start, maxMs),
+          this.#runWrite(start, maxMs),
         );
         return { ...done, computedMs: this.#clock.monotonicMs() - startMs };
       });
@@ -99,7 +99,7 @@ class WriteProgram {
     }
   }
 
-  #step({ transaction: number, action }: TransactionStep, maxMs: number): StepResult {
+  #runTransactionStep({ transaction: number, action }: TransactionStep, maxMs: number): StepResult {
     const transactions = this.#transactions;
     if (action.kind === 'replay' && action.opens !== undefined) {
       const { pages } = action.opens;
@@ -112,7 +112,7 @@ class WriteProgram {
     return result;
   }
 
-  #run(start: WriteStart, maxMs: number): Omit<WriteResult, 'computedMs'> {
+  #runWrite(start: WriteStart, maxMs: number): Omit<WriteResult, 'computedMs'> {
     this.#clock.wallMs = start.wallMs;
     this.#sqlite.vfs.ioCounters = start.meter;
     const store = new RunnerStore(start, this.#host, this.#spareBuffers);
@@ -125,7 +125,7 @@ class WriteProgram {
       connection = store.connect(this.#sqlite);
       connection.flags = start.flags;
       do {
-        isRefused = !this.#runOne(connection, start, progress);
+        isRefused = !this.#runNextStatement(connection, start, progress);
       } while (!isRefused && !connection.autocommit);
       // Decline a transaction that changed settings, except `defer_foreign_keys`, which SQLite resets itself.
       const changed = (connection.flags ^ start.flags) & ~FLAG_DEFER_FOREIGN_KEYS;
@@ -155,13 +155,13 @@ class WriteProgram {
   }
 
   /** Runs the next statement. Returns false if it needs the client's dedicated connection. Throws SqlError. */
-  #runOne(connection: SqlConnection, start: WriteStart, progress: WriteProgress): boolean {
+  #runNextStatement(connection: SqlConnection, start: WriteStart, progress: WriteProgress): boolean {
     const { sql, mode, isTransaction } = start;
     // All statements share one time limit.
     const restMs = (): number =>
       this.#deadlineMs === Infinity ? 0 : Math.max(1, this.#deadlineMs - this.#clock.monotonicMs());
     const offset = progress.tail;
-    beginStatement(start.meter, offset);
+    reportStatementOffset(start.meter, offset);
     const kind = statementKind(sql, offset);
     const compiled = this.#sqlite.withTimeLimits({ maxStepMs: restMs() }, () =>
       compile(connection, start, offset, false),

@@ -144,7 +144,7 @@ export class ClientState implements ClientCounters {
     const callback = meter?.wrapSendable(sendable) ?? sendable;
     const isPrivate = this.optimistic !== undefined && version === 0;
     if (this.isLocal || isPrivate) callback(undefined);
-    else if (!this.#isLocked) this.database.whenSendable(version, isCreator, callback);
+    else if (!this.#transactionHoldsLock) this.database.whenSendable(version, isCreator, callback);
     else {
       if (version > this.database.store.committed) this.database.lastRespondedEarly = false;
       this.#confirmation().whenSendable(version, callback);
@@ -167,17 +167,19 @@ export class ClientState implements ClientCounters {
   /** Decides which responses may be sent early. Defined only while the transaction holds the lock on an uncommitted version. */
   get earlyResponses(): EarlyResponses | undefined {
     const { newest, committed } = this.database.store;
-    return newest !== committed && this.#isLocked ? (this.#earlyResponses ??= new EarlyResponses(this)) : undefined;
+    return newest !== committed && this.#transactionHoldsLock
+      ? (this.#earlyResponses ??= new EarlyResponses(this))
+      : undefined;
   }
 
   /** If the client holds the lock, raises the lock barrier and confirms leadership while the response is in transit. */
   requestEnded(): void {
-    if (!this.#isLocked) return;
+    if (!this.#transactionHoldsLock) return;
     this.database.barrier.raise();
     if (this.#lockConfirmation === undefined) this.#confirmation().start();
   }
 
-  get #isLocked(): boolean {
+  get #transactionHoldsLock(): boolean {
     return this.inTransaction && this.ownsWriteLock;
   }
 
@@ -385,7 +387,7 @@ class LockConfirmation {
   readonly #database: ReplicatedDatabase;
   /** The database's `proposedVersion` when the request that took the lock started. */
   readonly #proposedBefore: number;
-  #hasPassedBarrier = false;
+  #hasPassedReadBarrier = false;
   /** The responses that wait for the running read barrier. Undefined if none is running. */
   #waitingResponses: DoneCallback[] | undefined = undefined;
 
@@ -396,7 +398,7 @@ class LockConfirmation {
   }
 
   get #isConfirmed(): boolean {
-    return this.#hasPassedBarrier || this.#database.acknowledgedVersion > this.#proposedBefore;
+    return this.#hasPassedReadBarrier || this.#database.acknowledgedVersion > this.#proposedBefore;
   }
 
   /** Starts a read barrier before any response needs it, unless a pending commit will confirm leadership. */
@@ -425,7 +427,7 @@ class LockConfirmation {
     this.#waitingResponses = waiting;
     this.#engine.whenSendable(error => {
       this.#waitingResponses = undefined;
-      this.#hasPassedBarrier = error === undefined;
+      this.#hasPassedReadBarrier = error === undefined;
       for (const confirmed of waiting) confirmed(error);
     });
   }

@@ -90,7 +90,7 @@ export class DedicatedStatements implements LockContinuation {
       this.#response.dependOnCommitted();
     }
     const startMs = clock.monotonicMs();
-    while (this.#runOne() === 'next') {
+    while (this.#runNextStatement() === 'next') {
       if (clock.monotonicMs() - startMs < SLICE_MS) continue;
       // Yield to other clients between the statements of a long script.
       clock.defer(() => this.#response.whenReady(() => this.#response.guard(() => this.run())));
@@ -109,7 +109,7 @@ export class DedicatedStatements implements LockContinuation {
     return this.#movedWrite.interrupt();
   }
 
-  #runOne(): NextAction {
+  #runNextStatement(): NextAction {
     const client = this.#client;
     const response = this.#response;
     const { mode, sql } = this.#request;
@@ -124,7 +124,7 @@ export class DedicatedStatements implements LockContinuation {
       this.#movedWrite.movedTransaction.run(kind);
       return 'stop';
     }
-    if (this.#movedWrite.mayCompileOnRunner) return this.#runUncompiled(kind);
+    if (this.#movedWrite.mayCompileOnRunner) return this.#compileOnRunner(kind);
     if (client.engine.pause.isActive && !isTransactionControl({ kind })) {
       // Wait for the pause to end, then resume on this connection. Restarting on a shared connection would compile the long
       // SQL string and block the thread again.
@@ -251,7 +251,7 @@ export class DedicatedStatements implements LockContinuation {
   }
 
   /** Hands a long SQL string to another thread, which compiles and runs it. Throws SqlError. */
-  #runUncompiled(kind: StatementKind): NextAction {
+  #compileOnRunner(kind: StatementKind): NextAction {
     const { database, engine, level } = this.#client;
     const rejection =
       engine.writeRejection() ??

@@ -64,7 +64,7 @@ export class EarlyResponses {
 
   /** Returns whether the response to a successful write may be sent now. The client's counters must be up to date. */
   allowsWrite(statement: SqlStatement, request: ExecutionRequest, rows: ByteWriter | undefined): boolean {
-    this.#record(request);
+    this.#recordWrite(request);
     if (this.#sawOnlyCommittedPages(statement)) return true;
     if (!this.#replayWrites(this.#writes.length - 1)) return false;
     const client = this.#client;
@@ -84,7 +84,7 @@ export class EarlyResponses {
     return connection.file.newestSeenVersion <= this.#client.database.store.committed;
   }
 
-  #record(request: ExecutionRequest): void {
+  #recordWrite(request: ExecutionRequest): void {
     const { sql, key, strictNames, mode, parameters } = request;
     if (this.#writes.length === MAX_WRITES || sql.length + (parameters?.bytes.length ?? 0) > MAX_WRITE_BYTES) return;
     this.#writes.push(executionRequest({ sql: sql.slice(), key, strictNames }, mode, parameters?.copy(), request));

@@ -32,7 +32,7 @@ export class LockWait implements LockWaiter {
   readonly #client: ClientState;
   readonly #request: ExecutionRequest;
   readonly #response: PendingResponse;
-  readonly #work: LockContinuation;
+  readonly #continuation: LockContinuation;
   #pendingWrite: QueuedWrite | undefined = undefined;
   /** The deadline, if the client has set its own lock timeout. */
   #clientDeadlineMs = 0;
@@ -46,7 +46,7 @@ export class LockWait implements LockWaiter {
     this.#client = client;
     this.#request = request;
     this.#response = response;
-    this.#work = work;
+    this.#continuation = work;
   }
 
   /** Requests the lock, and returns whether it was granted immediately. A later grant calls `LockContinuation.lockGranted`. */
@@ -82,8 +82,8 @@ export class LockWait implements LockWaiter {
     const write = this.#pendingWrite!;
     this.#pendingWrite = undefined;
     this.#response.transitionTo('running');
-    if (this.#client.engine.sqlite.broken !== undefined) this.#work.restart();
-    else this.#response.guard(() => this.#work.lockGranted(write));
+    if (this.#client.engine.sqlite.broken !== undefined) this.#continuation.restart();
+    else this.#response.guard(() => this.#continuation.lockGranted(write));
   }
 
   expired(): void {

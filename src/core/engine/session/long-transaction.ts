@@ -50,7 +50,7 @@ export class LongTransaction implements RunnerTransaction {
   /** Whether a runner has the transaction open, or is about to open it. */
   #isOpenOnRunner = false;
   /** The last request sent to the runner. The runner keeps it, so later statements of that request need not resend it. */
-  #job: ReadJob | undefined = undefined;
+  #lastSentJob: ReadJob | undefined = undefined;
   #cpuTimeMs = 0;
   /** Whether a statement has run longer than the main thread's time limit. */
   #hasSlowStatement = false;
@@ -89,7 +89,7 @@ export class LongTransaction implements RunnerTransaction {
   }
 
   report(): WriteReport | undefined {
-    return this.#job && this.pages.report(this.#job.sql);
+    return this.#lastSentJob && this.pages.report(this.#lastSentJob.sql);
   }
 
   /** Queues a step for the runner. Calls back once and asynchronously, unless the step is canceled. */
@@ -180,7 +180,7 @@ export class LongTransaction implements RunnerTransaction {
       transaction: this,
       // Moving to a runner must not shorten the time limit.
       maxMs: maxStatementMs === 0 || maxStepMs === 0 ? 0 : Math.max(maxStatementMs, maxStepMs),
-      start: () => ({ transaction: this.#transactionNumber, action: this.#start(step.action) }),
+      start: () => ({ transaction: this.#transactionNumber, action: this.#actionToSend(step.action) }),
       done: result => this.#onStepDone(step, result),
       failed: error => this.threadLost(error),
     };
@@ -189,14 +189,14 @@ export class LongTransaction implements RunnerTransaction {
     this.#runners.start(write);
   }
 
-  #start(action: TransactionAction): TransactionAction {
+  #actionToSend(action: TransactionAction): TransactionAction {
     if (action.kind === 'replay' && !this.#isOpenOnRunner) {
       this.#isOpenOnRunner = true;
       return { ...action, opens: { pages: this.pages.shareVersion(0), needsBegin: this.#record.needsBegin } };
     }
     if (action.kind !== 'run') return action;
-    if (action.job === this.#job) return { ...action, job: undefined };
-    this.#job = action.job;
+    if (action.job === this.#lastSentJob) return { ...action, job: undefined };
+    this.#lastSentJob = action.job;
     return action;
   }
 

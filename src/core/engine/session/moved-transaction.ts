@@ -142,7 +142,7 @@ export class MovedTransaction {
     );
     this.#step = step;
     this.#cancel = () => long.cancel(step);
-    if (this.#isInterrupted) this.#cancelLater();
+    if (this.#isInterrupted) this.#cancelAfterGracePeriod();
   }
 
   /**
@@ -153,11 +153,11 @@ export class MovedTransaction {
     if (this.#cancel === undefined) return true;
     if (this.#step !== undefined && this.#client.longTransaction?.isQuerying(this.#step) === true) return true;
     this.#isInterrupted = true;
-    if (this.#step !== undefined) this.#cancelLater();
+    if (this.#step !== undefined) this.#cancelAfterGracePeriod();
     return false;
   }
 
-  #cancelLater(): void {
+  #cancelAfterGracePeriod(): void {
     const { clock, options } = this.#client.engine;
     this.#interruptTimer ??= clock.setTimer(options.maxStepMs || defaultEngineOptions.maxStepMs, () => {
       this.cancel();

@@ -27,7 +27,7 @@ export class MovedWrite {
   /** The write, while it runs on another thread. */
   #longWrite: LongWrite | undefined = undefined;
   /** The open transaction, if this request began it. */
-  #transaction: ScriptTransaction | undefined = undefined;
+  #scriptTransaction: ScriptTransaction | undefined = undefined;
   #movedTransaction: MovedTransaction | undefined = undefined;
   /** Whether the runner handed the transaction back to the dedicated connection. The client still holds the lock. */
   staysOnMainThread = false;
@@ -61,7 +61,7 @@ export class MovedWrite {
   /** Whether the current statement may move to a runner if it is slow. */
   mayMoveToRunner(statement: SqlStatement, kind: StatementKind): boolean {
     if (!this.#client.inTransaction) return mayMoveToRunner(this.#client, statement, kind);
-    return this.#transaction?.mayMoveToRunner(kind, this.#position.offset) === true;
+    return this.#scriptTransaction?.mayMoveToRunner(kind, this.#position.offset) === true;
   }
 
   /** Whether the next statement is so long that a runner must compile it, to avoid blocking other clients. */
@@ -69,7 +69,7 @@ export class MovedWrite {
     const { offset } = this.#position;
     if (!this.#client.inTransaction) return mayCompileOnRunner(this.#client, this.#request, offset);
     const { sql, mode } = this.#request;
-    if (this.#transaction?.mayMoveToRunner('change', offset) === true) return isLongDml(sql, offset);
+    if (this.#scriptTransaction?.mayMoveToRunner('change', offset) === true) return isLongDml(sql, offset);
     if (sql.length - offset <= SLOW_COMPILE_BYTES || mode === 'prepare') return false;
     return mayMoveTransaction(this.#client) && isLongDml(sql, offset, SLOW_COMPILE_BYTES);
   }
@@ -79,7 +79,7 @@ export class MovedWrite {
     const { mode, sql } = this.#request;
     const { offset, usedParameters } = this.#position;
     const isBegun = kind === 'begin' && mode === 'script' && !this.staysOnMainThread;
-    this.#transaction = isBegun ? new ScriptTransaction(this.#client, sql, offset, usedParameters) : undefined;
+    this.#scriptTransaction = isBegun ? new ScriptTransaction(this.#client, sql, offset, usedParameters) : undefined;
   }
 
   /** Restarts the current write on a runner. The write must have changed nothing on the main thread. Throws SqlError. */
@@ -87,7 +87,7 @@ export class MovedWrite {
     const client = this.#client;
     const position = this.#position;
     const connection = client.connection();
-    const transaction = client.inTransaction ? this.#transaction : undefined;
+    const transaction = client.inTransaction ? this.#scriptTransaction : undefined;
     if (client.inTransaction && transaction?.mayMoveToRunner(kind, position.offset) !== true)
       return this.movedTransaction.begin(kind);
     transaction?.rollBack(connection);
@@ -182,9 +182,9 @@ class ScriptTransaction {
   /** The number of parameters that earlier statements consumed. */
   readonly usedParameters: number;
   /** The client's counters at BEGIN. */
-  readonly #counters: ClientCounters;
+  readonly #countersAtBegin: ClientCounters;
   /** The settings of the client's connection at BEGIN. */
-  readonly #flags: number;
+  readonly #flagsAtBegin: number;
   /** The offset of the next keyword that could end the transaction. */
   #endOffset: number;
 
@@ -193,8 +193,8 @@ class ScriptTransaction {
     this.#sql = sql;
     this.offset = offset;
     this.usedParameters = usedParameters;
-    this.#counters = countersOf(client);
-    this.#flags = client.connection().flags;
+    this.#countersAtBegin = countersOf(client);
+    this.#flagsAtBegin = client.connection().flags;
     this.#endOffset = offset;
   }
 
@@ -210,7 +210,7 @@ class ScriptTransaction {
   /** Rolls the transaction back on the client's connection. The client keeps the write lock. */
   rollBack(connection: SqlConnection): void {
     connection.rollBack();
-    connection.flags = this.#flags;
-    this.#client.copyCounters(this.#counters);
+    connection.flags = this.#flagsAtBegin;
+    this.#client.copyCounters(this.#countersAtBegin);
   }
 }

@@ -16,12 +16,12 @@ import { GroupRequest } from './group-request.ts';
 import type { PendingResponse } from './response.ts';
 
 export class OptimisticStatements {
-  readonly #running: RunningRequest;
+  readonly #runningRequest: RunningRequest;
   /** Whether the COMMIT has already been attempted in a write group. */
   #hasTriedGroup = false;
 
   constructor(running: RunningRequest) {
-    this.#running = running;
+    this.#runningRequest = running;
   }
 
   /**
@@ -33,13 +33,13 @@ export class OptimisticStatements {
     compiled: CompiledSql,
     kind: StatementKind,
   ): NextAction | 'as usual' | 'needs lock' {
-    const { client, request } = this.#running;
+    const { client, request } = this.#runningRequest;
     if (kind === 'rollback' || (kind === 'commit' && !transaction.hasWritten)) return 'as usual';
     const { statement, tail } = compiled;
     // Reject a nested BEGIN without the lock. Clients send it after an error to test if the transaction is open.
     const rejection =
       kind === 'begin' ? nestedBegin() : statement.needsLock ? permissionError(client, statement, kind) : undefined;
-    if (rejection === undefined && kind !== 'commit') return this.#record(transaction, compiled, kind);
+    if (rejection === undefined && kind !== 'commit') return this.#runAndRecord(transaction, compiled, kind);
     client.finish(request.key, compiled);
     if (rejection !== undefined) throw rejection;
     transaction.allowNewRowids(request);
@@ -48,12 +48,12 @@ export class OptimisticStatements {
 
   /** Records a compilation error of the current statement, which a replay must reproduce. */
   recordCompileError(kind: StatementKind, error: SqlError): void {
-    this.#running.client.optimistic?.recordCompileError(this.#currentStatement(kind), error);
+    this.#runningRequest.client.optimistic?.recordCompileError(this.#currentStatement(kind), error);
   }
 
   /** Converts the transaction to one that holds the lock. The request then resumes at its current statement. Throws SqlError. */
   convertToLocked(kind: StatementKind): NextAction {
-    const { client, response } = this.#running;
+    const { client, response } = this.#runningRequest;
     const { optimistic } = client;
     if (optimistic === undefined) {
       // The server aborted the transaction in the meantime.
@@ -66,7 +66,7 @@ export class OptimisticStatements {
       if (rejection !== undefined) throw rejection;
       if (!optimistic.convertToLocked(client.connection())) {
         const proceed = (): void => {
-          if (this.convertToLocked(kind) === 'next') this.#running.resume();
+          if (this.convertToLocked(kind) === 'next') this.#runningRequest.resume();
         };
         client.engine.clock.defer(() => response.whenReady(() => response.guard(proceed)));
         return 'stop';
@@ -87,12 +87,12 @@ export class OptimisticStatements {
     return 'next';
   }
 
-  #record(
+  #runAndRecord(
     transaction: OptimisticTransaction,
     compiled: CompiledSql,
     kind: StatementKind,
   ): NextAction | 'as usual' | 'needs lock' {
-    const { client, request, response, position } = this.#running;
+    const { client, request, response, position } = this.#runningRequest;
     const { statement, tail } = compiled;
     const outcome = transaction.run(statement, this.#currentStatement(kind));
     // Only a read may run unrecorded. A replay would lose any other effect, such as a temporary table or ATTACH.
@@ -122,7 +122,7 @@ export class OptimisticStatements {
 
   /** Commits the transaction together with the writes of other clients. Returns false if it needs the lock. */
   #commitInGroup(transaction: OptimisticTransaction, tail: number): boolean {
-    const { client, request, response, position } = this.#running;
+    const { client, request, response, position } = this.#runningRequest;
     const { lock, store } = client.database;
     const isOnlyStatement = position.offset === 0 && !hasStatement(request.sql, tail) && !expectsRows(request);
     // If no other client has written since the transaction began, its private pages can be published as they are.
@@ -130,12 +130,12 @@ export class OptimisticStatements {
     if (!isOnlyStatement || isNewest || this.#hasTriedGroup) return false;
     return new OptimisticCommit(client, transaction, response, () => {
       this.#hasTriedGroup = true;
-      this.#running.resume();
+      this.#runningRequest.resume();
     }).join();
   }
 
   #currentStatement(kind: StatementKind): RequestStatement {
-    const { request, position } = this.#running;
+    const { request, position } = this.#runningRequest;
     return { request, offset: position.offset, usedParameters: position.usedParameters, kind };
   }
 }

@@ -88,7 +88,7 @@ export class OptimisticTransaction {
   readonly #client: OptimisticClient;
   /** The client's counters and settings at BEGIN. */
   readonly #countersAtBegin: ClientCounters;
-  readonly #flags: number;
+  readonly #flagsAtBegin: number;
   readonly #entries: RecordEntry[] = [];
   /** The length of `#entries` at each RESULT response, which identifies the statement whose rowid was reported. */
   readonly #resultPositions: number[] = [];
@@ -103,7 +103,7 @@ export class OptimisticTransaction {
   /** The total run time of the statements. */
   #executionMs = 0;
   /** Whether a statement uses connection state, such as `changes()` or a savepoint. */
-  #needsConnection = false;
+  #usesConnectionState = false;
   /**
    * Set if an interrupted statement has damaged or rolled back the private pages: the version that the transaction read. The
    * transaction can then continue only through a replay.
@@ -118,13 +118,13 @@ export class OptimisticTransaction {
   constructor(client: OptimisticClient, connection: SqlConnection) {
     this.#client = client;
     this.#countersAtBegin = countersOf(client);
-    this.#flags = connection.flags;
+    this.#flagsAtBegin = connection.flags;
   }
 
   /** Runs a statement on the private version and records it. Returns undefined if it cannot be recorded. */
   run(statement: SqlStatement, part: RequestStatement): EncodedRowsOutcome | undefined {
     const { connection, sqlFlags, isReadOnly } = statement;
-    if ((sqlFlags & STMT_DEDICATED) !== 0) this.#needsConnection = true;
+    if ((sqlFlags & STMT_DEDICATED) !== 0) this.#usesConnectionState = true;
     if (this.#replayFromVersion !== undefined || !RECORDABLE_KINDS.has(part.kind)) return undefined;
     if ((sqlFlags & ~RECORDABLE_FLAGS) !== 0) return undefined;
     const { engine } = this.#client;
@@ -216,7 +216,7 @@ export class OptimisticTransaction {
       connection.selectVersion('newest');
       connection.execute('BEGIN IMMEDIATE');
       // Restore the settings, because the rollback has reset `defer_foreign_keys`.
-      connection.flags = this.#flags;
+      connection.flags = this.#flagsAtBegin;
       connection.loadCounters(this.#countersAtBegin);
       this.#replayPosition = 0;
     }
@@ -247,7 +247,7 @@ export class OptimisticTransaction {
         timeAndSeed,
         counters,
       };
-      record.add({ ...statement, flags: this.#flags, guardsForeignKeys: false, resultDigest, rowid });
+      record.add({ ...statement, flags: this.#flagsAtBegin, guardsForeignKeys: false, resultDigest, rowid });
     }
   }
 
@@ -257,7 +257,7 @@ export class OptimisticTransaction {
    */
   get mayJoinGroup(): boolean {
     const { engine, hasConnectionState } = this.#client;
-    if (hasConnectionState || this.#needsConnection || this.hasUnrecordedRead) return false;
+    if (hasConnectionState || this.#usesConnectionState || this.hasUnrecordedRead) return false;
     return this.#replayPosition === undefined && this.#executionMs < engine.options.maxFastWriteMs;
   }
 

@@ -17,7 +17,7 @@ import { DedicatedStatements } from './dedicated-statements.ts';
 import type { ReadStatement } from '../database/readers.ts';
 import { expectsRows, checkNoTail, type ResponseSink, type ExecutionRequest } from '../request.ts';
 import { PendingResponse } from './response.ts';
-import { readBeforeBarrier, stepRead, streamRead } from './shared-read.ts';
+import { readBeforeBarrier, runReadAsExec, streamRead } from './shared-read.ts';
 import { parseBeginConcurrent, hasStatement } from '../text/sql-text.ts';
 
 /** Longer SQL strings wait until a pause (`pause.ts`) ends. Shorter ones compile fast enough to run during it. */
@@ -126,7 +126,7 @@ export class RequestRouter {
       if (this.#client.isLocal || read.isLong) run();
       else this.#client.engine.readCommitted(run);
     } else {
-      stepRead(read, request, this.#client, response);
+      runReadAsExec(read, request, this.#client, response);
     }
   }
 

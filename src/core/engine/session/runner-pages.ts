@@ -3,7 +3,7 @@
 import { SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts';
 import { freePageCount, unpackPages } from '../../pages/index.ts';
 import type { SharedSlotState, WriteSet, PackedPages } from '../../pages/index.ts';
-import { databasesFullText, SqlError, catchSqlError } from '../../sqlite/index.ts';
+import { databasesFullMessage, SqlError, catchSqlError } from '../../sqlite/index.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { cannotShrinkError } from '../failure.ts';
@@ -91,7 +91,7 @@ export class RunnerPages {
     if (rejection !== undefined) return rejection;
     if (level < this.#permissionLevel) return engine.permissions.deniedError(database.key, 'write');
     if (size < store.size && !store.mayShrink) return cannotShrinkError();
-    if (!store.allowsSize(size)) return new SqlError(SQLITE_FULL, databasesFullText(store));
+    if (!store.allowsSize(size)) return new SqlError(SQLITE_FULL, databasesFullMessage(store));
     return unreadLimitError(this.#client, rows);
   }
 

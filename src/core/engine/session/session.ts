@@ -132,11 +132,11 @@ export class Session implements DatabaseSession, ConnectionHolder {
     assert(id >= 0, 'a free statement id');
     this.#preparedSql[id] = prepared;
     this.#preparedCount++;
-    this.#countPrepared(prepared.sql.length);
+    this.#addPreparedBytes(prepared.sql.length);
     return id;
   }
 
-  #countPrepared(bytes: number): void {
+  #addPreparedBytes(bytes: number): void {
     this.#preparedBytes += bytes;
     this.#engine.preparedBytes += bytes;
   }
@@ -158,7 +158,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   finalize(id: number): void {
     const prepared = this.#preparedSql[id];
     if (prepared === undefined) throw noStatementError();
-    this.#countPrepared(-prepared.sql.length);
+    this.#addPreparedBytes(-prepared.sql.length);
     this.#preparedSql[id] = undefined;
     this.#preparedCount--;
     while (this.#preparedSql.length > 0 && this.#preparedSql[this.#preparedSql.length - 1] === undefined)
@@ -307,7 +307,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
 
   /** Aborts the client's transaction or its pending request. */
   cancelWork(cause: string): void {
-    if (this.client.inTransaction && this.idleSince !== undefined) this.#abort(cause);
+    if (this.client.inTransaction && this.idleSince !== undefined) this.#abortTransaction(cause);
     else this.#router?.cancelWork(new SqlError(SQLITE_INTERRUPT, cause));
   }
 
@@ -349,18 +349,18 @@ export class Session implements DatabaseSession, ConnectionHolder {
         ? permissions.deniedError(key, 'write')
         : new SqlError(SQLITE_PERM, PERMISSIONS_CHANGED_MESSAGE);
       this.#router?.endLongWrite(error);
-      if (client.ownsWriteLock) this.#abort(error.message);
+      if (client.ownsWriteLock) this.#abortTransaction(error.message);
     }
   }
 
   cancelRead(cause: string): void {
-    if (this.client.inTransaction) this.#abort(cause);
+    if (this.client.inTransaction) this.#abortTransaction(cause);
     else this.connectionLost(new SqlError(SQLITE_ERROR, cause));
   }
 
   /** Rolls the client's transaction back, between two requests or while the client reads rows. */
   abort(cause: SqlError): void {
-    this.#abort(cause.message);
+    this.#abortTransaction(cause.message);
   }
 
   describe(): string {
@@ -368,7 +368,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     return `${client} has been in a write transaction`;
   }
 
-  #abort(cause: string): void {
+  #abortTransaction(cause: string): void {
     const { client } = this;
     if (!client.inTransaction) return;
     if (!client.hasConnectionState) {
@@ -409,7 +409,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   terminate(error: SqlError): void {
     if (this.isClosed) return;
     this.client.isClosed = true;
-    this.#countPrepared(-this.#preparedBytes);
+    this.#addPreparedBytes(-this.#preparedBytes);
     this.#preparedSql.length = 0;
     this.#preparedCount = 0;
     this.#router?.failIfRunning(error);

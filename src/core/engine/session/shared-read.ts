@@ -104,7 +104,7 @@ function runOnRunner(read: ReadStatement, request: ExecutionRequest, client: Cli
 }
 
 /** Runs a read that was sent as EXEC, which must not return rows. Throws SqlError. */
-export function stepRead(
+export function runReadAsExec(
   read: ReadStatement,
   request: ExecutionRequest,
   client: ClientState,
@@ -121,7 +121,7 @@ export function stepRead(
       const cursor = new RowCursor(statement, encoder, options.maxStepMs, false);
       const limits = { maxMs: read.isLong ? 0 : options.maxFastMs, maxValueBytes };
       if (tryReadOnMainThread(cursor, new ByteWriter(512), limits)) hasRows = cursor.rows > 0;
-      else stepOnRunner(read, request, client, response);
+      else runExecOnRunner(read, request, client, response);
     } else {
       const code = sqlite.withTimeLimits(options, () => statement.step(), statement);
       if (code !== SQLITE_ROW && code !== SQLITE_DONE) throw statement.connection.error(code);
@@ -135,7 +135,7 @@ export function stepRead(
   if (hasRows !== undefined) respondToExec(hasRows, response);
 }
 
-function stepOnRunner(
+function runExecOnRunner(
   read: ReadStatement,
   request: ExecutionRequest,
   client: ClientState,

@@ -14,7 +14,7 @@ import {
 } from '../../../base/lib/sqlite-codes.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, schemaCookie, toStoredForm, type WriteSet } from '../../pages/index.ts';
 import type { WireRequest } from '../../../protocol/wire/index.ts';
-import { databasesFullText, transactionSizeError, SqlError, type MainFile } from '../../sqlite/index.ts';
+import { databasesFullMessage, transactionSizeError, SqlError, type MainFile } from '../../sqlite/index.ts';
 import { transactionAborted } from '../failure.ts';
 import { PERMISSION_LEVEL } from '../permissions.ts';
 import type { ClientState } from './client-state.ts';
@@ -51,7 +51,7 @@ export function shipPages(
   const { firstPage } = file.writeSet;
   client.transaction.hasNewSchema ||=
     firstPage !== undefined && schemaCookie(firstPage) !== store.schemaCookieAt(store.newest);
-  if (!store.allowsSize(request.size)) throw new SqlError(SQLITE_FULL, databasesFullText(store));
+  if (!store.allowsSize(request.size)) throw new SqlError(SQLITE_FULL, databasesFullMessage(store));
   // A request without a size carries only counters.
   if (request.size > 0) file.writeSet.truncate(request.size);
   const { lastInsertId, changes, totalChanges } = request;

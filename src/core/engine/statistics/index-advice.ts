@@ -16,7 +16,7 @@ import { LIST_ELLIPSIS } from './normalize.ts';
 
 const SAMPLE_ROWS = 20_000;
 /** Smaller tables get no index advice, because scanning them costs about as much as the request itself. */
-const MIN_ROWS = 200;
+const MIN_TABLE_ROWS = 200;
 /** If a lookup matches a larger fraction of the table, a scan is about as fast. */
 const MAX_MATCHED_FRACTION = 0.05;
 /** The largest fraction of the table that an index's most frequent key may match. */
@@ -71,7 +71,7 @@ class IndexAdvisor {
   /** The names and keywords in the statement and in the views that it uses, in lowercase. */
   readonly #words: Set<string>;
   /** The columns that IN compares with several values, in lowercase. */
-  readonly #listColumns: Set<string>;
+  readonly #inListColumns: Set<string>;
   readonly #originalPlan: PlanStep[];
   readonly #tables: SampledTable[];
   readonly #isWrite: boolean;
@@ -89,7 +89,7 @@ class IndexAdvisor {
       copy.rows("SELECT lower(name), sql FROM sqlite_schema WHERE type = 'view'") as [string, string][],
     );
     for (const word of this.#words) for (const inner of wordsOf(views.get(word) ?? '')) this.#words.add(inner);
-    this.#listColumns = new Set(listColumnsOf(sql));
+    this.#inListColumns = new Set(inListColumnsOf(sql));
     this.#originalPlan = copy.plan(sql);
     const program = copy.rows(`EXPLAIN ${sql}`);
     const has = (opcode: string): boolean => program.some(row => row[1] === opcode);
@@ -132,14 +132,14 @@ class IndexAdvisor {
   }
 
   advise(): IndexAdvice[] {
-    if (!this.#tables.some(({ rows }) => rows >= MIN_ROWS)) return [];
+    if (!this.#tables.some(({ rows }) => rows >= MIN_TABLE_ROWS)) return [];
     let pool = this.#tables
       .flatMap(table => table.terms.map(term => ({ table, terms: [term] })))
       .map((candidate, number): CandidateIndex => ({ ...candidate, name: `dqlite_candidate_${number}_` }));
     for (;;) {
       const offered = this.#planWith(pool);
       const picked = pool.filter(candidate => usesOf(offered, candidate).length > 0).map(single => ({ ...single }));
-      for (const candidate of picked) this.#extend(candidate, picked);
+      for (const candidate of picked) this.#extendIndex(candidate, picked);
       const rejected = picked.find(
         candidate => !this.#isBeneficial(candidate, picked) && !this.#makeCovering(candidate, picked),
       );
@@ -169,7 +169,7 @@ class IndexAdvisor {
   }
 
   /** Appends terms as long as the plan uses them, to narrow the search or to avoid a sort. */
-  #extend(candidate: CandidateIndex, all: readonly CandidateIndex[]): void {
+  #extendIndex(candidate: CandidateIndex, all: readonly CandidateIndex[]): void {
     const score = (terms: readonly string[]): number => {
       candidate.terms = terms;
       const plan = this.#planWith(all);
@@ -206,7 +206,7 @@ class IndexAdvisor {
       if (stopsEarly || (isSearch && isCovering && isNarrow && !this.#isWrite)) return true;
       if ((equalities === 0 && !hasRange) || (matched ?? 0) > MAX_MATCHED_FRACTION) return false;
       if (isExact && matched !== undefined) return true;
-      const isList = wordsOf(terms.slice(0, equalities).join()).some(word => this.#listColumns.has(word));
+      const isList = wordsOf(terms.slice(0, equalities).join()).some(word => this.#inListColumns.has(word));
       if (equalities === 0 || this.#mayLookUpMostKeys(plan, isList)) return false;
       return this.#isSelective(candidate, equalities, isList ? ASSUMED_IN_VALUES : 1);
     };
@@ -279,7 +279,7 @@ class IndexAdvisor {
     if (cost >= costOf(this.#originalPlan)) return [];
     for (const candidate of picked.toSorted((a, b) => a.table.rows - b.table.rows)) {
       const rest = needed.filter(other => other !== candidate);
-      const isMinor = candidate.table.rows < MIN_ROWS || costOf(this.#planWith(rest)) <= cost;
+      const isMinor = candidate.table.rows < MIN_TABLE_ROWS || costOf(this.#planWith(rest)) <= cost;
       if (isMinor && rest.every(other => this.#isBeneficial(other, rest))) needed = rest;
     }
     return needed;
@@ -311,7 +311,7 @@ const definitionOf = ({ name, table, terms }: CandidateIndex): string =>
 const wordsOf = (sql: string): string[] =>
   Array.from(tokensOf(sql), ({ start, end }) => foldCase(unquote(sql.slice(start, end))));
 
-function listColumnsOf(sql: string): string[] {
+function inListColumnsOf(sql: string): string[] {
   const words = wordsOf(sql).filter(word => word !== '(' && word !== ')');
   return words.filter((_, i) => words[i + 1] === 'in' && (words[i + 2] !== '?' || words[i + 3] === ','));
 }

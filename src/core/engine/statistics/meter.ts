@@ -18,7 +18,7 @@ export interface ScriptCost {
   readonly samples: number[];
 }
 
-type Callback = (error: SqlError | undefined, nowMs?: number) => void;
+type SendableCallback = (error: SqlError | undefined, nowMs?: number) => void;
 
 const FIELDS_PER_SAMPLE = 8;
 /** The maximum number of a script's statements for which a meter caches the statistics entry. */
@@ -154,7 +154,7 @@ export class StatementMeter {
   }
 
   /** Wraps the callback of a `whenSendable` call. `beginCommitWait` must follow that call. */
-  wrapSendable(callback: Callback): Callback {
+  wrapSendable(callback: SendableCallback): SendableCallback {
     this.#isSendable = false;
     return (error, nowMs) => {
       this.#isSendable = true;
@@ -205,11 +205,11 @@ export class StatementMeter {
     if (onlyCompiles && !this.#hasFailed) return;
     if (this.#isSendable || this.#waitReason !== 'commit') this.endWait();
     this.#entry = this.#entryOf(this.#request.sql.length);
-    if (this.#entry !== undefined) this.#count(this.#entry, this.#counters.totalChanges);
+    if (this.#entry !== undefined) this.#addToEntry(this.#entry, this.#counters.totalChanges);
   }
 
   #countAndAdvance(entry: StatisticsEntry | undefined, tail: number, totalChanges: number): void {
-    if (entry !== undefined) this.#count(entry, totalChanges);
+    if (entry !== undefined) this.#addToEntry(entry, totalChanges);
     this.#offset = tail;
     this.#changesBefore = totalChanges;
     this.#executionMs = this.#lockWaitMs = this.#commitWaitMs = 0;
@@ -230,7 +230,7 @@ export class StatementMeter {
     return entry;
   }
 
-  #count(entry: StatisticsEntry, totalChanges: number): void {
+  #addToEntry(entry: StatisticsEntry, totalChanges: number): void {
     entry.addCall(this.#executionMs);
     entry.lockWaitMs += this.#lockWaitMs;
     entry.commitWaitMs += this.#commitWaitMs;

@@ -21,10 +21,10 @@ const MAX_TEXT_BYTES = 16 * 1024;
 const BEFORE_VALUE = /^(?:[(,=<>]|[<>=!]=|<>|and|between|then|else)$/i;
 /** Only a name can follow these tokens. */
 const BEFORE_NAME = /^(?:\.|from|join|into|update|table|as)$/i;
-const AFTER_POSITION = /^(?:[,);]|asc|desc|nulls|collate|limit|having|order|window|)$/i;
-const ENDS_ORDERING = /^(?:limit|having|window|select|rows|range|groups)$/i;
+const AFTER_COLUMN_POSITION = /^(?:[,);]|asc|desc|nulls|collate|limit|having|order|window|)$/i;
+const ENDS_BY_CLAUSE = /^(?:limit|having|window|select|rows|range|groups)$/i;
 const VERB = /^(?:select|with|values|insert|replace|update|delete|create|alter|drop|pragma|begin|commit|rollback)\b/i;
-const DEFAULT_KEYWORD = /^(?:null|true|false|values|current_(?:date|time|timestamp)|on|not|deferrable)$/i;
+const KEYWORD_AFTER_DEFAULT = /^(?:null|true|false|values|current_(?:date|time|timestamp)|on|not|deferrable)$/i;
 /** Matches savepoint statements. The name is removed, because drivers generate unique names. */
 const SAVEPOINT = /^((?:explain (?:query plan )?)?(?:savepoint|release|rollback(?: transaction)? to))\b.*/is;
 /** Matches statements with file names or keys. All arguments are removed, because SQLite accepts these without single quotes. */
@@ -69,7 +69,7 @@ class Normalizer {
   #copiedUpTo = 0;
   #depth = 0;
   /** The nesting depth of the current ORDER BY or GROUP BY clause; -1 outside one. */
-  #orderingDepth = -1;
+  #byClauseDepth = -1;
   /** The nesting depth of the VALUES clause whose first row is being read; -1 outside one. */
   #valuesDepth = -1;
   #previous: Token | undefined = undefined;
@@ -133,7 +133,7 @@ class Normalizer {
     else if (first === '(') {
       if (!this.#follows(/^in$/i) || !this.#collapseValueList()) this.#depth++;
     } else if (first === ')') {
-      if (--this.#depth < this.#orderingDepth) this.#orderingDepth = -1;
+      if (--this.#depth < this.#byClauseDepth) this.#byClauseDepth = -1;
       if (this.#depth === this.#valuesDepth) this.#collapseRows();
     } else if (first === '-' && end === start + 1 && this.#follows(BEFORE_VALUE)) {
       const number = this.#tokenFrom(end);
@@ -145,17 +145,17 @@ class Normalizer {
     const length = token.end - token.start;
     const initial = this.#sql.charCodeAt(token.start) | 0x20;
     // Check the length and first letter first, which rules out most words without creating a string.
-    if (length === 2 && initial === 0x62 && /^by$/i.test(this.#textOf(token))) this.#orderingDepth = this.#depth;
+    if (length === 2 && initial === 0x62 && /^by$/i.test(this.#textOf(token))) this.#byClauseDepth = this.#depth;
     else if (length === 6 && initial === 0x76 && /^values$/i.test(this.#textOf(token))) this.#valuesDepth = this.#depth;
     else if (this.#isBareDefault(token)) this.#replace(token.start, token.end, '?');
-    else if (this.#depth === this.#orderingDepth && ENDS_ORDERING.test(this.#textOf(token))) this.#orderingDepth = -1;
+    else if (this.#depth === this.#byClauseDepth && ENDS_BY_CLAUSE.test(this.#textOf(token))) this.#byClauseDepth = -1;
   }
 
   /** Whether `word` is the unquoted value in `DEFAULT word`, which SQLite reads as a string. */
   #isBareDefault(word: Token): boolean {
     const previous = this.#previous;
     if (previous === undefined || previous.end - previous.start !== 7) return false;
-    return this.#follows(/^default$/i) && !DEFAULT_KEYWORD.test(this.#textOf(word));
+    return this.#follows(/^default$/i) && !KEYWORD_AFTER_DEFAULT.test(this.#textOf(word));
   }
 
   #follows(pattern: RegExp): boolean {
@@ -171,8 +171,8 @@ class Normalizer {
 
   /** Whether a number is a column position, as in `ORDER BY 2`. It is kept, because the plan depends on it. */
   #isColumnPosition(number: Token): boolean {
-    if (this.#depth !== this.#orderingDepth || !/^\d{1,3}$/.test(this.#textOf(number))) return false;
-    return this.#follows(/^(?:by|,)$/i) && AFTER_POSITION.test(this.#textOf(this.#tokenFrom(number.end)));
+    if (this.#depth !== this.#byClauseDepth || !/^\d{1,3}$/.test(this.#textOf(number))) return false;
+    return this.#follows(/^(?:by|,)$/i) && AFTER_COLUMN_POSITION.test(this.#textOf(this.#tokenFrom(number.end)));
   }
 
   #mayBeString(): boolean {

@@ -12,7 +12,7 @@ const EVICTED_FRACTION = 0.1;
 /** The half-life of the execution time that ranks entries for eviction, so that old statements make room for new ones. */
 const HALF_LIFE_MS = 60 * 60_000;
 const BUCKETS_PER_DOUBLING = 4;
-const MIN_MS = 0.001;
+const HISTOGRAM_MIN_MS = 0.001;
 
 export class Totals implements StatementTotals {
   calls = 0;
@@ -72,7 +72,7 @@ export class StatisticsEntry extends Totals {
     this.calls++;
     this.executionMs += ms;
     if (ms > this.maxMs) this.maxMs = ms;
-    const bucket = Math.ceil(Math.log2(Math.max(ms, MIN_MS)) * BUCKETS_PER_DOUBLING) | 0;
+    const bucket = Math.ceil(Math.log2(Math.max(ms, HISTOGRAM_MIN_MS)) * BUCKETS_PER_DOUBLING) | 0;
     if (bucket < this.#firstBucket || bucket >= this.#firstBucket + this.#histogram.length)
       this.#extendHistogram(bucket);
     this.#histogram[bucket - this.#firstBucket]!++;
@@ -115,14 +115,14 @@ export class StatisticsStore {
   readonly #texts = new Map<string, SharedText>();
   #textBytes = 0;
   #entryCount = 0;
-  #weighedAtMs: number;
+  #lastDecayMs: number;
 
   /** `databaseExists` returns whether a database has content. */
   constructor(clock: Clock, databaseExists: (key: string) => boolean) {
     this.clock = clock;
     this.#databaseExists = databaseExists;
     this.sinceMs = clock.wallMs();
-    this.#weighedAtMs = clock.monotonicMs();
+    this.#lastDecayMs = clock.monotonicMs();
   }
 
   get databases(): ReadonlyMap<string, DatabaseEntries> {
@@ -162,8 +162,8 @@ export class StatisticsStore {
   /** Evicts the entries with the lowest decayed execution time, and adds their totals to their database's `evictedTotals`. */
   #evict(): void {
     const nowMs = this.clock.monotonicMs();
-    const decay = 0.5 ** ((nowMs - this.#weighedAtMs) / HALF_LIFE_MS);
-    this.#weighedAtMs = nowMs;
+    const decay = 0.5 ** ((nowMs - this.#lastDecayMs) / HALF_LIFE_MS);
+    this.#lastDecayMs = nowMs;
     const all: StatisticsEntry[] = [];
     const weights = new Float64Array(this.#entryCount);
     for (const { entries } of this.#databases.values()) {

@@ -68,7 +68,7 @@ interface WritingClient extends Partial<Pick<ClientState, 'engine'>> {
   readonly level: number;
 }
 
-const TRANSACTION_CONTROL: readonly StatementKind[] = ['begin', 'savepoint', 'commit', 'release'];
+const TRANSACTION_CONTROL_KINDS: readonly StatementKind[] = ['begin', 'savepoint', 'commit', 'release'];
 
 /**
  * Checks a statement that needs the write lock. Changing rows requires the write permission. Schema changes, pragmas
@@ -83,7 +83,7 @@ export function permissionError(
   if (level < PERMISSION_LEVEL.write)
     return engine?.permissions.deniedError(database.key, 'write') ?? accessDenied(database.key, 'write');
   const changesOnlyRows = kind === 'change' && (sqlFlags & (STMT_DEFINES_SCHEMA | STMT_MAY_WRITE)) === 0;
-  return changesOnlyRows || TRANSACTION_CONTROL.includes(kind) ? undefined : accessDenied(database.key, 'owner');
+  return changesOnlyRows || TRANSACTION_CONTROL_KINDS.includes(kind) ? undefined : accessDenied(database.key, 'owner');
 }
 
 /** Checks the COMMIT of a transaction that has written. */

@@ -24,7 +24,7 @@ const BYTES_PER_BITMAP_WORD = 32 * BLOCK_SIZE;
 /** Larger entries are sent in full. They come from bulk writes, whose mostly new pages would displace useful base pages. */
 const ENTRY_SIZE_MAX = 1024 * 1024;
 /** A message with less entry data than this cannot contain a page, so it is sent without deltas. */
-const DATA_SIZE_MIN = PAGE_SIZE;
+const DELTA_DATA_MIN = PAGE_SIZE;
 
 /** A rebuilt entry has the wrong checksum, so the two ends of the connection have different bases. */
 export class DeltaMismatchError extends DecodeError {}
@@ -62,7 +62,7 @@ export function shouldUseDeltas(entries: readonly RaftEntry[]): boolean {
     if (data.length > ENTRY_SIZE_MAX) return false;
     size += data.length;
   }
-  return size >= DATA_SIZE_MIN && size + entries.length * ENTRY_HEADER_SIZE <= DELTA_DATA_MAX;
+  return size >= DELTA_DATA_MIN && size + entries.length * ENTRY_HEADER_SIZE <= DELTA_DATA_MAX;
 }
 
 /** Writes an entry's data with page deltas and updates `bases`. The output must be sent, or the bases diverge. */
@@ -77,7 +77,7 @@ export function writeEntryDelta(writer: ByteWriter, { type, data }: RaftEntry, b
   writer.raw(data.subarray(0, pagesOffset));
   if (frames === undefined) return;
   const view = viewOf(data);
-  const nameHash = hashOf(frames.name);
+  const nameHash = hashDatabaseName(frames.name);
   for (let index = 0; index < count; index++) {
     const key = (nameHash + frames.pageNumber(index)) & KEY_MASK;
     const base = bases.at(key % BASE_PAGE_SLOTS);
@@ -117,7 +117,7 @@ export function readEntryDelta(reader: ByteReader, data: Uint8Array, bases: Base
 }
 
 /** Hashes a database name. Similar names get distant hashes, so that small databases rarely share slots. */
-function hashOf(name: Uint8Array): number {
+function hashDatabaseName(name: Uint8Array): number {
   let hash = 0;
   for (const byte of name) hash = Math.imul(hash ^ byte, 0x9e3779b1);
   return hash >>> 12;

@@ -18,7 +18,7 @@ import {
 import { writeEntryDelta, type BasePages } from './deltas.ts';
 
 /** Entries up to this total size are copied into the header's buffer, because one send is cheaper than many. */
-const COPIED_SIZE_MAX = 64 * 1024;
+const MAX_COALESCED_BYTES = 64 * 1024;
 
 /** Messages are encoded here and then copied, which is faster than allocating a buffer for each. */
 const scratch = new ByteWriter();
@@ -113,7 +113,7 @@ function encodeAppendEntries(message: AppendEntries): Uint8Array[] {
     assert(data.length % 8 === 0, `entry data of ${data.length} bytes`);
     dataSize += data.length;
   }
-  const shouldCopy = entries.length > 1 && dataSize <= COPIED_SIZE_MAX;
+  const shouldCopy = entries.length > 1 && dataSize <= MAX_COALESCED_BYTES;
   const writer = beginMessage(messageType.appendEntries, headerSize);
   writeAppendHeader(writer, message);
   if (!shouldCopy)

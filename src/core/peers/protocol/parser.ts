@@ -45,7 +45,7 @@ export class PeerParser {
   readonly #maxBatchBytes: number;
   readonly #allocate: (size: number) => Uint8Array;
   readonly #onBytesSaved: (bytes: number) => void;
-  readonly #bytes = new ByteQueue();
+  readonly #input = new ByteQueue();
   readonly #bases = new BasePages();
   #appendHeader: AppendEntriesHeader | undefined = undefined;
   /** The number of entries of `#appendHeader` already returned in earlier messages. `#entries` collects those for the next message. */
@@ -64,12 +64,12 @@ export class PeerParser {
 
   /** The memory used by bytes received but not yet returned, and by the delta base pages. */
   get bufferedBytes(): number {
-    return this.#bytes.size + this.#entriesBytes + (this.#partialEntry?.filledBytes ?? 0) + this.#bases.bytes;
+    return this.#input.size + this.#entriesBytes + (this.#partialEntry?.filledBytes ?? 0) + this.#bases.bytes;
   }
 
   /** Adds a chunk of bytes. It must not change afterwards, because messages refer to it. */
   push(chunk: Uint8Array): void {
-    this.#bytes.push(chunk);
+    this.#input.push(chunk);
   }
 
   /** Returns the next event, or undefined if it needs more bytes. After a DecodeError, the parser is unusable. */
@@ -83,17 +83,17 @@ export class PeerParser {
   }
 
   #nextHeader(): PeerEvent | undefined {
-    if (this.#bytes.size < PREAMBLE_SIZE) return undefined;
-    const type = this.#bytes.uint32(0) & TYPE_MASK;
-    const size = this.#bytes.uint32(8) + this.#bytes.uint32(12) * 2 ** 32;
+    if (this.#input.size < PREAMBLE_SIZE) return undefined;
+    const type = this.#input.uint32(0) & TYPE_MASK;
+    const size = this.#input.uint32(8) + this.#input.uint32(12) * 2 ** 32;
     if (!Number.isSafeInteger(size)) throw new DecodeError('header size: number too large', 8);
     if (size === 0) throw new DecodeError('empty header', 8);
     if (size > HEADER_SIZE_MAX) throw new DecodeError(`oversized header (${size} bytes; limit ${HEADER_SIZE_MAX})`, 8);
-    if (this.#bytes.size < PREAMBLE_SIZE + size) return undefined;
-    this.#bytes.skip(PREAMBLE_SIZE);
+    if (this.#input.size < PREAMBLE_SIZE + size) return undefined;
+    this.#input.skip(PREAMBLE_SIZE);
     if (type === messageType.appendDeltas)
-      return { kind: 'message', message: this.#rebuildFromDeltas(this.#bytes.take(size)) };
-    const header = decodeHeader(type, this.#bytes.take(size));
+      return { kind: 'message', message: this.#rebuildFromDeltas(this.#input.take(size)) };
+    const header = decodeHeader(type, this.#input.take(size));
     switch (header.kind) {
       case 'appendEntriesHeader':
         this.#appendHeader = header;
@@ -122,7 +122,7 @@ export class PeerParser {
       this.#snapshotBytesLeft = undefined;
       return { kind: 'snapshotEnd' };
     }
-    const bytes = this.#bytes.takeUpTo(left);
+    const bytes = this.#input.takeUpTo(left);
     if (bytes === undefined) return undefined;
     this.#snapshotBytesLeft = left - bytes.length;
     return { kind: 'snapshotData', bytes };
@@ -134,7 +134,7 @@ export class PeerParser {
       if (header === undefined) break;
       const isFull = this.#entries.length > 0 && this.#entriesBytes + header.size > this.#maxBatchBytes;
       if (isFull) break;
-      const data = this.#takeData(header.size);
+      const data = this.#takeEntryData(header.size);
       if (data === undefined) return undefined;
       this.#entries.push({ term: header.term, type: header.type, data });
       this.#entriesBytes += data.length;
@@ -160,15 +160,15 @@ export class PeerParser {
     };
   }
 
-  #takeData(size: number): Uint8Array | undefined {
+  #takeEntryData(size: number): Uint8Array | undefined {
     if (this.#partialEntry === undefined) {
-      if (this.#bytes.size >= size) return this.#bytes.take(size);
+      if (this.#input.size >= size) return this.#input.take(size);
       if (size <= LARGE_ENTRY_SIZE) return undefined;
       this.#partialEntry = { data: this.#allocate(size), filledBytes: 0 };
     }
     const partial = this.#partialEntry;
     while (partial.filledBytes < size) {
-      const bytes = this.#bytes.takeUpTo(size - partial.filledBytes);
+      const bytes = this.#input.takeUpTo(size - partial.filledBytes);
       if (bytes === undefined) return undefined;
       partial.data.set(bytes, partial.filledBytes);
       partial.filledBytes += bytes.length;

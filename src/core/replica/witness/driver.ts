@@ -27,7 +27,7 @@ import { describeWait, type WitnessState, type WitnessWait } from './state.ts';
 /** A problem, or a wait for another machine, is logged once it has lasted this many election timeouts. */
 const LOG_AFTER_TIMEOUTS = 2;
 /** Timeout for a store check requested by a peer. It is below the peer's own timeout, so that the peer learns the reason. */
-const CHECK_LIMIT_MS = 4000;
+const STORE_CHECK_TIMEOUT_MS = 4000;
 
 export class WitnessDriver {
   readonly #context: WitnessContext;
@@ -37,7 +37,7 @@ export class WitnessDriver {
   readonly #stalenessCheck: StalenessCheck;
   readonly #setup: WitnessSetup;
   readonly #recorder: ConfigurationRecorder;
-  readonly #demotion: BackgroundTask;
+  readonly #demoteOrCloseTask: BackgroundTask;
   readonly #startMs: number;
   #peerMonitor: PeerMonitor | undefined = undefined;
   #isLeaving = false;
@@ -57,7 +57,7 @@ export class WitnessDriver {
     this.#recorder = new ConfigurationRecorder(context, arming);
     this.#stalenessCheck = new StalenessCheck(context, exchange, this.#recorder);
     this.#setup = new WitnessSetup(context, exchange, arming, this.#recorder);
-    this.#demotion = new BackgroundTask(node, STORE_BACKOFF);
+    this.#demoteOrCloseTask = new BackgroundTask(node, STORE_BACKOFF);
     this.#startMs = context.nowMs;
   }
 
@@ -145,7 +145,7 @@ export class WitnessDriver {
     // Demote a damaged peer, because a voter cannot be repaired while every commit needs it (design rules, "Repair").
     const isDamaged = peer !== undefined && raft.progress?.get(peer.id)?.isDamaged === true;
     if (isDamaged && options.promotesSecondVoter && setting?.location !== undefined)
-      this.#demotion.run(() => this.#context.assignRole(peer, 'standby'));
+      this.#demoteOrCloseTask.run(() => this.#context.assignRole(peer, 'standby'));
   }
 
   /** Carries out a `witnessRequest` output of the core. */
@@ -222,7 +222,7 @@ export class WitnessDriver {
     // A leader on an older version changes the membership without closing the key. Close it now, so that this node cannot claim.
     const isDowngraded = this.#exchange.latestResponse(leader.id) === 'unsupported';
     if (isDowngraded && key !== undefined && witness.decision === undefined)
-      this.#demotion.run(() => key.decide('closed'));
+      this.#demoteOrCloseTask.run(() => key.decide('closed'));
   }
 
   #updatePeerMonitor(): void {
@@ -231,10 +231,10 @@ export class WitnessDriver {
     const peer = setting?.location !== undefined || witness.isBound ? witness.peer : undefined;
     if (peer?.id === this.#peerMonitor?.peer.id) return;
     this.#peerMonitor?.stop();
-    this.#peerMonitor = peer && new PeerMonitor(this.#context, peer, () => this.#peerLost(peer));
+    this.#peerMonitor = peer && new PeerMonitor(this.#context, peer, () => this.#onPeerLost(peer));
   }
 
-  #peerLost(peer: RaftPeer): void {
+  #onPeerLost(peer: RaftPeer): void {
     const { raft } = this.#context.node;
     const { key } = this.#arming;
     if (key !== undefined && raft.witness.decision !== 'closed') {
@@ -242,7 +242,7 @@ export class WitnessDriver {
       if (this.#exchange.latestResponse(peer.id) !== 'unsupported') key.peerLost();
     } else if (raft.witness.mayArm && this.#context.options.promotesSecondVoter) {
       // If the configuration is closed or not armed, the leader can demote the peer without a claim.
-      this.#demotion.run(() => this.#context.assignRole(peer, 'standby'));
+      this.#demoteOrCloseTask.run(() => this.#context.assignRole(peer, 'standby'));
     }
   }
 
@@ -273,8 +273,11 @@ export class WitnessDriver {
     if (message.kind === 'greet') return;
     if (message.kind === 'check') {
       const checked = this.#verifyStore(message.location, message.storeId).then(() => true);
-      if (await waitAtMost(this.#context.node.clock, CHECK_LIMIT_MS, checked)) return;
-      throw new DqliteError('TIMEOUT', `the witness ${message.location} did not respond within ${CHECK_LIMIT_MS} ms`);
+      if (await waitAtMost(this.#context.node.clock, STORE_CHECK_TIMEOUT_MS, checked)) return;
+      throw new DqliteError(
+        'TIMEOUT',
+        `the witness ${message.location} did not respond within ${STORE_CHECK_TIMEOUT_MS} ms`,
+      );
     }
     if (String(peer?.id) !== message.from)
       throw new DqliteError('CONFIGURATION', 'the sender is not the other of two voters');

@@ -17,7 +17,7 @@ export class WitnessKey {
   readonly #checkTask: BackgroundTask;
   readonly #claimTask: BackgroundTask;
   #checkCount = 0;
-  #hasWarned = false;
+  #hasWarnedAboutProbe = false;
   /** The key's status in the store's last response; undefined before the first response. */
   lastStatus: WitnessKeyStatus['kind'] | undefined = undefined;
   #readProblem: string | undefined = undefined;
@@ -53,7 +53,10 @@ export class WitnessKey {
   tick(): void {
     this.#checkTask.run(async () => {
       if (this.lastStatus === 'armed' && this.problem === undefined && this.#isStoreVerified) {
-        if (this.#context.node.raft.witness.decision !== undefined || (await this.#isUnchanged().catch(() => false)))
+        if (
+          this.#context.node.raft.witness.decision !== undefined ||
+          (await this.#runRoutineCheck().catch(() => false))
+        )
           return;
         this.#isStoreVerified = false;
       }
@@ -63,7 +66,7 @@ export class WitnessKey {
   }
 
   /** The routine check, in two requests: a listing, then one of creating a test object, removing it, or reading the store id. */
-  async #isUnchanged(): Promise<boolean> {
+  async #runRoutineCheck(): Promise<boolean> {
     const store = this.#context.storeAt(this.binding.location);
     if (!(await store.isUndecided(this.binding))) return false;
     const probe = this.#probe;
@@ -77,9 +80,9 @@ export class WitnessKey {
   /** Warns once that a probe could not be removed. This is not reported as a `problem`, because failover still works. */
   #warnProbeNotRemoved(error: unknown): void {
     const fields = { error: describeFailure(error) };
-    if (!this.#hasWarned)
+    if (!this.#hasWarnedAboutProbe)
       this.#context.node.logger.warn(fields, 'test objects accumulate in the witness: allow this node to delete them');
-    this.#hasWarned = true;
+    this.#hasWarnedAboutProbe = true;
   }
 
   async #verifyStore(): Promise<void> {

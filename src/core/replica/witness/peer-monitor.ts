@@ -25,7 +25,7 @@ export class PeerMonitor {
   /** When the peer was last heard from as a leader, or as a follower that is not stalled. */
   #lastHeardMs: number;
   /** The value of `#lastHeardMs` when the peer was found to be lost. */
-  #lostAtMs: number | undefined = undefined;
+  #heardMsWhenLost: number | undefined = undefined;
   #lastTickMs: number;
   /** How long this process was paused since it last heard from the peer. Only the first pause counts. */
   #pausedMs = 0;
@@ -47,7 +47,7 @@ export class PeerMonitor {
   }
 
   get isLost(): boolean {
-    return this.#lostAtMs === this.#lastHeardMs;
+    return this.#heardMsWhenLost === this.#lastHeardMs;
   }
 
   tick(): void {
@@ -115,7 +115,7 @@ export class PeerMonitor {
   }
 
   #declareLost(): void {
-    this.#lostAtMs = this.#lastHeardMs;
+    this.#heardMsWhenLost = this.#lastHeardMs;
     this.#onLost();
   }
 

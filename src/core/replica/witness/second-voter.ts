@@ -26,7 +26,7 @@ export class SecondVoterPromoter {
   /** The commit index at the previous tick. */
   #lastCommitIndex = 0;
   #recentTakeovers = 0;
-  #takeoverMs = -Infinity;
+  #lastTakeoverMs = -Infinity;
 
   constructor(context: WitnessContext, exchange: WitnessExchange, verifyStore: VerifyStore) {
     this.#context = context;
@@ -43,9 +43,9 @@ export class SecondVoterPromoter {
   /** Must be called when this node has become the only voter because its peer was lost. */
   recordTakeover(): void {
     const { nowMs, options } = this.#context;
-    if (nowMs - this.#takeoverMs > TAKEOVER_RESET_TIMEOUTS * options.electionTimeoutMs) this.#recentTakeovers = 0;
+    if (nowMs - this.#lastTakeoverMs > TAKEOVER_RESET_TIMEOUTS * options.electionTimeoutMs) this.#recentTakeovers = 0;
     this.#recentTakeovers++;
-    this.#takeoverMs = nowMs;
+    this.#lastTakeoverMs = nowMs;
     this.#task.reset();
   }
 
@@ -87,7 +87,7 @@ export class SecondVoterPromoter {
     const { nowMs, options } = this.#context;
     const answer = this.#exchange.latestResponse(id);
     // A member that restarted since the last takeover was really down, so the takeover does not indicate a flapping link.
-    const hasRestarted = typeof answer === 'object' && answer.startedMs > this.#takeoverMs;
+    const hasRestarted = typeof answer === 'object' && answer.startedMs > this.#lastTakeoverMs;
     const isSuspect = this.#recentTakeovers > 1 && !hasRestarted;
     const timeouts = isSuspect ? Math.min(2 ** this.#recentTakeovers, MAX_STEADY_TIMEOUTS) : MIN_STEADY_TIMEOUTS;
     return nowMs - (this.#steadySinceMs.get(id) ?? Infinity) >= timeouts * options.electionTimeoutMs;

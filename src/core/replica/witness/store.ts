@@ -34,28 +34,28 @@ const LIST_LIMIT = 200;
 const PROBE_EXPIRY_MS = 3_600_000;
 const RECORD_NAME = /^(\d{16})\.(armed|committed|decision)$/;
 
-const descendingName = (number: number): string => String(SUPERSEDING_INDEX - number).padStart(16, '0');
+const newestFirstName = (number: number): string => String(SUPERSEDING_INDEX - number).padStart(16, '0');
 const armingRecord = ({ storeId, voters }: WitnessBinding): string => `${storeId} ${voters}`;
 
 /** A cluster's records in the witness store. Methods reject with DqliteError IO if the store fails or times out. */
 export class WitnessStore {
   readonly location: string;
   readonly #open: OpenStore;
-  readonly #root: string;
+  readonly #keyPrefix: string;
   readonly #clock: Clock;
-  #objects: Promise<ObjectStore> | undefined = undefined;
+  #objectStore: Promise<ObjectStore> | undefined = undefined;
   #isClosed = false;
 
   constructor(location: string, cluster: string, open: OpenStore, clock: Clock) {
     this.location = location;
     this.#open = open;
-    this.#root = `witness-${cluster}/`;
+    this.#keyPrefix = `witness-${cluster}/`;
     this.#clock = clock;
   }
 
   /** Resolves with the store's id. A store without an id gets a new one. */
   async ensureId(random: Random): Promise<string> {
-    const name = `${this.#root}id`;
+    const name = `${this.#keyPrefix}id`;
     if ((await this.id()) === undefined) await this.#create(name, randomId(random));
     const id = await this.id();
     if (id === undefined || !/^[\da-f]{32}$/.test(id)) throw this.#error(`${name} is missing or invalid`);
@@ -76,7 +76,7 @@ export class WitnessStore {
 
   /** Creates a test object under a new name: a server can reject an existing name without checking permissions or space. */
   async createProbe(random: Random): Promise<string> {
-    const name = `${this.#root}probe-${Math.floor(this.#clock.wallMs())}-${randomId(random)}`;
+    const name = `${this.#keyPrefix}probe-${Math.floor(this.#clock.wallMs())}-${randomId(random)}`;
     await this.#create(name, 'first');
     return name;
   }
@@ -86,7 +86,7 @@ export class WitnessStore {
   }
 
   id(): Promise<string | undefined> {
-    return this.#read(`${this.#root}id`);
+    return this.#read(`${this.#keyPrefix}id`);
   }
 
   async arm(binding: WitnessBinding): Promise<void> {
@@ -170,7 +170,7 @@ export class WitnessStore {
   /** Removes expired probe objects left behind by a restart or a failed request. */
   async pruneProbes(): Promise<void> {
     // Probes are in the same directory as the store id. A directory of their own could be removed as empty during a create.
-    const directory = this.#root;
+    const directory = this.#keyPrefix;
     const listed = await this.#request(objects => objects.list(directory, { after: 'probe-', limit: LIST_LIMIT }));
     const old = listed.filter(
       ({ name }) => Number(/^probe-(\d+)-/.exec(name)?.[1]) < this.#clock.wallMs() - PROBE_EXPIRY_MS,
@@ -180,7 +180,7 @@ export class WitnessStore {
 
   /** Resolves with the newest version of the setting that has records. */
   async newestVersion(): Promise<number | undefined> {
-    const listed = await this.#request(objects => objects.list(this.#root, { limit: KEPT_CONFIGURATIONS }));
+    const listed = await this.#request(objects => objects.list(this.#keyPrefix, { limit: KEPT_CONFIGURATIONS }));
     const directory = listed.find(({ name }) => /^\d{16}\/$/.test(name));
     return directory && SUPERSEDING_INDEX - Number(directory.name.slice(0, -1));
   }
@@ -199,12 +199,12 @@ export class WitnessStore {
   /** Closes the store, so that all pending and later requests fail. This method never rejects. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    const objects = await this.#objects?.catch(() => undefined);
+    const objects = await this.#objectStore?.catch(() => undefined);
     await objects?.close?.();
   }
 
   #recordName({ version, index }: Pick<WitnessBinding, 'version' | 'index'>, kind: string): string {
-    return `${this.#root}${descendingName(version)}/${descendingName(index)}.${kind}`;
+    return `${this.#keyPrefix}${newestFirstName(version)}/${newestFirstName(index)}.${kind}`;
   }
 
   async #isArmed(binding: WitnessBinding): Promise<boolean> {
@@ -212,7 +212,7 @@ export class WitnessStore {
   }
 
   async #listRecords(version: number, limit: number): Promise<{ name: string; index: LogIndex; kind: string }[]> {
-    const directory = `${this.#root}${descendingName(version)}/`;
+    const directory = `${this.#keyPrefix}${newestFirstName(version)}/`;
     const listed = await this.#request(objects => objects.list(directory, { limit }));
     return listed.flatMap(({ name }) => {
       const [, number, kind] = RECORD_NAME.exec(name) ?? [];
@@ -231,11 +231,11 @@ export class WitnessStore {
 
   #request<T>(work: (objects: ObjectStore) => Promise<T>): Promise<T> {
     if (this.#isClosed) return Promise.reject(this.#error('the connection was closed'));
-    this.#objects ??= this.#open(this.location).catch((error: unknown) => {
-      this.#objects = undefined;
+    this.#objectStore ??= this.#open(this.location).catch((error: unknown) => {
+      this.#objectStore = undefined;
       throw error;
     });
-    const working = this.#objects.then(work);
+    const working = this.#objectStore.then(work);
     return new Promise((resolve, reject) => {
       const timer = this.#clock.setTimer(REQUEST_TIMEOUT_MS, () =>
         reject(this.#error(`no response within ${REQUEST_TIMEOUT_MS} ms`)),

@@ -14,7 +14,7 @@ const CONFIG_MALLOC = 4;
 const CONFIG_GETMALLOC = 5;
 const CONFIG_PAGECACHE = 7;
 /** An upper bound for the stack frame size of the `sqlite3_config` wrapper. */
-const FRAME_BYTES = 64;
+const MAX_STACK_FRAME_BYTES = 64;
 /** The size of `sqlite3_mem_methods`, and the offsets of two methods. */
 const METHODS_SIZE = 32;
 const MALLOC_OFFSET = 0;
@@ -58,6 +58,6 @@ export function watchAllocations(instance: WasmInstance, heap: Heap, mayAllocate
  */
 function disableBulkPageAllocation({ exports }: WasmInstance, heap: Heap): void {
   const top = exports.emscripten_stack_get_current();
-  heap.bytes.fill(0, top - FRAME_BYTES, top);
+  heap.bytes.fill(0, top - MAX_STACK_FRAME_BYTES, top);
   assert(exports.sqlite3__wasm_config_i(CONFIG_PAGECACHE, 0) === SQLITE_OK, 'SQLite refuses the page cache option');
 }

@@ -16,7 +16,7 @@ const EXPECTED_VERSION = '3.54.1';
 const WASM_SPECIFIER = '@sqlite.org/sqlite-wasm/sqlite3.wasm';
 /** The path at which bundlers emit the WASM file (docs/guides/embedding.md). */
 const BUNDLED_PATH = './sqlite3.wasm';
-const INITIAL_PAGES = 128;
+const INITIAL_WASM_PAGES = 128;
 
 type Callback = (...values: never[]) => unknown;
 /** The members of a C struct: integers, pointers and methods. */
@@ -32,7 +32,7 @@ let module: object | undefined;
 let layouts: readonly StructLayout[] | undefined;
 const adapters = new Map<string, object>();
 
-function compile(): object {
+function compileSqliteModule(): object {
   const bundled = new URL(BUNDLED_PATH, import.meta.url);
   try {
     return new wasm.Module(
@@ -47,7 +47,7 @@ function compile(): object {
 }
 
 /** Returns a module that imports `e.f` and exports it as `f`. The function table accepts only WebAssembly functions. */
-function compileAdapter(signature: string): object {
+function compileCallbackAdapter(signature: string): object {
   const [, result, parameters] = /^(\w)\((\w*)\)$/.exec(signature)!;
   const typesOf = (letters: string): number[] => [
     letters.length,
@@ -73,8 +73,8 @@ export class WasmInstance {
 
   /** Throws DqliteError if the module is missing or has the wrong version. */
   constructor() {
-    module ??= compile();
-    const memory = new wasm.Memory({ initial: INITIAL_PAGES, maximum: MAX_PAGES });
+    module ??= compileSqliteModule();
+    const memory = new wasm.Memory({ initial: INITIAL_WASM_PAGES, maximum: MAX_PAGES });
     this.heap = new Heap(memory);
     this.exports = new wasm.Instance(module, systemCalls(module, memory, this.heap)).exports as Exports;
     this.exports.__wasm_call_ctors();
@@ -106,7 +106,7 @@ export class WasmInstance {
    * types, as in `i(pj)`: `v` is void, `j` is a 64-bit integer, and any other letter is 32 bits.
    */
   installCallback(callback: Callback, signature: string): Pointer {
-    const compiled = adapters.get(signature) ?? compileAdapter(signature);
+    const compiled = adapters.get(signature) ?? compileCallbackAdapter(signature);
     adapters.set(signature, compiled);
     const { exports } = new wasm.Instance(compiled, { e: { f: callback } });
     const table = this.exports.__indirect_function_table;

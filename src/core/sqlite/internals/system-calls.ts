@@ -11,7 +11,7 @@ interface GrowableMemory extends WasmMemory {
 const WASM_PAGE_BYTES = 65_536;
 /** The maximum heap size in WASM pages. It equals 2 GiB, so that pointers are never negative. */
 export const MAX_PAGES = 32_768;
-const MAX_SPARE_BYTES = 96 * 2 ** 20;
+const MAX_EXTRA_GROWTH_BYTES = 96 * 2 ** 20;
 /** Emscripten's error numbers. */
 const ENOENT = 44;
 const EBADF = 8;
@@ -24,7 +24,7 @@ export function systemCalls(module: object, memory: WasmMemory, heap: Heap): obj
     emscripten_date_now: () => realClock.wallMs(),
     emscripten_get_now: () => realClock.monotonicMs(),
     emscripten_get_heap_max: () => MAX_PAGES * WASM_PAGE_BYTES,
-    emscripten_resize_heap: (size: number) => grow(memory, size >>> 0),
+    emscripten_resize_heap: (size: number) => growHeap(memory, size >>> 0),
     clock_time_get: (clock: number, _precision: bigint, out: Pointer) => {
       heap.view.setBigInt64(
         out,
@@ -51,10 +51,10 @@ export function systemCalls(module: object, memory: WasmMemory, heap: Heap): obj
   return imports;
 }
 
-function grow(memory: WasmMemory, size: number): number {
+function growHeap(memory: WasmMemory, size: number): number {
   const currentBytes = memory.buffer.byteLength;
   // Growing memory is expensive, so allocate extra if possible.
-  for (const wanted of [Math.max(size, Math.min(currentBytes * 1.2, size + MAX_SPARE_BYTES)), size]) {
+  for (const wanted of [Math.max(size, Math.min(currentBytes * 1.2, size + MAX_EXTRA_GROWTH_BYTES)), size]) {
     try {
       (memory as GrowableMemory).grow(Math.ceil((wanted - currentBytes) / WASM_PAGE_BYTES));
       return 1;

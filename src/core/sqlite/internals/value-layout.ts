@@ -34,10 +34,10 @@ export const VALUE_BLOB = 0x10;
 
 const PROBE_INTEGER = 0x5eed_1dea_5eed_1deen;
 const PROBE_FLOAT = -1.5e300;
-const TEXT_LENGTH = 0x5ee;
-const BLOB_LENGTH = 0x1de;
-const PROBE_SQL = `SELECT ${PROBE_INTEGER}, ${PROBE_FLOAT}, '${'t'.repeat(TEXT_LENGTH)}', x'${'b0'.repeat(BLOB_LENGTH)}', NULL`;
-const KINDS = [VALUE_INTEGER, VALUE_FLOAT, VALUE_TEXT, VALUE_BLOB, VALUE_NULL];
+const PROBE_TEXT_LENGTH = 0x5ee;
+const PROBE_BLOB_LENGTH = 0x1de;
+const PROBE_SQL = `SELECT ${PROBE_INTEGER}, ${PROBE_FLOAT}, '${'t'.repeat(PROBE_TEXT_LENGTH)}', x'${'b0'.repeat(PROBE_BLOB_LENGTH)}', NULL`;
+const PROBE_COLUMN_TYPES = [VALUE_INTEGER, VALUE_FLOAT, VALUE_TEXT, VALUE_BLOB, VALUE_NULL];
 const TEXT_COLUMN = 2;
 const BLOB_COLUMN = 3;
 
@@ -53,7 +53,9 @@ export function findValueLayout(exports: Exports, heap: Heap, prepare: (sql: str
   const statement = prepare(PROBE_SQL);
   try {
     assert(statement.step() === SQLITE_ROW, 'a row of constants');
-    const values = Array.from(KINDS, (_, column) => exports.sqlite3_column_value(statement.pointer, column));
+    const values = Array.from(PROBE_COLUMN_TYPES, (_, column) =>
+      exports.sqlite3_column_value(statement.pointer, column),
+    );
     const [first, second] = values as [Pointer, Pointer];
     const size = second - first;
     assert(size > 0 && size <= 256, `values are ${size} bytes apart`);
@@ -75,7 +77,9 @@ export function findValueLayout(exports: Exports, heap: Heap, prepare: (sql: str
     return {
       size,
       flags: find('what a value is', 2, offset =>
-        KINDS.every((kind, column) => (view.getUint16(values[column]! + offset, true) & VALUE_FLAGS) === kind),
+        PROBE_COLUMN_TYPES.every(
+          (kind, column) => (view.getUint16(values[column]! + offset, true) & VALUE_FLAGS) === kind,
+        ),
       ),
       number: find(
         'a number',
@@ -92,7 +96,7 @@ export function findValueLayout(exports: Exports, heap: Heap, prepare: (sql: str
       length: find(
         'a length',
         4,
-        offset => wordIs(TEXT_COLUMN, offset, TEXT_LENGTH) && wordIs(BLOB_COLUMN, offset, BLOB_LENGTH),
+        offset => wordIs(TEXT_COLUMN, offset, PROBE_TEXT_LENGTH) && wordIs(BLOB_COLUMN, offset, PROBE_BLOB_LENGTH),
       ),
     };
   } finally {

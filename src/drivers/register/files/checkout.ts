@@ -81,7 +81,7 @@ class FileCheckout {
   /** Removes a path that the cluster does not have. A file that cannot be replicated stays in place, and `status` reports it. */
   #removeUnwanted({ file, stats }: LocalFile): void {
     if (!stats.isDirectory()) {
-      if (skipReason(stats) === undefined) this.#clearPath(file);
+      if (skipReason(stats) === undefined) this.#deleteOrMoveAside(file);
     } else if (!this.#options.globs.isAboveRoot(file) && fs.readdirSync(file).length === 0) {
       fs.rmdirSync(file);
     }
@@ -94,7 +94,7 @@ class FileCheckout {
   }
 
   /** Frees a path. Deletes an outdated copy or an empty directory, and moves anything else to `asideDirectory`. */
-  #clearPath(file: string): void {
+  #deleteOrMoveAside(file: string): void {
     const { asideDirectory, committedHashes } = this.#options;
     const stats = statsOf(file);
     if (stats === undefined) return;
@@ -122,7 +122,7 @@ class FileCheckout {
     if (stats?.isDirectory() === true) return;
     if (stats !== undefined && !this.#options.globs.roots.some(root => isWithin(directory, root)))
       throw new Error(`${directory} is not a directory`);
-    this.#clearPath(directory);
+    this.#deleteOrMoveAside(directory);
     fs.mkdirSync(directory, this.#clusterFiles.has(directory) ? 0o700 : 0o777);
     inheritOwner(directory);
   }
@@ -131,7 +131,7 @@ class FileCheckout {
     if (content === undefined || hashOf(content) !== entry.hash)
       throw new Error(`the cluster's content of ${entry.name} does not match its hash`);
     const owner = statsOf(file);
-    this.#clearPath(file);
+    this.#deleteOrMoveAside(file);
     fs.writeFileSync(file, content, { flag: 'wx', mode: 0o600 });
     inheritOwner(file, owner);
     setAttributes(file, entry);

@@ -9,7 +9,7 @@ import type { GlobHistory } from './glob-history.ts';
 import { readEntry } from './disk.ts';
 import { nameMatcher, type FileGlobs } from './globs.ts';
 import { DELETED_HASH, findImportCandidates, ImportManifests } from './import-manifests.ts';
-import type { ManifestEntry, ImportCandidate, ManifestOptions, StoredFiles } from './import-manifests.ts';
+import type { ManifestEntry, ImportCandidate, ManifestOptions, ClusterFileListing } from './import-manifests.ts';
 import {
   batchesOf,
   readContents,
@@ -28,7 +28,7 @@ interface ManifestRow {
   readonly isImported: number;
 }
 
-export interface ImportOptions {
+export interface FileImportOptions {
   readonly node: { readonly address: string; readonly join?: readonly string[] | undefined };
   isMember(address: string): boolean;
   readonly connect: (database: string) => Promise<Client>;
@@ -66,7 +66,7 @@ export async function unmarkOtherGlobs(client: Client, globs: FileGlobs | undefi
 }
 
 /** Advances the import as far as possible. Returns a description of what it is waiting for, or undefined if it is complete. */
-export async function advanceImport(subject: ImportContext, options: ImportOptions): Promise<string | undefined> {
+export async function advanceImport(subject: ImportContext, options: FileImportOptions): Promise<string | undefined> {
   const { database, client, globs, record } = subject;
   const isOver = await isImported(client, globs);
   if (isOver && !subject.wasWaiting) return undefined;
@@ -77,7 +77,10 @@ export async function advanceImport(subject: ImportContext, options: ImportOptio
   return waitsFor;
 }
 
-async function importWithFormerDatabases(subject: ImportContext, options: ImportOptions): Promise<string | undefined> {
+async function importWithFormerDatabases(
+  subject: ImportContext,
+  options: FileImportOptions,
+): Promise<string | undefined> {
   const { database, client, record } = subject;
   const clients = new Map([[database, client]]);
   try {
@@ -93,7 +96,7 @@ async function importWithFormerDatabases(subject: ImportContext, options: Import
 async function submitAndImport(
   subject: ImportContext,
   clients: ReadonlyMap<string, Client>,
-  options: ImportOptions,
+  options: FileImportOptions,
 ): Promise<string | undefined> {
   const { database, client, globs, record } = subject;
   const { address, join = [address] } = options.node;
@@ -143,13 +146,17 @@ async function submitManifest(
   address: string,
   key: string,
 ): Promise<ImportCandidate[]> {
-  const stored = new Map<string, StoredFiles>();
+  const stored = new Map<string, ClusterFileListing>();
   for (const [database, client] of clients)
     stored.set(database, {
       id: await databaseIdOf(client),
       entries: (await unlessNoTables(readEntries(client))) ?? new Map(),
     });
-  const items = await findImportCandidates({ ...subject, stored, wasReplicated: await replicatedPredicate(subject) });
+  const items = await findImportCandidates({
+    ...subject,
+    stored,
+    wasReplicated: await wasReplicatedPredicate(subject),
+  });
   await subject.client.exec(
     `INSERT INTO offer VALUES (?, ?, ?, 0) ON CONFLICT DO UPDATE SET globs = excluded.globs, hashes = excluded.hashes, is_imported = 0
       WHERE globs <> excluded.globs OR hashes <> excluded.hashes`,
@@ -158,7 +165,7 @@ async function submitManifest(
   return items;
 }
 
-async function replicatedPredicate({ client, globs }: ImportContext): Promise<ManifestOptions['wasReplicated']> {
+async function wasReplicatedPredicate({ client, globs }: ImportContext): Promise<ManifestOptions['wasReplicated']> {
   const earlier = (await importedGlobs(client)).map(({ entry, exceptions }) => ({
     entry,
     matches: nameMatcher([entry]),

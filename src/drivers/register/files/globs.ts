@@ -6,7 +6,7 @@ import { messageOf } from '../../../base/lib/errors.ts';
 import { canonicalPath, escapeRegExp, LABELED_ENTRY, type ReplicatedFiles } from '../patterns.ts';
 
 /** Matches the suffix of a replicated database's SQLite side files, and of its files that were moved aside. */
-const DATABASE_SUFFIX = /(?:\.[a-z]+-[\da-f]{8})?(?:-wal|-shm|-journal)?$/;
+const SIDE_FILE_SUFFIX = /(?:\.[a-z]+-[\da-f]{8})?(?:-wal|-shm|-journal)?$/;
 const PUBLISHER_TEMP_FILE = /\/\.dqlite-copy-[^/]*$/;
 
 export interface Glob {
@@ -44,7 +44,11 @@ export const parseGlobs = (
 });
 
 /** Returns an error message if a glob resolves to a different root directory than at startup, when it was parsed in `startCwd`. */
-export function findGlobChange(globs: readonly string[], settings: GlobSettings, startCwd: string): string | undefined {
+export function globRootChangeError(
+  globs: readonly string[],
+  settings: GlobSettings,
+  startCwd: string,
+): string | undefined {
   try {
     // Do not use `process.cwd()`, which is cached and misses a rename of the working directory.
     const cwd = canonicalPath('.');
@@ -232,7 +236,7 @@ export class FileGlobs {
     if (this.#excludedPaths.some(excluded => isWithin(file, excluded)) || PUBLISHER_TEMP_FILE.test(file)) return true;
     if (this.#localGlobs.some(glob => glob.matchesAllIn(file) || (!isDirectory && glob.matches(file, false))))
       return true;
-    return !isDirectory && (this.#isDatabase(file) || this.#isDatabase(file.replace(DATABASE_SUFFIX, '')));
+    return !isDirectory && (this.#isDatabase(file) || this.#isDatabase(file.replace(SIDE_FILE_SUFFIX, '')));
   }
 
   #isDatabase(file: string): boolean {

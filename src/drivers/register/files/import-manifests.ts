@@ -28,7 +28,7 @@ export interface ImportCandidate {
   readonly source?: LocalFile | string | undefined;
 }
 
-export interface StoredFiles {
+export interface ClusterFileListing {
   readonly id: string | undefined;
   readonly entries: ReadonlyMap<string, FileEntry>;
 }
@@ -38,7 +38,7 @@ export interface ManifestOptions {
   readonly globs: FileGlobs;
   readonly record: GlobHistory;
   /** The stored files by database name, for `database` and for every former database in `record`. */
-  readonly stored: ReadonlyMap<string, StoredFiles>;
+  readonly stored: ReadonlyMap<string, ClusterFileListing>;
   /** Whether the latest instance has replicated the path. */
   wasReplicated(file: string, name: string, isDirectory: boolean): boolean;
 }

@@ -15,9 +15,9 @@ import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import { isTransient } from '../first-start.ts';
 import type { GlobHistory } from './glob-history.ts';
 import { skipReason, hashOf, listFiles } from './disk.ts';
-import { advanceImport, unmarkOtherGlobs, type ImportOptions } from './first-import.ts';
+import { advanceImport, unmarkOtherGlobs, type FileImportOptions } from './first-import.ts';
 import type { FileGlobs, GlobSettings } from './globs.ts';
-import { FileSession, skipConcerns } from './session.ts';
+import { FileSession, skippedFileConcerns } from './session.ts';
 import { findStalePath, type ReadKind } from './staleness.ts';
 import { filesDatabaseOf } from './store.ts';
 import type { FileChange, PendingChange } from './uploader.ts';
@@ -51,9 +51,9 @@ export interface HookReply {
   readonly error?: { readonly code: string; readonly message: string };
 }
 
-export interface ServiceOptions extends ImportOptions {
+export interface ServiceOptions extends FileImportOptions {
   readonly application: string;
-  readonly node: ImportOptions['node'] & { readonly directory: string };
+  readonly node: FileImportOptions['node'] & { readonly directory: string };
   readonly record: GlobHistory;
   readonly connect: (database: string, epoch?: string) => Promise<Client>;
   report(text: string): void;
@@ -72,7 +72,7 @@ export class FileService {
   #waitReason: string | undefined = 'the import of the files';
   /** Defined while the application runs on this machine. */
   #session: FileSession | undefined = undefined;
-  #wake: () => void = () => {};
+  #wakeImportLoop: () => void = () => {};
 
   /** Problems found while this machine is a standby. A file that cannot be replicated may exist only here. */
   #standbyConcerns: readonly Concern[] = [];
@@ -112,14 +112,16 @@ export class FileService {
     let wasWaiting = true;
     for (let reported = this.#waitReason; !signal.aborted;) {
       const { active } = performance.eventLoopUtilization();
-      const woken = new Promise<void>(resolve => (this.#wake = resolve));
+      const woken = new Promise<void>(resolve => (this.#wakeImportLoop = resolve));
       try {
         const client = (this.#client ??= await options.connect(database));
         const waitsFor = await advanceImport({ database, client, globs, record, wasWaiting }, options);
         wasWaiting = waitsFor !== undefined;
         if (waitsFor === undefined) {
           const local = [...(await listFiles(globs)).values()];
-          this.#standbyConcerns = skipConcerns(new Map(local.map(({ file, stats }) => [file, skipReason(stats)])));
+          this.#standbyConcerns = skippedFileConcerns(
+            new Map(local.map(({ file, stats }) => [file, skipReason(stats)])),
+          );
         }
         this.#waitReason = waitsFor;
       } catch (error) {
@@ -134,7 +136,7 @@ export class FileService {
       this.#reportConcerns();
       const restMs = POLL_THROTTLE_FACTOR * (performance.eventLoopUtilization().active - active);
       const pauseMs = Math.max(this.#waitReason === undefined ? STANDBY_POLL_MS : IMPORT_POLL_MS, restMs);
-      const timer = setInterval(() => this.#session === undefined && this.#wake(), pauseMs);
+      const timer = setInterval(() => this.#session === undefined && this.#wakeImportLoop(), pauseMs);
       await woken;
       clearInterval(timer);
     }
@@ -151,14 +153,14 @@ export class FileService {
       changed: () => this.#reportConcerns(),
     });
     // Wake the import loop when the instance ends: a missing import may have made it fail.
-    signal.addEventListener('abort', () => this.#wake());
+    signal.addEventListener('abort', () => this.#wakeImportLoop());
     await session.open();
     await options.record.recordBaselines(this.#globs);
     signal.throwIfAborted();
     this.#session = session;
     signal.addEventListener('abort', () => {
       this.#session = undefined;
-      this.#standbyConcerns = skipConcerns(session.uploader.skippedPaths);
+      this.#standbyConcerns = skippedFileConcerns(session.uploader.skippedPaths);
       this.#reportConcerns();
     });
     this.#reportConcerns();
@@ -168,7 +170,7 @@ export class FileService {
   close(): void {
     this.#closeController.abort();
     this.#server.close();
-    this.#wake();
+    this.#wakeImportLoop();
   }
 
   #authenticate(socket: net.Socket): void {
@@ -229,7 +231,7 @@ export class FileService {
   }
 }
 
-export interface WithoutFilesOptions extends Pick<ServiceOptions, 'application' | 'record' | 'connect'> {
+export interface InvalidateImportOptions extends Pick<ServiceOptions, 'application' | 'record' | 'connect'> {
   readonly cluster: Cluster;
 }
 
@@ -237,8 +239,8 @@ export interface WithoutFilesOptions extends Pick<ServiceOptions, 'application' 
  * Makes the next start with `--replicate-files` run an import. Must be called before each start without that option, because
  * such an instance can change the local copies of the cluster's files.
  */
-export async function beginWithoutFiles(
-  { application, record, connect, cluster }: WithoutFilesOptions,
+export async function invalidateFileImport(
+  { application, record, connect, cluster }: InvalidateImportOptions,
   epoch: string | undefined,
   signal: AbortSignal,
 ): Promise<void> {

@@ -29,7 +29,7 @@ const SKIP_MESSAGES: Readonly<Record<SkipReason, string>> = {
 };
 
 /** Returns the concerns for files that cannot be replicated. `flaws` maps each path to the reason. */
-export const skipConcerns = (flaws: ReadonlyMap<string, SkipReason | undefined>): Concern[] =>
+export const skippedFileConcerns = (flaws: ReadonlyMap<string, SkipReason | undefined>): Concern[] =>
   Object.entries(SKIP_MESSAGES).flatMap(([flaw, text]) =>
     concernFor('problem', [...flaws.keys()].filter(file => flaws.get(file) === flaw).toSorted(), text),
   );
@@ -56,7 +56,7 @@ export class FileSession {
   #store: FileStore | undefined = undefined;
   /** Whether the store must be reopened, because the outcome of a failed request is unknown. */
   #mustReopenStore = true;
-  #storeQueue: Promise<unknown> = Promise.resolve();
+  #lastStoreTask: Promise<unknown> = Promise.resolve();
   #movedAside: readonly string[] = [];
   #isHashFileCompact = false;
   #failure: unknown = undefined;
@@ -81,7 +81,7 @@ export class FileSession {
         this.#failure === undefined ? [] : [messageOf(this.#failure)],
         'files cannot be replicated',
       ),
-      ...skipConcerns(skippedPaths),
+      ...skippedFileConcerns(skippedPaths),
       ...concernFor(
         'warning',
         unmatchedGlobs,
@@ -161,8 +161,8 @@ export class FileSession {
   }
 
   #withStore<T>(work: (store: FileStore) => Promise<T>): Promise<T> {
-    const done = this.#storeQueue.then(() => this.#withRetries(work));
-    this.#storeQueue = done.catch(() => {});
+    const done = this.#lastStoreTask.then(() => this.#withRetries(work));
+    this.#lastStoreTask = done.catch(() => {});
     return done;
   }
 

@@ -122,7 +122,7 @@ export class FileUploader {
   #enqueueCommit(change: FileChange, startMs: number, isScan: boolean): Promise<void> {
     return new Promise((resolve, reject) => {
       this.#queue.push({ ...change, startMs, isScan, resolve, reject });
-      if (!this.#isBusy) void this.#drain();
+      if (!this.#isBusy) void this.#processQueue();
     });
   }
 
@@ -157,7 +157,7 @@ export class FileUploader {
     await this.#enqueueCommit({ paths, kind: 'entry' }, Infinity, true);
   }
 
-  async #drain(): Promise<void> {
+  async #processQueue(): Promise<void> {
     this.#isBusy = true;
     while (this.#queue.length > 0) {
       const requests = this.#queue.splice(0);
@@ -197,7 +197,7 @@ export class FileUploader {
         while (reported.has(file) && this.#isBeingOverwritten(file, reported.get(file)!) && performance.now() < endMs)
           await sleep(1);
         if (!reported.has(file) && (!this.#mayScan(file) || this.#hasJustVanished(file))) continue;
-        const outcome = await this.#compare(store, file, changes);
+        const outcome = await this.#stageDifference(store, file, changes);
         if (!outcomes.has(file) || !outcome.identity !== !outcomes.get(file)!.identity) fresh.push(file);
         outcomes.set(file, outcome);
       }
@@ -284,7 +284,11 @@ export class FileUploader {
   }
 
   /** Compares a local path with the cluster's version, and adds any difference to `changes`. */
-  async #compare(store: FileStore, file: string, changes: Map<string, FileEntry | undefined>): Promise<PathState> {
+  async #stageDifference(
+    store: FileStore,
+    file: string,
+    changes: Map<string, FileEntry | undefined>,
+  ): Promise<PathState> {
     // Forget the signature first: a commit that reports an error may still take effect, which would make it wrong.
     this.#signatures.delete(file);
     const found = hasLinkedParent(file) ? undefined : findLocalFile(this.#globs, file);

@@ -9,7 +9,7 @@ let constructingClass: Class | undefined;
 export const implementationOf = (instance: unknown): Class | undefined =>
   implementations.get(instance as object) ?? constructingClass;
 
-function* membersOf({ prototype }: Class): Generator<[PropertyKey, PropertyDescriptor]> {
+function* prototypeMembersOf({ prototype }: Class): Generator<[PropertyKey, PropertyDescriptor]> {
   for (let current = prototype; current !== Object.prototype; current = Object.getPrototypeOf(current) as object) {
     for (const key of Reflect.ownKeys(current)) yield [key, Reflect.getOwnPropertyDescriptor(current, key)!];
   }
@@ -41,7 +41,7 @@ export function combineClasses(
   const prototype = Object.setPrototypeOf(Database.prototype, base) as object;
   const lookUp = (self: object, key: PropertyKey): unknown =>
     Reflect.get(implementationOf(self)?.prototype ?? base, key, self);
-  for (const [key, member] of Real === undefined ? [] : membersOf(Ours)) {
+  for (const [key, member] of Real === undefined ? [] : prototypeMembersOf(Ours)) {
     if (Object.hasOwn(prototype, key)) continue;
     if (member.get !== undefined) {
       Object.defineProperty(prototype, key, {

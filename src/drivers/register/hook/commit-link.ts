@@ -14,7 +14,7 @@ import { loadModule } from './file-manager.ts';
 const WAIT_SLICE_MS = 1000;
 /** How long the supervisor may be silent before the thread asks the cluster whether the instance has been replaced. */
 const FENCE_CHECK_AFTER_MS = 2000;
-const THREAD_START_MS = 60_000;
+const THREAD_START_TIMEOUT_MS = 60_000;
 
 interface StartMessage extends Pick<ServiceSettings, 'port' | 'token'> {
   /** Carries messages and their replies. */
@@ -53,7 +53,7 @@ export class SupervisorLink {
       const reply = receiveMessageOnPort(this.#channel)?.message as HookReply | undefined;
       if (reply?.id === id) return reply;
       if (reply !== undefined) this.#onReply(reply);
-      else if (seen < 0 || (seen === 0 && waitedMs >= THREAD_START_MS)) return threadExitedReply(id);
+      else if (seen < 0 || (seen === 0 && waitedMs >= THREAD_START_TIMEOUT_MS)) return threadExitedReply(id);
       else if (Atomics.wait(this.#status, 0, seen, WAIT_SLICE_MS) === 'timed-out') waitedMs += WAIT_SLICE_MS;
     }
   }

@@ -10,7 +10,7 @@ import * as constants from '../../sync/sqlite3/constants.ts';
 import type * as Sqlite3 from '../../sync/sqlite3/index.ts';
 import { guardSql } from './attach.ts';
 import { combineClasses, implementationOf, unionClass, type Class } from './combine-classes.ts';
-import { afterWrite, interceptPath, pathOf } from './file-guard.ts';
+import { importAfterWrite, interceptPath, pathOf } from './file-guard.ts';
 import { loadModule, type DatabaseFileManager } from './file-manager.ts';
 
 type Exports = Readonly<Record<string, unknown>>;
@@ -28,7 +28,7 @@ interface DriverAdapter {
   toOurArguments(values: readonly unknown[], options: ClusterOptions): unknown[];
 }
 
-function redirectClass(manager: DatabaseFileManager, api: DriverAdapter): Class {
+function createRedirectingClass(manager: DatabaseFileManager, api: DriverAdapter): Class {
   const { Ours, Real, real } = api;
   const choose = (values: unknown[]): readonly [Class, unknown[]] => {
     const name = api.nameOf(values[0]);
@@ -58,18 +58,18 @@ async function guardedBackup<T>(manager: DatabaseFileManager, target: unknown, b
   const file = parseLocation(pathOf(target)?.trim() ?? '').file;
   if (file !== undefined) manager.unguarded(() => interceptPath(manager, 'backup', 'change', file, []));
   const result = await backup();
-  if (file !== undefined) afterWrite(manager, file);
+  if (file !== undefined) importAfterWrite(manager, file);
   return result;
 }
 
 const exportsOf = (real: RealModule): Exports | undefined => (real instanceof Error ? undefined : real);
-const optionsIn = (values: readonly unknown[]): Exports => (values[1] ?? {}) as Exports;
+const optionsArgumentOf = (values: readonly unknown[]): Exports => (values[1] ?? {}) as Exports;
 
 /** Keeps only the options that the real driver knows. Others, such as `database` or `address`, would misconfigure our driver. */
 const withKnownOptions =
   (known: readonly string[]): DriverAdapter['toOurArguments'] =>
   (values, ours) => {
-    const options = Object.entries(optionsIn(values)).filter(([name]) => known.includes(name));
+    const options = Object.entries(optionsArgumentOf(values)).filter(([name]) => known.includes(name));
     return [values[0], { ...Object.fromEntries(options), ...ours }];
   };
 
@@ -79,10 +79,11 @@ const syncDriver = (): typeof Sync.default & typeof Sync =>
 
 export function betterSqlite3(manager: DatabaseFileManager, real: RealModule): unknown {
   const Ours = syncDriver();
-  const Database = redirectClass(manager, {
+  const Database = createRedirectingClass(manager, {
     ...{ Ours, Real: exportsOf(real) as Class | undefined, real },
     nameOf: first => (typeof first === 'string' ? first.trim() : undefined),
-    mayCreate: values => optionsIn(values)['readonly'] !== true && optionsIn(values)['fileMustExist'] !== true,
+    mayCreate: values =>
+      optionsArgumentOf(values)['readonly'] !== true && optionsArgumentOf(values)['fileMustExist'] !== true,
     toOurArguments: withKnownOptions(['readonly', 'fileMustExist', 'timeout', 'verbose', 'readOnly', 'memory']),
   });
   const { backup } = Database.prototype as { backup: (...values: unknown[]) => unknown };
@@ -97,13 +98,13 @@ export function betterSqlite3(manager: DatabaseFileManager, real: RealModule): u
 export function libsql(manager: DatabaseFileManager, real: RealModule): unknown {
   if (real instanceof Error) throw real;
   const { Database: Ours } = loadModule('../../sync/libsql/index.js') as typeof Libsql;
-  const Database = redirectClass(manager, {
+  const Database = createRedirectingClass(manager, {
     ...{ Ours, Real: real as unknown as Class, real },
     nameOf: first => (typeof first === 'string' && !/^(?:libsql|https?|wss?):/.test(first) ? first : undefined),
     mayCreate: () => true,
     toOurArguments: (values, { database }) => [
       values[0],
-      { ...optionsIn(values), database, SqliteError: real['SqliteError'] },
+      { ...optionsArgumentOf(values), database, SqliteError: real['SqliteError'] },
     ],
   });
   return Object.assign(Database, real);
@@ -126,10 +127,10 @@ export function nodeSqlite(manager: DatabaseFileManager, real: RealModule): unkn
   const native = exportsOf(real);
   const Real = native?.['DatabaseSync'] as Class | undefined;
   const classes = {
-    DatabaseSync: redirectClass(manager, {
+    DatabaseSync: createRedirectingClass(manager, {
       ...{ Ours, Real, real },
       nameOf: first => (first instanceof URL ? first.href : pathOf(first)),
-      mayCreate: values => optionsIn(values)['readOnly'] !== true,
+      mayCreate: values => optionsArgumentOf(values)['readOnly'] !== true,
       toOurArguments: withKnownOptions(NODE_SQLITE_OPTIONS),
     }),
     StatementSync: unionClass(StatementSync, native?.['StatementSync'] as Class | undefined),
@@ -160,7 +161,7 @@ export function sqlite3(manager: DatabaseFileManager, real: RealModule): unknown
   const ours = loadModule('../../sync/sqlite3/index.js') as typeof Sqlite3.default;
   const native = exportsOf(real) as typeof ours | undefined;
   const modeOf = ([, mode]: readonly unknown[]): number | undefined => (typeof mode === 'number' ? mode : undefined);
-  const Database = redirectClass(manager, {
+  const Database = createRedirectingClass(manager, {
     ...{ Ours: ours.Database, Real: native?.Database, real },
     nameOf: first => (typeof first === 'string' ? first : undefined),
     mayCreate: values => ((modeOf(values) ?? constants.OPEN_CREATE) & constants.OPEN_CREATE) !== 0,

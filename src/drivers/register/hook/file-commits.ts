@@ -87,7 +87,12 @@ function descriptorOf(value: unknown): number | undefined {
   return typeof descriptor === 'number' ? descriptor : undefined;
 }
 
-function errorOf({ error }: HookReply, name: string, { paths }: FileChange, verb = 'replicate'): Error | undefined {
+function fsErrorFromReply(
+  { error }: HookReply,
+  name: string,
+  { paths }: FileChange,
+  verb = 'replicate',
+): Error | undefined {
   const message = `${error?.code}: ${name} cannot ${verb} ${paths.join(' and ')}: ${error?.message}`;
   return error && Object.assign(new Error(message), { code: error.code, syscall: name, path: paths[0] });
 }
@@ -120,10 +125,10 @@ class FileCommitter {
         this.#planChange(
           name,
           kind,
-          types.map((type, i) => type && this.#resolve(values[i], type)),
+          types.map((type, i) => type && this.#resolvePath(values[i], type)),
         ),
       );
-    patch('mkdir', ([value]) => this.#planMkdir(this.#resolve(value, 'link')));
+    patch('mkdir', ([value]) => this.#planMkdir(this.#resolvePath(value, 'link')));
     patch('open', ([file, flags]) => this.#planOpen(file, flags));
     patch('mkstemp', () => ({ onSuccess: (result, isSync) => this.#trackTemporary(result, isSync) }));
     for (const name of WRITE_FUNCTIONS) patch(name, ([descriptor]) => this.#planWrite(descriptor));
@@ -154,10 +159,10 @@ class FileCommitter {
   }
 
   /** Returns the canonical path for a path or descriptor argument, or undefined if the argument is invalid. */
-  #resolve(value: unknown, type: PathArgument = 'target'): string | undefined {
+  #resolvePath(value: unknown, type: PathArgument = 'target'): string | undefined {
     const descriptor = descriptorOf(value);
     try {
-      if (descriptor !== undefined) return this.#pathAt(descriptor);
+      if (descriptor !== undefined) return this.#pathOfDescriptor(descriptor);
       const given = pathOf(value);
       if (!given || given.includes('\0')) return undefined;
       // Do not use `path.resolve`: it removes ".." before following symbolic links, whereas the OS does so afterwards.
@@ -172,7 +177,7 @@ class FileCommitter {
     }
   }
 
-  #pathAt(descriptor: number): string | undefined {
+  #pathOfDescriptor(descriptor: number): string | undefined {
     const { file, isFinished } = this.#descriptors.get(descriptor) ?? {};
     if (isFinished === true) return undefined;
     if (process.platform !== 'linux') return file;
@@ -187,9 +192,9 @@ class FileCommitter {
   /** Throws if the call would read a stale file. Also prints the error, because tools often treat any error as a missing file. */
   #checkRead(name: string, kind: ReadKind, [value, options]: unknown[]): undefined {
     if (descriptorOf(value) !== undefined || (name === 'open' && hasWriteFlags(options))) return;
-    const read = this.#replicatedChange('entry', [this.#resolve(value)]);
+    const read = this.#replicatedChange('entry', [this.#resolvePath(value)]);
     const step = (options as fs.OpenDirOptions | undefined)?.recursive === true ? 'tree' : kind;
-    const error = read && errorOf(this.#supervisorLink.call({ ...read, step }), name, read, 'read');
+    const error = read && fsErrorFromReply(this.#supervisorLink.call({ ...read, step }), name, read, 'read');
     if (error === undefined) return;
     print(`dqlite-node: ${error.message}`);
     throw error;
@@ -198,7 +203,7 @@ class FileCommitter {
   /** Announces a change to the supervisor and returns the message id. Throws if this machine must not change the files. */
   #announceChange(name: string, change: FileChange): number {
     const reply = this.#supervisorLink.call({ ...change, step: 'begin' });
-    if (reply.error !== undefined) throw errorOf(reply, name, change)!;
+    if (reply.error !== undefined) throw fsErrorFromReply(reply, name, change)!;
     return reply.id;
   }
 
@@ -213,7 +218,7 @@ class FileCommitter {
   }
 
   #planOpen(value: unknown, flags: unknown): CommitPlan | undefined {
-    const file = hasWriteFlags(flags) ? this.#resolve(value) : undefined;
+    const file = hasWriteFlags(flags) ? this.#resolvePath(value) : undefined;
     const plan = this.#planChange('open', hasTruncateFlag(flags) ? 'stream' : 'open', [file]);
     return {
       ...plan,
@@ -227,7 +232,7 @@ class FileCommitter {
 
   #trackTemporary(result: unknown, isSync: boolean): boolean {
     const { path: file, fd, handle } = result as { path: unknown; fd?: number; handle?: object };
-    return this.#trackOpen(handle ?? fd, { file: this.#resolve(file)!, begun: undefined, isSync });
+    return this.#trackOpen(handle ?? fd, { file: this.#resolvePath(file)!, begun: undefined, isSync });
   }
 
   /** Tracks a newly opened descriptor or FileHandle. `state` is undefined if the file is open only for reading. */
@@ -243,20 +248,20 @@ class FileCommitter {
     this.#patchedPrototypes.add(prototype);
     for (const name of WRITE_FUNCTIONS) this.#patch(prototype, name, 'promise', (_, self) => this.#planWrite(self));
     for (const name of HANDLE_METHODS)
-      this.#patch(prototype, name, 'promise', (_, self) => this.#planChange(name, 'entry', [this.#resolve(self)]));
+      this.#patch(prototype, name, 'promise', (_, self) => this.#planChange(name, 'entry', [this.#resolvePath(self)]));
     return false;
   }
 
   #planWrite(value: unknown): CommitPlan | undefined {
     const descriptor = descriptorOf(value) ?? -1;
     if (this.#descriptors.get(descriptor)?.isDurable !== true) return undefined;
-    return this.#planChange('write', 'entry', [this.#resolve(descriptor)]);
+    return this.#planChange('write', 'entry', [this.#resolvePath(descriptor)]);
   }
 
   /** Commits a write stream at "finish", but not again at close, because the application may have overwritten the file by then. */
   #planFinish({ fd, autoClose }: FinishingStream): CommitPlan | undefined {
     const file = this.#descriptors.get(fd)?.file;
-    if (file === undefined || !autoClose) return this.#planChange('end', 'entry', [this.#resolve(fd)]);
+    if (file === undefined || !autoClose) return this.#planChange('end', 'entry', [this.#resolvePath(fd)]);
     const plan = this.#planClose(fd);
     this.#descriptors.set(fd, { file, begun: undefined, isFinished: true });
     return plan;
@@ -266,7 +271,7 @@ class FileCommitter {
     const descriptor = descriptorOf(value) ?? -1;
     const { file, begun } = this.#descriptors.get(descriptor) ?? {};
     if (file === undefined) return undefined;
-    const change = this.#replicatedChange('entry', [this.#resolve(descriptor)]);
+    const change = this.#replicatedChange('entry', [this.#resolvePath(descriptor)]);
     this.#descriptors.delete(descriptor);
     return { change: change ?? (begun === undefined ? undefined : { kind: 'entry', paths: [file] }), begun };
   }
@@ -310,7 +315,7 @@ class FileCommitter {
       };
       if (style === 'sync') return this.#completeSync(name, plan, call(values));
       if (style === 'promise') return this.#completePromise(name, plan, call(values) as Promise<unknown>);
-      return call(this.#withCallback(name, plan, values));
+      return call(this.#wrapCallback(name, plan, values));
     };
     Reflect.set(api, key, new Proxy(original as FileFunction, { apply }));
   }
@@ -318,14 +323,16 @@ class FileCommitter {
   #completeSync(name: string, plan: CommitPlan, result: unknown): unknown {
     const { change, begun } = plan;
     if (plan.onSuccess?.(result, true) === false || change === undefined) return result;
-    const error = errorOf(this.#supervisorLink.call({ ...change, step: 'commit', begun }), name, change);
+    const error = fsErrorFromReply(this.#supervisorLink.call({ ...change, step: 'commit', begun }), name, change);
     if (error !== undefined) throw error;
     return result;
   }
 
   /** Commits the plan's change, if any. Resolves with the error if the commit fails. */
   async #commit(name: string, { change, begun }: CommitPlan): Promise<Error | undefined> {
-    return change && errorOf(await this.#supervisorLink.send({ ...change, step: 'commit', begun }), name, change);
+    return (
+      change && fsErrorFromReply(await this.#supervisorLink.send({ ...change, step: 'commit', begun }), name, change)
+    );
   }
 
   async #completePromise(name: string, plan: CommitPlan, call: Promise<unknown>): Promise<unknown> {
@@ -338,7 +345,7 @@ class FileCommitter {
     return result;
   }
 
-  #withCallback(name: string, plan: CommitPlan, values: unknown[]): unknown[] {
+  #wrapCallback(name: string, plan: CommitPlan, values: unknown[]): unknown[] {
     // Only `close` may be called without a callback.
     const given = name === 'close' && values[1] === undefined ? [values[0], throwIfError] : values;
     const position = given.findLastIndex(value => typeof value === 'function');

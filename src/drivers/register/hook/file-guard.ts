@@ -8,7 +8,7 @@ import fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { prefixOf, type ReplicatedFile } from '../patterns.ts';
+import { directoryPrefixOf, type ReplicatedFile } from '../patterns.ts';
 import type { DatabaseFileManager } from './file-manager.ts';
 
 /** How a function uses a path. `tree` reads a file or directory, `remove` deletes or moves it, and `merge` copies onto it. */
@@ -57,7 +57,7 @@ const opensForWriting = (flags: unknown): boolean =>
     ? (flags & (fs.constants.O_WRONLY | fs.constants.O_RDWR)) !== 0 && (flags & fs.constants.O_EXCL) === 0
     : typeof flags === 'string' && /^[^x]*[aw+][^x]*$/.test(flags);
 
-function kindOf(file: string): 'directory' | 'link' | 'file' | undefined {
+function fileKindOf(file: string): 'directory' | 'link' | 'file' | undefined {
   try {
     const stats = fs.lstatSync(file);
     return stats.isDirectory() ? 'directory' : stats.isSymbolicLink() ? 'link' : 'file';
@@ -103,7 +103,7 @@ function hasValidOptions(name: string, options: unknown): boolean {
 /** Whether the call is certain to delete the file at the path. Deleting a symbolic link does not delete its target. */
 function isCertainDeletion(name: string, given: string, values: readonly unknown[]): boolean {
   const trimmed = given.replace(/(?<=.)[/\\]+$/, '');
-  const kind = kindOf(trimmed);
+  const kind = fileKindOf(trimmed);
   const isRecursive = (values[1] as fs.RmOptions | null | undefined)?.recursive === true;
   const isDots = ['.', '..'].includes(path.basename(pathOf(values[0]) ?? ''));
   if (kind === 'link' || isDots || !['unlink', 'rm', 'rmdir'].includes(name)) return false;
@@ -138,11 +138,11 @@ function guardChange(
 }
 
 /** Must be called after the application writes a file or directory. Synchronously imports files that replace deleted databases. */
-export function afterWrite(manager: DatabaseFileManager, given: string): void {
+export function importAfterWrite(manager: DatabaseFileManager, given: string): void {
   const { files } = manager;
   if (!manager.mayDelete) return;
   manager.unguarded(() => {
-    if (kindOf(given) === 'directory') manager.restore(files.filesIn(given));
+    if (fileKindOf(given) === 'directory') manager.restore(files.filesIn(given));
     else if (files.mayMatch(given)) manager.restore([files.find(given) ?? []].flat());
   });
 }
@@ -174,14 +174,14 @@ function filesAffectedBy(
   values: readonly unknown[],
 ): readonly ReplicatedFile[] {
   const { files } = manager;
-  const kind = use === 'change' ? 'file' : kindOf(given);
+  const kind = use === 'change' ? 'file' : fileKindOf(given);
   const dbFile = kind !== 'directory' && !/[/\\]$/.test(given) && files.mayMatch(given) ? files.find(given) : undefined;
   if (dbFile !== undefined) return [dbFile];
   const isMissingTree = kind === undefined && (use === 'merge' || (values[1] as fs.RmOptions | undefined)?.recursive);
   if ((kind !== 'directory' && isMissingTree !== true) || !files.mayContain(given)) return [];
   const below = manager.databasesBelow(given);
   if (use === 'remove') return below;
-  const [source = '', target] = [pathOf(values[0]), prefixOf(given)];
+  const [source = '', target] = [pathOf(values[0]), directoryPrefixOf(given)];
   return below.filter(({ file }) => fs.existsSync(path.join(source, path.relative(target, file))));
 }
 
@@ -261,11 +261,11 @@ function writeTargetOf(name: string, values: readonly unknown[]): string | undef
 /** Paths of files that are open for writing, by descriptor. On close, such a file may replace a deleted database. */
 const openWrittenFiles = new Map<unknown, string>();
 
-function afterOpen(manager: DatabaseFileManager, file: string, opened: unknown): void {
+function importOnClose(manager: DatabaseFileManager, file: string, opened: unknown): void {
   if (typeof opened === 'number') return void openWrittenFiles.set(opened, file);
   const handle = opened as fs.promises.FileHandle;
   const close = handle.close.bind(handle);
-  handle.close = () => close().then(() => afterWrite(manager, file));
+  handle.close = () => close().then(() => importAfterWrite(manager, file));
 }
 
 function guardedClose(manager: DatabaseFileManager, original: FileFunction, style: CallStyle): FileFunction {
@@ -275,7 +275,7 @@ function guardedClose(manager: DatabaseFileManager, original: FileFunction, styl
       if (!openWrittenFiles.delete(values[0])) return Reflect.apply(target, self, values);
       if (style === 'callback') values[1] ??= throwIfError;
       const call = (): unknown => Reflect.apply(target, self, values);
-      return runWithSuccessHook(style, values, call, () => afterWrite(manager, file!));
+      return runWithSuccessHook(style, values, call, () => importAfterWrite(manager, file!));
     },
   });
 }
@@ -315,7 +315,7 @@ function guardFunction(
       const file = isReplicated && manager.mayDelete ? writeTargetOf(name, values) : undefined;
       if (file === undefined) return call();
       const done = (result: unknown): void =>
-        name === 'open' ? afterOpen(manager, file, result) : afterWrite(manager, file);
+        name === 'open' ? importOnClose(manager, file, result) : importAfterWrite(manager, file);
       return runWithSuccessHook(style, values, call, done);
     },
   });

@@ -9,16 +9,16 @@ import type * as SyncNode from '../../sync/replicated/node.ts';
 import type * as SyncOptions from '../../sync/replicated/options.ts';
 import { CopyRecord, formerDatabaseAt } from '../copy-record.ts';
 import type { HookReports } from '../evidence.ts';
-import { prefixOf, type ReplicatedFile, type ReplicatedFiles } from '../patterns.ts';
+import { directoryPrefixOf, type ReplicatedFile, type ReplicatedFiles } from '../patterns.ts';
 import type { PublisherMethods, PublisherCallbacks, PublisherOperations } from './publisher-thread.ts';
 import { print } from './print.ts';
 
 /** Loads one of our modules on demand. The path is relative to this directory. */
 export const loadModule: (module: string) => unknown = createRequire(import.meta.url);
 
-const THREAD_START_MS = 60_000;
+const THREAD_START_TIMEOUT_MS = 60_000;
 /** How often a process that has not used a replicated path looks for writes that bypass the hook. */
-const IDLE_CHECK_MS = 10_000;
+const BYPASS_CHECK_INTERVAL_MS = 10_000;
 const MAX_UNLISTED_FILES = 100;
 /** How many recently used files are checked when a child process exits. The publisher's periodic check covers the rest. */
 const MAX_RECENT_FILES = 100;
@@ -62,7 +62,7 @@ export class DatabaseFileManager {
     if (!isMainThread || options.isSupervised) return;
     const timer = setInterval(
       () => (this.#rpc === undefined ? this.#warnOfBypass() : clearInterval(timer)),
-      IDLE_CHECK_MS,
+      BYPASS_CHECK_INTERVAL_MS,
     ).unref();
     process.once('exit', () => this.#rpc === undefined && this.#warnOfBypass());
   }
@@ -145,7 +145,7 @@ export class DatabaseFileManager {
     // List local copies instead of starting a node: this process may be a build tool that inherited the hook.
     const hasNode = this.#options.isSupervised || this.#rpc !== undefined;
     if (!hasNode && this.hasCopies && !this.mayDelete) return this.files.filesIn(directory);
-    return this.#callPublisher('below', prefixOf(directory)) ?? [];
+    return this.#callPublisher('below', directoryPrefixOf(directory)) ?? [];
   }
 
   delete(dbFile: ReplicatedFile): void {
@@ -253,7 +253,7 @@ export class DatabaseFileManager {
       { received: rpc.serve<PublisherCallbacks>({ stop: reason => this.#exitWithError(reason) }), ended: () => {} },
     );
     const start = { patterns: String(files).split(','), local: files.local, node, maxAgeMs, isSupervised };
-    rpc.callSync(abortOnExitOrTimeout(THREAD_START_MS), 'start', start);
+    rpc.callSync(abortOnExitOrTimeout(THREAD_START_TIMEOUT_MS), 'start', start);
     // Without a supervisor, update the copies at exit. The node is still running during the exit handlers.
     if (!isSupervised && isMainThread) process.once('exit', () => this.#refreshAtExit());
     return rpc;

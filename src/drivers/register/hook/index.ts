@@ -11,7 +11,7 @@ import { fileURLToPath } from 'node:url';
 import { isMainThread, parentPort } from 'node:worker_threads';
 import { readEnvOptional } from '../../../base/lib/environment.ts';
 import { dataDirectoryOf, DEFAULT_DIRECTORY } from '../../sync/replicated/options.ts';
-import { maxFileAgeOf, envList, mayDelete, envWithHook } from '../environment.ts';
+import { maxFileAgeOf, envList, isDeleteAllowed, envWithHook } from '../environment.ts';
 import { HookReports } from '../evidence.ts';
 import { ReplicatedFiles } from '../patterns.ts';
 import { onChildExit } from './child-exits.ts';
@@ -23,7 +23,7 @@ import { redirectDrivers } from './loader.ts';
 import { guardAddons } from './native-guard.ts';
 
 /** Whether this process is the dqlite-node CLI, which runs without the hook so that it can import files that the hook rejects. */
-function isCommandLine(): boolean {
+function isDqliteCli(): boolean {
   try {
     return realpathSync(process.argv[1] ?? '') === fileURLToPath(new URL('../../../cli/main.js', import.meta.url));
   } catch {
@@ -55,7 +55,7 @@ function install(env: NodeJS.ProcessEnv): void {
     directory,
     hookReports,
     maxAgeMs: maxFileAgeOf(env),
-    mayDelete: mayDelete(env),
+    mayDelete: isDeleteAllowed(env),
     isSupervised: env['DQLITE_SUPERVISED'] === '1',
   });
   // Child processes need the hook too, and may run in another directory.
@@ -76,4 +76,4 @@ function install(env: NodeJS.ProcessEnv): void {
 }
 
 // Node.js 20 runs resolve hooks on a thread without a parent port, and loads this module there too.
-if ((isMainThread || parentPort !== null) && !isCommandLine()) install(process.env);
+if ((isMainThread || parentPort !== null) && !isDqliteCli()) install(process.env);

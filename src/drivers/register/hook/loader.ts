@@ -34,7 +34,7 @@ type ResolveHook = (
  * Returns a resolve hook that maps the import of a driver to a module that exports its replacement. Node.js 20 runs the source of
  * this function on another thread, so it must not refer to anything outside itself.
  */
-function resolverFor(exported: Readonly<Record<string, readonly string[]>>, global: string): ResolveHook {
+function createResolveHook(exported: Readonly<Record<string, readonly string[]>>, global: string): ResolveHook {
   return (name, context, next) => {
     if (!Object.hasOwn(exported, name) || ![...context.conditions].includes('import')) return next(name, context);
     const source = `const driver = globalThis[Symbol.for(${JSON.stringify(global)})](...${JSON.stringify([name, context.parentURL])});
@@ -115,7 +115,8 @@ export function redirectDrivers(manager: DatabaseFileManager, morePackages: read
   Reflect.set(process, 'getBuiltinModule', (name: string) =>
     name === 'node:sqlite' ? driverFor(name, undefined) : builtin(name),
   );
-  if (loader.registerHooks !== undefined) return loader.registerHooks({ resolve: resolverFor(exported, GLOBAL_KEY) });
-  const source = `export const resolve = (${String(resolverFor)})(...${JSON.stringify([exported, GLOBAL_KEY])});`;
+  if (loader.registerHooks !== undefined)
+    return loader.registerHooks({ resolve: createResolveHook(exported, GLOBAL_KEY) });
+  const source = `export const resolve = (${String(createResolveHook)})(...${JSON.stringify([exported, GLOBAL_KEY])});`;
   Module.register(`data:text/javascript,${encodeURIComponent(source)}`);
 }

@@ -41,7 +41,7 @@ export interface PragmaOptions {
 /** Node's `Buffer` type if the application has Node's type declarations, and `Uint8Array` otherwise. */
 type OwnBuffer = typeof globalThis extends { Buffer: { from(text: string): infer Bytes } } ? Bytes : Uint8Array;
 
-interface OwnDefinition extends DefinitionOptions {
+interface SafeIntegerDefinitionOptions extends DefinitionOptions {
   readonly safeIntegers?: boolean | undefined;
 }
 
@@ -183,13 +183,13 @@ export class Database {
   }
 
   function(name: string, call: ProgramFunction): this;
-  function(name: string, options: OwnDefinition, call: ProgramFunction): this;
+  function(name: string, options: SafeIntegerDefinitionOptions, call: ProgramFunction): this;
   function(name: string, ...args: unknown[]): this;
   function(name: string, ...args: unknown[]): this {
     return this.#define(parseFunctionArguments(name, args, this.#state.bigints));
   }
 
-  aggregate(name: string, options: OwnDefinition & ProgramAggregate): this {
+  aggregate(name: string, options: SafeIntegerDefinitionOptions & ProgramAggregate): this {
     return this.#define(parseAggregateOptions(name, options, this.#state.bigints));
   }
 

@@ -40,7 +40,7 @@ export function orderParameters(names: readonly (string | undefined)[], args: re
       }
       if (named !== undefined) throw new TypeError('named parameters must be passed in a single object');
       named = argument as Readonly<Record<string, unknown>>;
-      checkNames(names, named);
+      checkNamedValues(names, named);
     } else {
       list.push(parameterValue(argument));
     }
@@ -59,7 +59,7 @@ export function orderParameters(names: readonly (string | undefined)[], args: re
   });
 }
 
-function checkNames(names: readonly (string | undefined)[], values: object): void {
+function checkNamedValues(names: readonly (string | undefined)[], values: object): void {
   const missing = names.find(name => name !== undefined && !Object.hasOwn(values, name.slice(1)));
   if (missing !== undefined) throw new RangeError(`the named parameter "${missing.slice(1)}" has no value`);
 }

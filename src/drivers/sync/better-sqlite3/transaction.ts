@@ -26,7 +26,7 @@ export interface TransactionFunction<F extends Work, Database = unknown> {
 
 const MODES = { default: '', deferred: ' DEFERRED', immediate: ' IMMEDIATE', exclusive: ' EXCLUSIVE' } as const;
 /** All nested transactions use this savepoint name. SQLite resolves it to the innermost savepoint. */
-const SAVEPOINT = '"dqlite-node/sync"';
+const SAVEPOINT_NAME = '"dqlite-node/sync"';
 
 export function wrapInTransaction<F extends Work, Database extends TransactionOwner>(
   database: Database,
@@ -37,7 +37,7 @@ export function wrapInTransaction<F extends Work, Database extends TransactionOw
   const wrap = (mode: string): Work =>
     function transaction(this: unknown, ...values: unknown[]): unknown {
       const isNested = database.inTransaction;
-      run(isNested ? `SAVEPOINT ${SAVEPOINT}` : `BEGIN${mode}`);
+      run(isNested ? `SAVEPOINT ${SAVEPOINT_NAME}` : `BEGIN${mode}`);
       try {
         const result: unknown = Reflect.apply(work, this, values);
         if (isPromise(result)) {
@@ -45,13 +45,13 @@ export function wrapInTransaction<F extends Work, Database extends TransactionOw
             'a transaction function cannot be async: the transaction would commit before the function finishes',
           );
         }
-        run(isNested ? `RELEASE ${SAVEPOINT}` : 'COMMIT');
+        run(isNested ? `RELEASE ${SAVEPOINT_NAME}` : 'COMMIT');
         return result;
       } catch (error) {
         // SQLite may have rolled back automatically.
         if (database.inTransaction) {
-          run(isNested ? `ROLLBACK TO ${SAVEPOINT}` : 'ROLLBACK');
-          if (isNested) run(`RELEASE ${SAVEPOINT}`);
+          run(isNested ? `ROLLBACK TO ${SAVEPOINT_NAME}` : 'ROLLBACK');
+          if (isNested) run(`RELEASE ${SAVEPOINT_NAME}`);
         }
         throw error;
       }

@@ -149,13 +149,13 @@ export class MemoryConnection implements SyncConnection {
     // Set no busy timeout for a shared database: any lock holder is in this thread, so waiting cannot help.
     if (sharedName === undefined) this.exec(`PRAGMA busy_timeout = ${timeoutMs}`);
     if (content === undefined) this.exec(`${DEFAULT_PRAGMAS}; PRAGMA query_only = ${isReadOnly}`);
-    else this.#load(content, isReadOnly);
+    else this.#deserialize(content, isReadOnly);
     for (const [id, name] of LIMIT_NAMES.entries()) {
       if (limits[name] !== undefined) c.sqlite3_limit(this.#db, id, Math.min(limits[name], 2 ** 31 - 1));
     }
   }
 
-  #load(content: Uint8Array, isReadOnly: boolean): void {
+  #deserialize(content: Uint8Array, isReadOnly: boolean): void {
     const { exports: c } = this.#sqlite;
     const size = BigInt(content.length);
     const flags = DESERIALIZE_FREEONCLOSE | DESERIALIZE_RESIZEABLE | (isReadOnly ? DESERIALIZE_READONLY : 0);
@@ -364,7 +364,10 @@ export function memorySqlite(): WasmInstance {
 }
 
 /** One set of registries per SQLite instance, not per connection, because WebAssembly callbacks are never freed. */
-const callbacks = new WeakMap<WasmInstance, { functions?: FunctionRegistry; tables?: VirtualTableRegistry }>();
+const registriesByInstance = new WeakMap<
+  WasmInstance,
+  { functions?: FunctionRegistry; tables?: VirtualTableRegistry }
+>();
 
 /** Registers a user function, aggregate or virtual table module on `db`. Returns SQLite's result code. */
 export function registerDefinition(
@@ -373,8 +376,8 @@ export function registerDefinition(
   definition: UserDefinition,
   onError: OnError,
 ): number {
-  const shared = callbacks.get(sqlite) ?? {};
-  callbacks.set(sqlite, shared);
+  const shared = registriesByInstance.get(sqlite) ?? {};
+  registriesByInstance.set(sqlite, shared);
   if ('make' in definition) return (shared.tables ??= new VirtualTableRegistry(sqlite)).define(db, definition, onError);
   return (shared.functions ??= new FunctionRegistry(sqlite)).define(db, definition, onError);
 }

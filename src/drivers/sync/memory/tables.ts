@@ -65,7 +65,7 @@ export class VirtualTableRegistry {
       xOpen: this.#open.bind(this),
       xClose: (cursor: Pointer) => this.#free(this.#scans, cursor),
       xFilter: scanMethod((scan, given: number, _text, _count, values: Pointer) => this.#filter(scan, given, values)),
-      xNext: scanMethod(advance),
+      xNext: scanMethod(advanceScan),
       xEof: (cursor: Pointer) => Number(this.#scans.get(cursor)!.row === undefined),
       xColumn: scanMethod(this.#column.bind(this)),
       xRowid: scanMethod(({ count }, out: Pointer) => sqlite.heap.view.setBigInt64(out, BigInt(count), true)),
@@ -187,7 +187,7 @@ export class VirtualTableRegistry {
     if (scan.values.includes(null)) return;
     const copies = scan.values.map(value => (value instanceof Uint8Array ? Buffer.from(value) : value));
     scan.rows = definition.rows(...(copies as RawValue[]));
-    advance(scan);
+    advanceScan(scan);
   }
 
   #column({ table, values, row }: Scan, context: Pointer, column: number): void {
@@ -196,7 +196,7 @@ export class VirtualTableRegistry {
   }
 }
 
-function advance(scan: Scan): void {
+function advanceScan(scan: Scan): void {
   scan.row = undefined;
   const { done, value } = scan.rows!.next();
   if (done !== true) scan.row = value;

@@ -37,7 +37,7 @@ export interface DatabaseSyncOptions extends ClusterOptions, StatementOptions {
   readonly limits?: Readonly<Record<string, number | undefined>>;
 }
 
-interface OwnDefinition extends DefinitionOptions {
+interface BigIntDefinitionOptions extends DefinitionOptions {
   readonly useBigIntArguments?: boolean | undefined;
 }
 
@@ -153,13 +153,13 @@ export class DatabaseSync {
   }
 
   function(name: string, call: ProgramFunction): void;
-  function(name: string, options: OwnDefinition, call: ProgramFunction): void;
+  function(name: string, options: BigIntDefinitionOptions, call: ProgramFunction): void;
   function(name: string, ...args: unknown[]): void;
   function(name: string, ...args: unknown[]): void {
     withApiErrors(() => this.#requireConnection().define(parseFunctionArguments(name, args)));
   }
 
-  aggregate(name: string, options: OwnDefinition & ProgramAggregate): void {
+  aggregate(name: string, options: BigIntDefinitionOptions & ProgramAggregate): void {
     withApiErrors(() => this.#requireConnection().define(parseAggregateOptions(name, options)));
   }
 

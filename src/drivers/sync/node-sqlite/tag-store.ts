@@ -2,17 +2,17 @@
 
 import type { StatementResult, StatementSync } from './statement-sync.ts';
 
-interface Owner {
+interface StatementPreparer {
   prepare(sql: string): StatementSync;
 }
 
 export class TagStore {
-  readonly db: Owner;
+  readonly db: StatementPreparer;
   readonly capacity: number;
   readonly #statements = new Map<string, StatementSync>();
 
   /** @internal */
-  constructor(db: Owner, capacity: number) {
+  constructor(db: StatementPreparer, capacity: number) {
     this.db = db;
     this.capacity = capacity;
   }

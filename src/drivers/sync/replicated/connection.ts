@@ -74,7 +74,7 @@ export class ReplicatedConnection implements SyncConnection {
   /** Whether the latest transaction began on the leader because the local replica was behind. */
   #beganWithStaleReplica = false;
   /** Whether the open transaction may have changed the schema. */
-  #hasUncommittedSchema = false;
+  #hasUncommittedSchemaChange = false;
   /** The change counts and last inserted rowid that the previous statement reported. */
   #lastCounters: RunCounters = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
 
@@ -450,7 +450,7 @@ export class ReplicatedConnection implements SyncConnection {
     for (const [i, part] of parts.entries()) {
       log?.(part.sql);
       try {
-        this.#execute(part, onExecuted);
+        this.#runScriptPart(part, onExecuted);
       } catch (error) {
         const isLost = error instanceof SqlFailure && error.sqliteCode === SQLITE_ABORT_ROLLBACK && this.inTransaction;
         const end = parts.slice(i + 1).find(({ statements }) => statements[0]!.kind === 'commit');
@@ -460,14 +460,14 @@ export class ReplicatedConnection implements SyncConnection {
     }
   }
 
-  #execute(part: ScriptPart, onExecuted: (part: ScriptPart) => void = () => {}): void {
+  #runScriptPart(part: ScriptPart, onExecuted: (part: ScriptPart) => void = () => {}): void {
     const { sql, statements } = part;
     const first = statements[0]!;
     const { mayWrite } = this.#pragmaState;
     if (statements.length > 1 && mayWrite && !this.#transaction.isActive && this.#placement.allowsBatch(sql)) {
       const definition = statements.find(mayChangeSchema) ?? first;
       this.#runChecked(sql, definition, () => this.#handle.call('script', sql));
-    } else if (statements.length > 1) for (const single of splitScript(sql)) this.#execute(single, onExecuted);
+    } else if (statements.length > 1) for (const single of splitScript(sql)) this.#runScriptPart(single, onExecuted);
     // Run reads even though their rows are discarded, because they may call user functions.
     else if (first.isRead) this.rows(this.compile(sql), [], false, Infinity);
     else if (first.kind === 'pragma') this.run(this.compile(sql), []);
@@ -478,7 +478,7 @@ export class ReplicatedConnection implements SyncConnection {
   /** Runs the script's COMMIT to end an aborted transaction, so that the application does not have to send ROLLBACK. */
   #endLostTransaction(end: ScriptPart): void {
     try {
-      this.#execute(end);
+      this.#runScriptPart(end);
     } catch {
       // Ignore this error: the caller throws the original one, which is more useful.
     }
@@ -488,10 +488,10 @@ export class ReplicatedConnection implements SyncConnection {
   #afterStatement(info: StatementInfo): void {
     if (info.kind !== 'pragma') this.#localConnection.defersForeignKeys = false;
     // An uncommitted schema change may be undone by ROLLBACK TO, by ROLLBACK, or by an error that ends the transaction.
-    const mayBeUndone = this.#hasUncommittedSchema && (info.kind === 'rollbackTo' || !this.inTransaction);
+    const mayBeUndone = this.#hasUncommittedSchemaChange && (info.kind === 'rollbackTo' || !this.inTransaction);
     if (!mayChangeSchema(info) && !mayBeUndone && !this.#schema.isSchemaWritable) return;
     this.#schema.invalidate();
-    this.#hasUncommittedSchema = this.inTransaction;
+    this.#hasUncommittedSchemaChange = this.inTransaction;
   }
 
   /** Registers a user function or virtual table. It exists only in this thread, not on the leader. */

@@ -40,16 +40,16 @@ export class DatabaseHandle {
   /** Blocks until the node's thread responds. Throws SqlFailure. */
   call<M extends DriverMethod>(method: M, ...values: DriverArguments<M>): MethodResult<M> {
     const reply = this.#thread.rpc.callSync(this.#thread.livenessCheck(), 'call', this.#id, method, ...values);
-    return this.#receive(reply) as MethodResult<M>;
+    return this.#applyReply(reply) as MethodResult<M>;
   }
 
   /** Like `call`, without blocking. */
   async callAsync<M extends DriverMethod>(method: M, ...values: DriverArguments<M>): Promise<MethodResult<M>> {
     const reply = await this.#thread.request(rpc => rpc.call('call', this.#id, method, ...values));
-    return this.#receive(reply) as MethodResult<M>;
+    return this.#applyReply(reply) as MethodResult<M>;
   }
 
-  #receive(reply: CallReply): unknown {
+  #applyReply(reply: CallReply): unknown {
     this.inTransaction = reply.inTransaction;
     this.leaderRunsOldVersion = reply.leaderRunsOldVersion;
     this.#thread.isBehindByDatabase.set(this.#database, reply.isReplicaBehind);

@@ -32,7 +32,7 @@ function hasTables(database: string, options: OpenSettings): boolean {
 }
 
 /** Returns the persistent database that 0.3.0 created for an in-memory URI, if there is one. */
-export function databaseForMemory(uri: string, options: OpenSettings): string | undefined {
+export function legacyDatabaseForMemory(uri: string, options: OpenSettings): string | undefined {
   const { database = path.basename(uri) } = options;
   if (!mayHaveData(options) || !hasTables(database, options)) return undefined;
   warnOnce(uri, database, 'That database is persistent and shared. For an in-memory database, use the name :memory:');
@@ -43,7 +43,7 @@ export function databaseForMemory(uri: string, options: OpenSettings): string | 
  * Returns the database in which version 0.3.0 stored `file` under a URI name, or undefined if there is none to use. `name`
  * is the name that the application passed. Throws SqlFailure.
  */
-export function databaseForFile(name: string, file: string, options: OpenSettings): string | undefined {
+export function legacyDatabaseForFile(name: string, file: string, options: OpenSettings): string | undefined {
   const literal = findLiteralUriDatabases(name, file, options);
   if (literal.length === 0) return undefined;
   const baseName = path.basename(file);

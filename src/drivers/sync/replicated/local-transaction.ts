@@ -66,13 +66,13 @@ export class LocalTransaction {
 
   /** Runs a transaction control statement, including savepoint statements. COMMIT runs locally before its pages are shipped. */
   runTransactionControl(sql: string, info: StatementInfo): RunCounters {
-    if (this.#local.hasLostLock) return this.#controlAfterLockLoss(sql, info);
+    if (this.#local.hasLostLock) return this.#runControlAfterLockLoss(sql, info);
     let result: RunCounters;
     try {
       result = this.#runTracked(() => this.#local.runTransactionControl(sql));
     } catch (error) {
       // This statement may be the first to notice that the lock was lost.
-      if (this.#local.hasLostLock) return this.#controlAfterLockLoss(sql, info);
+      if (this.#local.hasLostLock) return this.#runControlAfterLockLoss(sql, info);
       throw error;
     }
     this.#savepoints.record(sql, info);
@@ -138,7 +138,7 @@ export class LocalTransaction {
    * Handles transaction control after the write lock was lost. The transaction cannot continue, but ROLLBACK TO
    * succeeds, because applications unwind their savepoints before they send ROLLBACK.
    */
-  #controlAfterLockLoss(sql: string, info: StatementInfo): RunCounters {
+  #runControlAfterLockLoss(sql: string, info: StatementInfo): RunCounters {
     const isCommit = this.#savepoints.commitsTransaction(sql, info);
     if (isCommit || info.kind === 'rollback') this.#commitOrRollBack(isCommit);
     if (isCommit || info.kind === 'savepoint' || info.kind === 'begin') {

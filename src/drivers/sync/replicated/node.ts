@@ -32,7 +32,7 @@ export class NodeThreadProxy {
   readonly rpc: Rpc<ThreadMethods>;
   #hasExited = false;
   /** Keeps the process alive while requests are pending. */
-  #timer: Timer | undefined = undefined;
+  #keepAliveTimer: Timer | undefined = undefined;
   /** For each open database, whether the local replica may be missing the application's writes. See `DatabaseHandle.isReplicaBehind`. */
   readonly isBehindByDatabase: Map<string, boolean> = new Map();
   /** Tracks commits by this machine's other processes. Set only under `register` or `run`: such applications expect to see every commit. */
@@ -59,13 +59,13 @@ export class NodeThreadProxy {
   /** Makes a call that does not block. Rejects with SqlFailure if the thread has exited. */
   async request(call: (rpc: Rpc<ThreadMethods>) => Promise<CallReply>): Promise<CallReply> {
     if (this.#hasExited) throw threadExitedError();
-    this.#timer ??= repeatEvery(realClock, POLL_MS, () => this.rpc.poll());
+    this.#keepAliveTimer ??= repeatEvery(realClock, POLL_MS, () => this.rpc.poll());
     try {
       return await call(this.rpc);
     } finally {
       if (this.rpc.pendingCount === 0) {
-        this.#timer?.cancel();
-        this.#timer = undefined;
+        this.#keepAliveTimer?.cancel();
+        this.#keepAliveTimer = undefined;
       }
     }
   }

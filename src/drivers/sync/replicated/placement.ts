@@ -27,7 +27,7 @@ const MISSING_DEFINITION_ERROR =
   /(?:^|: )(?:no such (?:function|module)|unknown function|wrong number of arguments to function)\b/;
 const OBJECT_TYPES: ReadonlySet<string | undefined> = new Set(['table', 'view', 'index', 'trigger']);
 /** SQL operators that are implemented by a function of the same name, which an application can override. */
-const OPERATORS: ReadonlySet<string> = new Set(['like', 'glob', 'match', '->', '->>']);
+const FUNCTION_OPERATORS: ReadonlySet<string> = new Set(['like', 'glob', 'match', '->', '->>']);
 const SHADOW_SUFFIXES = Object.values(COPYABLE_MODULES).flat();
 
 interface CreatedObject {
@@ -71,13 +71,13 @@ export class StatementPlacement {
   readonly #userDefinedNames = new Set<string>();
   /** User functions that override built-in functions. The leader would use the built-in version, even in triggers and indexes. */
   readonly #overriddenBuiltIns = new Set<string>();
-  readonly #schema: () => readonly string[];
+  readonly #getSchemaSql: () => readonly string[];
   /** Caches whether the schema (`definitions`) has an index, trigger, view or table that calls an overridden function. */
   #schemaOverrideCache: { readonly definitions: readonly string[]; readonly isFound: boolean } | undefined = undefined;
 
   /** `schema` returns the SQL of all schema objects. It must return the same array until the schema changes. */
   constructor(schema: () => readonly string[]) {
-    this.#schema = schema;
+    this.#getSchemaSql = schema;
   }
 
   get hasUserDefinitions(): boolean {
@@ -123,11 +123,13 @@ export class StatementPlacement {
   }
 
   #callsOverridden(words: readonly string[]): boolean {
-    return words.some((word, i) => this.#overriddenBuiltIns.has(word) && (words[i + 1] === '(' || OPERATORS.has(word)));
+    return words.some(
+      (word, i) => this.#overriddenBuiltIns.has(word) && (words[i + 1] === '(' || FUNCTION_OPERATORS.has(word)),
+    );
   }
 
   #isOverriddenInSchema(): boolean {
-    const definitions = this.#schema();
+    const definitions = this.#getSchemaSql();
     if (this.#schemaOverrideCache?.definitions !== definitions) {
       this.#schemaOverrideCache = {
         definitions,

@@ -9,7 +9,7 @@ import type { LocalTransaction } from './local-transaction.ts';
 import type { DatabaseHandle } from './handle.ts';
 import { readOnlyError } from './errors.ts';
 import type { SchemaCopy } from './schema-copy.ts';
-import { changesConnection, withSetting, type PragmaState } from './settings.ts';
+import { changesConnectionSetting, withSetting, type PragmaState } from './settings.ts';
 
 /** Callbacks that produce the result of a statement, one for each place where it can run. */
 export interface ExecutionCallbacks<T> {
@@ -67,7 +67,7 @@ export class PragmaRunner {
     }
     this.flush();
     const { inTransaction } = handle;
-    if (changesConnection(pragma, inTransaction)) {
+    if (changesConnectionSetting(pragma, inTransaction)) {
       const result = transaction.isActive ? execution.local() : execution.onLeader();
       if (transaction.isActive) this.#unsentSettings = withSetting(this.#unsentSettings, sql);
       local.applySetting(sql);

@@ -13,11 +13,11 @@ export const toScriptPart = (sql: string): ScriptPart => ({ sql, statements: sca
 /** Caches short scripts, because applications pass BEGIN, COMMIT and savepoint statements to `exec` for each transaction. */
 const shortScriptCache = new Map<string, readonly ScriptPart[]>();
 const MAX_SHORT_SCRIPTS = 32;
-const MAX_SHORT_LENGTH = 64;
+const MAX_SHORT_SCRIPT_LENGTH = 64;
 
 /** Splits a script into statements. Each statement keeps the comments that precede it. */
 export function splitScript(sql: string): readonly ScriptPart[] {
-  if (sql.length > MAX_SHORT_LENGTH) return splitUncached(sql);
+  if (sql.length > MAX_SHORT_SCRIPT_LENGTH) return splitUncached(sql);
   let parts = shortScriptCache.get(sql);
   if (parts === undefined) {
     if (shortScriptCache.size === MAX_SHORT_SCRIPTS) shortScriptCache.clear();

@@ -68,7 +68,7 @@ const CONNECTION_PRAGMAS: ReadonlySet<string> = new Set([
 ]);
 
 /** Whether a PRAGMA changes a connection setting, which must then be reapplied to each new connection. */
-export function changesConnection(pragma: Pragma | undefined, inTransaction: boolean): boolean {
+export function changesConnectionSetting(pragma: Pragma | undefined, inTransaction: boolean): boolean {
   if (pragma?.value === undefined || !CONNECTION_PRAGMAS.has(pragma.name)) return false;
   // SQLite ignores `foreign_keys` inside a transaction.
   return pragma.name !== 'foreign_keys' || !inTransaction;
@@ -144,7 +144,7 @@ export class PragmaState {
   }
 }
 
-let hasWarned = false;
+let hasWarnedOfWritableSchema = false;
 
 /**
  * The server ignores `PRAGMA writable_schema`. If the operator has opted in, returns the statement with the server's
@@ -157,8 +157,8 @@ export function rewriteWritableSchema(sql: string): string {
   if (process.env['DQLITE_WRITABLE_SCHEMA'] === '1')
     return `PRAGMA dqlite_writable_schema = ${parsePragmaBoolean(value) ? 'ON' : 'OFF'}`;
   // Warn, because an operator who runs a third-party application would otherwise see only a failed migration.
-  if (parsePragmaBoolean(value) && process.env['DQLITE_REPLICATE'] !== undefined && !hasWarned) {
-    hasWarned = true;
+  if (parsePragmaBoolean(value) && process.env['DQLITE_REPLICATE'] !== undefined && !hasWarnedOfWritableSchema) {
+    hasWarnedOfWritableSchema = true;
     console.error(
       'dqlite-node ignores PRAGMA writable_schema, so changes to sqlite_master will fail. To allow them, set DQLITE_WRITABLE_SCHEMA=1',
     );

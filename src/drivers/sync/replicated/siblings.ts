@@ -13,10 +13,10 @@ import { realClock } from '../../../base/host/index.ts';
 /** How long a process assumes that it still has no siblings. A new sibling waits this long before its first statement. */
 const SIBLING_SCAN_INTERVAL_MS = 20;
 /** The number of token slots. A hash collision between databases is harmless: it only causes extra catch-ups. */
-const COMMIT_ID_SLOTS = 512;
+const TOKEN_SLOTS = 512;
 
 const slotOf = (database: string): number =>
-  Buffer.from(database).reduce((hash, byte) => (hash * 31 + byte) % COMMIT_ID_SLOTS, 0);
+  Buffer.from(database).reduce((hash, byte) => (hash * 31 + byte) % TOKEN_SLOTS, 0);
 
 function isAlive(pid: number): boolean {
   try {
@@ -30,10 +30,10 @@ export class SiblingProcesses {
   /** Holds one marker file for each process, plus a second one for each process that connects from worker threads. */
   readonly #directory: string;
   readonly #markerName = isMainThread ? `${process.pid}` : `${process.pid}-workers`;
-  readonly #commitIdFd: number;
-  readonly #commitIdBuffer = Buffer.alloc(8);
+  readonly #tokenFd: number;
+  readonly #tokenBuffer = Buffer.alloc(8);
   /** For each database: the file offset of its token, the last token read, and the value of `#checkedMs` at that read. */
-  readonly #lastSeenCommitIds = new Map<string, { readonly position: number; token: bigint; checkedMs: number }>();
+  readonly #lastSeenTokens = new Map<string, { readonly position: number; token: bigint; checkedMs: number }>();
   #checkedMs = -Infinity;
   #hadNoSiblings = false;
 
@@ -53,7 +53,7 @@ export class SiblingProcesses {
     this.#directory = path.resolve(nodeDirectory, 'processes');
     fs.mkdirSync(this.#directory, { recursive: true });
     fs.writeFileSync(path.join(this.#directory, this.#markerName), '');
-    this.#commitIdFd = fs.openSync(path.join(this.#directory, 'tokens'), fs.constants.O_RDWR | fs.constants.O_CREAT);
+    this.#tokenFd = fs.openSync(path.join(this.#directory, 'tokens'), fs.constants.O_RDWR | fs.constants.O_CREAT);
     if (!this.#hasNoSiblings())
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, SIBLING_SCAN_INTERVAL_MS + 1);
   }
@@ -79,21 +79,21 @@ export class SiblingProcesses {
   /** Must be called after a commit, before the application learns of it. */
   recordCommit(database: string): void {
     if (!this.#hasNoSiblings())
-      fs.writeSync(this.#commitIdFd, randomFillSync(this.#commitIdBuffer), 0, 8, 8 * slotOf(database));
+      fs.writeSync(this.#tokenFd, randomFillSync(this.#tokenBuffer), 0, 8, 8 * slotOf(database));
   }
 
   /** Whether a sibling may have committed to `database` since the previous call. */
   hasNewCommits(database: string): boolean {
     const isAlone = this.#hasNoSiblings();
-    let seen = this.#lastSeenCommitIds.get(database);
+    let seen = this.#lastSeenTokens.get(database);
     // Even without siblings, read the token once per directory scan: a sibling may have committed and then exited.
     if (isAlone && seen?.checkedMs === this.#checkedMs) return false;
     if (seen === undefined)
-      this.#lastSeenCommitIds.set(database, (seen = { position: 8 * slotOf(database), token: 0n, checkedMs: 0 }));
+      this.#lastSeenTokens.set(database, (seen = { position: 8 * slotOf(database), token: 0n, checkedMs: 0 }));
     const before = seen.token;
     seen.token =
-      fs.readSync(this.#commitIdFd, this.#commitIdBuffer, 0, 8, seen.position) === 8
-        ? this.#commitIdBuffer.readBigUInt64LE()
+      fs.readSync(this.#tokenFd, this.#tokenBuffer, 0, 8, seen.position) === 8
+        ? this.#tokenBuffer.readBigUInt64LE()
         : 0n;
     seen.checkedMs = this.#checkedMs;
     return seen.token !== before;

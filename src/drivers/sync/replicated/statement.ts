@@ -6,7 +6,7 @@ import { NO_STATEMENT_MESSAGE, SEVERAL_STATEMENTS_MESSAGE } from '../connection.
 import type { ColumnOrigin, DriverStatement, RawValue } from '../connection.ts';
 import { parametersOf, expandParameters } from '../parameter-text.ts';
 import type { SchemaCopy } from './schema-copy.ts';
-import { emulatedColumnsOf, changesConnection } from './settings.ts';
+import { emulatedColumnsOf, changesConnectionSetting } from './settings.ts';
 
 export class ReplicatedStatement implements DriverStatement {
   readonly sql: string;
@@ -40,7 +40,7 @@ export class ReplicatedStatement implements DriverStatement {
     if (this.emulatedColumns !== undefined) return undefined;
     // ROLLBACK must work without a leader, when the schema may be unknown. PRAGMAs that change a setting bypass the
     // schema copy too, because SQLite applies them at compile time.
-    const needsNoSchema = isTransactionControl(this.info) || changesConnection(this.pragma, false);
+    const needsNoSchema = isTransactionControl(this.info) || changesConnectionSetting(this.pragma, false);
     return needsNoSchema ? this.#schema.compileSchemaless(this.sql) : this.#schema.compile(this.sql, this.info.isRead);
   }
 

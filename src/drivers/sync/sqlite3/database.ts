@@ -62,7 +62,7 @@ export class Database extends EventEmitter {
       reply.call(null);
       runUserCallback(() => this.emit('open'));
     };
-    void open(filename, mode, options).then(
+    void openWithoutForeignKeys(filename, mode, options).then(
       connection => scheduler.setConnection(connection, announce),
       // If opening fails, queued calls never run, so the application gets only this one error.
       (error: unknown) => realClock.defer(() => reply.fail(error)),
@@ -232,7 +232,7 @@ export class Database extends EventEmitter {
 }
 
 /** The lock timeout. The `sqlite3` package waits only 1 s, but replicated transactions hold the lock longer than local ones. */
-const TIMEOUT_MS = 5000;
+const LOCK_TIMEOUT_MS = 5000;
 
 /** Files opened earlier. Reopening one skips the blocking setup, because ORMs open a connection for each transaction. */
 const openedFiles = new Map<string, OpenRequest>();
@@ -244,7 +244,7 @@ async function openAsyncConnection(name: string, mode: number, options: ClusterO
   const key = JSON.stringify([path.resolve(name), mode, options.database]);
   if (!openedFiles.has(key) || options.isMissing === true) {
     const isReadOnly = (mode & OPEN_READONLY) !== 0;
-    const common = { isReadOnly, timeoutMs: TIMEOUT_MS };
+    const common = { isReadOnly, timeoutMs: LOCK_TIMEOUT_MS };
     const mustExist = (mode & OPEN_CREATE) === 0;
     // This blocks until the node has started and the database exists.
     const first = openConnection(name, { ...common, doubleQuotedStrings: true }, { ...options, ...common, mustExist });
@@ -256,7 +256,11 @@ async function openAsyncConnection(name: string, mode: number, options: ClusterO
 }
 
 /** Opens a connection with foreign keys off, as the `sqlite3` package does. Rejects with SqlFailure or TypeError. */
-export async function open(name: string, mode: number, options: ClusterOptions): Promise<AsyncConnection> {
+export async function openWithoutForeignKeys(
+  name: string,
+  mode: number,
+  options: ClusterOptions,
+): Promise<AsyncConnection> {
   const connection = await openAsyncConnection(withSharedCacheFlag(name, mode), mode, options);
   try {
     await connection.exec('PRAGMA foreign_keys = OFF');

@@ -18,7 +18,7 @@ import { vacuumTargetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { closedError, type AsyncConnection, type AsyncCursor } from './connection.ts';
 
 /** The result codes for a transaction that a failover aborted, and for a cluster without a leader. */
-const TRANSIENT_CODES: readonly unknown[] = [SQLITE_ABORT_ROLLBACK, SQLITE_BUSY];
+const FAILOVER_CODES: readonly unknown[] = [SQLITE_ABORT_ROLLBACK, SQLITE_BUSY];
 
 export class AsyncReplicatedConnection implements AsyncConnection {
   readonly #handle: DatabaseHandle;
@@ -113,7 +113,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
         if (isCompiled) await this.#call('rows', `EXPLAIN QUERY PLAN ${vacuumTargetQueryOf(sql) ?? sql}`, values, 0);
       } catch (error) {
         // Ignore failover errors: a failed check would drop the queued calls, which report the error themselves.
-        if (!(error instanceof SqlFailure) || !TRANSIENT_CODES.includes(error.sqliteCode)) throw error;
+        if (!(error instanceof SqlFailure) || !FAILOVER_CODES.includes(error.sqliteCode)) throw error;
       }
     });
   }

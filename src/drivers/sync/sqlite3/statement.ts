@@ -118,7 +118,7 @@ export class Statement<Database extends SchedulerOwner = SchedulerOwner> extends
   }
 
   /** Queues a call whose arguments are parameters and a callback. */
-  #withParameters(method: string, values: readonly unknown[], work: StatementWork): this {
+  #enqueueWithParameters(method: string, values: readonly unknown[], work: StatementWork): this {
     const [parameters, callback] = splitCallback(values);
     const bindings = bindingsOf(parameters);
     return this.#enqueue(method, callback, async (connection, reply) => {
@@ -155,7 +155,7 @@ export class Statement<Database extends SchedulerOwner = SchedulerOwner> extends
   }
 
   bind(...values: unknown[]): this {
-    return this.#withParameters('bind', values, async () => [null]);
+    return this.#enqueueWithParameters('bind', values, async () => [null]);
   }
 
   reset(callback?: (error: null) => void): this {
@@ -175,7 +175,7 @@ export class Statement<Database extends SchedulerOwner = SchedulerOwner> extends
   }
 
   run(...values: unknown[]): this {
-    return this.#withParameters('run', values, async connection => {
+    return this.#enqueueWithParameters('run', values, async connection => {
       const result = await this.#execute((part, bound) => connection.run(part, bound));
       this.lastID = Number(result?.lastInsertRowid ?? 0);
       this.changes = result?.latestChanges ?? 0;
@@ -185,14 +185,14 @@ export class Statement<Database extends SchedulerOwner = SchedulerOwner> extends
 
   /** Without parameters, each call returns the next row. */
   get(...values: unknown[]): this {
-    return this.#withParameters('get', values, async connection => {
+    return this.#enqueueWithParameters('get', values, async connection => {
       const row = await this.#nextRow(connection);
       return row === undefined ? [null] : [null, row];
     });
   }
 
   all(...values: unknown[]): this {
-    return this.#withParameters('all', values, async connection => {
+    return this.#enqueueWithParameters('all', values, async connection => {
       const result = await this.#execute((part, bound) => connection.rows(part, bound));
       return [null, result?.rows.map(row => rowOf(result.names, row)) ?? []];
     });
@@ -202,7 +202,7 @@ export class Statement<Database extends SchedulerOwner = SchedulerOwner> extends
   each(...values: unknown[]): this {
     const hasComplete = typeof values.at(-1) === 'function' && typeof values.at(-2) === 'function';
     const complete = this.#createReply(hasComplete ? values.pop() : undefined, () => 'Statement#each');
-    return this.#withParameters('each', values, async (connection, reply) => {
+    return this.#enqueueWithParameters('each', values, async (connection, reply) => {
       const internals = this.#database[INTERNALS];
       const { interruptCount } = internals;
       let count = 0;

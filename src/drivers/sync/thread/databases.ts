@@ -106,7 +106,7 @@ export class OpenDatabases {
     stop: ({ session }, cursor) => session.closeCursor(cursor),
     script: ({ session }, sql) => session.script(sql),
     ensureReplica: opened => this.#ensureReplica(opened),
-    refresh: ({ database }) => this.#refresh(database),
+    refresh: ({ database }) => this.#refreshReplica(database),
     setLockTimeout: (opened, timeoutMs) => this.#setLockTimeout(opened, timeoutMs),
     begin: (opened, needsReplica) => this.#begin(opened, needsReplica),
     commit: ({ session, pinnedVersion }, shipped) => session.commit(shipped, pinnedVersion!.index),
@@ -170,7 +170,7 @@ export class OpenDatabases {
     };
   }
 
-  async #refresh(database: string): Promise<void> {
+  async #refreshReplica(database: string): Promise<void> {
     const replica = this.#replicaOf(database);
     const caughtUp = replica?.catchUp(this.#clock.monotonicMs() + MIN_CATCH_UP_WAIT_MS, undefined);
     // Do not wait for a replica that is stalled or still in its initial transfer. The leader serves reads meanwhile.

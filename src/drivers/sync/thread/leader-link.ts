@@ -14,9 +14,9 @@ import { feature, FrameParser, outcomeState } from '../../../protocol/wire/index
 /** Renew a tag older than this before a write. Recovery needs all receipts since the tag's index, and snapshots drop old ones. */
 const MAX_TAG_AGE_MS = 1000;
 const RETRY_MS = 20;
-const CHECK_INTERVAL_MS = 1000;
+const LEADER_CHECK_INTERVAL_MS = 1000;
 /** How long to wait when asking who the leader is. A healthy one responds at once, even if its other threads are busy. */
-const CHECK_TIMEOUT_MS = 3000;
+const LEADER_CHECK_TIMEOUT_MS = 3000;
 
 export type LinkHost = Pick<ThreadHost, 'clock' | 'random'>;
 
@@ -90,7 +90,7 @@ export class LeaderLink {
     const { clock } = this.#host;
     let isDone = false;
     const checkLeader = async (): Promise<void> => {
-      const leader = await this.client.cluster.leader({ timeoutMs: CHECK_TIMEOUT_MS }).catch(() => undefined);
+      const leader = await this.client.cluster.leader({ timeoutMs: LEADER_CHECK_TIMEOUT_MS }).catch(() => undefined);
       if (isDone) return;
       const { connection: socket } = connection.session;
       if (leader === undefined) abortConnection(connection, 'the leader stopped responding');
@@ -99,7 +99,7 @@ export class LeaderLink {
       else {
         // Send a probe. If the server has rebooted, it answers with a TCP reset; otherwise the call would hang forever.
         socket.call({ kind: 'leader' }).catch(() => {});
-        timer = clock.setTimer(CHECK_INTERVAL_MS, checkLeader);
+        timer = clock.setTimer(LEADER_CHECK_INTERVAL_MS, checkLeader);
       }
     };
     let timer = clock.setTimer(this.#owner.maxWaitMs(), checkLeader);

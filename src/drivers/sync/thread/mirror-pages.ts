@@ -21,7 +21,7 @@ import type { MirrorUpdate } from './mirror-stream.ts';
 
 /** How long to wait for a page before giving up on the node, which may be hung. */
 const FETCH_TIMEOUT_MS = 5000;
-const MAX_READ_AHEAD = 64;
+const MAX_READ_AHEAD_PAGES = 64;
 /** Page requests at most this far apart still count as a sequential scan, because a scan skips pages of other b-trees. */
 const MAX_SCAN_GAP_PAGES = 8;
 
@@ -106,7 +106,7 @@ export class MirrorPages {
     const supplier = this.#supplier;
     const { end, count: lastCount } = this.#lastFetch;
     const isScan = page >= end && page < end + MAX_SCAN_GAP_PAGES;
-    const count = isScan ? Math.min(2 * lastCount, MAX_READ_AHEAD) : 1;
+    const count = isScan ? Math.min(2 * lastCount, MAX_READ_AHEAD_PAGES) : 1;
     this.#lastFetch = { end: page + count, count };
     this.#awaitedPage?.timer.cancel();
     this.#awaitedPage = { page, timer: supplier.clock.setTimer(FETCH_TIMEOUT_MS, () => supplier.onStall()) };

@@ -21,7 +21,7 @@ import { sessionOption, feature } from '../../../protocol/wire/index.ts';
 import type { RowBatch, FirstRowBatch } from '../replicated/messages.ts';
 import { createsTempObject } from '../replicated/placement.ts';
 import { toScriptPart, type ScriptPart } from '../replicated/script.ts';
-import { changesConnection, withSetting } from '../replicated/settings.ts';
+import { changesConnectionSetting, withSetting } from '../replicated/settings.ts';
 import type { RunCounters, RowSet, RawValue } from '../connection.ts';
 import { setExpiry, type SharedExpiry } from '../lock-signal.ts';
 import { isConnectionLoss, LeaderLink, type ConnectionCounters, type LinkHost, type Receipt } from './leader-link.ts';
@@ -143,18 +143,24 @@ export class DriverSession {
     if (statement!.returnsRows) {
       const { rows } = await this.#query(part, values);
       if (this.#areCountersStale) await this.#fetchCounters(statement!, rows.length);
-      return this.#runCounters(statement!.returning ? this.#latestChanges : 0);
+      return this.#countersForRun(statement!.returning ? this.#latestChanges : 0);
     }
-    if (ROLLBACK_KINDS.has(statement!.kind)) {
+    if (ROLLBACK_OR_RELEASE_KINDS.has(statement!.kind)) {
       await this.#rollBackOrRelease(part);
-      return this.#runCounters(0);
+      return this.#countersForRun(0);
     }
     const rewritten = this.#asImmediate(sql, statement!);
-    const { rowsAffected } = await this.#execute(part, connection => this.#exec(connection, rewritten, values));
-    return this.#runCounters(statement!.kind === 'change' ? rowsAffected : 0);
+    const { rowsAffected } = await this.#execute(part, connection =>
+      this.#execOnConnection(connection, rewritten, values),
+    );
+    return this.#countersForRun(statement!.kind === 'change' ? rowsAffected : 0);
   }
 
-  async #exec(connection: Reserved, sql: string, values: readonly RawValue[] = []): Promise<StatementResult> {
+  async #execOnConnection(
+    connection: Reserved,
+    sql: string,
+    values: readonly RawValue[] = [],
+  ): Promise<StatementResult> {
     const { rowsAffected } = await connection.exec(sql, values.map(toClientParameter));
     const { counters } = connection.session;
     if (counters !== undefined && !(this.#isNewConnection && counters.lastInsertId === 0n)) this.#setCounters(counters);
@@ -182,7 +188,7 @@ export class DriverSession {
     throw new DqliteError('CONNECTION', message, { committed: 'unknown' });
   }
 
-  #runCounters(changes: number): RunCounters {
+  #countersForRun(changes: number): RunCounters {
     return { changes, latestChanges: this.#latestChanges, lastInsertRowid: this.#lastInsertRowid };
   }
 
@@ -253,7 +259,7 @@ export class DriverSession {
   /** Runs one statement that returns no rows, or a batch of such statements without transaction control. */
   async script(sql: string): Promise<void> {
     const run = async (part: ScriptPart): Promise<ScriptPart> =>
-      toScriptPart((await this.#execute(part, connection => this.#exec(connection, part.sql))).rest ?? '');
+      toScriptPart((await this.#execute(part, connection => this.#execOnConnection(connection, part.sql))).rest ?? '');
     let rest = await run(toScriptPart(sql));
     try {
       while (rest.statements.length > 0) rest = await run(rest);
@@ -336,7 +342,7 @@ export class DriverSession {
     if (statements.length === 1) this.#trackTransaction(sql, statements[0]!);
     const pragma = statements[0]?.kind === 'pragma' ? pragmaOf(sql) : undefined;
     const isQueryOnly = pragma?.name === 'query_only' && pragma.value !== undefined;
-    if (isQueryOnly || changesConnection(pragma, this.#hasTransaction))
+    if (isQueryOnly || changesConnectionSetting(pragma, this.#hasTransaction))
       this.#settings = withSetting(this.#settings, sql);
     this.#hasTemporaryTables ||= createsTempObject(sql);
   }
@@ -432,7 +438,7 @@ export class DriverSession {
     const isDone = this.#phase === 'lost' || (this.#phase === 'commit failed' && kind === 'rollback');
     try {
       if (!isDone || this.#commitsTransaction(part)) {
-        await this.#execute(part, connection => this.#exec(connection, sql));
+        await this.#execute(part, connection => this.#execOnConnection(connection, sql));
         return;
       }
     } catch (error) {
@@ -449,7 +455,7 @@ export class DriverSession {
       ? this.#commitsTransaction(part)
       : statements.some(({ isRead, kind }) => !isRead && !NON_COMMITTING_KINDS.has(kind));
     return this.#runWithRetries(part, () =>
-      mayCommit ? this.#link.write(sql, work, resultOf, statements[0]!.returning) : this.#link.call(work),
+      mayCommit ? this.#link.write(sql, work, resultOfReceipt, statements[0]!.returning) : this.#link.call(work),
     );
   }
 
@@ -487,7 +493,7 @@ export class DriverSession {
         if (link.lostResponseCount > lostResponseCount && link.lostResponseCount <= lastRecovery) startMs = nowMs;
         if (!isRetryable(error, statements)) throw error;
         const limitMs = isBusy(error as DqliteError) ? lockMs : Math.max(lockMs, this.minLeaderWaitMs);
-        if (nowMs - startMs >= limitMs) throw asUncommitted(error as DqliteError, statements);
+        if (nowMs - startMs >= limitMs) throw asUncommittedIfBegin(error as DqliteError, statements);
         if (!isReported && nowMs - startMs >= REPORT_WAIT_AFTER_MS) {
           this.#host.report?.(`dqlite-node is waiting up to ${limitMs / 1000} s: ${messageOf(error)}`);
           isReported = true;
@@ -566,12 +572,17 @@ export class DriverSession {
 }
 
 /** The statements that applications send after an error in a transaction. */
-const ROLLBACK_KINDS: ReadonlySet<string> = new Set(['rollback', 'rollbackTo', 'release']);
+const ROLLBACK_OR_RELEASE_KINDS: ReadonlySet<string> = new Set(['rollback', 'rollbackTo', 'release']);
 
 /** Outside a transaction these statements commit nothing. */
-const NON_COMMITTING_KINDS: ReadonlySet<string> = new Set(['begin', 'savepoint', 'commit', ...ROLLBACK_KINDS]);
+const NON_COMMITTING_KINDS: ReadonlySet<string> = new Set([
+  'begin',
+  'savepoint',
+  'commit',
+  ...ROLLBACK_OR_RELEASE_KINDS,
+]);
 
-function resultOf({ collected: { columns, rows, rowsAffected }, error, rest }: Receipt): StatementResult {
+function resultOfReceipt({ collected: { columns, rows, rowsAffected }, error, rest }: Receipt): StatementResult {
   if (error !== undefined) throw error;
   return { columns, rows, rowsAffected, rest };
 }
@@ -588,7 +599,7 @@ const RETRYABLE_CODES: ReadonlySet<ErrorCode> = new Set(['NOT_LEADER', 'NO_LEADE
 const beginsTransaction = (statements: readonly StatementInfo[]): boolean =>
   statements.every(({ kind }) => kind === 'begin' || kind === 'savepoint');
 
-function asUncommitted(error: DqliteError, statements: readonly StatementInfo[]): DqliteError {
+function asUncommittedIfBegin(error: DqliteError, statements: readonly StatementInfo[]): DqliteError {
   if (error.committed !== 'unknown' || !beginsTransaction(statements)) return error;
   return new DqliteError(error.code, error.message, { cause: error, committed: false });
 }

@@ -86,7 +86,7 @@ class SyncThread implements NodeAccess {
   }
 
   async start(): Promise<void> {
-    await this.#startNodeOnce();
+    await this.#ensureNodeStarted();
     const connect = async (acquireTimeoutMs: number): Promise<Client> => {
       // The process that ran the node may have exited in the meantime.
       await this.tryStartNode();
@@ -117,7 +117,7 @@ class SyncThread implements NodeAccess {
   }
 
   tryStartNode(): Promise<boolean> {
-    return this.#startNodeOnce().catch(() => false);
+    return this.#ensureNodeStarted().catch(() => false);
   }
 
   /** Polls for a leader, and starts the node if there is none. The primary process may have exited during the call. */
@@ -146,7 +146,7 @@ class SyncThread implements NodeAccess {
   }
 
   /** Starts the node, unless it runs in another process or thread. Resolves with true if it runs in this thread. */
-  #startNodeOnce(): Promise<boolean> {
+  #ensureNodeStarted(): Promise<boolean> {
     this.#starting ??= this.#startNode().finally(() => (this.#starting = undefined));
     return this.#starting;
   }

@@ -9,7 +9,7 @@ import { searchParamsOf, READ_TOKEN_HEADER, sendChunk, sendText, type HttpExchan
 import { HttpFailure, uploadInterruptedError } from '../failure.ts';
 import { waitUntilSendable } from '../statement.ts';
 
-const CHUNK_SIZE = 256 * 1024;
+const DOWNLOAD_CHUNK_BYTES = 256 * 1024;
 /** The errors for a lost leader. If one occurs before the last chunk of an upload, the database is still empty. */
 const LEADER_LOST_CODES: readonly number[] = [SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER];
 
@@ -26,11 +26,11 @@ export async function sendFile(
   try {
     response.writeHead(200, { 'content-type': 'application/vnd.sqlite3', 'content-length': image.size });
     if (request.method === 'HEAD') return void response.end();
-    const writer = new ByteWriter(CHUNK_SIZE);
+    const writer = new ByteWriter(DOWNLOAD_CHUNK_BYTES);
     const unread = new UnreadResponse(engine.unread, () => response.destroy());
     for (const page of image.plainPages()) {
       writer.raw(page);
-      if (writer.offset >= CHUNK_SIZE) await sendChunk(response, writer, unread);
+      if (writer.offset >= DOWNLOAD_CHUNK_BYTES) await sendChunk(response, writer, unread);
     }
     await sendChunk(response, writer, unread);
     response.end();

@@ -87,13 +87,13 @@ export class LeaderRouter {
   async run(exchange: HttpExchange, work: LeaderTask): Promise<void> {
     const outcome = work.hasKey === true ? new OutcomeTracker() : undefined;
     try {
-      await this.#run(exchange, work, outcome);
+      await this.#runWithRetries(exchange, work, outcome);
     } catch (error) {
       throw outcome === undefined ? error : outcome.finalError(error);
     }
   }
 
-  async #run(exchange: HttpExchange, work: LeaderTask, outcome: OutcomeTracker | undefined): Promise<void> {
+  async #runWithRetries(exchange: HttpExchange, work: LeaderTask, outcome: OutcomeTracker | undefined): Promise<void> {
     const { body, runLocally, isRetryable, limitMs = LEADER_WAIT_MS } = work;
     const { clock } = this.#node;
     let endMs = clock.monotonicMs() + limitMs;

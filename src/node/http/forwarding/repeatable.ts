@@ -16,17 +16,17 @@ export function mayReadLocally(request: JsonFields): boolean {
   const { batch } = request;
   return (
     listField(request, 'requests').every(part =>
-      STATELESS_TYPES.includes(requireObject(part, 'requests')['type'] as string),
+      STATELESS_REQUEST_TYPES.includes(requireObject(part, 'requests')['type'] as string),
     ) &&
     (batch === undefined || listField(requireObject(batch, 'batch'), 'steps').length <= 1) &&
     statementsIn(request).every(({ isRead }) => isRead)
   );
 }
 
-const STATELESS_TYPES: readonly string[] = ['execute', 'batch', 'close'];
+const STATELESS_REQUEST_TYPES: readonly string[] = ['execute', 'batch', 'close'];
 
 /** Returns whether a request begins or ends a transaction. */
-export const endsTransaction = (request: JsonFields): boolean =>
+export const beginsOrEndsTransaction = (request: JsonFields): boolean =>
   statementsIn(request).some(({ kind }) => ['begin', 'commit', 'rollback'].includes(kind));
 
 const statementsIn = (request: JsonFields): StatementInfo[] =>

@@ -28,7 +28,7 @@ const CLOSED_IN_TRANSACTION_MESSAGE =
   'package, prepare statements after BEGIN. MikroORM needs a dialect: see docs/guides/orms.md';
 
 /** The entries of a cursor are sent in chunks of about this many bytes. */
-const CHUNK_SIZE = 16 * 1024;
+const CURSOR_CHUNK_BYTES = 16 * 1024;
 
 export async function servePipeline(
   exchange: HttpExchange,
@@ -129,7 +129,7 @@ export async function serveCursor(
   };
   const flush = async (): Promise<void> => {
     if (hasBegun && response.destroyed) throw clientDisconnected();
-    if (writer.offset >= CHUNK_SIZE) await send();
+    if (writer.offset >= CURSOR_CHUNK_BYTES) await send();
   };
   try {
     await stream.writeCursorEntries(batch, { writer, flush });

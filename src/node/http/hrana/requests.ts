@@ -137,14 +137,14 @@ export class HranaStream {
     switch (type) {
       case 'execute':
         writeAscii(writer, '{"type":"execute","result":');
-        await this.#execute(requireObject(request['stmt'], 'stmt'), output);
+        await this.#writeStatementResult(requireObject(request['stmt'], 'stmt'), output);
         return writeAscii(writer, '}');
       case 'batch':
         writeAscii(writer, '{"type":"batch","result":');
-        await this.#batch(requireObject(request['batch'], 'batch'), output);
+        await this.#writeBatchResult(requireObject(request['batch'], 'batch'), output);
         return writeAscii(writer, '}');
       case 'sequence':
-        await this.#run({ mode: 'script', sql: this.#sqlOf(request), style: RESULT_WITHOUT_ROWS }, output);
+        await this.#runOnSession({ mode: 'script', sql: this.#sqlOf(request), style: RESULT_WITHOUT_ROWS }, output);
         break;
       case 'describe':
         return this.#describe(this.#sqlOf(request), output);
@@ -202,7 +202,7 @@ export class HranaStream {
   }
 
   /** Runs a statement and writes a StmtResult. */
-  async #execute(statement: JsonFields, output: JsonOutput): Promise<void> {
+  async #writeStatementResult(statement: JsonFields, output: JsonOutput): Promise<void> {
     const { writer } = output;
     writeAscii(writer, '{');
     const style = wantsRows(statement) ? this.#style : RESULT_WITHOUT_ROWS;
@@ -212,7 +212,7 @@ export class HranaStream {
   }
 
   /** Runs a batch and writes a BatchResult. */
-  async #batch(batch: JsonFields, output: JsonOutput): Promise<void> {
+  async #writeBatchResult(batch: JsonFields, output: JsonOutput): Promise<void> {
     const { writer } = output;
     const errors: unknown[] = [];
     writeAscii(writer, '{"step_results":[');
@@ -222,7 +222,7 @@ export class HranaStream {
         if (step > 0) writeAscii(writer, ',');
         const start = writer.offset;
         try {
-          await this.#execute(statement, output);
+          await this.#writeStatementResult(statement, output);
           errors.push(null);
           return true;
         } catch (error) {
@@ -296,20 +296,20 @@ export class HranaStream {
       const params = parameterNames.map(name => ({ name: name ?? null }));
       result = { params, cols: columns, is_explain: isExplain, is_readonly: isReadOnly };
     };
-    await this.#run({ mode: 'prepare', sql, style: RESULT_WITHOUT_ROWS, compiled }, output);
+    await this.#runOnSession({ mode: 'prepare', sql, style: RESULT_WITHOUT_ROWS, compiled }, output);
     writeJson(output.writer, { type: 'describe', result });
   }
 
   #executeStatement(statement: JsonFields, style: RowStyle, output: JsonOutput): Promise<StatementEffect> {
     const parameters = parametersOf(statement);
-    return this.#run({ mode: 'query', sql: this.#sqlOf(statement), parameters, style }, output);
+    return this.#runOnSession({ mode: 'query', sql: this.#sqlOf(statement), parameters, style }, output);
   }
 
-  async #run(
+  async #runOnSession(
     request: Omit<StatementRequest, 'parameters'> & { readonly parameters?: Parameters },
     output: JsonOutput,
   ): Promise<StatementEffect> {
-    if (this.#loss !== undefined && request.mode !== 'prepare' && !this.#mayRun(this.#loss, request.sql))
+    if (this.#loss !== undefined && request.mode !== 'prepare' && !this.#shouldRunAfterLoss(this.#loss, request.sql))
       return NO_EFFECT;
     try {
       const effect = await runSql(
@@ -337,7 +337,7 @@ export class HranaStream {
   }
 
   /** Returns whether to run a statement on a lost stream; false if it is a no-op. Throws HttpFailure if it must fail. */
-  #mayRun(loss: StreamLoss, sql: string): boolean {
+  #shouldRunAfterLoss(loss: StreamLoss, sql: string): boolean {
     if (this.#hasReportedLoss) throw loss.failure;
     switch (lostStreamAction(loss, scanSql(sql).statements)) {
       case 'acknowledge':

@@ -21,8 +21,8 @@ export interface SocketHost extends HranaStreamOptions {
 const MAX_STREAMS = 1000;
 const MAX_CURSORS = 1000;
 /** Reading from the socket pauses when the requests in progress reach this count or this total size. */
-const MAX_REQUESTS = 1000;
-const MAX_REQUEST_BYTES = MAX_BODY_BYTES;
+const MAX_RUNNING_REQUESTS = 1000;
+const MAX_RUNNING_BYTES = MAX_BODY_BYTES;
 /**
  * The ping interval for a client that holds the write lock. A missing pong disconnects the client only if it has already
  * shown that it answers pings while idle. Go clients answer only while they wait for a response, so
@@ -63,8 +63,8 @@ export class HranaSocket {
   readonly #cursorBatches = new WeakMap<JsonFields, Promise<void>>();
   #runningCount = 0;
   #runningBytes = 0;
-  #timer: Timer;
-  #isAlive = true;
+  #pingTimer: Timer;
+  #hasAnsweredPing = true;
   #receivedCount = 0;
   /** The value of `#receivedCount` at the last ping, if no request was running at that time. */
   #countAtIdlePing: number | undefined = undefined;
@@ -75,11 +75,11 @@ export class HranaSocket {
     this.#host = host;
     this.#storedSql = new StoredSql(host.memory);
     socket.on('pong', () => {
-      this.#isAlive = true;
+      this.#hasAnsweredPing = true;
       if (this.#countAtIdlePing === this.#receivedCount) this.#sendsIdlePongs = true;
     });
     socket.on('close', () => this.#onClose());
-    this.#timer = host.clock.setTimer(PING_INTERVAL_MS, () => this.#ping());
+    this.#pingTimer = host.clock.setTimer(PING_INTERVAL_MS, () => this.#ping());
   }
 
   /** Whether every request has been answered and every batch has ended. */
@@ -118,12 +118,12 @@ export class HranaSocket {
       this.#runningBytes -= size;
       if (this.#isFull || !this.#socket.isPaused) return;
       this.#socket.resume();
-      this.#isAlive = true; // The pong may still be queued behind unread requests.
+      this.#hasAnsweredPing = true; // The pong may still be queued behind unread requests.
     });
   }
 
   get #isFull(): boolean {
-    return this.#runningCount >= MAX_REQUESTS || this.#runningBytes >= MAX_REQUEST_BYTES;
+    return this.#runningCount >= MAX_RUNNING_REQUESTS || this.#runningBytes >= MAX_RUNNING_BYTES;
   }
 
   async #respond(id: number, request: JsonFields, output: BufferedOutput): Promise<void> {
@@ -265,17 +265,17 @@ export class HranaSocket {
 
   /** Detects clients that vanish while holding the write lock, so that others can write again. */
   #ping(): void {
-    if (!this.#isAlive && this.#sendsIdlePongs && !this.#socket.isPaused) return this.#socket.terminate();
+    if (!this.#hasAnsweredPing && this.#sendsIdlePongs && !this.#socket.isPaused) return this.#socket.terminate();
     if ([...this.#liveStreams].some(({ hrana }) => hrana.ownsWriteLock)) {
-      this.#isAlive = false;
+      this.#hasAnsweredPing = false;
       this.#countAtIdlePing = this.#runningCount === 0 ? this.#receivedCount : undefined;
       this.#socket.ping();
     }
-    this.#timer = this.#host.clock.setTimer(PING_INTERVAL_MS, () => this.#ping());
+    this.#pingTimer = this.#host.clock.setTimer(PING_INTERVAL_MS, () => this.#ping());
   }
 
   #onClose(): void {
-    this.#timer.cancel();
+    this.#pingTimer.cancel();
     this.#storedSql.clear();
     for (const { entries } of this.#cursors.values()) entries.close();
     for (const stream of this.#liveStreams) {

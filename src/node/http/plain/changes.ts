@@ -16,7 +16,7 @@ const HEADERS = { 'content-type': 'text/event-stream', 'cache-control': 'no-stor
 const STREAM_HEADERS = { ...HEADERS, connection: 'close' };
 /** How long a browser waits before it reconnects. */
 const RETRY_MS = 500;
-const PARAMETERS = ['tables', 'after', 'initial'];
+const QUERY_PARAMETERS = ['tables', 'after', 'initial'];
 
 /** Resolves when the stream has ended. Rejects if the request is invalid or not permitted. */
 export async function streamChanges(
@@ -100,9 +100,9 @@ const errorBody = (error: SqlError): object =>
 /** Parses the feed options from the query string and `Last-Event-ID`. Throws HttpFailure. */
 function parseFeedOptions({ request }: HttpExchange): FeedOptions {
   const query = new URLSearchParams(/\?(.*)$/s.exec(request.url ?? '')?.[1]);
-  const unknown = [...query.keys()].find(name => !PARAMETERS.includes(name));
+  const unknown = [...query.keys()].find(name => !QUERY_PARAMETERS.includes(name));
   if (unknown !== undefined)
-    throw invalidRequest(`unknown parameter "${unknown}": valid ones are ${PARAMETERS.join(', ')}`);
+    throw invalidRequest(`unknown parameter "${unknown}": valid ones are ${QUERY_PARAMETERS.join(', ')}`);
   const repeated = ['after', 'initial'].find(name => new Set(query.getAll(name)).size > 1);
   if (repeated !== undefined) throw invalidRequest(`the parameter "${repeated}" has conflicting values`);
   const initial = query.get('initial') ?? 'false';

@@ -14,7 +14,7 @@ import type { JsonBody } from '../body.ts';
 import { HttpFailure, failureOf, MisdirectedRequest, invalidRequest } from '../failure.ts';
 import { TimeSlicer } from '../time-slicer.ts';
 import { parametersOf, statementOf, type JsonSqlRunner } from './requests.ts';
-import { endsTransaction, isReadOnlyRequest } from '../forwarding/repeatable.ts';
+import { beginsOrEndsTransaction, isReadOnlyRequest } from '../forwarding/repeatable.ts';
 import { listField, stringField, type JsonFields } from '../shape.ts';
 import type { JsonOutput } from '../statement.ts';
 
@@ -25,7 +25,7 @@ export function idempotencyKeyOf({ headers }: IncomingMessage, fields: JsonField
   if (typeof key !== 'string' || !/^[\x20-\x7e]+$/.test(key)) {
     throw invalidRequest('the Idempotency-Key must be an ASCII string');
   }
-  if (!endsTransaction(fields)) return key;
+  if (!beginsOrEndsTransaction(fields)) return key;
   const message = 'a request with an Idempotency-Key runs as one transaction: remove BEGIN, COMMIT and ROLLBACK';
   throw invalidRequest(message);
 }
@@ -43,7 +43,11 @@ export interface IdempotentRequest extends Pick<JsonBody, 'fields' | 'json'> {
  * Runs a request and stores its key in one transaction. A retry gets the original response. Rejects with MisdirectedRequest if
  * this node lost leadership and the request definitely had no effect.
  */
-export async function runOnce(sql: JsonSqlRunner, request: IdempotentRequest, output: JsonOutput): Promise<void> {
+export async function runIdempotently(
+  sql: JsonSqlRunner,
+  request: IdempotentRequest,
+  output: JsonOutput,
+): Promise<void> {
   let isCommitting = false;
   try {
     await queryRows(sql, 'BEGIN IMMEDIATE');

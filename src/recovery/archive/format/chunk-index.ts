@@ -9,7 +9,7 @@ import type { LogIndex } from '../../../core/raft/index.ts';
 import { BoundaryFinder } from './boundaries.ts';
 import { ENTRY_TYPES, tryDecodeFrames, databaseKey, pageNumbersOf, type Chunk } from './chunk.ts';
 import { concatParts } from './merged-builder.ts';
-import { checkCommits, checkRange } from './merged-content.ts';
+import { checkCommits, checkIndexRange } from './merged-content.ts';
 import { decodeCommits, encodeCommits, encodeIndex, FIRST_DATABASE_KIND, readIndex } from './merged-index.ts';
 import type { MergeBoundary, CommitTable, MergedIndex } from './merged-index.ts';
 import type { LogRange } from './names.ts';
@@ -84,7 +84,7 @@ export interface ChunkIndex {
 /** Throws DecodeError if the index is invalid or does not match its name. */
 export function decodeChunkIndex(name: LogRange, content: Uint8Array): ChunkIndex {
   const reader = new ByteReader(content);
-  const index = checkRange(name, readIndex(reader));
+  const index = checkIndexRange(name, readIndex(reader));
   if (reader.remaining === 0) return { index, commits: undefined };
   return { index, commits: checkCommits(name, decodeCommits(content.subarray(reader.offset))) };
 }

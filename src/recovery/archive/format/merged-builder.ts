@@ -17,7 +17,7 @@ import { writeBytes, writeVarint } from './varint.ts';
 /** An object is full when it reaches any of these limits. Entries are never split, so one entry can exceed them. */
 const MAX_DELTA_BYTES = 24 * 1024 * 1024;
 const MAX_PAGES = 8192;
-const MAX_VERSIONS = 500_000;
+const MAX_ENTRIES_AND_VERSIONS = 500_000;
 /** The target uncompressed size of a block. All versions of a page are always in the same block. */
 const BLOCK_BYTES = 256 * 1024;
 /** A block with fewer pages may grow larger: hot pages exchange cells, and the copies compress only within a block. */
@@ -65,7 +65,7 @@ export class MergedObjectBuilder {
   readonly #scratch = { image: new Uint8Array(PAGE_SIZE), delta: new ByteWriter() };
   #lastEntryChecksum = 0;
   #checksum = 0;
-  #isLate = false;
+  #hasEstimatedTimes = false;
   #pageCount = 0;
   #deltaBytes = 0;
 
@@ -96,7 +96,7 @@ export class MergedObjectBuilder {
     return Math.max(
       bytes,
       this.#pageCount / MAX_PAGES,
-      (this.#entryKinds.length + this.#pageNumbers.length) / MAX_VERSIONS,
+      (this.#entryKinds.length + this.#pageNumbers.length) / MAX_ENTRIES_AND_VERSIONS,
     );
   }
 
@@ -108,7 +108,7 @@ export class MergedObjectBuilder {
       this.#terms.values.push(entry.term);
     }
     if (this.#commitTimes.at(-1)?.ms !== ms) this.#commitTimes.push({ index, ms });
-    this.#isLate ||= isLate;
+    this.#hasEstimatedTimes ||= isLate;
     this.#checksum = entryChecksum(entry, this.#checksum);
     this.#lastEntryChecksum = entryChecksum(entry);
     const command = tryDecodeFrames(entry);
@@ -173,7 +173,14 @@ export class MergedObjectBuilder {
     return {
       bytes,
       name: {
-        ...{ kind: 'merged', first, last, previousTerm: terms.values[0]!, term: this.term, isLate: this.#isLate },
+        ...{
+          kind: 'merged',
+          first,
+          last,
+          previousTerm: terms.values[0]!,
+          term: this.term,
+          isLate: this.#hasEstimatedTimes,
+        },
         fromMs: times.reduce((earliest, { ms }) => Math.min(earliest, ms), Infinity),
         toMs: times.reduce((latest, { ms }) => Math.max(latest, ms), 0),
         ...{ load: Math.min(100, Math.ceil(100 * this.#fillRatio)), indexSize: index.length },

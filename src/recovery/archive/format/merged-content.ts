@@ -103,7 +103,7 @@ export class MergedContent {
   *#pendingEntries(first: LogIndex, last: LogIndex): Generator<PendingEntry> {
     const { kinds, counts, pages } = this.commits;
     const { starts, values } = this.index.terms;
-    const databases = this.index.databases.map((database, number) => this.#createDatabaseState(database, number));
+    const databases = this.index.databases.map((database, number) => this.#createDatabaseCursor(database, number));
     const rest = new ByteReader(this.commits.rest);
     let [termRun, command, pageOffset] = [0, 0, 0];
     for (let index = this.index.first; index <= last; index++) {
@@ -133,7 +133,7 @@ export class MergedContent {
   }
 
   /** Looks up pages through the index, like `PageIndex`, so that `verify` also checks the index. */
-  #createDatabaseState({ name, boundaries, pages, blocks }: DatabaseIndex, number: number): DatabaseCursor {
+  #createDatabaseCursor({ name, boundaries, pages, blocks }: DatabaseIndex, number: number): DatabaseCursor {
     const cursors = new Map<number, PageCursor>();
     const blockOfPage = new Map(pages.map((page, position) => [page, blocks[position]]));
     for (const block of new Set(blocks)) {
@@ -153,9 +153,9 @@ export class MergedContent {
 
 /** Decodes the index of a merged object. Throws DecodeError if it is invalid or does not match the object's name. */
 export const decodeAndCheckIndex = (name: LogRange, content: Uint8Array): MergedIndex =>
-  checkRange(name, decodeIndex(content));
+  checkIndexRange(name, decodeIndex(content));
 
-export function checkRange({ first, last }: LogRange, index: MergedIndex): MergedIndex {
+export function checkIndexRange({ first, last }: LogRange, index: MergedIndex): MergedIndex {
   if (index.first !== first || index.last !== last) {
     throw new DecodeError(`it contains entries ${index.first} to ${index.last}, which does not match its name`, 0);
   }

@@ -19,7 +19,7 @@ const UNREADABLE_INTERVAL_MS = MINUTE_MS;
 /** After a failure, the pause doubles from this time up to a minute. */
 const MIN_RETRY_DELAY_MS = 1000;
 
-interface Failure {
+interface CheckFailure {
   readonly message: string;
   readonly retryDelayMs: number;
 }
@@ -34,7 +34,7 @@ export class KeyCheck {
   #storedWrappingKeyIds: readonly string[] | undefined = undefined;
   /** A path pattern (`<cluster>/keys/<id>-*`) for each key that no secret decrypts. */
   #unreadableKeys: readonly string[] = [];
-  #failure: Failure | undefined = undefined;
+  #failure: CheckFailure | undefined = undefined;
   #isReadingAncestors = false;
   #isRunning = false;
   #nextCheckMs = 0;

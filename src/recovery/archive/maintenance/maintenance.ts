@@ -73,7 +73,7 @@ export class ArchiveMaintenance {
   #suspectedGap: { readonly first: LogIndex; readonly sinceMs: number } | undefined = undefined;
   /** Deadlines on the monotonic clock. */
   #nextCycleMs = 0;
-  #nextHourlyMs = 0;
+  #nextRetentionMs = 0;
   #retryUnreadableMs = 0;
   #busyUntilMs = 0;
   #failure: { readonly message: string; readonly sinceMs: number; readonly count: number } | undefined = undefined;
@@ -117,10 +117,10 @@ export class ArchiveMaintenance {
 
   /** Starts whatever is due. Returns the monotonic time at which to call it again. */
   tick(): number {
-    return Math.min(this.#tickCycle(), this.#detectsClones ? this.#cloneDetector.tick() : Infinity);
+    return Math.min(this.#tickCycle(), this.#shouldDetectClones ? this.#cloneDetector.tick() : Infinity);
   }
 
-  get #detectsClones(): boolean {
+  get #shouldDetectClones(): boolean {
     return !this.#isStopped && this.#deps.isResponsible();
   }
 
@@ -130,9 +130,9 @@ export class ArchiveMaintenance {
     if (this.#running !== undefined || this.#isStopped || !this.#writer.isOnTimeline) return Infinity;
     const isOnDuty = this.#deps.isResponsible();
     if (!isOnDuty && this.#wantedSnapshotIndex === undefined) this.#failure = undefined;
-    const isAwaited = this.#wantedSnapshotIndex !== undefined && !this.#hasWantedSnapshot;
+    const isAwaited = this.#wantedSnapshotIndex !== undefined && !this.#hasSnapshotToUpload;
     if (isAwaited) node.requestSnapshot(this.#wantedSnapshotIndex!);
-    const isUrgent = this.#hasWantedSnapshot || (isOnDuty && this.#addresses.join() !== this.#recordedAddresses);
+    const isUrgent = this.#hasSnapshotToUpload || (isOnDuty && this.#addresses.join() !== this.#recordedAddresses);
     // An idle cluster waits an hour between cycles. If there are new entries, run at the next merge time instead.
     if (this.#failure === undefined && node.appliedIndex !== this.#previousCycle?.end) {
       this.#nextCycleMs = Math.min(this.#nextCycleMs, this.#nextMergeMs);
@@ -149,7 +149,7 @@ export class ArchiveMaintenance {
   /** Never rejects. */
   async stop(): Promise<void> {
     // Look for clones one last time, because a cluster is often stopped soon after a test restore.
-    const checked = this.#detectsClones ? this.#cloneDetector.check() : undefined;
+    const checked = this.#shouldDetectClones ? this.#cloneDetector.check() : undefined;
     this.#isStopped = true;
     this.#packer?.close();
     await this.#running;
@@ -157,7 +157,7 @@ export class ArchiveMaintenance {
     await checked;
   }
 
-  get #hasWantedSnapshot(): boolean {
+  get #hasSnapshotToUpload(): boolean {
     return (this.#options.node.log.snapshot?.index ?? -1) >= (this.#wantedSnapshotIndex ?? Infinity);
   }
 
@@ -212,7 +212,7 @@ export class ArchiveMaintenance {
     }
     const reader = new ArchiveReader({ objects, clock, keys, run, unreadable: this.#unreadablePaths });
     const cycle = { timeline, reader, key };
-    const isHourly = clock.monotonicMs() >= this.#nextHourlyMs;
+    const isHourly = clock.monotonicMs() >= this.#nextRetentionMs;
     const errors: unknown[] = [];
     const step = async <Result>(isDue: boolean, work: () => Promise<Result>): Promise<Result | undefined> =>
       isDue && !this.#isStopped ? work().catch((error: unknown) => void errors.push(error)) : undefined;
@@ -222,12 +222,12 @@ export class ArchiveMaintenance {
     await step(isResponsible(), () => this.#checkRestorable(cycle));
     // The writer may have begun a new timeline during this cycle.
     const isCurrent = timeline === this.#writer.timeline && this.#writer.isOnTimeline;
-    await step(this.#hasWantedSnapshot && isCurrent, () => this.#uploadSnapshot(cycle));
+    await step(this.#hasSnapshotToUpload && isCurrent, () => this.#uploadSnapshot(cycle));
     await step(isResponsible() && isRecordDue, async () => {
       // `formats` caches these responses, in case a member is down when the first merge or base snapshot is due.
       const { members } = await this.#deps.formats.queryMembers();
       await this.#retention.run(reader, this.#writer.timelines, members);
-      this.#nextHourlyMs = clock.monotonicMs() + HOUR_MS;
+      this.#nextRetentionMs = clock.monotonicMs() + HOUR_MS;
     });
     const outcome = await step(isResponsible(), () => this.#merge(cycle));
     if (errors.length > 0) throw errors[0];
@@ -235,7 +235,7 @@ export class ArchiveMaintenance {
     if (outcome === 'interrupted') return nowMs;
     if (this.#suspectedGap !== undefined) return nowMs + GAP_CONFIRMATION_MS;
     if (outcome === 'waiting') return nowMs + REMOVAL_GRACE_MS;
-    return nowMs < this.#busyUntilMs ? this.#nextMergeMs : Math.max(this.#nextMergeMs, this.#nextHourlyMs);
+    return nowMs < this.#busyUntilMs ? this.#nextMergeMs : Math.max(this.#nextMergeMs, this.#nextRetentionMs);
   }
 
   async #updateClusterRecord(): Promise<void> {
@@ -290,7 +290,7 @@ export class ArchiveMaintenance {
   }
 
   async #uploadSnapshot({ timeline, reader: { run }, key }: CycleContext): Promise<void> {
-    const format = (await this.#mayUseNewFormat()) ? ARCHIVE_FORMAT : 1;
+    const format = (await this.#tryUpgradeFormat()) ? ARCHIVE_FORMAT : 1;
     const { index } = await this.#snapshots.upload({ timeline, format, run, key });
     if (index >= this.#wantedSnapshotIndex! && timeline === this.#writer.timeline)
       this.#wantedSnapshotIndex = undefined;
@@ -301,16 +301,16 @@ export class ArchiveMaintenance {
     const { clock } = this.#options;
     if (this.#merger?.timeline !== timeline) this.#merger = new Merger(this.#options, timeline);
     const endMs = clock.monotonicMs() + MERGE_BUDGET_MS;
-    const isSnapshotReady = (): boolean => this.#hasWantedSnapshot && this.#failure === undefined;
+    const isSnapshotReady = (): boolean => this.#hasSnapshotToUpload && this.#failure === undefined;
     return this.#merger.run({
-      ...{ reader, key, mayWrite: () => this.#mayUseNewFormat() },
+      ...{ reader, key, mayWrite: () => this.#tryUpgradeFormat() },
       shouldYield: () =>
         this.#isStopped || !this.#deps.isResponsible() || isSnapshotReady() || clock.monotonicMs() > endMs,
     });
   }
 
   /** Returns whether format 2 may be written. Switches the archive to it, permanently, once every member can read it. */
-  async #mayUseNewFormat(): Promise<boolean> {
+  async #tryUpgradeFormat(): Promise<boolean> {
     const { objects, logger } = this.#options;
     const { cluster } = this.#writer;
     const isMarked = await hasFormatMarker(objects, cluster);

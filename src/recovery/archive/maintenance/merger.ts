@@ -185,7 +185,7 @@ export class Merger {
 /** Merging is slower than fetching, so prefetching more than this would only use memory. */
 const PREFETCH_BYTES = 8 * 1024 * 1024;
 
-const sizeOf = ({ object }: LogObjectSlice): number => object.size;
+const objectSizeOf = ({ object }: LogObjectSlice): number => object.size;
 
 /**
  * Yields the slices as merged objects, starting a new one when the current one is full or after a gap. An error ends the
@@ -203,7 +203,7 @@ export async function* mergeSlices(
   await reader.run('finishMerge', undefined);
   let failure: { error: unknown } | undefined;
   const fetch = ({ object }: LogObjectSlice): ReturnType<ArchiveReader['fetch']> => reader.fetch(object.path);
-  for (const [slice, prefetch] of reader.prefetched(slices, sizeOf, fetch, PREFETCH_BYTES)) {
+  for (const [slice, prefetch] of reader.prefetched(slices, objectSizeOf, fetch, PREFETCH_BYTES)) {
     try {
       // A job may take ownership of the bytes, so fetch the object again to merge the rest of the slice.
       for (let { first } = slice, fetched = prefetch; ; fetched = fetch(slice)) {

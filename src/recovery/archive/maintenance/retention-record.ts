@@ -10,7 +10,7 @@ import { DAY_MS, HOUR_MS, MINUTE_MS, type MemberArchiveInfo } from '../archived-
 import { VersionedRecord } from '../records.ts';
 
 /** The snapshots up to `index` of `timeline`, and all earlier timelines, existed at running time `seenMs`. */
-export type SnapshotFirstSeen = readonly [timeline: number, index: LogIndex, seenMs: number];
+export type SnapshotSighting = readonly [timeline: number, index: LogIndex, seenMs: number];
 
 /** The monotonic and wall-clock time, as read by the process whose random ID is `process`. */
 export interface ClockReading {
@@ -24,7 +24,7 @@ export interface RetentionRecord extends ClockReading {
   /** The last known retention period of each member in days, by member ID. 0 if the member has responded without one. */
   readonly days: Readonly<Record<string, number>>;
   /** When each snapshot was first seen, oldest first. */
-  readonly sightings: readonly SnapshotFirstSeen[];
+  readonly sightings: readonly SnapshotSighting[];
 }
 
 /** A restore from the oldest point in the retention period has at least this long to finish. */
@@ -32,7 +32,7 @@ const RESTORE_GRACE_MS = HOUR_MS;
 /** The longest gap between two processes' records that counts as running time: the hourly interval plus a restart or failover. */
 const MAX_HANDOVER_GAP_MS = 90 * MINUTE_MS;
 /** The most sightings recorded per retention period. This bounds the size of the record, however long the period is. */
-const FIRST_SEEN_PER_PERIOD = 1000;
+const MAX_SIGHTINGS_PER_PERIOD = 1000;
 
 export function retentionRecords(objects: ObjectStore, cluster: string): VersionedRecord<RetentionRecord> {
   return new VersionedRecord(objects, `${cluster}/retention/`, record => {
@@ -55,7 +55,7 @@ export function nextRetentionRecord(
   const sightings = next.sightings.slice(expired === undefined ? 0 : next.sightings.indexOf(expired));
   const [timeline, index, seenMs] = sightings.at(-1) ?? [-1, 0, -Infinity];
   const isNew = (newest[0] - timeline || newest[1] - index) > 0;
-  if (isNew && runningMs - seenMs >= retentionPeriodMs(next) / FIRST_SEEN_PER_PERIOD)
+  if (isNew && runningMs - seenMs >= retentionPeriodMs(next) / MAX_SIGHTINGS_PER_PERIOD)
     sightings.push([...newest, runningMs]);
   return { ...next, sightings };
 }
@@ -94,7 +94,7 @@ export function retentionPeriodMs({ days }: RetentionRecord): number {
 }
 
 /** Returns the newest sighting that is older than the retention period. */
-export function newestExpired(record: RetentionRecord): SnapshotFirstSeen | undefined {
+export function newestExpired(record: RetentionRecord): SnapshotSighting | undefined {
   const limitMs = record.runningMs - retentionPeriodMs(record);
   return record.sightings.findLast(([, , seenMs]) => seenMs <= limitMs);
 }

@@ -76,7 +76,7 @@ export class ArchiveRetention {
     await this.#remover.retry();
     const [number, index] = expired;
     for (const timeline of timelines.slice(this.#oldestTimeline, number + 1).toReversed()) {
-      const base = await this.#findNewBaseSnapshot(
+      const base = await this.#findOldestSnapshotToKeep(
         reader,
         timeline,
         timeline.number < number ? Infinity : index,
@@ -112,7 +112,7 @@ export class ArchiveRetention {
   }
 
   /** Returns an intact snapshot, at index `expired` or earlier, that has removable objects before it. */
-  async #findNewBaseSnapshot(
+  async #findOldestSnapshotToKeep(
     reader: ArchiveReader,
     timeline: Timeline,
     expired: LogIndex,

@@ -47,7 +47,7 @@ export class Verifier {
   /** The path of the newest base snapshot when the last verification began. */
   #lastBasePath: string | undefined = undefined;
   /** Set while scheduled verifications cannot run. */
-  #failure: { readonly message: string; readonly sinceMs: number } | undefined = undefined;
+  #runFailure: { readonly message: string; readonly sinceMs: number } | undefined = undefined;
   lastResult: ArchiveVerification | undefined = undefined;
 
   constructor(options: ArchiverOptions, dependencies: VerifierDependencies) {
@@ -64,9 +64,9 @@ export class Verifier {
       const message = `archive verification failed at entry ${entry}: ${defect}`;
       return [{ kind: 'archive-verification-failed', severity: 'problem', message }];
     }
-    if (this.#failure === undefined) return [];
-    const isLasting = this.#options.clock.monotonicMs() - this.#failure.sinceMs >= INTERVAL_MS;
-    const message = `archive verification cannot run: ${this.#failure.message}`;
+    if (this.#runFailure === undefined) return [];
+    const isLasting = this.#options.clock.monotonicMs() - this.#runFailure.sinceMs >= INTERVAL_MS;
+    const message = `archive verification cannot run: ${this.#runFailure.message}`;
     return [{ kind: 'archive-unverified', severity: isLasting ? 'problem' : 'warning', message }];
   }
 
@@ -88,7 +88,7 @@ export class Verifier {
     return this.#startVerification(undefined);
   }
 
-  get #hasFailed(): boolean {
+  get #hasFoundDamage(): boolean {
     return this.lastResult?.defect !== undefined;
   }
 
@@ -105,7 +105,7 @@ export class Verifier {
     const { clock } = this.#options;
     this.#timer?.cancel();
     if (this.#isStopped) return;
-    const isWatching = this.#hasFailed && this.#failure === undefined;
+    const isWatching = this.#hasFoundDamage && this.#runFailure === undefined;
     const delayMs = Math.min(
       Math.max(0, this.#dueMs - clock.monotonicMs()),
       isWatching ? this.#backoffFactor * REPAIR_POLL_MS : Infinity,
@@ -116,22 +116,22 @@ export class Verifier {
   async #tick(): Promise<void> {
     const { clock, node, logger } = this.#options;
     const startMs = clock.monotonicMs();
-    const isDue = startMs >= this.#dueMs || !this.#hasFailed;
+    const isDue = startMs >= this.#dueMs || !this.#hasFoundDamage;
     this.#dueMs = isDue ? startMs + RETRY_MS : this.#dueMs;
-    if (node.canDelegateVerification && !this.#hasFailed) {
-      this.#failure = undefined;
+    if (node.canDelegateVerification && !this.#hasFoundDamage) {
+      this.#runFailure = undefined;
       return;
     }
     try {
       if (!isDue && (await this.#newestBasePath()) === this.#lastBasePath) return;
       // After a failure, verify every page, because a sample cannot show that the damage is repaired.
-      await this.#startVerification(this.#hasFailed ? undefined : this.#nextSampleNumber);
+      await this.#startVerification(this.#hasFoundDamage ? undefined : this.#nextSampleNumber);
       this.#nextSampleNumber++;
-      if (!this.#hasFailed) this.#dueMs = Math.max(startMs + INTERVAL_MS, clock.monotonicMs() + RETRY_MS);
+      if (!this.#hasFoundDamage) this.#dueMs = Math.max(startMs + INTERVAL_MS, clock.monotonicMs() + RETRY_MS);
     } catch (error) {
       if (this.#isStopped) return;
       logger.warn({ error: messageOf(error) }, 'archive verification could not run: retrying');
-      this.#failure = { message: messageOf(error), sinceMs: this.#failure?.sinceMs ?? startMs };
+      this.#runFailure = { message: messageOf(error), sinceMs: this.#runFailure?.sinceMs ?? startMs };
       this.#dueMs = clock.monotonicMs() + RETRY_MS;
     }
   }
@@ -174,9 +174,9 @@ export class Verifier {
       packer.close();
       pinned.release();
     }
-    this.#backoffFactor = this.#hasFailed ? 2 * this.#backoffFactor : 1;
+    this.#backoffFactor = this.#hasFoundDamage ? 2 * this.#backoffFactor : 1;
     if (defect !== undefined) this.#dueMs = clock.monotonicMs() + Math.min(INTERVAL_MS, this.#backoffFactor * RETRY_MS);
-    [this.lastResult, this.#failure] = [{ entry, at, defect }, undefined];
+    [this.lastResult, this.#runFailure] = [{ entry, at, defect }, undefined];
     if (defect === undefined)
       logger.info({ entry, pages: verification!.pages }, 'archive verified: it matches the databases');
     else

@@ -45,7 +45,7 @@ interface Predecessor extends RestoredFrom {
   readonly untilMs: number;
 }
 
-interface OpenOptions {
+interface ArchiveOpenOptions {
   /** The keys that can decrypt the archive's key, derived from the cluster secrets by `archiveWrappingKeys`. */
   readonly secrets: readonly Uint8Array[];
   readonly clock: Clock;
@@ -60,7 +60,7 @@ export class Archive {
   readonly cluster: string;
   readonly reader: ArchiveReader;
   readonly #timelines: readonly Timeline[];
-  readonly #openOptions: OpenOptions;
+  readonly #openOptions: ArchiveOpenOptions;
   #predecessor: Promise<Predecessor | undefined> | undefined = undefined;
   #predecessorArchive: Promise<Archive> | undefined = undefined;
 
@@ -68,7 +68,7 @@ export class Archive {
     cluster: string,
     reader: ArchiveReader,
     timelines: readonly Timeline[],
-    openOptions: OpenOptions,
+    openOptions: ArchiveOpenOptions,
   ) {
     this.cluster = cluster;
     this.reader = reader;
@@ -76,7 +76,7 @@ export class Archive {
     this.#openOptions = openOptions;
   }
 
-  static async open(objects: ObjectStore, cluster: string, openOptions: OpenOptions): Promise<Archive> {
+  static async open(objects: ObjectStore, cluster: string, openOptions: ArchiveOpenOptions): Promise<Archive> {
     const { secrets, clock } = openOptions;
     const [keys, timelines] = await Promise.all([
       decryptionKeys(objects, cluster, secrets),
@@ -94,14 +94,14 @@ export class Archive {
 
   /** Returns the logs to replay to reach a restore point: one log, preceded by the predecessor's if there is no base snapshot yet. */
   async logsAt(target: RestoreTarget): Promise<ArchivedLog[]> {
-    const [archive, timeline] = await this.#locate(target);
+    const [archive, timeline] = await this.#findArchiveAndTimeline(target);
     return archive.#logsIn(timeline, target);
   }
 
   /** Returns whether a restore point can be addressed by its log index. If not, it can be addressed only by time. */
   async isAddressableByIndex(point: RestorePoint, lastTimeline: number = Infinity): Promise<boolean> {
     const { timeline, lastIndex } = point;
-    if (timeline.cluster === this.cluster) return this.#timelineOf(lastIndex, lastTimeline) === timeline;
+    if (timeline.cluster === this.cluster) return this.#timelineOfEntry(lastIndex, lastTimeline) === timeline;
     const from = await this.#loadPredecessor();
     if (from?.timeline === undefined || lastIndex > from.entry) return false;
     return (await this.#openPredecessor(from)).isAddressableByIndex(point, from.timeline);
@@ -109,7 +109,7 @@ export class Archive {
 
   /** Yields the changes up to a restore point, newest first, each with its timeline. */
   async *changesUpTo(target: RestoreTarget, database: DatabaseSelector): AsyncGenerator<[Timeline, Change]> {
-    const [archive, timeline] = await this.#locate(target);
+    const [archive, timeline] = await this.#findArchiveAndTimeline(target);
     const { lastIndex } = (await archive.#logsIn(timeline, target)).at(-1)!;
     for await (const [point, change] of archive.#changesUpTo({ timeline, lastIndex }, database)) {
       yield [point.timeline, (await this.isAddressableByIndex(point)) ? change : { ...change, isAbandoned: true }];
@@ -215,7 +215,7 @@ export class Archive {
       const end = from && ((await timeline.newestLogObject())?.last ?? from.entry);
       if (from === undefined || (entry ?? 0) > end!) throw error;
       const earlier = await this.#openPredecessor(from);
-      const [archive, base] = await earlier.#locate(from.entry, from.timeline);
+      const [archive, base] = await earlier.#findArchiveAndTimeline(from.entry, from.timeline);
       const own = await ArchivedLog.openAfter(this.reader, timeline, from.entry, entry ?? end!);
       return [...(await archive.#logsIn(base, from.entry)), own];
     }
@@ -232,7 +232,7 @@ export class Archive {
     if (from === undefined) return;
     try {
       const earlier = await this.#openPredecessor(from);
-      const point = { timeline: earlier.#timelineOf(from.entry, from.timeline), lastIndex: from.entry };
+      const point = { timeline: earlier.#timelineOfEntry(from.entry, from.timeline), lastIndex: from.entry };
       yield* earlier.#changesUpTo(point, database);
     } catch (error) {
       // End the list here if the earlier archive was deleted or needs another secret.
@@ -240,14 +240,14 @@ export class Archive {
     }
   }
 
-  async #locate(target: RestoreTarget, lastTimeline?: number): Promise<[Archive, Timeline]> {
+  async #findArchiveAndTimeline(target: RestoreTarget, lastTimeline?: number): Promise<[Archive, Timeline]> {
     const from = target === undefined ? undefined : await this.#loadPredecessor();
     if (from !== undefined && target instanceof Date && target.getTime() < from.untilMs) {
-      return (await this.#openPredecessor(from)).#locate(target);
+      return (await this.#openPredecessor(from)).#findArchiveAndTimeline(target);
     }
     if (from !== undefined && target instanceof Date) await this.#checkTimeAfterRestore(from, target.getTime());
     if (from?.timeline !== undefined && typeof target === 'number' && target < from.entry) {
-      return (await this.#openPredecessor(from)).#locate(target, from.timeline);
+      return (await this.#openPredecessor(from)).#findArchiveAndTimeline(target, from.timeline);
     }
     return [this, await this.#timelineAt(target, lastTimeline)];
   }
@@ -266,11 +266,11 @@ export class Archive {
 
   /** A log index refers to the current history. A time refers to the history that was current at that time. */
   async #timelineAt(target: RestoreTarget, lastTimeline?: number): Promise<Timeline> {
-    if (!(target instanceof Date)) return this.#timelineOf(target ?? Infinity, lastTimeline);
+    if (!(target instanceof Date)) return this.#timelineOfEntry(target ?? Infinity, lastTimeline);
     return timelineAt(this.reader, this.#timelines, target.getTime(), this.#openOptions.clock.wallMs());
   }
 
-  #timelineOf(index: LogIndex, lastTimeline = Infinity): Timeline {
+  #timelineOfEntry(index: LogIndex, lastTimeline = Infinity): Timeline {
     return this.#timelines.slice(0, lastTimeline + 1).findLast(({ start }) => start.firstEntry <= index)!;
   }
 

@@ -105,7 +105,7 @@ interface SnapshotSlot {
 
 class SlotIterator {
   readonly #databases: readonly SnapshotDatabase[];
-  #database = 0;
+  #databasePosition = 0;
   #position = 0;
 
   constructor(databases: readonly SnapshotDatabase[]) {
@@ -115,17 +115,18 @@ class SlotIterator {
   /** Returns the next `count` slots, or fewer at the end of the snapshot. */
   take(count: number): SnapshotSlot[] {
     const slots: SnapshotSlot[] = [];
-    while (slots.length < count && this.#database < this.#databases.length) {
-      const [database, position] = [this.#databases[this.#database]!, this.#position++];
+    while (slots.length < count && this.#databasePosition < this.#databases.length) {
+      const [database, position] = [this.#databases[this.#databasePosition]!, this.#position++];
       const { mainPages, walPages } = database;
       slots.push({ database, position, page: position < mainPages ? position + 1 : walPages[position - mainPages]! });
-      if (this.#position >= slotCount(database)) [this.#database, this.#position] = [this.#database + 1, 0];
+      if (this.#position >= slotCount(database))
+        [this.#databasePosition, this.#position] = [this.#databasePosition + 1, 0];
     }
     return slots;
   }
 
   finish(): void {
-    if (this.#database < this.#databases.length) throw new DecodeError('pages are missing', 0);
+    if (this.#databasePosition < this.#databases.length) throw new DecodeError('pages are missing', 0);
   }
 }
 

@@ -127,7 +127,7 @@ async function* commandsBetween(
       const indexes = await reader.chunkIndexes(timeline, slices);
       const read = (slice: LogObjectSlice): Promise<ArchivedCommand[]> =>
         commandsIn(reader, slice, indexes.get(slice.object.path), isWanted);
-      for (const [slice, commands] of reader.prefetched(slices, estimateMemory, read)) {
+      for (const [slice, commands] of reader.prefetched(slices, estimateReadBytes, read)) {
         yield* (await commands).toReversed();
         end = slice.first - 1;
       }
@@ -137,7 +137,7 @@ async function* commandsBetween(
   }
 }
 
-const estimateMemory = ({ object }: LogObjectSlice): number =>
+const estimateReadBytes = ({ object }: LogObjectSlice): number =>
   object.kind === 'chunk' ? object.size : 200 * (object.last - object.first);
 
 async function commandsIn(

@@ -54,7 +54,11 @@ async function describeCluster(objects: ObjectStore, cluster: string): Promise<A
     const own = await readExtent(timeline);
     if (own === undefined) continue;
     extent = { ...own, fromMs: extent?.fromMs ?? own.fromMs };
-    const sizes = [logBytes(timeline.chunks, own.last), logBytes(timeline.merged, own.last), snapshotBytes(timeline)];
+    const sizes = [
+      estimateLogBytes(timeline.chunks, own.last),
+      estimateLogBytes(timeline.merged, own.last),
+      estimateSnapshotBytes(timeline),
+    ];
     for (const size of await Promise.all(sizes)) approximateBytes += Math.round(size);
   }
   return {
@@ -69,7 +73,7 @@ async function describeCluster(objects: ObjectStore, cluster: string): Promise<A
   };
 }
 
-async function logBytes(directory: SortedListing<LogRange>, last: LogIndex): Promise<number> {
+async function estimateLogBytes(directory: SortedListing<LogRange>, last: LogIndex): Promise<number> {
   const { items, next } = await directory.listPage();
   const bytes = items.reduce((sum, { size }) => sum + size, 0);
   if (next === undefined || items.length === 0) return bytes;
@@ -77,7 +81,7 @@ async function logBytes(directory: SortedListing<LogRange>, last: LogIndex): Pro
   return (bytes * (last - first + 1)) / (items.at(-1)!.last - first + 1);
 }
 
-async function snapshotBytes(timeline: Timeline): Promise<number> {
+async function estimateSnapshotBytes(timeline: Timeline): Promise<number> {
   const [{ items }, newest] = await Promise.all([timeline.snapshots.listPage(), timeline.newestSnapshot()]);
   return items.length * (newest?.size ?? 0);
 }

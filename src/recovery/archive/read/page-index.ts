@@ -29,7 +29,7 @@ import type { StoredObject } from './sorted-listing.ts';
 import type { BaseSnapshot } from './timeline.ts';
 
 /** The entries of a merged object or indexed chunk that lie between the snapshot and the restore point. */
-interface MergedSlice {
+interface IndexedSlice {
   readonly reader: ArchiveReader;
   readonly object: LogObject;
   readonly first: LogIndex;
@@ -38,10 +38,10 @@ interface MergedSlice {
   readonly databases: readonly IndexedDatabase[];
 }
 
-export interface MergedBlock extends BlockRange {
+export interface IndexedBlock extends BlockRange {
   /** Blocks are numbered in the order of the log. */
   readonly number: number;
-  readonly slice: MergedSlice;
+  readonly slice: IndexedSlice;
 }
 
 export class PageIndex {
@@ -50,7 +50,7 @@ export class PageIndex {
   readonly #spool: PageSpool;
   /** The entry that wrote the page in each slot of the spool. */
   readonly #spooledEntries: LogIndex[] = [];
-  readonly #blocks: MergedBlock[] = [];
+  readonly #blocks: IndexedBlock[] = [];
   /** For each record, the next older one of the same page, or 0. */
   readonly #olderRecords = new IntTable();
   /** For each record, the number of its block, or the bitwise complement of its slot in the spool. */
@@ -72,7 +72,8 @@ export class PageIndex {
     const { reader, snapshot } = logs[0]!;
     const snapshotBytes = snapshot !== undefined && snapshot.indexPath === undefined ? snapshot.size : 0;
     const chunkIndexes = await chunkIndexesOf(logs);
-    const bytesToRead = ({ object }: LogObjectSlice): number => indexRange(object, chunkIndexes)?.size ?? object.size;
+    const bytesToRead = ({ object }: LogObjectSlice): number =>
+      indexByteRange(object, chunkIndexes)?.size ?? object.size;
     const total = logs.flatMap(({ chain }) => chain).reduce((sum, slice) => sum + bytesToRead(slice), snapshotBytes);
     const report = (entry: LogIndex, bytes: number): void =>
       onProgress({ entry, fraction: bytes >= total ? 1 : bytes / total });
@@ -107,7 +108,7 @@ export class PageIndex {
   }
 
   /** Returns undefined if the record is spooled, or is 0. */
-  blockOf(record: number): MergedBlock | undefined {
+  blockOf(record: number): IndexedBlock | undefined {
     const location = this.#locations.get(record);
     return record === 0 || location < 0 ? undefined : this.#blocks[location];
   }
@@ -127,7 +128,7 @@ export class PageIndex {
     for (const stored of await reader.withDamageTracking(path, () =>
       reader.readDecoded(indexPath, undefined, decodeSnapshotIndex),
     )) {
-      const database = this.#getDatabase(stored.name);
+      const database = this.#ensureDatabase(stored.name);
       [database.baseSize, database.snapshotSlots] = [stored.pageCount, new DatabaseSlots(stored, firstSlot)];
       firstSlot += slotCount(stored);
     }
@@ -138,7 +139,7 @@ export class PageIndex {
   #spoolingSink(entry: LogIndex): SnapshotSink {
     let database: IndexedDatabase;
     return {
-      beginDatabase: name => void (database = this.#getDatabase(name)),
+      beginDatabase: name => void (database = this.#ensureDatabase(name)),
       page: (page, bytes) => this.#addSpooled(database, page, bytes, entry, true),
       endDatabase: pageCount => {
         database.baseSize = pageCount;
@@ -153,7 +154,7 @@ export class PageIndex {
     onRead: (slice: LogObjectSlice) => void,
   ): Promise<void> {
     let term: Term | undefined = snapshot?.term;
-    const indexRangeOf = ({ object }: LogObjectSlice): BlockRange | undefined => indexRange(object, chunkIndexes);
+    const indexRangeOf = ({ object }: LogObjectSlice): BlockRange | undefined => indexByteRange(object, chunkIndexes);
     const fetch = (slice: LogObjectSlice): ReturnType<ArchiveReader['fetch']> =>
       reader.fetch((indexRangeOf(slice) ?? slice.object).path, indexRangeOf(slice));
     for (const [slice, fetched] of reader.prefetched(chain, one => (indexRangeOf(one) ?? one.object).size, fetch)) {
@@ -172,7 +173,7 @@ export class PageIndex {
           if (object.kind === 'merged' || location !== undefined) {
             const index = decodeAndCheckIndex(object, content);
             checkTerms(entry => termIn(index.terms, entry));
-            this.#addMerged(reader, slice, index, object.kind === 'merged' ? object.indexSize : 0);
+            this.#addIndexedObject(reader, slice, index, object.kind === 'merged' ? object.indexSize : 0);
           } else {
             const chunk = decodeAndCheckChunk(object, content);
             checkTerms(entry => termInChunk(chunk, entry));
@@ -184,7 +185,7 @@ export class PageIndex {
     }
   }
 
-  #addMerged(
+  #addIndexedObject(
     reader: ArchiveReader,
     { object, first, last }: LogObjectSlice,
     index: MergedIndex,
@@ -196,7 +197,7 @@ export class PageIndex {
       object,
       first,
       last,
-      databases: index.databases.map(({ name }) => this.#getDatabase(name)),
+      databases: index.databases.map(({ name }) => this.#ensureDatabase(name)),
     };
     const firstBlock = this.#blocks.length;
     let offset = indexSize + index.commitTableSize;
@@ -225,7 +226,7 @@ export class PageIndex {
       const { type, data } = chunk.entries[entry - chunk.first]!;
       const command = type === 'command' ? decodeFrames(entry, data) : undefined;
       if (command === undefined) continue;
-      const database = this.#getDatabase(command.name);
+      const database = this.#ensureDatabase(command.name);
       if (!this.#boundaryFinders.has(database)) this.#boundaryFinders.set(database, new BoundaryFinder());
       const boundary = this.#boundaryFinders.get(database)!.boundaryOf(entry, command);
       if (boundary !== undefined) this.#addBoundary(database, boundary);
@@ -236,7 +237,7 @@ export class PageIndex {
   }
 
   #addBoundary(database: IndexedDatabase, boundary: MergeBoundary): void {
-    const source = boundary.source && this.#getDatabase(boundary.source);
+    const source = boundary.source && this.#ensureDatabase(boundary.source);
     if (source !== undefined && source.lastSize === undefined) {
       throw new DecodeError(`the source of the fork in entry ${boundary.entry} is missing`, 0);
     }
@@ -261,7 +262,7 @@ export class PageIndex {
     database.newestRecords.set(page, record);
   }
 
-  #getDatabase(name: Uint8Array): IndexedDatabase {
+  #ensureDatabase(name: Uint8Array): IndexedDatabase {
     const key = databaseKey(name);
     if (!this.databases.has(key)) this.databases.set(key, new IndexedDatabase(key));
     return this.databases.get(key)!;
@@ -280,7 +281,7 @@ async function chunkIndexesOf(logs: readonly ArchivedLog[]): Promise<ChunkIndexe
   return found;
 }
 
-function indexRange(object: LogObject, chunkIndexes: ChunkIndexes): BlockRange | undefined {
+function indexByteRange(object: LogObject, chunkIndexes: ChunkIndexes): BlockRange | undefined {
   if (object.kind === 'merged') return { path: object.path, offset: 0, size: object.indexSize };
   const index = chunkIndexes.get(object.path);
   return index && { path: index.path, offset: 0, size: index.size };

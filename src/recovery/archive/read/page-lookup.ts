@@ -8,7 +8,7 @@ import { decodeBlock, PageCursor } from '../format/page-block.ts';
 import { decodeAndCheckChunk } from '../jobs.ts';
 import { readBlocks } from './blocks.ts';
 import type { IndexedDatabase } from './indexed-database.ts';
-import type { MergedBlock, PageIndex } from './page-index.ts';
+import type { IndexedBlock, PageIndex } from './page-index.ts';
 
 /** Consecutive pages of a database. `key` is its name as a byte string. */
 export interface PageRun {
@@ -48,13 +48,13 @@ export async function lookUpPages(index: PageIndex, runs: readonly PageRun[], si
     for (let page = first; page < first + count; page++) {
       if (!sink.wants(key, page)) continue;
       if (database === undefined || page === LOCK_BYTE_PAGE) sink.put(key, page, undefined);
-      else pending.push(locate(index, database, page));
+      else pending.push(nextPageRequest(index, database, page));
     }
   }
   const inSnapshot: (PageRequest & { readonly slot: number })[] = [];
   const image = new Uint8Array(PAGE_SIZE);
   while (pending.length > 0) {
-    const inBlocks = new Map<MergedBlock, PageRequest[]>();
+    const inBlocks = new Map<IndexedBlock, PageRequest[]>();
     for (const wanted of pending) {
       const { target, database, page, record } = wanted;
       const block = index.blockOf(record);
@@ -75,7 +75,7 @@ export async function lookUpPages(index: PageIndex, runs: readonly PageRun[], si
 }
 
 /** Returns the next record to try: the newest one, or the one before `tried`. Follows forks to their sources. */
-function locate(index: PageIndex, target: IndexedDatabase, page: number, tried?: PageRequest): PageRequest {
+function nextPageRequest(index: PageIndex, target: IndexedDatabase, page: number, tried?: PageRequest): PageRequest {
   let database = tried?.database ?? target;
   let record = index.findRecord(database, page, tried?.record);
   for (let origin; record === 0 && (origin = database.forkSourceOf(page)) !== undefined; database = origin) {
@@ -90,11 +90,11 @@ const snapshotSlot = (database: IndexedDatabase, page: number): number | undefin
 /** Reads pages from log blocks. If a block has no version of a page in effect, returns a request for its next older record. */
 async function readFromLogBlocks(
   index: PageIndex,
-  inBlocks: ReadonlyMap<MergedBlock, readonly PageRequest[]>,
+  inBlocks: ReadonlyMap<IndexedBlock, readonly PageRequest[]>,
   sink: PageSink,
 ): Promise<PageRequest[]> {
   const older: PageRequest[] = [];
-  const use = (block: MergedBlock, content: Uint8Array): void => {
+  const use = (block: IndexedBlock, content: Uint8Array): void => {
     const stored = new Map<IndexedDatabase | undefined, Map<number, BlockPageVersions>>();
     for (const versions of versionsIn(block, content)) {
       const database = block.slice.databases[versions.database];
@@ -106,7 +106,7 @@ async function readFromLogBlocks(
       if (versions === undefined) throw new DecodeError(`page ${page} is missing from its block`, 0);
       const image = newestImage(block, database, versions);
       if (image !== undefined) sink.put(target.databaseKey, page, image);
-      else older.push(locate(index, target, page, wanted));
+      else older.push(nextPageRequest(index, target, page, wanted));
     }
     for (const { database, page } of inBlocks.get(block)!) stored.get(database)?.delete(page);
     for (const [database, pages] of stored) {
@@ -132,7 +132,7 @@ async function readFromLogBlocks(
 }
 
 /** Decodes the page versions in a block. This function and the returned `image` methods throw DecodeError. */
-function versionsIn({ slice: { object } }: MergedBlock, content: Uint8Array): BlockPageVersions[] {
+function versionsIn({ slice: { object } }: IndexedBlock, content: Uint8Array): BlockPageVersions[] {
   if (object.kind === 'merged') {
     return decodeBlock(content).map(versions => ({
       ...versions,
@@ -164,7 +164,7 @@ function versionsIn({ slice: { object } }: MergedBlock, content: Uint8Array): Bl
 
 /** Returns the newest version in a block that was in effect at the restore point, if any. Throws DecodeError. */
 function newestImage(
-  { slice }: MergedBlock,
+  { slice }: IndexedBlock,
   database: IndexedDatabase,
   versions: BlockPageVersions,
 ): Uint8Array | undefined {
@@ -190,7 +190,7 @@ function readFromSnapshot(
         const [page, slot] = [known + distance, knownSlot + distance];
         if (page === LOCK_BYTE_PAGE || snapshotSlot(database, page) !== slot || !sink.wants(target.databaseKey, page))
           continue;
-        const found = locate(index, target, page);
+        const found = nextPageRequest(index, target, page);
         if (found.record === 0 && found.database === database) sink.put(target.databaseKey, page, pageIn(slot));
       }
     }

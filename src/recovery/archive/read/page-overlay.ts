@@ -133,7 +133,7 @@ export class PageOverlay {
     for (let i = 0; i < count; i++) this.stage(command.pageNumber(i), command.pageData(i));
     this.#stagedSize = Math.max(this.#stagedSize, lastPage);
     if (part?.isLast === false) return false;
-    const first = firstPageIndex >= 0 ? command.pageData(firstPageIndex) : this.#read(1, [this.#staged]);
+    const first = firstPageIndex >= 0 ? command.pageData(firstPageIndex) : this.#readFromLayers(1, [this.#staged]);
     if (first === undefined) return true;
     const isDeletion = rawPageCount(first) === 0 && this.#staged.size === 1;
     this.resize(isDeletion ? 0 : (headerPageCount(first) ?? this.#stagedSize));
@@ -178,12 +178,12 @@ export class PageOverlay {
   #layeredVersion(size: number, ...layers: PageSlots[]): ArchivedVersionPages {
     return {
       size,
-      page: page => this.#read(page, layers) ?? this.#readBase(page),
+      page: page => this.#readFromLayers(page, layers) ?? this.#readBase(page),
       fetch: (page, minPages) => this.#base.fetch(page, minPages),
     };
   }
 
-  #read(page: number, layers: readonly PageSlots[]): Uint8Array | undefined {
+  #readFromLayers(page: number, layers: readonly PageSlots[]): Uint8Array | undefined {
     for (const layer of layers) {
       const slot = layer.get(page);
       if (slot === undefined) continue;

@@ -70,7 +70,7 @@ export class PageReader {
       const runs = [...unknown].map(key => ({ key, first: 1, count: 1 }));
       await lookUpPages(index, runs, {
         wants: (key, page) => page === 1 && unknown.has(key) && !sizes.has(key),
-        put: (key, _page, bytes) => sizes.set(key, sizeOf(index, index.databases.get(key)!, bytes)),
+        put: (key, _page, bytes) => sizes.set(key, pageCountOf(index, index.databases.get(key)!, bytes)),
       });
     };
     if (unknown.size > 0) await this.#withIndex(readSizes);
@@ -121,7 +121,7 @@ export class PageReader {
   }
 }
 
-function sizeOf(index: PageIndex, database: IndexedDatabase, first: Uint8Array | undefined): number {
+function pageCountOf(index: PageIndex, database: IndexedDatabase, first: Uint8Array | undefined): number {
   if (first === undefined || (rawPageCount(first) === 0 && database.mayBeDeleted)) return 0;
   const stated = headerPageCount(first);
   if (stated !== undefined) return stated;

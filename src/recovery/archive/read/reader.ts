@@ -16,7 +16,7 @@ import type { Timeline } from './timeline.ts';
 
 /** Pauses between listings while an object or an entry is missing. A listing may lag, or race with a merge. */
 const RELIST_PAUSES_MS = [0, 250, 500, 1000, 2000, 4000];
-const MAX_UNREADABLE = 10_000;
+const MAX_UNREADABLE_PATHS = 10_000;
 const MAX_PREFETCH_BYTES = 32 * 1024 * 1024;
 /** Background reads share the archive with the chunk writer, so few may run concurrently. */
 const MAX_BACKGROUND_REQUESTS = 8;
@@ -56,7 +56,7 @@ export class ArchiveReader {
   readonly #parallel: number;
   readonly #clock: Clock;
   readonly #keys: readonly Uint8Array[];
-  #failureCount = 0;
+  #markedUnreadableCount = 0;
 
   constructor({
     objects,
@@ -132,9 +132,9 @@ export class ArchiveReader {
 
   markUnreadable(path: string): void {
     if (this.unreadable.has(path)) return;
-    if (this.unreadable.size >= MAX_UNREADABLE) this.unreadable.delete(this.unreadable.values().next().value!);
+    if (this.unreadable.size >= MAX_UNREADABLE_PATHS) this.unreadable.delete(this.unreadable.values().next().value!);
     this.unreadable.add(path);
-    this.#failureCount++;
+    this.#markedUnreadableCount++;
   }
 
   /**
@@ -143,11 +143,11 @@ export class ArchiveReader {
    * restart it: the new function would miss the objects that read-ahead has found unreadable.
    */
   createRetrier(position: () => LogIndex = () => 0): (error: unknown) => Promise<void> {
-    let [failures, pauses, failedAt] = [this.#failureCount, 0, position()];
+    let [failures, pauses, failedAt] = [this.#markedUnreadableCount, 0, position()];
     return async error => {
       if (position() !== failedAt) [pauses, failedAt] = [0, position()];
-      const hasLearned = this.#failureCount > failures && this.unreadable.size < MAX_UNREADABLE;
-      failures = this.#failureCount;
+      const hasLearned = this.#markedUnreadableCount > failures && this.unreadable.size < MAX_UNREADABLE_PATHS;
+      failures = this.#markedUnreadableCount;
       if (isDamageError(error) && hasLearned) return;
       const pauseMs = RELIST_PAUSES_MS[pauses++];
       if (!isMissingObjectError(error) || pauseMs === undefined) throw error;

@@ -52,7 +52,7 @@ export class SnapshotPages {
       if (itemsByBlock.get(firstSlot)?.push(item) === undefined) itemsByBlock.set(firstSlot, [item]);
     }
     return this.#reader.withDamageTracking(this.#snapshot.path, async () => {
-      const blocks = await this.#locate([...itemsByBlock.keys()].toSorted((a, b) => a - b));
+      const blocks = await this.#findBlockRanges([...itemsByBlock.keys()].toSorted((a, b) => a - b));
       await readBlocks(this.#reader, blocks, ({ firstSlot }, content) => {
         const pages = pagesOfBlock(content, firstSlot);
         const pageIn = (slot: number): Uint8Array | undefined => {
@@ -67,7 +67,7 @@ export class SnapshotPages {
   }
 
   /** Returns the byte range of each block. Block tables have no checksum, but a wrong range fails the block's checksum or slot check. */
-  async #locate(firstSlots: readonly number[]): Promise<(BlockRange & { readonly firstSlot: number })[]> {
+  async #findBlockRanges(firstSlots: readonly number[]): Promise<(BlockRange & { readonly firstSlot: number })[]> {
     const [reader, { parts, path }] = [this.#reader, this.#snapshot];
     const partOf = (slot: number): number => Math.floor(slot / SLOTS_PER_PART);
     const readRanges = async (part: number): Promise<ReturnType<typeof blockRanges>> => {

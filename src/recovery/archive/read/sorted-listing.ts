@@ -67,7 +67,7 @@ export class SortedListing<Name> {
     let page = await this.listPage(start);
     let earlier: StoredObject<Name>[] = [];
     if (continues(page) && page.items.length > 0) {
-      const [first, last] = [this.#keyOf(page.items[0]!), this.#keyOf(page.items.at(-1)!)];
+      const [first, last] = [this.#logIndexOf(page.items[0]!), this.#logIndexOf(page.items.at(-1)!)];
       const span = Math.max(1, last - first);
       const near = (await this.#search(isBefore, last, span)) - Math.floor(span / 2);
       if (near > last) page = await this.listPage(near);
@@ -85,14 +85,14 @@ export class SortedListing<Name> {
     while (high - low > span) {
       const probe = high === Infinity ? low + step : low + Math.ceil((high - low) / 2);
       const [item] = probe > Number.MAX_SAFE_INTEGER ? [] : (await this.listPage(probe, 1)).items;
-      if (item !== undefined && isBefore(item)) low = this.#keyOf(item);
+      if (item !== undefined && isBefore(item)) low = this.#logIndexOf(item);
       else high = probe;
       step *= 4;
     }
     return low;
   }
 
-  #keyOf({ path }: StoredObject<Name>): LogIndex {
+  #logIndexOf({ path }: StoredObject<Name>): LogIndex {
     return Number.parseInt(path.slice(this.path.length), 10);
   }
 }

@@ -71,7 +71,12 @@ export class Timeline {
       const record = await objects.read(recordPath(cluster, number));
       if (record === undefined) return found;
       found.push(
-        new Timeline(objects, cluster, number, parseStart(record, `${objects.name}/${recordPath(cluster, number)}`)),
+        new Timeline(
+          objects,
+          cluster,
+          number,
+          parseTimelineStart(record, `${objects.name}/${recordPath(cluster, number)}`),
+        ),
       );
     }
   }
@@ -164,7 +169,7 @@ export async function readTimelines(objects: ObjectStore, cluster: string): Prom
 
 const recordPath = (cluster: string, number: number): string => `${cluster}/timelines/${padNumber(number)}.json`;
 
-function parseStart(record: Uint8Array, source: string): TimelineStart {
+function parseTimelineStart(record: Uint8Array, source: string): TimelineStart {
   try {
     const { beganMs, firstEntry } = JSON.parse(decodeUtf8(record)) as TimelineStart;
     if (Number.isSafeInteger(beganMs) && Number.isSafeInteger(firstEntry)) return { beganMs, firstEntry };

@@ -66,7 +66,7 @@ export async function* walkCommits(
 ): AsyncGenerator<CommitVersions & { readonly database: string }> {
   const walk = new VersionCursor(await openCache(base, spool), spool);
   try {
-    for await (const batch of batchesOf(log, false)) {
+    for await (const batch of readBatchesFromTransactionStart(log, false)) {
       const small = batch.flatMap(({ command }) => (isLargeCommand(command) ? [] : [command]));
       await walk.prefetchPages(small);
       onPages(small.reduce((sum, { count }) => sum + count, 0));
@@ -219,11 +219,15 @@ export async function openVersion(
 
 /** Yields the commands of a log. With `isCombined`, they may skip page versions that were overwritten later. */
 export async function* readCommands(log: DatabaseLog, isCombined: boolean): AsyncGenerator<FramesCommand> {
-  for await (const batch of batchesOf(log, isCombined)) for (const { command } of batch) yield command;
+  for await (const batch of readBatchesFromTransactionStart(log, isCombined))
+    for (const { command } of batch) yield command;
 }
 
 /** Yields the commands of a log in batches. If the log begins inside a large transaction, starts at its first part. */
-async function* batchesOf(log: DatabaseLog<DatabaseSelector>, isCombined: boolean): AsyncGenerator<LoggedCommand[]> {
+async function* readBatchesFromTransactionStart(
+  log: DatabaseLog<DatabaseSelector>,
+  isCombined: boolean,
+): AsyncGenerator<LoggedCommand[]> {
   const { reader, timeline, after, database } = log;
   const seen = new Set<string>();
   for await (const batch of readBatches(log, toNamePredicate(database), isCombined)) {
@@ -257,7 +261,7 @@ async function* readBatches(
         fetchSlice(reader, slice, indexes.get(slice.object.path), isWanted);
       for (const [slice, pending] of reader.prefetched(chain, ({ object }) => object.size, fetch)) {
         const fetched = await pending;
-        const batches = fetched && batchesIn(fetched, slice, isWanted, isCombined);
+        const batches = fetched && decodeBatches(fetched, slice, isWanted, isCombined);
         while (batches !== undefined) {
           const next = await reader.withDamageTracking(slice.object.path, async () =>
             withDamageErrors(`${reader.objects.name}/${slice.object.path}`, () => batches.next()),
@@ -299,7 +303,7 @@ async function fetchSlice(
 }
 
 /** With `isCombined`, the commands have no meaningful `entry`, `term` and `timeMs`. Throws DecodeError or DqliteError. */
-function* batchesIn(
+function* decodeBatches(
   fetched: FetchedObject,
   slice: LogObjectSlice,
   isWanted: NamePredicate,

@@ -50,7 +50,7 @@ export class ChunkWriter {
   /** Archived entries that must be compared with the log before the next chunk is written. */
   #uncheckedEntries: EntryRef[] = [];
   #suspectEntry: EntryRef | undefined = undefined;
-  #hasBranched = false;
+  #hasStartedTimeline = false;
   #keys: (ArchiveKeys & { readonly secrets: string }) | undefined = undefined;
 
   /** `requestSnapshot` is called when the writer skips a gap, with the index of the last skipped entry. */
@@ -162,13 +162,13 @@ export class ChunkWriter {
   /** Starts a new timeline. Only a confirmed leader may do so, because a follower may itself belong to the abandoned history. */
   async #startNewTimeline(foreign: EntryRef): Promise<true> {
     const { objects, node, clock, logger } = this.#options;
-    if (this.#hasBranched || !node.isLeading || !(await node.confirmLeadership())) {
+    if (this.#hasStartedTimeline || !node.isLeading || !(await node.confirmLeadership())) {
       this.invalidateArchiveEnd(foreign);
       throw new DqliteError(
         'CONFIGURATION',
         `entry ${foreign.last} in ${objects.name} belongs to a different history of this cluster`,
         {
-          hint: this.#hasBranched
+          hint: this.#hasStartedTimeline
             ? 'a copy of this cluster writes to the same archive: stop one of the two clusters, and restart the other'
             : 'if the cluster was restored from an older copy of its data, transfer leadership to a node that runs with --archive',
         },
@@ -182,7 +182,7 @@ export class ChunkWriter {
     );
     this.lastArchivedIndex = this.#lastArchivedTerm = this.#endSearchHint = 0;
     this.#uncheckedEntries = [];
-    this.#hasBranched = true;
+    this.#hasStartedTimeline = true;
     logger.warn(
       { entry: foreign.last, timeline: this.timeline.number },
       'the archive has entries that this cluster does not have: starting a new timeline. To restore from the abandoned timeline, specify a time',

@@ -28,7 +28,7 @@ export class ArchiveDeputy {
   #leaderId: ServerId | undefined = undefined;
   #term: Term | undefined = undefined;
   #isDeputy = false;
-  #lastAskedLeader: ServerId | undefined = undefined;
+  #leaderAtLastQuery: ServerId | undefined = undefined;
   #nextQueryMs = 0;
   /** No provisional identity is created before this time. */
   #earliestCreateIdMs = 0;
@@ -47,7 +47,7 @@ export class ArchiveDeputy {
 
   /** Whether this node has queried the members since the current leader was elected. */
   get hasQueriedMembers(): boolean {
-    return this.#lastAskedLeader !== undefined && this.#lastAskedLeader === this.#options.node.leaderId;
+    return this.#leaderAtLastQuery !== undefined && this.#leaderAtLastQuery === this.#options.node.leaderId;
   }
 
   /** Queries the members if a query is due. Returns the monotonic time at which to call it again. */
@@ -84,17 +84,17 @@ export class ArchiveDeputy {
       if (leader?.canArchive !== true)
         this.#nextQueryMs = Math.min(this.#nextQueryMs, clock.monotonicMs() + DEPUTY_INTERVAL_MS);
       if (node.clusterId === undefined)
-        await this.#agreeOnId(members, isFirst && clock.monotonicMs() >= this.#earliestCreateIdMs);
+        await this.#agreeOnProvisionalId(members, isFirst && clock.monotonicMs() >= this.#earliestCreateIdMs);
     } catch (error) {
       logger.warn({ error: messageOf(error) }, 'could not determine which node is writing the archive');
     } finally {
-      [this.#isQuerying, this.#lastAskedLeader] = [false, leaderId];
+      [this.#isQuerying, this.#leaderAtLastQuery] = [false, leaderId];
       this.#onChange();
     }
   }
 
   /** Agrees on a provisional cluster ID. Partitioned members may choose different IDs, so all adopt the lowest. */
-  async #agreeOnId(members: readonly MemberArchiveInfo[], mayCreate: boolean): Promise<void> {
+  async #agreeOnProvisionalId(members: readonly MemberArchiveInfo[], mayCreate: boolean): Promise<void> {
     const { node, random } = this.#options;
     const real = members.find(({ clusterId }) => clusterId !== undefined)?.clusterId;
     let id = real ?? members.flatMap(({ provisionalId }) => provisionalId ?? []).toSorted()[0];

@@ -78,18 +78,18 @@ export class RestoreCheck {
     if (term === this.#term) return;
     [this.#term, this.#checkedMs, this.#listedIndex] = [term, -Infinity, 0];
     this.missingRange = this.#failure = this.#suspectedGap = this.#decryptedBasePath = undefined;
-    this.#invalidate();
+    this.#discardResult();
   }
 
   recordGap(missingRange: LogGap): void {
     this.missingRange ??= missingRange;
-    this.#invalidate();
+    this.#discardResult();
   }
 
   /** Checks again now, because the archive has a new base snapshot or timeline. */
   recheck(): void {
     this.#suspectedGap = undefined;
-    this.#invalidate();
+    this.#discardResult();
     this.tick();
   }
 
@@ -100,7 +100,7 @@ export class RestoreCheck {
     if (!writer.isArchiveEndStale && writer.isOnTimeline) void this.#run();
   }
 
-  #invalidate(): void {
+  #discardResult(): void {
     this.#generation++;
     this.#lastSuccess = undefined;
     this.#timer?.cancel();
@@ -118,7 +118,7 @@ export class RestoreCheck {
     let delayMs = 0;
     try {
       const basis = await this.#usableSnapshotAndLog();
-      if (generation === this.#generation) delayMs = this.#evaluate(basis, end, startMs);
+      if (generation === this.#generation) delayMs = this.#evaluateAndRepair(basis, end, startMs);
       [this.#failure, this.#retryDelayMs] = [undefined, 0];
     } catch (error) {
       this.#failure = messageOf(error);
@@ -186,7 +186,7 @@ export class RestoreCheck {
   }
 
   /** `end` is the last archived entry when the check began. Returns the delay until the next check. */
-  #evaluate({ snapshot, chain }: SnapshotAndLog, end: LogIndex, startMs: number): number {
+  #evaluateAndRepair({ snapshot, chain }: SnapshotAndLog, end: LogIndex, startMs: number): number {
     const { node, logger } = this.#options;
     const base = snapshot?.index ?? 0;
     const last = Math.max(end, chain.at(-1)?.last ?? base);

@@ -13,8 +13,8 @@ export interface Parameters {
   readonly named: ReadonlyMap<string, BoundValue>;
 }
 
-const MAX_INT32 = 2n ** 31n;
-const MAX_INT64 = 2n ** 63n;
+const INT32_LIMIT = 2n ** 31n;
+const INT64_LIMIT = 2n ** 63n;
 
 /** Binds all parameters. Throws SqlError if a parameter has no value, or if a value has no parameter. */
 export function bindAll(statement: SqlStatement, { positional, named }: Parameters): void {
@@ -43,8 +43,8 @@ function bind(statement: SqlStatement, index: number, value: BoundValue): number
   if (value === null) return exports.sqlite3_bind_null(pointer, index);
   if (typeof value === 'number') return exports.sqlite3_bind_double(pointer, index, value);
   if (typeof value === 'bigint') {
-    if (value >= -MAX_INT32 && value < MAX_INT32) return exports.sqlite3_bind_int(pointer, index, Number(value));
-    if (value >= -MAX_INT64 && value < MAX_INT64) return exports.sqlite3_bind_int64(pointer, index, value);
+    if (value >= -INT32_LIMIT && value < INT32_LIMIT) return exports.sqlite3_bind_int(pointer, index, Number(value));
+    if (value >= -INT64_LIMIT && value < INT64_LIMIT) return exports.sqlite3_bind_int64(pointer, index, value);
     throw parameterError(`${value} does not fit in 64 bits`);
   }
   const isText = typeof value === 'string';

@@ -76,7 +76,7 @@ export class JsonRowWriter implements RowWriter {
   readonly #sqlite: Sqlite;
   readonly #maxRowBytes: number;
   readonly #style: RowStyle;
-  #hasBegun = false;
+  #hasWrittenHead = false;
   #hasRows = false;
 
   constructor(statement: SqlStatement, maxRowBytes: number, style: RowStyle) {
@@ -88,14 +88,14 @@ export class JsonRowWriter implements RowWriter {
 
   refreshColumns(_storedValues: boolean, rows: number): void {
     this.columnCount = this.#statement.columnCount;
-    this.#hasBegun = rows > 0;
+    this.#hasWrittenHead = rows > 0;
     this.#hasRows = rows > 0;
   }
 
   begin(writer: ByteWriter): number {
     const start = writer.offset;
-    if (!this.#hasBegun) writer.raw(encodeUtf8(jsonBeforeRows(this.#style, columnsOf(this.#statement))));
-    this.#hasBegun = true;
+    if (!this.#hasWrittenHead) writer.raw(encodeUtf8(jsonBeforeRows(this.#style, columnsOf(this.#statement))));
+    this.#hasWrittenHead = true;
     return start;
   }
 
