@@ -30,7 +30,7 @@ function freezeObstacleOf(raft: Raft): string | undefined {
 
 const ADMIN_DENIED_MESSAGE = 'a client without the right to administer the cluster tried to change it';
 
-// oxlint-disable-next-line max-lines-per-function -- a list: one entry for each thing that clients need of the node
+// oxlint-disable-next-line max-lines-per-function -- a flat list of the node operations that clients use
 export function asGatewayNode(
   { options, host, raft, log, engine, encryption, logger }: NodeParts,
   replica: Replica,

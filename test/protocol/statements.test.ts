@@ -447,7 +447,7 @@ test('the total size of prepared statements is limited, and the error names the 
   await own.connectionCount(1);
   await second!.prepare(sql);
   await own.quiet();
-  assert.equal(own.engine.preparedBytes, 0);
+  assert.equal(own.engine.preparedSqlBytes, 0);
   await own.close();
 });
 

@@ -82,7 +82,7 @@ for (const years of [1, -1]) {
   });
 }
 
-test('a cluster restored under a clock that is behind rejects restore times that belong to the original cluster', async () => {
+test('if the clock of a restored cluster is behind, a restore time in the original cluster is rejected as ambiguous', async () => {
   const world = newWorld(1, 30);
   const objects = world.objects.openAs('copy', world.clock);
   await world.run(async () => {

@@ -74,7 +74,7 @@ export interface MemberStatus {
   readonly lag: Lag | undefined;
   /** The time since the leader last heard from the member. */
   readonly silentMs: number | undefined;
-  /** The member's response, or the reason it did not respond. */
+  /** A summary of the member's response, such as "leads in term 3", or the reason it did not respond. */
   readonly answer: string;
   readonly hasAnswered: boolean;
   /** Whether the member recognizes the current leader. Spares may not know of any leader. */

@@ -88,7 +88,7 @@ export class LeaderSession {
   inTransaction = false;
   /** The response to the last BEGIN CONCURRENT, which `begin` does not await. */
   #beginResponse: Promise<unknown> = Promise.resolve();
-  /** The rowids of the open transaction, if it is optimistic. */
+  /** The rowids that the open optimistic transaction has returned. COMMIT may change those that the application has not read. */
   provisionalIds: ProvisionalRowids | undefined = undefined;
   /** The last reported values of `last_insert_rowid()` and `changes()`. */
   counters: StatementCall['counters'] = undefined;

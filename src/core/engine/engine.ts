@@ -65,7 +65,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Receives the durations of statements, commits and lock waits. If undefined, they are not measured. */
   observer: DurationObserver | undefined = undefined;
   readonly statistics: StatisticsStore;
-  preparedBytes = 0;
+  preparedSqlBytes = 0;
   optimisticBytes = 0;
   recordedBytes = 0;
   readonly options: EngineOptions;

@@ -204,7 +204,7 @@ export interface SessionEngine extends EngineBase, StreamEngine {
   /** Whether all members have a page file. */
   readonly membersHavePageFiles: boolean;
   /** The total size of all prepared SQL, in bytes. */
-  preparedBytes: number;
+  preparedSqlBytes: number;
   /** The memory used by optimistic transactions, in bytes. */
   optimisticBytes: number;
   /** The memory used by the recorded statements of transactions that hold a write lock, in bytes. */

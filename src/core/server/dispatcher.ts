@@ -460,14 +460,14 @@ export class Dispatcher implements ResponseSink {
  * Returns why the client cannot prepare another statement of `length` bytes, or undefined. The limits exist because a client may
  * forget to finalize its statements.
  */
-function prepareRejection({ options, preparedBytes }: Engine, session: Session, length: number): string | undefined {
+function prepareRejection({ options, preparedSqlBytes }: Engine, session: Session, length: number): string | undefined {
   const { maxStatements, maxPreparedBytes } = options;
   if (session.preparedCount >= maxStatements) {
     return `this connection has reached its limit of ${maxStatements} prepared statements (maxStatements): finalize unused statements`;
   }
-  if (preparedBytes + length <= maxPreparedBytes) return undefined;
+  if (preparedSqlBytes + length <= maxPreparedBytes) return undefined;
   // Every client gets a guaranteed share, so that one client cannot prevent all others from preparing statements.
-  if (session.preparedBytes + length <= maxPreparedBytes / GUARANTEED_SHARES) return undefined;
+  if (session.preparedSqlBytes + length <= maxPreparedBytes / GUARANTEED_SHARES) return undefined;
   return `the prepared statements of all clients would exceed ${maxPreparedBytes} bytes of SQL (maxPreparedBytes): finalize unused statements`;
 }
 

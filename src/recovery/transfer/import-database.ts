@@ -34,7 +34,7 @@ export interface DatabaseImportOptions {
   readonly restart: boolean;
   /** Whether the file replaces the contents of the database. */
   readonly replace: boolean;
-  /** Whether to upload a file with `auto_vacuum` enabled, although old-version members cannot shrink a database. */
+  /** Keeps the file's `auto_vacuum` setting. By default it is dropped, because older members cannot shrink a database. */
   readonly keepsAutoVacuum?: boolean;
   /** Where to write a converted copy of the file. Without it, the file is not converted. */
   readonly temporaryDirectory?: string;

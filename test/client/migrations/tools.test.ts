@@ -201,7 +201,7 @@ test('rejects a file changed since a checksumming tool applied it, unless only i
   assert.deepEqual(await db.migrate(directory({ ...sqlx!.files, '1_add_it.sql': `${log(1)}\r\n` })), ['3_add_it.sql']);
 });
 
-test('migrate skips, with a warning, files that the original tool would never run, even after replacing that tool', async () => {
+test('migrate warns about a file that the original tool would never run, and skips it on every run', async () => {
   for (const tool of [drizzle!, TOOLS['Postgrator']!]) {
     const db = await database(history(tool, 2));
     const warnings: string[] = [];

@@ -189,7 +189,7 @@ test('the driver hook rejects the outdated local file that is left behind if the
   assert.equal(await outputOf(machine.start(`new Database('data/app.db');`, declared)), '');
 });
 
-test('the driver hook recognizes its own outdated local file after a mistyped replicated path is corrected', async t => {
+test('correcting a mistyped replicated path keeps all writes, and reports no mismatch with the local file', async t => {
   const machine = new Machine(t, await freeAddress());
   const run = (directory: string, sql: string): Promise<string> =>
     outputOf(

@@ -35,7 +35,7 @@ async function twoMachines(t: TestContext): Promise<NodeJS.ProcessEnv[]> {
 const SERVE = `db.exec("CREATE TABLE IF NOT EXISTS visit (name); INSERT INTO visit VALUES ('me')"); console.log('serves');
   process.stdin.on('end', () => { db.close(); process.exit(); }).resume();`;
 
-test('an instance exits after the leader is killed, and on restart reports that it is waiting for the others', async t => {
+test('an instance can exit without a leader, and on restart reports that it is waiting for the others', async t => {
   const machines = await twoMachines(t);
   const start = (env: NodeJS.ProcessEnv): Child => program(t, env, SERVE, { timeout: 600_000 });
   const [leader, last] = machines.map(start) as [Child, Child];

@@ -54,7 +54,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
    */
   readonly #preparedSql: (SqlSource | undefined)[] = [];
   #preparedCount = 0;
-  #preparedBytes = 0;
+  #preparedSqlBytes = 0;
   #router: RequestRouter | undefined = undefined;
   /** When the last response was sent while the client held the write lock, on the monotonic clock. */
   #idleSinceMs = 0;
@@ -137,13 +137,13 @@ export class Session implements DatabaseSession, ConnectionHolder {
   }
 
   #addPreparedBytes(bytes: number): void {
-    this.#preparedBytes += bytes;
-    this.#engine.preparedBytes += bytes;
+    this.#preparedSqlBytes += bytes;
+    this.#engine.preparedSqlBytes += bytes;
   }
 
   /** The total size of this client's prepared SQL, in bytes. */
-  get preparedBytes(): number {
-    return this.#preparedBytes;
+  get preparedSqlBytes(): number {
+    return this.#preparedSqlBytes;
   }
 
   get preparedCount(): number {
@@ -409,7 +409,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
   terminate(error: SqlError): void {
     if (this.isClosed) return;
     this.client.isClosed = true;
-    this.#addPreparedBytes(-this.#preparedBytes);
+    this.#addPreparedBytes(-this.#preparedSqlBytes);
     this.#preparedSql.length = 0;
     this.#preparedCount = 0;
     this.#router?.failIfRunning(error);

@@ -199,7 +199,7 @@ class IndexAdvisor {
     const uses = usesOf(plan, candidate);
     const { table, terms } = candidate;
     const [matched, isExact] = [this.#matchedFraction, !this.#filtersRows(all)];
-    // An index that avoids a sort can be slower than a scan if another condition rejects most rows.
+    // With LIMIT, avoiding a sort stops the query early. Require `isExact`: a scan can win if another condition rejects most rows.
     const stopsEarly = isExact && countSorts(plan) < countSorts(this.#originalPlan) && this.#mentions('limit');
     const isNarrow = 2 * terms.length <= table.columnCount && countTableSteps(plan) === 1;
     const helps = ({ isSearch, isCovering, equalities, hasRange }: IndexUse): boolean => {

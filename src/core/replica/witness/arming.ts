@@ -110,7 +110,7 @@ export class WitnessArming {
     return key.binding.version !== setting.version || key.lastStatus === 'missing' || witness.decision === 'closed';
   }
 
-  /** Whether exactly one of the two voters is bound. The leader fixes this immediately, even if the store is down. */
+  /** Whether only one of the two voters is bound to the latest configuration. The leader corrects that at once, even if the store is down. */
   get #isHalfBound(): boolean {
     const { witness, configurationIndex } = this.#context.node.raft;
     const answer = this.#exchange.latestResponse(witness.peer!.id);

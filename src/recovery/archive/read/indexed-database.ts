@@ -30,7 +30,7 @@ export class IndexedDatabase {
   snapshotSlots: DatabaseSlots | undefined = undefined;
   /** The entry that created the database, or 0 if it is from the snapshot. */
   createdAtIndex: LogIndex = 0;
-  /** Ascending by both entry and size, because a new truncation replaces earlier ones to the same or a larger size. */
+  /** Sorted by both entry and size: adding a truncation removes the earlier ones whose size is equal or larger. */
   #truncations: Truncation[] = [];
   #transactionParts: MergeBoundary[] = [];
   /** The entries that hold parts of uncommitted transactions. */
