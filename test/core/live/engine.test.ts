@@ -272,3 +272,18 @@ test('live queries stay correct while the memory for results and subscriptions i
     /would exceed 33554432 bytes/,
   );
 });
+
+test('an error ends only the subscriptions that wait for a result', async t => {
+  const [world, client] = await start(t, 'CREATE TABLE t (v)');
+  const [eager, slow] = [new Watcher(world, 'SELECT v FROM t'), new Watcher(world, 'SELECT v FROM t')];
+  slow.isEager = false;
+  await world.until(() => slow.results === 1);
+  world.exec(client, 'DROP TABLE t');
+  await world.until(() => eager.error !== undefined);
+  world.exec(client, 'CREATE TABLE t AS SELECT 1 AS v');
+  slow.subscription.next();
+  await world.until(() => slow.results === 2 || slow.error !== undefined);
+  assert.deepEqual([slow.error, slow.rows], [undefined, [[1]]]);
+  slow.subscription.close();
+  assert.equal(world.engine.liveQueries.bytes, 0);
+});

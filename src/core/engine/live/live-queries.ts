@@ -262,9 +262,11 @@ export class LiveQueries {
   /** Delivers the outcome of a run at `version`. `changed` lists the pages changed since then, or is undefined if unknown. */
   #finish(query: LiveQuery, outcome: LiveOutcome, version: number, changed: readonly number[] | undefined): void {
     if (outcome instanceof SqlError) {
-      const subscribers = [...query.subscribers];
-      for (const subscriber of subscribers) this.#unsubscribe(query, subscriber);
-      for (const subscriber of subscribers) subscriber.failed(outcome);
+      // The other subscribers need a later version, at which the query may succeed.
+      const failed = [...query.waiting].filter(([, oldest]) => oldest <= version);
+      for (const [subscriber] of failed) this.#unsubscribe(query, subscriber);
+      this.#invalidate(query);
+      for (const [subscriber] of failed) subscriber.failed(outcome);
       return;
     }
     const { rows, digest, pages } = outcome;
