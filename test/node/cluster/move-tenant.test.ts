@@ -105,7 +105,11 @@ test('moving a tenant loses no write, while the old leader is killed and writers
   await advance(writers, ({ acknowledged }) => acknowledged.length);
 
   const [commandLine, cwd] = [new CommandLine(t), temporaryDirectory(t)];
-  const addresses: Record<string, string> = { $OLD: from.servers.join(), $NEW: to.servers.join() };
+  const addresses: Record<string, string> = {
+    $OLD: from.servers.join(),
+    $NEW: to.servers.join(),
+    $DIRECTORY: from.servers.join(),
+  };
   const commands = [...GUIDE.slice(GUIDE.indexOf('## Move a tenant')).matchAll(/^npx dqlite-node (.*)$/gm)];
   assert.equal(commands.length, 5);
   for (const [, command] of commands) {
