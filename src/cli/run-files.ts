@@ -90,7 +90,8 @@ export class FileReplication {
   readonly #service: FileService | undefined;
   readonly #maxAgeMs: number | undefined;
   readonly #clock = nodejsHost().clock;
-  #findGlobChange: (() => string | undefined) | undefined = undefined;
+  readonly #cwd = process.cwd();
+  #checkGlobRoots: (() => string | undefined) | undefined = undefined;
   #running:
     | { readonly supervised: SupervisedFiles; readonly machine: Machine; readonly store: InvalidateImportOptions }
     | undefined = undefined;
@@ -121,8 +122,7 @@ export class FileReplication {
       const service = fileGlobs && new FileService(fileGlobs);
       const setup = new SetupVerifier({ ...launch, files: databases, globs: fileGlobs, env });
       const files = new FileReplication(databases, service, setup, age ?? env['DQLITE_FILE_AGE']);
-      const cwd = process.cwd();
-      files.#findGlobChange = fileGlobs && (() => globRootChangeError(globs, fileGlobs.settings, cwd));
+      files.#checkGlobRoots = fileGlobs && (() => globRootChangeError(globs, fileGlobs.settings, files.#cwd));
       files.env['DQLITE_REPLICATE_SERVICE'] = await service?.listen();
       if (values['allow-delete'] === true || isDeleteAllowed(env)) files.env['DQLITE_ALLOW_DELETE'] = '1';
       return files;
@@ -164,7 +164,7 @@ export class FileReplication {
     const store = storeOptionsOf(context, this.#files);
     const changed = (): void => {
       machine.reportConcerns('files', supervised.concerns);
-      const message = this.#findGlobChange?.();
+      const message = this.#checkGlobRoots?.();
       machine.reportConcerns('globs', message === undefined ? [] : [{ severity: 'problem', message }]);
     };
     const isMember = (address: string): boolean =>
@@ -200,7 +200,7 @@ export class FileReplication {
       () => {},
     );
     await supervised.createStubs();
-    const check = new ReplicationCheck(this.#files, start.directory, () => start.listPids());
+    const check = new ReplicationCheck(this.#files, start.directory, this.#cwd, () => start.listPids());
     const reportMs = this.#clock.monotonicMs() + HOOK_LOAD_TIMEOUT_MS;
     return {
       env: { PATH: pathWithShim(start.directory, process.env) ?? process.env['PATH'] },

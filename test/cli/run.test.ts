@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { chownSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, renameSync, chownSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import net from 'node:net';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
@@ -307,6 +307,31 @@ test('run supports an application that drops its privileges', { skip: process.ge
   child.signal('SIGTERM');
   await child.end();
   assert.equal(child.stdout, 'rows 1\n', child.stderr);
+});
+
+test('status reports a working directory that was replaced under the application, until the application restarts', async t => {
+  const [address, parent] = [`127.0.0.1:${await freePort()}`, temporaryDirectory(t)];
+  const directory = path.join(parent, 'app');
+  mkdirSync(directory);
+  const program = `new (require('better-sqlite3'))('app.db').exec('CREATE TABLE IF NOT EXISTS t (v)');
+    console.log('pid', process.pid); setInterval(() => {}, 1000);`;
+  const flags = ['--address', address, '--dir', path.join(parent, 'node'), '--replicate', 'app.db'];
+  const child = new Child(t, process.execPath, [MAIN, 'run', ...flags, '--', process.execPath, '-e', program], {
+    cwd: directory,
+  });
+  const shows = (pattern: RegExp): Promise<void> =>
+    until(
+      async () => pattern.test((await run(t, process.execPath, [MAIN, 'status', '-s', address])).stdout),
+      `status shows ${pattern}`,
+      START_MS,
+    );
+  await child.line(/^pid /, START_MS);
+  await shows(/^healthy/m);
+  renameSync(directory, path.join(parent, 'old'));
+  mkdirSync(directory);
+  await shows(/^not healthy:[^]*app has been replaced since the application started/m);
+  process.kill(Number(/^pid (\d+)$/m.exec(child.stdout)![1]));
+  await shows(/^healthy/m);
 });
 
 test('status reports that the application uses a database other than the replicated one', async t => {

@@ -26,6 +26,8 @@ const SEARCH_INTERVAL_MS = 5000;
 /** How long a process that has inherited its listening socket may take to load the hook. */
 const HOOK_LOAD_TIMEOUT_MS = 30_000;
 
+const inodeOf = (file: string): bigint | undefined => fs.statSync(file, { bigint: true, throwIfNoEntry: false })?.ino;
+
 export const formatList = (files: readonly string[]): string =>
   files.slice(0, MAX_LISTED_FILES).join(', ') + (files.length > MAX_LISTED_FILES ? ' and more' : '');
 
@@ -64,11 +66,16 @@ export class ReplicationCheck {
   /** For each listening process that is still loading the hook, the deadline by which it must have loaded it. */
   readonly #loadDeadlines = new Map<number, number>();
   #nextSearchMs = 0;
+  readonly #cwd: string;
+  /** The inode of the working directory when the instance starts. Undefined if it holds no replicated database. */
+  readonly #cwdInode: bigint | undefined;
   /** The concerns that still apply to this machine after the instance has ended, as of the last read of `concerns`. */
   concernsAfterExit: Concern[] = [];
 
-  constructor(files: ReplicatedFiles, directory: string, processes: () => readonly number[]) {
+  constructor(files: ReplicatedFiles, directory: string, cwd: string, processes: () => readonly number[]) {
     this.#files = files;
+    this.#cwd = cwd;
+    this.#cwdInode = files.mayContain(cwd) ? inodeOf(cwd) : undefined;
     this.#hookReports = new HookReports(fs.realpathSync(directory));
     this.#listPids = processes;
   }
@@ -140,6 +147,10 @@ export class ReplicationCheck {
           message: `no process of the application has loaded dqlite-node's hook yet. ${HOOK_ADVICE}`,
         },
       ];
+    }
+    if (this.#cwdInode !== undefined && inodeOf(this.#cwd) !== this.#cwdInode) {
+      const message = `${this.#cwd} has been replaced since the application started, so its relative paths lead to files that are not replicated: restart the application`;
+      return [{ severity: 'problem', message }];
     }
     const { hasOpenedReplicated } = evidence;
     if (!hasOpenedReplicated) this.#findUnlistedDatabases();

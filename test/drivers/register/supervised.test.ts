@@ -209,7 +209,10 @@ test(
     const child = new Child(t, process.execPath, ['-e', script]);
     const proxy = Number((await child.line(/^proxy/, WAIT_MS)).split(' ')[1]);
     try {
-      const check = new ReplicationCheck(new ReplicatedFiles(['app.db']), directory, () => [child.pid, proxy]);
+      const check = new ReplicationCheck(new ReplicatedFiles(['app.db']), directory, directory, () => [
+        child.pid,
+        proxy,
+      ]);
       const peer = { host: '127.0.0.1', port };
       assert.equal(check.mayServe(peer), false);
       new HookReports(directory).recordHookLoaded();
@@ -234,7 +237,7 @@ test('an unlisted database is reported as a problem until a listed one is in use
     evidence.recordHookLoaded();
     if (hasReplicated) evidence.recordReplicatedOpen();
     if (files.isUnlisted(cache)) evidence.recordUnlisted(cache);
-    return new ReplicationCheck(files, instance, () => []).concerns.map(({ severity }) => severity);
+    return new ReplicationCheck(files, instance, instance, () => []).concerns.map(({ severity }) => severity);
   };
   assert.deepEqual(
     [severitiesWith([], false), severitiesWith([], true), severitiesWith(['cache/**'], false)],
