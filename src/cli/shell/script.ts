@@ -103,7 +103,7 @@ export class ShellScript {
   async end(): Promise<boolean> {
     if (!(await this.#flushBatch())) return false;
     const rest = this.#splitter.rest();
-    return rest === undefined || this.#runStatement(rest);
+    return rest === undefined || this.#execStatement(rest);
   }
 
   /** Runs a script until a statement fails or the shell exits. Returns false on failure. */
@@ -153,7 +153,7 @@ export class ShellScript {
   }
 
   async #runOrBatch(statement: SplitStatement): Promise<boolean> {
-    if (!this.#mayBatch(statement.sql)) return (await this.#flushBatch()) && this.#runStatement(statement);
+    if (!this.#mayBatch(statement.sql)) return (await this.#flushBatch()) && this.#execStatement(statement);
     this.#batch.push(statement);
     this.#batchLength += statement.sql.length;
     return this.#batchLength < MAX_BATCH_LENGTH || this.#flushBatch();
@@ -182,12 +182,12 @@ export class ShellScript {
     }
     // If the batch failed, nothing took effect. Run its statements one by one, so the error reports the right line.
     for (const statement of batchSucceeded ? [] : statements) {
-      if (!(await this.#runStatement(statement))) return false;
+      if (!(await this.#execStatement(statement))) return false;
     }
     return true;
   }
 
-  #runStatement({ sql, line }: SplitStatement): Promise<boolean> {
+  #execStatement({ sql, line }: SplitStatement): Promise<boolean> {
     const where = this.#location(line);
     const work = async (): Promise<void> => {
       if (this.#name === undefined || !setsFilePragma(sql)) await this.#shell.scriptForeignKeys.run(sql, where);
