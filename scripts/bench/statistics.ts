@@ -49,14 +49,15 @@ export function addSwitch(root: string): void {
 export const statistics: Benchmark = {
   summary: "The leader's CPU time with and without statement statistics",
   defaults: {
-    rounds: 19,
-    seconds: 0.1,
+    // The cost is smaller than the noise of one turn, so it takes many short rounds to see it.
+    rounds: 201,
+    seconds: 0.02,
     'warm-up': 3000,
     callers: [],
     workloads: ['insert', 'read', 'transaction', 'default', 'parent', 'tpcb'],
   },
   workloads: Object.keys(APPLICATION_WORKLOADS),
-  limitSeconds: 140,
+  limitSeconds: 300,
   async measure(directory, plan) {
     addSwitch(directory);
     const [leader] = await startCluster(path.join(directory, 'data'), 3, [], directory);
