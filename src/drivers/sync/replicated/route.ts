@@ -22,7 +22,7 @@ export type RouteStep = 'transaction' | 'autocommit' | 'leader';
 export interface Route {
   /** For a query, the kind of local read to try before `steps`. */
   readonly read?: ReplicaRead;
-  /** The places to try, in order. A step after `leader` runs only if the leader fails for lack of a user function. */
+  /** The places to try, in order. A step after `leader` runs only if the leader is missing a user function. */
   readonly steps: readonly RouteStep[];
 }
 

@@ -128,7 +128,7 @@ export class SchemaCopy {
   define(definition: UserDefinition): void {
     this.#ensureConnection(false).define(definition);
     this.#userDefinitions.push(definition);
-    // A schema object that failed to compile for lack of this function or module may compile now.
+    // A schema object that failed to compile without this function or module may compile now.
     if (this.#isPartial) this.invalidate();
   }
 
