@@ -8,7 +8,7 @@ import os from 'node:os';
 import path from 'node:path';
 import { choiceOption, numberOption } from '../src/cli/usage.ts';
 import { endWithOutside, inNamespaces, isInside, namespacesMissing } from '../test/chaos/namespaces.ts';
-import { freshSeed } from '../test/support/fresh-seed.ts';
+import { freshSeed } from '../test/support/seeds.ts';
 import { orUsage, scriptArguments } from './options.ts';
 
 const USAGE = `npm run chaos -- [options]

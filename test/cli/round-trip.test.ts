@@ -1,6 +1,6 @@
 /**
  * Random databases through every way of copying one. Queries return the same rows afterwards, or the copy is rejected by
- * name. `ROUND_TRIPS` sets the number of databases, and `FRESH_SEED` the first seed.
+ * name.
  */
 
 import assert from 'node:assert/strict';
@@ -17,10 +17,9 @@ import { importFiles, ReplicatedFiles } from '../../src/drivers/register/index.t
 import { fileOf, openApplication, randomParts, resultsOf, type Part } from '../support/archive/random-databases.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
-import { freshSeed } from '../support/fresh-seed.ts';
+import { seeds } from '../support/seeds.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
-const RUNS = Number(process.env['ROUND_TRIPS'] ?? 8);
 const LAYOUTS = ['', 'auto_vacuum = FULL', 'auto_vacuum = INCREMENTAL', 'page_size = 512', 'page_size = 65536'];
 
 async function start(t: TestContext, archive?: string) {
@@ -127,12 +126,11 @@ async function roundTrip(scene: Scene, name: string, layout: string, parts: read
 
 test('random databases survive import, export, the automatic import of replicated files, undo, fork, restore and .dump', async t => {
   const scene = await start(t, temporaryDirectory(t));
-  const first = freshSeed();
-  for (let seed = first; seed < first + RUNS; seed++) {
+  for (const seed of seeds(8)) {
     const random = new SeededRandom(seed);
     const parts = randomParts(random, seed);
     await roundTrip(scene, `${seed}.db`, random.pick(LAYOUTS), parts).catch((error: unknown) => {
-      t.diagnostic(`FRESH_SEED=${seed} ROUND_TRIPS=1`);
+      t.diagnostic(`SEED=${seed} SEEDS=1`);
       throw error;
     });
   }

@@ -10,6 +10,7 @@ import { DqliteError, type Client, type Transaction } from '../../src/client/ind
 import { messageOf } from '../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../src/base/lib/random.ts';
 import { Disorder } from '../support/client/disorder.ts';
+import { seeds } from '../support/seeds.ts';
 
 const CALLS = 40;
 const CHANGES = 8;
@@ -149,13 +150,8 @@ function checkOutcome({ commits }: Disorder, sql: string, error: unknown): void 
   if (error.committed === true) assert.equal(times, 1, `${sql}: "${error.message}" had no effect`);
 }
 
-/** SEED repeats one run. */
-const ONLY = process.env['SEED'];
-const COUNT = Number(process.env['DISORDERS'] ?? 30);
-
 test('every call settles and no connection leaks under random faults', async () => {
-  const seeds = ONLY === undefined ? Array.from({ length: COUNT }, (_, i) => i + 1) : [Number(ONLY)];
-  for (const seed of seeds) {
+  for (const seed of seeds(30)) {
     try {
       await run(seed);
     } catch (error) {

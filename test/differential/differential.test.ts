@@ -7,17 +7,16 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { freshSeed } from '../support/fresh-seed.ts';
+import { FIRST_SEED, seedCount, USES_DEFAULT_SEEDS } from '../support/seeds.ts';
 import { ROOT } from '../support/paths.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { EXECUTES, PATHS, SHARED, type ExecutionPath } from './paths.ts';
 import { ROUTES } from './routes.ts';
 import { runRoute } from './run-route.ts';
 
-const { SEED, SEEDS = '4', ROUTE } = process.env;
-const firstSeed = Number(SEED ?? freshSeed());
+const { ROUTE } = process.env;
 /** A short run need not take every path, and coverage slows a long one down. */
-const checksPaths = process.env['SEEDS'] === undefined;
+const checksPaths = USES_DEFAULT_SEEDS;
 const MAX_ROUNDS = 16;
 
 interface Coverage {
@@ -49,13 +48,13 @@ function timesTaken({ file, witness, threadOf }: ExecutionPath, threads: readonl
 }
 
 for (const route of ROUTE === undefined ? Object.keys(ROUTES) : [ROUTE]) {
-  test(`execution path ${route} returns the same results as SQLite (SEED=${firstSeed})`, async t => {
+  test(`execution path ${route} returns the same results as SQLite (SEED=${FIRST_SEED})`, async t => {
     let missing = checksPaths ? Object.entries(PATHS).filter(([, one]) => one.route === route) : [];
     // A few seeds can miss a rare path. Further ones follow until the route has taken all of its paths.
     for (let round = 0; round === 0 || (missing.length > 0 && round < MAX_ROUNDS); round++) {
       const coverage = checksPaths ? temporaryDirectory(t) : undefined;
-      const seeds = Number(SEEDS);
-      const outcome = await runRoute(t, { route, firstSeed: firstSeed + round * seeds, seeds, coverage });
+      const seeds = seedCount(4);
+      const outcome = await runRoute(t, { route, firstSeed: FIRST_SEED + round * seeds, seeds, coverage });
       if ('difference' in outcome) assert.fail(outcome.difference);
       t.diagnostic(`${route}: ${JSON.stringify(outcome.counts)}`);
       const threads = coverage === undefined ? [] : callsByThread(coverage);

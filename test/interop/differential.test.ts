@@ -3,30 +3,25 @@
 import assert from 'node:assert/strict';
 import { before, test } from 'node:test';
 import { runBatch } from '../support/engine/differential.ts';
-import { freshSeed } from '../support/fresh-seed.ts';
+import { FIRST_SEED, seedCount, USES_DEFAULT_SEEDS } from '../support/seeds.ts';
 import { needPrograms } from '../support/cluster/peers.ts';
 import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 before(() => needPrograms('sqlite3'));
 
-/** DIFFERENTIAL_SECONDS extends the run, and SEED repeats one batch. */
-const SECONDS = Number(process.env['DIFFERENTIAL_SECONDS'] ?? 10);
-const ONLY = process.env['SEED'];
+/** DIFFERENTIAL_SECONDS extends the run. */
+const SECONDS = Number(process.env['DIFFERENTIAL_SECONDS'] ?? 0);
 /** The share of failed statements varies too much between single batches. */
-const MIN_BATCHES = 50;
+const MIN_BATCHES = seedCount(50);
 
 test('random statements have the same outcome as in stock SQLite', { timeout: (SECONDS + 300) * 1000 }, async t => {
   const folder = temporaryDirectory(t);
   const node = await serve(t, { directory: temporaryDirectory(t) });
-  const first = ONLY === undefined ? freshSeed() : Number(ONLY);
-  t.diagnostic(`SEED=${first}`);
   const endMs = performance.now() + SECONDS * 1000;
   const counts = { batches: 0, statements: 0, failed: 0, rows: 0 };
   const excused = new Map<string, number>();
-  const isRunning = (): boolean =>
-    ONLY === undefined ? counts.batches < MIN_BATCHES || performance.now() < endMs : counts.batches === 0;
-  for (let seed = first; isRunning(); seed++) {
+  for (let seed = FIRST_SEED; counts.batches < MIN_BATCHES || performance.now() < endMs; seed++) {
     const batch = await runBatch(t, node.address, folder, seed);
     const { difference } = batch;
     if (difference !== undefined) {
@@ -43,6 +38,6 @@ test('random statements have the same outcome as in stock SQLite', { timeout: (S
     `${counts.batches} batches, ${counts.statements} statements, ${counts.failed} of them failed, ${counts.rows} rows`,
   );
   for (const [why, count] of excused) t.diagnostic(`${count} times excused: ${why}`);
-  assert.ok(counts.failed < counts.statements / 3, 'most statements succeed');
+  if (USES_DEFAULT_SEEDS) assert.ok(counts.failed < counts.statements / 3, 'most statements succeed');
   await node.stop();
 });

@@ -1,17 +1,10 @@
-/** Hostile clients (`../support/fuzzer.ts`), with both fixed and fresh seeds. */
+/** Hostile clients (`../support/faults/fuzzer.ts`). */
 
 import { test } from 'node:test';
-import { freshSeed } from '../support/fresh-seed.ts';
+import { seeds } from '../support/seeds.ts';
 import { describeRun, fuzz } from '../support/faults/fuzz-run.ts';
 
-/** SEED repeats one round. */
-const ONLY = process.env['SEED'];
-const FIXED = [1, 2];
-const SECONDS = 3;
-
 test('fuzzed clients neither block other clients nor leak resources', { timeout: 170_000 }, async t => {
-  const fresh = freshSeed();
-  if (ONLY === undefined) t.diagnostic(`SEED=${fresh} and following`);
-  const report = ONLY === undefined ? await fuzz(FIXED, fresh, SECONDS) : await fuzz([Number(ONLY)], undefined, 0);
+  const report = await fuzz(seeds(6), undefined, 0);
   t.diagnostic(describeRun(report));
 });

@@ -20,7 +20,7 @@ import {
 } from '../support/archive/synthetic-archive.ts';
 import { run } from '../support/child.ts';
 import { serve } from '../support/cluster/serve.ts';
-import { freshSeed } from '../support/fresh-seed.ts';
+import { FIRST_SEED } from '../support/seeds.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
@@ -38,7 +38,7 @@ const QUERIES = [
 ];
 
 test('historical queries, dumps and restored files match the past state of the live databases', async t => {
-  const seed = freshSeed();
+  const seed = FIRST_SEED;
   t.diagnostic(`seed ${seed}`);
   const [random, folder, servers] = [
     randomStreamFor(seed, 'history'),

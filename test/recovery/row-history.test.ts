@@ -25,7 +25,7 @@ import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { shiftedHost } from '../support/faults/shifted-clock.ts';
-import { freshSeed } from '../support/fresh-seed.ts';
+import { FIRST_SEED } from '../support/seeds.ts';
 import { ask } from '../support/http/http.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -89,7 +89,7 @@ test('the history for a database name pattern matches the history of each databa
 });
 
 test('replaying row changes from any entry reproduces the rows of each later commit', async t => {
-  const seed = freshSeed();
+  const seed = FIRST_SEED;
   t.diagnostic(`seed ${seed}`);
   const [random, to] = [randomStreamFor(seed, 'row history'), temporaryDirectory(t)];
   const cluster = await TestCluster.start(t, 1, { archive: to, engine: { divideBytes: 32 * 1024 } });

@@ -1,5 +1,5 @@
 /**
- * Random accidents to random schemas, then undo. `UNDO_RUNS` sets the number of runs, and `FRESH_SEED` the first seed.
+ * Random accidents to random schemas, then undo.
  * Either nothing changes, or the result is sound and equals the restore point except for what the notes name.
  */
 
@@ -9,13 +9,13 @@ import { DqliteError, messageOf } from '../../src/base/lib/errors.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
 import type { UndoOptions } from '../../src/recovery/index.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
-import { freshSeed } from '../support/fresh-seed.ts';
+import { FIRST_SEED, seedCount, USES_DEFAULT_SEEDS } from '../support/seeds.ts';
 import { RandomSchema } from '../support/archive/random-accidents.ts';
 import { RandomMoves } from '../support/archive/random-moves.ts';
 import { RandomOwners } from '../support/archive/random-owners.ts';
 import { UndoScene } from '../support/archive/undo.ts';
 
-const RUNS = Number(process.env['UNDO_RUNS'] ?? 60);
+const RUNS = seedCount(60);
 /** A database with the ballast is too large to be replaced as a file, so it is restored by SQL. */
 const MAX_TRANSACTION_BYTES = 1024 * 1024;
 const BALLAST = 'INSERT INTO ballast VALUES (zeroblob(600000))';
@@ -192,9 +192,9 @@ async function run(cluster: TestCluster, seed: number): Promise<'refused' | 'res
 test('undo after random changes either restores the data, reports what it skipped, or changes nothing', async t => {
   const cluster = await TestCluster.start(t, 1, { engine: { sqlite: { maxTransactionBytes: MAX_TRANSACTION_BYTES } } });
   const counts = { refused: 0, restored: 0, nothing: 0 };
-  const first = freshSeed();
-  for (let seed = first; seed < first + RUNS; seed++) counts[await run(cluster, seed)]++;
+  for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) counts[await run(cluster, seed)]++;
   t.diagnostic(JSON.stringify(counts));
+  if (!USES_DEFAULT_SEEDS) return;
   assert.ok(counts.restored > counts.refused, `undo refuses too often: ${JSON.stringify(counts)}`);
 });
 
@@ -267,9 +267,9 @@ async function runRevert(cluster: TestCluster, seed: number): Promise<'refused' 
 test('reverting an entry keeps later writes, constraints and search indexes, and reports what it skips', async t => {
   const cluster = await TestCluster.start(t, 1);
   const counts = { refused: 0, reverted: 0, conflicts: 0 };
-  const first = freshSeed();
-  for (let seed = first; seed < first + RUNS / 3; seed++) counts[await runRevert(cluster, seed)]++;
+  for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS / 3; seed++) counts[await runRevert(cluster, seed)]++;
   t.diagnostic(JSON.stringify(counts));
+  if (!USES_DEFAULT_SEEDS) return;
   assert.ok(counts.reverted > counts.refused, `too little is reverted: ${JSON.stringify(counts)}`);
 });
 
@@ -319,10 +319,10 @@ async function runMoves(cluster: TestCluster, seed: number): Promise<boolean> {
 test('reverting an entry loses no row that existed before it and still exists, under any key or in any table', async t => {
   const cluster = await TestCluster.start(t, 1);
   let kept = 0;
-  const first = freshSeed();
-  for (let seed = first; seed < first + (kept > 0 ? 1 : 20) * RUNS; seed++)
+  for (let seed = FIRST_SEED; seed < FIRST_SEED + (kept > 0 ? 1 : 20) * RUNS; seed++)
     kept += Number(await runMoves(cluster, seed));
   t.diagnostic(JSON.stringify({ kept }));
+  if (!USES_DEFAULT_SEEDS) return;
   assert.ok(kept > 0, 'no run has kept a moved row');
 });
 
@@ -448,23 +448,23 @@ async function runTwice(cluster: TestCluster, seed: number): Promise<boolean> {
 test('repeating an undo changes nothing, even if later writes reused primary keys', async t => {
   const cluster = await TestCluster.start(t, 1);
   let partial = 0;
-  const first = freshSeed();
-  for (let seed = first; seed < first + (partial > 0 ? 1 : 20) * RUNS; seed++)
+  for (let seed = FIRST_SEED; seed < FIRST_SEED + (partial > 0 ? 1 : 20) * RUNS; seed++)
     partial += Number(await runTwice(cluster, seed));
   t.diagnostic(JSON.stringify({ partial }));
+  if (!USES_DEFAULT_SEEDS) return;
   assert.ok(partial > 0, 'no run has both restored and skipped rows');
 });
 
 test('undo does not attach rows to a new parent that reuses the key of a deleted parent and resembles it', async t => {
   const cluster = await TestCluster.start(t, 1);
   const counts = { restored: 0, distant: 0 };
-  const first = freshSeed();
   // Few runs replace a distant ancestor, so continue until one has.
-  for (let seed = first; seed < first + (counts.distant > 0 ? 2 : 20) * RUNS; seed++) {
+  for (let seed = FIRST_SEED; seed < FIRST_SEED + (counts.distant > 0 ? 2 : 20) * RUNS; seed++) {
     const [restored, distant] = await runWithOwners(cluster, seed);
     counts.restored += restored;
     counts.distant += distant;
   }
   t.diagnostic(JSON.stringify(counts));
+  if (!USES_DEFAULT_SEEDS) return;
   assert.ok(counts.restored > 0 && counts.distant > 0, `the accidents miss a case: ${JSON.stringify(counts)}`);
 });

@@ -12,14 +12,8 @@ import { nextRetentionRecord, retentionRecords } from '../../src/recovery/archiv
 import { DqliteError } from '../../src/base/lib/errors.ts';
 import { SimulatedObjectStore, randomStreamFor } from '../../src/base/simulation/index.ts';
 import type { ObjectRequest } from '../../src/base/simulation/objects.ts';
-import { freshSeed } from '../support/fresh-seed.ts';
+import { seeds } from '../support/seeds.ts';
 import { ArchiveWorld, CLUSTER, type Checkpoint } from './archive-world.ts';
-
-const FIRST_SEED = process.env['SEED'];
-const SEEDS =
-  FIRST_SEED === undefined
-    ? [1, 2, freshSeed()]
-    : Array.from({ length: Number(process.env['SEEDS'] ?? 1) }, (_, i) => Number(FIRST_SEED) + i);
 
 /** Checks after every removal that the intact objects still hold each promised entry. It shares no logic with readers. */
 class Checker {
@@ -96,7 +90,7 @@ async function keepRestoring(world: ArchiveWorld, checker: Checker, isOver: () =
   return count;
 }
 
-for (const seed of SEEDS) {
+for (const seed of seeds(3)) {
   test(`seed ${seed}: no archived entry is lost and no restore fails under all faults at once`, async t => {
     const world = new ArchiveWorld({ seed, days: 1, secret: seed % 2 === 0 ? new Uint8Array(32) : undefined });
     const { objects, random, nodes } = world;

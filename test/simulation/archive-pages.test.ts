@@ -15,7 +15,7 @@ import { encodeFork } from '../../src/core/disk-format/index.ts';
 import { simulatedTemporaryFile } from '../../src/base/simulation/temporary-file.ts';
 import { framesEntry, headerPage } from '../support/archive/model.ts';
 import { DATABASE, SYNTHETIC_CLUSTER, writeSyntheticArchive } from '../support/archive/synthetic-archive.ts';
-import { freshSeed } from '../support/fresh-seed.ts';
+import { FIRST_SEED } from '../support/seeds.ts';
 import { ArchiveWorld, SPOOL, type Checkpoint } from './archive-world.ts';
 
 const MIB = 1024 * 1024;
@@ -35,7 +35,7 @@ const upTo = (count: number): number[] => Array.from({ length: count }, (_, i) =
 
 for (const format of [1, 2]) {
   test(`format ${format}: pages equal a full replay at every entry, in snapshots, merged objects and chunks`, async t => {
-    const seed = freshSeed();
+    const seed = FIRST_SEED;
     t.diagnostic(`seed ${seed}`);
     const world = new ArchiveWorld({ seed, nodes: 2, oddities: 0.6, hasInlineThreads: true });
     world.nodes[1]!.format = format;
@@ -63,7 +63,7 @@ for (const format of [1, 2]) {
 }
 
 test('a flipped bit anywhere in the archive never changes a page', async t => {
-  const seed = freshSeed();
+  const seed = FIRST_SEED;
   t.diagnostic(`seed ${seed}`);
   const world = new ArchiveWorld({ seed, nodes: 1, hasInlineThreads: true });
   await world.run(async () => {

@@ -11,7 +11,7 @@ import { decodeUtf8 } from '../../src/base/lib/bytes.ts';
 import { decodeCommand } from '../../src/core/disk-format/index.ts';
 import { randomStreamFor } from '../../src/base/simulation/index.ts';
 import { DATABASES, framesEntry, headerPage, type Model, Workload, ZEROS } from '../support/archive/model.ts';
-import { freshSeed } from '../support/fresh-seed.ts';
+import { FIRST_SEED } from '../support/seeds.ts';
 import { ArchiveWorld, CLUSTER, SPOOL, type Checkpoint } from './archive-world.ts';
 
 /** Counts the requests of readers, and the bytes or names that they get. */
@@ -36,7 +36,7 @@ async function pageOf(reader: PageReader, key: string, page: number): Promise<Ui
 }
 
 test('range reads return every page at every kind of commit, and list the commits of a database', async t => {
-  const seed = freshSeed();
+  const seed = FIRST_SEED;
   t.diagnostic(`seed ${seed}`);
   const world = new ArchiveWorld({ seed, nodes: 1, oddities: 0.3, secret: new Uint8Array(32) });
   const states = new Map<number, Model['databases']>();

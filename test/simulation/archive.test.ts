@@ -14,10 +14,10 @@ import { DqliteError } from '../../src/base/lib/errors.ts';
 import { simulatedHost, SimulatedObjectStore, randomStreamFor } from '../../src/base/simulation/index.ts';
 import { openArchive, openRestoredState, RestoredSource } from '../../src/recovery/index.ts';
 import type { PageReader } from '../../src/recovery/archive/index.ts';
-import { freshSeed } from '../support/fresh-seed.ts';
+import { seeds } from '../support/seeds.ts';
 import { ClusterWorld } from './cluster-world.ts';
 
-const SEEDS = [1, 2, freshSeed()];
+const SEEDS = seeds(3);
 const KILLS = 4;
 const ROWS_PER_LIFE = 40;
 const LIST_LAG_MS = 3000;

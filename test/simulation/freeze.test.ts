@@ -7,7 +7,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DqliteError, type Client } from '../../src/client/index.ts';
 import { randomStreamFor } from '../../src/base/simulation/index.ts';
-import { freshSeed } from '../support/fresh-seed.ts';
+import { seeds } from '../support/seeds.ts';
 import type { ClusterWorld } from './cluster-world.ts';
 import { clientOf, cutOff, feedWorld, killLeader } from './feed-simulation.ts';
 
@@ -94,6 +94,5 @@ async function simulate(seed: number): Promise<void> {
   await world.scheduler.run(Promise.race([world.answered(live(), 'the rounds', 400_000), world.violation]));
 }
 
-const FIRST = Number(process.env['SEED'] ?? freshSeed());
-for (let seed = FIRST; seed < FIRST + Number(process.env['SEEDS'] ?? 2); seed++)
+for (const seed of seeds(2))
   test(`a frozen database keeps its rows across faults (SEED=${seed})`, () => simulate(seed));

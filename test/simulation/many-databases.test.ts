@@ -7,7 +7,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Databases, DqliteError, type DatabaseChanges } from '../../src/client/index.ts';
 import { randomStreamFor } from '../../src/base/simulation/index.ts';
-import { freshSeed } from '../support/fresh-seed.ts';
+import { seeds } from '../support/seeds.ts';
 import type { ClusterWorld } from './cluster-world.ts';
 import { cutOff, feedWorld, fillSegment, killLeader } from './feed-simulation.ts';
 import { Paging } from './paging.ts';
@@ -114,8 +114,7 @@ async function simulate(seed: number): Promise<void> {
   await world.scheduler.run(Promise.race([live(), world.violation]));
 }
 
-const FIRST = Number(process.env['SEED'] ?? freshSeed());
-for (let seed = FIRST; seed < FIRST + Number(process.env['SEEDS'] ?? 2); seed++)
+for (const seed of seeds(2))
   test(`subscribers miss no changed database across faults (SEED=${seed})`, () => simulate(seed));
 
 type Next = () => Promise<Omit<DatabaseChanges, 'position'>>;

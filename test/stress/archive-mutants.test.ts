@@ -172,7 +172,7 @@ for (const [what, file, find, replace, name] of MUTANTS) {
     const { NODE_TEST_CONTEXT: _, ...env } = process.env;
     const words = ['--test', '--test-reporter=tap', `--test-name-pattern=${name}`, ...tests];
     const { stdout } = await run(t, process.execPath, words, {
-      env: { ...env, SEED: '1', FRESH_SEED: '1' },
+      env: { ...env, SEED: '1', SEEDS: '1' },
       deadlineMs: 300_000,
     });
     t.diagnostic(/^ *error: (?:\|-\n)?\s*(.*)/m.exec(stdout)?.[1] ?? 'no error');

@@ -3,10 +3,10 @@
 import { test } from 'node:test';
 import { feedThroughKills } from '../chaos/feed.ts';
 import { simulateFeed } from '../simulation/feed-simulation.ts';
-import { freshSeed } from '../support/fresh-seed.ts';
+import { FIRST_SEED } from '../support/seeds.ts';
 
 const KILLS = Number(process.env['KILLS'] ?? 100);
-const seed = freshSeed();
+const seed = FIRST_SEED;
 
 test(`the change feed misses and repeats no event while simulated leaders are killed, seed ${seed}`, async t => {
   t.diagnostic(JSON.stringify(await simulateFeed(seed, KILLS)));

@@ -1,13 +1,12 @@
 /** Runs hostile clients for minutes. FUZZ_SECONDS sets the duration, and SEED the seed of the first round. */
 
 import { test } from 'node:test';
-import { freshSeed } from '../support/fresh-seed.ts';
+import { FIRST_SEED } from '../support/seeds.ts';
 import { describeRun, fuzz } from '../support/faults/fuzz-run.ts';
 
 const SECONDS = Number(process.env['FUZZ_SECONDS'] ?? 180);
-const FIRST = Number(process.env['SEED'] ?? freshSeed());
 
 test('a node survives a long run of fuzzed clients', { timeout: (SECONDS + 120) * 1000 }, async t => {
-  t.diagnostic(`SEED=${FIRST} and following`);
-  t.diagnostic(describeRun(await fuzz([], FIRST, SECONDS)));
+  t.diagnostic(`SEED=${FIRST_SEED} and following`);
+  t.diagnostic(describeRun(await fuzz([], FIRST_SEED, SECONDS)));
 });

@@ -3,15 +3,15 @@
 import { test } from 'node:test';
 import { chaos } from '../core/raft/chaos.ts';
 import { losingDisks } from '../core/raft/lost-disks.ts';
+import { seedCount, seeds } from '../support/seeds.ts';
 
-const FIRST = Number(process.env['SEED'] ?? 1000);
-const COUNT = 20_000;
-const LOST_DISKS_COUNT = 1000;
+const COUNT = seedCount(20_000);
+const LOST_DISKS_COUNT = seedCount(1000);
 
 test(`the Raft simulation passes with ${COUNT} seeds`, () => {
-  for (let seed = FIRST; seed < FIRST + COUNT; seed++) chaos({ seed });
+  for (const seed of seeds(COUNT)) chaos({ seed });
 });
 
 test(`the Raft simulation with disk loss passes with ${LOST_DISKS_COUNT} seeds`, () => {
-  for (let seed = FIRST; seed < FIRST + LOST_DISKS_COUNT; seed++) losingDisks({ seed });
+  for (const seed of seeds(LOST_DISKS_COUNT)) losingDisks({ seed });
 });

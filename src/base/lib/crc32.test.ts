@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { encodeUtf8 } from './bytes.ts';
 import { CrcFolder } from './crc32-fold.ts';
 import { crc32, crc32BySlices } from './crc32.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { decodeAscii, decodeText, StreamingTextDecoder, parseValueLines, withoutQuotes } from './user-text.ts';
 
 const SAMPLE = 'id;name\r\n1;Zoë 🙂\r\n';

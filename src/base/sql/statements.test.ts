@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { before, test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { hasStatement, statementKind } from '../../core/engine/text/sql-text.ts';
 import type { SqlConnection } from '../../core/sqlite/index.ts';
 import { World } from '../../core/sqlite/sqlite.test.helpers.ts';

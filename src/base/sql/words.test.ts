@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { statementKind } from '../../core/engine/text/sql-text.ts';
 import { MemoryConnection } from '../../drivers/sync/memory/connection.ts';
 import { encodeUtf8 } from '../lib/bytes.ts';

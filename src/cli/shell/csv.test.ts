@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import type { DqliteError } from '../../base/lib/errors.ts';
 import { csvRecords, type CsvOptions } from './csv.ts';
 import { createFormatter } from './modes.ts';

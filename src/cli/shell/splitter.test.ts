@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { before, test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import sqlite3InitModule from '@sqlite.org/sqlite-wasm';
 import { StatementSplitter } from './splitter.ts';
 import { scanSql } from '../../base/sql/statements.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { checkParameters } from './parameters.ts';
 import { isDateType, parseDate, formatSqliteDate, numberToEpochMs } from './dates.ts';
 

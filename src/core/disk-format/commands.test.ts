@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { AssertionError } from '../../base/lib/assert.ts';
 import { DecodeError, decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { assertTotal, damaged, textBytes } from '../../protocol/wire/arbitraries.test.helpers.ts';

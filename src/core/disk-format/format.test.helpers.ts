@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { DecodeError } from '../../base/lib/bytes.ts';
 import type { FileScan } from './file-window.ts';
 import { type SegmentBatch, scanSegment, type SegmentScanResult } from './segment-scan.ts';

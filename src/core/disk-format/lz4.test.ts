@@ -4,7 +4,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { AssertionError } from '../../base/lib/assert.ts';
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { isLz4Frame, Lz4FrameDecoder, StoredFrameWriter } from './lz4.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { crc32 } from '../../base/lib/crc32.ts';
 import type { FileScan } from './file-window.ts';
 import { runScan, scanFile, segmentOf } from './format.test.helpers.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { assertTotal, readSnapshotContent } from './format.test.helpers.ts';
 import {

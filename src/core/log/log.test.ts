@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { encodeBatchHeader, encodeSegmentHeader, OPEN_SEGMENT_SIZE } from '../disk-format/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { encodeConfiguration, type Configuration, type RaftEntry } from '../raft/index.ts';

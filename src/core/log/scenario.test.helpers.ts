@@ -25,6 +25,7 @@ import {
   snapshotOf,
   type Opening,
 } from './log.test.helpers.ts';
+import { FIRST_SEED } from '../../../test/support/seeds.ts';
 
 export const SEGMENT_SIZE = 2048;
 
@@ -270,7 +271,7 @@ export async function sample(
   });
   await live(files, new Model());
   const firsts = new Set([...new Set(kinds)].map(kind => kinds.indexOf(kind) + 1));
-  const offset = Number(process.env['FRESH_SEED'] ?? Date.now()) % stride;
+  const offset = FIRST_SEED % stride;
   return operation => operation % stride === offset || firsts.has(operation);
 }
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { decodeSnapshotMeta } from '../disk-format/index.ts';
 import { Scheduler, SimulatedClock, SimulatedFiles } from '../../base/simulation/index.ts';
 import type { RaftEntry } from '../raft/index.ts';

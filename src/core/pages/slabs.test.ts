@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { PAGE_SIZE, PageSlabs, IMAGES_PER_SLAB } from './slabs.ts';
 
 const wordsOf = (slabs: PageSlabs, image: number): Int32Array =>

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { PagePool } from './page-pool.ts';
 import { PAGE_SIZE } from './slabs.ts';
 import { WriteSet } from './write-set.ts';

@@ -1,4 +1,4 @@
-/** Compares the row diff with SQLite's own view of every row, after random SQL. SEEDS=n runs more seeds. */
+/** Compares the row diff with SQLite's own view of every row, after random SQL. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -6,8 +6,9 @@ import { SeededRandom } from '../../base/lib/random.ts';
 import { attempt, numbers, World } from '../sqlite/sqlite.test.helpers.ts';
 import { changedTables, diffRows, MalformedPageError, PageHints, type DiffVersion } from './index.ts';
 import { rowText, Subject, versionOf, withoutPauses } from './row-diff.test.helpers.ts';
+import { FIRST_SEED, seedCount, seeds, USES_DEFAULT_SEEDS } from '../../../test/support/seeds.ts';
 
-const SEEDS = Number(process.env['SEEDS'] ?? 8);
+const SEEDS = seedCount(8);
 const STEPS = 40;
 
 const TABLES: Readonly<Record<string, string>> = {
@@ -154,7 +155,7 @@ function play(seed: number): number {
 
 test('the row diff equals a comparison of all rows', t => {
   let changes = 0;
-  for (let seed = 0; seed < SEEDS; seed++) {
+  for (const seed of seeds(SEEDS)) {
     try {
       changes += play(seed);
     } catch (error) {
@@ -162,11 +163,11 @@ test('the row diff equals a comparison of all rows', t => {
     }
   }
   t.diagnostic(`${SEEDS * STEPS} comparisons, ${changes} changes`);
-  assert.ok(changes > SEEDS * STEPS * 10);
+  if (USES_DEFAULT_SEEDS) assert.ok(changes > SEEDS * STEPS * 10);
 });
 
 test('diffing malformed pages ends after a bounded number of reads, with a result or an error', () => {
-  const random = new SeededRandom(1);
+  const random = new SeededRandom(FIRST_SEED);
   const subject = new Subject(world);
   subject.run(SETUP);
   const writeMany = (): void => {
@@ -205,5 +206,5 @@ test('diffing malformed pages ends after a bounded number of reads, with a resul
       errors++;
     }
   }
-  assert.ok(errors > 10 * SEEDS);
+  if (USES_DEFAULT_SEEDS) assert.ok(errors > 10 * SEEDS);
 });

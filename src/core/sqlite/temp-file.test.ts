@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { FileError } from '../../base/host/types.ts';
 import { simulatedTemporaryFile } from '../../base/simulation/temporary-file.ts';
 import { MemoryBudget, SharedMemoryBudget, TempFile } from './temp-file.ts';

@@ -1,7 +1,7 @@
 /** Shared helpers for the tests in this directory: arbitrary values and messages, and the check that a decoder is total. */
 
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { DecodeError, ByteWriter } from '../../base/lib/bytes.ts';
 import { ParameterCursor, ParameterTuple, type ParameterValue } from './parameters.ts';
 import type { WireRequest } from './requests.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { DecodeError, ByteReader, ByteWriter } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { assertTotal, damaged, parameterValue, parameterValues } from './arbitraries.test.helpers.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../test/support/fast-check.ts';
 import { AssertionError } from '../../base/lib/assert.ts';
 import { DecodeError, ByteWriter } from '../../base/lib/bytes.ts';
 import { assertTotal, damaged, response, text } from './arbitraries.test.helpers.ts';

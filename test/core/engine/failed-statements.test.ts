@@ -9,9 +9,9 @@ import { defaultEngineOptions } from '../../../src/core/engine/index.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { StockDatabase } from '../../../src/core/sqlite/sqlite.test.helpers.ts';
 import { EngineWorld, type EngineClient, type Outcome } from '../../support/engine/engine-world.ts';
+import { FIRST_SEED, seedCount, USES_DEFAULT_SEEDS } from '../../support/seeds.ts';
 
-const FIRST_SEED = Number(process.env['SEED'] ?? 1);
-const SEEDS = Number(process.env['SEEDS'] ?? 80);
+const SEEDS = seedCount(80);
 const ROUNDS = 12;
 const MAX_VALUE_BYTES = 100_000;
 
@@ -142,9 +142,10 @@ test('a statement that fails midway leaves the same data as in stock SQLite', as
     for (const one of [client, before, after]) one.close();
   }
   t.diagnostic(`${SEEDS} seeds; failures: ${JSON.stringify(Object.fromEntries(failures))}`);
+  world.close();
+  if (!USES_DEFAULT_SEEDS) return;
   const codes = new Set([...failures.keys()].map(failure => Number.parseInt(failure, 10)));
   for (const code of [1, 18, 19, 20, 275, 787, 1299, 1555, 1811, 2067, 3091]) {
     assert.ok(codes.has(code), `no statement failed with ${code}`);
   }
-  world.close();
 });

@@ -1,15 +1,15 @@
 /**
- * Compares random clients with plain SQLite connections, for a few seeds. Set INTERLEAVING_SECONDS (`npm run stress`) or SEED
+ * Compares random clients with plain SQLite connections, for a few seeds. Set INTERLEAVING_SECONDS (`npm run stress`) or SEEDS
  * for more.
  */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Interleaving, type Counts } from '../../support/engine/interleaving.ts';
+import { FIRST_SEED, seedCount, USES_DEFAULT_SEEDS } from '../../support/seeds.ts';
 
 const SECONDS = Number(process.env['INTERLEAVING_SECONDS'] ?? 0);
-const FIRST_SEED = Number(process.env['SEED'] ?? 1);
-const SEEDS = 8;
+const SEEDS = seedCount(8);
 const STEPS = 800;
 
 const NAMES = { none: '', right: ', with runners', writes: ', with writes on other threads' } as const;
@@ -24,6 +24,7 @@ for (const runners of ['none', 'right', 'writes'] as const) {
       for (const key of Object.keys(total) as (keyof Counts)[]) total[key] += counts[key];
     }
     t.diagnostic(`SEED ${FIRST_SEED} to ${seed - 1}: ${JSON.stringify(total)}`);
+    if (!USES_DEFAULT_SEEDS) return;
     for (const [what, count] of Object.entries(total)) assert.ok(count > 0, what);
   });
 }

@@ -9,6 +9,7 @@ import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { requests } from '../../support/client/connection.ts';
 import { copySnapshot, EngineWorld, type EngineClient, type Outcome } from '../../support/engine/engine-world.ts';
 import * as sql from '../../support/engine/interleaving-sql.ts';
+import { FIRST_SEED } from '../../support/seeds.ts';
 
 const key = (digit: string): string => `key:${digit.repeat(64)}`;
 const [ANN, BOB] = [key('a'), key('b')];
@@ -292,7 +293,7 @@ test('followers load permissions from the log and snapshots, and admit only memb
 });
 
 test('a client with read permission cannot change the database, and one with write permission changes only rows', async () => {
-  const random = new SeededRandom(Number(process.env['SEED'] ?? 1));
+  const random = new SeededRandom(FIRST_SEED);
   const texts = [sql.change, sql.definition, sql.query, sql.returning, sql.setting];
   const others = [
     'BEGIN',

@@ -2,10 +2,10 @@
 
 import { test } from 'node:test';
 import { feedThroughKills } from '../../chaos/feed.ts';
-import { freshSeed } from '../../support/fresh-seed.ts';
+import { FIRST_SEED } from '../../support/seeds.ts';
 
 test('change feed consumers neither miss nor repeat events while leaders are killed', async t => {
-  const seed = freshSeed();
+  const seed = FIRST_SEED;
   t.diagnostic(`seed ${seed}`);
   t.diagnostic(JSON.stringify(await feedThroughKills(t, seed, 3)));
 });

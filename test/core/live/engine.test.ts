@@ -8,7 +8,7 @@ import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { ParameterTuple, valueType } from '../../../src/protocol/wire/index.ts';
 import { copySnapshot, EngineWorld, type EngineClient } from '../../support/engine/engine-world.ts';
-import { freshSeed } from '../../support/fresh-seed.ts';
+import { FIRST_SEED } from '../../support/seeds.ts';
 
 const FORMAT = { asArrays: true, integers: 'number', dates: false, blobs: 'bytes', booleans: false } as const;
 const MIB = 1024 * 1024;
@@ -117,7 +117,7 @@ const WORLDS = {
 
 for (const [where, create] of Object.entries(WORLDS)) {
   test(`live results equal fresh results under random writes and schema changes, ${where}`, async t => {
-    const seed = Number(process.env['SEED'] ?? freshSeed());
+    const seed = FIRST_SEED;
     const random = new SeededRandom(seed);
     const [world, client] = await start(t, SCHEMA, create());
     const watchers = QUERIES.map(sql => new Watcher(world, sql));

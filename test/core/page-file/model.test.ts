@@ -1,12 +1,10 @@
-/** Runs the page file model (`model.ts`). `SEED` sets the first seed, and `RUNS` their number. */
+/** Runs the page file model (`model.ts`). */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { messageOf } from '../../../src/base/lib/errors.ts';
 import { runModel, type Counts } from './model.ts';
-
-const FIRST_SEED = Number(process.env['SEED'] ?? 1);
-const RUNS = Number(process.env['RUNS'] ?? 12);
+import { seeds, USES_DEFAULT_SEEDS } from '../../support/seeds.ts';
 
 /** The default seeds must reach all of these, or the model has stopped testing them. */
 const EVENTS = [
@@ -32,12 +30,12 @@ const EVENTS = [
 
 test('the page file agrees with its model under faults and power failures', async t => {
   const counts: Counts = {};
-  for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
+  for (const seed of seeds(12)) {
     await runModel(seed, counts).catch((error: unknown) => {
-      throw new Error(`SEED=${seed} RUNS=1: ${messageOf(error)}`, { cause: error });
+      throw new Error(`SEED=${seed} SEEDS=1: ${messageOf(error)}`, { cause: error });
     });
   }
   t.diagnostic(JSON.stringify(counts));
   const missing = EVENTS.filter(event => counts[event] === undefined);
-  if (process.env['SEED'] === undefined) assert.deepEqual(missing, []);
+  if (USES_DEFAULT_SEEDS) assert.deepEqual(missing, []);
 });

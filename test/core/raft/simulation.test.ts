@@ -9,6 +9,7 @@ import { chaos, meeting } from './chaos.ts';
 import { SafetyError } from './checker.ts';
 import type { Mutation } from './cluster.ts';
 import { losingDisks } from './lost-disks.ts';
+import { seeds, USES_DEFAULT_SEEDS } from '../../support/seeds.ts';
 
 const SEEDS = 200;
 /** The number of seeds for slower runs. */
@@ -20,31 +21,32 @@ test('the Raft safety properties hold under faults, and the cluster recovers aft
   let committed = 0;
   let reads = 0;
   let changes = 0;
-  for (let seed = 1; seed <= SEEDS; seed++) {
+  for (const seed of seeds(SEEDS)) {
     const result = chaos({ seed });
     committed += result.committed;
     reads += result.reads;
     changes += result.finished;
   }
+  if (!USES_DEFAULT_SEEDS) return;
   // Checks that the runs made progress.
   assert.ok(committed > SEEDS * 50 && reads > SEEDS * 20 && changes > SEEDS, `${committed} ${reads} ${changes}`);
 });
 
 test("a member stays in its cluster when it receives another cluster's messages at a reused address", () => {
   let committed = 0;
-  for (let seed = 1; seed <= SEEDS; seed++) committed += meeting({ seed }).committed;
-  assert.ok(committed > SEEDS * 50, `${committed}`);
+  for (const seed of seeds(SEEDS)) committed += meeting({ seed }).committed;
+  if (USES_DEFAULT_SEEDS) assert.ok(committed > SEEDS * 50, `${committed}`);
 });
 
 test('voters that lose their disks or are restored from older copies rejoin without data loss', () => {
   let wiped = 0;
   let restored = 0;
-  for (let seed = 1; seed <= LONG_SEEDS; seed++) {
+  for (const seed of seeds(LONG_SEEDS)) {
     const result = losingDisks({ seed, hasIdentity: seed % 2 === 0 });
     wiped += result.wiped;
     restored += result.restored;
   }
-  assert.ok(wiped > LONG_SEEDS / 2 && restored > LONG_SEEDS / 4, `${wiped} ${restored}`);
+  if (USES_DEFAULT_SEEDS) assert.ok(wiped > LONG_SEEDS / 2 && restored > LONG_SEEDS / 4, `${wiped} ${restored}`);
 });
 
 test('the Raft simulation is deterministic for a given seed', () => {

@@ -5,10 +5,9 @@ import { test } from 'node:test';
 import { connect, type Client, type Transaction } from '../../../src/client/index.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
-import { freshSeed } from '../../support/fresh-seed.ts';
+import { FIRST_SEED } from '../../support/seeds.ts';
 import { ask } from '../../support/http/http.ts';
 
-const SEED = Number(process.env['SEED'] ?? freshSeed());
 const STEPS = 14;
 /** The database of each client. A client makes one call at a time, because it resends reads that are stuck behind others. */
 const DATABASES = ['first', 'first', 'first', 'first', 'first', 'zwölf'];
@@ -142,7 +141,7 @@ for (const [name, engine] of [
   ['on runners', { maxFastMs: 0, maxFastWriteMs: 0, maxStepMs: 0 }],
   ['when statements move to runners', { maxFastMs: 1, maxFastWriteMs: 1, maxStepMs: 0 }],
 ] as const) {
-  test(`statement statistics match the workload ${name} (SEED=${SEED})`, async t => {
+  test(`statement statistics match the workload ${name} (SEED=${FIRST_SEED})`, async t => {
     const cluster = await TestCluster.start(t, 1, {
       engine: { ...engine, busyTimeoutMs: 120_000 },
       http: { address: '127.0.0.1:0' },
@@ -159,7 +158,7 @@ for (const [name, engine] of [
     const workload = new Workload();
     await Promise.all(
       clients.map(async (db, worker) => {
-        const random = new SeededRandom(SEED + worker);
+        const random = new SeededRandom(FIRST_SEED + worker);
         for (let step = 0; step < STEPS; step++) await workload.step(random, db, DATABASES[worker]!, node.httpAddress!);
       }),
     );

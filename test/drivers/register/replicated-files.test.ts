@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import { clusterStatus } from '../../../src/client/cluster/index.ts';
 import { nodejsHost } from '../../../src/base/host/index.ts';
 import { completeLines, type Child, run } from '../../support/child.ts';
-import { freshSeed } from '../../support/fresh-seed.ts';
+import { FIRST_SEED } from '../../support/seeds.ts';
 import { ROOT } from '../../support/paths.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
@@ -17,7 +17,7 @@ import { IDLE, Machine } from './files-machine.ts';
 const LIMIT = 16 * 2 ** 20;
 
 test('random file operations behave as in plain node:fs, and each is committed before it returns', async t => {
-  const seed = Number(process.env['SEED'] ?? freshSeed());
+  const seed = FIRST_SEED;
   t.diagnostic(`SEED=${seed}`);
   const program = [
     path.join(ROOT, 'dist/test/drivers/register/random-files-process.js'),

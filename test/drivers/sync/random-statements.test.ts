@@ -8,7 +8,7 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import Database from '../../../src/drivers/sync/index.ts';
-import { freshSeed } from '../../support/fresh-seed.ts';
+import { FIRST_SEED } from '../../support/seeds.ts';
 import { freePort } from '../../support/ports.ts';
 import { nextStatement, SCHEMA } from '../../support/sync/statements.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
@@ -30,7 +30,7 @@ function outcomeOf(db: Database, sql: string, isScript: boolean): unknown {
   }
 }
 
-const seed = Number(process.env['SEED'] ?? freshSeed());
+const seed = FIRST_SEED;
 
 test(`random statements return the same results as SQLite (SEED=${seed})`, () => {
   const random = new SeededRandom(seed);

@@ -11,7 +11,7 @@ import { encodeConfiguration, type Configuration, type RaftEntry } from '../../.
 import { NumberedWrites, TestCluster, type Member } from '../../support/cluster/cluster.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { Connection, requests, words } from '../../support/client/connection.ts';
-import { freshSeed } from '../../support/fresh-seed.ts';
+import { FIRST_SEED } from '../../support/seeds.ts';
 import { peerMessage, STRANGER } from '../../support/faults/fuzzer.ts';
 
 /** A Raft connection that impersonates another member. */
@@ -120,7 +120,7 @@ test("a non-member can neither erase a node's data nor become its leader", async
     configuration,
   } as const;
   const vote = { kind: 'requestVote', term, candidate: stranger.id, lastIndex, lastTerm: term } as const;
-  const seed = Number(process.env['SEED'] ?? freshSeed());
+  const seed = FIRST_SEED;
   t.diagnostic(`SEED=${seed}`);
   const random = new SeededRandom(seed);
   const messages = [

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
-import { freshSeed } from '../fresh-seed.ts';
+import { FIRST_SEED } from '../seeds.ts';
 import { median } from '../median.ts';
 import { killOverAndOver } from './kill-cycle.ts';
 import { temporaryDirectory } from '../temporary.ts';
@@ -14,7 +14,7 @@ const TYPICAL_TIMES = 4;
 const LONGEST_TIMES = 3;
 
 export async function testKills(t: TestContext, kills: number): Promise<void> {
-  const seed = Number(process.env['SEED'] ?? freshSeed());
+  const seed = FIRST_SEED;
   t.diagnostic(`SEED=${seed}`);
   const report = await killOverAndOver(t, { directory: temporaryDirectory(t), kills, seed });
   const { startMs, emptyStartMs, acknowledged, refused, doubtful, found, inSnapshot, rows } = report;

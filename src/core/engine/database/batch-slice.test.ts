@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../../test/support/fast-check.ts';
 import { orderPagesForParts } from './batch-slice.ts';
 
 test('a multi-part transaction sends its pages in order, with page 1 last', () => {

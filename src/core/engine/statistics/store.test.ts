@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../../test/support/fast-check.ts';
 import type { Clock } from '../../../base/host/types.ts';
 import { MAX_ENTRIES, MAX_TEXT_BYTES, StatisticsStore } from './store.ts';
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../../test/support/fast-check.ts';
 import { DecodeError, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import type { AppendEntries, RaftEntry } from '../../raft/index.ts';
 import { damaged } from '../../../protocol/wire/arbitraries.test.helpers.ts';

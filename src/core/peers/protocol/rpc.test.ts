@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../../test/support/fast-check.ts';
 import { DecodeError } from '../../../base/lib/bytes.ts';
 import type { RaftEntry, InstallSnapshot, RaftMessage } from '../../raft/index.ts';
 import {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../../test/support/fast-check.ts';
 import { pack, unpack } from '../../../base/host/index.ts';
 import { DecodeError, ByteReader, ByteWriter } from '../../../base/lib/bytes.ts';
 import { decodeChunk, encodeChunk, type Chunk } from './chunk.ts';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { test } from 'node:test';
 import { framesEntry, headerPage, Model, Workload } from '../../../../test/support/archive/model.ts';
-import { freshSeed } from '../../../../test/support/fresh-seed.ts';
+import { FIRST_SEED } from '../../../../test/support/seeds.ts';
 import { nodejsHost, pack, unpack } from '../../../base/host/index.ts';
 import { DecodeError } from '../../../base/lib/bytes.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
@@ -56,7 +56,7 @@ async function applied(entries: readonly RaftEntry[]): Promise<Model> {
 }
 
 test('a merged archive object preserves every byte of every log entry', () => {
-  const random = new SeededRandom(freshSeed());
+  const random = new SeededRandom(FIRST_SEED);
   const page = new Uint8Array(4096).fill(3);
   const twice = framesEntry(9, 'twice', [
     [2, page],
@@ -77,7 +77,7 @@ test('a merged archive object preserves every byte of every log entry', () => {
 });
 
 test('applying combined log entries yields the same databases as applying the original entries', async t => {
-  const seed = freshSeed();
+  const seed = FIRST_SEED;
   t.diagnostic(`seed ${seed}`);
   const random = new SeededRandom(seed);
   for (let round = 0; round < 15; round++) {
@@ -167,7 +167,7 @@ test('detects corruption anywhere in a merged object, even if the checksums are 
 });
 
 test('the entries of one database can be decoded without decoding those of other databases', t => {
-  const seed = freshSeed();
+  const seed = FIRST_SEED;
   t.diagnostic(`seed ${seed}`);
   const entries = randomLog(new SeededRandom(seed), 200);
   const object = merged(entries);

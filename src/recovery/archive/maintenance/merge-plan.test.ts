@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import { fc } from '../../../../test/support/fast-check.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../archived-node.ts';
 import { buildChain, type LogObject } from '../read/chain.ts';
 import { planMerges, findReplacedObjects } from './merge-plan.ts';

@@ -1,0 +1,38 @@
+/** The kinds of simulation. `npm run sim` and `npm run search` run all that are listed here. */
+
+import { DEFAULT_HAPPENINGS, simulateCluster } from './cluster-simulation.ts';
+import { DEFAULT_FAULTS, simulateCoordination, simulateLive } from './coordination/simulation.ts';
+import { DEFAULT_ACCIDENTS, simulateHealth } from './health/simulation.ts';
+import { DEFAULT_LOSSES, simulateRecovery } from './recovery-simulation.ts';
+import { DEFAULT_STEPS, simulate } from './simulation.ts';
+import { DEFAULT_SUPERVISION_FAULTS, simulateSupervision } from './supervision/simulation.ts';
+import { DEFAULT_WITNESS_FAULTS, simulateWitness } from './witness/simulation.ts';
+
+interface RunResult {
+  readonly failure: Error | undefined;
+  readonly hash: string;
+  readonly counts: Readonly<Record<string, number>>;
+}
+
+export interface SimulationKind {
+  readonly run: (options: { readonly seed: number; readonly steps: number }) => Promise<RunResult>;
+  /** The default length of a run. */
+  readonly steps: number;
+  /** What a step is, in the plural. */
+  readonly description: string;
+}
+
+export const SIMULATIONS: Readonly<Record<string, SimulationKind>> = {
+  node: { run: simulate, steps: DEFAULT_STEPS, description: 'starts of a single node' },
+  cluster: { run: simulateCluster, steps: DEFAULT_HAPPENINGS, description: 'faults of a cluster' },
+  coordination: { run: simulateCoordination, steps: DEFAULT_FAULTS, description: 'faults amid once() and locks' },
+  health: { run: simulateHealth, steps: DEFAULT_ACCIDENTS, description: "operators' accidents" },
+  live: { run: simulateLive, steps: DEFAULT_FAULTS, description: 'faults amid notifications and live queries' },
+  recovery: { run: simulateRecovery, steps: DEFAULT_LOSSES, description: 'losses of all disks' },
+  supervision: {
+    run: simulateSupervision,
+    steps: DEFAULT_SUPERVISION_FAULTS,
+    description: 'faults under dqlite-node run',
+  },
+  witness: { run: simulateWitness, steps: DEFAULT_WITNESS_FAULTS, description: 'faults of two voters and a witness' },
+};
