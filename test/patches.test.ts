@@ -14,7 +14,7 @@ const STRESS = path.join(ROOT, 'dist/test/stress');
 test('the patches of all mutation tests apply', async t => {
   const files = readdirSync(STRESS).filter(file => /mutants.*\.test\.js$/.test(file));
   assert.ok(files.length > 10);
-  const env = { ...process.env, NODE_TEST_CONTEXT: undefined, SUMMARY_FILE: undefined };
+  const env = { ...process.env, NODE_TEST_CONTEXT: undefined };
   for (const file of files) {
     // This pattern matches no test.
     const args = ['--test-name-pattern=(?!)', path.join(STRESS, file)];

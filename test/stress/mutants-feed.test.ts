@@ -44,7 +44,7 @@ for (const { what, patch, foundBy } of MUTANTS) {
   test(`detects the injected bug: ${what}`, async t => {
     const file = path.join(patchedBuild(t, [patch]), 'dist/test', `${foundBy[0]}.test.js`);
     const args = ['--test-reporter=tap', `--test-name-pattern=${foundBy[1]}`, file];
-    const env = { ...process.env, NODE_TEST_CONTEXT: undefined, SUMMARY_FILE: undefined };
+    const env = { ...process.env, NODE_TEST_CONTEXT: undefined };
     const { stdout } = await run(t, process.execPath, args, { env });
     assert.match(stdout, /^not ok .*\n[^]*ERR_ASSERTION/m);
   });

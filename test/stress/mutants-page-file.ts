@@ -159,10 +159,6 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     '',
     'unresponsive maintenance',
   ],
-];
-
-/** These need many seeds or a cluster, so they run only with `ALL_MUTANTS=1`. */
-export const SLOW_MUTANTS: readonly Mutant[] = [
   ['the page file is truncated while a claim is open', SLOTS, 'if (this.#claims.size > 0)\n', 'if (false)\n', MODEL],
   [
     'a writer does not keep the pages that it links',

@@ -14,15 +14,12 @@ const RUN_MS = 3_600_000;
 
 assertPatchesApply(SHIPPING_MUTANTS.flatMap(({ edits }) => edits));
 
-for (const { what, edits, seed, failure, isDefault, onRunners } of SHIPPING_MUTANTS) {
-  const skip = isDefault !== true && process.env['ALL_MUTANTS'] === undefined;
-  test(`detects the injected bug: ${what}`, { skip }, async t => {
+for (const { what, edits, seed, failure, onRunners } of SHIPPING_MUTANTS) {
+  test(`detects the injected bug: ${what}`, async t => {
     const folder = patchedBuild(t, edits);
     const args = ['--kind', 'cluster', '--seed', seed, '--runs', MAX_RUNS, '--steps', STEPS, '--bail'].map(String);
     if (onRunners) args.push('--on-runners');
     const { stderr } = await run(t, process.execPath, [path.join(folder, 'dist/scripts/sim.js'), ...args], {
-      // The expected failure must not be counted in the summary of the whole run.
-      env: { ...process.env, SUMMARY_FILE: undefined },
       deadlineMs: RUN_MS,
     });
     t.diagnostic(stderr.split('\n')[0]!);

@@ -10,8 +10,6 @@ export interface SimulatedMutant {
   readonly edits: readonly Patch[];
   /** A seed at which the search begins. It only saves time: other seeds find the bug too. */
   readonly seed: number;
-  /** The others are planted only with ALL_MUTANTS=1, because each search can take a minute. */
-  readonly isDefault?: true;
   /** The bug is in code that only runs when statements move to other threads. */
   readonly onRunners?: true;
   /** What the simulation must report. */
@@ -62,14 +60,12 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
     what: 'a lock holder is answered from uncommitted pages',
     edits: [IGNORES_PAGES],
     seed: 1,
-    isDefault: true,
     failure: VIOLATION,
   },
   {
     what: 'a read skips the lock barrier',
     edits: [SKIPS_BARRIER],
     seed: 1,
-    isDefault: true,
     failure: /Violation: .* while the holder of the lock wrote/,
   },
   { what: 'a shadow connection accepts any rows', edits: [IGNORES_ROWS], seed: 1, failure: VIOLATION },
@@ -77,7 +73,6 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
     what: 'pages are built on a node that believes it leads, and the leader does not check their base',
     edits: [TRUSTS_OWN_NODE, ACCEPTS_ANY_BASE, NEVER_SHIPS_AGAIN],
     seed: 76,
-    isDefault: true,
     failure: VIOLATION,
   },
   {
@@ -102,7 +97,6 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
       },
     ],
     seed: 25,
-    isDefault: true,
     onRunners: true,
     failure: /gave up: TypeError/,
   },
@@ -136,7 +130,6 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
     what: 'a follower uses a wrong base of a page delta without verifying the result',
     edits: [{ file: 'core/peers/protocol/deltas', find: 'crc32(data) !== checksum', replace: 'false' }],
     seed: 2,
-    isDefault: true,
     failure: VIOLATION,
   },
   {

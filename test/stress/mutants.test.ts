@@ -42,8 +42,7 @@ for (const mutant of [HARMLESS, ...MUTANTS]) {
     writeFileSync(path.join(folder, `src/${file}.js`), patched({ ...mutant, file }));
     const isMissed = await succeeds(['--test', ...UNIT_TESTS.map(name => `src/core/raft/${name}.test.js`)], folder);
     const isMissedByChaos =
-      (isMissed || process.env['ALL_MUTANTS'] !== undefined) &&
-      (await succeeds(['test/core/raft/run-seeds.js', '1', String(SEEDS), '1'], folder));
+      isMissed && (await succeeds(['test/core/raft/run-seeds.js', '1', String(SEEDS), '1'], folder));
     t.diagnostic(`${isMissed ? 'not ' : ''}found by tests, ${isMissedByChaos ? 'not ' : 'perhaps '}by simulation`);
     assert.equal(isMissed && isMissedByChaos, mutant === HARMLESS);
   });

@@ -1,7 +1,7 @@
 /** A copy of the compiled project with a few changes: planted bugs, or limits that no option sets. */
 
 import assert from 'node:assert/strict';
-import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { cpSync, linkSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { ROOT } from '../paths.ts';
 import { temporaryDirectory, type Scope } from '../temporary.ts';
@@ -33,15 +33,39 @@ export function assertPatchesApply(patches: readonly Patch[]): void {
   for (const patch of patches) patched(patch);
 }
 
-/** Returns the root of the copy, or the project's root if there are no patches. */
+/** The files that the patched builds of this process share. `dist` may be on another file system, or be rebuilt. */
+let sharedCopy: string | undefined;
+
+function copyBuild(): string {
+  const copy = temporaryDirectory({ after: work => process.once('exit', () => void work()) });
+  const filter = (file: string): boolean => !/\.(?:map|d\.ts)$/.test(file);
+  for (const name of ['src', 'require', 'test', 'scripts']) {
+    cpSync(path.join(ROOT, 'dist', name), path.join(copy, name), { recursive: true, filter });
+  }
+  return copy;
+}
+
+function linkTree(from: string, to: string): void {
+  mkdirSync(to);
+  for (const entry of readdirSync(from, { withFileTypes: true })) {
+    const link = entry.isDirectory() ? linkTree : linkSync;
+    link(path.join(from, entry.name), path.join(to, entry.name));
+  }
+}
+
+/** Returns the root of the copy, or the project's root if there are no patches. Its files are hard links: do not edit them. */
 export function patchedBuild(scope: Scope, patches: readonly Patch[]): string {
   if (patches.length === 0) return ROOT;
   const root = temporaryDirectory(scope);
-  const filter = (file: string): boolean => !/\.(?:map|d\.ts)$/.test(file);
-  for (const name of ['dist/src', 'dist/require', 'dist/test', 'dist/scripts']) {
-    cpSync(path.join(ROOT, name), path.join(root, name), { recursive: true, filter });
+  sharedCopy ??= copyBuild();
+  linkTree(sharedCopy, path.join(root, 'dist'));
+  for (const name of ['node_modules', 'package.json', 'src', 'test', 'scripts']) {
+    symlinkSync(path.join(ROOT, name), path.join(root, name));
   }
-  for (const name of ['node_modules', 'package.json', 'src']) symlinkSync(path.join(ROOT, name), path.join(root, name));
-  for (const patch of patches) writeFileSync(fileOf(root, patch), patched(patch, root));
+  for (const patch of patches) {
+    const text = patched(patch, root);
+    rmSync(fileOf(root, patch));
+    writeFileSync(fileOf(root, patch), text);
+  }
   return root;
 }
