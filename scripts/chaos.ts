@@ -8,6 +8,7 @@ import os from 'node:os';
 import path from 'node:path';
 import { choiceOption, numberOption } from '../src/cli/usage.ts';
 import { endWithOutside, inNamespaces, isInside, namespacesMissing } from '../test/chaos/namespaces.ts';
+import { LAST_RELEASE, releaseOf, RELEASES } from '../test/support/builds/earlier-versions.ts';
 import { freshSeed } from '../test/support/seeds.ts';
 import { orUsage, scriptArguments } from './options.ts';
 
@@ -18,10 +19,11 @@ what clients were told, and that the cluster mends itself: kills, lost power, pa
 directories, new addresses, partitions. In the end all nodes are lost for good, and come back from their archive.
 
   --seconds N      how long (default 600)
-  --seed N         chooses what happens (default: from the clock). Real time decides how it meets the work of the nodes, so
+  --seed N         chooses what happens (default: SEED, or random). Real time decides how it meets the work of the nodes, so
                    the same seed gives a similar run, not the same one
   --nodes N        how many (default 5)
-  --mixed          one node runs an earlier release (needs at least 4 nodes)
+  --mixed          one node runs the last release (needs at least 4 nodes)
+  --release X.Y.Z  like --mixed, with this release
   --c-member       an additional machine runs C dqlite (needs at most 5 nodes, and gcc, libdqlite-dev and sqlite3)
   --supervisor     instead runs an application under "dqlite-node run" on three machines, and kills, pauses and partitions
                    its supervisor, the application or both
@@ -35,13 +37,25 @@ directories, new addresses, partitions. In the end all nodes are lost for good, 
 const TEXT = { type: 'string' } as const;
 const FLAG = { type: 'boolean' } as const;
 const flags = { mixed: FLAG, 'c-member': FLAG, supervisor: FLAG, 'lose-writes': FLAG, leases: FLAG } as const;
-const options = { seconds: TEXT, seed: TEXT, nodes: TEXT, witness: TEXT, fault: TEXT, ...flags } as const;
+const options = {
+  seconds: TEXT,
+  seed: TEXT,
+  nodes: TEXT,
+  witness: TEXT,
+  fault: TEXT,
+  release: TEXT,
+  ...flags,
+} as const;
 const { values } = scriptArguments(options, USAGE);
 const seconds = orUsage(USAGE, () => numberOption('seconds', values.seconds, [1, 1_000_000])) ?? 600;
 const seed = orUsage(USAGE, () => numberOption('seed', values.seed, [0, 2 ** 32])) ?? freshSeed();
-const isMixed = values.mixed === true;
+const VERSIONS = RELEASES.map(({ version }) => version);
+const mixedVersion = values.release ?? (values.mixed === true ? LAST_RELEASE.version : undefined);
+const release = orUsage(USAGE, () =>
+  mixedVersion === undefined ? undefined : releaseOf(choiceOption('release', mixedVersion, VERSIONS)),
+);
 const hasCMember = values['c-member'] === true;
-const nodes = orUsage(USAGE, () => numberOption('nodes', values.nodes, [isMixed ? 4 : 3, hasCMember ? 5 : 9])) ?? 5;
+const nodes = orUsage(USAGE, () => numberOption('nodes', values.nodes, [release ? 4 : 3, hasCMember ? 5 : 9])) ?? 5;
 const store = orUsage(USAGE, () =>
   values.witness === undefined ? undefined : choiceOption('witness', values.witness, ['s3', 'directory'] as const),
 );
@@ -79,7 +93,7 @@ async function inside(): Promise<void> {
       ? new (isSupervised ? PairApplicationChaos : PairChaos)(scope, { ...common, store, leases, only })
       : isSupervised
         ? new SupervisedChaos(scope, { ...common, only })
-        : new Chaos(scope, { ...common, nodes, isMixed, hasCMember, losesWrites: values['lose-writes'] === true });
+        : new Chaos(scope, { ...common, nodes, release, hasCMember, losesWrites: values['lose-writes'] === true });
   console.log(`seed ${seed}`);
   let failure: unknown;
   try {
@@ -90,7 +104,7 @@ async function inside(): Promise<void> {
   for (const [what, count] of Object.entries(chaos.counts)) console.log(`${String(count).padStart(8)} ${what}`);
   if (failure !== undefined) {
     console.error(failure);
-    const versions = `${isMixed ? ' --mixed' : ''}${hasCMember ? ' --c-member' : ''}`;
+    const versions = `${release ? ` --release ${release.version}` : ''}${hasCMember ? ' --c-member' : ''}`;
     const pair = store === undefined ? '' : ` --witness ${store}${leases ? ' --leases' : ''}`;
     const faults = only ? ` --fault '${only.source}'` : '';
     const kind = isSupervised ? `--supervisor${pair}` : pair.trim() || `--nodes ${nodes}${versions}`;

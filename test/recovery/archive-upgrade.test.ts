@@ -11,7 +11,7 @@ import { createSecret, createClientHost, nodejsHost } from '../../src/base/host/
 import { Node } from '../../src/node/index.ts';
 import { listMoments, openPast } from '../../src/recovery/point-in-time/index.ts';
 import { Child, run, type Finished } from '../support/child.ts';
-import { mainOf, releaseFolder, RELEASES } from '../support/builds/earlier-versions.ts';
+import { mainOf, releaseFolder, releaseOf } from '../support/builds/earlier-versions.ts';
 import { freePort } from '../support/ports.ts';
 import { shiftedHost } from '../support/faults/shifted-clock.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -28,7 +28,7 @@ class Cluster {
   /** The clock of the nodes of this version. */
   readonly host = shiftedHost();
   readonly #t: TestContext;
-  readonly #main = mainOf(releaseFolder(RELEASES[2]));
+  readonly #main = mainOf(releaseFolder(releaseOf('0.3.0')));
   readonly #stops = new Map<number, () => Promise<unknown>>();
   #db: Promise<Client> | undefined = undefined;
   rows = 0;

@@ -6,8 +6,10 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { namespacesMissing } from '../chaos/namespaces.ts';
 import { run, type Finished } from '../support/child.ts';
+import { fullTest } from '../support/gate.ts';
 import { ROOT } from '../support/paths.ts';
 import type { Scope } from '../support/temporary.ts';
+import { FIRST_SEED } from '../support/seeds.ts';
 
 const RUN_MS = 300_000;
 const EACH_FAULT_ONCE = ['--seconds', '1', '--seed', '0'];
@@ -15,18 +17,25 @@ const skip = namespacesMissing() ?? false;
 
 function chaos(scope: Scope, ...args: string[]): Promise<Finished> {
   const script = path.join(ROOT, 'dist/scripts/chaos.js');
-  return run(scope, process.execPath, [script, ...args], { deadlineMs: RUN_MS });
+  return run(scope, process.execPath, [script, ...args], {
+    env: { ...process.env, SEED: String(FIRST_SEED) },
+    deadlineMs: RUN_MS,
+  });
 }
 
-test('a cluster recovers from random faults and keeps all acknowledged writes', { skip }, async t => {
-  const { code, stdout, stderr } = await chaos(t, '--seconds', '25', '--mixed');
-  t.diagnostic(stdout);
-  assert.equal(code, 0, `${stdout}${stderr}`);
-  assert.match(stdout, /^ *\d+ channels$/m);
-});
+test(
+  'a cluster with a member of the last release survives random faults and keeps all acknowledged writes',
+  { skip },
+  async t => {
+    const { code, stdout, stderr } = await chaos(t, '--seconds', '25', '--mixed');
+    t.diagnostic(stdout);
+    assert.equal(code, 0, `${stdout}${stderr}`);
+    assert.match(stdout, /^ *\d+ channels$/m);
+  },
+);
 
-test('multiplexing and page deltas work with members that run the previous release and C dqlite', { skip }, async t => {
-  const { code, stdout, stderr } = await chaos(t, '--seconds', '8', '--mixed', '--c-member');
+fullTest('multiplexing and page deltas work with members that run version 0.5.0 and C dqlite', { skip }, async t => {
+  const { code, stdout, stderr } = await chaos(t, '--seconds', '8', '--release', '0.5.0', '--c-member');
   t.diagnostic(stdout);
   assert.equal(code, 0, `${stdout}${stderr}`);
   assert.match(stdout, /^ *\d+ channels$/m);
@@ -34,27 +43,35 @@ test('multiplexing and page deltas work with members that run the previous relea
   assert.match(stdout, /^ *\d+ comparisons with the C member$/m);
 });
 
-test('a supervised application fails over, and its old instances are fenced', { skip }, async t => {
+fullTest('a supervised application fails over, and its old instances are fenced', { skip }, async t => {
   const { code, stdout, stderr } = await chaos(t, '--seconds', '8', '--supervisor');
   t.diagnostic(stdout);
   assert.equal(code, 0, `${stdout}${stderr}`);
 });
 
-test('two machines with a shared witness directory fail over, and wait when failover is unsafe', { skip }, async t => {
-  const faults = '^(leader killed|follower loses power|both down|share unmounted on one side)';
-  const { code, stdout, stderr } = await chaos(t, ...EACH_FAULT_ONCE, '--witness', 'directory', '--fault', faults);
-  t.diagnostic(stdout);
-  assert.equal(code, 0, `${stdout}${stderr}`);
-});
+fullTest(
+  'two machines with a shared witness directory fail over, and wait when failover is unsafe',
+  { skip },
+  async t => {
+    const faults = '^(leader killed|follower loses power|both down|share unmounted on one side)';
+    const { code, stdout, stderr } = await chaos(t, ...EACH_FAULT_ONCE, '--witness', 'directory', '--fault', faults);
+    t.diagnostic(stdout);
+    assert.equal(code, 0, `${stdout}${stderr}`);
+  },
+);
 
-test('an application on two machines with SeaweedFS restarts only if its own machine is lost', { skip }, async t => {
-  const faults = ['--fault', '^(active machine|standby) killed'];
-  const { code, stdout, stderr } = await chaos(t, ...EACH_FAULT_ONCE, '--witness', 's3', '--supervisor', ...faults);
-  t.diagnostic(stdout);
-  assert.equal(code, 0, `${stdout}${stderr}`);
-});
+fullTest(
+  'an application on two machines with SeaweedFS restarts only if its own machine is lost',
+  { skip },
+  async t => {
+    const faults = ['--fault', '^(active machine|standby) killed'];
+    const { code, stdout, stderr } = await chaos(t, ...EACH_FAULT_ONCE, '--witness', 's3', '--supervisor', ...faults);
+    t.diagnostic(stdout);
+    assert.equal(code, 0, `${stdout}${stderr}`);
+  },
+);
 
-test('the chaos test detects lost writes', { skip }, async t => {
+fullTest('the chaos test detects lost writes', { skip }, async t => {
   const { code, stdout, stderr } = await chaos(t, '--seconds', '1', '--nodes', '3', '--lose-writes');
   assert.equal(code, 1, `${stdout}${stderr}`);
   // A read misses a row, or a new write takes the position of a lost one, whichever comes first.

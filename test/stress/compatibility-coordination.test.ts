@@ -6,13 +6,13 @@ import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { connect, type Client } from '../../src/client/index.ts';
 import { Node } from '../../src/node/index.ts';
-import { releaseFolder, RELEASES } from '../support/builds/earlier-versions.ts';
+import { releaseFolder, releaseOf } from '../support/builds/earlier-versions.ts';
 import { ask } from '../support/http/http.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
-const folder = releaseFolder(RELEASES.find(({ version }) => version === '0.3.0')!);
+const folder = releaseFolder(releaseOf('0.3.0'));
 const load = (part: string): Promise<unknown> =>
   import(pathToFileURL(path.join(folder, 'dist/src', part, 'index.js')).href);
 const { connect: connectEarlier } = (await load('client')) as { readonly connect: typeof connect };

@@ -15,7 +15,15 @@ import { Connection } from '../support/client/connection.ts';
 import { DATABASES, fill, fork, FORKS, readContent, type Content } from '../support/cluster/content.ts';
 import { PAGED_MAIN, rootFileWritten } from '../support/cluster/root-files.ts';
 import { Child } from '../support/child.ts';
-import { mainOf, releaseFolder, RELEASES, type Release } from '../support/builds/earlier-versions.ts';
+import {
+  LAST_RELEASE,
+  mainOf,
+  releaseFolder,
+  RELEASES,
+  releasesSince,
+  type Release,
+} from '../support/builds/earlier-versions.ts';
+import { IS_GATE } from '../support/gate.ts';
 import { MAIN } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -32,6 +40,8 @@ interface State {
   readonly end: End;
   /** The first version that can do this. */
   readonly since?: Release['version'];
+  /** The gate tests every state with the last release, and this state also with these, so that it opens every format. */
+  readonly inGate?: readonly Release['version'][];
   /** Options of both versions. */
   readonly args?: (folder: string) => readonly string[];
   /** Databases in addition to those of `fill`. */
@@ -65,6 +75,7 @@ const STATES: readonly State[] = [
   {
     name: 'snapshots, and a log that continues from the last one',
     end: 'SIGKILL',
+    inGate: RELEASES.map(({ version }) => version),
     args: () => ['--snapshot-threshold', '100', '--snapshot-trailing', '20'],
     write: address => stages(address, 4),
     last: async (_, directory) => {
@@ -159,6 +170,7 @@ const STATES: readonly State[] = [
     name: 'a page file, and a log that continues from its root file',
     end: 'SIGKILL',
     since: '0.5.0',
+    inGate: ['0.5.0'],
     databases: ['big.db'],
     write: async address => {
       await stages(address, 1);
@@ -185,6 +197,7 @@ const STATES: readonly State[] = [
     name: 'an archive',
     end: 'SIGKILL',
     since: '0.3.0',
+    inGate: ['0.3.0', '0.4.0', '0.5.0'],
     args: folder => ['--archive', path.join(folder, 'archive')],
     write: address => stages(address, 2),
     last: verifyArchive,
@@ -269,8 +282,20 @@ async function contents(address: string, databases: readonly string[]): Promise<
 
 for (const release of RELEASES) {
   const { version } = release;
-  for (const { name, end, since = version, args = () => [], databases = [], write, last, check } of STATES) {
-    if (since > version) continue;
+  const testsAllStates = !IS_GATE || release === LAST_RELEASE;
+  for (const {
+    name,
+    end,
+    since = version,
+    inGate = [],
+    args = () => [],
+    databases = [],
+    write,
+    last,
+    check,
+  } of STATES) {
+    if (!releasesSince(since).includes(release)) continue;
+    if (!testsAllStates && !inGate.includes(version)) continue;
     test(`a node opens data written by version ${version}: ${name}`, async t => {
       const folder = temporaryDirectory(t);
       writeFileSync(path.join(folder, 'cluster.secret'), createSecret(), { mode: 0o600 });
@@ -306,6 +331,8 @@ for (const release of RELEASES) {
       await node.end('SIGTERM');
     });
   }
+
+  if (!testsAllStates) continue;
 
   test(`a node opens data that version ${version} left when it was killed during a large transaction`, async t => {
     const address = `127.0.0.1:${await freePort()}`;

@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { administer } from '../../src/client/index.ts';
-import { mainOf, releaseFolder, RELEASES } from '../support/builds/earlier-versions.ts';
+import { mainOf, releaseFolder, releaseOf } from '../support/builds/earlier-versions.ts';
 import { Child } from '../support/child.ts';
 import { Connection } from '../support/client/connection.ts';
 import { fill, fork, FORKS, readAll, readContent, type Content } from '../support/cluster/content.ts';
@@ -44,7 +44,7 @@ async function stop(child: Child): Promise<void> {
   assert.equal((await child.end(DEADLINE_MS)).code, 0, child.stderr);
 }
 
-for (const release of RELEASES.slice(2, 4)) {
+for (const release of [releaseOf('0.3.0'), releaseOf('0.4.0')]) {
   for (const [log, args] of [
     ['a compacted log', SHORT_LOG],
     ['a log from the first entry', SNAPSHOTS],
@@ -81,7 +81,7 @@ for (const release of RELEASES.slice(2, 4)) {
 }
 
 test('version 0.4.0 refuses a log with a fork, and starts after a clean stop', async t => {
-  const old = mainOf(releaseFolder(RELEASES[3]));
+  const old = mainOf(releaseFolder(releaseOf('0.4.0')));
   const where = await place(t);
   const forks = (): Promise<Content[]> => Promise.all(FORKS.map(name => readContent(where.address, name)));
   const current = await start(t, MAIN, where, '--id', '1');
@@ -99,7 +99,7 @@ test('version 0.4.0 refuses a log with a fork, and starts after a clean stop', a
 });
 
 test('a member with version 0.4.0 gets a snapshot from a root file, and keeps its limits until it is upgraded', async t => {
-  const old = mainOf(releaseFolder(RELEASES[3]));
+  const old = mainOf(releaseFolder(releaseOf('0.4.0')));
   const places = [await place(t), await place(t), await place(t)] as const;
   const servers = places.map(({ address }) => address);
   const args = (i: number): string[] => ['--id', `${i + 1}`, ...SHORT_LOG, ...(i === 0 ? [] : ['--join', servers[0]!])];

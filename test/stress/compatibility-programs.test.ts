@@ -3,8 +3,15 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
 import { test } from 'node:test';
-import { releaseFolder, RELEASES, type Release } from '../support/builds/earlier-versions.ts';
+import {
+  LAST_RELEASE,
+  releaseFolder,
+  RELEASES,
+  releasesSince,
+  type Release,
+} from '../support/builds/earlier-versions.ts';
 import { run } from '../support/child.ts';
+import { IS_GATE } from '../support/gate.ts';
 import { ROOT } from '../support/paths.ts';
 import { play, type Guide } from '../support/docs/play.ts';
 import { blocksOf } from '../support/docs/readme.ts';
@@ -36,9 +43,10 @@ const GUIDES: Readonly<Record<Release['version'], Guides>> = {
   '0.6.0': { documents: ['README.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
   '0.7.0': { documents: ['README.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
   '0.8.0': { documents: ['README.md', 'docs/quick-start.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
+  '0.9.1': { documents: ['README.md', 'docs/quick-start.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
 };
 
-for (const release of RELEASES) {
+for (const release of IS_GATE ? [LAST_RELEASE] : RELEASES) {
   const { version } = release;
   test(`the examples in the guides of version ${version} still work`, t => {
     const { documents, ...guide } = GUIDES[version];
@@ -48,7 +56,7 @@ for (const release of RELEASES) {
   });
 }
 
-for (const release of RELEASES.slice(1)) {
+for (const release of IS_GATE ? [LAST_RELEASE] : releasesSince('0.2.0')) {
   test(`programs for version ${release.version} with embedded nodes and HTTPS servers still work`, async t => {
     const env = { ...process.env, GUIDES: releaseFolder(release) };
     const file = path.join(ROOT, 'dist/test/docs/programs.test.js');

@@ -7,7 +7,8 @@ import { after, test } from 'node:test';
 import { apiReference } from '../../scripts/api.ts';
 import { run } from '../support/child.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
-import { mainOf, releaseFolder, RELEASES } from '../support/builds/earlier-versions.ts';
+import { LAST_RELEASE, mainOf, releaseFolder, RELEASES, releasesSince } from '../support/builds/earlier-versions.ts';
+import { IS_GATE } from '../support/gate.ts';
 import { ROOT } from '../support/paths.ts';
 
 const commandLine = new CommandLine({ after });
@@ -51,7 +52,7 @@ function has(all: ReadonlyMap<string, Declared>, name: string, member: string): 
   return declared !== undefined && (declared.members.has(member) || declared.parents.some(up => has(all, up, member)));
 }
 
-for (const release of RELEASES) {
+for (const release of IS_GATE ? [LAST_RELEASE] : RELEASES) {
   const { version } = release;
 
   test(`every API declaration of version ${version} still exists`, () => {
@@ -87,10 +88,10 @@ for (const release of RELEASES) {
     assert.deepEqual(refused, []);
   });
 
+  if (!releasesSince('0.2.0').includes(release)) continue;
   const routes = path.join('docs', 'openapi.yaml');
-  test(`every HTTP route of version ${version} still exists`, t => {
+  test(`every HTTP route of version ${version} still exists`, () => {
     const folder = releaseFolder(release);
-    if (!existsSync(path.join(folder, routes))) return t.skip('it has no HTTP');
     const now = readFileSync(path.join(ROOT, routes), 'utf8');
     const before = readFileSync(path.join(folder, routes), 'utf8').match(/^ {2}\/.*$/gm) ?? [];
     assert.ok(before.length > 3);

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { administer, connect } from '../../../src/client/index.ts';
 import { Connection } from '../../support/client/connection.ts';
-import { releaseFolder, RELEASES } from '../../support/builds/earlier-versions.ts';
+import { releaseFolder, releaseOf } from '../../support/builds/earlier-versions.ts';
 import { JoiningNode } from '../../support/cluster/joining.ts';
 import { ROOT } from '../../support/paths.ts';
 import { freePorts } from '../../support/ports.ts';
@@ -13,7 +13,7 @@ import { SyncClient } from '../../support/sync/client.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
 
-const VERSIONS = { 'this version': ROOT, '0.3.0': releaseFolder(RELEASES[2]) };
+const VERSIONS = { 'this version': ROOT, '0.3.0': releaseFolder(releaseOf('0.3.0')) };
 /** A deposed leader that receives no messages steps down after 15 times this latency. */
 const LATENCY_MS = 2000;
 const INSERT = 'INSERT INTO t (v) VALUES (?)';

@@ -1,18 +1,26 @@
-/** A rolling upgrade from version 0.1.0 to this version, while clients of both versions write. */
+/** Rolling upgrades from the first and the last release, while clients of both versions write. */
 
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { test } from 'node:test';
+import { test, type TestContext } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { administer, connect, type Client } from '../../../src/client/index.ts';
 import { clusterStatus, type ClusterStatus } from '../../../src/client/cluster/index.ts';
 import { createSecret, createClientHost, nodejsHost } from '../../../src/base/host/index.ts';
 import { Child } from '../../support/child.ts';
+import { witnessIs } from '../../support/cluster/witness.ts';
 import { MAIN } from '../../support/paths.ts';
 import { freePort } from '../../support/ports.ts';
 import { temporaryDirectory, type Scope } from '../../support/temporary.ts';
-import { mainOf, version010, versionWithoutRights } from '../../support/builds/earlier-versions.ts';
+import {
+  LAST_RELEASE,
+  mainOf,
+  releaseFolder,
+  releaseOf,
+  version010,
+  versionWithoutRights,
+} from '../../support/builds/earlier-versions.ts';
 import { until } from '../../support/wait.ts';
 
 const DEADLINE_MS = 60_000;
@@ -42,6 +50,11 @@ class Member {
   async stop(): Promise<void> {
     this.#child!.signal('SIGTERM');
     assert.deepEqual(await this.#child!.end(DEADLINE_MS), { code: 0, signal: null }, this.#child!.stderr);
+  }
+
+  async kill(): Promise<void> {
+    this.#child!.signal('SIGKILL');
+    await this.#child!.end(DEADLINE_MS);
   }
 }
 
@@ -81,56 +94,109 @@ class Writer {
   }
 }
 
-test('a rolling upgrade from version 0.1.0 works under load, and 0.1.0 can rejoin with a new directory', async t => {
-  const old = version010();
-  if (old === undefined) return t.skip('this copy of the repository does not have the commit of version 0.1.0');
-  const oldMain = mainOf(old);
-  const addresses = [await freePort(), await freePort(), await freePort()].map(port => `127.0.0.1:${port}`);
-  const members = addresses.map(address => new Member(t, address));
-  const oldArgs = (i: number): string[] => ['--id', String(i + 1), ...(i === 0 ? [] : ['--join', addresses[0]!])];
-  const admin = administer({ servers: addresses, acquireTimeoutMs: DEADLINE_MS });
-  const whole = (): Promise<void> =>
-    until(
-      async () => {
-        const servers = await admin.servers();
-        return servers.length === 3 && servers.every(({ role }) => role === 'voter');
-      },
-      'three voters',
-      DEADLINE_MS,
-    );
-  for (const [i, member] of members.entries()) await member.start(oldMain, ...oldArgs(i));
-  await whole();
-
+/** Starts a client of each version. `more` waits for further writes of both, and `stop` checks them all. */
+async function startWriters(t: TestContext, addresses: string[], old: string) {
   const options = { servers: addresses, database: 'x.db', acquireTimeoutMs: DEADLINE_MS };
   const oldPackage = (await import(pathToFileURL(path.join(old, 'dist/src/client/index.js')).href)) as {
     connect: typeof connect;
   };
   const clients = await Promise.all([connect(options), oldPackage.connect(options)]);
   t.after(() => Promise.all(clients.map(client => client.close({ timeoutMs: 100 }))));
-  await clients[0].exec('CREATE TABLE written (writer TEXT, number INTEGER)');
-  const writers = clients.map((client, i) => new Writer(client, i === 0 ? 'this version' : 'version 0.1.0'));
+  await clients[0].exec('DROP TABLE IF EXISTS written; CREATE TABLE written (writer TEXT, number INTEGER)');
+  const writers = clients.map((client, i) => new Writer(client, i === 0 ? 'this version' : 'the earlier version'));
   const more = async (): Promise<void> => {
     const wanted = writers.map(({ count }) => count + WRITES);
     const isDone = (): boolean => writers.every(({ count, errors }, i) => count >= wanted[i]! || errors.length > 0);
     await until(isDone, 'both clients write on', DEADLINE_MS);
   };
+  const stop = async (): Promise<void> => {
+    for (const writer of writers) await writer.stop();
+  };
+  return { more, stop };
+}
 
-  await more();
-  for (const [i, member] of members.entries()) {
-    for (const args of [oldArgs(i), ['--join', addresses.join(',')]]) {
-      await member.stop();
-      await more();
-      await member.start(MAIN, ...args);
-      await whole();
-      await more();
+for (const release of [releaseOf('0.1.0'), LAST_RELEASE]) {
+  test(`a rolling upgrade from version ${release.version} works under load, and a member can be downgraded`, async t => {
+    const old = releaseFolder(release);
+    const oldMain = mainOf(old);
+    const addresses = [await freePort(), await freePort(), await freePort()].map(port => `127.0.0.1:${port}`);
+    const members = addresses.map(address => new Member(t, address));
+    const oldArgs = (i: number): string[] => ['--id', String(i + 1), ...(i === 0 ? [] : ['--join', addresses[0]!])];
+    const admin = administer({ servers: addresses, acquireTimeoutMs: DEADLINE_MS });
+    const whole = (): Promise<void> =>
+      until(
+        async () => {
+          const servers = await admin.servers();
+          return servers.length === 3 && servers.every(({ role }) => role === 'voter');
+        },
+        'three voters',
+        DEADLINE_MS,
+      );
+    for (const [i, member] of members.entries()) await member.start(oldMain, ...oldArgs(i));
+    await whole();
+
+    const { more, stop } = await startWriters(t, addresses, old);
+
+    await more();
+    for (const [i, member] of members.entries()) {
+      for (const args of [oldArgs(i), ['--join', addresses.join(',')]]) {
+        await member.stop();
+        await more();
+        await member.start(MAIN, ...args);
+        await whole();
+        await more();
+      }
     }
-  }
-  // Downgrade, as after an unrelated problem with the new version.
-  await members[2]!.stop();
-  await members[2]!.start(oldMain, ...oldArgs(2));
-  await members[1]!.stop();
-  await more();
-  for (const writer of writers) await writer.stop();
+    // Downgrade, as after an unrelated problem with the new version.
+    await members[2]!.stop();
+    await members[2]!.start(oldMain, ...oldArgs(2));
+    await members[1]!.stop();
+    await more();
+    await stop();
+  });
+}
+
+test('two voters with a witness are upgraded from the last release under load, and each version takes over from the other', async t => {
+  const old = releaseFolder(LAST_RELEASE);
+  const addresses = [await freePort(), await freePort()].map(port => `127.0.0.1:${port}`);
+  const [first, second] = addresses.map(address => new Member(t, address)) as [Member, Member];
+  const args = ['--join', addresses.join(), '--witness', temporaryDirectory(t)];
+  for (const member of [first, second]) await member.start(mainOf(old), ...args);
+  const admin = administer({ servers: addresses, acquireTimeoutMs: DEADLINE_MS });
+  await admin.found();
+  await witnessIs(addresses, 'protected');
+
+  const upgrade = async (member: Member): Promise<void> => {
+    const { more, stop } = await startWriters(t, addresses, old);
+    await more();
+    await member.stop();
+    await more();
+    await member.start(MAIN, ...args);
+    await witnessIs(addresses, 'protected');
+    await more();
+    await stop();
+  };
+  const crashAsLeader = async (member: Member, main: string): Promise<void> => {
+    const { id } = (await admin.servers()).find(({ address }) => address === member.address)!;
+    if ((await admin.leader()).id !== id) await admin.transfer(id);
+    await witnessIs(addresses, 'protected');
+    await member.kill();
+    await using db = await connect({ servers: addresses, database: 'crashes.db', acquireTimeoutMs: DEADLINE_MS });
+    await db.exec('CREATE TABLE IF NOT EXISTS crashed (address)');
+    await db.sql`INSERT INTO crashed VALUES (${member.address})`;
+    await member.start(main, ...args);
+    await witnessIs(addresses, 'protected');
+  };
+
+  await upgrade(first);
+  await crashAsLeader(first, MAIN);
+  await crashAsLeader(second, mainOf(old));
+  await upgrade(second);
+  await using db = await connect({ servers: addresses, database: 'crashes.db' });
+  assert.deepEqual(
+    await db.sql`SELECT address FROM crashed`,
+    addresses.map(address => ({ address })),
+  );
 });
 
 test('with a member that cannot enforce permissions, enabling them fails or status reports the risk', async t => {

@@ -5,26 +5,38 @@ import { existsSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync }
 import path from 'node:path';
 import { MAIN, ROOT } from '../paths.ts';
 
-/** The versions whose data and programs must keep working. Add a line for each version with a new disk format. */
+/** The versions whose data and programs must keep working, oldest first: each with a new format, and the last release. */
 export const RELEASES = [
   { version: '0.1.0', commit: 'adc27ab' },
   { version: '0.2.0', commit: '8b4047f' },
   { version: '0.3.0', commit: 'df62f85' },
   { version: '0.4.0', commit: '4270cb84' },
   { version: '0.5.0', commit: 'f79e0fcb' },
-  { version: '0.6.0', commit: '3ede93de' },
+  { version: '0.6.0', commit: 'a1a1ef68' },
   { version: '0.7.0', commit: 'f01433e9' },
   { version: '0.8.0', commit: 'bca6b291' },
+  { version: '0.9.1', commit: 'ffe4da09' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
+
+export const LAST_RELEASE: Release = RELEASES.at(-1)!;
+
+export function releaseOf(version: Release['version']): Release {
+  return RELEASES.find(release => release.version === version)!;
+}
+
+/** Returns this release and the later ones. Versions cannot be compared as strings: "0.10.0" sorts before "0.9.1". */
+export function releasesSince(version: Release['version']): readonly Release[] {
+  return RELEASES.slice(RELEASES.indexOf(releaseOf(version)));
+}
 
 /** The last commit without client permissions. */
 const WITHOUT_RIGHTS = 'cb29a02';
 const CONSOLE_SCRIPT = 'scripts/console.ts';
 const COMPILED = path.join(ROOT, 'dist/earlier-versions');
 
-export const version010 = (): string | undefined => versionAt(RELEASES[0].commit);
+export const version010 = (): string | undefined => versionAt(releaseOf('0.1.0').commit);
 export const versionWithoutRights = (): string | undefined => versionAt(WITHOUT_RIGHTS);
 
 /** Returns the directory of a compiled release, including its documentation. */

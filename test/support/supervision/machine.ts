@@ -38,6 +38,8 @@ export interface MachineSetting {
 
 /** What one supervisor does differently. */
 export interface Launch {
+  /** The command line of another version. */
+  readonly main?: string;
   /** Replaces the `args` of the machine. */
   readonly args?: readonly string[];
   /** Replaces `--replicate app.db`. */
@@ -94,7 +96,7 @@ export class SupervisedMachine {
     const { args = this.#setting.args, databases = ['--replicate', 'app.db'], wrapper = [] } = changes;
     const { name, directory, port, env, prefix = [] } = this.#setting;
     const [program, ...words] = [
-      ...[...prefix, process.execPath, MAIN, 'run', '--address', this.address],
+      ...[...prefix, process.execPath, changes.main ?? MAIN, 'run', '--address', this.address],
       ...['--join', all.map(({ address }) => address).join(), '--listen', this.listen, '--to', `127.0.0.1:${port + 2}`],
       ...[...databases, '--health', this.health, '--http', this.http, ...args, '--', ...wrapper, ...COUNTER],
     ];
