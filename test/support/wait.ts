@@ -3,7 +3,7 @@
 /** Generous: a test that waits this long has failed, even on a heavily loaded machine. */
 export const DEADLINE_MS: number = 60_000;
 
-const POLL_MS = 1;
+const MAX_POLL_MS = 500;
 
 /** Awaits a promise, or fails at the deadline with an error that names what was expected. */
 export async function within<T>(promise: Promise<T>, what: string, deadlineMs: number = DEADLINE_MS): Promise<T> {
@@ -26,10 +26,15 @@ export async function until(
   deadlineMs: number = DEADLINE_MS,
 ): Promise<void> {
   const late = new Error(`not within ${deadlineMs} ms: ${what}`);
-  const endMs = performance.now() + deadlineMs;
-  while (!(await isSo())) {
-    if (performance.now() > endMs) throw late;
-    await new Promise(resolve => setTimeout(resolve, POLL_MS));
+  const startMs = performance.now();
+  for (;;) {
+    const checkStartMs = performance.now();
+    if (await isSo()) return;
+    const nowMs = performance.now();
+    if (nowMs - startMs > deadlineMs) throw late;
+    // An expensive check, such as a command, must not take the CPU from the processes that it waits for.
+    const pauseMs = Math.min(10 * (nowMs - checkStartMs), (nowMs - startMs) / 4, MAX_POLL_MS);
+    await new Promise(resolve => setTimeout(resolve, pauseMs));
   }
 }
 
