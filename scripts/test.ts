@@ -1,52 +1,49 @@
 /**
- * Runs the compiled tests of one suite, names its slowest files and prints the counts as its last line.
- *
- *   unit     quick, with something of everything that this project does
- *   system   the other files that need no other program: clusters, processes, long simulations
- *   interop  against real peers: test/interop
- *   stress   the long versions: test/stress
- *
- * Further arguments choose files by a part of their path; with `unit` also those of `system`. SUMMARY_FILE, if set, gets the
- * counts appended, and before them a line "# file: test" for each test that failed.
+ * Runs the compiled tests of one suite (`test/suites.ts`) from one queue, and prints the counts as its last line. If
+ * SUMMARY_FILE is set, it appends a line "# file: test: error" for each failure, and then the counts.
  */
 
-import { appendFileSync, readdirSync } from 'node:fs';
-import path from 'node:path';
-import { run, type TestsStream } from 'node:test';
-import { fileURLToPath } from 'node:url';
-import { scriptArguments } from './options.ts';
+import { appendFileSync } from 'node:fs';
+import { numberOption, UsageError } from '../src/cli/usage.ts';
+import { orUsage, scriptArguments } from './options.ts';
+import { longestFirst, recordDurations } from './test/durations.ts';
+import { Journal } from './test/journal.ts';
+import { killTestsOnExit, runTestProcess, testFileArguments } from './test/process.ts';
 import { Progress } from './test/progress.ts';
-import { byLength, suiteOf } from './test/suites.ts';
+import { runQueue } from './test/queue.ts';
+import { failUnlistedSkips } from './test/skips.ts';
+import { filesOf, timeLimitSeconds } from './test/suites.ts';
 
-const USAGE = `npm test -- [part of a file name]...
-npm run system -- [part of a file name]...
-npm run interop -- [part of a file name]...
-npm run stress -- [part of a file name]...
+const USAGE = `npm test -- [options] [part of a path]...
+npm run system -- [options] [part of a path]...
+npm run interop -- [options] [part of a path]...
+npm run stress -- [options] [part of a path]...
 
-Runs the files of tests whose paths have one of these parts, all of the suite if there are none. npm test finds the files of
-npm run system too, if it is given a part.
+Runs the suite's test files, or those whose paths contain one of the parts. With a part, npm test also searches the system
+suite.
 
-FILE_TIMEOUT_MS=N is how long a file may take (default 600000). KEEP_TEMPORARY=1 keeps the folders that tests make.`;
+  --limit-seconds N    the time limit of each file (default 600, or 3600 in the stress suite)
+  --strict             fail on a skip that scripts/test/skips.ts does not list
+  --resume FILE        record the files that pass in FILE, and do not run those that it already lists
+  --record-durations   update scripts/test/durations.json, by which the longest files start first
 
-const ROOT = fileURLToPath(new URL('../..', import.meta.url));
-/** For two cores: many test files wait for other processes, the disk or an election. */
-const CONCURRENCY = 3;
-/** A file that takes longer is considered hung, either in a test or because a test has leaked a handle. */
-const FILE_TIMEOUT_MS = Number(process.env['FILE_TIMEOUT_MS'] ?? 600_000);
+SEED=N selects the first seed of randomized tests (default 1), and SEEDS=N the number of seeds. KEEP_TEMPORARY=1 keeps the
+temporary directories.`;
 
-function testFiles(suite: string, filters: readonly string[]): string[] {
-  const sources = ['src', 'test'].flatMap(folder =>
-    readdirSync(path.join(ROOT, folder), { recursive: true, encoding: 'utf8' }).map(file => path.join(folder, file)),
-  );
-  return sources
-    .filter(file => file.endsWith('.test.ts') && !file.includes('node_modules'))
-    .filter(file => {
-      const own = suiteOf(file);
-      return own === suite || (suite === 'unit' && own === 'system' && filters.length > 0);
-    })
-    .filter(file => filters.length === 0 || filters.some(filter => file.includes(filter)))
-    .sort(byLength)
-    .map(file => path.join(ROOT, 'dist', file.replace(/\.ts$/, '.js')));
+const SLOWEST_SHOWN = 8;
+const OPTIONS = {
+  'limit-seconds': { type: 'string' },
+  strict: { type: 'boolean' },
+  resume: { type: 'string' },
+  'record-durations': { type: 'boolean' },
+} as const;
+
+function selectFiles(suite: string, filters: readonly string[]): string[] {
+  if (filters.length === 0) return filesOf(suite);
+  const candidates = suite === 'unit' ? [...filesOf('unit'), ...filesOf('system')] : filesOf(suite);
+  const unmatched = filters.find(filter => !candidates.some(file => file.includes(filter)));
+  if (unmatched !== undefined) throw new UsageError(`no test file in the ${suite} suite matches "${unmatched}"`);
+  return candidates.filter(file => filters.some(filter => file.includes(filter)));
 }
 
 function summarize(line: string): void {
@@ -54,51 +51,49 @@ function summarize(line: string): void {
   if (file !== undefined) appendFileSync(file, `${line}\n`);
 }
 
-let passed = 0;
-let failed = 0;
-let skipped = 0;
-
-function count(events: TestsStream): void {
-  events.on('test:pass', ({ skip, todo, details }) => {
-    if (details.type === 'suite') return;
-    if (skip !== undefined || todo !== undefined) skipped++;
-    else passed++;
-  });
-  events.on('test:fail', ({ name, file, details }) => {
-    if (details.type === 'suite') return;
-    failed++;
-    const { cause } = details.error as Error;
-    const [reason] = (cause instanceof Error ? cause.message : String(cause)).split('\n');
-    summarize(`# ${path.relative(path.join(ROOT, 'dist'), file ?? '')}: ${name}: ${reason}`);
-  });
-}
-
-const { positionals } = scriptArguments({}, USAGE, true);
+const { values, positionals } = scriptArguments(OPTIONS, USAGE, true);
 const [suite = 'unit', ...filters] = positionals;
-const files = testFiles(suite, filters);
-if (files.length === 0) {
-  console.error(`no tests in suite "${suite}"${filters.length > 0 ? ` match ${filters.join(', ')}` : ''}`);
-  failed = 1;
-} else {
-  const timeout = suite === 'stress' ? Infinity : FILE_TIMEOUT_MS;
-  const progress = new Progress(files.length, path.join(ROOT, 'dist'), filters.length > 0);
-  const waiting = files.values();
-  // One run per file, because a run reports events in file order, so a slow file would delay the later ones.
-  const worker = async (): Promise<void> => {
-    for (const file of waiting) {
-      const events = run({ files: [file], timeout });
-      progress.watch(file, events);
-      count(events);
-      await new Promise(resolve => events.once('end', resolve).resume());
-    }
-  };
-  await Promise.all(Array.from({ length: CONCURRENCY }, worker));
-  progress.close();
-  process.on('exit', () => {
-    if (filters.length === 0) console.log(`slowest files: ${progress.slowest()}`);
-    for (const line of progress.hung(FILE_TIMEOUT_MS)) console.log(line);
-  });
+const limitSeconds = orUsage(USAGE, () => numberOption('limit-seconds', values['limit-seconds'], [1, 1_000_000]));
+const selected = orUsage(USAGE, () => selectFiles(suite, filters));
+const journal = values.resume === undefined ? undefined : new Journal(values.resume);
+
+const env = suite === 'gate' ? { GATE: '1' } : {};
+const total = { passed: 0, failed: 0, skipped: 0 };
+const resumed = selected.flatMap(file => journal?.get(file) ?? []);
+for (const { passed, skipped } of resumed) {
+  total.passed += passed;
+  total.skipped += skipped;
 }
-process.on('exit', () => console.log(`${passed} passed, ${failed} failed, ${skipped} skipped`));
-summarize(`${passed} ${failed} ${skipped}`);
-if (failed > 0) process.exitCode = 1;
+if (resumed.length > 0) console.log(`resuming: ${resumed.length} of ${selected.length} files have already passed`);
+
+const files = longestFirst(selected.filter(file => journal?.get(file) === undefined));
+const progress = new Progress(files.length, filters.length > 0);
+const durations = new Map<string, number>();
+
+async function runFile(file: string): Promise<void> {
+  progress.begin(file);
+  const limitMs = 1000 * (limitSeconds ?? timeLimitSeconds(file, suite));
+  let result = await runTestProcess({ args: testFileArguments(file), env, limitMs });
+  if (values.strict === true) result = failUnlistedSkips(file, result);
+  progress.end(file, result);
+  const { passed, failures, skips, seconds } = result;
+  total.passed += passed;
+  total.failed += failures.length;
+  total.skipped += skips.length;
+  durations.set(file, seconds);
+  for (const { name, detail } of failures) summarize(`# ${file}: ${name}: ${detail.split('\n')[0]}`);
+  if (failures.length === 0) journal?.add(file, { passed, skipped: skips.length });
+}
+
+killTestsOnExit();
+await runQueue(files, runFile);
+progress.close();
+
+if (values['record-durations'] === true) recordDurations(durations);
+if (durations.size > SLOWEST_SHOWN) {
+  const slowest = [...durations].toSorted(([, a], [, b]) => b - a).slice(0, SLOWEST_SHOWN);
+  console.log(`slowest files: ${slowest.map(([file, seconds]) => `${file} ${seconds.toFixed(1)} s`).join(', ')}`);
+}
+console.log(`${total.passed} passed, ${total.failed} failed, ${total.skipped} skipped`);
+summarize(`${total.passed} ${total.failed} ${total.skipped}`);
+if (total.failed > 0) process.exitCode = 1;

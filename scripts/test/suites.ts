@@ -1,8 +1,18 @@
-/** Assigns test files to suites, and decides which start first. Paths are relative to the repository root. */
+/**
+ * Assigns test files to suites. Paths are relative to the repository root. Each file is in one of the first four:
+ *
+ *   unit     quick, with a sample of everything
+ *   system   the other files that need no other program: clusters, processes, long simulations
+ *   interop  against other software: test/interop
+ *   stress   long runs, mutation tests and earlier releases: test/stress
+ *   gate     what `.ci/run` runs
+ *   full     all files, for `.ci/run --full`
+ */
 
+import { readdirSync } from 'node:fs';
 import path from 'node:path';
-
-type Suite = 'unit' | 'system' | 'interop' | 'stress';
+import { UsageError } from '../../src/cli/usage.ts';
+import { ROOT } from '../../test/support/paths.ts';
 
 /** `npm test` runs the tests in `src` and these. Every other test belongs to `system`, so new directories cannot slow it down. */
 const QUICK = [
@@ -46,35 +56,78 @@ const SLOW = [
   'src/base/simulation/host',
 ];
 
-/** These take longest. They start first, so that no core is idle at the end. */
-const LONG = [
-  'test/differential/',
-  'test/core/durability/',
-  'test/docs/readme',
-  'test/drivers/sync/starts',
-  'test/core/raft/simulation',
-  'test/core/raft/search',
-  'test/cli/',
-  'test/node/cluster/',
-  'test/simulation/',
-  'src/core/log/',
+/** The gate omits these, which need a browser, S3 servers, Prometheus or the packages in test/interop/clients. */
+const INTEROP_NOT_IN_GATE = [
+  'test/interop/archive-s3.',
+  'test/interop/bundle.',
+  'test/interop/console',
+  'test/interop/drizzle.',
+  'test/interop/fastify.',
+  'test/interop/frameworks.',
+  'test/interop/knex-rebuild.',
+  'test/interop/kysely.',
+  'test/interop/libsql.',
+  'test/interop/live-example.',
+  'test/interop/orms.',
+  'test/interop/prisma.',
+  'test/interop/prometheus.',
+  'test/interop/register-libsql.',
+  'test/interop/runtimes.',
+  'test/interop/test-runners.',
+  'test/interop/traces.',
+  'test/interop/witness.',
 ];
 
-const isIn = (file: string, places: readonly string[]): boolean => placeOf(file, places) !== undefined;
+/** The gate runs these files of `stress`, some only in part (test/support/gate.ts). */
+const STRESS_IN_GATE = [
+  'test/stress/chaos.',
+  'test/stress/compatibility-data.',
+  'test/stress/compatibility-programs.',
+  'test/stress/compatibility-surface.',
+  'test/stress/package.',
+];
 
-function placeOf(file: string, places: readonly string[]): number | undefined {
-  const position = places.findIndex(place => file.startsWith(path.normalize(place)));
-  return position === -1 ? undefined : position;
-}
+const LIMIT_SECONDS = 600;
+const STRESS_LIMIT_SECONDS = 3600;
 
-export function suiteOf(file: string): Suite {
+const isIn = (file: string, prefixes: readonly string[]): boolean => prefixes.some(prefix => file.startsWith(prefix));
+
+function suiteOf(file: string): string {
   if (isIn(file, ['test/interop/'])) return 'interop';
   if (isIn(file, ['test/stress/'])) return 'stress';
   return isIn(file, ['src/', ...QUICK]) && !isIn(file, SLOW) ? 'unit' : 'system';
 }
 
-/** Sorts files in start order. */
-export function byLength(a: string, b: string): number {
-  const [first, second] = [a, b].map(file => placeOf(file, LONG) ?? LONG.length) as [number, number];
-  return first - second || (a < b ? -1 : 1);
+function isInGate(file: string): boolean {
+  return suiteOf(file) === 'stress' ? isIn(file, STRESS_IN_GATE) : !isIn(file, INTEROP_NOT_IN_GATE);
+}
+
+function testFilesIn(directory: string): string[] {
+  return readdirSync(path.join(ROOT, directory), { withFileTypes: true }).flatMap(entry => {
+    const file = `${directory}/${entry.name}`;
+    // It holds other projects, in which tests create and remove directories.
+    if (file === 'test/interop/clients') return [];
+    if (entry.isDirectory()) return testFilesIn(file);
+    return file.endsWith('.test.ts') ? [file] : [];
+  });
+}
+
+/** Throws if a list above is outdated, because a renamed file would otherwise leave the gate unnoticed. */
+export function allTestFiles(): string[] {
+  const files = ['src', 'test'].flatMap(testFilesIn).sort();
+  const prefixes = [...QUICK, ...SLOW, ...INTEROP_NOT_IN_GATE, ...STRESS_IN_GATE];
+  const unused = prefixes.find(prefix => !files.some(file => file.startsWith(prefix)));
+  if (unused !== undefined) throw new Error(`scripts/test/suites.ts lists "${unused}", which matches no test file`);
+  return files;
+}
+
+export function filesOf(suite: string): string[] {
+  if (suite === 'full') return allTestFiles();
+  const files = allTestFiles().filter(file => (suite === 'gate' ? isInGate(file) : suiteOf(file) === suite));
+  if (files.length === 0) throw new UsageError(`unknown suite "${suite}"`);
+  return files;
+}
+
+export function timeLimitSeconds(file: string, suite?: string): number {
+  return suiteOf(file) === 'stress' && suite !== 'gate' ? STRESS_LIMIT_SECONDS : LIMIT_SECONDS;
 }

@@ -146,7 +146,7 @@ test('three nodes survive a killed leader, and a node stops gracefully on the me
 
 test(
   'renames and deletions wait for another process that has the file open',
-  { skip: process.platform !== 'win32' },
+  { skip: process.platform !== 'win32' && 'requires Windows' },
   async t => {
     const { files } = nodejsHost();
     const [from, to] = ['from', 'to'].map(name => path.join(temporaryDirectory(t), name)) as [string, string];
