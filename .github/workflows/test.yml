@@ -1,16 +1,21 @@
-# The full suites need Linux and other programs, and run from .ci/run. This runs the portable tests on each system.
+# The full suites need Linux and other programs, and run from .ci/run. This runs the portable tests on each system,
+# and a nightly search on fresh seeds.
 name: test
 
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: '17 2 * * *'
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 jobs:
   test:
+    if: github.event_name != 'schedule'
     strategy:
       fail-fast: false
       matrix:
@@ -34,3 +39,24 @@ jobs:
       - name: Run the quick suite
         if: ${{ !cancelled() }}
         run: npm test
+
+  search:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: latest
+          cache: npm
+      - run: npm ci
+      - run: npm run search -- --minutes 60
+      - name: Keep the failures
+        if: ${{ !success() }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: search-failures
+          path: search-failures

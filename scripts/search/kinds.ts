@@ -1,0 +1,72 @@
+/** What the search runs: the simulations, the differential test, the property tests, and all other seeded tests. */
+
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { ROUTES } from '../../test/differential/routes.ts';
+import { SIMULATIONS } from '../../test/simulation/kinds.ts';
+import { ROOT } from '../../test/support/paths.ts';
+import { describeFailures, runTestProcess, testFileArguments, type ProcessResult } from '../test/process.ts';
+import { filesOf, timeLimitSeconds } from '../test/suites.ts';
+import { SEEDS_PER_BATCH, type Batch, type BatchResult, type Failure, type SearchKind } from './search.ts';
+
+const SIMULATE = fileURLToPath(new URL('simulate.js', import.meta.url));
+/** A process runs seeds for this long, because its first ones are slow until V8 has optimized the code. */
+const SIMULATION_BATCH_MS = 45_000;
+const SIMULATION_LIMIT_MS = 300_000;
+const DIFFERENTIAL = 'test/differential/differential.test.ts';
+const DIFFERENTIAL_SEEDS = 8;
+
+function failureOf(label: string, result: ProcessResult, command: string): Failure | undefined {
+  const [first] = result.failures;
+  if (first === undefined) return undefined;
+  return { command, summary: `${first.name}: ${first.detail.split('\n')[0]}`, log: describeFailures(label, result) };
+}
+
+function simulationKind(name: string): SearchKind {
+  const run = async ({ seed, shareMs }: Batch): Promise<BatchResult> => {
+    const args = [SIMULATE, name, seed, SEEDS_PER_BATCH, Math.min(shareMs, SIMULATION_BATCH_MS)].map(String);
+    const result = await runTestProcess({ args, limitMs: SIMULATION_LIMIT_MS });
+    const command = `npm run sim -- --kind ${name} --seed ${seed + result.passed}`;
+    return { passed: result.passed, failure: failureOf(name, result, command) };
+  };
+  return { name, unit: 'seeds', weight: 1, run };
+}
+
+async function runFile(file: string, env: Readonly<Record<string, string>>): Promise<BatchResult> {
+  const limitMs = 1000 * timeLimitSeconds(file);
+  // An inherited SEEDS would make the run differ from the printed command.
+  const result = await runTestProcess({ args: testFileArguments(file), env: { SEEDS: '', ...env }, limitMs });
+  const variables = Object.entries(env).map(([name, value]) => `${name}=${value}`);
+  const failure = failureOf(file, result, `${variables.join(' ')} npm test -- ${file}`);
+  return { passed: failure === undefined ? 1 : 0, failure };
+}
+
+function differentialKind(): SearchKind {
+  const routes = Object.keys(ROUTES);
+  const run = async ({ seed, turn }: Batch): Promise<BatchResult> => {
+    const env = { SEED: String(seed), SEEDS: String(DIFFERENTIAL_SEEDS), ROUTE: routes[turn % routes.length]! };
+    const { passed, failure } = await runFile(DIFFERENTIAL, env);
+    return { passed: passed * DIFFERENTIAL_SEEDS, failure };
+  };
+  return { name: 'differential', unit: 'seeds', weight: 1.5, run };
+}
+
+/** Runs the test files that import `module` in rotation. */
+function importersKind(name: string, module: string, weight: number): SearchKind {
+  const files = [...filesOf('unit'), ...filesOf('system')].filter(
+    file => file !== DIFFERENTIAL && readFileSync(path.join(ROOT, file), 'utf8').includes(`/${module}';`),
+  );
+  const run = ({ seed, turn }: Batch): Promise<BatchResult> =>
+    runFile(files[turn % files.length]!, { SEED: String(seed) });
+  return { name, unit: 'files', weight, run };
+}
+
+export function searchKinds(): SearchKind[] {
+  return [
+    importersKind('randomized', 'support/seeds.ts', 2),
+    differentialKind(),
+    ...Object.keys(SIMULATIONS).map(simulationKind),
+    importersKind('property', 'support/fast-check.ts', 0.5),
+  ];
+}

@@ -1,0 +1,119 @@
+/** The test runner and the search report every way in which a test can fail. */
+
+import assert from 'node:assert/strict';
+import { readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { test } from 'node:test';
+import { pathToFileURL } from 'node:url';
+import { Search, type SearchKind } from '../scripts/search/search.ts';
+import { runTestProcess, testFileArguments } from '../scripts/test/process.ts';
+import { failUnlistedSkips } from '../scripts/test/skips.ts';
+import { patchedBuild } from './support/builds/patched-build.ts';
+import { run } from './support/child.ts';
+import { ROOT } from './support/paths.ts';
+import { isAlive } from './support/supervision/machine.ts';
+import { temporaryDirectory, type Scope } from './support/temporary.ts';
+import { DEADLINE_MS, until } from './support/wait.ts';
+
+function runSource(scope: Scope, source: string, { limitMs = DEADLINE_MS, env = {} } = {}) {
+  const file = path.join(temporaryDirectory(scope), 'case.mjs');
+  writeFileSync(file, `import { after, describe, test } from 'node:test';\n${source}`);
+  return runTestProcess({ args: testFileArguments(file), env, limitMs });
+}
+
+test('counts each test once, also after output without a line break', async t => {
+  const source = `test('a', () => { process.stdout.write('text'); });
+    describe('suite', () => { test('b', () => {}); test('c', () => { throw new Error('wrong'); }); });`;
+  const { passed, failures, output } = await runSource(t, source);
+  assert.deepEqual([passed, failures.map(({ name }) => name), output], [2, ['c'], 'text']);
+  assert.match(failures[0]!.detail, /^Error: wrong/);
+});
+
+const FAILURES = {
+  'throws while loading': "throw new Error('wrong');",
+  'fails in its last hook': "test('a', () => {}); after(() => { throw new Error('wrong'); });",
+  'throws after its tests': "test('a', () => { setTimeout(() => { throw new Error('wrong'); }, 10); });",
+  'is killed': "test('a', () => { process.kill(process.pid, 'SIGKILL'); });",
+  'exits with 0 during a test': "test('a', () => process.exit(0));",
+  'awaits a promise that never settles': "test('a', () => new Promise(() => {}));",
+};
+
+for (const [what, source] of Object.entries(FAILURES)) {
+  test(`a file fails if it ${what}`, async t => {
+    assert.notDeepEqual((await runSource(t, source)).failures, []);
+  });
+}
+
+test('the time limit ends an endless loop and a leaked timer', async t => {
+  for (const body of ['for (;;);', 'setInterval(() => {}, 1000);']) {
+    const source = `process.on('SIGTERM', () => {}); test('a', () => { ${body} });`;
+    const { failures } = await runSource(t, source, { limitMs: 1000 });
+    assert.match(failures[0]!.detail, /^killed at the time limit of 1 s/);
+  }
+});
+
+test('kills the processes that a file leaves behind', { skip: process.platform !== 'linux' }, async t => {
+  const source = `import { spawn } from 'node:child_process';
+    test('a', t => { const child = spawn('sleep', ['600'], { stdio: 'ignore' }); child.unref(); t.diagnostic(String(child.pid)); });`;
+  const pid = Number((await runSource(t, source)).diagnostics[0]);
+  assert.ok(pid > 0);
+  await until(() => !isAlive(pid), 'the process is killed');
+});
+
+test('a skip is a failure unless its file and reason are listed', async t => {
+  const source = `test('listed', { skip: 'requires Windows' }, () => {});
+    test('at run time', t => t.skip('no browser'));
+    test('todo', { todo: true }, () => {});
+    describe('suite', { skip: true }, () => test('inner', () => {}));
+    test('not skipped', { skip: false }, () => {});`;
+  const result = await runSource(t, source);
+  const failedIn = (file: string) => failUnlistedSkips(file, result).failures.map(({ name }) => name);
+  assert.deepEqual(failedIn('test/node/cluster/portable.test.ts'), ['at run time', 'todo', 'suite']);
+  assert.deepEqual(failedIn('test/other.test.ts'), ['listed', 'at run time', 'todo', 'suite']);
+});
+
+test('property tests draw the same values in each run, and other values for another SEED', async t => {
+  const source = `import { fc } from '${pathToFileURL(path.join(ROOT, 'dist/test/support/fast-check.js')).href}';
+    test('a', t => fc.assert(fc.property(fc.nat(), n => t.diagnostic(String(n)))));`;
+  const values = async (SEED: string) => (await runSource(t, source, { env: { SEED } })).diagnostics;
+  const byDefault = await values('');
+  assert.deepEqual(await values(''), byDefault);
+  assert.notDeepEqual(await values('2'), byDefault);
+});
+
+test('a resumed run repeats only the files that have not passed', async t => {
+  const root = patchedBuild(t, [{ file: 'base/lib/version', find: 'VERSION = ', replace: "VERSION = 'x' + " }]);
+  const journal = path.join(temporaryDirectory(t), 'journal');
+  const args = [path.join(root, 'dist/scripts/test.js'), 'unit', '--resume', journal, 'lib/version', 'lib/small-bytes'];
+  const first = await run(t, process.execPath, args);
+  const second = await run(t, process.execPath, args);
+  assert.deepEqual([first.code, second.code], [1, 1]);
+  assert.match(first.stdout, /small-bytes/);
+  assert.doesNotMatch(second.stdout, /small-bytes/);
+  const totals = /^[1-9]\d* passed, 1 failed, 0 skipped$/m;
+  assert.equal(totals.exec(second.stdout)![0], totals.exec(first.stdout)![0]);
+});
+
+test('the search continues after a failure, and gives each batch new seeds', async () => {
+  const failure = { command: 'command', summary: 'summary', log: 'log' };
+  const kind: SearchKind = { name: 'a', unit: 'seeds', weight: 1, run: async () => ({ passed: 1, failure }) };
+  const failedSeeds: number[] = [];
+  const onFailure = (_failure: unknown, _kind: string, seed: number): void => void failedSeeds.push(seed);
+  const search = new Search([kind], { firstSeed: 7, durationMs: 300, jobs: 2, onFailure });
+  await search.run();
+  assert.ok(failedSeeds.length > 2);
+  assert.equal(new Set(failedSeeds).size, search.tallies[0]!.failed);
+});
+
+test('the search finds a planted bug, keeps it, and prints a command that reproduces it', async t => {
+  const find = 'export class Raft {';
+  const root = patchedBuild(t, [{ file: 'core/raft/raft', find, replace: `${find} bug = plantedBug;` }]);
+  const script = (name: string, args: string) =>
+    run(t, process.execPath, [path.join(root, `dist/scripts/${name}.js`), ...args.split(' ')]);
+  const { code, stdout } = await script('search', '--minutes 0 --kind node');
+  assert.equal(code, 1);
+  assert.match(stdout, /^node \(seeds\) +0 +1 /m);
+  const [, args, log] = /reproduce: npm run sim -- (.*)\n {2}log: (.*)/.exec(stdout)!;
+  assert.match(readFileSync(path.join(root, log!), 'utf8'), /plantedBug/);
+  assert.match((await script('sim', args!)).stderr, /plantedBug/);
+});
