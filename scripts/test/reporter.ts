@@ -22,6 +22,7 @@ function translate({ type, data }: NodeEvent): TestEvent | undefined {
 /** The totals that `node:test` reports as diagnostics. */
 const TOTAL = /^(?:tests|suites|pass|fail|cancelled|skipped|todo|duration_ms) [\d.]+$/;
 
+// oxlint-disable-next-line import/no-default-export -- `--test-reporter` loads the default export
 export default async function* reporter(source: AsyncIterable<NodeEvent>): AsyncGenerator<string> {
   for await (const nodeEvent of source) {
     const event = translate(nodeEvent);
