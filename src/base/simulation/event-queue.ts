@@ -1,18 +1,48 @@
 /** Events ordered by time, and for the same time in the order in which they were added. A binary heap. */
 
-export interface QueuedEvent {
+import type { Timer } from '../host/types.ts';
+
+/** A smaller heap is not worth compacting. */
+const MIN_COMPACTION_SIZE = 64;
+
+export class QueuedEvent implements Timer {
   readonly timeMs: number;
   readonly sequence: number;
   /** Undefined if the event was cancelled. */
   run: (() => void) | undefined;
+
+  constructor(timeMs: number, sequence: number, run: () => void) {
+    this.timeMs = timeMs;
+    this.sequence = sequence;
+    this.run = run;
+  }
+
+  cancel(): void {
+    this.run = undefined;
+  }
 }
 
 export class EventQueue {
-  readonly #heap: QueuedEvent[] = [];
+  #heap: QueuedEvent[] = [];
   #sequence = 0;
+  #compactionSize = MIN_COMPACTION_SIZE;
 
   add(timeMs: number, run: () => void): QueuedEvent {
-    const event: QueuedEvent = { timeMs, sequence: this.#sequence++, run };
+    if (this.#heap.length >= this.#compactionSize) this.#compact();
+    const event = new QueuedEvent(timeMs, this.#sequence++, run);
+    this.#insert(event);
+    return event;
+  }
+
+  /** Most timeouts are cancelled long before they are due, and would make up nearly all of the heap. */
+  #compact(): void {
+    const events = this.#heap;
+    this.#heap = [];
+    for (const event of events) if (event.run !== undefined) this.#insert(event);
+    this.#compactionSize = Math.max(MIN_COMPACTION_SIZE, 2 * this.#heap.length);
+  }
+
+  #insert(event: QueuedEvent): void {
     const heap = this.#heap;
     let position = heap.length;
     while (position > 0) {
@@ -22,7 +52,6 @@ export class EventQueue {
       position = parent;
     }
     heap[position] = event;
-    return event;
   }
 
   /** Returns the next event that was not cancelled. */

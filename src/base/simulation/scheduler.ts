@@ -12,6 +12,7 @@ import { EventQueue } from './event-queue.ts';
 
 /** A run that takes more simulated time than this is considered stuck. */
 const DEFAULT_RUN_LIMIT_MS = 24 * 3600 * 1000;
+const STEPS_PER_TURN = 32;
 
 export class SimulationStuckError extends Error {
   override readonly name = 'SimulationStuckError';
@@ -38,12 +39,7 @@ export class Scheduler {
 
   /** Schedules an event. Events with the same time run in the order in which they were scheduled. */
   scheduleAt(timeMs: number, run: () => void): Timer {
-    const event = this.#queue.add(Math.max(this.#nowMs, timeMs), run);
-    return {
-      cancel: () => {
-        event.run = undefined;
-      },
-    };
+    return this.#queue.add(Math.max(this.#nowMs, timeMs), run);
   }
 
   /** Runs until there are no events. Rejects if that takes more than `limitMs`. */
@@ -83,30 +79,45 @@ export class Scheduler {
     assert(!this.#running, 'the simulation is being run already');
     this.#running = true;
     try {
-      for (;;) {
-        await microtasksDone();
-        if (done()) return;
-        const event = this.#queue.peek();
-        if (event === undefined) return;
-        if (event.timeMs > limitMs) {
-          throw new SimulationStuckError(
-            `it is ${this.#nowMs} ms, the next event comes after ${limitMs} ms: not ${what}`,
-          );
-        }
-        this.#queue.take();
-        this.#nowMs = event.timeMs;
-        this.#eventCount++;
-        event.run?.();
-      }
+      await repeatAfterMicrotasks(() => !done() && this.#runNextEvent(limitMs, what));
     } finally {
       this.#running = false;
     }
   }
+
+  /** Returns false if there is no event. */
+  #runNextEvent(limitMs: number, what: string): boolean {
+    const event = this.#queue.peek();
+    if (event === undefined) return false;
+    if (event.timeMs > limitMs) {
+      throw new SimulationStuckError(`it is ${this.#nowMs} ms, the next event comes after ${limitMs} ms: not ${what}`);
+    }
+    this.#queue.take();
+    this.#nowMs = event.timeMs;
+    this.#eventCount++;
+    event.run?.();
+    return true;
+  }
 }
 
-/** Resolves when the microtask queue is empty. Node drains it completely before it runs an immediate. */
-function microtasksDone(): Promise<void> {
-  return new Promise(resolve => {
-    setImmediate(resolve);
+/**
+ * Calls `step` until it returns false or throws, each time with an empty microtask queue. Node drains that queue before every
+ * immediate, so several steps can share a turn of the event loop, which costs more than most events.
+ */
+function repeatAfterMicrotasks(step: () => boolean): Promise<void> {
+  return new Promise((resolve, reject) => {
+    let isDone = false;
+    const next = (): void => {
+      if (isDone) return;
+      try {
+        isDone = !step();
+        if (isDone) resolve();
+        else setImmediate(next);
+      } catch (error) {
+        isDone = true;
+        reject(error as Error);
+      }
+    };
+    for (let i = 0; i < STEPS_PER_TURN; i++) setImmediate(next);
   });
 }
