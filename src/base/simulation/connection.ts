@@ -16,7 +16,9 @@
 
 import { assert } from '../lib/assert.ts';
 import type { SeededRandom } from '../lib/random.ts';
+import { sameBytes } from '../host/index.ts';
 import type { Connection, ConnectionHandlers, PeerKind } from '../host/types.ts';
+import { pooledConcat, pooledCopy } from './byte-pool.ts';
 import type { Wire } from './wire.ts';
 
 /** The TCP window: the number of bytes that the system accepts while the peer reads nothing. */
@@ -103,7 +105,7 @@ export class SimulatedConnection implements Connection {
       this.#transmit(bytes);
       return true;
     }
-    this.#pendingWrites.push({ bytes, copy: new Uint8Array(bytes), acceptedBytes: 0 });
+    this.#pendingWrites.push({ bytes, copy: pooledCopy(bytes), acceptedBytes: 0 });
     this.#pendingWriteBytes += bytes.length;
     this.#drainSoon();
     return false;
@@ -165,7 +167,7 @@ export class SimulatedConnection implements Connection {
   }
 
   #transmit(bytes: Uint8Array): void {
-    const copy = new Uint8Array(bytes);
+    const copy = pooledCopy(bytes);
     this.#unreadBytes += copy.length;
     this.#sendToPeer(other => other.#onArrival(copy));
   }
@@ -187,7 +189,7 @@ export class SimulatedConnection implements Connection {
       const { bytes, copy, acceptedBytes } = next;
       const piece = bytes.subarray(acceptedBytes, acceptedBytes + WINDOW_BYTES - this.#unreadBytes);
       if (piece.length === 0) return;
-      const same = piece.every((byte, position) => byte === copy[acceptedBytes + position]);
+      const same = sameBytes(piece, 0, copy, acceptedBytes, piece.length);
       assert(same, 'bytes were changed while the connection held them');
       this.#transmit(piece);
       next.acceptedBytes += piece.length;
@@ -248,11 +250,11 @@ export class SimulatedConnection implements Connection {
     let piece = this.#receivedChunks.shift();
     if (piece === undefined) return undefined;
     while (this.#receivedChunks[0] !== undefined && random.chance(COALESCE_CHANCE))
-      piece = concatBytes(piece, this.#receivedChunks.shift()!);
+      piece = pooledConcat(piece, this.#receivedChunks.shift()!);
     if (piece.length < 2 || !random.chance(SPLIT_CHANCE)) return piece;
     const size = 1 + random.below(piece.length - 1);
     this.#receivedChunks.unshift(piece.subarray(size));
-    return piece.slice(0, size);
+    return piece.subarray(0, size);
   }
 
   #onPeerRead(size: number): void {
@@ -291,11 +293,4 @@ export class SimulatedConnection implements Connection {
     this.#pendingWriteBytes = 0;
     this.#receivedChunks.length = 0;
   }
-}
-
-function concatBytes(first: Uint8Array, second: Uint8Array): Uint8Array {
-  const bytes = new Uint8Array(first.length + second.length);
-  bytes.set(first);
-  bytes.set(second, first.length);
-  return bytes;
 }

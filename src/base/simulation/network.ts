@@ -3,7 +3,6 @@
  * belongs to the machine that listens there, whatever its host name is. Abstract names are visible on their own machine only.
  */
 
-import { assert } from '../lib/assert.ts';
 import type { SeededRandom } from '../lib/random.ts';
 import { SimulatedNet, type ListeningProcess, type NetworkView } from './net.ts';
 import { SimulatedCpu } from './cpu.ts';
@@ -27,7 +26,8 @@ export class SimulatedNetwork implements NetworkView {
   /** The machine that last listened at each address. */
   readonly #machineByAddress = new Map<string, string>();
   readonly #downMachines = new Set<string>();
-  readonly #blockedRoutes = new Set<string>();
+  /** The machines that each machine cannot reach. */
+  readonly #blockedRoutes = new Map<string, Set<string>>();
   readonly #blockedIncoming = new Set<string>();
   #nextPort = FIRST_FREE_PORT;
 
@@ -45,7 +45,8 @@ export class SimulatedNetwork implements NetworkView {
 
   /** Blocks messages from one machine to another until `heal`. The other direction stays open. */
   block(from: string, to: string): void {
-    this.#blockedRoutes.add(routeKey(from, to));
+    const blocked = this.#blockedRoutes.get(from) ?? new Set();
+    this.#blockedRoutes.set(from, blocked.add(to));
   }
 
   /** Separates every machine of one group from every machine of the other. */
@@ -78,7 +79,7 @@ export class SimulatedNetwork implements NetworkView {
   }
 
   isBlocked(from: string, to: string): boolean {
-    return this.#blockedRoutes.has(routeKey(from, to));
+    return this.#blockedRoutes.get(from)?.has(to) === true;
   }
 
   isUp(machine: string): boolean {
@@ -111,9 +112,4 @@ export class SimulatedNetwork implements NetworkView {
   machineOf(key: string): string | undefined {
     return this.#machineByAddress.get(key);
   }
-}
-
-function routeKey(from: string, to: string): string {
-  assert(!from.includes('>') && !to.includes('>'), 'names of machines have no ">"');
-  return `${from}>${to}`;
 }
