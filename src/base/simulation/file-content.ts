@@ -16,7 +16,9 @@
  * A sector is never partly written, not even when the process is killed.
  */
 
+import { sameBytes } from '../host/index.ts';
 import { assert } from '../lib/assert.ts';
+import { MIB } from '../lib/bytes.ts';
 import type { SeededRandom } from '../lib/random.ts';
 
 export const SECTOR_SIZE = 512;
@@ -38,6 +40,15 @@ interface Sector {
   versions: SectorVersion[];
 }
 
+/** A change of the sectors from `first` up to, but not including, `end`. */
+interface RangeChange {
+  readonly first: number;
+  readonly end: number;
+  /** The bytes of these sectors before the change. */
+  readonly before: Uint8Array;
+  readonly truncation: boolean;
+}
+
 interface SizeChange {
   readonly sequence: number;
   readonly size: number;
@@ -46,6 +57,8 @@ interface SizeChange {
 /** Which changes of a file survive a power failure. */
 type SurvivalMode = 'none' | 'all' | 'prefix' | 'any';
 const SURVIVAL_MODES: readonly SurvivalMode[] = ['none', 'all', 'prefix', 'any', 'any'];
+
+const ZEROS = new Uint8Array(8 * MIB);
 
 let createdCount = 0;
 
@@ -57,6 +70,8 @@ export class FileContent {
   #size = 0;
   #durableSize = 0;
   readonly #unsyncedSectors = new Map<number, Sector>();
+  /** The last change, unless it is durable or in `#unsyncedSectors`. Most changes are synced before their sectors matter. */
+  #unsplitChange: RangeChange | undefined = undefined;
   #sizeChanges: SizeChange[] = [];
   #sequence = 0;
 
@@ -81,13 +96,12 @@ export class FileContent {
     if (size === 0) return this.#sequence;
     const end = offset + size;
     this.#reserve(end);
-    this.#recordChange(offset, end, false, () => {
-      let position = offset;
-      for (const piece of pieces) {
-        this.#bytes.set(piece, position);
-        position += piece.length;
-      }
-    });
+    this.#beginChange(offset, end, false);
+    let position = offset;
+    for (const piece of pieces) {
+      this.#bytes.set(piece, position);
+      position += piece.length;
+    }
     if (end > this.#size) this.#setSize(end);
     return this.#sequence;
   }
@@ -95,12 +109,14 @@ export class FileContent {
   truncate(size: number): void {
     if (size === this.#size) return;
     this.#reserve(size);
-    this.#recordChange(size, Math.max(size, this.#size), true, () => this.#bytes.fill(0, size));
+    this.#beginChange(size, Math.max(size, this.#size), true);
+    this.#bytes.fill(0, size, this.#size);
     this.#setSize(size);
   }
 
   /** Makes the changes up to `sequence` durable after a successful sync, except those whose earlier sync failed. */
   markSynced(sequence: number): void {
+    this.#settleLastChange(sequence, 0, Infinity);
     this.#makeSizeDurable(sequence);
     for (const [number, sector] of this.#unsyncedSectors) this.#makeSectorDurable(number, sector, sequence);
   }
@@ -109,8 +125,10 @@ export class FileContent {
   markDurableWrite(sequence: number, offset: number, size: number): void {
     if (size === 0) return;
     const end = offset + size;
+    this.#settleLastChange(sequence, firstSector(offset), endSector(end));
     const isShort = (change: SizeChange): boolean => change.sequence <= sequence && change.size < end;
     if (this.#durableSize < end || this.#sizeChanges.some(isShort)) this.#makeSizeDurable(sequence);
+    if (this.#unsyncedSectors.size === 0) return;
     for (let number = firstSector(offset); number < endSector(end); number++) {
       const sector = this.#unsyncedSectors.get(number);
       if (sector !== undefined) this.#makeSectorDurable(number, sector, sequence);
@@ -119,6 +137,7 @@ export class FileContent {
 
   /** Records a failed sync or durable write. Later syncs skip the changes up to `sequence`. */
   syncFailed(sequence: number): void {
+    this.#splitLastChange();
     for (const { versions } of this.#unsyncedSectors.values()) {
       for (const version of versions)
         if (!version.truncation && version.sequence <= sequence) version.syncFailed = true;
@@ -128,6 +147,7 @@ export class FileContent {
   clone(): FileContent {
     const copy = new FileContent();
     copy.#bytes = this.#bytes.slice();
+    copy.#unsplitChange = this.#unsplitChange;
     copy.#size = this.#size;
     copy.#durableSize = this.#durableSize;
     copy.#sequence = this.#sequence;
@@ -140,6 +160,7 @@ export class FileContent {
 
   /** Returns one possible state of the file after a power failure. */
   afterPowerFailure(random: SeededRandom): FileContent {
+    this.#splitLastChange();
     const survival = random.pick(SURVIVAL_MODES);
     const kept = survivingCount(this.#sizeChanges.length, survival, random);
     const sizeChange = this.#sizeChanges[kept - 1];
@@ -161,15 +182,40 @@ export class FileContent {
     return after;
   }
 
-  /** Records the content of the sectors in a range before and after a change. */
-  #recordChange(offset: number, end: number, truncation: boolean, apply: () => void): void {
+  /** Records the content of the sectors in a range that is about to change. */
+  #beginChange(offset: number, endOffset: number, truncation: boolean): void {
+    this.#splitLastChange();
     this.#sequence++;
     const first = firstSector(offset);
-    const last = endSector(end);
-    const before = this.#bytes.slice(first * SECTOR_SIZE, last * SECTOR_SIZE);
-    apply();
-    const after = this.#bytes.slice(first * SECTOR_SIZE, last * SECTOR_SIZE);
-    for (let number = first; number < last; number++) {
+    const end = endSector(endOffset);
+    this.#unsplitChange = { first, end, before: this.#copySectors(first, end), truncation };
+  }
+
+  /** Returns a read-only copy. The largest changes preallocate space, so ranges of zeros share their memory. */
+  #copySectors(first: number, end: number): Uint8Array {
+    const offset = first * SECTOR_SIZE;
+    const size = (end - first) * SECTOR_SIZE;
+    const isZero = size <= ZEROS.length && (offset >= this.#size || sameBytes(this.#bytes, offset, ZEROS, 0, size));
+    return isZero ? ZEROS.subarray(0, size) : this.#bytes.slice(offset, offset + size);
+  }
+
+  /** Makes the last change durable if a sync of these sectors up to `sequence` covers all of it. Otherwise splits it. */
+  #settleLastChange(sequence: number, first: number, end: number): void {
+    const change = this.#unsplitChange;
+    if (change === undefined) return;
+    if (sequence < this.#sequence || first > change.first || end < change.end) return this.#splitLastChange();
+    this.#unsplitChange = undefined;
+    if (this.#unsyncedSectors.size === 0) return;
+    for (let number = change.first; number < change.end; number++) this.#unsyncedSectors.delete(number);
+  }
+
+  /** Adds a version to each sector of the last change. */
+  #splitLastChange(): void {
+    if (this.#unsplitChange === undefined) return;
+    const { first, end, before, truncation } = this.#unsplitChange;
+    this.#unsplitChange = undefined;
+    const after = this.#copySectors(first, end);
+    for (let number = first; number < end; number++) {
       const start = (number - first) * SECTOR_SIZE;
       let sector = this.#unsyncedSectors.get(number);
       if (sector === undefined) {
