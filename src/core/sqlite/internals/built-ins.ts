@@ -26,6 +26,9 @@ const BUILT_IN_FLAGS = 0x80_0001;
 /** The number of `xInst` calls between checks of `mayContinue`: less than a millisecond of work. */
 const CALLS_PER_CHECK = 1000;
 
+/** The results of `findImplementations`. All instances have the same static data, and searching it is slow. */
+const implementations = new Map<string, readonly number[]>();
+
 /** Replaces the implementation that these SQL functions share with `replace(original)`. */
 export function replaceBuiltIn(
   instance: WasmInstance,
@@ -86,7 +89,9 @@ export function hookFts5Deadline(
 }
 
 /** Returns the implementations of a SQL function, as indexes in the table of functions. */
-function findImplementations(heap: Heap, name: string): number[] {
+function findImplementations(heap: Heap, name: string): readonly number[] {
+  const known = implementations.get(name);
+  if (known !== undefined) return known;
   const text = encodeUtf8(`${name}\0`);
   const bytes = heap.bytes.subarray(0, STATIC_DATA_END);
   const words = heap.words.subarray(0, STATIC_DATA_END / 4);
@@ -99,5 +104,6 @@ function findImplementations(heap: Heap, name: string): number[] {
         found.push(words[definition + FUNCTION_OFFSET]!);
     }
   }
+  implementations.set(name, found);
   return found;
 }
