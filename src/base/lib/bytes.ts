@@ -142,6 +142,9 @@ export class ByteReader {
   }
 }
 
+/** A writer that has grown beyond this size shrinks to it when it replaces its buffer. */
+const MAX_REPLACEMENT_BYTES = 64 * 1024;
+
 export class ByteWriter {
   bytes: Uint8Array;
   offset = 0;
@@ -257,7 +260,7 @@ export class ByteWriter {
 
   /** Switches to a new buffer, because views of the old one are still in use. */
   replaceBuffer(): void {
-    this.bytes = new Uint8Array(64 * 1024);
+    this.bytes = new Uint8Array(Math.min(this.bytes.length, MAX_REPLACEMENT_BYTES));
     this.view = new DataView(this.bytes.buffer);
     this.offset = 0;
   }

@@ -273,11 +273,12 @@ export class WireConnection implements ConnectionHandlers {
   }
 
   closed(error: Error | undefined): void {
+    // This also follows every `close`, and an error's stack trace is expensive.
+    if (this.#error !== undefined) return;
     this.#markBroken(new DqliteError('CONNECTION', `the connection to ${this.address} was lost`, { cause: error }));
   }
 
   #markBroken(error: DqliteError): void {
-    if (this.#error !== undefined) return;
     this.#error = error;
     for (const receiver of this.#receivers.drain()) receiver.broken(error);
     this.#rawReceiver?.broken(error);

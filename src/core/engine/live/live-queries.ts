@@ -240,10 +240,11 @@ export class LiveQueries {
     const version = database.store.committed;
     const isNext = this.#runnerQueue.delete(query) || this.#runnerQueue.size === 0;
     this.#dueQueries.delete(query);
-    let outcome = new SqlError(SQLITE_ERROR, 'the SQL engine failed in a live query') as LiveOutcome | undefined;
+    let outcome = 'crashed' as LiveOutcome | 'crashed' | undefined;
     engine.guard(() => {
       outcome = catchSqlError(() => runOnMainThread(engine, database, query.request, query.isLong));
     });
+    if (outcome === 'crashed') outcome = new SqlError(SQLITE_ERROR, 'the SQL engine failed in a live query');
     if (outcome !== undefined) return this.#finish(query, outcome, version, []);
     query.isLong = true;
     if (this.#runnerQuery !== undefined || !isNext) {
