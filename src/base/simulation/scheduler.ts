@@ -115,7 +115,7 @@ function repeatAfterMicrotasks(step: () => boolean): Promise<void> {
         else setImmediate(next);
       } catch (error) {
         isDone = true;
-        reject(error as Error);
+        reject(error);
       }
     };
     for (let i = 0; i < STEPS_PER_TURN; i++) setImmediate(next);
