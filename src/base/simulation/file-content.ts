@@ -16,10 +16,9 @@
  * A sector is never partly written, not even when the process is killed.
  */
 
-import { sameBytes } from '../host/index.ts';
 import { assert } from '../lib/assert.ts';
-import { MIB } from '../lib/bytes.ts';
 import type { SeededRandom } from '../lib/random.ts';
+import { SparseBytes } from './sparse-bytes.ts';
 
 export const SECTOR_SIZE = 512;
 
@@ -44,8 +43,9 @@ interface Sector {
 interface RangeChange {
   readonly first: number;
   readonly end: number;
-  /** The bytes of these sectors before the change. */
-  readonly before: Uint8Array;
+  /** The first sector before the change. It is kept apart because in a log, only zeros follow it, which need no copy. */
+  readonly firstBefore: Uint8Array;
+  readonly restBefore: Uint8Array;
   readonly truncation: boolean;
 }
 
@@ -58,15 +58,13 @@ interface SizeChange {
 type SurvivalMode = 'none' | 'all' | 'prefix' | 'any';
 const SURVIVAL_MODES: readonly SurvivalMode[] = ['none', 'all', 'prefix', 'any', 'any'];
 
-const ZEROS = new Uint8Array(8 * MIB);
-
 let createdCount = 0;
 
 export class FileContent {
   /** Identifies the file, like an inode number. A clone gets a new identity. */
   readonly identity: string = String(++createdCount);
   /** The content that reads see, including unsynced changes. All bytes from `#size` on are 0. */
-  #bytes = new Uint8Array(0);
+  #bytes = new SparseBytes();
   #size = 0;
   #durableSize = 0;
   readonly #unsyncedSectors = new Map<number, Sector>();
@@ -85,8 +83,8 @@ export class FileContent {
   }
 
   read(target: Uint8Array, offset: number): number {
-    const part = this.#bytes.subarray(Math.min(offset, this.#size), Math.min(offset + target.length, this.#size));
-    target.set(part);
+    const part = target.subarray(0, Math.max(0, this.#size - offset));
+    this.#bytes.read(part, offset);
     return part.length;
   }
 
@@ -95,11 +93,10 @@ export class FileContent {
     const size = pieces.reduce((sum, piece) => sum + piece.length, 0);
     if (size === 0) return this.#sequence;
     const end = offset + size;
-    this.#reserve(end);
     this.#beginChange(offset, end, false);
     let position = offset;
     for (const piece of pieces) {
-      this.#bytes.set(piece, position);
+      this.#bytes.write(piece, position);
       position += piece.length;
     }
     if (end > this.#size) this.#setSize(end);
@@ -108,9 +105,8 @@ export class FileContent {
 
   truncate(size: number): void {
     if (size === this.#size) return;
-    this.#reserve(size);
     this.#beginChange(size, Math.max(size, this.#size), true);
-    this.#bytes.fill(0, size, this.#size);
+    this.#bytes.clearFrom(size);
     this.#setSize(size);
   }
 
@@ -146,7 +142,7 @@ export class FileContent {
 
   clone(): FileContent {
     const copy = new FileContent();
-    copy.#bytes = this.#bytes.slice();
+    copy.#bytes = this.#bytes.clone();
     copy.#unsplitChange = this.#unsplitChange;
     copy.#size = this.#size;
     copy.#durableSize = this.#durableSize;
@@ -167,8 +163,8 @@ export class FileContent {
     const after = new FileContent();
     after.#size = sizeChange?.size ?? this.#durableSize;
     after.#durableSize = after.#size;
-    after.#reserve(after.#size);
-    after.#bytes.set(this.#bytes.subarray(0, after.#size));
+    after.#bytes = this.#bytes.clone();
+    after.#bytes.clearFrom(after.#size);
     const numbers = [...this.#unsyncedSectors.keys()].sort((a, b) => a - b);
     const prefixEnd = numbers[random.below(numbers.length + 1)] ?? Infinity;
     for (const number of numbers) {
@@ -177,26 +173,26 @@ export class FileContent {
       const sector = this.#unsyncedSectors.get(number)!;
       const survivalHere = survival === 'prefix' ? (number < prefixEnd ? 'all' : 'none') : survival;
       const bytes = survivingBytes(sector, sizeChange?.sequence ?? 0, survivalHere, random);
-      after.#bytes.set(bytes.subarray(0, after.#size - offset), offset);
+      after.#bytes.write(bytes.subarray(0, after.#size - offset), offset);
     }
     return after;
   }
 
   /** Records the content of the sectors in a range that is about to change. */
   #beginChange(offset: number, endOffset: number, truncation: boolean): void {
+    assert(Number.isSafeInteger(endOffset), 'a file size is a safe integer');
     this.#splitLastChange();
     this.#sequence++;
     const first = firstSector(offset);
     const end = endSector(endOffset);
-    this.#unsplitChange = { first, end, before: this.#copySectors(first, end), truncation };
+    if (first === end) return;
+    const firstBefore = this.#copySectors(first, first + 1);
+    const restBefore = this.#copySectors(first + 1, end);
+    this.#unsplitChange = { first, end, firstBefore, restBefore, truncation };
   }
 
-  /** Returns a read-only copy. The largest changes preallocate space, so ranges of zeros share their memory. */
   #copySectors(first: number, end: number): Uint8Array {
-    const offset = first * SECTOR_SIZE;
-    const size = (end - first) * SECTOR_SIZE;
-    const isZero = size <= ZEROS.length && (offset >= this.#size || sameBytes(this.#bytes, offset, ZEROS, 0, size));
-    return isZero ? ZEROS.subarray(0, size) : this.#bytes.slice(offset, offset + size);
+    return this.#bytes.snapshot(first * SECTOR_SIZE, (end - first) * SECTOR_SIZE);
   }
 
   /** Makes the last change durable if a sync of these sectors up to `sequence` covers all of it. Otherwise splits it. */
@@ -212,14 +208,15 @@ export class FileContent {
   /** Adds a version to each sector of the last change. */
   #splitLastChange(): void {
     if (this.#unsplitChange === undefined) return;
-    const { first, end, before, truncation } = this.#unsplitChange;
+    const { first, end, firstBefore, restBefore, truncation } = this.#unsplitChange;
     this.#unsplitChange = undefined;
     const after = this.#copySectors(first, end);
     for (let number = first; number < end; number++) {
       const start = (number - first) * SECTOR_SIZE;
       let sector = this.#unsyncedSectors.get(number);
       if (sector === undefined) {
-        sector = { durableBytes: before.subarray(start, start + SECTOR_SIZE), versions: [] };
+        const durableBytes = number === first ? firstBefore : restBefore.subarray(start - SECTOR_SIZE, start);
+        sector = { durableBytes, versions: [] };
         this.#unsyncedSectors.set(number, sector);
       }
       const bytes = after.subarray(start, start + SECTOR_SIZE);
@@ -255,15 +252,6 @@ export class FileContent {
     sector.durableBytes = sector.versions[position]!.bytes;
     sector.versions = sector.versions.slice(position + 1);
     if (sector.versions.length === 0) this.#unsyncedSectors.delete(number);
-  }
-
-  #reserve(size: number): void {
-    const capacity = Math.ceil(size / SECTOR_SIZE) * SECTOR_SIZE;
-    if (capacity <= this.#bytes.length) return;
-    assert(Number.isSafeInteger(capacity), `file of ${size} bytes`);
-    const grown = new Uint8Array(Math.max(capacity, this.#bytes.length * 2));
-    grown.set(this.#bytes);
-    this.#bytes = grown;
   }
 }
 
