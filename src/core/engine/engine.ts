@@ -405,9 +405,14 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /** Removes a database that is empty and not in use any more (wire spec section 5.12). */
   dropIfUnused(database: ReplicatedDatabase): void {
-    if (!database.isIdle || !database.isEmpty || this.databases.get(database.key) !== database) return;
+    if (!database.isIdle || this.#isRemoved(database) || !database.isEmpty) return;
     this.proposer.remove(database);
     this.catalog.remove(database);
+  }
+
+  /** The pages of a removed database must not be read. */
+  #isRemoved(database: ReplicatedDatabase): boolean {
+    return this.databases.get(database.key) !== database;
   }
 
   databaseUsed(database: ReplicatedDatabase): void {
@@ -441,7 +446,9 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       this.receipts.add(proposal.database.key, index, proposal.slice.receipts);
       const obstacle = proposal.database.commitSlice(proposal.slice);
       this.#maintenance.recycle(proposal.database.store);
-      if (obstacle === 'shrink' && proposal.database.isEmpty) this.statistics.drop(proposal.database.key);
+      // A commit callback can close the last session of a deleted database, which removes it.
+      const isDeleted = obstacle === 'shrink' && (this.#isRemoved(proposal.database) || proposal.database.isEmpty);
+      if (isDeleted) this.statistics.drop(proposal.database.key);
       this.dropIfUnused(proposal.database);
       return obstacle;
     }

@@ -88,3 +88,14 @@ test('a deleted frozen database cannot be recreated, even under the next leader'
     world.close();
   }
 });
+
+test('deletes a frozen database that no client has open', async () => {
+  const previous = await prepared(EngineWorld.create());
+  const leader = await EngineWorld.following();
+  leader.follow(previous);
+  leader.lead();
+  assert.equal(await change(leader, 'freeze'), undefined);
+  assert.equal(await change(leader, 'deleteFrozen'), undefined);
+  assert.equal(leader.engine.databases.has('x'), false);
+  for (const world of [previous, leader]) world.close();
+});
