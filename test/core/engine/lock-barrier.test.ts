@@ -88,6 +88,20 @@ for (const request of REQUESTS) {
   });
 }
 
+test('a fork waits for the write of the previous lock holder of its source', async t => {
+  const { world, holder } = await afterUncommitted(t, INCREMENT);
+  // This write is not even proposed, because the first one is still being stored.
+  holder.exec(`${INCREMENT}; COMMIT`);
+  const next = world.connect(NAME);
+  next.exec('BEGIN IMMEDIATE');
+  world.turn();
+  assert.equal(next.take().kind, 'result');
+  world.client().send({ kind: 'fork', name: encodeUtf8('copy'), source: name });
+  world.turn();
+  world.settle();
+  assert.deepEqual(world.query(world.connect('copy'), READ), [[2]]);
+});
+
 test('a read does not wait for an uncommitted write to other rows in the same page', async t => {
   const { reader } = await afterUncommitted(t, INCREMENT);
   reader.query('SELECT n FROM t WHERE id = ?', 2);

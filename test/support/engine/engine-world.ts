@@ -20,7 +20,12 @@ import { Gateway, type GatewayNode } from '../../../src/core/server/index.ts';
 import { sameBytes, type Clock, type Logger, type Timer } from '../../../src/base/host/index.ts';
 import { ByteWriter } from '../../../src/base/lib/bytes.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
-import { decodeCommand, SnapshotContentReader, type SnapshotSink } from '../../../src/core/disk-format/index.ts';
+import {
+  decodeCommand,
+  isForkCommand,
+  SnapshotContentReader,
+  type SnapshotSink,
+} from '../../../src/core/disk-format/index.ts';
 import {
   decodeResponse,
   FrameParser,
@@ -420,7 +425,7 @@ export class EngineWorld implements Replicator {
     const entries = this.proposed.splice(0);
     if (entries.length > 0) this.engine.appendStored();
     for (const { index, data } of entries) {
-      this.engine.apply(index, undefined);
+      this.engine.apply(index, isForkCommand(data) ? data : undefined);
       this.log.push(data);
     }
   }

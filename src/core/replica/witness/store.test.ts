@@ -1,0 +1,29 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { randomStreamFor, Scheduler, simulatedHost, SimulatedObjectStore } from '../../../base/simulation/index.ts';
+import { WitnessStore } from './store.ts';
+
+test('an old configuration is never armed without its decision while it is being pruned', async () => {
+  const scheduler = new Scheduler();
+  const { clock, random } = simulatedHost({ seed: 1, scheduler });
+  const bucket = new SimulatedObjectStore(randomStreamFor(1, 'objects'));
+  const objects = bucket.openAs('test', clock);
+  const removals: string[][] = [];
+  const remove = (names: readonly string[]): Promise<void> => {
+    removals.push(names.map(name => name.slice(name.lastIndexOf('.') + 1)));
+    return objects.remove(names);
+  };
+  const store = new WitnessStore('/witness', 'cluster', async () => ({ ...objects, remove }), clock);
+  const storeId = await scheduler.run(store.ensureId(random));
+  for (let index = 1; index <= 10; index++) {
+    const binding = { index, version: 1, storeId, voters: '1,2', location: store.location };
+    await scheduler.run(store.arm(binding));
+    await scheduler.run(store.decide(binding, 1n, index));
+  }
+  await scheduler.run(store.prune(1));
+  // One request removes its objects in any order, so the two kinds need separate requests.
+  assert.deepEqual(removals, [
+    ['armed', 'armed'],
+    ['decision', 'decision'],
+  ]);
+});

@@ -1,0 +1,87 @@
+/** A node reports a health finding while its cause lasts, and only then. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { surveyCluster } from '../../src/client/cluster/survey.ts';
+import { LeaderAccess } from '../../src/client/internal.ts';
+import { WitnessWorld, type Machine } from './witness/world.ts';
+
+/** Runs a script on two voters that have a witness. */
+function withPair(script: (world: WitnessWorld, leader: Machine) => Promise<void>): Promise<void> {
+  const world = new WitnessWorld({ seed: 1 });
+  return world.run(async () => {
+    await world.protected();
+    assert.equal(await findingsOf(world, world.leader!), '');
+    await script(world, world.leader!);
+  });
+}
+
+/** Returns a line for each finding. */
+async function findingsOf(world: WitnessWorld, { address }: Machine): Promise<string> {
+  const replies = await surveyCluster(world.clientHost, [address], undefined);
+  const { findings } = replies.find(reply => reply.address === address)!.report!;
+  return findings!.map(({ severity, kind, message }) => `${severity} ${kind}: ${message}`).join('\n');
+}
+
+test('reports a member that does not enforce freezing only while a database is frozen', () =>
+  withPair(async (world, leader) => {
+    const { cluster } = new LeaderAccess(world.clientHost, [leader.address]);
+    await (await world.connect('tenant')).exec('CREATE TABLE t (a)');
+    await cluster.freeze('tenant');
+    assert.equal(await findingsOf(world, leader), '');
+    // The follower is downgraded.
+    const [progress] = leader.replica!.raft.progress!.values();
+    Object.defineProperty(progress, 'supportsFreezing', { get: () => false, set() {} });
+    assert.match(
+      await findingsOf(world, leader),
+      new RegExp(`^problem freeze-not-enforced: .* remove ${progress!.peer.address}$`),
+    );
+    await cluster.unfreeze('tenant');
+    assert.equal(await findingsOf(world, leader), '');
+  }));
+
+test('reports a data directory that cannot be checked for 8 s', t =>
+  withPair(async (world, leader) => {
+    const { mock } = t.mock.method(leader.host.files, 'stamps', () => Promise.reject(new Error('bad disk')));
+    await world.sleep(7000);
+    assert.equal(await findingsOf(world, leader), '');
+    await world.sleep(4000);
+    assert.match(await findingsOf(world, leader), /^problem files-unchecked: .*\(bad disk\)/);
+    mock.restore();
+    await world.sleep(3000);
+    assert.equal(await findingsOf(world, leader), '');
+  }));
+
+test('reports a data directory whose check hangs', t =>
+  withPair(async (world, leader) => {
+    t.mock.method(leader.host.files, 'stamps', () => new Promise(() => {}));
+    await world.sleep(11_000);
+    assert.match(await findingsOf(world, leader), /^problem files-unchecked: .*the disk does not respond/);
+  }));
+
+test('reports a witness until it is set up', () => {
+  const world = new WitnessWorld({ seed: 1 });
+  for (const { name } of world.members) world.store.faults.set(name, 'read-only');
+  return world.run(async () => {
+    await world.sleep(10_000);
+    for (const machine of world.members) {
+      const reason = machine === world.leader ? 'read-only' : 'the leader does that';
+      assert.match(await findingsOf(world, machine), new RegExp(`^problem witness-missing: .*${reason}`));
+    }
+    world.store.faults.clear();
+    await world.protected();
+    for (const machine of world.members) assert.equal(await findingsOf(world, machine), '');
+  });
+});
+
+for (const [change, location, reason] of [
+  ['moved', '/other', "differs from the cluster's witness /other"],
+  ['turned off', undefined, 'is turned off'],
+] as const) {
+  test(`reports that the witness option is ignored after the witness is ${change}`, () =>
+    withPair(async (world, leader) => {
+      await leader.replica!.witness.set(location);
+      await world.until(() => leader.state?.location === location, `the witness is ${change}`);
+      assert.match(await findingsOf(world, leader), new RegExp(`^warning witness-option-ignored: .*${reason}`));
+    }));
+}
