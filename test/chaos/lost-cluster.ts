@@ -52,13 +52,11 @@ export async function loseCluster(lost: LostCluster): Promise<string> {
   for (const { name } of machines) renameSync(path.join(folder, name), path.join(folder, `${name}-lost`));
   await past.saveDirectory(path.join(folder, first!.name), first!.address);
   await past.close();
-  const difference = await differenceAt(
+  const isCompared = await comparePages(
     entry,
     path.join(folder, first!.name),
     machines.map(({ name }) => path.join(folder, `${name}-lost`)),
   );
-  if (difference !== undefined)
-    throw new Violation(`the archive does not have the cluster of entry ${entry}: ${difference}`);
 
   await first!.start();
   await Promise.all(others.map(machine => machine.start()));
@@ -74,14 +72,17 @@ export async function loseCluster(lost: LostCluster): Promise<string> {
       `row ${broken} was acknowledged more than ${LOST_MS} ms before the end, and is lost (${position} of ${promised})`,
     );
   }
-  return `all nodes were lost: entry ${entry} is back, without ${missing.length} of ${acknowledged.length - promised} writes of the last second`;
+  const pages = isCompared
+    ? 'its pages match'
+    : 'its pages were NOT COMPARED, because the nodes had compacted that entry';
+  return `all nodes were lost: entry ${entry} is back, without ${missing.length} of ${acknowledged.length - promised} writes of the last second; ${pages}`;
 }
 
 /**
- * Compares a restored directory with the first lost one that can still reconstruct the databases at this entry. None can if all
- * nodes took a snapshot in their last second. The caller can then check only the rows.
+ * Compares a restored directory with the first lost one that can still reconstruct the databases at this entry. Resolves with
+ * false if none can, because they took a snapshot in their last second. Rejects with `Violation` on a difference.
  */
-async function differenceAt(entry: number, restored: string, lost: readonly string[]): Promise<string | undefined> {
+async function comparePages(entry: number, restored: string, lost: readonly string[]): Promise<boolean> {
   const open = (directory: string): Promise<ReadOnlyLog> =>
     ReadOnlyLog.open({ ...nodejsHost(), directory, logger: silentLogger });
   const sums = await open(restored).then(async log => sumsOf(log).finally(() => log.close()));
@@ -98,12 +99,15 @@ async function differenceAt(entry: number, restored: string, lost: readonly stri
         readEntries: (first, last, maxBytes) => log.readEntries(first, last, maxBytes),
         bytesAfter: () => 0,
       };
-      return sums.firstDifference(await sumsOf(then));
+      const difference = sums.firstDifference(await sumsOf(then));
+      if (difference === undefined) return true;
+      throw new Violation(`the archive does not have the cluster of entry ${entry}: ${difference}`);
     } finally {
       await log.close();
     }
   }
-  return isCompacted ? undefined : 'no node had that entry';
+  if (isCompacted) return false;
+  throw new Violation(`the archive has entry ${entry}, which no node had`);
 }
 
 async function sumsOf(log: LogContent): Promise<PageChecksums> {
