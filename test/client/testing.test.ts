@@ -3,8 +3,9 @@
 import assert from 'node:assert/strict';
 import { existsSync, readdirSync, readlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { test } from 'node:test';
+import { test, type TestContext } from 'node:test';
 import { connect } from '../../src/client/index.ts';
+import { Replica } from '../../src/core/replica/index.ts';
 import {
   closeTestDatabases,
   createTestCluster,
@@ -14,6 +15,7 @@ import {
 import { run } from '../support/child.ts';
 import { ROOT } from '../support/paths.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
+import { until } from '../support/wait.ts';
 
 const NUMBERS = 'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 1000000)';
 
@@ -109,6 +111,32 @@ test('closing a frozen test database deletes it', async t => {
   await db.close();
   assert.ok((await cluster.databases()).every(({ name }) => name !== db.database));
   assert.deepEqual(await cluster.frozen(), []);
+});
+
+/** Crashes the next node that handles a tick or a message. Resolves with the error that the test must get. */
+async function crashNode(t: TestContext): Promise<object> {
+  const cause = new TypeError('planted bug');
+  const { mock } = t.mock.method(
+    Replica.prototype,
+    'guardedStep',
+    function (this: Replica) {
+      this.fail(cause);
+    },
+    { times: 1 },
+  );
+  t.mock.method(console, 'error', () => {});
+  await until(() => mock.callCount() > 0, 'a node crashes');
+  return { code: 'CLOSED', message: 'a test node crashed: planted bug', cause };
+}
+
+test('a crash fails the open test databases, or else the next one, and later ones work', async t => {
+  const db = await createTestDatabase();
+  const whileOpen = await crashNode(t);
+  await assert.rejects(db.close(), whileOpen);
+  await (await createTestDatabase()).close();
+  const whileIdle = await crashNode(t);
+  await assert.rejects(createTestDatabase(), whileIdle);
+  await (await createTestDatabase(t)).exec('CREATE TABLE t (a)');
 });
 
 test('the test helpers reject invalid arguments', async t => {

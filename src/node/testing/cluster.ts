@@ -26,7 +26,7 @@ export interface TestCluster extends AsyncDisposable {
   killLeader(): Promise<string>;
   /** Starts all killed nodes again with their data. */
   restart(): Promise<void>;
-  /** Closes the clients, stops the nodes and deletes their data. */
+  /** Closes the clients, stops the nodes and deletes their data. Rejects with DqliteError CLOSED if a node has crashed. */
   close(): Promise<void>;
 }
 
@@ -134,5 +134,7 @@ class InProcessCluster implements TestCluster {
     await Promise.all(this.#clients.map(client => client.close({ timeoutMs: CLOSE_TIMEOUT_MS })));
     await Promise.all([...this.#machines.values()].map(machine => machine.destroy()));
     await Promise.all(this.#ports.map(port => port.close()));
+    const [crash] = [...this.#machines.values()].flatMap(machine => machine.crashes);
+    if (crash !== undefined) throw crash;
   }
 }

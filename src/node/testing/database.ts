@@ -23,7 +23,7 @@ export interface TestDatabaseOptions extends TestClientOptions {
   readonly template?: TestDatabase | undefined;
 }
 
-/** A client whose `close` also deletes its database. */
+/** A client whose `close` also deletes its database. `close` rejects with DqliteError CLOSED if the node has crashed. */
 export interface TestDatabase extends Client {
   /** The loopback address for other clients and processes: `connect({ servers: db.servers, database: db.database })`. */
   readonly servers: readonly string[];
@@ -36,6 +36,10 @@ const ADDRESS = '127.0.0.1:0';
 
 const machine = new TestMachine(ADDRESS);
 let started: Promise<void> | undefined;
+/** How often the node had crashed when it was last started. */
+let crashesAtStart = 0;
+/** How many crashes have failed a call of this module. */
+let reportedCrashes = 0;
 let lastDatabaseNumber = 0;
 const openDatabases = new WeakSet<TestDatabase>();
 /** Migrated templates, keyed by the paths, sizes and times of the migration files, which can change in watch mode. */
@@ -63,7 +67,9 @@ async function createDatabase(test: TestContext | undefined, given: TestDatabase
   const { migrations, template, ...options } = given;
   checkTemplateOptions(given);
   checkClientOptions(options);
-  await (started ??= machine.start());
+  throwIfCrashedSince(reportedCrashes);
+  const earlierCrashes = machine.crashes.length;
+  await ensureStarted();
   const database = newDatabaseName();
   const client = createClient(database, options);
   const source = migrations === undefined ? template?.database : await migratedTemplate(migrations, options);
@@ -74,11 +80,30 @@ async function createDatabase(test: TestContext | undefined, given: TestDatabase
     openDatabases.delete(db);
     await closeClient({ timeoutMs: CLOSE_TIMEOUT_MS });
     await port.close();
-    await withClient(database, {}, owner => deleteDatabase(owner, database));
+    throwIfCrashedSince(earlierCrashes);
+    await withClient(database, {}, owner => deleteDatabase(owner, database)).finally(() =>
+      throwIfCrashedSince(earlierCrashes),
+    );
   });
   const db: TestDatabase = Object.assign(client, { servers: [port.address], database, close });
   openDatabases.add(db);
   return db;
+}
+
+/** Starts the node on first use, and again after a crash, so that later tests do not fail too. */
+function ensureStarted(): Promise<void> {
+  if (started === undefined || machine.crashes.length > crashesAtStart) {
+    crashesAtStart = machine.crashes.length;
+    started = machine.start();
+  }
+  return started;
+}
+
+function throwIfCrashedSince(earlierCrashes: number): void {
+  const crash = machine.crashes[earlierCrashes];
+  if (crash === undefined) return;
+  reportedCrashes = machine.crashes.length;
+  throw crash;
 }
 
 function checkTemplateOptions({ migrations, template }: TestDatabaseOptions): void {

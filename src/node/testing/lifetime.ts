@@ -38,13 +38,17 @@ export function closeAfterTest(test: TestContext | undefined, close: () => Promi
     (closing ??= withKeepAlive(close()).finally(() => openResources.delete(closeOnce)));
   openResources.add(closeOnce);
   if (test !== undefined && 'onTestFinished' in test) test.onTestFinished(closeOnce);
-  else test?.after(closeOnce);
+  // node:test skips the hooks that follow a failed one. So a new, last hook reports the error, after the test's own cleanup.
+  else test?.after(() => closeOnce().catch(() => void test.after(closeOnce)));
   return closeOnce;
 }
 
 /** Closes all test databases and test clusters that are still open. In Jest, pass it to `afterEach`. */
 export async function closeTestDatabases(): Promise<void> {
-  await Promise.all([...openResources].map(close => close()));
+  const closing = [...openResources].map(close => close());
+  // Finish all cleanup before reporting an error.
+  await Promise.allSettled(closing);
+  await Promise.all(closing);
 }
 
 /** Keeps the process alive until `work` settles, because a test node's timers and threads do not keep it alive. */

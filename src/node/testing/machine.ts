@@ -4,7 +4,7 @@ import { AnonymousFiles } from '../../base/host/anonymous-files.ts';
 import { PairedConnection } from '../../base/host/connection-pair.ts';
 import { nodejsHost, stderrLogger, temporaryDirectory } from '../../base/host/index.ts';
 import type { Connection, ConnectionHandlers, Host, Net, Thread } from '../../base/host/index.ts';
-import { DqliteError } from '../../base/lib/errors.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { ConnectionSet, rejectConnection } from '../connection-set.ts';
 import { LocalNode } from '../local-node.ts';
 import type { NodeOptions } from '../options.ts';
@@ -24,6 +24,8 @@ class NodeRun {
 
 export class TestMachine {
   readonly address: string;
+  /** An error for each time that the node has stopped by itself. */
+  readonly crashes: DqliteError[] = [];
   readonly #findMachine: (address: string) => TestMachine | undefined;
   readonly #files = new AnonymousFiles();
   #run: NodeRun | undefined = undefined;
@@ -52,7 +54,14 @@ export class TestMachine {
       host,
       logger,
       latencyMs: LATENCY_MS,
+      onFailure: error => this.#onFailure(run, error),
     });
+  }
+
+  #onFailure(run: NodeRun, cause: unknown): void {
+    if (run.isKilled) return;
+    this.crashes.push(new DqliteError('CLOSED', `a test node crashed: ${messageOf(cause)}`, { cause }));
+    void this.kill();
   }
 
   /** Serves a connection, or closes it if the node is down. */
