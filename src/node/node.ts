@@ -2,7 +2,7 @@
 
 import type { Client, Databases } from '../client/index.ts';
 import type { ClusterStatus, NodeMetrics } from '../client/cluster/index.ts';
-import { absolutePath, checkRuntime, HttpsPort, stderrLogger } from '../base/host/index.ts';
+import { absolutePath, checkRuntime, HttpsPort, publishUnhandledFailure, stderrLogger } from '../base/host/index.ts';
 import type { ByteStream, PeerKind, Protection } from '../base/host/index.ts';
 import type { HttpOptions } from './http/options.ts';
 import { DqliteError } from '../base/lib/errors.ts';
@@ -43,7 +43,11 @@ export class Node {
   static async start(options: NodeOptions): Promise<Node> {
     checkRuntime();
     const { stderrLevel = 'warn', ...given } = withAbsolutePaths(normalizeOptions(options));
-    const checked = { ...given, logger: given.logger ?? stderrLogger(stderrLevel, 'dqlite-node') };
+    const checked = {
+      ...given,
+      logger: given.logger ?? stderrLogger(stderrLevel, 'dqlite-node'),
+      onFailure: given.onFailure ?? publishUnhandledFailure,
+    };
     const { server, tls, ...others } = checked;
     if (server === undefined) return Node.#start(checked, undefined);
     const port = new HttpsPort(server, tls!, checked.logger);

@@ -71,6 +71,7 @@ export class ApplicationMachine extends Machine {
     this.threads[number]!.attach(child.stdin!, child.stdout!);
     if (number === 0) this.threads[2]!.attach(child.stdio[3] as Duplex, child.stdio[3] as Duplex);
     child.once('exit', (code, signal) => {
+      this.checkForCrash();
       if (this.#processes[number] === child)
         died(new Error(`a process of ${name} ended by itself with ${code ?? signal}`));
     });

@@ -3,6 +3,7 @@
 import { spawn, type ChildProcess } from 'node:child_process';
 import { closeSync, cpSync, existsSync, openSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
+import { crashRecordIn } from '../support/crashes.ts';
 import { within } from '../support/wait.ts';
 import type { Lan } from './lan.ts';
 
@@ -82,6 +83,7 @@ export class Machine {
       child.once('error', reject);
       child.once('exit', (code, signal) => {
         resolve();
+        this.checkForCrash();
         if (this.#child === child) died(new Error(`the node of ${name} ended by itself with ${code ?? signal}`));
       });
     });
@@ -133,6 +135,12 @@ export class Machine {
   restore(): void {
     this.wipe();
     cpSync(this.#copy, this.directory, { recursive: true });
+  }
+
+  /** Reports a crash that no exit shows: a kill can come first, and an application outlives its node. */
+  protected checkForCrash(): void {
+    const record = existsSync(this.logFile) ? crashRecordIn(readFileSync(this.logFile, 'utf8')) : undefined;
+    if (record !== undefined) this.#options.died(new Error(`the node of ${this.name} crashed: ${record}`));
   }
 
   #release(): ChildProcess {

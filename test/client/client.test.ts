@@ -5,6 +5,8 @@ import os from 'node:os';
 import path from 'node:path';
 import { Node } from '../../src/node/index.ts';
 import { clientSuite } from '../support/client/suite.ts';
+// oxlint-disable-next-line import/no-unassigned-import -- it makes a crash of the node fail the test
+import '../support/crashes.ts';
 import { freePort } from '../support/ports.ts';
 
 clientSuite(

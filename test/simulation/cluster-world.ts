@@ -144,7 +144,7 @@ export class Member {
         // A failing disk does not excuse a programming error.
         const isBug = [TypeError, RangeError, AssertionError].some(kind => error instanceof kind);
         if (this.hasFaults && !isBug) this.#world.trace(`${this.machine} gave up`);
-        else this.#world.violated(new Violation(`${this.machine} gave up: ${String(error)}`, { cause: error }));
+        else this.#world.crashed(this.machine, error);
       },
     });
     this.#starting = starting;

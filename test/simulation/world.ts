@@ -56,6 +56,13 @@ export abstract class World {
     }
   }
 
+  /** Fails the run because a node has stopped with an error that no injected fault explains. */
+  crashed(name: string, error: unknown): void {
+    this.scheduler.schedule(0, () => {
+      throw new Violation(`${name} gave up: ${String(error)}`, { cause: error });
+    });
+  }
+
   /** Writes a node's log records to the trace. `note` receives their fields. */
   logger(name: string, note: (fields: object) => void = () => {}): Logger {
     const at =

@@ -1,10 +1,11 @@
 /**
  * A child process, with its output as lines and its exit as a promise. It is killed by process id when the test that started it
- * ends.
+ * ends. The test fails if a node crashes in it.
  */
 
 import { spawn, type ChildProcessWithoutNullStreams } from 'node:child_process';
 import { readFileSync } from 'node:fs';
+import { crashRecordIn, reportCrash } from './crashes.ts';
 import { within } from './wait.ts';
 import type { Scope } from './temporary.ts';
 
@@ -16,7 +17,13 @@ export interface Exit {
 export interface ChildOptions {
   readonly cwd?: string;
   readonly env?: NodeJS.ProcessEnv;
+  /** Whether the test expects a node in this process to stop with an error. */
+  readonly mayCrash?: boolean;
 }
+
+const CRASH_SIGNALS: ReadonlySet<string | null> = new Set(['SIGABRT', 'SIGBUS', 'SIGILL', 'SIGSEGV', 'SIGTRAP']);
+/** The last line that Node.js prints after an uncaught exception. */
+const UNCAUGHT_EXCEPTION = /\nNode\.js v\S+\s*$/;
 
 // The test runner sets this on terminals, and programs would color the output that tests compare.
 delete process.env['FORCE_COLOR'];
@@ -68,6 +75,7 @@ export class Child {
       });
     });
     this.exited.catch(() => {});
+    if (options.mayCrash !== true) this.#watchForCrash();
     scope.after(async () => {
       if (this.#isOver) return;
       child.kill('SIGKILL');
@@ -121,6 +129,23 @@ export class Child {
     const status = readFileSync(`/proc/${this.pid}/status`, 'utf8');
     const kib = (name: string): number => Number(new RegExp(`^${name}:\\s+(\\d+) kB`, 'm').exec(status)?.[1]);
     return { rss: kib('VmRSS') * 1024, peak: kib('VmHWM') * 1024 };
+  }
+
+  #watchForCrash(): void {
+    let unchecked = '';
+    this.process.stderr.on('data', (text: string) => {
+      unchecked += text;
+      const record = crashRecordIn(unchecked);
+      if (record !== undefined) reportCrash(this.command, record);
+      unchecked = unchecked.slice(unchecked.lastIndexOf('\n') + 1);
+    });
+    // The exit of any other program may be the application's own failure.
+    if (!/\bmain\.js (?:serve|run) /.test(this.command)) return;
+    this.process.once('close', (code, signal) => {
+      const hasThrown = code === 1 && UNCAUGHT_EXCEPTION.test(this.stderr);
+      if (hasThrown || CRASH_SIGNALS.has(signal))
+        reportCrash(this.command, `${signal ?? 'uncaught exception'}\n${this.stderr}`);
+    });
   }
 
   #look(): void {

@@ -3,6 +3,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
+import { ignoreCrashesIn } from './crashes.ts';
 
 /** Runs cleanup work after a test, like the context of `node:test`. */
 export interface Scope {
@@ -20,6 +21,7 @@ export function temporaryDirectory(scope: Scope): string {
       console.log(`kept: ${directory}`);
       return;
     }
+    ignoreCrashesIn(directory);
     try {
       remove();
     } catch {

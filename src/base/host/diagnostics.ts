@@ -20,3 +20,10 @@ export interface TracingChannel {
 export function tracingChannel(name: string): TracingChannel {
   return diagnostics.tracingChannel(name);
 }
+
+/** An internal channel, through which this package's tests notice a node that fails without an `onFailure` callback. */
+export const UNHANDLED_FAILURE_CHANNEL = 'dqlite-node:internal:unhandled-failure';
+
+export function publishUnhandledFailure(error: unknown): void {
+  diagnostics.channel(UNHANDLED_FAILURE_CHANNEL).publish(error);
+}

@@ -44,6 +44,12 @@ export {
   wrappingKeyId,
   type SecretKeys,
 } from './tls/secret.ts';
-export { diagnosticsChannel, tracingChannel, type DiagnosticsChannel, type TracingChannel } from './diagnostics.ts';
+export {
+  diagnosticsChannel,
+  publishUnhandledFailure,
+  tracingChannel,
+  type DiagnosticsChannel,
+  type TracingChannel,
+} from './diagnostics.ts';
 export { HttpsPort, type HttpsServer } from './tls/https-port.ts';
 export { terminate } from './terminate.ts';

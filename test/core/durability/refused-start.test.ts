@@ -8,6 +8,8 @@ import { after, before, test } from 'node:test';
 import os from 'node:os';
 import { createSecret, nodejsHost } from '../../../src/base/host/index.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
+// oxlint-disable-next-line import/no-unassigned-import -- it makes a crash of the node fail the test
+import '../../support/crashes.ts';
 
 const PAGED = { flushBytes: 32_768 };
 const SECRET = createSecret();

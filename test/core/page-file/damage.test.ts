@@ -234,6 +234,7 @@ test('a follower that stops because it cannot read a table of the page file rejo
   PagedWorld.run(3, async world => {
     await prepare(world);
     const damaged = world.follower;
+    damaged.mayCrash = true;
     damaged.host.files.inject({ code: 'EIO', at: 1, repeat: true, kinds: ['read'], file: PAGE_FILE });
     await world.exec('a', "UPDATE t SET body = 'x' WHERE id = 1");
     await world.until(() => damaged.failure !== undefined, 'the follower stops');
@@ -364,6 +365,7 @@ test('a page that is damaged after it was spilled to the page file is not replic
     // SQLite writes pages before the commit only if they exceed its cache of 1 MiB.
     await client.exec(insertRows(2, 400));
     damaged.damageRow(BAD_ROW);
+    damaged.mayCrash = true;
     await assert.rejects(world.answered(client.exec('COMMIT'), 'COMMIT'));
     assert.match(String(damaged.failure), /wrong checksum/);
     await damaged.stop();

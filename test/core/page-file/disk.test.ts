@@ -16,6 +16,7 @@ test('a failed sync of the page file stops the node, and a restart recovers ever
   PagedWorld.run(1, async (world, node) => {
     await world.fill('a', 20);
     await world.replaceSnapshots();
+    node.mayCrash = true;
     const { files } = node.host;
     const perform = files.perform.bind(files);
     files.perform = operation => {

@@ -40,6 +40,8 @@ export class PagedNode {
   readonly #world: PagedWorld;
   host: SimulatedHost;
   node: Node | undefined = undefined;
+  /** Whether the test expects the node to stop with an error. */
+  mayCrash = false;
   /** The error with which the node has stopped. */
   failure: unknown = undefined;
   /** Log records, each with its fields. */
@@ -67,7 +69,10 @@ export class PagedNode {
       snapshotTrailing: 0,
       engine: { ...THRESHOLDS, ...engine },
       logger: { debug() {}, info: record, warn: record, error: record, fatal: record },
-      onFailure: error => (this.failure = error),
+      onFailure: error => {
+        this.failure = error;
+        if (!this.mayCrash) this.#world.crashed(this.address, error);
+      },
       ...options,
     });
     this.node = await this.#world.answered(starting, `the start of ${this.address}`);

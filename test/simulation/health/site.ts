@@ -4,7 +4,7 @@ import { Client } from '../../../src/client/client.ts';
 import { LeaderAccess } from '../../../src/client/internal.ts';
 import { clusterStatus, type ClusterStatus } from '../../../src/client/cluster/index.ts';
 import { createClientHost, type Host } from '../../../src/base/host/index.ts';
-import type { Clock, ObjectStore } from '../../../src/base/host/types.ts';
+import { FileError, type Clock, type ObjectStore } from '../../../src/base/host/types.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
 import {
@@ -23,6 +23,9 @@ await Promise.all([import('../../../src/node/local-node.ts'), import('../../../s
 
 export const DATABASE = 'x.db';
 export const TABLE = 'CREATE TABLE t (n INTEGER PRIMARY KEY, filling)';
+
+const isStorageError = (error: unknown): boolean =>
+  error instanceof FileError || (error instanceof DqliteError && ['IO', 'DAMAGED'].includes(error.code));
 
 /** An object store that can hang, and deny each kind of request. */
 export class Store extends SimulatedObjectStore {
@@ -115,6 +118,8 @@ export class Machine {
       // Like `serve`, which exits.
       onFailure: error => {
         world.trace(`${label} stops: ${String(error)}`);
+        // Accidents explain only errors about files.
+        if (!isStorageError(error)) world.crashed(label, error);
         if (this.host === host) this.kill();
       },
     });

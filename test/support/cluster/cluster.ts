@@ -174,7 +174,6 @@ export class Member implements Address {
   readonly news: string[] = [];
   readonly #options: MemberOptions;
   #node: Node | undefined = undefined;
-  failure: unknown;
 
   constructor(id: bigint, address: string, directory: string, options: MemberOptions) {
     this.id = id;
@@ -200,7 +199,6 @@ export class Member implements Address {
     this.#node = await Node.start({
       ...{ id, new: isNew, address, directory, host, latencyMs: LATENCY_MS, logger: this.#logger() },
       ...{ ...this.#options, ...options },
-      onFailure: error => (this.failure = error),
     });
   }
 
@@ -208,7 +206,6 @@ export class Member implements Address {
     const node = this.#node;
     this.#node = undefined;
     await node?.close();
-    assert.equal(this.failure, undefined, `node ${this.id} did not fail`);
   }
 
   #logger(): Logger {

@@ -17,6 +17,8 @@ import type { Logger } from '../../../src/base/host/types.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
 import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
 import { Connection, type ConnectOptions } from '../client/connection.ts';
+// oxlint-disable-next-line import/no-unassigned-import -- it makes a crash of the node fail the test
+import '../crashes.ts';
 import { TestHost } from '../faults/host.ts';
 import { until, within } from '../wait.ts';
 
@@ -52,7 +54,7 @@ interface LogRecord {
 }
 
 export interface StartOptions extends Partial<Omit<NodeOptions, 'host' | 'logger'>> {
-  /** Errors that are logged do not fail the test. */
+  /** Errors that are logged do not fail the test. A crash still does, unless `onFailure` is set. */
   readonly expectErrors?: boolean;
 }
 
@@ -100,7 +102,6 @@ export class TestNode {
       id: NODE_ID,
       address: NODE_ADDRESS,
       bind: '127.0.0.1:0',
-      onFailure: error => log.push({ level: 'fatal', fields: { error }, message: 'the node failed' }),
       ...options,
       directory,
       host,

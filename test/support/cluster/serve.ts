@@ -77,7 +77,7 @@ export async function serve(scope: Scope, options: ServeOptions): Promise<Served
 
 /** Starts a node that is expected to exit by itself. */
 export function serveAndFail(scope: Scope, options: ServeOptions): Promise<Finished> {
-  return run(scope, process.execPath, [MAIN, ...serveArguments(options)], options);
+  return run(scope, process.execPath, [MAIN, ...serveArguments(options)], { ...options, mayCrash: true });
 }
 
 /** Runs the CLI to completion. */

@@ -5,7 +5,14 @@
 
 import { existsSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
-import { nextTick, repeatEvery, NodejsThreads, realClock, Rpc } from '../../../base/host/index.ts';
+import {
+  nextTick,
+  repeatEvery,
+  NodejsThreads,
+  publishUnhandledFailure,
+  realClock,
+  Rpc,
+} from '../../../base/host/index.ts';
 import type { Thread, Timer } from '../../../base/host/index.ts';
 import { SqlFailure } from '../connection.ts';
 import { HEARTBEAT_SLOT, type CallReply, type ThreadMethods, type ThreadCallbacks } from './messages.ts';
@@ -45,9 +52,10 @@ export class NodeThreadProxy {
       { module: new URL('../thread/sync-thread.js', import.meta.url).href },
       {
         received: this.rpc.serve<ThreadCallbacks>({ print: notice => console.error(notice) }),
-        ended: () => {
+        ended: error => {
           this.#hasExited = true;
           this.rpc.rejectAll(threadExitedError());
+          publishUnhandledFailure(error ?? threadExitedError());
         },
       },
     );
