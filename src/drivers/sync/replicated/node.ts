@@ -55,7 +55,7 @@ export class NodeThreadProxy {
         ended: error => {
           this.#hasExited = true;
           this.rpc.rejectAll(threadExitedError());
-          publishUnhandledFailure(error ?? threadExitedError());
+          publishUnhandledFailure(new Error(`the thread of the node in ${options.directory} exited`, { cause: error }));
         },
       },
     );
