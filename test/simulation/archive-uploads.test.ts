@@ -10,11 +10,13 @@ import { readSnapshot } from '../../src/recovery/archive/read/base-snapshot.ts';
 import { ArchiveReader } from '../../src/recovery/archive/read/reader.ts';
 import { Timeline } from '../../src/recovery/archive/read/timeline.ts';
 import { SnapshotWriter } from '../../src/recovery/archive/maintenance/snapshot-writer.ts';
+import { InvariantViolations } from '../../src/recovery/archive/violations.ts';
 import { silentLogger, type ObjectStore } from '../../src/base/host/index.ts';
 import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
 import { encodeDatabaseHeader, encodeSnapshotHeader } from '../../src/core/disk-format/index.ts';
 import { Model, ZEROS } from '../support/archive/model.ts';
 import { ArchiveWorld, CLUSTER } from './archive-world.ts';
+import { failOnArchiveViolation } from './world.ts';
 
 /** A node whose snapshots have `parts` parts, and whose writes fail while `fails` returns true. */
 class Uploader {
@@ -50,7 +52,11 @@ class Uploader {
     };
     const freeBytes = async (): Promise<number> => this.freeBytes;
     const options: Partial<ArchiverOptions> = { objects, node, freeBytes, clock: world.clock, logger: silentLogger };
-    this.#writer = new SnapshotWriter(options as ArchiverOptions);
+    const logger = { ...silentLogger, error: failOnArchiveViolation.bind(undefined, world.scheduler) };
+    this.#writer = new SnapshotWriter(
+      options as ArchiverOptions,
+      new InvariantViolations({ clock: world.clock, logger }),
+    );
     this.#timeline = new Timeline(objects, CLUSTER);
   }
 

@@ -13,6 +13,7 @@ import {
   PageReader,
   type ArchivedNode,
   type MemberArchiveInfo,
+  type RestoredFrom,
   type RestoreTarget,
   type SpoolOptions,
 } from '../../src/recovery/archive/index.ts';
@@ -29,6 +30,7 @@ import { SimulatedThreads } from '../../src/base/simulation/threads.ts';
 import { decodeRange, withDamageErrors } from '../../src/recovery/archive/jobs.ts';
 import { readSnapshot } from '../../src/recovery/archive/read/base-snapshot.ts';
 import { Model, Workload } from '../support/archive/model.ts';
+import { failOnArchiveViolation } from './world.ts';
 
 export const CLUSTER = '0123456789abcdef0123456789abcdef';
 const SNAPSHOT_ENTRIES = 1000;
@@ -51,6 +53,8 @@ export interface ArchiveWorldOptions {
   readonly secret?: Uint8Array | undefined;
   /** Jobs run at once and share memory with their callers. It halves the time of long runs. */
   readonly hasInlineThreads?: boolean;
+  /** By default, a violated archive invariant fails the run. */
+  readonly allowsViolations?: boolean;
 }
 
 /** The state of the databases after an entry. */
@@ -65,7 +69,7 @@ export class ModelNode implements ArchivedNode {
   readonly name: string;
   readonly clusterId: string = CLUSTER;
   readonly provisionalId = undefined;
-  readonly restoredFrom = undefined;
+  restoredFrom: RestoredFrom | undefined = undefined;
   readonly log: ArchivedNode['log'];
   archiver: Archiver | undefined = undefined;
   clock: SimulatedClock;
@@ -113,7 +117,10 @@ export class ModelNode implements ArchivedNode {
     const days = this.days ?? world.options.days ?? 30;
     const clock = (this.clock = world.newClock());
     clock.stepWallClock(this.wallOffsetMs);
-    const record = (fields: object, message: string): void => void world.logged.set(message, fields);
+    const record = (fields: object, message: string): void => {
+      world.logged.set(message, fields);
+      if (world.options.allowsViolations !== true) failOnArchiveViolation(world.scheduler, fields, message);
+    };
     const logger: Logger = { ...silentLogger, warn: record, error: record };
     const threads = hasInlineThreads ? inlineThreads() : new SimulatedThreads(clock, world.random, () => false);
     this.archiver = new Archiver({
@@ -169,7 +176,8 @@ export class ModelNode implements ArchivedNode {
     return this.#world.nodes.map(node => {
       const isReached = node === this || (node.archiver !== undefined && !node.isCutOff && !this.isCutOff);
       return {
-        ...{ id: node.id, address: node.name, clusterId: CLUSTER, provisionalId: undefined, restoredFrom: undefined },
+        ...{ id: node.id, address: node.name, clusterId: CLUSTER, provisionalId: undefined },
+        restoredFrom: isReached ? node.restoredFrom : undefined,
         format: isReached ? node.format : 'unknown',
         days: isReached ? node.archiver?.report.days : undefined,
         canArchive: isReached && node.archiver?.report.problem === undefined,

@@ -10,6 +10,7 @@ import {
   randomStreamFor,
   type SimulatedHost,
 } from '../../src/base/simulation/index.ts';
+import { VIOLATION_MESSAGE } from '../../src/recovery/archive/violations.ts';
 import { SCHEMA, Violation, type History } from './history.ts';
 import type { SimulatedClient } from './simulated-client.ts';
 
@@ -25,6 +26,8 @@ export abstract class World {
   readonly clientHost: SimulatedHost;
   /** Receives every line of the trace. */
   readonly trace: (line: string) => void;
+  /** Receives every log record, and the name of the node that wrote it. */
+  onLog: (name: string, fields: object, message: string) => void = () => {};
 
   constructor(seed: number, trace: (line: string) => void, latencyMs?: (from: string, to: string) => number) {
     const { scheduler } = this;
@@ -69,11 +72,21 @@ export abstract class World {
       (level: string) =>
       (fields: object, message: string): void => {
         note(fields);
+        this.onLog(name, fields, message);
+        failOnArchiveViolation(this.scheduler, fields, message);
         this.trace(`${name} ${level}: ${message}`);
         if ('error' in fields) this.trace(`${name} cause: ${messageOf(fields.error)}`);
       };
     return { debug() {}, info: at('info'), warn: at('warn'), error: at('error'), fatal: at('fatal') };
   }
+}
+
+/** A node survives a violated archive invariant and only logs it. The error is thrown in an event, where no node can catch it. */
+export function failOnArchiveViolation(scheduler: Scheduler, fields: object, message: string): void {
+  if (message !== VIOLATION_MESSAGE) return;
+  scheduler.schedule(0, () => {
+    throw new Violation(`${message}: ${JSON.stringify(fields)}`);
+  });
 }
 
 /** Checks that the database contains everything in the history. Creates the tables if necessary. */

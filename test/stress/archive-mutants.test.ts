@@ -161,7 +161,50 @@ const MUTANTS: readonly Mutant[] = [
   ],
 ];
 
-assertPatchesApply(MUTANTS.map(([, file, find, replace]) => ({ file: `recovery/archive/${file}`, find, replace })));
+/** Bugs that an invariant must stop before they lose anything. */
+const VIOLATIONS: readonly (readonly [invariant: string, file: string, find: string, replace: string])[] = [
+  ['no entry is skipped without a reported gap', 'write/chunk-writer', 'this.#reportGap(first, index);', ''],
+  [
+    'a merge has all entries of its sources',
+    'maintenance/merger',
+    'reader.prefetched(slices,',
+    'reader.prefetched(slices.slice(1),',
+  ],
+  [
+    'a merge removes only what a verified object replaces',
+    'maintenance/merge-plan',
+    'a.path > b.path',
+    'a.path >= b.path',
+  ],
+  [
+    'retention removes nothing that a retained restore point needs',
+    'maintenance/retention',
+    'if (taken < index)',
+    'if (taken <= index)',
+  ],
+  [
+    'retention removes only expired restore points',
+    'maintenance/retention-record',
+    '* DAY_MS + RESTORE_GRACE_MS',
+    '* HOUR_MS',
+  ],
+  [
+    'an upload removes only unfinished base snapshots',
+    'maintenance/snapshot-writer',
+    'isSuperseded = true;',
+    'await removeUnfinished(timeline, parts.map(part => path + part));',
+  ],
+  [
+    'a base snapshot has all its parts',
+    'maintenance/snapshot-writer',
+    'assertPartsPrecede(number,',
+    "if (kind === 'pages' && progress.name.index > 30) continue; assertPartsPrecede(number,",
+  ],
+];
+
+assertPatchesApply(
+  [...MUTANTS, ...VIOLATIONS].map(([, file, find, replace]) => ({ file: `recovery/archive/${file}`, find, replace })),
+);
 
 for (const [what, file, find, replace, name] of MUTANTS) {
   test(`detects the injected bug: ${what}`, async t => {
@@ -178,5 +221,19 @@ for (const [what, file, find, replace, name] of MUTANTS) {
     t.diagnostic(/^ *error: (?:\|-\n)?\s*(.*)/m.exec(stdout)?.[1] ?? 'no error');
     // A test that cannot even be loaded would fail under the name of its file.
     assert.match(stdout, new RegExp(`^\\s*not ok \\d+ - .*${name}`, 'm'));
+  });
+}
+
+const VIOLATION_PROGRAM = 'dist/test/simulation/archive-violation-program.js';
+
+for (const [invariant, file, find, replace] of VIOLATIONS) {
+  test(`reports a violation, loses no restore point and keeps archiving: ${invariant}`, async t => {
+    const folder = patchedBuild(t, [{ file: `recovery/archive/${file}`, find, replace }]);
+    const program = path.join(folder, VIOLATION_PROGRAM);
+    const tolerant = await run(t, process.execPath, [program, '--allow-violations']);
+    assert.equal(tolerant.code, 0, tolerant.stderr);
+    assert.match(tolerant.stdout, new RegExp(`^problem archive-invariant-violated: .*${invariant}`, 'm'));
+    const strict = await run(t, process.execPath, [program]);
+    assert.match(strict.stderr, new RegExp(`Violation: .*${invariant}`));
   });
 }

@@ -131,6 +131,7 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
         find: 'Math.max(...Object',
         replace: 'Math.min(...Object',
       },
+      { file: 'recovery/archive/maintenance/retention', find: 'assertBaseHasExpired(retained, record);', replace: '' },
     ],
     accident: 'a node runs with other flags',
     violation: LOST_HISTORY,

@@ -19,6 +19,9 @@ export interface RestoredFrom {
   readonly timeline?: number | undefined;
 }
 
+/** The term of the snapshot with which a restored cluster begins. */
+export const RESTORED_TERM: Term = 1;
+
 /** What a member reports about its archive configuration and its cluster identity. */
 export interface MemberArchiveInfo {
   readonly id: ServerId;

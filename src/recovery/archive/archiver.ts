@@ -21,6 +21,7 @@ import { KeyCheck } from './maintenance/key-check.ts';
 import { Verifier } from './maintenance/verifier.ts';
 import { ArchiveMaintenance } from './maintenance/maintenance.ts';
 import { TimeLimitedObjectStore } from './time-limited-object-store.ts';
+import { InvariantViolations } from './violations.ts';
 import { ChunkWriter } from './write/chunk-writer.ts';
 import { ArchiveDeputy } from './write/deputy.ts';
 import { ArchiveBacklog } from './write/queue.ts';
@@ -65,6 +66,7 @@ export class Archiver {
   readonly #memberFormats: MemberFormats;
   readonly #deputy: ArchiveDeputy;
   readonly #verifier: Verifier;
+  readonly #violations: InvariantViolations;
   /** Undefined until the cluster has an identity. */
   #clusterTasks: Readonly<{ writer: ChunkWriter; maintenance: ArchiveMaintenance; check: RestoreCheck }> | undefined =
     undefined;
@@ -93,6 +95,7 @@ export class Archiver {
     this.#options = options;
     this.#writerStore = new TimeLimitedObjectStore(options.objects, options.clock);
     this.#maintenanceStore = new TimeLimitedObjectStore(options.objects, options.clock);
+    this.#violations = new InvariantViolations(options);
     this.#lag = new ArchiveLag(options);
     this.#backlog = new ArchiveBacklog(options);
     this.#packer = new PackerThread(options.threads);
@@ -181,7 +184,7 @@ export class Archiver {
   get findings(): Finding[] {
     const { node, clock } = this.#options;
     const findings: Finding[] = [...(this.#keyCheck?.findings ?? []), ...this.#verifier.findings];
-    findings.push(...(this.#clusterTasks?.maintenance.findings ?? []));
+    findings.push(...(this.#clusterTasks?.maintenance.findings ?? []), ...this.#violations.findings);
     if (clock.monotonicMs() - this.#lastObjectLossMs < OBJECT_LOSS_WARNING_MS) {
       const message =
         'objects have disappeared from the archive, so earlier restore points may be lost: find out what removed them, and run "dqlite-node restore --list"';
@@ -399,9 +402,14 @@ export class Archiver {
       this.#clusterTasks?.check.setTerm(undefined);
       const options = { ...this.#options, objects: this.#writerStore };
       const run = this.#packer.runInlineIfSmall;
-      const writer: ChunkWriter = new ChunkWriter(options, cluster, this.#timestamps, run, index => {
-        check.recordGap({ first: writer.lastArchivedIndex! + 1, last: index });
-        maintenance.requestSnapshot(index);
+      const writer: ChunkWriter = new ChunkWriter(options, cluster, {
+        timestamps: this.#timestamps,
+        run,
+        violations: this.#violations,
+        requestSnapshot: index => {
+          check.recordGap({ first: writer.lastArchivedIndex! + 1, last: index });
+          maintenance.requestSnapshot(index);
+        },
       });
       const check: RestoreCheck = new RestoreCheck(options, writer, {
         run,
@@ -422,6 +430,7 @@ export class Archiver {
         {
           onSnapshot: () => check.recheck(),
           formats: this.#memberFormats,
+          violations: this.#violations,
           isResponsible: () => this.#isWriter || this.#followerWrites?.isLasting === true,
           wake: () => this.#wake(),
         },

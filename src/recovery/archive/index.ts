@@ -1,6 +1,7 @@
 /** A cluster's archive: base snapshots and every committed entry, stored in a directory or S3 (docs/internals/archive-format.md). */
 
 export type { ArchivedNode, MemberArchiveInfo, RestoredFrom } from './archived-node.ts';
+export { RESTORED_TERM } from './archived-node.ts';
 export { Archiver } from './archiver.ts';
 export { updateClusterRecord } from './cluster-record.ts';
 export { ARCHIVE_FORMAT } from './format/names.ts';

@@ -2,7 +2,7 @@
 
 import { newClusterId } from '../../core/replica/cluster-identity.ts';
 import { IdFile } from '../../core/replica/id-file.ts';
-import { ArchivePageCache, type PageRange, type PageReader } from '../archive/index.ts';
+import { ArchivePageCache, RESTORED_TERM, type PageRange, type PageReader } from '../archive/index.ts';
 import { keyToBytes } from '../../core/engine/index.ts';
 import { silentLogger, type Host } from '../../base/host/index.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
@@ -161,8 +161,8 @@ export async function stageSnapshot(
   const size = snapshotContentSize([...extents.values()]);
   let staged: ReceivedSnapshot | undefined;
   try {
-    await log.storeTermAndVote(1, undefined);
-    staged = await log.receiveSnapshot({ term: 1, index, configuration, configurationIndex: index }, size);
+    await log.storeTermAndVote(RESTORED_TERM, undefined);
+    staged = await log.receiveSnapshot({ term: RESTORED_TERM, index, configuration, configurationIndex: index }, size);
     await staged.push(encodeSnapshotHeader(keys.length));
     for await (const { key, first, bytes } of streamPageRanges(pages, keys, onProgress)) {
       if (first === 1) await staged.push(encodeDatabaseHeader(extents.get(key)!));

@@ -4,6 +4,7 @@
  * time on any node, so a deposed leader may finish its cycle.
  */
 
+import { AssertionError } from '../../../base/lib/assert.ts';
 import { backoffDelayMs } from '../../../base/lib/backoff.ts';
 import type { ArchiveReport } from '../../../client/cluster/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
@@ -15,12 +16,13 @@ import { hasFormatMarker, writeFormatMarker } from '../format/format-marker.ts';
 import { ARCHIVE_FORMAT } from '../format/names.ts';
 import type { MemberFormats } from '../member-formats.ts';
 import { PackerThread } from '../packer.ts';
-import { findSnapshotAndLog } from '../read/archived-log.ts';
 import { gapsIn } from '../read/chain.ts';
 import { newestExtent } from '../read/clusters.ts';
 import { ArchiveReader } from '../read/reader.ts';
+import { findSnapshotAndLog } from '../read/archived-log.ts';
 import { oldestObjects } from '../read/spans.ts';
 import type { Timeline } from '../read/timeline.ts';
+import type { InvariantViolations } from '../violations.ts';
 import type { ChunkWriter } from '../write/chunk-writer.ts';
 import { lastEntryRef, relationByTerm } from '../write/history-check.ts';
 import { CloneDetector } from './clone-detector.ts';
@@ -42,6 +44,7 @@ const REPORT_FAILURE_AFTER_MS = 15 * MINUTE_MS;
 export interface MaintenanceDependencies {
   readonly isResponsible: () => boolean;
   readonly formats: MemberFormats;
+  readonly violations: InvariantViolations;
   /** Requests that `tick` be called soon. */
   readonly wake: () => void;
   readonly onSnapshot: () => void;
@@ -84,7 +87,7 @@ export class ArchiveMaintenance {
     this.#options = options;
     this.#writer = writer;
     this.#deps = dependencies;
-    this.#snapshots = new SnapshotWriter(options);
+    this.#snapshots = new SnapshotWriter(options, dependencies.violations);
     this.#retention = new ArchiveRetention(options);
     this.#cloneDetector = new CloneDetector(options, writer.cluster);
   }
@@ -216,7 +219,7 @@ export class ArchiveMaintenance {
     const errors: unknown[] = [];
     const step = async <Result>(isDue: boolean, work: () => Promise<Result>): Promise<Result | undefined> =>
       isDue && !this.#isStopped ? work().catch((error: unknown) => void errors.push(error)) : undefined;
-    const { isResponsible } = this.#deps;
+    const { isResponsible, violations } = this.#deps;
     const isRecordDue = isHourly || this.#addresses.join() !== this.#recordedAddresses;
     await step(isResponsible() && isRecordDue, () => this.#updateClusterRecord());
     await step(isResponsible(), () => this.#checkRestorable(cycle));
@@ -226,10 +229,11 @@ export class ArchiveMaintenance {
     await step(isResponsible() && isRecordDue, async () => {
       // `formats` caches these responses, in case a member is down when the first merge or base snapshot is due.
       const { members } = await this.#deps.formats.queryMembers();
-      await this.#retention.run(reader, this.#writer.timelines, members);
+      await violations.guard(() => this.#retention.run(reader, this.#writer.timelines, members));
       this.#nextRetentionMs = clock.monotonicMs() + HOUR_MS;
     });
-    const outcome = await step(isResponsible(), () => this.#merge(cycle));
+    const outcome = await step(isResponsible(), () => violations.guard(() => this.#merge(cycle)));
+    for (const error of errors) if (error instanceof AssertionError) violations.report(error);
     if (errors.length > 0) throw errors[0];
     const nowMs = clock.monotonicMs();
     if (outcome === 'interrupted') return nowMs;

@@ -13,6 +13,7 @@ import { DAY_MS, type ArchiverOptions } from '../archived-node.ts';
 import type { BuiltMergedObject } from '../format/merged-builder.ts';
 import { termIn, type TermRanges } from '../format/merged-index.ts';
 import { formatMergedName, type MergedObjectName } from '../format/names.ts';
+import { assertMergeIsExact, assertReplaced } from '../invariants.ts';
 import { buildChain, type LogObject, type LogObjectSlice } from '../read/chain.ts';
 import { isDamageError, isMissingObjectError, isUnreadableError, type ArchiveReader } from '../read/reader.ts';
 import type { StoredObject } from '../read/sorted-listing.ts';
@@ -65,7 +66,9 @@ export class Merger {
         next === undefined ? await this.#findFirstRecentIndex() : Infinity,
       );
       const last = next === undefined ? Infinity : chunks.reduce((highest, chunk) => Math.max(highest, chunk.last), 0);
-      if (await this.#processWindow(pass, chunks, first, last)) firstWaiting ??= start;
+      const outcome = await this.#processWindow(pass, chunks, first, last);
+      if (outcome === 'paused') break;
+      if (outcome === 'waiting') firstWaiting ??= start;
       if (pass.shouldYield()) {
         this.#resumeAt = firstWaiting ?? next ?? 0;
         return 'interrupted';
@@ -85,14 +88,14 @@ export class Merger {
     return recent?.first ?? Infinity;
   }
 
-  /** Processes `chunks` and the merged objects from `first` to `last`. Returns whether any sources await removal. */
+  /** Processes `chunks` and the merged objects from `first` to `last`. `paused`: no window can be merged yet. */
   async #processWindow(
     pass: MergePass,
     chunks: readonly LogObject[],
     first: LogIndex,
     last: LogIndex,
-  ): Promise<boolean> {
-    if (first === Infinity) return false;
+  ): Promise<'done' | 'waiting' | 'paused'> {
+    if (first === Infinity) return 'done';
     const { clock } = this.#options;
     const isWanted = (object: MergedObjectName): boolean => object.first <= last;
     const isReadable = ({ path }: LogObject): boolean => !pass.reader.unreadable.has(path);
@@ -102,27 +105,35 @@ export class Merger {
     await this.#removeReplaced(pass, objects, pastGracePeriod.filter(isReadable));
     const chain = buildChain(objects.filter(isReadable));
     let isWaiting = pastGracePeriod.length < merged.length;
-    if (planMerges(chain, [], clock.wallMs()).length === 0 || !(await pass.mayWrite())) return isWaiting;
+    if (planMerges(chain, [], clock.wallMs()).length === 0) return isWaiting ? 'waiting' : 'done';
+    if (!(await pass.mayWrite())) return isWaiting ? 'waiting' : 'paused';
     const snapshots = await this.timeline.snapshots.listFrom(first, ({ index }) => index <= last);
     for (const slices of planMerges(
       chain,
       snapshots.map(({ index }) => index),
       clock.wallMs(),
     )) {
-      if (pass.shouldYield()) return true;
+      if (pass.shouldYield()) return 'waiting';
       if (await this.#merge(pass, slices)) isWaiting = true;
     }
-    return isWaiting;
+    return isWaiting ? 'waiting' : 'done';
   }
 
   /** Returns whether it wrote anything. */
   async #merge({ reader, key, shouldYield }: MergePass, slices: readonly LogObjectSlice[]): Promise<boolean> {
     const { objects, node, clock } = this.#options;
     let hasWritten = false;
-    for await (const built of mergeSlices(reader, slices, key, ({ object }, error) =>
-      this.#skipUnreadable(reader, object, error),
-    )) {
+    const unreadable: LogObjectSlice[] = [];
+    const results: BuiltMergedObject['name'][] = [];
+    const maySkip = (slice: LogObjectSlice, error: unknown): boolean => {
+      const isSkipped = this.#skipUnreadable(reader, slice.object, error);
+      if (isSkipped) unreadable.push(slice);
+      return isSkipped;
+    };
+    for await (const built of mergeSlices(reader, slices, key, maySkip)) {
       const { first, last } = built.name;
+      results.push(built.name);
+      assertMergeIsExact(slices, unreadable, results, last);
       // Sources separated by a gap produce separate objects. Skip a result that an existing merged object already covers.
       if (slices.some(({ object }) => object.kind === 'merged' && object.first <= first && object.last >= last))
         continue;
@@ -130,8 +141,9 @@ export class Merger {
       await objects.write(this.timeline.merged.path + name, built.bytes, { mayUseReserve: true });
       freeBuffers(findLargeBuffers(built.bytes));
       hasWritten = true;
-      if (shouldYield()) break;
+      if (shouldYield()) return true;
     }
+    assertMergeIsExact(slices, unreadable, results, slices.at(-1)!.last);
     return hasWritten;
   }
 
@@ -165,7 +177,14 @@ export class Merger {
     }
     if (removable.length === 0) return;
     const indexes = await this.timeline.chunkIndexesOf(removable);
-    await this.#remover.remove(removable.flatMap(({ path }) => [indexes.get(path)?.path ?? [], path].flat()));
+    const replacements = merged.flatMap(object => {
+      const terms = verified.get(object.path);
+      return terms === undefined ? [] : [{ ...object, terms }];
+    });
+    await this.#remover.remove(
+      removable.flatMap(({ path }) => [indexes.get(path)?.path ?? [], path].flat()),
+      paths => assertReplaced(this.timeline, paths, replacements),
+    );
   }
 
   async #verify(reader: ArchiveReader, object: StoredObject<MergedObjectName>): Promise<TermRanges | undefined> {

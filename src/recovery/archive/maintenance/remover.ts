@@ -12,7 +12,9 @@ export class ObjectRemover {
     this.#objects = objects;
   }
 
-  async remove(paths: readonly string[]): Promise<void> {
+  /** If `assertSafe` throws, nothing is removed, not even by `retry`. */
+  async remove(paths: readonly string[], assertSafe: (paths: readonly string[]) => void): Promise<void> {
+    assertSafe(paths);
     this.#pending = paths;
     await this.retry();
   }

@@ -10,6 +10,7 @@ import type { Finding } from '../../../base/lib/finding.ts';
 import type { LogIndex } from '../../../core/raft/index.ts';
 import { DAY_MS, HOUR_MS, randomBytes, type ArchiverOptions, type MemberArchiveInfo } from '../archived-node.ts';
 import type { BaseSnapshotName } from '../format/names.ts';
+import { assertBaseHasExpired, assertPrecedeBase, type RetainedBase } from '../invariants.ts';
 import { chainAfterSnapshot } from '../read/archived-log.ts';
 import { checkSnapshot } from '../read/base-snapshot.ts';
 import { isUnreadableError, type ArchiveReader } from '../read/reader.ts';
@@ -83,10 +84,12 @@ export class ArchiveRetention {
         retentionPeriodMs(record),
       );
       if (base === undefined) continue;
-      let removed = await this.#removeBefore(timeline, base.index);
+      const retained = { timeline: timeline.number, index: base.index };
+      assertBaseHasExpired(retained, record);
+      let removed = await this.#removeBefore(timeline, base.index, retained);
       // Earlier timelines have expired entirely: they were abandoned before the expired snapshot was first seen.
       for (const earlier of timelines.slice(this.#oldestTimeline, timeline.number))
-        removed += await this.#removeBefore(earlier, Infinity);
+        removed += await this.#removeBefore(earlier, Infinity, retained);
       this.#oldestTimeline = timeline.number;
       if (removed > 0)
         this.#options.logger.info({ removed, first: base.index }, 'removed expired objects from the archive');
@@ -147,13 +150,11 @@ export class ArchiveRetention {
   }
 
   /** Removes earlier snapshots, and log objects that end at or before `index`. Returns the number removed. */
-  async #removeBefore(
-    { objects, snapshots, chunks, chunkIndexes, merged }: Timeline,
-    index: LogIndex,
-  ): Promise<number> {
+  async #removeBefore(timeline: Timeline, index: LogIndex, retained: RetainedBase): Promise<number> {
+    const { objects, snapshots, chunks, chunkIndexes, merged } = timeline;
     let removed = 0;
     const remove = async (paths: readonly string[]): Promise<void> => {
-      await this.#remover.remove(paths);
+      await this.#remover.remove(paths, all => assertPrecedeBase(timeline, all, retained));
       removed += paths.length;
     };
     for (const { path, index: taken } of await snapshots.listFrom(0, name => name.index < index)) {

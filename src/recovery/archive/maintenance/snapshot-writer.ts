@@ -11,10 +11,12 @@ import { HOUR_MS, DAY_MS, type ArchiverOptions } from '../archived-node.ts';
 import { formatPartName, formatBaseSnapshotName } from '../format/names.ts';
 import type { SnapshotPartKind, BaseSnapshotName } from '../format/names.ts';
 import { encodeSnapshotIndex, SLOTS_PER_PART, type SnapshotDatabase } from '../format/snapshot.ts';
+import { assertPartsPrecede, assertUnfinished } from '../invariants.ts';
 import type { RunJob } from '../jobs.ts';
 import type { SnapshotAndLog } from '../read/archived-log.ts';
 import type { StoredObject } from '../read/sorted-listing.ts';
 import type { Timeline } from '../read/timeline.ts';
+import type { InvariantViolations } from '../violations.ts';
 import { DISK_RESERVE_BYTES } from '../write/queue.ts';
 
 const PART_BYTES = SLOTS_PER_PART * PAGE_SIZE;
@@ -46,6 +48,8 @@ interface UploadProgress {
   readonly parts: AsyncIterator<UploadPart, void>;
   /** The parts that the archive had when the snapshot was opened. */
   readonly existingParts: ReadonlySet<string>;
+  /** The numbers of the parts that this upload has written or read back. */
+  readonly storedParts: Set<number>;
   /** The part whose request has not succeeded yet. Its content is already packed, unless the part is listed in `existingParts`. */
   unsentPart: UploadPart | undefined;
   /** The monotonic time of the last successful write. */
@@ -54,13 +58,15 @@ interface UploadProgress {
 
 export class SnapshotWriter {
   readonly #options: ArchiverOptions;
+  readonly #violations: InvariantViolations;
   /** An upload that a failed write has interrupted. It keeps its snapshot open, even if the node takes newer ones. */
   #pausedUpload: { readonly progress: UploadProgress; readonly timer: Timer } | undefined = undefined;
   /** The directory of an unfinished upload that cannot be resumed, because its parts differ from the local snapshot. */
   #unusableDirectory: string | undefined = undefined;
 
-  constructor(options: ArchiverOptions) {
+  constructor(options: ArchiverOptions, violations: InvariantViolations) {
     this.#options = options;
+    this.#violations = violations;
   }
 
   /** Resumes the paused upload, or uploads the newest local snapshot. The completion marker is written last. Calls must not overlap. */
@@ -128,11 +134,23 @@ export class SnapshotWriter {
       const existingParts = new Set(isResumed ? (await objects.list(begun.path)).map(part => part.name) : []);
       const earlier = listed.filter(other => other.index < index).slice(-ABANDONED_SCAN_LIMIT);
       // Only warn on failure, because the node may not have permission to delete.
-      await this.#removeAbandoned(timeline, earlier).catch((error: unknown) =>
-        logger.warn({ error: messageOf(error) }, 'an unfinished base snapshot could not be removed'),
-      );
+      await this.#violations
+        .guard(() => this.#removeAbandoned(timeline, earlier))
+        .catch((error: unknown) =>
+          logger.warn({ error: messageOf(error) }, 'an unfinished base snapshot could not be removed'),
+        );
       const parts = splitIntoParts(stream, format);
-      return { timeline, format, name, stream, parts, existingParts, unsentPart: undefined, lastWriteMs: undefined };
+      return {
+        timeline,
+        format,
+        name,
+        stream,
+        parts,
+        existingParts,
+        storedParts: new Set(),
+        unsentPart: undefined,
+        lastWriteMs: undefined,
+      };
     } catch (error) {
       await stream.close();
       throw error;
@@ -147,6 +165,7 @@ export class SnapshotWriter {
     for (;;) {
       const part = progress.unsentPart ?? (await progress.parts.next()).value!;
       const { number, kind, content } = part;
+      assertPartsPrecede(number, kind, progress.storedParts);
       if (!progress.existingParts.has(formatPartName(number, kind))) {
         progress.unsentPart ??= {
           ...part,
@@ -161,6 +180,7 @@ export class SnapshotWriter {
         this.#unusableDirectory = directory;
         return undefined;
       }
+      progress.storedParts.add(number);
       progress.lastWriteMs = clock.monotonicMs();
       if (kind === 'index' || kind === 'last') return number;
     }
@@ -193,10 +213,16 @@ export class SnapshotWriter {
       if (parts.some(part => /\.(?:index|last)$/.test(part))) isSuperseded = true;
       else if (writer === node.id || (isSuperseded && timeMs < clock.wallMs() - DAY_MS)) {
         const last = parts.reduce((max, part) => Math.max(max, Number.parseInt(part, 10) || 0), 0);
-        if (last > 0 && (await isLastPart(timeline, path, last))) await objects.remove(parts.map(part => path + part));
+        const paths = parts.map(part => path + part);
+        if (last > 0 && (await isLastPart(timeline, path, last))) await removeUnfinished(timeline, paths);
       }
     }
   }
+}
+
+async function removeUnfinished(timeline: Timeline, paths: readonly string[]): Promise<void> {
+  assertUnfinished(timeline, paths);
+  await timeline.objects.remove(paths);
 }
 
 /** Returns whether part `number` is the last stored part. A listing can lag, so this reads the possible successors by name. */

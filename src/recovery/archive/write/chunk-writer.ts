@@ -15,11 +15,15 @@ import { encodeChunkIndex } from '../format/chunk-index.ts';
 import { encodeChunk, MAX_CHUNK_ENTRIES } from '../format/chunk.ts';
 import { writeFormatMarker } from '../format/format-marker.ts';
 import { formatChunkName, type ChunkName } from '../format/names.ts';
+import { assertSkipIsReported } from '../invariants.ts';
 import type { RunJob } from '../jobs.ts';
 import { ensureKeys, type ArchiveKeys } from '../keys.ts';
+import type { LogObject } from '../read/chain.ts';
 import { ArchiveReader } from '../read/reader.ts';
 import { Timeline } from '../read/timeline.ts';
+import type { InvariantViolations } from '../violations.ts';
 import { lastEntryRef, relationByTerm, relationByContent, type EntryRef } from './history-check.ts';
+import { baseIfInLog, findLastSharedEntry, findMissingStart, findTimelineBase } from './timeline-start.ts';
 import type { CommitTimestamps } from './timestamps.ts';
 
 const CHUNK_BYTES = 4 * 1024 * 1024;
@@ -29,6 +33,14 @@ const FAST_BROTLI_QUALITY = 1;
 const LARGE_BACKLOG_BYTES = 4 * CHUNK_BYTES;
 /** After startup, the search for the end of the archive begins this many entries before the applied index. */
 const END_SEARCH_LOOKBACK_ENTRIES = 500;
+
+export interface ChunkWriterDependencies {
+  readonly timestamps: CommitTimestamps;
+  readonly run: RunJob;
+  readonly violations: InvariantViolations;
+  /** Called before the writer continues after an entry that the archive does not have, with the index of that entry. */
+  readonly requestSnapshot: (index: LogIndex) => void;
+}
 
 export class ChunkWriter {
   readonly cluster: string;
@@ -45,6 +57,15 @@ export class ChunkWriter {
   readonly #timestamps: CommitTimestamps;
   readonly #runJob: RunJob;
   readonly #requestSnapshot: (index: LogIndex) => void;
+  readonly #violations: InvariantViolations;
+  /** Later entries were appended by this process, so an abandoned timeline is not assumed to have them. */
+  readonly #lastIndexAtStart: LogIndex;
+  /** Like `lastArchivedIndex`, but a gap does not advance it. */
+  #lastStoredIndex: LogIndex = 0;
+  /** The object after the gap that this node is filling. */
+  #objectAfterGap: LogObject | undefined = undefined;
+  /** The timeline to whose start this node has nothing to add. */
+  #timelineWithCheckedStart: Timeline | undefined = undefined;
   #lastArchivedTerm: Term = 0;
   #endSearchHint: LogIndex | undefined = undefined;
   /** Archived entries that must be compared with the log before the next chunk is written. */
@@ -53,20 +74,15 @@ export class ChunkWriter {
   #hasStartedTimeline = false;
   #keys: (ArchiveKeys & { readonly secrets: string }) | undefined = undefined;
 
-  /** `requestSnapshot` is called when the writer skips a gap, with the index of the last skipped entry. */
-  constructor(
-    options: ArchiverOptions,
-    cluster: string,
-    timestamps: CommitTimestamps,
-    runJob: RunJob,
-    requestSnapshot: (index: LogIndex) => void,
-  ) {
+  constructor(options: ArchiverOptions, cluster: string, dependencies: ChunkWriterDependencies) {
     this.cluster = cluster;
     this.timelines = [new Timeline(options.objects, cluster)];
     this.#options = options;
-    this.#timestamps = timestamps;
-    this.#runJob = runJob;
-    this.#requestSnapshot = requestSnapshot;
+    this.#timestamps = dependencies.timestamps;
+    this.#runJob = dependencies.run;
+    this.#requestSnapshot = dependencies.requestSnapshot;
+    this.#violations = dependencies.violations;
+    this.#lastIndexAtStart = dependencies.timestamps.firstIndex - 1;
   }
 
   get timeline(): Timeline {
@@ -117,14 +133,19 @@ export class ChunkWriter {
     const isRoutine = continued !== undefined && this.#endSearchHint !== undefined && later.length === 0;
     const base = isRoutine ? undefined : await timeline.newestSnapshot();
     const snapshot: EntryRef | undefined = base && { last: base.index, term: base.term };
-    const end = continued ?? ((snapshot?.last ?? 0) > (head?.last ?? 0) ? snapshot : head);
+    const newest = (snapshot?.last ?? 0) > (head?.last ?? 0) ? snapshot : head;
+    const checksStart = newest !== undefined && timeline !== this.#timelineWithCheckedStart;
+    const missingStart = checksStart ? await findMissingStart(this.#options, timeline, tail[0]?.object) : undefined;
+    if (checksStart && missingStart === undefined) this.#timelineWithCheckedStart = timeline;
+    const end = missingStart?.end ?? continued ?? newest;
+    this.#objectAfterGap = missingStart?.next ?? tail.find(({ object }) => object.first > end!.last)?.object;
     const suspect = later.length === 0 ? this.#suspectEntry : undefined;
     this.timelines.push(...later);
     this.commitTimeFloorMs = tail.findLast(
       ({ object }) => !object.isLate && object.last <= (end?.last ?? 0),
     )?.object.toMs;
     this.#uncheckedEntries = [head && lastEntryRef(head), snapshot, suspect].filter(entryRef => entryRef !== undefined);
-    this.lastArchivedIndex = end?.last ?? 0;
+    this.lastArchivedIndex = this.#lastStoredIndex = end?.last ?? 0;
     this.#lastArchivedTerm = end?.term ?? 0;
     this.#endSearchHint = (continued ?? head)?.first ?? 0;
     [this.isArchiveEndStale, this.#suspectEntry] = [false, undefined];
@@ -134,15 +155,22 @@ export class ChunkWriter {
   /** Archives the entries applied so far. Returns false if the archive is ahead of this node. */
   async write(): Promise<boolean> {
     const { node } = this.#options;
+    // Before giving up on any entry, check whether another node has archived those that this log has dropped.
+    if (this.lastArchivedIndex! > 0 && this.#isNextEntryCompacted) await this.findArchiveEnd();
     if (!(await this.#checkHistory())) return false;
     // Store the keys under a new secret before writing anything else, so that this secret can decrypt the archive.
     if (this.lastArchivedIndex! < node.appliedIndex) await this.keys();
     // Use a fixed target. Otherwise steady writes would keep this loop running forever, one chunk per round trip.
     for (const target = node.appliedIndex; this.lastArchivedIndex! < target;) {
-      if (this.lastArchivedIndex! < node.log.firstIndex - 1) this.#skipGap();
-      else await this.#writeChunk(this.lastArchivedIndex! + 1);
+      if (!this.#isNextEntryCompacted) await this.#writeChunk(this.lastArchivedIndex! + 1);
+      else if (this.lastArchivedIndex === 0) await this.#beginLog();
+      else this.#skipGap(this.lastArchivedIndex! + 1);
     }
     return true;
+  }
+
+  get #isNextEntryCompacted(): boolean {
+    return this.lastArchivedIndex! < this.#options.node.log.firstIndex - 1;
   }
 
   async #checkHistory(): Promise<boolean> {
@@ -153,14 +181,14 @@ export class ChunkWriter {
     for (const entryRef of this.#uncheckedEntries) {
       const relation = await relationByContent(node, reader, entryRef);
       if (relation === 'ahead') return false;
-      if (relation === 'foreign') return this.#startNewTimeline(entryRef);
+      if (relation === 'foreign') return this.#startNewTimeline(reader, entryRef);
     }
     this.#uncheckedEntries = [];
     return true;
   }
 
   /** Starts a new timeline. Only a confirmed leader may do so, because a follower may itself belong to the abandoned history. */
-  async #startNewTimeline(foreign: EntryRef): Promise<true> {
+  async #startNewTimeline(reader: ArchiveReader, foreign: EntryRef): Promise<true> {
     const { objects, node, clock, logger } = this.#options;
     if (this.#hasStartedTimeline || !node.isLeading || !(await node.confirmLeadership())) {
       this.invalidateArchiveEnd(foreign);
@@ -176,44 +204,74 @@ export class ChunkWriter {
     }
     const { firstIndex, snapshot } = node.log;
     const firstEntry = firstIndex === 1 ? 0 : snapshot!.index;
+    const limit = Math.min(firstEntry, this.#lastIndexAtStart);
+    const lastShared = firstEntry === 0 ? 0 : await findLastSharedEntry(node, reader, this.timeline, limit);
     await writeFormatMarker(objects, this.cluster);
     this.timelines.push(
       await this.timeline.branch({ firstEntry, beganMs: this.#timestamps.firstMs ?? Math.floor(clock.wallMs()) }),
     );
-    this.lastArchivedIndex = this.#lastArchivedTerm = this.#endSearchHint = 0;
+    this.lastArchivedIndex = this.#lastStoredIndex = this.#lastArchivedTerm = this.#endSearchHint = 0;
+    this.#objectAfterGap = undefined;
     this.#uncheckedEntries = [];
     this.#hasStartedTimeline = true;
     logger.warn(
       { entry: foreign.last, timeline: this.timeline.number },
       'the archive has entries that this cluster does not have: starting a new timeline. To restore from the abandoned timeline, specify a time',
     );
+    this.#reportGap(lastShared + 1, firstEntry);
     return true;
   }
 
-  /** Skips to the node's snapshot, because the log has compacted the entries before it. They are lost as restore points. */
-  #skipGap(): void {
-    const { node, logger } = this.#options;
-    const { index, term } = node.log.snapshot!;
-    if (this.lastArchivedIndex! > 0) {
-      this.gap = { first: this.lastArchivedIndex! + 1, last: index };
-      logger.warn(this.gap, 'log entries were compacted before they were archived: writing a new base snapshot');
-    }
-    this.#requestSnapshot(index);
-    [this.lastArchivedIndex, this.#lastArchivedTerm] = [index, term];
+  /** Positions the writer in an empty timeline, if the node's log does not begin at entry 1. */
+  async #beginLog(): Promise<void> {
+    const { node } = this.#options;
+    const base = await findTimelineBase(node, this.timeline);
+    this.#lastStoredIndex = base.index;
+    const end = baseIfInLog(node, base);
+    if (end === undefined) this.#skipGap(base.index + 1);
+    else this.#continueAfter(end);
+  }
+
+  /**
+   * Skips to the node's snapshot, because the log has dropped entry `first`. The log may have some of the entries in
+   * between, but no restore could apply them, and up to 1 GiB of them would delay the new base snapshot.
+   */
+  #skipGap(first: LogIndex): void {
+    const { index, term } = this.#options.node.log.snapshot!;
+    this.#reportGap(first, index);
+    this.#continueAfter({ last: index, term });
+  }
+
+  #reportGap(first: LogIndex, last: LogIndex): void {
+    if (first > last) return;
+    const { logger } = this.#options;
+    this.gap = { first: this.gap?.last === first - 1 ? this.gap.first : first, last };
+    logger.warn(this.gap, 'log entries were compacted before they were archived: writing a new base snapshot');
+  }
+
+  #continueAfter({ last, term }: EntryRef): void {
+    this.#requestSnapshot(last);
+    this.lastArchivedIndex = last;
+    this.#lastArchivedTerm = term;
   }
 
   async #writeChunk(first: LogIndex): Promise<void> {
     const { objects, node, clock } = this.#options;
     const timestamps = this.#timestamps;
     const isLate = first < timestamps.firstIndex;
+    // Estimated times must neither hide the times in the object after a gap, nor be later than those.
+    const next = isLate && first < (this.#objectAfterGap?.first ?? 0) ? this.#objectAfterGap : undefined;
     const limit = Math.min(
       node.appliedIndex,
       first + MAX_CHUNK_ENTRIES - 1,
       isLate ? timestamps.firstIndex - 1 : Infinity,
+      (next?.first ?? Infinity) - 1,
     );
     const all = await node.log.readEntries(first, limit, CHUNK_BYTES);
+    const skipped = { first: this.#lastStoredIndex + 1, last: first - 1 };
+    await this.#violations.guard(() => assertSkipIsReported(node, skipped, this.gap));
     const seen = isLate
-      ? [{ index: first, ms: timestamps.firstMs ?? Math.floor(clock.wallMs()) }]
+      ? [{ index: first, ms: Math.min(timestamps.firstMs ?? Math.floor(clock.wallMs()), next?.fromMs ?? Infinity) }]
       : timestamps.between(first, first + all.length - 1);
     // Times must not decrease within a chunk, so start a new chunk if the clock was set back.
     const cut = seen.findIndex(({ ms }, position) => position > 0 && ms < seen[position - 1]!.ms);
@@ -234,6 +292,7 @@ export class ChunkWriter {
     }
     await objects.write(this.timeline.chunks.path + formatChunkName(name), packed);
     [this.lastArchivedIndex, this.#lastArchivedTerm, this.#endSearchHint] = [last, name.term, first];
+    this.#lastStoredIndex = last;
     timestamps.forgetUpTo(last);
   }
 }
