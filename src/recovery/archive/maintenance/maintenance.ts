@@ -19,7 +19,7 @@ import { PackerThread } from '../packer.ts';
 import { gapsIn } from '../read/chain.ts';
 import { newestExtent } from '../read/clusters.ts';
 import { ArchiveReader } from '../read/reader.ts';
-import { findSnapshotAndLog } from '../read/archived-log.ts';
+import { RollingListing } from '../read/rolling-listing.ts';
 import { oldestObjects } from '../read/spans.ts';
 import type { Timeline } from '../read/timeline.ts';
 import type { InvariantViolations } from '../violations.ts';
@@ -64,6 +64,7 @@ export class ArchiveMaintenance {
   readonly #snapshots: SnapshotWriter;
   readonly #cloneDetector: CloneDetector;
   readonly #unreadablePaths = new Set<string>();
+  readonly #listing = new RollingListing();
   #merger: Merger | undefined = undefined;
   #packer: PackerThread | undefined = undefined;
   #running: Promise<void> | undefined = undefined;
@@ -132,6 +133,7 @@ export class ArchiveMaintenance {
     const nowMs = clock.monotonicMs();
     if (this.#running !== undefined || this.#isStopped || !this.#writer.isOnTimeline) return Infinity;
     const isOnDuty = this.#deps.isResponsible();
+    if (!isOnDuty) this.#listing.forget();
     if (!isOnDuty && this.#wantedSnapshotIndex === undefined) this.#failure = undefined;
     const isAwaited = this.#wantedSnapshotIndex !== undefined && !this.#hasSnapshotToUpload;
     if (isAwaited) node.requestSnapshot(this.#wantedSnapshotIndex!);
@@ -272,7 +274,7 @@ export class ArchiveMaintenance {
   async #checkRestorable({ reader, timeline }: CycleContext): Promise<void> {
     const { node, clock, days, logger } = this.#options;
     const [previous, end, nowMs] = [this.#previousCycle, this.#writer.lastArchivedIndex!, clock.monotonicMs()];
-    const basis = await findSnapshotAndLog(reader, timeline, Infinity);
+    const basis = await this.#listing.findSnapshotAndLog(reader, timeline);
     if (end !== previous?.end) this.#busyUntilMs = nowMs + SHORTEST_PERIOD_MS + MERGE_DELAY_MS;
     this.#previousCycle = { end, ms: nowMs };
     const base = basis.snapshot?.index ?? 0;

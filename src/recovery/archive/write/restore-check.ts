@@ -3,8 +3,8 @@
  * successful write proves nothing about the objects before it: they may have been removed, unmounted or replaced with
  * an older copy.
  *
- * A check lists what a restore lists: the newest base snapshot and the log after it. Its cost therefore does not depend
- * on the length of the history. Damage inside an object is left to verification (`maintenance/verifier.ts`).
+ * A check lists what a restore lists: the newest base snapshot and the log after it. `RollingListing` bounds the cost
+ * of a long log. Damage inside an object is left to verification (`maintenance/verifier.ts`).
  */
 
 import type { Timer } from '../../../base/host/types.ts';
@@ -13,9 +13,10 @@ import type { LogIndex, Term } from '../../../core/raft/index.ts';
 import { MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import { decodeSnapshotIndex } from '../format/snapshot.ts';
 import type { RunJob } from '../jobs.ts';
-import { findSnapshotAndLog, type SnapshotAndLog } from '../read/archived-log.ts';
+import type { SnapshotAndLog } from '../read/archived-log.ts';
 import { gapsIn, type LogGap } from '../read/chain.ts';
 import { ArchiveReader, isMissingObjectError, isUnreadableError } from '../read/reader.ts';
+import { RollingListing } from '../read/rolling-listing.ts';
 import type { ChunkWriter } from './chunk-writer.ts';
 import { lastEntryRef, relationByTerm, type EntryRef } from './history-check.ts';
 
@@ -43,6 +44,7 @@ export class RestoreCheck {
   readonly #options: ArchiverOptions;
   readonly #writer: ChunkWriter;
   readonly #deps: RestoreCheckDependencies;
+  readonly #listing = new RollingListing();
   /** The term in which this node is responsible for archiving. */
   #term: Term | undefined = undefined;
   /** Incremented to invalidate the result of a check that is still running. */
@@ -102,6 +104,7 @@ export class RestoreCheck {
 
   #discardResult(): void {
     this.#generation++;
+    this.#listing.forget();
     this.#lastSuccess = undefined;
     this.#timer?.cancel();
     this.#timer = undefined;
@@ -146,7 +149,7 @@ export class RestoreCheck {
       timeline.laterTimelines(),
     ]);
     const reader = new ArchiveReader({ objects, clock, keys, run: this.#deps.run });
-    const basis = await findSnapshotAndLog(reader, timeline, Infinity);
+    const basis = await this.#listing.findSnapshotAndLog(reader, timeline);
     const { snapshot, chain } = basis;
     const entryRefs = chain.map(({ object }) => lastEntryRef(object));
     if (snapshot !== undefined) entryRefs.push({ last: snapshot.index, term: snapshot.term });
@@ -198,6 +201,7 @@ export class RestoreCheck {
       this.#lastSuccess = { end, startMs };
       return INTERVAL_MS;
     }
+    this.#listing.forget();
     if (this.#suspectedGap?.first !== gap.first) this.#suspectedGap = { first: gap.first, sinceMs: startMs };
     const isConfirmed = startMs - this.#suspectedGap.sinceMs >= GAP_CONFIRMATION_MS;
     const isLoss = gap.first <= this.#listedIndex;
