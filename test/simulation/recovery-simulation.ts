@@ -4,7 +4,8 @@
  * sometimes they first run without `autoRestore`, while clients ask them to bootstrap.
  *
  * After each loss at most one new cluster may appear, and none while a node has its disk or `autoRestore` is off. It
- * must have the rows of the lost one in their order, and at least those that were archived.
+ * must have the rows of the lost one in their order, and at least those that were archived. A new cluster often
+ * takes snapshots before it first reaches the archive, and must not skip any entry without reporting a gap.
  */
 
 import { createHash } from 'node:crypto';
@@ -13,7 +14,9 @@ import { Client } from '../../src/client/client.ts';
 import { LeaderAccess } from '../../src/client/internal.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../src/base/lib/random.ts';
+import type { ObjectRequest } from '../../src/base/simulation/objects.ts';
 import { SimulatedObjectStore, randomStreamFor } from '../../src/base/simulation/index.ts';
+import { ArchiveCoverage, GAP_MESSAGE } from './archive-coverage.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { Violation } from './history.ts';
 import { countPageEvents } from './page-events.ts';
@@ -24,6 +27,9 @@ export const DEFAULT_LOSSES = 3;
 const LISTED = 3;
 const LIST_LAG_MS = 1000;
 const SNAPSHOT_MS = 2000;
+/** For how long the archive stalls the first requests for the log of a new cluster. */
+const FIRST_OUTAGES_MS = [0, 2000, 3000, 5000];
+const SNAPSHOT_THRESHOLDS = [0, 1, 2, 3, 5];
 const LOOK_MS = 20;
 /** Longer than the pause between two attempts to restore. */
 const RESTORED_MS = 180_000;
@@ -52,6 +58,9 @@ class RecoverySimulation {
   readonly #objects: SimulatedObjectStore;
   readonly #world: ClusterWorld;
   readonly #paging: Paging | undefined;
+  readonly #coverage = new ArchiveCoverage();
+  /** When the archive begins to respond to each cluster. */
+  readonly #reachableFromMs = new Map<string, number>();
   /** All acknowledged rows, and how many of them are known to be archived. */
   #rows: string[] = [];
   #archived = 0;
@@ -70,23 +79,20 @@ class RecoverySimulation {
     this.#options = options;
     this.#paging = Paging.of(options);
     const objects = (this.#objects = new SimulatedObjectStore(randomStreamFor(seed, 'objects')));
-    objects.delayMs = ({ kind, names }) =>
-      kind === 'write' && names[0]!.includes('/state/')
-        ? this.#blocksSnapshots
-          ? 1e9
-          : SNAPSHOT_MS
-        : random.float() * 30;
+    objects.delayMs = request => this.#delayMs(request);
+    objects.onServed = request => this.#coverage.onServed(request);
     this.#world = new ClusterWorld(
       {
         ...{ seed, nodes: random.pick([1, 3, 3, 3, 5, 5]), listed: LISTED, roles: {}, objects },
         autoRestore: () => this.#autoRestore,
-        ...{ snapshotThreshold: 0, snapshotTrailing: 1000, logCacheBytes: 2 ** 20 },
+        ...{ snapshotThreshold: random.pick(SNAPSHOT_THRESHOLDS), snapshotTrailing: 1000, logCacheBytes: 2 ** 20 },
         // With few trailing entries, new members and the archive need the root files.
         ...(this.#paging && { ...this.#paging.options, snapshotTrailing: 1 }),
         ...{ fileLatencyMs: source => 0.02 + source.float() * 0.4, latencyMs: () => 0.2 + random.float() * 20 },
       },
       line => this.#note(line),
     );
+    this.#world.onLog = (_name, fields, message) => this.#coverage.onLog(fields, message);
   }
 
   get hash(): string {
@@ -122,7 +128,26 @@ class RecoverySimulation {
       if (!this.#blocksSnapshots && random.chance(0.5)) await this.#verifyArchive();
     }
     await this.#whole();
+    await this.#write(true);
     for (const member of world.members) member.end('kill');
+    await this.#checkCoverage();
+  }
+
+  #delayMs({ kind, names }: ObjectRequest): number {
+    const path = names[0]!;
+    if (kind === 'write' && path.includes('/state/')) return this.#blocksSnapshots ? 1e9 : SNAPSHOT_MS;
+    return (path.includes('/log/') ? this.#remainingOutageMs(path.split('/')[0]!) : 0) + this.#random.float() * 30;
+  }
+
+  #remainingOutageMs(cluster: string): number {
+    const { nowMs } = this.#world.scheduler;
+    const fromMs = this.#reachableFromMs.get(cluster) ?? nowMs + this.#random.pick(FIRST_OUTAGES_MS);
+    this.#reachableFromMs.set(cluster, fromMs);
+    return Math.max(0, fromMs - nowMs);
+  }
+
+  #checkCoverage(): Promise<void> {
+    return this.#coverage.check(this.#objects.openAs('checker', this.#world.clientHost.clock));
   }
 
   #watch(): void {
@@ -146,6 +171,7 @@ class RecoverySimulation {
     this.#blocksSnapshots = this.#random.chance(0.4);
     this.#count('losses');
     await this.#world.sleep(LIST_LAG_MS);
+    if (survivor === undefined) await this.#checkCoverage();
   }
 
   /** Runs the empty nodes without `autoRestore`, and stops them. Each one must refuse to bootstrap. */
@@ -344,7 +370,7 @@ class RecoverySimulation {
     const line = `${scheduler.nowMs.toFixed(3)} ${what}`;
     this.#hash.update(line);
     this.#options.onTrace?.(line);
-    this.#hasGap ||= what.includes('log entries were compacted before they were archived');
+    this.#hasGap ||= what.includes(GAP_MESSAGE);
     const violation = this.#paging?.violationIn(line);
     if (violation !== undefined) this.#world.violated(violation);
     const danger = this.#hasFaults ? DANGERS.find(([message]) => what.endsWith(message)) : undefined;
