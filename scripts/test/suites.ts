@@ -5,7 +5,7 @@
  *   system   the other files that need no other program: clusters, processes, long simulations
  *   interop  against other software: test/interop
  *   stress   long runs, mutation tests and earlier releases: test/stress
- *   gate     what `.ci/run` runs
+ *   gate     what `.ci/run` runs in addition to `unit`
  *   full     all files, for `.ci/run --full`
  */
 
@@ -99,7 +99,9 @@ function suiteOf(file: string): string {
 }
 
 function isInGate(file: string): boolean {
-  return suiteOf(file) === 'stress' ? isIn(file, STRESS_IN_GATE) : !isIn(file, INTEROP_NOT_IN_GATE);
+  const suite = suiteOf(file);
+  if (suite === 'stress') return isIn(file, STRESS_IN_GATE);
+  return suite !== 'unit' && !isIn(file, INTEROP_NOT_IN_GATE);
 }
 
 function testFilesIn(directory: string): string[] {

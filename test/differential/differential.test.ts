@@ -8,6 +8,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { FIRST_SEED, seedCount, USES_DEFAULT_SEEDS } from '../support/seeds.ts';
+import { IS_GATE } from '../support/gate.ts';
 import { ROOT } from '../support/paths.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { EXECUTES, PATHS, SHARED, type ExecutionPath } from './paths.ts';
@@ -16,7 +17,7 @@ import { runRoute } from './run-route.ts';
 
 const { ROUTE } = process.env;
 /** A short run need not take every path, and coverage slows a long one down. */
-const checksPaths = USES_DEFAULT_SEEDS;
+const checksPaths = USES_DEFAULT_SEEDS && !IS_GATE;
 const MAX_ROUNDS = 16;
 
 interface Coverage {
@@ -53,7 +54,7 @@ for (const route of ROUTE === undefined ? Object.keys(ROUTES) : [ROUTE]) {
     // A few seeds can miss a rare path. Further ones follow until the route has taken all of its paths.
     for (let round = 0; round === 0 || (missing.length > 0 && round < MAX_ROUNDS); round++) {
       const coverage = checksPaths ? temporaryDirectory(t) : undefined;
-      const seeds = seedCount(4);
+      const seeds = seedCount(IS_GATE ? 2 : 4);
       const outcome = await runRoute(t, { route, firstSeed: FIRST_SEED + round * seeds, seeds, coverage });
       if ('difference' in outcome) assert.fail(outcome.difference);
       t.diagnostic(`${route}: ${JSON.stringify(outcome.counts)}`);

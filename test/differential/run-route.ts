@@ -25,7 +25,10 @@ export async function runRoute(scope: Scope, run: RouteRun): Promise<RouteOutcom
   const root = patchedBuild(scope, [...(ROUTES[route]!.patches ?? []), ...patches]);
   const args = [path.join(root, 'dist/test/differential/route-process.js'), route, String(firstSeed), String(seeds)];
   // Cached code makes coverage imprecise.
-  const env = { ...process.env, NODE_V8_COVERAGE: coverage, NODE_COMPILE_CACHE: undefined };
+  const env =
+    coverage === undefined
+      ? process.env
+      : { ...process.env, NODE_V8_COVERAGE: coverage, NODE_COMPILE_CACHE: undefined };
   const child = new Child(scope, process.execPath, args, { env, mayCrash: patches.length > 0 });
   const { code } = await child.end(120_000 + 20_000 * seeds);
   return code === 0 ? { counts: JSON.parse(child.stdout) as Counts } : { difference: child.stderr };

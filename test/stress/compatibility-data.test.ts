@@ -1,7 +1,7 @@
 /**
  * This version opens directories that earlier versions left in many states, with the same command and without data loss. All
- * databases are compared in full, written to, and compared again after a restart. A copy of each directory is converted to the
- * page file.
+ * databases are compared in full, written to, and compared again after a restart. Outside the gate, a copy of each directory is
+ * also converted to the page file.
  */
 
 import assert from 'node:assert/strict';
@@ -23,7 +23,7 @@ import {
   releasesSince,
   type Release,
 } from '../support/builds/earlier-versions.ts';
-import { IS_GATE } from '../support/gate.ts';
+import { fullTest, IS_GATE } from '../support/gate.ts';
 import { MAIN } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -40,7 +40,7 @@ interface State {
   readonly end: End;
   /** The first version that can do this. */
   readonly since?: Release['version'];
-  /** The gate tests every state with the last release, and this state also with these, so that it opens every format. */
+  /** The versions with which the gate tests this state. Together, they cover every format. */
   readonly inGate?: readonly Release['version'][];
   /** Options of both versions. */
   readonly args?: (folder: string) => readonly string[];
@@ -131,6 +131,7 @@ const STATES: readonly State[] = [
   {
     name: 'large transactions',
     end: 'SIGKILL',
+    inGate: [LAST_RELEASE.version],
     databases: ['big.db', 'other.db'],
     write: async address => {
       await run(address, 'big.db', BIG, large(20));
@@ -170,7 +171,7 @@ const STATES: readonly State[] = [
     name: 'a page file, and a log that continues from its root file',
     end: 'SIGKILL',
     since: '0.5.0',
-    inGate: ['0.5.0'],
+    inGate: ['0.5.0', LAST_RELEASE.version],
     databases: ['big.db'],
     write: async address => {
       await stages(address, 1);
@@ -189,6 +190,7 @@ const STATES: readonly State[] = [
     name: 'an encrypted node',
     end: 'SIGKILL',
     since: '0.2.0',
+    inGate: [LAST_RELEASE.version],
     // The test itself connects without encryption.
     args: folder => ['--secret-file', path.join(folder, 'cluster.secret'), '--plain-text-until', '2100-01-01T00:00Z'],
     write: address => stages(address, 1),
@@ -197,7 +199,7 @@ const STATES: readonly State[] = [
     name: 'an archive',
     end: 'SIGKILL',
     since: '0.3.0',
-    inGate: ['0.3.0', '0.4.0', '0.5.0'],
+    inGate: ['0.3.0', '0.4.0', '0.5.0', LAST_RELEASE.version],
     args: folder => ['--archive', path.join(folder, 'archive')],
     write: address => stages(address, 2),
     last: verifyArchive,
@@ -208,6 +210,7 @@ const STATES: readonly State[] = [
     end: 'SIGKILL',
     since: '0.5.0',
     args: folder => ['--archive', path.join(folder, 'archive')],
+    inGate: [LAST_RELEASE.version],
     databases: FORKS,
     write: address => stages(address, 1).then(() => fork(address)),
     last: verifyArchive,
@@ -282,7 +285,6 @@ async function contents(address: string, databases: readonly string[]): Promise<
 
 for (const release of RELEASES) {
   const { version } = release;
-  const testsAllStates = !IS_GATE || release === LAST_RELEASE;
   for (const {
     name,
     end,
@@ -295,7 +297,7 @@ for (const release of RELEASES) {
     check,
   } of STATES) {
     if (!releasesSince(since).includes(release)) continue;
-    if (!testsAllStates && !inGate.includes(version)) continue;
+    if (IS_GATE && !inGate.includes(version)) continue;
     test(`a node opens data written by version ${version}: ${name}`, async t => {
       const folder = temporaryDirectory(t);
       writeFileSync(path.join(folder, 'cluster.secret'), createSecret(), { mode: 0o600 });
@@ -308,14 +310,16 @@ for (const release of RELEASES) {
       await last?.(address, node.directory);
       await node.end(end);
 
-      const copy = temporaryDirectory(t);
-      cpSync(folder, copy, { recursive: true });
-      const paged = new DataNode(t, address, copy, ['--id', '1', '--snapshot-threshold', '1', ...args(copy)]);
-      for (const pagedEnd of ['SIGKILL', 'SIGTERM'] as const) {
-        await paged.start(PAGED_MAIN);
-        assert.deepEqual(await contents(address, names), written);
-        await rootFileWritten(paged.directory);
-        await paged.end(pagedEnd);
+      if (!IS_GATE) {
+        const copy = temporaryDirectory(t);
+        cpSync(folder, copy, { recursive: true });
+        const paged = new DataNode(t, address, copy, ['--id', '1', '--snapshot-threshold', '1', ...args(copy)]);
+        for (const pagedEnd of ['SIGKILL', 'SIGTERM'] as const) {
+          await paged.start(PAGED_MAIN);
+          assert.deepEqual(await contents(address, names), written);
+          await rootFileWritten(paged.directory);
+          await paged.end(pagedEnd);
+        }
       }
 
       await node.start(MAIN);
@@ -332,7 +336,7 @@ for (const release of RELEASES) {
     });
   }
 
-  if (!testsAllStates) continue;
+  if (IS_GATE) continue;
 
   test(`a node opens data that version ${version} left when it was killed during a large transaction`, async t => {
     const address = `127.0.0.1:${await freePort()}`;
@@ -385,7 +389,7 @@ for (const release of RELEASES) {
   });
 }
 
-test('data survives an upgrade through every release to this version', async t => {
+fullTest('data survives an upgrade through every release to this version', {}, async t => {
   const address = `127.0.0.1:${await freePort()}`;
   const node = new DataNode(t, address, temporaryDirectory(t), ['--id', '1', '--snapshot-threshold', '150']);
   let written = new Map<string, Content>();
