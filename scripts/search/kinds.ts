@@ -9,6 +9,7 @@ import { ROOT } from '../../test/support/paths.ts';
 import { describeFailures, runTestProcess, testFileArguments, type ProcessResult } from '../test/process.ts';
 import { filesOf, timeLimitSeconds } from '../test/suites.ts';
 import { SEEDS_PER_BATCH, type Batch, type BatchResult, type Failure, type SearchKind } from './search.ts';
+import { simulationFlags } from './v8-flags.ts';
 
 const SIMULATE = fileURLToPath(new URL('simulate.js', import.meta.url));
 /** A process runs seeds for this long, because its first ones are slow until V8 has optimized the code. */
@@ -23,9 +24,9 @@ function failureOf(label: string, result: ProcessResult, command: string): Failu
   return { command, summary: `${first.name}: ${first.detail.split('\n')[0]}`, log: describeFailures(label, result) };
 }
 
-function simulationKind(name: string): SearchKind {
+function simulationKind(name: string, flags: readonly string[]): SearchKind {
   const run = async ({ seed, shareMs }: Batch): Promise<BatchResult> => {
-    const args = [SIMULATE, name, seed, SEEDS_PER_BATCH, Math.min(shareMs, SIMULATION_BATCH_MS)].map(String);
+    const args = [...flags, SIMULATE, name, seed, SEEDS_PER_BATCH, Math.min(shareMs, SIMULATION_BATCH_MS)].map(String);
     const result = await runTestProcess({ args, limitMs: SIMULATION_LIMIT_MS });
     const command = `npm run sim -- --kind ${name} --seed ${seed + result.passed}`;
     return { passed: result.passed, failure: failureOf(name, result, command) };
@@ -63,10 +64,11 @@ function importersKind(name: string, module: string, weight: number): SearchKind
 }
 
 export function searchKinds(): SearchKind[] {
+  const flags = simulationFlags();
   return [
     importersKind('randomized', 'support/seeds.ts', 2),
     differentialKind(),
-    ...Object.keys(SIMULATIONS).map(simulationKind),
+    ...Object.keys(SIMULATIONS).map(name => simulationKind(name, flags)),
     importersKind('property', 'support/fast-check.ts', 0.5),
   ];
 }
