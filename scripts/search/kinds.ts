@@ -8,10 +8,12 @@ import { SIMULATIONS } from '../../test/simulation/kinds.ts';
 import { ROOT } from '../../test/support/paths.ts';
 import { describeFailures, runTestProcess, testFileArguments, type ProcessResult } from '../test/process.ts';
 import { filesOf, timeLimitSeconds } from '../test/suites.ts';
+import { SIMULATION_FLAGS } from '../test/v8-flags.ts';
 import { SEEDS_PER_BATCH, type Batch, type BatchResult, type Failure, type SearchKind } from './search.ts';
-import { simulationFlags } from './v8-flags.ts';
 
 const SIMULATE = fileURLToPath(new URL('simulate.js', import.meta.url));
+/** Faults cause thousands of expected errors, whose stacks are costly. The command that reproduces a failure prints its stack. */
+const FLAGS = [...SIMULATION_FLAGS, '--stack-trace-limit=0'];
 /** A process runs seeds for this long, because its first ones are slow until V8 has optimized the code. */
 const SIMULATION_BATCH_MS = 45_000;
 const SIMULATION_LIMIT_MS = 300_000;
@@ -24,9 +26,9 @@ function failureOf(label: string, result: ProcessResult, command: string): Failu
   return { command, summary: `${first.name}: ${first.detail.split('\n')[0]}`, log: describeFailures(label, result) };
 }
 
-function simulationKind(name: string, flags: readonly string[]): SearchKind {
+function simulationKind(name: string): SearchKind {
   const run = async ({ seed, shareMs }: Batch): Promise<BatchResult> => {
-    const args = [...flags, SIMULATE, name, seed, SEEDS_PER_BATCH, Math.min(shareMs, SIMULATION_BATCH_MS)].map(String);
+    const args = [...FLAGS, SIMULATE, name, seed, SEEDS_PER_BATCH, Math.min(shareMs, SIMULATION_BATCH_MS)].map(String);
     const result = await runTestProcess({ args, limitMs: SIMULATION_LIMIT_MS });
     const command = `npm run sim -- --kind ${name} --seed ${seed + result.passed}`;
     return { passed: result.passed, failure: failureOf(name, result, command) };
@@ -64,11 +66,10 @@ function importersKind(name: string, module: string, weight: number): SearchKind
 }
 
 export function searchKinds(): SearchKind[] {
-  const flags = simulationFlags();
   return [
     importersKind('randomized', 'support/seeds.ts', 2),
     differentialKind(),
-    ...Object.keys(SIMULATIONS).map(name => simulationKind(name, flags)),
+    ...Object.keys(SIMULATIONS).map(simulationKind),
     importersKind('property', 'support/fast-check.ts', 0.5),
   ];
 }

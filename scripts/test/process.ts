@@ -9,6 +9,7 @@ import { constants } from 'node:os';
 import path from 'node:path';
 import { ROOT } from '../../test/support/paths.ts';
 import { parseLine, type TestEvent } from './events.ts';
+import { SIMULATION_FLAGS } from './v8-flags.ts';
 
 export interface TestProcess {
   /** The arguments of `node`. */
@@ -62,7 +63,8 @@ export function killTestsOnExit(): void {
 
 /** Returns the arguments that run a test file. A relative path names its source. */
 export function testFileArguments(file: string): string[] {
-  return [`--test-reporter=${REPORTER}`, path.resolve(ROOT, 'dist', file.replace(/\.ts$/, '.js'))];
+  const flags = file.startsWith('test/simulation/') ? SIMULATION_FLAGS : [];
+  return [...flags, `--test-reporter=${REPORTER}`, path.resolve(ROOT, 'dist', file.replace(/\.ts$/, '.js'))];
 }
 
 class Collector {

@@ -389,7 +389,7 @@ for (const release of RELEASES) {
   });
 }
 
-fullTest('data survives an upgrade through every release to this version', {}, async t => {
+fullTest('data survives an upgrade through every release to this version', async t => {
   const address = `127.0.0.1:${await freePort()}`;
   const node = new DataNode(t, address, temporaryDirectory(t), ['--id', '1', '--snapshot-threshold', '150']);
   let written = new Map<string, Content>();

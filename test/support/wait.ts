@@ -31,9 +31,10 @@ export async function until(
     const checkStartMs = performance.now();
     if (await isSo()) return;
     const nowMs = performance.now();
-    if (nowMs - startMs > deadlineMs) throw late;
-    // An expensive check, such as a command, must not take the CPU from the processes that it waits for.
-    const pauseMs = Math.min(10 * (nowMs - checkStartMs), (nowMs - startMs) / 4, MAX_POLL_MS);
+    const waitedMs = nowMs - startMs;
+    if (waitedMs > deadlineMs) throw late;
+    // A long wait or an expensive check, such as a command, must not take the CPU from the processes that it waits for.
+    const pauseMs = Math.min(10 * (nowMs - checkStartMs) + waitedMs / 200, waitedMs / 4, MAX_POLL_MS);
     await new Promise(resolve => setTimeout(resolve, pauseMs));
   }
 }

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import type { Patch } from '../../support/builds/patched-build.ts';
+import { fullTest } from '../../support/gate.ts';
 import { loadSearch } from './search/load.ts';
 import { SCENARIOS } from './search/scenarios.ts';
 
@@ -94,7 +95,7 @@ const MUTANTS: Record<string, Mutant> = {
 };
 
 for (const [name, mutant] of Object.entries(MUTANTS)) {
-  test(`the state search finds the injected bug: ${name}`, async t => {
+  fullTest(`the state search finds the injected bug: ${name}`, async t => {
     const { violation, states } = (await loadSearch(t, mutant))(SCENARIOS[mutant.scenario]!);
     assert.match(violation?.message ?? 'no violation', mutant.property);
     t.diagnostic(`${name}: ${violation!.message}, after ${violation!.trace.length} steps and ${states} states`);
