@@ -92,11 +92,17 @@ async function createDatabase(test: TestContext | undefined, given: TestDatabase
 
 /** Starts the node on first use, and again after a crash, so that later tests do not fail too. */
 function ensureStarted(): Promise<void> {
+  if (started === undefined) process.once('exit', failIfCrashIsUnreported);
   if (started === undefined || machine.crashes.length > crashesAtStart) {
     crashesAtStart = machine.crashes.length;
     started = machine.start();
   }
   return started;
+}
+
+/** A shared database may never be closed. The node has logged the error. */
+function failIfCrashIsUnreported(): void {
+  if (machine.crashes.length > reportedCrashes) process.exitCode ||= 1;
 }
 
 function throwIfCrashedSince(earlierCrashes: number): void {

@@ -13,3 +13,18 @@ test('a node that crashes fails the test that started it, with the cause', async
     assert.match(result, /\nnot ok .*(crashed|gave up): .*(planted bug|thread was terminated)/s);
   assert.match(stderr, /later cleanup has run/);
 });
+
+test('a crash fails the process if its test database is never closed', async t => {
+  const source = `
+    import { Replica } from '${new URL('../../../src/core/replica/index.js', import.meta.url).href}';
+    import { createTestDatabase } from '${new URL('../../../src/node/testing/index.js', import.meta.url).href}';
+    await createTestDatabase();
+    const keepAlive = setInterval(() => {}, 1000);
+    Replica.prototype.guardedStep = function () {
+      this.fail(new TypeError('planted bug'));
+      clearInterval(keepAlive);
+    };`;
+  const { code, stderr } = await run(t, process.execPath, ['--input-type=module', '-e', source], { mayCrash: true });
+  assert.match(stderr, /level=fatal .*planted bug/);
+  assert.equal(code, 1);
+});
