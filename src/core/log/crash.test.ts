@@ -22,6 +22,7 @@ import {
   snapshotOf,
 } from './log.test.helpers.ts';
 import { checkDirectory, ended, life, live, Model, randomLife, sample } from './scenario.test.helpers.ts';
+import { FIRST_SEED, seedCount, USES_DEFAULT_SEEDS } from '../../../test/support/seeds.ts';
 
 const TIMES = Number(process.env['CRASH_TIMES'] ?? 1);
 /** Some operations can leave many different states on the disk. They get more seeds. */
@@ -62,7 +63,7 @@ test(`the log recovers from a crash or kill at 1 in ${STRIDE} file operations an
 
 test('the log recovers from a crash or kill at a random time, with disk latency', async () => {
   let latest = 0;
-  for (let seed = 1; seed <= RANDOM_TIMES; seed++) {
+  for (let seed = FIRST_SEED; seed < FIRST_SEED + seedCount(RANDOM_TIMES); seed++) {
     const random = new SeededRandom(seed);
     const scheduler = new Scheduler();
     const clock = new SimulatedClock(scheduler);
@@ -85,7 +86,7 @@ test('the log recovers from a crash or kill at a random time, with disk latency'
       throw new Error(`${what}: ${messageOf(error)}`, { cause: error });
     }
   }
-  assert.ok(latest > 10, `${latest} entries at most`);
+  if (USES_DEFAULT_SEEDS) assert.ok(latest > 10, `${latest} entries at most`);
 });
 
 /** Crashes at every operation of `work`, on copies of a directory, with several outcomes each. */

@@ -26,6 +26,7 @@ import {
   snapshotOf,
 } from './log.test.helpers.ts';
 import { checkAgain, checkDirectory, ended, life, Model, sample, SEGMENT_SIZE } from './scenario.test.helpers.ts';
+import { seeds, USES_DEFAULT_SEEDS } from '../../../test/support/seeds.ts';
 
 type Code = DiskFault['code'];
 
@@ -148,7 +149,7 @@ test('acknowledged entries survive on a disk of any capacity', async () => {
 
 test('a batch whose sync failed is written again by the next process', async () => {
   let found = 0;
-  for (let seed = 0; seed < 40; seed++) {
+  for (const seed of seeds(40)) {
     const files = new SimulatedFiles({ random: new SeededRandom(seed) });
     const log = await newLog(files);
     await log.append([entryOf(2, 40)]);
@@ -161,11 +162,11 @@ test('a batch whose sync failed is written again by the next process', async () 
     const third = await openLog(second.crash(new SeededRandom(seed)));
     assertEntries(await third.readEntries(3, 3, 1), [entryOf(3, 40)], `seed ${seed}`);
   }
-  assert.ok(found > 5, `${found}`);
+  if (USES_DEFAULT_SEEDS) assert.ok(found > 5, `${found}`);
 });
 
 test('a batch that failed on a full disk does not reappear, even if only its trailing zeros did not fit', async () => {
-  for (let seed = 0; seed < 40; seed++) {
+  for (const seed of seeds(40)) {
     const files = new SimulatedFiles({ random: new SeededRandom(seed) });
     const log = await newLog(files);
     await log.append([entryOf(2, 40)]);

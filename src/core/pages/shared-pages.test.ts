@@ -15,6 +15,7 @@ import {
   type PageBatch,
   type TableNotice,
 } from './index.ts';
+import { FIRST_SEED } from '../../../test/support/seeds.ts';
 
 const VERSIONS = 3;
 /** Two pages with an account each. The sum is always the same. */
@@ -205,7 +206,7 @@ test('disabling any synchronization rule of the shared page table causes an erro
 });
 
 test('a reader finds every page as the database grows, shrinks and advances its version', () => {
-  const random = new SeededRandom(25);
+  const random = new SeededRandom(FIRST_SEED);
   const store = new PageStore(new PagePool());
   const notices: TableNotice[] = [];
   // After 20 versions the page versions are too large for the table.

@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import { SeededRandom } from '../../base/lib/random.ts';
 import { matches, MatchInterrupted, type PatternRules } from './pattern.ts';
 import { utf8, value, World } from './sqlite.test.helpers.ts';
+import { FIRST_SEED } from '../../../test/support/seeds.ts';
 
 const LIKE: PatternRules = { matchAll: 0x25, matchOne: 0x5f, matchSet: 0, escape: 0, ignoresCase: true };
 const GLOB: PatternRules = { matchAll: 0x2a, matchOne: 0x3f, matchSet: 0x5b, escape: 0, ignoresCase: false };
@@ -87,7 +88,7 @@ const bytesOf = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text, 
 
 test('LIKE and GLOB matching returns the same results as SQLite', async () => {
   const connection = (await World.create()).connect();
-  const random = new SeededRandom(5);
+  const random = new SeededRandom(FIRST_SEED);
   let found = 0;
   for (let round = 0; round < 30_000; round++) {
     const glob = random.chance(0.5);

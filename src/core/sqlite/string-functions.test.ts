@@ -6,6 +6,7 @@ import { SeededRandom } from '../../base/lib/random.ts';
 import { StringFunctions } from './string-functions.ts';
 import { attempt, failure, numbers, run, value, World } from './sqlite.test.helpers.ts';
 import type { SqlConnection } from './connection.ts';
+import { FIRST_SEED } from '../../../test/support/seeds.ts';
 
 /** A connection with SQLite's own functions. */
 async function stock(): Promise<SqlConnection> {
@@ -46,7 +47,7 @@ function literal(random: SeededRandom): string {
 
 test('the string functions return the same values and types as SQLite', async () => {
   const [ours, theirs] = [(await World.create()).connect(), await stock()];
-  const random = new SeededRandom(11);
+  const random = new SeededRandom(FIRST_SEED);
   for (let round = 0; round < 5000; round++) {
     const [x, y, z] = [literal(random), literal(random), literal(random)];
     const call = random.pick([

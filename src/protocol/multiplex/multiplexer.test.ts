@@ -6,6 +6,7 @@ import { SeededRandom } from '../../base/lib/random.ts';
 import type { Channel } from './channel.ts';
 import { encodeHeader, frameType, MAX_PAYLOAD_BYTES, MAX_WINDOW_BYTES, REQUEST_WINDOW_BYTES } from './frames.ts';
 import { Multiplexer } from './multiplexer.ts';
+import { seeds } from '../../../test/support/seeds.ts';
 
 const MIB = 1024 * 1024;
 
@@ -112,7 +113,7 @@ function header(type: number, id: number, value: number): Uint8Array {
 }
 
 test('delivers the bytes of each channel in order, however the stream is split', () => {
-  for (let seed = 1; seed <= 20; seed++) {
+  for (const seed of seeds(20)) {
     const random = new SeededRandom(seed);
     const pair = new Pair();
     const clients = Array.from({ length: 4 }, () => pair.open());
