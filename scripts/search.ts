@@ -22,7 +22,7 @@ const USAGE = `npm run search -- [options]
 Runs the simulations, the differential test, the property tests and the other randomized tests on fresh seeds, on all cores.
 It continues after a failure, saves each in ${FAILURES}/, and then exits with 1. Ctrl-C prints the results so far.
 
-  --minutes N      how long to start new runs (default 10). Each kind runs at least once
+  --minutes N      how long to start new runs (default 10). Each kind runs at least one seed or file
   --kind A,B       only these kinds: ${NAMES.join(', ')}
 
 SEED=N selects the first seed (default: random).`;

@@ -4,6 +4,7 @@
  */
 
 import { appendFileSync } from 'node:fs';
+import { messageOf } from '../src/base/lib/errors.ts';
 import { numberOption, UsageError } from '../src/cli/usage.ts';
 import { orUsage, scriptArguments } from './options.ts';
 import { longestFirst, recordDurations } from './test/durations.ts';
@@ -24,7 +25,7 @@ suite.
 
   --limit-seconds N    the time limit of each file (default 600, or 3600 in the stress suite)
   --strict             fail on a skip that scripts/test/skips.ts does not list
-  --resume FILE        record the files that pass in FILE, and do not run those that it already lists
+  --resume FILE        record the files that pass in FILE, and omit those that it lists. Delete it after a code change
   --record-durations   update scripts/test/durations.json, by which the longest files start first
 
 SEED=N selects the first seed of randomized tests (default 1), and SEEDS=N the number of seeds. KEEP_TEMPORARY=1 keeps the
@@ -42,8 +43,17 @@ function selectFiles(suite: string, filters: readonly string[]): string[] {
   if (filters.length === 0) return filesOf(suite);
   const candidates = suite === 'unit' ? [...filesOf('unit'), ...filesOf('system')] : filesOf(suite);
   const unmatched = filters.find(filter => !candidates.some(file => file.includes(filter)));
-  if (unmatched !== undefined) throw new UsageError(`no test file in the ${suite} suite matches "${unmatched}"`);
+  if (unmatched !== undefined)
+    throw new UsageError(`no test file in the ${suite} suite matches "${unmatched}": check the path and the suite`);
   return candidates.filter(file => filters.some(filter => file.includes(filter)));
+}
+
+function openJournal(file: string | undefined, settings: readonly unknown[]): Journal | undefined {
+  try {
+    return file === undefined ? undefined : new Journal(file, settings);
+  } catch (error) {
+    throw new UsageError(`--resume needs a writable file: ${messageOf(error)}`);
+  }
 }
 
 function summarize(line: string): void {
@@ -52,12 +62,15 @@ function summarize(line: string): void {
 }
 
 const { values, positionals } = scriptArguments(OPTIONS, USAGE, true);
-const [suite = 'unit', ...filters] = positionals;
+const [suite = 'unit', ...parts] = positionals;
+const filters = parts.map(part => part.replace(/^\.\//, ''));
 const limitSeconds = orUsage(USAGE, () => numberOption('limit-seconds', values['limit-seconds'], [1, 1_000_000]));
 const selected = orUsage(USAGE, () => selectFiles(suite, filters));
-const journal = values.resume === undefined ? undefined : new Journal(values.resume);
+const { SEED, SEEDS, ROUTE } = process.env;
+const settings = [process.version, suite, values.strict, SEED, SEEDS, ROUTE];
+const journal = orUsage(USAGE, () => openJournal(values.resume, settings));
 
-const env = suite === 'gate' ? { GATE: '1' } : {};
+const env = { GATE: suite === 'gate' ? '1' : '' };
 const total = { passed: 0, failed: 0, skipped: 0 };
 const resumed = selected.flatMap(file => journal?.get(file) ?? []);
 for (const { passed, skipped } of resumed) {
@@ -73,7 +86,7 @@ const durations = new Map<string, number>();
 async function runFile(file: string): Promise<void> {
   progress.begin(file);
   const limitMs = 1000 * (limitSeconds ?? timeLimitSeconds(file, suite));
-  let result = await runTestProcess({ args: testFileArguments(file), env, limitMs });
+  let result = await runTestProcess({ label: file, args: testFileArguments(file), env, limitMs });
   if (values.strict === true) result = failUnlistedSkips(file, result);
   progress.end(file, result);
   const { passed, failures, skips, seconds } = result;

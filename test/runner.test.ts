@@ -8,6 +8,7 @@ import { pathToFileURL } from 'node:url';
 import { Search, type SearchKind } from '../scripts/search/search.ts';
 import { runTestProcess, testFileArguments } from '../scripts/test/process.ts';
 import { failUnlistedSkips } from '../scripts/test/skips.ts';
+import { allTestFiles } from '../scripts/test/suites.ts';
 import { patchedBuild } from './support/builds/patched-build.ts';
 import { run } from './support/child.ts';
 import { ROOT } from './support/paths.ts';
@@ -18,7 +19,7 @@ import { DEADLINE_MS, until } from './support/wait.ts';
 function runSource(scope: Scope, source: string, { limitMs = DEADLINE_MS, env = {} } = {}) {
   const file = path.join(temporaryDirectory(scope), 'case.mjs');
   writeFileSync(file, `import { after, describe, test } from 'node:test';\n${source}`);
-  return runTestProcess({ args: testFileArguments(file), env, limitMs });
+  return runTestProcess({ label: file, args: testFileArguments(file), env, limitMs });
 }
 
 test('counts each test once, also after output without a line break', async t => {
@@ -72,6 +73,14 @@ test('a skip is a failure unless its file and reason are listed', async t => {
   assert.deepEqual(failedIn('test/other.test.ts'), ['listed', 'at run time', 'todo', 'suite']);
 });
 
+test('no test is marked as the only one, which would silently omit the others of its file', () => {
+  const marker = /\b(?:test|it|describe|suite)\.only\b|\bonly: +true/;
+  assert.deepEqual(
+    allTestFiles().filter(file => marker.test(readFileSync(path.join(ROOT, file), 'utf8'))),
+    [],
+  );
+});
+
 test('property tests draw the same values in each run, and other values for another SEED', async t => {
   const source = `import { fc } from '${pathToFileURL(path.join(ROOT, 'dist/test/support/fast-check.js')).href}';
     test('a', t => fc.assert(fc.property(fc.nat(), n => t.diagnostic(String(n)))));`;
@@ -92,6 +101,7 @@ test('a resumed run repeats only the files that have not passed', async t => {
   assert.doesNotMatch(second.stdout, /small-bytes/);
   const totals = /^[1-9]\d* passed, 1 failed, 0 skipped$/m;
   assert.equal(totals.exec(second.stdout)![0], totals.exec(first.stdout)![0]);
+  assert.match((await run(t, process.execPath, [...args, '--strict'])).stdout, /small-bytes/);
 });
 
 test('the search continues after a failure, and gives each batch new seeds', async () => {

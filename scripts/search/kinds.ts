@@ -16,7 +16,7 @@ const SIMULATE = fileURLToPath(new URL('simulate.js', import.meta.url));
 const FLAGS = [...SIMULATION_FLAGS, '--stack-trace-limit=0'];
 /** A process runs seeds for this long, because its first ones are slow until V8 has optimized the code. */
 const SIMULATION_BATCH_MS = 45_000;
-const SIMULATION_LIMIT_MS = 300_000;
+const SIMULATION_LIMIT_MS = 600_000;
 const DIFFERENTIAL = 'test/differential/differential.test.ts';
 const DIFFERENTIAL_SEEDS = 8;
 
@@ -29,7 +29,7 @@ function failureOf(label: string, result: ProcessResult, command: string): Failu
 function simulationKind(name: string): SearchKind {
   const run = async ({ seed, shareMs }: Batch): Promise<BatchResult> => {
     const args = [...FLAGS, SIMULATE, name, seed, SEEDS_PER_BATCH, Math.min(shareMs, SIMULATION_BATCH_MS)].map(String);
-    const result = await runTestProcess({ args, limitMs: SIMULATION_LIMIT_MS });
+    const result = await runTestProcess({ label: name, args, limitMs: SIMULATION_LIMIT_MS });
     const command = `npm run sim -- --kind ${name} --seed ${seed + result.passed}`;
     return { passed: result.passed, failure: failureOf(name, result, command) };
   };
@@ -38,10 +38,16 @@ function simulationKind(name: string): SearchKind {
 
 async function runFile(file: string, env: Readonly<Record<string, string>>): Promise<BatchResult> {
   const limitMs = 1000 * timeLimitSeconds(file);
-  // An inherited SEEDS would make the run differ from the printed command.
-  const result = await runTestProcess({ args: testFileArguments(file), env: { SEEDS: '', ...env }, limitMs });
   const variables = Object.entries(env).map(([name, value]) => `${name}=${value}`);
-  const failure = failureOf(file, result, `${variables.join(' ')} npm test -- ${file}`);
+  const command = `${variables.join(' ')} npm test -- ${file}`;
+  // An inherited SEEDS would make the run differ from the printed command.
+  const result = await runTestProcess({
+    label: command,
+    args: testFileArguments(file),
+    env: { SEEDS: '', ...env },
+    limitMs,
+  });
+  const failure = failureOf(file, result, command);
   return { passed: failure === undefined ? 1 : 0, failure };
 }
 

@@ -1,6 +1,6 @@
 /** Records the files that have passed, so that an interrupted or failed run can resume. */
 
-import { appendFileSync, existsSync, mkdirSync, readFileSync } from 'node:fs';
+import { appendFileSync, mkdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 
 export interface PassedFile {
@@ -8,27 +8,31 @@ export interface PassedFile {
   readonly skipped: number;
 }
 
-/** A result does not count for another version of Node.js or for other seeds. The caller accounts for changed code. */
-const keyOf = (file: string): string => [file, process.version, process.env['SEED'], process.env['SEEDS']].join();
-
 export class Journal {
   readonly #path: string;
+  readonly #settings: string;
   readonly #files = new Map<string, PassedFile>();
 
-  constructor(journalPath: string) {
+  /** A result counts only for runs with the same `settings`. The caller accounts for changed code. */
+  constructor(journalPath: string, settings: readonly unknown[]) {
+    this.#settings = JSON.stringify(settings);
     this.#path = journalPath;
     mkdirSync(path.dirname(journalPath), { recursive: true });
-    const text = existsSync(journalPath) ? readFileSync(journalPath, 'utf8') : '';
+    const text = readFileSync(journalPath, { encoding: 'utf8', flag: 'a+' });
     for (const [, passed, skipped, key] of text.matchAll(/^(\d+) (\d+) (.+)\n/gm)) {
       this.#files.set(key!, { passed: Number(passed), skipped: Number(skipped) });
     }
   }
 
   get(file: string): PassedFile | undefined {
-    return this.#files.get(keyOf(file));
+    return this.#files.get(this.#keyOf(file));
   }
 
   add(file: string, { passed, skipped }: PassedFile): void {
-    appendFileSync(this.#path, `${passed} ${skipped} ${keyOf(file)}\n`);
+    appendFileSync(this.#path, `${passed} ${skipped} ${this.#keyOf(file)}\n`);
+  }
+
+  #keyOf(file: string): string {
+    return `${file} ${this.#settings}`;
   }
 }

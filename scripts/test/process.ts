@@ -12,6 +12,7 @@ import { parseLine, type TestEvent } from './events.ts';
 import { SIMULATION_FLAGS } from './v8-flags.ts';
 
 export interface TestProcess {
+  readonly label: string;
   /** The arguments of `node`. */
   readonly args: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
@@ -41,7 +42,8 @@ const MAX_OUTPUT_LENGTH = 100_000;
 const DRAIN_MS = 5000;
 const HAS_PROCESS_GROUPS = process.platform !== 'win32';
 
-const running = new Set<ChildProcess>();
+/** Each running process, with a function that describes its state. */
+const running = new Map<ChildProcess, () => string>();
 
 /** Kills the process, and the servers that it has started. */
 function killGroup(child: ChildProcess): void {
@@ -55,7 +57,12 @@ function killGroup(child: ChildProcess): void {
 
 /** A runner must call this, because the terminal's signals do not reach other process groups. */
 export function killTestsOnExit(): void {
-  process.on('exit', () => running.forEach(killGroup));
+  process.on('exit', () => {
+    for (const [child, describe] of running) {
+      killGroup(child);
+      console.log(describe());
+    }
+  });
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     process.on(signal, () => process.exit(128 + constants.signals[signal]));
   }
@@ -86,7 +93,7 @@ class Collector {
     this.result.output = (this.result.output + text).slice(-MAX_OUTPUT_LENGTH);
   }
 
-  /** Blames the innermost test that was running. */
+  /** Names the last test that was reported as running. */
   failProcess(detail: string): void {
     this.result.failures.push({ name: [...this.unfinished].at(-1) ?? 'the whole file', detail });
   }
@@ -103,7 +110,7 @@ class Collector {
 }
 
 /** A timeout, a crash and an exit in the middle of a test all count as failures. */
-export async function runTestProcess({ args, env, limitMs }: TestProcess): Promise<ProcessResult> {
+export async function runTestProcess({ label, args, env, limitMs }: TestProcess): Promise<ProcessResult> {
   const startMs = performance.now();
   const child = spawn(process.execPath, args, {
     cwd: ROOT,
@@ -117,8 +124,12 @@ export async function runTestProcess({ args, env, limitMs }: TestProcess): Promi
     stdio: ['ignore', 'pipe', 'pipe'],
     detached: HAS_PROCESS_GROUPS,
   });
-  running.add(child);
   const collector = new Collector();
+  const { result, unfinished } = collector;
+  running.set(child, () => {
+    const failures = result.failures.length > 0 ? `${describeFailures(label, result)}\n` : '';
+    return `${failures}interrupted ${[label, ...unfinished].join(': ')}`;
+  });
   child.stdout.setEncoding('utf8').on('data', (text: string) => collector.addStdout(text));
   child.stderr.setEncoding('utf8').on('data', (text: string) => collector.addOutput(text));
 
@@ -136,13 +147,14 @@ export async function runTestProcess({ args, env, limitMs }: TestProcess): Promi
   await once(child, 'close');
   clearTimeout(timer);
 
-  const { result, unfinished } = collector;
   const isExitExplained = child.exitCode === 0 || (child.exitCode === 1 && result.failures.length > 0);
   if (isTimedOut) {
-    const hint = unfinished.size > 0 ? '' : ': a test blocks the event loop, or has leaked a server, timer or process';
-    collector.failProcess(`killed at the time limit of ${limitMs / 1000} s${hint}`);
-  } else if (!isExitExplained || !collector.isDone) {
+    const hint = 'a test that blocks the event loop may not be reported, and a leaked handle keeps a file running';
+    collector.failProcess(`killed at the time limit of ${limitMs / 1000} s (${hint})`);
+  } else if (!isExitExplained) {
     collector.failProcess(`the process exited unexpectedly with ${child.signalCode ?? `code ${child.exitCode}`}`);
+  } else if (!collector.isDone) {
+    collector.failProcess('the process exited before its tests had finished, or it has no tests');
   }
   result.seconds = (performance.now() - startMs) / 1000;
   return result;

@@ -8,6 +8,7 @@ import { test } from 'node:test';
 import { ReplicatedDatabase, type IncompatibilityKind } from '../../src/core/engine/index.ts';
 import type { OpenOptions } from '../../src/base/host/types.ts';
 import type { FramesCommand } from '../../src/core/disk-format/index.ts';
+import { fullTest } from '../support/gate.ts';
 import { simulateCluster } from './cluster-simulation.ts';
 import { COMMITTED, DEPOSED, REPLAYED } from './moved-transactions.ts';
 import { UNDONE_HOLDERS } from './lock-events.ts';
@@ -80,7 +81,7 @@ test('the cluster simulation is deterministic for a given seed', async () => {
   assert.notEqual((await simulateCluster({ seed: 6, steps: 3 })).hash, hash);
 });
 
-test('the simulation detects nodes that acknowledge entries that are not on disk', async () => {
+fullTest('the simulation detects nodes that acknowledge entries that are not on disk', async () => {
   for (let seed = 1; seed <= MAX_RUNS; seed++) {
     const { failure } = await simulateCluster({
       seed,
@@ -95,7 +96,7 @@ test('the simulation detects nodes that acknowledge entries that are not on disk
   assert.fail('nothing was found');
 });
 
-test('the simulation detects parts of a transaction that take effect without the last part', async () => {
+fullTest('the simulation detects parts of a transaction that take effect without the last part', async () => {
   const { apply } = ReplicatedDatabase.prototype;
   /** The pages of unfinished transactions. */
   const gathered = new WeakMap<ReplicatedDatabase, Map<number, Uint8Array>>();

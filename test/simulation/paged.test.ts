@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SQLITE_IOERR_READ } from '../../src/base/lib/sqlite-codes.ts';
 import { SlotAllocator } from '../../src/core/pages/slots.ts';
+import { fullTest } from '../support/gate.ts';
 import { simulateCluster } from './cluster-simulation.ts';
 import { simulateRecovery } from './recovery-simulation.ts';
 import { simulate, type SimulationOptions } from './simulation.ts';
@@ -64,7 +65,7 @@ test('a cluster repairs a member whose page file is permanently damaged', () =>
 test('a cluster can be restored from base snapshots that were archived from root files', () =>
   runUntilSeen('recovery', { seed: 1, steps: 2 }, [...UPKEEP, ...TRANSFERS, 'root files archived', 'restores']));
 
-test('the simulation detects a page file sweep that frees slots still used by older versions', async t => {
+fullTest('the simulation detects a page file sweep that frees slots still used by older versions', async t => {
   const retained = Object.getOwnPropertyDescriptor(SlotAllocator.prototype, 'retained')!;
   t.mock.getter(SlotAllocator.prototype, 'retained', function (this: SlotAllocator) {
     return (retained.get!.call(this) as SlotAllocator['retained']).slice(-1);
